@@ -37,7 +37,8 @@ func (db *DB[T]) join(ctx context.Context) error {
 		defer cancel()
 	}
 	js, err := jetStream(db.nc, c.Domain)
-	if c.member.Logger = c.Logger; err == nil {
+	c.member.Logger = c.Logger
+	if err == nil {
 		err = fleet.Join(ctx, js, c.BucketName, db.Fold, c.member)
 	}
 	if err != nil {

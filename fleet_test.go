@@ -25,7 +25,8 @@ func TestJoinedNodesAreWaitedFor(t *testing.T) {
 	rev, err := a.Tables.Site.Put(ctx, shop)
 	must(t, err)
 	report, err := nodes.Wait(ctx, rev, fleet.Where("region", "eu"))
-	if must(t, err); len(report.Applied) != 1 || report.Applied[0].Name != "b" {
+	must(t, err)
+	if len(report.Applied) != 1 || report.Applied[0].Name != "b" {
 		t.Errorf("report: %+v", report)
 	}
 	wantShop(t, b, true)

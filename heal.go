@@ -23,7 +23,8 @@ import (
 // Config.Buckets.
 func Artifacts(in ...objects.Store) Option {
 	return func(c *Config) {
-		if c.artifacts, c.artifactStore = true, nil; len(in) == 1 && in[0] != nil {
+		c.artifacts, c.artifactStore = true, nil
+		if len(in) == 1 && in[0] != nil {
 			c.artifactStore = in[0]
 		} else if len(in) > 0 {
 			c.errs = append(c.errs, errors.New("option Artifacts takes one store, or none for NATS"))

@@ -233,7 +233,8 @@ func TestIncompleteArtifactCostsNoRows(t *testing.T) {
 	p.newest(func(g transport.Generation) bool { return !whole(g) })
 	expired = p.node(away)
 	must(t, expired.WaitHydrated(bounded(t)))
-	if p.wantRows(expired, peerRows+1, peerRows); expired.Status().Repair.Artifact == "" {
+	p.wantRows(expired, peerRows+1, peerRows)
+	if expired.Status().Repair.Artifact == "" {
 		t.Fatalf("the node has restored no artifact: %+v", expired.Status().Repair)
 	}
 
@@ -333,7 +334,8 @@ func TestThousandNodesCauseOneExportAndTakeTurns(t *testing.T) {
 	for i, s := range sources[:20] {
 		wg.Go(func() {
 			a, err := s.Fetch(ctx, all[0])
-			if errs[i] = err; err == nil {
+			errs[i] = err
+			if err == nil {
 				errs[i] = a.Close()
 			}
 		})
@@ -368,7 +370,8 @@ func TestRequestsChangeNoRows(t *testing.T) {
 	m, err := replies.NextMsgWithContext(bounded(t))
 	must(t, err)
 	rev, err := db.Tables.Site.Put(bounded(t), site(peerRows))
-	if must(t, err); rev.Seq() != peerRows+1 || len(m.Data) > 0 {
+	must(t, err)
+	if rev.Seq() != peerRows+1 || len(m.Data) > 0 {
 		t.Fatalf("the next write has revision %v, and the reply is %q", rev, m.Data)
 	}
 	p.wantRows(db, peerRows+1, 0)

@@ -141,7 +141,8 @@ func TestScope(t *testing.T) {
 	must(t, err)
 	sites, err1 := db.Tables.Site.Count(bounded(t), naturalv1fold.SiteAll())
 	ports, err2 := db.Tables.Port.Count(bounded(t), naturalv1fold.PortAll())
-	if must(t, errors.Join(err1, err2)); sites != 1 || ports != 0 {
+	must(t, errors.Join(err1, err2))
+	if sites != 1 || ports != 0 {
 		t.Errorf("%d sites and %d ports", sites, ports)
 	}
 }

@@ -66,7 +66,8 @@ func (s *shortener) Read(_ context.Context, q *connect.Request[novav1.ReadReques
 			}
 			m.Records = append(m.Records, sent)
 		}
-		if left = left[n:]; s.r.IntN(8) == 0 {
+		left = left[n:]
+		if s.r.IntN(8) == 0 {
 			m.Next = nil
 		}
 		if err := out.Send(m); err != nil {

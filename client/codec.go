@@ -120,7 +120,8 @@ func (p *page) each(f func(SequencedRecord) bool) (next uint64, err error) {
 				if !first && r.Timestamp == 0 {
 					r.Timestamp = at
 				}
-				if first, seq, at = false, r.SeqNum, r.Timestamp; !f(r) {
+				first, seq, at = false, r.SeqNum, r.Timestamp
+				if !f(r) {
 					return next, nil
 				}
 			} else if next, err = p.position(inner, next); err != nil {

@@ -52,7 +52,8 @@ func TestFollowingReadTimesOnlySilence(t *testing.T) {
 			var resumed time.Time
 			var silence time.Duration
 			o := ReadOptions{Follow: true, Retrying: func(err error, _ time.Duration) {
-				if silence = time.Since(resumed); !errors.Is(err, ErrUnavailable) {
+				silence = time.Since(resumed)
+				if !errors.Is(err, ErrUnavailable) {
 					t.Error(err)
 				}
 				cancel()

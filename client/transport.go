@@ -58,7 +58,8 @@ func (t *transport) RoundTrip(q *http.Request) (*http.Response, error) {
 	}
 	attempt := func() *http.Request {
 		next := q.WithContext(q.Context())
-		if next.Body = http.NoBody; len(body) > 0 {
+		next.Body = http.NoBody
+		if len(body) > 0 {
 			next.Body = io.NopCloser(bytes.NewReader(body))
 		}
 		return next
@@ -142,7 +143,8 @@ func (c *sniffedConn) sniff() {
 }
 
 func (c *sniffedConn) Read(b []byte) (int, error) {
-	if c.once.Do(c.sniff); c.err != nil {
+	c.once.Do(c.sniff)
+	if c.err != nil {
 		return 0, c.err
 	}
 	if len(c.head) == 0 {

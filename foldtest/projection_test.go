@@ -118,7 +118,8 @@ func TestStreamCampaign(t *testing.T) {
 
 		_, err = p.Stream.Fence(ctx, "hold")
 		want(err, nil)
-		if time.Sleep(ttl / 2); second.Context().Err() == nil {
+		time.Sleep(ttl / 2)
+		if second.Context().Err() == nil {
 			t.Error("Fence did not end the term")
 		}
 		if _, err := p.Stream.Fence(ctx, first.Token()); !errors.As(err, new(*client.InvalidError)) {

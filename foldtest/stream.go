@@ -61,7 +61,8 @@ func (s *stream) Read(ctx context.Context, after uint64, follow bool, f func(kv.
 	for {
 		records, grown := s.current()
 		for ; after < uint64(len(records)); after++ {
-			if f(records[after]); !follow {
+			f(records[after])
+			if !follow {
 				return nil
 			}
 		}

@@ -40,7 +40,8 @@ func withExpiring(t *testing.T, history int, limits kvtest.Limits, test func(*ex
 }
 
 func (e *expiring) check(err error) {
-	if e.Helper(); err != nil {
+	e.Helper()
+	if err != nil {
 		e.Fatal(err)
 	}
 }
@@ -144,7 +145,8 @@ func (n *expiringNode) wantRoutes(want, unconfirmed string) {
 }
 
 func (n *expiringNode) wantPending(want string) {
-	if n.e.Helper(); n.f.Status().Owed != want {
+	n.e.Helper()
+	if n.f.Status().Owed != want {
 		n.e.Fatalf("pending audit %q, want %q", n.f.Status().Owed, want)
 	}
 }

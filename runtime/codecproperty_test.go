@@ -25,7 +25,8 @@ func randomRich(r *rand.Rand, depth int) *codecv1.Rich {
 	m := &codecv1.Rich{}
 	fields := m.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
-		if fd := fields.Get(i); r.IntN(3) == 0 {
+		fd := fields.Get(i)
+		if r.IntN(3) == 0 {
 			setRandom(r, m.ProtoReflect(), fd, depth)
 		}
 	}

@@ -221,10 +221,12 @@ func TestAuditsStaySpreadAfterAQuietTime(t *testing.T) {
 			wrote := time.Now()
 			e.routes("b")
 			// A tenth is expected. The chance of more than half is below one in a trillion.
-			if e.pass(time.Minute); audited(wrote) > 30 {
+			e.pass(time.Minute)
+			if audited(wrote) > 30 {
 				e.Errorf("round %d: %d of 60 nodes audited within a minute", round, audited(wrote))
 			}
-			if e.pass(10 * time.Minute); audited(wrote) != 60 {
+			e.pass(10 * time.Minute)
+			if audited(wrote) != 60 {
 				e.Errorf("round %d: %d of 60 nodes audited within AuditEvery", round, audited(wrote))
 			}
 		}

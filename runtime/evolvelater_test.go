@@ -129,7 +129,8 @@ func TestEvolveCutAtEveryApply(t *testing.T) {
 					var under store.Store
 					count := 0
 					l, err := tryRun(t, b, dir, log, next, runOptions{rows: 2, apply: func(n int, batch *store.Batch, c kv.Cursor) error {
-						if count = n; n != cut {
+						count = n
+						if n != cut {
 							return nil
 						}
 						if committed {

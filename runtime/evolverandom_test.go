@@ -57,7 +57,8 @@ func (m evolvedModel) open(s *itemSchema, cut bool) {
 				k.accepted, k.unsure = nil, false
 			}
 		case !s.accepts(*k.accepted):
-			if k.unsure = true; !cut {
+			k.unsure = true
+			if !cut {
 				k.accepted, k.unsure = nil, false
 			}
 		}
@@ -133,7 +134,8 @@ func TestEvolveRandomHistories(t *testing.T) {
 						}
 						return nil
 					}})
-					if m.open(other, err != nil); err == nil {
+					m.open(other, err != nil)
+					if err == nil {
 						l.end()
 					}
 				}

@@ -146,7 +146,8 @@ func (s *subscription) push(updates []kv.Update, events []rowEvent, hydrating bo
 			break
 		}
 		it := feedItem{u: *u, hydrating: hydrating, rewound: s.rewound}
-		if it.u.Op = e.op; s.old {
+		it.u.Op = e.op
+		if s.old {
 			it.old = e.old
 		}
 		s.queue = append(s.queue, it)

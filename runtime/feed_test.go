@@ -191,7 +191,8 @@ func TestWatchWithInitialUnderWrites(t *testing.T) {
 						t.Errorf("old value of %d: %v %v %v", n, old, had, err)
 						return
 					}
-					if next, began = n+1, true; n == writes {
+					next, began = n+1, true
+					if n == writes {
 						return
 					}
 				}
@@ -312,7 +313,8 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 		}()
 		var last error
 		for _, err := range tb.routes.Watch(ctx, nil) {
-			if last = err; err != nil {
+			last = err
+			if err != nil {
 				break
 			}
 			n++
@@ -368,7 +370,8 @@ func TestWatchOfASnapshotIsRefused(t *testing.T) {
 	defer func() { _ = snap.Close() }()
 	n := 0
 	for _, err := range tb.routes.At(snap).Watch(bounded(t), nil) {
-		if n++; err == nil || !strings.Contains(err.Error(), "snapshot") {
+		n++
+		if err == nil || !strings.Contains(err.Error(), "snapshot") {
 			t.Errorf("watch of a snapshot: %v", err)
 		}
 	}

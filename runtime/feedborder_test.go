@@ -41,7 +41,8 @@ func TestInitialRowsAreNotRepeatedAsChanges(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got = append(got, fmt.Sprint(e.Key.Domain, " hydrating ", e.Hydrating)); e.Key.Domain == "c" {
+			got = append(got, fmt.Sprint(e.Key.Domain, " hydrating ", e.Hydrating))
+			if e.Key.Domain == "c" {
 				break
 			}
 			if len(got) == 2 {

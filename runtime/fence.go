@@ -326,7 +326,8 @@ func (f *fencing) write(ctx context.Context, b Bucket, send func(ctx context.Con
 				return err
 			}
 			f.forget(seen.FenceSeen)
-			if moved = err; !errors.Is(err, kv.ErrFenceMoved) {
+			moved = err
+			if !errors.Is(err, kv.ErrFenceMoved) {
 				return err
 			}
 		case protocol.FencedProve:

@@ -65,7 +65,8 @@ func (h *Held) read(g store.Getter, key string) error {
 	if err != nil {
 		return err
 	}
-	if h.Log = log.CreatedUnixNano; len(log.Samples) > 0 {
+	h.Log = log.CreatedUnixNano
+	if len(log.Samples) > 0 {
 		h.Newest = log.Samples[len(log.Samples)-1].UnixNano
 	}
 	var data, why store.Value

@@ -82,7 +82,8 @@ func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 		log, rnd := newHistoryLog(64), testkit.Rand(t, 1, 2)
 		want, hooked, fed := map[ix.TaggedKey]string{}, map[ix.TaggedKey]string{}, map[ix.TaggedKey]string{}
 		record := func(m map[ix.TaggedKey]string, e ix.TaggedEvent) {
-			if m[e.Key] = e.New.GetKind(); e.Op != fold.OpPut {
+			m[e.Key] = e.New.GetKind()
+			if e.Op != fold.OpPut {
 				delete(m, e.Key)
 			}
 		}
@@ -118,7 +119,8 @@ func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 			for range 100 {
 				synctest.Wait() // a segment for each write
 				k, kind := ix.TaggedKey{ID: rnd.Uint32N(30)}, []string{"a", "b", "bad", "garbage"}[rnd.IntN(4)]
-				if want[k] = kind; len(kind) > 1 {
+				want[k] = kind
+				if len(kind) > 1 {
 					delete(want, k)
 				}
 				if kind == "garbage" {

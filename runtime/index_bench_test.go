@@ -41,7 +41,8 @@ func BenchmarkIndexRead(b *testing.B) {
 			}
 			n++
 		}
-		if i++; n != benchHosts/benchNodes {
+		i++
+		if n != benchHosts/benchNodes {
 			b.Fatalf("%d rows", n)
 		}
 	}
@@ -63,7 +64,8 @@ func BenchmarkIndexScan(b *testing.B) {
 				n++
 			}
 		}
-		if i++; n != benchHosts/benchNodes {
+		i++
+		if n != benchHosts/benchNodes {
 			b.Fatalf("%d rows", n)
 		}
 	}

@@ -68,7 +68,8 @@ func newIndexHistory(t *testing.T, seed uint64, dir string) *indexHistory {
 	h := &indexHistory{t: t, r: rand.New(rand.NewPCG(seed, 77)), last: map[string]kv.Op{}}
 	h.log = kvtest.NewLog(kvtest.Options{Bucket: "test", History: 1 + h.r.IntN(3)})
 	h.log.Set("anchor", "")
-	if h.disk = (&fileDisk{dir: filepath.Join(dir, "fold")}); seed%2 == 0 {
+	h.disk = (&fileDisk{dir: filepath.Join(dir, "fold")})
+	if seed%2 == 0 {
 		h.disk = &memDisk{fs: vfs.NewCrashableMem()}
 	}
 	return h

@@ -95,7 +95,8 @@ func verifyIndexes(ctx context.Context, g store.Getter, tables []*index.Table) (
 func indexReport(g store.Getter, check func(*index.Verifier) error) (r *IndexReport, unmarked uint64, err error) {
 	r = &IndexReport{}
 	v := index.Verifier{Store: g, OnProblem: func(table, name, key string, p index.Problem) {
-		if r.Found++; len(r.Problems) < MaxIndexProblems {
+		r.Found++
+		if len(r.Problems) < MaxIndexProblems {
 			r.Problems = append(r.Problems, &IndexError{Table: table, Index: name, Key: key, Problem: IndexProblem(p)})
 		}
 	}}

@@ -220,7 +220,8 @@ func (tb *indexed) check(ctx context.Context) error {
 	}
 	err = errors.Join(tb.checkHosts(ctx, tb.hosts), tb.checkHosts(ctx, tb.hosts.At(snap)), tb.checkOthers(ctx))
 	report, verifyErr := tb.f.VerifyIndexes(ctx)
-	if err = errors.Join(err, snap.Close(), verifyErr); verifyErr == nil {
+	err = errors.Join(err, snap.Close(), verifyErr)
+	if verifyErr == nil {
 		err = errors.Join(err, report.Err())
 	}
 	return err
@@ -290,7 +291,8 @@ func (tb *indexed) checkOthers(ctx context.Context) (err error) {
 	legacy := listAll(ctx, tb.legacy.Table, ix.LegacyAll(), &err)
 	var leases []ix.LeaseRow
 	for row, rowErr := range tb.leases.List(ctx, ix.LeaseAll()) {
-		if err = errors.Join(err, rowErr); rowErr == nil {
+		err = errors.Join(err, rowErr)
+		if rowErr == nil {
 			leases = append(leases, row)
 		}
 	}
@@ -407,7 +409,8 @@ func someValue(r *rand.Rand) (key, value string) {
 		id := [16]byte{15: byte(r.IntN(2))}
 		key, m = ix.LeaseKey{SpecZone: int64(r.IntN(3) - 1), ID: id, At: fold.Span{Seconds: int64(r.IntN(2) - 1), Nanos: 5}}.String(), l
 	case 10:
-		if key, m = "mode", (&indexedv1.Mode{}); r.IntN(2) > 0 {
+		key, m = "mode", (&indexedv1.Mode{})
+		if r.IntN(2) > 0 {
 			m = &indexedv1.Mode{On: proto.Bool(r.IntN(2) > 0)}
 		}
 		if r.IntN(3) == 0 {
@@ -419,7 +422,8 @@ func someValue(r *rand.Rand) (key, value string) {
 			l.Shade = indexedv1.Shade(1 + r.IntN(2)).Enum()
 		}
 		if r.IntN(2) > 0 {
-			if l.Inner = (&indexedv1.Legacy_Inner{}); r.IntN(2) > 0 {
+			l.Inner = (&indexedv1.Legacy_Inner{})
+			if r.IntN(2) > 0 {
 				l.Inner.Code = []byte(pick("", "\xff."))
 			}
 		}

@@ -285,7 +285,8 @@ func (r *recorder) stored(t *table, key string, row *rowcodec.Row) (p replaced, 
 	if err == nil && newest.Rejected && !row.Exists {
 		*row, err = derive.WithheldRow(t.store, key)
 	}
-	if p.rejected = newest.Rejected; err == nil && row.Exists && r.upcoming.HasTTLs {
+	p.rejected = newest.Rejected
+	if err == nil && row.Exists && r.upcoming.HasTTLs {
 		p.ttl, err = store.TTLOf(t.store, key, newest.Version.Seq())
 	}
 	return p, err
@@ -298,10 +299,13 @@ func (r *recorder) add(t *table, l *eventLink, old *rowcodec.Row, p *replaced) {
 		Key: u.Key, Op: l.event.op, Skip: r.skips[l.batch],
 		Rejected: u.Rejected, Old: journal.ValueOf(old), OldRejected: p.rejected, Drops: t.drops(),
 	}
-	if e.Old.TTL = p.ttl; u.Rejected {
+	e.Old.TTL = p.ttl
+	switch {
+	case u.Rejected:
 		e.Op = OpPut
-	} else if p.ttl = u.TTL; !t.changesRow(e.Op) {
-		p.ttl = e.Old.TTL
+	case t.changesRow(e.Op):
+		p.ttl = u.TTL
+	default:
 		return
 	}
 	p.rejected = u.Rejected

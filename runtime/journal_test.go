@@ -174,7 +174,8 @@ func TestRevertLosesNoWrite(t *testing.T) {
 			n.set(c.bad)
 			n.log.Inject(kvtest.Fault{At: at, Do: func(*kvtest.Log) { n.write(c.later) }})
 			r, err := n.routes.Revert(bounded(t), ft.RouteAll(), toRevision(good))
-			if n.applied(); !errors.Is(err, fold.ErrRevertIncomplete) || len(r.Later) != 1 || r.Last != 0 || n.rows() != c.want {
+			n.applied()
+			if !errors.Is(err, fold.ErrRevertIncomplete) || len(r.Later) != 1 || r.Last != 0 || n.rows() != c.want {
 				t.Errorf("%+v %s: %+v, error %v, rows %q", c, name, r, err, n.rows())
 			}
 		}
@@ -236,7 +237,8 @@ func TestJournalStartsAgain(t *testing.T) {
 			n.o.Journal = fold.JournalOptions{}
 			n.start().set("a=3")
 			n.close(n.t)
-			if n.o.Journal = dayOfJournal; os.Rename(dir+".aside", dir) != nil {
+			n.o.Journal = dayOfJournal
+			if os.Rename(dir+".aside", dir) != nil {
 				n.t.Fatal("the journal can't be moved back")
 			}
 		},
@@ -454,7 +456,8 @@ func TestJournalIsBounded(t *testing.T) {
 		value := func(i int) string { return fmt.Sprint(i, strings.Repeat("x", 1000)) }
 		n.start()
 		for i := 1; i <= 200; i++ {
-			if n.set("a=" + value(i)); len(n.journal()) > 64<<10 {
+			n.set("a=" + value(i))
+			if len(n.journal()) > 64<<10 {
 				t.Fatalf("%d bytes after %d writes", len(n.journal()), i)
 			}
 		}

@@ -35,7 +35,8 @@ func TestRevertMatchesTheLog(t *testing.T) {
 				switch rnd.IntN(8) {
 				case 0:
 					n.close(t)
-					if files, _ := filepath.Glob(n.dir + "/*.journal/*"); rnd.IntN(3) == 0 {
+					files, _ := filepath.Glob(n.dir + "/*.journal/*")
+					if rnd.IntN(3) == 0 {
 						_ = os.Truncate(files[rnd.IntN(len(files))], rnd.Int64N(3000))
 					}
 					write()

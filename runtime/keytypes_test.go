@@ -100,7 +100,8 @@ func TestSetKeyFieldOfTypes(t *testing.T) {
 // The first failure is kept.
 func TestKeyFields(t *testing.T) {
 	var f KeyFields
-	if f.UUIDBytes("a", make([]byte, 16)); f.Err() != nil {
+	f.UUIDBytes("a", make([]byte, 16))
+	if f.Err() != nil {
 		t.Error(f.Err())
 	}
 	f.UUIDBytes("b", nil)
@@ -117,7 +118,8 @@ func TestKeyFields(t *testing.T) {
 		"before the second":                  func(f *KeyFields) { f.Time("x", &timestamppb.Timestamp{Nanos: -1}) },
 	} {
 		var f KeyFields
-		if read(&f); !errors.As(f.Err(), &rej) || rej.Code != KeySegment || rej.Field != "x" {
+		read(&f)
+		if !errors.As(f.Err(), &rej) || rej.Code != KeySegment || rej.Field != "x" {
 			t.Errorf("%s: %v", name, f.Err())
 		}
 	}

@@ -65,7 +65,8 @@ type patternQuery struct {
 
 func (v *view) match(ctx context.Context, name string, key IndexKey, m MatchKey, opts []ReadOption) *query {
 	q := &query{view: v, ctx: ctx, index: name, patterns: &patternQuery{key.tokens, index.Query(m)}, err: cmp.Or(ctx.Err(), key.err)}
-	if q.apply(opts); q.reverse {
+	q.apply(opts)
+	if q.reverse {
 		q.err = fmt.Errorf("read index %s of table %s: a match cannot be reversed", name, v.t.Name)
 	}
 	return q

@@ -73,7 +73,8 @@ func someRule(r *rand.Rand, id uint32) *matchedv1.Rule {
 	for range r.IntN(4) {
 		rule.Hosts = append(rule.Hosts, []string{someHost(r), "*." + someHost(r), "*." + someHost(r), "*", "not valid"}[r.IntN(5)])
 	}
-	if addr := someAddr(r); r.IntN(5) > 0 {
+	addr := someAddr(r)
+	if r.IntN(5) > 0 {
 		rule.Clients = new(netip.PrefixFrom(addr, min(r.IntN(addr.BitLen()*5/4), addr.BitLen())).Masked().String())
 	}
 	return rule

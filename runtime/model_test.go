@@ -47,7 +47,8 @@ func replay(updates []kv.Update) model {
 func (k *modelKey) put(u kv.Update) {
 	k.newest = u
 	rej := judge(u)
-	switch k.refused = rej; {
+	k.refused = rej
+	switch {
 	case rej == nil:
 		k.accepted = &u
 	case rej.Table == "Dropped":
@@ -127,7 +128,8 @@ func checkTable[K fold.Key, V proto.Message](ctx context.Context, m model, name 
 		if err != nil {
 			return err
 		}
-		if listed++; !sameRow(row, want[row.Key]) {
+		listed++
+		if !sameRow(row, want[row.Key]) {
 			return fail("lists %+v, want %+v", row, want[row.Key])
 		}
 	}
@@ -153,7 +155,8 @@ func checkTable[K fold.Key, V proto.Message](ctx context.Context, m model, name 
 		if err != nil {
 			return err
 		}
-		if rejected++; m[rej.Key] == nil || !sameRejection(m[rej.Key].refused, rej) {
+		rejected++
+		if m[rej.Key] == nil || !sameRejection(m[rej.Key].refused, rej) {
 			return fail("rejected %v, want %+v", rej, m[rej.Key])
 		}
 	}

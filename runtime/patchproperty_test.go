@@ -47,7 +47,8 @@ func (g *foreignJSON) container(brackets string, n int, child func(i int) (remov
 	g.WriteByte(brackets[0])
 	end = g.Len()
 	for i := range n {
-		if g.space(); i > 0 {
+		g.space()
+		if i > 0 {
 			g.WriteByte(',')
 			g.space()
 		}
@@ -217,7 +218,8 @@ func checkOneChange[K fold.Key, V richRow](t *testing.T, d *fold.Desc[K, V], k K
 		var read, returned V
 		_, err := w.Mutate(t.Context(), k, func(v V, _ bool) (V, error) {
 			// A copy does not show which of two equal elements was removed.
-			if read = proto.CloneOf(v); i%2 == 0 && change.kind != "remove" {
+			read = proto.CloneOf(v)
+			if i%2 == 0 && change.kind != "remove" {
 				v = proto.CloneOf(v)
 			}
 			change.apply(v.GetRich())

@@ -102,7 +102,8 @@ func ProjectedUnorderedTable[K Key, V proto.Message](b *ProjectionBuilder, d *De
 }
 
 func (b *ProjectionBuilder) add(d *desc) (v *view) {
-	if b.descs = append(b.descs, d); b.err == nil {
+	b.descs = append(b.descs, d)
+	if b.err == nil {
 		v, b.err = b.b.register(d, optionsOf(b.o.Tables, d))
 	}
 	return v
@@ -265,7 +266,8 @@ func (b *ProjectionBuilder) projectAside(ctx context.Context, outer *Fold, s sto
 			cfg = b.followerConfig(f, from, make(applyLock, 1), &f.sink.stats)
 		}
 		cfg.Abandon = ctx // outer waits only briefly before it closes the store
-		if f.begin(cfg); rebuilds {
+		f.begin(cfg)
+		if rebuilds {
 			outer.rebuildTimers.Store(f.sink.timers)
 			outer.rebuilding.Store(f.follower)
 			defer outer.rebuildTimers.Store(nil)

@@ -53,7 +53,8 @@ func (q *query) narrow(k anyKey, kind boundKind, upper bool) {
 		return
 	}
 	var edge []byte
-	if edge, q.err = q.t.dataKey(make([]byte, 0, 64), k); upper == (kind == boundIncl) {
+	edge, q.err = q.t.dataKey(make([]byte, 0, 64), k)
+	if upper == (kind == boundIncl) {
 		edge = append(edge, 0) // the first key after k
 	}
 	switch {
@@ -67,7 +68,8 @@ func (q *query) narrow(k anyKey, kind boundKind, upper bool) {
 // nearest returns the first row of a prefix in one direction, starting at k if that is not nil.
 func (v *view) nearest(ctx context.Context, p rawPrefix, k anyKey, reverse bool) (*reader, error) {
 	q := v.list(ctx, p, nil)
-	if q.reverse = reverse; k != nil {
+	q.reverse = reverse
+	if k != nil {
 		q.narrow(k, boundIncl, reverse)
 	}
 	r, found := v.reader(), false
@@ -117,7 +119,8 @@ func (q *query) each(yield func(*reader, error) bool) {
 // scan calls f at each store key within the bounds, with the snapshot that it iterates over.
 func (q *query) scan(f func(store.Getter, store.Iterator) (more bool, err error)) error {
 	o := q.bounds
-	if o.Reverse = q.reverse; bytes.Compare(o.Lower, o.Upper) >= 0 {
+	o.Reverse = q.reverse
+	if bytes.Compare(o.Lower, o.Upper) >= 0 {
 		return q.err
 	}
 	return q.inSnapshot(func(g store.Getter) error {

@@ -229,7 +229,8 @@ func (h *hookMirror) load(_ context.Context, rows iter.Seq2[ft.RouteRow, error])
 
 func (h *hookMirror) apply(_ context.Context, events []ft.RouteEvent) error {
 	fails := h.failures < 3 && h.rng.IntN(12) == 0
-	if h.failures++; fails && h.rng.IntN(2) == 0 {
+	h.failures++
+	if fails && h.rng.IntN(2) == 0 {
 		return errHook
 	}
 	for i := range events {

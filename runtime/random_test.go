@@ -70,7 +70,8 @@ func newWorld(t *testing.T, seed uint64, dir string) *world {
 	shapes := []fold.BatchOptions{{}, {Window: 10 * time.Millisecond, Max: 3}, {Max: 1, BulkMax: 1}, {Max: 2, BulkMax: 5, Queue: 1}}
 	for i := range 3 {
 		n := &node{w: w, name: fmt.Sprint(i), batch: shapes[(i+int(seed))%len(shapes)], rng: rand.New(rand.NewPCG(seed, uint64(10+i)))}
-		if n.disk = (&fileDisk{dir: filepath.Join(dir, n.name)}); i == 1 {
+		n.disk = (&fileDisk{dir: filepath.Join(dir, n.name)})
+		if i == 1 {
 			n.disk = &memDisk{fs: vfs.NewCrashableMem()}
 		}
 		w.folds = append(w.folds, n)
@@ -85,7 +86,8 @@ func (w *world) note(format string, args ...any) {
 func (w *world) run() (err error) {
 	defer func() {
 		for _, n := range w.folds {
-			if closeErr := n.stop(); err == nil {
+			closeErr := n.stop()
+			if err == nil {
 				err = closeErr
 			}
 		}

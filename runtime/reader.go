@@ -138,7 +138,8 @@ func (r *reader) load(g store.Getter) (found bool, err error) {
 		}
 		return r.setRow(&rec)
 	}
-	if found, err = r.read(g, store.SpaceData, record); !rejected {
+	found, err = r.read(g, store.SpaceData, record)
+	if !rejected {
 		return found, err
 	}
 	if live, ok := g.(store.Store); ok { // the three reads must see the same state

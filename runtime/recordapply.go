@@ -60,12 +60,16 @@ func (a *recordApplier) run(u *kv.Update) (_ *Rejection, final bool, err error) 
 	unknown, err := a.codec.DecodeKnown(u.Value, a.value)
 	if err != nil {
 		err = &rejectedRecord{Rejection{Code: ValueDecode, Err: err}}
-	} else if err = a.apply(u, a.value); a.tx.rows.Err() != nil {
-		return nil, false, a.tx.rows.Err()
-	} else if err == nil && a.tx.refused != nil {
-		return nil, true, a.tx.refused
-	} else if err == nil {
-		return a.notUnderstood(u, unknown), false, nil
+	} else {
+		err = a.apply(u, a.value)
+		switch {
+		case a.tx.rows.Err() != nil:
+			return nil, false, a.tx.rows.Err()
+		case err == nil && a.tx.refused != nil:
+			return nil, true, a.tx.refused
+		case err == nil:
+			return a.notUnderstood(u, unknown), false, nil
+		}
 	}
 	rejected, ok := errors.AsType[*rejectedRecord](err)
 	if !ok {

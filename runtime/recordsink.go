@@ -135,7 +135,8 @@ func (k *recordSink) applySome(ctx context.Context, batches []*follower.Batch) (
 		if p := recover(); p != nil {
 			err = &ApplyError{Stream: k.stream, SeqNum: committed + k.applied, Panicked: true, Err: k.scrub(fmt.Errorf("panic: %v\n%s", p, debug.Stack()))}
 		}
-		if k.tx.open = false; err != nil {
+		k.tx.open = false
+		if err != nil {
 			k.tx.rows.Rollback()
 		}
 	}()

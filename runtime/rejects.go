@@ -46,7 +46,8 @@ func (r *rejectedKeys) load(ctx context.Context, g store.Getter, tableOf func(st
 
 // add counts a change of the commit in progress. t is nil for a key of no table.
 func (r *rejectedKeys) add(t *table, n int64) {
-	if r.delta += n; t != nil {
+	r.delta += n
+	if t != nil {
 		r.deltas[t] += n
 	}
 }
@@ -109,7 +110,8 @@ func newestUpdates(batches []*follower.Batch) iter.Seq2[string, *rejectedUpdate]
 					x, rejected = &rejected[last], rejected[:last]
 				}
 				if u := &b.Updates[i]; u.Op != OpAgedOut && !seen[u.Key] {
-					if seen[u.Key] = true; !yield(u.Key, x) {
+					seen[u.Key] = true
+					if !yield(u.Key, x) {
 						return
 					}
 				}

@@ -45,7 +45,8 @@ func (f *Fold) Replay(ctx context.Context) (*ReplayReport, error) {
 	defer cancel()
 	r := &ReplayReport{Stream: f.bucket, Version: f.rebuilder.Version, Cursor: snap.Cursor().Revision()}
 	differs := func(key string) {
-		if r.Differences++; len(r.Keys) < MaxReplayKeys {
+		r.Differences++
+		if len(r.Keys) < MaxReplayKeys {
 			r.Keys = append(r.Keys, key)
 		}
 	}

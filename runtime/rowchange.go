@@ -39,7 +39,8 @@ type eventLink struct {
 func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batch, rejected []string, hydrated bool) ([]store.Op, error) {
 	keepOld := t.feed.wantsOld()
 	all := keepOld || t.count.counting || t.entries != nil || t.records()
-	if t.count.delta = 0; !all && len(rejected) == 0 {
+	t.count.delta = 0
+	if !all && len(rejected) == 0 {
 		return ops, nil
 	}
 	defer s.reset()

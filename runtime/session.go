@@ -344,7 +344,8 @@ func (w *writer) owned(c *codec, m, given proto.Message) (proto.Message, error) 
 		return nil, fmt.Errorf("write %s: %w", c.Name, err)
 	}
 	own := m.ProtoReflect()
-	if from := own; m != given {
+	from := own
+	if m != given {
 		own = from.New()
 		for fd, v := range from.Range {
 			own.Set(fd, v)

@@ -196,10 +196,12 @@ func (s *sinkStats) countEvents(b *follower.Batch, t *table) {
 			continue
 		}
 		u := &b.Updates[events[i].at]
-		if rev := u.Version.Seq(); u.Rejected {
+		rev := u.Version.Seq()
+		if u.Rejected {
 			stats.updates-- // counted with the rejections
 		} else if rev == 0 || rev > s.listedTo {
-			if removed++; first == nil {
+			removed++
+			if first == nil {
 				first = u
 			}
 		}

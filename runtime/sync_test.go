@@ -69,7 +69,8 @@ func TestSyncSharesOnlyLaterRoundTrips(t *testing.T) {
 				}
 			})
 		}
-		if wg.Wait(); log.calls.Load() != 2 {
+		wg.Wait()
+		if log.calls.Load() != 2 {
 			t.Errorf("%d round trips", log.calls.Load())
 		}
 	})
@@ -199,7 +200,8 @@ func TestSyncIsLinearizableUnderADeposedLeader(t *testing.T) {
 			op := porcupine.Operation{Call: h.now(), Input: n}
 			try, cancel := context.WithTimeout(ctx, 3*time.Second)
 			_, err := ft.NewRouteWriter(buckets[through]).Put(try, route("t", "n", fmt.Sprint(n)))
-			if cancel(); err != nil {
+			cancel()
+			if err != nil {
 				op.Return, times = 1<<62, times+1 // it may take effect at any time
 			} else {
 				op.Return = h.now()
@@ -224,7 +226,8 @@ func TestSyncIsLinearizableUnderADeposedLeader(t *testing.T) {
 		}
 	}
 	stop()
-	if wg.Wait(); ctx.Err() != nil || !h.linearizable() {
+	wg.Wait()
+	if ctx.Err() != nil || !h.linearizable() {
 		t.Errorf("%d operations with %d writes are not linearizable, or a fold did not recover: %v", len(h.ops), n, ctx.Err())
 	}
 }

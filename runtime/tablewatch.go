@@ -155,7 +155,8 @@ func (w *tableWatch) yieldFeed(ctx context.Context, sub *subscription, after uin
 				return
 			}
 			ev = newRawEvent(&it.u, it.u.Op, k, m)
-			if ev.hydrating = it.hydrating; it.old != nil {
+			ev.hydrating = it.hydrating
+			if it.old != nil {
 				ev.old = it.old
 			}
 			if !yield(&ev, nil) {

@@ -75,7 +75,8 @@ func TestValidateOnWrite(t *testing.T) {
 		}
 		err := write(bad(13))
 		var p *fold.PanicError
-		if wantRejected(t, name, err, fold.Validation); !errors.As(err, &p) || p.Value != "thirteen" || !strings.Contains(string(p.Stack), "Validate") {
+		wantRejected(t, name, err, fold.Validation)
+		if !errors.As(err, &p) || p.Value != "thirteen" || !strings.Contains(string(p.Stack), "Validate") {
 			t.Errorf("%s of a value at which the validator panics: %v", name, err)
 		}
 	}

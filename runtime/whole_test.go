@@ -93,7 +93,8 @@ func audited(t *testing.T, bucket fold.Bucket, scoped bool) (tb *tables, commits
 		for row := range tb.routes.List(context.Background(), ft.RouteAll()) {
 			sum += amount(row.Value)
 		}
-		if commits.Add(1); sum != 0 {
+		commits.Add(1)
+		if sum != 0 {
 			t.Errorf("a read saw the sum %d at %v", sum, tb.f.Cursor())
 		}
 	}}
@@ -125,7 +126,8 @@ func TestBatchesShowWhole(t *testing.T) {
 				b := bank{bucket: log, r: r}
 				for i := range 100 {
 					rev, err := b.transfer(ctx)
-					if time.Sleep(time.Duration(r.IntN(10)) * time.Millisecond); err == nil && i%10 == 9 {
+					time.Sleep(time.Duration(r.IntN(10)) * time.Millisecond)
+					if err == nil && i%10 == 9 {
 						err = tb.f.WaitApplied(ctx, rev)
 					}
 					if err != nil {

@@ -115,7 +115,8 @@ func (w *writer) putOp(kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, 
 		return nil, op, err
 	}
 	op, err = w.encode(c, own, m, c.EncodeWhole)
-	if op.Kind = kind; err == nil && kind == kv.BatchUpdate {
+	op.Kind = kind
+	if err == nil && kind == kv.BatchUpdate {
 		op.At, err = w.expect(own, at, seq)
 	}
 	return own, op, err
@@ -192,7 +193,8 @@ func (w *writer) store(ctx context.Context, op kv.BatchOp) (version kv.Version, 
 		return w.fence.delete(ctx, w.bucket, op.Key, kv.DeleteOptions{At: op.At, Purge: op.Purge})
 	}
 	err = w.fence.write(ctx, w.bucket, func(ctx context.Context, fence uint64) (err error) {
-		switch op.Put.Fence = fence; op.Kind {
+		op.Put.Fence = fence
+		switch op.Kind {
 		case kv.BatchCreate:
 			version, err = w.bucket.Create(ctx, op.Key, op.Value, op.Put)
 		case kv.BatchUpdate:
@@ -330,7 +332,8 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 	if op, err = w.encode(c, own, m, encode); err == nil && own != k {
 		err = fmt.Errorf("mutate %s: the new value belongs to key %q, not to %q", w.name(), op.Key, key)
 	}
-	if op.Kind = kv.BatchCreate; exists {
+	op.Kind = kv.BatchCreate
+	if exists {
 		op.Kind, op.At = kv.BatchUpdate, entry.Version
 	}
 	return op, err

@@ -46,7 +46,8 @@ func TestABriefReadIsTheSameRead(t *testing.T) {
 				if err != nil {
 					t.Fatalf("%v: %v", q, err)
 				}
-				if left += n; !slices.EqualFunc(got, plain, same) {
+				left += n
+				if !slices.EqualFunc(got, plain, same) {
 					t.Fatalf("%v: %d records, not the %d that it is without brief", q, len(got), len(plain))
 				}
 				for i, rec := range got {

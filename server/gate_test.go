@@ -123,7 +123,8 @@ func (r *running) events(ctx context.Context, query, lastID string) func(prefix 
 	return func(prefix string) (text string) {
 		r.t.Helper()
 		for lines.Scan() {
-			if text += lines.Text() + "\n"; strings.HasPrefix(lines.Text(), prefix) {
+			text += lines.Text() + "\n"
+			if strings.HasPrefix(lines.Text(), prefix) {
 				return text
 			}
 		}

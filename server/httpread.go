@@ -89,7 +89,8 @@ func parseRead(q *http.Request) (r readQuery, err error) {
 	bytes, _ := number("bytes")
 	seconds, _ := number("wait")
 	previous, _ := number("previous_timestamp")
-	if r.start.Previous = int64(previous); err == nil && previous > 0 && r.start.Kind != node.FromSeq {
+	r.start.Previous = int64(previous)
+	if err == nil && previous > 0 && r.start.Kind != node.FromSeq {
 		err = fmt.Errorf("%w: previous_timestamp needs seq_num", nova.ErrInvalid)
 	}
 	if err == nil && starts > 1 {

@@ -69,7 +69,8 @@ func checkExample(ctx context.Context, x *pair, a *adoption, info kv.LogInfo) er
 	}).Changed()
 	if !changed && a.Outcome != adoptNotNeeded { // the log may have grown past its lost tail
 		w, err := x.bucket.Open(ctx, kv.OpenRequest{Scope: x.scope, After: cursor, Known: known})
-		if changed = errors.Is(err, kv.ErrLogRewound); err == nil {
+		changed = errors.Is(err, kv.ErrLogRewound)
+		if err == nil {
 			_ = w.Close(ctx) // the server removes it otherwise
 		}
 	}

@@ -98,7 +98,8 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 		if err := permit.Write(path); err != nil {
 			return err
 		}
-		if a.Outcome = adoptPermitted; running != nil && running.Resumable {
+		a.Outcome = adoptPermitted
+		if running != nil && running.Resumable {
 			if err := awaitAdoption(ctx, path, permit, prog); err != nil {
 				return err
 			}

@@ -150,7 +150,8 @@ func groupCells(c cause, nodes []fleet.Node, newest uint64) []string {
 	var counts []uint64
 	lag := uint64(0)
 	for _, n := range nodes {
-		if lag = max(lag, newest-min(n.Applied, newest)); n.Rows != nil {
+		lag = max(lag, newest-min(n.Applied, newest))
+		if n.Rows != nil {
 			counts = append(counts, *n.Rows)
 		}
 	}
@@ -165,7 +166,8 @@ func groupCells(c cause, nodes []fleet.Node, newest uint64) []string {
 		cells[3] = fmt.Sprint(lag)
 	}
 	versions := versionsOf(nodes, false)
-	if cells[4] = cmp.Or(cli.Cell(versions[0]), "-"); len(versions) > 1 {
+	cells[4] = cmp.Or(cli.Cell(versions[0]), "-")
+	if len(versions) > 1 {
 		cells[4] = "mixed"
 	} else if over := ansi.StringWidth(cells[4]) - 10; over > 0 {
 		cells[4] = ansi.TruncateLeft(cells[4], over+1, "…") // a pseudo-version ends with its commit
@@ -288,7 +290,8 @@ func (m *fleetModel) Init() tea.Cmd { return m.next }
 func (m *fleetModel) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	switch msg := msg.(type) {
 	case fleetFrame:
-		if m.frame.err = msg.err; msg.err == nil {
+		m.frame.err = msg.err
+		if msg.err == nil {
 			m.frame = msg
 		}
 		return m, m.next

@@ -142,7 +142,8 @@ func (p *program) readSample(ctx context.Context, f *inferFlags, args []string, 
 		converted := 0
 		err := p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 			return sampleFile(ctx, args[0], prog, func(e infer.Entry) {
-				if sample.Add(e); e.Converted {
+				sample.Add(e)
+				if e.Converted {
 					converted++
 				}
 			})

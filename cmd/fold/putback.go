@@ -70,7 +70,8 @@ With --rejected, instead replace each value that the fold rejected with the last
 		})
 	c.Args = cli.Args(1, 2, "fold "+use)
 	c.Flags().Func("deleted-since", "only keys deleted since this `time`: a duration such as 30m, or RFC 3339", func(text string) error {
-		if f.deletedSince = text; text == "" { // probably an unset shell variable
+		f.deletedSince = text
+		if text == "" { // probably an unset shell variable
 			return errors.New("it is empty; leave it out to put back all missing keys")
 		}
 		return nil
@@ -107,7 +108,8 @@ func (f *putBackFlags) parse(args []string) (err error) {
 
 // choose returns the value to write for a row. If that is nil, present reports whether the bucket needs none.
 func (f *putBackFlags) choose(row *foldhttp.Row, last lastMessage) (value *foldhttp.Row, present bool) {
-	if value = row; row.Rejected {
+	value = row
+	if row.Rejected {
 		value = row.Accepted
 	}
 	switch {
@@ -151,7 +153,8 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 			}
 		default:
 			r.Examples.add(row.Key)
-			if r.Selected++; listed[row.Key].op.Removes() {
+			r.Selected++
+			if listed[row.Key].op.Removes() {
 				r.Deleted++
 			}
 		}

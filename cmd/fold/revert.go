@@ -123,7 +123,8 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix strin
 			return err
 		}
 		err = plan.Write(ctx, x.bucket, fenced, func(n int) { x.prog.step(fmt.Sprintf("%d of %d rows written", n, total)) })
-		if r = base.with(plan, true); err != nil {
+		r = base.with(plan, true)
+		if err != nil {
 			again := fmt.Sprintf("--to %s --until %s", &f.to, f.end(r.Cursor))
 			if plan.RestoresPurged() { // they count as removed after the cursor
 				again = "--to " + f.to.String()
@@ -194,7 +195,8 @@ func (f *revertFlags) difference(plan *journal.Plan, tables codecs, limit int) s
 		if n++; n > limit {
 			continue
 		}
-		if fmt.Fprintln(&b, cli.Quote(s.Key)); !f.values.keys {
+		fmt.Fprintln(&b, cli.Quote(s.Key))
+		if !f.values.keys {
 			_, now := f.values.journaled(s.Key, &s.Now, tables)
 			_, then := f.values.journaled(s.Key, &s.Then, tables)
 			fmt.Fprintf(&b, "  now:  %s\n  then: %s\n", now, then)

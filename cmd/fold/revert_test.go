@@ -176,7 +176,8 @@ func TestServersRevert500Routes(t *testing.T) {
 		f, table, path := w.journaling(t, storePebble, t.TempDir())
 		before := time.Now()
 		for i := range routes { // every fifth is deleted
-			if w.route(t, fmt.Sprint("new", i/50), "bad"); i%5 == 0 {
+			w.route(t, fmt.Sprint("new", i/50), "bad")
+			if i%5 == 0 {
 				w.remove(t, "route.t."+domain(i))
 			} else {
 				w.route(t, domain(i), "bad")

@@ -148,7 +148,8 @@ func (c codecs) find(key string) (first *rowcodec.Table) {
 	for _, tables := range [][]*rowcodec.Table{c.own, c.others} {
 		for _, t := range tables {
 			if t.Schema.Matches(key) {
-				if first = cmp.Or(first, t); t.Schema.Accepts(key) {
+				first = cmp.Or(first, t)
+				if t.Schema.Accepts(key) {
 					return t
 				}
 			}

@@ -147,7 +147,8 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 		}
 		return err
 	}
-	if t.Kind, t.code = targetStore, cli.ExitFailed; !openStopped {
+	t.Kind, t.code = targetStore, cli.ExitFailed
+	if !openStopped {
 		return nil
 	}
 	t.Store, err = summarize(overlap.Find(ctx, dir))

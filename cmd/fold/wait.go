@@ -109,7 +109,8 @@ func (p *program) wait(ctx context.Context, f *waitFlags, fl *fleet.Fleet, rev u
 	if err != nil {
 		result.Error = err.Error()
 	}
-	if p.Print(result, result.print); err != nil {
+	p.Print(result, result.print)
+	if err != nil {
 		return p.reported(err, code)
 	}
 	return nil

@@ -36,7 +36,8 @@ func TestDeployments(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					if _ = a.Body.Close(); a.StatusCode/100 == 4 {
+					_ = a.Body.Close()
+					if a.StatusCode/100 == 4 {
 						t.Fatalf("%+v: %s", p, a.Status)
 					}
 					return a.StatusCode == http.StatusOK

@@ -114,7 +114,8 @@ func (r *recordReader) cleanLine() ([]byte, error) {
 		if r.format != formatText { // a CR can be part of a text
 			text = textin.WithLF(text)
 		}
-		if r.r = bufio.NewReaderSize(text, 64<<10); encoding != "" && r.format == formatText {
+		r.r = bufio.NewReaderSize(text, 64<<10)
+		if encoding != "" && r.format == formatText {
 			r.warn.once("line", 1, encoding+" with a byte order mark is stored as plain UTF-8; --format raw keeps every byte")
 		}
 	}

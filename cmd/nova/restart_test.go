@@ -42,7 +42,8 @@ func TestServeOutlivesAWriteError(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if appending.wait(t); appending.code != cli.ExitOK {
+	appending.wait(t)
+	if appending.code != cli.ExitOK {
 		t.Fatalf("append: %s\nserver: %s", &appending.err, &w.served.err)
 	}
 	if got := w.ok(t, "", "read", addr); got != lines {

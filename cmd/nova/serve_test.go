@@ -90,7 +90,8 @@ func TestServePrintsItsDurability(t *testing.T) {
 		if rejected.Durability.Text == "" {
 			t.Errorf("%v: no text", c.args)
 		}
-		if rejected.Durability.Text = ""; rejected.Durability != c.want {
+		rejected.Durability.Text = ""
+		if rejected.Durability != c.want {
 			t.Errorf("%v: %+v, not %+v", c.args, rejected.Durability, c.want)
 		}
 		if code := r.end(t); code != cli.ExitOK {
@@ -132,7 +133,8 @@ func TestServeOnACluster(t *testing.T) {
 	if got := wb.ok(t, "", "read", addr); got != "0\n1\n2\n" {
 		t.Errorf("%q", got)
 	}
-	if b.end(t); strings.Contains(a.err.String()+b.err.String()+a.out.String()+b.out.String(), "geheim") {
+	b.end(t)
+	if strings.Contains(a.err.String()+b.err.String()+a.out.String()+b.out.String(), "geheim") {
 		t.Error("the password is shown")
 	}
 }

@@ -142,7 +142,8 @@ func TestBehindAnHTTP1Proxy(t *testing.T) {
 			web := httptest.NewUnstartedServer(proxy)
 			defer web.Close()
 			flags := []string{"nova://demo/" + front}
-			if web.EnableHTTP2 = front == "h2"; front == "plain" {
+			web.EnableHTTP2 = front == "h2"
+			if front == "plain" {
 				web.Start()
 			} else {
 				web.StartTLS()

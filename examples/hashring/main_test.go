@@ -205,7 +205,8 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 			if before[i] == after[i] {
 				continue
 			}
-			if count++; before[i] != from && after[i] != to {
+			count++
+			if before[i] != from && after[i] != to {
 				t.Fatalf("a request moved from %q to %q", before[i], after[i])
 			}
 		}

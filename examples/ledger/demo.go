@@ -144,7 +144,8 @@ func (d *demo) send(ctx context.Context, p *process, t *ledgerv1.Transfer) error
 	if err := retry(ctx, func(ctx context.Context) error {
 		attempts++
 		err := p.call(ctx, http.MethodPost, "/transfers", t, nil)
-		if made = err == nil; errors.Is(err, errDeclined) {
+		made = err == nil
+		if errors.Is(err, errDeclined) {
 			return nil
 		}
 		return err
@@ -153,7 +154,8 @@ func (d *demo) send(ctx context.Context, p *process, t *ledgerv1.Transfer) error
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.answers[t.Id] = made; made {
+	d.answers[t.Id] = made
+	if made {
 		d.Made++
 		p.Made.Add(1)
 	} else {

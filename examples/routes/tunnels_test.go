@@ -56,7 +56,8 @@ func startProcess(t *testing.T, socket *os.File, args ...string) process {
 	})
 	p := process{c, func() { kill(); _ = c.End(t) }}
 	t.Cleanup(func() {
-		if p.kill(); t.Failed() {
+		p.kill()
+		if t.Failed() {
 			t.Logf("%q:\n%s%s", args, &c.Stdout, &c.Stderr)
 		}
 	})

@@ -161,7 +161,8 @@ func TestEqualStatesBehaveAlike(t *testing.T) {
 func TestStateHasAllFields(t *testing.T) {
 	n := 0
 	for f := range reflect.TypeFor[machine.M]().Fields() {
-		if n++; f.Type.Kind() == reflect.Struct && !token.IsExported(f.Type.Name()) { // a group of fields
+		n++
+		if f.Type.Kind() == reflect.Struct && !token.IsExported(f.Type.Name()) { // a group of fields
 			n += f.Type.NumField() - 1
 		}
 	}

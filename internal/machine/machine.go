@@ -279,7 +279,8 @@ func (m *M) timer(t Timer, out []Effect) []Effect {
 			out = m.begin(out)
 		}
 	case TimerWindow:
-		if m.queue.window = windowUnset; len(m.queue.batches) > 0 {
+		m.queue.window = windowUnset
+		if len(m.queue.batches) > 0 {
 			m.queue.window = windowOver
 		}
 	case TimerAudit:

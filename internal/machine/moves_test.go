@@ -271,7 +271,8 @@ func (w *world) run() {
 			return
 		}
 		news, answers := w.moves()
-		if all := append(news, answers...); len(answers) == 0 || w.rarely(4, "news") {
+		all := append(news, answers...)
+		if len(answers) == 0 || w.rarely(4, "news") {
 			all[rapid.IntRange(0, len(news)-1).Draw(w.t, "news")]()
 		} else {
 			answers[rapid.IntRange(0, len(answers)-1).Draw(w.t, "answer")]()

@@ -171,7 +171,8 @@ func installed(nc *nats.Conn, h nats.ErrHandler) *listener {
 		return nil
 	}
 	var q lookup
-	if h(nc, nil, &q); q.found.nc != nc { // the options were copied from another connection
+	h(nc, nil, &q)
+	if q.found.nc != nc { // the options were copied from another connection
 		return nil
 	}
 	return q.found

@@ -177,7 +177,8 @@ func (w *opWriter) add(ctx context.Context, key, value []byte, exists bool) erro
 
 func (w *opWriter) flush(ctx context.Context) error {
 	ops := w.ops
-	if w.ops, w.size = nil, 0; len(ops) == 0 {
+	w.ops, w.size = nil, 0
+	if len(ops) == 0 {
 		return nil
 	}
 	return w.commit(ctx, ops)
@@ -207,7 +208,8 @@ func diff(ctx context.Context, have, want store.Getter, space store.Space, f fun
 		if more && bytes.Equal(old.Key(), key) {
 			was, err := old.Value()
 			same := bytes.Equal(was, value)
-			if more = old.Next(); err != nil || same {
+			more = old.Next()
+			if err != nil || same {
 				return err
 			}
 		}

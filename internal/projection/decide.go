@@ -227,7 +227,8 @@ func (c *call) update(view *overlay, own bool, late <-chan time.Time) bool {
 			return true
 		}
 		c.setView(view)
-		if c.reads = (&readSet{Snapshot: view}); own {
+		c.reads = (&readSet{Snapshot: view})
+		if own {
 			c.bodies, c.err = c.f(c.reads)
 			return true
 		}

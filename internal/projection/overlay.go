@@ -127,7 +127,8 @@ func (m *merged) Next() bool {
 			return m.more
 		}
 		m.passed++
-		if m.current, m.ahead = op, order != 0; !op.Delete {
+		m.current, m.ahead = op, order != 0
+		if !op.Delete {
 			return true
 		}
 	}

@@ -179,7 +179,8 @@ func (r *Rebuilder) Repair(ctx context.Context, q repair.Request, report *repair
 	} else {
 		out, err = r.rebuild(ctx, q, report)
 	}
-	if report.Ended = time.Now(); err != nil {
+	report.Ended = time.Now()
+	if err != nil {
 		report.Error = err.Error()
 	}
 	return out, err
@@ -249,7 +250,8 @@ func (r *Rebuilder) build(ctx context.Context, q repair.Request, report *repair.
 	if err := a.commitOuter(ctx, []store.Op{{Key: store.MetaKey(metaTakeover), Value: []byte{1}}}); err != nil {
 		return err
 	}
-	if r.served.serve(a); logChanged(changed) {
+	r.served.serve(a)
+	if logChanged(changed) {
 		r.newHistory(changed)
 	}
 	return nil
@@ -272,7 +274,8 @@ func (r *Rebuilder) moveIntoPlace(ctx context.Context, report *repair.Report) (o
 		return out, err
 	}
 	version, _, err := VersionOf(a)
-	if out.Cursor = a.Cursor(); err == nil {
+	out.Cursor = a.Cursor()
+	if err == nil {
 		out.Known, err = store.LogOf(a)
 	}
 	var lacking []string

@@ -181,7 +181,8 @@ func (r *Rows) order(x *row) {
 		return
 	}
 	key, _ := r.cache.data(x)
-	if key = store.AppendKey(nil, store.SpaceData, rowcodec.AsString(key)); x.exists && x.revision > 0 {
+	key = store.AppendKey(nil, store.SpaceData, rowcodec.AsString(key))
+	if x.exists && x.revision > 0 {
 		r.ordered.Insert(string(key))
 	} else {
 		r.ordered.Delete(string(key))
@@ -191,7 +192,8 @@ func (r *Rows) order(x *row) {
 // Rollback undoes the writes since Begin.
 func (r *Rows) Rollback() {
 	for _, u := range r.undo {
-		if u.row.state = u.state; u.state.revision == 0 {
+		u.row.state = u.state
+		if u.state.revision == 0 {
 			r.written = r.written[:len(r.written)-1]
 		}
 		key, _ := r.cache.data(u.row)
@@ -260,7 +262,8 @@ func (r *Rows) AppendUpdates(updates []kv.Update) []kv.Update {
 		}
 		updates, slab = append(updates, u), slab[n:]
 	}
-	if r.written, r.ordered = r.written[:0], nil; r.cache.bytes > r.limit {
+	r.written, r.ordered = r.written[:0], nil
+	if r.cache.bytes > r.limit {
 		r.Reset()
 	}
 	return updates

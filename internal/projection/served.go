@@ -90,8 +90,10 @@ func (s *Served) Cursor() kv.Cursor {
 
 // Count returns the result of kept, which counts the usual rows. If those were being replaced meanwhile, it scans.
 func (s *Served) Count(kept func() (uint64, error), scan func(store.Getter) (uint64, error)) (uint64, error) {
-	if before := s.switches.Load(); !s.TakingOver() {
-		if n, err := kept(); s.switches.Load() == before {
+	before := s.switches.Load()
+	if !s.TakingOver() {
+		n, err := kept()
+		if s.switches.Load() == before {
 			return n, err
 		}
 	}

@@ -234,7 +234,8 @@ func (in *importer) fill(fill func(into *os.Root) error) error {
 	defer into.Close()
 	in.syncs = newFileSyncer(in.stage)
 	err = fill(into)
-	if failed := in.syncs.end(); err == nil {
+	failed := in.syncs.end()
+	if err == nil {
 		err = failed
 	}
 	if err != nil || !in.whole {

@@ -147,7 +147,8 @@ func (m *Manifest) setFiles(files []wireFile) error {
 // setScope reads "All", {"Prefix": "a."} and {"Prefixes": ["a.", "b."]}, and in schema 2 slipstream's list of prefixes, in
 // which "" is the whole bucket. Null is none.
 func (m *Manifest) setScope(scope any) (err error) {
-	if m.HasScope = scope != nil; scope == nil || scope == scopeAll {
+	m.HasScope = scope != nil
+	if scope == nil || scope == scopeAll {
 		return nil
 	}
 	list, ok := scope.([]any)

@@ -164,7 +164,8 @@ func (f *Fleet) Forget(ctx context.Context, names ...string) error {
 			if e.Name != name {
 				continue
 			}
-			if known = true; !slices.ContainsFunc(nodes, func(n Node) bool { return n.instance == e.Instance && !n.Missing }) {
+			known = true
+			if !slices.ContainsFunc(nodes, func(n Node) bool { return n.instance == e.Instance && !n.Missing }) {
 				gone = append(gone, e)
 			}
 		}
@@ -219,7 +220,8 @@ func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selecto
 	r := &round{where: where, all: map[string]*Node{}, end: now.Add(max(minRound, roundShare*time.Duration(len(entries))))}
 	for _, e := range entries {
 		n := e.node()
-		if n.Missing = true; e.Instance == "" {
+		n.Missing = true
+		if e.Instance == "" {
 			n.Problems = []string{"invalid roster entry"}
 		}
 		r.set(cmp.Or(e.Instance, "="+e.key), n)
@@ -240,7 +242,8 @@ func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selecto
 		if r.all[a.Instance] == nil && a.Home.elsewhere(f.domain, info.Created) {
 			continue
 		}
-		if n := a.Node; !a.Failed {
+		n := a.Node
+		if !a.Failed {
 			if listed := r.all[a.Instance]; listed != nil {
 				n.Heartbeat = listed.Heartbeat
 			}
@@ -261,7 +264,8 @@ func (r *round) set(id string, n Node) {
 	if unsettled(r.all[id]) {
 		r.unsettled--
 	}
-	if r.all[id] = &n; unsettled(&n) {
+	r.all[id] = &n
+	if unsettled(&n) {
 		r.unsettled++
 	}
 }

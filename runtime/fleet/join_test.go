@@ -35,7 +35,8 @@ func TestADeadNodeIsMissingUntilItIsBackOrForgotten(t *testing.T) {
 	check(t, w.Forget(w.ctx, "dead"))
 	w.expect(rev, nil, "2 applied")
 	info, err := w.roster.Info(w.ctx)
-	if check(t, err); info.Messages != 2 {
+	check(t, err)
+	if info.Messages != 2 {
 		t.Errorf("the roster has %d messages for 2 nodes", info.Messages)
 	}
 }
@@ -137,12 +138,14 @@ func TestQuestionsChangeNothingAndRevealNoValue(t *testing.T) {
 	}
 	w.eventually("the nodes are compared", func() bool { return len(w.verify().Differences) == 1 })
 	info, err := w.bucket.Info(w.ctx)
-	if check(t, err); info.Last != 2 {
+	check(t, err)
+	if info.Last != 2 {
 		t.Errorf("the bucket is at revision %d after 2 writes", info.Last)
 	}
 	for n, _, _ := traffic.Pending(); n > 0; n-- {
 		msg, err := traffic.NextMsgWithContext(w.ctx)
-		if check(t, err); strings.Contains(string(msg.Data), "secret") || strings.HasSuffix(msg.Subject, "A.B") {
+		check(t, err)
+		if strings.Contains(string(msg.Data), "secret") || strings.HasSuffix(msg.Subject, "A.B") {
 			t.Errorf("%s: %s", msg.Subject, msg.Data)
 		}
 	}

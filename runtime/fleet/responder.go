@@ -272,11 +272,13 @@ func (r *responder) serves(ctx context.Context, writes []write) answer {
 	for _, w := range writes {
 		s := protocol.ServingBehind
 		h, err := r.fold.Held(w.Key)
-		if a.Node.Applied = min(a.Node.Applied, h.Cursor); err == nil {
+		a.Node.Applied = min(a.Node.Applied, h.Cursor)
+		if err == nil {
 			s = protocol.Serves(protocol.Write{Log: w.Log, Revision: w.Revision, UnixNano: w.UnixNano, Removes: w.Removes}, h.Holding)
 		}
 		if s > a.Serving {
-			if a.Serving, a.Node.Key, a.Node.Code = s, w.Key, ""; s == protocol.ServingRejected {
+			a.Serving, a.Node.Key, a.Node.Code = s, w.Key, ""
+			if s == protocol.ServingRejected {
 				a.Node.Code = h.Code.String()
 			}
 		}

@@ -66,7 +66,8 @@ func (r *responder) answerScan(ctx context.Context, q request, b *budget) {
 	var a answer
 	visit := map[string]func(request, *answer) visitor{askSplit: splitter, askSums: summer, askList: lister}[q.Kind](q, &a)
 	bounds := store.WithPrefix(storeKey(""))
-	if bounds.Lower = storeKey(q.From); q.To != "" {
+	bounds.Lower = storeKey(q.From)
+	if q.To != "" {
 		bounds.Upper = storeKey(q.To)
 	}
 	began, shown, size := time.Now(), time.Now(), 0

@@ -108,7 +108,8 @@ func (c *comparer) run(ctx context.Context) error {
 	if err == nil {
 		err = c.confirm(ctx)
 	}
-	if c.result.More = c.result.More || c.wrong >= maxDifferences; len(c.nodes) < 2 {
+	c.result.More = c.result.More || c.wrong >= maxDifferences
+	if len(c.nodes) < 2 {
 		c.skip(func(Node) bool { return true })
 	}
 	c.result.Compared = append(c.result.Compared, c.nodes...)
@@ -238,7 +239,8 @@ func (c *comparer) suspect(ctx context.Context, key string) error {
 // confirm reports the suspects that are wrong in two checks.
 func (c *comparer) confirm(ctx context.Context) error {
 	found, keys, err := c.check(ctx, c.suspects)
-	if c.suspects = nil; len(keys) > 0 && err == nil {
+	c.suspects = nil
+	if len(keys) > 0 && err == nil {
 		sleep(ctx, confirmPause)
 		found, keys, err = c.check(ctx, keys)
 	}

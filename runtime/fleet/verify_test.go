@@ -44,7 +44,8 @@ func routeValue(i int, node string) []byte {
 func (w *world) fill(n int) {
 	for i := range n {
 		_, err := w.js.PublishAsync("$KV.test."+routeKey(i), routeValue(i, "a"))
-		if check(w.t, err); i%1000 == 999 || i == n-1 {
+		check(w.t, err)
+		if i%1000 == 999 || i == n-1 {
 			select {
 			case <-w.js.PublishAsyncComplete():
 			case <-w.ctx.Done():
@@ -59,7 +60,8 @@ func (w *world) churn(first, n int) (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for r := rand.New(rand.NewPCG(1, 2)); ctx.Err() == nil; { // errors end with ctx
-			if i := first + r.IntN(n-first); r.IntN(4) == 0 {
+			i := first + r.IntN(n-first)
+			if r.IntN(4) == 0 {
 				_, _ = w.bucket.Delete(ctx, routeKey(i), kv.DeleteOptions{})
 			} else {
 				_, _ = w.bucket.Put(ctx, routeKey(i), routeValue(i, "b"), kv.PutOptions{})

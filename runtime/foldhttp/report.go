@@ -104,7 +104,8 @@ func statuses(targets []foldprom.Target) []fold.Status {
 
 func exportReport(s rounds.Status) *ExportReport {
 	r := &ExportReport{AtRisk: s.AtRisk, Failures: s.Failures, Next: s.Next, Hint: s.Hint}
-	if m := &s.Outlook.Newest.Manifest; s.Outlook.HasNewest {
+	m := &s.Outlook.Newest.Manifest
+	if s.Outlook.HasNewest {
 		r.Newest, r.Revision = m.Created, m.Rank()
 	}
 	return r

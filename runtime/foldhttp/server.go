@@ -69,7 +69,8 @@ func Handler(folds ...*fold.Fold) *Server { return New(Options{}, folds...) }
 
 // New returns a Server for the folds, and opens their sockets.
 func New(o Options, folds ...*fold.Fold) *Server {
-	if o.Logger = cmp.Or(o.Logger, slog.Default()); o.Ready == nil {
+	o.Logger = cmp.Or(o.Logger, slog.Default())
+	if o.Ready == nil {
 		o.Ready = fold.Status.Ready
 	}
 	s := &Server{o: o, folds: foldprom.New(), page: newPage(), sockets: map[*fold.Fold]*socket{}, disks: map[*fold.Fold]context.CancelFunc{}}

@@ -114,7 +114,8 @@ func TestSocketIsNotOpened(t *testing.T) {
 		var out strings.Builder
 		h := New(Options{Logger: slog.New(slog.NewTextHandler(&out, nil))}, f)
 		wantAnswer(t, h, "/statusz", 200, "test")
-		if h.Remove(f); !strings.Contains(out.String(), want) {
+		h.Remove(f)
+		if !strings.Contains(out.String(), want) {
 			t.Errorf("want a warning with %q, got %q", want, &out)
 		}
 	}

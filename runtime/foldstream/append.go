@@ -40,7 +40,8 @@ func (l *projectionLog) Append(ctx context.Context, match uint64, id string, bod
 		if answer == protocol.DecideAppended || answer == protocol.DecideMissed {
 			return answer, tail, err
 		}
-		if l.closeProducer(); answer == protocol.DecideUnknown {
+		l.closeProducer()
+		if answer == protocol.DecideUnknown {
 			return answer, tail, err
 		}
 		// Nothing was written, but the reason may be an old one, such as an earlier fence.
@@ -84,7 +85,8 @@ func (l *projectionLog) closeProducer() {
 func (l *projectionLog) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.noProducer = true; l.producer != nil {
+	l.noProducer = true
+	if l.producer != nil {
 		l.closeProducer()
 	}
 }

@@ -48,7 +48,8 @@ func (w *world) follow(c *client.Client) *reading {
 // get reads records over HTTP, as events if lastID is not nil.
 func (w *world) get(query string, lastID *string) *http.Response {
 	q := must(http.NewRequestWithContext(w.ctx, "GET", w.url+"/v1/test/events/records?"+query, nil))
-	if q.Close = true; lastID != nil {
+	q.Close = true
+	if lastID != nil {
 		q.Header.Set("Accept", "text/event-stream")
 		q.Header.Set("Last-Event-ID", *lastID)
 	}
@@ -148,7 +149,8 @@ func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
 	w.until("all is read", func() bool { return r.next.Load() == 5 })
 	for _, tail := range []uint64{7, 9} {
 		heal := toNATS.stall()
-		if toNATS.drop(); tail == 7 {
+		toNATS.drop()
+		if tail == 7 {
 			rewind()
 		}
 		w.fill(tail)
@@ -178,7 +180,8 @@ func (w *world) restore(nc *nats.Conn) {
 	const name = "NOVA=test=events"
 	ask := func(subject string, body []byte) (fields map[string]json.RawMessage) {
 		answer := must(nc.RequestWithContext(w.ctx, subject, body)).Data
-		if _ = json.Unmarshal(answer, &fields); fields["error"] != nil { // a chunk's answer is empty
+		_ = json.Unmarshal(answer, &fields)
+		if fields["error"] != nil { // a chunk's answer is empty
 			w.Fatalf("%s: %s", subject, answer)
 		}
 		return fields
@@ -188,7 +191,8 @@ func (w *world) restore(nc *nats.Conn) {
 	var data [][]byte
 	for len(data) == 0 || len(data[len(data)-1]) > 0 {
 		m := must(chunks.NextMsgWithContext(w.ctx))
-		if data = append(data, m.Data); m.Reply != "" {
+		data = append(data, m.Data)
+		if m.Reply != "" {
 			check(m.Respond(nil))
 		}
 	}

@@ -44,7 +44,8 @@ func TestRacingNodesTakeEachSeatOnce(t *testing.T) {
 	apply := func(tx *tf.TallyTx, r tf.TallyRecord) error {
 		c := r.Value
 		for row, err := range tx.Counter.List(tf.CounterByGroup(c.Group)) {
-			if check(err); c.Merge {
+			check(err)
+			if c.Merge {
 				check(tx.Counter.Delete(row.Key))
 			}
 		}

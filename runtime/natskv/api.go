@@ -149,7 +149,8 @@ func (a api) streamInfoWith(ctx context.Context, stream string, body any) (*jets
 			return nil, err
 		}
 		a.crowd.Answered(time.Since(asked), time.Now())
-		if a.reach.note(&info); !fromLeader(&info) {
+		a.reach.note(&info)
+		if !fromLeader(&info) {
 			return nil, errNoQuorum
 		}
 		return &info, nil

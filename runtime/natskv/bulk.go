@@ -167,7 +167,8 @@ func (p *pipeline) record(msg *nats.Msg) {
 		Seq   uint64    `json:"seq"`
 	}
 	err = json.Unmarshal(msg.Data, &ack)
-	switch a, op := &p.answers[i], &p.ops[i]; {
+	a, op := &p.answers[i], &p.ops[i]
+	switch {
 	case first(msg.Header, "Status") == "503":
 		a.Err = p.refused(op, nats.ErrNoResponders)
 	case err == nil && ack.Error != nil:

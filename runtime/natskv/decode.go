@@ -60,7 +60,8 @@ func (b *Bucket) applyHeaders(u *kv.Update, h nats.Header, size int) {
 	b.applyBatchHeaders(u, h)
 	u.Op = kindToOp(protocol.EventKindOf(op, marker, size == 0, emptyPut == EmptyPutIsTombstone))
 	if ttl := ttlOf(h); ttl != 0 && !b.ignoresTTL.Load() {
-		if u.TTL = ttl; ttl > 0 {
+		u.TTL = ttl
+		if ttl > 0 {
 			b.sawTTL.Store(true)
 		}
 	}

@@ -18,7 +18,8 @@ import (
 
 func must[T any](v T, err error) func(testing.TB) T {
 	return func(t testing.TB) T {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 		return v
@@ -38,7 +39,8 @@ func (r *rig) wantOnly(t *testing.T, watches ...kv.Watch) {
 		want = append(want, w.Info().Consumer)
 	}
 	slices.Sort(got)
-	if slices.Sort(want); !slices.Equal(got, want) {
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
 		t.Errorf("consumers %q, want %q", got, want)
 	}
 }

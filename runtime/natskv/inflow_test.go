@@ -164,7 +164,8 @@ func TestTheFirstDeliveryOfALargeBucketMayTakeLong(t *testing.T) {
 	if lostAfter(30 * time.Second) {
 		t.Fatalf("before the first delivery: %v", w.in.lost)
 	}
-	if w.onMessage(delivery(1, 1, 0)); !lostAfter(30 * time.Second) {
+	w.onMessage(delivery(1, 1, 0))
+	if !lostAfter(30 * time.Second) {
 		t.Error("the same silence after it did not end the watch")
 	}
 }

@@ -60,7 +60,8 @@ func (w *watch) take(ctx context.Context, d kv.Delivery, limit, maxBytes int) (_
 func (w *watch) refill(ctx context.Context) (ok bool, err error) {
 	w.mu.Lock()
 	check, hold := w.planGuardLocked()
-	if w.gaps.hold = hold; hold > 0 {
+	w.gaps.hold = hold
+	if hold > 0 {
 		w.mu.Unlock()
 		return false, nil
 	}

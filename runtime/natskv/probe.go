@@ -143,7 +143,8 @@ func (w *watch) takeOffer() {
 	if head == nil {
 		return
 	}
-	if w.plan.offeredAt = time.Now(); head.rev <= w.out.returned.rev {
+	w.plan.offeredAt = time.Now()
+	if head.rev <= w.out.returned.rev {
 		w.out.returned.advance(head.rev, head.nano)
 	} else {
 		w.plan.goal, w.plan.received = *head, unprobed

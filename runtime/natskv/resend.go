@@ -104,7 +104,8 @@ func (a api) onStall(d time.Duration, f func()) (stop func()) {
 		for {
 			due := time.Now().Add(d / 2)
 			linkIsClear := a.pingWithin(ctx, d/2)
-			if _ = backoff.Sleep(ctx, time.Until(due)); linkIsClear && ctx.Err() == nil {
+			_ = backoff.Sleep(ctx, time.Until(due))
+			if linkIsClear && ctx.Err() == nil {
 				f()
 			}
 			if backoff.Sleep(ctx, d/2) != nil {

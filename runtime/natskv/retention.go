@@ -99,7 +99,8 @@ func (b *Bucket) retention(info *jetstream.StreamInfo) kv.Retention {
 		History:       c.MaxMsgsPerSubject != 1,
 		MaxAge:        c.MaxAge,
 	}
-	if r.EvictsCurrentValues = c.MaxAge > 0 || r.EvictsInside || r.EvictsByLimit; !r.EvictsInside && !r.EvictsByLimit {
+	r.EvictsCurrentValues = c.MaxAge > 0 || r.EvictsInside || r.EvictsByLimit
+	if !r.EvictsInside && !r.EvictsByLimit {
 		r.AgeLimit = c.MaxAge
 	}
 	return r

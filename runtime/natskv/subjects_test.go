@@ -63,7 +63,8 @@ func TestServersCopyBuckets(t *testing.T) {
 				if got := r.watch(t, kv.OpenRequest{}).until(t, 1).text(); got != c.key+"=1@1 put" {
 					t.Errorf("watched %q", got)
 				}
-				if _, err = r.bucket.Put(ctx, "eu.b", nil, kv.PutOptions{}); c.write != "" {
+				_, err = r.bucket.Put(ctx, "eu.b", nil, kv.PutOptions{})
+				if c.write != "" {
 					wantUnsupported(t, err, c.write)
 					return
 				}

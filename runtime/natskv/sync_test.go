@@ -35,7 +35,8 @@ func TestHasAfterTakesOneRoundTrip(t *testing.T) {
 	r.put(t, "7.a", "1")
 	w.until(t, 1)
 	before := p.count(lookup)
-	if wantAfter(0, true); p.count(lookup) != before {
+	wantAfter(0, true)
+	if p.count(lookup) != before {
 		t.Error("a message that has arrived was looked up")
 	}
 
@@ -50,7 +51,8 @@ func TestHasAfterTakesOneRoundTrip(t *testing.T) {
 			first[string(m.Data)] = true
 		}
 	})
-	if wantAfter(1, false); ctx.Err() != nil {
+	wantAfter(1, false)
+	if ctx.Err() != nil {
 		t.Error("the lookups waited for each other")
 	}
 }

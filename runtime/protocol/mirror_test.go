@@ -100,7 +100,8 @@ func TestRereadKey(t *testing.T) {
 	wantSpecified(t, domain, func(c in) KeyRestore { return RereadKey(c.Row, c.Last, c.IsValue, c.Applied) }, func(c in) KeyRestore {
 		want := c.Row
 		if c.Last <= c.Applied {
-			if want = 0; c.IsValue {
+			want = 0
+			if c.IsValue {
 				want = c.Last
 			}
 		}
@@ -204,7 +205,8 @@ func TestSettleKey(t *testing.T) {
 	row := func(got, puts, cursor uint64) (k KeyState) {
 		for rev := uint64(1); rev <= cursor; rev++ {
 			if bit := uint64(1) << (rev - 1); got&bit != 0 {
-				if k = (KeyState{}); puts&bit != 0 {
+				k = (KeyState{})
+				if puts&bit != 0 {
 					k = KeyState{true, rev}
 				}
 			}

@@ -15,7 +15,8 @@ func retentions() (out []Retention) {
 				for _, first := range []uint64{0, 1, 2, 3, top} {
 					r := Retention{Known: known, Evicts: evicts, Inside: inside, First: first}
 					out = append(out, r)
-					if r.Complete = true; first <= 1 {
+					r.Complete = true
+					if first <= 1 {
 						out = append(out, r)
 					}
 				}

@@ -63,7 +63,8 @@ type Arrival struct {
 
 // Next returns the skip that applies to a batch's updates, and the one that is left after them.
 func (s Skip) Next(a Arrival) (during, after Skip) {
-	if during = s; !s.Open || a.CaughtUpBefore {
+	during = s
+	if !s.Open || a.CaughtUpBefore {
 		during = a.Skip
 	}
 	if a.CaughtUp {

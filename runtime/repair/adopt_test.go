@@ -73,7 +73,8 @@ func TestAdoptMakesTheFoldWhatTheNewLogLists(t *testing.T) {
 				}
 				listed := map[string]bool{}
 				for k, err := range g.sim.Keys(t.Context(), g.scope) {
-					if listed[k.Key] = true; err != nil {
+					listed[k.Key] = true
+					if err != nil {
 						t.Fatal(err)
 					}
 				}

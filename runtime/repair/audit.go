@@ -234,7 +234,8 @@ func (a *auditRun) key(l *listing, k pair) error {
 		seen.Row = 0 // the row predates an adoption, so its revision belongs to another log
 	}
 	if k.listed {
-		if seen.Listed = k.seq; k.seq == 0 {
+		seen.Listed = k.seq
+		if k.seq == 0 {
 			return fmt.Errorf("key %q is listed without a revision", store.NATSKey(dataKey(k.key)))
 		}
 	}

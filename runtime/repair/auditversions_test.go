@@ -118,7 +118,8 @@ func TestAuditRandom(t *testing.T) {
 		// From here on every marker is delivered.
 		write := func() {
 			for range r.IntN(4) {
-				if k := someKey(r); r.IntN(2) == 0 {
+				k := someKey(r)
+				if r.IntN(2) == 0 {
 					g.sim.Set(k, "later")
 				} else {
 					g.sim.Remove(k)

@@ -31,7 +31,8 @@ func TestRestoreAsksForTheSchemas(t *testing.T) {
 			before := contents(t, f.store)
 			asked := 0
 			f.fits = func(s store.Snapshot) (Fit, error) {
-				if asked++; s.Cursor().Revision() != 8 {
+				asked++
+				if s.Cursor().Revision() != 8 {
 					t.Errorf("asked about an artifact at %v", s.Cursor())
 				}
 				return c.fit, c.err

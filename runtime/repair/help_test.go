@@ -190,7 +190,8 @@ type bentLog struct {
 
 func (l *bentLog) Info(ctx context.Context) (kv.LogInfo, error) {
 	i, err := l.Log.Info(ctx)
-	if l.infos++; err != nil || l.info == nil {
+	l.infos++
+	if err != nil || l.info == nil {
 		return i, err
 	}
 	return l.info(l.infos, i)
@@ -198,7 +199,8 @@ func (l *bentLog) Info(ctx context.Context) (kv.LogInfo, error) {
 
 func (l *bentLog) LastVersions(ctx context.Context, scope kv.Scope) iter.Seq2[kv.KeyVersion, error] {
 	keys := l.Log.LastVersions(ctx, scope)
-	if l.lists++; l.list == nil {
+	l.lists++
+	if l.list == nil {
 		return keys
 	}
 	return l.list(l.lists, keys)

@@ -19,7 +19,8 @@ var errOtherPlan = errors.New("the plan has changed")
 func (p *Repairer) relist(ctx context.Context, q Request, info kv.LogInfo, r *Report) (Outcome, error) {
 	truth, after, rule := protocol.TruthUnknown, info, &unlistedRule{tables: q.Tables, truth: protocol.TruthYes}
 	err := p.deleteUnlisted(ctx, info, rule, r, func(l *listing) error {
-		if after, truth = l.after, l.truth(&q.Cursor, r); q.Tables.Mirror {
+		after, truth = l.after, l.truth(&q.Cursor, r)
+		if q.Tables.Mirror {
 			rule.truth = truth
 		}
 		if truth = protocol.TruthFor(q.Tables.Mirror, truth); protocol.PlanRepair(p.planInput(q, truth)) != protocol.PlanRelist {

@@ -225,7 +225,8 @@ func TestRelistRandom(t *testing.T) {
 // busy writes, deletes and forgets deletes.
 func busy(r *rand.Rand, log *kvtest.Log, n int) {
 	for range n {
-		switch k := someKey(r); r.IntN(5) {
+		k := someKey(r)
+		switch r.IntN(5) {
 		case 0, 1, 2:
 			log.Set(k, fmt.Sprint(r.IntN(100)))
 		case 3:

@@ -281,7 +281,8 @@ func (p *Repairer) checkIdentity(ctx context.Context, q *Request, info kv.LogInf
 	if err := p.confirmChanged(ctx, q.Cursor, q.Known); err != nil {
 		return err
 	}
-	if q.Cause = protocol.CauseReplaced; answer == protocol.LogRewound {
+	q.Cause = protocol.CauseReplaced
+	if answer == protocol.LogRewound {
 		q.Cause = protocol.CauseRewound
 	}
 	q.Err = &kv.LogChangedError{Bucket: info.Bucket, Replaced: answer == protocol.LogReplaced, Cursor: q.Cursor, Last: info.Last,
@@ -294,7 +295,8 @@ func listingTruth(q Request, info kv.LogInfo, r *Report) protocol.Truth {
 	truth := protocol.ListingTruth(info.Retention.Protocol(), q.Cursor.SeenEvicting)
 	r.decide("listing_truth", truth.String(), "evicts", info.Retention.EvictsCurrentValues, "known", !info.Retention.Unknown,
 		"first", info.Retention.First, "seen_evicting", q.Cursor.SeenEvicting)
-	if truth = protocol.TruthFor(q.Tables.Mirror, truth); q.Tables.Mirror {
+	truth = protocol.TruthFor(q.Tables.Mirror, truth)
+	if q.Tables.Mirror {
 		r.decide("truth_for", truth.String(), "mirror", true)
 	}
 	return truth
@@ -347,7 +349,8 @@ func (p *Repairer) withoutArtifact(ctx context.Context, in protocol.PlanInput, q
 	if p.joinsPeers(q) && errors.As(cause, new(sourceError)) {
 		return Outcome{}, cause
 	}
-	if in.Tried = true; protocol.PlanRepair(in) == protocol.PlanContinue {
+	in.Tried = true
+	if protocol.PlanRepair(in) == protocol.PlanContinue {
 		r.decide("artifact", "none", "err", cause.Error())
 		return p.run(ctx, in, q, info, r)
 	}

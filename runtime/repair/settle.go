@@ -108,7 +108,8 @@ func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Sn
 	if err = errors.Join(err, out.flush(ctx)); err != nil {
 		return err
 	}
-	if x.r.Artifact = fetched.ID; missedUpTo(doubt) == 0 && x.allowed(fetched) { // the fold may have forgotten deletes meanwhile
+	x.r.Artifact = fetched.ID
+	if missedUpTo(doubt) == 0 && x.allowed(fetched) { // the fold may have forgotten deletes meanwhile
 		x.out.Settled, x.out.Inherited = fetched.Cursor.Revision(), doubt.Why
 	}
 	return nil
@@ -126,7 +127,8 @@ func (x *settleRun) key(seen protocol.SettleSeen, storeKey []byte, local, remote
 	case do == protocol.RestoreTake:
 		changes, err = putsOf(nil, storeKey[1:], row, local, remote)
 		for i := range changes {
-			if changes[i].Reason = kv.ReasonRepair; !seen.Local.Present {
+			changes[i].Reason = kv.ReasonRepair
+			if !seen.Local.Present {
 				changes[i].AbsentSince = seen.Cursor
 			}
 		}

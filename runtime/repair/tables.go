@@ -76,7 +76,8 @@ func Reread(ctx context.Context, log Log, key string, row, applied uint64) ([]Ch
 		return []Change{AgeOut(key, kv.Revision(row))}, nil
 	case protocol.RestoreTake:
 		c := Change{Update: e.Update, Expect: kv.Revision(row)}
-		if c.Reason = kv.ReasonRepair; row == 0 {
+		c.Reason = kv.ReasonRepair
+		if row == 0 {
 			c.AbsentSince = applied
 		}
 		return []Change{c}, nil

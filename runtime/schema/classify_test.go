@@ -40,7 +40,8 @@ func edit(record, name, value string) string {
 			b.WriteString(line)
 			continue
 		}
-		if found = true; value != "" {
+		found = true
+		if value != "" {
 			fmt.Fprintf(&b, "%s: %s\n", name, value)
 		}
 	}

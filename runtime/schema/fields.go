@@ -264,7 +264,8 @@ func (c *compiler) encoding(seg segment, p part, v *Var) {
 	if c.keys == foldv1.Keys_KEYS_NATURAL && v.Spelling == MatchExact { // VERBATIM can't write a dot or a wildcard
 		byDefault = v.Kind.Natural()
 	}
-	if enc = enumOption(c, at, sub, enc, foldv1.Encoding(byDefault)); len(c.problems) > problems {
+	enc = enumOption(c, at, sub, enc, foldv1.Encoding(byDefault))
+	if len(c.problems) > problems {
 		return
 	}
 	v.Enc = keyenc.Encoding(enc) // the numbers are the same

@@ -107,7 +107,8 @@ func StreamOf(t *Table) (protoreflect.MessageDescriptor, *Problem) {
 				var o foldv1.Stream
 				wire, _ := optionBytes(md, StreamOptionNumber)
 				_ = proto.Unmarshal(wire, &o) // CompileStream reports it
-				if names = append(names, o.GetName()); o.GetName() == t.From {
+				names = append(names, o.GetName())
+				if o.GetName() == t.From {
 					found = append(found, md)
 				}
 			}

@@ -54,7 +54,8 @@ func TestJoiningMovesOnlyWhatTheMemberGets(t *testing.T) {
 		if before[i] == after[i] {
 			continue
 		}
-		if moved++; after[i] != "o10" {
+		moved++
+		if after[i] != "o10" {
 			t.Fatalf("request %d moved from %s to %s, and neither joined", i, before[i], after[i])
 		}
 	}

@@ -56,7 +56,8 @@ func SendMail(ctx context.Context, p *sf.ShopProjection, s *sf.ShopStream, now f
 func claim(ctx context.Context, p *sf.ShopProjection, k sf.MailKey, now time.Time) (claimed *pb.Mail, err error) {
 	_, err = p.Decide(ctx, func(v sf.ShopView) ([]*pb.Event, error) {
 		mail, ok, err := v.Mail.Get(ctx, k)
-		if claimed = nil; !ok || mail.ClaimedUntil > now.Unix() { // this function may run again
+		claimed = nil
+		if !ok || mail.ClaimedUntil > now.Unix() { // this function may run again
 			return nil, err
 		}
 		claimed, mail.ClaimedUntil = mail, now.Add(time.Minute).Unix()

@@ -27,7 +27,8 @@ func (t *table) describeBinary(candidates []protoreflect.MessageDescriptor) bool
 	rivals := map[int]int{} // by the number of values read
 	for _, md := range candidates {
 		if score := t.score(md, rows); score != nil {
-			if rivals[score[0]]++; slices.Compare(score, bestScore) > 0 {
+			rivals[score[0]]++
+			if slices.Compare(score, bestScore) > 0 {
 				best, bestScore = md, score
 			}
 		}
@@ -149,7 +150,8 @@ func (c *copier) typeOf(fd protoreflect.FieldDescriptor) string {
 	}
 	if c.copies[d.FullName()] == "" {
 		m := c.top.declare(pascal(identifier(string(d.Name()), "type")))
-		if c.copies[d.FullName()] = m.name; fd.Enum() != nil {
+		c.copies[d.FullName()] = m.name
+		if fd.Enum() != nil {
 			c.values(m, fd.Enum().Values())
 		} else {
 			c.fields(m, fd.Message())

@@ -127,8 +127,10 @@ func (f fixture) readPlainly(ctx context.Context, js jetstream.JetStream, name s
 		if f.Messages != nil {
 			m := dynamicpb.NewMessage(f.Messages[len(f.Messages)-1])
 			all[key] = fmt.Sprint(proto.Unmarshal(value, m), m)
-		} else if all[key] = string(value); json.Valid(value) && d.Decode(&v) == nil {
+		} else if json.Valid(value) && d.Decode(&v) == nil {
 			all[key] = canonical(v)
+		} else {
+			all[key] = string(value)
 		}
 	}
 	return all

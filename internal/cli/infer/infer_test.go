@@ -68,7 +68,10 @@ func parseFixture(name, text string) (f fixture) {
 		}
 		if key[0] == '+' {
 			f.tomorrow = append(f.tomorrow, e)
-		} else if f.today = append(f.today, e); key[0] == '!' {
+			continue
+		}
+		f.today = append(f.today, e)
+		if key[0] == '!' {
 			f.misfits = append(f.misfits, e.Key)
 		}
 	}
@@ -109,7 +112,8 @@ func TestSchemas(t *testing.T) {
 	var got strings.Builder
 	for _, f := range fixtures(t) {
 		r := f.infer(t)
-		if fmt.Fprintf(&got, "-- %s --\n%s", f.Bucket, r.Report()); f.compiled {
+		fmt.Fprintf(&got, "-- %s --\n%s", f.Bucket, r.Report())
+		if f.compiled {
 			got.WriteString(r.Proto)
 		}
 	}

@@ -156,7 +156,8 @@ func (at *place) sharesNext() bool {
 		}
 	}
 	for next, n := range size {
-		if all += n; parents[next] > 1 && !isValue(next) {
+		all += n
+		if parents[next] > 1 && !isValue(next) {
 			shared += n
 		}
 	}

@@ -123,7 +123,8 @@ func (t *table) noteDoubts() {
 			walk(inner, path+"."+inner.name)
 		}
 	}
-	if walk(t.message, t.message.name); len(doubts) == 0 {
+	walk(t.message, t.message.name)
+	if len(doubts) == 0 {
 		return
 	}
 	if len(doubts) > shown {

@@ -116,7 +116,8 @@ func (p *printer) members(m *message) {
 		}
 	}
 	for _, inner := range m.nested {
-		if p.line(""); inner.enum {
+		p.line("")
+		if inner.enum {
 			p.line("enum %s {", inner.name)
 		} else {
 			p.line("message %s {", inner.name)
@@ -136,7 +137,8 @@ func (p *printer) field(f *field, number int) {
 	if f.json != "" && f.json != camel(f.name) {
 		text += fmt.Sprintf(" [json_name = %q]", f.json)
 	}
-	if text += ";"; f.comment != "" {
+	text += ";"
+	if f.comment != "" {
 		text += " // " + f.comment
 	}
 	p.line("%s", text)

@@ -33,7 +33,8 @@ func profileOf(rows []*row) profile {
 	p, n := profile{}, 0.0
 	for _, r := range rows {
 		for i, f := range features(r) {
-			if p[f]++; i == 0 {
+			p[f]++
+			if i == 0 {
 				n++
 			}
 		}
@@ -52,7 +53,8 @@ func (p profile) resembles(q profile, limit float64) bool {
 	var common, all int // integers, so that the order of the map has no effect
 	for f := range union {
 		weight := int(1e6 * max(p[f], q[f]))
-		if all += weight; p[f] > 0 && q[f] > 0 {
+		all += weight
+		if p[f] > 0 && q[f] > 0 {
 			common += weight
 		}
 	}

@@ -64,7 +64,8 @@ func (s *splitter) add(p pattern, rows []*row) {
 func (s *splitter) split(p pattern, rows []*row) {
 	i := len(p)
 	ended, rows := partition(rows, func(r *row) bool { return len(r.tokens) == i })
-	if s.add(p, ended); len(rows) == 0 {
+	s.add(p, ended)
+	if len(rows) == 0 {
 		return
 	}
 	leaves, deeper := partition(rows, func(r *row) bool { return len(r.tokens) == i+1 })

@@ -59,7 +59,8 @@ func (t *table) describeKey() {
 			s.name = identifier(cmp.Or(repeated, s.name, t.variableName(i)), "key")
 		}
 		if members[squash(s.name)] {
-			if s.name = "key_" + s.name; repeated == "" && !s.given && i == len(t.pattern)-1 && !m.fieldNames["key"] {
+			s.name = "key_" + s.name
+			if repeated == "" && !s.given && i == len(t.pattern)-1 && !m.fieldNames["key"] {
 				s.name = "key"
 			}
 		}

@@ -63,7 +63,8 @@ func writeVar(w fold.KeyWriter, v *schema.Var, value any) fold.KeyWriter {
 		}
 		return writeInteger(w, v, x.Number())
 	}
-	switch text := rowcodec.Canonical(v.Spelling, value.(string)); {
+	text := rowcodec.Canonical(v.Spelling, value.(string))
+	switch {
 	case v.Tail && v.Enc == keyenc.EncVerbatim:
 		return w.VerbatimTail(v.Name, text)
 	case v.Tail:

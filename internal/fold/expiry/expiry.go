@@ -125,7 +125,8 @@ func (x *Index) take(log protocol.RowSeen, n int) (rows []Row, complete bool, er
 				return nil, false, err
 			}
 			if ok && stored.Version.Seq() == r.Revision {
-				if current = append(current, r); !seen[r.Key] {
+				current = append(current, r)
+				if !seen[r.Key] {
 					seen[r.Key], rows = true, append(rows, r)
 				}
 			}

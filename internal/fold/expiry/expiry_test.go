@@ -41,7 +41,8 @@ func TestGoneAgreesWithAPlainScan(t *testing.T) {
 	commit := func(updates []kv.Update) {
 		b := store.Batch{Updates: updates}
 		for _, u := range updates {
-			if b.Ops, rows[u.Key] = append(b.Ops, store.TTLOp(&u)), u; u.Op != kv.OpPut {
+			b.Ops, rows[u.Key] = append(b.Ops, store.TTLOp(&u)), u
+			if u.Op != kv.OpPut {
 				delete(rows, u.Key)
 			}
 		}
@@ -63,7 +64,8 @@ func TestGoneAgreesWithAPlainScan(t *testing.T) {
 		want, got := map[string]uint64{}, map[string]uint64{}
 		for key, u := range rows {
 			row := log
-			if row.Revision, row.Deadline = u.Version.Seq(), protocol.RowDeadline(u.UnixNano, int64(u.TTL), maxAge); protocol.RowIsGone(row) && key != "k0" {
+			row.Revision, row.Deadline = u.Version.Seq(), protocol.RowDeadline(u.UnixNano, int64(u.TTL), maxAge)
+			if protocol.RowIsGone(row) && key != "k0" {
 				want[key] = row.Revision
 			}
 		}
@@ -81,7 +83,8 @@ func TestGoneAgreesWithAPlainScan(t *testing.T) {
 			}
 			commit(deletes)
 		}
-		if removed += len(got); !maps.Equal(got, want) {
+		removed += len(got)
+		if !maps.Equal(got, want) {
 			t.Fatalf("round %d: %d rows are gone, want %d", round, len(got), len(want))
 		}
 	}

@@ -41,7 +41,8 @@ type arrivals struct {
 
 func newArrivals(req kv.OpenRequest, info kv.LogInfo) arrivals {
 	a := arrivals{at: protocol.Moment{Revision: req.After.Revision()}, head: info.Last, relist: req.After.IsNone()}
-	if a.caughtUp = a.at.Revision >= a.head; req.Stood.Revision == a.at.Revision {
+	a.caughtUp = a.at.Revision >= a.head
+	if req.Stood.Revision == a.at.Revision {
 		a.at.UnixNano = req.Stood.UnixNano
 	}
 	return a

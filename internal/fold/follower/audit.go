@@ -89,7 +89,8 @@ func (f *Follower) armAudit() {
 func (f *Follower) hurryAudit() {
 	a := &f.audits
 	if was := a.urgent; !was {
-		if a.urgent = true; a.timer != nil && a.timer.Stop() {
+		a.urgent = true
+		if a.timer != nil && a.timer.Stop() {
 			f.armAudit()
 		}
 	}
@@ -147,7 +148,8 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 	if in.Err == nil && !in.Unproven && f.missedEviction(f.repairs.startedAt) {
 		in.Err = errEvictedSince
 	}
-	if a.failures++; in.Err == nil || a.stop == nil { // one that was canceled has not failed
+	a.failures++
+	if in.Err == nil || a.stop == nil { // one that was canceled has not failed
 		a.failures = 0
 	}
 	succeeded := in.Err == nil && a.stop != nil

@@ -279,7 +279,8 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		}
 		return nil, false
 	case machine.Opened:
-		if f.opened(ev.watch); ev.lost {
+		f.opened(ev.watch)
+		if ev.lost {
 			f.unmarkedTo = in.Head
 		}
 		f.addLateGap(ev.lateFrom)

@@ -32,7 +32,8 @@ func (n *rowNotes) load(g store.Getter) (err error) {
 // appendOps appends the ops that follow from the batches.
 func (n *rowNotes) appendOps(ops []store.Op, g store.Getter, tables repair.Tables, batches []*Batch) ([]store.Op, error) {
 	var marks map[string]bool // what each key's mark becomes
-	if n.delta = 0; n.unconfirmed.Load() > 0 || slices.ContainsFunc(batches, (*Batch).Injected) {
+	n.delta = 0
+	if n.unconfirmed.Load() > 0 || slices.ContainsFunc(batches, (*Batch).Injected) {
 		marks = map[string]bool{}
 	}
 	for _, b := range batches {

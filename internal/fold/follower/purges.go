@@ -57,7 +57,8 @@ func (f *Follower) pollLog() {
 	}
 	f.every(pause, func() {
 		mode := f.cfg.Repair.Mode
-		if polls++; d.canPurge() || f.sweeper != nil {
+		polls++
+		if d.canPurge() || f.sweeper != nil {
 			_ = d.check() // the watch and the commits report a failing server or store
 		} else if polls%sealedPolls == 0 && mode != repair.Off && mode != repair.Restore {
 			_, _ = f.readLog(f.ctx)

@@ -64,7 +64,8 @@ func (f *Follower) load() (err error) {
 	if stored[metaSettled] == "" || f.draft.Settled > cursor.Revision() {
 		f.draft.Settled = cursor.Revision()
 	}
-	if f.draft.PendingAudit = f.flush.pendingAudit; stored[store.MetaMirror] != "" && !f.cfg.Tables.Mirror && cursor.SeenEvicting {
+	f.draft.PendingAudit = f.flush.pendingAudit
+	if stored[store.MetaMirror] != "" && !f.cfg.Tables.Mirror && cursor.SeenEvicting {
 		// As a mirror it dropped or skipped what a table now keeps.
 		f.draft.PendingAudit = f.draft.PendingAudit.Add(kv.AuditListing, cursor.Revision())
 	}

@@ -58,7 +58,8 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 
 // refused records a refusal. Only the first of a series is logged.
 func (f *Follower) refused(ev event) {
-	if f.repairs.refusals++; f.draft.Err != nil {
+	f.repairs.refusals++
+	if f.draft.Err != nil {
 		keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
 	} else {
 		f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", ev.refusal)

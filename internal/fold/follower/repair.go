@@ -114,7 +114,8 @@ func (f *Follower) startRepair(e machine.Repair) {
 	case machine.EndNoCursor:
 		q.Cause = protocol.CauseNoCursor
 	case machine.EndLogChanged:
-		if q.Cause = protocol.CauseRewound; errors.Is(e.Err, kv.ErrLogReplaced) {
+		q.Cause = protocol.CauseRewound
+		if errors.Is(e.Err, kv.ErrLogReplaced) {
 			q.Cause = protocol.CauseReplaced
 		}
 	}

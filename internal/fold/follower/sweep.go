@@ -157,7 +157,8 @@ func (f *Follower) sweep(ow *openWatch, r *reading) error {
 	for readings := 1; ; readings++ {
 		wait, cancel := context.WithTimeout(ow.ctx, sweepWait)
 		err := f.waitCursor(wait, r.info.Last)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return err
 		}
 		if sure := protocol.SuccessorsApplied(r.asked, ow.skipped.Load()); sure || readings == sweepReadings {
@@ -219,7 +220,8 @@ func (f *Follower) reread(ctx context.Context, rows []expiry.Row, applied uint64
 		readers.Go(func() {
 			for _, r := range part {
 				next, err := repair.Reread(ctx, f.cfg.Reader, r.Key, r.Revision, applied)
-				if changes[i], errs[i] = append(changes[i], next...), err; err != nil {
+				changes[i], errs[i] = append(changes[i], next...), err
+				if err != nil {
 					return
 				}
 			}

@@ -76,7 +76,8 @@ func TestSweepKeepsARowWhoseTTLIsRecordedMeanwhile(t *testing.T) {
 		f.ctx = t.Context()
 		f.mirrorAudited.Store(false)
 		go func() { _ = f.removeGone(&openWatch{ctx: t.Context()}, info, true) }()
-		if synctest.Wait(); len(f.inbox) > 0 || !f.mirrorAudited.Load() {
+		synctest.Wait()
+		if len(f.inbox) > 0 || !f.mirrorAudited.Load() {
 			t.Fatalf("the sweep removes %d live rows; it has looked: %v", len(f.inbox), f.mirrorAudited.Load())
 		}
 	})

@@ -165,7 +165,8 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 	}
 	for !ready {
 		d, err := ow.w.Next(ctx, kv.Delivery{Updates: batch.Updates}, r.Max-s.Updates, r.MaxBytes-s.Bytes)
-		if ow.err = err; err != nil {
+		ow.err = err
+		if err != nil {
 			break
 		}
 		f.addDelivery(ow, batch, &s, &d)
@@ -228,7 +229,8 @@ func (f *Follower) summarize(ow *openWatch, batch *Batch, s *machine.Batch, from
 			s.High, s.HighMillis = u.Version, uint64(max(u.UnixNano, 0))/1e6
 		}
 		if kv.Reserved(u.Key) {
-			if s.Frontier = max(s.Frontier, rev); rev > 0 && u.UnixNano > 0 {
+			s.Frontier = max(s.Frontier, rev)
+			if rev > 0 && u.UnixNano > 0 {
 				batch.reserved = kv.Sample{Revision: rev, UnixNano: u.UnixNano}
 			}
 			continue

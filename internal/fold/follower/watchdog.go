@@ -106,7 +106,8 @@ func (t *CallTimer) Restart() {
 			t.rest.Reset(t.limit / 1000)
 		}
 	}
-	if t.call.Since = time.Now(); t.over {
+	t.call.Since = time.Now()
+	if t.over {
 		t.over = false
 		t.timer.Reset(t.limit)
 	}

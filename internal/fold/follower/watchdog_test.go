@@ -30,7 +30,8 @@ func TestRestartsAfterManyQuickOnesStillCount(t *testing.T) {
 		if !stuckAfter(limit) {
 			t.Fatal("not stuck after the limit")
 		}
-		if w.Worker.Restart(); w.Stuck() != nil {
+		w.Worker.Restart()
+		if w.Stuck() != nil {
 			t.Fatal("still stuck after a restart")
 		}
 	})

@@ -169,7 +169,8 @@ func (a *Artifacts) newest(ctx context.Context, s *series, log int64) (newest, e
 	}
 	m := &g.Manifest
 	n := newest{name: g.Name, at: protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Rank()}, created: m.Created}
-	if n.resume = (kv.OpenRequest{Scope: m.Scope, After: m.Cursor, Known: m.Log}); n.at.Log == log {
+	n.resume = (kv.OpenRequest{Scope: m.Scope, After: m.Cursor, Known: m.Log})
+	if n.at.Log == log {
 		n.doubt = doubtOf(m.Owed)
 	}
 	return n, nil

@@ -323,7 +323,8 @@ func (s *Source) Fetch(ctx context.Context, m repair.Manifest) (repair.Artifact,
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.pointers = nil; errors.Is(err, repair.ErrArtifactInvalid) { // or it may have been pruned
+	s.pointers = nil
+	if errors.Is(err, repair.ErrArtifactInvalid) { // or it may have been pruned
 		s.damaged[m.ID], err = err, errors.New(err.Error())
 	}
 	return nil, err

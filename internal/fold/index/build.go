@@ -220,7 +220,8 @@ func (x *Table) eachRow(ctx context.Context, g store.Getter, from []byte, f func
 			return true, nil
 		}
 		rec, err := rowcodec.RecordAt(it)
-		if row = (rowcodec.Row{Record: rec, Exists: true}); rec.Rejected {
+		row = (rowcodec.Row{Record: rec, Exists: true})
+		if rec.Rejected {
 			row, err = loader.Load(g, key)
 		}
 		if err != nil || !row.Exists {

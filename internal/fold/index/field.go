@@ -38,7 +38,8 @@ type value struct {
 func newField(t *schema.Table, in *schema.IndexField, paths *rowcodec.Paths) field {
 	f := field{IndexField: in}
 	if t.Bind == foldv1.Bind_BIND_FILL {
-		if f.fill(t); f.bound != nil {
+		f.fill(t)
+		if f.bound != nil {
 			return f
 		}
 	}
@@ -247,14 +248,16 @@ func parseBound(b *schema.Var, token string) (v value, err error) {
 		}
 	case keyenc.EncUUID:
 		var id [16]byte
-		if id, err = keyenc.ParseUUID(token); !b.KeyOnly() && b.Field().Kind() == protoreflect.BytesKind {
+		id, err = keyenc.ParseUUID(token)
+		if !b.KeyOnly() && b.Field().Kind() == protoreflect.BytesKind {
 			v.text = string(id[:])
 		} else {
 			v.text = token // canonical
 		}
 	case keyenc.EncTime:
 		var seconds int64
-		if seconds, v.nanos, err = keyenc.ParseTime(token); b.Kind == keyenc.KindDuration {
+		seconds, v.nanos, err = keyenc.ParseTime(token)
+		if b.Kind == keyenc.KindDuration {
 			seconds, v.nanos = rowcodec.SignedSpan(seconds, v.nanos)
 		}
 		v.number = uint64(seconds)

@@ -117,7 +117,8 @@ func (r *Resident) set(ix *residentIndex, entry []byte, row Row, delta int) {
 			}
 		}
 		n.entry = resident.Entry{Key: n, Value: n}
-		if count := &ix.lengths[field-ix.exact][end-from-1]; empty {
+		count := &ix.lengths[field-ix.exact][end-from-1]
+		if empty {
 			n.entry.Value = nil
 			count.Add(-1)
 		} else if old == nil {
@@ -146,7 +147,8 @@ func (n *node) setRows(old *node, key string, row Row) (empty bool) {
 	} else {
 		n.all.Set(key, row)
 	}
-	if n.firstKey, n.first, _ = n.all.Min(); n.all.Len() == 1 {
+	n.firstKey, n.first, _ = n.all.Min()
+	if n.all.Len() == 1 {
 		n.all = nil
 	}
 	return false

@@ -38,7 +38,8 @@ func (c *Churn) Note(key string, removed, unmarked bool, unixNano int64) {
 	if unixNano == 0 {
 		unixNano = time.Now().UnixNano()
 	}
-	if c.rows[hash] = (lastChange{unixNano, removed, unmarked}); len(c.rows) > maxSample {
+	c.rows[hash] = (lastChange{unixNano, removed, unmarked})
+	if len(c.rows) > maxSample {
 		c.halved++
 		maps.DeleteFunc(c.rows, func(hash uint64, _ lastChange) bool { return !c.follows(hash) })
 	}

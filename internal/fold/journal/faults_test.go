@@ -96,14 +96,17 @@ func TestPurgeDuringAFaultIsErasedWithoutAnotherCommit(t *testing.T) {
 	commit(w, kv.OpPut, "a", []byte("secret"))
 	files.err = syscall.EMFILE
 	commit(w, kv.OpPurge, "a", nil)
-	if w.Tidy(); !files.contains(t, "secret") {
+	w.Tidy()
+	if !files.contains(t, "secret") {
 		t.Fatal("the fault had no effect")
 	}
 	files.err = nil
-	if w.Tidy(); files.contains(t, "secret") {
+	w.Tidy()
+	if files.contains(t, "secret") {
 		t.Error("the purged value is still in the files")
 	}
-	if commit(w, kv.OpPut, "b", []byte("kept")); !files.contains(t, "kept") {
+	commit(w, kv.OpPut, "b", []byte("kept"))
+	if !files.contains(t, "kept") {
 		t.Error("the first change after the fault is missing")
 	}
 }
@@ -115,10 +118,12 @@ func TestHugeFileIsNotRead(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	w := openWriter(t, files)
-	if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 100<<20 {
+	runtime.ReadMemStats(&after)
+	if after.TotalAlloc-before.TotalAlloc > 100<<20 {
 		t.Errorf("Open allocated %d bytes", after.TotalAlloc-before.TotalAlloc)
 	}
-	if commit(w, kv.OpPut, "a", []byte("kept")); !files.contains(t, "kept") {
+	commit(w, kv.OpPut, "a", []byte("kept"))
+	if !files.contains(t, "kept") {
 		t.Error("the journal did not start again")
 	}
 }
@@ -139,7 +144,8 @@ func TestCommitsDoNotWaitForTheSearchOfFullSegments(t *testing.T) {
 			t.Errorf("segment %d of %d is read under the lock of commits", n, last)
 		}
 	}
-	if w.Tidy(); last < 5 || files.contains(t, "secret") || !files.contains(t, "kept") {
+	w.Tidy()
+	if last < 5 || files.contains(t, "secret") || !files.contains(t, "kept") {
 		t.Errorf("the erasure of %d segments left the wrong values", last)
 	}
 }

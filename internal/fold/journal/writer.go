@@ -139,7 +139,8 @@ func (w *Writer) resume() (found bool, err error) {
 		for _, later := range w.segments[1:] {
 			err = errors.Join(err, w.files.remove(later.number))
 		}
-		if w.segments = w.segments[:1]; err != nil {
+		w.segments = w.segments[:1]
+		if err != nil {
 			return false, err
 		}
 		if err := w.cut(int64(all[i].end)); err != nil {
@@ -369,7 +370,8 @@ func (w *Writer) End(commitErr error) {
 	case commitErr != nil && w.undoTo != 0 && len(w.segments) > 0 && !errors.Is(commitErr, store.ErrPoisoned):
 		w.check(w.cut(w.undoTo))
 	}
-	if w.erasing = false; cap(w.record) > maxIdleBuffer {
+	w.erasing = false
+	if cap(w.record) > maxIdleBuffer {
 		w.body, w.record = nil, nil
 	}
 }

@@ -71,7 +71,8 @@ func (m *Migration) Run(ctx context.Context, ops []store.Op) ([]Conflict, error)
 			return nil, err
 		}
 		rows, err := p.rowsToCheck(ctx, m.Store)
-		switch name := p.table.Codec.Name; {
+		name := p.table.Codec.Name
+		switch {
 		case err != nil:
 			return nil, fmt.Errorf("count rows of table %s: %w", name, err)
 		case rows > 0 || p.unchecked && p.stored != "": // even without rows, a rollback may have left entries

@@ -32,7 +32,8 @@ func open(t testing.TB, url string, cfg natskv.BucketConfig, opts ...nats.Option
 // exercise applies small and large plans to an empty bucket.
 func exercise(t *testing.T, w routesv1fold.RouteWriter, batches bool) {
 	p := planned(t, w, routes(0, 200, "a"), "+200 ~0 -0")
-	if force(t, p, nil); p.Atomic != batches {
+	force(t, p, nil)
+	if p.Atomic != batches {
 		t.Fatalf("Atomic is %v", p.Atomic)
 	}
 	rows := routes(100, 1300, "b")

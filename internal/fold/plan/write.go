@@ -63,7 +63,8 @@ func (p *Plan) Write(ctx context.Context, o WriteOptions) (Result, error) {
 	var left []*Change
 	for i := range p.Changes {
 		c := &p.Changes[i]
-		if w.seen = max(w.seen, c.Old.Revision, c.Revision); c.State == Conflict {
+		w.seen = max(w.seen, c.Old.Revision, c.Revision)
+		if c.State == Conflict {
 			c.State = Pending
 		}
 		if c.State != Done {
@@ -206,7 +207,8 @@ func (w *writer) settle(ctx context.Context, part []*Change) error {
 		case Done:
 			w.record(c, now.Revision, nil)
 		default:
-			if c.State = Conflict; conflict == nil && !w.SkipConflicts {
+			c.State = Conflict
+			if conflict == nil && !w.SkipConflicts {
 				conflict = staleError{&kv.ConflictError{Key: c.Key, Expected: kv.Revision(c.Old.Revision), Current: kv.Revision(now.Revision)}}
 			}
 		}

@@ -69,7 +69,8 @@ func (g *Gate) Pass() {
 // without the rest.
 func (g *Gate) Read(f func()) {
 	if before := g.changes.Load(); before%2 == 0 {
-		if f(); g.changes.Load() == before {
+		f()
+		if g.changes.Load() == before {
 			return
 		}
 	}

@@ -21,7 +21,8 @@ func TestAgreesWithAMap(t *testing.T) {
 	for _, percentPuts := range []int{90, 50, 2, 100, 0} {
 		for i := range 10_000 {
 			key, other := r.IntN(len(want)), r.IntN(len(want))
-			if want[key] = nil; r.IntN(100) < percentPuts {
+			want[key] = nil
+			if r.IntN(100) < percentPuts {
 				want[key] = i
 			}
 			m.Store(hashOf(key), &Entry{key, want[key]})

@@ -50,7 +50,8 @@ func (s *codecs) decodeJSON(value []byte, plain bool, dst proto.Message) error {
 	}
 	lenient := protojson.UnmarshalOptions{DiscardUnknown: true}
 	a := newAdapter(value, plain)
-	if a.value(nil, dst.ProtoReflect().Descriptor(), s.filled); a.err != nil {
+	a.value(nil, dst.ProtoReflect().Descriptor(), s.filled)
+	if a.err != nil {
 		return cmp.Or(lenient.Unmarshal(value, dst), fmt.Errorf("invalid JSON: %w", a.err))
 	}
 	if a.out != nil {

@@ -103,14 +103,16 @@ func (e *Edit) encode(m proto.Message) ([]byte, error) {
 	if len(text) == 0 {
 		start = len(e.value)
 	}
-	if e.out = append(e.out, e.value[:start]...); !ok {
+	e.out = append(e.out, e.value[:start]...)
+	if !ok {
 		e.out = append(e.out, "null"...)
 	} else if written == foldv1.Codec_CODEC_JSON && e.root.kind() == 'n' {
 		e.object(root, &node{text: []byte("{}"), message: m.ProtoReflect().Descriptor().FullName(), implied: e.root.implied}, nil)
 	} else {
 		e.write(root, e.root, nil)
 	}
-	if e.out = append(e.out, e.value[start+len(text):]...); e.err != nil {
+	e.out = append(e.out, e.value[start+len(text):]...)
+	if e.err != nil {
 		return nil, e.err
 	}
 	return e.out, e.verify(m)
@@ -261,7 +263,8 @@ func (p *patcher) bind(n *node, it item) {
 		p.refuse(string(it.fd.Name()), "the schema can't hold one of its elements; replace the row with Put")
 	default:
 		for i, c := range n.children {
-			if p.bind(c, item{fd: it.fd, v: it.v.List().Get(i)}); c.skipped != nil {
+			p.bind(c, item{fd: it.fd, v: it.v.List().Get(i)})
+			if c.skipped != nil {
 				n.skipped = cmp.Or(n.skipped, c)
 			}
 		}

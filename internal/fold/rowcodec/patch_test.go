@@ -326,7 +326,8 @@ func TestPatchAddsBytesInLinearSpace(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	patched(c, `{"b":[`+long+`]}`, set(`{"b":[`+long+strings.Repeat(`,"AQ=="`, 1000)+`]}`))
-	if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 30<<20 {
+	runtime.ReadMemStats(&after)
+	if after.TotalAlloc-before.TotalAlloc > 30<<20 {
 		t.Errorf("allocated %d bytes", after.TotalAlloc-before.TotalAlloc)
 	}
 }

@@ -97,7 +97,8 @@ func (p *patcher) object(it item, old, like *node) {
 			continue
 		}
 		w.next(c)
-		if p.out = append(append(p.out, c.quotedName...), c.colon...); known && s != nil {
+		p.out = append(append(p.out, c.quotedName...), c.colon...)
+		if known && s != nil {
 			p.writeAt(step{name: &c.name}, s.item, c, like.member(c.slot))
 		} else {
 			p.out = append(p.out, c.text...)

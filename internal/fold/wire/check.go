@@ -151,7 +151,8 @@ func (p *program) run(b []byte, group protowire.Number, depth int, keys []Field)
 		}
 		next, bit, st := p.general(b, at, group, depth, keys)
 		seen |= bit
-		switch i = next; st {
+		i = next
+		switch st {
 		case statusOK:
 		case statusEnd:
 			return i, p.complete(seen)

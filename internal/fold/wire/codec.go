@@ -170,7 +170,8 @@ func (c *Codec) mergePlain(b []byte, p unsafe.Pointer) []byte {
 		if n < 0 {
 			break
 		}
-		switch rest = rest[n:]; f.kind {
+		rest = rest[n:]
+		switch f.kind {
 		case plainBool:
 			*(*bool)(at) = v != 0
 		case plainInt32, plainUint32:
@@ -192,7 +193,8 @@ func (c *Codec) mergePlain(b []byte, p unsafe.Pointer) []byte {
 				}
 				text = shared[sharedAt-len(rest):][:v:v]
 			}
-			if rest = rest[v:]; f.kind == plainString {
+			rest = rest[v:]
+			if f.kind == plainString {
 				*(*string)(at) = unsafe.String(unsafe.SliceData(text), len(text))
 			} else {
 				*(*[]byte)(at) = text
@@ -221,7 +223,8 @@ func (c *Codec) sharedSize(b []byte, size int) int {
 		if n < 0 {
 			break
 		}
-		if at = value + n; typ == protowire.BytesType {
+		at = value + n
+		if typ == protowire.BytesType {
 			size = at
 		}
 	}
@@ -248,7 +251,8 @@ func (c *Codec) appendPlain(dst []byte, p unsafe.Pointer) ([]byte, bool) {
 	for _, f := range c.plain {
 		var v uint64
 		var text string
-		switch at := unsafe.Add(p, f.offset); f.kind {
+		at := unsafe.Add(p, f.offset)
+		switch f.kind {
 		case plainBool:
 			v = protowire.EncodeBool(*(*bool)(at))
 		case plainInt32:
@@ -270,7 +274,8 @@ func (c *Codec) appendPlain(dst []byte, p unsafe.Pointer) ([]byte, bool) {
 		if v == 0 {
 			continue
 		}
-		switch dst = binary.AppendUvarint(dst, uint64(f.tag)); f.kind {
+		dst = binary.AppendUvarint(dst, uint64(f.tag))
+		switch f.kind {
 		case plainFixed32:
 			dst = binary.LittleEndian.AppendUint32(dst, uint32(v))
 		case plainFixed64:

@@ -115,7 +115,8 @@ func TestCodecFieldsShareLittle(t *testing.T) {
 		}
 		_ = append(got.Etag, "over the note"[:3]...)
 		clear(got.Etag)
-		if want.Etag = make([]byte, 4); !proto.Equal(got, want) {
+		want.Etag = make([]byte, 4)
+		if !proto.Equal(got, want) {
 			t.Errorf("changing the bytes changed another field: note %q", got.Note)
 		}
 	}

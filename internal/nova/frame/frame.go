@@ -303,7 +303,8 @@ func (r *reader) plain(rec *nova.Record, last int64) bool {
 	}
 	n, head := int(b[2]), 3
 	if n >= 0x80 {
-		if n, head = n&0x7f|int(b[3])<<7, 4; b[3] == 0 || b[3] >= 0x80 {
+		n, head = n&0x7f|int(b[3])<<7, 4
+		if b[3] == 0 || b[3] >= 0x80 {
 			return false
 		}
 	}

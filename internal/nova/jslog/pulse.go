@@ -55,7 +55,8 @@ func inContact(info *jetstream.StreamInfo) bool {
 	}
 	silences := make([]int64, len(info.Cluster.Replicas))
 	for i, r := range info.Cluster.Replicas {
-		if silences[i] = r.Active.Nanoseconds(); r.Active == 0 && !r.Current { // never in contact
+		silences[i] = r.Active.Nanoseconds()
+		if r.Active == 0 && !r.Current { // never in contact
 			silences[i] = math.MaxInt64
 		}
 	}

@@ -183,7 +183,8 @@ func lifeCycle(ctx context.Context, t *testing.T, url string, options ...nats.Op
 		func() { _, err = n.List(ctx, "") },
 		func() { err = n.Delete(ctx, addr) },
 	} {
-		if step(); err != nil {
+		step()
+		if err != nil {
 			break
 		}
 	}

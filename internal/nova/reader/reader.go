@@ -270,7 +270,8 @@ func (r *run) frame(stored jslog.Stored) error {
 		if err := r.batch(r.scanned, records); err != nil || r.done() {
 			return err
 		}
-		if r.scanned += uint64(len(records)); r.left < left {
+		r.scanned += uint64(len(records))
+		if r.left < left {
 			r.sent, r.clamp = stored.Mark(), false
 		}
 	}

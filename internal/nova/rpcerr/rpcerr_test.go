@@ -25,7 +25,8 @@ func TestRoundTrip(t *testing.T) {
 		if sent.Code() != code || sent.Message() != e.Error() || got.Error() != e.Error() {
 			t.Errorf("%v was sent as %v and received as %v", e, sent, got)
 		}
-		if got.Err = e.Err; *got != *e {
+		got.Err = e.Err
+		if *got != *e {
 			t.Errorf("got %#v, want %#v", got, e)
 		}
 	}

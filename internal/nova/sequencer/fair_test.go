@@ -162,7 +162,8 @@ func TestFramesInFlightAreBounded(t *testing.T) {
 		for _, size := range []int{60_000, 30_000, 300_000, 60_000, 60_000, 500_000, 10} {
 			left++
 			err := w.l.Submit(w.t.Context(), Append{Flow: id, Records: []nova.Record{{Body: make([]byte, size)}}}, func(r Result) {
-				if left--; r.Err != nil {
+				left--
+				if r.Err != nil {
 					t.Error(r.Err)
 				}
 			})

@@ -229,7 +229,8 @@ func (l *Leader) inspect(ctx context.Context) (seen protocol.LogStartSeen, err e
 		return seen, err
 	}
 	_, err = l.newest(ctx)
-	if seen.HasFrame = err == nil; errors.Is(err, errStaleRead) && ctx.Err() == nil {
+	seen.HasFrame = err == nil
+	if errors.Is(err, errStaleRead) && ctx.Err() == nil {
 		err = nil
 	}
 	return seen, err

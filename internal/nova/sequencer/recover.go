@@ -44,7 +44,8 @@ func (l *Leader) lead(ctx context.Context) (frame.State, error) {
 		return frame.State{}, fmt.Errorf("opening frame: %w", r.Err)
 	}
 	l.epoch, l.slot, l.last = epoch, 0, r.Seq
-	if l.window = l.o.Window; l.log.InFlight() > 0 {
+	l.window = l.o.Window
+	if l.log.InFlight() > 0 {
 		l.window = min(l.window, l.log.InFlight())
 	}
 	if epoch.Serial {
@@ -123,7 +124,8 @@ func (l *Leader) recover() error {
 		}
 		switch {
 		case err == nil:
-			if l.failure = nil; len(l.unsent) > 0 {
+			l.failure = nil
+			if len(l.unsent) > 0 {
 				l.tries++
 			}
 			l.signal()
@@ -208,7 +210,8 @@ func (l *Leader) fates(ctx context.Context) (fates []protocol.FrameFate, stored 
 		}
 	}
 	for i, k := range l.pending[:stored] {
-		if fates[i] = protocol.FateStored; k.reply == protocol.FrameRefused {
+		fates[i] = protocol.FateStored
+		if k.reply == protocol.FrameRefused {
 			return nil, 0, fmt.Errorf("%w: the frame for log sequence %d was rejected, but the later one at %d is stored", jslog.ErrDamaged, k.place, l.pending[stored-1].place)
 		}
 	}

@@ -52,7 +52,8 @@ func TestReplicasGivenLater(t *testing.T) {
 		for tick := time.Tick(20 * time.Millisecond); ; <-tick {
 			attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
 			err := f(attempt)
-			if cancel(); err == nil {
+			cancel()
+			if err == nil {
 				return
 			} else if ctx.Err() != nil {
 				t.Fatal(err)

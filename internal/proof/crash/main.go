@@ -160,7 +160,8 @@ func (c *choice) parts(t *tally, cache *pebblestore.Memory) (all []part) {
 				only: c.op, sticky: c.sticky, percents: p.percents,
 			}
 			sweep := f.logs
-			if f.step = 1; store == "pebble" {
+			f.step = 1
+			if store == "pebble" {
 				sweep, f.step = f.pebble, c.size(120, 3)
 			}
 			all = append(all, part{l.name, l.run}, part{k.name, k.run}, part{f.name, sweep})

@@ -154,7 +154,8 @@ func (t *oracle) gets(s store.Store) error {
 		var v store.Value
 		found, err := s.Get([]byte(key), &v)
 		got := string(v.Bytes)
-		if v.Release(); err != nil {
+		v.Release()
+		if err != nil {
 			return err
 		}
 		if want, ok := m.Keys[key]; found != ok || got != want {

@@ -38,7 +38,8 @@ var rowDamages = map[string]func(r *rand.Rand, old, whole []byte) []byte{
 	"power-cut": func(r *rand.Rand, old, whole []byte) []byte {
 		block, odds := 512<<(3*r.IntN(2)), 2+r.IntN(8)
 		for at := 0; at < len(whole); at += block {
-			if lost := whole[at:min(at+block, len(whole))]; r.IntN(odds) == 0 {
+			lost := whole[at:min(at+block, len(whole))]
+			if r.IntN(odds) == 0 {
 				clear(lost)
 				copy(lost, old[min(at, len(old)):])
 			}
@@ -116,7 +117,8 @@ func (p *rowFile) damaged(ctx context.Context, t *oracle, open bool, harm func(o
 		if err := reopen(); err != nil {
 			return err
 		}
-		if err = advance(ctx, t, s, to); to == rowsBuilt || !open {
+		err = advance(ctx, t, s, to)
+		if to == rowsBuilt || !open {
 			err = errors.Join(err, s.Close())
 		}
 		file, data, readErr := readRowFile(dir)

@@ -118,7 +118,8 @@ func TestFleetIncidents(t *testing.T) {
 	s.joined(5)
 	_ = all[4].stop(syscall.SIGKILL) // it has no exit code
 	top := op.runbook("FoldNodesMissing", 0)
-	if s.contains(top, "r4", "545"); !strings.Contains(strings.Join(strings.Fields(top), " "), "1 missing") {
+	s.contains(top, "r4", "545")
+	if !strings.Contains(strings.Join(strings.Fields(top), " "), "1 missing") {
 		t.Errorf("no node is missing in:\n%s", top)
 	}
 	op.runbook("FoldNodesMissing", 1)

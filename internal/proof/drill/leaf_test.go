@@ -155,7 +155,8 @@ func (l *layout) uploadStaysAtItsSite() {
 	l.check(err)
 	l.check(s.Put(l.ctx(), "a", strings.NewReader(strings.Repeat("x", 4<<20))))
 	other, err := sites[1].Stream(l.ctx(), "OBJ_backup")
-	if l.check(err); other.CachedInfo().State.LastSeq != 0 {
+	l.check(err)
+	if other.CachedInfo().State.LastSeq != 0 {
 		l.Errorf("the other site has stored %d messages of the upload", other.CachedInfo().State.LastSeq)
 	}
 

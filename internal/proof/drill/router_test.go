@@ -113,7 +113,8 @@ func systemctl() error {
 		return err
 	}
 	defer r.Body.Close()
-	if text, _ := io.ReadAll(r.Body); r.StatusCode != http.StatusOK {
+	text, _ := io.ReadAll(r.Body)
+	if r.StatusCode != http.StatusOK {
 		return errors.New(string(text))
 	}
 	return nil

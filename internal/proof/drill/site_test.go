@@ -102,7 +102,8 @@ func (s *site) connect(srv *natstest.Server) {
 }
 
 func (s *site) check(err error) {
-	if s.Helper(); err != nil {
+	s.Helper()
+	if err != nil {
 		s.Fatal(err)
 	}
 }
@@ -168,7 +169,8 @@ func (s *site) newNode(env ...string) *node {
 	n.env = append(n.env, env...)
 	s.Cleanup(func() {
 		supervisor.Close()
-		if _ = n.systemctl("kill --signal=QUIT router"); s.Failed() {
+		_ = n.systemctl("kill --signal=QUIT router")
+		if s.Failed() {
 			log, _, _ := strings.Cut(n.log(), "SIGQUIT")
 			s.Logf("log of the router:\n%s", log)
 		}
@@ -216,7 +218,8 @@ func (n *node) start() error {
 
 func (n *node) stop(signal os.Signal) error {
 	cmd := n.cmd
-	if n.cmd, n.url = nil, ""; cmd == nil {
+	n.cmd, n.url = nil, ""
+	if cmd == nil {
 		return nil
 	}
 	defer time.AfterFunc(slack, func() { _ = cmd.Process.Kill() }).Stop()

@@ -193,7 +193,8 @@ func (w *world) startFold(b kv.Bucket, top store.Store, o fold.Options) (*face, 
 	w.exports.started, w.exports.fold = started, func() *fold.Fold { return f }
 	w.quit = sync.OnceFunc(func() {
 		quitting.Go(func() {
-			if <-started; f != nil {
+			<-started
+			if f != nil {
 				_ = f.Close()
 			}
 		})
@@ -281,7 +282,8 @@ func (w *world) runOnce() (rested bool, err error) {
 		if live {
 			w.checkLag()
 		}
-		if looks++; !w.rests() || live && !w.agrees() {
+		looks++
+		if !w.rests() || live && !w.agrees() {
 			looks = 0
 		}
 		time.Sleep(lookEvery)
@@ -363,7 +365,8 @@ func (w *world) ends(e ending) error {
 	diff := differ(e.rows, expected)
 	if w.story.tables != 0 {
 		w.pending &= kv.AuditListing
-		if diff = ""; w.measured {
+		diff = ""
+		if w.measured {
 			diff = w.disagreement(e)
 		}
 		maps.DeleteFunc(e.rows, func(key string, _ row) bool { return !w.story.hooked(key) })

@@ -118,7 +118,8 @@ func cacheAgrees(s store.Store, b *store.Batch) error {
 		}
 		r, _ := store.ParseRecord(v.Bytes) // zero if there is no row
 		got := rowOf(r.Version, r.Value)
-		if v.Release(); got != rows[u.Key] {
+		v.Release()
+		if got != rows[u.Key] {
 			return fmt.Errorf("Get of %s returns %v, a scan %v", u.Key, got, rows[u.Key])
 		}
 	}

@@ -22,7 +22,8 @@ func (w *world) settle(ctx context.Context) (faults []string, err error) {
 	for {
 		late := time.Now().After(deadline)
 		ending, err := w.ending(ctx)
-		if faults = ending.Faults(); err != nil {
+		faults = ending.Faults()
+		if err != nil {
 			faults = []string{err.Error()}
 		}
 		if len(faults) == 0 || late {

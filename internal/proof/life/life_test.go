@@ -32,7 +32,8 @@ func TestShortLife(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if t.Logf("\n%v", report); report.Failed() {
+	t.Logf("\n%v", report)
+	if report.Failed() {
 		t.Fail()
 	}
 }

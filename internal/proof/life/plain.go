@@ -36,7 +36,8 @@ func (w *world) write(ctx context.Context, row record.Row) error {
 	}
 	call := record.Record{Kind: record.PlainWrite, Start: time.Now()}
 	ack, err := w.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
-	if call.Finish(err); err == nil {
+	call.Finish(err)
+	if err == nil {
 		row.Rev = ack.Sequence
 	}
 	call.Wrote = []record.Row{row}

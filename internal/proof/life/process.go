@@ -34,7 +34,8 @@ func startProcess(name string, cmd *exec.Cmd, log string, died func(error)) (*pr
 	p := &process{name: name, cmd: cmd, exited: make(chan struct{})}
 	go func() {
 		defer close(p.exited)
-		if p.err = cmd.Wait(); !p.expected.Load() {
+		p.err = cmd.Wait()
+		if !p.expected.Load() {
 			died(fmt.Errorf("%s ended by itself (%v); see %s", name, cmd.ProcessState, log))
 		}
 	}()

@@ -55,7 +55,8 @@ func newSearch[S, A any](m Model[S, A], o Options) *search[S, A] {
 			s.graph = newGraph(len(m.Properties))
 		}
 	}
-	if s.seen = table(newHashes()); o.Exact {
+	s.seen = table(newHashes())
+	if o.Exact {
 		s.seen = newEncodings()
 	}
 	return s

@@ -20,7 +20,8 @@ func TestTablesKeepTheLeastClaim(t *testing.T) {
 			for n, want := range []outcome{fresh, lost, won, lost} {
 				claim := claimed | uint64([]int{5, 7, 3, 3}[n]+i)
 				key, o := seen.offer(enc(i), claim)
-				if keys[key] = true; o != want {
+				keys[key] = true
+				if o != want {
 					t.Fatalf("%s: offer %d of %d is %d, not %d", name, n, i, o, want)
 				}
 			}

@@ -100,7 +100,8 @@ func BenchmarkJournal(b *testing.B) {
 			r := &foldtestv1.Route{Tenant: "t", Domain: fmt.Sprint(row()), NodeId: fmt.Sprintf("%0180d", rnd.Uint64())}
 			value, err := proto.Marshal(r)
 			check(b, err)
-			if subject := "$KV.test.route.t." + r.Domain; i%burst != 0 {
+			subject := "$KV.test.route.t." + r.Domain
+			if i%burst != 0 {
 				check(b, nc.Publish(subject, value))
 			} else {
 				_, err = nc.Request(subject, value, time.Minute)

@@ -75,7 +75,8 @@ func TestFoldDropsClosedSessions(t *testing.T) {
 		check(t, session.Close(t.Context()))
 		kept := weak.Make(session)
 		synctest.Wait()
-		if runtime.GC(); kept.Value() != nil {
+		runtime.GC()
+		if kept.Value() != nil {
 			t.Fatal("the closed session is still in memory")
 		}
 	})

@@ -31,7 +31,8 @@ func TestSessionKeepsWhatTheSchemaLacks(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 		row := &ownedv1.Note{Id: "b"}
-		if must(db.With(session).Note.Put(ctx, row)); row.GetBy() != "" {
+		must(db.With(session).Note.Put(ctx, row))
+		if row.GetBy() != "" {
 			t.Error("Put changed its argument")
 		}
 		synctest.Wait()

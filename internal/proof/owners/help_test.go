@@ -79,7 +79,8 @@ func (f *faults) enter(ctx context.Context, op, key string) (context.Context, er
 		return nil, errDown
 	}
 	if before := f.before.Load(); before != nil && ctx.Err() == nil {
-		if (*before)(op, key); ctx.Err() != nil {
+		(*before)(op, key)
+		if ctx.Err() != nil {
 			return context.WithoutCancel(ctx), nil
 		}
 	}

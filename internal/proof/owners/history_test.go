@@ -122,7 +122,8 @@ func (c *candidate) writeUntilFencedOut(token string) {
 		err = c.write(ctx, token, id)
 		cancel()
 		h.mu.Lock()
-		if h.results[id] = err; err == nil {
+		h.results[id] = err
+		if err == nil {
 			h.terms[token] = true
 		}
 		h.mu.Unlock()
@@ -270,7 +271,8 @@ func TestBucketHistory(t *testing.T) {
 			return false
 		}
 		for e, err := range b.Scan(bounded(t), kv.AllKeys()) {
-			if entries = append(entries, e); err != nil {
+			entries = append(entries, e)
+			if err != nil {
 				return false
 			}
 		}
@@ -299,7 +301,8 @@ func (h candidateHTTP) Do(q *http.Request) (*http.Response, error) {
 	if elects && proto.Unmarshal(body, ballot) == nil && ballot.GetAction() == novav1.ElectAction_ELECT_ACTION_CLAIM {
 		h.c.claim(ballot.GetFencingToken(), ballot.GetAfterFence())
 	}
-	if h.c.pass(); q.Context().Err() != nil {
+	h.c.pass()
+	if q.Context().Err() != nil {
 		q = q.WithContext(context.WithoutCancel(q.Context()))
 		q.Header.Del("Connect-Timeout-Ms")
 	}

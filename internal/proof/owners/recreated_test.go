@@ -56,7 +56,8 @@ func TestOldLeaderInAChangedLog(t *testing.T) {
 		next := a.campaign()
 		second.Resign()
 		check(t, a.write(wantWin(t, next, ttl)))
-		if time.Sleep(ttl / 3); first.Context().Err() == nil {
+		time.Sleep(ttl / 3)
+		if first.Context().Err() == nil {
 			t.Error("the first term has not ended")
 		}
 	})
@@ -199,7 +200,8 @@ func TestBothBucketsAreRecreatedOnAServer(t *testing.T) {
 	check(t, next.write(must(next.Campaign(ctx, termTTL))))
 	_, err := old.Put(ctx, &ownedv1.Policy{Id: "p"})
 	wantFencedOut(t, err)
-	if <-term.Context().Done(); errors.Is(context.Cause(term.Context()), context.DeadlineExceeded) {
+	<-term.Context().Done()
+	if errors.Is(context.Cause(term.Context()), context.DeadlineExceeded) {
 		t.Error("the old term has not ended")
 	}
 }

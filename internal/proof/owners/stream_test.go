@@ -75,7 +75,8 @@ func TestStreamCampaign(t *testing.T) {
 		t.Fatalf("a campaign against a live leader: %v", err)
 	}
 	must(a.Fence(ctx, addr, "hold"))
-	if <-term.Context().Done(); ctx.Err() != nil {
+	<-term.Context().Done()
+	if ctx.Err() != nil {
 		t.Fatal("Fence did not end the term")
 	}
 	if _, err := a.Fence(ctx, addr, term.Token()); !errors.As(err, new(*client.InvalidError)) {

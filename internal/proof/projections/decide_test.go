@@ -101,7 +101,8 @@ func TestDecideAsksAgainOnlyIfItsReadsChanged(t *testing.T) {
 					if calls++; calls == 1 {
 						w.add(c.other)
 					}
-					switch c.read(w.ctx, v.Counter); result {
+					c.read(w.ctx, v.Counter)
+					switch result {
 					case "none":
 						return nil, nil
 					case "error":

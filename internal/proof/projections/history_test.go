@@ -155,7 +155,8 @@ func TestCommitsFollowCacheBytes(t *testing.T) {
 				p := must(w.project(s, apply, o))
 				check(p.WaitHydrated(w.ctx))
 				n := must(p.Counter.Count(w.ctx, tf.CounterAll()))
-				if check(p.Close()); n != 200 || s.largest > cache+2*row {
+				check(p.Close())
+				if n != 200 || s.largest > cache+2*row {
 					w.Errorf("bulk %d, version %s: %d rows, and a commit of %d bytes", bulk, version, n, s.largest)
 				}
 			}

@@ -37,7 +37,8 @@ func TestRebuildThatFailsIsShownAndWaitedFor(t *testing.T) {
 			w.Errorf("status %+v", s)
 		}
 		corrected.Store(true)
-		if check(p.WaitApplied(w.ctx, fold.Seq(3))); w.served(p) != "2" || p.Status().Ready() != nil {
+		check(p.WaitApplied(w.ctx, fold.Seq(3)))
+		if w.served(p) != "2" || p.Status().Ready() != nil {
 			w.Errorf("after the wait: version %q, %v", w.served(p), p.Status().Ready())
 		}
 	})

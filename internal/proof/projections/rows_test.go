@@ -56,7 +56,8 @@ func TestFarBehindCommitsSeldom(t *testing.T) {
 		o.Tables = []fold.TableConfig{fold.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
 			Apply: func(context.Context, []tf.CounterEvent) error { return fail(hook) },
 		}))}
-		if w.live(w.TempDir(), o); !slices.Equal(commits, []int{40, 60}) {
+		w.live(w.TempDir(), o)
+		if !slices.Equal(commits, []int{40, 60}) {
 			w.Errorf("commits of %v records", commits)
 		}
 	})
@@ -70,7 +71,8 @@ func TestFailingApplyStops(t *testing.T) {
 			check(w.live(dir, options("1", 0)).Close())
 			w.add(&pb.Change{Group: "g", Name: "a"})
 			p := must(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
-				if err := applyOf(version)(tx, r); r.SeqNum < 20 {
+				err := applyOf(version)(tx, r)
+				if r.SeqNum < 20 {
 					return err
 				}
 				failures++
@@ -122,7 +124,8 @@ func TestDuringARebuild(t *testing.T) {
 		watched, decidedOn := map[tf.CounterKey]int64{}, ""
 		go func() {
 			for e, err := range p.Counter.Watch(w.ctx, nil, fold.WithInitial()) {
-				if delete(watched, e.Key); err == nil && e.Op == fold.OpPut {
+				delete(watched, e.Key)
+				if err == nil && e.Op == fold.OpPut {
 					watched[e.Key] = e.New.Total
 				}
 			}
@@ -142,7 +145,8 @@ func TestDuringARebuild(t *testing.T) {
 		}
 		close(moving)
 		w.verify(p, "2")
-		if synctest.Wait(); !maps.Equal(watched, want) || decidedOn != "2" {
+		synctest.Wait()
+		if !maps.Equal(watched, want) || decidedOn != "2" {
 			w.Errorf("decided on version %q; watched %v, want %v", decidedOn, watched, want)
 		}
 	})

@@ -117,7 +117,8 @@ func TestWatchFollowsAShorterNewStream(t *testing.T) {
 		replace(0)
 		time.Sleep(time.Minute)
 		must(p.Decide(w.ctx, always(change("a"))))
-		if synctest.Wait(); total.Load() != 1 {
+		synctest.Wait()
+		if total.Load() != 1 {
 			w.Errorf("watched a total of %d, want 1", total.Load())
 		}
 	})
@@ -138,7 +139,8 @@ func TestAdoptingAtTheSameCursorRebuildsOnce(t *testing.T) {
 				}
 			}
 		}
-		if w.live(dir, o); rebuilds != 1 {
+		w.live(dir, o)
+		if rebuilds != 1 {
 			w.Errorf("%d rebuilds", rebuilds)
 		}
 	})

@@ -44,7 +44,8 @@ func (s *faultyStore) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) er
 	}
 	if !s.crashed.Load() && !s.strikes("crash before commit") {
 		err := s.Store.Apply(ctx, b, c)
-		if s.committed(); !s.strikes("crash after commit") {
+		s.committed()
+		if !s.strikes("crash after commit") {
 			return err
 		}
 	}
@@ -104,7 +105,8 @@ func TestSchedules(t *testing.T) {
 							w.play(dir, o, &fault{kind: kind, n: n}, "1")
 						}
 					}
-					if w.Logf("%d schedules", n-1); n < 4 {
+					w.Logf("%d schedules", n-1)
+					if n < 4 {
 						w.Error("too few occasions for the fault")
 					}
 				})

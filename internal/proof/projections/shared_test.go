@@ -48,7 +48,8 @@ func (w *world) together(p *tf.TallyProjection, answer func(attempt int, land la
 	queued := make(chan struct{})
 	appends = -1
 	w.answer = func(land landFunc) protocol.DecideAnswer {
-		if <-queued; appends >= 0 && answer != nil {
+		<-queued
+		if appends >= 0 && answer != nil {
 			appends++
 			return answer(appends, land)
 		}
@@ -125,7 +126,8 @@ func TestEachDecisionSeesThoseBeforeIt(t *testing.T) {
 func TestFailureOfOneDecisionIsItsOwn(t *testing.T) {
 	inWorld(t, func(w *world) {
 		p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
-			switch err := applyOf("1")(tx, r); r.Value.Name {
+			err := applyOf("1")(tx, r)
+			switch r.Value.Name {
 			case "fails":
 				return errFault
 			case "panics":
@@ -254,7 +256,8 @@ func TestSlowDecisionDoesNotHoldThoseBeforeIt(t *testing.T) {
 			time.Sleep(time.Minute)
 			return []*pb.Change{change(fmt.Sprint(w.total(v, "a")))}, nil
 		}}
-		if w.together(p, nil, quick, slow); quick.err != nil || slow.err != nil || w.names() != "a1" {
+		w.together(p, nil, quick, slow)
+		if quick.err != nil || slow.err != nil || w.names() != "a1" {
 			w.Errorf("records %q; results %v, %v", w.names(), quick.err, slow.err)
 		}
 	})

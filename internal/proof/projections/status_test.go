@@ -54,7 +54,8 @@ func TestCloseEndsARebuild(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		check(p.Close())
 		before := calls.Load()
-		if time.Sleep(time.Minute); before == 0 || calls.Load() != before {
+		time.Sleep(time.Minute)
+		if before == 0 || calls.Load() != before {
 			w.Errorf("%d calls of apply at Close, %d later", before, calls.Load())
 		}
 		w.live(dir, options("2", 0))
@@ -69,7 +70,8 @@ func TestRebuildThatHangsIsStuck(t *testing.T) {
 		hang, release := context.WithCancel(w.ctx)
 		defer release()
 		p := must(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
-			if time.Sleep(time.Second); r.SeqNum == 5 {
+			time.Sleep(time.Second)
+			if r.SeqNum == 5 {
 				<-hang.Done()
 			}
 			return applyOf("2")(tx, r)
@@ -79,7 +81,8 @@ func TestRebuildThatHangsIsStuck(t *testing.T) {
 			w.Errorf("state %s, busy %v", s.State, s.Busy)
 		}
 		release()
-		if w.verify(p, "2"); p.Status().Ready() != nil {
+		w.verify(p, "2")
+		if p.Status().Ready() != nil {
 			w.Error(p.Status().Ready())
 		}
 	})

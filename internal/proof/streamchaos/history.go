@@ -107,7 +107,8 @@ func (o *op) conclude(err error, now time.Duration) {
 	o.ret = now
 	var seq *client.SequenceError
 	var out *client.FenceError
-	switch o.err = err; {
+	o.err = err
+	switch {
 	case err == nil:
 		o.verdict = told
 	case errors.As(err, &seq):

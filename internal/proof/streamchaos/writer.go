@@ -261,7 +261,8 @@ func (w *writer) pipeline(p *client.Producer, s *session, sent chan<- flight, se
 	take := func() (ends bool) {
 		o := <-settled
 		flying--
-		if ends = w.settle(o); o.verdict == missed {
+		ends = w.settle(o)
+		if o.verdict == missed {
 			for ; flying > 0; flying-- { // what is behind it misses too
 				ends = w.settle(<-settled) || ends
 			}

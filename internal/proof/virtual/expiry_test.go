@@ -150,7 +150,8 @@ func (f *fleet) look() {
 		if _, gone := slices.BinarySearch(info.State.Deleted, w.rev); gone || w.rev < info.State.FirstSeq {
 			continue
 		}
-		if now[w.key] = (value{w.rev, w.rev}); w.delete {
+		now[w.key] = (value{w.rev, w.rev})
+		if w.delete {
 			delete(now, w.key)
 		}
 	}
@@ -239,7 +240,8 @@ func (f *fleet) checkConsumers() {
 		}
 	}
 	f.must(names.Err())
-	if f.crowded++; len(folds) == len(f.nodes) {
+	f.crowded++
+	if len(folds) == len(f.nodes) {
 		f.crowded = 0
 		f.counts["looks at rest"]++
 	} else if f.crowded > 1 {

@@ -253,7 +253,8 @@ func (n *member) check() {
 func (n *member) checkNoneWent(rows map[string]uint64) {
 	for key, rev := range n.rows {
 		if n.held[key].rev == rev {
-			if n.counts["rows without NATS"]++; rows[key] != rev {
+			n.counts["rows without NATS"]++
+			if rows[key] != rev {
 				n.wrongf("without NATS, %s went from revision %d to %d", key, rev, rows[key])
 			}
 		}
@@ -307,7 +308,8 @@ func (n *member) checkNoneLate(rows, plain map[string]uint64) {
 		}
 		differs[key] = d
 		late := time.Since(d.since) + tick
-		if n.counts["longest difference, ms"] = max(n.counts["longest difference, ms"], int(late.Milliseconds())); late > patience {
+		n.counts["longest difference, ms"] = max(n.counts["longest difference, ms"], int(late.Milliseconds()))
+		if late > patience {
 			n.wrongf("for %v, %s has been at revision %d; the bucket has %d, and WatchAll %d", late, key, rows[key], want, plain[key])
 		}
 	}

@@ -199,7 +199,8 @@ func (s *story) export() {
 	m, err := s.steady.f.Export(bounded(s.t), filepath.Join(dir, name(s.exports)))
 	must(s.t, err)
 	s.kept[name(s.exports)] = m.Cursor.Revision()
-	if old := name(s.exports - 2); s.exports > 2 {
+	old := name(s.exports - 2)
+	if s.exports > 2 {
 		must(s.t, os.RemoveAll(filepath.Join(dir, old)))
 		delete(s.kept, old)
 	}

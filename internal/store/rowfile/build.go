@@ -89,7 +89,8 @@ func (b *builder) add(key, value []byte) error {
 	b.records = appendRecord(b.records, key, value, false)
 	size := len(b.records) - at
 	b.places = le.AppendUint64(le.AppendUint32(b.places, uint32(hash>>32)), uint64(newSlot(hash, b.end+int64(at), size)))
-	if b.rows, b.live = b.rows+1, b.live+int64(size); len(b.records) < b.owner.cfg.BufferBytes/8 {
+	b.rows, b.live = b.rows+1, b.live+int64(size)
+	if len(b.records) < b.owner.cfg.BufferBytes/8 {
 		return nil
 	}
 	return b.flush()

@@ -123,7 +123,8 @@ func (f *file) apply(records []byte, commit uint64) error {
 	if f.damaged.Load() {
 		return errDamaged
 	}
-	if off := f.end; len(records) > 0 {
+	off := f.end
+	if len(records) > 0 {
 		if err := f.write(f.sign(records)); err != nil {
 			return err
 		}
@@ -167,7 +168,8 @@ func (f *file) linkOne(b *buffer, r record, off int64) error {
 		s, f.rows, f.live = newSlot(hash, off, len(r)), f.rows+1, f.live+int64(len(r))
 	}
 	i := f.bucketOf(hash)
-	if f.sums[i].Store(closed); at < 0 {
+	f.sums[i].Store(closed)
+	if at < 0 {
 		return nil
 	}
 	le.PutUint64(b.bucket[at:], uint64(s))

@@ -112,7 +112,8 @@ func (s *mapStore) commit(ops ...store.Op) {
 	s.n++
 	s.Begin(s.n, b)
 	for _, op := range ops {
-		if s.keys[string(op.Key)], s.data[string(op.Key)] = true, string(op.Value); op.Delete {
+		s.keys[string(op.Key)], s.data[string(op.Key)] = true, string(op.Value)
+		if op.Delete {
 			delete(s.data, string(op.Key))
 		}
 	}
@@ -223,7 +224,8 @@ func TestCommitsDuringABuildReachBothFiles(t *testing.T) {
 			}
 			s.fill(0, "")
 		}
-		if s.mustRecover(); i == 0 {
+		s.mustRecover()
+		if i == 0 {
 			t.Error("no new file was built")
 		}
 	})
@@ -250,7 +252,8 @@ func TestLargeRowsAreLeftToTheStore(t *testing.T) {
 		fits := strings.Repeat("x", maxRecord-headBytes-len("d0"))
 		s.commit(put(0, fits), put(1, fits+"x"), put(2, ""), store.Op{Key: bytes.Repeat([]byte("d"), 1<<16+2)})
 		for range 2 { // as changes, and in a build
-			if s.fill(0, ""); s.unanswered() != 2 {
+			s.fill(0, "")
+			if s.unanswered() != 2 {
 				t.Errorf("%d rows are left to the store, want 2", s.unanswered())
 			}
 			s.Drop()
@@ -272,7 +275,8 @@ func TestEveryFlipAndCutIsSeen(t *testing.T) {
 		}
 		defer f.Close()
 		check := func(err error) {
-			if s.unanswered(); err != nil {
+			s.unanswered()
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -81,7 +81,8 @@ func (r *Rows) Run(ctx context.Context) {
 			wait = min(wait, r.untilBuild())
 		}
 		retry = time.After(wait)
-		if r.publish(); settled != nil {
+		r.publish()
+		if settled != nil {
 			close(settled)
 		}
 	}
@@ -247,7 +248,8 @@ func (r *Rows) remove(f *file) {
 	if f == nil {
 		return
 	}
-	if f.close(); !r.cfg.ReadOnly {
+	f.close()
+	if !r.cfg.ReadOnly {
 		_ = r.cfg.FS.Remove(f.name)
 	}
 	r.countFiles(-1)

@@ -131,7 +131,8 @@ func (c *Cluster) ready() bool {
 		if srv == nil {
 			continue
 		}
-		if running++; !srv.JetStreamIsCurrent() {
+		running++
+		if !srv.JetStreamIsCurrent() {
 			return false
 		}
 		if srv.JetStreamIsLeader() {

@@ -14,7 +14,8 @@ import (
 func ratiosOf(t *testing.T, b *bench) (names []string) {
 	t.Helper()
 	for _, r := range b.ratios {
-		if names = append(names, r.Name); !(r.Value > 0) {
+		names = append(names, r.Name)
+		if !(r.Value > 0) {
 			t.Errorf("ratio %s is %v", r.Name, r.Value)
 		}
 	}
@@ -105,7 +106,8 @@ func TestWhatIsLostIsSeen(t *testing.T) {
 		},
 	} {
 		r := good()
-		if spoil(r); sameArtifact(r) == nil {
+		spoil(r)
+		if sameArtifact(r) == nil {
 			t.Errorf("%s was taken", name)
 		}
 	}

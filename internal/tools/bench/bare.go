@@ -60,7 +60,8 @@ func barePush(ctx context.Context, _ options, js jetstream.JetStream) (result, e
 			}
 			return
 		}
-		if got++; total < 0 {
+		got++
+		if total < 0 {
 			total = <-want
 		}
 		if got == total {

@@ -41,7 +41,8 @@ func TestEveryPartRuns(t *testing.T) {
 	}
 	names := map[string]bool{}
 	for _, r := range b.ratios {
-		if names[r.Name] = true; r.Value <= 0 {
+		names[r.Name] = true
+		if r.Value <= 0 {
 			t.Errorf("ratio %s is %v", r.Name, r.Value)
 		}
 	}
@@ -65,7 +66,8 @@ func TestRepairsRun(t *testing.T) {
 	}
 	var names []string
 	for _, r := range b.ratios {
-		if names = append(names, r.Name); !(r.Value > 0) {
+		names = append(names, r.Name)
+		if !(r.Value > 0) {
 			t.Errorf("ratio %s is %v", r.Name, r.Value)
 		}
 	}

@@ -111,7 +111,8 @@ func measured(o options, role func() (result, error)) error {
 		return err
 	}
 	r, err := role()
-	if stopErr := stop(); err == nil {
+	stopErr := stop()
+	if err == nil {
 		err = stopErr
 	}
 	if err != nil {

@@ -140,7 +140,8 @@ func good() results {
 
 func TestEachPromiseCanFail(t *testing.T) {
 	r := good()
-	if r.judge(); !r.OK {
+	r.judge()
+	if !r.OK {
 		t.Fatalf("the good run: %v", r.err())
 	}
 	for want, breakIt := range map[string]func(*results){

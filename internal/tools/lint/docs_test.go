@@ -182,8 +182,9 @@ func checkCommand(line string, targets []string, own map[string]*pkg) error {
 		for _, w := range words[2:] {
 			if w = strings.TrimSuffix(w, "/..."); strings.HasPrefix(w, "./") && !exists(w) {
 				return fmt.Errorf("there is no folder %s", w)
-			} else if p := own[strings.TrimPrefix(w, "./")]; words[1] == "run" && strings.HasPrefix(w, "./") {
-				if p == nil || p.Name != "main" {
+			}
+			if words[1] == "run" && strings.HasPrefix(w, "./") {
+				if p := own[strings.TrimPrefix(w, "./")]; p == nil || p.Name != "main" {
 					return fmt.Errorf("%s is no program", w)
 				}
 				return nil // what follows are its arguments

@@ -379,7 +379,8 @@ func TestListResumes(t *testing.T) {
 		got, before := nil, r.calls["list"]
 		var last error
 		for o, err := range g.List(t.Context(), "") {
-			if last = err; err == nil {
+			last = err
+			if err == nil {
 				got = append(got, o.Key)
 			}
 		}

@@ -17,8 +17,9 @@ func SelfTest(ctx context.Context, s Store, prefix string) (err error) {
 	defer func() {
 		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
-		if err := s.Delete(within, t.key); t.err == nil {
-			t.err = err
+		deleteErr := s.Delete(within, t.key)
+		if t.err == nil {
+			t.err = deleteErr
 		}
 		err = t.err
 	}()

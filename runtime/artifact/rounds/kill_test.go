@@ -260,7 +260,8 @@ func (k *killing) kill(p *process) {
 	if !p.wasKilled() {
 		k.t.Fatal(p.ended())
 	}
-	if k.kills[step]++; step != stepIdle {
+	k.kills[step]++
+	if step != stepIdle {
 		k.inspect()
 	}
 }

@@ -190,7 +190,8 @@ func (r *Round) publish(ctx context.Context, res *Result) error {
 		return err
 	}
 	res.Uploaded, res.Unread = time.Since(began), out.Unread
-	if res.Ending = Published; !out.Published {
+	res.Ending = Published
+	if !out.Published {
 		res.Ending, res.By = Superseded, out.By
 	}
 	return nil

@@ -425,7 +425,8 @@ func TestLooks(t *testing.T) {
 	}
 	for what, i := range map[string]kv.LogInfo{"another log": info(2, 1001, 1, 20_000), "rewound": info(1, 1001, 5000, 9000), "an older clock": info(1, 999, 5000, 9999)} {
 		again := logSamples{log: l.log, all: append([]logSample{}, l.all...)}
-		if again.add(i); len(again.all) != 1 || again.turnover(evicting) != (protocol.Turnover{}) {
+		again.add(i)
+		if len(again.all) != 1 || again.turnover(evicting) != (protocol.Turnover{}) {
 			t.Errorf("%s: %+v", what, again.all)
 		}
 	}

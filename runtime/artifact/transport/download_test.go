@@ -80,7 +80,8 @@ func TestDownloadIsCancelled(t *testing.T) {
 	errStop := errors.New("shut down")
 	var last Progress
 	tr, err := New(Options{Store: s, Prefix: "fleet", Key: "routes", Progress: func(p Progress) {
-		if last = p; p.Done > 1<<20 {
+		last = p
+		if p.Done > 1<<20 {
 			cancel(errStop)
 		}
 	}})

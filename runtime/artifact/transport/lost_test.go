@@ -24,7 +24,8 @@ func TestLostUploadIsNotPublished(t *testing.T) {
 					return fate{}
 				}
 				h.call = nil
-				if key := keyOf(tr, Name(young.m)); left < 0 {
+				key := keyOf(tr, Name(young.m))
+				if left < 0 {
 					must(t, h.Store.Delete(bounded(t), key))
 				} else {
 					must(t, h.Store.Put(bounded(t), key, strings.NewReader("other"[:left])))

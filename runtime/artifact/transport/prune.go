@@ -142,7 +142,8 @@ func (c *candidates) prunable(all []Generation, keep int) (names []string) {
 			continue
 		}
 		p := named(g.Name)
-		if p.Target = g.Current; g.Err == nil {
+		p.Target = g.Current
+		if g.Err == nil {
 			p.At = positionOf(&g.Manifest)
 		}
 		if _, whole := c.payloads[g.Name]; whole && g.Err == nil && keep > 0 {

@@ -38,7 +38,8 @@ func TestClone(t *testing.T) {
 	}
 	c.Set("d", "1")
 	c.PurgeMarkers()
-	if c.Rewind(5); len(c.Retained()) != 3 || len(l.Retained()) != 1 {
+	c.Rewind(5)
+	if len(c.Retained()) != 3 || len(l.Retained()) != 1 {
 		t.Errorf("after a rewind the clone has %v, the log %v", c.Retained(), l.Retained())
 	}
 }

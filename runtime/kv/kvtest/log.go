@@ -191,13 +191,15 @@ type header struct {
 func (l *Log) write(key string, value []byte, h header) uint64 {
 	u := kv.Update{Key: key, Value: slices.Clone(value), ContentType: h.contentType, Version: kv.Revision(l.last() + 1), UnixNano: l.tick()}
 	u.BatchSeq, u.BatchLen, u.BatchEnd = h.batchSeq, h.batchLen, h.batchSeq != 0 && h.batchSeq == h.batchLen
-	if u.TTL = h.ttl; h.forever {
+	u.TTL = h.ttl
+	if h.forever {
 		u.TTL = -1
 	}
 	u.Op, u.Reason = classify(h, len(value) == 0, l.opts.EmptyPutIsTombstone)
 	m := &message{update: u, rev: l.last() + 1, forever: h.forever}
 	l.msgs = append(l.msgs, m)
-	if l.live++; l.first == 0 {
+	l.live++
+	if l.first == 0 {
 		l.first = 1
 	}
 	l.setExpiry(m, h.ttl)

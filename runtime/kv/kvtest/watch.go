@@ -48,7 +48,8 @@ func (l *Log) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
 		w.next = l.last() + 1
 	} else {
 		w.next = max(req.After.Revision()+1, l.first)
-		if w.covered = w.next - 1; req.OnGap != kv.GapIgnored {
+		w.covered = w.next - 1
+		if req.OnGap != kv.GapIgnored {
 			w.reported = w.covered
 		}
 	}

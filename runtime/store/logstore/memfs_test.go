@@ -265,7 +265,8 @@ func (m *memFS) powerLoss(t tail, renamed bool) *memFS {
 	}
 	for name, n := range names {
 		data := slices.Clone(n.synced)
-		if rest := n.data[min(len(data), len(n.data)):]; strings.HasPrefix(string(n.data), string(n.synced)) {
+		rest := n.data[min(len(data), len(n.data)):]
+		if strings.HasPrefix(string(n.data), string(n.synced)) {
 			half := len(rest) / 2
 			switch t {
 			case tailHalf:

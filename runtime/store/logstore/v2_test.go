@@ -179,7 +179,8 @@ func TestV2BecomesV3AtTheFirstWrite(t *testing.T) {
 	if err := s.Apply(t.Context(), next, kv.CursorAt(10)); !errors.Is(err, errInjected) || errors.Is(err, store.ErrPoisoned) {
 		t.Fatalf("a rewrite that fails: %v", err)
 	}
-	if m.failAt = 0; !bytes.Equal(m.names[testPath].data, v2) || s.Cursor() != kv.CursorAt(9) {
+	m.failAt = 0
+	if !bytes.Equal(m.names[testPath].data, v2) || s.Cursor() != kv.CursorAt(9) {
 		t.Fatal("a failed rewrite changed something")
 	}
 	if err := s.Apply(t.Context(), next, kv.CursorAt(10)); err != nil {

@@ -86,7 +86,8 @@ func eraseRandomHistory(t *testing.T, r *rand.Rand) {
 		var purged []string
 		var snapshots []store.Snapshot
 		for range 60 {
-			switch key := fmt.Sprint("k.", r.IntN(12)); r.IntN(14) {
+			key := fmt.Sprint("k.", r.IntN(12))
+			switch r.IntN(14) {
 			case 0, 1:
 				p.change(kv.OpPurge, key, "")
 				purged, rows[key] = append(purged, mark(key)), ""

@@ -85,7 +85,8 @@ func TestCrowdedCachesShrink(t *testing.T) {
 	if blocks < 256<<10 || blocks > 800<<10 {
 		t.Errorf("%d bytes of blocks, want a third of 2 MiB", blocks)
 	}
-	if s.measureLoop(ended); m.blocks.Size() < blocks/2 {
+	s.measureLoop(ended)
+	if m.blocks.Size() < blocks/2 {
 		t.Errorf("a measurement left %d of %d bytes of blocks", m.blocks.Size(), blocks)
 	}
 }

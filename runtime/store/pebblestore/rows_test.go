@@ -106,7 +106,8 @@ func TestReadsNeverGoBack(t *testing.T) {
 func TestRowFileIsReadUntilClose(t *testing.T) {
 	s := openWithin(t, nil)
 	putNumbered(t, s, 1, 1)
-	if mustSettle(t, s); !fromFile(s, 0) {
+	mustSettle(t, s)
+	if !fromFile(s, 0) {
 		t.Error("the row is not in the file")
 	}
 	if err := s.Close(); err != nil {
@@ -245,7 +246,8 @@ func TestRowFileOfOtherContentIsNotUsed(t *testing.T) {
 					t.Errorf("after %s: %q, %v", name, v.Bytes, err)
 				}
 				v.Release()
-				if mustSettle(t, s); !fromFile(s, 0) {
+				mustSettle(t, s)
+				if !fromFile(s, 0) {
 					t.Errorf("after %s no file is built", name)
 				}
 			}
@@ -258,12 +260,14 @@ func TestFirstLoadBuildsNoRowFile(t *testing.T) {
 		s := openWithin(t, &Memory{Bytes: 16 << 20})
 		for _, rev := range []uint64{99, 199} {
 			putNumbered(t, s, 10, rev)
-			if time.Sleep(time.Minute); fromFile(s, 100) {
+			time.Sleep(time.Minute)
+			if fromFile(s, 100) {
 				t.Error("a file was built between Bulk batches")
 			}
 		}
 		putNumbered(t, s, 10, 200)
-		if time.Sleep(time.Second); !fromFile(s, 0) {
+		time.Sleep(time.Second)
+		if !fromFile(s, 0) {
 			t.Error("no file was built after them")
 		}
 	})

@@ -203,7 +203,8 @@ func (s *Store) open() (err error) {
 	}
 	if err != nil {
 		// Guarded: once something has poisoned the store, Pebble's Close may wait for a flush that never ends.
-		if closed := s.log.guard(s.db.Close); !isPoison(err) {
+		closed := s.log.guard(s.db.Close)
+		if !isPoison(err) {
 			err = errors.Join(err, closed)
 		}
 		return err

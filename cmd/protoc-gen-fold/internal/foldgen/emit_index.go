@@ -202,7 +202,8 @@ func indexParams(ix *schema.Index) (params []string) {
 func indexFieldList(ix *schema.Index) string {
 	names := make([]string, len(ix.Fields))
 	for i := range ix.Fields {
-		if names[i] = ix.Fields[i].Name; ix.Fields[i].Repeated {
+		names[i] = ix.Fields[i].Name
+		if ix.Fields[i].Repeated {
 			names[i] = "element of " + names[i]
 		}
 	}

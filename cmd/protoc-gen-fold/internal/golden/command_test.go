@@ -210,7 +210,8 @@ func compareWrites(t *testing.T, mt protoreflect.MessageType, generated func(*ta
 			} else if err != nil {
 				continue
 			}
-			if written++; got.Key != b.put.Key || !bytes.Equal(got.Value, b.put.Value) || got.Put.ContentType != b.put.ContentType {
+			written++
+			if got.Key != b.put.Key || !bytes.Equal(got.Value, b.put.Value) || got.Put.ContentType != b.put.ContentType {
 				t.Fatalf("%v: wrote %+v, want %+v", m, got, b.put)
 			}
 			checkReadsBack(t, table, &b.put)

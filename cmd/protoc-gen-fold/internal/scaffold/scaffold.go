@@ -132,7 +132,8 @@ func (p project) checkFree(files map[string][]byte) error {
 		others, _ := fs.Glob(os.DirFS(p.dir), "*.go")
 		taken = append(taken, slices.DeleteFunc(append(others, "gen/edge"), func(name string) bool { return name == "main.go" || !p.has(name) })...)
 	}
-	if slices.Sort(taken); len(taken) > 0 {
+	slices.Sort(taken)
+	if len(taken) > 0 {
 		return fmt.Errorf("%s already has %s, and init overwrites nothing; name a new directory, which may be inside this module",
 			p.dir, strings.Join(taken, ", "))
 	}

@@ -103,7 +103,8 @@ func findings(t *testing.T, s *story, claim string) []string {
 func TestLiesAreFound(t *testing.T) {
 	for _, lie := range lies {
 		s := honestStory()
-		if lie.tell(s); len(findings(t, s, lie.claim)) == 0 {
+		lie.tell(s)
+		if len(findings(t, s, lie.claim)) == 0 {
 			t.Errorf("%s: the check %q finds nothing", lie.name, lie.claim)
 		}
 	}

@@ -110,7 +110,8 @@ func (s *story) add(name string, kind record.Kind) *record.Record {
 
 func (s *story) store(row record.Row) record.Row {
 	s.revision++
-	if row.Rev = s.revision; row.Deleted || row.Invalid {
+	row.Rev = s.revision
+	if row.Deleted || row.Invalid {
 		delete(s.edge, row.Key)
 	} else {
 		s.edge[row.Key] = row
@@ -129,7 +130,8 @@ func (s *story) call(name string, kind record.Kind, wrote ...record.Row) *record
 	r.View = &record.View{Start: s.tick(), End: s.tick(), Cursor: s.revision, Durable: s.revision, Hydrated: true, WatchUp: true, Heartbeat: s.now}
 	for _, key := range append(slices.Clone(record.ViewKeys), briefKey) {
 		row := record.Row{Key: key}
-		if stored := s.edge[key]; record.NarrowScope.Has(key) {
+		stored := s.edge[key]
+		if record.NarrowScope.Has(key) {
 			row.Rev, row.Stamp, row.Hooked, row.Peeked = stored.Rev, stored.Stamp, stored.Rev, stored.Stamp
 		}
 		r.View.Rows = append(r.View.Rows, row)

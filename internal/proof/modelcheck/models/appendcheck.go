@@ -193,7 +193,8 @@ func apEncode(s apState, out []byte) []byte {
 		}
 	}
 	for _, m := range s.net {
-		if out = append(out, byte(m.kind)); m.kind != apNothing {
+		out = append(out, byte(m.kind))
+		if m.kind != apNothing {
 			out = m.at.encode(append(out, byte(m.reply)|m.node<<4|m.of<<5, m.last, m.check, m.epoch, m.seq))
 		}
 	}

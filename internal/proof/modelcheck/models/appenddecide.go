@@ -20,7 +20,8 @@ func (w *apWorld) append(s *apState, n, i uint8) bool {
 	case protocol.AppendMissed:
 		r.answer = apMissed
 	case protocol.AppendFenced:
-		if r.answer = apAwaits; w.forge.refusalAtOnce {
+		r.answer = apAwaits
+		if w.forge.refusalAtOnce {
 			r.answer = apFencedOut
 			return true
 		}
@@ -58,7 +59,8 @@ func (m *apNode) admit(i uint8) {
 func (w *apWorld) prove(m *apNode, who uint8) {
 	if m.n > 0 && (m.links[m.n-1].reply == apUnsent || w.forge.proofsByOlder) {
 		l := &m.links[m.n-1]
-		if l.proves |= who; l.reply != apUnsent {
+		l.proves |= who
+		if l.reply != apUnsent {
 			l.early |= who
 		}
 		return
@@ -84,7 +86,8 @@ func (w *apWorld) fence(s *apState, n, i uint8) bool {
 	}
 	m.cursor.token = w.fences[i]
 	m.cursor.fence++
-	if r.answer = apAdmitted; w.forge.fenceAtOnce {
+	r.answer = apAdmitted
+	if w.forge.fenceAtOnce {
 		r.answer, r.number = apAcked, m.cursor.next
 	}
 	m.links[m.n] = apLink{kind: apFencing, at: m.cursor, of: i}
@@ -155,7 +158,8 @@ func (w *apWorld) again(m *apNode) {
 	for i := range m.links[:m.n] {
 		l := &m.links[i]
 		l.again = l.again || l.reply != apUnsent
-		if l.reply, l.place, l.epoch, l.early = apUnsent, 0, 0, 0; w.forge.renumbers && l.kind == apRecord {
+		l.reply, l.place, l.epoch, l.early = apUnsent, 0, 0, 0
+		if w.forge.renumbers && l.kind == apRecord {
 			l.at.next = at.next
 			at.next++
 			m.cursor.next = at.next

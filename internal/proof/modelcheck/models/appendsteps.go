@@ -107,7 +107,8 @@ func (w *apWorld) deliver(s *apState, i uint8) bool {
 		}
 		chain, check = chain || w.forge.noChain, check || w.forge.noEpoch || w.oldServer
 	}
-	if m.reply = apRefused; chain && check {
+	m.reply = apRefused
+	if chain && check {
 		m.reply = apStored
 		if !s.store(w, apEntry{kind: m.kind, node: m.node, epoch: m.epoch, at: m.at, of: m.of}) {
 			return false

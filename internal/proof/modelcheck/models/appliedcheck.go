@@ -91,7 +91,8 @@ func appliedMutations() []modelcheck.Mutation {
 	var all []modelcheck.Mutation
 	add := func(name, property string, steps int, forge appliedForge, ignore ...string) {
 		w := appliedWorlds()[0]
-		if w.forge = forge; property == appliedHead {
+		w.forge = forge
+		if property == appliedHead {
 			w.revs = 2 // a whole search
 		}
 		all = append(all, modelcheck.MutationOf("applied/"+name, w.model(), modelcheck.Options{Ignore: ignore}, property, steps))
@@ -107,7 +108,8 @@ func appliedMutations() []modelcheck.Mutation {
 	add("a start resumes without the store's cursor", appliedForward, 20, appliedForge{resume: func(c *kv.Cursor, _ *appliedState) { *c = kv.Cursor{} }})
 	add("the cursor is the last update's, not the highest", appliedForward, 20, appliedForge{commit: func(f *machine.Flush, all []change) []change {
 		for _, c := range all {
-			if f.Cursor = kv.CursorAt(uint64(c.rev())); c.isUnknown() {
+			f.Cursor = kv.CursorAt(uint64(c.rev()))
+			if c.isUnknown() {
 				f.Cursor = kv.Cursor{}
 			}
 		}

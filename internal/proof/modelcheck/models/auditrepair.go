@@ -147,7 +147,8 @@ func (w *auditWorld) repairFor(s *auditState, truth protocol.Truth) protocol.Pla
 	case machine.EndLogChanged:
 		in.Cause = protocol.CauseRewound
 	case machine.EndNoCursor:
-		if in.Cause = protocol.CauseNoCursor; w.adopts && s.known.created != 0 {
+		in.Cause = protocol.CauseNoCursor
+		if w.adopts && s.known.created != 0 {
 			in.Cause = protocol.CauseReplaced
 		}
 	}
@@ -285,7 +286,8 @@ func (w *auditWorld) judgeKey(m *auditing, row, at auditRow, listed bool) protoc
 	if row.rev > m.applied {
 		seen.Row = 0
 	}
-	if seen.ListedTime = auditTime(at); listed {
+	seen.ListedTime = auditTime(at)
+	if listed {
 		seen.Listed = uint64(at.rev)
 	}
 	if w.forge.key != nil {
@@ -401,7 +403,8 @@ func (w *auditWorld) finish(s *auditState) {
 		return
 	}
 	out := machine.Repaired{Cursor: m.cursor, PendingAudit: m.pendingAudit, Relist: true}
-	if s.listed = m.planned.last; m.adopts {
+	s.listed = m.planned.last
+	if m.adopts {
 		s.saw |= auditSawAdopted
 		out.Cursor, out.PendingAudit, out.NewLog = kv.Cursor{SeenEvicting: m.cursor.SeenEvicting}, kv.PendingAudit{}, m.after.created != s.known.created
 		s.takes, s.same = auditKnown{created: m.after.created}, s.log.created == m.after.created

@@ -82,7 +82,8 @@ func (w *auditWorld) sample(k *auditKnown, at auditRow) {
 	if k.samples[1].rev >= at.rev {
 		return
 	}
-	if k.samples[1] = at; k.samples[0].rev == 0 && !w.young {
+	k.samples[1] = at
+	if k.samples[0].rev == 0 && !w.young {
 		k.samples[0] = at
 	}
 }
@@ -143,7 +144,8 @@ func (w *auditWorld) open(s *auditState) {
 	seen := protocol.LogSeen{NotedCreated: int64(s.known.created), Created: int64(l.created), Cursor: after.Revision(), Last: uint64(l.last)}
 	if w.sameLog(seen) == protocol.LogUnknown {
 		for _, sample := range s.known.samples {
-			if found := l.lookUp(sample); uint64(sample.rev) == seen.Cursor {
+			found := l.lookUp(sample)
+			if uint64(sample.rev) == seen.Cursor {
 				seen.AtCursor = found
 			} else {
 				seen.Samples = append(seen.Samples, found)
@@ -182,7 +184,8 @@ func (w *auditWorld) open(s *auditState) {
 	}
 	s.listed = 0
 	audits := s.repairer.step != auditIdle && !s.repairer.repair && !w.forge.auditsOn
-	if w.step(s, in); audits { // it ends with its watch
+	w.step(s, in)
+	if audits { // it ends with its watch
 		w.audited(s, machine.Audited{Err: errWatch})
 	}
 }
@@ -192,7 +195,8 @@ func (w *auditWorld) alarm(s *auditState, answer protocol.LogAnswer) {
 	if s.same {
 		s.saw |= auditSawFalseAlarm
 	}
-	if s.saw |= auditSawRewound; answer == protocol.LogReplaced {
+	s.saw |= auditSawRewound
+	if answer == protocol.LogReplaced {
 		s.saw |= auditSawReplaced
 	}
 }
@@ -237,7 +241,8 @@ func (w *auditWorld) deliver(s *auditState) {
 	}
 	m := s.log.written[rev]
 	seg := batchOf(changeOf(m.key(), rev, false)).received()
-	if seg.Evicted = m.kind() == msgAged; rev > s.watch.floor {
+	seg.Evicted = m.kind() == msgAged
+	if rev > s.watch.floor {
 		if seg.AuditReasons = w.gapReasons(s, missing, seg.Evicted); missing && seg.AuditReasons == 0 {
 			s.saw |= auditSawStayed
 		}

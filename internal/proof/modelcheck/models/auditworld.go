@@ -324,7 +324,8 @@ func (w *auditWorld) start(s *auditState) {
 	if w.forge.auditLost {
 		pendingAudit = kv.PendingAudit{}
 	}
-	if s.known = s.disk.known; w.forge.knownLost {
+	s.known = s.disk.known
+	if w.forge.knownLost {
 		s.known = auditKnown{}
 	}
 	w.carry(s, s.p.start(w.machine(), s.disk.cursor, pendingAudit))

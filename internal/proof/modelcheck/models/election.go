@@ -105,7 +105,8 @@ func (s elState) next(a elAction, f elForge) elState {
 		s.claims[a.i].flying = false
 	case "store claim":
 		if c := &s.claims[a.i]; c.flying {
-			if c.flying = false; f.unconditional || protocol.TermInstalls(uint64(c.after), uint64(s.fence)) {
+			c.flying = false
+			if f.unconditional || protocol.TermInstalls(uint64(c.after), uint64(s.fence)) {
 				return s.install(a.i + 1)
 			}
 		}

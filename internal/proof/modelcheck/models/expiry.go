@@ -180,7 +180,8 @@ func (w *exWorld) append(s *exState, m exMessage) {
 
 func (w *exWorld) remove(s *exState, rev uint8) {
 	m := s.log[rev]
-	if s.log[rev].held = false; w.markers && m.op != kv.OpAgedOut && s.newest(m.key) == 0 {
+	s.log[rev].held = false
+	if w.markers && m.op != kv.OpAgedOut && s.newest(m.key) == 0 {
 		w.append(s, exMessage{key: m.key, op: kv.OpAgedOut, ttl: w.ttls && !w.maxAge})
 	}
 }
@@ -282,7 +283,8 @@ func exEncode(s exState, out []byte) []byte {
 func exShow(s exState) string {
 	text := ""
 	for rev, m := range s.log[1 : s.last+1] {
-		if text += fmt.Sprintf("%d:%v(%d)", rev+1, m.op, m.key); !m.held {
+		text += fmt.Sprintf("%d:%v(%d)", rev+1, m.op, m.key)
+		if !m.held {
 			text += "gone"
 		}
 		text += " "

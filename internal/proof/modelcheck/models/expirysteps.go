@@ -197,7 +197,8 @@ func (w *exWorld) start(s *exState) {
 		s.phase = exStopped
 		return
 	}
-	if s.phase, s.unmarked = exListed, 0; hasData {
+	s.phase, s.unmarked = exListed, 0
+	if hasData {
 		s.floor = s.last
 	}
 }
@@ -289,7 +290,8 @@ func (w *exWorld) deliver(s *exState) {
 	if s.reading.taken && (rev > s.cursor+1 || !sent()) {
 		s.reading.skipped = rev
 	}
-	if s.cursor = rev; sent() {
+	s.cursor = rev
+	if sent() {
 		w.apply(s, s.log[rev].key, s.log[rev].op, rev, false)
 	}
 	w.caughtUp(s)
@@ -412,7 +414,8 @@ func (w *exWorld) settle(s *exState) {
 	// An artifact is tried once, so one that can change nothing is no step.
 	after := *s
 	after.job = job
-	if w.commit(&after); after != *s {
+	w.commit(&after)
+	if after != *s {
 		s.job = job
 	}
 }

@@ -235,7 +235,8 @@ func (w *fcWorld) next(s fcState, a fcAction) (fcState, bool) {
 	case fcTimeout:
 		if m := &s.net[a.r]; m.wait && m.told == fcSilent {
 			ok, m.wait = true, false
-			if q.answer = fcUnknown; m.kind == fcProof || w.forge.lostIsNothing {
+			q.answer = fcUnknown
+			if m.kind == fcProof || w.forge.lostIsNothing {
 				q.answer = fcUnwritten
 			}
 		}
@@ -289,7 +290,8 @@ func (w *fcWorld) plan(s *fcState, a fcAction) {
 	}
 	switch protocol.PlanFenced(presents, seen) {
 	case protocol.FencedAbsent:
-		if q.answer = fcAbsent; w.forge.expectsNothing {
+		q.answer = fcAbsent
+		if w.forge.expectsNothing {
 			q.answer = fcOpen
 			s.send(a, fcWrite, 0, a.slot+1)
 		}
@@ -364,7 +366,8 @@ func (w *fcWorld) proved(s *fcState, r uint8) {
 	if q.seen > 0 {
 		q.told = s.log[q.seen-1].token
 	}
-	if q.answer = fcFenced; w.asks[r].fence {
+	q.answer = fcFenced
+	if w.asks[r].fence {
 		q.answer = fcSame
 	}
 }

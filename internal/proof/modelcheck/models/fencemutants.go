@@ -64,7 +64,8 @@ func fenceMutations() (all []modelcheck.Mutation) {
 	add(fcRace, "its own token is not read", fcTrue, plan(func(_ *bool, s *seen) { s.Holds = false }))
 	add(fcFirst, "a writer's token is not read", fcTokens, plan(func(presents *bool, _ *seen) { *presents = false }))
 	add(fcFirst, "no token is taken for one", fcNoFence, plan(func(presents *bool, s *seen) {
-		if *presents = true; s.Present {
+		*presents = true
+		if s.Present {
 			s.Present = false
 		}
 	}), fcTokens)

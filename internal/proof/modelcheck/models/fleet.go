@@ -365,7 +365,8 @@ func (w *fleetWorld) publish(s *fleetState, n *fleetNode) (ok bool) {
 	if n.phase != fleetLive || n.cursor == 0 || n.cursor == newest.cursor || !protocol.PointerPublishAllowed(current, at, live) {
 		return false
 	}
-	if s.artifacts[0] = (fleetArtifact{n.rows, n.cursor, n.memo, n.pendingAudit, n.restored}); w.evicts {
+	s.artifacts[0] = (fleetArtifact{n.rows, n.cursor, n.memo, n.pendingAudit, n.restored})
+	if w.evicts {
 		s.artifacts[1] = newest // where nothing is evicted, nothing has to be restored by an older one
 	}
 	return true

@@ -122,7 +122,8 @@ func (w flForge) resume(s *flState) {
 		s.phase = flChanged
 		return
 	}
-	if s.noted = s.created; s.reopens {
+	s.noted = s.created
+	if s.reopens {
 		seen.Previous = 0 // only the bounds are left to check
 	} else {
 		seen.Rewritten = next > int(s.first) && next <= len(s.log) && s.log[next-1] != s.got[next-1]

@@ -71,7 +71,8 @@ func (s fleetPermitState) next(a permitAction, applies bool) (fleetPermitState, 
 		s.To, s.Issued, s.changed, s.caughtUp, s.waiting = s.Log, s.now, false, false, s.stopped()
 	case a == "follow" && !s.stopped(), a == "adopt" && applies:
 		s.Fold, s.fold, s.Written, s.waiting = s.Log, s.log, 0, false
-		if s.caughtUp = !s.changed; end > 0 {
+		s.caughtUp = !s.changed
+		if end > 0 {
 			s.Written = s.log[end-1]
 		}
 	default:
@@ -150,7 +151,8 @@ func (r peersRules) next(s peersState, a peersAction) (peersState, bool) {
 		*n = peer{started: true, row: n.row, marked: n.row, doubt: s.last}
 	case a.do == "restore" && !n.down && s.usable() && (!n.started || n.away):
 		was := *n
-		if *n = s.artifact; was.row && !n.row {
+		*n = s.artifact
+		if was.row && !n.row {
 			n.row = r.unseen(1, was.marked, was.doubt, s.artifact.doubt)
 			n.marked, s.lost = n.row, !n.row
 		}

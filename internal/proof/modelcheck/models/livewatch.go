@@ -279,8 +279,10 @@ func (w *liveWorld) tick(s *liveState) {
 	if s.watermark > 0 {
 		s.watermark = min(s.watermark+1, oldest+1)
 	}
-	if c := &s.watch; s.phase == liveWatching {
-		if c.age = min(c.age+1, oldest); c.probe.step > 0 {
+	c := &s.watch
+	if s.phase == liveWatching {
+		c.age = min(c.age+1, oldest)
+		if c.probe.step > 0 {
 			c.probe.age = min(c.probe.age+1, oldest)
 		}
 	}

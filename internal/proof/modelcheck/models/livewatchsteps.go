@@ -279,7 +279,8 @@ func (w *liveWorld) ask(s *liveState) {
 	case 0:
 		p.head, p.age = s.log.last, 0
 	case 1:
-		if p.sent = c.sent; w.forge.countUnread {
+		p.sent = c.sent
+		if w.forge.countUnread {
 			p.sent = 0
 		}
 		switch {

@@ -134,17 +134,20 @@ func (w lgForge) step(s lgState, n uint8) (lgState, bool) {
 	m := &s.nodes[n]
 	switch *m {
 	case lgBegins:
-		if *m = lgWrites; s.marked && !w.noProbe {
+		*m = lgWrites
+		if s.marked && !w.noProbe {
 			*m = lgIdle
 		}
 	case lgWrites:
 		s.framed = true
-		if *m = lgMarks; w.marksFirst {
+		*m = lgMarks
+		if w.marksFirst {
 			*m = lgIdle
 		}
 	case lgMarks:
 		s.marked = true
-		if *m = lgIdle; w.marksFirst {
+		*m = lgIdle
+		if w.marksFirst {
 			*m = lgWrites
 		}
 	default:

@@ -55,7 +55,8 @@ func (w leaderWorld) next(was leaderState, act string) (leaderState, bool) {
 func (w leaderWorld) check(s *leaderState) {
 	last, silence := s.last, int64(0)
 	if s.atOld {
-		if last = s.oldLast; !s.paused && !w.noLease {
+		last = s.oldLast
+		if !s.paused && !w.noLease {
 			silence = protocol.LeaderLease + 1
 		}
 	}

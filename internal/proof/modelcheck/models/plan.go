@@ -95,7 +95,8 @@ func (f planForge) compare(s planState) planState {
 			f.compared(&seen)
 		}
 		c := planChange{kind: plan.Decide(seen), compared: m, expect: m.revision}
-		if s.changes[key] = c; c.open() && (key == planOutside || c.leaves() == m.value) {
+		s.changes[key] = c
+		if c.open() && (key == planOutside || c.leaves() == m.value) {
 			s.broken = planOnlyNeeded
 		}
 	}
@@ -116,7 +117,8 @@ func (f planForge) next(s planState, a planAction) (planState, bool) {
 		return s, pending && plan.MaySend(c.kind, s.changes[planWanted].open() && !f.unordered)
 	case "arrive":
 		if sent := s.flying[a.key]; sent.open() && sent.expect == now.revision {
-			if s.store(a.key, sent.leaves()); now.value != planNoRow && now != sent.compared {
+			s.store(a.key, sent.leaves())
+			if now.value != planNoRow && now != sent.compared {
 				s.broken = planKeepsOthers
 			}
 		}

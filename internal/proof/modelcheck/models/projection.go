@@ -135,7 +135,8 @@ func (w pjForge) follow(s *pjState, v pjVerb) bool {
 		if p.has(askedStore) {
 			s.commit(w.rowsFirst, w.cursorFirst)
 		}
-		if p.crash(); s.phase == pjSends || s.phase == pjReadsBack {
+		p.crash()
+		if s.phase == pjSends || s.phase == pjReadsBack {
 			s.phase = pjUnknown
 		}
 	default:
@@ -153,7 +154,8 @@ func (w pjForge) derive(s *pjState, extend bool) {
 		s.derived += s.stream[c.rev()-1 : c.rev()]
 	}
 	if extend {
-		if s.p.committed(s.p.flush.Batches); w.dropsExtended {
+		s.p.committed(s.p.flush.Batches)
+		if w.dropsExtended {
 			s.derived = ""
 		}
 	}
@@ -209,7 +211,8 @@ func (w pjForge) write(s *pjState, v pjVerb) bool {
 }
 
 func (w pjForge) answered(s *pjState, a protocol.DecideAnswer) {
-	if s.answer, s.inDoubt = a, s.inDoubt || a == protocol.DecideUnknown; w.doubt != nil {
+	s.answer, s.inDoubt = a, s.inDoubt || a == protocol.DecideUnknown
+	if w.doubt != nil {
 		s.inDoubt = w.doubt(a)
 	}
 	s.take(protocol.AfterAppend(a, s.inDoubt))
@@ -226,7 +229,8 @@ func (s *pjState) take(step protocol.DecideStep) {
 	case protocol.DecideCatchUp:
 		s.phase, s.wanted = pjDecides, uint8(len(s.stream))
 	case protocol.DecideFail:
-		if s.phase = pjDeclined; s.inDoubt {
+		s.phase = pjDeclined
+		if s.inDoubt {
 			s.phase = pjUnknown
 		}
 	}

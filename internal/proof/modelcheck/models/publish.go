@@ -242,7 +242,8 @@ func (w *pubWorld) actions(s pubState, out []pubAction) []pubAction {
 		case v == pubRewind && !w.rewinds, v == pubRead && !w.reads,
 			(v == pubDeafStep || v == pubDeafPrune) && !w.deaf:
 		case v >= pubExport && v <= pubDie:
-			if out = append(out, pubAction{v, 0}); !w.alone {
+			out = append(out, pubAction{v, 0})
+			if !w.alone {
 				out = append(out, pubAction{v, 1})
 			}
 		case v == pubPrune && s.pruner.step == 0:
@@ -340,7 +341,8 @@ func (w *pubWorld) exporterOn(s pubState, n uint8, live pubAt) (pubState, bool) 
 			*e = pubExporter{}
 			return s, true
 		}
-		if e.phase = pubUploaded; w.forge.manifestFirst {
+		e.phase = pubUploaded
+		if w.forge.manifestFirst {
 			s.manifests.put(e.at)
 		} else if !w.forge.swapFirst {
 			w.upload(&s, e.at)
@@ -349,13 +351,15 @@ func (w *pubWorld) exporterOn(s pubState, n uint8, live pubAt) (pubState, bool) 
 			e.phase = pubAnnounced
 		}
 	case pubUploaded:
-		if e.phase = pubAnnounced; w.forge.manifestFirst {
+		e.phase = pubAnnounced
+		if w.forge.manifestFirst {
 			w.upload(&s, e.at)
 		} else {
 			s.manifests.put(e.at)
 		}
 	case pubAnnounced:
-		if e.phase = pubSaw; w.forge.logFirst {
+		e.phase = pubSaw
+		if w.forge.logFirst {
 			e.live = live
 			break
 		}
@@ -369,7 +373,8 @@ func (w *pubWorld) exporterOn(s pubState, n uint8, live pubAt) (pubState, bool) 
 		if w.forge.logFirst {
 			e.saw, live, e.live = s.pointer, e.live, pubAt{}
 		}
-		if e.phase = pubMaySwap; !w.mayPublish(e.saw, e.at, live.position()) {
+		e.phase = pubMaySwap
+		if !w.mayPublish(e.saw, e.at, live.position()) {
 			*e = pubExporter{}
 		} else if w.coarse {
 			return w.exporterOn(s, n, live)

@@ -14,13 +14,15 @@ func (w *pubWorld) pruneOn(s pubState, id pubID, live pubAt) (pubState, bool) {
 	p := &s.pruner
 	switch p.step {
 	case 0:
-		if p.id = id; w.forge.pruneLogFirst {
+		p.id = id
+		if w.forge.pruneLogFirst {
 			p.live = live
 		} else if !w.list(&s) {
 			return s, false
 		}
 	case 1:
-		if p.pointer = s.pointer; w.forge.pruneLogFirst && !w.list(&s) {
+		p.pointer = s.pointer
+		if w.forge.pruneLogFirst && !w.list(&s) {
 			s.pruner = pubPruner{}
 			return s, true
 		}
@@ -109,7 +111,8 @@ func (w *pubWorld) readOn(s pubState) (pubState, bool) {
 	r := &s.reader
 	switch r.step {
 	case pubNotReading:
-		if r.gens = s.manifests; s.pointer != pubNone && s.pointer != pubDamaged {
+		r.gens = s.manifests
+		if s.pointer != pubNone && s.pointer != pubDamaged {
 			r.gens.put(s.pointer)
 		}
 		w.choose(&s)
@@ -117,7 +120,8 @@ func (w *pubWorld) readOn(s pubState) (pubState, bool) {
 	case pubChosen:
 		w.download(&s)
 	case pubArrived:
-		if r.step = pubInstalled; !w.forge.logOnce && !w.fit(r.at, s.live) {
+		r.step = pubInstalled
+		if !w.forge.logOnce && !w.fit(r.at, s.live) {
 			*r = pubReader{had: r.had}
 		}
 	case pubInstalled: // another one begins
@@ -140,7 +144,8 @@ func (w *pubWorld) choose(s *pubState) {
 			r.step, r.at = pubChosen, id
 		}
 	}
-	if r.gens = 0; r.step != pubChosen {
+	r.gens = 0
+	if r.step != pubChosen {
 		*r = pubReader{had: r.had}
 	}
 }

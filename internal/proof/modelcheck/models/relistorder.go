@@ -146,7 +146,8 @@ func (w *orderWorld) actions(s orderState, out []orderAction) []orderAction {
 			continue
 		}
 		for rev := s.log.after(0); s.log.evicts && rev != 0; rev = s.log.after(rev) {
-			if out = append(out, orderAction{v, rev}); !w.inside {
+			out = append(out, orderAction{v, rev})
+			if !w.inside {
 				break
 			}
 		}
@@ -438,7 +439,8 @@ func (w *orderWorld) judge(s *orderState) {
 	if w.forge.confirm != nil {
 		w.forge.confirm(&deletes, &rows)
 	}
-	if n.phase = orderJudged; !n.again && protocol.NeedsSecondListing(deletes, rows) {
+	n.phase = orderJudged
+	if !n.again && protocol.NeedsSecondListing(deletes, rows) {
 		n.again, n.phase = true, orderPlanned
 	}
 }
@@ -458,7 +460,8 @@ func (w *orderWorld) queueDeletes(s orderState) (orderState, bool) {
 			n.queue[at].expect = 0
 		}
 	}
-	if n.stale = 0; n.phase == orderJudged {
+	n.stale = 0
+	if n.phase == orderJudged {
 		n.phase = orderDeleted
 	}
 	return s, true

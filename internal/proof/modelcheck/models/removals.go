@@ -56,7 +56,8 @@ func (s *removalState) apply(rows *rows, rev uint8) {
 
 func (s *removalState) truth() (rows rows) {
 	for rev := uint8(1); rev <= s.log.last; rev++ {
-		if s.apply(&rows, rev); s.purged.has(rev) {
+		s.apply(&rows, rev)
+		if s.purged.has(rev) {
 			rows[s.log.written[rev].key()] = 0
 		}
 	}

@@ -63,7 +63,8 @@ func (w *repairWorld) watchIsWhole(s repairState) bool {
 	held := s.disk.rows
 	for _, q := range s.p.queue[:s.p.queued] {
 		for _, c := range q.changes() {
-			if held[c.key()] = c.rev(); c.deletes() {
+			held[c.key()] = c.rev()
+			if c.deletes() {
 				held[c.key()] = 0
 			}
 		}

@@ -25,7 +25,8 @@ func repairMutations() (all []modelcheck.Mutation) {
 	list := append(repairStepMutations(), repairKernelMutations()...)
 	for _, m := range append(list, repairMachineMutations()...) {
 		w := worlds[m.world]
-		if w.forge = m.forge; !m.hard {
+		w.forge = m.forge
+		if !m.hard {
 			w.faults, w.crashes = 0, 0
 		}
 		all = append(all, modelcheck.MutationOf("repair/"+m.name, w.model(), modelcheck.Options{Ignore: m.ignore}, m.property, m.steps))

@@ -108,7 +108,8 @@ func (w *repairWorld) stepRepair(s *repairState) {
 	case phaseJudge:
 		w.phaseJudge(s)
 	case phaseCandidates:
-		if m.art, m.step = s.art, phaseArrived; w.forge.logFirst {
+		m.art, m.step = s.art, phaseArrived
+		if w.forge.logFirst {
 			w.fit(s, m.before, phaseArrived)
 		}
 	case phaseArrived:
@@ -175,7 +176,8 @@ func (w *repairWorld) refuse(s *repairState) {
 
 // finish reports the retention that the repair saw, then ends it.
 func (w *repairWorld) finish(s *repairState) {
-	if s.repairer.step = phaseEnd; s.repairer.evicted {
+	s.repairer.step = phaseEnd
+	if s.repairer.evicted {
 		s.repairer.step = phaseFinish
 	}
 }
@@ -203,7 +205,8 @@ func (w *repairWorld) phaseJudge(s *repairState) {
 			stale = append(stale, changeOf(uint8(k), 0, true).repair(row))
 		}
 	}
-	if settles := uint64(m.before.last); m.pendingAudit.Why != 0 && truth == protocol.TruthYes {
+	settles := uint64(m.before.last)
+	if m.pendingAudit.Why != 0 && truth == protocol.TruthYes {
 		w.forge.settles(&settles)
 		if protocol.AuditSettles(settles, m.pendingAudit.At) {
 			m.pendingAudit = kv.PendingAudit{}
@@ -223,7 +226,8 @@ func (w *repairWorld) rowsSeen(s *repairState) rows {
 
 // decided goes on with what is to be folded.
 func (w *repairWorld) decided(s *repairState) {
-	switch s.repairer.step = phaseFold; {
+	s.repairer.step = phaseFold
+	switch {
 	case w.forge.toldFirst && s.repairer.changes != 0:
 		s.repairer.step = phaseEnd
 	case s.repairer.changes == 0:
@@ -266,7 +270,8 @@ func (w *repairWorld) phaseArrived(s *repairState) {
 			deletes = append(deletes, changeOf(uint8(k), 0, true).repair(row))
 		}
 	}
-	if m.changes = batchOf(append(puts, deletes...)...); len(deletes) > 0 {
+	m.changes = batchOf(append(puts, deletes...)...)
+	if len(deletes) > 0 {
 		m.step = phaseSpare
 	}
 }
@@ -292,7 +297,8 @@ func (w *repairWorld) phaseSift(s *repairState) {
 		}
 	}
 	m.changes, m.before = batchOf(left...), after
-	if m.step = phaseResumes; !w.forge.looksOnce {
+	m.step = phaseResumes
+	if !w.forge.looksOnce {
 		w.fit(s, after, phaseResumes)
 	}
 }

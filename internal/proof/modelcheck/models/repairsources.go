@@ -13,7 +13,8 @@ type listing struct {
 func (l *simLog) list() (all listing) {
 	for r := l.after(0); r != 0; r = l.after(r) {
 		m := l.written[r]
-		if all.rank[m.key()] = r; !m.deletes() {
+		all.rank[m.key()] = r
+		if !m.deletes() {
 			all.values |= 1 << m.key()
 		}
 	}
@@ -63,7 +64,8 @@ func (s *repairState) export(cursor uint8, by exporter) repairArtifact {
 		if by == exporterWhole || l.latest(uint8(k)) <= cursor {
 			continue
 		}
-		if a.rows[k] = 0; by == exporterListsAgain && live[k] != 0 {
+		a.rows[k] = 0
+		if by == exporterListsAgain && live[k] != 0 {
 			a.rows[k] = l.oldest(uint8(k), cursor)
 		}
 	}

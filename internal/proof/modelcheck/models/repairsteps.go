@@ -299,7 +299,8 @@ func (w *repairWorld) carry(s *repairState, effects []machine.Effect) {
 			w.forge.repair(&e)
 			was := s.repairer
 			s.repairer = repairRun{step: phasePlan, cursor: e.Committed, pendingAudit: e.PendingAudit, none: e.End == machine.EndNoCursor}
-			if s.repairer.back = was.back; was.early {
+			s.repairer.back = was.back
+			if was.early {
 				s.repairer.early, s.repairer.rows, s.repairer.cursor = true, was.rows, was.cursor
 			}
 		case machine.ApplyStore:
@@ -347,7 +348,8 @@ func (w *repairWorld) hooks(s *repairState) {
 			s.broken |= brokenBackward
 		}
 		s.newest[k] = max(s.newest[k], c.rev())
-		if s.domain[k] = c.rev(); c.deletes() {
+		s.domain[k] = c.rev()
+		if c.deletes() {
 			s.domain[k] = 0
 		}
 	}
@@ -381,7 +383,8 @@ func (w *repairWorld) apply(s *repairState, whole bool) {
 		if c.repairs() && c.deletes() && s.disk.rows[k] != 0 && !s.log.deletedSince(k, s.disk.rows[k]) {
 			s.broken |= brokenPhantom
 		}
-		if s.disk.rows[k] = c.rev(); c.deletes() {
+		s.disk.rows[k] = c.rev()
+		if c.deletes() {
 			s.disk.rows[k] = 0
 		}
 	}
@@ -425,7 +428,8 @@ func (w *repairWorld) first() (all []repairState) {
 			live := l.truth()
 			for k := range w.keys {
 				for _, del := range []bool{false, true} {
-					if n := l; !del || live[k] != 0 {
+					n := l
+					if !del || live[k] != 0 {
 						n.write(putOrDelete(k, del))
 						longer = append(longer, n)
 					}

@@ -72,7 +72,8 @@ func (s *rowFileState) write(step string) {
 	case "write":
 		s.stored++
 	case "queue":
-		if s.committed++; s.following {
+		s.committed++
+		if s.following {
 			s.queued = s.committed
 		}
 	}
@@ -125,7 +126,8 @@ func (w rowFileWorld) model() modelcheck.Model[rowFileState, string] {
 		},
 		Encode: func(s rowFileState, out []byte) []byte {
 			for _, b := range []bool{s.following, s.exists, s.wrong, s.answer == fileLast} {
-				if out = append(out, 0); b {
+				out = append(out, 0)
+				if b {
 					out[len(out)-1] = 1
 				}
 			}

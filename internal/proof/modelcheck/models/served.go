@@ -53,7 +53,8 @@ func (s servedState) encode(out []byte) []byte {
 	message := func(m servedMessage) { out = append(out, byte(m.revision), byte(m.time), (m.kind + " ")[0]) }
 	flags := func(all ...bool) {
 		for _, b := range all {
-			if out = append(out, 0); b {
+			out = append(out, 0)
+			if b {
 				out[len(out)-1] = 1
 			}
 		}
@@ -125,7 +126,8 @@ func (n *servedNode) follow(s *servedState) {
 	}
 	for revision := n.cursor + 1; revision <= s.last; revision++ {
 		if i := slices.IndexFunc(s.keys[:], func(m servedMessage) bool { return m.revision == revision }); i >= 0 {
-			if n.cursor, n.newest = revision, s.keys[i].time; i == 0 && n.follows {
+			n.cursor, n.newest = revision, s.keys[i].time
+			if i == 0 && n.follows {
 				n.row = s.keys[0]
 			}
 			return

@@ -110,7 +110,8 @@ func sessionModel(f seForge) modelcheck.Model[seState, string] {
 
 // tick is the cleaner's heartbeat. An outage that begins and ends between two ticks is shorter than what CountSilence tolerates.
 func (s *seState) tick(f seForge) {
-	if s.quiet = min(s.quiet+1, seTTL); s.down {
+	s.quiet = min(s.quiet+1, seTTL)
+	if s.down {
 		s.quiet = 0
 	}
 	if s.down && !f.countsOutage {

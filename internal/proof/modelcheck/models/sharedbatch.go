@@ -113,7 +113,8 @@ func (w sbForge) next(s sbState, a sbAction) (sbState, bool) {
 	case v == "call" && c.result == sbIdle && (a.n == 0 || s.callers[a.n-1].result != sbIdle):
 		c.result = sbWaits
 	case v == "!leave" && c.result == sbWaits:
-		if c.result = sbFailed; c.records && s.inDoubt {
+		c.result = sbFailed
+		if c.records && s.inDoubt {
 			c.result = sbUnknown
 		}
 	case v == "deposit" && s.others > 0:
@@ -150,7 +151,8 @@ func (w sbForge) decide(s *sbState) {
 		switch c := &s.callers[i]; {
 		case c.result != sbWaits:
 		case coins > 0:
-			if c.member, c.records, afterRecords = true, true, true; !w.noEffects {
+			c.member, c.records, afterRecords = true, true, true
+			if !w.noEffects {
 				coins--
 			}
 		case final(c.confirmed, afterRecords):
@@ -191,7 +193,8 @@ func (w sbForge) send(s *sbState, verb string) {
 
 // land appends the batch if the tail is where it was decided.
 func (s *sbState) land() {
-	if s.inFlight = false; s.tail != s.at {
+	s.inFlight = false
+	if s.tail != s.at {
 		return
 	}
 	s.landed = true

@@ -67,15 +67,18 @@ func (w syncWorld) next(was syncState, act string) (syncState, bool) {
 	case act == "begin a round" && (s.stage == 0 || s.stage == 3 && !s.called):
 		s.stage, s.proof, s.cursorThen, s.sameWatch, s.early = 1, 0, s.cursor, s.watching, false
 	case act == "store a proof" && s.stage == 1:
-		if s.stage = 2; !s.atOld {
+		s.stage = 2
+		if !s.atOld {
 			s.last = max(s.last, 1) // it is the last message, whichever revision that has
 			s.proof = s.last
 		}
 	case act == "read the head" && s.stage == 2:
-		if s.head, s.sameLog = s.last, !s.recreated; s.atOld {
+		s.head, s.sameLog = s.last, !s.recreated
+		if s.atOld {
 			s.head = s.oldLast
 		}
-		if s.stage = 1; protocol.HeadIsConfirmed(!w.noProof, uint64(s.proof), uint64(s.head)) {
+		s.stage = 1
+		if protocol.HeadIsConfirmed(!w.noProof, uint64(s.proof), uint64(s.head)) {
 			s.stage = 3
 		}
 	case act == "decide" && s.called && s.stage == 3:

@@ -245,7 +245,8 @@ func (w unForge) follow(s unState, verb unVerb) (unState, bool) {
 		s.from++
 		s.entries[s.from] = unEntry{}
 	case verb == unStart && s.phase == unStopped:
-		if s.phase = unFollows; !w.continues(&s) && !w.neverAgain {
+		s.phase = unFollows
+		if !w.continues(&s) && !w.neverAgain {
 			s.entries, s.from, s.endCursor, s.endCommit, s.skip = [unWrites + 1]unEntry{}, s.cursor, s.cursor, s.commit, unSkip{open: true}
 		}
 	case verb == unOldBuild && s.phase == unStopped && r <= s.last:
@@ -256,7 +257,8 @@ func (w unForge) follow(s unState, verb unVerb) (unState, bool) {
 			w.arrival(&a)
 		}
 		during, after := s.skip.kernel().Next(a)
-		if s.skip = unSkipOf(after); s.log[r].key == 0 {
+		s.skip = unSkipOf(after)
+		if s.log[r].key == 0 {
 			s.entries[r] = unEntry{true, s.row, unSkipOf(during)}
 		}
 		s.apply(r)
@@ -269,7 +271,8 @@ func (w unForge) follow(s unState, verb unVerb) (unState, bool) {
 }
 
 func (s *unState) apply(r uint8) {
-	if s.cursor = r; s.log[r].key == 0 {
+	s.cursor = r
+	if s.log[r].key == 0 {
 		s.row = s.truth(r)
 	}
 }
@@ -300,7 +303,8 @@ func (w unForge) plan(s unState, to uint8, point protocol.Point) (unState, bool)
 		s.phase, s.value = unPlanned, uint8(changes[first].OldAt.Revision)
 		left = s.value
 	case protocol.RevertUntouched, protocol.RevertSame:
-		if s.phase = unDone; s.lastOf(0, s.last) > max(s.cursor, to) { // a write after the cursor is not the revert's to undo
+		s.phase = unDone
+		if s.lastOf(0, s.last) > max(s.cursor, to) { // a write after the cursor is not the revert's to undo
 			return s, true
 		}
 	default:
@@ -326,7 +330,8 @@ func (w unForge) step(s unState) (unState, bool) {
 		if w.seen != nil {
 			w.seen(&seen)
 		}
-		if s.phase, s.at = unDone, r; protocol.RevertMayWrite(seen) {
+		s.phase, s.at = unDone, r
+		if protocol.RevertMayWrite(seen) {
 			s.phase = unRead
 		}
 	case unRead:

@@ -31,7 +31,8 @@ func TestEveryPartRuns(t *testing.T) {
 		}
 		var names []string
 		for _, r := range b.ratios {
-			if names = append(names, r.name); !(r.value > 0) {
+			names = append(names, r.name)
+			if !(r.value > 0) {
 				t.Errorf("ratio %s is %v", r.name, r.value)
 			}
 			if r.name == "fence/returned" && r.value != 1 {
@@ -63,14 +64,17 @@ func TestEveryPartRuns(t *testing.T) {
 func TestOnlyNamesAPart(t *testing.T) {
 	o := options{records: 100, hits: 1, appends: 1, fences: 1, window: 100, flight: 1, rounds: 1}
 	for _, p := range parts {
-		if o.only = p.name; o.validate() != nil {
+		o.only = p.name
+		if o.validate() != nil {
 			t.Errorf("-only %s: %v", p.name, o.validate())
 		}
 	}
-	if o.only = "batches"; o.validate() == nil {
+	o.only = "batches"
+	if o.validate() == nil {
 		t.Error("-only batches was taken")
 	}
-	if o.only, o.window = "", 99; o.validate() == nil {
+	o.only, o.window = "", 99
+	if o.validate() == nil {
 		t.Error("a window below one batch was taken")
 	}
 }

@@ -78,7 +78,8 @@ func (s *side) fillHits(ctx context.Context) (result, error) {
 func (s *side) readHits(ctx context.Context) (result, error) {
 	m, n := s.startMeter(), 0
 	for _, err := range s.c.Read(ctx, s.addr, client.ReadOptions{}) {
-		if n++; err != nil {
+		n++
+		if err != nil {
 			return result{}, err
 		}
 	}
@@ -139,7 +140,8 @@ func (s *side) projectHits(ctx context.Context) (r result, err error) {
 
 func peakMB() float64 {
 	var u syscall.Rusage
-	if _ = syscall.Getrusage(syscall.RUSAGE_SELF, &u); runtime.GOOS == "darwin" {
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
+	if runtime.GOOS == "darwin" {
 		return float64(u.Maxrss) / 1e6
 	}
 	return float64(u.Maxrss) * 1024 / 1e6
@@ -265,7 +267,8 @@ func (s *side) decideRacing(ctx context.Context) (result, error) {
 				for {
 					began := time.Now()
 					err := decideHit(running, p, i)
-					if took[i] = append(took[i], time.Since(began)); err != nil || made.Add(1) >= int64(s.o.appends) {
+					took[i] = append(took[i], time.Since(began))
+					if err != nil || made.Add(1) >= int64(s.o.appends) {
 						return err
 					}
 				}

@@ -142,7 +142,8 @@ func (s *side) frames(ctx context.Context, st jetstream.Stream, subject string, 
 		if err != nil {
 			return n, err
 		}
-		if n++; meta.Sequence.Stream >= to {
+		n++
+		if meta.Sequence.Stream >= to {
 			return n, nil
 		}
 	}

@@ -125,7 +125,8 @@ func (s *store) replace(ctx context.Context, key string, r io.Reader, expect *ob
 	}
 	var condition *uint64
 	if expect != nil {
-		if condition = &old.stored.Seq; *expect != old.token() {
+		condition = &old.stored.Seq
+		if *expect != old.token() {
 			return objects.ErrConflict
 		}
 	}

@@ -65,14 +65,16 @@ func harness(replicas int, start func() string) objectstest.Harness {
 	return objectstest.Harness{
 		Processes: true,
 		Place: func(t *testing.T) string {
-			if places++; url == "" {
+			places++
+			if url == "" {
 				url = start()
 			}
 			name := fmt.Sprint("store", places)
 			js := create(t, url, name, replicas)
 			for _, stream := range []string{"OBJ_" + name, "KV_" + name} {
 				s, err := js.Stream(t.Context(), stream)
-				if must(t, err); s.CachedInfo().Config.Replicas != replicas {
+				must(t, err)
+				if s.CachedInfo().Config.Replicas != replicas {
 					t.Fatalf("%s has %d replicas, want %d", stream, s.CachedInfo().Config.Replicas, replicas)
 				}
 			}
@@ -171,11 +173,13 @@ func TestInterleavedUploadsAreObjectsOfNATS(t *testing.T) {
 	native, err := js.ObjectStore(ctx, "store")
 	must(t, err)
 	all, err := native.List(ctx)
-	if must(t, err); len(all) != 2 {
+	must(t, err)
+	if len(all) != 2 {
 		t.Fatalf("nats.go lists %d objects", len(all))
 	}
 	got, err := native.GetBytes(ctx, all[1].Name) // it checks the digest
-	if must(t, err); !bytes.Equal(got, data) {
+	must(t, err)
+	if !bytes.Equal(got, data) {
 		t.Fatalf("nats.go reads %d other bytes from %s", len(got), all[1].Name)
 	}
 }
@@ -188,7 +192,8 @@ func TestDownloadResumesAfterARestart(t *testing.T) {
 	must(t, err)
 	defer r.Close()
 	got, err := io.ReadAll(io.MultiReader(io.LimitReader(r, 300_000), pausing(func() { must(t, server.Restart()) }), r))
-	if must(t, err); !bytes.Equal(got, data) {
+	must(t, err)
+	if !bytes.Equal(got, data) {
 		t.Fatalf("read %d other bytes", len(got))
 	}
 }

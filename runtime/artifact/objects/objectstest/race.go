@@ -127,7 +127,8 @@ func (s *suite) oneCreator() {
 		won := make([]bool, racers)
 		s.together(racers, func(i int) error {
 			err := stores[i].SwapPointer(s.ctx, key, fmt.Appendf(nil, "by %d", i), "")
-			if won[i] = err == nil; errors.Is(err, objects.ErrConflict) {
+			won[i] = err == nil
+			if errors.Is(err, objects.ErrConflict) {
 				return nil
 			}
 			return err

@@ -33,7 +33,8 @@ func run() error {
 	flag.Uint64Var(&o.Seed, "seed", 1, "the seed of the events and the calls")
 	flag.DurationVar(&o.Time, "time", 80*time.Second, "how long new events begin; each happens at least once")
 	flag.DurationVar(&o.Settle, "settle", time.Minute, "how long the world may take to be well after the last event")
-	if flag.Parse(); flag.NArg() > 0 {
+	flag.Parse()
+	if flag.NArg() > 0 {
 		return fmt.Errorf("%q is no flag", flag.Arg(0))
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -42,7 +43,8 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	if fmt.Print(report); report.Failed() {
+	fmt.Print(report)
+	if report.Failed() {
 		return errors.New("the life has failed")
 	}
 	return nil

@@ -201,7 +201,8 @@ func writeThenRead(writer, reader tunnelNode, d, pause time.Duration) (took []fl
 		writer.put(t)
 		found := reader.hasFresh(t)
 		took = append(took, millis(time.Since(began)))
-		if freshReads++; !found {
+		freshReads++
+		if !found {
 			staleReads++
 		}
 	}

@@ -88,7 +88,8 @@ func openFold(s *pebblestore.Store) (*routesv1fold.RouteTable, *fold.Fold) {
 
 // files returns the side's files that match a pattern, and their size in MiB.
 func files(pattern string) (names []string, mb float64) {
-	if names = []string{filepath.Join(*dir, *side)}; isFold(*side) {
+	names = []string{filepath.Join(*dir, *side)}
+	if isFold(*side) {
 		names = must(filepath.Glob(filepath.Join(names[0], pattern)))
 	}
 	for _, name := range names {
@@ -127,7 +128,8 @@ func (out results) pass(label string, n int, pick func() int, prepare func(i int
 		began := time.Now()
 		m := get()
 		took[n] = float64(time.Since(began)) / 1e3
-		if sum += took[n]; (m != nil) != (i < *rows) || m != nil && n%100 == 0 && !proto.Equal(m, rowOf(i)) {
+		sum += took[n]
+		if (m != nil) != (i < *rows) || m != nil && n%100 == 0 && !proto.Equal(m, rowOf(i)) {
 			log.Fatalf("%s: wrong row for %v", *side, keyOf(i))
 		}
 	}
@@ -212,7 +214,8 @@ func (out results) read() {
 		}
 		return
 	}
-	if out.pass("restarted", *reads, uniform, byKey); *step == "cold" {
+	out.pass("restarted", *reads, uniform, byKey)
+	if *step == "cold" {
 		return
 	}
 	for i := range min(*rows, 1_000_000) {

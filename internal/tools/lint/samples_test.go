@@ -5,6 +5,7 @@ import (
 	"go/parser"
 	"go/token"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -107,6 +108,33 @@ func TestQuotes(t *testing.T) {
 	} {
 		if got := quotes(sample, code); got != want {
 			t.Errorf("%q: %t", sample, got)
+		}
+	}
+}
+
+// TestFragmentsAreCompiled checks that each block of the language "protobuf" is part of a proto file of the repository.
+func TestFragmentsAreCompiled(t *testing.T) {
+	var schemas []string
+	for _, file := range repoFiles(t) {
+		if path.Ext(file) == ".proto" {
+			schemas = append(schemas, bare(read(t, file)))
+		}
+	}
+	for _, b := range blocks(t, "proto", "protobuf") {
+		if b.lang == "protobuf" && !slices.ContainsFunc(schemas, func(schema string) bool { return quotes(b.text, schema) }) {
+			t.Errorf("%s: these lines are in no proto file", b.at())
+		}
+	}
+}
+
+func TestGuidesNeedNoRuntime(t *testing.T) {
+	lower := regexp.MustCompile(`\bruntime\.[A-Z]\w*|\bkv\.Err\w*|fold/runtime(/kv)?"`)
+	for _, file := range documents(t) {
+		if !under(file, "README.md", tutorial, "docs/guides") {
+			continue
+		}
+		if names := lower.FindAllString(read(t, file), -1); names != nil {
+			t.Errorf("%s has %v; give the root package a name for that, or move the text to the reference", file, names)
 		}
 	}
 }

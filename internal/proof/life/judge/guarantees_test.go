@@ -12,26 +12,27 @@ const root = "../../../.."
 
 // otherTests names the tests of the guarantees that a life does not check, or checks only in part. Each is a folder and a function.
 var otherTests = map[string][]string{
-	"Crash":                        {"internal/proof/crash TestEveryPart", "runtime/store/pebblestore TestPowerLoss"},
-	"Expired cursor":               {"internal/proof/dst TestSchedules", "runtime TestCursorExpired", ". TestNewAndExpiredNodesGetTheirPeersRows"},
-	"Bucket re-created or rewound": {"runtime TestBucketReplacedOrRewound", "internal/proof/drill TestBucketRecreated"},
-	"Deletes":                      {"internal/proof/dst TestFailure_DeleteMarkerVanished", "runtime TestMarkerGoneWhileAScopeWasCutOff"},
-	"Projection":                   {"internal/proof/projections TestSchedules", "internal/proof/projections TestDecideSchedules"},
-	"Schema change":                {"runtime TestEvolveEachClass", "runtime TestEvolveRefusesBreakingChanges"},
-	"Scope":                        {"runtime TestRefusesForeignStores"},
-	"Full disk":                    {"runtime/store/pebblestore TestLowSpaceStopsWritesOnly", "internal/proof/drill TestDiskFull"},
-	"Locking":                      {"runtime/store/pebblestore TestConformance"},
+	"Crash":                         {"internal/proof/crash TestEveryPart", "runtime/store/pebblestore TestPowerLoss"},
+	"Expired cursor":                {"internal/proof/dst TestSchedules", "runtime TestCursorExpired", ". TestNewAndExpiredNodesGetTheirPeersRows"},
+	"Bucket re-created or restored": {"runtime TestBucketReplacedOrRewound", "internal/proof/drill TestBucketRecreated"},
+	"Deletes":                       {"internal/proof/dst TestFailure_DeleteMarkerVanished", "runtime TestMarkerGoneWhileAScopeWasCutOff"},
+	"Projection":                    {"internal/proof/projections TestSchedules", "internal/proof/projections TestDecideSchedules"},
+	"Schema change":                 {"runtime TestEvolveEachClass", "runtime TestEvolveRefusesBreakingChanges"},
+	"Scope":                         {"runtime TestRefusesForeignStores"},
+	"Full disk":                     {"runtime/store/pebblestore TestLowSpaceStopsWritesOnly", "internal/proof/drill TestDiskFull"},
+	"Derived values":                {". TestDeriveRejectsOneRow", ". TestDeriveChangesWithAnAtomicBatch"},
+	"Reconcile":                     {"internal/proof/reconcile TestTheOutsideComesToEqualTheTable"},
+	"Locking":                       {"runtime/store/pebblestore TestConformance"},
 }
 
-// subjects returns the first column of the table under the heading Guarantees.
+// subjects returns the bold beginning of each paragraph under the heading Guarantees.
 func subjects(document string) (list []string) {
 	_, section, _ := strings.Cut(document, "\n## Guarantees\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	_, rows, _ := strings.Cut(section, "|---")
-	for line := range strings.Lines(rows) {
-		if cells, isRow := strings.CutPrefix(line, "| "); isRow {
-			subject, _, _ := strings.Cut(cells, "|")
-			list = append(list, strings.TrimSpace(subject))
+	for line := range strings.Lines(section) {
+		if text, isGuarantee := strings.CutPrefix(line, "**"); isGuarantee {
+			subject, _, _ := strings.Cut(text, ".**")
+			list = append(list, subject)
 		}
 	}
 	return list
@@ -67,15 +68,17 @@ func TestAGuaranteeWithoutACheckIsFound(t *testing.T) {
 	const document = `
 ## Guarantees
 
-| Subject | Guaranteed |
-|---|---|
-| Cursor | It has a check. |
-| Locking | It has another test. |
-| Luck | It has neither. |
+**Cursor.** It has a check.
 
-## Other tables
+### Failures
 
-| Weather | It is no guarantee. |
+**Locking.** It has another test.
+
+**Luck.** It has neither.
+
+## Other things
+
+**Weather.** It is no guarantee.
 `
 	if got := unchecked(subjects(document)); !slices.Equal(got, []string{"Luck"}) {
 		t.Errorf("unchecked: %q", got)

@@ -10,7 +10,7 @@ import (
 
 // Result is the outcome of one check.
 type Result struct {
-	// Subject is the row in the table of guarantees, and Claim the part of it that is checked.
+	// Subject names the guarantee, and Claim the part of it that is checked.
 	Subject, Claim string
 	// Cases counts how often the claim was put to the test. A check without a case has shown nothing.
 	Cases int

@@ -169,6 +169,7 @@ func TestANodeThatAdoptedAnEmptyLogStartsWithoutNATS(t *testing.T) {
 }
 
 func TestARecordThatDoesNotParseIsDamage(t *testing.T) {
+	t.Parallel()
 	for name, read := range map[string]func(*testing.T, *testDB) error{
 		"Get": func(t *testing.T, db *testDB) error {
 			_, _, err := db.Tables.Site.Get(t.Context(), shopKey)

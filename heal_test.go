@@ -167,6 +167,7 @@ func (p *peers) wantRows(db *testDB, want, unconfirmed uint64) {
 }
 
 func TestNewAndExpiredNodesGetTheirPeersRows(t *testing.T) {
+	t.Parallel()
 	for _, where := range []string{"nats", "dir"} {
 		t.Run(where, func(t *testing.T) {
 			p, away := parallelPeers(t), t.TempDir()
@@ -391,6 +392,7 @@ func TestArtifactsOptionRefusesBadInput(t *testing.T) {
 }
 
 func TestNewNodeAsksAgainForAnArtifactWhoseObjectIsLost(t *testing.T) {
+	t.Parallel()
 	for name, lose := range map[string]func(*peers, jetstream.Stream) error{
 		"purged": func(p *peers, s jetstream.Stream) error { return s.Purge(bounded(p.T)) },
 		"deleted": func(p *peers, _ jetstream.Stream) error {

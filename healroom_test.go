@@ -184,6 +184,7 @@ func TestServersScaleTheArtifactsInASmallAccount(t *testing.T) {
 }
 
 func TestUsersOwnBucketsAreNotUsedForHealing(t *testing.T) {
+	t.Parallel()
 	for name, part := range map[string]string{"test-artifacts": "export", "test-turns": "download"} {
 		t.Run(name, func(t *testing.T) {
 			p := parallelPeers(t)

@@ -84,6 +84,7 @@ func get(t *testing.T, n *fold.Node, path string, others ...*fold.Node) (int, st
 }
 
 func TestRestartWithoutNATS(t *testing.T) {
+	t.Parallel()
 	for name, rows := range map[string]bool{"rows": true, "a bucket that was never written": false} {
 		t.Run(name, func(t *testing.T) {
 			s, dir := natstest.New(t), filepath.Join(t.TempDir(), "data", "test")
@@ -113,6 +114,7 @@ func TestRestartWithoutNATS(t *testing.T) {
 }
 
 func TestANewNodeWaitsForNATS(t *testing.T) {
+	t.Parallel()
 	s := natstest.New(t)
 	writer := open(t, s, t.TempDir(), create)
 	_, err := writer.Tables.Site.Put(bounded(t), shop)

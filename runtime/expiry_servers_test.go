@@ -15,6 +15,7 @@ import (
 
 // A mirror loses a row whose value expired without a marker, while it runs and while it is stopped.
 func TestServersExpireMirroredRows(t *testing.T) {
+	t.Parallel()
 	const life = 3 * time.Second
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()

@@ -400,6 +400,7 @@ func TestFirstFence(t *testing.T) {
 // TestFoldPassesFencesOver: a fence does not change a fold's rows. The cursor passes the reserved keys without a pending audit:
 // live, after a restart and in a re-list.
 func TestFoldPassesFencesOver(t *testing.T) {
+	t.Parallel()
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{})
 		w := presenting(l.bucket, "a")

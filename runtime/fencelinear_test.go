@@ -152,6 +152,7 @@ func (c *fencers) await(n int) {
 // leaders.
 func TestFencesAreLinearizable(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	eachFenceRig(t, func(t *testing.T, r *fenceRig) {
 		const clients, acts = 5, 40
 		first := r.bucket(t)

@@ -183,6 +183,7 @@ func (s *scribe) write(ctx context.Context, n int, r *rand.Rand) {
 // token follows it.
 func TestFencedLog(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	eachFenceRig(t, func(t *testing.T, r *fenceRig) {
 		const generations, writers, each = 5, 4, 20
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)

@@ -21,6 +21,7 @@ import (
 // below the time-out of a request, so a fold that sits one out fails.
 func TestThreeReplicas(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	for name, fault := range map[string]func(t *testing.T, c *natstest.Cluster, leader int){
 		"LeaderKilled":        func(t *testing.T, c *natstest.Cluster, leader int) { c.Kill(t, leader) },
 		"LeaderPartitioned":   func(t *testing.T, c *natstest.Cluster, leader int) { c.Isolate(t, leader) },

@@ -64,6 +64,7 @@ func (b *beforeTheFence) ConfirmLeader(context.Context) error {
 }
 
 func TestMissingFenceRecordIsConfirmed(t *testing.T) {
+	t.Parallel()
 	b := &beforeTheFence{Bucket: newLive(t, backends[0], natskv.BucketConfig{}).bucket}
 	anybody, owner := ft.NewRouteWriter(b), ft.NewRouteWriter(b, fold.WithFencingToken("owner"))
 	for i, step := range []struct {

@@ -15,6 +15,7 @@ import (
 
 // The server that a fold is connected to hangs. The fold continues through another one.
 func TestFoldLeavesItsHungServer(t *testing.T) {
+	t.Parallel()
 	for _, role := range []string{"leader", "follower"} {
 		t.Run(role, func(t *testing.T) {
 			t.Parallel()

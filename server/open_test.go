@@ -17,6 +17,7 @@ import (
 // that answer until its deadline.
 func TestOpenAsksAgain(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	ctx := timed(t)
 	s := natstest.New(t, natstest.Options{Tune: func(o *natsserver.Options) { o.JetStream = false }})
 	nc, err := s.Connect()

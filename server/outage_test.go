@@ -96,6 +96,7 @@ func TestOutageOfTheLogin(t *testing.T) {
 }
 
 func TestOutageOfAFrozenServer(t *testing.T) {
+	t.Parallel()
 	p := natstest.NewProcess(t, natstest.Newest, "")
 	o := newOutage(t, p.URL())
 	o.must(p.Pause())
@@ -105,6 +106,7 @@ func TestOutageOfAFrozenServer(t *testing.T) {
 }
 
 func TestOutageOfOneServerAmongSeveral(t *testing.T) {
+	t.Parallel()
 	frozen, useless, good := natstest.NewProcess(t, natstest.Newest, ""), natstest.New(t), natstest.New(t)
 	o := newOutage(t, frozen.URL()+","+useless.URL()+","+good.URL())
 	o.must(useless.Server().DisableJetStream())

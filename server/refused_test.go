@@ -31,6 +31,7 @@ func TestReplicasNeedServers(t *testing.T) {
 // code that clients don't retry.
 func TestADamagedLogIsNotAskedAgain(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	for name, damage := range map[string]func(context.Context, *nats.Conn, jetstream.Stream) error{
 		"no frame": func(ctx context.Context, _ *nats.Conn, s jetstream.Stream) error {
 			return s.Purge(ctx)

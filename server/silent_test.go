@@ -88,6 +88,7 @@ func TestAChangeThatTheLogDoesNotAnswer(t *testing.T) {
 // TestALogThatNeverAnswers: while the log has no leader a read is unavailable, and never reports a position to resume from.
 func TestALogThatNeverAnswers(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	ctx := timed(t)
 	s, _ := silentLog(t)
 	r := serve(t, s, server.Options{UnaryTimeout: 4 * time.Second})
@@ -116,6 +117,7 @@ func TestALogThatNeverAnswers(t *testing.T) {
 // TestALogThatIsSilentLater: a read that has found its start, and then gets no consumer, is unavailable.
 func TestALogThatIsSilentLater(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	ctx := timed(t)
 	s, _ := silentLog(t, "$JS.API.STREAM.MSG.GET")
 	r := serve(t, s, server.Options{UnaryTimeout: 2 * time.Second})

@@ -57,6 +57,7 @@ func (w *world) last(t *testing.T) uint64 {
 
 // TestFenceFromTheShell: the installed token decides who may write, and is the one that is printed.
 func TestFenceFromTheShell(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	r := w.on(t, "token", "test")
 	if r.code != cli.ExitOK || r.out != "\n" || !strings.Contains(r.err, `"test" has no fence record`) {
@@ -142,6 +143,7 @@ func TestClearOfABucketWithoutAFence(t *testing.T) {
 
 // put-back and revert write through pair.fence, which reads the record before their first write.
 func TestFirstFenceStopsACommandThatWrites(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	fenced, err := (&pair{bucket: w.bucket}).fence(bounded(t), "")
 	if err != nil {
@@ -185,6 +187,7 @@ func TestTokenWarnsOfAMaxAgeThatWasAddedLater(t *testing.T) {
 
 // TestTokenReadsOnly: it writes nothing, whatever it finds.
 func TestTokenReadsOnly(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	for range 2 {
 		before := w.last(t)
@@ -198,6 +201,7 @@ func TestTokenReadsOnly(t *testing.T) {
 
 // TestTokensArePrintedSafely: control characters are quoted, and no two tokens look the same.
 func TestTokensArePrintedSafely(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	for token, want := range map[string]string{
 		"gen-42": "gen-42", "é b": "é b", "\x1b[2J": `"\x1b[2J"`, `"a"`: `"\"a\""`, "a\nb": `"a\nb"`, " ": `" "`, `a\b`: `"a\\b"`, "<&>": "<&>",
@@ -263,6 +267,7 @@ func (r result) failed(t *testing.T) (f failed) {
 
 // TestFenceRefusals covers a missing bucket, one that can't be fenced, an unreadable record, and a server that is down.
 func TestFenceRefusals(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{AtomicPublish: natskv.Off}, natstest.Options{})
 	for _, args := range [][]string{{"fence", "KV_test", "a"}, {"token", "KV_test"}} {
 		if f := w.on(t, append(args, "--json")...).failed(t); f.Code != cli.ExitFailed || !strings.Contains(f.Error, "not found") || !strings.Contains(f.Hint, "without KV_") {
@@ -300,6 +305,7 @@ func TestFenceRefusals(t *testing.T) {
 }
 
 func TestFenceWithCredentials(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{User: "ops", Password: "geheim"})
 	for name, c := range map[string]struct {
 		env  map[string]string

@@ -17,6 +17,7 @@ import (
 
 // TestDocumentOfFences: the document shows what the verbs for fences print.
 func TestDocumentOfFences(t *testing.T) {
+	t.Parallel()
 	text := reference(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	for _, args := range [][]string{{"fence", "test", "gen-42"}, {"token", "test"}} {
@@ -38,6 +39,7 @@ func TestDocumentOfFences(t *testing.T) {
 // expected output, or with "refused" if it must fail.
 func TestDocumentOfWriters(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	text, err := os.ReadFile("../../docs/guides/writers.md")
 	if err != nil {
 		t.Fatal(err)
@@ -49,7 +51,7 @@ func TestDocumentOfWriters(t *testing.T) {
 	routes := filepath.Join(t.TempDir(), "routes")
 	build, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // the build cache may be cold
 	defer cancel()
-	if out, err := exec.CommandContext(build, "go", "build", "-o", routes, "../../examples/routes").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(build, "go", "build", "-ldflags=-s -w", "-o", routes, "../../examples/routes").CombinedOutput(); err != nil {
 		t.Fatalf("build the example: %v\n%s", err, out)
 	}
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})

@@ -178,6 +178,7 @@ func TestTopFits500NodesOnAScreen(t *testing.T) {
 // Each role of a fleet does its work with exactly the printed permissions, and names the subject if one is missing.
 func TestServersRunEachFleetRole(t *testing.T) {
 	natstest.Long(t)
+	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		users, entries := fleetUsers(t)

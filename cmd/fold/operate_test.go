@@ -136,6 +136,7 @@ func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
 }
 
 func TestPutBackSelects(t *testing.T) {
+	t.Parallel()
 	w := abc(t)
 	_, err := w.bucket.Put(bounded(t), "note", []byte("{}"), kv.PutOptions{ContentType: "application/json"})
 	must(t, err)

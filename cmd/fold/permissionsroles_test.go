@@ -35,6 +35,7 @@ type roleUser struct {
 
 // Each role does all its work with exactly the printed permissions, and fails with the subject's name if one is missing.
 func TestServersRunEachRole(t *testing.T) {
+	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		users, entries := roleUsers(t, v)
@@ -42,6 +43,7 @@ func TestServersRunEachRole(t *testing.T) {
 		admin := roleUser{name: "admin", inbox: "_INBOX"}.connect(t, p)
 		for _, u := range users {
 			t.Run(strings.TrimSpace(u.name+" "+u.without), func(t *testing.T) {
+				t.Parallel()
 				ctx, js := bounded(t), u.connect(t, p)
 				err := u.work(ctx, t, js, admin)
 				if u.without == "" {

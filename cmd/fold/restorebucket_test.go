@@ -14,6 +14,7 @@ import (
 )
 
 func TestRestoreBucket(t *testing.T) {
+	t.Parallel()
 	w := abc(t)
 	path, export := w.fold(t, storePebble)
 	w.replace(t)

@@ -252,6 +252,7 @@ func TestRevertNamesUnsureRows(t *testing.T) {
 }
 
 func TestRevertOfAFencedBucket(t *testing.T) {
+	t.Parallel()
 	w := abc(t)
 	f, _, path := w.journaling(t, storeLog, t.TempDir())
 	w.route(t, "a", "bad")

@@ -44,6 +44,7 @@ func selfSigned(t *testing.T, dir string) (cert, key string) {
 
 // TestConnectsAsNatsDoes uses a server that requires a client certificate, an nkey and a private inbox prefix.
 func TestConnectsAsNatsDoes(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	cert, key := selfSigned(t, dir)
 	config, err := server.GenTLSConfig(&server.TLSConfigOpts{CertFile: cert, KeyFile: key, CaFile: cert, Verify: true})

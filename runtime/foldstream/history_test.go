@@ -77,6 +77,7 @@ func (w *world) events(lines *bufio.Scanner, text string) (id string, records in
 // has given the stream a new tail.
 func TestReadersNoticeLostRecords(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	for _, tail := range []uint64{5, 8, 11} {
 		t.Run(fmt.Sprint(tail), func(t *testing.T) {
 			t.Parallel()
@@ -136,6 +137,7 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 // A read continues if the log loses only a frame without records, or if the frames that it has read are trimmed.
 func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	dir := t.TempDir()
 	s := natstest.New(t, natstest.Options{StoreDir: dir})
 	w := worldOn(t, s, client.StreamConfig{})
@@ -206,6 +208,7 @@ func (w *world) restore(nc *nats.Conn) {
 
 func TestRestoredStreamContinues(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	for _, first := range []uint64{0, 10} { // whole, and trimmed right up to the artifact
 		s, dir, exports := natstest.New(t), t.TempDir(), t.TempDir()
 		w := worldOn(t, s, client.StreamConfig{})
@@ -234,6 +237,7 @@ func TestRestoredStreamContinues(t *testing.T) {
 // TestCutOffProjectionIsUnready stalls each part of the way from the log without closing it.
 func TestCutOffProjectionIsUnready(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	type way = func(t *testing.T) (w *world, c *client.Client, stall func() (heal func()))
 	toNova := func(o ...client.Option) way {
 		return func(t *testing.T) (*world, *client.Client, func() func()) {
@@ -278,6 +282,7 @@ func TestCutOffProjectionIsUnready(t *testing.T) {
 }
 
 func TestIdleLogSendsHeartbeats(t *testing.T) {
+	t.Parallel()
 	w := worldOn(t, natstest.NewCluster(t, 3).Servers[0], client.StreamConfig{Replicas: 3})
 	lines := bufio.NewScanner(w.get("checked", new("")).Body)
 	for range 3 { // the first is the tail

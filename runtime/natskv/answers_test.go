@@ -63,6 +63,7 @@ func TestALostPullIsSentAgain(t *testing.T) {
 
 func TestOpenSurvivesBadAnswers(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	r := newEvictingRig(t)
 	old := func(leader string, silence time.Duration) answer {
 		return editedInfo(t, r, func(i *jetstream.StreamInfo) {

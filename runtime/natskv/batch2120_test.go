@@ -19,6 +19,7 @@ func createAndPut() kv.Batch {
 
 func TestServersOf2120RefuseWhatTheyWouldGetWrong(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	b, ctx := rigOn(t, natskv.ConnectOptions{URL: natstest.NewProcess(t, wrongKeys, "").URL()}, natskv.BucketConfig{}).bucket, bounded(t)
 	taken, err := b.Put(ctx, "taken", nil, kv.PutOptions{})
 	wantErr(t, err, nil)
@@ -58,6 +59,7 @@ func TestServersOf2120RefuseWhatTheyWouldGetWrong(t *testing.T) {
 // The bucket's leader decides, whichever server the client is connected to.
 func TestServersOf2120InAMixedCluster(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	c := natstest.NewProcesses(t, wrongKeys, 3, "")
 	newer := c[0]
 	newer.Stop()

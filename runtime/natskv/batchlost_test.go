@@ -102,23 +102,22 @@ func TestBatchIsGivenUp(t *testing.T) {
 func TestBatchWhoseConnectionBreaks(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	p := newProxy(t, r)
-	b, err := natskv.Open(bounded(t), p.js, "b", natskv.BucketConfig{})
+	b, err := natskv.Open(bounded(t), p.js, "b", natskv.BucketConfig{Timeout: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
-	batch := puts("mid", "end")
-	began := time.Now()
+	batch, ctx := puts("mid", "end"), bounded(t)
 	p.then(answer{subject: "$KV.b.mid", before: func() {
 		if err := r.DropClients(); err != nil {
 			t.Error(err)
 		}
 	}})
-	_, err = b.WriteBatch(bounded(t), batch)
+	_, err = b.WriteBatch(ctx, batch)
 	if err == nil || errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "nothing stored") {
 		t.Errorf("%v", err)
 	}
-	if took := time.Since(began); took > 10*time.Second { // its timeout is 30 s
-		t.Errorf("known after %v", took)
+	if ctx.Err() != nil {
+		t.Error("the batch waited for its deadline")
 	}
 	r.ready(t)
 	v, err := r.bucket.WriteBatch(bounded(t), batch)
@@ -174,6 +173,7 @@ func TestBatchIsNotSentWhereItIsNotKnown(t *testing.T) {
 // An unexplained refusal is retried for a while, and then returned.
 func TestBatchRefusalIsNotBelieved(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	r := newRig(t, natskv.BucketConfig{})
 	at := kv.Revision(r.put(t, "end", "1"))
 	p := newProxy(t, r)

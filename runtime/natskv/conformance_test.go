@@ -18,6 +18,7 @@ import (
 
 func TestConformance(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	kvtest.RunConformance(t, func(t *testing.T) kvtest.Target {
 		return target(t, natskv.BucketConfig{MarkerTTL: time.Minute}, kvtest.Capabilities{TTL: true, AgeOut: true, PurgeMarkers: true})
 	})
@@ -25,6 +26,7 @@ func TestConformance(t *testing.T) {
 
 func TestConformanceOfAReferenceBucket(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	kvtest.RunConformance(t, func(t *testing.T) kvtest.Target {
 		cfg := natskv.BucketConfig{EmptyPut: natskv.EmptyPutIsTombstone, MessageTTL: natskv.Off}
 		return target(t, cfg, kvtest.Capabilities{EmptyPutIsTombstone: true, PurgeMarkers: true})

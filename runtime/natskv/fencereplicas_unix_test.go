@@ -17,6 +17,7 @@ import (
 
 // TestFenceOfReplicas shows what the leader does with messages that meet while they are proposed and not yet stored.
 func TestFenceOfReplicas(t *testing.T) {
+	t.Parallel()
 	leader, followers := replicatedOn(t, natstest.Newest)
 	r := newFenceRig(t, jetStreamOf(t, natskv.ConnectOptions{URL: leader.URL()}).Conn(), natskv.BucketConfig{})
 	// together freezes the followers until the leader has checked all that send sends, so none of it is stored before.

@@ -16,6 +16,7 @@ import (
 // A bucket gets a max age after its fence. Fence refuses until the hint is followed, and then the token outlives the max age
 // and a restart.
 func TestServersKeepAFenceAcrossARestart(t *testing.T) {
+	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		if !v.AtLeast(12) {
 			return // it has no fences

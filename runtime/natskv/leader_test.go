@@ -26,6 +26,7 @@ func replicatedOn(t *testing.T, v natstest.Version) (leader *natstest.Process, f
 }
 
 func TestServersWriteThroughAnElection(t *testing.T) {
+	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		leader, followers := replicatedOn(t, v)
@@ -58,6 +59,7 @@ func TestServersWriteThroughAnElection(t *testing.T) {
 
 // The proxy plays an old leader, whose log ends before the key was written.
 func TestOldLeadersRefusalIsConfirmed(t *testing.T) {
+	t.Parallel()
 	c := natstest.NewCluster(t, 3)
 	r := rigOn(t, natskv.ConnectOptions{URL: c.Servers[0].URL()}, natskv.BucketConfig{Replicas: 3})
 	r.Server = c.Servers[0]

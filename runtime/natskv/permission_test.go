@@ -76,6 +76,7 @@ func useEverything(ctx context.Context, nc *nats.Conn, v natstest.Version) error
 
 func TestDeniedInboxRecovers(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	user := func(inbox string) []*server.User {
 		return []*server.User{{Username: "u", Password: "p", Permissions: &server.Permissions{Subscribe: &server.SubjectPermission{Allow: []string{inbox}}}}}
 	}

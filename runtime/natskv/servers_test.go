@@ -41,6 +41,7 @@ func wantUnsupported(t *testing.T, err error, setting string) {
 }
 
 func TestServersConform(t *testing.T) {
+	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		cfg, can := natskv.BucketConfig{}, kvtest.Capabilities{PurgeMarkers: true}

@@ -15,6 +15,7 @@ func renamed(from, to string) *jetstream.StreamSource {
 }
 
 func TestServersCopyBuckets(t *testing.T) {
+	t.Parallel()
 	type (
 		stream  = jetstream.StreamConfig
 		sources = []*jetstream.StreamSource

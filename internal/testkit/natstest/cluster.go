@@ -3,7 +3,6 @@ package natstest
 import (
 	"errors"
 	"fmt"
-	"net"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -27,7 +26,7 @@ type Cluster struct {
 // serverName is followed by a server's number.
 const serverName = "natstest-"
 
-// portTries limits the attempts to start a cluster. Another process may take a port before a server binds it.
+// portTries limits the attempts to start a cluster. Outside Linux, another process may take a port before a server binds it.
 const portTries = 3
 
 // NewCluster starts n servers and waits until they can create replicated streams.
@@ -76,7 +75,7 @@ func (c *Cluster) start(tb testing.TB, n int, o Options) error {
 		own := o
 		own.StoreDir = tb.TempDir()
 		own.Tune = func(s *server.Options) { c.tune(i, s, o.Tune) }
-		c.Servers = append(c.Servers, &Server{opts: own, dir: own.StoreDir, port: server.RANDOM_PORT})
+		c.Servers = append(c.Servers, &Server{opts: own, dir: own.StoreDir, port: freePort(tb)})
 		c.Servers[i].log.PrintOnFailure(tb, serverName+strconv.Itoa(i))
 	}
 	for _, s := range c.Servers {
@@ -102,15 +101,15 @@ func (c *Cluster) tune(i int, s *server.Options, tune func(*server.Options)) {
 	}
 }
 
-// freePort returns a port that was just free. Route ports must be known before the servers start.
+// freePort returns a port that is reserved until the test ends.
 func freePort(tb testing.TB) int {
 	tb.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	port, release, err := reservePort()
 	if err != nil {
 		tb.Fatal(err)
 	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().(*net.TCPAddr).Port
+	tb.Cleanup(release)
+	return port
 }
 
 // Wait waits until all running servers follow a JetStream leader and have reported their capacity to it. Until then it

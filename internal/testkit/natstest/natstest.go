@@ -46,11 +46,13 @@ type Server struct {
 }
 
 // Start runs a server on a free port of the loopback.
-func Start(o Options) (*Server, error) {
+func Start(o Options) (*Server, error) { return startOn(server.RANDOM_PORT, o) }
+
+func startOn(port int, o Options) (*Server, error) {
 	if o.StartTimeout == 0 {
 		o.StartTimeout = processTimeout
 	}
-	s := &Server{opts: o, dir: o.StoreDir, port: server.RANDOM_PORT}
+	s := &Server{opts: o, dir: o.StoreDir, port: port}
 	if s.dir == "" {
 		dir, err := os.MkdirTemp("", "natstest-*")
 		if err != nil {
@@ -74,7 +76,7 @@ func New(tb testing.TB, options ...Options) *Server {
 	if o.StoreDir == "" {
 		o.StoreDir = tb.TempDir()
 	}
-	s, err := Start(o)
+	s, err := startOn(freePort(tb), o)
 	if err != nil {
 		tb.Fatal(err)
 	}

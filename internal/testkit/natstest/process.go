@@ -46,7 +46,8 @@ func NewProcess(tb testing.TB, v Version, config string) *Process {
 func newProcess(tb testing.TB, name, config string) *Process {
 	tb.Helper()
 	testkit.Long(tb)
-	p := &Process{Name: name, dir: tb.TempDir(), config: config, addr: "127.0.0.1:-1", log: testkit.NewLog(tb, name)}
+	addr := fmt.Sprintf("127.0.0.1:%d", freePort(tb))
+	p := &Process{Name: name, dir: tb.TempDir(), config: config, addr: addr, log: testkit.NewLog(tb, name)}
 	tb.Cleanup(p.Kill)
 	return p
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,25 +13,30 @@ import (
 )
 
 // unwanted are texts that no file holds. They are put together here so that this file does not hold them either.
-var unwanted = []struct{ pattern, why, sample string }{
-	{`\b(TO` + `DO|FIX` + `ME|XX` + `X)\b`, "what is undone is an issue, not a comment", "// TO" + "DO: later"},
-	{`\b[tbf]\.Ski` + `p(Now|f)?\(`, "a skipped test says nothing; start what it needs", "t.Ski" + "p(1)"},
-	{`(^|[\s"'=(:` + "`" + `])/(home|root|Users|wor` + `k)/\w`, "a path of one machine", " /ho" + "me/me"},
-	{`\b[A-Z]:\\Us` + `ers\\`, "a path of one machine", `C:\Us` + `ers\me`},
-	{`^(<{7}|>{7}) `, "a merge conflict", "<<<<<" + "<< HEAD"},
+// Every match of a pattern contains one of its words. The pattern runs only on such lines, since it is far slower.
+var unwanted = []struct{ pattern, words, why, sample string }{
+	{`\b(TO` + `DO|FIX` + `ME|XX` + `X)\b`, "ODO IXME XX", "what is undone is an issue, not a comment", "// TO" + "DO: later"},
+	{`\b[tbf]\.Ski` + `p(Now|f)?\(`, ".Ski", "a skipped test says nothing; start what it needs", "t.Ski" + "p(1)"},
+	{`(^|[\s"'=(:` + "`" + `])/(home|root|Users|wor` + `k)/\w`, "/home /root /Users /work", "a path of one machine", " /ho" + "me/me"},
+	{`\b[A-Z]:\\Us` + `ers\\`, "Users", "a path of one machine", `C:\Us` + `ers\me`},
+	{`^(<{7}|>{7}) `, "<<< >>>", "a merge conflict", "<<<<<" + "<< HEAD"},
 }
 
-func unwantedPatterns() []*regexp.Regexp {
-	var all []*regexp.Regexp
+func unwantedMatchers() []func(line string) bool {
+	var all []func(string) bool
 	for _, u := range unwanted {
-		all = append(all, regexp.MustCompile(u.pattern))
+		pattern, words := regexp.MustCompile(u.pattern), strings.Fields(u.words)
+		all = append(all, func(line string) bool {
+			hasWord := slices.ContainsFunc(words, func(word string) bool { return strings.Contains(line, word) })
+			return hasWord && pattern.MatchString(line)
+		})
 	}
 	return all
 }
 
 func TestNoUnwantedText(t *testing.T) {
 	testkit.Long(t)
-	patterns := unwantedPatterns()
+	matchers := unwantedMatchers()
 	for _, file := range repoFiles(t) {
 		if strings.Contains(file, "/testdata/fuzz/") || filepath.Base(file) == "go.sum" || filepath.Base(file) == "long.go" { // it skips for -short
 			continue
@@ -44,8 +50,8 @@ func TestNoUnwantedText(t *testing.T) {
 			continue // not text
 		}
 		for i, line := range strings.Split(string(text), "\n") {
-			for n, p := range patterns {
-				if p.MatchString(line) {
+			for n, matches := range matchers {
+				if matches(line) {
 					t.Errorf("%s:%d: %s: %s", file, i+1, unwanted[n].why, strings.TrimSpace(line))
 				}
 			}
@@ -55,9 +61,9 @@ func TestNoUnwantedText(t *testing.T) {
 
 func TestUnwantedTextIsFound(t *testing.T) {
 	const harmless = "context.Background() t.Fatal(1) https://example.com/home/x <div>"
-	for i, p := range unwantedPatterns() {
-		if sample := unwanted[i].sample; !p.MatchString(sample) || p.MatchString(harmless) {
-			t.Errorf("%s: matches %q %t, %q %t", p, sample, p.MatchString(sample), harmless, p.MatchString(harmless))
+	for i, matches := range unwantedMatchers() {
+		if sample := unwanted[i].sample; !matches(sample) || matches(harmless) {
+			t.Errorf("%s: matches %q %t, %q %t", unwanted[i].pattern, sample, matches(sample), harmless, matches(harmless))
 		}
 	}
 }

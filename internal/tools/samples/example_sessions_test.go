@@ -1,0 +1,52 @@
+package samples_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"time"
+
+	"github.com/typedfold/fold"
+	gatewayv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1/gatewayv1fold"
+	"github.com/typedfold/fold/internal/testkit/sandbox"
+)
+
+func Example_sessionsSeveralNames() {
+	ctx, nc, dir, stop := sandbox.Start()
+	defer stop()
+	db, err := fold.Open(ctx, nc, dir, gatewayv1fold.Names, fold.CreateBucket(fold.BucketConfig{}))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+
+	session, err := db.StartSession(10*time.Second, func(ctx context.Context, s *fold.Session) error {
+		batch := db.NewBatch()
+		for _, host := range []string{"shop.example", "www.shop.example"} {
+			db.With(s).Claim.CreateIn(batch, &gatewayv1.Claim{Host: host, Node: "node-1"})
+		}
+		return batch.Commit(ctx)
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	for range db.Tables.Claim.Watch(ctx, nil, fold.WithInitial()) {
+		break // the batch has arrived
+	}
+
+	before, _ := db.Tables.Claim.Count(ctx, gatewayv1fold.ClaimAll())
+	if err := session.Close(ctx); err != nil {
+		log.Fatal(err)
+	}
+	if err := db.Sync(ctx); err != nil {
+		log.Fatal(err)
+	}
+	after, err := db.Tables.Claim.Count(ctx, gatewayv1fold.ClaimAll())
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(before, "names before Close,", after, "after")
+	// Output:
+	// 2 names before Close, 0 after
+}

@@ -25,6 +25,7 @@ import (
 	_ "github.com/typedfold/fold/examples/routes/gen/domains/v1"
 	_ "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	_ "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
+	_ "github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )

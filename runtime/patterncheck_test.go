@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	mf "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
 	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -76,7 +78,8 @@ func TestAddingAndRemovingAPatternIndexRechecksRows(t *testing.T) {
 	log, dir := newLog(), t.TempDir()
 	putTexts(t, log, "a", "/a", "b", "b.com")
 	for _, step := range []struct{ options, rows, rejected string }{
-		{"", "ab", ""}, {pathIndex, "a", "b"}, {`index: {name: "by_path" host: "text"}`, "b", "a"}, {"", "ab", ""},
+		{"", "ab", ""}, {pathIndex, "ab", "b"}, {`index: {name: "by_path" host: "text"}`, "ab", "a"},
+		{pathIndex + "on_reject: ON_REJECT_DROP_ROW", "a", "b"}, {"", "ab", ""},
 	} {
 		run := begin(t, backends[0], dir, log, itemWith(t, step.options), runOptions{})
 		run.wantServed(step.rows, step.rejected)
@@ -120,7 +123,7 @@ func TestUpgradeChecksStoredPatternsOnce(t *testing.T) {
 				t.Fatal(err)
 			}
 			run = begin(t, b, dir, log, s, o)
-			run.wantServed("bcd", "ae")
+			run.wantServed("abcde", "ae")
 			run.sameAsFresh(b)
 			for _, path := range []string{"/b*", "/c%20", "/d"} {
 				if rows := collect(t, fold.MatchIndex(bounded(t), run.table, "by_path", fold.IndexKey{}, fold.MatchKey{Path: path})); len(rows) != 1 {
@@ -139,7 +142,7 @@ func TestStoredPatternsNeitherHaltNorRunTheValidator(t *testing.T) {
 	old := itemWith(t, options+"validate: true")
 	for _, s := range []*itemSchema{old, itemWith(t, options)} { // the second upgrade also changes the schema
 		run := begin(t, backends[0], uncheckedStore(t, backends[0], log, old), log, s, runOptions{})
-		run.wantServed("a", "b")
+		run.wantServed("ab", "b")
 		run.end()
 	}
 }
@@ -174,4 +177,65 @@ func TestRefusedPatternsCanBeMendedAndDeleted(t *testing.T) {
 	if after := len(dump(t, s, store.SpaceRejected)); before != 1 || after != 0 {
 		t.Errorf("%d rejected keys before the delete, and %d after it", before, after)
 	}
+}
+
+func TestAnUnsetPatternRejectsNoRow(t *testing.T) {
+	for _, kind := range []string{"host", "cidr"} {
+		log, s := newLog(), itemWith(t, `index: {name: "by_id" host: "id"} index: {name: "by_text" `+kind+`: "text"}`)
+		putTexts(t, log, "a", "")
+		upgraded, indexAdded := uncheckedStore(t, backends[0], log, s), uncheckedStore(t, backends[0], log, itemWith(t, ""))
+		for _, dir := range []string{upgraded, indexAdded, t.TempDir()} {
+			run := begin(t, backends[0], dir, log, s, runOptions{})
+			run.wantServed("a", "")
+			for name, want := range map[string]int{"by_id": 1, "by_text": 0} {
+				if rows := collect(t, fold.MatchIndex(bounded(t), run.table, name, fold.IndexKey{}, fold.MatchKey{Host: "a"})); len(rows) != want {
+					t.Errorf("%s: %d rows match in %s, want %d", kind, len(rows), name, want)
+				}
+			}
+			run.end()
+		}
+	}
+}
+
+func TestARepairRejectsInvalidPatterns(t *testing.T) {
+	log, dir, s := newLog(), t.TempDir(), itemWith(t, pathIndex)
+	putTexts(t, log, "a", "/a", "c", "/c")
+	run := begin(t, backends[0], dir, log, s, runOptions{})
+	run.wantServed("ac", "")
+	run.end()
+
+	deleted := log.Remove("item.c")
+	putTexts(t, log, "a", "/a/*", "b", "/b/*")
+	log.EvictTo(deleted + 1) // only a repair removes c now
+	run = begin(t, backends[0], dir, log, s, runOptions{})
+	defer run.end()
+	run.wantServed("a", "ab")
+	if got, want := run.rows()["a"], "a /a@1 stale VALIDATION"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestAnImportRejectsInvalidPatterns(t *testing.T) {
+	eachBackend(t, func(t *testing.T, b backend) {
+		for exporter, served := range map[string]string{"": "ab", pathIndex: "a"} {
+			log, out, into := newLog(), filepath.Join(t.TempDir(), "artifact"), filepath.Join(t.TempDir(), "store")
+			putTexts(t, log, "a", "/a", "b", "/b/*")
+			run := begin(t, b, t.TempDir(), log, itemWith(t, exporter), runOptions{})
+			run.caughtUp()
+			if _, err := run.f.Export(bounded(t), out); err != nil {
+				t.Fatal(err)
+			}
+			run.end()
+			if _, err := artifact.Import(bounded(t), out, into, artifact.Options{Kinds: storeKinds()}); err != nil {
+				t.Fatal(err)
+			}
+			imported := backend{b.name, func(dir string) (store.Store, error) { return openExport(b, dir) }}
+			run = begin(t, imported, into, log, itemWith(t, pathIndex), runOptions{})
+			run.wantServed(served, "b")
+			putTexts(t, log, "b", "/b")
+			run.wantServed("ab", "")
+			run.sameAsFresh(b)
+			run.end()
+		}
+	})
 }

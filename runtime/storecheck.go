@@ -84,7 +84,7 @@ func schemaErrors(conflicts []migrate.Conflict) error {
 func migrationTables(tables []*table) (all []migrate.Table) {
 	for _, t := range tables {
 		c := &storedChecker{t: t, key: t.newKey()}
-		all = append(all, migrate.Table{Codec: t.Table, Owns: t.owns, Accepts: c.accepts, Recheck: c.recheck, RejectPatterns: c.rejectPatterns, ValidKey: t.ValidKey})
+		all = append(all, migrate.Table{Codec: t.Table, Owns: t.owns, Serves: c.serves, Recheck: c.recheck, RejectPatterns: c.rejectPatterns, ValidKey: t.ValidKey})
 	}
 	return all
 }
@@ -97,6 +97,12 @@ type storedChecker struct {
 }
 
 func (c *storedChecker) accepts(u *kv.Update) bool { return c.t.check(u, c.key, &c.scratch) == nil }
+
+// serves implements migrate.Table.Serves. Neither an upgrade nor a new index removes a row for an invalid pattern.
+func (c *storedChecker) serves(u *kv.Update) bool {
+	rej := c.t.check(u, c.key, &c.scratch)
+	return rej == nil || rej.forPattern()
+}
 
 func (c *storedChecker) recheck(u *kv.Update, stored []byte, mayHalt bool) (_ []byte, err error) {
 	rej := c.t.check(u, c.key, &c.scratch)

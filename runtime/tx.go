@@ -149,7 +149,7 @@ func (t *txTable) put(m proto.Message, keyed bool) error {
 		return t.reject(&kv.Update{Key: string(t.text)}, code, err)
 	}
 	if t.tx.tried && t.tx.refused == nil {
-		if bad := t.patterns.CheckWrite(m); bad != nil {
+		if bad := t.patterns.CheckDecision(m); bad != nil {
 			t.tx.refused = t.rejectPattern(&kv.Update{Key: string(t.text)}, bad)
 		}
 	}

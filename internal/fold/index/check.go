@@ -1,6 +1,7 @@
 package index
 
 import (
+	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -39,21 +40,38 @@ func (e *PatternError) Error() string { return e.Err.Error() }
 // Check returns the error of the first invalid pattern of a row, or nil. m must have its key fields. x may be nil.
 func (x *Table) Check(m proto.Message) *PatternError { return x.firstError(m, checkPattern) }
 
-// CheckWrite is Check for a writer, which also refuses a path that looks like a glob or is escaped. Folds accept those,
-// because they match literally, and stored rows may rely on that.
+// CheckDecision is Check for a row that a decision would project. It also refuses a path that looks like a glob or is
+// escaped. Folds accept those, because they match literally, and stored rows may rely on that.
+func (x *Table) CheckDecision(m proto.Message) *PatternError {
+	return cmp.Or(x.Check(m), onWriteOnly(x.firstError(m, checkLiteral)))
+}
+
+// CheckWrite is CheckDecision for a writer, which also refuses an empty host or range.
 func (x *Table) CheckWrite(m proto.Message) *PatternError {
-	if bad := x.Check(m); bad != nil {
-		return bad
-	}
-	bad := x.firstError(m, checkLiteral)
+	return cmp.Or(x.CheckDecision(m), onWriteOnly(x.firstError(m, checkEmpty)))
+}
+
+func onWriteOnly(bad *PatternError) *PatternError {
 	if bad != nil {
 		bad.OnWriteOnly = true
 	}
 	return bad
 }
 
+// checkPattern accepts an empty text, which every row has that was written before its field was added.
 func checkPattern(m schema.Match, text string) error {
+	if text == "" {
+		return nil
+	}
 	_, err := appendPattern(make([]byte, 0, 256), m, text)
+	return err
+}
+
+func checkEmpty(m schema.Match, text string) error {
+	if text != "" {
+		return nil
+	}
+	_, err := appendPattern(nil, m, text)
 	return err
 }
 

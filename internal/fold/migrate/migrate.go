@@ -25,8 +25,8 @@ type Table struct {
 	Codec *rowcodec.Table
 	// Owns reports whether a key that matches the pattern belongs to this table, and not to another that it also matches.
 	Owns func(key string) bool
-	// Accepts reports whether the table accepts a put.
-	Accepts func(*kv.Update) bool
+	// Serves reports whether the table may go on serving a put that it accepted earlier.
+	Serves func(*kv.Update) bool
 	// Recheck returns the encoded rejection of a stored put, or nil if it is valid now. stored is its rejection so far, or
 	// nil. An error ends the migration. mayHalt is false in a rollback, which no rejection may prevent.
 	Recheck func(u *kv.Update, stored []byte, mayHalt bool) ([]byte, error)

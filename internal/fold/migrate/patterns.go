@@ -16,7 +16,7 @@ func (p *tablePlan) planPatterns(g store.Getter) (err error) {
 		return err
 	}
 	p.verdict.Class = schema.Refold
-	t.Accepts = func(u *kv.Update) bool { return t.RejectPatterns(u) == nil }
+	t.Serves = func(*kv.Update) bool { return true }
 	t.Recheck = func(u *kv.Update, stored []byte, _ bool) ([]byte, error) {
 		if stored != nil {
 			return stored, nil

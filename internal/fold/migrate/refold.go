@@ -33,6 +33,7 @@ type refold struct {
 
 	nowRejected, nowAccepted uint64 // rows whose result changed
 	lost                     uint64 // rows that were served and no longer are
+	kept                     uint64 // rows that are now rejected, and still served
 	firstLost                string
 }
 
@@ -69,6 +70,10 @@ func (r *refold) run(ctx context.Context) error {
 	}
 	r.Log.Info("fold: stored rows rechecked", "table", r.progress.Table, "rows", r.progress.Done, "class", r.plan.verdict.Class.String(),
 		"rejected_now", r.nowRejected, "accepted_now", r.nowAccepted)
+	if r.kept > 0 {
+		r.Log.Warn("fold: stored rows have invalid patterns; this node still serves them, but a new node will not", "table", r.progress.Table,
+			"rows", r.kept, "hint", "fold get "+r.progress.Table+" shows the error of each; correct or delete them")
+	}
 	if r.lost > 0 {
 		r.Log.Warn("fold: stored rows are now rejected, and no longer served", "table", r.progress.Table, "rows", r.lost, "first", r.firstLost,
 			"hint", "fold get "+r.progress.Table+" shows the error of each; correct or delete them")
@@ -83,7 +88,7 @@ func (r *refold) row(key string, rec *store.Record) (err error) {
 	}
 	u := rowcodec.PutOf(key, rec)
 	rejKey, accKey := store.AppendKey(nil, store.SpaceRejected, key), store.AppendKey(nil, store.SpaceAccepted, key)
-	var stored []byte
+	var stored, accepted []byte
 	if rec.Rejected {
 		if stored, err = r.get(rejKey); err != nil {
 			return err
@@ -97,7 +102,14 @@ func (r *refold) row(key string, rec *store.Record) (err error) {
 		r.nowAccepted++
 		r.rejected--
 	case !rec.Rejected: // it was the last accepted value, so there is no other to serve
-		r.lose(key)
+		if r.stillServes(u) {
+			if accepted, err = r.get(store.AppendKey(nil, store.SpaceData, key)); err != nil {
+				return err
+			}
+			r.kept++
+		} else {
+			r.lose(key)
+		}
 		r.nowRejected++
 		r.rejected++
 	default:
@@ -108,8 +120,14 @@ func (r *refold) row(key string, rec *store.Record) (err error) {
 	}
 	r.put(u, rej != nil)
 	r.op(store.Op{Key: rejKey, Value: rej, Delete: rej == nil})
-	r.op(store.Op{Key: accKey, Delete: true})
+	r.op(store.Op{Key: accKey, Value: accepted, Delete: accepted == nil})
 	return nil
+}
+
+// stillServes reports whether u, which was served, remains the row of a rejected key.
+func (r *refold) stillServes(u *kv.Update) bool {
+	t := &r.plan.table
+	return t.Codec.Schema.OnReject != foldv1.OnReject_ON_REJECT_DROP_ROW && t.Serves(u)
 }
 
 // checkAccepted removes the last accepted record of a rejected key if the schema no longer serves it.
@@ -122,7 +140,7 @@ func (r *refold) checkAccepted(key string, accKey []byte) error {
 	if err != nil {
 		return err
 	}
-	if t := r.plan.table; t.Codec.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW || !t.Accepts(rowcodec.PutOf(key, &rec)) {
+	if !r.stillServes(rowcodec.PutOf(key, &rec)) {
 		r.lose(key)
 		r.op(store.Op{Key: accKey, Delete: true})
 	}

@@ -87,3 +87,6 @@ func startNode(ctx context.Context, dir string, c *Config, missing func(error) e
 	}
 	return n, nil
 }
+
+// Status is what a node reports of itself at one moment: how far it has followed the bucket, and what is failing.
+type Status = runtime.Status

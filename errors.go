@@ -1,0 +1,27 @@
+package fold
+
+import runtime "github.com/typedfold/fold/runtime"
+
+// ErrOutcomeUnknown matches the error of a write that may or may not have been stored, as after a timeout.
+var ErrOutcomeUnknown = runtime.ErrOutcomeUnknown
+
+// ErrNotWritten matches the error of a write that failed before it could be stored. It is safe to repeat.
+var ErrNotWritten = runtime.ErrNotWritten
+
+// ErrStopped matches the error of a call that waits on a DB which has stopped or is closed.
+var ErrStopped = runtime.ErrStopped
+
+// ErrInHook matches the error of a call that would wait for the hook from which it is made.
+var ErrInHook = runtime.ErrInHook
+
+// ErrNotCovered matches the error of a table's Log or Revert if the journal does not reach back to the requested time.
+var ErrNotCovered = runtime.ErrNotCovered
+
+// ErrRevertIncomplete matches the error of a Revert that has restored only some of the selected rows.
+var ErrRevertIncomplete = runtime.ErrRevertIncomplete
+
+// NotUniqueError reports that several rows have one value in a unique index.
+type NotUniqueError = runtime.NotUniqueError
+
+// SchemaError reports a change of the schema to which Open can't migrate the store.
+type SchemaError = runtime.SchemaError

@@ -1,0 +1,40 @@
+package fold
+
+import (
+	"time"
+
+	runtime "github.com/typedfold/fold/runtime"
+)
+
+// ReadOption configures a table's List, Range or Keys.
+type ReadOption = runtime.ReadOption
+
+// Reverse lists from the last key to the first.
+func Reverse() ReadOption { return runtime.Reverse() }
+
+// KeysOnly lists rows without decoding them. Their Value is nil.
+func KeysOnly() ReadOption { return runtime.KeysOnly() }
+
+// Bound is one end of a table's Range.
+type Bound[K runtime.Key] = runtime.Bound[K]
+
+// Incl returns a bound that includes key.
+func Incl[K runtime.Key](key K) Bound[K] { return runtime.Incl(key) }
+
+// Excl returns a bound that leaves key out.
+func Excl[K runtime.Key](key K) Bound[K] { return runtime.Excl(key) }
+
+// Unbounded returns the bound of a range that goes to the end of the table.
+func Unbounded[K runtime.Key]() Bound[K] { return runtime.Unbounded[K]() }
+
+// Time is a timestamp in a key. Unlike a time.Time, it can be compared with ==.
+type Time = runtime.Time
+
+// TimeOf returns t as a part of a key.
+func TimeOf(t time.Time) Time { return runtime.TimeOf(t) }
+
+// Span is a duration in a key.
+type Span = runtime.Span
+
+// SpanOf returns d as a part of a key.
+func SpanOf(d time.Duration) Span { return runtime.SpanOf(d) }

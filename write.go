@@ -1,0 +1,33 @@
+package fold
+
+import (
+	"context"
+
+	runtime "github.com/typedfold/fold/runtime"
+)
+
+// Seq is a revision of the bucket, without a key.
+type Seq = runtime.Seq
+
+// WriterOption configures the writes of the tables that [DB.With] returns.
+type WriterOption = runtime.WriterOption
+
+// DeleteOption configures a table's Delete.
+type DeleteOption = runtime.DeleteOption
+
+// At has Delete remove the row only if it is still at rev. Otherwise the error matches [ErrConflict].
+func At[K runtime.Key](rev runtime.Rev[K]) DeleteOption { return runtime.At(rev) }
+
+// WithMutateAttempts sets how often Mutate tries before it returns a conflict.
+func WithMutateAttempts(n int) WriterOption { return runtime.WithMutateAttempts(n) }
+
+// WithFencingToken makes each write conditional on token being the bucket's. [DB.Fence] installs a token.
+func WithFencingToken(token string) WriterOption { return runtime.WithFencingToken(token) }
+
+// Fence installs a token on the bucket, in place of any other. From then on only writes with that token succeed; see
+// [WithFencingToken]. The empty token admits only writes without one. A bucket's first other token takes six seconds.
+//
+// Fence returns a revision after which no other writer's write is stored. Pass it to WaitApplied before you read.
+func (db *DB[T]) Fence(ctx context.Context, token string) (Seq, error) {
+	return runtime.Fence(ctx, db.bucket, token)
+}

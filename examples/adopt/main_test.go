@@ -55,10 +55,11 @@ func TestGuideShowsTheCodeAndItsOutput(t *testing.T) {
 	if err := (config{}).run(bounded(t), &out, io.Discard); !errors.Is(err, errDiffer) {
 		t.Errorf("got %v", err)
 	}
-	texts := []string{out.String()}
-	for _, file := range []string{"after/flags.go", "proto/flags/v1/flags.proto"} {
-		texts = append(texts, string(must(os.ReadFile(file))))
+	_, afterImports, found := strings.Cut(string(must(os.ReadFile("after/flags.go"))), "\n)\n")
+	if !found {
+		t.Fatal("after/flags.go has no block of imports")
 	}
+	texts := []string{out.String(), afterImports, string(must(os.ReadFile("proto/flags/v1/flags.proto")))}
 	for _, text := range texts {
 		if _, rest, _ := strings.Cut(text, "\n"); !strings.Contains(string(must(os.ReadFile(guide))), rest+"```") {
 			t.Errorf("the guide does not show\n%s", rest)

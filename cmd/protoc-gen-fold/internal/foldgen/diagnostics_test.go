@@ -145,11 +145,11 @@ type noKey struct{}
 
 func (noKey) AppendKey(b []byte) ([]byte, error) { return b, nil }
 
-// TestDocs generates code from the schemas in the guides. A block that is only an option is wrapped in a message.
+// TestDocs generates code from the schemas in the documents. A block that is only an option is wrapped in a message.
 func TestDocs(t *testing.T) {
 	var text []byte
-	for _, page := range []string{"schema.md", "adopting.md"} {
-		b, err := os.ReadFile(filepath.Join(root, "docs/guides", page))
+	for _, page := range []string{"reference/schema.md", "guides/adopting.md", "guides/schema.md"} {
+		b, err := os.ReadFile(filepath.Join(root, "docs", page))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,0 +1,34 @@
+package foldvalidate_test
+
+import (
+	"errors"
+	"fmt"
+	"log"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit/sandbox"
+	"github.com/typedfold/fold/runtime/foldvalidate"
+	validatetestv1 "github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1"
+	"github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1/validatetestv1fold"
+)
+
+func ExampleNew() {
+	ctx, nc, dir, stop := sandbox.Start("test")
+	defer stop()
+	validator, err := foldvalidate.New(&validatetestv1.Account{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	db, err := fold.Open(ctx, nc, dir, validatetestv1fold.Test, func(c *fold.Config) { c.Validator = validator })
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+
+	_, err = db.Tables.Account.Put(ctx, &validatetestv1.Account{Id: "ann", Age: 200, Parity: 1})
+	if rejection, ok := errors.AsType[*fold.Rejection](err); ok {
+		fmt.Println(rejection.Code, rejection.Field)
+	}
+	// Output:
+	// VALIDATION age
+}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/cli/tables"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
@@ -105,12 +105,12 @@ func sameSchema(record string, md protoreflect.MessageDescriptor) (bool, error) 
 	return true, nil
 }
 
-// tablesOf returns the tables of a descriptor set from buf build or protoc --descriptor_set_out, or nil if path is empty.
-func tablesOf(path string) ([]protoreflect.MessageDescriptor, error) {
+// tablesOf returns the tables of a folder of proto files or of a descriptor set, or nil if path is empty.
+func tablesOf(ctx context.Context, path string) ([]protoreflect.MessageDescriptor, error) {
 	if path == "" {
 		return nil, nil
 	}
-	b, err := os.ReadFile(path)
+	b, err := tables.Image(ctx, path)
 	if err != nil {
 		return nil, err
 	}
@@ -123,13 +123,13 @@ func tablesOf(path string) ([]protoreflect.MessageDescriptor, error) {
 	if err != nil {
 		return nil, cli.Usage(hint, "%s is not a complete descriptor set: %v", path, err)
 	}
-	var tables []protoreflect.MessageDescriptor
+	var messages []protoreflect.MessageDescriptor
 	files.RangeFiles(func(fd protoreflect.FileDescriptor) bool {
-		tables = append(tables, schema.Tables(fd)...)
+		messages = append(messages, schema.Tables(fd)...)
 		return true
 	})
-	if len(tables) == 0 {
+	if len(messages) == 0 {
 		return nil, cli.Usage(hint, "%s declares no table", path)
 	}
-	return tables, registerForAny(files)
+	return messages, registerForAny(files)
 }

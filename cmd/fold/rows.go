@@ -75,7 +75,7 @@ and the value, separated by tabs. With --json, print one object per line. --sche
 
 // addValueFlags adds the flags that control how values are printed.
 func (f *rowsFlags) addValueFlags(c *cobra.Command) {
-	c.Flags().StringVar(&f.schema, "schema", "", "`file` of the tables' descriptors, as buf build -o writes it")
+	c.Flags().StringVar(&f.schema, "schema", "", "`path` of a folder of proto files, or of the image that buf build -o writes")
 	c.Flags().BoolVar(&f.keys, "keys", false, "print no values")
 	addSecretsFlag(c, &f.showSecrets)
 }
@@ -163,7 +163,7 @@ func (c codecs) find(key string) (first *rowcodec.Table) {
 
 // codecsOf compiles the tables of a descriptor set for the store at path.
 func codecsOf(ctx context.Context, schemaFile, path string) (all codecs, err error) {
-	messages, err := tablesOf(schemaFile)
+	messages, err := tablesOf(ctx, schemaFile)
 	if messages == nil {
 		return all, err
 	}

@@ -84,7 +84,7 @@ Exit with 1 if the artifact is invalid or the rows differ, and with 3 if a node 
 	addKey(c, &f.key)
 	c.Flags().StringVar(&f.generation, "generation", "", "the `name` of a generation, as fold artifacts lists it (default the newest)")
 	c.Flags().StringVar(&f.scratch, "scratch", "", "`folder` for the download (default the system's)")
-	c.Flags().StringVar(&f.schema, "schema", "", "`file` of the tables' descriptors, as buf build -o writes it")
+	c.Flags().StringVar(&f.schema, "schema", "", "`path` of a folder of proto files, or of the image that buf build -o writes")
 	c.Flags().BoolVar(&f.replay, "replay", false, "check a running projection against its stream")
 	c.Flags().BoolVar(&f.fleet, "fleet", false, "compare the nodes of --bucket with each other")
 	f.nodes.add(c, true)
@@ -100,7 +100,7 @@ func (p *program) verify(ctx context.Context, f *verifyFlags, at string, prog *p
 	if err := checkFolders(f.scratch); err != nil {
 		return err
 	}
-	tables, err := tablesOf(f.schema)
+	tables, err := tablesOf(ctx, f.schema)
 	if err != nil {
 		return err
 	}

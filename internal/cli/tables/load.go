@@ -35,17 +35,19 @@ func Load(ctx context.Context, path string) (*Schema, error) {
 	return s, err
 }
 
+// Image returns the image in a file, or builds that of a proto file or a folder of them.
+func Image(ctx context.Context, path string) ([]byte, error) {
+	if info, err := os.Stat(path); err == nil && (info.IsDir() || isProto(path)) {
+		return build(ctx, path)
+	}
+	return os.ReadFile(path)
+}
+
 func load(ctx context.Context, path string) (*Schema, error) {
-	info, err := os.Stat(path)
-	if err != nil {
+	if _, err := os.Stat(path); err != nil {
 		return nil, errors.Unwrap(err)
 	}
-	var image []byte
-	if info.IsDir() || isProto(path) {
-		image, err = build(ctx, path)
-	} else {
-		image, err = os.ReadFile(path)
-	}
+	image, err := Image(ctx, path)
 	if err != nil {
 		return nil, err
 	}

@@ -217,6 +217,9 @@ func ExampleHooks() {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, e := range events {
+			if e.Op == fold.OpAgedOut { // the bucket has evicted the value, but this table keeps the row
+				continue
+			}
 			if old, ok := tenantOf[e.Key.Host]; ok { // so an event that comes twice counts once
 				count[old]--
 				delete(tenantOf, e.Key.Host)

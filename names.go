@@ -21,7 +21,7 @@ type (
 	WrittenError = runtime.WrittenError
 )
 
-// OpPut is the Op of an event that has a value. Any other removes the row.
+// OpPut is the Op of an event that has a value.
 const OpPut = runtime.OpPut
 
 // ErrConflict matches the error of a Create whose row exists, and of an Update whose row has changed.

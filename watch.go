@@ -17,12 +17,13 @@ func WithOld() WatchOption { return runtime.WithOld() }
 // WithBuffer sets by how many events the caller of Watch may fall behind. The default is 4,096.
 func WithBuffer(n int) WatchOption { return runtime.WithBuffer(n) }
 
-// The ops of an event that removes a row.
+// The ops of an event without a value.
 const (
 	// OpDelete is a delete, or a removal by a repair.
 	OpDelete = runtime.OpDelete
 	// OpPurge is a delete that also removes the key's history.
 	OpPurge = runtime.OpPurge
-	// OpAgedOut is the end of a row's TTL, or of the bucket's maximum age.
+	// OpAgedOut is the end of a row's TTL, or of the bucket's maximum age. It removes the row only from a table with
+	// ON_AGE_OUT_DROP.
 	OpAgedOut = runtime.OpAgedOut
 )

@@ -100,7 +100,8 @@ func TestLogAndRevertOnLiveAndStopped(t *testing.T) {
 		holdsAll(t, w.expect(t, 1, "log", export), "has no journal")
 
 		must(t, f.Close())
-		if stopped := w.expect(t, 0, "log", path, "route.", "--since=3", "--schema", schema); stopped != live {
+		const folder = "../../internal/testkit/foldtest/proto/foldtest/v1" // the source of schema
+		if stopped := w.expect(t, 0, "log", path, "route.", "--since=3", "--schema", folder); stopped != live {
 			t.Errorf("live:\n%s\nstopped:\n%s", live, stopped)
 		}
 		w.route(t, "a", "later")

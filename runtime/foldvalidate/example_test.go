@@ -7,6 +7,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/testkit/sandbox"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldvalidate"
 	validatetestv1 "github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1"
 	"github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1/validatetestv1fold"
@@ -19,7 +20,7 @@ func ExampleNew() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	db, err := fold.Open(ctx, nc, dir, validatetestv1fold.Test, func(c *fold.Config) { c.Validator = validator })
+	db, err := fold.Open(ctx, nc, dir, accounts, func(c *fold.Config) { c.Validator = validator })
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -32,3 +33,13 @@ func ExampleNew() {
 	// Output:
 	// VALIDATION age
 }
+
+type accountTables struct {
+	Account *runtime.Writer[validatetestv1fold.AccountKey, *validatetestv1.Account]
+}
+
+// accounts replaces the generated schema, in which another table has a rule that does not compile.
+var accounts = runtime.NewSchema("test", func(b *runtime.Binder) accountTables {
+	runtime.BindTable(b, validatetestv1fold.AccountDesc)
+	return accountTables{runtime.BindWriter(b, validatetestv1fold.AccountDesc)}
+})

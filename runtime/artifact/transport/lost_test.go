@@ -24,7 +24,7 @@ func TestLostUploadIsNotPublished(t *testing.T) {
 					return fate{}
 				}
 				h.call = nil
-				key := keyOf(tr, Name(young.m))
+				key = keyOf(tr, Name(young.m))
 				if left < 0 {
 					must(t, h.Store.Delete(bounded(t), key))
 				} else {

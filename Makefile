@@ -2,7 +2,7 @@
 
 GO       ?= go
 TOOL     := $(GO) tool -modfile=tools/go.mod
-TIMEOUT  ?= 25m
+TIMEOUT  ?= 30m
 FUZZTIME ?= 60s
 
 GENERATED := ':(glob)**/*.pb.go' ':(glob)**/*.fold.go' ':(glob)**/*.connect.go' ':!:cmd/protoc-gen-fold/internal/testdata'
@@ -11,6 +11,15 @@ SCRATCH   := .tmp/generated
 # The tables of foldvalidate's tests import a proto file that only a Go module has, so they are generated from an image.
 VALIDATE  := runtime/foldvalidate/internal/validatetest
 IMAGE     := .tmp/validatetest.binpb
+
+# Most tests wait, so more of them run at once than a small machine has cores. `make vet` does the vetting.
+JOBS     ?= 4
+TEST     := GOGC=400 $(GO) test -vet=off -timeout $(TIMEOUT)
+# The searches only compute. They run at a lower priority, so that they don't delay the tests that have real timeouts.
+SEARCHES := ./internal/proof/dst ./internal/proof/modelcheck/models
+# The longest packages start first, so that none of them runs alone at the end.
+LONGEST  := ./internal/proof/life ./cmd/fold ./internal/proof/owners . ./internal/tools/tutorial ./runtime \
+	./runtime/natskv ./runtime/artifact/rounds ./internal/nova/sequencer ./runtime/store/pebblestore ./server
 
 .DEFAULT_GOAL := help
 
@@ -24,7 +33,16 @@ demo: ## Show routers survive kill -9 and undo a bad change, on a NATS server in
 
 .PHONY: test
 test: testtools ## Run every test; they start the servers that they need
-	$(GO) test -timeout $(TIMEOUT) ./...
+	@$(MAKE) --no-print-directory --keep-going --jobs 2 test-searches test-others
+
+.PHONY: test-searches
+test-searches: ## Run one half of make test: the models and the fault schedules
+	nice -n 5 env $(TEST) -p 1 $(SEARCHES)
+
+.PHONY: test-others
+test-others: ## Run the other half of make test, with JOBS (4) packages at once and as many tests in each
+	all=$$($(GO) list $(LONGEST) ./...) && searches=$$($(GO) list $(SEARCHES)) \
+		&& $(TEST) -p $(JOBS) -parallel $(JOBS) $$(echo "$$all" | grep -vxF "$$searches")
 
 .PHONY: quick
 quick: ## Run the fast tests: no server processes, clusters or long searches
@@ -62,6 +80,7 @@ monitoring: ## Check the metrics, alerts, board and a fold's page (needs prometh
 .PHONY: testtools
 testtools: ## Compile the programs that tests run, so that no test waits for it
 	$(GO) run ./internal/testkit/natstest/cmd/servers
+	NATS_VERSIONS=2.12.0,2.12.1 $(GO) run ./internal/testkit/natstest/cmd/servers
 	$(GO) build -o .tmp/nats -modfile=tools/go.mod github.com/nats-io/natscli/nats
 	CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -trimpath -ldflags='-s -w' -buildvcs=false -o .tmp/versitygw github.com/versity/versitygw/cmd/versitygw
 

@@ -143,6 +143,7 @@ func (c *clerks) sessions(clients, rounds int) {
 // TestNoFalseSuccessOfSessions runs the check of TestNoFalseSuccess through producers, which resend unanswered batches.
 func TestNoFalseSuccessOfSessions(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
 		c := &clerks{w: w}
 		c.sessions(6, 40)
@@ -155,6 +156,7 @@ func TestNoFalseSuccessOfSessions(t *testing.T) {
 
 // TestNoFalseSuccessOnReplicas runs both checks on three replicas, whose leader also steps down at each turn.
 func TestNoFalseSuccessOnReplicas(t *testing.T) {
+	t.Parallel()
 	cluster := natstest.NewCluster(t, 3)
 	urls := cluster.Servers[0].URL() + "," + cluster.Servers[1].URL() + "," + cluster.Servers[2].URL()
 	for name, acts := range map[string]func(*clerks){

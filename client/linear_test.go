@@ -412,6 +412,7 @@ func fenceRace(r *rand.Rand, id, i int, tail uint64) act {
 // TestNoFalseSuccess checks histories of clients, while leaders are cut off from the log, against a sequential stream.
 func TestNoFalseSuccess(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	for name, choose := range map[string]func(*rand.Rand, int, int, uint64) act{"regular": regular, "match race": matchRace, "fence race": fenceRace} {
 		t.Run(name, func(t *testing.T) {
 			run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {

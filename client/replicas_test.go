@@ -58,6 +58,7 @@ var requirements = []struct {
 
 // TestReplicas checks the requirements on a stream with three copies.
 func TestReplicas(t *testing.T) {
+	t.Parallel()
 	cluster := natstest.NewCluster(t, 3)
 	urls := cluster.Servers[0].URL() + "," + cluster.Servers[1].URL() + "," + cluster.Servers[2].URL()
 	for _, r := range requirements {

@@ -47,7 +47,7 @@ var tools = sync.OnceValues(func() (pair [2]string, err error) {
 	}
 	pluginDir = pair[0]
 	for _, args := range [][]string{
-		{"build", "-o", filepath.Join(pair[0], "buf-plugin-fold"), "."},
+		{"build", "-ldflags=-s -w", "-o", filepath.Join(pair[0], "buf-plugin-fold"), "."},
 		{"tool", "-modfile=" + root + "/tools/go.mod", "-n", "buf"},
 	} {
 		out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput()

@@ -36,6 +36,7 @@ func logs(t *testing.T, f func(t *testing.T, ws []*world, create ...string)) {
 // TestVerbsThroughEveryNode: each verb does the same through the node that leads the stream and through the other one.
 func TestVerbsThroughEveryNode(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	logs(t, func(t *testing.T, ws []*world, create ...string) {
 		for i, a := range ws {
 			b := ws[1-i] // who leads is who was asked first
@@ -99,6 +100,7 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 // through each node.
 func TestOnlyTheInstalledTokenIsAdmitted(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	logs(t, func(t *testing.T, ws []*world, create ...string) {
 		ws[0].ok(t, "", append([]string{"create", addr}, create...)...)
 		ws[1].ok(t, "", "fence", addr, "old")

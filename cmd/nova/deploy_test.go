@@ -17,6 +17,7 @@ import (
 // TestDeployments runs nova with the arguments of each file in deploy/, and sends its probes without a token.
 func TestDeployments(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	ca, roots := newAuthority(t, "ours"), x509.NewCertPool()
 	roots.AddCert(ca.cert)
 	kubelet := http.Client{Timeout: bound, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}}

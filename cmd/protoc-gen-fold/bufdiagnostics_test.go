@@ -33,7 +33,7 @@ func TestBufGoldenDiagnostics(t *testing.T) {
 		out  *string
 		args []string
 	}{
-		{nil, []string{"build", "-o", plugin, "."}},
+		{nil, []string{"build", "-ldflags=-s -w", "-o", plugin, "."}},
 		{&bufPath, []string{"tool", "-modfile=../../tools/go.mod", "-n", "buf"}},
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

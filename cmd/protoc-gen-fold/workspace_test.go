@@ -146,7 +146,7 @@ func TestBufWorkspace(t *testing.T) {
 func buildPlugin(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "protoc-gen-fold")
-	goRun(t, root, nil, "build", "-o", path, "./cmd/protoc-gen-fold")
+	goRun(t, root, nil, "build", "-ldflags=-s -w", "-o", path, "./cmd/protoc-gen-fold")
 	return path
 }
 

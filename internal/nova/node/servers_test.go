@@ -110,6 +110,7 @@ func exercise(ctx context.Context, t *testing.T, url string, a nova.Addr) {
 }
 
 func TestServersKeepStreamsAcrossAnUpgrade(t *testing.T) {
+	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		ctx := bounded(t)
 		c := natstest.NewProcesses(t, v, 3, "")
@@ -141,6 +142,7 @@ func TestServersKeepStreamsAcrossAnUpgrade(t *testing.T) {
 
 // Calls that begin just after the stream's server died succeed without a retry by the caller.
 func TestCallsOutlastAnElection(t *testing.T) {
+	t.Parallel()
 	ctx := bounded(t)
 	c := natstest.NewProcesses(t, natstest.Newest, 3, "")
 	must(t, nodeAt(t, c.URL()).Create(ctx, addr, jslog.Config{Replicas: 3}))

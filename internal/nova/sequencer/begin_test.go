@@ -18,6 +18,7 @@ import (
 // TestLogThatLostItsFrames: after a restart, a cluster re-creates a memory stream empty and with the same settings. It counts as
 // damaged, and its numbers don't start again.
 func TestLogThatLostItsFrames(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	c := natstest.NewCluster(t, 3)

@@ -163,7 +163,8 @@ func TestPipeline(t *testing.T) {
 // TestReplicas: on three servers, with the leader of the log stepping down again and again, every batch has one fate, and
 // the log holds what was acknowledged.
 func TestReplicas(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // for 20 elections
 	defer cancel()
 	c := natstest.NewCluster(t, 3)
 	nc, err := c.Connect(0, nats.ReconnectBufSize(-1))

@@ -169,11 +169,11 @@ func newOnlyCopyError(r *reload.Refusal, stream bool, found error) error {
 	case reload.Emptied:
 		why, hint = "the bucket was emptied", "start again once the bucket has its rows back"
 	case reload.Evicted:
-		why = "the bucket may have evicted rows that no peer can give"
+		why = "the bucket may have evicted rows that no peer can supply"
 		if stream {
 			why = "the stream was trimmed"
 		} else {
-			hint = "start again with fold.Artifacts while a sound node runs with it, or " + hint
+			hint = "start again with fold.Artifacts while a healthy node runs with that option, or " + hint
 		}
 	}
 	e := &onlyCopyError{errors.New(why), found, hint + "; to go on with only what the " + log + " has, start with an empty directory"}

@@ -14,7 +14,7 @@ import (
 // replace a lost consumer.
 const maxSilence = 9 * time.Second
 
-var errSilent = fmt.Errorf("no record or heartbeat for %v: the server, or its log, does not respond", maxSilence)
+var errSilent = fmt.Errorf("no record or heartbeat for %v: the nova server, or NATS behind it, does not respond", maxSilence)
 
 // silenceKey is the context key of a following read's context.CancelCauseFunc.
 type silenceKey struct{}

@@ -171,7 +171,7 @@ func (e *LaggedError) Is(target error) bool { return target == ErrLagged }
 
 // Hint returns advice for the operator.
 func (e *LaggedError) Hint() string {
-	return "read the table again and start a new watch, or give the watch a larger buffer (WithBuffer)"
+	return "read the table again and start a new watch, or give the watch a larger buffer (fold.WithBuffer)"
 }
 
 // NotUniqueError reports rows with the same values in a unique index. A fold cannot prevent that, since the bucket has
@@ -235,7 +235,7 @@ func (e *IndexError) Hint() string {
 	if e.Problem == IndexUnbuilt {
 		return "start a fold with the table registered to build the index"
 	}
-	return "fold the bucket into an empty store, or restore an artifact; keep this store for diagnosis"
+	return "start with an empty store, or restore an artifact; keep this store for diagnosis"
 }
 
 // Hint returns advice for the operator from the first error in err's tree that has a Hint method, or "".

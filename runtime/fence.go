@@ -79,12 +79,12 @@ func (e *FencedError) Is(target error) bool { return target == ErrFencedOut }
 // Hint returns advice for the operator.
 func (e *FencedError) Hint() string {
 	if e.Installed == "" {
-		return "nobody owns the bucket; to own it, pick a fresh token, install it with fold.Fence, and pass it to fold.WithFencingToken"
+		return "the bucket's fence has no holder; to become the holder, pick a fresh token, install it with db.Fence, and pass it to fold.WithFencingToken"
 	}
 	if _, elected := elect.Tokens.TTL(e.Installed); elected {
 		return "the bucket's writer is elected: write with the term of Lead or Campaign; if no candidate runs any more: fold fence " + e.Bucket + " --clear"
 	}
-	return "another writer has taken over; to take over from it, pick a fresh token, install it with fold.Fence, and pass it to fold.WithFencingToken"
+	return "another writer has taken over; to take over from it, pick a fresh token, install it with db.Fence, and pass it to fold.WithFencingToken"
 }
 
 // NoFenceError reports a write with a token to a bucket without a fence record. Nothing was written. It matches ErrNoFence.
@@ -98,7 +98,7 @@ func (e *NoFenceError) Is(target error) bool { return target == ErrNoFence }
 
 // Hint returns advice for the operator.
 func (e *NoFenceError) Hint() string {
-	return "install the token with fold.Fence before the first write; a bucket that was recreated has lost its fence"
+	return "install the token with db.Fence before the first write; a bucket that was re-created has lost its fence"
 }
 
 // WithFencingToken makes each write conditional on token being installed. It does not install the token; Fence does. The

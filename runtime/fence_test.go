@@ -135,7 +135,7 @@ func TestFenceAnswers(t *testing.T) {
 	for i, token := range []string{"", "a", "b", "a", ""} {
 		tail := fenced(t, log, token)
 		if tail.Seq() <= last || tail.Seq() != lastRevision(log) {
-			t.Fatalf("fence %d answers %d, the log is at %d, and was at %d", i, tail, lastRevision(log), last)
+			t.Fatalf("fence %d answers %d, the bucket is at %d, and was at %d", i, tail, lastRevision(log), last)
 		}
 		at := record()
 		again := fenced(t, log, token)

@@ -60,7 +60,8 @@ func (e *NoValidatorError) Hint() string { return e.hint }
 
 // The hints of NoValidatorError.
 const (
-	hintTableValidator  = "set Options.Validator, or register the table with WithValidator; package foldvalidate has one for protovalidate"
+	hintTableValidator = "set Config.Validator (Options.Validator without fold.Open), or register the table with WithValidator; " +
+		"package foldvalidate has one for protovalidate"
 	hintWriterValidator = "create the writer with WithValidator; package foldvalidate has one for protovalidate"
 )
 

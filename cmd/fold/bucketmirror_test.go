@@ -77,7 +77,7 @@ func TestBucketCreatesAMirror(t *testing.T) {
 	hub.must(hub.js.DeleteStream(bounded(t), "KV_edge"))
 	site.expect(1, "check edge", "the mirror's origin")
 	hub.expect(0, "create edge --with none")
-	_, again, _ := strings.Cut(site.expect(1, "check edge --fix", "an earlier log"), "&& ")
+	_, again, _ := strings.Cut(site.expect(1, "check edge --fix", "from before its origin"), "&& ")
 	site.expect(0, "remove edge --yes")
 	site.wantStreams()
 	hub.wantStreams("KV_edge", "KV_edge-fleet", "KV_edge-owners")

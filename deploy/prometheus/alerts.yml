@@ -148,7 +148,7 @@ groups:
         annotations:
           summary: Projection {{ $labels.fold }} has set records aside, on {{ $value }} of its nodes
           nodes: *nodes
-          description: They have no effect on its rows. /rejected lists their numbers.
+          description: These records have no effect on its rows. /rejected lists their numbers.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsetaside
 
       - alert: FoldUnmatched
@@ -193,7 +193,7 @@ groups:
         annotations:
           summary: Fold {{ $labels.fold }} serves rows that may have been deleted or changed, on {{ $value }} of its nodes
           nodes: *nodes
-          description: It missed updates that the bucket has evicted. An artifact from another node settles them.
+          description: It missed updates that the bucket has evicted. Publish an artifact from another node to correct the rows.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunconfirmed
 
       - alert: FoldAuditPending
@@ -269,7 +269,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Bucket {{ $labels.bucket }} is missing {{ $value }} of its nodes
-          description: They are dead, or cut off and serving old rows. fold top --bucket names them.
+          description: These nodes are dead, or cut off and serving old rows. fold top --bucket names them.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldnodesmissing
 
   - name: nova

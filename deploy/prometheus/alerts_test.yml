@@ -203,7 +203,7 @@ tests:
             exp_annotations:
               summary: Projection ledger has set records aside, on 1 of its nodes
               nodes: a
-              description: They have no effect on its rows. /rejected lists their numbers.
+              description: These records have no effect on its rows. /rejected lists their numbers.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsetaside
 
   - interval: 15s
@@ -309,7 +309,7 @@ tests:
             exp_annotations:
               summary: Fold edge serves rows that may have been deleted or changed, on 1 of its nodes
               nodes: a
-              description: It missed updates that the bucket has evicted. An artifact from another node settles them.
+              description: It missed updates that the bucket has evicted. Publish an artifact from another node to correct the rows.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunconfirmed
 
   - interval: 15s

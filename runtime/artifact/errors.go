@@ -45,9 +45,9 @@ func (e *InvalidError) Unwrap() error { return e.Err }
 func (e *InvalidError) Hint() string {
 	switch {
 	case errors.Is(e.Err, ErrUnexpected):
-		return "choose an artifact of this bucket, scope and log"
+		return "choose an artifact of this bucket and scope, exported since the bucket was last re-created"
 	case errors.Is(e.Err, ErrTooLarge):
-		return "raise the limit if the artifact's origin is trusted"
+		return "raise the limit if you trust the artifact's source"
 	case errors.Is(e.Err, store.ErrFormat):
 		return "use a build as new as the exporter's, with the artifact's backend among its Kinds; of slipstream's backends only append-log is read"
 	}

@@ -57,7 +57,7 @@ func (o *origin) confirmedEnd(ctx context.Context) (kv.LogInfo, error) {
 			return end, fmt.Errorf("read the bucket's head: %w: %w", err, context.Cause(ctx))
 		}
 		if ctx.Err() != nil {
-			return end, advised{fmt.Errorf("the bucket's leader has no contact with a majority of its replicas: %w", context.Cause(ctx)),
+			return end, advised{fmt.Errorf("the bucket's primary has no contact with a majority of its replicas: %w", context.Cause(ctx)),
 				"nats stream info KV_" + o.bucket + " shows the replicas"}
 		}
 	}

@@ -33,7 +33,8 @@ func (n *node) register(ctx context.Context) (*jetstream.StreamInfo, error) {
 	case isFull(err):
 		return info, advised{
 			fmt.Errorf("the roster is full, with %d entries in %d bytes: %w", info.State.Msgs, info.Config.MaxBytes, err),
-			fmt.Sprintf("to enlarge it, run as the bucket's owner: fold bucket check %[1]s --fix; to remove dead nodes: fold fleet forget --bucket %[1]s --missing", n.origin.bucket),
+			fmt.Sprintf("to enlarge it, run with the role owner: fold bucket check %[1]s --fix; "+
+				"to remove dead nodes: fold fleet forget --bucket %[1]s --missing", n.origin.bucket),
 		}
 	case err != nil:
 		return nil, err

@@ -368,7 +368,7 @@ func seenOf(nodes []Node) (seen []protocol.NodeSeen) {
 var errOtherLog = advised{fmt.Errorf("%w: the bucket was re-created, and the write is gone", kv.ErrLogReplaced), "open the fleet again or take a new mark, and write again"}
 
 func (w *waiter) notServed() error {
-	r, hint := w.report, "fold top --bucket "+w.bucket+" shows what holds the nodes up"
+	r, hint := w.report, "fold top --bucket "+w.bucket+" shows why the nodes are behind"
 	switch {
 	case len(r.Rejected) > 0:
 		hint = "write a valid key and value, or delete the key; on a node, fold rows --rejected \"$STORE\" prints the values"

@@ -48,11 +48,11 @@ var metrics = []metric{
 	define("fold_behind_seconds", "How long the oldest unapplied revision has been known.", func(s *scrape) { s.set(age(s.BehindSince)) }),
 
 	define("fold_flush_busy_seconds", "How long the longest-running call has run.", busy, "part"),
-	define("fold_flush_duration_seconds", "Time per committed batch, over all attempts.", func(s *scrape) {
+	define("fold_flush_duration_seconds", "Time per commit, over all attempts.", func(s *scrape) {
 		s.histogram(s.HookTimes, fold.StuckHook)
 		s.histogram(s.CommitTimes, fold.StuckCommit)
 	}, "part"),
-	define("fold_flush_failures", "Consecutive failures of the current batch.", func(s *scrape) { s.set(float64(s.Failures)) }),
+	define("fold_flush_failures", "Consecutive failures of the current commit.", func(s *scrape) { s.set(float64(s.Failures)) }),
 
 	perTable("fold_updates_total", "Committed updates, including rejected ones.", func(t fold.TableStatus) uint64 { return t.Updates }),
 	perTable("fold_removed_total", "Committed deletes and purges.", func(t fold.TableStatus) uint64 { return t.Removed }),

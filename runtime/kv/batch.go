@@ -159,7 +159,7 @@ type MatchError struct {
 }
 
 func (e *MatchError) Error() string {
-	return fmt.Sprintf("bucket %q: batch expected last revision %d, the log is at %d", e.Bucket, e.Want, e.Got)
+	return fmt.Sprintf("bucket %q: batch expected last revision %d, the bucket is at %d", e.Bucket, e.Want, e.Got)
 }
 
 func (e *MatchError) Is(target error) bool { return target == ErrConflict }

@@ -44,7 +44,7 @@ func TestBatchErrorsMatchWhatTheyAre(t *testing.T) {
 	if got, want := (&BatchError{Index: 1, Err: errors.New("x")}).Error(), "operation 1: x"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
-	if m := (&MatchError{Bucket: "b", Want: 1, Got: 2}); !errors.Is(m, ErrConflict) || !strings.Contains(m.Error(), "expected last revision 1, the log is at 2") {
+	if m := (&MatchError{Bucket: "b", Want: 1, Got: 2}); !errors.Is(m, ErrConflict) || !strings.Contains(m.Error(), "expected last revision 1, the bucket is at 2") {
 		t.Error(m)
 	}
 	if e := (&BatchSizeError{Ops: 3, Limit: 2}); e.Error() != "batch of 3 operations: at most 2" || e.Hint() == "" {

@@ -61,14 +61,15 @@ type ExpiredError struct {
 }
 
 func (e *ExpiredError) Error() string {
-	return fmt.Sprintf("bucket %q: cursor %v expired: the log starts at revision %d", e.Bucket, e.Cursor, e.First)
+	return fmt.Sprintf("bucket %q: cursor %v expired: the bucket starts at revision %d", e.Bucket, e.Cursor, e.First)
 }
 
 func (e *ExpiredError) Is(target error) bool { return target == ErrCursorExpired }
 
 // Hint returns advice for the operator.
 func (e *ExpiredError) Hint() string {
-	return "messages were removed before this reader received them; a fold repairs itself if fold.Options.Repair allows it; retain messages for longer than readers stay offline"
+	return "messages were removed before this reader received them; a fold repairs itself if its Repair option allows it; " +
+		"retain messages for longer than readers stay offline"
 }
 
 // LogChangedError means that the cursor does not belong to the bucket's current log. It matches ErrLogReplaced or

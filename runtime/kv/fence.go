@@ -167,7 +167,7 @@ func (e *FenceRecordError) Unwrap() error { return e.Err }
 
 // Hint returns advice for the operator.
 func (e *FenceRecordError) Hint() string {
-	return "another program or a newer version of fold wrote the keys _fold.fence.*; install a token with fold.Fence, which rewrites them all"
+	return "another program or a newer version of fold wrote the keys _fold.fence.*; install a token with db.Fence, which rewrites them all"
 }
 
 // NotWrittenError reports a spurious conflict: the server repeatedly rejected a write whose preconditions held. Nothing

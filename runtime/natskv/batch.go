@@ -178,7 +178,7 @@ func (b *Bucket) noBatches(op string, cause error) error {
 	}
 	return &kv.UnsupportedError{
 		Op: op, Setting: "AtomicPublish", Detail: detail,
-		Advice: "open the bucket with natskv.BucketConfig.TurnOnAtomicPublish, or run " + b.fixCommand("--batches") +
+		Advice: "open the bucket with fold.BucketConfig.TurnOnAtomicPublish, or run " + b.fixCommand("--batches") +
 			"; it needs nats-server 2.12",
 	}
 }
@@ -297,7 +297,7 @@ func (b *Bucket) recheckBatch(ctx context.Context, s *batchWrite) error {
 	if want := s.batch.Match; want != nil {
 		info, err := b.api.streamInfo(ctx, b.stream)
 		if err != nil {
-			return fmt.Errorf("read the log after a revision mismatch: %w", asBucketError(b.name, err))
+			return fmt.Errorf("read the bucket's state after a revision mismatch: %w", asBucketError(b.name, err))
 		}
 		if got := info.State.LastSeq; got != *want {
 			return &kv.MatchError{Bucket: b.name, Want: *want, Got: got}

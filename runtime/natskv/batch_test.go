@@ -38,7 +38,7 @@ func last(t *testing.T, b *natskv.Bucket) uint64 {
 	return info.Last
 }
 
-// stored checks that a batch was written whole, at the log's end.
+// stored checks that a batch was written whole, at the bucket's end.
 func stored(t *testing.T, b *natskv.Bucket, v kv.Version, err error, batch kv.Batch) {
 	t.Helper()
 	if err != nil {
@@ -175,7 +175,7 @@ func TestBatchOfAClientThatDies(t *testing.T) {
 	w := r.watch(t, kv.OpenRequest{})
 	w.until(t, 1)
 	if n := last(t, r.bucket); n != 1 {
-		t.Errorf("the log is at %d", n)
+		t.Errorf("the bucket is at %d", n)
 	}
 	if _, err := abandoned.NextMsgWithContext(bounded(t)); err != nil {
 		t.Fatal(err)
@@ -211,7 +211,7 @@ func TestBatchWaitsForItsTurn(t *testing.T) {
 	_, err = r.bucket.WriteBatch(ctx, batch)
 	wantErr(t, err, context.DeadlineExceeded)
 	if errors.Is(err, kv.ErrOutcomeUnknown) || last(t, r.bucket) != 2 {
-		t.Errorf("%v, and the log is at %d", err, last(t, r.bucket))
+		t.Errorf("%v, and the bucket is at %d", err, last(t, r.bucket))
 	}
 }
 
@@ -272,7 +272,7 @@ func TestBatchRefusedMessages(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if errors.Is(err, kv.ErrOutcomeUnknown) || last(t, r.bucket) != 0 {
-			t.Errorf("%s: %v, and the log is at %d", name, err, last(t, r.bucket))
+			t.Errorf("%s: %v, and the bucket is at %d", name, err, last(t, r.bucket))
 		}
 	}
 	var full kv.Batch
@@ -281,7 +281,7 @@ func TestBatchRefusedMessages(t *testing.T) {
 	}
 	_, err := r.bucket.WriteBatch(bounded(t), full)
 	if err == nil || !strings.Contains(err.Error(), "nothing stored") || errors.Is(err, kv.ErrOutcomeUnknown) || last(t, r.bucket) != 0 {
-		t.Errorf("a full bucket: %v, and the log is at %d", err, last(t, r.bucket))
+		t.Errorf("a full bucket: %v, and the bucket is at %d", err, last(t, r.bucket))
 	}
 	v, err := r.bucket.WriteBatch(bounded(t), batch)
 	stored(t, r.bucket, v, err, batch)

@@ -94,7 +94,7 @@ func TestBatchIsGivenUp(t *testing.T) {
 			t.Errorf("given up at %s: %v", subject, err)
 		}
 		if n := last(t, r.bucket); n != 0 {
-			t.Errorf("the log is at %d", n)
+			t.Errorf("the bucket is at %d", n)
 		}
 	}
 }

@@ -126,7 +126,7 @@ func isAlreadyThere(err error) bool {
 
 func (b *Bucket) createRefused(err error) error {
 	if apiCode(err) == codeMaxBytesRequired {
-		return b.unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(), "set natskv.BucketConfig.MaxBytes")
+		return b.unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(), "set fold.BucketConfig.MaxBytes")
 	}
 	return fmt.Errorf("create: %w", err)
 }

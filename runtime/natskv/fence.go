@@ -252,8 +252,7 @@ func (b *Bucket) checkOutlivesRestart(c *jetstream.StreamConfig) error {
 }
 
 func (b *Bucket) keepRecordAdvice() string {
-	return "run " + b.fixCommand("--marker-ttl 1s") + ", or create the bucket with " +
-		"natskv.BucketConfig.MarkerTTL; or set no max age"
+	return "run " + b.fixCommand("--marker-ttl 1s") + ", or create the bucket with fold.BucketConfig.MarkerTTL; or set no max age"
 }
 
 // CheckFence returns a *kv.UnsupportedError if the bucket's present settings can't keep a fencing token. It also returns an

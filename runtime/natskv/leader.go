@@ -25,8 +25,8 @@ const (
 )
 
 var (
-	errNoLeader      = errors.New("the bucket has no leader that accepts writes")
-	errLeaderChanged = errors.New("the bucket's leader changed")
+	errNoLeader      = errors.New("the bucket has no primary that accepts writes")
+	errLeaderChanged = errors.New("the bucket's primary changed")
 )
 
 // leaderless reports whether err means that no leader received the message.

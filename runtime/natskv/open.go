@@ -131,7 +131,7 @@ func (b *Bucket) checkLog(ctx context.Context, req kv.OpenRequest) (*jetstream.S
 			return info, c.Again, err
 		}
 		if c.Quorum, err = b.quorumAgrees(ctx, info, req); err != nil {
-			return nil, 0, fmt.Errorf("confirm that the log has changed: %w", asBucketError(b.name, err))
+			return nil, 0, fmt.Errorf("confirm that the bucket was re-created or restored: %w", asBucketError(b.name, err))
 		}
 	}
 }

@@ -167,7 +167,7 @@ func (w *watch) probe(c probeResult, reconnected bool) {
 	case err == errReplaced:
 		w.loseLocked("the bucket was re-created", nil)
 	case err != errDelivering && !errors.Is(err, nats.ErrDisconnected) && w.background.Err() == nil:
-		w.loseLocked("the log's end can't be checked", err)
+		w.loseLocked("the bucket's last revision can't be checked", err)
 	}
 	w.signal()
 }
@@ -217,7 +217,7 @@ func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error)
 	}
 	defer w.b.api.onStall(leaderWait, func() {
 		w.b.api.tryAnotherServer()
-		w.lose(fmt.Sprintf("no answer from the bucket's leader for %v", leaderWait), nil)
+		w.lose(fmt.Sprintf("no answer from the bucket's primary for %v", leaderWait), nil)
 	})()
 	return w.bounds(ctx)
 }

@@ -91,12 +91,12 @@ func (b *Bucket) checkTTL(c *jetstream.StreamConfig, ttl time.Duration) error {
 	op := "TTL " + ttl.String()
 	switch {
 	case b.cfg.NoTTLs:
-		return b.unsupported(op, "NoTTLs", "is stated to have no TTLs", "unset natskv.BucketConfig.NoTTLs on every node first")
+		return b.unsupported(op, "NoTTLs", "is stated to have no TTLs", "unset fold.BucketConfig.NoTTLs on every node first")
 	case c.Mirror != nil && levelOfVersion(b.api.nc.ConnectedServerVersion()) >= levelMessageTTL:
 		// The origin's settings can't be read, so its server decides.
 	case !c.AllowMsgTTL:
 		return b.unsupported(op, "MessageTTL", "does not allow per-message TTLs, which need nats-server 2.11",
-			"on nats-server 2.11 or later, create the bucket with natskv.BucketConfig.MessageTTL, or run "+b.fixCommand("--ttls"))
+			"on nats-server 2.11 or later, create the bucket with fold.BucketConfig.MessageTTL, or run "+b.fixCommand("--ttls"))
 	case c.MaxAge > 0 && ttl > c.MaxAge:
 		return b.unsupported(op, "MaxAge", fmt.Sprintf("removes every value after %v", c.MaxAge),
 			fmt.Sprintf("use a TTL of at most %v, or raise the bucket's max age", c.MaxAge))

@@ -201,8 +201,8 @@ func TestNoCursorOnAnotherLog(t *testing.T) {
 
 func TestFailedFirstStartIsNotCalledARepair(t *testing.T) {
 	for cause, want := range map[protocol.Cause]string{
-		protocol.CauseNoCursor: "start without a cursor: read the log's settings: ",
-		protocol.CauseExpired:  "repair (cursor expired): read the log's settings: ",
+		protocol.CauseNoCursor: "start without a cursor: read the bucket's settings: ",
+		protocol.CauseExpired:  "repair (cursor expired): read the bucket's settings: ",
 	} {
 		g := newRig(t, "logstore", kvtest.Options{})
 		g.sim.Inject(kvtest.Fault{At: kvtest.PointInfo, Fail: true})

@@ -72,7 +72,7 @@ func (p *Repairer) Audit(ctx context.Context, q AuditRequest, r *Report) (AuditO
 func (p *Repairer) audit(ctx context.Context, q AuditRequest, r *Report) (AuditOutcome, error) {
 	info, err := p.log.Info(ctx)
 	if err != nil {
-		return AuditOutcome{}, fmt.Errorf("read the log's settings: %w", err)
+		return AuditOutcome{}, fmt.Errorf("read the bucket's settings: %w", err)
 	}
 	r.saw(info)
 	if err := sameLog(q, info); err != nil {

@@ -44,10 +44,12 @@ func (e *RestoreRefusedError) Unwrap() error { return e.Refused }
 func (e *RestoreRefusedError) Hint() string { return e.Refused.Hint() }
 
 const (
-	hintImport   = "replace the store with an export of a healthy node (fold export, fold import), which an artifact source in mode Auto automates"
-	hintExport   = "publish an artifact from a healthy node with fold export, and fix the export pipeline, which has to export more often than the bucket's log turns over"
+	hintImport = "replace the store with an export of a healthy node (fold export, fold import); " +
+		"a node with fold.Artifacts, or another artifact source, does that by itself"
+	hintExport = "publish an artifact from a healthy node with fold export, and fix the export pipeline, which must export again " +
+		"before the bucket evicts the updates after the last artifact"
 	hintNewNode  = "publish an artifact from a node that is caught up with fold export"
-	hintContinue = "; or set Options.Repair.Mode to fold.RepairContinue to go on with unconfirmed rows"
+	hintContinue = "; or set Options.Repair.Mode to RepairContinue, as fold.Open does, to go on with unconfirmed rows"
 	hintScope    = "export from a fold whose Options.Scope covers this fold's"
 )
 
@@ -142,9 +144,9 @@ func (t target) check(m Manifest, r *Report) string {
 	case allowed:
 		return ""
 	case at.Revision > t.log.Last:
-		return fmt.Sprintf("is beyond the log's end at revision %d: the log lost writes or was replaced", t.log.Last)
+		return fmt.Sprintf("is beyond the bucket's end at revision %d: the bucket lost writes or was re-created", t.log.Last)
 	}
-	return fmt.Sprintf("is outside the log's retention window, which starts at revision %d: a resume from it would have a gap", t.log.First)
+	return fmt.Sprintf("is outside the bucket's retention window, which starts at revision %d: a resume from it would have a gap", t.log.First)
 }
 
 func stamp(unixNano int64) string { return time.Unix(0, unixNano).UTC().Format(time.RFC3339Nano) }

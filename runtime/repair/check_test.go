@@ -91,7 +91,7 @@ func TestCheckOrder(t *testing.T) {
 		case art <= local, local > 0 && other(at.local.Log):
 			want = "not ahead"
 		case art > at.log.Last:
-			want = "beyond the log's end"
+			want = "beyond the bucket's end"
 		case gap > 0:
 			want = "retention window"
 		}
@@ -142,11 +142,11 @@ func TestRestoreRefusal(t *testing.T) {
 		why    []CandidateRefusal
 		hint   string
 	}{
-		{kv.CursorAt(7), why, "export more often"},
-		{kv.CursorAt(7), nil, "export more often"},
+		{kv.CursorAt(7), why, "export again before"},
+		{kv.CursorAt(7), nil, "export again before"},
 		{kv.Cursor{}, nil, "a node that is caught up"},
 		{kv.CursorAt(7), []CandidateRefusal{{Why: whyScope + " it"}}, "covers"},
-		{kv.CursorAt(7), []CandidateRefusal{{Why: whyScope + " it"}, why[0]}, "export more often"},
+		{kv.CursorAt(7), []CandidateRefusal{{Why: whyScope + " it"}, why[0]}, "export again before"},
 	} {
 		e := p.refuseRestore(Request{Cause: protocol.CauseExpired, Cursor: c.cursor}, info, c.why)
 		if !strings.Contains(e.Hint(), c.hint) {

@@ -27,5 +27,5 @@ func (p *Repairer) confirmChanged(ctx context.Context, cursor kv.Cursor, known k
 	case errors.Is(err, kv.ErrCursorExpired):
 		return errStaleAnswer
 	}
-	return fmt.Errorf("confirm that the log has changed: %w", err)
+	return fmt.Errorf("confirm that the bucket was re-created or restored: %w", err)
 }

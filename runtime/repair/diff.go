@@ -23,7 +23,8 @@ func (e *ImplausibleListingError) Error() string {
 	if l.CreatedPlanned != l.CreatedAfter {
 		return fmt.Sprintf("bucket %q: listing not usable: the bucket was re-created during the repair", e.Bucket)
 	}
-	return fmt.Sprintf("bucket %q: listing not usable: %d keys up to revision %d, while the log held %d and then %d keys and ended at revision %d and then %d",
+	return fmt.Sprintf("bucket %q: listing not usable: %d keys up to revision %d, while the bucket held %d and then %d keys and ended "+
+		"at revision %d and then %d",
 		e.Bucket, l.Listed, l.Highest, l.KeysBefore, l.KeysAfter, l.HeadBefore, l.HeadAfter)
 }
 
@@ -83,7 +84,7 @@ func (p *Repairer) fillListing(ctx context.Context, l *listing, ttls *ttlRecorde
 		return fmt.Errorf("list the bucket: %w", err)
 	}
 	if l.after, err = p.log.Info(ctx); err != nil {
-		return fmt.Errorf("read the log's settings after the listing: %w", err)
+		return fmt.Errorf("read the bucket's settings after the listing: %w", err)
 	}
 	// This count includes duplicates. If it is still too low, fail without sorting.
 	if seen := l.seen(l.keys.added()); !protocol.ListingPlausible(seen) {

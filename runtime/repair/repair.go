@@ -199,7 +199,7 @@ func (e *RefusedError) Error() string {
 	if changed, ok := errors.AsType[*kv.LogChangedError](e.Err); ok { // it names the bucket, the cause and the revisions
 		return fmt.Sprintf("%v; repair refused: %s", changed, e.Why)
 	}
-	s := fmt.Sprintf("bucket %q: repair refused: %s: %s (cursor %v, log holds revisions %d to %d)", e.Bucket, e.Cause, e.Why, e.Cursor, e.First, e.Last)
+	s := fmt.Sprintf("bucket %q: repair refused: %s: %s (cursor %v, bucket holds revisions %d to %d)", e.Bucket, e.Cause, e.Why, e.Cursor, e.First, e.Last)
 	if e.Err != nil {
 		s += ": " + e.Err.Error()
 	}
@@ -234,7 +234,7 @@ func (p *Repairer) Repair(ctx context.Context, q Request, r *Report) (Outcome, e
 func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, error) {
 	info, err := p.log.Info(ctx)
 	if err != nil {
-		return Outcome{}, fmt.Errorf("read the log's settings: %w", err)
+		return Outcome{}, fmt.Errorf("read the bucket's settings: %w", err)
 	}
 	r.saw(info)
 	if err := p.checkIdentity(ctx, &q, info, r); err != nil {
@@ -395,7 +395,7 @@ func (p *Repairer) refuse(plan protocol.Plan, q Request, info kv.LogInfo) *Refus
 		e.Why = "the bucket evicts current values, or did, so only an artifact can distinguish deleted keys from aged-out ones, and there is no source of artifacts"
 		e.What = hintImport + hintContinue + p.orAdopt()
 	case p.o.Mode != Off && (q.Cause == protocol.CauseReplaced || q.Cause == protocol.CauseRewound):
-		e.Why = "the bucket's log is not the one that the fold came from"
+		e.Why = "the bucket was re-created or restored since the fold loaded it"
 		e.What = "if the bucket lost writes, run " + p.command("restore-bucket") + " on one node; once it is correct, run " + p.command("adopt-log") +
 			" on each (for nodes of fold.Open, once with --fleet), which replaces the fold's rows with the bucket's; reads still serve the local data"
 	default:

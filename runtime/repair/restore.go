@@ -260,7 +260,7 @@ func (x *restoreRun) confirmRefusal(ctx context.Context, m Manifest) error {
 func (x *restoreRun) readLog(ctx context.Context) error {
 	info, err := x.p.log.Info(ctx)
 	if err != nil {
-		return fmt.Errorf("read the log's settings: %w", err)
+		return fmt.Errorf("read the bucket's settings: %w", err)
 	}
 	if was := created(x.info); was != created(info) {
 		return &kv.LogChangedError{Bucket: info.Bucket, Replaced: true, Cursor: x.q.Cursor, Last: info.Last,

@@ -446,7 +446,7 @@ func TestRestoreRefusals(t *testing.T) {
 			f.sim.Rewind(4)
 			f.write("n.x", "n.y")
 		}, "can't be resumed from", 1},
-		"beyond the log's end": {func(t *testing.T, f *fleet) {
+		"beyond the bucket's end": {func(t *testing.T, f *fleet) {
 			f.write("n.a")
 			f.bothAt(t)
 			f.write("n.b", "n.c", "n.d", "n.e")
@@ -454,7 +454,7 @@ func TestRestoreRefusals(t *testing.T) {
 			f.export(t, "a")
 			f.sim.EvictTo(4)
 			f.sim.Rewind(4)
-		}, "beyond the log's end", 0},
+		}, "beyond the bucket's end", 0},
 		"of another bucket": {func(t *testing.T, f *fleet) {
 			setMeta(t, f.exporter, store.MetaBucket, []byte("other"))
 			f.aged(t)

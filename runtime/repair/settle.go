@@ -26,7 +26,7 @@ func (p *Repairer) settle(ctx context.Context, q AuditRequest, out *AuditOutcome
 	}
 	x := &settleRun{restoreRun{p: p, q: Request{Cursor: q.Cursor, Known: q.Known, Fits: q.Fits, Tables: q.Tables}, r: r}, q, out}
 	if x.info, err = p.log.Info(ctx); err != nil {
-		return fmt.Errorf("read the log's settings: %w", err)
+		return fmt.Errorf("read the bucket's settings: %w", err)
 	}
 	for _, m := range candidates {
 		useful, err := x.useful(ctx, m)

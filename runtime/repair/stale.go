@@ -29,7 +29,7 @@ func (e *ListingNotTruthError) Error() string {
 	case e.Truth == protocol.TruthUnknown:
 		return "stale keys: " + ErrListingNotTruth.Error() + ": it is unknown whether the bucket evicts current values"
 	}
-	return fmt.Sprintf("stale keys: %v: the bucket evicts current values, and the log begins at revision %d", ErrListingNotTruth, e.Retention.First)
+	return fmt.Sprintf("stale keys: %v: the bucket evicts current values, and begins at revision %d", ErrListingNotTruth, e.Retention.First)
 }
 
 func (e *ListingNotTruthError) Is(target error) bool { return target == ErrListingNotTruth }

@@ -17,7 +17,7 @@ var (
 		"check the path; open the store with the build that wrote it, or start with an empty directory")
 	// ErrPoisoned means that an earlier write failed half-way. Reads still work; writes need a re-open.
 	ErrPoisoned = withHint("store refuses writes after a failed one",
-		"free disk space or repair the disk, then restart the process: the store opens at its last complete batch")
+		"free disk space or repair the disk, then restart the process: the store opens at its last complete commit")
 	// ErrBusy means that snapshots, iterators or values are open, so the store was not closed.
 	ErrBusy = errors.New("store in use")
 	// ErrReadOnly is returned by every call that would write to a store opened read-only.

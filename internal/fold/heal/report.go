@@ -88,5 +88,6 @@ func (noExportError) Error() string {
 }
 
 func (e noExportError) Hint() string {
-	return fmt.Sprintf("it gets them once an export succeeds; see `fold status` on a peer for the reason, and run `fold bucket check %s`", e.bucket)
+	return fmt.Sprintf("this node gets the rows once a peer has exported an artifact; "+
+		"see `fold status` on a peer for the reason, and run `fold bucket check %s`", e.bucket)
 }

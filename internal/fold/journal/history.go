@@ -123,7 +123,7 @@ func Read(ctx context.Context, files Files, g store.Getter, cursor kv.Cursor, q 
 	}
 	if len(h.Tables) == 0 {
 		return nil, &notCovered{fmt.Sprintf("it has no table with keys that begin with %q", q.Prefix),
-			"check the prefix; tables with no_journal or an owner, and the keys outside the node's scope, are left out"}
+			"check the prefix; the journal leaves out tables with no_journal or an owner, and keys outside the node's scope"}
 	}
 	return h, h.link(g)
 }

@@ -14,7 +14,7 @@ func (e *notPurgedError) Error() string {
 }
 
 func (e *notPurgedError) Hint() string {
-	return "purge it with a writer that has no session; that also removes another owner's row"
+	return "purge it with a writer that has no session; that removes the row even if another session owns it"
 }
 
 // mayDelete reports whether a delete may replace the key's last message, which is zero if there is none. A purge also replaces
@@ -24,7 +24,7 @@ func (s *Session) mayDelete(key string, last *kv.Update, purge bool) (bool, erro
 	case !purge:
 		return !last.Version.IsUnknown() && s.owns(last), nil
 	case last.Version.IsUnknown(): // a delete can't be conditional on that
-		return false, &notPurgedError{key, "the bucket has no row or marker of it, and another owner may be creating it"}
+		return false, &notPurgedError{key, "the bucket has no row or marker of it, and another session may be creating it"}
 	case last.Op == kv.OpPut && !s.owns(last):
 		return false, &notPurgedError{key, "the session does not own its row"}
 	}

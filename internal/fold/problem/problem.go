@@ -90,7 +90,7 @@ func (p *problems) ofProgress(f *fold.Status, now time.Time) {
 	case f.Stuck != nil:
 		p.add("FoldHookStuck", "nothing is applied until the call returns: check what it waits for, or restart the process", "%v", f.Stuck)
 	case f.Failures > 0:
-		p.add("FoldFlushFailing", f.Hint, "attempt %d at a batch failed: %s", f.Failures, f.FlushError)
+		p.add("FoldFlushFailing", f.Hint, "attempt %d at a commit failed: %s", f.Failures, f.FlushError)
 	case f.WatchError != "":
 		p.add("FoldWatchDown", cmp.Or(f.Hint, "reads may be stale; the fold keeps retrying"), "%s", f.WatchError)
 	case !f.BehindSince.IsZero() && now.Sub(f.BehindSince) > maxBehind:
@@ -108,7 +108,7 @@ func shellWord(path string) string {
 
 func massChangeHint(c *fold.MassChange, path string) string {
 	if 2*c.Purged > c.Removed+c.Overwritten {
-		return "if the stream was purged by mistake: fold revert " + shellWord(path) + " --purged --to " + c.Last.Add(-time.Hour).UTC().Format(time.RFC3339)
+		return "if the bucket was purged by mistake: fold revert " + shellWord(path) + " --purged --to " + c.Last.Add(-time.Hour).UTC().Format(time.RFC3339)
 	}
 	return "fold revert undoes it; to see it: fold log " + shellWord(path) + " --since 1h"
 }

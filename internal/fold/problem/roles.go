@@ -42,7 +42,7 @@ func vacancyHint(e fold.ElectionStatus, bucket string) string {
 	case e.Reason != "":
 		return "it can't campaign: " + firstLine(e.Reason)
 	case e.WorkError != "" && e.VacantSince.Sub(e.WorkFailedAt) < maxVacancy:
-		return "it pauses for a TTL, because its work has failed: " + firstLine(e.WorkError)
+		return "this node does not campaign for one TTL, because its work has failed: " + firstLine(e.WorkError)
 	case e.Name == "":
 		return "if the token `hold` suspends the election, `fold fence " + bucket + " --clear` resumes it"
 	}

@@ -167,7 +167,7 @@ func (l Log) covers(ctx context.Context, m repair.Manifest, o origin, info kv.Lo
 	case m.Err != nil:
 		return m.Err
 	case m.Log.CreatedUnixNano != info.Created.UnixNano() || !m.HasScope || !m.Scope.Covers(l.Scope):
-		return errors.New("it is of another log or scope")
+		return errors.New("it has another scope, or the bucket was re-created since")
 	case doubt != 0 && doubt != o.Doubt:
 		return fmt.Errorf("its exporter may have missed updates up to revision %d", doubt)
 	}

@@ -77,7 +77,7 @@ func (b *Bucket) checkMirror(ctx context.Context, r *Report, info *jetstream.Str
 	origin, theirs, err := b.origin(ctx, c.Mirror)
 	if err == nil {
 		if otherLog(info, theirs) {
-			r.add(b.finding(Problem, "origin", b.copyAgain(c), "has messages of an earlier log, since its origin was re-created or restored"))
+			r.add(b.finding(Problem, "origin", b.copyAgain(c), "has messages from before its origin was re-created or restored"))
 		} else {
 			r.add(b.comparedWithOrigin(c, &theirs.Config, want)...)
 		}

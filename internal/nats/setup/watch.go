@@ -64,7 +64,7 @@ func (b *Bucket) WatchMirror(ctx context.Context, report func(error)) {
 func firstProblem(findings []Finding) error {
 	for _, f := range findings {
 		if f.Level == Problem {
-			return refuse("as the bucket's owner at this site, "+f.Hint, "%s", f.Text)
+			return refuse("with the role owner at this site, "+f.Hint, "%s", f.Text)
 		}
 	}
 	return nil

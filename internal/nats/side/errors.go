@@ -59,7 +59,7 @@ func (s *Set) domain() string {
 	return ""
 }
 
-const asOwner = "as the bucket's owner, run: "
+const asOwner = "with the role owner, run: "
 
 // CreateHint returns the advice for a side bucket that is missing.
 func (s *Set) CreateHint(k Kind) string { return asOwner + s.command("create", "--with", k.Feature()) }

@@ -31,7 +31,7 @@ func (s *Set) CheckComplete(ctx context.Context, created time.Time) error {
 	}
 	return &Error{
 		text: fmt.Sprintf("stream %s may lack nodes that are cut off, since its move to other storage has not finished", s.stream(Roster)),
-		hint: "if the command that moves it has ended, reconnect or stop each node that is cut off from NATS; then, " +
+		hint: "if the command that moves the roster has ended, reconnect or stop each node that is cut off from NATS; then, " +
 			asOwner + s.command("check", "--fix", "--accept-roster"),
 		matches: []error{ErrIncomplete},
 	}

@@ -62,7 +62,7 @@ var specs = [...]spec{
 		description: "Heartbeats of the sessions and the leader of bucket ", maxBytes: 1 << 20,
 	},
 	Permit: {
-		suffix: "-permit", feature: "permit", purpose: "the permit to adopt a new log",
+		suffix: "-permit", feature: "permit", purpose: "the permit to follow a re-created or restored bucket",
 		description: "The permit for the nodes of bucket ", maxBytes: 64 << 10,
 	},
 	Turns: {

@@ -27,7 +27,7 @@ func (n *Node) Stored(ctx context.Context, a nova.Addr) (Stored, error) {
 		return Stored{}, err
 	}
 	if last.Seq == 0 {
-		return Stored{}, nova.Errorf(nova.CodeUnavailable, "the log has no frame; `nova describe %s` gives the reason", a)
+		return Stored{}, nova.Errorf(nova.CodeUnavailable, "JetStream holds no frame; `nova describe %s` gives the reason", a)
 	}
 	f, err := frame.Parse(last.Payload)
 	if err != nil {

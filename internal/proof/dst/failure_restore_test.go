@@ -96,7 +96,7 @@ func TestFailure_WriteAgedOutBeforeAnyNodeFoldedIt(t *testing.T) {
 		w.write("n.gone", "n.both")
 		w.log.EvictTo(6)
 	}}, func(w *world) {
-		w.wantStop(fold.ErrRepairRefused, "outside the log's retention window, which starts at revision 6")
+		w.wantStop(fold.ErrRepairRefused, "outside the bucket's retention window, which starts at revision 6")
 	})
 }
 
@@ -125,7 +125,7 @@ func TestFailure_Restore_StaleArtifact(t *testing.T) {
 		away(w)
 		w.write("n.more", "n.last")
 		w.log.EvictTo(9)
-	}}, func(w *world) { w.wantStop(fold.ErrRepairRefused, "outside the log's retention window") })
+	}}, func(w *world) { w.wantStop(fold.ErrRepairRefused, "outside the bucket's retention window") })
 }
 
 // TestFailure_Restore_ArtifactGoesStaleMeanwhile: the log is read again after the artifact was fetched.
@@ -136,7 +136,7 @@ func TestFailure_Restore_ArtifactGoesStaleMeanwhile(t *testing.T) {
 		w.write("n.more", "n.last")
 	}, during: func(w *world) {
 		w.log.Inject(kvtest.Fault{At: kvtest.PointList, Do: func(l *kvtest.Log) { l.EvictTo(9) }})
-	}}, func(w *world) { w.wantStop(fold.ErrRepairRefused, "outside the log's retention window") })
+	}}, func(w *world) { w.wantStop(fold.ErrRepairRefused, "outside the bucket's retention window") })
 }
 
 func TestFailure_Restore_ScopeNotCovered(t *testing.T) {
@@ -195,7 +195,7 @@ func TestFailure_LogRewound(t *testing.T) {
 
 func stopsThenAdopts(w *world, match error) {
 	w.t.Helper()
-	w.wantStop(match, "the bucket's log is not the one that the fold came from")
+	w.wantStop(match, "the bucket was re-created or restored since the fold loaded it")
 	adopts := *w.story
 	adopts.repair.AdoptNewLog = true
 	w.story = &adopts

@@ -64,7 +64,8 @@ func (st *Status) ended(res Result, err error, failures int, notBefore time.Time
 func (st *Status) hint() string {
 	var all []string
 	if out := &st.Outlook; st.AtRisk && out.HasNewest {
-		all = append(all, fmt.Sprintf("the newest artifact becomes too old to restore from at %s, at the log's current eviction rate: make sure an export succeeds before then, or increase the log's retention",
+		all = append(all, fmt.Sprintf("the newest artifact becomes too old to restore from at %s, at the bucket's current eviction "+
+			"rate: make sure an export succeeds before then, or increase the bucket's retention",
 			out.ImpossibleAt.UTC().Format(time.RFC3339)))
 	} else if st.AtRisk {
 		all = append(all, "no node can be restored, since there is no artifact: make sure an export succeeds")
@@ -78,7 +79,7 @@ func (st *Status) hint() string {
 		all = append(all, "old artifacts were not pruned: "+hintOf(st.PruneErr))
 	}
 	if st.LookErr != nil {
-		all = append(all, "the object store or the log can't be read: "+hintOf(st.LookErr))
+		all = append(all, "the object store or the bucket can't be read: "+hintOf(st.LookErr))
 	}
 	if st.Failures > 0 {
 		all = append(all, fmt.Sprintf("%d export rounds in a row failed here: %s", st.Failures, hintOf(st.Err)))

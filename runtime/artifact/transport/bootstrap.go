@@ -14,7 +14,7 @@ import (
 const bootstrapTries = 3
 
 // errOvertaken means that the log evicted updates after the artifact's cursor during the download.
-var errOvertaken = errors.New("the log moved past the artifact during the download")
+var errOvertaken = errors.New("the bucket evicted updates after the artifact's cursor during the download")
 
 // Bootstrap imports the newest artifact from which the log can be resumed without a gap into dest,
 // which must be absent or empty. A fold opened there receives only later updates. An error or crash
@@ -40,7 +40,7 @@ func (t *Transport) bootstrap(ctx context.Context, dest string, live Live, o art
 func (t *Transport) tryBootstrap(ctx context.Context, dest string, live Live, o artifact.Options) (m artifact.Manifest, err error) {
 	info, err := live(ctx)
 	if err != nil {
-		return m, fmt.Errorf("read the log: %w", err)
+		return m, fmt.Errorf("read the bucket's state: %w", err)
 	}
 	all, err := t.Manifests(ctx, End(info))
 	if err != nil {
@@ -67,7 +67,7 @@ func (t *Transport) importIfFit(ctx context.Context, m artifact.Manifest, dest s
 	good := func() error {
 		info, err := live(ctx)
 		if err != nil {
-			return fmt.Errorf("read the log: %w", err)
+			return fmt.Errorf("read the bucket's state: %w", err)
 		}
 		if why := unfit(&m, info); why != "" {
 			return fmt.Errorf("%w: %s", errOvertaken, why)
@@ -87,9 +87,9 @@ func unfit(m *artifact.Manifest, info kv.LogInfo) string {
 	case at.Revision == 0:
 		return "is empty"
 	case at.Log != 0 && log.Log != 0 && at.Log != log.Log:
-		return "is from another log, which no longer exists"
+		return "is from before the bucket was re-created"
 	case at.Revision > log.Last:
-		return fmt.Sprintf("is beyond the log's end at revision %d", log.Last)
+		return fmt.Sprintf("is beyond the bucket's end at revision %d", log.Last)
 	}
-	return fmt.Sprintf("is outside the log's window, which begins at revision %d", log.First)
+	return fmt.Sprintf("is outside the bucket's window, which begins at revision %d", log.First)
 }

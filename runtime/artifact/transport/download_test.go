@@ -290,7 +290,7 @@ func TestBootstrap(t *testing.T) {
 	must(t, s.Close())
 }
 
-// TestBootstrapTakesAnOlderOne: the newer ones are past the log's end, damaged, or of an unsupported kind.
+// TestBootstrapTakesAnOlderOne: the newer ones are past the bucket's end, damaged, or of an unsupported kind.
 func TestBootstrapTakesAnOlderOne(t *testing.T) {
 	s := memory(t)
 	tr := transportOn(t, s)
@@ -311,7 +311,7 @@ func TestBootstrapTakesAnOlderOne(t *testing.T) {
 	if !errors.As(err, &none) || !errors.Is(err, ErrNoneUsable) || len(none.Refused) != 4 || none.Hint() == "" {
 		t.Fatalf("ended with %v", err)
 	}
-	for i, why := range []string{"outside the log's window, which begins at revision 7", "payload is missing", "is not among the accepted kinds", "beyond the log's end at revision 20"} {
+	for i, why := range []string{"outside the bucket's window, which begins at revision 7", "payload is missing", "is not among the accepted kinds", "beyond the bucket's end at revision 20"} {
 		if got := none.Refused[len(none.Refused)-1-i].String(); !strings.Contains(got, why) && !strings.Contains(err.Error(), why) {
 			t.Errorf("%q does not say %q", got, why)
 		}
@@ -320,7 +320,7 @@ func TestBootstrapTakesAnOlderOne(t *testing.T) {
 		t.Errorf("something is there: %v", err)
 	}
 	_, err = tr.Bootstrap(bounded(t), filepath.Join(dir, "next"), liveAt(logB, 1, 40), o)
-	if !errors.Is(err, ErrNoneUsable) || !strings.Contains(err.Error(), "another log") {
+	if !errors.Is(err, ErrNoneUsable) || !strings.Contains(err.Error(), "before the bucket was re-created") {
 		t.Errorf("another log's artifact: %v", err)
 	}
 }

@@ -145,7 +145,7 @@ func (e *UnusableError) Error() string {
 	for i, r := range e.Refused {
 		texts[i] = r.String()
 	}
-	return fmt.Sprintf("%v under %q for a log of revisions %d to %d: %s", ErrNoneUsable, e.Key, e.First, e.Last, strings.Join(texts, "; "))
+	return fmt.Sprintf("%v under %q for a bucket with revisions %d to %d: %s", ErrNoneUsable, e.Key, e.First, e.Last, strings.Join(texts, "; "))
 }
 
 // Is reports whether target is ErrNoneUsable.
@@ -153,5 +153,5 @@ func (e *UnusableError) Is(target error) bool { return target == ErrNoneUsable }
 
 // Hint returns advice for the operator.
 func (e *UnusableError) Hint() string {
-	return "publish an artifact from a node that is caught up; it stays usable while the log holds all updates after its cursor"
+	return "publish an artifact from a node that is caught up; it stays usable while the bucket holds all updates after its cursor"
 }

@@ -150,8 +150,8 @@ func TestMarkersOfAgedTombstones(t *testing.T) {
 
 func TestOverrunWithAndWithoutPrefetch(t *testing.T) {
 	for prefetch, want := range map[int]string{
-		0: `|0 bucket "sim": cursor 1 expired: the log starts at revision 5`,
-		2: `b@2=put c@3=put |3 bucket "sim": cursor 3 expired: the log starts at revision 5`,
+		0: `|0 bucket "sim": cursor 1 expired: the bucket starts at revision 5`,
+		2: `b@2=put c@3=put |3 bucket "sim": cursor 3 expired: the bucket starts at revision 5`,
 		9: "b@2=put c@3=put d@4=put e@5=put |5",
 	} {
 		l := NewLog(Options{Prefetch: prefetch, Limits: Limits{Evicts: true}})

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http/httptest"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -23,17 +22,6 @@ import (
 )
 
 const ttl = 10 * time.Second
-
-func TestGuideHasTheRegistrationTest(t *testing.T) {
-	guide, guideErr := os.ReadFile("../docs/guides/testing.md")
-	test, testErr := os.ReadFile("registration_test.go")
-	if err := errors.Join(guideErr, testErr); err != nil {
-		t.Fatal(err)
-	}
-	if !strings.Contains(string(guide), strings.TrimPrefix(string(test), "package foldtest_test")) {
-		t.Error("the guide's sample differs from registration_test.go")
-	}
-}
 
 func wantPage(t *testing.T, n *fold.Node, path string, texts ...string) {
 	t.Helper()

@@ -1,0 +1,105 @@
+package samples_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/typedfold/fold"
+	ledgerv1 "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
+	"github.com/typedfold/fold/examples/ledger/gen/ledger/v1/ledgerv1fold"
+	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
+	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/foldtest"
+)
+
+func TestRouteNeedsAnOrigin(t *testing.T) {
+	apply := func(_ context.Context, events []routesv1fold.RouteEvent) error {
+		for _, e := range events {
+			if e.Op == fold.OpPut && e.New.GetOrigin() == "" {
+				return fold.Reject(e, errors.New("no origin"))
+			}
+		}
+		return nil
+	}
+	db := foldtest.Open(t, routesv1fold.Edge, fold.Hooks(routesv1fold.RouteDesc, nil, apply))
+	_, err := db.Tables.Route.Put(t.Context(), &routesv1.Route{Tenant: "acme", Domain: "shop.example"})
+	if _, ok := errors.AsType[*fold.Rejection](err); !ok {
+		t.Fatalf("got %v, want a rejection", err)
+	}
+}
+
+func TestLoadAfterRestart(t *testing.T) {
+	fleet, disk := foldtest.Shared(), foldtest.Disk()
+	db := foldtest.Open(t, routesv1fold.Edge, fleet, disk)
+	if _, err := db.Tables.Route.Put(t.Context(), &routesv1.Route{Tenant: "acme", Domain: "shop.example"}); err != nil {
+		t.Fatal(err)
+	}
+	if err := db.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	loaded := 0
+	load := func(_ context.Context, rows routesv1fold.RouteRows) error {
+		for _, err := range rows {
+			if err != nil {
+				return err
+			}
+			loaded++
+		}
+		return nil
+	}
+	foldtest.Open(t, routesv1fold.Edge, fleet, disk, fold.Hooks(routesv1fold.RouteDesc, load, nil))
+	if loaded != 1 {
+		t.Fatalf("loaded %d rows, want 1", loaded)
+	}
+}
+
+func TestRetryAndRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := foldtest.Open(t, routesv1fold.Edge)
+		if _, err := db.Tables.Route.Put(t.Context(), &routesv1.Route{Tenant: "acme", Domain: "shop.example"}); err != nil {
+			t.Fatal(err)
+		}
+		var calls atomic.Int32
+		ensure := func(context.Context, routesv1fold.RouteKey, *routesv1.Route) error {
+			if calls.Add(1) == 1 {
+				return errors.New("the provider is down")
+			}
+			return fold.CallAgainAfter(time.Minute)
+		}
+		go db.Tables.Route.Reconcile(t.Context(), ensure) // returns when the test ends
+
+		after := func(d time.Duration, want int32) {
+			t.Helper()
+			time.Sleep(d)
+			synctest.Wait()
+			if got := calls.Load(); got != want {
+				t.Fatalf("%d calls, want %d", got, want)
+			}
+		}
+		after(400*time.Millisecond, 1) // the first call fails
+		after(time.Second, 2)          // the retry succeeds
+		after(50*time.Second, 2)       // nothing is due yet
+		after(10*time.Second, 3)       // the call that CallAgainAfter asked for
+	})
+}
+
+func TestFirstDeposit(t *testing.T) {
+	apply := func(tx *ledgerv1fold.LedgerTx, record ledgerv1fold.LedgerRecord) error {
+		deposit := record.Value.GetDeposit()
+		return tx.Account.Put(&ledgerv1.Account{Id: deposit.GetAccount(), Cents: deposit.GetCents()})
+	}
+	ledger := foldtest.OpenProjection(t, ledgerv1fold.ProjectLedger, apply)
+	entry := &ledgerv1.Entry{Event: &ledgerv1.Entry_Deposit{Deposit: &ledgerv1.Deposit{Account: 1, Cents: 5}}}
+	if err := ledger.Append(t.Context(), entry); err != nil {
+		t.Fatal(err)
+	}
+	account, _, err := ledger.Tables.Account.Get(t.Context(), ledgerv1fold.AccountKey{ID: 1})
+	if err != nil || account.GetCents() != 5 {
+		t.Fatal(account, err)
+	}
+}

@@ -169,7 +169,7 @@ func newOnlyCopyError(r *reload.Refusal, stream bool, found error) error {
 	case reload.Emptied:
 		why, hint = "the bucket was emptied", "start again once the bucket has its rows back"
 	case reload.Evicted:
-		why = "the bucket may have evicted rows that no peer can supply"
+		why = "the bucket may have evicted rows that no peer can give"
 		if stream {
 			why = "the stream was trimmed"
 		} else {

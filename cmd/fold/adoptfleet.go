@@ -76,10 +76,10 @@ func checkExample(ctx context.Context, x *pair, a *adoption, info kv.LogInfo) er
 	}
 	switch {
 	case !changed:
-		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the log of bucket %q is still the one of %s; nothing was changed", a.Bucket, a.Path),
+		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("bucket %q was not re-created or restored since %s followed it; nothing was changed", a.Bucket, a.Path),
 			Advice: "name a node that a re-created or restored bucket has stopped, or leave out --fleet"}
 	case !heal.PermitFor(info).Applies(cursor, known, info):
-		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("a node can't tell the log of bucket %q from its own; nothing was changed", a.Bucket),
+		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("a node can't distinguish bucket %q from the one that it followed; nothing was changed", a.Bucket),
 			Advice: "write any key, check the servers' clocks, and run the command again"}
 	}
 	return nil
@@ -96,7 +96,7 @@ func awaitNode(ctx context.Context, path string, prog *progress) error {
 			return nil
 		case s.State == fold.StateStopped && time.Since(began) > fleetWait:
 			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the permit is written, and the fold is still stopped after %v", fleetWait),
-				Advice: "see its log; a program that does not use fold.Open needs the command without --fleet"}
+				Advice: "see the node's log; a program that does not use fold.Open needs the command without --fleet"}
 		}
 		prog.step(fmt.Sprintf("the fold is %s at revision %d of %d", s.State, s.Applied, s.Head))
 		if err := backoff.Sleep(ctx, pollInterval); err != nil {

@@ -52,13 +52,13 @@ type adoption struct {
 
 func (p *program) adoptLogVerb() *cobra.Command {
 	f := &adoptFlags{}
-	c := p.verb("adopt-log DIR", "Let a fold that cannot continue replace its rows with the bucket's, once",
+	c := p.verb("adopt-log DIR", "Permit a stopped fold to follow a re-created or restored bucket",
 		`Permit a fold to follow its bucket as it is now, after the bucket was re-created, was restored or evicted updates that
 the fold needed. The fold removes the rows that the bucket lacks, and takes its older values: to avoid that,
 run fold restore-bucket first.
 
-A running fold with Options.KeepRetrying continues at once, and any other at its next start. The permit is valid only
-for this log and the fold's present cursor.
+A running node of fold.Open continues at once, as does any fold with KeepRetrying. Others continue at their next start.
+The permit works once. It becomes invalid if the bucket is re-created again or the fold's cursor moves.
 
 With --fleet the permit goes through NATS to every node of fold.Open that a re-created or restored bucket has stopped,
 also to one that is down now. DIR is then any of these nodes, or an artifact of one, and shows what each will lose.`, 1, &f.json, func(ctx context.Context, args []string) error {
@@ -75,7 +75,7 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 		return p.adoptFleet(ctx, f, path, prog)
 	}
 	if isArtifact(path) {
-		return cli.Usage("fold import turns it into a store", "%s is an artifact, which follows no log", path)
+		return cli.Usage("fold import turns it into a store", "%s is an artifact, which follows no bucket", path)
 	}
 	a := &adoption{Path: path, Outcome: adoptNotNeeded, Examples: exampleKeys{}}
 	var running *fold.Status
@@ -208,7 +208,7 @@ func awaitAdoption(ctx context.Context, path string, permit repair.Permit, prog 
 		case s.State == fold.StateLive && !s.CatchingUp && (left != permit || s.Applied >= s.Head):
 			return nil
 		case s.State == fold.StateStopped && (!s.Resumable || sawPermit(s.Repair, permit)):
-			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the fold did not adopt the log: %s", s.Error),
+			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the fold did not use the permit: %s", s.Error),
 				Advice: "check that --server is the fold's server, and run the command again: the bucket may have changed meanwhile"}
 		}
 		prog.step(fmt.Sprintf("the fold is %s at revision %d of %d", s.State, s.Applied, s.Head))
@@ -229,7 +229,7 @@ func (a *adoption) String() string {
 	verb := map[string]string{adoptDryRun: "would adopt", adoptPermitted: "will adopt", adoptDone: "has adopted"}[a.Outcome]
 	fmt.Fprintf(&b, "The fold in %s %s the log of bucket %q, removing %d of its %d rows.\n", a.Path, verb, a.Bucket, a.Removed, a.Rows)
 	if a.Fleet {
-		fmt.Fprintf(&b, "The permit is for every node that the changed log has stopped, also one that is down now.\n")
+		fmt.Fprintf(&b, "The permit is for every node that the re-created or restored bucket has stopped, also one that is down now.\n")
 	}
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	cli.Line(t, "such as", a.Examples.String())

@@ -34,9 +34,7 @@ func (p *program) applyVerb() *cobra.Command {
 	f := &applyFlags{}
 	var c *cobra.Command
 	c = p.verb("apply -f PATH...", "Make a bucket's rows match those in files",
-		`Compare the rows in YAML, JSON or JSON lines files with the bucket, show the differences, ask, and write only those:
-
-  fold apply -f routes/ --prune Route:tenant=acme --wait
+		`Compare the rows in YAML, JSON or JSON lines files with the bucket, show the differences, ask, and write only those.
 
 A file lists rows under their table's name. What fold get prints can be applied too.
 

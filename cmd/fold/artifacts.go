@@ -51,7 +51,7 @@ func (p *program) artifactsVerb() *cobra.Command {
 	f := &artifactsFlags{}
 	c := p.verb("artifacts URL --key KEY", "List the generations of a fold's artifacts in an object store",
 		`List the artifacts of one fold, newest first. With --server or --bucket, also check whether a fold can resume
-from each without a gap, and exit with 1 if it can from none.`, 1, &f.json, func(ctx context.Context, args []string) error {
+from each without a gap, and exit with 1 if no artifact allows that.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.artifacts(ctx, f, args[0], prog) })
 		})
 	addKey(c, &f.key)
@@ -101,7 +101,7 @@ func (f *artifactsFlags) read(ctx context.Context, env func(string) string, all 
 	defer live.close()
 	info, err := live.Live(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("read the log: %w", err)
+		return nil, fmt.Errorf("read the bucket's state: %w", err)
 	}
 	return &info, nil
 }

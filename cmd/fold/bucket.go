@@ -113,7 +113,7 @@ func (p *program) createBucketVerb() *cobra.Command {
 Without flags the bucket has one replica in files, one value for each key, no limits, and batches if the server has them.
 A mirror takes its limits and TTLs from its origin, and the command waits until it has caught up.
 
-Beside an existing bucket it creates what is missing. It fails if that bucket lacks a setting that is given.`,
+If the bucket exists, the command creates only the missing side buckets. It fails if the bucket lacks a setting that you gave.`,
 		func(ctx context.Context, b *setup.Bucket, want setup.Wanted, prog *progress) (*setup.Report, error) {
 			var mirror *jetstream.StreamSource
 			prog.step("creating the buckets")
@@ -136,7 +136,7 @@ func (p *program) checkBucketVerb() *cobra.Command {
 		`Check the server's version, the bucket's settings, its side buckets, the room in the account, and a mirror against its
 origin. It exits with 1 for a problem, and otherwise with 3 if something could not be checked.
 
-A setting that is given is checked too, so --fix --replicas 3 gives the bucket and its side buckets three replicas.
+A setting that you give as a flag is checked too, so --fix --replicas 3 gives the bucket and its side buckets three replicas.
 Without such flags, --fix changes only side buckets and mirrors.`,
 		func(ctx context.Context, b *setup.Bucket, want setup.Wanted, prog *progress) (*setup.Report, error) {
 			if f.fix {

@@ -32,8 +32,8 @@ type converted struct {
 
 func (p *program) convertVerb() *cobra.Command {
 	f := &convertFlags{}
-	c := p.verb("convert DIR --to FILE", "Write a fold, or an artifact, as a snapshot log of the Rust library slipstream",
-		`Reads a store of either kind and writes its keys, values, revisions and cursor as a snapshot log of format 2, which slipstream's
+	c := p.verb("convert DIR --to FILE", "Write a store or an artifact as a file for the Rust library slipstream",
+		`Write a store's keys, values, revisions and cursor to a file of format 2, which slipstream's
 AppendLogSnapshot opens. The store is not changed. All rows are held in memory.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.convert(ctx, f, args[0], prog) })
 		})

@@ -20,9 +20,7 @@ func (p *program) deleteVerb() *cobra.Command {
 	w := &deleteCommand{}
 	w.program = p
 	c := w.command("delete TABLE FIELD=VALUE...", "Delete one row from the bucket",
-		`Delete the row with the given key:
-
-  fold delete Route tenant=acme domain=shop.example
+		`Delete the row with the given key.
 
 Every key field is required. To delete many rows, use fold apply --prune, which shows them first.`, w.delete)
 	c.Flags().StringVar(&w.key, "key", "", "the NATS `key` instead of the fields, for a row that fold get prints with $key")

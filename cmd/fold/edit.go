@@ -32,9 +32,7 @@ func (p *program) editVerb() *cobra.Command {
 	w := &editCommand{}
 	w.program = p
 	c := w.command("edit TABLE FIELD=VALUE...", "Change one row of the bucket in an editor",
-		`Open a row as YAML in $VISUAL or $EDITOR, and write it unless someone else has changed it meanwhile:
-
-  fold edit Route tenant=acme domain=shop.example
+		`Open a row as YAML in $VISUAL or $EDITOR, and write it unless someone else has changed it meanwhile.
 
 JSON members and protobuf fields that the schema lacks are kept. An unchanged or empty file writes nothing. After a
 failure the file is kept. The time in the editor does not count towards --timeout.`, w.edit)

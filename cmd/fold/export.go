@@ -55,7 +55,7 @@ Exit with 4 if the object store has a newer artifact, which remains the newest.`
 	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")
 	c.Flags().StringVar(&f.scratch, "scratch", "", "without --to, the `folder` for the artifact until it is published (default beside the store)")
 	c.Flags().BoolVar(&f.nonAtomic, "allow-non-atomic", false, "publish to an object store without conditional writes; safe only with a single publisher")
-	f.logFlags.add(c, "`name` of the bucket whose log orders the artifacts (default the one recorded in the store)")
+	f.logFlags.add(c, "`name` of the bucket whose revisions decide which artifact is newer (default the one recorded in the store)")
 	f.commonFlags.add(c, time.Hour)
 	return c
 }

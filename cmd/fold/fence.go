@@ -64,7 +64,7 @@ func (p *program) fenceVerb() *cobra.Command {
 	f := &fenceFlags{}
 	c := p.verb(use, "Install or rotate a bucket's fencing token, or clear it",
 		`Install a fencing token on a bucket, replacing any other. Afterwards only fold writers that present this token
-(fold.WithFencingToken) can write; after --clear, only those that present none. Use a new token for each owner:
+(fold.WithFencingToken) can write; after --clear, only those that present none. Use a new token for each holder:
 UTF-8, at most 36 bytes. Installing the current token changes nothing.
 
 The command prints a revision above which only writes with the token are stored. On a bucket that was never fenced
@@ -91,7 +91,7 @@ func (f *fenceFlags) token(args []string) (string, error) {
 		return "", cli.Usage("use --clear to remove the installed token", "the token is empty")
 	}
 	if err := kv.ValidFencingToken(args[1]); err != nil {
-		return "", cli.Usage("any short text will do, such as a counter or a UUID, as long as no earlier owner had it", "%w", err)
+		return "", cli.Usage("any short text will do, such as a counter or a UUID, as long as no earlier holder had it", "%w", err)
 	}
 	return args[1], nil
 }
@@ -138,7 +138,7 @@ func (p *program) tokenVerb() *cobra.Command {
 and report on the standard error whether the bucket has a fence record. A token with unprintable characters, quotes,
 backslashes or surrounding spaces is printed as a quoted Go string.
 
-The result comes from the stream's leader. A partitioned leader may return a stale token for some seconds.`, 1, &f.json, func(ctx context.Context, args []string) error {
+The result comes from the bucket's primary. A primary that is cut off may return a stale token for some seconds.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.onBucket(ctx, f, args[0], func(ctx context.Context, b *natskv.Bucket, prog *progress) error {
 				prog.step("reading the token")
 				s, err := readToken(ctx, b)

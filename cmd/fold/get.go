@@ -36,9 +36,7 @@ type getCommand struct {
 func (p *program) getVerb() *cobra.Command {
 	g := &getCommand{rowCommand: rowCommand{program: p}}
 	c := g.command("get TABLE [FIELD=VALUE...]", "Print a table's rows from the bucket",
-		`Print the rows whose key fields have the given values, in key order:
-
-  fold get Route tenant=acme -o yaml
+		`Print the rows whose key fields have the given values, in key order.
 
 fold apply reads every format but the table. A row that nodes reject has the reason in $error, and a value that can't be
 decoded is in $raw. Exit with 1 if the whole key is given and there is no such row.`, g.get)

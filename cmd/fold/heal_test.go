@@ -62,7 +62,7 @@ func TestAdoptLogForAFleet(t *testing.T) {
 	must(t, w.node(t, downDir).Close())
 	f := w.node(t, dir)
 	_, export := w.fold(t, storeLog)
-	holdsAll(t, w.expect(t, 1, "adopt-log", "--fleet", dir, "-y"), "is still the one of")
+	holdsAll(t, w.expect(t, 1, "adopt-log", "--fleet", dir, "-y"), "was not re-created or restored since")
 
 	w.replace(t)
 	until(t, func() bool { return errors.Is(f.Err(), fold.ErrLogReplaced) })

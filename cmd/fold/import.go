@@ -35,14 +35,14 @@ func (p *program) importVerb() *cobra.Command {
 	f := &importFlags{}
 	c := p.verb("import DIR|URL --to DIR", "Create a fold's store from an artifact",
 		`Verify an artifact and copy its store for a new fold. From an object store, import the newest valid generation;
-with --server or --bucket, the newest from which the log continues without a gap. A failure leaves nothing at
+with --server or --bucket, the newest from which a fold can resume without a gap. A failure leaves nothing at
 the destination.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.importFrom(ctx, f, args[0], prog) })
 		})
 	c.Flags().StringVar(&f.to, "to", "", "the `folder` of the new store, which must be absent or empty")
 	addKey(c, &f.key)
 	c.Flags().StringVar(&f.generation, "generation", "", "`name` of the generation to import instead of the newest")
-	f.logFlags.add(c, "`name` of the bucket whose log must continue the artifact (default that of the newest artifact, with --server)")
+	f.logFlags.add(c, "`name` of the bucket that must still hold every update after the artifact (default that of the newest artifact, with --server)")
 	f.commonFlags.add(c, time.Hour)
 	return c
 }
@@ -55,7 +55,7 @@ func (p *program) importFrom(ctx context.Context, f *importFlags, from string, p
 		return err
 	}
 	if f.generation != "" && (f.bucket != "" || f.asked() && !inNATS(from)) {
-		return cli.Usage("leave out --bucket, --context and --server", "--generation imports that generation without checking the log")
+		return cli.Usage("leave out --bucket, --context and --server", "--generation imports that generation without checking the bucket")
 	}
 	done, err := f.take(ctx, p.env, from, prog)
 	if err != nil {

@@ -236,7 +236,7 @@ func TestAdoptLog(t *testing.T) {
 		must(t, os.WriteFile(repair.PermitPath(path), []byte("damaged"), 0o600))
 		restart(fold.Options{KeepRetrying: true}, fold.ErrLogReplaced, "b\n")
 		restart(fold.Options{KeepRetrying: true, Repair: fold.RepairOptions{Mode: fold.RepairOff}}, fold.ErrLogReplaced, "b\n")
-		holdsAll(t, abc(t).expect(t, 1, "adopt-log", path, "-y"), "did not adopt", "--server")
+		holdsAll(t, abc(t).expect(t, 1, "adopt-log", path, "-y"), "did not use the permit", "--server")
 		holdsAll(t, w.expect(t, 1, "adopt-log", path, "-y"), "none of the fold's 1 keys")
 		holdsAll(t, w.expect(t, 0, "adopt-log", path, "-y", "--force"), "has adopted", "removing 1 of its 1")
 		must(t, f.Status().Ready())

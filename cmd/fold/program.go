@@ -44,18 +44,8 @@ func (p *program) run(ctx context.Context, args []string) int {
 }
 
 func (p *program) root() *cobra.Command {
-	root := &cobra.Command{
-		Use:   "fold",
-		Short: "Inspect, export and import the folds of NATS KV buckets, and set up and fence the buckets",
-	}
-	root.AddCommand(p.statusVerb(), p.topVerb(), p.rowsVerb(), p.putBackVerb(), p.restoreBucketVerb(), p.adoptLogVerb())
-	root.AddCommand(p.repairVerb(), p.inspectVerb(), p.verifyVerb(), p.artifactsVerb(),
-		p.importVerb(), p.exportVerb(), p.convertVerb(), p.diffVerb(), p.fenceVerb(), p.tokenVerb())
-	root.AddCommand(p.getVerb(), p.putVerb(), p.editVerb(), p.deleteVerb())
-	root.AddCommand(p.waitVerb(), p.fleetVerb())
-	root.AddCommand(p.logVerb(), p.revertVerb())
-	root.AddCommand(p.schemaVerb(), p.applyVerb())
-	root.AddCommand(p.bucketVerb(), p.permissionsVerb())
+	root := &cobra.Command{Use: "fold", Long: overview}
+	p.addVerbs(root)
 	return root
 }
 
@@ -96,7 +86,7 @@ func (p *program) fail(_ *cobra.Command, err error) int {
 		hint = h.Hint()
 	}
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
-		hint = cmp.Or(hint, "run it as the owner of the files, or on a copy; fold export needs write access to the store")
+		hint = cmp.Or(hint, "run it as the user who owns the files, or on a copy; fold export needs write access to the store")
 	}
 	code, outcome := codeOf(err), ""
 	if errors.Is(err, kv.ErrOutcomeUnknown) {

@@ -26,11 +26,10 @@ func (p *program) putVerb() *cobra.Command {
 	w := &putCommand{}
 	w.program = p
 	c := w.command("put TABLE [ROW | -f FILE]", "Write one row to the bucket",
-		`Validate a row in JSON or YAML, and write it:
+		`Validate a row in JSON or YAML, and write it.
 
-  fold put Route '{"tenant": "acme", "domain": "shop.example", "origin": "10.0.0.7:80"}' --wait
-
-This replaces the whole value, also one that can't be decoded. fold edit and fold apply keep what the schema lacks.`, w.put)
+This replaces the whole value, also one that can't be decoded. To keep stored fields that your schema lacks,
+use fold edit or fold apply.`, w.put)
 	c.Flags().StringVarP(&w.file, "file", "f", "", "`file` with the row, or - for the standard input")
 	c.Flags().BoolVar(&w.create, "create", false, "write only if there is no such row")
 	c.Flags().DurationVar(&w.ttl, "ttl", 0, "have the server remove the value after this time; 0 for no TTL (default that of the replaced value)")

@@ -52,7 +52,7 @@ type putBackResult struct {
 func (p *program) putBackVerb() *cobra.Command {
 	const use = "put-back DIR [PREFIX]"
 	f := &putBackFlags{}
-	c := p.verb(use, "Write the rows that a bucket has lost back from a fold or an artifact",
+	c := p.verb(use, "Copy the rows that a bucket has lost from a fold or an artifact",
 		`Create each key that a running fold, a stopped store or an artifact has and the bucket lacks. No value is overwritten,
 so the command can be repeated. Keys that were deleted on purpose return too, unless PREFIX or --deleted-since excludes them.
 After a restore from an older backup use fold restore-bucket, which also writes newer values and deletes.

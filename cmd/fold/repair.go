@@ -27,7 +27,7 @@ func (p *program) repairVerb() *cobra.Command {
 	f := &repairFlags{}
 	c := &cobra.Command{
 		Use:   "repair --explain --dir DIR",
-		Short: "Explain what a fold would do about its cursor at its next start",
+		Short: "Explain how a fold would resume or repair itself at its next start",
 		Long: `Open a fold's store read-only and check whether the fold can resume from its cursor. If it can't,
 simulate its repair without changing the store or the bucket.
 
@@ -47,7 +47,7 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 	}
 	c.Flags().BoolVar(&f.explain, "explain", false, "show what the fold would do, without doing it")
 	c.Flags().BoolVar(&f.audit, "audit", false, "if the fold would resume, also show what an audit would find")
-	c.Flags().StringVar(&f.dir, "dir", "", "the store: a folder, or a log `file`")
+	c.Flags().StringVar(&f.dir, "dir", "", "the store: a folder, or the `file` of a logstore")
 	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")
 	c.Flags().StringVar(&f.bucket, "bucket", "", "the bucket's `name` (default the one recorded in the store)")
 	c.Flags().StringVar(&f.mode, "mode", fold.RepairAuto.String(), "the repair `mode`: auto, continue, relist, restore or off")

@@ -54,7 +54,7 @@ type restoreResult struct {
 func (p *program) restoreBucketVerb() *cobra.Command {
 	const use = "restore-bucket DIR [PREFIX]"
 	f := &restoreFlags{}
-	c := p.verb(use, "Make a bucket equal to a fold or an artifact, with its newer values and its deletes",
+	c := p.verb(use, "Make a bucket's rows equal to those of a fold or an artifact",
 		`Give the bucket the rows of a running fold, a stopped store or an artifact, and delete the other keys of that store's
 tables and scope. Use it after the bucket was restored from an older backup, and before fold adopt-log. The command
 shows the difference and asks, and it can be repeated.

@@ -57,7 +57,7 @@ type revertResult struct {
 func (p *program) revertVerb() *cobra.Command {
 	const use = "revert DIR [PREFIX] --to POINT"
 	f := &revertFlags{}
-	c := p.verb(use, "Give rows the values that they had earlier, from a fold's journal",
+	c := p.verb(use, "Restore the earlier values of rows from a fold's journal",
 		`Write the values that a running fold or a stopped store had at an earlier point to the bucket, and delete the rows that were
 created since. The command shows the difference and asks. Each write is conditional: a row that someone else writes meanwhile
 keeps that value, and is named. Nothing is written if the journal does not cover the point. The exit code is 1 unless
@@ -82,7 +82,7 @@ every selected row is restored.`, 1, &f.json, func(ctx context.Context, args []s
 	c.Args = cli.Args(1, 2, "fold "+use)
 	f.to.add(c, "to", "the `point` whose rows to restore")
 	f.until.add(c, "until", "leave the rows alone that were written after this `point`")
-	c.Flags().BoolVar(&f.purged, "purged", false, "restore only the rows that a purge of the stream removed after --to")
+	c.Flags().BoolVar(&f.purged, "purged", false, "restore only the rows that a purge of the bucket removed after --to")
 	addTokenFlag(c, &f.token)
 	f.values.addValueFlags(c)
 	f.changeFlags.add(c)

@@ -132,7 +132,7 @@ func (t *target) print(out io.Writer) {
 			cli.Line(w, "  audit", "pending; "+problem.Audit(s.Audit.Why))
 		}
 		if s.Permit {
-			cli.Line(w, "  permit", "to adopt the bucket's log at the next start")
+			cli.Line(w, "  permit", "to follow the bucket as it is now at the next start")
 		}
 	}
 	_ = w.Flush() // to a buffer

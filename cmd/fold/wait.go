@@ -39,10 +39,7 @@ func (p *program) waitVerb() *cobra.Command {
 	f := &waitFlags{}
 	var c *cobra.Command
 	c = p.verb(use, "Wait until every node serves what the bucket holds",
-		`Wait until every node of the bucket's fleet serves what the bucket holds now:
-
-  ./deploy-routes
-  fold wait --bucket edge
+		`Wait until every node of the bucket's fleet serves what the bucket holds now. Run it after your writes.
 
 Exit with 1 if a node rejects the present value of a key or shares its name, if there is no node, or if the bucket was
 re-created or restored. Exit with 3 if a node is behind, is missing or has unconfirmed rows at the timeout.

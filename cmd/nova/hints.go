@@ -67,9 +67,9 @@ func hintOfKind(verb *cobra.Command, err error) string {
 	case errors.As(err, &seq) && !seq.Resent:
 		return fmt.Sprintf("others wrote meanwhile: read what they wrote, and try again with --match-seq-num %d", seq.Tail.SeqNum)
 	case errors.As(err, &fenced) && fenced.Installed == "" && flagOf(verb, "fencing-token") != "":
-		return "nobody owns the stream: leave out --fencing-token, or install your token with " + commandLine(verb, "fence", addr, flagOf(verb, "fencing-token"))
+		return "the stream has no fencing token: leave out --fencing-token, or install your token with " + commandLine(verb, "fence", addr, flagOf(verb, "fencing-token"))
 	case errors.Is(err, client.ErrFencedOut):
-		return "another writer owns the stream: " + commandLine(verb, "token", addr) + " prints its token; to take over, see `nova fence --help`"
+		return "another writer holds the fence: " + commandLine(verb, "token", addr) + " prints its token; to take over, see `nova fence --help`"
 	case errors.Is(err, client.ErrNotFound) && addr != "":
 		return commandLine(verb, "ls") + " lists the streams, and " + commandLine(verb, "create", addr) + " creates this one"
 	case strings.Contains(err.Error(), "not supported in non-clustered mode"): // NATS's error reaches the client only as text

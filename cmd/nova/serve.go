@@ -70,7 +70,8 @@ func (p *program) serveVerb() *cobra.Command {
 	fl.StringVar(&f.clientCA, "tls-client-ca", "", "require client certificates from the authorities in this PEM `file`")
 	fl.StringVar(&f.metrics, "metrics", "", "serve Prometheus /metrics on this `address`; a non-loopback address requires --auth")
 	fl.StringVar(&f.data, "data", "nova-data", "data `folder` of the embedded nats-server")
-	fl.StringVar(&f.sync, "sync", defaultSync.String(), "how often the log is synced to the disk: an `interval`, or always, before each acknowledgement")
+	fl.StringVar(&f.sync, "sync", defaultSync.String(), "how often records are synced to the disk: an `interval`, or always, before "+
+		"each acknowledgement")
 	fl.StringVar(&f.natsListen, "nats-listen", "", "expose the embedded nats-server, without a password, on this loopback `address`")
 	fl.StringVar(&f.nats, "nats", "", "`URLs` of the NATS cluster that stores the streams (default $NOVA_NATS, or an embedded server)")
 	fl.StringVar(&f.creds, "creds", "", "path of a .creds `file` for --nats (default $NATS_CREDS)")

@@ -39,7 +39,7 @@ func TestConcurrencyGuideCommands(t *testing.T) {
 		}
 	}
 	holds(t, w.ok(t, "", "fence", addr), "no fencing token from 2 on")
-	if f := w.fails(t, exitLost, "y\n", "append", addr, "--fencing-token", "gen-42"); f.FencingToken == nil || *f.FencingToken != "" || !strings.Contains(f.Hint, "nobody owns") {
+	if f := w.fails(t, exitLost, "y\n", "append", addr, "--fencing-token", "gen-42"); f.FencingToken == nil || *f.FencingToken != "" || !strings.Contains(f.Hint, "has no fencing token") {
 		t.Errorf("a token where none is installed: %+v", f)
 	}
 	w.ok(t, "z\n", "append", addr)

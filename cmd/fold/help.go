@@ -1,0 +1,213 @@
+package main
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+const overview = `Read and write the rows of NATS KV buckets, and operate the nodes that hold copies of them.
+
+A fold is a node's running copy of one bucket, and its store is its files on disk. An artifact is an exported store.
+Commands that take DIR read a store. Those that take a table's name find the schema in the buf workspace around the
+current directory, or in --schema. Name the NATS server with --server or NATS_URL.`
+
+// addVerbs adds the verbs to root, grouped by task and with their examples.
+func (p *program) addVerbs(root *cobra.Command) {
+	group := func(title string, verbs ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+		for _, verb := range verbs {
+			verb.GroupID = title
+		}
+		root.AddCommand(verbs...)
+	}
+	group("Set up a bucket", p.bucketVerb(), p.permissionsVerb(), p.schemaVerb())
+	group("Read and write rows", p.getVerb(), p.putVerb(), p.editVerb(), p.deleteVerb(), p.applyVerb())
+	group("Watch the nodes", p.statusVerb(), p.topVerb(), p.waitVerb(), p.fleetVerb())
+	group("Look into a store", p.rowsVerb(), p.inspectVerb(), p.diffVerb(), p.verifyVerb())
+	group("Take a change back", p.logVerb(), p.revertVerb())
+	group("Recover a bucket or a node", p.putBackVerb(), p.restoreBucketVerb(), p.adoptLogVerb(), p.repairVerb())
+	group("Back up and copy stores", p.exportVerb(), p.importVerb(), p.artifactsVerb(), p.convertVerb())
+	group("Allow only one writer", p.fenceVerb(), p.tokenVerb())
+	addExamples(root)
+}
+
+func addExamples(c *cobra.Command) {
+	c.Example = "  " + strings.Join(examples[c.CommandPath()], "\n  ")
+	for _, verb := range c.Commands() {
+		addExamples(verb)
+	}
+}
+
+// examples holds the lines of each command's examples.
+var examples = map[string][]string{
+	"fold": {
+		"# Create a bucket, write a row and read it",
+		"fold bucket create edge",
+		`fold put Route '{"tenant": "acme", "domain": "shop.example", "origin": "10.0.0.7:80"}'`,
+		"fold get Route tenant=acme",
+		"",
+		"# Apply the rows in a folder, and wait until every node serves them",
+		"fold apply -f routes/ --wait",
+		"",
+		"# See what is wrong with a node",
+		"fold status /var/lib/edge",
+		"",
+		"# Take back the changes of the last ten minutes",
+		"fold revert /var/lib/edge --to 10m",
+	},
+	"fold bucket": {
+		"fold bucket create edge",
+		"fold bucket check edge",
+	},
+	"fold bucket create": {
+		"# On a cluster",
+		"fold bucket create edge --replicas 3",
+		"",
+		"# In a small account, with no side bucket but the roster",
+		"fold bucket create edge --max-bytes 10MB --with fleet",
+	},
+	"fold bucket check": {
+		"fold bucket check edge",
+		"",
+		"# Give the bucket and its side buckets three replicas",
+		"fold bucket check edge --fix --replicas 3",
+	},
+	"fold bucket remove": {
+		"# See what would be deleted",
+		"fold bucket remove edge --dry-run",
+		"",
+		"# Keep the bucket, and delete its artifacts",
+		"fold bucket remove edge --only artifacts",
+	},
+	"fold permissions": {
+		"# For a node that reads the bucket and joins its fleet",
+		"fold permissions --bucket edge --role reader,node",
+		"",
+		"# For a writer, as an nsc command",
+		"fold permissions --bucket edge --role writer --format nsc",
+	},
+	"fold schema":       {"fold schema infer --bucket flags"},
+	"fold schema infer": {"fold schema infer --bucket flags -o proto/flags/v1/flags.proto"},
+	"fold get": {
+		"# One row",
+		"fold get Route tenant=acme domain=shop.example",
+		"",
+		"# A tenant's rows, in a form that fold apply reads",
+		"fold get Route tenant=acme -o yaml",
+	},
+	"fold put": {
+		"# Write a row, and wait until every node serves it",
+		`fold put Route '{"tenant": "acme", "domain": "shop.example", "origin": "10.0.0.7:80"}' --wait`,
+		"",
+		"# Write the row in a file, unless its key exists",
+		"fold put Route -f route.yaml --create",
+	},
+	"fold edit":   {"fold edit Route tenant=acme domain=shop.example"},
+	"fold delete": {"fold delete Route tenant=acme domain=shop.example"},
+	"fold apply": {
+		"# See what would change",
+		"fold apply -f routes/ --dry-run",
+		"",
+		"# Also delete the tenant's rows that the files lack, and wait for the nodes",
+		"fold apply -f routes/ --prune Route:tenant=acme --wait",
+	},
+	"fold status": {
+		"fold status /var/lib/edge",
+		"",
+		"# Wait until a starting node has caught up",
+		"fold status /var/lib/edge --wait 2m",
+	},
+	"fold top": {
+		"# Every node of the fleet",
+		"fold top --bucket edge",
+		"",
+		"# One node on this machine",
+		"fold top /var/lib/edge",
+	},
+	"fold wait": {
+		"fold wait --bucket edge",
+		"",
+		"# Wait for the write of revision 42, in one region",
+		"fold wait --bucket edge 42 --where region=eu",
+	},
+	"fold fleet": {
+		"fold fleet create --bucket edge",
+		"fold fleet forget --bucket edge edge-3",
+	},
+	"fold fleet create": {"fold fleet create --bucket edge"},
+	"fold fleet forget": {
+		"fold fleet forget --bucket edge edge-3",
+		"",
+		"# Forget every node that does not answer",
+		"fold fleet forget --bucket edge --missing",
+	},
+	"fold rows": {
+		"# The rows under a key prefix",
+		"fold rows /var/lib/edge route.acme.",
+		"",
+		"# The values that the node has rejected",
+		"fold rows /var/lib/edge --rejected",
+	},
+	"fold inspect": {"fold inspect /var/lib/edge"},
+	"fold diff": {
+		"# Compare a node's store with an artifact",
+		"fold diff /var/lib/edge /backup/edge",
+	},
+	"fold verify": {
+		"# Check an artifact",
+		"fold verify /backup/edge",
+		"",
+		"# Check that all nodes have the same rows",
+		"fold verify --fleet --bucket edge",
+	},
+	"fold log": {"fold log /var/lib/edge route.acme. --since 10m"},
+	"fold revert": {
+		"# See what it takes to undo the last ten minutes",
+		"fold revert /var/lib/edge --to 10m --dry-run",
+		"",
+		"# Return the rows under a prefix to revision 42",
+		"fold revert /var/lib/edge route.acme. --to 42",
+	},
+	"fold put-back": {
+		"# Copy the rows that were deleted in the last half hour from an artifact",
+		"fold put-back /backup/edge --deleted-since 30m",
+		"",
+		"# Replace invalid values with the last valid ones",
+		"fold put-back /var/lib/edge --rejected",
+	},
+	"fold restore-bucket": {
+		"# See the difference, then write it",
+		"fold restore-bucket /var/lib/edge --dry-run",
+		"fold restore-bucket /var/lib/edge",
+	},
+	"fold adopt-log": {
+		"# See which rows the node would lose",
+		"fold adopt-log /var/lib/edge --dry-run",
+		"",
+		"# Let every stopped node continue",
+		"fold adopt-log /var/lib/edge --fleet",
+	},
+	"fold repair": {
+		"# For a node of fold.Open, which uses the mode continue",
+		"fold repair --explain --dir /var/lib/edge --mode continue",
+	},
+	"fold export": {
+		"fold export /var/lib/edge --to /backup/edge",
+		"fold export /var/lib/edge --publish s3://backup/folds --key edge",
+	},
+	"fold import": {
+		"fold import /backup/edge --to /var/lib/edge",
+		"fold import s3://backup/folds --key edge --to /var/lib/edge",
+	},
+	"fold artifacts": {"fold artifacts s3://backup/folds --key edge"},
+	"fold convert":   {"fold convert /var/lib/edge --to edge.snapshot"},
+	"fold fence": {
+		"# Refuse the writers that don't present the token deploy-42",
+		"fold fence edge deploy-42",
+		"",
+		"# Remove the token",
+		"fold fence edge --clear",
+	},
+	"fold token": {"fold token edge"},
+}

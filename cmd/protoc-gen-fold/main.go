@@ -1,7 +1,7 @@
 // protoc-gen-fold is a plugin for buf and protoc that generates typed tables over a NATS JetStream KV bucket from
 // messages with the (fold.v1.table) option. For a file routes/v1/routes.proto that has tables it writes
 // routesv1fold/routes.fold.go beside the code of protoc-gen-go, and for each package all.buckets.fold.go, with the schemas
-// that fold.Open takes. protoc-gen-fold init sets up a project.
+// that fold.Open takes. protoc-gen-fold init sets up a project, and protoc-gen-fold generate runs buf in it.
 //
 // With buf, a buf.gen.yaml like this one calls it after protoc-gen-go, with the same out and opt:
 //
@@ -47,6 +47,7 @@ See https://github.com/typedfold/fold for the options of a schema.
 
   init [DIR [MODULE]]  write a first schema, a program and buf's files into DIR (default .), and generate their code;
                        outside a Go module, also make one named MODULE (default example.com/ and DIR's name)
+  generate [ARG...]    run buf generate with the buf on the PATH; if there is none, Go compiles one
   -h, --help           print this text
   --version            print the version
 `
@@ -71,6 +72,9 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	}
 	if len(args) > 0 && args[0] == "init" {
 		return initProject(args[1:], out)
+	}
+	if len(args) > 0 && args[0] == "generate" {
+		return scaffold.Generate(context.Background(), args[1:], out, os.Stderr)
 	}
 	if len(args) > 0 {
 		return fmt.Errorf("unknown argument %q; options are given by the caller, as opt in buf.gen.yaml", args[0])

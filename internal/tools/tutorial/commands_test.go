@@ -3,17 +3,14 @@
 package tutorial
 
 import (
-	"bytes"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -27,8 +24,6 @@ import (
 
 // What the stand-ins for commands are told by the environment.
 const (
-	envGo         = "TUTORIAL_GO"          // the path of the real go
-	envBuf        = "TUTORIAL_BUF"         // the package and version of the buf on the PATH
 	envRepository = "FOLD"                 // the path of this repository
 	envNATS       = "TUTORIAL_NATS_ADDR"   // a file with the server's address, which is there while the server runs
 	envRouter     = "TUTORIAL_ROUTER_ADDR" // a file with the router's address
@@ -38,33 +33,15 @@ const module = "github.com/typedfold/fold"
 
 // TestMain is the test, or one of the commands when the test binary is called by its name.
 func TestMain(m *testing.M) {
-	commands := map[string]func(args []string) error{"go": goCommand, "nats-server": natsServer, "nats": natsCommand, "curl": curl}
+	commands := map[string]func(args []string) error{"nats-server": natsServer, "nats": natsCommand, "curl": curl}
 	command := commands[filepath.Base(os.Args[0])]
 	if command == nil || os.Getenv(envRepository) == "" {
 		os.Exit(m.Run())
 	}
-	err := command(os.Args[1:])
-	var exit *exec.ExitError
-	switch {
-	case errors.As(err, &exit):
-		os.Exit(exit.ExitCode())
-	case err != nil:
+	if err := command(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, filepath.Base(os.Args[0])+":", err)
 		os.Exit(1)
 	}
-}
-
-// goCommand runs go. For go generate it runs the buf on the PATH, instead of compiling the same version again.
-func goCommand(args []string) error {
-	cmd := exec.Command(os.Getenv(envGo), args...)
-	if slices.Equal(args, []string{"generate"}) {
-		if text, err := os.ReadFile("main.go"); err != nil || !bytes.Contains(text, []byte("\n//go:generate go run "+os.Getenv(envBuf)+" generate\n")) {
-			return fmt.Errorf("main.go does not run %s: %v", os.Getenv(envBuf), err)
-		}
-		cmd = exec.Command("buf", "generate")
-	}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr // buf runs its plugins through go tool
-	return cmd.Run()
 }
 
 // natsServer runs until it is told to end.

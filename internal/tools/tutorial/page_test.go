@@ -17,6 +17,7 @@ type step struct {
 	file, text string
 	commands   string
 	prints     []string
+	fromInit   bool // the file is compared, not written
 }
 
 var (
@@ -43,6 +44,7 @@ func parse(page string) (steps []step, err error) {
 			continue
 		case name != nil && filepath.IsLocal(name[1]):
 			s.file, s.text = name[1], text
+			s.fromInit = strings.Contains(name[0], "that init wrote")
 		default:
 			return nil, fmt.Errorf("line %d: the block has no file's name before it, and is no command", s.line)
 		}
@@ -90,7 +92,7 @@ func TestParse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "[{5 a/b.go package b\n  []} {11   echo a\ncurl b\n [a  b]} {22   curl c\n []}]"
+	want := "[{5 a/b.go package b\n  [] false} {11   echo a\ncurl b\n [a  b] false} {22   curl c\n [] false}]"
 	if got := fmt.Sprint(steps); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
@@ -121,6 +123,18 @@ func TestDiffer(t *testing.T) {
 	}
 	if differ(nil, []string{"a"}) == nil || differ(nil, nil) != nil {
 		t.Error("output that the page does not have passes")
+	}
+}
+
+func TestPageShowsWhatInitWrites(t *testing.T) {
+	var shown []string
+	for _, s := range pageSteps(t) {
+		if s.fromInit {
+			shown = append(shown, s.file)
+		}
+	}
+	if got, want := strings.Join(shown, " "), "proto/edge/v1/routes.proto main.go"; got != want {
+		t.Errorf("TestTutorial compares %q with the files of init, want %q", got, want)
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"archive/zip"
 	"bytes"
 	"context"
-	"crypto/rand"
 	"errors"
 	"io/fs"
 	"os"
@@ -41,7 +40,7 @@ func TestFromAGitURL(t *testing.T) {
 	output(t, origin, "git", "add", "-A")
 	output(t, origin, "git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false", "commit", "-qm", "all")
 	steps := firstRow(t, `git clone -q "file://`+origin+`" ../fold`+"\n"+strings.Replace(fromCheckout, `"$FOLD"`, "../fold", 1))
-	play(t, append(steps, readmeSteps(t)...))
+	play(t, stableDir(t), append(steps, readmeSteps(t)...))
 }
 
 // TestFromAModuleZip gets fold as a released version, from a module proxy in a directory.
@@ -51,7 +50,10 @@ func TestFromAModuleZip(t *testing.T) {
 	if text, err := os.ReadFile(page); err != nil || !bytes.Contains(text, []byte(fromRelease)) {
 		t.Fatalf("%s lacks %q: %v", page, fromRelease, err)
 	}
-	version, proxy := "v0.0.1-test"+strings.ToLower(rand.Text()), t.TempDir()
+	// The version is part of a path in the module cache, so it must be stable too. The lock of dir covers it.
+	dir := stableDir(t)
+	version, proxy := "v0.0.1-test"+shortHash(dir), t.TempDir()
+	uncache(t, version) // a killed run may have left it
 	files := moduleFiles(t)
 	var archive bytes.Buffer
 	z := zip.NewWriter(&archive)
@@ -75,22 +77,22 @@ func TestFromAModuleZip(t *testing.T) {
 	t.Cleanup(func() { uncache(t, version) })
 	steps := append(firstRow(t, strings.Replace(fromRelease, "latest", version, 1)),
 		step{commands: "go list -m " + module, prints: []string{module + " " + version}})
-	play(t, steps, "GOPROXY=file://"+proxy+","+goProxy(t))
+	// Go's index of the module cache assumes that the files of a version never change.
+	play(t, dir, steps, "GODEBUG=goindex=0", "GOPROXY=file://"+proxy+","+goProxy(t))
 }
 
-// firstRow returns the page's steps up to the first row read, with other commands in place of its init, and the row written from Go.
+// firstRow returns the page's steps up to the first row read, with other commands in place of its init.
 func firstRow(t *testing.T, init string) []step {
 	steps := pageSteps(t)
-	steps = steps[:1+slices.IndexFunc(steps, func(s step) bool { return s.prints != nil })]
+	last := slices.IndexFunc(steps, func(s step) bool { return s.commands == fromGo+"\n" && s.prints != nil })
+	if last < 0 {
+		t.Fatalf("%s lacks %q with its output", page, fromGo)
+	}
+	steps = steps[:last+1]
 	if !strings.Contains(steps[0].commands, fromCheckout) {
 		t.Fatalf("%s does not begin with %q", page, fromCheckout)
 	}
 	steps[0].commands = strings.Replace(steps[0].commands, fromCheckout, init, 1)
-	if text, err := os.ReadFile(page); err != nil || !bytes.Contains(text, []byte(fromGo)) {
-		t.Fatalf("%s lacks %q: %v", page, fromGo, err)
-	}
-	last := &steps[len(steps)-1]
-	last.commands, last.prints = fromGo+"\n", last.prints[1:]
 	commands := 0
 	for _, s := range steps {
 		commands += strings.Count(s.commands, "\n")

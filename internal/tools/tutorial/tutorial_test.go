@@ -54,7 +54,7 @@ func pageSteps(t *testing.T) []step {
 func TestTutorial(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	sh := play(t, pageSteps(t))
+	sh := play(t, stableDir(t), pageSteps(t))
 
 	// A tidy go.mod lists the modules that the reader's packages and tools import.
 	ctx, cancel := context.WithTimeout(t.Context(), running)
@@ -69,10 +69,9 @@ func TestTutorial(t *testing.T) {
 	}
 }
 
-// play runs steps in a new shell, with more variables in its environment.
-func play(t *testing.T, steps []step, env ...string) *shell {
+// play runs steps in a new shell in dir, with more variables in its environment.
+func play(t *testing.T, dir string, steps []step, env ...string) *shell {
 	t.Helper()
-	dir := t.TempDir()
 	sh := startShell(t, dir, env)
 	for _, s := range steps {
 		began := time.Now()
@@ -88,8 +87,13 @@ func play(t *testing.T, steps []step, env ...string) *shell {
 		}
 		t.Logf("line %d: %v", s.line, time.Since(began).Round(time.Millisecond))
 	}
+	if log, err := os.ReadFile(sh.stderr); err != nil || warning.Match(log) {
+		t.Errorf("init or go generate printed %q: %v", warning.Find(log), err)
+	}
 	return sh
 }
+
+var warning = regexp.MustCompile("buf is not installed|too old for go generate")
 
 var cloudSDK = regexp.MustCompile(`(?m)^(cloud\.google\.com|google\.golang\.org/api|github\.com/(aws|Azure)|gocloud\.dev)/.*`)
 
@@ -100,7 +104,7 @@ func TestAddresses(t *testing.T) {
 	for _, s := range pageSteps(t) {
 		all = append(all, addr.FindAllString(s.text, -1)...)
 	}
-	want := fmt.Sprintf("%q %q", "nats://"+shownNATS, shownAddr)
+	want := fmt.Sprintf("%[1]q %[1]q %[2]q", "nats://"+shownNATS, shownAddr)
 	if got := strings.Join(all, " "); got != want {
 		t.Errorf("the programs use %s, want %s", got, want)
 	}
@@ -122,10 +126,6 @@ func startShell(t *testing.T, dir string, env []string) *shell {
 		lines: make(chan string, 1000), stderr: filepath.Join(dir, "stderr"),
 		nats: filepath.Join(dir, "nats.addr"), router: filepath.Join(dir, "router.addr"),
 	}
-	realGo, err := exec.LookPath("go")
-	if err != nil {
-		t.Fatal(err)
-	}
 	checkout, err := filepath.Abs(repository)
 	if err != nil {
 		t.Fatal(err)
@@ -139,14 +139,16 @@ func startShell(t *testing.T, dir string, env []string) *shell {
 	if err != nil {
 		t.Fatal(err)
 	}
+	goPath := t.TempDir()           // for go install
 	cmd := exec.Command("sh", "-e") // the first command that fails ends it
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, w, stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Env = append(os.Environ(),
-		"PATH="+standIns(t)+string(os.PathListSeparator)+os.Getenv("PATH"), "GOFLAGS=", "GOWORK=off",
+		"PATH="+standIns(t)+string(os.PathListSeparator)+os.Getenv("PATH"), "GOWORK=off",
 		"EDGE_NATS=nats://"+startProxy(t, sh.nats), "EDGE_LISTEN=127.0.0.1:0",
-		envGo+"="+realGo, envRepository+"="+checkout, envNATS+"="+sh.nats, envRouter+"="+sh.router,
-		envBuf+"=github.com/bufbuild/buf/cmd/buf@"+goOutput(t, "list", "-modfile=tools/go.mod", "-m", "-f", "{{.Version}}", "github.com/bufbuild/buf"),
+		envRepository+"="+checkout, envNATS+"="+sh.nats, envRouter+"="+sh.router,
+		"GOPATH="+goPath, "GOBIN="+filepath.Join(goPath, "bin"), "GOMODCACHE="+goOutput(t, "env", "GOMODCACHE"),
+		"GOFLAGS=-ldflags=-w", // linking is faster without debug information
 		"GOPROXY="+goProxy(t), "GOSUMDB=off")
 	cmd.Env = append(cmd.Env, env...)
 	if sh.stdin, err = cmd.StdinPipe(); err != nil {
@@ -177,12 +179,12 @@ func standIns(t *testing.T) string {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	for _, name := range []string{"go", "nats-server", "nats", "curl"} {
+	for _, name := range []string{"nats-server", "nats", "curl"} {
 		if err := os.Symlink(self, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Symlink(goOutput(t, "tool", "-modfile=tools/go.mod", "-n", "buf"), filepath.Join(dir, "buf")); err != nil {
+	if err := os.Symlink(pinnedBuf(t), filepath.Join(dir, "buf")); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -211,6 +213,13 @@ func (sh *shell) read(ctx context.Context, r io.Reader) {
 func (sh *shell) do(ctx context.Context, dir string, s step) error {
 	if s.file != "" {
 		file := filepath.Join(dir, folder, filepath.FromSlash(s.file))
+		if s.fromInit {
+			text, err := os.ReadFile(file)
+			if err == nil && string(text) != s.text {
+				err = fmt.Errorf("init wrote another %s than the page shows:\n%s", s.file, text)
+			}
+			return err
+		}
 		if _, err := os.Stat(filepath.Dir(file)); err != nil {
 			return fmt.Errorf("no command has made the folder of %s: %w", s.file, err)
 		}

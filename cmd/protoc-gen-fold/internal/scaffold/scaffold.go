@@ -109,7 +109,7 @@ var notInPath = regexp.MustCompile(`[^a-z0-9]+`)
 
 // render returns the files of a project by their paths in it.
 func render(importPath string) (map[string][]byte, error) {
-	files, names := map[string][]byte{}, strings.NewReplacer("PACKAGE", importPath, "BUF", Buf)
+	files, names := map[string][]byte{}, strings.NewReplacer("PACKAGE", importPath)
 	return files, fs.WalkDir(templates, "files", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
@@ -154,17 +154,36 @@ func (p project) write(files map[string][]byte) error {
 	return nil
 }
 
-func (p project) generate() error {
-	buf := []string{"buf"}
-	if _, err := exec.LookPath("buf"); err != nil {
-		fmt.Fprintln(p.log, "buf is not installed, so Go compiles it once, which takes a few minutes")
-		buf = []string{"go", "run", Buf}
+// Generate runs buf generate with args in the current directory.
+func Generate(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	line := append(bufGenerate(stderr), args...)
+	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
+	cmd.Stdout, cmd.Stderr = stdout, stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("%s: %w", strings.Join(line, " "), err)
 	}
-	if err := p.run(append(buf, "generate", "--path", schema)...); err != nil {
+	return nil
+}
+
+// bufGenerate returns the command line of buf generate. It prefers the buf on the PATH.
+func bufGenerate(log io.Writer) []string {
+	if _, err := exec.LookPath("buf"); err == nil {
+		return []string{"buf", "generate"}
+	}
+	fmt.Fprintln(log, "buf is not installed, so Go compiles it, which takes a few minutes the first time")
+	return []string{"go", "run", Buf, "generate"}
+}
+
+func (p project) generate() error {
+	if err := p.run(append(bufGenerate(p.log), "--path", schema)...); err != nil {
 		return err
 	}
 	if err := p.run("go", "mod", "tidy"); err != nil {
 		return err
+	}
+	// An existing module keeps its version of fold, which may be older than this program.
+	if help, err := p.output("go", "tool", "protoc-gen-fold", "--help"); err == nil && !strings.Contains(help, "\n  generate ") {
+		fmt.Fprintln(p.log, "This module's fold is too old for go generate, so upgrade it, or run: buf generate")
 	}
 	if p.hasAbove("vendor/modules.txt") {
 		fmt.Fprintln(p.log, "This module is vendored, so run: go mod vendor")

@@ -112,8 +112,8 @@ func exercise(ctx context.Context, t *testing.T, url string, a nova.Addr) {
 func TestServersKeepStreamsAcrossAnUpgrade(t *testing.T) {
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
-		ctx := bounded(t)
 		c := natstest.NewProcesses(t, v, 3, "")
+		ctx := bounded(t)
 		addrs := map[int]nova.Addr{1: {Namespace: "demo", Stream: "one"}, 3: {Namespace: "demo", Stream: "three"}}
 		for replicas, a := range addrs {
 			log, err := nodeAt(t, c.URL()).logs.Create(ctx, a, jslog.Config{Replicas: replicas})

@@ -26,8 +26,9 @@ type Cluster struct {
 // serverName is followed by a server's number.
 const serverName = "natstest-"
 
-// portTries limits the attempts to start a cluster. Outside Linux, another process may take a port before a server binds it.
-const portTries = 3
+// clusterTries limits the attempts to start a cluster. Outside Linux, another process may take a port before a server binds it.
+// On a loaded machine, a server of 2.10 sometimes never joins the JetStream cluster.
+const clusterTries = 6
 
 // NewCluster starts n servers and waits until they can create replicated streams.
 func NewCluster(tb testing.TB, n int, options ...Options) *Cluster {
@@ -44,7 +45,7 @@ func NewCluster(tb testing.TB, n int, options ...Options) *Cluster {
 	tb.TempDir() // register directory cleanup first, so that it runs after the servers stop
 	tb.Cleanup(func() { c.stop() })
 	var err error
-	for range portTries {
+	for range clusterTries {
 		if err = c.start(tb, n, o); err == nil {
 			break
 		}

@@ -135,7 +135,7 @@ type Processes []*Process
 func NewProcesses(tb testing.TB, v Version, n int, config string) Processes {
 	tb.Helper()
 	c, err := startProcesses(tb, v, n, config)
-	for try := 1; err != nil && try < portTries; try++ {
+	for try := 1; err != nil && try < clusterTries; try++ {
 		tb.Logf("starting another cluster: %v", err)
 		for _, p := range c {
 			p.Kill()

@@ -12,7 +12,7 @@ import (
 // Derived holds a value for each row of a table; see [Derive]. It is safe for concurrent use.
 //
 // It is empty before Open, and keeps its values after Close. A later Open can use it again, but two open DBs can't share it.
-type Derived[K runtime.Key, T any] struct {
+type Derived[K Key, T any] struct {
 	values *runtime.Derived[K, T]
 	config runtime.TableConfig
 }
@@ -29,7 +29,7 @@ type Derived[K runtime.Key, T any] struct {
 // An error or a panic rejects that row alone, under the table's on_reject: by default the last good row and its value stay.
 // A stored row on which f fails is rejected too, and Open succeeds. Each Open tries the rejected rows again.
 // In a projection the row stays, because later records read it. It has no value, and the table's Rejected lists it.
-func Derive[K runtime.Key, V proto.Message, T any](table *runtime.Desc[K, V], f func(row V) (T, error)) *Derived[K, T] {
+func Derive[K Key, V proto.Message, T any](table *Desc[K, V], f func(row V) (T, error)) *Derived[K, T] {
 	d := new(Derived[K, T])
 	if table != nil && f != nil {
 		d.values, d.config = runtime.NewDerived(table, f)

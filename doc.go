@@ -1,17 +1,51 @@
 // Package fold keeps a typed, durable, local copy of a NATS JetStream key-value bucket.
 //
-// A table is a protobuf message with a key pattern. protoc-gen-fold generates a schema for each bucket, which [Open] takes:
-//
-//	db, err := fold.Open(ctx, nc, "data", routesv1fold.Edge)
-//	defer db.Close()
-//	rev, err := db.Tables.Route.Put(ctx, row)
-//	route, ok, err := db.Tables.Route.Get(ctx, key)
-//
 // Reads are local, and work while NATS is down. A write goes to the bucket, and returns once this node reads it. The node
 // follows the bucket in the background, retries what fails, and after a restart fetches only what has changed.
 //
-// [OpenProjection] opens tables that are computed from a stream. Package foldtest opens both in memory, for tests.
+// # Open a bucket
 //
-// Package runtime has the methods of tables and writers. It is also the layer for generated code and for special needs,
+// A table is a protobuf message with a key pattern. protoc-gen-fold generates a [Schema] for each bucket. Pass it to [Open],
+// with a connection from [Connect] and a directory for the copy:
+//
+//	db, err := fold.Open(ctx, nc, "data", routesv1fold.Edge)
+//	if err != nil {
+//		return err
+//	}
+//	defer db.Close()
+//
+// # Read and write
+//
+// db.Tables has a field for each table. Its methods are documented in your generated package. For a message Route,
+// see RouteTable and RouteWriter there.
+//
+//	rev, err := db.Tables.Route.Put(ctx, row)
+//	route, ok, err := db.Tables.Route.Get(ctx, key)
+//
+// With [Resident], Peek reads a row from memory. [DB.Sync] waits for the writes of other processes. [DB.Snapshot] reads
+// several rows at one revision, and [DB.NewBatch] writes several atomically. [DB.With] adds options such as [WithTTL] to writes.
+//
+// # Follow changes
+//
+// A table's Watch yields each change. Its Reconcile does outside work for each row, and retries what fails.
+// [Derive] keeps a value that is computed from each row, such as a parsed certificate. [Hooks] maintain state of your own.
+//
+// # Coordinate processes
+//
+// The rows of [DB.StartSession] are deleted when their process dies. [DB.Elect] picks one process to run a job.
+// [DB.Lead] makes one process the bucket's only writer.
+//
+// # Run in production
+//
+// [DB.Handler] serves metrics, readiness and a status page. [Join] lets a writer wait until every node serves its write.
+// [Overlap] restarts a process without a gap. With [Artifacts], a node that has missed updates repairs itself from another's copy.
+//
+// Test for errors such as [ErrConflict] with errors.Is. [Hint] returns advice for the operator.
+//
+// # Streams, tests and the layer below
+//
+// [OpenProjection] opens tables that are computed from a stream. Package foldtest opens buckets and projections in memory.
+//
+// An application does not need to import package runtime. That is the layer for generated code and for special needs,
 // such as another store or a writer without a local copy. Packages protocol and keyenc are not for applications.
 package fold

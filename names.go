@@ -21,6 +21,22 @@ type (
 	WrittenError = runtime.WrittenError
 )
 
+// The types for which generated code has names of its own.
+type (
+	// Schema lists the tables of a bucket for [Open]. It is generated, and named after the bucket: Edge for "edge".
+	Schema[T any] = runtime.Schema[T]
+	// Desc names a table in an option. It is generated, such as RouteDesc.
+	Desc[K Key, V proto.Message] = runtime.Desc[K, V]
+	// Key is any generated key, such as RouteKey.
+	Key = runtime.Key
+	// Rows yields the rows of a table. Its generated name is like RouteRows.
+	Rows[K Key, V proto.Message] = runtime.Rows[K, V]
+	// Event is a change of one row. Its generated name is like RouteEvent.
+	Event[K Key, V proto.Message] = runtime.Event[K, V]
+	// Rev is the revision of one row. Its generated name is like RouteRev.
+	Rev[K Key] = runtime.Rev[K]
+)
+
 // OpPut is the Op of an event that has a value.
 const OpPut = runtime.OpPut
 
@@ -31,7 +47,7 @@ var ErrConflict = kv.ErrConflict
 func Hint(err error) string { return runtime.Hint(err) }
 
 // Reject returns the error with which an apply hook refuses the value of one event, and lets the node go on.
-func Reject[K runtime.Key, V proto.Message](e runtime.Event[K, V], why error) error {
+func Reject[K Key, V proto.Message](e Event[K, V], why error) error {
 	return runtime.Reject(e, why)
 }
 
@@ -39,12 +55,12 @@ func Reject[K runtime.Key, V proto.Message](e runtime.Event[K, V], why error) er
 func RejectRecord(why error) error { return runtime.RejectRecord(why) }
 
 // Limit stops a listing after n rows.
-func Limit(n int) runtime.ReadOption { return runtime.Limit(n) }
+func Limit(n int) ReadOption { return runtime.Limit(n) }
 
 // WithTTL has the server remove each written value after d; see [DB.With].
-func WithTTL(d time.Duration) runtime.WriterOption { return runtime.WithTTL(d) }
+func WithTTL(d time.Duration) WriterOption { return runtime.WithTTL(d) }
 
 // NewRev returns a revision of key for Update, such as the Revision of a [Rejection].
-func NewRev[K runtime.Key](key K, revision uint64) runtime.Rev[K] {
+func NewRev[K Key](key K, revision uint64) Rev[K] {
 	return runtime.NewRev(key, revision)
 }

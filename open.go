@@ -34,6 +34,7 @@ func Connect(ctx context.Context, url string, opts ...nats.Option) (*nats.Conn, 
 }
 
 // DB is the local copy of one bucket. It is safe for concurrent use.
+// [Open] returns one. The embedded [Node] has the rarer methods, such as Export, Unconfirmed and VerifyIndexes.
 type DB[T any] struct {
 	*Node
 	// Tables has a field for each table. Reads are local. A write returns once this node reads it; if the write is in
@@ -42,7 +43,7 @@ type DB[T any] struct {
 
 	nc     *nats.Conn // nil with Config.Buckets
 	bucket kv.Bucket
-	schema runtime.Schema[T]
+	schema Schema[T]
 	binder *runtime.Binder
 }
 
@@ -62,7 +63,7 @@ type DB[T any] struct {
 //
 // The node retries a failing hook or commit for as long as it fails, and goes on after the bucket has evicted updates
 // that it missed. The fold command reaches it through a private socket in dir.
-func Open[T any](ctx context.Context, nc *nats.Conn, dir string, schema runtime.Schema[T], opts ...Option) (*DB[T], error) {
+func Open[T any](ctx context.Context, nc *nats.Conn, dir string, schema Schema[T], opts ...Option) (*DB[T], error) {
 	db := &DB[T]{nc: nc, schema: schema}
 	if err := db.open(ctx, dir, opts); err != nil {
 		return nil, fmt.Errorf("open %s: %w", dir, err)
@@ -170,7 +171,7 @@ func missingBucket(err error) error {
 func (db *DB[T]) At(s *Snapshot) T { return db.schema.Bind(db.binder.At(s)) }
 
 // With returns the tables with other options for their writes, such as [WithTTL]. Keep the result for repeated use.
-func (db *DB[T]) With(opts ...runtime.WriterOption) T { return db.schema.Bind(db.binder.With(opts...)) }
+func (db *DB[T]) With(opts ...WriterOption) T { return db.schema.Bind(db.binder.With(opts...)) }
 
 // NewBatch returns an empty atomic write. Add to it with a table's PutIn and DeleteIn. Its Commit returns once this node
 // reads all of it. It needs nats-server 2.12.

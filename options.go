@@ -89,21 +89,21 @@ func Scope(prefixes ...string) Option {
 }
 
 // Resident keeps a table's rows decoded in memory too, so that Peek reads them without I/O or allocation.
-func Resident[K runtime.Key, V proto.Message](table *runtime.Desc[K, V]) Option {
+func Resident[K Key, V proto.Message](table *Desc[K, V]) Option {
 	return func(c *Config) { c.tables = append(c.tables, runtime.ForTable(table, runtime.Resident())) }
 }
 
 // Hooks sets the functions that follow a table; either may be nil. load is called once, during Open, with the rows on disk.
-// apply is called with each batch of changes before its commit, at least once. If it fails, the batch is retried; to refuse
+// apply is called with the events of each commit, before it and at least once. If it fails, it is called again; to refuse
 // one row and go on, return [Reject]. A write with apply's context does not wait for any node. Both hooks can run
 // before Open has returned the DB.
 //
 // If a hook fails on a row, overwrite or delete that row in the bucket. apply then goes on without the bad value, and a load that
 // fails is called a second time with the bucket's newer rows.
-func Hooks[K runtime.Key, V proto.Message](
-	table *runtime.Desc[K, V],
-	load func(context.Context, runtime.Rows[K, V]) error,
-	apply func(context.Context, []runtime.Event[K, V]) error,
+func Hooks[K Key, V proto.Message](
+	table *Desc[K, V],
+	load func(context.Context, Rows[K, V]) error,
+	apply func(context.Context, []Event[K, V]) error,
 ) Option {
 	hooks := runtime.WithHooks(runtime.Hooks[K, V]{Load: load, Apply: apply})
 	return func(c *Config) {
@@ -115,7 +115,7 @@ func Hooks[K runtime.Key, V proto.Message](
 }
 
 // Also adds the tables that another Go package declares for the same bucket. Open stores them in *tables.
-func Also[T any](schema runtime.Schema[T], tables *T) Option {
+func Also[T any](schema Schema[T], tables *T) Option {
 	return func(c *Config) {
 		c.also = append(c.also, func(b *runtime.Binder) { *tables = schema.Bind(b) })
 	}

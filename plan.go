@@ -8,9 +8,9 @@ import (
 
 type (
 	// Plan holds the differences between wanted rows and the bucket's. A table's method Plan returns one.
-	Plan[K runtime.Key, V proto.Message] = runtime.Plan[K, V]
+	Plan[K Key, V proto.Message] = runtime.Plan[K, V]
 	// PlannedChange is one write of a plan.
-	PlannedChange[K runtime.Key, V proto.Message] = runtime.PlannedChange[K, V]
+	PlannedChange[K Key, V proto.Message] = runtime.PlannedChange[K, V]
 	// ApplyOption configures a plan's Apply.
 	ApplyOption = runtime.ApplyOption
 	// LargeChangeError reports a plan that Apply refuses without [Force].

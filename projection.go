@@ -10,6 +10,7 @@ import (
 )
 
 // Projection holds tables that are computed from the records of a stream. It is safe for concurrent use.
+// [OpenProjection] returns one. The embedded [Node] has the rarer methods, such as Replay and Export.
 type Projection[P any] struct {
 	*Node
 	// Tables has a field for each table, and the method Decide, which appends records if the rows it read are current.

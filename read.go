@@ -16,16 +16,16 @@ func Reverse() ReadOption { return runtime.Reverse() }
 func KeysOnly() ReadOption { return runtime.KeysOnly() }
 
 // Bound is one end of a table's Range.
-type Bound[K runtime.Key] = runtime.Bound[K]
+type Bound[K Key] = runtime.Bound[K]
 
 // Incl returns a bound that includes key.
-func Incl[K runtime.Key](key K) Bound[K] { return runtime.Incl(key) }
+func Incl[K Key](key K) Bound[K] { return runtime.Incl(key) }
 
 // Excl returns a bound that leaves key out.
-func Excl[K runtime.Key](key K) Bound[K] { return runtime.Excl(key) }
+func Excl[K Key](key K) Bound[K] { return runtime.Excl(key) }
 
 // Unbounded returns the bound of a range that goes to the end of the table.
-func Unbounded[K runtime.Key]() Bound[K] { return runtime.Unbounded[K]() }
+func Unbounded[K Key]() Bound[K] { return runtime.Unbounded[K]() }
 
 // Time is a timestamp in a key. Unlike a time.Time, it can be compared with ==.
 type Time = runtime.Time

@@ -9,6 +9,9 @@ import (
 // Seq is a revision of the bucket, without a key.
 type Seq = runtime.Seq
 
+// Revision is a [Rev] or a [Seq].
+type Revision = runtime.Revision
+
 // WriterOption configures the writes of the tables that [DB.With] returns.
 type WriterOption = runtime.WriterOption
 
@@ -16,7 +19,7 @@ type WriterOption = runtime.WriterOption
 type DeleteOption = runtime.DeleteOption
 
 // At has Delete remove the row only if it is still at rev. Otherwise the error matches [ErrConflict].
-func At[K runtime.Key](rev runtime.Rev[K]) DeleteOption { return runtime.At(rev) }
+func At[K Key](rev Rev[K]) DeleteOption { return runtime.At(rev) }
 
 // WithMutateAttempts sets how often Mutate tries before it returns a conflict.
 func WithMutateAttempts(n int) WriterOption { return runtime.WithMutateAttempts(n) }

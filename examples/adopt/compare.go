@@ -8,10 +8,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/adopt/after"
 	"github.com/typedfold/fold/examples/adopt/before"
 	"github.com/typedfold/fold/examples/adopt/gen/flags/v1/flagsv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -31,7 +32,7 @@ func (r report) String() string {
 
 // compare compares every row of the map and the fold. The two advance independently, so it copies the map, waits until the
 // fold is at least as far, and skips a key that differs if the bucket has a newer write to it than the copy.
-func compare(ctx context.Context, bucket fold.Bucket, old *before.Flags, next *after.DB) (report, error) {
+func compare(ctx context.Context, bucket runtime.Bucket, old *before.Flags, next *after.DB) (report, error) {
 	old.RLock()
 	inMap, r := maps.Clone(old.Rows), report{revision: old.Revision}
 	old.RUnlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
@@ -59,7 +59,7 @@ func write(ctx context.Context, nc *nats.Conn, name string, args []string, weigh
 		return err
 	}
 	w := ringv1fold.NewOriginWriter(bucket)
-	b := fold.NewBatch(bucket) // all of them or none
+	b := runtime.NewBatch(bucket) // all of them or none
 	ringName, rest := args[0], args[1:]
 	if name == "leave" {
 		for _, id := range rest {

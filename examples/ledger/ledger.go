@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 
+	"github.com/typedfold/fold"
 	ledgerv1 "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
 	"github.com/typedfold/fold/examples/ledger/gen/ledger/v1/ledgerv1fold"
-	fold "github.com/typedfold/fold/runtime"
 )
 
 // version must change whenever apply computes other rows from the same records.

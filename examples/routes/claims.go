@@ -7,7 +7,8 @@ import (
 	"fmt"
 	"strings"
 
-	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 
 	domainsv1 "github.com/typedfold/fold/examples/routes/gen/domains/v1"
@@ -19,7 +20,7 @@ var errTaken = errors.New("the domain belongs to another tenant")
 
 // claims gives each domain to the first tenant that asks for it.
 type claims struct {
-	bucket  fold.Bucket
+	bucket  runtime.Bucket
 	domains domainsv1fold.DomainWriter
 }
 
@@ -75,7 +76,7 @@ func (c claims) get(ctx context.Context, domain string) (claim domainsv1fold.Dom
 // checkFree returns errTaken if domain would take requests from another tenant. That tenant may have a wildcard above it, or a
 // route that was written without a claim. The most specific of those decides, as it does for a request.
 func (c claims) checkFree(ctx context.Context, tenant, domain string) error {
-	scope, err := fold.Prefixes(routesv1fold.RouteAll().String(), domainsv1fold.DomainAll().String())
+	scope, err := runtime.Prefixes(routesv1fold.RouteAll().String(), domainsv1fold.DomainAll().String())
 	if err != nil {
 		return err
 	}
@@ -87,7 +88,7 @@ func (c claims) checkFree(ctx context.Context, tenant, domain string) error {
 		if claim, rej := domainsv1fold.ParseDomain(entry.Update); rej == nil {
 			tenants[claim.Key.Host] = claim.New.GetTenant()
 		} else if route, rej := routesv1fold.ParseRoute(entry.Update); rej == nil {
-			host := fold.CanonicalHost(route.Key.Domain) // routers serve a route in any spelling
+			host := runtime.CanonicalHost(route.Key.Domain) // routers serve a route in any spelling
 			tenants[host] = cmp.Or(tenants[host], route.Key.Tenant)
 		}
 	}

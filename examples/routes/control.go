@@ -14,7 +14,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 
 	"github.com/typedfold/fold/examples/internal/quickstart"
@@ -86,7 +87,7 @@ func (c controlFlags) run(ctx context.Context, nc *nats.Conn, name string, args 
 	return withFenceHint(c.write(ctx, bucket, name, args, stdout))
 }
 
-func (c controlFlags) write(ctx context.Context, bucket fold.Bucket, name string, args []string, stdout io.Writer) (err error) {
+func (c controlFlags) write(ctx context.Context, bucket runtime.Bucket, name string, args []string, stdout io.Writer) (err error) {
 	token := fold.WithFencingToken(c.token)
 	w := routesv1fold.NewRouteWriter(bucket, token)
 	domains := claims{bucket, domainsv1fold.NewDomainWriter(bucket, token)}
@@ -159,12 +160,12 @@ func (c controlFlags) delete(ctx context.Context, w routesv1fold.RouteWriter, ke
 }
 
 // list reads the bucket itself, through the table's own parser.
-func list(ctx context.Context, bucket fold.Bucket, args []string, stdout io.Writer) error {
+func list(ctx context.Context, bucket runtime.Bucket, args []string, stdout io.Writer) error {
 	prefix := routesv1fold.RouteAll()
 	if len(args) > 0 {
 		prefix = routesv1fold.RouteByTenant(args[0])
 	}
-	scope, err := fold.Prefixes(prefix.String())
+	scope, err := runtime.Prefixes(prefix.String())
 	if err != nil {
 		return err
 	}

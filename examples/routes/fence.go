@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/typedfold/fold/examples/routes/router"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // fenceError adds a command-line hint to a write that the bucket's fence rejected.
@@ -20,7 +20,7 @@ func (e *fenceError) Hint() string  { return e.hint }
 // withFenceHint wraps a fencing error in a *fenceError, and returns other errors unchanged.
 func withFenceHint(err error) error {
 	const takeOver = "fold fence " + router.Bucket + " with a fresh token takes over, and --fencing-token presents it"
-	var out *fold.FencedError
+	var out *runtime.FencedError
 	switch {
 	case errors.As(err, &out) && out.Installed == "":
 		return &fenceError{err, "nobody owns the bucket: leave out --fencing-token, or own it: " + takeOver}
@@ -28,7 +28,7 @@ func withFenceHint(err error) error {
 		return &fenceError{err, "if you own the bucket, pass its token with --fencing-token; otherwise: " + takeOver}
 	case errors.As(err, &out):
 		return &fenceError{err, "another writer has taken over; to take it back: " + takeOver}
-	case errors.Is(err, fold.ErrNoFence):
+	case errors.Is(err, runtime.ErrNoFence):
 		return &fenceError{err, "fold fence " + router.Bucket + " installs the token; run it before the first write"}
 	}
 	return err

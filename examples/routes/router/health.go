@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"strings"
 
-	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
 

@@ -2,7 +2,6 @@ package foldgen
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/dave/jennifer/jen"
@@ -34,7 +33,10 @@ func (t *table) indexEnum(f *schema.IndexField) *protogen.Enum {
 func (e *emitter) indexes() {
 	for i := range e.Indexes {
 		ix := &e.Indexes[i]
-		params := indexParams(ix)
+		var params []string
+		for j := range ix.Fields {
+			params = e.addParam(params, ix.Fields[j].GoName())
+		}
 		what := indexFieldList(ix)
 		if ix.Longest() {
 			e.matchMethods(ix, params, what)
@@ -183,20 +185,7 @@ func (e *emitter) indexType(f *schema.IndexField) *jen.Statement {
 }
 
 // indexOptions is the parameter of ReadOptions.
-const indexOptions = "opts_"
-
-// indexParams returns distinct parameter names for an index, in lower camel case with a trailing '_'.
-func indexParams(ix *schema.Index) (params []string) {
-	for i := range ix.Fields {
-		name := lowerFirst(ix.Fields[i].GoName())
-		unique := name + "_"
-		for n := 2; unique == indexOptions || slices.Contains(params, unique); n++ {
-			unique = fmt.Sprintf("%s%d_", name, n)
-		}
-		params = append(params, unique)
-	}
-	return params
-}
+const indexOptions = "opts"
 
 // indexFieldList names an index's fields in a sentence.
 func indexFieldList(ix *schema.Index) string {
@@ -207,6 +196,11 @@ func indexFieldList(ix *schema.Index) string {
 			names[i] = "element of " + names[i]
 		}
 	}
+	return inWords(names)
+}
+
+// inWords joins names as in "a, b and c".
+func inWords(names []string) string {
 	last := len(names) - 1
 	if last == 0 {
 		return names[0]

@@ -50,12 +50,16 @@ func (e *emitter) key() {
 	} else {
 		c.call("End")
 	}
-	e.Line()
+	e.doc("AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.")
 	e.Func().Params(jen.Id("k").Add(e.id("*Key"))).Id("AppendKey").Params(jen.Id("dst").Index().Byte()).
 		Params(jen.Index().Byte(), jen.Error()).Block(c.code)
 
+	e.doc("String returns the NATS key.")
+	e.Func().Params(jen.Id("k").Add(e.id("*Key"))).Id("String").Params().String().Add(oneLine(jen.Return(fold("KeyString").Call(jen.Id("k")))))
+
 	e.parseKey()
 	if !e.KeyOnly() {
+		e.doc("*KeyOf returns the key of a row.")
 		e.Func().Add(e.id("*KeyOf")).Params(jen.Id("m").Add(e.value())).Params(e.id("*Key"), jen.Error()).BlockFunc(e.keyOf)
 	}
 }
@@ -192,12 +196,13 @@ func (e *emitter) parseKey() {
 	for i, v := range e.Vars {
 		pairs = append(pairs, pair{v.GoName, e.read(i)})
 	}
-	parsed := []jen.Code{jen.Op("&").Id("r"), composite(e.id("*Key"), len("return fold.ParsedKey(&r, )"), pairs)}
+	parsed := []jen.Code{jen.Op("&").Id("r"), composite(e.id("*Key"), len("return runtime.ParsedKey(&r, )"), pairs)}
 	if !e.Singleton() {
 		for _, literal := range e.literals(len(e.Vars) - 1) {
 			parsed = append(parsed, jen.Lit(literal))
 		}
 	}
+	e.doc("Parse*Key parses a NATS key of the table.")
 	e.Func().Add(e.id("Parse*Key")).Params(jen.Id("key").String()).Params(e.id("*Key"), jen.Error()).Block(
 		jen.Id("r").Op(":=").Add(fold("ReadKey")).Call(args...),
 		jen.Return(fold("ParsedKey").Call(parsed...)),
@@ -244,7 +249,7 @@ func (e *emitter) keyOf(g *jen.Group) {
 	for i, v := range e.Vars {
 		pairs = append(pairs, pair{v.GoName, e.getter(i)})
 	}
-	key := composite(e.id("*Key"), len("return fold.FieldsKey(&f, )"), pairs)
+	key := composite(e.id("*Key"), len("return runtime.FieldsKey(&f, )"), pairs)
 	if e.fieldReader(g) {
 		g.Return(fold("FieldsKey").Call(jen.Op("&").Id("f"), key))
 		return
@@ -342,27 +347,29 @@ func (e *emitter) fill() *jen.Statement {
 
 // prefixes writes a function for each leading part of the key, on a line each while that is possible.
 func (e *emitter) prefixes() {
-	e.Line()
-	doc := e.name("*All") + " selects every row of the table"
-	if len(e.Vars) > 1 {
-		doc += "; " + e.byName(1) + " and the like select by leading key parts"
-	}
-	comment(e.Group, doc+".")
+	e.doc("*All selects every row of the table.")
 	e.prefix(e.name("*All"), 0)
+	var fields []string
 	for n := 1; n < len(e.Vars); n++ {
+		fields = append(fields, e.Vars[n-1].Name)
+		e.doc(e.byName(n) + " selects the rows with this " + inWords(fields) + ".")
 		e.prefix(e.byName(n), n)
 	}
 }
 
 // prefix writes the function for the first n variables.
 func (e *emitter) prefix(name string, n int) {
+	var vars []string
+	for _, v := range e.Vars[:n] {
+		vars = e.addParam(vars, v.GoName)
+	}
 	var params []jen.Code
 	used := len("func ") + len(name) + len(e.name("() *Prefix {"))
 	for run := range e.runs(n) {
 		var names []jen.Code
 		for _, i := range run {
-			names = append(names, jen.Id(e.params[i]))
-			used += len(e.params[i]) + len(", ")
+			names = append(names, jen.Id(vars[i]))
+			used += len(vars[i]) + len(", ")
 		}
 		params = append(params, jen.List(names...).Add(e.goType(run[0])))
 		used += width(e.goType(run[0]))
@@ -373,13 +380,13 @@ func (e *emitter) prefix(name string, n int) {
 	}
 	var pairs []pair
 	for i, v := range e.Vars[:n] {
-		pairs = append(pairs, pair{v.GoName, jen.Id(e.params[i])})
+		pairs = append(pairs, pair{v.GoName, jen.Id(vars[i])})
 	}
 	tokens := len(e.Pattern) // of the only key, which has no variable
 	if !e.Singleton() {
 		tokens = slices.IndexFunc(e.Pattern, func(tok schema.Token) bool { return tok.Var == n })
 	}
-	key := composite(e.id("*Key"), len("return fold.PrefixOf(, 10)"), pairs)
+	key := composite(e.id("*Key"), len("return runtime.PrefixOf(, 10)"), pairs)
 	e.Func().Id(name).Params(params...).Add(e.id("*Prefix")).Add(oneLine(
 		jen.Return(fold("PrefixOf").Call(key, jen.Lit(tokens)))))
 }

@@ -9,42 +9,54 @@ import (
 	"github.com/dave/jennifer/jen"
 )
 
-// types writes the table's types. Their comments also cover the functions that return or take them.
+// types writes the table's types.
 func (e *emitter) types(g *jen.Group) {
 	key, hooks := e.name("*Key"), e.name("*Hooks")
-	where, from := fmt.Sprintf("bucket %q", e.Bucket), fmt.Sprintf("a fold. Call %s before Builder.Start to get one", e.name("Register*"))
+	where := fmt.Sprintf("bucket %q", e.Bucket)
+	open := "the schema of " + where + " to fold.Open"
 	if e.From != "" {
-		where, from = fmt.Sprintf("the projection of stream %q", e.From), "that projection"
+		where, open = fmt.Sprintf("the projection of stream %q", e.From), "this package's Project function to fold.OpenProjection"
 	}
 	comment(g, fmt.Sprintf("%s is the key %q in %s.", key, e.Key(), where))
 	g.Id(key).Add(e.keyStruct())
 
-	comment(g, fmt.Sprintf("%s reads rows from %s.", e.name("*Table"), from))
+	e.describe(g, "*Table reads this node's rows, also while the server is down. It is safe for concurrent use.",
+		"To get one, pass "+open+", and use Tables.* of the result.",
+		"The embedded table has more methods, such as Has, Keys, First, Last and Rejected.")
 	if text := e.synopsis(); text != "" {
 		comment(g, text)
 	}
 	g.Add(e.id("*Table")).Struct(jen.Op("*").Add(e.keyedValue(e.tableType())))
 	if e.From == "" {
-		comment(g, e.name("*Writer")+" writes rows to a bucket; it needs no fold, and is safe for concurrent use.")
+		e.describe(g, "*Writer writes rows to the bucket. It is safe for concurrent use.",
+			"After fold.Open, Tables.* has its methods, and a write returns once this node reads it.")
 		g.Add(e.id("*Writer")).Struct(jen.Op("*").Add(e.keyedValue(e.writerType())))
 	}
 
+	e.describe(g, "*Row is a row with its Key, its Value and its revision, Rev.")
 	g.Add(e.id("*Row")).Op("=").Add(e.keyedValue("Row"))
+	e.describe(g, "*Rows yields rows. Check the error of each.")
 	g.Add(e.id("*Rows")).Op("=").Add(e.keyedValue("Rows"))
+	e.describe(g, "*Event is a change of one row, as Watch and an apply hook receive it.")
 	g.Add(e.id("*Event")).Op("=").Add(e.keyedValue("Event"))
+	e.describe(g, "*Rev is the revision of one row, for a conditional write.")
 	g.Add(e.id("*Rev")).Op("=").Add(e.keyed("Rev"))
+	e.describe(g, "*Prefix selects rows by the first parts of their keys; see *All.")
 	g.Add(e.id("*Prefix")).Op("=").Add(e.keyed("Prefix"))
+	e.describe(g, "*Option configures the table for a program that uses package runtime directly.")
 	g.Add(e.id("*Option")).Op("=").Add(fold("TableOption"))
 
-	comment(g, fmt.Sprintf("%s are called by the fold. Embed %s, or use %s, whose funcs may be nil.",
+	comment(g, fmt.Sprintf("%s is an alternative to fold.Hooks for a runtime.Builder. Embed %s, or use %s.",
 		hooks, e.name("Unimplemented*Hooks"), e.name("*HookFuncs")))
 	ctx := jen.Qual("context", "Context")
 	g.Id(hooks).Interface(
 		e.id("Load*").Params(ctx, e.id("*Rows")).Error().Comment("// once, before the first apply: the rows on disk"),
-		e.id("Apply*").Params(ctx, jen.Index().Add(e.id("*Event"))).Error().Comment("// each batch, in revision order, before its commit"),
+		e.id("Apply*").Params(ctx, jen.Index().Add(e.id("*Event"))).Error().Comment("// the events of each commit, in revision order, before it"),
 		e.id("mustEmbedUnimplemented*Hooks").Params(),
 	)
+	e.describe(g, "*HookFuncs implements *Hooks with two functions. Either may be nil.")
 	g.Add(e.id("*HookFuncs")).Add(e.keyedValue("Hooks"))
+	e.describe(g, "Unimplemented*Hooks implements *Hooks with methods that do nothing.")
 	g.Add(e.id("Unimplemented*Hooks")).Struct()
 }
 
@@ -111,49 +123,52 @@ func (e *emitter) handles() {
 	if !e.Ordered() {
 		register = "RegisterUnordered"
 	}
-	e.Func().Add(e.id("Register*")).Params(jen.Id("b").Op("*").Add(fold("Builder")), jen.Id("opts_").Op("...").Add(e.id("*Option"))).
+	e.doc("Register* adds the table to a builder that has not started. With fold.Open it is not needed.")
+	e.Func().Add(e.id("Register*")).Params(jen.Id("b").Op("*").Add(fold("Builder")), jen.Id("opts").Op("...").Add(e.id("*Option"))).
 		Params(e.id("*Table"), jen.Error()).Block(
-		jen.List(jen.Id("t"), jen.Err()).Op(":=").Add(fold(register)).Call(jen.Id("b"), e.id("*Desc"), jen.Id("opts_").Op("...")),
+		jen.List(jen.Id("t"), jen.Err()).Op(":=").Add(fold(register)).Call(jen.Id("b"), e.id("*Desc"), jen.Id("opts").Op("...")),
 		jen.Return(e.id("*Table").Values(jen.Id("t")), jen.Err()),
 	)
-	e.Func().Add(e.id("New*Writer")).Params(jen.Id("b").Add(fold("Bucket")), jen.Id("opts_").Op("...").Add(fold("WriterOption"))).
+	e.doc("New*Writer returns a writer for a program without a local copy. Its writes wait for no node.")
+	e.Func().Add(e.id("New*Writer")).Params(jen.Id("b").Add(fold("Bucket")), jen.Id("opts").Op("...").Add(fold("WriterOption"))).
 		Add(e.id("*Writer")).Block(
-		jen.Return(e.id("*Writer").Values(fold("New"+e.writerType()).Call(jen.Id("b"), e.id("*Desc"), jen.Id("opts_").Op("...")))),
+		jen.Return(e.id("*Writer").Values(fold("New"+e.writerType()).Call(jen.Id("b"), e.id("*Desc"), jen.Id("opts").Op("...")))),
 	)
 }
 
-// hooks writes the option that registers hooks.
+// hooks writes the option that registers hooks, and the methods of the two types that implement them.
 func (e *emitter) hooks() {
+	e.doc("With*Hooks sets the table's hooks. With fold.Open, use fold.Hooks instead.")
 	e.Func().Add(e.id("With*Hooks")).Params(jen.Id("h").Add(e.id("*Hooks"))).Add(e.id("*Option")).Block(
 		jen.Return(fold("HooksOf").Types(e.id("*HookFuncs")).Call(
 			jen.Id("h"), e.id("*Hooks").Dot(e.name("Load*")), e.id("*Hooks").Dot(e.name("Apply*")))),
 	)
+
+	ctx := jen.Qual("context", "Context")
+	none, funcs := e.id("Unimplemented*Hooks"), e.id("*HookFuncs")
+	e.doc("Load* does nothing.")
+	e.Func().Params(none).Add(e.id("Load*")).Params(ctx, e.id("*Rows")).Error().Add(oneLine(jen.Return(jen.Nil())))
+	e.doc("Apply* does nothing.")
+	e.Func().Params(none).Add(e.id("Apply*")).Params(ctx, jen.Index().Add(e.id("*Event"))).Error().Add(oneLine(jen.Return(jen.Nil())))
+	e.Line()
+	e.Func().Params(none).Add(e.id("mustEmbedUnimplemented*Hooks")).Params().Block()
+	e.Func().Params(funcs).Add(e.id("mustEmbedUnimplemented*Hooks")).Params().Block()
+	e.hookFunc("Load", "rows", e.id("*Rows"))
+	e.hookFunc("Apply", "events", jen.Index().Add(e.id("*Event")))
 }
 
 // hookFunc writes the method of the HookFuncs type that calls one of its funcs.
 func (e *emitter) hookFunc(field, arg string, argType *jen.Statement) {
+	e.doc(field + "* calls h." + field + ", unless that is nil.")
 	e.Func().Params(jen.Id("h").Add(e.id("*HookFuncs"))).Add(e.id(field+"*")).
 		Params(jen.Id("ctx").Qual("context", "Context"), jen.Id(arg).Add(argType)).Error().Block(
 		jen.Return(fold("CallHook").Call(jen.Id("ctx"), jen.Id("h").Dot(field), jen.Id(arg))),
 	)
 }
 
-// methods writes the short methods, most of which fit on a line.
-func (e *emitter) methods() {
-	e.Line()
-	comment(e.Group, e.name("Parse*")+" parses one entry of the bucket. It needs no fold.")
+// parseEntry writes the function that parses an entry of the bucket.
+func (e *emitter) parseEntry() {
+	e.doc("Parse* parses one entry of the bucket. It needs no fold.")
 	e.Func().Add(e.id("Parse*")).Params(jen.Id("r").Add(fold("RawEntry"))).Params(e.id("*Event"), jen.Op("*").Add(fold("Rejection"))).
 		Add(oneLine(jen.Return(e.id("*Desc").Dot("Parse").Call(jen.Id("r")))))
-	e.Func().Params(jen.Id("k").Add(e.id("*Key"))).Id("String").Params().String().Add(oneLine(jen.Return(fold("KeyString").Call(jen.Id("k")))))
-	e.Func().Params(jen.Id("t").Add(e.id("*Table"))).Id("At").Params(jen.Id("s").Op("*").Add(fold("Snapshot"))).Add(e.id("*Table")).
-		Add(oneLine(jen.Return(e.id("*Table").Values(jen.Id("t").Dot(e.tableType()).Dot("At").Call(jen.Id("s"))))))
-
-	ctx := jen.Qual("context", "Context")
-	none, funcs := e.id("Unimplemented*Hooks"), e.id("*HookFuncs")
-	e.Func().Params(none).Add(e.id("Load*")).Params(ctx, e.id("*Rows")).Error().Add(oneLine(jen.Return(jen.Nil())))
-	e.Func().Params(none).Add(e.id("Apply*")).Params(ctx, jen.Index().Add(e.id("*Event"))).Error().Add(oneLine(jen.Return(jen.Nil())))
-	e.Func().Params(none).Add(e.id("mustEmbedUnimplemented*Hooks")).Params().Block()
-	e.Func().Params(funcs).Add(e.id("mustEmbedUnimplemented*Hooks")).Params().Block()
-	e.hookFunc("Load", "rows", e.id("*Rows"))
-	e.hookFunc("Apply", "events", jen.Index().Add(e.id("*Event")))
 }

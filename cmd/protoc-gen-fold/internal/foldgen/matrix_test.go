@@ -124,7 +124,7 @@ func rewriteArchive(t *testing.T, file string, archive *txtar.Archive, got map[s
 	}
 }
 
-// checkSize: a generated file has at most 100 lines a table and 25 an index.
+// checkSize: a generated file has at most 250 lines a table and 25 an index. About half are comments or blank.
 func checkSize(t *testing.T, name, code string) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), name, code, parser.SkipObjectResolution)
@@ -147,15 +147,15 @@ func checkSize(t *testing.T, name, code string) {
 			indexes++
 		}
 	}
-	tables += strings.Count(code, "fold.InTx(")
+	tables += strings.Count(code, "runtime.InTx(")
 	if bound := strings.Count(code, "ReadWriter{"); bound > 0 { // the file of the buckets
-		if lines := strings.Count(code, "\n"); lines > 10+20*bound {
+		if lines := strings.Count(code, "\n"); lines > 10+24*bound {
 			t.Errorf("%s has %d lines for %d tables", name, lines, bound)
 		}
 		return
 	}
-	streams := strings.Count(code, "foldstream.New[") + strings.Count(code, "fold.Project(") // and projections
-	if lines, limit := strings.Count(code, "\n"), 100*tables+25*indexes+40*streams; limit == 0 || lines > limit {
+	streams := strings.Count(code, "foldstream.New[") + strings.Count(code, "runtime.Project(") // and projections
+	if lines, limit := strings.Count(code, "\n"), 250*tables+25*indexes+40*streams; limit == 0 || lines > limit {
 		t.Errorf("%s has %d lines for %d tables and %d indexes, at most %d", name, lines, tables, indexes, limit)
 	}
 }

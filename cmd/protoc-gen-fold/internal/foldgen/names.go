@@ -11,9 +11,8 @@ import (
 	"google.golang.org/protobuf/compiler/protogen"
 )
 
-// locals are the names that generated functions give to receivers, parameters and variables. Import aliases and
-// parameters that are named after fields never equal one: the latter end in '_'.
-var locals = []string{"b", "ctx", "dst", "err", "events", "f", "h", "k", "key", "m", "ok", "r", "rows", "s", "t"}
+// locals are the names that generated functions give to receivers, parameters and variables. No import alias equals one.
+var locals = []string{"addr", "b", "c", "ctx", "dst", "err", "events", "f", "h", "k", "key", "m", "ok", "opts", "r", "rows", "s", "t"}
 
 // names are all package-level names of a table's generated code.
 func (t *table) names() []string {
@@ -41,18 +40,16 @@ func (t *table) byName(n int) string {
 	return name
 }
 
-// params are the parameter names of the variables: lower-case first, '_' last, no two alike.
-func (t *table) params() []string {
-	var params []string
-	for _, v := range t.Vars {
-		name := lowerFirst(v.GoName)
-		unique := name + "_"
-		for i := 2; slices.Contains(params, unique); i++ {
-			unique = fmt.Sprintf("%s%d_", name, i)
-		}
-		params = append(params, unique)
+// besideParams are the names that a function uses if it has parameters that are named after fields.
+var besideParams = []string{"ctx", "dst", "err", "k", "m", "ok", "opts", "runtime", "t", "yield"}
+
+// addParam appends the name of a field's parameter to params. A name that is taken gets underscores at its end.
+func (e *emitter) addParam(params []string, goName string) []string {
+	name, taken := lowerFirst(goName), slices.Concat(params, besideParams, e.imports)
+	for slices.Contains(taken, name) || token.IsKeyword(name) || types.Universe.Lookup(name) != nil {
+		name += "_"
 	}
-	return params
+	return append(params, name)
 }
 
 // lowerFirst puts the first word of an exported name in lower case: NodeID → nodeID, URLPath → urlPath, ID → id.
@@ -67,8 +64,8 @@ func lowerFirst(name string) string {
 }
 
 // setImports gives every import of the file its name. Ours and the standard library's come first, so that they are the
-// same in all files; the user's follow by path.
-func setImports(out *jen.File, f *file) {
+// same in all files; the user's follow by path. It returns the names of the user's.
+func setImports(out *jen.File, f *file) (aliases []string) {
 	taken := map[string]bool{}
 	for _, name := range slices.Concat(types.Universe.Names(), locals, []string{"init"}) { // Go refuses an import named init
 		taken[name] = true
@@ -86,8 +83,9 @@ func setImports(out *jen.File, f *file) {
 		out.ImportName(std, std)
 		taken[std] = true
 	}
-	out.ImportAlias(string(foldImport), "fold")
-	taken["fold"] = true
+	out.ImportAlias(string(foldImport), "runtime")
+	taken["runtime"] = true
+	taken["fold"] = true // in comments it is the root package
 
 	type imported struct {
 		path protogen.GoImportPath
@@ -132,5 +130,7 @@ func setImports(out *jen.File, f *file) {
 		}
 		taken[name] = true
 		out.ImportAlias(string(im.path), name)
+		aliases = append(aliases, name)
 	}
+	return aliases
 }

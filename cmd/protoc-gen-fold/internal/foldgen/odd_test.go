@@ -53,6 +53,7 @@ message Other {
 func TestAliases(t *testing.T) {
 	for name, want := range map[string]string{
 		"init": "initpb", "RouteKey": "RouteKeypb", "RouteByMode": "RouteByModepb", "RouteRows": "RouteRowspb", "RouteLines": "RouteLines", "string": "stringpb", "fold": "foldpb", "k": "kpb",
+		"runtime": "runtimepb", "opts": "optspb",
 	} {
 		req, err := compile(sources{
 			"e/e.proto": `syntax = "proto3"; package e; option go_package = "example.com/e;` + name + `"; enum Mode { MODE_UNSPECIFIED = 0; }`,

@@ -116,6 +116,7 @@ func (s *stream) types(g *jen.Group) {
 		handle, record := s.handleTypes(false)
 		comment(g, fmt.Sprintf("%sStream appends and reads the records of stream %q.", s.GoName, s.Name))
 		g.Add(s.id("Stream")).Op("=").Add(handle)
+		comment(g, s.GoName+"Record is a record of the stream, as a projection's apply receives it.")
 		g.Add(s.id("Record")).Op("=").Add(record)
 	}
 	if len(s.tables) == 0 {
@@ -149,8 +150,8 @@ func (s *stream) functions(g *jen.Group) {
 	if s.declared {
 		g.Line()
 		comment(g, "New"+s.GoName+"Stream returns the stream at an address such as nova://namespace/name.")
-		g.Func().Id("New"+s.GoName+"Stream").Params(jen.Id("c_").Op("*").Qual(clientImport, "Client"), jen.Id("addr_").String()).
-			Op("*").Add(s.id("Stream")).Block(jen.Return(jen.Qual(streamImport, "New").Types(s.value()).Call(jen.Id("c_"), jen.Id("addr_"))))
+		g.Func().Id("New"+s.GoName+"Stream").Params(jen.Id("c").Op("*").Qual(clientImport, "Client"), jen.Id("addr").String()).
+			Op("*").Add(s.id("Stream")).Block(jen.Return(jen.Qual(streamImport, "New").Types(s.value()).Call(jen.Id("c"), jen.Id("addr"))))
 	}
 	if len(s.tables) > 0 {
 		s.project(g)
@@ -162,35 +163,35 @@ func (s *stream) project(g *jen.Group) {
 	handle, record := s.handleTypes(s.declared)
 	tx := jen.Op("*").Add(s.id("Tx"))
 	g.Line()
-	comment(g, "Project"+s.GoName+" starts applying the stream's records to the rows in the store. See fold.Project.")
+	comment(g, "Project"+s.GoName+" starts applying the stream's records to the rows in the store. Pass it to fold.OpenProjection.")
 	g.Func().Id("Project"+s.GoName).Params(
-		jen.Id("ctx").Qual("context", "Context"), jen.Id("s").Op("*").Add(handle), jen.Id("store_").Add(fold("Store")),
-		jen.Id("apply_").Func().Params(tx, record).Error(), jen.Id("opts_").Add(fold("ProjectionOptions")),
+		jen.Id("ctx").Qual("context", "Context"), jen.Id("s").Op("*").Add(handle), jen.Id("store").Add(fold("Store")),
+		jen.Id("apply").Func().Params(tx, record).Error(), jen.Id("opts").Add(fold("ProjectionOptions")),
 	).Params(jen.Op("*").Add(s.id("Projection")), jen.Error()).Block(
-		jen.Id("b").Op(":=").Add(fold("NewProjectionBuilder")).Call(jen.Id("s").Dot("Log").Call(), jen.Id("store_"), jen.Id("opts_")),
-		jen.Id("view_").Op(":=").Add(s.eachTable("View", func(e *emitter) *jen.Statement {
+		jen.Id("b").Op(":=").Add(fold("NewProjectionBuilder")).Call(jen.Id("s").Dot("Log").Call(), jen.Id("store"), jen.Id("opts")),
+		jen.Id("view").Op(":=").Add(s.eachTable("View", func(e *emitter) *jen.Statement {
 			return e.id("*Table").Values(fold("Projected"+e.tableType()).Call(jen.Id("b"), e.id("*Desc")))
 		})),
-		jen.List(jen.Id("p_"), jen.Err()).Op(":=").Add(fold("Project")).Call(jen.Id("ctx"), jen.Id("b"), jen.Id("apply_"),
+		jen.List(jen.Id("p"), jen.Err()).Op(":=").Add(fold("Project")).Call(jen.Id("ctx"), jen.Id("b"), jen.Id("apply"),
 			jen.Func().Params(jen.Id("t").Op("*").Add(fold("Tx"))).Add(tx).Block(jen.Return(jen.Op("&").Add(
 				s.eachTable("Tx", func(e *emitter) *jen.Statement { return fold("InTx").Call(jen.Id("t"), e.id("*Desc")) }))))),
 		jen.If(jen.Err().Op("!=").Nil()).Block(jen.Return(jen.Nil(), jen.Err())),
-		jen.Return(jen.Op("&").Add(s.id("Projection")).Values(jen.Id("p_"), jen.Id("view_")), jen.Nil()),
+		jen.Return(jen.Op("&").Add(s.id("Projection")).Values(jen.Id("p"), jen.Id("view")), jen.Nil()),
 	)
 }
 
 func (s *stream) methods(g *jen.Group) {
-	receiver := jen.Id("p_").Op("*").Add(s.id("Projection"))
+	receiver := jen.Id("p").Op("*").Add(s.id("Projection"))
 	g.Line()
 	comment(g, "At returns the tables as of a snapshot.")
 	g.Func().Params(receiver).Id("At").Params(jen.Id("s").Op("*").Add(fold("Snapshot"))).Add(s.id("View")).Block(
 		jen.Return(s.eachTable("View", func(e *emitter) *jen.Statement {
-			return jen.Id("p_").Dot(s.GoName + "View").Dot(e.GoName).Dot("At").Call(jen.Id("s"))
+			return jen.Id("p").Dot(s.GoName + "View").Dot(e.GoName).Dot("At").Call(jen.Id("s"))
 		})))
 	g.Line()
-	comment(g, "Decide appends the records that f returns, provided that the rows it read are still current. See fold.Decide.")
+	comment(g, "Decide appends the records that f returns, provided that the rows it read are still current. See runtime.Decide.")
 	g.Func().Params(receiver).Id("Decide").Params(
 		jen.Id("ctx").Qual("context", "Context"), jen.Id("f").Func().Params(s.id("View")).Params(jen.Index().Add(s.value()), jen.Error()),
 	).Params(fold("Seq"), jen.Error()).Block(
-		jen.Return(fold("Decide").Call(jen.Id("ctx"), jen.Id("p_").Dot("Projection"), jen.Id("p_").Dot("At"), jen.Id("f"))))
+		jen.Return(fold("Decide").Call(jen.Id("ctx"), jen.Id("p").Dot("Projection"), jen.Id("p").Dot("At"), jen.Id("f"))))
 }

@@ -2,12 +2,12 @@
 
 package flagsv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Flags is the schema of bucket "flags", for fold.Open.
-var Flags = fold.NewSchema("flags", func(b *fold.Binder) FlagsTables {
+var Flags = runtime.NewSchema("flags", func(b *runtime.Binder) FlagsTables {
 	return FlagsTables{
-		Flag: FlagReadWriter{FlagTable{fold.BindTable(b, FlagDesc)}, FlagWriter{fold.BindWriter(b, FlagDesc)}},
+		Flag: FlagReadWriter{FlagTable{runtime.BindTable(b, FlagDesc)}, FlagWriter{runtime.BindWriter(b, FlagDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Flag FlagReadWriter
 	}
 	// FlagReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [FlagTable] and [FlagWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, flagsv1fold.Flags)
+	//	table := db.Tables.Flag
 	FlagReadWriter struct {
 		FlagTable
 		FlagWriter

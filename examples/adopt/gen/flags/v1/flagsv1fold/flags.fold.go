@@ -5,80 +5,203 @@ package flagsv1fold
 import (
 	"context"
 	flagsv1 "github.com/typedfold/fold/examples/adopt/gen/flags/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// FlagKey is the key "flag.{app}.{name}" in bucket "flags".
 	FlagKey struct{ App, Name string }
-	// FlagTable reads rows from a fold. Call RegisterFlag before Builder.Start to get one.
+	// FlagTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "flags" to fold.Open, and use Tables.Flag of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Flag is a feature flag that other programs write as JSON, under a key such as flag.my-app.dark_mode.
 	FlagTable struct {
-		*fold.Table[FlagKey, *flagsv1.Flag]
+		*runtime.Table[FlagKey, *flagsv1.Flag]
 	}
-	// FlagWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// FlagWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Flag has its methods, and a write returns once this node reads it.
 	FlagWriter struct {
-		*fold.Writer[FlagKey, *flagsv1.Flag]
+		*runtime.Writer[FlagKey, *flagsv1.Flag]
 	}
-	FlagRow    = fold.Row[FlagKey, *flagsv1.Flag]
-	FlagRows   = fold.Rows[FlagKey, *flagsv1.Flag]
-	FlagEvent  = fold.Event[FlagKey, *flagsv1.Flag]
-	FlagRev    = fold.Rev[FlagKey]
-	FlagPrefix = fold.Prefix[FlagKey]
-	FlagOption = fold.TableOption
-	// FlagHooks are called by the fold. Embed UnimplementedFlagHooks, or use FlagHookFuncs, whose funcs may be nil.
+	// FlagRow is a row with its Key, its Value and its revision, Rev.
+	FlagRow = runtime.Row[FlagKey, *flagsv1.Flag]
+	// FlagRows yields rows. Check the error of each.
+	FlagRows = runtime.Rows[FlagKey, *flagsv1.Flag]
+	// FlagEvent is a change of one row, as Watch and an apply hook receive it.
+	FlagEvent = runtime.Event[FlagKey, *flagsv1.Flag]
+	// FlagRev is the revision of one row, for a conditional write.
+	FlagRev = runtime.Rev[FlagKey]
+	// FlagPrefix selects rows by the first parts of their keys; see FlagAll.
+	FlagPrefix = runtime.Prefix[FlagKey]
+	// FlagOption configures the table for a program that uses package runtime directly.
+	FlagOption = runtime.TableOption
+	// FlagHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFlagHooks, or use FlagHookFuncs.
 	FlagHooks interface {
 		LoadFlag(context.Context, FlagRows) error     // once, before the first apply: the rows on disk
-		ApplyFlag(context.Context, []FlagEvent) error // each batch, in revision order, before its commit
+		ApplyFlag(context.Context, []FlagEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedFlagHooks()
 	}
-	FlagHookFuncs          fold.Hooks[FlagKey, *flagsv1.Flag]
+	// FlagHookFuncs implements FlagHooks with two functions. Either may be nil.
+	FlagHookFuncs runtime.Hooks[FlagKey, *flagsv1.Flag]
+	// UnimplementedFlagHooks implements FlagHooks with methods that do nothing.
 	UnimplementedFlagHooks struct{}
 )
 
-var FlagDesc = fold.FillDescOf(ParseFlagKey, FlagKeyOf, func(m *flagsv1.Flag, k FlagKey) error {
-	return fold.FillKey(m).Set(k.App, 1).Set(k.Name, 2).End()
+// FlagDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var FlagDesc = runtime.FillDescOf(ParseFlagKey, FlagKeyOf, func(m *flagsv1.Flag, k FlagKey) error {
+	return runtime.FillKey(m).Set(k.App, 1).Set(k.Name, 2).End()
 })
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k FlagKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "flag").Verbatim("app", k.App).Verbatim("name", k.Name).End()
+	return runtime.WriteKey(dst, "flag").Verbatim("app", k.App).Verbatim("name", k.Name).End()
 }
+
+// String returns the NATS key.
+func (k FlagKey) String() string { return runtime.KeyString(k) }
+
+// ParseFlagKey parses a NATS key of the table.
 func ParseFlagKey(key string) (FlagKey, error) {
-	r := fold.ReadKey(key, "flag")
-	return fold.ParsedKey(&r, FlagKey{App: r.Verbatim("app"), Name: r.Verbatim("name")})
+	r := runtime.ReadKey(key, "flag")
+	return runtime.ParsedKey(&r, FlagKey{App: r.Verbatim("app"), Name: r.Verbatim("name")})
 }
+
+// FlagKeyOf returns the key of a row.
 func FlagKeyOf(m *flagsv1.Flag) (FlagKey, error) {
 	return FlagKey{App: m.GetApp(), Name: m.GetName()}, nil
 }
 
-// FlagAll selects every row of the table; FlagByApp and the like select by leading key parts.
-func FlagAll() FlagPrefix              { return fold.PrefixOf(FlagKey{}, 1) }
-func FlagByApp(app_ string) FlagPrefix { return fold.PrefixOf(FlagKey{App: app_}, 2) }
-func RegisterFlag(b *fold.Builder, opts_ ...FlagOption) (FlagTable, error) {
-	t, err := fold.Register(b, FlagDesc, opts_...)
+// FlagAll selects every row of the table.
+func FlagAll() FlagPrefix { return runtime.PrefixOf(FlagKey{}, 1) }
+
+// FlagByApp selects the rows with this app.
+func FlagByApp(app string) FlagPrefix { return runtime.PrefixOf(FlagKey{App: app}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t FlagTable) Get(ctx context.Context, key FlagKey) (*flagsv1.Flag, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t FlagTable) GetRow(ctx context.Context, key FlagKey) (FlagRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(FlagDesc), and on a table from At.
+func (t FlagTable) Peek(key FlagKey) (*flagsv1.Flag, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as FlagAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t FlagTable) List(ctx context.Context, prefix FlagPrefix, opts ...runtime.ReadOption) iter.Seq2[FlagRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t FlagTable) Range(ctx context.Context, from runtime.Bound[FlagKey], to runtime.Bound[FlagKey], opts ...runtime.ReadOption) iter.Seq2[FlagRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t FlagTable) Count(ctx context.Context, prefix FlagPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t FlagTable) Watch(ctx context.Context, prefixes []FlagPrefix, opts ...runtime.WatchOption) iter.Seq2[FlagEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t FlagTable) Reconcile(ctx context.Context, f func(ctx context.Context, key FlagKey, row *flagsv1.Flag) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t FlagTable) At(s *runtime.Snapshot) FlagTable { return FlagTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w FlagWriter) Put(ctx context.Context, row *flagsv1.Flag) (FlagRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w FlagWriter) Create(ctx context.Context, row *flagsv1.Flag) (FlagRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w FlagWriter) Update(ctx context.Context, row *flagsv1.Flag, rev FlagRev) (FlagRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w FlagWriter) Mutate(ctx context.Context, key FlagKey, f func(row *flagsv1.Flag, exists bool) (*flagsv1.Flag, error)) (FlagRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w FlagWriter) Delete(ctx context.Context, key FlagKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w FlagWriter) PutIn(batch *runtime.Batch, row *flagsv1.Flag) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w FlagWriter) DeleteIn(batch *runtime.Batch, key FlagKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w FlagWriter) Plan(ctx context.Context, rows []*flagsv1.Flag, prune ...FlagPrefix) (*runtime.Plan[FlagKey, *flagsv1.Flag], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterFlag adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterFlag(b *runtime.Builder, opts ...FlagOption) (FlagTable, error) {
+	t, err := runtime.Register(b, FlagDesc, opts...)
 	return FlagTable{t}, err
 }
-func NewFlagWriter(b fold.Bucket, opts_ ...fold.WriterOption) FlagWriter {
-	return FlagWriter{fold.NewWriter(b, FlagDesc, opts_...)}
-}
-func WithFlagHooks(h FlagHooks) FlagOption {
-	return fold.HooksOf[FlagHookFuncs](h, FlagHooks.LoadFlag, FlagHooks.ApplyFlag)
+
+// NewFlagWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewFlagWriter(b runtime.Bucket, opts ...runtime.WriterOption) FlagWriter {
+	return FlagWriter{runtime.NewWriter(b, FlagDesc, opts...)}
 }
 
 // ParseFlag parses one entry of the bucket. It needs no fold.
-func ParseFlag(r fold.RawEntry) (FlagEvent, *fold.Rejection)                { return FlagDesc.Parse(r) }
-func (k FlagKey) String() string                                            { return fold.KeyString(k) }
-func (t FlagTable) At(s *fold.Snapshot) FlagTable                           { return FlagTable{t.Table.At(s)} }
-func (UnimplementedFlagHooks) LoadFlag(context.Context, FlagRows) error     { return nil }
-func (UnimplementedFlagHooks) ApplyFlag(context.Context, []FlagEvent) error { return nil }
-func (UnimplementedFlagHooks) mustEmbedUnimplementedFlagHooks()             {}
-func (FlagHookFuncs) mustEmbedUnimplementedFlagHooks()                      {}
-func (h FlagHookFuncs) LoadFlag(ctx context.Context, rows FlagRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseFlag(r runtime.RawEntry) (FlagEvent, *runtime.Rejection) { return FlagDesc.Parse(r) }
+
+// WithFlagHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithFlagHooks(h FlagHooks) FlagOption {
+	return runtime.HooksOf[FlagHookFuncs](h, FlagHooks.LoadFlag, FlagHooks.ApplyFlag)
 }
+
+// LoadFlag does nothing.
+func (UnimplementedFlagHooks) LoadFlag(context.Context, FlagRows) error { return nil }
+
+// ApplyFlag does nothing.
+func (UnimplementedFlagHooks) ApplyFlag(context.Context, []FlagEvent) error { return nil }
+
+func (UnimplementedFlagHooks) mustEmbedUnimplementedFlagHooks() {}
+func (FlagHookFuncs) mustEmbedUnimplementedFlagHooks()          {}
+
+// LoadFlag calls h.Load, unless that is nil.
+func (h FlagHookFuncs) LoadFlag(ctx context.Context, rows FlagRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyFlag calls h.Apply, unless that is nil.
 func (h FlagHookFuncs) ApplyFlag(ctx context.Context, events []FlagEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

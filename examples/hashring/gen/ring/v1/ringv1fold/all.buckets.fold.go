@@ -2,12 +2,12 @@
 
 package ringv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Ring is the schema of bucket "ring", for fold.Open.
-var Ring = fold.NewSchema("ring", func(b *fold.Binder) RingTables {
+var Ring = runtime.NewSchema("ring", func(b *runtime.Binder) RingTables {
 	return RingTables{
-		Origin: OriginReadWriter{OriginTable{fold.BindTable(b, OriginDesc)}, OriginWriter{fold.BindWriter(b, OriginDesc)}},
+		Origin: OriginReadWriter{OriginTable{runtime.BindTable(b, OriginDesc)}, OriginWriter{runtime.BindWriter(b, OriginDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Origin OriginReadWriter
 	}
 	// OriginReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [OriginTable] and [OriginWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, ringv1fold.Ring)
+	//	table := db.Tables.Origin
 	OriginReadWriter struct {
 		OriginTable
 		OriginWriter

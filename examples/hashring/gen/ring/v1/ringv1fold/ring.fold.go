@@ -5,78 +5,201 @@ package ringv1fold
 import (
 	"context"
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// OriginKey is the key "origin.{ring}.{origin_id}" in bucket "ring".
 	OriginKey struct{ Ring, OriginID string }
-	// OriginTable reads rows from a fold. Call RegisterOrigin before Builder.Start to get one.
+	// OriginTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "ring" to fold.Open, and use Tables.Origin of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Origin is one member of a ring.
 	OriginTable struct {
-		*fold.Table[OriginKey, *ringv1.Origin]
+		*runtime.Table[OriginKey, *ringv1.Origin]
 	}
-	// OriginWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// OriginWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Origin has its methods, and a write returns once this node reads it.
 	OriginWriter struct {
-		*fold.Writer[OriginKey, *ringv1.Origin]
+		*runtime.Writer[OriginKey, *ringv1.Origin]
 	}
-	OriginRow    = fold.Row[OriginKey, *ringv1.Origin]
-	OriginRows   = fold.Rows[OriginKey, *ringv1.Origin]
-	OriginEvent  = fold.Event[OriginKey, *ringv1.Origin]
-	OriginRev    = fold.Rev[OriginKey]
-	OriginPrefix = fold.Prefix[OriginKey]
-	OriginOption = fold.TableOption
-	// OriginHooks are called by the fold. Embed UnimplementedOriginHooks, or use OriginHookFuncs, whose funcs may be nil.
+	// OriginRow is a row with its Key, its Value and its revision, Rev.
+	OriginRow = runtime.Row[OriginKey, *ringv1.Origin]
+	// OriginRows yields rows. Check the error of each.
+	OriginRows = runtime.Rows[OriginKey, *ringv1.Origin]
+	// OriginEvent is a change of one row, as Watch and an apply hook receive it.
+	OriginEvent = runtime.Event[OriginKey, *ringv1.Origin]
+	// OriginRev is the revision of one row, for a conditional write.
+	OriginRev = runtime.Rev[OriginKey]
+	// OriginPrefix selects rows by the first parts of their keys; see OriginAll.
+	OriginPrefix = runtime.Prefix[OriginKey]
+	// OriginOption configures the table for a program that uses package runtime directly.
+	OriginOption = runtime.TableOption
+	// OriginHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
 	OriginHooks interface {
 		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows on disk
-		ApplyOrigin(context.Context, []OriginEvent) error // each batch, in revision order, before its commit
+		ApplyOrigin(context.Context, []OriginEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedOriginHooks()
 	}
-	OriginHookFuncs          fold.Hooks[OriginKey, *ringv1.Origin]
+	// OriginHookFuncs implements OriginHooks with two functions. Either may be nil.
+	OriginHookFuncs runtime.Hooks[OriginKey, *ringv1.Origin]
+	// UnimplementedOriginHooks implements OriginHooks with methods that do nothing.
 	UnimplementedOriginHooks struct{}
 )
 
-var OriginDesc = fold.DescOf(ParseOriginKey, OriginKeyOf)
+// OriginDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var OriginDesc = runtime.DescOf(ParseOriginKey, OriginKeyOf)
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k OriginKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "origin").ESC(k.Ring).ESC(k.OriginID).End()
+	return runtime.WriteKey(dst, "origin").ESC(k.Ring).ESC(k.OriginID).End()
 }
+
+// String returns the NATS key.
+func (k OriginKey) String() string { return runtime.KeyString(k) }
+
+// ParseOriginKey parses a NATS key of the table.
 func ParseOriginKey(key string) (OriginKey, error) {
-	r := fold.ReadKey(key, "origin")
-	return fold.ParsedKey(&r, OriginKey{Ring: r.ESC("ring"), OriginID: r.ESC("origin_id")})
+	r := runtime.ReadKey(key, "origin")
+	return runtime.ParsedKey(&r, OriginKey{Ring: r.ESC("ring"), OriginID: r.ESC("origin_id")})
 }
+
+// OriginKeyOf returns the key of a row.
 func OriginKeyOf(m *ringv1.Origin) (OriginKey, error) {
 	return OriginKey{Ring: m.GetRing(), OriginID: m.GetOriginId()}, nil
 }
 
-// OriginAll selects every row of the table; OriginByRing and the like select by leading key parts.
-func OriginAll() OriginPrefix                { return fold.PrefixOf(OriginKey{}, 1) }
-func OriginByRing(ring_ string) OriginPrefix { return fold.PrefixOf(OriginKey{Ring: ring_}, 2) }
-func RegisterOrigin(b *fold.Builder, opts_ ...OriginOption) (OriginTable, error) {
-	t, err := fold.Register(b, OriginDesc, opts_...)
+// OriginAll selects every row of the table.
+func OriginAll() OriginPrefix { return runtime.PrefixOf(OriginKey{}, 1) }
+
+// OriginByRing selects the rows with this ring.
+func OriginByRing(ring string) OriginPrefix { return runtime.PrefixOf(OriginKey{Ring: ring}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t OriginTable) Get(ctx context.Context, key OriginKey) (*ringv1.Origin, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t OriginTable) GetRow(ctx context.Context, key OriginKey) (OriginRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(OriginDesc), and on a table from At.
+func (t OriginTable) Peek(key OriginKey) (*ringv1.Origin, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as OriginAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t OriginTable) List(ctx context.Context, prefix OriginPrefix, opts ...runtime.ReadOption) iter.Seq2[OriginRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t OriginTable) Range(ctx context.Context, from runtime.Bound[OriginKey], to runtime.Bound[OriginKey], opts ...runtime.ReadOption) iter.Seq2[OriginRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t OriginTable) Count(ctx context.Context, prefix OriginPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t OriginTable) Watch(ctx context.Context, prefixes []OriginPrefix, opts ...runtime.WatchOption) iter.Seq2[OriginEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t OriginTable) Reconcile(ctx context.Context, f func(ctx context.Context, key OriginKey, row *ringv1.Origin) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t OriginTable) At(s *runtime.Snapshot) OriginTable { return OriginTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w OriginWriter) Put(ctx context.Context, row *ringv1.Origin) (OriginRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w OriginWriter) Create(ctx context.Context, row *ringv1.Origin) (OriginRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w OriginWriter) Update(ctx context.Context, row *ringv1.Origin, rev OriginRev) (OriginRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w OriginWriter) Mutate(ctx context.Context, key OriginKey, f func(row *ringv1.Origin, exists bool) (*ringv1.Origin, error)) (OriginRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w OriginWriter) Delete(ctx context.Context, key OriginKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w OriginWriter) PutIn(batch *runtime.Batch, row *ringv1.Origin) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w OriginWriter) DeleteIn(batch *runtime.Batch, key OriginKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w OriginWriter) Plan(ctx context.Context, rows []*ringv1.Origin, prune ...OriginPrefix) (*runtime.Plan[OriginKey, *ringv1.Origin], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterOrigin adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterOrigin(b *runtime.Builder, opts ...OriginOption) (OriginTable, error) {
+	t, err := runtime.Register(b, OriginDesc, opts...)
 	return OriginTable{t}, err
 }
-func NewOriginWriter(b fold.Bucket, opts_ ...fold.WriterOption) OriginWriter {
-	return OriginWriter{fold.NewWriter(b, OriginDesc, opts_...)}
-}
-func WithOriginHooks(h OriginHooks) OriginOption {
-	return fold.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
+
+// NewOriginWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewOriginWriter(b runtime.Bucket, opts ...runtime.WriterOption) OriginWriter {
+	return OriginWriter{runtime.NewWriter(b, OriginDesc, opts...)}
 }
 
 // ParseOrigin parses one entry of the bucket. It needs no fold.
-func ParseOrigin(r fold.RawEntry) (OriginEvent, *fold.Rejection)                  { return OriginDesc.Parse(r) }
-func (k OriginKey) String() string                                                { return fold.KeyString(k) }
-func (t OriginTable) At(s *fold.Snapshot) OriginTable                             { return OriginTable{t.Table.At(s)} }
-func (UnimplementedOriginHooks) LoadOrigin(context.Context, OriginRows) error     { return nil }
-func (UnimplementedOriginHooks) ApplyOrigin(context.Context, []OriginEvent) error { return nil }
-func (UnimplementedOriginHooks) mustEmbedUnimplementedOriginHooks()               {}
-func (OriginHookFuncs) mustEmbedUnimplementedOriginHooks()                        {}
-func (h OriginHookFuncs) LoadOrigin(ctx context.Context, rows OriginRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseOrigin(r runtime.RawEntry) (OriginEvent, *runtime.Rejection) { return OriginDesc.Parse(r) }
+
+// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithOriginHooks(h OriginHooks) OriginOption {
+	return runtime.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
 }
+
+// LoadOrigin does nothing.
+func (UnimplementedOriginHooks) LoadOrigin(context.Context, OriginRows) error { return nil }
+
+// ApplyOrigin does nothing.
+func (UnimplementedOriginHooks) ApplyOrigin(context.Context, []OriginEvent) error { return nil }
+
+func (UnimplementedOriginHooks) mustEmbedUnimplementedOriginHooks() {}
+func (OriginHookFuncs) mustEmbedUnimplementedOriginHooks()          {}
+
+// LoadOrigin calls h.Load, unless that is nil.
+func (h OriginHookFuncs) LoadOrigin(ctx context.Context, rows OriginRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyOrigin calls h.Apply, unless that is nil.
 func (h OriginHookFuncs) ApplyOrigin(ctx context.Context, events []OriginEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

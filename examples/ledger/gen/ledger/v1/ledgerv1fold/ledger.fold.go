@@ -6,63 +6,85 @@ import (
 	"context"
 	"github.com/typedfold/fold/client"
 	ledgerv1 "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldstream"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// AccountKey is the key "account.{id}" in the projection of stream "ledger".
 	AccountKey struct{ ID uint32 }
-	// AccountTable reads rows from that projection.
+	// AccountTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass this package's Project function to fold.OpenProjection, and use Tables.Account of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Account is a balance.
 	AccountTable struct {
-		*fold.Table[AccountKey, *ledgerv1.Account]
+		*runtime.Table[AccountKey, *ledgerv1.Account]
 	}
-	AccountRow    = fold.Row[AccountKey, *ledgerv1.Account]
-	AccountRows   = fold.Rows[AccountKey, *ledgerv1.Account]
-	AccountEvent  = fold.Event[AccountKey, *ledgerv1.Account]
-	AccountRev    = fold.Rev[AccountKey]
-	AccountPrefix = fold.Prefix[AccountKey]
-	AccountOption = fold.TableOption
-	// AccountHooks are called by the fold. Embed UnimplementedAccountHooks, or use AccountHookFuncs, whose funcs may be nil.
+	// AccountRow is a row with its Key, its Value and its revision, Rev.
+	AccountRow = runtime.Row[AccountKey, *ledgerv1.Account]
+	// AccountRows yields rows. Check the error of each.
+	AccountRows = runtime.Rows[AccountKey, *ledgerv1.Account]
+	// AccountEvent is a change of one row, as Watch and an apply hook receive it.
+	AccountEvent = runtime.Event[AccountKey, *ledgerv1.Account]
+	// AccountRev is the revision of one row, for a conditional write.
+	AccountRev = runtime.Rev[AccountKey]
+	// AccountPrefix selects rows by the first parts of their keys; see AccountAll.
+	AccountPrefix = runtime.Prefix[AccountKey]
+	// AccountOption configures the table for a program that uses package runtime directly.
+	AccountOption = runtime.TableOption
+	// AccountHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
 	AccountHooks interface {
 		LoadAccount(context.Context, AccountRows) error     // once, before the first apply: the rows on disk
-		ApplyAccount(context.Context, []AccountEvent) error // each batch, in revision order, before its commit
+		ApplyAccount(context.Context, []AccountEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedAccountHooks()
 	}
-	AccountHookFuncs          fold.Hooks[AccountKey, *ledgerv1.Account]
+	// AccountHookFuncs implements AccountHooks with two functions. Either may be nil.
+	AccountHookFuncs runtime.Hooks[AccountKey, *ledgerv1.Account]
+	// UnimplementedAccountHooks implements AccountHooks with methods that do nothing.
 	UnimplementedAccountHooks struct{}
 	// ReceiptKey is the key "receipt.{id}" in the projection of stream "ledger".
 	ReceiptKey struct{ ID string }
-	// ReceiptTable reads rows from that projection.
+	// ReceiptTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass this package's Project function to fold.OpenProjection, and use Tables.Receipt of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Receipt records that a transfer was made.
 	ReceiptTable struct {
-		*fold.Table[ReceiptKey, *ledgerv1.Receipt]
+		*runtime.Table[ReceiptKey, *ledgerv1.Receipt]
 	}
-	ReceiptRow    = fold.Row[ReceiptKey, *ledgerv1.Receipt]
-	ReceiptRows   = fold.Rows[ReceiptKey, *ledgerv1.Receipt]
-	ReceiptEvent  = fold.Event[ReceiptKey, *ledgerv1.Receipt]
-	ReceiptRev    = fold.Rev[ReceiptKey]
-	ReceiptPrefix = fold.Prefix[ReceiptKey]
-	ReceiptOption = fold.TableOption
-	// ReceiptHooks are called by the fold. Embed UnimplementedReceiptHooks, or use ReceiptHookFuncs, whose funcs may be nil.
+	// ReceiptRow is a row with its Key, its Value and its revision, Rev.
+	ReceiptRow = runtime.Row[ReceiptKey, *ledgerv1.Receipt]
+	// ReceiptRows yields rows. Check the error of each.
+	ReceiptRows = runtime.Rows[ReceiptKey, *ledgerv1.Receipt]
+	// ReceiptEvent is a change of one row, as Watch and an apply hook receive it.
+	ReceiptEvent = runtime.Event[ReceiptKey, *ledgerv1.Receipt]
+	// ReceiptRev is the revision of one row, for a conditional write.
+	ReceiptRev = runtime.Rev[ReceiptKey]
+	// ReceiptPrefix selects rows by the first parts of their keys; see ReceiptAll.
+	ReceiptPrefix = runtime.Prefix[ReceiptKey]
+	// ReceiptOption configures the table for a program that uses package runtime directly.
+	ReceiptOption = runtime.TableOption
+	// ReceiptHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedReceiptHooks, or use ReceiptHookFuncs.
 	ReceiptHooks interface {
 		LoadReceipt(context.Context, ReceiptRows) error     // once, before the first apply: the rows on disk
-		ApplyReceipt(context.Context, []ReceiptEvent) error // each batch, in revision order, before its commit
+		ApplyReceipt(context.Context, []ReceiptEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedReceiptHooks()
 	}
-	ReceiptHookFuncs          fold.Hooks[ReceiptKey, *ledgerv1.Receipt]
+	// ReceiptHookFuncs implements ReceiptHooks with two functions. Either may be nil.
+	ReceiptHookFuncs runtime.Hooks[ReceiptKey, *ledgerv1.Receipt]
+	// UnimplementedReceiptHooks implements ReceiptHooks with methods that do nothing.
 	UnimplementedReceiptHooks struct{}
 	// LedgerStream appends and reads the records of stream "ledger".
 	LedgerStream = foldstream.Stream[*ledgerv1.Entry]
-	LedgerRecord = fold.Record[*ledgerv1.Entry]
+	// LedgerRecord is a record of the stream, as a projection's apply receives it.
+	LedgerRecord = runtime.Record[*ledgerv1.Entry]
 	// LedgerTx reads and writes rows while a record is applied.
 	LedgerTx struct {
-		Account fold.TxTable[AccountKey, *ledgerv1.Account]
-		Receipt fold.TxTable[ReceiptKey, *ledgerv1.Receipt]
+		Account runtime.TxTable[AccountKey, *ledgerv1.Account]
+		Receipt runtime.TxTable[ReceiptKey, *ledgerv1.Receipt]
 	}
 	// LedgerView reads committed rows.
 	LedgerView struct {
@@ -71,113 +93,242 @@ type (
 	}
 	// LedgerProjection keeps its tables up to date with stream "ledger".
 	LedgerProjection struct {
-		*fold.Projection
+		*runtime.Projection
 		LedgerView
 	}
 )
 
-var (
-	AccountDesc = fold.DescOf(ParseAccountKey, AccountKeyOf)
-	ReceiptDesc = fold.DescOf(ParseReceiptKey, ReceiptKeyOf)
-)
+// AccountDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var AccountDesc = runtime.DescOf(ParseAccountKey, AccountKeyOf)
 
+// ReceiptDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ReceiptDesc = runtime.DescOf(ParseReceiptKey, ReceiptKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k AccountKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "account").Uint(uint64(k.ID)).End()
+	return runtime.WriteKey(dst, "account").Uint(uint64(k.ID)).End()
 }
+
+// String returns the NATS key.
+func (k AccountKey) String() string { return runtime.KeyString(k) }
+
+// ParseAccountKey parses a NATS key of the table.
 func ParseAccountKey(key string) (AccountKey, error) {
-	r := fold.ReadKey(key, "account")
-	return fold.ParsedKey(&r, AccountKey{ID: fold.ReadInt[uint32](&r, "id")})
+	r := runtime.ReadKey(key, "account")
+	return runtime.ParsedKey(&r, AccountKey{ID: runtime.ReadInt[uint32](&r, "id")})
 }
+
+// AccountKeyOf returns the key of a row.
 func AccountKeyOf(m *ledgerv1.Account) (AccountKey, error) {
 	return AccountKey{ID: m.GetId()}, nil
 }
 
 // AccountAll selects every row of the table.
-func AccountAll() AccountPrefix { return fold.PrefixOf(AccountKey{}, 1) }
-func WithAccountHooks(h AccountHooks) AccountOption {
-	return fold.HooksOf[AccountHookFuncs](h, AccountHooks.LoadAccount, AccountHooks.ApplyAccount)
+func AccountAll() AccountPrefix { return runtime.PrefixOf(AccountKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t AccountTable) Get(ctx context.Context, key AccountKey) (*ledgerv1.Account, bool, error) {
+	return t.Table.Get(ctx, key)
 }
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t AccountTable) GetRow(ctx context.Context, key AccountKey) (AccountRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(AccountDesc), and on a table from At.
+func (t AccountTable) Peek(key AccountKey) (*ledgerv1.Account, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as AccountAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t AccountTable) List(ctx context.Context, prefix AccountPrefix, opts ...runtime.ReadOption) iter.Seq2[AccountRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t AccountTable) Range(ctx context.Context, from runtime.Bound[AccountKey], to runtime.Bound[AccountKey], opts ...runtime.ReadOption) iter.Seq2[AccountRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t AccountTable) Count(ctx context.Context, prefix AccountPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t AccountTable) Watch(ctx context.Context, prefixes []AccountPrefix, opts ...runtime.WatchOption) iter.Seq2[AccountEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t AccountTable) Reconcile(ctx context.Context, f func(ctx context.Context, key AccountKey, row *ledgerv1.Account) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t AccountTable) At(s *runtime.Snapshot) AccountTable { return AccountTable{t.Table.At(s)} }
 
 // ParseAccount parses one entry of the bucket. It needs no fold.
-func ParseAccount(r fold.RawEntry) (AccountEvent, *fold.Rejection)                   { return AccountDesc.Parse(r) }
-func (k AccountKey) String() string                                                  { return fold.KeyString(k) }
-func (t AccountTable) At(s *fold.Snapshot) AccountTable                              { return AccountTable{t.Table.At(s)} }
-func (UnimplementedAccountHooks) LoadAccount(context.Context, AccountRows) error     { return nil }
-func (UnimplementedAccountHooks) ApplyAccount(context.Context, []AccountEvent) error { return nil }
-func (UnimplementedAccountHooks) mustEmbedUnimplementedAccountHooks()                {}
-func (AccountHookFuncs) mustEmbedUnimplementedAccountHooks()                         {}
-func (h AccountHookFuncs) LoadAccount(ctx context.Context, rows AccountRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h AccountHookFuncs) ApplyAccount(ctx context.Context, events []AccountEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseAccount(r runtime.RawEntry) (AccountEvent, *runtime.Rejection) { return AccountDesc.Parse(r) }
+
+// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithAccountHooks(h AccountHooks) AccountOption {
+	return runtime.HooksOf[AccountHookFuncs](h, AccountHooks.LoadAccount, AccountHooks.ApplyAccount)
 }
 
+// LoadAccount does nothing.
+func (UnimplementedAccountHooks) LoadAccount(context.Context, AccountRows) error { return nil }
+
+// ApplyAccount does nothing.
+func (UnimplementedAccountHooks) ApplyAccount(context.Context, []AccountEvent) error { return nil }
+
+func (UnimplementedAccountHooks) mustEmbedUnimplementedAccountHooks() {}
+func (AccountHookFuncs) mustEmbedUnimplementedAccountHooks()          {}
+
+// LoadAccount calls h.Load, unless that is nil.
+func (h AccountHookFuncs) LoadAccount(ctx context.Context, rows AccountRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyAccount calls h.Apply, unless that is nil.
+func (h AccountHookFuncs) ApplyAccount(ctx context.Context, events []AccountEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ReceiptKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "receipt").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "receipt").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k ReceiptKey) String() string { return runtime.KeyString(k) }
+
+// ParseReceiptKey parses a NATS key of the table.
 func ParseReceiptKey(key string) (ReceiptKey, error) {
-	r := fold.ReadKey(key, "receipt")
-	return fold.ParsedKey(&r, ReceiptKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "receipt")
+	return runtime.ParsedKey(&r, ReceiptKey{ID: r.ESC("id")})
 }
+
+// ReceiptKeyOf returns the key of a row.
 func ReceiptKeyOf(m *ledgerv1.Receipt) (ReceiptKey, error) {
 	return ReceiptKey{ID: m.GetId()}, nil
 }
 
 // ReceiptAll selects every row of the table.
-func ReceiptAll() ReceiptPrefix { return fold.PrefixOf(ReceiptKey{}, 1) }
-func WithReceiptHooks(h ReceiptHooks) ReceiptOption {
-	return fold.HooksOf[ReceiptHookFuncs](h, ReceiptHooks.LoadReceipt, ReceiptHooks.ApplyReceipt)
+func ReceiptAll() ReceiptPrefix { return runtime.PrefixOf(ReceiptKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ReceiptTable) Get(ctx context.Context, key ReceiptKey) (*ledgerv1.Receipt, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseReceipt parses one entry of the bucket. It needs no fold.
-func ParseReceipt(r fold.RawEntry) (ReceiptEvent, *fold.Rejection)                   { return ReceiptDesc.Parse(r) }
-func (k ReceiptKey) String() string                                                  { return fold.KeyString(k) }
-func (t ReceiptTable) At(s *fold.Snapshot) ReceiptTable                              { return ReceiptTable{t.Table.At(s)} }
-func (UnimplementedReceiptHooks) LoadReceipt(context.Context, ReceiptRows) error     { return nil }
-func (UnimplementedReceiptHooks) ApplyReceipt(context.Context, []ReceiptEvent) error { return nil }
-func (UnimplementedReceiptHooks) mustEmbedUnimplementedReceiptHooks()                {}
-func (ReceiptHookFuncs) mustEmbedUnimplementedReceiptHooks()                         {}
-func (h ReceiptHookFuncs) LoadReceipt(ctx context.Context, rows ReceiptRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ReceiptTable) GetRow(ctx context.Context, key ReceiptKey) (ReceiptRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ReceiptDesc), and on a table from At.
+func (t ReceiptTable) Peek(key ReceiptKey) (*ledgerv1.Receipt, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ReceiptAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ReceiptTable) List(ctx context.Context, prefix ReceiptPrefix, opts ...runtime.ReadOption) iter.Seq2[ReceiptRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ReceiptTable) Range(ctx context.Context, from runtime.Bound[ReceiptKey], to runtime.Bound[ReceiptKey], opts ...runtime.ReadOption) iter.Seq2[ReceiptRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ReceiptTable) Count(ctx context.Context, prefix ReceiptPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ReceiptTable) Watch(ctx context.Context, prefixes []ReceiptPrefix, opts ...runtime.WatchOption) iter.Seq2[ReceiptEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ReceiptTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ReceiptKey, row *ledgerv1.Receipt) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ReceiptTable) At(s *runtime.Snapshot) ReceiptTable { return ReceiptTable{t.Table.At(s)} }
+
+// ParseReceipt parses one entry of the bucket. It needs no fold.
+func ParseReceipt(r runtime.RawEntry) (ReceiptEvent, *runtime.Rejection) { return ReceiptDesc.Parse(r) }
+
+// WithReceiptHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithReceiptHooks(h ReceiptHooks) ReceiptOption {
+	return runtime.HooksOf[ReceiptHookFuncs](h, ReceiptHooks.LoadReceipt, ReceiptHooks.ApplyReceipt)
+}
+
+// LoadReceipt does nothing.
+func (UnimplementedReceiptHooks) LoadReceipt(context.Context, ReceiptRows) error { return nil }
+
+// ApplyReceipt does nothing.
+func (UnimplementedReceiptHooks) ApplyReceipt(context.Context, []ReceiptEvent) error { return nil }
+
+func (UnimplementedReceiptHooks) mustEmbedUnimplementedReceiptHooks() {}
+func (ReceiptHookFuncs) mustEmbedUnimplementedReceiptHooks()          {}
+
+// LoadReceipt calls h.Load, unless that is nil.
+func (h ReceiptHookFuncs) LoadReceipt(ctx context.Context, rows ReceiptRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyReceipt calls h.Apply, unless that is nil.
 func (h ReceiptHookFuncs) ApplyReceipt(ctx context.Context, events []ReceiptEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }
 
 // NewLedgerStream returns the stream at an address such as nova://namespace/name.
-func NewLedgerStream(c_ *client.Client, addr_ string) *LedgerStream {
-	return foldstream.New[*ledgerv1.Entry](c_, addr_)
+func NewLedgerStream(c *client.Client, addr string) *LedgerStream {
+	return foldstream.New[*ledgerv1.Entry](c, addr)
 }
 
-// ProjectLedger starts applying the stream's records to the rows in the store. See fold.Project.
-func ProjectLedger(ctx context.Context, s *LedgerStream, store_ fold.Store, apply_ func(*LedgerTx, LedgerRecord) error, opts_ fold.ProjectionOptions) (*LedgerProjection, error) {
-	b := fold.NewProjectionBuilder(s.Log(), store_, opts_)
-	view_ := LedgerView{
-		Account: AccountTable{fold.ProjectedTable(b, AccountDesc)},
-		Receipt: ReceiptTable{fold.ProjectedTable(b, ReceiptDesc)},
+// ProjectLedger starts applying the stream's records to the rows in the store. Pass it to fold.OpenProjection.
+func ProjectLedger(ctx context.Context, s *LedgerStream, store runtime.Store, apply func(*LedgerTx, LedgerRecord) error, opts runtime.ProjectionOptions) (*LedgerProjection, error) {
+	b := runtime.NewProjectionBuilder(s.Log(), store, opts)
+	view := LedgerView{
+		Account: AccountTable{runtime.ProjectedTable(b, AccountDesc)},
+		Receipt: ReceiptTable{runtime.ProjectedTable(b, ReceiptDesc)},
 	}
-	p_, err := fold.Project(ctx, b, apply_, func(t *fold.Tx) *LedgerTx {
+	p, err := runtime.Project(ctx, b, apply, func(t *runtime.Tx) *LedgerTx {
 		return &LedgerTx{
-			Account: fold.InTx(t, AccountDesc),
-			Receipt: fold.InTx(t, ReceiptDesc),
+			Account: runtime.InTx(t, AccountDesc),
+			Receipt: runtime.InTx(t, ReceiptDesc),
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &LedgerProjection{p_, view_}, nil
+	return &LedgerProjection{p, view}, nil
 }
 
 // At returns the tables as of a snapshot.
-func (p_ *LedgerProjection) At(s *fold.Snapshot) LedgerView {
+func (p *LedgerProjection) At(s *runtime.Snapshot) LedgerView {
 	return LedgerView{
-		Account: p_.LedgerView.Account.At(s),
-		Receipt: p_.LedgerView.Receipt.At(s),
+		Account: p.LedgerView.Account.At(s),
+		Receipt: p.LedgerView.Receipt.At(s),
 	}
 }
 
-// Decide appends the records that f returns, provided that the rows it read are still current. See fold.Decide.
-func (p_ *LedgerProjection) Decide(ctx context.Context, f func(LedgerView) ([]*ledgerv1.Entry, error)) (fold.Seq, error) {
-	return fold.Decide(ctx, p_.Projection, p_.At, f)
+// Decide appends the records that f returns, provided that the rows it read are still current. See runtime.Decide.
+func (p *LedgerProjection) Decide(ctx context.Context, f func(LedgerView) ([]*ledgerv1.Entry, error)) (runtime.Seq, error) {
+	return runtime.Decide(ctx, p.Projection, p.At, f)
 }

@@ -6,63 +6,85 @@ import (
 	"context"
 	"github.com/typedfold/fold/client"
 	shopv1 "github.com/typedfold/fold/examples/ledger/gen/shop/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldstream"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// MailKey is the key "mail.{request}" in the projection of stream "shop".
 	MailKey struct{ Request string }
-	// MailTable reads rows from that projection.
+	// MailTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass this package's Project function to fold.OpenProjection, and use Tables.Mail of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Mail is a row of the outbox.
 	MailTable struct {
-		*fold.Table[MailKey, *shopv1.Mail]
+		*runtime.Table[MailKey, *shopv1.Mail]
 	}
-	MailRow    = fold.Row[MailKey, *shopv1.Mail]
-	MailRows   = fold.Rows[MailKey, *shopv1.Mail]
-	MailEvent  = fold.Event[MailKey, *shopv1.Mail]
-	MailRev    = fold.Rev[MailKey]
-	MailPrefix = fold.Prefix[MailKey]
-	MailOption = fold.TableOption
-	// MailHooks are called by the fold. Embed UnimplementedMailHooks, or use MailHookFuncs, whose funcs may be nil.
+	// MailRow is a row with its Key, its Value and its revision, Rev.
+	MailRow = runtime.Row[MailKey, *shopv1.Mail]
+	// MailRows yields rows. Check the error of each.
+	MailRows = runtime.Rows[MailKey, *shopv1.Mail]
+	// MailEvent is a change of one row, as Watch and an apply hook receive it.
+	MailEvent = runtime.Event[MailKey, *shopv1.Mail]
+	// MailRev is the revision of one row, for a conditional write.
+	MailRev = runtime.Rev[MailKey]
+	// MailPrefix selects rows by the first parts of their keys; see MailAll.
+	MailPrefix = runtime.Prefix[MailKey]
+	// MailOption configures the table for a program that uses package runtime directly.
+	MailOption = runtime.TableOption
+	// MailHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedMailHooks, or use MailHookFuncs.
 	MailHooks interface {
 		LoadMail(context.Context, MailRows) error     // once, before the first apply: the rows on disk
-		ApplyMail(context.Context, []MailEvent) error // each batch, in revision order, before its commit
+		ApplyMail(context.Context, []MailEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedMailHooks()
 	}
-	MailHookFuncs          fold.Hooks[MailKey, *shopv1.Mail]
+	// MailHookFuncs implements MailHooks with two functions. Either may be nil.
+	MailHookFuncs runtime.Hooks[MailKey, *shopv1.Mail]
+	// UnimplementedMailHooks implements MailHooks with methods that do nothing.
 	UnimplementedMailHooks struct{}
 	// RequestKey is the key "request.{id}" in the projection of stream "shop".
 	RequestKey struct{ ID string }
-	// RequestTable reads rows from that projection.
+	// RequestTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass this package's Project function to fold.OpenProjection, and use Tables.Request of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Request records that an order was placed.
 	RequestTable struct {
-		*fold.Table[RequestKey, *shopv1.Request]
+		*runtime.Table[RequestKey, *shopv1.Request]
 	}
-	RequestRow    = fold.Row[RequestKey, *shopv1.Request]
-	RequestRows   = fold.Rows[RequestKey, *shopv1.Request]
-	RequestEvent  = fold.Event[RequestKey, *shopv1.Request]
-	RequestRev    = fold.Rev[RequestKey]
-	RequestPrefix = fold.Prefix[RequestKey]
-	RequestOption = fold.TableOption
-	// RequestHooks are called by the fold. Embed UnimplementedRequestHooks, or use RequestHookFuncs, whose funcs may be nil.
+	// RequestRow is a row with its Key, its Value and its revision, Rev.
+	RequestRow = runtime.Row[RequestKey, *shopv1.Request]
+	// RequestRows yields rows. Check the error of each.
+	RequestRows = runtime.Rows[RequestKey, *shopv1.Request]
+	// RequestEvent is a change of one row, as Watch and an apply hook receive it.
+	RequestEvent = runtime.Event[RequestKey, *shopv1.Request]
+	// RequestRev is the revision of one row, for a conditional write.
+	RequestRev = runtime.Rev[RequestKey]
+	// RequestPrefix selects rows by the first parts of their keys; see RequestAll.
+	RequestPrefix = runtime.Prefix[RequestKey]
+	// RequestOption configures the table for a program that uses package runtime directly.
+	RequestOption = runtime.TableOption
+	// RequestHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRequestHooks, or use RequestHookFuncs.
 	RequestHooks interface {
 		LoadRequest(context.Context, RequestRows) error     // once, before the first apply: the rows on disk
-		ApplyRequest(context.Context, []RequestEvent) error // each batch, in revision order, before its commit
+		ApplyRequest(context.Context, []RequestEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRequestHooks()
 	}
-	RequestHookFuncs          fold.Hooks[RequestKey, *shopv1.Request]
+	// RequestHookFuncs implements RequestHooks with two functions. Either may be nil.
+	RequestHookFuncs runtime.Hooks[RequestKey, *shopv1.Request]
+	// UnimplementedRequestHooks implements RequestHooks with methods that do nothing.
 	UnimplementedRequestHooks struct{}
 	// ShopStream appends and reads the records of stream "shop".
 	ShopStream = foldstream.Stream[*shopv1.Event]
-	ShopRecord = fold.Record[*shopv1.Event]
+	// ShopRecord is a record of the stream, as a projection's apply receives it.
+	ShopRecord = runtime.Record[*shopv1.Event]
 	// ShopTx reads and writes rows while a record is applied.
 	ShopTx struct {
-		Mail    fold.TxTable[MailKey, *shopv1.Mail]
-		Request fold.TxTable[RequestKey, *shopv1.Request]
+		Mail    runtime.TxTable[MailKey, *shopv1.Mail]
+		Request runtime.TxTable[RequestKey, *shopv1.Request]
 	}
 	// ShopView reads committed rows.
 	ShopView struct {
@@ -71,113 +93,242 @@ type (
 	}
 	// ShopProjection keeps its tables up to date with stream "shop".
 	ShopProjection struct {
-		*fold.Projection
+		*runtime.Projection
 		ShopView
 	}
 )
 
-var (
-	MailDesc    = fold.DescOf(ParseMailKey, MailKeyOf)
-	RequestDesc = fold.DescOf(ParseRequestKey, RequestKeyOf)
-)
+// MailDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var MailDesc = runtime.DescOf(ParseMailKey, MailKeyOf)
 
+// RequestDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RequestDesc = runtime.DescOf(ParseRequestKey, RequestKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k MailKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "mail").ESC(k.Request).End()
+	return runtime.WriteKey(dst, "mail").ESC(k.Request).End()
 }
+
+// String returns the NATS key.
+func (k MailKey) String() string { return runtime.KeyString(k) }
+
+// ParseMailKey parses a NATS key of the table.
 func ParseMailKey(key string) (MailKey, error) {
-	r := fold.ReadKey(key, "mail")
-	return fold.ParsedKey(&r, MailKey{Request: r.ESC("request")})
+	r := runtime.ReadKey(key, "mail")
+	return runtime.ParsedKey(&r, MailKey{Request: r.ESC("request")})
 }
+
+// MailKeyOf returns the key of a row.
 func MailKeyOf(m *shopv1.Mail) (MailKey, error) {
 	return MailKey{Request: m.GetRequest()}, nil
 }
 
 // MailAll selects every row of the table.
-func MailAll() MailPrefix { return fold.PrefixOf(MailKey{}, 1) }
-func WithMailHooks(h MailHooks) MailOption {
-	return fold.HooksOf[MailHookFuncs](h, MailHooks.LoadMail, MailHooks.ApplyMail)
+func MailAll() MailPrefix { return runtime.PrefixOf(MailKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t MailTable) Get(ctx context.Context, key MailKey) (*shopv1.Mail, bool, error) {
+	return t.Table.Get(ctx, key)
 }
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t MailTable) GetRow(ctx context.Context, key MailKey) (MailRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(MailDesc), and on a table from At.
+func (t MailTable) Peek(key MailKey) (*shopv1.Mail, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as MailAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t MailTable) List(ctx context.Context, prefix MailPrefix, opts ...runtime.ReadOption) iter.Seq2[MailRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t MailTable) Range(ctx context.Context, from runtime.Bound[MailKey], to runtime.Bound[MailKey], opts ...runtime.ReadOption) iter.Seq2[MailRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t MailTable) Count(ctx context.Context, prefix MailPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t MailTable) Watch(ctx context.Context, prefixes []MailPrefix, opts ...runtime.WatchOption) iter.Seq2[MailEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t MailTable) Reconcile(ctx context.Context, f func(ctx context.Context, key MailKey, row *shopv1.Mail) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t MailTable) At(s *runtime.Snapshot) MailTable { return MailTable{t.Table.At(s)} }
 
 // ParseMail parses one entry of the bucket. It needs no fold.
-func ParseMail(r fold.RawEntry) (MailEvent, *fold.Rejection)                { return MailDesc.Parse(r) }
-func (k MailKey) String() string                                            { return fold.KeyString(k) }
-func (t MailTable) At(s *fold.Snapshot) MailTable                           { return MailTable{t.Table.At(s)} }
-func (UnimplementedMailHooks) LoadMail(context.Context, MailRows) error     { return nil }
-func (UnimplementedMailHooks) ApplyMail(context.Context, []MailEvent) error { return nil }
-func (UnimplementedMailHooks) mustEmbedUnimplementedMailHooks()             {}
-func (MailHookFuncs) mustEmbedUnimplementedMailHooks()                      {}
-func (h MailHookFuncs) LoadMail(ctx context.Context, rows MailRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h MailHookFuncs) ApplyMail(ctx context.Context, events []MailEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseMail(r runtime.RawEntry) (MailEvent, *runtime.Rejection) { return MailDesc.Parse(r) }
+
+// WithMailHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithMailHooks(h MailHooks) MailOption {
+	return runtime.HooksOf[MailHookFuncs](h, MailHooks.LoadMail, MailHooks.ApplyMail)
 }
 
+// LoadMail does nothing.
+func (UnimplementedMailHooks) LoadMail(context.Context, MailRows) error { return nil }
+
+// ApplyMail does nothing.
+func (UnimplementedMailHooks) ApplyMail(context.Context, []MailEvent) error { return nil }
+
+func (UnimplementedMailHooks) mustEmbedUnimplementedMailHooks() {}
+func (MailHookFuncs) mustEmbedUnimplementedMailHooks()          {}
+
+// LoadMail calls h.Load, unless that is nil.
+func (h MailHookFuncs) LoadMail(ctx context.Context, rows MailRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyMail calls h.Apply, unless that is nil.
+func (h MailHookFuncs) ApplyMail(ctx context.Context, events []MailEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RequestKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "request").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "request").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k RequestKey) String() string { return runtime.KeyString(k) }
+
+// ParseRequestKey parses a NATS key of the table.
 func ParseRequestKey(key string) (RequestKey, error) {
-	r := fold.ReadKey(key, "request")
-	return fold.ParsedKey(&r, RequestKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "request")
+	return runtime.ParsedKey(&r, RequestKey{ID: r.ESC("id")})
 }
+
+// RequestKeyOf returns the key of a row.
 func RequestKeyOf(m *shopv1.Request) (RequestKey, error) {
 	return RequestKey{ID: m.GetId()}, nil
 }
 
 // RequestAll selects every row of the table.
-func RequestAll() RequestPrefix { return fold.PrefixOf(RequestKey{}, 1) }
-func WithRequestHooks(h RequestHooks) RequestOption {
-	return fold.HooksOf[RequestHookFuncs](h, RequestHooks.LoadRequest, RequestHooks.ApplyRequest)
+func RequestAll() RequestPrefix { return runtime.PrefixOf(RequestKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t RequestTable) Get(ctx context.Context, key RequestKey) (*shopv1.Request, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseRequest parses one entry of the bucket. It needs no fold.
-func ParseRequest(r fold.RawEntry) (RequestEvent, *fold.Rejection)                   { return RequestDesc.Parse(r) }
-func (k RequestKey) String() string                                                  { return fold.KeyString(k) }
-func (t RequestTable) At(s *fold.Snapshot) RequestTable                              { return RequestTable{t.Table.At(s)} }
-func (UnimplementedRequestHooks) LoadRequest(context.Context, RequestRows) error     { return nil }
-func (UnimplementedRequestHooks) ApplyRequest(context.Context, []RequestEvent) error { return nil }
-func (UnimplementedRequestHooks) mustEmbedUnimplementedRequestHooks()                {}
-func (RequestHookFuncs) mustEmbedUnimplementedRequestHooks()                         {}
-func (h RequestHookFuncs) LoadRequest(ctx context.Context, rows RequestRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RequestTable) GetRow(ctx context.Context, key RequestKey) (RequestRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RequestDesc), and on a table from At.
+func (t RequestTable) Peek(key RequestKey) (*shopv1.Request, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as RequestAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RequestTable) List(ctx context.Context, prefix RequestPrefix, opts ...runtime.ReadOption) iter.Seq2[RequestRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RequestTable) Range(ctx context.Context, from runtime.Bound[RequestKey], to runtime.Bound[RequestKey], opts ...runtime.ReadOption) iter.Seq2[RequestRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RequestTable) Count(ctx context.Context, prefix RequestPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RequestTable) Watch(ctx context.Context, prefixes []RequestPrefix, opts ...runtime.WatchOption) iter.Seq2[RequestEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RequestTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RequestKey, row *shopv1.Request) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RequestTable) At(s *runtime.Snapshot) RequestTable { return RequestTable{t.Table.At(s)} }
+
+// ParseRequest parses one entry of the bucket. It needs no fold.
+func ParseRequest(r runtime.RawEntry) (RequestEvent, *runtime.Rejection) { return RequestDesc.Parse(r) }
+
+// WithRequestHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRequestHooks(h RequestHooks) RequestOption {
+	return runtime.HooksOf[RequestHookFuncs](h, RequestHooks.LoadRequest, RequestHooks.ApplyRequest)
+}
+
+// LoadRequest does nothing.
+func (UnimplementedRequestHooks) LoadRequest(context.Context, RequestRows) error { return nil }
+
+// ApplyRequest does nothing.
+func (UnimplementedRequestHooks) ApplyRequest(context.Context, []RequestEvent) error { return nil }
+
+func (UnimplementedRequestHooks) mustEmbedUnimplementedRequestHooks() {}
+func (RequestHookFuncs) mustEmbedUnimplementedRequestHooks()          {}
+
+// LoadRequest calls h.Load, unless that is nil.
+func (h RequestHookFuncs) LoadRequest(ctx context.Context, rows RequestRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyRequest calls h.Apply, unless that is nil.
 func (h RequestHookFuncs) ApplyRequest(ctx context.Context, events []RequestEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }
 
 // NewShopStream returns the stream at an address such as nova://namespace/name.
-func NewShopStream(c_ *client.Client, addr_ string) *ShopStream {
-	return foldstream.New[*shopv1.Event](c_, addr_)
+func NewShopStream(c *client.Client, addr string) *ShopStream {
+	return foldstream.New[*shopv1.Event](c, addr)
 }
 
-// ProjectShop starts applying the stream's records to the rows in the store. See fold.Project.
-func ProjectShop(ctx context.Context, s *ShopStream, store_ fold.Store, apply_ func(*ShopTx, ShopRecord) error, opts_ fold.ProjectionOptions) (*ShopProjection, error) {
-	b := fold.NewProjectionBuilder(s.Log(), store_, opts_)
-	view_ := ShopView{
-		Mail:    MailTable{fold.ProjectedTable(b, MailDesc)},
-		Request: RequestTable{fold.ProjectedTable(b, RequestDesc)},
+// ProjectShop starts applying the stream's records to the rows in the store. Pass it to fold.OpenProjection.
+func ProjectShop(ctx context.Context, s *ShopStream, store runtime.Store, apply func(*ShopTx, ShopRecord) error, opts runtime.ProjectionOptions) (*ShopProjection, error) {
+	b := runtime.NewProjectionBuilder(s.Log(), store, opts)
+	view := ShopView{
+		Mail:    MailTable{runtime.ProjectedTable(b, MailDesc)},
+		Request: RequestTable{runtime.ProjectedTable(b, RequestDesc)},
 	}
-	p_, err := fold.Project(ctx, b, apply_, func(t *fold.Tx) *ShopTx {
+	p, err := runtime.Project(ctx, b, apply, func(t *runtime.Tx) *ShopTx {
 		return &ShopTx{
-			Mail:    fold.InTx(t, MailDesc),
-			Request: fold.InTx(t, RequestDesc),
+			Mail:    runtime.InTx(t, MailDesc),
+			Request: runtime.InTx(t, RequestDesc),
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &ShopProjection{p_, view_}, nil
+	return &ShopProjection{p, view}, nil
 }
 
 // At returns the tables as of a snapshot.
-func (p_ *ShopProjection) At(s *fold.Snapshot) ShopView {
+func (p *ShopProjection) At(s *runtime.Snapshot) ShopView {
 	return ShopView{
-		Mail:    p_.ShopView.Mail.At(s),
-		Request: p_.ShopView.Request.At(s),
+		Mail:    p.ShopView.Mail.At(s),
+		Request: p.ShopView.Request.At(s),
 	}
 }
 
-// Decide appends the records that f returns, provided that the rows it read are still current. See fold.Decide.
-func (p_ *ShopProjection) Decide(ctx context.Context, f func(ShopView) ([]*shopv1.Event, error)) (fold.Seq, error) {
-	return fold.Decide(ctx, p_.Projection, p_.At, f)
+// Decide appends the records that f returns, provided that the rows it read are still current. See runtime.Decide.
+func (p *ShopProjection) Decide(ctx context.Context, f func(ShopView) ([]*shopv1.Event, error)) (runtime.Seq, error) {
+	return runtime.Decide(ctx, p.Projection, p.At, f)
 }

@@ -2,12 +2,12 @@
 
 package domainsv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Certs is the schema of bucket "certs", for fold.Open.
-var Certs = fold.NewSchema("certs", func(b *fold.Binder) CertsTables {
+var Certs = runtime.NewSchema("certs", func(b *runtime.Binder) CertsTables {
 	return CertsTables{
-		Cert: CertReadWriter{CertTable{fold.BindTable(b, CertDesc)}, CertWriter{fold.BindWriter(b, CertDesc)}},
+		Cert: CertReadWriter{CertTable{runtime.BindTable(b, CertDesc)}, CertWriter{runtime.BindWriter(b, CertDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Cert CertReadWriter
 	}
 	// CertReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [CertTable] and [CertWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, domainsv1fold.Certs)
+	//	table := db.Tables.Cert
 	CertReadWriter struct {
 		CertTable
 		CertWriter
@@ -24,9 +28,9 @@ type (
 )
 
 // Edge is the schema of bucket "edge", for fold.Open.
-var Edge = fold.NewSchema("edge", func(b *fold.Binder) EdgeTables {
+var Edge = runtime.NewSchema("edge", func(b *runtime.Binder) EdgeTables {
 	return EdgeTables{
-		Domain: DomainReadWriter{DomainTable{fold.BindTable(b, DomainDesc)}, DomainWriter{fold.BindWriter(b, DomainDesc)}},
+		Domain: DomainReadWriter{DomainTable{runtime.BindTable(b, DomainDesc)}, DomainWriter{runtime.BindWriter(b, DomainDesc)}},
 	}
 })
 
@@ -36,6 +40,10 @@ type (
 		Domain DomainReadWriter
 	}
 	// DomainReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [DomainTable] and [DomainWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, domainsv1fold.Edge)
+	//	table := db.Tables.Domain
 	DomainReadWriter struct {
 		DomainTable
 		DomainWriter

@@ -5,181 +5,420 @@ package domainsv1fold
 import (
 	"context"
 	domainsv1 "github.com/typedfold/fold/examples/routes/gen/domains/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// DomainKey is the key "domain.{host}" in bucket "edge".
 	DomainKey struct{ Host string }
-	// DomainTable reads rows from a fold. Call RegisterDomain before Builder.Start to get one.
+	// DomainTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "edge" to fold.Open, and use Tables.Domain of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Domain gives a host name to one tenant.
 	DomainTable struct {
-		*fold.Table[DomainKey, *domainsv1.Domain]
+		*runtime.Table[DomainKey, *domainsv1.Domain]
 	}
-	// DomainWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// DomainWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Domain has its methods, and a write returns once this node reads it.
 	DomainWriter struct {
-		*fold.Writer[DomainKey, *domainsv1.Domain]
+		*runtime.Writer[DomainKey, *domainsv1.Domain]
 	}
-	DomainRow    = fold.Row[DomainKey, *domainsv1.Domain]
-	DomainRows   = fold.Rows[DomainKey, *domainsv1.Domain]
-	DomainEvent  = fold.Event[DomainKey, *domainsv1.Domain]
-	DomainRev    = fold.Rev[DomainKey]
-	DomainPrefix = fold.Prefix[DomainKey]
-	DomainOption = fold.TableOption
-	// DomainHooks are called by the fold. Embed UnimplementedDomainHooks, or use DomainHookFuncs, whose funcs may be nil.
+	// DomainRow is a row with its Key, its Value and its revision, Rev.
+	DomainRow = runtime.Row[DomainKey, *domainsv1.Domain]
+	// DomainRows yields rows. Check the error of each.
+	DomainRows = runtime.Rows[DomainKey, *domainsv1.Domain]
+	// DomainEvent is a change of one row, as Watch and an apply hook receive it.
+	DomainEvent = runtime.Event[DomainKey, *domainsv1.Domain]
+	// DomainRev is the revision of one row, for a conditional write.
+	DomainRev = runtime.Rev[DomainKey]
+	// DomainPrefix selects rows by the first parts of their keys; see DomainAll.
+	DomainPrefix = runtime.Prefix[DomainKey]
+	// DomainOption configures the table for a program that uses package runtime directly.
+	DomainOption = runtime.TableOption
+	// DomainHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedDomainHooks, or use DomainHookFuncs.
 	DomainHooks interface {
 		LoadDomain(context.Context, DomainRows) error     // once, before the first apply: the rows on disk
-		ApplyDomain(context.Context, []DomainEvent) error // each batch, in revision order, before its commit
+		ApplyDomain(context.Context, []DomainEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedDomainHooks()
 	}
-	DomainHookFuncs          fold.Hooks[DomainKey, *domainsv1.Domain]
+	// DomainHookFuncs implements DomainHooks with two functions. Either may be nil.
+	DomainHookFuncs runtime.Hooks[DomainKey, *domainsv1.Domain]
+	// UnimplementedDomainHooks implements DomainHooks with methods that do nothing.
 	UnimplementedDomainHooks struct{}
 	// CertKey is the key "cert.{host}" in bucket "certs".
 	CertKey struct{ Host string }
-	// CertTable reads rows from a fold. Call RegisterCert before Builder.Start to get one.
+	// CertTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "certs" to fold.Open, and use Tables.Cert of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Cert is the TLS certificate of a domain.
 	CertTable struct {
-		*fold.Table[CertKey, *domainsv1.Cert]
+		*runtime.Table[CertKey, *domainsv1.Cert]
 	}
-	// CertWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// CertWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Cert has its methods, and a write returns once this node reads it.
 	CertWriter struct {
-		*fold.Writer[CertKey, *domainsv1.Cert]
+		*runtime.Writer[CertKey, *domainsv1.Cert]
 	}
-	CertRow    = fold.Row[CertKey, *domainsv1.Cert]
-	CertRows   = fold.Rows[CertKey, *domainsv1.Cert]
-	CertEvent  = fold.Event[CertKey, *domainsv1.Cert]
-	CertRev    = fold.Rev[CertKey]
-	CertPrefix = fold.Prefix[CertKey]
-	CertOption = fold.TableOption
-	// CertHooks are called by the fold. Embed UnimplementedCertHooks, or use CertHookFuncs, whose funcs may be nil.
+	// CertRow is a row with its Key, its Value and its revision, Rev.
+	CertRow = runtime.Row[CertKey, *domainsv1.Cert]
+	// CertRows yields rows. Check the error of each.
+	CertRows = runtime.Rows[CertKey, *domainsv1.Cert]
+	// CertEvent is a change of one row, as Watch and an apply hook receive it.
+	CertEvent = runtime.Event[CertKey, *domainsv1.Cert]
+	// CertRev is the revision of one row, for a conditional write.
+	CertRev = runtime.Rev[CertKey]
+	// CertPrefix selects rows by the first parts of their keys; see CertAll.
+	CertPrefix = runtime.Prefix[CertKey]
+	// CertOption configures the table for a program that uses package runtime directly.
+	CertOption = runtime.TableOption
+	// CertHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedCertHooks, or use CertHookFuncs.
 	CertHooks interface {
 		LoadCert(context.Context, CertRows) error     // once, before the first apply: the rows on disk
-		ApplyCert(context.Context, []CertEvent) error // each batch, in revision order, before its commit
+		ApplyCert(context.Context, []CertEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedCertHooks()
 	}
-	CertHookFuncs          fold.Hooks[CertKey, *domainsv1.Cert]
+	// CertHookFuncs implements CertHooks with two functions. Either may be nil.
+	CertHookFuncs runtime.Hooks[CertKey, *domainsv1.Cert]
+	// UnimplementedCertHooks implements CertHooks with methods that do nothing.
 	UnimplementedCertHooks struct{}
 )
 
-var (
-	DomainDesc = fold.DescOf(ParseDomainKey, DomainKeyOf)
-	CertDesc   = fold.DescOf(ParseCertKey, CertKeyOf)
-)
+// DomainDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var DomainDesc = runtime.DescOf(ParseDomainKey, DomainKeyOf)
 
+// CertDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var CertDesc = runtime.DescOf(ParseCertKey, CertKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k DomainKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "domain").ESC(fold.CanonicalHost(k.Host)).End()
+	return runtime.WriteKey(dst, "domain").ESC(runtime.CanonicalHost(k.Host)).End()
 }
+
+// String returns the NATS key.
+func (k DomainKey) String() string { return runtime.KeyString(k) }
+
+// ParseDomainKey parses a NATS key of the table.
 func ParseDomainKey(key string) (DomainKey, error) {
-	r := fold.ReadKey(key, "domain")
-	return fold.ParsedKey(&r, DomainKey{Host: r.Host("host", r.ESC("host"))})
+	r := runtime.ReadKey(key, "domain")
+	return runtime.ParsedKey(&r, DomainKey{Host: r.Host("host", r.ESC("host"))})
 }
+
+// DomainKeyOf returns the key of a row.
 func DomainKeyOf(m *domainsv1.Domain) (DomainKey, error) {
-	return DomainKey{Host: fold.CanonicalHost(m.GetHost())}, nil
+	return DomainKey{Host: runtime.CanonicalHost(m.GetHost())}, nil
 }
 
 // DomainAll selects every row of the table.
-func DomainAll() DomainPrefix { return fold.PrefixOf(DomainKey{}, 1) }
-func RegisterDomain(b *fold.Builder, opts_ ...DomainOption) (DomainTable, error) {
-	t, err := fold.Register(b, DomainDesc, opts_...)
+func DomainAll() DomainPrefix { return runtime.PrefixOf(DomainKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t DomainTable) Get(ctx context.Context, key DomainKey) (*domainsv1.Domain, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t DomainTable) GetRow(ctx context.Context, key DomainKey) (DomainRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(DomainDesc), and on a table from At.
+func (t DomainTable) Peek(key DomainKey) (*domainsv1.Domain, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as DomainAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t DomainTable) List(ctx context.Context, prefix DomainPrefix, opts ...runtime.ReadOption) iter.Seq2[DomainRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t DomainTable) Range(ctx context.Context, from runtime.Bound[DomainKey], to runtime.Bound[DomainKey], opts ...runtime.ReadOption) iter.Seq2[DomainRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t DomainTable) Count(ctx context.Context, prefix DomainPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t DomainTable) Watch(ctx context.Context, prefixes []DomainPrefix, opts ...runtime.WatchOption) iter.Seq2[DomainEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t DomainTable) Reconcile(ctx context.Context, f func(ctx context.Context, key DomainKey, row *domainsv1.Domain) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t DomainTable) At(s *runtime.Snapshot) DomainTable { return DomainTable{t.Table.At(s)} }
+
+// MatchByHost yields the rows that match by host, the most specific first.
+func (t DomainTable) MatchByHost(ctx context.Context, host string, opts ...runtime.ReadOption) iter.Seq2[DomainRow, error] {
+	return runtime.MatchIndex[DomainKey, *domainsv1.Domain](ctx, t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}, opts...)
+}
+
+// PeekByHost returns the first row of MatchByHost from memory, as Peek does.
+func (t DomainTable) PeekByHost(host string) (*domainsv1.Domain, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}).(*domainsv1.Domain)
+	return m, ok
+}
+
+// PeekAllByHost yields the rows of MatchByHost from memory, as Peek does.
+func (t DomainTable) PeekAllByHost(host string) iter.Seq2[DomainKey, *domainsv1.Domain] {
+	return func(yield func(DomainKey, *domainsv1.Domain) bool) {
+		runtime.PeekAllIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}, func(k, m any) bool { return yield(*k.(*DomainKey), m.(*domainsv1.Domain)) })
+	}
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w DomainWriter) Put(ctx context.Context, row *domainsv1.Domain) (DomainRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w DomainWriter) Create(ctx context.Context, row *domainsv1.Domain) (DomainRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w DomainWriter) Update(ctx context.Context, row *domainsv1.Domain, rev DomainRev) (DomainRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w DomainWriter) Mutate(ctx context.Context, key DomainKey, f func(row *domainsv1.Domain, exists bool) (*domainsv1.Domain, error)) (DomainRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w DomainWriter) Delete(ctx context.Context, key DomainKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w DomainWriter) PutIn(batch *runtime.Batch, row *domainsv1.Domain) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w DomainWriter) DeleteIn(batch *runtime.Batch, key DomainKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w DomainWriter) Plan(ctx context.Context, rows []*domainsv1.Domain, prune ...DomainPrefix) (*runtime.Plan[DomainKey, *domainsv1.Domain], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterDomain adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterDomain(b *runtime.Builder, opts ...DomainOption) (DomainTable, error) {
+	t, err := runtime.Register(b, DomainDesc, opts...)
 	return DomainTable{t}, err
 }
-func NewDomainWriter(b fold.Bucket, opts_ ...fold.WriterOption) DomainWriter {
-	return DomainWriter{fold.NewWriter(b, DomainDesc, opts_...)}
-}
-func WithDomainHooks(h DomainHooks) DomainOption {
-	return fold.HooksOf[DomainHookFuncs](h, DomainHooks.LoadDomain, DomainHooks.ApplyDomain)
+
+// NewDomainWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewDomainWriter(b runtime.Bucket, opts ...runtime.WriterOption) DomainWriter {
+	return DomainWriter{runtime.NewWriter(b, DomainDesc, opts...)}
 }
 
 // ParseDomain parses one entry of the bucket. It needs no fold.
-func ParseDomain(r fold.RawEntry) (DomainEvent, *fold.Rejection)                  { return DomainDesc.Parse(r) }
-func (k DomainKey) String() string                                                { return fold.KeyString(k) }
-func (t DomainTable) At(s *fold.Snapshot) DomainTable                             { return DomainTable{t.Table.At(s)} }
-func (UnimplementedDomainHooks) LoadDomain(context.Context, DomainRows) error     { return nil }
+func ParseDomain(r runtime.RawEntry) (DomainEvent, *runtime.Rejection) { return DomainDesc.Parse(r) }
+
+// WithDomainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithDomainHooks(h DomainHooks) DomainOption {
+	return runtime.HooksOf[DomainHookFuncs](h, DomainHooks.LoadDomain, DomainHooks.ApplyDomain)
+}
+
+// LoadDomain does nothing.
+func (UnimplementedDomainHooks) LoadDomain(context.Context, DomainRows) error { return nil }
+
+// ApplyDomain does nothing.
 func (UnimplementedDomainHooks) ApplyDomain(context.Context, []DomainEvent) error { return nil }
-func (UnimplementedDomainHooks) mustEmbedUnimplementedDomainHooks()               {}
-func (DomainHookFuncs) mustEmbedUnimplementedDomainHooks()                        {}
+
+func (UnimplementedDomainHooks) mustEmbedUnimplementedDomainHooks() {}
+func (DomainHookFuncs) mustEmbedUnimplementedDomainHooks()          {}
+
+// LoadDomain calls h.Load, unless that is nil.
 func (h DomainHookFuncs) LoadDomain(ctx context.Context, rows DomainRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyDomain calls h.Apply, unless that is nil.
 func (h DomainHookFuncs) ApplyDomain(ctx context.Context, events []DomainEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }
 
-// MatchByHost yields the rows that match by host, the most specific first.
-func (t DomainTable) MatchByHost(ctx context.Context, host_ string, opts_ ...fold.ReadOption) iter.Seq2[DomainRow, error] {
-	return fold.MatchIndex[DomainKey, *domainsv1.Domain](ctx, t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: host_}, opts_...)
-}
-
-// PeekByHost returns the first row of MatchByHost from memory, as Peek does.
-func (t DomainTable) PeekByHost(host_ string) (*domainsv1.Domain, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: host_}).(*domainsv1.Domain)
-	return m, ok
-}
-
-// PeekAllByHost yields the rows of MatchByHost from memory, as Peek does.
-func (t DomainTable) PeekAllByHost(host_ string) iter.Seq2[DomainKey, *domainsv1.Domain] {
-	return func(yield func(DomainKey, *domainsv1.Domain) bool) {
-		fold.PeekAllIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: host_}, func(k, m any) bool { return yield(*k.(*DomainKey), m.(*domainsv1.Domain)) })
-	}
-}
-
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k CertKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "cert").ESC(fold.CanonicalHost(k.Host)).End()
+	return runtime.WriteKey(dst, "cert").ESC(runtime.CanonicalHost(k.Host)).End()
 }
+
+// String returns the NATS key.
+func (k CertKey) String() string { return runtime.KeyString(k) }
+
+// ParseCertKey parses a NATS key of the table.
 func ParseCertKey(key string) (CertKey, error) {
-	r := fold.ReadKey(key, "cert")
-	return fold.ParsedKey(&r, CertKey{Host: r.Host("host", r.ESC("host"))})
+	r := runtime.ReadKey(key, "cert")
+	return runtime.ParsedKey(&r, CertKey{Host: r.Host("host", r.ESC("host"))})
 }
+
+// CertKeyOf returns the key of a row.
 func CertKeyOf(m *domainsv1.Cert) (CertKey, error) {
-	return CertKey{Host: fold.CanonicalHost(m.GetHost())}, nil
+	return CertKey{Host: runtime.CanonicalHost(m.GetHost())}, nil
 }
 
 // CertAll selects every row of the table.
-func CertAll() CertPrefix { return fold.PrefixOf(CertKey{}, 1) }
-func RegisterCert(b *fold.Builder, opts_ ...CertOption) (CertTable, error) {
-	t, err := fold.Register(b, CertDesc, opts_...)
-	return CertTable{t}, err
-}
-func NewCertWriter(b fold.Bucket, opts_ ...fold.WriterOption) CertWriter {
-	return CertWriter{fold.NewWriter(b, CertDesc, opts_...)}
-}
-func WithCertHooks(h CertHooks) CertOption {
-	return fold.HooksOf[CertHookFuncs](h, CertHooks.LoadCert, CertHooks.ApplyCert)
+func CertAll() CertPrefix { return runtime.PrefixOf(CertKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t CertTable) Get(ctx context.Context, key CertKey) (*domainsv1.Cert, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseCert parses one entry of the bucket. It needs no fold.
-func ParseCert(r fold.RawEntry) (CertEvent, *fold.Rejection)                { return CertDesc.Parse(r) }
-func (k CertKey) String() string                                            { return fold.KeyString(k) }
-func (t CertTable) At(s *fold.Snapshot) CertTable                           { return CertTable{t.Table.At(s)} }
-func (UnimplementedCertHooks) LoadCert(context.Context, CertRows) error     { return nil }
-func (UnimplementedCertHooks) ApplyCert(context.Context, []CertEvent) error { return nil }
-func (UnimplementedCertHooks) mustEmbedUnimplementedCertHooks()             {}
-func (CertHookFuncs) mustEmbedUnimplementedCertHooks()                      {}
-func (h CertHookFuncs) LoadCert(ctx context.Context, rows CertRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t CertTable) GetRow(ctx context.Context, key CertKey) (CertRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h CertHookFuncs) ApplyCert(ctx context.Context, events []CertEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(CertDesc), and on a table from At.
+func (t CertTable) Peek(key CertKey) (*domainsv1.Cert, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as CertAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t CertTable) List(ctx context.Context, prefix CertPrefix, opts ...runtime.ReadOption) iter.Seq2[CertRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t CertTable) Range(ctx context.Context, from runtime.Bound[CertKey], to runtime.Bound[CertKey], opts ...runtime.ReadOption) iter.Seq2[CertRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t CertTable) Count(ctx context.Context, prefix CertPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t CertTable) Watch(ctx context.Context, prefixes []CertPrefix, opts ...runtime.WatchOption) iter.Seq2[CertEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t CertTable) Reconcile(ctx context.Context, f func(ctx context.Context, key CertKey, row *domainsv1.Cert) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t CertTable) At(s *runtime.Snapshot) CertTable { return CertTable{t.Table.At(s)} }
 
 // MatchByHost yields the rows that match by host, the most specific first.
-func (t CertTable) MatchByHost(ctx context.Context, host_ string, opts_ ...fold.ReadOption) iter.Seq2[CertRow, error] {
-	return fold.MatchIndex[CertKey, *domainsv1.Cert](ctx, t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: host_}, opts_...)
+func (t CertTable) MatchByHost(ctx context.Context, host string, opts ...runtime.ReadOption) iter.Seq2[CertRow, error] {
+	return runtime.MatchIndex[CertKey, *domainsv1.Cert](ctx, t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}, opts...)
 }
 
 // PeekByHost returns the first row of MatchByHost from memory, as Peek does.
-func (t CertTable) PeekByHost(host_ string) (*domainsv1.Cert, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: host_}).(*domainsv1.Cert)
+func (t CertTable) PeekByHost(host string) (*domainsv1.Cert, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}).(*domainsv1.Cert)
 	return m, ok
 }
 
 // PeekAllByHost yields the rows of MatchByHost from memory, as Peek does.
-func (t CertTable) PeekAllByHost(host_ string) iter.Seq2[CertKey, *domainsv1.Cert] {
+func (t CertTable) PeekAllByHost(host string) iter.Seq2[CertKey, *domainsv1.Cert] {
 	return func(yield func(CertKey, *domainsv1.Cert) bool) {
-		fold.PeekAllIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: host_}, func(k, m any) bool { return yield(*k.(*CertKey), m.(*domainsv1.Cert)) })
+		runtime.PeekAllIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}, func(k, m any) bool { return yield(*k.(*CertKey), m.(*domainsv1.Cert)) })
 	}
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w CertWriter) Put(ctx context.Context, row *domainsv1.Cert) (CertRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w CertWriter) Create(ctx context.Context, row *domainsv1.Cert) (CertRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w CertWriter) Update(ctx context.Context, row *domainsv1.Cert, rev CertRev) (CertRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w CertWriter) Mutate(ctx context.Context, key CertKey, f func(row *domainsv1.Cert, exists bool) (*domainsv1.Cert, error)) (CertRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w CertWriter) Delete(ctx context.Context, key CertKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w CertWriter) PutIn(batch *runtime.Batch, row *domainsv1.Cert) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w CertWriter) DeleteIn(batch *runtime.Batch, key CertKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w CertWriter) Plan(ctx context.Context, rows []*domainsv1.Cert, prune ...CertPrefix) (*runtime.Plan[CertKey, *domainsv1.Cert], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterCert adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterCert(b *runtime.Builder, opts ...CertOption) (CertTable, error) {
+	t, err := runtime.Register(b, CertDesc, opts...)
+	return CertTable{t}, err
+}
+
+// NewCertWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewCertWriter(b runtime.Bucket, opts ...runtime.WriterOption) CertWriter {
+	return CertWriter{runtime.NewWriter(b, CertDesc, opts...)}
+}
+
+// ParseCert parses one entry of the bucket. It needs no fold.
+func ParseCert(r runtime.RawEntry) (CertEvent, *runtime.Rejection) { return CertDesc.Parse(r) }
+
+// WithCertHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithCertHooks(h CertHooks) CertOption {
+	return runtime.HooksOf[CertHookFuncs](h, CertHooks.LoadCert, CertHooks.ApplyCert)
+}
+
+// LoadCert does nothing.
+func (UnimplementedCertHooks) LoadCert(context.Context, CertRows) error { return nil }
+
+// ApplyCert does nothing.
+func (UnimplementedCertHooks) ApplyCert(context.Context, []CertEvent) error { return nil }
+
+func (UnimplementedCertHooks) mustEmbedUnimplementedCertHooks() {}
+func (CertHookFuncs) mustEmbedUnimplementedCertHooks()          {}
+
+// LoadCert calls h.Load, unless that is nil.
+func (h CertHookFuncs) LoadCert(ctx context.Context, rows CertRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyCert calls h.Apply, unless that is nil.
+func (h CertHookFuncs) ApplyCert(ctx context.Context, events []CertEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,12 +2,12 @@
 
 package routesv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Edge is the schema of bucket "edge", for fold.Open.
-var Edge = fold.NewSchema("edge", func(b *fold.Binder) EdgeTables {
+var Edge = runtime.NewSchema("edge", func(b *runtime.Binder) EdgeTables {
 	return EdgeTables{
-		Route: RouteReadWriter{RouteTable{fold.BindTable(b, RouteDesc)}, RouteWriter{fold.BindWriter(b, RouteDesc)}},
+		Route: RouteReadWriter{RouteTable{runtime.BindTable(b, RouteDesc)}, RouteWriter{runtime.BindWriter(b, RouteDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Route RouteReadWriter
 	}
 	// RouteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RouteTable] and [RouteWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge)
+	//	table := db.Tables.Route
 	RouteReadWriter struct {
 		RouteTable
 		RouteWriter

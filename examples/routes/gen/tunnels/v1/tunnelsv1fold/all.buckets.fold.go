@@ -2,12 +2,12 @@
 
 package tunnelsv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Policy is the schema of bucket "policy", for fold.Open.
-var Policy = fold.NewSchema("policy", func(b *fold.Binder) PolicyTables {
+var Policy = runtime.NewSchema("policy", func(b *runtime.Binder) PolicyTables {
 	return PolicyTables{
-		Rule: RuleReadWriter{RuleTable{fold.BindTable(b, RuleDesc)}, RuleWriter{fold.BindWriter(b, RuleDesc)}},
+		Rule: RuleReadWriter{RuleTable{runtime.BindTable(b, RuleDesc)}, RuleWriter{runtime.BindWriter(b, RuleDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Rule RuleReadWriter
 	}
 	// RuleReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RuleTable] and [RuleWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, tunnelsv1fold.Policy)
+	//	table := db.Tables.Rule
 	RuleReadWriter struct {
 		RuleTable
 		RuleWriter
@@ -24,9 +28,9 @@ type (
 )
 
 // Tunnels is the schema of bucket "tunnels", for fold.Open.
-var Tunnels = fold.NewSchema("tunnels", func(b *fold.Binder) TunnelsTables {
+var Tunnels = runtime.NewSchema("tunnels", func(b *runtime.Binder) TunnelsTables {
 	return TunnelsTables{
-		Tunnel: TunnelReadWriter{TunnelTable{fold.BindTable(b, TunnelDesc)}, TunnelWriter{fold.BindWriter(b, TunnelDesc)}},
+		Tunnel: TunnelReadWriter{TunnelTable{runtime.BindTable(b, TunnelDesc)}, TunnelWriter{runtime.BindWriter(b, TunnelDesc)}},
 	}
 })
 
@@ -36,6 +40,10 @@ type (
 		Tunnel TunnelReadWriter
 	}
 	// TunnelReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [TunnelTable] and [TunnelWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, tunnelsv1fold.Tunnels)
+	//	table := db.Tables.Tunnel
 	TunnelReadWriter struct {
 		TunnelTable
 		TunnelWriter

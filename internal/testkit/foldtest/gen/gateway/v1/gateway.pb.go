@@ -228,13 +228,13 @@ const file_gateway_v1_gateway_proto_rawDesc = "" +
 	"\x12rule.{host}.{path}\x12\b\n" +
 	"\x04host\x10\v\x12\b\n" +
 	"\x04path\x10\f\x1a\x05rules2\x14\n" +
-	"\x06by_url\"\x04host*\x04path\"\x9f\x01\n" +
+	"\x06by_url\"\x04host*\x04path\"\xa0\x01\n" +
 	"\x06Tunnel\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x18\n" +
-	"\asession\x18\x04 \x01(\tR\asession:3\xca\xc8\xf2\xb7\f-\n" +
-	"\x17tunnel.{service}.{node}\x1a\bregistry\xaa\x01\asession\"z\n" +
+	"\asession\x18\x04 \x01(\tR\asession:4\xca\xc8\xf2\xb7\f.\n" +
+	"\x18tunnels.{service}.{node}\x1a\bregistry\xaa\x01\asession\"z\n" +
 	"\x05Claim\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x18\n" +

@@ -2,12 +2,12 @@
 
 package codecv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Four is the schema of bucket "four", for fold.Open.
-var Four = fold.NewSchema("four", func(b *fold.Binder) FourTables {
+var Four = runtime.NewSchema("four", func(b *runtime.Binder) FourTables {
 	return FourTables{
-		StepFour: StepFourReadWriter{StepFourTable{fold.BindTable(b, StepFourDesc)}, StepFourWriter{fold.BindWriter(b, StepFourDesc)}},
+		StepFour: StepFourReadWriter{StepFourTable{runtime.BindTable(b, StepFourDesc)}, StepFourWriter{runtime.BindWriter(b, StepFourDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		StepFour StepFourReadWriter
 	}
 	// StepFourReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [StepFourTable] and [StepFourWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Four)
+	//	table := db.Tables.StepFour
 	StepFourReadWriter struct {
 		StepFourTable
 		StepFourWriter
@@ -24,9 +28,9 @@ type (
 )
 
 // One is the schema of bucket "one", for fold.Open.
-var One = fold.NewSchema("one", func(b *fold.Binder) OneTables {
+var One = runtime.NewSchema("one", func(b *runtime.Binder) OneTables {
 	return OneTables{
-		StepOne: StepOneReadWriter{StepOneTable{fold.BindTable(b, StepOneDesc)}, StepOneWriter{fold.BindWriter(b, StepOneDesc)}},
+		StepOne: StepOneReadWriter{StepOneTable{runtime.BindTable(b, StepOneDesc)}, StepOneWriter{runtime.BindWriter(b, StepOneDesc)}},
 	}
 })
 
@@ -36,6 +40,10 @@ type (
 		StepOne StepOneReadWriter
 	}
 	// StepOneReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [StepOneTable] and [StepOneWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.One)
+	//	table := db.Tables.StepOne
 	StepOneReadWriter struct {
 		StepOneTable
 		StepOneWriter
@@ -43,21 +51,21 @@ type (
 )
 
 // Test is the schema of bucket "test", for fold.Open.
-var Test = fold.NewSchema("test", func(b *fold.Binder) TestTables {
+var Test = runtime.NewSchema("test", func(b *runtime.Binder) TestTables {
 	return TestTables{
-		Binary:        BinaryReadWriter{BinaryTable{fold.BindTable(b, BinaryDesc)}, BinaryWriter{fold.BindWriter(b, BinaryDesc)}},
-		Json:          JsonReadWriter{JsonTable{fold.BindTable(b, JsonDesc)}, JsonWriter{fold.BindWriter(b, JsonDesc)}},
-		JsonFilled:    JsonFilledReadWriter{JsonFilledTable{fold.BindTable(b, JsonFilledDesc)}, JsonFilledWriter{fold.BindWriter(b, JsonFilledDesc)}},
-		Shared:        SharedReadWriter{SharedTable{fold.BindTable(b, SharedDesc)}, SharedWriter{fold.BindWriter(b, SharedDesc)}},
-		RawBytes:      RawBytesReadWriter{RawBytesTable{fold.BindTable(b, RawBytesDesc)}, RawBytesWriter{fold.BindWriter(b, RawBytesDesc)}},
-		RawText:       RawTextReadWriter{RawTextTable{fold.BindTable(b, RawTextDesc)}, RawTextWriter{fold.BindKeyedWriter(b, RawTextDesc)}},
-		RawOne:        RawOneReadWriter{RawOneTable{fold.BindTable(b, RawOneDesc)}, RawOneWriter{fold.BindWriter(b, RawOneDesc)}},
-		AnyRaw:        AnyRawReadWriter{AnyRawTable{fold.BindTable(b, AnyRawDesc)}, AnyRawWriter{fold.BindWriter(b, AnyRawDesc)}},
-		AnyJson:       AnyJsonReadWriter{AnyJsonTable{fold.BindTable(b, AnyJsonDesc)}, AnyJsonWriter{fold.BindWriter(b, AnyJsonDesc)}},
-		AnyBinary:     AnyBinaryReadWriter{AnyBinaryTable{fold.BindTable(b, AnyBinaryDesc)}, AnyBinaryWriter{fold.BindWriter(b, AnyBinaryDesc)}},
-		Checked:       CheckedReadWriter{CheckedTable{fold.BindTable(b, CheckedDesc)}, CheckedWriter{fold.BindWriter(b, CheckedDesc)}},
-		CheckedFilled: CheckedFilledReadWriter{CheckedFilledTable{fold.BindTable(b, CheckedFilledDesc)}, CheckedFilledWriter{fold.BindWriter(b, CheckedFilledDesc)}},
-		CheckedHalt:   CheckedHaltReadWriter{CheckedHaltTable{fold.BindTable(b, CheckedHaltDesc)}, CheckedHaltWriter{fold.BindWriter(b, CheckedHaltDesc)}},
+		Binary:        BinaryReadWriter{BinaryTable{runtime.BindTable(b, BinaryDesc)}, BinaryWriter{runtime.BindWriter(b, BinaryDesc)}},
+		Json:          JsonReadWriter{JsonTable{runtime.BindTable(b, JsonDesc)}, JsonWriter{runtime.BindWriter(b, JsonDesc)}},
+		JsonFilled:    JsonFilledReadWriter{JsonFilledTable{runtime.BindTable(b, JsonFilledDesc)}, JsonFilledWriter{runtime.BindWriter(b, JsonFilledDesc)}},
+		Shared:        SharedReadWriter{SharedTable{runtime.BindTable(b, SharedDesc)}, SharedWriter{runtime.BindWriter(b, SharedDesc)}},
+		RawBytes:      RawBytesReadWriter{RawBytesTable{runtime.BindTable(b, RawBytesDesc)}, RawBytesWriter{runtime.BindWriter(b, RawBytesDesc)}},
+		RawText:       RawTextReadWriter{RawTextTable{runtime.BindTable(b, RawTextDesc)}, RawTextWriter{runtime.BindKeyedWriter(b, RawTextDesc)}},
+		RawOne:        RawOneReadWriter{RawOneTable{runtime.BindTable(b, RawOneDesc)}, RawOneWriter{runtime.BindWriter(b, RawOneDesc)}},
+		AnyRaw:        AnyRawReadWriter{AnyRawTable{runtime.BindTable(b, AnyRawDesc)}, AnyRawWriter{runtime.BindWriter(b, AnyRawDesc)}},
+		AnyJson:       AnyJsonReadWriter{AnyJsonTable{runtime.BindTable(b, AnyJsonDesc)}, AnyJsonWriter{runtime.BindWriter(b, AnyJsonDesc)}},
+		AnyBinary:     AnyBinaryReadWriter{AnyBinaryTable{runtime.BindTable(b, AnyBinaryDesc)}, AnyBinaryWriter{runtime.BindWriter(b, AnyBinaryDesc)}},
+		Checked:       CheckedReadWriter{CheckedTable{runtime.BindTable(b, CheckedDesc)}, CheckedWriter{runtime.BindWriter(b, CheckedDesc)}},
+		CheckedFilled: CheckedFilledReadWriter{CheckedFilledTable{runtime.BindTable(b, CheckedFilledDesc)}, CheckedFilledWriter{runtime.BindWriter(b, CheckedFilledDesc)}},
+		CheckedHalt:   CheckedHaltReadWriter{CheckedHaltTable{runtime.BindTable(b, CheckedHaltDesc)}, CheckedHaltWriter{runtime.BindWriter(b, CheckedHaltDesc)}},
 	}
 })
 
@@ -79,66 +87,118 @@ type (
 		CheckedHalt   CheckedHaltReadWriter
 	}
 	// BinaryReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [BinaryTable] and [BinaryWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.Binary
 	BinaryReadWriter struct {
 		BinaryTable
 		BinaryWriter
 	}
 	// JsonReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [JsonTable] and [JsonWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.Json
 	JsonReadWriter struct {
 		JsonTable
 		JsonWriter
 	}
 	// JsonFilledReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [JsonFilledTable] and [JsonFilledWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.JsonFilled
 	JsonFilledReadWriter struct {
 		JsonFilledTable
 		JsonFilledWriter
 	}
 	// SharedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [SharedTable] and [SharedWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.Shared
 	SharedReadWriter struct {
 		SharedTable
 		SharedWriter
 	}
 	// RawBytesReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RawBytesTable] and [RawBytesWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.RawBytes
 	RawBytesReadWriter struct {
 		RawBytesTable
 		RawBytesWriter
 	}
 	// RawTextReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RawTextTable] and [RawTextWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.RawText
 	RawTextReadWriter struct {
 		RawTextTable
 		RawTextWriter
 	}
 	// RawOneReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RawOneTable] and [RawOneWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.RawOne
 	RawOneReadWriter struct {
 		RawOneTable
 		RawOneWriter
 	}
 	// AnyRawReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [AnyRawTable] and [AnyRawWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.AnyRaw
 	AnyRawReadWriter struct {
 		AnyRawTable
 		AnyRawWriter
 	}
 	// AnyJsonReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [AnyJsonTable] and [AnyJsonWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.AnyJson
 	AnyJsonReadWriter struct {
 		AnyJsonTable
 		AnyJsonWriter
 	}
 	// AnyBinaryReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [AnyBinaryTable] and [AnyBinaryWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.AnyBinary
 	AnyBinaryReadWriter struct {
 		AnyBinaryTable
 		AnyBinaryWriter
 	}
 	// CheckedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [CheckedTable] and [CheckedWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.Checked
 	CheckedReadWriter struct {
 		CheckedTable
 		CheckedWriter
 	}
 	// CheckedFilledReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [CheckedFilledTable] and [CheckedFilledWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.CheckedFilled
 	CheckedFilledReadWriter struct {
 		CheckedFilledTable
 		CheckedFilledWriter
 	}
 	// CheckedHaltReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [CheckedHaltTable] and [CheckedHaltWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
+	//	table := db.Tables.CheckedHalt
 	CheckedHaltReadWriter struct {
 		CheckedHaltTable
 		CheckedHaltWriter
@@ -146,9 +206,9 @@ type (
 )
 
 // Three is the schema of bucket "three", for fold.Open.
-var Three = fold.NewSchema("three", func(b *fold.Binder) ThreeTables {
+var Three = runtime.NewSchema("three", func(b *runtime.Binder) ThreeTables {
 	return ThreeTables{
-		StepThree: StepThreeReadWriter{StepThreeTable{fold.BindTable(b, StepThreeDesc)}, StepThreeWriter{fold.BindWriter(b, StepThreeDesc)}},
+		StepThree: StepThreeReadWriter{StepThreeTable{runtime.BindTable(b, StepThreeDesc)}, StepThreeWriter{runtime.BindWriter(b, StepThreeDesc)}},
 	}
 })
 
@@ -158,6 +218,10 @@ type (
 		StepThree StepThreeReadWriter
 	}
 	// StepThreeReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [StepThreeTable] and [StepThreeWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Three)
+	//	table := db.Tables.StepThree
 	StepThreeReadWriter struct {
 		StepThreeTable
 		StepThreeWriter
@@ -165,9 +229,9 @@ type (
 )
 
 // Two is the schema of bucket "two", for fold.Open.
-var Two = fold.NewSchema("two", func(b *fold.Binder) TwoTables {
+var Two = runtime.NewSchema("two", func(b *runtime.Binder) TwoTables {
 	return TwoTables{
-		StepTwo: StepTwoReadWriter{StepTwoTable{fold.BindTable(b, StepTwoDesc)}, StepTwoWriter{fold.BindWriter(b, StepTwoDesc)}},
+		StepTwo: StepTwoReadWriter{StepTwoTable{runtime.BindTable(b, StepTwoDesc)}, StepTwoWriter{runtime.BindWriter(b, StepTwoDesc)}},
 	}
 })
 
@@ -177,6 +241,10 @@ type (
 		StepTwo StepTwoReadWriter
 	}
 	// StepTwoReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [StepTwoTable] and [StepTwoWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Two)
+	//	table := db.Tables.StepTwo
 	StepTwoReadWriter struct {
 		StepTwoTable
 		StepTwoWriter

@@ -5,903 +5,2502 @@ package codecv1fold
 import (
 	"context"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// BinaryKey is the key "binary.{id}" in bucket "test".
 	BinaryKey struct{ ID string }
-	// BinaryTable reads rows from a fold. Call RegisterBinary before Builder.Start to get one.
+	// BinaryTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Binary of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Binary is the usual table, with a rich value.
 	BinaryTable struct {
-		*fold.Table[BinaryKey, *codecv1.Binary]
+		*runtime.Table[BinaryKey, *codecv1.Binary]
 	}
-	// BinaryWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// BinaryWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Binary has its methods, and a write returns once this node reads it.
 	BinaryWriter struct {
-		*fold.Writer[BinaryKey, *codecv1.Binary]
+		*runtime.Writer[BinaryKey, *codecv1.Binary]
 	}
-	BinaryRow    = fold.Row[BinaryKey, *codecv1.Binary]
-	BinaryRows   = fold.Rows[BinaryKey, *codecv1.Binary]
-	BinaryEvent  = fold.Event[BinaryKey, *codecv1.Binary]
-	BinaryRev    = fold.Rev[BinaryKey]
-	BinaryPrefix = fold.Prefix[BinaryKey]
-	BinaryOption = fold.TableOption
-	// BinaryHooks are called by the fold. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs, whose funcs may be nil.
+	// BinaryRow is a row with its Key, its Value and its revision, Rev.
+	BinaryRow = runtime.Row[BinaryKey, *codecv1.Binary]
+	// BinaryRows yields rows. Check the error of each.
+	BinaryRows = runtime.Rows[BinaryKey, *codecv1.Binary]
+	// BinaryEvent is a change of one row, as Watch and an apply hook receive it.
+	BinaryEvent = runtime.Event[BinaryKey, *codecv1.Binary]
+	// BinaryRev is the revision of one row, for a conditional write.
+	BinaryRev = runtime.Rev[BinaryKey]
+	// BinaryPrefix selects rows by the first parts of their keys; see BinaryAll.
+	BinaryPrefix = runtime.Prefix[BinaryKey]
+	// BinaryOption configures the table for a program that uses package runtime directly.
+	BinaryOption = runtime.TableOption
+	// BinaryHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs.
 	BinaryHooks interface {
 		LoadBinary(context.Context, BinaryRows) error     // once, before the first apply: the rows on disk
-		ApplyBinary(context.Context, []BinaryEvent) error // each batch, in revision order, before its commit
+		ApplyBinary(context.Context, []BinaryEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedBinaryHooks()
 	}
-	BinaryHookFuncs          fold.Hooks[BinaryKey, *codecv1.Binary]
+	// BinaryHookFuncs implements BinaryHooks with two functions. Either may be nil.
+	BinaryHookFuncs runtime.Hooks[BinaryKey, *codecv1.Binary]
+	// UnimplementedBinaryHooks implements BinaryHooks with methods that do nothing.
 	UnimplementedBinaryHooks struct{}
 	// JsonKey is the key "json.{id}.{n}" in bucket "test".
 	JsonKey struct {
 		ID string
 		N  int64
 	}
-	// JsonTable reads rows from a fold. Call RegisterJson before Builder.Start to get one.
+	// JsonTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Json of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Json has the key fields in its values, and a bound on their length.
 	JsonTable struct {
-		*fold.Table[JsonKey, *codecv1.Json]
+		*runtime.Table[JsonKey, *codecv1.Json]
 	}
-	// JsonWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// JsonWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Json has its methods, and a write returns once this node reads it.
 	JsonWriter struct {
-		*fold.Writer[JsonKey, *codecv1.Json]
+		*runtime.Writer[JsonKey, *codecv1.Json]
 	}
-	JsonRow    = fold.Row[JsonKey, *codecv1.Json]
-	JsonRows   = fold.Rows[JsonKey, *codecv1.Json]
-	JsonEvent  = fold.Event[JsonKey, *codecv1.Json]
-	JsonRev    = fold.Rev[JsonKey]
-	JsonPrefix = fold.Prefix[JsonKey]
-	JsonOption = fold.TableOption
-	// JsonHooks are called by the fold. Embed UnimplementedJsonHooks, or use JsonHookFuncs, whose funcs may be nil.
+	// JsonRow is a row with its Key, its Value and its revision, Rev.
+	JsonRow = runtime.Row[JsonKey, *codecv1.Json]
+	// JsonRows yields rows. Check the error of each.
+	JsonRows = runtime.Rows[JsonKey, *codecv1.Json]
+	// JsonEvent is a change of one row, as Watch and an apply hook receive it.
+	JsonEvent = runtime.Event[JsonKey, *codecv1.Json]
+	// JsonRev is the revision of one row, for a conditional write.
+	JsonRev = runtime.Rev[JsonKey]
+	// JsonPrefix selects rows by the first parts of their keys; see JsonAll.
+	JsonPrefix = runtime.Prefix[JsonKey]
+	// JsonOption configures the table for a program that uses package runtime directly.
+	JsonOption = runtime.TableOption
+	// JsonHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedJsonHooks, or use JsonHookFuncs.
 	JsonHooks interface {
 		LoadJson(context.Context, JsonRows) error     // once, before the first apply: the rows on disk
-		ApplyJson(context.Context, []JsonEvent) error // each batch, in revision order, before its commit
+		ApplyJson(context.Context, []JsonEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedJsonHooks()
 	}
-	JsonHookFuncs          fold.Hooks[JsonKey, *codecv1.Json]
+	// JsonHookFuncs implements JsonHooks with two functions. Either may be nil.
+	JsonHookFuncs runtime.Hooks[JsonKey, *codecv1.Json]
+	// UnimplementedJsonHooks implements JsonHooks with methods that do nothing.
 	UnimplementedJsonHooks struct{}
 	// JsonFilledKey is the key "jsonfilled.{id}.{at}" in bucket "test".
 	JsonFilledKey struct {
 		ID string
-		At fold.Time
+		At runtime.Time
 	}
-	// JsonFilledTable reads rows from a fold. Call RegisterJsonFilled before Builder.Start to get one.
+	// JsonFilledTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.JsonFilled of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// JsonFilled takes its key fields from the key.
 	JsonFilledTable struct {
-		*fold.Table[JsonFilledKey, *codecv1.JsonFilled]
+		*runtime.Table[JsonFilledKey, *codecv1.JsonFilled]
 	}
-	// JsonFilledWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// JsonFilledWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.JsonFilled has its methods, and a write returns once this node reads it.
 	JsonFilledWriter struct {
-		*fold.Writer[JsonFilledKey, *codecv1.JsonFilled]
+		*runtime.Writer[JsonFilledKey, *codecv1.JsonFilled]
 	}
-	JsonFilledRow    = fold.Row[JsonFilledKey, *codecv1.JsonFilled]
-	JsonFilledRows   = fold.Rows[JsonFilledKey, *codecv1.JsonFilled]
-	JsonFilledEvent  = fold.Event[JsonFilledKey, *codecv1.JsonFilled]
-	JsonFilledRev    = fold.Rev[JsonFilledKey]
-	JsonFilledPrefix = fold.Prefix[JsonFilledKey]
-	JsonFilledOption = fold.TableOption
-	// JsonFilledHooks are called by the fold. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs, whose funcs may be nil.
+	// JsonFilledRow is a row with its Key, its Value and its revision, Rev.
+	JsonFilledRow = runtime.Row[JsonFilledKey, *codecv1.JsonFilled]
+	// JsonFilledRows yields rows. Check the error of each.
+	JsonFilledRows = runtime.Rows[JsonFilledKey, *codecv1.JsonFilled]
+	// JsonFilledEvent is a change of one row, as Watch and an apply hook receive it.
+	JsonFilledEvent = runtime.Event[JsonFilledKey, *codecv1.JsonFilled]
+	// JsonFilledRev is the revision of one row, for a conditional write.
+	JsonFilledRev = runtime.Rev[JsonFilledKey]
+	// JsonFilledPrefix selects rows by the first parts of their keys; see JsonFilledAll.
+	JsonFilledPrefix = runtime.Prefix[JsonFilledKey]
+	// JsonFilledOption configures the table for a program that uses package runtime directly.
+	JsonFilledOption = runtime.TableOption
+	// JsonFilledHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs.
 	JsonFilledHooks interface {
 		LoadJsonFilled(context.Context, JsonFilledRows) error     // once, before the first apply: the rows on disk
-		ApplyJsonFilled(context.Context, []JsonFilledEvent) error // each batch, in revision order, before its commit
+		ApplyJsonFilled(context.Context, []JsonFilledEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedJsonFilledHooks()
 	}
-	JsonFilledHookFuncs          fold.Hooks[JsonFilledKey, *codecv1.JsonFilled]
+	// JsonFilledHookFuncs implements JsonFilledHooks with two functions. Either may be nil.
+	JsonFilledHookFuncs runtime.Hooks[JsonFilledKey, *codecv1.JsonFilled]
+	// UnimplementedJsonFilledHooks implements JsonFilledHooks with methods that do nothing.
 	UnimplementedJsonFilledHooks struct{}
 	// SharedKey is the key "shared.{id}" in bucket "test".
 	SharedKey struct{ ID string }
-	// SharedTable reads rows from a fold. Call RegisterShared before Builder.Start to get one.
+	// SharedTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Shared of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Shared is plain JSON that other programs write too.
 	SharedTable struct {
-		*fold.Table[SharedKey, *codecv1.Shared]
+		*runtime.Table[SharedKey, *codecv1.Shared]
 	}
-	// SharedWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// SharedWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Shared has its methods, and a write returns once this node reads it.
 	SharedWriter struct {
-		*fold.Writer[SharedKey, *codecv1.Shared]
+		*runtime.Writer[SharedKey, *codecv1.Shared]
 	}
-	SharedRow    = fold.Row[SharedKey, *codecv1.Shared]
-	SharedRows   = fold.Rows[SharedKey, *codecv1.Shared]
-	SharedEvent  = fold.Event[SharedKey, *codecv1.Shared]
-	SharedRev    = fold.Rev[SharedKey]
-	SharedPrefix = fold.Prefix[SharedKey]
-	SharedOption = fold.TableOption
-	// SharedHooks are called by the fold. Embed UnimplementedSharedHooks, or use SharedHookFuncs, whose funcs may be nil.
+	// SharedRow is a row with its Key, its Value and its revision, Rev.
+	SharedRow = runtime.Row[SharedKey, *codecv1.Shared]
+	// SharedRows yields rows. Check the error of each.
+	SharedRows = runtime.Rows[SharedKey, *codecv1.Shared]
+	// SharedEvent is a change of one row, as Watch and an apply hook receive it.
+	SharedEvent = runtime.Event[SharedKey, *codecv1.Shared]
+	// SharedRev is the revision of one row, for a conditional write.
+	SharedRev = runtime.Rev[SharedKey]
+	// SharedPrefix selects rows by the first parts of their keys; see SharedAll.
+	SharedPrefix = runtime.Prefix[SharedKey]
+	// SharedOption configures the table for a program that uses package runtime directly.
+	SharedOption = runtime.TableOption
+	// SharedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSharedHooks, or use SharedHookFuncs.
 	SharedHooks interface {
 		LoadShared(context.Context, SharedRows) error     // once, before the first apply: the rows on disk
-		ApplyShared(context.Context, []SharedEvent) error // each batch, in revision order, before its commit
+		ApplyShared(context.Context, []SharedEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedSharedHooks()
 	}
-	SharedHookFuncs          fold.Hooks[SharedKey, *codecv1.Shared]
+	// SharedHookFuncs implements SharedHooks with two functions. Either may be nil.
+	SharedHookFuncs runtime.Hooks[SharedKey, *codecv1.Shared]
+	// UnimplementedSharedHooks implements SharedHooks with methods that do nothing.
 	UnimplementedSharedHooks struct{}
 	// RawBytesKey is the key "raw.{id}.{part}" in bucket "test".
 	RawBytesKey struct {
 		ID   string
 		Part uint32
 	}
-	// RawBytesTable reads rows from a fold. Call RegisterRawBytes before Builder.Start to get one.
+	// RawBytesTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.RawBytes of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// RawBytes is nothing but its bytes.
 	RawBytesTable struct {
-		*fold.Table[RawBytesKey, *codecv1.RawBytes]
+		*runtime.Table[RawBytesKey, *codecv1.RawBytes]
 	}
-	// RawBytesWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// RawBytesWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.RawBytes has its methods, and a write returns once this node reads it.
 	RawBytesWriter struct {
-		*fold.Writer[RawBytesKey, *codecv1.RawBytes]
+		*runtime.Writer[RawBytesKey, *codecv1.RawBytes]
 	}
-	RawBytesRow    = fold.Row[RawBytesKey, *codecv1.RawBytes]
-	RawBytesRows   = fold.Rows[RawBytesKey, *codecv1.RawBytes]
-	RawBytesEvent  = fold.Event[RawBytesKey, *codecv1.RawBytes]
-	RawBytesRev    = fold.Rev[RawBytesKey]
-	RawBytesPrefix = fold.Prefix[RawBytesKey]
-	RawBytesOption = fold.TableOption
-	// RawBytesHooks are called by the fold. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs, whose funcs may be nil.
+	// RawBytesRow is a row with its Key, its Value and its revision, Rev.
+	RawBytesRow = runtime.Row[RawBytesKey, *codecv1.RawBytes]
+	// RawBytesRows yields rows. Check the error of each.
+	RawBytesRows = runtime.Rows[RawBytesKey, *codecv1.RawBytes]
+	// RawBytesEvent is a change of one row, as Watch and an apply hook receive it.
+	RawBytesEvent = runtime.Event[RawBytesKey, *codecv1.RawBytes]
+	// RawBytesRev is the revision of one row, for a conditional write.
+	RawBytesRev = runtime.Rev[RawBytesKey]
+	// RawBytesPrefix selects rows by the first parts of their keys; see RawBytesAll.
+	RawBytesPrefix = runtime.Prefix[RawBytesKey]
+	// RawBytesOption configures the table for a program that uses package runtime directly.
+	RawBytesOption = runtime.TableOption
+	// RawBytesHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs.
 	RawBytesHooks interface {
 		LoadRawBytes(context.Context, RawBytesRows) error     // once, before the first apply: the rows on disk
-		ApplyRawBytes(context.Context, []RawBytesEvent) error // each batch, in revision order, before its commit
+		ApplyRawBytes(context.Context, []RawBytesEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRawBytesHooks()
 	}
-	RawBytesHookFuncs          fold.Hooks[RawBytesKey, *codecv1.RawBytes]
+	// RawBytesHookFuncs implements RawBytesHooks with two functions. Either may be nil.
+	RawBytesHookFuncs runtime.Hooks[RawBytesKey, *codecv1.RawBytes]
+	// UnimplementedRawBytesHooks implements RawBytesHooks with methods that do nothing.
 	UnimplementedRawBytesHooks struct{}
 	// RawTextKey is the key "text.{name}" in bucket "test".
 	RawTextKey struct{ Name string }
-	// RawTextTable reads rows from a fold. Call RegisterRawText before Builder.Start to get one.
+	// RawTextTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.RawText of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// RawText is text, and its key is in no field.
 	RawTextTable struct {
-		*fold.Table[RawTextKey, *codecv1.RawText]
+		*runtime.Table[RawTextKey, *codecv1.RawText]
 	}
-	// RawTextWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// RawTextWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.RawText has its methods, and a write returns once this node reads it.
 	RawTextWriter struct {
-		*fold.KeyedWriter[RawTextKey, *codecv1.RawText]
+		*runtime.KeyedWriter[RawTextKey, *codecv1.RawText]
 	}
-	RawTextRow    = fold.Row[RawTextKey, *codecv1.RawText]
-	RawTextRows   = fold.Rows[RawTextKey, *codecv1.RawText]
-	RawTextEvent  = fold.Event[RawTextKey, *codecv1.RawText]
-	RawTextRev    = fold.Rev[RawTextKey]
-	RawTextPrefix = fold.Prefix[RawTextKey]
-	RawTextOption = fold.TableOption
-	// RawTextHooks are called by the fold. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs, whose funcs may be nil.
+	// RawTextRow is a row with its Key, its Value and its revision, Rev.
+	RawTextRow = runtime.Row[RawTextKey, *codecv1.RawText]
+	// RawTextRows yields rows. Check the error of each.
+	RawTextRows = runtime.Rows[RawTextKey, *codecv1.RawText]
+	// RawTextEvent is a change of one row, as Watch and an apply hook receive it.
+	RawTextEvent = runtime.Event[RawTextKey, *codecv1.RawText]
+	// RawTextRev is the revision of one row, for a conditional write.
+	RawTextRev = runtime.Rev[RawTextKey]
+	// RawTextPrefix selects rows by the first parts of their keys; see RawTextAll.
+	RawTextPrefix = runtime.Prefix[RawTextKey]
+	// RawTextOption configures the table for a program that uses package runtime directly.
+	RawTextOption = runtime.TableOption
+	// RawTextHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs.
 	RawTextHooks interface {
 		LoadRawText(context.Context, RawTextRows) error     // once, before the first apply: the rows on disk
-		ApplyRawText(context.Context, []RawTextEvent) error // each batch, in revision order, before its commit
+		ApplyRawText(context.Context, []RawTextEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRawTextHooks()
 	}
-	RawTextHookFuncs          fold.Hooks[RawTextKey, *codecv1.RawText]
+	// RawTextHookFuncs implements RawTextHooks with two functions. Either may be nil.
+	RawTextHookFuncs runtime.Hooks[RawTextKey, *codecv1.RawText]
+	// UnimplementedRawTextHooks implements RawTextHooks with methods that do nothing.
 	UnimplementedRawTextHooks struct{}
 	// RawOneKey is the key "rawone" in bucket "test".
 	RawOneKey struct{}
-	// RawOneTable reads rows from a fold. Call RegisterRawOne before Builder.Start to get one.
+	// RawOneTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.RawOne of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// RawOne has one row.
 	RawOneTable struct {
-		*fold.Table[RawOneKey, *codecv1.RawOne]
+		*runtime.Table[RawOneKey, *codecv1.RawOne]
 	}
-	// RawOneWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// RawOneWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.RawOne has its methods, and a write returns once this node reads it.
 	RawOneWriter struct {
-		*fold.Writer[RawOneKey, *codecv1.RawOne]
+		*runtime.Writer[RawOneKey, *codecv1.RawOne]
 	}
-	RawOneRow    = fold.Row[RawOneKey, *codecv1.RawOne]
-	RawOneRows   = fold.Rows[RawOneKey, *codecv1.RawOne]
-	RawOneEvent  = fold.Event[RawOneKey, *codecv1.RawOne]
-	RawOneRev    = fold.Rev[RawOneKey]
-	RawOnePrefix = fold.Prefix[RawOneKey]
-	RawOneOption = fold.TableOption
-	// RawOneHooks are called by the fold. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs, whose funcs may be nil.
+	// RawOneRow is a row with its Key, its Value and its revision, Rev.
+	RawOneRow = runtime.Row[RawOneKey, *codecv1.RawOne]
+	// RawOneRows yields rows. Check the error of each.
+	RawOneRows = runtime.Rows[RawOneKey, *codecv1.RawOne]
+	// RawOneEvent is a change of one row, as Watch and an apply hook receive it.
+	RawOneEvent = runtime.Event[RawOneKey, *codecv1.RawOne]
+	// RawOneRev is the revision of one row, for a conditional write.
+	RawOneRev = runtime.Rev[RawOneKey]
+	// RawOnePrefix selects rows by the first parts of their keys; see RawOneAll.
+	RawOnePrefix = runtime.Prefix[RawOneKey]
+	// RawOneOption configures the table for a program that uses package runtime directly.
+	RawOneOption = runtime.TableOption
+	// RawOneHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs.
 	RawOneHooks interface {
 		LoadRawOne(context.Context, RawOneRows) error     // once, before the first apply: the rows on disk
-		ApplyRawOne(context.Context, []RawOneEvent) error // each batch, in revision order, before its commit
+		ApplyRawOne(context.Context, []RawOneEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRawOneHooks()
 	}
-	RawOneHookFuncs          fold.Hooks[RawOneKey, *codecv1.RawOne]
+	// RawOneHookFuncs implements RawOneHooks with two functions. Either may be nil.
+	RawOneHookFuncs runtime.Hooks[RawOneKey, *codecv1.RawOne]
+	// UnimplementedRawOneHooks implements RawOneHooks with methods that do nothing.
 	UnimplementedRawOneHooks struct{}
 	// AnyRawKey is the key "anyraw.{id}" in bucket "test".
 	AnyRawKey struct{ ID string }
-	// AnyRawTable reads rows from a fold. Call RegisterAnyRaw before Builder.Start to get one.
+	// AnyRawTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.AnyRaw of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// AnyRaw reads whatever its header says, and any bytes as they are without one.
 	AnyRawTable struct {
-		*fold.Table[AnyRawKey, *codecv1.AnyRaw]
+		*runtime.Table[AnyRawKey, *codecv1.AnyRaw]
 	}
-	// AnyRawWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// AnyRawWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.AnyRaw has its methods, and a write returns once this node reads it.
 	AnyRawWriter struct {
-		*fold.Writer[AnyRawKey, *codecv1.AnyRaw]
+		*runtime.Writer[AnyRawKey, *codecv1.AnyRaw]
 	}
-	AnyRawRow    = fold.Row[AnyRawKey, *codecv1.AnyRaw]
-	AnyRawRows   = fold.Rows[AnyRawKey, *codecv1.AnyRaw]
-	AnyRawEvent  = fold.Event[AnyRawKey, *codecv1.AnyRaw]
-	AnyRawRev    = fold.Rev[AnyRawKey]
-	AnyRawPrefix = fold.Prefix[AnyRawKey]
-	AnyRawOption = fold.TableOption
-	// AnyRawHooks are called by the fold. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs, whose funcs may be nil.
+	// AnyRawRow is a row with its Key, its Value and its revision, Rev.
+	AnyRawRow = runtime.Row[AnyRawKey, *codecv1.AnyRaw]
+	// AnyRawRows yields rows. Check the error of each.
+	AnyRawRows = runtime.Rows[AnyRawKey, *codecv1.AnyRaw]
+	// AnyRawEvent is a change of one row, as Watch and an apply hook receive it.
+	AnyRawEvent = runtime.Event[AnyRawKey, *codecv1.AnyRaw]
+	// AnyRawRev is the revision of one row, for a conditional write.
+	AnyRawRev = runtime.Rev[AnyRawKey]
+	// AnyRawPrefix selects rows by the first parts of their keys; see AnyRawAll.
+	AnyRawPrefix = runtime.Prefix[AnyRawKey]
+	// AnyRawOption configures the table for a program that uses package runtime directly.
+	AnyRawOption = runtime.TableOption
+	// AnyRawHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs.
 	AnyRawHooks interface {
 		LoadAnyRaw(context.Context, AnyRawRows) error     // once, before the first apply: the rows on disk
-		ApplyAnyRaw(context.Context, []AnyRawEvent) error // each batch, in revision order, before its commit
+		ApplyAnyRaw(context.Context, []AnyRawEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedAnyRawHooks()
 	}
-	AnyRawHookFuncs          fold.Hooks[AnyRawKey, *codecv1.AnyRaw]
+	// AnyRawHookFuncs implements AnyRawHooks with two functions. Either may be nil.
+	AnyRawHookFuncs runtime.Hooks[AnyRawKey, *codecv1.AnyRaw]
+	// UnimplementedAnyRawHooks implements AnyRawHooks with methods that do nothing.
 	UnimplementedAnyRawHooks struct{}
 	// AnyJsonKey is the key "anyjson.{id}" in bucket "test".
 	AnyJsonKey struct{ ID string }
-	// AnyJsonTable reads rows from a fold. Call RegisterAnyJson before Builder.Start to get one.
+	// AnyJsonTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.AnyJson of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// AnyJson tries JSON first.
 	AnyJsonTable struct {
-		*fold.Table[AnyJsonKey, *codecv1.AnyJson]
+		*runtime.Table[AnyJsonKey, *codecv1.AnyJson]
 	}
-	// AnyJsonWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// AnyJsonWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.AnyJson has its methods, and a write returns once this node reads it.
 	AnyJsonWriter struct {
-		*fold.Writer[AnyJsonKey, *codecv1.AnyJson]
+		*runtime.Writer[AnyJsonKey, *codecv1.AnyJson]
 	}
-	AnyJsonRow    = fold.Row[AnyJsonKey, *codecv1.AnyJson]
-	AnyJsonRows   = fold.Rows[AnyJsonKey, *codecv1.AnyJson]
-	AnyJsonEvent  = fold.Event[AnyJsonKey, *codecv1.AnyJson]
-	AnyJsonRev    = fold.Rev[AnyJsonKey]
-	AnyJsonPrefix = fold.Prefix[AnyJsonKey]
-	AnyJsonOption = fold.TableOption
-	// AnyJsonHooks are called by the fold. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs, whose funcs may be nil.
+	// AnyJsonRow is a row with its Key, its Value and its revision, Rev.
+	AnyJsonRow = runtime.Row[AnyJsonKey, *codecv1.AnyJson]
+	// AnyJsonRows yields rows. Check the error of each.
+	AnyJsonRows = runtime.Rows[AnyJsonKey, *codecv1.AnyJson]
+	// AnyJsonEvent is a change of one row, as Watch and an apply hook receive it.
+	AnyJsonEvent = runtime.Event[AnyJsonKey, *codecv1.AnyJson]
+	// AnyJsonRev is the revision of one row, for a conditional write.
+	AnyJsonRev = runtime.Rev[AnyJsonKey]
+	// AnyJsonPrefix selects rows by the first parts of their keys; see AnyJsonAll.
+	AnyJsonPrefix = runtime.Prefix[AnyJsonKey]
+	// AnyJsonOption configures the table for a program that uses package runtime directly.
+	AnyJsonOption = runtime.TableOption
+	// AnyJsonHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs.
 	AnyJsonHooks interface {
 		LoadAnyJson(context.Context, AnyJsonRows) error     // once, before the first apply: the rows on disk
-		ApplyAnyJson(context.Context, []AnyJsonEvent) error // each batch, in revision order, before its commit
+		ApplyAnyJson(context.Context, []AnyJsonEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedAnyJsonHooks()
 	}
-	AnyJsonHookFuncs          fold.Hooks[AnyJsonKey, *codecv1.AnyJson]
+	// AnyJsonHookFuncs implements AnyJsonHooks with two functions. Either may be nil.
+	AnyJsonHookFuncs runtime.Hooks[AnyJsonKey, *codecv1.AnyJson]
+	// UnimplementedAnyJsonHooks implements AnyJsonHooks with methods that do nothing.
 	UnimplementedAnyJsonHooks struct{}
 	// AnyBinaryKey is the key "anybinary.{id}" in bucket "test".
 	AnyBinaryKey struct{ ID string }
-	// AnyBinaryTable reads rows from a fold. Call RegisterAnyBinary before Builder.Start to get one.
+	// AnyBinaryTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.AnyBinary of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// AnyBinary tries binary first, and loses its row when the newest value is rejected.
 	AnyBinaryTable struct {
-		*fold.Table[AnyBinaryKey, *codecv1.AnyBinary]
+		*runtime.Table[AnyBinaryKey, *codecv1.AnyBinary]
 	}
-	// AnyBinaryWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// AnyBinaryWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.AnyBinary has its methods, and a write returns once this node reads it.
 	AnyBinaryWriter struct {
-		*fold.Writer[AnyBinaryKey, *codecv1.AnyBinary]
+		*runtime.Writer[AnyBinaryKey, *codecv1.AnyBinary]
 	}
-	AnyBinaryRow    = fold.Row[AnyBinaryKey, *codecv1.AnyBinary]
-	AnyBinaryRows   = fold.Rows[AnyBinaryKey, *codecv1.AnyBinary]
-	AnyBinaryEvent  = fold.Event[AnyBinaryKey, *codecv1.AnyBinary]
-	AnyBinaryRev    = fold.Rev[AnyBinaryKey]
-	AnyBinaryPrefix = fold.Prefix[AnyBinaryKey]
-	AnyBinaryOption = fold.TableOption
-	// AnyBinaryHooks are called by the fold. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs, whose funcs may be nil.
+	// AnyBinaryRow is a row with its Key, its Value and its revision, Rev.
+	AnyBinaryRow = runtime.Row[AnyBinaryKey, *codecv1.AnyBinary]
+	// AnyBinaryRows yields rows. Check the error of each.
+	AnyBinaryRows = runtime.Rows[AnyBinaryKey, *codecv1.AnyBinary]
+	// AnyBinaryEvent is a change of one row, as Watch and an apply hook receive it.
+	AnyBinaryEvent = runtime.Event[AnyBinaryKey, *codecv1.AnyBinary]
+	// AnyBinaryRev is the revision of one row, for a conditional write.
+	AnyBinaryRev = runtime.Rev[AnyBinaryKey]
+	// AnyBinaryPrefix selects rows by the first parts of their keys; see AnyBinaryAll.
+	AnyBinaryPrefix = runtime.Prefix[AnyBinaryKey]
+	// AnyBinaryOption configures the table for a program that uses package runtime directly.
+	AnyBinaryOption = runtime.TableOption
+	// AnyBinaryHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs.
 	AnyBinaryHooks interface {
 		LoadAnyBinary(context.Context, AnyBinaryRows) error     // once, before the first apply: the rows on disk
-		ApplyAnyBinary(context.Context, []AnyBinaryEvent) error // each batch, in revision order, before its commit
+		ApplyAnyBinary(context.Context, []AnyBinaryEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedAnyBinaryHooks()
 	}
-	AnyBinaryHookFuncs          fold.Hooks[AnyBinaryKey, *codecv1.AnyBinary]
+	// AnyBinaryHookFuncs implements AnyBinaryHooks with two functions. Either may be nil.
+	AnyBinaryHookFuncs runtime.Hooks[AnyBinaryKey, *codecv1.AnyBinary]
+	// UnimplementedAnyBinaryHooks implements AnyBinaryHooks with methods that do nothing.
 	UnimplementedAnyBinaryHooks struct{}
 	// CheckedKey is the key "checked.{id}" in bucket "test".
 	CheckedKey struct{ ID string }
-	// CheckedTable reads rows from a fold. Call RegisterChecked before Builder.Start to get one.
+	// CheckedTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Checked of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Checked is judged by a validator.
 	CheckedTable struct {
-		*fold.Table[CheckedKey, *codecv1.Checked]
+		*runtime.Table[CheckedKey, *codecv1.Checked]
 	}
-	// CheckedWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// CheckedWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Checked has its methods, and a write returns once this node reads it.
 	CheckedWriter struct {
-		*fold.Writer[CheckedKey, *codecv1.Checked]
+		*runtime.Writer[CheckedKey, *codecv1.Checked]
 	}
-	CheckedRow    = fold.Row[CheckedKey, *codecv1.Checked]
-	CheckedRows   = fold.Rows[CheckedKey, *codecv1.Checked]
-	CheckedEvent  = fold.Event[CheckedKey, *codecv1.Checked]
-	CheckedRev    = fold.Rev[CheckedKey]
-	CheckedPrefix = fold.Prefix[CheckedKey]
-	CheckedOption = fold.TableOption
-	// CheckedHooks are called by the fold. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs, whose funcs may be nil.
+	// CheckedRow is a row with its Key, its Value and its revision, Rev.
+	CheckedRow = runtime.Row[CheckedKey, *codecv1.Checked]
+	// CheckedRows yields rows. Check the error of each.
+	CheckedRows = runtime.Rows[CheckedKey, *codecv1.Checked]
+	// CheckedEvent is a change of one row, as Watch and an apply hook receive it.
+	CheckedEvent = runtime.Event[CheckedKey, *codecv1.Checked]
+	// CheckedRev is the revision of one row, for a conditional write.
+	CheckedRev = runtime.Rev[CheckedKey]
+	// CheckedPrefix selects rows by the first parts of their keys; see CheckedAll.
+	CheckedPrefix = runtime.Prefix[CheckedKey]
+	// CheckedOption configures the table for a program that uses package runtime directly.
+	CheckedOption = runtime.TableOption
+	// CheckedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs.
 	CheckedHooks interface {
 		LoadChecked(context.Context, CheckedRows) error     // once, before the first apply: the rows on disk
-		ApplyChecked(context.Context, []CheckedEvent) error // each batch, in revision order, before its commit
+		ApplyChecked(context.Context, []CheckedEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedCheckedHooks()
 	}
-	CheckedHookFuncs          fold.Hooks[CheckedKey, *codecv1.Checked]
+	// CheckedHookFuncs implements CheckedHooks with two functions. Either may be nil.
+	CheckedHookFuncs runtime.Hooks[CheckedKey, *codecv1.Checked]
+	// UnimplementedCheckedHooks implements CheckedHooks with methods that do nothing.
 	UnimplementedCheckedHooks struct{}
 	// CheckedFilledKey is the key "checkedfilled.{id}" in bucket "test".
 	CheckedFilledKey struct{ ID string }
-	// CheckedFilledTable reads rows from a fold. Call RegisterCheckedFilled before Builder.Start to get one.
+	// CheckedFilledTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.CheckedFilled of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// CheckedFilled is judged after it was filled.
 	CheckedFilledTable struct {
-		*fold.Table[CheckedFilledKey, *codecv1.CheckedFilled]
+		*runtime.Table[CheckedFilledKey, *codecv1.CheckedFilled]
 	}
-	// CheckedFilledWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// CheckedFilledWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.CheckedFilled has its methods, and a write returns once this node reads it.
 	CheckedFilledWriter struct {
-		*fold.Writer[CheckedFilledKey, *codecv1.CheckedFilled]
+		*runtime.Writer[CheckedFilledKey, *codecv1.CheckedFilled]
 	}
-	CheckedFilledRow    = fold.Row[CheckedFilledKey, *codecv1.CheckedFilled]
-	CheckedFilledRows   = fold.Rows[CheckedFilledKey, *codecv1.CheckedFilled]
-	CheckedFilledEvent  = fold.Event[CheckedFilledKey, *codecv1.CheckedFilled]
-	CheckedFilledRev    = fold.Rev[CheckedFilledKey]
-	CheckedFilledPrefix = fold.Prefix[CheckedFilledKey]
-	CheckedFilledOption = fold.TableOption
-	// CheckedFilledHooks are called by the fold. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs, whose funcs may be nil.
+	// CheckedFilledRow is a row with its Key, its Value and its revision, Rev.
+	CheckedFilledRow = runtime.Row[CheckedFilledKey, *codecv1.CheckedFilled]
+	// CheckedFilledRows yields rows. Check the error of each.
+	CheckedFilledRows = runtime.Rows[CheckedFilledKey, *codecv1.CheckedFilled]
+	// CheckedFilledEvent is a change of one row, as Watch and an apply hook receive it.
+	CheckedFilledEvent = runtime.Event[CheckedFilledKey, *codecv1.CheckedFilled]
+	// CheckedFilledRev is the revision of one row, for a conditional write.
+	CheckedFilledRev = runtime.Rev[CheckedFilledKey]
+	// CheckedFilledPrefix selects rows by the first parts of their keys; see CheckedFilledAll.
+	CheckedFilledPrefix = runtime.Prefix[CheckedFilledKey]
+	// CheckedFilledOption configures the table for a program that uses package runtime directly.
+	CheckedFilledOption = runtime.TableOption
+	// CheckedFilledHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs.
 	CheckedFilledHooks interface {
 		LoadCheckedFilled(context.Context, CheckedFilledRows) error     // once, before the first apply: the rows on disk
-		ApplyCheckedFilled(context.Context, []CheckedFilledEvent) error // each batch, in revision order, before its commit
+		ApplyCheckedFilled(context.Context, []CheckedFilledEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedCheckedFilledHooks()
 	}
-	CheckedFilledHookFuncs          fold.Hooks[CheckedFilledKey, *codecv1.CheckedFilled]
+	// CheckedFilledHookFuncs implements CheckedFilledHooks with two functions. Either may be nil.
+	CheckedFilledHookFuncs runtime.Hooks[CheckedFilledKey, *codecv1.CheckedFilled]
+	// UnimplementedCheckedFilledHooks implements CheckedFilledHooks with methods that do nothing.
 	UnimplementedCheckedFilledHooks struct{}
 	// CheckedHaltKey is the key "checkedhalt.{id}" in bucket "test".
 	CheckedHaltKey struct{ ID string }
-	// CheckedHaltTable reads rows from a fold. Call RegisterCheckedHalt before Builder.Start to get one.
+	// CheckedHaltTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.CheckedHalt of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// CheckedHalt stops the fold at a value that the validator refuses.
 	CheckedHaltTable struct {
-		*fold.Table[CheckedHaltKey, *codecv1.CheckedHalt]
+		*runtime.Table[CheckedHaltKey, *codecv1.CheckedHalt]
 	}
-	// CheckedHaltWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// CheckedHaltWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.CheckedHalt has its methods, and a write returns once this node reads it.
 	CheckedHaltWriter struct {
-		*fold.Writer[CheckedHaltKey, *codecv1.CheckedHalt]
+		*runtime.Writer[CheckedHaltKey, *codecv1.CheckedHalt]
 	}
-	CheckedHaltRow    = fold.Row[CheckedHaltKey, *codecv1.CheckedHalt]
-	CheckedHaltRows   = fold.Rows[CheckedHaltKey, *codecv1.CheckedHalt]
-	CheckedHaltEvent  = fold.Event[CheckedHaltKey, *codecv1.CheckedHalt]
-	CheckedHaltRev    = fold.Rev[CheckedHaltKey]
-	CheckedHaltPrefix = fold.Prefix[CheckedHaltKey]
-	CheckedHaltOption = fold.TableOption
-	// CheckedHaltHooks are called by the fold. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs, whose funcs may be nil.
+	// CheckedHaltRow is a row with its Key, its Value and its revision, Rev.
+	CheckedHaltRow = runtime.Row[CheckedHaltKey, *codecv1.CheckedHalt]
+	// CheckedHaltRows yields rows. Check the error of each.
+	CheckedHaltRows = runtime.Rows[CheckedHaltKey, *codecv1.CheckedHalt]
+	// CheckedHaltEvent is a change of one row, as Watch and an apply hook receive it.
+	CheckedHaltEvent = runtime.Event[CheckedHaltKey, *codecv1.CheckedHalt]
+	// CheckedHaltRev is the revision of one row, for a conditional write.
+	CheckedHaltRev = runtime.Rev[CheckedHaltKey]
+	// CheckedHaltPrefix selects rows by the first parts of their keys; see CheckedHaltAll.
+	CheckedHaltPrefix = runtime.Prefix[CheckedHaltKey]
+	// CheckedHaltOption configures the table for a program that uses package runtime directly.
+	CheckedHaltOption = runtime.TableOption
+	// CheckedHaltHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs.
 	CheckedHaltHooks interface {
 		LoadCheckedHalt(context.Context, CheckedHaltRows) error     // once, before the first apply: the rows on disk
-		ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error // each batch, in revision order, before its commit
+		ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedCheckedHaltHooks()
 	}
-	CheckedHaltHookFuncs          fold.Hooks[CheckedHaltKey, *codecv1.CheckedHalt]
+	// CheckedHaltHookFuncs implements CheckedHaltHooks with two functions. Either may be nil.
+	CheckedHaltHookFuncs runtime.Hooks[CheckedHaltKey, *codecv1.CheckedHalt]
+	// UnimplementedCheckedHaltHooks implements CheckedHaltHooks with methods that do nothing.
 	UnimplementedCheckedHaltHooks struct{}
 )
 
-var (
-	BinaryDesc     = fold.DescOf(ParseBinaryKey, BinaryKeyOf)
-	JsonDesc       = fold.DescOf(ParseJsonKey, JsonKeyOf)
-	JsonFilledDesc = fold.FillDescOf(ParseJsonFilledKey, JsonFilledKeyOf, func(m *codecv1.JsonFilled, k JsonFilledKey) error {
-		return fold.FillKey(m).Set(k.ID, 1).Set(k.At, 2).End()
-	})
-	SharedDesc = fold.FillDescOf(ParseSharedKey, SharedKeyOf, func(m *codecv1.Shared, k SharedKey) error {
-		return fold.FillKey(m).Set(k.ID, 1).End()
-	})
-	RawBytesDesc = fold.FillDescOf(ParseRawBytesKey, RawBytesKeyOf, func(m *codecv1.RawBytes, k RawBytesKey) error {
-		return fold.FillKey(m).Set(k.ID, 1).Set(k.Part, 3).End()
-	})
-	RawTextDesc = fold.NewDesc(fold.DescConfig[RawTextKey, *codecv1.RawText]{
-		ParseKey: ParseRawTextKey,
-	})
-	RawOneDesc = fold.DescOf(ParseRawOneKey, RawOneKeyOf)
-	AnyRawDesc = fold.FillDescOf(ParseAnyRawKey, AnyRawKeyOf, func(m *codecv1.AnyRaw, k AnyRawKey) error {
-		return fold.FillKey(m).Set(k.ID, 1).End()
-	})
-	AnyJsonDesc       = fold.DescOf(ParseAnyJsonKey, AnyJsonKeyOf)
-	AnyBinaryDesc     = fold.DescOf(ParseAnyBinaryKey, AnyBinaryKeyOf)
-	CheckedDesc       = fold.DescOf(ParseCheckedKey, CheckedKeyOf)
-	CheckedFilledDesc = fold.FillDescOf(ParseCheckedFilledKey, CheckedFilledKeyOf, func(m *codecv1.CheckedFilled, k CheckedFilledKey) error {
-		return fold.FillKey(m).Set(k.ID, 1).End()
-	})
-	CheckedHaltDesc = fold.DescOf(ParseCheckedHaltKey, CheckedHaltKeyOf)
-)
+// BinaryDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var BinaryDesc = runtime.DescOf(ParseBinaryKey, BinaryKeyOf)
 
+// JsonDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var JsonDesc = runtime.DescOf(ParseJsonKey, JsonKeyOf)
+
+// JsonFilledDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var JsonFilledDesc = runtime.FillDescOf(ParseJsonFilledKey, JsonFilledKeyOf, func(m *codecv1.JsonFilled, k JsonFilledKey) error {
+	return runtime.FillKey(m).Set(k.ID, 1).Set(k.At, 2).End()
+})
+
+// SharedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var SharedDesc = runtime.FillDescOf(ParseSharedKey, SharedKeyOf, func(m *codecv1.Shared, k SharedKey) error {
+	return runtime.FillKey(m).Set(k.ID, 1).End()
+})
+
+// RawBytesDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RawBytesDesc = runtime.FillDescOf(ParseRawBytesKey, RawBytesKeyOf, func(m *codecv1.RawBytes, k RawBytesKey) error {
+	return runtime.FillKey(m).Set(k.ID, 1).Set(k.Part, 3).End()
+})
+
+// RawTextDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RawTextDesc = runtime.NewDesc(runtime.DescConfig[RawTextKey, *codecv1.RawText]{
+	ParseKey: ParseRawTextKey,
+})
+
+// RawOneDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RawOneDesc = runtime.DescOf(ParseRawOneKey, RawOneKeyOf)
+
+// AnyRawDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var AnyRawDesc = runtime.FillDescOf(ParseAnyRawKey, AnyRawKeyOf, func(m *codecv1.AnyRaw, k AnyRawKey) error {
+	return runtime.FillKey(m).Set(k.ID, 1).End()
+})
+
+// AnyJsonDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var AnyJsonDesc = runtime.DescOf(ParseAnyJsonKey, AnyJsonKeyOf)
+
+// AnyBinaryDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var AnyBinaryDesc = runtime.DescOf(ParseAnyBinaryKey, AnyBinaryKeyOf)
+
+// CheckedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var CheckedDesc = runtime.DescOf(ParseCheckedKey, CheckedKeyOf)
+
+// CheckedFilledDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var CheckedFilledDesc = runtime.FillDescOf(ParseCheckedFilledKey, CheckedFilledKeyOf, func(m *codecv1.CheckedFilled, k CheckedFilledKey) error {
+	return runtime.FillKey(m).Set(k.ID, 1).End()
+})
+
+// CheckedHaltDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var CheckedHaltDesc = runtime.DescOf(ParseCheckedHaltKey, CheckedHaltKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k BinaryKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "binary").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "binary").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k BinaryKey) String() string { return runtime.KeyString(k) }
+
+// ParseBinaryKey parses a NATS key of the table.
 func ParseBinaryKey(key string) (BinaryKey, error) {
-	r := fold.ReadKey(key, "binary")
-	return fold.ParsedKey(&r, BinaryKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "binary")
+	return runtime.ParsedKey(&r, BinaryKey{ID: r.ESC("id")})
 }
+
+// BinaryKeyOf returns the key of a row.
 func BinaryKeyOf(m *codecv1.Binary) (BinaryKey, error) {
 	return BinaryKey{ID: m.GetId()}, nil
 }
 
 // BinaryAll selects every row of the table.
-func BinaryAll() BinaryPrefix { return fold.PrefixOf(BinaryKey{}, 1) }
-func RegisterBinary(b *fold.Builder, opts_ ...BinaryOption) (BinaryTable, error) {
-	t, err := fold.Register(b, BinaryDesc, opts_...)
+func BinaryAll() BinaryPrefix { return runtime.PrefixOf(BinaryKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t BinaryTable) Get(ctx context.Context, key BinaryKey) (*codecv1.Binary, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t BinaryTable) GetRow(ctx context.Context, key BinaryKey) (BinaryRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(BinaryDesc), and on a table from At.
+func (t BinaryTable) Peek(key BinaryKey) (*codecv1.Binary, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as BinaryAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t BinaryTable) List(ctx context.Context, prefix BinaryPrefix, opts ...runtime.ReadOption) iter.Seq2[BinaryRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t BinaryTable) Range(ctx context.Context, from runtime.Bound[BinaryKey], to runtime.Bound[BinaryKey], opts ...runtime.ReadOption) iter.Seq2[BinaryRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t BinaryTable) Count(ctx context.Context, prefix BinaryPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t BinaryTable) Watch(ctx context.Context, prefixes []BinaryPrefix, opts ...runtime.WatchOption) iter.Seq2[BinaryEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t BinaryTable) Reconcile(ctx context.Context, f func(ctx context.Context, key BinaryKey, row *codecv1.Binary) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t BinaryTable) At(s *runtime.Snapshot) BinaryTable { return BinaryTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w BinaryWriter) Put(ctx context.Context, row *codecv1.Binary) (BinaryRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w BinaryWriter) Create(ctx context.Context, row *codecv1.Binary) (BinaryRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w BinaryWriter) Update(ctx context.Context, row *codecv1.Binary, rev BinaryRev) (BinaryRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w BinaryWriter) Mutate(ctx context.Context, key BinaryKey, f func(row *codecv1.Binary, exists bool) (*codecv1.Binary, error)) (BinaryRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w BinaryWriter) Delete(ctx context.Context, key BinaryKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w BinaryWriter) PutIn(batch *runtime.Batch, row *codecv1.Binary) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w BinaryWriter) DeleteIn(batch *runtime.Batch, key BinaryKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w BinaryWriter) Plan(ctx context.Context, rows []*codecv1.Binary, prune ...BinaryPrefix) (*runtime.Plan[BinaryKey, *codecv1.Binary], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterBinary adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterBinary(b *runtime.Builder, opts ...BinaryOption) (BinaryTable, error) {
+	t, err := runtime.Register(b, BinaryDesc, opts...)
 	return BinaryTable{t}, err
 }
-func NewBinaryWriter(b fold.Bucket, opts_ ...fold.WriterOption) BinaryWriter {
-	return BinaryWriter{fold.NewWriter(b, BinaryDesc, opts_...)}
-}
-func WithBinaryHooks(h BinaryHooks) BinaryOption {
-	return fold.HooksOf[BinaryHookFuncs](h, BinaryHooks.LoadBinary, BinaryHooks.ApplyBinary)
+
+// NewBinaryWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewBinaryWriter(b runtime.Bucket, opts ...runtime.WriterOption) BinaryWriter {
+	return BinaryWriter{runtime.NewWriter(b, BinaryDesc, opts...)}
 }
 
 // ParseBinary parses one entry of the bucket. It needs no fold.
-func ParseBinary(r fold.RawEntry) (BinaryEvent, *fold.Rejection)                  { return BinaryDesc.Parse(r) }
-func (k BinaryKey) String() string                                                { return fold.KeyString(k) }
-func (t BinaryTable) At(s *fold.Snapshot) BinaryTable                             { return BinaryTable{t.Table.At(s)} }
-func (UnimplementedBinaryHooks) LoadBinary(context.Context, BinaryRows) error     { return nil }
-func (UnimplementedBinaryHooks) ApplyBinary(context.Context, []BinaryEvent) error { return nil }
-func (UnimplementedBinaryHooks) mustEmbedUnimplementedBinaryHooks()               {}
-func (BinaryHookFuncs) mustEmbedUnimplementedBinaryHooks()                        {}
-func (h BinaryHookFuncs) LoadBinary(ctx context.Context, rows BinaryRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h BinaryHookFuncs) ApplyBinary(ctx context.Context, events []BinaryEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseBinary(r runtime.RawEntry) (BinaryEvent, *runtime.Rejection) { return BinaryDesc.Parse(r) }
+
+// WithBinaryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithBinaryHooks(h BinaryHooks) BinaryOption {
+	return runtime.HooksOf[BinaryHookFuncs](h, BinaryHooks.LoadBinary, BinaryHooks.ApplyBinary)
 }
 
+// LoadBinary does nothing.
+func (UnimplementedBinaryHooks) LoadBinary(context.Context, BinaryRows) error { return nil }
+
+// ApplyBinary does nothing.
+func (UnimplementedBinaryHooks) ApplyBinary(context.Context, []BinaryEvent) error { return nil }
+
+func (UnimplementedBinaryHooks) mustEmbedUnimplementedBinaryHooks() {}
+func (BinaryHookFuncs) mustEmbedUnimplementedBinaryHooks()          {}
+
+// LoadBinary calls h.Load, unless that is nil.
+func (h BinaryHookFuncs) LoadBinary(ctx context.Context, rows BinaryRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyBinary calls h.Apply, unless that is nil.
+func (h BinaryHookFuncs) ApplyBinary(ctx context.Context, events []BinaryEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k JsonKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "json").ESC(k.ID).Int(k.N).End()
+	return runtime.WriteKey(dst, "json").ESC(k.ID).Int(k.N).End()
 }
+
+// String returns the NATS key.
+func (k JsonKey) String() string { return runtime.KeyString(k) }
+
+// ParseJsonKey parses a NATS key of the table.
 func ParseJsonKey(key string) (JsonKey, error) {
-	r := fold.ReadKey(key, "json")
-	return fold.ParsedKey(&r, JsonKey{ID: r.ESC("id"), N: fold.ReadInt[int64](&r, "n")})
+	r := runtime.ReadKey(key, "json")
+	return runtime.ParsedKey(&r, JsonKey{ID: r.ESC("id"), N: runtime.ReadInt[int64](&r, "n")})
 }
+
+// JsonKeyOf returns the key of a row.
 func JsonKeyOf(m *codecv1.Json) (JsonKey, error) {
 	return JsonKey{ID: m.GetId(), N: m.GetN()}, nil
 }
 
-// JsonAll selects every row of the table; JsonByID and the like select by leading key parts.
-func JsonAll() JsonPrefix            { return fold.PrefixOf(JsonKey{}, 1) }
-func JsonByID(id_ string) JsonPrefix { return fold.PrefixOf(JsonKey{ID: id_}, 2) }
-func RegisterJson(b *fold.Builder, opts_ ...JsonOption) (JsonTable, error) {
-	t, err := fold.Register(b, JsonDesc, opts_...)
+// JsonAll selects every row of the table.
+func JsonAll() JsonPrefix { return runtime.PrefixOf(JsonKey{}, 1) }
+
+// JsonByID selects the rows with this id.
+func JsonByID(id string) JsonPrefix { return runtime.PrefixOf(JsonKey{ID: id}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t JsonTable) Get(ctx context.Context, key JsonKey) (*codecv1.Json, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t JsonTable) GetRow(ctx context.Context, key JsonKey) (JsonRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(JsonDesc), and on a table from At.
+func (t JsonTable) Peek(key JsonKey) (*codecv1.Json, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as JsonAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t JsonTable) List(ctx context.Context, prefix JsonPrefix, opts ...runtime.ReadOption) iter.Seq2[JsonRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t JsonTable) Range(ctx context.Context, from runtime.Bound[JsonKey], to runtime.Bound[JsonKey], opts ...runtime.ReadOption) iter.Seq2[JsonRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t JsonTable) Count(ctx context.Context, prefix JsonPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t JsonTable) Watch(ctx context.Context, prefixes []JsonPrefix, opts ...runtime.WatchOption) iter.Seq2[JsonEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t JsonTable) Reconcile(ctx context.Context, f func(ctx context.Context, key JsonKey, row *codecv1.Json) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t JsonTable) At(s *runtime.Snapshot) JsonTable { return JsonTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w JsonWriter) Put(ctx context.Context, row *codecv1.Json) (JsonRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w JsonWriter) Create(ctx context.Context, row *codecv1.Json) (JsonRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w JsonWriter) Update(ctx context.Context, row *codecv1.Json, rev JsonRev) (JsonRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w JsonWriter) Mutate(ctx context.Context, key JsonKey, f func(row *codecv1.Json, exists bool) (*codecv1.Json, error)) (JsonRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w JsonWriter) Delete(ctx context.Context, key JsonKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w JsonWriter) PutIn(batch *runtime.Batch, row *codecv1.Json) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w JsonWriter) DeleteIn(batch *runtime.Batch, key JsonKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w JsonWriter) Plan(ctx context.Context, rows []*codecv1.Json, prune ...JsonPrefix) (*runtime.Plan[JsonKey, *codecv1.Json], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterJson adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterJson(b *runtime.Builder, opts ...JsonOption) (JsonTable, error) {
+	t, err := runtime.Register(b, JsonDesc, opts...)
 	return JsonTable{t}, err
 }
-func NewJsonWriter(b fold.Bucket, opts_ ...fold.WriterOption) JsonWriter {
-	return JsonWriter{fold.NewWriter(b, JsonDesc, opts_...)}
-}
-func WithJsonHooks(h JsonHooks) JsonOption {
-	return fold.HooksOf[JsonHookFuncs](h, JsonHooks.LoadJson, JsonHooks.ApplyJson)
+
+// NewJsonWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewJsonWriter(b runtime.Bucket, opts ...runtime.WriterOption) JsonWriter {
+	return JsonWriter{runtime.NewWriter(b, JsonDesc, opts...)}
 }
 
 // ParseJson parses one entry of the bucket. It needs no fold.
-func ParseJson(r fold.RawEntry) (JsonEvent, *fold.Rejection)                { return JsonDesc.Parse(r) }
-func (k JsonKey) String() string                                            { return fold.KeyString(k) }
-func (t JsonTable) At(s *fold.Snapshot) JsonTable                           { return JsonTable{t.Table.At(s)} }
-func (UnimplementedJsonHooks) LoadJson(context.Context, JsonRows) error     { return nil }
+func ParseJson(r runtime.RawEntry) (JsonEvent, *runtime.Rejection) { return JsonDesc.Parse(r) }
+
+// WithJsonHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithJsonHooks(h JsonHooks) JsonOption {
+	return runtime.HooksOf[JsonHookFuncs](h, JsonHooks.LoadJson, JsonHooks.ApplyJson)
+}
+
+// LoadJson does nothing.
+func (UnimplementedJsonHooks) LoadJson(context.Context, JsonRows) error { return nil }
+
+// ApplyJson does nothing.
 func (UnimplementedJsonHooks) ApplyJson(context.Context, []JsonEvent) error { return nil }
-func (UnimplementedJsonHooks) mustEmbedUnimplementedJsonHooks()             {}
-func (JsonHookFuncs) mustEmbedUnimplementedJsonHooks()                      {}
+
+func (UnimplementedJsonHooks) mustEmbedUnimplementedJsonHooks() {}
+func (JsonHookFuncs) mustEmbedUnimplementedJsonHooks()          {}
+
+// LoadJson calls h.Load, unless that is nil.
 func (h JsonHookFuncs) LoadJson(ctx context.Context, rows JsonRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyJson calls h.Apply, unless that is nil.
 func (h JsonHookFuncs) ApplyJson(ctx context.Context, events []JsonEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k JsonFilledKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "jsonfilled").ESC(k.ID).Time("at", k.At).End()
-}
-func ParseJsonFilledKey(key string) (JsonFilledKey, error) {
-	r := fold.ReadKey(key, "jsonfilled")
-	return fold.ParsedKey(&r, JsonFilledKey{ID: r.ESC("id"), At: r.Time("at")})
-}
-func JsonFilledKeyOf(m *codecv1.JsonFilled) (JsonFilledKey, error) {
-	f := fold.RequiredFields(m, "at")
-	return fold.FieldsKey(&f, JsonFilledKey{ID: m.GetId(), At: f.Time("at", m.GetAt())})
+	return runtime.WriteKey(dst, "jsonfilled").ESC(k.ID).Time("at", k.At).End()
 }
 
-// JsonFilledAll selects every row of the table; JsonFilledByID and the like select by leading key parts.
-func JsonFilledAll() JsonFilledPrefix            { return fold.PrefixOf(JsonFilledKey{}, 1) }
-func JsonFilledByID(id_ string) JsonFilledPrefix { return fold.PrefixOf(JsonFilledKey{ID: id_}, 2) }
-func RegisterJsonFilled(b *fold.Builder, opts_ ...JsonFilledOption) (JsonFilledTable, error) {
-	t, err := fold.Register(b, JsonFilledDesc, opts_...)
+// String returns the NATS key.
+func (k JsonFilledKey) String() string { return runtime.KeyString(k) }
+
+// ParseJsonFilledKey parses a NATS key of the table.
+func ParseJsonFilledKey(key string) (JsonFilledKey, error) {
+	r := runtime.ReadKey(key, "jsonfilled")
+	return runtime.ParsedKey(&r, JsonFilledKey{ID: r.ESC("id"), At: r.Time("at")})
+}
+
+// JsonFilledKeyOf returns the key of a row.
+func JsonFilledKeyOf(m *codecv1.JsonFilled) (JsonFilledKey, error) {
+	f := runtime.RequiredFields(m, "at")
+	return runtime.FieldsKey(&f, JsonFilledKey{ID: m.GetId(), At: f.Time("at", m.GetAt())})
+}
+
+// JsonFilledAll selects every row of the table.
+func JsonFilledAll() JsonFilledPrefix { return runtime.PrefixOf(JsonFilledKey{}, 1) }
+
+// JsonFilledByID selects the rows with this id.
+func JsonFilledByID(id string) JsonFilledPrefix { return runtime.PrefixOf(JsonFilledKey{ID: id}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t JsonFilledTable) Get(ctx context.Context, key JsonFilledKey) (*codecv1.JsonFilled, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t JsonFilledTable) GetRow(ctx context.Context, key JsonFilledKey) (JsonFilledRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(JsonFilledDesc), and on a table from At.
+func (t JsonFilledTable) Peek(key JsonFilledKey) (*codecv1.JsonFilled, bool) {
+	return t.Table.Peek(key)
+}
+
+// List yields the rows of a prefix, such as JsonFilledAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t JsonFilledTable) List(ctx context.Context, prefix JsonFilledPrefix, opts ...runtime.ReadOption) iter.Seq2[JsonFilledRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t JsonFilledTable) Range(ctx context.Context, from runtime.Bound[JsonFilledKey], to runtime.Bound[JsonFilledKey], opts ...runtime.ReadOption) iter.Seq2[JsonFilledRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t JsonFilledTable) Count(ctx context.Context, prefix JsonFilledPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t JsonFilledTable) Watch(ctx context.Context, prefixes []JsonFilledPrefix, opts ...runtime.WatchOption) iter.Seq2[JsonFilledEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t JsonFilledTable) Reconcile(ctx context.Context, f func(ctx context.Context, key JsonFilledKey, row *codecv1.JsonFilled) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t JsonFilledTable) At(s *runtime.Snapshot) JsonFilledTable {
+	return JsonFilledTable{t.Table.At(s)}
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w JsonFilledWriter) Put(ctx context.Context, row *codecv1.JsonFilled) (JsonFilledRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w JsonFilledWriter) Create(ctx context.Context, row *codecv1.JsonFilled) (JsonFilledRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w JsonFilledWriter) Update(ctx context.Context, row *codecv1.JsonFilled, rev JsonFilledRev) (JsonFilledRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w JsonFilledWriter) Mutate(ctx context.Context, key JsonFilledKey, f func(row *codecv1.JsonFilled, exists bool) (*codecv1.JsonFilled, error)) (JsonFilledRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w JsonFilledWriter) Delete(ctx context.Context, key JsonFilledKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w JsonFilledWriter) PutIn(batch *runtime.Batch, row *codecv1.JsonFilled) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w JsonFilledWriter) DeleteIn(batch *runtime.Batch, key JsonFilledKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w JsonFilledWriter) Plan(ctx context.Context, rows []*codecv1.JsonFilled, prune ...JsonFilledPrefix) (*runtime.Plan[JsonFilledKey, *codecv1.JsonFilled], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterJsonFilled adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterJsonFilled(b *runtime.Builder, opts ...JsonFilledOption) (JsonFilledTable, error) {
+	t, err := runtime.Register(b, JsonFilledDesc, opts...)
 	return JsonFilledTable{t}, err
 }
-func NewJsonFilledWriter(b fold.Bucket, opts_ ...fold.WriterOption) JsonFilledWriter {
-	return JsonFilledWriter{fold.NewWriter(b, JsonFilledDesc, opts_...)}
-}
-func WithJsonFilledHooks(h JsonFilledHooks) JsonFilledOption {
-	return fold.HooksOf[JsonFilledHookFuncs](h, JsonFilledHooks.LoadJsonFilled, JsonFilledHooks.ApplyJsonFilled)
+
+// NewJsonFilledWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewJsonFilledWriter(b runtime.Bucket, opts ...runtime.WriterOption) JsonFilledWriter {
+	return JsonFilledWriter{runtime.NewWriter(b, JsonFilledDesc, opts...)}
 }
 
 // ParseJsonFilled parses one entry of the bucket. It needs no fold.
-func ParseJsonFilled(r fold.RawEntry) (JsonFilledEvent, *fold.Rejection) {
+func ParseJsonFilled(r runtime.RawEntry) (JsonFilledEvent, *runtime.Rejection) {
 	return JsonFilledDesc.Parse(r)
 }
-func (k JsonFilledKey) String() string                                                    { return fold.KeyString(k) }
-func (t JsonFilledTable) At(s *fold.Snapshot) JsonFilledTable                             { return JsonFilledTable{t.Table.At(s)} }
+
+// WithJsonFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithJsonFilledHooks(h JsonFilledHooks) JsonFilledOption {
+	return runtime.HooksOf[JsonFilledHookFuncs](h, JsonFilledHooks.LoadJsonFilled, JsonFilledHooks.ApplyJsonFilled)
+}
+
+// LoadJsonFilled does nothing.
 func (UnimplementedJsonFilledHooks) LoadJsonFilled(context.Context, JsonFilledRows) error { return nil }
+
+// ApplyJsonFilled does nothing.
 func (UnimplementedJsonFilledHooks) ApplyJsonFilled(context.Context, []JsonFilledEvent) error {
 	return nil
 }
+
 func (UnimplementedJsonFilledHooks) mustEmbedUnimplementedJsonFilledHooks() {}
 func (JsonFilledHookFuncs) mustEmbedUnimplementedJsonFilledHooks()          {}
+
+// LoadJsonFilled calls h.Load, unless that is nil.
 func (h JsonFilledHookFuncs) LoadJsonFilled(ctx context.Context, rows JsonFilledRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h JsonFilledHookFuncs) ApplyJsonFilled(ctx context.Context, events []JsonFilledEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
 
+// ApplyJsonFilled calls h.Apply, unless that is nil.
+func (h JsonFilledHookFuncs) ApplyJsonFilled(ctx context.Context, events []JsonFilledEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k SharedKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "shared").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "shared").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k SharedKey) String() string { return runtime.KeyString(k) }
+
+// ParseSharedKey parses a NATS key of the table.
 func ParseSharedKey(key string) (SharedKey, error) {
-	r := fold.ReadKey(key, "shared")
-	return fold.ParsedKey(&r, SharedKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "shared")
+	return runtime.ParsedKey(&r, SharedKey{ID: r.ESC("id")})
 }
+
+// SharedKeyOf returns the key of a row.
 func SharedKeyOf(m *codecv1.Shared) (SharedKey, error) {
 	return SharedKey{ID: m.GetId()}, nil
 }
 
 // SharedAll selects every row of the table.
-func SharedAll() SharedPrefix { return fold.PrefixOf(SharedKey{}, 1) }
-func RegisterShared(b *fold.Builder, opts_ ...SharedOption) (SharedTable, error) {
-	t, err := fold.Register(b, SharedDesc, opts_...)
+func SharedAll() SharedPrefix { return runtime.PrefixOf(SharedKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t SharedTable) Get(ctx context.Context, key SharedKey) (*codecv1.Shared, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t SharedTable) GetRow(ctx context.Context, key SharedKey) (SharedRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(SharedDesc), and on a table from At.
+func (t SharedTable) Peek(key SharedKey) (*codecv1.Shared, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as SharedAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t SharedTable) List(ctx context.Context, prefix SharedPrefix, opts ...runtime.ReadOption) iter.Seq2[SharedRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t SharedTable) Range(ctx context.Context, from runtime.Bound[SharedKey], to runtime.Bound[SharedKey], opts ...runtime.ReadOption) iter.Seq2[SharedRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t SharedTable) Count(ctx context.Context, prefix SharedPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t SharedTable) Watch(ctx context.Context, prefixes []SharedPrefix, opts ...runtime.WatchOption) iter.Seq2[SharedEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t SharedTable) Reconcile(ctx context.Context, f func(ctx context.Context, key SharedKey, row *codecv1.Shared) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t SharedTable) At(s *runtime.Snapshot) SharedTable { return SharedTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w SharedWriter) Put(ctx context.Context, row *codecv1.Shared) (SharedRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w SharedWriter) Create(ctx context.Context, row *codecv1.Shared) (SharedRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w SharedWriter) Update(ctx context.Context, row *codecv1.Shared, rev SharedRev) (SharedRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w SharedWriter) Mutate(ctx context.Context, key SharedKey, f func(row *codecv1.Shared, exists bool) (*codecv1.Shared, error)) (SharedRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w SharedWriter) Delete(ctx context.Context, key SharedKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w SharedWriter) PutIn(batch *runtime.Batch, row *codecv1.Shared) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w SharedWriter) DeleteIn(batch *runtime.Batch, key SharedKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w SharedWriter) Plan(ctx context.Context, rows []*codecv1.Shared, prune ...SharedPrefix) (*runtime.Plan[SharedKey, *codecv1.Shared], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterShared adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterShared(b *runtime.Builder, opts ...SharedOption) (SharedTable, error) {
+	t, err := runtime.Register(b, SharedDesc, opts...)
 	return SharedTable{t}, err
 }
-func NewSharedWriter(b fold.Bucket, opts_ ...fold.WriterOption) SharedWriter {
-	return SharedWriter{fold.NewWriter(b, SharedDesc, opts_...)}
-}
-func WithSharedHooks(h SharedHooks) SharedOption {
-	return fold.HooksOf[SharedHookFuncs](h, SharedHooks.LoadShared, SharedHooks.ApplyShared)
+
+// NewSharedWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewSharedWriter(b runtime.Bucket, opts ...runtime.WriterOption) SharedWriter {
+	return SharedWriter{runtime.NewWriter(b, SharedDesc, opts...)}
 }
 
 // ParseShared parses one entry of the bucket. It needs no fold.
-func ParseShared(r fold.RawEntry) (SharedEvent, *fold.Rejection)                  { return SharedDesc.Parse(r) }
-func (k SharedKey) String() string                                                { return fold.KeyString(k) }
-func (t SharedTable) At(s *fold.Snapshot) SharedTable                             { return SharedTable{t.Table.At(s)} }
-func (UnimplementedSharedHooks) LoadShared(context.Context, SharedRows) error     { return nil }
-func (UnimplementedSharedHooks) ApplyShared(context.Context, []SharedEvent) error { return nil }
-func (UnimplementedSharedHooks) mustEmbedUnimplementedSharedHooks()               {}
-func (SharedHookFuncs) mustEmbedUnimplementedSharedHooks()                        {}
-func (h SharedHookFuncs) LoadShared(ctx context.Context, rows SharedRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h SharedHookFuncs) ApplyShared(ctx context.Context, events []SharedEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseShared(r runtime.RawEntry) (SharedEvent, *runtime.Rejection) { return SharedDesc.Parse(r) }
+
+// WithSharedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithSharedHooks(h SharedHooks) SharedOption {
+	return runtime.HooksOf[SharedHookFuncs](h, SharedHooks.LoadShared, SharedHooks.ApplyShared)
 }
 
+// LoadShared does nothing.
+func (UnimplementedSharedHooks) LoadShared(context.Context, SharedRows) error { return nil }
+
+// ApplyShared does nothing.
+func (UnimplementedSharedHooks) ApplyShared(context.Context, []SharedEvent) error { return nil }
+
+func (UnimplementedSharedHooks) mustEmbedUnimplementedSharedHooks() {}
+func (SharedHookFuncs) mustEmbedUnimplementedSharedHooks()          {}
+
+// LoadShared calls h.Load, unless that is nil.
+func (h SharedHookFuncs) LoadShared(ctx context.Context, rows SharedRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyShared calls h.Apply, unless that is nil.
+func (h SharedHookFuncs) ApplyShared(ctx context.Context, events []SharedEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RawBytesKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "raw").ESC(k.ID).Uint(uint64(k.Part)).End()
+	return runtime.WriteKey(dst, "raw").ESC(k.ID).Uint(uint64(k.Part)).End()
 }
+
+// String returns the NATS key.
+func (k RawBytesKey) String() string { return runtime.KeyString(k) }
+
+// ParseRawBytesKey parses a NATS key of the table.
 func ParseRawBytesKey(key string) (RawBytesKey, error) {
-	r := fold.ReadKey(key, "raw")
-	return fold.ParsedKey(&r, RawBytesKey{ID: r.ESC("id"), Part: fold.ReadInt[uint32](&r, "part")})
+	r := runtime.ReadKey(key, "raw")
+	return runtime.ParsedKey(&r, RawBytesKey{ID: r.ESC("id"), Part: runtime.ReadInt[uint32](&r, "part")})
 }
+
+// RawBytesKeyOf returns the key of a row.
 func RawBytesKeyOf(m *codecv1.RawBytes) (RawBytesKey, error) {
 	return RawBytesKey{ID: m.GetId(), Part: m.GetPart()}, nil
 }
 
-// RawBytesAll selects every row of the table; RawBytesByID and the like select by leading key parts.
-func RawBytesAll() RawBytesPrefix            { return fold.PrefixOf(RawBytesKey{}, 1) }
-func RawBytesByID(id_ string) RawBytesPrefix { return fold.PrefixOf(RawBytesKey{ID: id_}, 2) }
-func RegisterRawBytes(b *fold.Builder, opts_ ...RawBytesOption) (RawBytesTable, error) {
-	t, err := fold.Register(b, RawBytesDesc, opts_...)
+// RawBytesAll selects every row of the table.
+func RawBytesAll() RawBytesPrefix { return runtime.PrefixOf(RawBytesKey{}, 1) }
+
+// RawBytesByID selects the rows with this id.
+func RawBytesByID(id string) RawBytesPrefix { return runtime.PrefixOf(RawBytesKey{ID: id}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t RawBytesTable) Get(ctx context.Context, key RawBytesKey) (*codecv1.RawBytes, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RawBytesTable) GetRow(ctx context.Context, key RawBytesKey) (RawBytesRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RawBytesDesc), and on a table from At.
+func (t RawBytesTable) Peek(key RawBytesKey) (*codecv1.RawBytes, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as RawBytesAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RawBytesTable) List(ctx context.Context, prefix RawBytesPrefix, opts ...runtime.ReadOption) iter.Seq2[RawBytesRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RawBytesTable) Range(ctx context.Context, from runtime.Bound[RawBytesKey], to runtime.Bound[RawBytesKey], opts ...runtime.ReadOption) iter.Seq2[RawBytesRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RawBytesTable) Count(ctx context.Context, prefix RawBytesPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RawBytesTable) Watch(ctx context.Context, prefixes []RawBytesPrefix, opts ...runtime.WatchOption) iter.Seq2[RawBytesEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RawBytesTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RawBytesKey, row *codecv1.RawBytes) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RawBytesTable) At(s *runtime.Snapshot) RawBytesTable { return RawBytesTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w RawBytesWriter) Put(ctx context.Context, row *codecv1.RawBytes) (RawBytesRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w RawBytesWriter) Create(ctx context.Context, row *codecv1.RawBytes) (RawBytesRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w RawBytesWriter) Update(ctx context.Context, row *codecv1.RawBytes, rev RawBytesRev) (RawBytesRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w RawBytesWriter) Mutate(ctx context.Context, key RawBytesKey, f func(row *codecv1.RawBytes, exists bool) (*codecv1.RawBytes, error)) (RawBytesRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w RawBytesWriter) Delete(ctx context.Context, key RawBytesKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w RawBytesWriter) PutIn(batch *runtime.Batch, row *codecv1.RawBytes) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w RawBytesWriter) DeleteIn(batch *runtime.Batch, key RawBytesKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w RawBytesWriter) Plan(ctx context.Context, rows []*codecv1.RawBytes, prune ...RawBytesPrefix) (*runtime.Plan[RawBytesKey, *codecv1.RawBytes], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterRawBytes adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterRawBytes(b *runtime.Builder, opts ...RawBytesOption) (RawBytesTable, error) {
+	t, err := runtime.Register(b, RawBytesDesc, opts...)
 	return RawBytesTable{t}, err
 }
-func NewRawBytesWriter(b fold.Bucket, opts_ ...fold.WriterOption) RawBytesWriter {
-	return RawBytesWriter{fold.NewWriter(b, RawBytesDesc, opts_...)}
-}
-func WithRawBytesHooks(h RawBytesHooks) RawBytesOption {
-	return fold.HooksOf[RawBytesHookFuncs](h, RawBytesHooks.LoadRawBytes, RawBytesHooks.ApplyRawBytes)
+
+// NewRawBytesWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewRawBytesWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawBytesWriter {
+	return RawBytesWriter{runtime.NewWriter(b, RawBytesDesc, opts...)}
 }
 
 // ParseRawBytes parses one entry of the bucket. It needs no fold.
-func ParseRawBytes(r fold.RawEntry) (RawBytesEvent, *fold.Rejection)                    { return RawBytesDesc.Parse(r) }
-func (k RawBytesKey) String() string                                                    { return fold.KeyString(k) }
-func (t RawBytesTable) At(s *fold.Snapshot) RawBytesTable                               { return RawBytesTable{t.Table.At(s)} }
-func (UnimplementedRawBytesHooks) LoadRawBytes(context.Context, RawBytesRows) error     { return nil }
-func (UnimplementedRawBytesHooks) ApplyRawBytes(context.Context, []RawBytesEvent) error { return nil }
-func (UnimplementedRawBytesHooks) mustEmbedUnimplementedRawBytesHooks()                 {}
-func (RawBytesHookFuncs) mustEmbedUnimplementedRawBytesHooks()                          {}
-func (h RawBytesHookFuncs) LoadRawBytes(ctx context.Context, rows RawBytesRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h RawBytesHookFuncs) ApplyRawBytes(ctx context.Context, events []RawBytesEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseRawBytes(r runtime.RawEntry) (RawBytesEvent, *runtime.Rejection) {
+	return RawBytesDesc.Parse(r)
 }
 
-func (k RawTextKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "text").ESC(k.Name).End()
+// WithRawBytesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRawBytesHooks(h RawBytesHooks) RawBytesOption {
+	return runtime.HooksOf[RawBytesHookFuncs](h, RawBytesHooks.LoadRawBytes, RawBytesHooks.ApplyRawBytes)
 }
+
+// LoadRawBytes does nothing.
+func (UnimplementedRawBytesHooks) LoadRawBytes(context.Context, RawBytesRows) error { return nil }
+
+// ApplyRawBytes does nothing.
+func (UnimplementedRawBytesHooks) ApplyRawBytes(context.Context, []RawBytesEvent) error { return nil }
+
+func (UnimplementedRawBytesHooks) mustEmbedUnimplementedRawBytesHooks() {}
+func (RawBytesHookFuncs) mustEmbedUnimplementedRawBytesHooks()          {}
+
+// LoadRawBytes calls h.Load, unless that is nil.
+func (h RawBytesHookFuncs) LoadRawBytes(ctx context.Context, rows RawBytesRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyRawBytes calls h.Apply, unless that is nil.
+func (h RawBytesHookFuncs) ApplyRawBytes(ctx context.Context, events []RawBytesEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k RawTextKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "text").ESC(k.Name).End()
+}
+
+// String returns the NATS key.
+func (k RawTextKey) String() string { return runtime.KeyString(k) }
+
+// ParseRawTextKey parses a NATS key of the table.
 func ParseRawTextKey(key string) (RawTextKey, error) {
-	r := fold.ReadKey(key, "text")
-	return fold.ParsedKey(&r, RawTextKey{Name: r.ESC("name")})
+	r := runtime.ReadKey(key, "text")
+	return runtime.ParsedKey(&r, RawTextKey{Name: r.ESC("name")})
 }
 
 // RawTextAll selects every row of the table.
-func RawTextAll() RawTextPrefix { return fold.PrefixOf(RawTextKey{}, 1) }
-func RegisterRawText(b *fold.Builder, opts_ ...RawTextOption) (RawTextTable, error) {
-	t, err := fold.Register(b, RawTextDesc, opts_...)
+func RawTextAll() RawTextPrefix { return runtime.PrefixOf(RawTextKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t RawTextTable) Get(ctx context.Context, key RawTextKey) (*codecv1.RawText, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RawTextTable) GetRow(ctx context.Context, key RawTextKey) (RawTextRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RawTextDesc), and on a table from At.
+func (t RawTextTable) Peek(key RawTextKey) (*codecv1.RawText, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as RawTextAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RawTextTable) List(ctx context.Context, prefix RawTextPrefix, opts ...runtime.ReadOption) iter.Seq2[RawTextRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RawTextTable) Range(ctx context.Context, from runtime.Bound[RawTextKey], to runtime.Bound[RawTextKey], opts ...runtime.ReadOption) iter.Seq2[RawTextRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RawTextTable) Count(ctx context.Context, prefix RawTextPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RawTextTable) Watch(ctx context.Context, prefixes []RawTextPrefix, opts ...runtime.WatchOption) iter.Seq2[RawTextEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RawTextTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RawTextKey, row *codecv1.RawText) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RawTextTable) At(s *runtime.Snapshot) RawTextTable { return RawTextTable{t.Table.At(s)} }
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w RawTextWriter) PutAt(ctx context.Context, key RawTextKey, row *codecv1.RawText) (RawTextRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w RawTextWriter) CreateAt(ctx context.Context, key RawTextKey, row *codecv1.RawText) (RawTextRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w RawTextWriter) UpdateAt(ctx context.Context, key RawTextKey, row *codecv1.RawText, rev RawTextRev) (RawTextRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w RawTextWriter) Mutate(ctx context.Context, key RawTextKey, f func(row *codecv1.RawText, exists bool) (*codecv1.RawText, error)) (RawTextRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w RawTextWriter) Delete(ctx context.Context, key RawTextKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w RawTextWriter) PutInAt(batch *runtime.Batch, key RawTextKey, row *codecv1.RawText) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w RawTextWriter) DeleteIn(batch *runtime.Batch, key RawTextKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w RawTextWriter) PlanAt(ctx context.Context, rows map[RawTextKey]*codecv1.RawText, prune ...RawTextPrefix) (*runtime.Plan[RawTextKey, *codecv1.RawText], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterRawText adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterRawText(b *runtime.Builder, opts ...RawTextOption) (RawTextTable, error) {
+	t, err := runtime.Register(b, RawTextDesc, opts...)
 	return RawTextTable{t}, err
 }
-func NewRawTextWriter(b fold.Bucket, opts_ ...fold.WriterOption) RawTextWriter {
-	return RawTextWriter{fold.NewKeyedWriter(b, RawTextDesc, opts_...)}
-}
-func WithRawTextHooks(h RawTextHooks) RawTextOption {
-	return fold.HooksOf[RawTextHookFuncs](h, RawTextHooks.LoadRawText, RawTextHooks.ApplyRawText)
+
+// NewRawTextWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewRawTextWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawTextWriter {
+	return RawTextWriter{runtime.NewKeyedWriter(b, RawTextDesc, opts...)}
 }
 
 // ParseRawText parses one entry of the bucket. It needs no fold.
-func ParseRawText(r fold.RawEntry) (RawTextEvent, *fold.Rejection)                   { return RawTextDesc.Parse(r) }
-func (k RawTextKey) String() string                                                  { return fold.KeyString(k) }
-func (t RawTextTable) At(s *fold.Snapshot) RawTextTable                              { return RawTextTable{t.Table.At(s)} }
-func (UnimplementedRawTextHooks) LoadRawText(context.Context, RawTextRows) error     { return nil }
-func (UnimplementedRawTextHooks) ApplyRawText(context.Context, []RawTextEvent) error { return nil }
-func (UnimplementedRawTextHooks) mustEmbedUnimplementedRawTextHooks()                {}
-func (RawTextHookFuncs) mustEmbedUnimplementedRawTextHooks()                         {}
-func (h RawTextHookFuncs) LoadRawText(ctx context.Context, rows RawTextRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h RawTextHookFuncs) ApplyRawText(ctx context.Context, events []RawTextEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseRawText(r runtime.RawEntry) (RawTextEvent, *runtime.Rejection) { return RawTextDesc.Parse(r) }
+
+// WithRawTextHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRawTextHooks(h RawTextHooks) RawTextOption {
+	return runtime.HooksOf[RawTextHookFuncs](h, RawTextHooks.LoadRawText, RawTextHooks.ApplyRawText)
 }
 
+// LoadRawText does nothing.
+func (UnimplementedRawTextHooks) LoadRawText(context.Context, RawTextRows) error { return nil }
+
+// ApplyRawText does nothing.
+func (UnimplementedRawTextHooks) ApplyRawText(context.Context, []RawTextEvent) error { return nil }
+
+func (UnimplementedRawTextHooks) mustEmbedUnimplementedRawTextHooks() {}
+func (RawTextHookFuncs) mustEmbedUnimplementedRawTextHooks()          {}
+
+// LoadRawText calls h.Load, unless that is nil.
+func (h RawTextHookFuncs) LoadRawText(ctx context.Context, rows RawTextRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyRawText calls h.Apply, unless that is nil.
+func (h RawTextHookFuncs) ApplyRawText(ctx context.Context, events []RawTextEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RawOneKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "rawone").End()
+	return runtime.WriteKey(dst, "rawone").End()
 }
+
+// String returns the NATS key.
+func (k RawOneKey) String() string { return runtime.KeyString(k) }
+
+// ParseRawOneKey parses a NATS key of the table.
 func ParseRawOneKey(key string) (RawOneKey, error) {
-	r := fold.ReadKey(key, "rawone")
-	return fold.ParsedKey(&r, RawOneKey{})
+	r := runtime.ReadKey(key, "rawone")
+	return runtime.ParsedKey(&r, RawOneKey{})
 }
+
+// RawOneKeyOf returns the key of a row.
 func RawOneKeyOf(m *codecv1.RawOne) (RawOneKey, error) {
 	return RawOneKey{}, nil
 }
 
 // RawOneAll selects every row of the table.
-func RawOneAll() RawOnePrefix { return fold.PrefixOf(RawOneKey{}, 1) }
-func RegisterRawOne(b *fold.Builder, opts_ ...RawOneOption) (RawOneTable, error) {
-	t, err := fold.Register(b, RawOneDesc, opts_...)
+func RawOneAll() RawOnePrefix { return runtime.PrefixOf(RawOneKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t RawOneTable) Get(ctx context.Context, key RawOneKey) (*codecv1.RawOne, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RawOneTable) GetRow(ctx context.Context, key RawOneKey) (RawOneRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RawOneDesc), and on a table from At.
+func (t RawOneTable) Peek(key RawOneKey) (*codecv1.RawOne, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as RawOneAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RawOneTable) List(ctx context.Context, prefix RawOnePrefix, opts ...runtime.ReadOption) iter.Seq2[RawOneRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RawOneTable) Range(ctx context.Context, from runtime.Bound[RawOneKey], to runtime.Bound[RawOneKey], opts ...runtime.ReadOption) iter.Seq2[RawOneRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RawOneTable) Count(ctx context.Context, prefix RawOnePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RawOneTable) Watch(ctx context.Context, prefixes []RawOnePrefix, opts ...runtime.WatchOption) iter.Seq2[RawOneEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RawOneTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RawOneKey, row *codecv1.RawOne) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RawOneTable) At(s *runtime.Snapshot) RawOneTable { return RawOneTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w RawOneWriter) Put(ctx context.Context, row *codecv1.RawOne) (RawOneRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w RawOneWriter) Create(ctx context.Context, row *codecv1.RawOne) (RawOneRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w RawOneWriter) Update(ctx context.Context, row *codecv1.RawOne, rev RawOneRev) (RawOneRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w RawOneWriter) Mutate(ctx context.Context, key RawOneKey, f func(row *codecv1.RawOne, exists bool) (*codecv1.RawOne, error)) (RawOneRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w RawOneWriter) Delete(ctx context.Context, key RawOneKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w RawOneWriter) PutIn(batch *runtime.Batch, row *codecv1.RawOne) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w RawOneWriter) DeleteIn(batch *runtime.Batch, key RawOneKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w RawOneWriter) Plan(ctx context.Context, rows []*codecv1.RawOne, prune ...RawOnePrefix) (*runtime.Plan[RawOneKey, *codecv1.RawOne], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterRawOne adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterRawOne(b *runtime.Builder, opts ...RawOneOption) (RawOneTable, error) {
+	t, err := runtime.Register(b, RawOneDesc, opts...)
 	return RawOneTable{t}, err
 }
-func NewRawOneWriter(b fold.Bucket, opts_ ...fold.WriterOption) RawOneWriter {
-	return RawOneWriter{fold.NewWriter(b, RawOneDesc, opts_...)}
-}
-func WithRawOneHooks(h RawOneHooks) RawOneOption {
-	return fold.HooksOf[RawOneHookFuncs](h, RawOneHooks.LoadRawOne, RawOneHooks.ApplyRawOne)
+
+// NewRawOneWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewRawOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawOneWriter {
+	return RawOneWriter{runtime.NewWriter(b, RawOneDesc, opts...)}
 }
 
 // ParseRawOne parses one entry of the bucket. It needs no fold.
-func ParseRawOne(r fold.RawEntry) (RawOneEvent, *fold.Rejection)                  { return RawOneDesc.Parse(r) }
-func (k RawOneKey) String() string                                                { return fold.KeyString(k) }
-func (t RawOneTable) At(s *fold.Snapshot) RawOneTable                             { return RawOneTable{t.Table.At(s)} }
-func (UnimplementedRawOneHooks) LoadRawOne(context.Context, RawOneRows) error     { return nil }
-func (UnimplementedRawOneHooks) ApplyRawOne(context.Context, []RawOneEvent) error { return nil }
-func (UnimplementedRawOneHooks) mustEmbedUnimplementedRawOneHooks()               {}
-func (RawOneHookFuncs) mustEmbedUnimplementedRawOneHooks()                        {}
-func (h RawOneHookFuncs) LoadRawOne(ctx context.Context, rows RawOneRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h RawOneHookFuncs) ApplyRawOne(ctx context.Context, events []RawOneEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseRawOne(r runtime.RawEntry) (RawOneEvent, *runtime.Rejection) { return RawOneDesc.Parse(r) }
+
+// WithRawOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRawOneHooks(h RawOneHooks) RawOneOption {
+	return runtime.HooksOf[RawOneHookFuncs](h, RawOneHooks.LoadRawOne, RawOneHooks.ApplyRawOne)
 }
 
+// LoadRawOne does nothing.
+func (UnimplementedRawOneHooks) LoadRawOne(context.Context, RawOneRows) error { return nil }
+
+// ApplyRawOne does nothing.
+func (UnimplementedRawOneHooks) ApplyRawOne(context.Context, []RawOneEvent) error { return nil }
+
+func (UnimplementedRawOneHooks) mustEmbedUnimplementedRawOneHooks() {}
+func (RawOneHookFuncs) mustEmbedUnimplementedRawOneHooks()          {}
+
+// LoadRawOne calls h.Load, unless that is nil.
+func (h RawOneHookFuncs) LoadRawOne(ctx context.Context, rows RawOneRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyRawOne calls h.Apply, unless that is nil.
+func (h RawOneHookFuncs) ApplyRawOne(ctx context.Context, events []RawOneEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k AnyRawKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "anyraw").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "anyraw").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k AnyRawKey) String() string { return runtime.KeyString(k) }
+
+// ParseAnyRawKey parses a NATS key of the table.
 func ParseAnyRawKey(key string) (AnyRawKey, error) {
-	r := fold.ReadKey(key, "anyraw")
-	return fold.ParsedKey(&r, AnyRawKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "anyraw")
+	return runtime.ParsedKey(&r, AnyRawKey{ID: r.ESC("id")})
 }
+
+// AnyRawKeyOf returns the key of a row.
 func AnyRawKeyOf(m *codecv1.AnyRaw) (AnyRawKey, error) {
 	return AnyRawKey{ID: m.GetId()}, nil
 }
 
 // AnyRawAll selects every row of the table.
-func AnyRawAll() AnyRawPrefix { return fold.PrefixOf(AnyRawKey{}, 1) }
-func RegisterAnyRaw(b *fold.Builder, opts_ ...AnyRawOption) (AnyRawTable, error) {
-	t, err := fold.Register(b, AnyRawDesc, opts_...)
+func AnyRawAll() AnyRawPrefix { return runtime.PrefixOf(AnyRawKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t AnyRawTable) Get(ctx context.Context, key AnyRawKey) (*codecv1.AnyRaw, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t AnyRawTable) GetRow(ctx context.Context, key AnyRawKey) (AnyRawRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(AnyRawDesc), and on a table from At.
+func (t AnyRawTable) Peek(key AnyRawKey) (*codecv1.AnyRaw, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as AnyRawAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t AnyRawTable) List(ctx context.Context, prefix AnyRawPrefix, opts ...runtime.ReadOption) iter.Seq2[AnyRawRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t AnyRawTable) Range(ctx context.Context, from runtime.Bound[AnyRawKey], to runtime.Bound[AnyRawKey], opts ...runtime.ReadOption) iter.Seq2[AnyRawRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t AnyRawTable) Count(ctx context.Context, prefix AnyRawPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t AnyRawTable) Watch(ctx context.Context, prefixes []AnyRawPrefix, opts ...runtime.WatchOption) iter.Seq2[AnyRawEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t AnyRawTable) Reconcile(ctx context.Context, f func(ctx context.Context, key AnyRawKey, row *codecv1.AnyRaw) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t AnyRawTable) At(s *runtime.Snapshot) AnyRawTable { return AnyRawTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w AnyRawWriter) Put(ctx context.Context, row *codecv1.AnyRaw) (AnyRawRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w AnyRawWriter) Create(ctx context.Context, row *codecv1.AnyRaw) (AnyRawRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w AnyRawWriter) Update(ctx context.Context, row *codecv1.AnyRaw, rev AnyRawRev) (AnyRawRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w AnyRawWriter) Mutate(ctx context.Context, key AnyRawKey, f func(row *codecv1.AnyRaw, exists bool) (*codecv1.AnyRaw, error)) (AnyRawRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w AnyRawWriter) Delete(ctx context.Context, key AnyRawKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w AnyRawWriter) PutIn(batch *runtime.Batch, row *codecv1.AnyRaw) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w AnyRawWriter) DeleteIn(batch *runtime.Batch, key AnyRawKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w AnyRawWriter) Plan(ctx context.Context, rows []*codecv1.AnyRaw, prune ...AnyRawPrefix) (*runtime.Plan[AnyRawKey, *codecv1.AnyRaw], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterAnyRaw adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterAnyRaw(b *runtime.Builder, opts ...AnyRawOption) (AnyRawTable, error) {
+	t, err := runtime.Register(b, AnyRawDesc, opts...)
 	return AnyRawTable{t}, err
 }
-func NewAnyRawWriter(b fold.Bucket, opts_ ...fold.WriterOption) AnyRawWriter {
-	return AnyRawWriter{fold.NewWriter(b, AnyRawDesc, opts_...)}
-}
-func WithAnyRawHooks(h AnyRawHooks) AnyRawOption {
-	return fold.HooksOf[AnyRawHookFuncs](h, AnyRawHooks.LoadAnyRaw, AnyRawHooks.ApplyAnyRaw)
+
+// NewAnyRawWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewAnyRawWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyRawWriter {
+	return AnyRawWriter{runtime.NewWriter(b, AnyRawDesc, opts...)}
 }
 
 // ParseAnyRaw parses one entry of the bucket. It needs no fold.
-func ParseAnyRaw(r fold.RawEntry) (AnyRawEvent, *fold.Rejection)                  { return AnyRawDesc.Parse(r) }
-func (k AnyRawKey) String() string                                                { return fold.KeyString(k) }
-func (t AnyRawTable) At(s *fold.Snapshot) AnyRawTable                             { return AnyRawTable{t.Table.At(s)} }
-func (UnimplementedAnyRawHooks) LoadAnyRaw(context.Context, AnyRawRows) error     { return nil }
-func (UnimplementedAnyRawHooks) ApplyAnyRaw(context.Context, []AnyRawEvent) error { return nil }
-func (UnimplementedAnyRawHooks) mustEmbedUnimplementedAnyRawHooks()               {}
-func (AnyRawHookFuncs) mustEmbedUnimplementedAnyRawHooks()                        {}
-func (h AnyRawHookFuncs) LoadAnyRaw(ctx context.Context, rows AnyRawRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h AnyRawHookFuncs) ApplyAnyRaw(ctx context.Context, events []AnyRawEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseAnyRaw(r runtime.RawEntry) (AnyRawEvent, *runtime.Rejection) { return AnyRawDesc.Parse(r) }
+
+// WithAnyRawHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithAnyRawHooks(h AnyRawHooks) AnyRawOption {
+	return runtime.HooksOf[AnyRawHookFuncs](h, AnyRawHooks.LoadAnyRaw, AnyRawHooks.ApplyAnyRaw)
 }
 
+// LoadAnyRaw does nothing.
+func (UnimplementedAnyRawHooks) LoadAnyRaw(context.Context, AnyRawRows) error { return nil }
+
+// ApplyAnyRaw does nothing.
+func (UnimplementedAnyRawHooks) ApplyAnyRaw(context.Context, []AnyRawEvent) error { return nil }
+
+func (UnimplementedAnyRawHooks) mustEmbedUnimplementedAnyRawHooks() {}
+func (AnyRawHookFuncs) mustEmbedUnimplementedAnyRawHooks()          {}
+
+// LoadAnyRaw calls h.Load, unless that is nil.
+func (h AnyRawHookFuncs) LoadAnyRaw(ctx context.Context, rows AnyRawRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyAnyRaw calls h.Apply, unless that is nil.
+func (h AnyRawHookFuncs) ApplyAnyRaw(ctx context.Context, events []AnyRawEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k AnyJsonKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "anyjson").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "anyjson").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k AnyJsonKey) String() string { return runtime.KeyString(k) }
+
+// ParseAnyJsonKey parses a NATS key of the table.
 func ParseAnyJsonKey(key string) (AnyJsonKey, error) {
-	r := fold.ReadKey(key, "anyjson")
-	return fold.ParsedKey(&r, AnyJsonKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "anyjson")
+	return runtime.ParsedKey(&r, AnyJsonKey{ID: r.ESC("id")})
 }
+
+// AnyJsonKeyOf returns the key of a row.
 func AnyJsonKeyOf(m *codecv1.AnyJson) (AnyJsonKey, error) {
 	return AnyJsonKey{ID: m.GetId()}, nil
 }
 
 // AnyJsonAll selects every row of the table.
-func AnyJsonAll() AnyJsonPrefix { return fold.PrefixOf(AnyJsonKey{}, 1) }
-func RegisterAnyJson(b *fold.Builder, opts_ ...AnyJsonOption) (AnyJsonTable, error) {
-	t, err := fold.Register(b, AnyJsonDesc, opts_...)
+func AnyJsonAll() AnyJsonPrefix { return runtime.PrefixOf(AnyJsonKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t AnyJsonTable) Get(ctx context.Context, key AnyJsonKey) (*codecv1.AnyJson, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t AnyJsonTable) GetRow(ctx context.Context, key AnyJsonKey) (AnyJsonRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(AnyJsonDesc), and on a table from At.
+func (t AnyJsonTable) Peek(key AnyJsonKey) (*codecv1.AnyJson, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as AnyJsonAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t AnyJsonTable) List(ctx context.Context, prefix AnyJsonPrefix, opts ...runtime.ReadOption) iter.Seq2[AnyJsonRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t AnyJsonTable) Range(ctx context.Context, from runtime.Bound[AnyJsonKey], to runtime.Bound[AnyJsonKey], opts ...runtime.ReadOption) iter.Seq2[AnyJsonRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t AnyJsonTable) Count(ctx context.Context, prefix AnyJsonPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t AnyJsonTable) Watch(ctx context.Context, prefixes []AnyJsonPrefix, opts ...runtime.WatchOption) iter.Seq2[AnyJsonEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t AnyJsonTable) Reconcile(ctx context.Context, f func(ctx context.Context, key AnyJsonKey, row *codecv1.AnyJson) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t AnyJsonTable) At(s *runtime.Snapshot) AnyJsonTable { return AnyJsonTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w AnyJsonWriter) Put(ctx context.Context, row *codecv1.AnyJson) (AnyJsonRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w AnyJsonWriter) Create(ctx context.Context, row *codecv1.AnyJson) (AnyJsonRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w AnyJsonWriter) Update(ctx context.Context, row *codecv1.AnyJson, rev AnyJsonRev) (AnyJsonRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w AnyJsonWriter) Mutate(ctx context.Context, key AnyJsonKey, f func(row *codecv1.AnyJson, exists bool) (*codecv1.AnyJson, error)) (AnyJsonRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w AnyJsonWriter) Delete(ctx context.Context, key AnyJsonKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w AnyJsonWriter) PutIn(batch *runtime.Batch, row *codecv1.AnyJson) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w AnyJsonWriter) DeleteIn(batch *runtime.Batch, key AnyJsonKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w AnyJsonWriter) Plan(ctx context.Context, rows []*codecv1.AnyJson, prune ...AnyJsonPrefix) (*runtime.Plan[AnyJsonKey, *codecv1.AnyJson], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterAnyJson adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterAnyJson(b *runtime.Builder, opts ...AnyJsonOption) (AnyJsonTable, error) {
+	t, err := runtime.Register(b, AnyJsonDesc, opts...)
 	return AnyJsonTable{t}, err
 }
-func NewAnyJsonWriter(b fold.Bucket, opts_ ...fold.WriterOption) AnyJsonWriter {
-	return AnyJsonWriter{fold.NewWriter(b, AnyJsonDesc, opts_...)}
-}
-func WithAnyJsonHooks(h AnyJsonHooks) AnyJsonOption {
-	return fold.HooksOf[AnyJsonHookFuncs](h, AnyJsonHooks.LoadAnyJson, AnyJsonHooks.ApplyAnyJson)
+
+// NewAnyJsonWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewAnyJsonWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyJsonWriter {
+	return AnyJsonWriter{runtime.NewWriter(b, AnyJsonDesc, opts...)}
 }
 
 // ParseAnyJson parses one entry of the bucket. It needs no fold.
-func ParseAnyJson(r fold.RawEntry) (AnyJsonEvent, *fold.Rejection)                   { return AnyJsonDesc.Parse(r) }
-func (k AnyJsonKey) String() string                                                  { return fold.KeyString(k) }
-func (t AnyJsonTable) At(s *fold.Snapshot) AnyJsonTable                              { return AnyJsonTable{t.Table.At(s)} }
-func (UnimplementedAnyJsonHooks) LoadAnyJson(context.Context, AnyJsonRows) error     { return nil }
-func (UnimplementedAnyJsonHooks) ApplyAnyJson(context.Context, []AnyJsonEvent) error { return nil }
-func (UnimplementedAnyJsonHooks) mustEmbedUnimplementedAnyJsonHooks()                {}
-func (AnyJsonHookFuncs) mustEmbedUnimplementedAnyJsonHooks()                         {}
-func (h AnyJsonHookFuncs) LoadAnyJson(ctx context.Context, rows AnyJsonRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h AnyJsonHookFuncs) ApplyAnyJson(ctx context.Context, events []AnyJsonEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseAnyJson(r runtime.RawEntry) (AnyJsonEvent, *runtime.Rejection) { return AnyJsonDesc.Parse(r) }
+
+// WithAnyJsonHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithAnyJsonHooks(h AnyJsonHooks) AnyJsonOption {
+	return runtime.HooksOf[AnyJsonHookFuncs](h, AnyJsonHooks.LoadAnyJson, AnyJsonHooks.ApplyAnyJson)
 }
 
+// LoadAnyJson does nothing.
+func (UnimplementedAnyJsonHooks) LoadAnyJson(context.Context, AnyJsonRows) error { return nil }
+
+// ApplyAnyJson does nothing.
+func (UnimplementedAnyJsonHooks) ApplyAnyJson(context.Context, []AnyJsonEvent) error { return nil }
+
+func (UnimplementedAnyJsonHooks) mustEmbedUnimplementedAnyJsonHooks() {}
+func (AnyJsonHookFuncs) mustEmbedUnimplementedAnyJsonHooks()          {}
+
+// LoadAnyJson calls h.Load, unless that is nil.
+func (h AnyJsonHookFuncs) LoadAnyJson(ctx context.Context, rows AnyJsonRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyAnyJson calls h.Apply, unless that is nil.
+func (h AnyJsonHookFuncs) ApplyAnyJson(ctx context.Context, events []AnyJsonEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k AnyBinaryKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "anybinary").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "anybinary").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k AnyBinaryKey) String() string { return runtime.KeyString(k) }
+
+// ParseAnyBinaryKey parses a NATS key of the table.
 func ParseAnyBinaryKey(key string) (AnyBinaryKey, error) {
-	r := fold.ReadKey(key, "anybinary")
-	return fold.ParsedKey(&r, AnyBinaryKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "anybinary")
+	return runtime.ParsedKey(&r, AnyBinaryKey{ID: r.ESC("id")})
 }
+
+// AnyBinaryKeyOf returns the key of a row.
 func AnyBinaryKeyOf(m *codecv1.AnyBinary) (AnyBinaryKey, error) {
 	return AnyBinaryKey{ID: m.GetId()}, nil
 }
 
 // AnyBinaryAll selects every row of the table.
-func AnyBinaryAll() AnyBinaryPrefix { return fold.PrefixOf(AnyBinaryKey{}, 1) }
-func RegisterAnyBinary(b *fold.Builder, opts_ ...AnyBinaryOption) (AnyBinaryTable, error) {
-	t, err := fold.Register(b, AnyBinaryDesc, opts_...)
+func AnyBinaryAll() AnyBinaryPrefix { return runtime.PrefixOf(AnyBinaryKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t AnyBinaryTable) Get(ctx context.Context, key AnyBinaryKey) (*codecv1.AnyBinary, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t AnyBinaryTable) GetRow(ctx context.Context, key AnyBinaryKey) (AnyBinaryRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(AnyBinaryDesc), and on a table from At.
+func (t AnyBinaryTable) Peek(key AnyBinaryKey) (*codecv1.AnyBinary, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as AnyBinaryAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t AnyBinaryTable) List(ctx context.Context, prefix AnyBinaryPrefix, opts ...runtime.ReadOption) iter.Seq2[AnyBinaryRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t AnyBinaryTable) Range(ctx context.Context, from runtime.Bound[AnyBinaryKey], to runtime.Bound[AnyBinaryKey], opts ...runtime.ReadOption) iter.Seq2[AnyBinaryRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t AnyBinaryTable) Count(ctx context.Context, prefix AnyBinaryPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t AnyBinaryTable) Watch(ctx context.Context, prefixes []AnyBinaryPrefix, opts ...runtime.WatchOption) iter.Seq2[AnyBinaryEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t AnyBinaryTable) Reconcile(ctx context.Context, f func(ctx context.Context, key AnyBinaryKey, row *codecv1.AnyBinary) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t AnyBinaryTable) At(s *runtime.Snapshot) AnyBinaryTable { return AnyBinaryTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w AnyBinaryWriter) Put(ctx context.Context, row *codecv1.AnyBinary) (AnyBinaryRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w AnyBinaryWriter) Create(ctx context.Context, row *codecv1.AnyBinary) (AnyBinaryRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w AnyBinaryWriter) Update(ctx context.Context, row *codecv1.AnyBinary, rev AnyBinaryRev) (AnyBinaryRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w AnyBinaryWriter) Mutate(ctx context.Context, key AnyBinaryKey, f func(row *codecv1.AnyBinary, exists bool) (*codecv1.AnyBinary, error)) (AnyBinaryRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w AnyBinaryWriter) Delete(ctx context.Context, key AnyBinaryKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w AnyBinaryWriter) PutIn(batch *runtime.Batch, row *codecv1.AnyBinary) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w AnyBinaryWriter) DeleteIn(batch *runtime.Batch, key AnyBinaryKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w AnyBinaryWriter) Plan(ctx context.Context, rows []*codecv1.AnyBinary, prune ...AnyBinaryPrefix) (*runtime.Plan[AnyBinaryKey, *codecv1.AnyBinary], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterAnyBinary adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterAnyBinary(b *runtime.Builder, opts ...AnyBinaryOption) (AnyBinaryTable, error) {
+	t, err := runtime.Register(b, AnyBinaryDesc, opts...)
 	return AnyBinaryTable{t}, err
 }
-func NewAnyBinaryWriter(b fold.Bucket, opts_ ...fold.WriterOption) AnyBinaryWriter {
-	return AnyBinaryWriter{fold.NewWriter(b, AnyBinaryDesc, opts_...)}
-}
-func WithAnyBinaryHooks(h AnyBinaryHooks) AnyBinaryOption {
-	return fold.HooksOf[AnyBinaryHookFuncs](h, AnyBinaryHooks.LoadAnyBinary, AnyBinaryHooks.ApplyAnyBinary)
+
+// NewAnyBinaryWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewAnyBinaryWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyBinaryWriter {
+	return AnyBinaryWriter{runtime.NewWriter(b, AnyBinaryDesc, opts...)}
 }
 
 // ParseAnyBinary parses one entry of the bucket. It needs no fold.
-func ParseAnyBinary(r fold.RawEntry) (AnyBinaryEvent, *fold.Rejection)                 { return AnyBinaryDesc.Parse(r) }
-func (k AnyBinaryKey) String() string                                                  { return fold.KeyString(k) }
-func (t AnyBinaryTable) At(s *fold.Snapshot) AnyBinaryTable                            { return AnyBinaryTable{t.Table.At(s)} }
+func ParseAnyBinary(r runtime.RawEntry) (AnyBinaryEvent, *runtime.Rejection) {
+	return AnyBinaryDesc.Parse(r)
+}
+
+// WithAnyBinaryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithAnyBinaryHooks(h AnyBinaryHooks) AnyBinaryOption {
+	return runtime.HooksOf[AnyBinaryHookFuncs](h, AnyBinaryHooks.LoadAnyBinary, AnyBinaryHooks.ApplyAnyBinary)
+}
+
+// LoadAnyBinary does nothing.
 func (UnimplementedAnyBinaryHooks) LoadAnyBinary(context.Context, AnyBinaryRows) error { return nil }
+
+// ApplyAnyBinary does nothing.
 func (UnimplementedAnyBinaryHooks) ApplyAnyBinary(context.Context, []AnyBinaryEvent) error {
 	return nil
 }
+
 func (UnimplementedAnyBinaryHooks) mustEmbedUnimplementedAnyBinaryHooks() {}
 func (AnyBinaryHookFuncs) mustEmbedUnimplementedAnyBinaryHooks()          {}
+
+// LoadAnyBinary calls h.Load, unless that is nil.
 func (h AnyBinaryHookFuncs) LoadAnyBinary(ctx context.Context, rows AnyBinaryRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h AnyBinaryHookFuncs) ApplyAnyBinary(ctx context.Context, events []AnyBinaryEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
 
+// ApplyAnyBinary calls h.Apply, unless that is nil.
+func (h AnyBinaryHookFuncs) ApplyAnyBinary(ctx context.Context, events []AnyBinaryEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k CheckedKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "checked").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "checked").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k CheckedKey) String() string { return runtime.KeyString(k) }
+
+// ParseCheckedKey parses a NATS key of the table.
 func ParseCheckedKey(key string) (CheckedKey, error) {
-	r := fold.ReadKey(key, "checked")
-	return fold.ParsedKey(&r, CheckedKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "checked")
+	return runtime.ParsedKey(&r, CheckedKey{ID: r.ESC("id")})
 }
+
+// CheckedKeyOf returns the key of a row.
 func CheckedKeyOf(m *codecv1.Checked) (CheckedKey, error) {
 	return CheckedKey{ID: m.GetId()}, nil
 }
 
 // CheckedAll selects every row of the table.
-func CheckedAll() CheckedPrefix { return fold.PrefixOf(CheckedKey{}, 1) }
-func RegisterChecked(b *fold.Builder, opts_ ...CheckedOption) (CheckedTable, error) {
-	t, err := fold.Register(b, CheckedDesc, opts_...)
+func CheckedAll() CheckedPrefix { return runtime.PrefixOf(CheckedKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t CheckedTable) Get(ctx context.Context, key CheckedKey) (*codecv1.Checked, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t CheckedTable) GetRow(ctx context.Context, key CheckedKey) (CheckedRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(CheckedDesc), and on a table from At.
+func (t CheckedTable) Peek(key CheckedKey) (*codecv1.Checked, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as CheckedAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t CheckedTable) List(ctx context.Context, prefix CheckedPrefix, opts ...runtime.ReadOption) iter.Seq2[CheckedRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t CheckedTable) Range(ctx context.Context, from runtime.Bound[CheckedKey], to runtime.Bound[CheckedKey], opts ...runtime.ReadOption) iter.Seq2[CheckedRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t CheckedTable) Count(ctx context.Context, prefix CheckedPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t CheckedTable) Watch(ctx context.Context, prefixes []CheckedPrefix, opts ...runtime.WatchOption) iter.Seq2[CheckedEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t CheckedTable) Reconcile(ctx context.Context, f func(ctx context.Context, key CheckedKey, row *codecv1.Checked) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t CheckedTable) At(s *runtime.Snapshot) CheckedTable { return CheckedTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w CheckedWriter) Put(ctx context.Context, row *codecv1.Checked) (CheckedRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w CheckedWriter) Create(ctx context.Context, row *codecv1.Checked) (CheckedRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w CheckedWriter) Update(ctx context.Context, row *codecv1.Checked, rev CheckedRev) (CheckedRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w CheckedWriter) Mutate(ctx context.Context, key CheckedKey, f func(row *codecv1.Checked, exists bool) (*codecv1.Checked, error)) (CheckedRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w CheckedWriter) Delete(ctx context.Context, key CheckedKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w CheckedWriter) PutIn(batch *runtime.Batch, row *codecv1.Checked) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w CheckedWriter) DeleteIn(batch *runtime.Batch, key CheckedKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w CheckedWriter) Plan(ctx context.Context, rows []*codecv1.Checked, prune ...CheckedPrefix) (*runtime.Plan[CheckedKey, *codecv1.Checked], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterChecked adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterChecked(b *runtime.Builder, opts ...CheckedOption) (CheckedTable, error) {
+	t, err := runtime.Register(b, CheckedDesc, opts...)
 	return CheckedTable{t}, err
 }
-func NewCheckedWriter(b fold.Bucket, opts_ ...fold.WriterOption) CheckedWriter {
-	return CheckedWriter{fold.NewWriter(b, CheckedDesc, opts_...)}
-}
-func WithCheckedHooks(h CheckedHooks) CheckedOption {
-	return fold.HooksOf[CheckedHookFuncs](h, CheckedHooks.LoadChecked, CheckedHooks.ApplyChecked)
+
+// NewCheckedWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewCheckedWriter(b runtime.Bucket, opts ...runtime.WriterOption) CheckedWriter {
+	return CheckedWriter{runtime.NewWriter(b, CheckedDesc, opts...)}
 }
 
 // ParseChecked parses one entry of the bucket. It needs no fold.
-func ParseChecked(r fold.RawEntry) (CheckedEvent, *fold.Rejection)                   { return CheckedDesc.Parse(r) }
-func (k CheckedKey) String() string                                                  { return fold.KeyString(k) }
-func (t CheckedTable) At(s *fold.Snapshot) CheckedTable                              { return CheckedTable{t.Table.At(s)} }
-func (UnimplementedCheckedHooks) LoadChecked(context.Context, CheckedRows) error     { return nil }
-func (UnimplementedCheckedHooks) ApplyChecked(context.Context, []CheckedEvent) error { return nil }
-func (UnimplementedCheckedHooks) mustEmbedUnimplementedCheckedHooks()                {}
-func (CheckedHookFuncs) mustEmbedUnimplementedCheckedHooks()                         {}
-func (h CheckedHookFuncs) LoadChecked(ctx context.Context, rows CheckedRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h CheckedHookFuncs) ApplyChecked(ctx context.Context, events []CheckedEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseChecked(r runtime.RawEntry) (CheckedEvent, *runtime.Rejection) { return CheckedDesc.Parse(r) }
+
+// WithCheckedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithCheckedHooks(h CheckedHooks) CheckedOption {
+	return runtime.HooksOf[CheckedHookFuncs](h, CheckedHooks.LoadChecked, CheckedHooks.ApplyChecked)
 }
 
+// LoadChecked does nothing.
+func (UnimplementedCheckedHooks) LoadChecked(context.Context, CheckedRows) error { return nil }
+
+// ApplyChecked does nothing.
+func (UnimplementedCheckedHooks) ApplyChecked(context.Context, []CheckedEvent) error { return nil }
+
+func (UnimplementedCheckedHooks) mustEmbedUnimplementedCheckedHooks() {}
+func (CheckedHookFuncs) mustEmbedUnimplementedCheckedHooks()          {}
+
+// LoadChecked calls h.Load, unless that is nil.
+func (h CheckedHookFuncs) LoadChecked(ctx context.Context, rows CheckedRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyChecked calls h.Apply, unless that is nil.
+func (h CheckedHookFuncs) ApplyChecked(ctx context.Context, events []CheckedEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k CheckedFilledKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "checkedfilled").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "checkedfilled").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k CheckedFilledKey) String() string { return runtime.KeyString(k) }
+
+// ParseCheckedFilledKey parses a NATS key of the table.
 func ParseCheckedFilledKey(key string) (CheckedFilledKey, error) {
-	r := fold.ReadKey(key, "checkedfilled")
-	return fold.ParsedKey(&r, CheckedFilledKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "checkedfilled")
+	return runtime.ParsedKey(&r, CheckedFilledKey{ID: r.ESC("id")})
 }
+
+// CheckedFilledKeyOf returns the key of a row.
 func CheckedFilledKeyOf(m *codecv1.CheckedFilled) (CheckedFilledKey, error) {
 	return CheckedFilledKey{ID: m.GetId()}, nil
 }
 
 // CheckedFilledAll selects every row of the table.
-func CheckedFilledAll() CheckedFilledPrefix { return fold.PrefixOf(CheckedFilledKey{}, 1) }
-func RegisterCheckedFilled(b *fold.Builder, opts_ ...CheckedFilledOption) (CheckedFilledTable, error) {
-	t, err := fold.Register(b, CheckedFilledDesc, opts_...)
+func CheckedFilledAll() CheckedFilledPrefix { return runtime.PrefixOf(CheckedFilledKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t CheckedFilledTable) Get(ctx context.Context, key CheckedFilledKey) (*codecv1.CheckedFilled, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t CheckedFilledTable) GetRow(ctx context.Context, key CheckedFilledKey) (CheckedFilledRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(CheckedFilledDesc), and on a table from At.
+func (t CheckedFilledTable) Peek(key CheckedFilledKey) (*codecv1.CheckedFilled, bool) {
+	return t.Table.Peek(key)
+}
+
+// List yields the rows of a prefix, such as CheckedFilledAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t CheckedFilledTable) List(ctx context.Context, prefix CheckedFilledPrefix, opts ...runtime.ReadOption) iter.Seq2[CheckedFilledRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t CheckedFilledTable) Range(ctx context.Context, from runtime.Bound[CheckedFilledKey], to runtime.Bound[CheckedFilledKey], opts ...runtime.ReadOption) iter.Seq2[CheckedFilledRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t CheckedFilledTable) Count(ctx context.Context, prefix CheckedFilledPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t CheckedFilledTable) Watch(ctx context.Context, prefixes []CheckedFilledPrefix, opts ...runtime.WatchOption) iter.Seq2[CheckedFilledEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t CheckedFilledTable) Reconcile(ctx context.Context, f func(ctx context.Context, key CheckedFilledKey, row *codecv1.CheckedFilled) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t CheckedFilledTable) At(s *runtime.Snapshot) CheckedFilledTable {
+	return CheckedFilledTable{t.Table.At(s)}
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w CheckedFilledWriter) Put(ctx context.Context, row *codecv1.CheckedFilled) (CheckedFilledRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w CheckedFilledWriter) Create(ctx context.Context, row *codecv1.CheckedFilled) (CheckedFilledRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w CheckedFilledWriter) Update(ctx context.Context, row *codecv1.CheckedFilled, rev CheckedFilledRev) (CheckedFilledRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w CheckedFilledWriter) Mutate(ctx context.Context, key CheckedFilledKey, f func(row *codecv1.CheckedFilled, exists bool) (*codecv1.CheckedFilled, error)) (CheckedFilledRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w CheckedFilledWriter) Delete(ctx context.Context, key CheckedFilledKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w CheckedFilledWriter) PutIn(batch *runtime.Batch, row *codecv1.CheckedFilled) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w CheckedFilledWriter) DeleteIn(batch *runtime.Batch, key CheckedFilledKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w CheckedFilledWriter) Plan(ctx context.Context, rows []*codecv1.CheckedFilled, prune ...CheckedFilledPrefix) (*runtime.Plan[CheckedFilledKey, *codecv1.CheckedFilled], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterCheckedFilled adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterCheckedFilled(b *runtime.Builder, opts ...CheckedFilledOption) (CheckedFilledTable, error) {
+	t, err := runtime.Register(b, CheckedFilledDesc, opts...)
 	return CheckedFilledTable{t}, err
 }
-func NewCheckedFilledWriter(b fold.Bucket, opts_ ...fold.WriterOption) CheckedFilledWriter {
-	return CheckedFilledWriter{fold.NewWriter(b, CheckedFilledDesc, opts_...)}
-}
-func WithCheckedFilledHooks(h CheckedFilledHooks) CheckedFilledOption {
-	return fold.HooksOf[CheckedFilledHookFuncs](h, CheckedFilledHooks.LoadCheckedFilled, CheckedFilledHooks.ApplyCheckedFilled)
+
+// NewCheckedFilledWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewCheckedFilledWriter(b runtime.Bucket, opts ...runtime.WriterOption) CheckedFilledWriter {
+	return CheckedFilledWriter{runtime.NewWriter(b, CheckedFilledDesc, opts...)}
 }
 
 // ParseCheckedFilled parses one entry of the bucket. It needs no fold.
-func ParseCheckedFilled(r fold.RawEntry) (CheckedFilledEvent, *fold.Rejection) {
+func ParseCheckedFilled(r runtime.RawEntry) (CheckedFilledEvent, *runtime.Rejection) {
 	return CheckedFilledDesc.Parse(r)
 }
-func (k CheckedFilledKey) String() string { return fold.KeyString(k) }
-func (t CheckedFilledTable) At(s *fold.Snapshot) CheckedFilledTable {
-	return CheckedFilledTable{t.Table.At(s)}
+
+// WithCheckedFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithCheckedFilledHooks(h CheckedFilledHooks) CheckedFilledOption {
+	return runtime.HooksOf[CheckedFilledHookFuncs](h, CheckedFilledHooks.LoadCheckedFilled, CheckedFilledHooks.ApplyCheckedFilled)
 }
+
+// LoadCheckedFilled does nothing.
 func (UnimplementedCheckedFilledHooks) LoadCheckedFilled(context.Context, CheckedFilledRows) error {
 	return nil
 }
+
+// ApplyCheckedFilled does nothing.
 func (UnimplementedCheckedFilledHooks) ApplyCheckedFilled(context.Context, []CheckedFilledEvent) error {
 	return nil
 }
+
 func (UnimplementedCheckedFilledHooks) mustEmbedUnimplementedCheckedFilledHooks() {}
 func (CheckedFilledHookFuncs) mustEmbedUnimplementedCheckedFilledHooks()          {}
+
+// LoadCheckedFilled calls h.Load, unless that is nil.
 func (h CheckedFilledHookFuncs) LoadCheckedFilled(ctx context.Context, rows CheckedFilledRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h CheckedFilledHookFuncs) ApplyCheckedFilled(ctx context.Context, events []CheckedFilledEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
 
+// ApplyCheckedFilled calls h.Apply, unless that is nil.
+func (h CheckedFilledHookFuncs) ApplyCheckedFilled(ctx context.Context, events []CheckedFilledEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k CheckedHaltKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "checkedhalt").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "checkedhalt").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k CheckedHaltKey) String() string { return runtime.KeyString(k) }
+
+// ParseCheckedHaltKey parses a NATS key of the table.
 func ParseCheckedHaltKey(key string) (CheckedHaltKey, error) {
-	r := fold.ReadKey(key, "checkedhalt")
-	return fold.ParsedKey(&r, CheckedHaltKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "checkedhalt")
+	return runtime.ParsedKey(&r, CheckedHaltKey{ID: r.ESC("id")})
 }
+
+// CheckedHaltKeyOf returns the key of a row.
 func CheckedHaltKeyOf(m *codecv1.CheckedHalt) (CheckedHaltKey, error) {
 	return CheckedHaltKey{ID: m.GetId()}, nil
 }
 
 // CheckedHaltAll selects every row of the table.
-func CheckedHaltAll() CheckedHaltPrefix { return fold.PrefixOf(CheckedHaltKey{}, 1) }
-func RegisterCheckedHalt(b *fold.Builder, opts_ ...CheckedHaltOption) (CheckedHaltTable, error) {
-	t, err := fold.Register(b, CheckedHaltDesc, opts_...)
+func CheckedHaltAll() CheckedHaltPrefix { return runtime.PrefixOf(CheckedHaltKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t CheckedHaltTable) Get(ctx context.Context, key CheckedHaltKey) (*codecv1.CheckedHalt, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t CheckedHaltTable) GetRow(ctx context.Context, key CheckedHaltKey) (CheckedHaltRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(CheckedHaltDesc), and on a table from At.
+func (t CheckedHaltTable) Peek(key CheckedHaltKey) (*codecv1.CheckedHalt, bool) {
+	return t.Table.Peek(key)
+}
+
+// List yields the rows of a prefix, such as CheckedHaltAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t CheckedHaltTable) List(ctx context.Context, prefix CheckedHaltPrefix, opts ...runtime.ReadOption) iter.Seq2[CheckedHaltRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t CheckedHaltTable) Range(ctx context.Context, from runtime.Bound[CheckedHaltKey], to runtime.Bound[CheckedHaltKey], opts ...runtime.ReadOption) iter.Seq2[CheckedHaltRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t CheckedHaltTable) Count(ctx context.Context, prefix CheckedHaltPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t CheckedHaltTable) Watch(ctx context.Context, prefixes []CheckedHaltPrefix, opts ...runtime.WatchOption) iter.Seq2[CheckedHaltEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t CheckedHaltTable) Reconcile(ctx context.Context, f func(ctx context.Context, key CheckedHaltKey, row *codecv1.CheckedHalt) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t CheckedHaltTable) At(s *runtime.Snapshot) CheckedHaltTable {
+	return CheckedHaltTable{t.Table.At(s)}
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w CheckedHaltWriter) Put(ctx context.Context, row *codecv1.CheckedHalt) (CheckedHaltRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w CheckedHaltWriter) Create(ctx context.Context, row *codecv1.CheckedHalt) (CheckedHaltRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w CheckedHaltWriter) Update(ctx context.Context, row *codecv1.CheckedHalt, rev CheckedHaltRev) (CheckedHaltRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w CheckedHaltWriter) Mutate(ctx context.Context, key CheckedHaltKey, f func(row *codecv1.CheckedHalt, exists bool) (*codecv1.CheckedHalt, error)) (CheckedHaltRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w CheckedHaltWriter) Delete(ctx context.Context, key CheckedHaltKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w CheckedHaltWriter) PutIn(batch *runtime.Batch, row *codecv1.CheckedHalt) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w CheckedHaltWriter) DeleteIn(batch *runtime.Batch, key CheckedHaltKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w CheckedHaltWriter) Plan(ctx context.Context, rows []*codecv1.CheckedHalt, prune ...CheckedHaltPrefix) (*runtime.Plan[CheckedHaltKey, *codecv1.CheckedHalt], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterCheckedHalt adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterCheckedHalt(b *runtime.Builder, opts ...CheckedHaltOption) (CheckedHaltTable, error) {
+	t, err := runtime.Register(b, CheckedHaltDesc, opts...)
 	return CheckedHaltTable{t}, err
 }
-func NewCheckedHaltWriter(b fold.Bucket, opts_ ...fold.WriterOption) CheckedHaltWriter {
-	return CheckedHaltWriter{fold.NewWriter(b, CheckedHaltDesc, opts_...)}
-}
-func WithCheckedHaltHooks(h CheckedHaltHooks) CheckedHaltOption {
-	return fold.HooksOf[CheckedHaltHookFuncs](h, CheckedHaltHooks.LoadCheckedHalt, CheckedHaltHooks.ApplyCheckedHalt)
+
+// NewCheckedHaltWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewCheckedHaltWriter(b runtime.Bucket, opts ...runtime.WriterOption) CheckedHaltWriter {
+	return CheckedHaltWriter{runtime.NewWriter(b, CheckedHaltDesc, opts...)}
 }
 
 // ParseCheckedHalt parses one entry of the bucket. It needs no fold.
-func ParseCheckedHalt(r fold.RawEntry) (CheckedHaltEvent, *fold.Rejection) {
+func ParseCheckedHalt(r runtime.RawEntry) (CheckedHaltEvent, *runtime.Rejection) {
 	return CheckedHaltDesc.Parse(r)
 }
-func (k CheckedHaltKey) String() string { return fold.KeyString(k) }
-func (t CheckedHaltTable) At(s *fold.Snapshot) CheckedHaltTable {
-	return CheckedHaltTable{t.Table.At(s)}
+
+// WithCheckedHaltHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithCheckedHaltHooks(h CheckedHaltHooks) CheckedHaltOption {
+	return runtime.HooksOf[CheckedHaltHookFuncs](h, CheckedHaltHooks.LoadCheckedHalt, CheckedHaltHooks.ApplyCheckedHalt)
 }
+
+// LoadCheckedHalt does nothing.
 func (UnimplementedCheckedHaltHooks) LoadCheckedHalt(context.Context, CheckedHaltRows) error {
 	return nil
 }
+
+// ApplyCheckedHalt does nothing.
 func (UnimplementedCheckedHaltHooks) ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error {
 	return nil
 }
+
 func (UnimplementedCheckedHaltHooks) mustEmbedUnimplementedCheckedHaltHooks() {}
 func (CheckedHaltHookFuncs) mustEmbedUnimplementedCheckedHaltHooks()          {}
+
+// LoadCheckedHalt calls h.Load, unless that is nil.
 func (h CheckedHaltHookFuncs) LoadCheckedHalt(ctx context.Context, rows CheckedHaltRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyCheckedHalt calls h.Apply, unless that is nil.
 func (h CheckedHaltHookFuncs) ApplyCheckedHalt(ctx context.Context, events []CheckedHaltEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

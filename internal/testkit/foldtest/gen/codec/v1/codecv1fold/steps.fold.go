@@ -5,272 +5,762 @@ package codecv1fold
 import (
 	"context"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// StepOneKey is the key "step.{id}" in bucket "one".
 	StepOneKey struct{ ID string }
-	// StepOneTable reads rows from a fold. Call RegisterStepOne before Builder.Start to get one.
+	// StepOneTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "one" to fold.Open, and use Tables.StepOne of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	StepOneTable struct {
-		*fold.Table[StepOneKey, *codecv1.StepOne]
+		*runtime.Table[StepOneKey, *codecv1.StepOne]
 	}
-	// StepOneWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// StepOneWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.StepOne has its methods, and a write returns once this node reads it.
 	StepOneWriter struct {
-		*fold.Writer[StepOneKey, *codecv1.StepOne]
+		*runtime.Writer[StepOneKey, *codecv1.StepOne]
 	}
-	StepOneRow    = fold.Row[StepOneKey, *codecv1.StepOne]
-	StepOneRows   = fold.Rows[StepOneKey, *codecv1.StepOne]
-	StepOneEvent  = fold.Event[StepOneKey, *codecv1.StepOne]
-	StepOneRev    = fold.Rev[StepOneKey]
-	StepOnePrefix = fold.Prefix[StepOneKey]
-	StepOneOption = fold.TableOption
-	// StepOneHooks are called by the fold. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs, whose funcs may be nil.
+	// StepOneRow is a row with its Key, its Value and its revision, Rev.
+	StepOneRow = runtime.Row[StepOneKey, *codecv1.StepOne]
+	// StepOneRows yields rows. Check the error of each.
+	StepOneRows = runtime.Rows[StepOneKey, *codecv1.StepOne]
+	// StepOneEvent is a change of one row, as Watch and an apply hook receive it.
+	StepOneEvent = runtime.Event[StepOneKey, *codecv1.StepOne]
+	// StepOneRev is the revision of one row, for a conditional write.
+	StepOneRev = runtime.Rev[StepOneKey]
+	// StepOnePrefix selects rows by the first parts of their keys; see StepOneAll.
+	StepOnePrefix = runtime.Prefix[StepOneKey]
+	// StepOneOption configures the table for a program that uses package runtime directly.
+	StepOneOption = runtime.TableOption
+	// StepOneHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs.
 	StepOneHooks interface {
 		LoadStepOne(context.Context, StepOneRows) error     // once, before the first apply: the rows on disk
-		ApplyStepOne(context.Context, []StepOneEvent) error // each batch, in revision order, before its commit
+		ApplyStepOne(context.Context, []StepOneEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedStepOneHooks()
 	}
-	StepOneHookFuncs          fold.Hooks[StepOneKey, *codecv1.StepOne]
+	// StepOneHookFuncs implements StepOneHooks with two functions. Either may be nil.
+	StepOneHookFuncs runtime.Hooks[StepOneKey, *codecv1.StepOne]
+	// UnimplementedStepOneHooks implements StepOneHooks with methods that do nothing.
 	UnimplementedStepOneHooks struct{}
 	// StepTwoKey is the key "step.{id}" in bucket "two".
 	StepTwoKey struct{ ID string }
-	// StepTwoTable reads rows from a fold. Call RegisterStepTwo before Builder.Start to get one.
+	// StepTwoTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "two" to fold.Open, and use Tables.StepTwo of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	StepTwoTable struct {
-		*fold.Table[StepTwoKey, *codecv1.StepTwo]
+		*runtime.Table[StepTwoKey, *codecv1.StepTwo]
 	}
-	// StepTwoWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// StepTwoWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.StepTwo has its methods, and a write returns once this node reads it.
 	StepTwoWriter struct {
-		*fold.Writer[StepTwoKey, *codecv1.StepTwo]
+		*runtime.Writer[StepTwoKey, *codecv1.StepTwo]
 	}
-	StepTwoRow    = fold.Row[StepTwoKey, *codecv1.StepTwo]
-	StepTwoRows   = fold.Rows[StepTwoKey, *codecv1.StepTwo]
-	StepTwoEvent  = fold.Event[StepTwoKey, *codecv1.StepTwo]
-	StepTwoRev    = fold.Rev[StepTwoKey]
-	StepTwoPrefix = fold.Prefix[StepTwoKey]
-	StepTwoOption = fold.TableOption
-	// StepTwoHooks are called by the fold. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs, whose funcs may be nil.
+	// StepTwoRow is a row with its Key, its Value and its revision, Rev.
+	StepTwoRow = runtime.Row[StepTwoKey, *codecv1.StepTwo]
+	// StepTwoRows yields rows. Check the error of each.
+	StepTwoRows = runtime.Rows[StepTwoKey, *codecv1.StepTwo]
+	// StepTwoEvent is a change of one row, as Watch and an apply hook receive it.
+	StepTwoEvent = runtime.Event[StepTwoKey, *codecv1.StepTwo]
+	// StepTwoRev is the revision of one row, for a conditional write.
+	StepTwoRev = runtime.Rev[StepTwoKey]
+	// StepTwoPrefix selects rows by the first parts of their keys; see StepTwoAll.
+	StepTwoPrefix = runtime.Prefix[StepTwoKey]
+	// StepTwoOption configures the table for a program that uses package runtime directly.
+	StepTwoOption = runtime.TableOption
+	// StepTwoHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs.
 	StepTwoHooks interface {
 		LoadStepTwo(context.Context, StepTwoRows) error     // once, before the first apply: the rows on disk
-		ApplyStepTwo(context.Context, []StepTwoEvent) error // each batch, in revision order, before its commit
+		ApplyStepTwo(context.Context, []StepTwoEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedStepTwoHooks()
 	}
-	StepTwoHookFuncs          fold.Hooks[StepTwoKey, *codecv1.StepTwo]
+	// StepTwoHookFuncs implements StepTwoHooks with two functions. Either may be nil.
+	StepTwoHookFuncs runtime.Hooks[StepTwoKey, *codecv1.StepTwo]
+	// UnimplementedStepTwoHooks implements StepTwoHooks with methods that do nothing.
 	UnimplementedStepTwoHooks struct{}
 	// StepThreeKey is the key "step.{id}" in bucket "three".
 	StepThreeKey struct{ ID string }
-	// StepThreeTable reads rows from a fold. Call RegisterStepThree before Builder.Start to get one.
+	// StepThreeTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "three" to fold.Open, and use Tables.StepThree of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	StepThreeTable struct {
-		*fold.Table[StepThreeKey, *codecv1.StepThree]
+		*runtime.Table[StepThreeKey, *codecv1.StepThree]
 	}
-	// StepThreeWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// StepThreeWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.StepThree has its methods, and a write returns once this node reads it.
 	StepThreeWriter struct {
-		*fold.Writer[StepThreeKey, *codecv1.StepThree]
+		*runtime.Writer[StepThreeKey, *codecv1.StepThree]
 	}
-	StepThreeRow    = fold.Row[StepThreeKey, *codecv1.StepThree]
-	StepThreeRows   = fold.Rows[StepThreeKey, *codecv1.StepThree]
-	StepThreeEvent  = fold.Event[StepThreeKey, *codecv1.StepThree]
-	StepThreeRev    = fold.Rev[StepThreeKey]
-	StepThreePrefix = fold.Prefix[StepThreeKey]
-	StepThreeOption = fold.TableOption
-	// StepThreeHooks are called by the fold. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs, whose funcs may be nil.
+	// StepThreeRow is a row with its Key, its Value and its revision, Rev.
+	StepThreeRow = runtime.Row[StepThreeKey, *codecv1.StepThree]
+	// StepThreeRows yields rows. Check the error of each.
+	StepThreeRows = runtime.Rows[StepThreeKey, *codecv1.StepThree]
+	// StepThreeEvent is a change of one row, as Watch and an apply hook receive it.
+	StepThreeEvent = runtime.Event[StepThreeKey, *codecv1.StepThree]
+	// StepThreeRev is the revision of one row, for a conditional write.
+	StepThreeRev = runtime.Rev[StepThreeKey]
+	// StepThreePrefix selects rows by the first parts of their keys; see StepThreeAll.
+	StepThreePrefix = runtime.Prefix[StepThreeKey]
+	// StepThreeOption configures the table for a program that uses package runtime directly.
+	StepThreeOption = runtime.TableOption
+	// StepThreeHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs.
 	StepThreeHooks interface {
 		LoadStepThree(context.Context, StepThreeRows) error     // once, before the first apply: the rows on disk
-		ApplyStepThree(context.Context, []StepThreeEvent) error // each batch, in revision order, before its commit
+		ApplyStepThree(context.Context, []StepThreeEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedStepThreeHooks()
 	}
-	StepThreeHookFuncs          fold.Hooks[StepThreeKey, *codecv1.StepThree]
+	// StepThreeHookFuncs implements StepThreeHooks with two functions. Either may be nil.
+	StepThreeHookFuncs runtime.Hooks[StepThreeKey, *codecv1.StepThree]
+	// UnimplementedStepThreeHooks implements StepThreeHooks with methods that do nothing.
 	UnimplementedStepThreeHooks struct{}
 	// StepFourKey is the key "step.{id}" in bucket "four".
 	StepFourKey struct{ ID string }
-	// StepFourTable reads rows from a fold. Call RegisterStepFour before Builder.Start to get one.
+	// StepFourTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "four" to fold.Open, and use Tables.StepFour of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	StepFourTable struct {
-		*fold.Table[StepFourKey, *codecv1.StepFour]
+		*runtime.Table[StepFourKey, *codecv1.StepFour]
 	}
-	// StepFourWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// StepFourWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.StepFour has its methods, and a write returns once this node reads it.
 	StepFourWriter struct {
-		*fold.Writer[StepFourKey, *codecv1.StepFour]
+		*runtime.Writer[StepFourKey, *codecv1.StepFour]
 	}
-	StepFourRow    = fold.Row[StepFourKey, *codecv1.StepFour]
-	StepFourRows   = fold.Rows[StepFourKey, *codecv1.StepFour]
-	StepFourEvent  = fold.Event[StepFourKey, *codecv1.StepFour]
-	StepFourRev    = fold.Rev[StepFourKey]
-	StepFourPrefix = fold.Prefix[StepFourKey]
-	StepFourOption = fold.TableOption
-	// StepFourHooks are called by the fold. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs, whose funcs may be nil.
+	// StepFourRow is a row with its Key, its Value and its revision, Rev.
+	StepFourRow = runtime.Row[StepFourKey, *codecv1.StepFour]
+	// StepFourRows yields rows. Check the error of each.
+	StepFourRows = runtime.Rows[StepFourKey, *codecv1.StepFour]
+	// StepFourEvent is a change of one row, as Watch and an apply hook receive it.
+	StepFourEvent = runtime.Event[StepFourKey, *codecv1.StepFour]
+	// StepFourRev is the revision of one row, for a conditional write.
+	StepFourRev = runtime.Rev[StepFourKey]
+	// StepFourPrefix selects rows by the first parts of their keys; see StepFourAll.
+	StepFourPrefix = runtime.Prefix[StepFourKey]
+	// StepFourOption configures the table for a program that uses package runtime directly.
+	StepFourOption = runtime.TableOption
+	// StepFourHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs.
 	StepFourHooks interface {
 		LoadStepFour(context.Context, StepFourRows) error     // once, before the first apply: the rows on disk
-		ApplyStepFour(context.Context, []StepFourEvent) error // each batch, in revision order, before its commit
+		ApplyStepFour(context.Context, []StepFourEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedStepFourHooks()
 	}
-	StepFourHookFuncs          fold.Hooks[StepFourKey, *codecv1.StepFour]
+	// StepFourHookFuncs implements StepFourHooks with two functions. Either may be nil.
+	StepFourHookFuncs runtime.Hooks[StepFourKey, *codecv1.StepFour]
+	// UnimplementedStepFourHooks implements StepFourHooks with methods that do nothing.
 	UnimplementedStepFourHooks struct{}
 )
 
-var (
-	StepOneDesc   = fold.DescOf(ParseStepOneKey, StepOneKeyOf)
-	StepTwoDesc   = fold.DescOf(ParseStepTwoKey, StepTwoKeyOf)
-	StepThreeDesc = fold.DescOf(ParseStepThreeKey, StepThreeKeyOf)
-	StepFourDesc  = fold.DescOf(ParseStepFourKey, StepFourKeyOf)
-)
+// StepOneDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var StepOneDesc = runtime.DescOf(ParseStepOneKey, StepOneKeyOf)
 
+// StepTwoDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var StepTwoDesc = runtime.DescOf(ParseStepTwoKey, StepTwoKeyOf)
+
+// StepThreeDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var StepThreeDesc = runtime.DescOf(ParseStepThreeKey, StepThreeKeyOf)
+
+// StepFourDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var StepFourDesc = runtime.DescOf(ParseStepFourKey, StepFourKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k StepOneKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "step").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "step").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k StepOneKey) String() string { return runtime.KeyString(k) }
+
+// ParseStepOneKey parses a NATS key of the table.
 func ParseStepOneKey(key string) (StepOneKey, error) {
-	r := fold.ReadKey(key, "step")
-	return fold.ParsedKey(&r, StepOneKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "step")
+	return runtime.ParsedKey(&r, StepOneKey{ID: r.ESC("id")})
 }
+
+// StepOneKeyOf returns the key of a row.
 func StepOneKeyOf(m *codecv1.StepOne) (StepOneKey, error) {
 	return StepOneKey{ID: m.GetId()}, nil
 }
 
 // StepOneAll selects every row of the table.
-func StepOneAll() StepOnePrefix { return fold.PrefixOf(StepOneKey{}, 1) }
-func RegisterStepOne(b *fold.Builder, opts_ ...StepOneOption) (StepOneTable, error) {
-	t, err := fold.Register(b, StepOneDesc, opts_...)
+func StepOneAll() StepOnePrefix { return runtime.PrefixOf(StepOneKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t StepOneTable) Get(ctx context.Context, key StepOneKey) (*codecv1.StepOne, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t StepOneTable) GetRow(ctx context.Context, key StepOneKey) (StepOneRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(StepOneDesc), and on a table from At.
+func (t StepOneTable) Peek(key StepOneKey) (*codecv1.StepOne, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as StepOneAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t StepOneTable) List(ctx context.Context, prefix StepOnePrefix, opts ...runtime.ReadOption) iter.Seq2[StepOneRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t StepOneTable) Range(ctx context.Context, from runtime.Bound[StepOneKey], to runtime.Bound[StepOneKey], opts ...runtime.ReadOption) iter.Seq2[StepOneRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t StepOneTable) Count(ctx context.Context, prefix StepOnePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t StepOneTable) Watch(ctx context.Context, prefixes []StepOnePrefix, opts ...runtime.WatchOption) iter.Seq2[StepOneEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t StepOneTable) Reconcile(ctx context.Context, f func(ctx context.Context, key StepOneKey, row *codecv1.StepOne) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t StepOneTable) At(s *runtime.Snapshot) StepOneTable { return StepOneTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w StepOneWriter) Put(ctx context.Context, row *codecv1.StepOne) (StepOneRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w StepOneWriter) Create(ctx context.Context, row *codecv1.StepOne) (StepOneRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w StepOneWriter) Update(ctx context.Context, row *codecv1.StepOne, rev StepOneRev) (StepOneRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w StepOneWriter) Mutate(ctx context.Context, key StepOneKey, f func(row *codecv1.StepOne, exists bool) (*codecv1.StepOne, error)) (StepOneRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w StepOneWriter) Delete(ctx context.Context, key StepOneKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w StepOneWriter) PutIn(batch *runtime.Batch, row *codecv1.StepOne) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w StepOneWriter) DeleteIn(batch *runtime.Batch, key StepOneKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w StepOneWriter) Plan(ctx context.Context, rows []*codecv1.StepOne, prune ...StepOnePrefix) (*runtime.Plan[StepOneKey, *codecv1.StepOne], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterStepOne adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterStepOne(b *runtime.Builder, opts ...StepOneOption) (StepOneTable, error) {
+	t, err := runtime.Register(b, StepOneDesc, opts...)
 	return StepOneTable{t}, err
 }
-func NewStepOneWriter(b fold.Bucket, opts_ ...fold.WriterOption) StepOneWriter {
-	return StepOneWriter{fold.NewWriter(b, StepOneDesc, opts_...)}
-}
-func WithStepOneHooks(h StepOneHooks) StepOneOption {
-	return fold.HooksOf[StepOneHookFuncs](h, StepOneHooks.LoadStepOne, StepOneHooks.ApplyStepOne)
+
+// NewStepOneWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewStepOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepOneWriter {
+	return StepOneWriter{runtime.NewWriter(b, StepOneDesc, opts...)}
 }
 
 // ParseStepOne parses one entry of the bucket. It needs no fold.
-func ParseStepOne(r fold.RawEntry) (StepOneEvent, *fold.Rejection)                   { return StepOneDesc.Parse(r) }
-func (k StepOneKey) String() string                                                  { return fold.KeyString(k) }
-func (t StepOneTable) At(s *fold.Snapshot) StepOneTable                              { return StepOneTable{t.Table.At(s)} }
-func (UnimplementedStepOneHooks) LoadStepOne(context.Context, StepOneRows) error     { return nil }
-func (UnimplementedStepOneHooks) ApplyStepOne(context.Context, []StepOneEvent) error { return nil }
-func (UnimplementedStepOneHooks) mustEmbedUnimplementedStepOneHooks()                {}
-func (StepOneHookFuncs) mustEmbedUnimplementedStepOneHooks()                         {}
-func (h StepOneHookFuncs) LoadStepOne(ctx context.Context, rows StepOneRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h StepOneHookFuncs) ApplyStepOne(ctx context.Context, events []StepOneEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseStepOne(r runtime.RawEntry) (StepOneEvent, *runtime.Rejection) { return StepOneDesc.Parse(r) }
+
+// WithStepOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithStepOneHooks(h StepOneHooks) StepOneOption {
+	return runtime.HooksOf[StepOneHookFuncs](h, StepOneHooks.LoadStepOne, StepOneHooks.ApplyStepOne)
 }
 
+// LoadStepOne does nothing.
+func (UnimplementedStepOneHooks) LoadStepOne(context.Context, StepOneRows) error { return nil }
+
+// ApplyStepOne does nothing.
+func (UnimplementedStepOneHooks) ApplyStepOne(context.Context, []StepOneEvent) error { return nil }
+
+func (UnimplementedStepOneHooks) mustEmbedUnimplementedStepOneHooks() {}
+func (StepOneHookFuncs) mustEmbedUnimplementedStepOneHooks()          {}
+
+// LoadStepOne calls h.Load, unless that is nil.
+func (h StepOneHookFuncs) LoadStepOne(ctx context.Context, rows StepOneRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyStepOne calls h.Apply, unless that is nil.
+func (h StepOneHookFuncs) ApplyStepOne(ctx context.Context, events []StepOneEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k StepTwoKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "step").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "step").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k StepTwoKey) String() string { return runtime.KeyString(k) }
+
+// ParseStepTwoKey parses a NATS key of the table.
 func ParseStepTwoKey(key string) (StepTwoKey, error) {
-	r := fold.ReadKey(key, "step")
-	return fold.ParsedKey(&r, StepTwoKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "step")
+	return runtime.ParsedKey(&r, StepTwoKey{ID: r.ESC("id")})
 }
+
+// StepTwoKeyOf returns the key of a row.
 func StepTwoKeyOf(m *codecv1.StepTwo) (StepTwoKey, error) {
 	return StepTwoKey{ID: m.GetId()}, nil
 }
 
 // StepTwoAll selects every row of the table.
-func StepTwoAll() StepTwoPrefix { return fold.PrefixOf(StepTwoKey{}, 1) }
-func RegisterStepTwo(b *fold.Builder, opts_ ...StepTwoOption) (StepTwoTable, error) {
-	t, err := fold.Register(b, StepTwoDesc, opts_...)
+func StepTwoAll() StepTwoPrefix { return runtime.PrefixOf(StepTwoKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t StepTwoTable) Get(ctx context.Context, key StepTwoKey) (*codecv1.StepTwo, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t StepTwoTable) GetRow(ctx context.Context, key StepTwoKey) (StepTwoRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(StepTwoDesc), and on a table from At.
+func (t StepTwoTable) Peek(key StepTwoKey) (*codecv1.StepTwo, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as StepTwoAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t StepTwoTable) List(ctx context.Context, prefix StepTwoPrefix, opts ...runtime.ReadOption) iter.Seq2[StepTwoRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t StepTwoTable) Range(ctx context.Context, from runtime.Bound[StepTwoKey], to runtime.Bound[StepTwoKey], opts ...runtime.ReadOption) iter.Seq2[StepTwoRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t StepTwoTable) Count(ctx context.Context, prefix StepTwoPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t StepTwoTable) Watch(ctx context.Context, prefixes []StepTwoPrefix, opts ...runtime.WatchOption) iter.Seq2[StepTwoEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t StepTwoTable) Reconcile(ctx context.Context, f func(ctx context.Context, key StepTwoKey, row *codecv1.StepTwo) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t StepTwoTable) At(s *runtime.Snapshot) StepTwoTable { return StepTwoTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w StepTwoWriter) Put(ctx context.Context, row *codecv1.StepTwo) (StepTwoRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w StepTwoWriter) Create(ctx context.Context, row *codecv1.StepTwo) (StepTwoRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w StepTwoWriter) Update(ctx context.Context, row *codecv1.StepTwo, rev StepTwoRev) (StepTwoRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w StepTwoWriter) Mutate(ctx context.Context, key StepTwoKey, f func(row *codecv1.StepTwo, exists bool) (*codecv1.StepTwo, error)) (StepTwoRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w StepTwoWriter) Delete(ctx context.Context, key StepTwoKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w StepTwoWriter) PutIn(batch *runtime.Batch, row *codecv1.StepTwo) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w StepTwoWriter) DeleteIn(batch *runtime.Batch, key StepTwoKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w StepTwoWriter) Plan(ctx context.Context, rows []*codecv1.StepTwo, prune ...StepTwoPrefix) (*runtime.Plan[StepTwoKey, *codecv1.StepTwo], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterStepTwo adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterStepTwo(b *runtime.Builder, opts ...StepTwoOption) (StepTwoTable, error) {
+	t, err := runtime.Register(b, StepTwoDesc, opts...)
 	return StepTwoTable{t}, err
 }
-func NewStepTwoWriter(b fold.Bucket, opts_ ...fold.WriterOption) StepTwoWriter {
-	return StepTwoWriter{fold.NewWriter(b, StepTwoDesc, opts_...)}
-}
-func WithStepTwoHooks(h StepTwoHooks) StepTwoOption {
-	return fold.HooksOf[StepTwoHookFuncs](h, StepTwoHooks.LoadStepTwo, StepTwoHooks.ApplyStepTwo)
+
+// NewStepTwoWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewStepTwoWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepTwoWriter {
+	return StepTwoWriter{runtime.NewWriter(b, StepTwoDesc, opts...)}
 }
 
 // ParseStepTwo parses one entry of the bucket. It needs no fold.
-func ParseStepTwo(r fold.RawEntry) (StepTwoEvent, *fold.Rejection)                   { return StepTwoDesc.Parse(r) }
-func (k StepTwoKey) String() string                                                  { return fold.KeyString(k) }
-func (t StepTwoTable) At(s *fold.Snapshot) StepTwoTable                              { return StepTwoTable{t.Table.At(s)} }
-func (UnimplementedStepTwoHooks) LoadStepTwo(context.Context, StepTwoRows) error     { return nil }
-func (UnimplementedStepTwoHooks) ApplyStepTwo(context.Context, []StepTwoEvent) error { return nil }
-func (UnimplementedStepTwoHooks) mustEmbedUnimplementedStepTwoHooks()                {}
-func (StepTwoHookFuncs) mustEmbedUnimplementedStepTwoHooks()                         {}
-func (h StepTwoHookFuncs) LoadStepTwo(ctx context.Context, rows StepTwoRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h StepTwoHookFuncs) ApplyStepTwo(ctx context.Context, events []StepTwoEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseStepTwo(r runtime.RawEntry) (StepTwoEvent, *runtime.Rejection) { return StepTwoDesc.Parse(r) }
+
+// WithStepTwoHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithStepTwoHooks(h StepTwoHooks) StepTwoOption {
+	return runtime.HooksOf[StepTwoHookFuncs](h, StepTwoHooks.LoadStepTwo, StepTwoHooks.ApplyStepTwo)
 }
 
+// LoadStepTwo does nothing.
+func (UnimplementedStepTwoHooks) LoadStepTwo(context.Context, StepTwoRows) error { return nil }
+
+// ApplyStepTwo does nothing.
+func (UnimplementedStepTwoHooks) ApplyStepTwo(context.Context, []StepTwoEvent) error { return nil }
+
+func (UnimplementedStepTwoHooks) mustEmbedUnimplementedStepTwoHooks() {}
+func (StepTwoHookFuncs) mustEmbedUnimplementedStepTwoHooks()          {}
+
+// LoadStepTwo calls h.Load, unless that is nil.
+func (h StepTwoHookFuncs) LoadStepTwo(ctx context.Context, rows StepTwoRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyStepTwo calls h.Apply, unless that is nil.
+func (h StepTwoHookFuncs) ApplyStepTwo(ctx context.Context, events []StepTwoEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k StepThreeKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "step").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "step").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k StepThreeKey) String() string { return runtime.KeyString(k) }
+
+// ParseStepThreeKey parses a NATS key of the table.
 func ParseStepThreeKey(key string) (StepThreeKey, error) {
-	r := fold.ReadKey(key, "step")
-	return fold.ParsedKey(&r, StepThreeKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "step")
+	return runtime.ParsedKey(&r, StepThreeKey{ID: r.ESC("id")})
 }
+
+// StepThreeKeyOf returns the key of a row.
 func StepThreeKeyOf(m *codecv1.StepThree) (StepThreeKey, error) {
 	return StepThreeKey{ID: m.GetId()}, nil
 }
 
 // StepThreeAll selects every row of the table.
-func StepThreeAll() StepThreePrefix { return fold.PrefixOf(StepThreeKey{}, 1) }
-func RegisterStepThree(b *fold.Builder, opts_ ...StepThreeOption) (StepThreeTable, error) {
-	t, err := fold.Register(b, StepThreeDesc, opts_...)
+func StepThreeAll() StepThreePrefix { return runtime.PrefixOf(StepThreeKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t StepThreeTable) Get(ctx context.Context, key StepThreeKey) (*codecv1.StepThree, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t StepThreeTable) GetRow(ctx context.Context, key StepThreeKey) (StepThreeRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(StepThreeDesc), and on a table from At.
+func (t StepThreeTable) Peek(key StepThreeKey) (*codecv1.StepThree, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as StepThreeAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t StepThreeTable) List(ctx context.Context, prefix StepThreePrefix, opts ...runtime.ReadOption) iter.Seq2[StepThreeRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t StepThreeTable) Range(ctx context.Context, from runtime.Bound[StepThreeKey], to runtime.Bound[StepThreeKey], opts ...runtime.ReadOption) iter.Seq2[StepThreeRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t StepThreeTable) Count(ctx context.Context, prefix StepThreePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t StepThreeTable) Watch(ctx context.Context, prefixes []StepThreePrefix, opts ...runtime.WatchOption) iter.Seq2[StepThreeEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t StepThreeTable) Reconcile(ctx context.Context, f func(ctx context.Context, key StepThreeKey, row *codecv1.StepThree) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t StepThreeTable) At(s *runtime.Snapshot) StepThreeTable { return StepThreeTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w StepThreeWriter) Put(ctx context.Context, row *codecv1.StepThree) (StepThreeRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w StepThreeWriter) Create(ctx context.Context, row *codecv1.StepThree) (StepThreeRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w StepThreeWriter) Update(ctx context.Context, row *codecv1.StepThree, rev StepThreeRev) (StepThreeRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w StepThreeWriter) Mutate(ctx context.Context, key StepThreeKey, f func(row *codecv1.StepThree, exists bool) (*codecv1.StepThree, error)) (StepThreeRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w StepThreeWriter) Delete(ctx context.Context, key StepThreeKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w StepThreeWriter) PutIn(batch *runtime.Batch, row *codecv1.StepThree) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w StepThreeWriter) DeleteIn(batch *runtime.Batch, key StepThreeKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w StepThreeWriter) Plan(ctx context.Context, rows []*codecv1.StepThree, prune ...StepThreePrefix) (*runtime.Plan[StepThreeKey, *codecv1.StepThree], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterStepThree adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterStepThree(b *runtime.Builder, opts ...StepThreeOption) (StepThreeTable, error) {
+	t, err := runtime.Register(b, StepThreeDesc, opts...)
 	return StepThreeTable{t}, err
 }
-func NewStepThreeWriter(b fold.Bucket, opts_ ...fold.WriterOption) StepThreeWriter {
-	return StepThreeWriter{fold.NewWriter(b, StepThreeDesc, opts_...)}
-}
-func WithStepThreeHooks(h StepThreeHooks) StepThreeOption {
-	return fold.HooksOf[StepThreeHookFuncs](h, StepThreeHooks.LoadStepThree, StepThreeHooks.ApplyStepThree)
+
+// NewStepThreeWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewStepThreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepThreeWriter {
+	return StepThreeWriter{runtime.NewWriter(b, StepThreeDesc, opts...)}
 }
 
 // ParseStepThree parses one entry of the bucket. It needs no fold.
-func ParseStepThree(r fold.RawEntry) (StepThreeEvent, *fold.Rejection)                 { return StepThreeDesc.Parse(r) }
-func (k StepThreeKey) String() string                                                  { return fold.KeyString(k) }
-func (t StepThreeTable) At(s *fold.Snapshot) StepThreeTable                            { return StepThreeTable{t.Table.At(s)} }
+func ParseStepThree(r runtime.RawEntry) (StepThreeEvent, *runtime.Rejection) {
+	return StepThreeDesc.Parse(r)
+}
+
+// WithStepThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithStepThreeHooks(h StepThreeHooks) StepThreeOption {
+	return runtime.HooksOf[StepThreeHookFuncs](h, StepThreeHooks.LoadStepThree, StepThreeHooks.ApplyStepThree)
+}
+
+// LoadStepThree does nothing.
 func (UnimplementedStepThreeHooks) LoadStepThree(context.Context, StepThreeRows) error { return nil }
+
+// ApplyStepThree does nothing.
 func (UnimplementedStepThreeHooks) ApplyStepThree(context.Context, []StepThreeEvent) error {
 	return nil
 }
+
 func (UnimplementedStepThreeHooks) mustEmbedUnimplementedStepThreeHooks() {}
 func (StepThreeHookFuncs) mustEmbedUnimplementedStepThreeHooks()          {}
+
+// LoadStepThree calls h.Load, unless that is nil.
 func (h StepThreeHookFuncs) LoadStepThree(ctx context.Context, rows StepThreeRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h StepThreeHookFuncs) ApplyStepThree(ctx context.Context, events []StepThreeEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
 
+// ApplyStepThree calls h.Apply, unless that is nil.
+func (h StepThreeHookFuncs) ApplyStepThree(ctx context.Context, events []StepThreeEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k StepFourKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "step").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "step").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k StepFourKey) String() string { return runtime.KeyString(k) }
+
+// ParseStepFourKey parses a NATS key of the table.
 func ParseStepFourKey(key string) (StepFourKey, error) {
-	r := fold.ReadKey(key, "step")
-	return fold.ParsedKey(&r, StepFourKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "step")
+	return runtime.ParsedKey(&r, StepFourKey{ID: r.ESC("id")})
 }
+
+// StepFourKeyOf returns the key of a row.
 func StepFourKeyOf(m *codecv1.StepFour) (StepFourKey, error) {
 	return StepFourKey{ID: m.GetId()}, nil
 }
 
 // StepFourAll selects every row of the table.
-func StepFourAll() StepFourPrefix { return fold.PrefixOf(StepFourKey{}, 1) }
-func RegisterStepFour(b *fold.Builder, opts_ ...StepFourOption) (StepFourTable, error) {
-	t, err := fold.Register(b, StepFourDesc, opts_...)
+func StepFourAll() StepFourPrefix { return runtime.PrefixOf(StepFourKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t StepFourTable) Get(ctx context.Context, key StepFourKey) (*codecv1.StepFour, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t StepFourTable) GetRow(ctx context.Context, key StepFourKey) (StepFourRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(StepFourDesc), and on a table from At.
+func (t StepFourTable) Peek(key StepFourKey) (*codecv1.StepFour, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as StepFourAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t StepFourTable) List(ctx context.Context, prefix StepFourPrefix, opts ...runtime.ReadOption) iter.Seq2[StepFourRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t StepFourTable) Range(ctx context.Context, from runtime.Bound[StepFourKey], to runtime.Bound[StepFourKey], opts ...runtime.ReadOption) iter.Seq2[StepFourRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t StepFourTable) Count(ctx context.Context, prefix StepFourPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t StepFourTable) Watch(ctx context.Context, prefixes []StepFourPrefix, opts ...runtime.WatchOption) iter.Seq2[StepFourEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t StepFourTable) Reconcile(ctx context.Context, f func(ctx context.Context, key StepFourKey, row *codecv1.StepFour) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t StepFourTable) At(s *runtime.Snapshot) StepFourTable { return StepFourTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w StepFourWriter) Put(ctx context.Context, row *codecv1.StepFour) (StepFourRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w StepFourWriter) Create(ctx context.Context, row *codecv1.StepFour) (StepFourRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w StepFourWriter) Update(ctx context.Context, row *codecv1.StepFour, rev StepFourRev) (StepFourRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w StepFourWriter) Mutate(ctx context.Context, key StepFourKey, f func(row *codecv1.StepFour, exists bool) (*codecv1.StepFour, error)) (StepFourRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w StepFourWriter) Delete(ctx context.Context, key StepFourKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w StepFourWriter) PutIn(batch *runtime.Batch, row *codecv1.StepFour) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w StepFourWriter) DeleteIn(batch *runtime.Batch, key StepFourKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w StepFourWriter) Plan(ctx context.Context, rows []*codecv1.StepFour, prune ...StepFourPrefix) (*runtime.Plan[StepFourKey, *codecv1.StepFour], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterStepFour adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterStepFour(b *runtime.Builder, opts ...StepFourOption) (StepFourTable, error) {
+	t, err := runtime.Register(b, StepFourDesc, opts...)
 	return StepFourTable{t}, err
 }
-func NewStepFourWriter(b fold.Bucket, opts_ ...fold.WriterOption) StepFourWriter {
-	return StepFourWriter{fold.NewWriter(b, StepFourDesc, opts_...)}
-}
-func WithStepFourHooks(h StepFourHooks) StepFourOption {
-	return fold.HooksOf[StepFourHookFuncs](h, StepFourHooks.LoadStepFour, StepFourHooks.ApplyStepFour)
+
+// NewStepFourWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewStepFourWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepFourWriter {
+	return StepFourWriter{runtime.NewWriter(b, StepFourDesc, opts...)}
 }
 
 // ParseStepFour parses one entry of the bucket. It needs no fold.
-func ParseStepFour(r fold.RawEntry) (StepFourEvent, *fold.Rejection)                    { return StepFourDesc.Parse(r) }
-func (k StepFourKey) String() string                                                    { return fold.KeyString(k) }
-func (t StepFourTable) At(s *fold.Snapshot) StepFourTable                               { return StepFourTable{t.Table.At(s)} }
-func (UnimplementedStepFourHooks) LoadStepFour(context.Context, StepFourRows) error     { return nil }
-func (UnimplementedStepFourHooks) ApplyStepFour(context.Context, []StepFourEvent) error { return nil }
-func (UnimplementedStepFourHooks) mustEmbedUnimplementedStepFourHooks()                 {}
-func (StepFourHookFuncs) mustEmbedUnimplementedStepFourHooks()                          {}
-func (h StepFourHookFuncs) LoadStepFour(ctx context.Context, rows StepFourRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseStepFour(r runtime.RawEntry) (StepFourEvent, *runtime.Rejection) {
+	return StepFourDesc.Parse(r)
 }
+
+// WithStepFourHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithStepFourHooks(h StepFourHooks) StepFourOption {
+	return runtime.HooksOf[StepFourHookFuncs](h, StepFourHooks.LoadStepFour, StepFourHooks.ApplyStepFour)
+}
+
+// LoadStepFour does nothing.
+func (UnimplementedStepFourHooks) LoadStepFour(context.Context, StepFourRows) error { return nil }
+
+// ApplyStepFour does nothing.
+func (UnimplementedStepFourHooks) ApplyStepFour(context.Context, []StepFourEvent) error { return nil }
+
+func (UnimplementedStepFourHooks) mustEmbedUnimplementedStepFourHooks() {}
+func (StepFourHookFuncs) mustEmbedUnimplementedStepFourHooks()          {}
+
+// LoadStepFour calls h.Load, unless that is nil.
+func (h StepFourHookFuncs) LoadStepFour(ctx context.Context, rows StepFourRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyStepFour calls h.Apply, unless that is nil.
 func (h StepFourHookFuncs) ApplyStepFour(ctx context.Context, events []StepFourEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

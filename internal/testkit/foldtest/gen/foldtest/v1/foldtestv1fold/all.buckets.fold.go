@@ -2,12 +2,12 @@
 
 package foldtestv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Elsewhere is the schema of bucket "elsewhere", for fold.Open.
-var Elsewhere = fold.NewSchema("elsewhere", func(b *fold.Binder) ElsewhereTables {
+var Elsewhere = runtime.NewSchema("elsewhere", func(b *runtime.Binder) ElsewhereTables {
 	return ElsewhereTables{
-		Foreign: ForeignReadWriter{ForeignTable{fold.BindTable(b, ForeignDesc)}, ForeignWriter{fold.BindWriter(b, ForeignDesc)}},
+		Foreign: ForeignReadWriter{ForeignTable{runtime.BindTable(b, ForeignDesc)}, ForeignWriter{runtime.BindWriter(b, ForeignDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Foreign ForeignReadWriter
 	}
 	// ForeignReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ForeignTable] and [ForeignWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Elsewhere)
+	//	table := db.Tables.Foreign
 	ForeignReadWriter struct {
 		ForeignTable
 		ForeignWriter
@@ -24,16 +28,16 @@ type (
 )
 
 // Test is the schema of bucket "test", for fold.Open.
-var Test = fold.NewSchema("test", func(b *fold.Binder) TestTables {
+var Test = runtime.NewSchema("test", func(b *runtime.Binder) TestTables {
 	return TestTables{
-		Route:     RouteReadWriter{RouteTable{fold.BindTable(b, RouteDesc)}, RouteWriter{fold.BindWriter(b, RouteDesc)}},
-		RouteMeta: RouteMetaReadWriter{RouteMetaTable{fold.BindTable(b, RouteMetaDesc)}, RouteMetaWriter{fold.BindWriter(b, RouteMetaDesc)}},
-		Settings:  SettingsReadWriter{SettingsTable{fold.BindTable(b, SettingsDesc)}, SettingsWriter{fold.BindWriter(b, SettingsDesc)}},
-		Session:   SessionReadWriter{SessionTable{fold.BindTable(b, SessionDesc)}, SessionWriter{fold.BindWriter(b, SessionDesc)}},
-		Dropped:   DroppedReadWriter{DroppedTable{fold.BindTable(b, DroppedDesc)}, DroppedWriter{fold.BindWriter(b, DroppedDesc)}},
-		Halted:    HaltedReadWriter{HaltedTable{fold.BindTable(b, HaltedDesc)}, HaltedWriter{fold.BindWriter(b, HaltedDesc)}},
-		Doc:       DocReadWriter{DocTable{fold.BindTable(b, DocDesc)}, DocWriter{fold.BindWriter(b, DocDesc)}},
-		Unset:     UnsetReadWriter{UnsetTable{fold.BindTable(b, UnsetDesc)}, UnsetWriter{fold.BindWriter(b, UnsetDesc)}},
+		Route:     RouteReadWriter{RouteTable{runtime.BindTable(b, RouteDesc)}, RouteWriter{runtime.BindWriter(b, RouteDesc)}},
+		RouteMeta: RouteMetaReadWriter{RouteMetaTable{runtime.BindTable(b, RouteMetaDesc)}, RouteMetaWriter{runtime.BindWriter(b, RouteMetaDesc)}},
+		Settings:  SettingsReadWriter{SettingsTable{runtime.BindTable(b, SettingsDesc)}, SettingsWriter{runtime.BindWriter(b, SettingsDesc)}},
+		Session:   SessionReadWriter{SessionTable{runtime.BindTable(b, SessionDesc)}, SessionWriter{runtime.BindWriter(b, SessionDesc)}},
+		Dropped:   DroppedReadWriter{DroppedTable{runtime.BindTable(b, DroppedDesc)}, DroppedWriter{runtime.BindWriter(b, DroppedDesc)}},
+		Halted:    HaltedReadWriter{HaltedTable{runtime.BindTable(b, HaltedDesc)}, HaltedWriter{runtime.BindWriter(b, HaltedDesc)}},
+		Doc:       DocReadWriter{DocTable{runtime.BindTable(b, DocDesc)}, DocWriter{runtime.BindWriter(b, DocDesc)}},
+		Unset:     UnsetReadWriter{UnsetTable{runtime.BindTable(b, UnsetDesc)}, UnsetWriter{runtime.BindWriter(b, UnsetDesc)}},
 	}
 })
 
@@ -50,41 +54,73 @@ type (
 		Unset     UnsetReadWriter
 	}
 	// RouteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RouteTable] and [RouteWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
+	//	table := db.Tables.Route
 	RouteReadWriter struct {
 		RouteTable
 		RouteWriter
 	}
 	// RouteMetaReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RouteMetaTable] and [RouteMetaWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
+	//	table := db.Tables.RouteMeta
 	RouteMetaReadWriter struct {
 		RouteMetaTable
 		RouteMetaWriter
 	}
 	// SettingsReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [SettingsTable] and [SettingsWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
+	//	table := db.Tables.Settings
 	SettingsReadWriter struct {
 		SettingsTable
 		SettingsWriter
 	}
 	// SessionReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [SessionTable] and [SessionWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
+	//	table := db.Tables.Session
 	SessionReadWriter struct {
 		SessionTable
 		SessionWriter
 	}
 	// DroppedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [DroppedTable] and [DroppedWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
+	//	table := db.Tables.Dropped
 	DroppedReadWriter struct {
 		DroppedTable
 		DroppedWriter
 	}
 	// HaltedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [HaltedTable] and [HaltedWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
+	//	table := db.Tables.Halted
 	HaltedReadWriter struct {
 		HaltedTable
 		HaltedWriter
 	}
 	// DocReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [DocTable] and [DocWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
+	//	table := db.Tables.Doc
 	DocReadWriter struct {
 		DocTable
 		DocWriter
 	}
 	// UnsetReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [UnsetTable] and [UnsetWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
+	//	table := db.Tables.Unset
 	UnsetReadWriter struct {
 		UnsetTable
 		UnsetWriter
@@ -92,9 +128,9 @@ type (
 )
 
 // Test2 is the schema of bucket "test2", for fold.Open.
-var Test2 = fold.NewSchema("test2", func(b *fold.Binder) Test2Tables {
+var Test2 = runtime.NewSchema("test2", func(b *runtime.Binder) Test2Tables {
 	return Test2Tables{
-		Overlapping: OverlappingReadWriter{OverlappingTable{fold.BindTable(b, OverlappingDesc)}, OverlappingWriter{fold.BindWriter(b, OverlappingDesc)}},
+		Overlapping: OverlappingReadWriter{OverlappingTable{runtime.BindTable(b, OverlappingDesc)}, OverlappingWriter{runtime.BindWriter(b, OverlappingDesc)}},
 	}
 })
 
@@ -104,6 +140,10 @@ type (
 		Overlapping OverlappingReadWriter
 	}
 	// OverlappingReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [OverlappingTable] and [OverlappingWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test2)
+	//	table := db.Tables.Overlapping
 	OverlappingReadWriter struct {
 		OverlappingTable
 		OverlappingWriter

@@ -5,688 +5,1924 @@ package foldtestv1fold
 import (
 	"context"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// RouteKey is the key "route.{tenant}.{domain}" in bucket "test".
 	RouteKey struct{ Tenant, Domain string }
-	// RouteTable reads rows from a fold. Call RegisterRoute before Builder.Start to get one.
+	// RouteTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Route of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Route is the usual table: two strings in the key, the value carries them too.
 	RouteTable struct {
-		*fold.Table[RouteKey, *foldtestv1.Route]
+		*runtime.Table[RouteKey, *foldtestv1.Route]
 	}
-	// RouteWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// RouteWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Route has its methods, and a write returns once this node reads it.
 	RouteWriter struct {
-		*fold.Writer[RouteKey, *foldtestv1.Route]
+		*runtime.Writer[RouteKey, *foldtestv1.Route]
 	}
-	RouteRow    = fold.Row[RouteKey, *foldtestv1.Route]
-	RouteRows   = fold.Rows[RouteKey, *foldtestv1.Route]
-	RouteEvent  = fold.Event[RouteKey, *foldtestv1.Route]
-	RouteRev    = fold.Rev[RouteKey]
-	RoutePrefix = fold.Prefix[RouteKey]
-	RouteOption = fold.TableOption
-	// RouteHooks are called by the fold. Embed UnimplementedRouteHooks, or use RouteHookFuncs, whose funcs may be nil.
+	// RouteRow is a row with its Key, its Value and its revision, Rev.
+	RouteRow = runtime.Row[RouteKey, *foldtestv1.Route]
+	// RouteRows yields rows. Check the error of each.
+	RouteRows = runtime.Rows[RouteKey, *foldtestv1.Route]
+	// RouteEvent is a change of one row, as Watch and an apply hook receive it.
+	RouteEvent = runtime.Event[RouteKey, *foldtestv1.Route]
+	// RouteRev is the revision of one row, for a conditional write.
+	RouteRev = runtime.Rev[RouteKey]
+	// RoutePrefix selects rows by the first parts of their keys; see RouteAll.
+	RoutePrefix = runtime.Prefix[RouteKey]
+	// RouteOption configures the table for a program that uses package runtime directly.
+	RouteOption = runtime.TableOption
+	// RouteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
-		ApplyRoute(context.Context, []RouteEvent) error // each batch, in revision order, before its commit
+		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRouteHooks()
 	}
-	RouteHookFuncs          fold.Hooks[RouteKey, *foldtestv1.Route]
+	// RouteHookFuncs implements RouteHooks with two functions. Either may be nil.
+	RouteHookFuncs runtime.Hooks[RouteKey, *foldtestv1.Route]
+	// UnimplementedRouteHooks implements RouteHooks with methods that do nothing.
 	UnimplementedRouteHooks struct{}
 	// RouteMetaKey is the key "route.{tenant}.{domain}.meta" in bucket "test".
 	RouteMetaKey struct{ Tenant, Domain string }
-	// RouteMetaTable reads rows from a fold. Call RegisterRouteMeta before Builder.Start to get one.
+	// RouteMetaTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.RouteMeta of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// RouteMeta lies between the keys of Route.
 	RouteMetaTable struct {
-		*fold.Table[RouteMetaKey, *foldtestv1.RouteMeta]
+		*runtime.Table[RouteMetaKey, *foldtestv1.RouteMeta]
 	}
-	// RouteMetaWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// RouteMetaWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.RouteMeta has its methods, and a write returns once this node reads it.
 	RouteMetaWriter struct {
-		*fold.Writer[RouteMetaKey, *foldtestv1.RouteMeta]
+		*runtime.Writer[RouteMetaKey, *foldtestv1.RouteMeta]
 	}
-	RouteMetaRow    = fold.Row[RouteMetaKey, *foldtestv1.RouteMeta]
-	RouteMetaRows   = fold.Rows[RouteMetaKey, *foldtestv1.RouteMeta]
-	RouteMetaEvent  = fold.Event[RouteMetaKey, *foldtestv1.RouteMeta]
-	RouteMetaRev    = fold.Rev[RouteMetaKey]
-	RouteMetaPrefix = fold.Prefix[RouteMetaKey]
-	RouteMetaOption = fold.TableOption
-	// RouteMetaHooks are called by the fold. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs, whose funcs may be nil.
+	// RouteMetaRow is a row with its Key, its Value and its revision, Rev.
+	RouteMetaRow = runtime.Row[RouteMetaKey, *foldtestv1.RouteMeta]
+	// RouteMetaRows yields rows. Check the error of each.
+	RouteMetaRows = runtime.Rows[RouteMetaKey, *foldtestv1.RouteMeta]
+	// RouteMetaEvent is a change of one row, as Watch and an apply hook receive it.
+	RouteMetaEvent = runtime.Event[RouteMetaKey, *foldtestv1.RouteMeta]
+	// RouteMetaRev is the revision of one row, for a conditional write.
+	RouteMetaRev = runtime.Rev[RouteMetaKey]
+	// RouteMetaPrefix selects rows by the first parts of their keys; see RouteMetaAll.
+	RouteMetaPrefix = runtime.Prefix[RouteMetaKey]
+	// RouteMetaOption configures the table for a program that uses package runtime directly.
+	RouteMetaOption = runtime.TableOption
+	// RouteMetaHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs.
 	RouteMetaHooks interface {
 		LoadRouteMeta(context.Context, RouteMetaRows) error     // once, before the first apply: the rows on disk
-		ApplyRouteMeta(context.Context, []RouteMetaEvent) error // each batch, in revision order, before its commit
+		ApplyRouteMeta(context.Context, []RouteMetaEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRouteMetaHooks()
 	}
-	RouteMetaHookFuncs          fold.Hooks[RouteMetaKey, *foldtestv1.RouteMeta]
+	// RouteMetaHookFuncs implements RouteMetaHooks with two functions. Either may be nil.
+	RouteMetaHookFuncs runtime.Hooks[RouteMetaKey, *foldtestv1.RouteMeta]
+	// UnimplementedRouteMetaHooks implements RouteMetaHooks with methods that do nothing.
 	UnimplementedRouteMetaHooks struct{}
 	// SettingsKey is the key "settings" in bucket "test".
 	SettingsKey struct{}
-	// SettingsTable reads rows from a fold. Call RegisterSettings before Builder.Start to get one.
+	// SettingsTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Settings of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Settings has one row.
 	SettingsTable struct {
-		*fold.Table[SettingsKey, *foldtestv1.Settings]
+		*runtime.Table[SettingsKey, *foldtestv1.Settings]
 	}
-	// SettingsWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// SettingsWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Settings has its methods, and a write returns once this node reads it.
 	SettingsWriter struct {
-		*fold.Writer[SettingsKey, *foldtestv1.Settings]
+		*runtime.Writer[SettingsKey, *foldtestv1.Settings]
 	}
-	SettingsRow    = fold.Row[SettingsKey, *foldtestv1.Settings]
-	SettingsRows   = fold.Rows[SettingsKey, *foldtestv1.Settings]
-	SettingsEvent  = fold.Event[SettingsKey, *foldtestv1.Settings]
-	SettingsRev    = fold.Rev[SettingsKey]
-	SettingsPrefix = fold.Prefix[SettingsKey]
-	SettingsOption = fold.TableOption
-	// SettingsHooks are called by the fold. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs, whose funcs may be nil.
+	// SettingsRow is a row with its Key, its Value and its revision, Rev.
+	SettingsRow = runtime.Row[SettingsKey, *foldtestv1.Settings]
+	// SettingsRows yields rows. Check the error of each.
+	SettingsRows = runtime.Rows[SettingsKey, *foldtestv1.Settings]
+	// SettingsEvent is a change of one row, as Watch and an apply hook receive it.
+	SettingsEvent = runtime.Event[SettingsKey, *foldtestv1.Settings]
+	// SettingsRev is the revision of one row, for a conditional write.
+	SettingsRev = runtime.Rev[SettingsKey]
+	// SettingsPrefix selects rows by the first parts of their keys; see SettingsAll.
+	SettingsPrefix = runtime.Prefix[SettingsKey]
+	// SettingsOption configures the table for a program that uses package runtime directly.
+	SettingsOption = runtime.TableOption
+	// SettingsHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
 	SettingsHooks interface {
 		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows on disk
-		ApplySettings(context.Context, []SettingsEvent) error // each batch, in revision order, before its commit
+		ApplySettings(context.Context, []SettingsEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedSettingsHooks()
 	}
-	SettingsHookFuncs          fold.Hooks[SettingsKey, *foldtestv1.Settings]
+	// SettingsHookFuncs implements SettingsHooks with two functions. Either may be nil.
+	SettingsHookFuncs runtime.Hooks[SettingsKey, *foldtestv1.Settings]
+	// UnimplementedSettingsHooks implements SettingsHooks with methods that do nothing.
 	UnimplementedSettingsHooks struct{}
 	// SessionKey is the key "session.{region}.{id}" in bucket "test".
 	SessionKey struct {
 		Region string
 		ID     int64
 	}
-	// SessionTable reads rows from a fold. Call RegisterSession before Builder.Start to get one.
+	// SessionTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Session of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Session is filled from its key, and goes when its value ages out.
 	SessionTable struct {
-		*fold.Table[SessionKey, *foldtestv1.Session]
+		*runtime.Table[SessionKey, *foldtestv1.Session]
 	}
-	// SessionWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// SessionWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Session has its methods, and a write returns once this node reads it.
 	SessionWriter struct {
-		*fold.Writer[SessionKey, *foldtestv1.Session]
+		*runtime.Writer[SessionKey, *foldtestv1.Session]
 	}
-	SessionRow    = fold.Row[SessionKey, *foldtestv1.Session]
-	SessionRows   = fold.Rows[SessionKey, *foldtestv1.Session]
-	SessionEvent  = fold.Event[SessionKey, *foldtestv1.Session]
-	SessionRev    = fold.Rev[SessionKey]
-	SessionPrefix = fold.Prefix[SessionKey]
-	SessionOption = fold.TableOption
-	// SessionHooks are called by the fold. Embed UnimplementedSessionHooks, or use SessionHookFuncs, whose funcs may be nil.
+	// SessionRow is a row with its Key, its Value and its revision, Rev.
+	SessionRow = runtime.Row[SessionKey, *foldtestv1.Session]
+	// SessionRows yields rows. Check the error of each.
+	SessionRows = runtime.Rows[SessionKey, *foldtestv1.Session]
+	// SessionEvent is a change of one row, as Watch and an apply hook receive it.
+	SessionEvent = runtime.Event[SessionKey, *foldtestv1.Session]
+	// SessionRev is the revision of one row, for a conditional write.
+	SessionRev = runtime.Rev[SessionKey]
+	// SessionPrefix selects rows by the first parts of their keys; see SessionAll.
+	SessionPrefix = runtime.Prefix[SessionKey]
+	// SessionOption configures the table for a program that uses package runtime directly.
+	SessionOption = runtime.TableOption
+	// SessionHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSessionHooks, or use SessionHookFuncs.
 	SessionHooks interface {
 		LoadSession(context.Context, SessionRows) error     // once, before the first apply: the rows on disk
-		ApplySession(context.Context, []SessionEvent) error // each batch, in revision order, before its commit
+		ApplySession(context.Context, []SessionEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedSessionHooks()
 	}
-	SessionHookFuncs          fold.Hooks[SessionKey, *foldtestv1.Session]
+	// SessionHookFuncs implements SessionHooks with two functions. Either may be nil.
+	SessionHookFuncs runtime.Hooks[SessionKey, *foldtestv1.Session]
+	// UnimplementedSessionHooks implements SessionHooks with methods that do nothing.
 	UnimplementedSessionHooks struct{}
 	// DroppedKey is the key "dropped.{id}" in bucket "test".
 	DroppedKey struct{ ID uint32 }
-	// DroppedTable reads rows from a fold. Call RegisterDropped before Builder.Start to get one.
+	// DroppedTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Dropped of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Dropped loses its row when the newest value is rejected.
 	DroppedTable struct {
-		*fold.Table[DroppedKey, *foldtestv1.Dropped]
+		*runtime.Table[DroppedKey, *foldtestv1.Dropped]
 	}
-	// DroppedWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// DroppedWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Dropped has its methods, and a write returns once this node reads it.
 	DroppedWriter struct {
-		*fold.Writer[DroppedKey, *foldtestv1.Dropped]
+		*runtime.Writer[DroppedKey, *foldtestv1.Dropped]
 	}
-	DroppedRow    = fold.Row[DroppedKey, *foldtestv1.Dropped]
-	DroppedRows   = fold.Rows[DroppedKey, *foldtestv1.Dropped]
-	DroppedEvent  = fold.Event[DroppedKey, *foldtestv1.Dropped]
-	DroppedRev    = fold.Rev[DroppedKey]
-	DroppedPrefix = fold.Prefix[DroppedKey]
-	DroppedOption = fold.TableOption
-	// DroppedHooks are called by the fold. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs, whose funcs may be nil.
+	// DroppedRow is a row with its Key, its Value and its revision, Rev.
+	DroppedRow = runtime.Row[DroppedKey, *foldtestv1.Dropped]
+	// DroppedRows yields rows. Check the error of each.
+	DroppedRows = runtime.Rows[DroppedKey, *foldtestv1.Dropped]
+	// DroppedEvent is a change of one row, as Watch and an apply hook receive it.
+	DroppedEvent = runtime.Event[DroppedKey, *foldtestv1.Dropped]
+	// DroppedRev is the revision of one row, for a conditional write.
+	DroppedRev = runtime.Rev[DroppedKey]
+	// DroppedPrefix selects rows by the first parts of their keys; see DroppedAll.
+	DroppedPrefix = runtime.Prefix[DroppedKey]
+	// DroppedOption configures the table for a program that uses package runtime directly.
+	DroppedOption = runtime.TableOption
+	// DroppedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs.
 	DroppedHooks interface {
 		LoadDropped(context.Context, DroppedRows) error     // once, before the first apply: the rows on disk
-		ApplyDropped(context.Context, []DroppedEvent) error // each batch, in revision order, before its commit
+		ApplyDropped(context.Context, []DroppedEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedDroppedHooks()
 	}
-	DroppedHookFuncs          fold.Hooks[DroppedKey, *foldtestv1.Dropped]
+	// DroppedHookFuncs implements DroppedHooks with two functions. Either may be nil.
+	DroppedHookFuncs runtime.Hooks[DroppedKey, *foldtestv1.Dropped]
+	// UnimplementedDroppedHooks implements DroppedHooks with methods that do nothing.
 	UnimplementedDroppedHooks struct{}
 	// HaltedKey is the key "halted.{id}" in bucket "test".
 	HaltedKey struct{ ID string }
-	// HaltedTable reads rows from a fold. Call RegisterHalted before Builder.Start to get one.
+	// HaltedTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Halted of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Halted stops the fold when a value is rejected.
 	HaltedTable struct {
-		*fold.Table[HaltedKey, *foldtestv1.Halted]
+		*runtime.Table[HaltedKey, *foldtestv1.Halted]
 	}
-	// HaltedWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// HaltedWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Halted has its methods, and a write returns once this node reads it.
 	HaltedWriter struct {
-		*fold.Writer[HaltedKey, *foldtestv1.Halted]
+		*runtime.Writer[HaltedKey, *foldtestv1.Halted]
 	}
-	HaltedRow    = fold.Row[HaltedKey, *foldtestv1.Halted]
-	HaltedRows   = fold.Rows[HaltedKey, *foldtestv1.Halted]
-	HaltedEvent  = fold.Event[HaltedKey, *foldtestv1.Halted]
-	HaltedRev    = fold.Rev[HaltedKey]
-	HaltedPrefix = fold.Prefix[HaltedKey]
-	HaltedOption = fold.TableOption
-	// HaltedHooks are called by the fold. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs, whose funcs may be nil.
+	// HaltedRow is a row with its Key, its Value and its revision, Rev.
+	HaltedRow = runtime.Row[HaltedKey, *foldtestv1.Halted]
+	// HaltedRows yields rows. Check the error of each.
+	HaltedRows = runtime.Rows[HaltedKey, *foldtestv1.Halted]
+	// HaltedEvent is a change of one row, as Watch and an apply hook receive it.
+	HaltedEvent = runtime.Event[HaltedKey, *foldtestv1.Halted]
+	// HaltedRev is the revision of one row, for a conditional write.
+	HaltedRev = runtime.Rev[HaltedKey]
+	// HaltedPrefix selects rows by the first parts of their keys; see HaltedAll.
+	HaltedPrefix = runtime.Prefix[HaltedKey]
+	// HaltedOption configures the table for a program that uses package runtime directly.
+	HaltedOption = runtime.TableOption
+	// HaltedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs.
 	HaltedHooks interface {
 		LoadHalted(context.Context, HaltedRows) error     // once, before the first apply: the rows on disk
-		ApplyHalted(context.Context, []HaltedEvent) error // each batch, in revision order, before its commit
+		ApplyHalted(context.Context, []HaltedEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedHaltedHooks()
 	}
-	HaltedHookFuncs          fold.Hooks[HaltedKey, *foldtestv1.Halted]
+	// HaltedHookFuncs implements HaltedHooks with two functions. Either may be nil.
+	HaltedHookFuncs runtime.Hooks[HaltedKey, *foldtestv1.Halted]
+	// UnimplementedHaltedHooks implements HaltedHooks with methods that do nothing.
 	UnimplementedHaltedHooks struct{}
 	// DocKey is the key "doc.{path...}" in bucket "test".
 	DocKey struct{ Path string }
-	// DocTable reads rows from a fold. Call RegisterDoc before Builder.Start to get one.
+	// DocTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Doc of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Doc has a tail in its key, small values, and no journal.
 	DocTable struct {
-		*fold.Table[DocKey, *foldtestv1.Doc]
+		*runtime.Table[DocKey, *foldtestv1.Doc]
 	}
-	// DocWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// DocWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Doc has its methods, and a write returns once this node reads it.
 	DocWriter struct {
-		*fold.Writer[DocKey, *foldtestv1.Doc]
+		*runtime.Writer[DocKey, *foldtestv1.Doc]
 	}
-	DocRow    = fold.Row[DocKey, *foldtestv1.Doc]
-	DocRows   = fold.Rows[DocKey, *foldtestv1.Doc]
-	DocEvent  = fold.Event[DocKey, *foldtestv1.Doc]
-	DocRev    = fold.Rev[DocKey]
-	DocPrefix = fold.Prefix[DocKey]
-	DocOption = fold.TableOption
-	// DocHooks are called by the fold. Embed UnimplementedDocHooks, or use DocHookFuncs, whose funcs may be nil.
+	// DocRow is a row with its Key, its Value and its revision, Rev.
+	DocRow = runtime.Row[DocKey, *foldtestv1.Doc]
+	// DocRows yields rows. Check the error of each.
+	DocRows = runtime.Rows[DocKey, *foldtestv1.Doc]
+	// DocEvent is a change of one row, as Watch and an apply hook receive it.
+	DocEvent = runtime.Event[DocKey, *foldtestv1.Doc]
+	// DocRev is the revision of one row, for a conditional write.
+	DocRev = runtime.Rev[DocKey]
+	// DocPrefix selects rows by the first parts of their keys; see DocAll.
+	DocPrefix = runtime.Prefix[DocKey]
+	// DocOption configures the table for a program that uses package runtime directly.
+	DocOption = runtime.TableOption
+	// DocHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedDocHooks, or use DocHookFuncs.
 	DocHooks interface {
 		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows on disk
-		ApplyDoc(context.Context, []DocEvent) error // each batch, in revision order, before its commit
+		ApplyDoc(context.Context, []DocEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedDocHooks()
 	}
-	DocHookFuncs          fold.Hooks[DocKey, *foldtestv1.Doc]
+	// DocHookFuncs implements DocHooks with two functions. Either may be nil.
+	DocHookFuncs runtime.Hooks[DocKey, *foldtestv1.Doc]
+	// UnimplementedDocHooks implements DocHooks with methods that do nothing.
 	UnimplementedDocHooks struct{}
 	// UnsetKey is the key "unset.{id}" in bucket "test".
 	UnsetKey struct{ ID uint32 }
-	// UnsetTable reads rows from a fold. Call RegisterUnset before Builder.Start to get one.
+	// UnsetTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Unset of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Unset has a key field that can be left unset.
 	UnsetTable struct {
-		*fold.Table[UnsetKey, *foldtestv1.Unset]
+		*runtime.Table[UnsetKey, *foldtestv1.Unset]
 	}
-	// UnsetWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// UnsetWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Unset has its methods, and a write returns once this node reads it.
 	UnsetWriter struct {
-		*fold.Writer[UnsetKey, *foldtestv1.Unset]
+		*runtime.Writer[UnsetKey, *foldtestv1.Unset]
 	}
-	UnsetRow    = fold.Row[UnsetKey, *foldtestv1.Unset]
-	UnsetRows   = fold.Rows[UnsetKey, *foldtestv1.Unset]
-	UnsetEvent  = fold.Event[UnsetKey, *foldtestv1.Unset]
-	UnsetRev    = fold.Rev[UnsetKey]
-	UnsetPrefix = fold.Prefix[UnsetKey]
-	UnsetOption = fold.TableOption
-	// UnsetHooks are called by the fold. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs, whose funcs may be nil.
+	// UnsetRow is a row with its Key, its Value and its revision, Rev.
+	UnsetRow = runtime.Row[UnsetKey, *foldtestv1.Unset]
+	// UnsetRows yields rows. Check the error of each.
+	UnsetRows = runtime.Rows[UnsetKey, *foldtestv1.Unset]
+	// UnsetEvent is a change of one row, as Watch and an apply hook receive it.
+	UnsetEvent = runtime.Event[UnsetKey, *foldtestv1.Unset]
+	// UnsetRev is the revision of one row, for a conditional write.
+	UnsetRev = runtime.Rev[UnsetKey]
+	// UnsetPrefix selects rows by the first parts of their keys; see UnsetAll.
+	UnsetPrefix = runtime.Prefix[UnsetKey]
+	// UnsetOption configures the table for a program that uses package runtime directly.
+	UnsetOption = runtime.TableOption
+	// UnsetHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs.
 	UnsetHooks interface {
 		LoadUnset(context.Context, UnsetRows) error     // once, before the first apply: the rows on disk
-		ApplyUnset(context.Context, []UnsetEvent) error // each batch, in revision order, before its commit
+		ApplyUnset(context.Context, []UnsetEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedUnsetHooks()
 	}
-	UnsetHookFuncs          fold.Hooks[UnsetKey, *foldtestv1.Unset]
+	// UnsetHookFuncs implements UnsetHooks with two functions. Either may be nil.
+	UnsetHookFuncs runtime.Hooks[UnsetKey, *foldtestv1.Unset]
+	// UnimplementedUnsetHooks implements UnsetHooks with methods that do nothing.
 	UnimplementedUnsetHooks struct{}
 	// ForeignKey is the key "foreign.{id}" in bucket "elsewhere".
 	ForeignKey struct{ ID string }
-	// ForeignTable reads rows from a fold. Call RegisterForeign before Builder.Start to get one.
+	// ForeignTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "elsewhere" to fold.Open, and use Tables.Foreign of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Foreign is a table of another bucket.
 	ForeignTable struct {
-		*fold.Table[ForeignKey, *foldtestv1.Foreign]
+		*runtime.Table[ForeignKey, *foldtestv1.Foreign]
 	}
-	// ForeignWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ForeignWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Foreign has its methods, and a write returns once this node reads it.
 	ForeignWriter struct {
-		*fold.Writer[ForeignKey, *foldtestv1.Foreign]
+		*runtime.Writer[ForeignKey, *foldtestv1.Foreign]
 	}
-	ForeignRow    = fold.Row[ForeignKey, *foldtestv1.Foreign]
-	ForeignRows   = fold.Rows[ForeignKey, *foldtestv1.Foreign]
-	ForeignEvent  = fold.Event[ForeignKey, *foldtestv1.Foreign]
-	ForeignRev    = fold.Rev[ForeignKey]
-	ForeignPrefix = fold.Prefix[ForeignKey]
-	ForeignOption = fold.TableOption
-	// ForeignHooks are called by the fold. Embed UnimplementedForeignHooks, or use ForeignHookFuncs, whose funcs may be nil.
+	// ForeignRow is a row with its Key, its Value and its revision, Rev.
+	ForeignRow = runtime.Row[ForeignKey, *foldtestv1.Foreign]
+	// ForeignRows yields rows. Check the error of each.
+	ForeignRows = runtime.Rows[ForeignKey, *foldtestv1.Foreign]
+	// ForeignEvent is a change of one row, as Watch and an apply hook receive it.
+	ForeignEvent = runtime.Event[ForeignKey, *foldtestv1.Foreign]
+	// ForeignRev is the revision of one row, for a conditional write.
+	ForeignRev = runtime.Rev[ForeignKey]
+	// ForeignPrefix selects rows by the first parts of their keys; see ForeignAll.
+	ForeignPrefix = runtime.Prefix[ForeignKey]
+	// ForeignOption configures the table for a program that uses package runtime directly.
+	ForeignOption = runtime.TableOption
+	// ForeignHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedForeignHooks, or use ForeignHookFuncs.
 	ForeignHooks interface {
 		LoadForeign(context.Context, ForeignRows) error     // once, before the first apply: the rows on disk
-		ApplyForeign(context.Context, []ForeignEvent) error // each batch, in revision order, before its commit
+		ApplyForeign(context.Context, []ForeignEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedForeignHooks()
 	}
-	ForeignHookFuncs          fold.Hooks[ForeignKey, *foldtestv1.Foreign]
+	// ForeignHookFuncs implements ForeignHooks with two functions. Either may be nil.
+	ForeignHookFuncs runtime.Hooks[ForeignKey, *foldtestv1.Foreign]
+	// UnimplementedForeignHooks implements ForeignHooks with methods that do nothing.
 	UnimplementedForeignHooks struct{}
 	// OverlappingKey is the key "route.{a}.{b}" in bucket "test2".
 	OverlappingKey struct{ A, B string }
-	// OverlappingTable reads rows from a fold. Call RegisterOverlapping before Builder.Start to get one.
+	// OverlappingTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test2" to fold.Open, and use Tables.Overlapping of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Overlapping can match keys of Route.
 	OverlappingTable struct {
-		*fold.Table[OverlappingKey, *foldtestv1.Overlapping]
+		*runtime.Table[OverlappingKey, *foldtestv1.Overlapping]
 	}
-	// OverlappingWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// OverlappingWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Overlapping has its methods, and a write returns once this node reads it.
 	OverlappingWriter struct {
-		*fold.Writer[OverlappingKey, *foldtestv1.Overlapping]
+		*runtime.Writer[OverlappingKey, *foldtestv1.Overlapping]
 	}
-	OverlappingRow    = fold.Row[OverlappingKey, *foldtestv1.Overlapping]
-	OverlappingRows   = fold.Rows[OverlappingKey, *foldtestv1.Overlapping]
-	OverlappingEvent  = fold.Event[OverlappingKey, *foldtestv1.Overlapping]
-	OverlappingRev    = fold.Rev[OverlappingKey]
-	OverlappingPrefix = fold.Prefix[OverlappingKey]
-	OverlappingOption = fold.TableOption
-	// OverlappingHooks are called by the fold. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs, whose funcs may be nil.
+	// OverlappingRow is a row with its Key, its Value and its revision, Rev.
+	OverlappingRow = runtime.Row[OverlappingKey, *foldtestv1.Overlapping]
+	// OverlappingRows yields rows. Check the error of each.
+	OverlappingRows = runtime.Rows[OverlappingKey, *foldtestv1.Overlapping]
+	// OverlappingEvent is a change of one row, as Watch and an apply hook receive it.
+	OverlappingEvent = runtime.Event[OverlappingKey, *foldtestv1.Overlapping]
+	// OverlappingRev is the revision of one row, for a conditional write.
+	OverlappingRev = runtime.Rev[OverlappingKey]
+	// OverlappingPrefix selects rows by the first parts of their keys; see OverlappingAll.
+	OverlappingPrefix = runtime.Prefix[OverlappingKey]
+	// OverlappingOption configures the table for a program that uses package runtime directly.
+	OverlappingOption = runtime.TableOption
+	// OverlappingHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs.
 	OverlappingHooks interface {
 		LoadOverlapping(context.Context, OverlappingRows) error     // once, before the first apply: the rows on disk
-		ApplyOverlapping(context.Context, []OverlappingEvent) error // each batch, in revision order, before its commit
+		ApplyOverlapping(context.Context, []OverlappingEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedOverlappingHooks()
 	}
-	OverlappingHookFuncs          fold.Hooks[OverlappingKey, *foldtestv1.Overlapping]
+	// OverlappingHookFuncs implements OverlappingHooks with two functions. Either may be nil.
+	OverlappingHookFuncs runtime.Hooks[OverlappingKey, *foldtestv1.Overlapping]
+	// UnimplementedOverlappingHooks implements OverlappingHooks with methods that do nothing.
 	UnimplementedOverlappingHooks struct{}
 )
 
-var (
-	RouteDesc     = fold.DescOf(ParseRouteKey, RouteKeyOf)
-	RouteMetaDesc = fold.DescOf(ParseRouteMetaKey, RouteMetaKeyOf)
-	SettingsDesc  = fold.DescOf(ParseSettingsKey, SettingsKeyOf)
-	SessionDesc   = fold.FillDescOf(ParseSessionKey, SessionKeyOf, func(m *foldtestv1.Session, k SessionKey) error {
-		return fold.FillKey(m).Set(k.Region, 1).Set(k.ID, 2).End()
-	})
-	DroppedDesc     = fold.DescOf(ParseDroppedKey, DroppedKeyOf)
-	HaltedDesc      = fold.DescOf(ParseHaltedKey, HaltedKeyOf)
-	DocDesc         = fold.DescOf(ParseDocKey, DocKeyOf)
-	UnsetDesc       = fold.DescOf(ParseUnsetKey, UnsetKeyOf)
-	ForeignDesc     = fold.DescOf(ParseForeignKey, ForeignKeyOf)
-	OverlappingDesc = fold.DescOf(ParseOverlappingKey, OverlappingKeyOf)
-)
+// RouteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RouteDesc = runtime.DescOf(ParseRouteKey, RouteKeyOf)
 
+// RouteMetaDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RouteMetaDesc = runtime.DescOf(ParseRouteMetaKey, RouteMetaKeyOf)
+
+// SettingsDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var SettingsDesc = runtime.DescOf(ParseSettingsKey, SettingsKeyOf)
+
+// SessionDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var SessionDesc = runtime.FillDescOf(ParseSessionKey, SessionKeyOf, func(m *foldtestv1.Session, k SessionKey) error {
+	return runtime.FillKey(m).Set(k.Region, 1).Set(k.ID, 2).End()
+})
+
+// DroppedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var DroppedDesc = runtime.DescOf(ParseDroppedKey, DroppedKeyOf)
+
+// HaltedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var HaltedDesc = runtime.DescOf(ParseHaltedKey, HaltedKeyOf)
+
+// DocDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var DocDesc = runtime.DescOf(ParseDocKey, DocKeyOf)
+
+// UnsetDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var UnsetDesc = runtime.DescOf(ParseUnsetKey, UnsetKeyOf)
+
+// ForeignDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ForeignDesc = runtime.DescOf(ParseForeignKey, ForeignKeyOf)
+
+// OverlappingDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var OverlappingDesc = runtime.DescOf(ParseOverlappingKey, OverlappingKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RouteKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "route").ESC(k.Tenant).ESC(k.Domain).End()
+	return runtime.WriteKey(dst, "route").ESC(k.Tenant).ESC(k.Domain).End()
 }
+
+// String returns the NATS key.
+func (k RouteKey) String() string { return runtime.KeyString(k) }
+
+// ParseRouteKey parses a NATS key of the table.
 func ParseRouteKey(key string) (RouteKey, error) {
-	r := fold.ReadKey(key, "route")
-	return fold.ParsedKey(&r, RouteKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")})
+	r := runtime.ReadKey(key, "route")
+	return runtime.ParsedKey(&r, RouteKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")})
 }
+
+// RouteKeyOf returns the key of a row.
 func RouteKeyOf(m *foldtestv1.Route) (RouteKey, error) {
 	return RouteKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// RouteAll selects every row of the table; RouteByTenant and the like select by leading key parts.
-func RouteAll() RoutePrefix                    { return fold.PrefixOf(RouteKey{}, 1) }
-func RouteByTenant(tenant_ string) RoutePrefix { return fold.PrefixOf(RouteKey{Tenant: tenant_}, 2) }
-func RegisterRoute(b *fold.Builder, opts_ ...RouteOption) (RouteTable, error) {
-	t, err := fold.Register(b, RouteDesc, opts_...)
+// RouteAll selects every row of the table.
+func RouteAll() RoutePrefix { return runtime.PrefixOf(RouteKey{}, 1) }
+
+// RouteByTenant selects the rows with this tenant.
+func RouteByTenant(tenant string) RoutePrefix { return runtime.PrefixOf(RouteKey{Tenant: tenant}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t RouteTable) Get(ctx context.Context, key RouteKey) (*foldtestv1.Route, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RouteTable) GetRow(ctx context.Context, key RouteKey) (RouteRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RouteDesc), and on a table from At.
+func (t RouteTable) Peek(key RouteKey) (*foldtestv1.Route, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as RouteAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RouteTable) List(ctx context.Context, prefix RoutePrefix, opts ...runtime.ReadOption) iter.Seq2[RouteRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RouteTable) Range(ctx context.Context, from runtime.Bound[RouteKey], to runtime.Bound[RouteKey], opts ...runtime.ReadOption) iter.Seq2[RouteRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RouteTable) Count(ctx context.Context, prefix RoutePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RouteTable) Watch(ctx context.Context, prefixes []RoutePrefix, opts ...runtime.WatchOption) iter.Seq2[RouteEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RouteTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RouteKey, row *foldtestv1.Route) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RouteTable) At(s *runtime.Snapshot) RouteTable { return RouteTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w RouteWriter) Put(ctx context.Context, row *foldtestv1.Route) (RouteRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w RouteWriter) Create(ctx context.Context, row *foldtestv1.Route) (RouteRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w RouteWriter) Update(ctx context.Context, row *foldtestv1.Route, rev RouteRev) (RouteRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *foldtestv1.Route, exists bool) (*foldtestv1.Route, error)) (RouteRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w RouteWriter) Delete(ctx context.Context, key RouteKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w RouteWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Route) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w RouteWriter) DeleteIn(batch *runtime.Batch, key RouteKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w RouteWriter) Plan(ctx context.Context, rows []*foldtestv1.Route, prune ...RoutePrefix) (*runtime.Plan[RouteKey, *foldtestv1.Route], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterRoute adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterRoute(b *runtime.Builder, opts ...RouteOption) (RouteTable, error) {
+	t, err := runtime.Register(b, RouteDesc, opts...)
 	return RouteTable{t}, err
 }
-func NewRouteWriter(b fold.Bucket, opts_ ...fold.WriterOption) RouteWriter {
-	return RouteWriter{fold.NewWriter(b, RouteDesc, opts_...)}
-}
-func WithRouteHooks(h RouteHooks) RouteOption {
-	return fold.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
+
+// NewRouteWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter {
+	return RouteWriter{runtime.NewWriter(b, RouteDesc, opts...)}
 }
 
 // ParseRoute parses one entry of the bucket. It needs no fold.
-func ParseRoute(r fold.RawEntry) (RouteEvent, *fold.Rejection)                 { return RouteDesc.Parse(r) }
-func (k RouteKey) String() string                                              { return fold.KeyString(k) }
-func (t RouteTable) At(s *fold.Snapshot) RouteTable                            { return RouteTable{t.Table.At(s)} }
-func (UnimplementedRouteHooks) LoadRoute(context.Context, RouteRows) error     { return nil }
-func (UnimplementedRouteHooks) ApplyRoute(context.Context, []RouteEvent) error { return nil }
-func (UnimplementedRouteHooks) mustEmbedUnimplementedRouteHooks()              {}
-func (RouteHookFuncs) mustEmbedUnimplementedRouteHooks()                       {}
-func (h RouteHookFuncs) LoadRoute(ctx context.Context, rows RouteRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h RouteHookFuncs) ApplyRoute(ctx context.Context, events []RouteEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
+
+// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRouteHooks(h RouteHooks) RouteOption {
+	return runtime.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }
 
+// LoadRoute does nothing.
+func (UnimplementedRouteHooks) LoadRoute(context.Context, RouteRows) error { return nil }
+
+// ApplyRoute does nothing.
+func (UnimplementedRouteHooks) ApplyRoute(context.Context, []RouteEvent) error { return nil }
+
+func (UnimplementedRouteHooks) mustEmbedUnimplementedRouteHooks() {}
+func (RouteHookFuncs) mustEmbedUnimplementedRouteHooks()          {}
+
+// LoadRoute calls h.Load, unless that is nil.
+func (h RouteHookFuncs) LoadRoute(ctx context.Context, rows RouteRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyRoute calls h.Apply, unless that is nil.
+func (h RouteHookFuncs) ApplyRoute(ctx context.Context, events []RouteEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RouteMetaKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "route").ESC(k.Tenant).ESC(k.Domain).Lit("meta").End()
+	return runtime.WriteKey(dst, "route").ESC(k.Tenant).ESC(k.Domain).Lit("meta").End()
 }
+
+// String returns the NATS key.
+func (k RouteMetaKey) String() string { return runtime.KeyString(k) }
+
+// ParseRouteMetaKey parses a NATS key of the table.
 func ParseRouteMetaKey(key string) (RouteMetaKey, error) {
-	r := fold.ReadKey(key, "route")
-	return fold.ParsedKey(&r, RouteMetaKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")}, "meta")
+	r := runtime.ReadKey(key, "route")
+	return runtime.ParsedKey(&r, RouteMetaKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")}, "meta")
 }
+
+// RouteMetaKeyOf returns the key of a row.
 func RouteMetaKeyOf(m *foldtestv1.RouteMeta) (RouteMetaKey, error) {
 	return RouteMetaKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// RouteMetaAll selects every row of the table; RouteMetaByTenant and the like select by leading key parts.
-func RouteMetaAll() RouteMetaPrefix { return fold.PrefixOf(RouteMetaKey{}, 1) }
-func RouteMetaByTenant(tenant_ string) RouteMetaPrefix {
-	return fold.PrefixOf(RouteMetaKey{Tenant: tenant_}, 2)
+// RouteMetaAll selects every row of the table.
+func RouteMetaAll() RouteMetaPrefix { return runtime.PrefixOf(RouteMetaKey{}, 1) }
+
+// RouteMetaByTenant selects the rows with this tenant.
+func RouteMetaByTenant(tenant string) RouteMetaPrefix {
+	return runtime.PrefixOf(RouteMetaKey{Tenant: tenant}, 2)
 }
-func RegisterRouteMeta(b *fold.Builder, opts_ ...RouteMetaOption) (RouteMetaTable, error) {
-	t, err := fold.Register(b, RouteMetaDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t RouteMetaTable) Get(ctx context.Context, key RouteMetaKey) (*foldtestv1.RouteMeta, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RouteMetaTable) GetRow(ctx context.Context, key RouteMetaKey) (RouteMetaRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RouteMetaDesc), and on a table from At.
+func (t RouteMetaTable) Peek(key RouteMetaKey) (*foldtestv1.RouteMeta, bool) {
+	return t.Table.Peek(key)
+}
+
+// List yields the rows of a prefix, such as RouteMetaAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RouteMetaTable) List(ctx context.Context, prefix RouteMetaPrefix, opts ...runtime.ReadOption) iter.Seq2[RouteMetaRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RouteMetaTable) Range(ctx context.Context, from runtime.Bound[RouteMetaKey], to runtime.Bound[RouteMetaKey], opts ...runtime.ReadOption) iter.Seq2[RouteMetaRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RouteMetaTable) Count(ctx context.Context, prefix RouteMetaPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RouteMetaTable) Watch(ctx context.Context, prefixes []RouteMetaPrefix, opts ...runtime.WatchOption) iter.Seq2[RouteMetaEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RouteMetaTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RouteMetaKey, row *foldtestv1.RouteMeta) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RouteMetaTable) At(s *runtime.Snapshot) RouteMetaTable { return RouteMetaTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w RouteMetaWriter) Put(ctx context.Context, row *foldtestv1.RouteMeta) (RouteMetaRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w RouteMetaWriter) Create(ctx context.Context, row *foldtestv1.RouteMeta) (RouteMetaRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w RouteMetaWriter) Update(ctx context.Context, row *foldtestv1.RouteMeta, rev RouteMetaRev) (RouteMetaRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w RouteMetaWriter) Mutate(ctx context.Context, key RouteMetaKey, f func(row *foldtestv1.RouteMeta, exists bool) (*foldtestv1.RouteMeta, error)) (RouteMetaRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w RouteMetaWriter) Delete(ctx context.Context, key RouteMetaKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w RouteMetaWriter) PutIn(batch *runtime.Batch, row *foldtestv1.RouteMeta) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w RouteMetaWriter) DeleteIn(batch *runtime.Batch, key RouteMetaKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w RouteMetaWriter) Plan(ctx context.Context, rows []*foldtestv1.RouteMeta, prune ...RouteMetaPrefix) (*runtime.Plan[RouteMetaKey, *foldtestv1.RouteMeta], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterRouteMeta adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterRouteMeta(b *runtime.Builder, opts ...RouteMetaOption) (RouteMetaTable, error) {
+	t, err := runtime.Register(b, RouteMetaDesc, opts...)
 	return RouteMetaTable{t}, err
 }
-func NewRouteMetaWriter(b fold.Bucket, opts_ ...fold.WriterOption) RouteMetaWriter {
-	return RouteMetaWriter{fold.NewWriter(b, RouteMetaDesc, opts_...)}
-}
-func WithRouteMetaHooks(h RouteMetaHooks) RouteMetaOption {
-	return fold.HooksOf[RouteMetaHookFuncs](h, RouteMetaHooks.LoadRouteMeta, RouteMetaHooks.ApplyRouteMeta)
+
+// NewRouteMetaWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewRouteMetaWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteMetaWriter {
+	return RouteMetaWriter{runtime.NewWriter(b, RouteMetaDesc, opts...)}
 }
 
 // ParseRouteMeta parses one entry of the bucket. It needs no fold.
-func ParseRouteMeta(r fold.RawEntry) (RouteMetaEvent, *fold.Rejection)                 { return RouteMetaDesc.Parse(r) }
-func (k RouteMetaKey) String() string                                                  { return fold.KeyString(k) }
-func (t RouteMetaTable) At(s *fold.Snapshot) RouteMetaTable                            { return RouteMetaTable{t.Table.At(s)} }
+func ParseRouteMeta(r runtime.RawEntry) (RouteMetaEvent, *runtime.Rejection) {
+	return RouteMetaDesc.Parse(r)
+}
+
+// WithRouteMetaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRouteMetaHooks(h RouteMetaHooks) RouteMetaOption {
+	return runtime.HooksOf[RouteMetaHookFuncs](h, RouteMetaHooks.LoadRouteMeta, RouteMetaHooks.ApplyRouteMeta)
+}
+
+// LoadRouteMeta does nothing.
 func (UnimplementedRouteMetaHooks) LoadRouteMeta(context.Context, RouteMetaRows) error { return nil }
+
+// ApplyRouteMeta does nothing.
 func (UnimplementedRouteMetaHooks) ApplyRouteMeta(context.Context, []RouteMetaEvent) error {
 	return nil
 }
+
 func (UnimplementedRouteMetaHooks) mustEmbedUnimplementedRouteMetaHooks() {}
 func (RouteMetaHookFuncs) mustEmbedUnimplementedRouteMetaHooks()          {}
+
+// LoadRouteMeta calls h.Load, unless that is nil.
 func (h RouteMetaHookFuncs) LoadRouteMeta(ctx context.Context, rows RouteMetaRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h RouteMetaHookFuncs) ApplyRouteMeta(ctx context.Context, events []RouteMetaEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
 
+// ApplyRouteMeta calls h.Apply, unless that is nil.
+func (h RouteMetaHookFuncs) ApplyRouteMeta(ctx context.Context, events []RouteMetaEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k SettingsKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "settings").End()
+	return runtime.WriteKey(dst, "settings").End()
 }
+
+// String returns the NATS key.
+func (k SettingsKey) String() string { return runtime.KeyString(k) }
+
+// ParseSettingsKey parses a NATS key of the table.
 func ParseSettingsKey(key string) (SettingsKey, error) {
-	r := fold.ReadKey(key, "settings")
-	return fold.ParsedKey(&r, SettingsKey{})
+	r := runtime.ReadKey(key, "settings")
+	return runtime.ParsedKey(&r, SettingsKey{})
 }
+
+// SettingsKeyOf returns the key of a row.
 func SettingsKeyOf(m *foldtestv1.Settings) (SettingsKey, error) {
 	return SettingsKey{}, nil
 }
 
 // SettingsAll selects every row of the table.
-func SettingsAll() SettingsPrefix { return fold.PrefixOf(SettingsKey{}, 1) }
-func RegisterSettings(b *fold.Builder, opts_ ...SettingsOption) (SettingsTable, error) {
-	t, err := fold.Register(b, SettingsDesc, opts_...)
+func SettingsAll() SettingsPrefix { return runtime.PrefixOf(SettingsKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t SettingsTable) Get(ctx context.Context, key SettingsKey) (*foldtestv1.Settings, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t SettingsTable) GetRow(ctx context.Context, key SettingsKey) (SettingsRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(SettingsDesc), and on a table from At.
+func (t SettingsTable) Peek(key SettingsKey) (*foldtestv1.Settings, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as SettingsAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t SettingsTable) List(ctx context.Context, prefix SettingsPrefix, opts ...runtime.ReadOption) iter.Seq2[SettingsRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t SettingsTable) Range(ctx context.Context, from runtime.Bound[SettingsKey], to runtime.Bound[SettingsKey], opts ...runtime.ReadOption) iter.Seq2[SettingsRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t SettingsTable) Count(ctx context.Context, prefix SettingsPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t SettingsTable) Watch(ctx context.Context, prefixes []SettingsPrefix, opts ...runtime.WatchOption) iter.Seq2[SettingsEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t SettingsTable) Reconcile(ctx context.Context, f func(ctx context.Context, key SettingsKey, row *foldtestv1.Settings) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t SettingsTable) At(s *runtime.Snapshot) SettingsTable { return SettingsTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w SettingsWriter) Put(ctx context.Context, row *foldtestv1.Settings) (SettingsRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w SettingsWriter) Create(ctx context.Context, row *foldtestv1.Settings) (SettingsRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w SettingsWriter) Update(ctx context.Context, row *foldtestv1.Settings, rev SettingsRev) (SettingsRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w SettingsWriter) Mutate(ctx context.Context, key SettingsKey, f func(row *foldtestv1.Settings, exists bool) (*foldtestv1.Settings, error)) (SettingsRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w SettingsWriter) Delete(ctx context.Context, key SettingsKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w SettingsWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Settings) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w SettingsWriter) DeleteIn(batch *runtime.Batch, key SettingsKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w SettingsWriter) Plan(ctx context.Context, rows []*foldtestv1.Settings, prune ...SettingsPrefix) (*runtime.Plan[SettingsKey, *foldtestv1.Settings], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterSettings adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterSettings(b *runtime.Builder, opts ...SettingsOption) (SettingsTable, error) {
+	t, err := runtime.Register(b, SettingsDesc, opts...)
 	return SettingsTable{t}, err
 }
-func NewSettingsWriter(b fold.Bucket, opts_ ...fold.WriterOption) SettingsWriter {
-	return SettingsWriter{fold.NewWriter(b, SettingsDesc, opts_...)}
-}
-func WithSettingsHooks(h SettingsHooks) SettingsOption {
-	return fold.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
+
+// NewSettingsWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewSettingsWriter(b runtime.Bucket, opts ...runtime.WriterOption) SettingsWriter {
+	return SettingsWriter{runtime.NewWriter(b, SettingsDesc, opts...)}
 }
 
 // ParseSettings parses one entry of the bucket. It needs no fold.
-func ParseSettings(r fold.RawEntry) (SettingsEvent, *fold.Rejection)                    { return SettingsDesc.Parse(r) }
-func (k SettingsKey) String() string                                                    { return fold.KeyString(k) }
-func (t SettingsTable) At(s *fold.Snapshot) SettingsTable                               { return SettingsTable{t.Table.At(s)} }
-func (UnimplementedSettingsHooks) LoadSettings(context.Context, SettingsRows) error     { return nil }
-func (UnimplementedSettingsHooks) ApplySettings(context.Context, []SettingsEvent) error { return nil }
-func (UnimplementedSettingsHooks) mustEmbedUnimplementedSettingsHooks()                 {}
-func (SettingsHookFuncs) mustEmbedUnimplementedSettingsHooks()                          {}
-func (h SettingsHookFuncs) LoadSettings(ctx context.Context, rows SettingsRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h SettingsHookFuncs) ApplySettings(ctx context.Context, events []SettingsEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseSettings(r runtime.RawEntry) (SettingsEvent, *runtime.Rejection) {
+	return SettingsDesc.Parse(r)
 }
 
+// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithSettingsHooks(h SettingsHooks) SettingsOption {
+	return runtime.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
+}
+
+// LoadSettings does nothing.
+func (UnimplementedSettingsHooks) LoadSettings(context.Context, SettingsRows) error { return nil }
+
+// ApplySettings does nothing.
+func (UnimplementedSettingsHooks) ApplySettings(context.Context, []SettingsEvent) error { return nil }
+
+func (UnimplementedSettingsHooks) mustEmbedUnimplementedSettingsHooks() {}
+func (SettingsHookFuncs) mustEmbedUnimplementedSettingsHooks()          {}
+
+// LoadSettings calls h.Load, unless that is nil.
+func (h SettingsHookFuncs) LoadSettings(ctx context.Context, rows SettingsRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplySettings calls h.Apply, unless that is nil.
+func (h SettingsHookFuncs) ApplySettings(ctx context.Context, events []SettingsEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k SessionKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "session").ESC(k.Region).Int(k.ID).End()
+	return runtime.WriteKey(dst, "session").ESC(k.Region).Int(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k SessionKey) String() string { return runtime.KeyString(k) }
+
+// ParseSessionKey parses a NATS key of the table.
 func ParseSessionKey(key string) (SessionKey, error) {
-	r := fold.ReadKey(key, "session")
-	return fold.ParsedKey(&r, SessionKey{Region: r.ESC("region"), ID: fold.ReadInt[int64](&r, "id")})
+	r := runtime.ReadKey(key, "session")
+	return runtime.ParsedKey(&r, SessionKey{Region: r.ESC("region"), ID: runtime.ReadInt[int64](&r, "id")})
 }
+
+// SessionKeyOf returns the key of a row.
 func SessionKeyOf(m *foldtestv1.Session) (SessionKey, error) {
 	return SessionKey{Region: m.GetRegion(), ID: m.GetId()}, nil
 }
 
-// SessionAll selects every row of the table; SessionByRegion and the like select by leading key parts.
-func SessionAll() SessionPrefix { return fold.PrefixOf(SessionKey{}, 1) }
-func SessionByRegion(region_ string) SessionPrefix {
-	return fold.PrefixOf(SessionKey{Region: region_}, 2)
+// SessionAll selects every row of the table.
+func SessionAll() SessionPrefix { return runtime.PrefixOf(SessionKey{}, 1) }
+
+// SessionByRegion selects the rows with this region.
+func SessionByRegion(region string) SessionPrefix {
+	return runtime.PrefixOf(SessionKey{Region: region}, 2)
 }
-func RegisterSession(b *fold.Builder, opts_ ...SessionOption) (SessionTable, error) {
-	t, err := fold.Register(b, SessionDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t SessionTable) Get(ctx context.Context, key SessionKey) (*foldtestv1.Session, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t SessionTable) GetRow(ctx context.Context, key SessionKey) (SessionRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(SessionDesc), and on a table from At.
+func (t SessionTable) Peek(key SessionKey) (*foldtestv1.Session, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as SessionAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t SessionTable) List(ctx context.Context, prefix SessionPrefix, opts ...runtime.ReadOption) iter.Seq2[SessionRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t SessionTable) Range(ctx context.Context, from runtime.Bound[SessionKey], to runtime.Bound[SessionKey], opts ...runtime.ReadOption) iter.Seq2[SessionRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t SessionTable) Count(ctx context.Context, prefix SessionPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t SessionTable) Watch(ctx context.Context, prefixes []SessionPrefix, opts ...runtime.WatchOption) iter.Seq2[SessionEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t SessionTable) Reconcile(ctx context.Context, f func(ctx context.Context, key SessionKey, row *foldtestv1.Session) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t SessionTable) At(s *runtime.Snapshot) SessionTable { return SessionTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w SessionWriter) Put(ctx context.Context, row *foldtestv1.Session) (SessionRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w SessionWriter) Create(ctx context.Context, row *foldtestv1.Session) (SessionRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w SessionWriter) Update(ctx context.Context, row *foldtestv1.Session, rev SessionRev) (SessionRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w SessionWriter) Mutate(ctx context.Context, key SessionKey, f func(row *foldtestv1.Session, exists bool) (*foldtestv1.Session, error)) (SessionRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w SessionWriter) Delete(ctx context.Context, key SessionKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w SessionWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Session) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w SessionWriter) DeleteIn(batch *runtime.Batch, key SessionKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w SessionWriter) Plan(ctx context.Context, rows []*foldtestv1.Session, prune ...SessionPrefix) (*runtime.Plan[SessionKey, *foldtestv1.Session], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterSession adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterSession(b *runtime.Builder, opts ...SessionOption) (SessionTable, error) {
+	t, err := runtime.Register(b, SessionDesc, opts...)
 	return SessionTable{t}, err
 }
-func NewSessionWriter(b fold.Bucket, opts_ ...fold.WriterOption) SessionWriter {
-	return SessionWriter{fold.NewWriter(b, SessionDesc, opts_...)}
-}
-func WithSessionHooks(h SessionHooks) SessionOption {
-	return fold.HooksOf[SessionHookFuncs](h, SessionHooks.LoadSession, SessionHooks.ApplySession)
+
+// NewSessionWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewSessionWriter(b runtime.Bucket, opts ...runtime.WriterOption) SessionWriter {
+	return SessionWriter{runtime.NewWriter(b, SessionDesc, opts...)}
 }
 
 // ParseSession parses one entry of the bucket. It needs no fold.
-func ParseSession(r fold.RawEntry) (SessionEvent, *fold.Rejection)                   { return SessionDesc.Parse(r) }
-func (k SessionKey) String() string                                                  { return fold.KeyString(k) }
-func (t SessionTable) At(s *fold.Snapshot) SessionTable                              { return SessionTable{t.Table.At(s)} }
-func (UnimplementedSessionHooks) LoadSession(context.Context, SessionRows) error     { return nil }
-func (UnimplementedSessionHooks) ApplySession(context.Context, []SessionEvent) error { return nil }
-func (UnimplementedSessionHooks) mustEmbedUnimplementedSessionHooks()                {}
-func (SessionHookFuncs) mustEmbedUnimplementedSessionHooks()                         {}
-func (h SessionHookFuncs) LoadSession(ctx context.Context, rows SessionRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h SessionHookFuncs) ApplySession(ctx context.Context, events []SessionEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseSession(r runtime.RawEntry) (SessionEvent, *runtime.Rejection) { return SessionDesc.Parse(r) }
+
+// WithSessionHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithSessionHooks(h SessionHooks) SessionOption {
+	return runtime.HooksOf[SessionHookFuncs](h, SessionHooks.LoadSession, SessionHooks.ApplySession)
 }
 
+// LoadSession does nothing.
+func (UnimplementedSessionHooks) LoadSession(context.Context, SessionRows) error { return nil }
+
+// ApplySession does nothing.
+func (UnimplementedSessionHooks) ApplySession(context.Context, []SessionEvent) error { return nil }
+
+func (UnimplementedSessionHooks) mustEmbedUnimplementedSessionHooks() {}
+func (SessionHookFuncs) mustEmbedUnimplementedSessionHooks()          {}
+
+// LoadSession calls h.Load, unless that is nil.
+func (h SessionHookFuncs) LoadSession(ctx context.Context, rows SessionRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplySession calls h.Apply, unless that is nil.
+func (h SessionHookFuncs) ApplySession(ctx context.Context, events []SessionEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k DroppedKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "dropped").Uint(uint64(k.ID)).End()
+	return runtime.WriteKey(dst, "dropped").Uint(uint64(k.ID)).End()
 }
+
+// String returns the NATS key.
+func (k DroppedKey) String() string { return runtime.KeyString(k) }
+
+// ParseDroppedKey parses a NATS key of the table.
 func ParseDroppedKey(key string) (DroppedKey, error) {
-	r := fold.ReadKey(key, "dropped")
-	return fold.ParsedKey(&r, DroppedKey{ID: fold.ReadInt[uint32](&r, "id")})
+	r := runtime.ReadKey(key, "dropped")
+	return runtime.ParsedKey(&r, DroppedKey{ID: runtime.ReadInt[uint32](&r, "id")})
 }
+
+// DroppedKeyOf returns the key of a row.
 func DroppedKeyOf(m *foldtestv1.Dropped) (DroppedKey, error) {
 	return DroppedKey{ID: m.GetId()}, nil
 }
 
 // DroppedAll selects every row of the table.
-func DroppedAll() DroppedPrefix { return fold.PrefixOf(DroppedKey{}, 1) }
-func RegisterDropped(b *fold.Builder, opts_ ...DroppedOption) (DroppedTable, error) {
-	t, err := fold.Register(b, DroppedDesc, opts_...)
+func DroppedAll() DroppedPrefix { return runtime.PrefixOf(DroppedKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t DroppedTable) Get(ctx context.Context, key DroppedKey) (*foldtestv1.Dropped, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t DroppedTable) GetRow(ctx context.Context, key DroppedKey) (DroppedRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(DroppedDesc), and on a table from At.
+func (t DroppedTable) Peek(key DroppedKey) (*foldtestv1.Dropped, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as DroppedAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t DroppedTable) List(ctx context.Context, prefix DroppedPrefix, opts ...runtime.ReadOption) iter.Seq2[DroppedRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t DroppedTable) Range(ctx context.Context, from runtime.Bound[DroppedKey], to runtime.Bound[DroppedKey], opts ...runtime.ReadOption) iter.Seq2[DroppedRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t DroppedTable) Count(ctx context.Context, prefix DroppedPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t DroppedTable) Watch(ctx context.Context, prefixes []DroppedPrefix, opts ...runtime.WatchOption) iter.Seq2[DroppedEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t DroppedTable) Reconcile(ctx context.Context, f func(ctx context.Context, key DroppedKey, row *foldtestv1.Dropped) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t DroppedTable) At(s *runtime.Snapshot) DroppedTable { return DroppedTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w DroppedWriter) Put(ctx context.Context, row *foldtestv1.Dropped) (DroppedRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w DroppedWriter) Create(ctx context.Context, row *foldtestv1.Dropped) (DroppedRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w DroppedWriter) Update(ctx context.Context, row *foldtestv1.Dropped, rev DroppedRev) (DroppedRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w DroppedWriter) Mutate(ctx context.Context, key DroppedKey, f func(row *foldtestv1.Dropped, exists bool) (*foldtestv1.Dropped, error)) (DroppedRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w DroppedWriter) Delete(ctx context.Context, key DroppedKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w DroppedWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Dropped) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w DroppedWriter) DeleteIn(batch *runtime.Batch, key DroppedKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w DroppedWriter) Plan(ctx context.Context, rows []*foldtestv1.Dropped, prune ...DroppedPrefix) (*runtime.Plan[DroppedKey, *foldtestv1.Dropped], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterDropped adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterDropped(b *runtime.Builder, opts ...DroppedOption) (DroppedTable, error) {
+	t, err := runtime.Register(b, DroppedDesc, opts...)
 	return DroppedTable{t}, err
 }
-func NewDroppedWriter(b fold.Bucket, opts_ ...fold.WriterOption) DroppedWriter {
-	return DroppedWriter{fold.NewWriter(b, DroppedDesc, opts_...)}
-}
-func WithDroppedHooks(h DroppedHooks) DroppedOption {
-	return fold.HooksOf[DroppedHookFuncs](h, DroppedHooks.LoadDropped, DroppedHooks.ApplyDropped)
+
+// NewDroppedWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewDroppedWriter(b runtime.Bucket, opts ...runtime.WriterOption) DroppedWriter {
+	return DroppedWriter{runtime.NewWriter(b, DroppedDesc, opts...)}
 }
 
 // ParseDropped parses one entry of the bucket. It needs no fold.
-func ParseDropped(r fold.RawEntry) (DroppedEvent, *fold.Rejection)                   { return DroppedDesc.Parse(r) }
-func (k DroppedKey) String() string                                                  { return fold.KeyString(k) }
-func (t DroppedTable) At(s *fold.Snapshot) DroppedTable                              { return DroppedTable{t.Table.At(s)} }
-func (UnimplementedDroppedHooks) LoadDropped(context.Context, DroppedRows) error     { return nil }
-func (UnimplementedDroppedHooks) ApplyDropped(context.Context, []DroppedEvent) error { return nil }
-func (UnimplementedDroppedHooks) mustEmbedUnimplementedDroppedHooks()                {}
-func (DroppedHookFuncs) mustEmbedUnimplementedDroppedHooks()                         {}
-func (h DroppedHookFuncs) LoadDropped(ctx context.Context, rows DroppedRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h DroppedHookFuncs) ApplyDropped(ctx context.Context, events []DroppedEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseDropped(r runtime.RawEntry) (DroppedEvent, *runtime.Rejection) { return DroppedDesc.Parse(r) }
+
+// WithDroppedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithDroppedHooks(h DroppedHooks) DroppedOption {
+	return runtime.HooksOf[DroppedHookFuncs](h, DroppedHooks.LoadDropped, DroppedHooks.ApplyDropped)
 }
 
+// LoadDropped does nothing.
+func (UnimplementedDroppedHooks) LoadDropped(context.Context, DroppedRows) error { return nil }
+
+// ApplyDropped does nothing.
+func (UnimplementedDroppedHooks) ApplyDropped(context.Context, []DroppedEvent) error { return nil }
+
+func (UnimplementedDroppedHooks) mustEmbedUnimplementedDroppedHooks() {}
+func (DroppedHookFuncs) mustEmbedUnimplementedDroppedHooks()          {}
+
+// LoadDropped calls h.Load, unless that is nil.
+func (h DroppedHookFuncs) LoadDropped(ctx context.Context, rows DroppedRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyDropped calls h.Apply, unless that is nil.
+func (h DroppedHookFuncs) ApplyDropped(ctx context.Context, events []DroppedEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k HaltedKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "halted").Hex(k.ID).End()
+	return runtime.WriteKey(dst, "halted").Hex(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k HaltedKey) String() string { return runtime.KeyString(k) }
+
+// ParseHaltedKey parses a NATS key of the table.
 func ParseHaltedKey(key string) (HaltedKey, error) {
-	r := fold.ReadKey(key, "halted")
-	return fold.ParsedKey(&r, HaltedKey{ID: r.Hex("id")})
+	r := runtime.ReadKey(key, "halted")
+	return runtime.ParsedKey(&r, HaltedKey{ID: r.Hex("id")})
 }
+
+// HaltedKeyOf returns the key of a row.
 func HaltedKeyOf(m *foldtestv1.Halted) (HaltedKey, error) {
 	return HaltedKey{ID: string(m.GetId())}, nil
 }
 
 // HaltedAll selects every row of the table.
-func HaltedAll() HaltedPrefix { return fold.PrefixOf(HaltedKey{}, 1) }
-func RegisterHalted(b *fold.Builder, opts_ ...HaltedOption) (HaltedTable, error) {
-	t, err := fold.Register(b, HaltedDesc, opts_...)
+func HaltedAll() HaltedPrefix { return runtime.PrefixOf(HaltedKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t HaltedTable) Get(ctx context.Context, key HaltedKey) (*foldtestv1.Halted, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t HaltedTable) GetRow(ctx context.Context, key HaltedKey) (HaltedRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(HaltedDesc), and on a table from At.
+func (t HaltedTable) Peek(key HaltedKey) (*foldtestv1.Halted, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as HaltedAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t HaltedTable) List(ctx context.Context, prefix HaltedPrefix, opts ...runtime.ReadOption) iter.Seq2[HaltedRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t HaltedTable) Range(ctx context.Context, from runtime.Bound[HaltedKey], to runtime.Bound[HaltedKey], opts ...runtime.ReadOption) iter.Seq2[HaltedRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t HaltedTable) Count(ctx context.Context, prefix HaltedPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t HaltedTable) Watch(ctx context.Context, prefixes []HaltedPrefix, opts ...runtime.WatchOption) iter.Seq2[HaltedEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t HaltedTable) Reconcile(ctx context.Context, f func(ctx context.Context, key HaltedKey, row *foldtestv1.Halted) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t HaltedTable) At(s *runtime.Snapshot) HaltedTable { return HaltedTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w HaltedWriter) Put(ctx context.Context, row *foldtestv1.Halted) (HaltedRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w HaltedWriter) Create(ctx context.Context, row *foldtestv1.Halted) (HaltedRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w HaltedWriter) Update(ctx context.Context, row *foldtestv1.Halted, rev HaltedRev) (HaltedRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w HaltedWriter) Mutate(ctx context.Context, key HaltedKey, f func(row *foldtestv1.Halted, exists bool) (*foldtestv1.Halted, error)) (HaltedRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w HaltedWriter) Delete(ctx context.Context, key HaltedKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w HaltedWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Halted) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w HaltedWriter) DeleteIn(batch *runtime.Batch, key HaltedKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w HaltedWriter) Plan(ctx context.Context, rows []*foldtestv1.Halted, prune ...HaltedPrefix) (*runtime.Plan[HaltedKey, *foldtestv1.Halted], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterHalted adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterHalted(b *runtime.Builder, opts ...HaltedOption) (HaltedTable, error) {
+	t, err := runtime.Register(b, HaltedDesc, opts...)
 	return HaltedTable{t}, err
 }
-func NewHaltedWriter(b fold.Bucket, opts_ ...fold.WriterOption) HaltedWriter {
-	return HaltedWriter{fold.NewWriter(b, HaltedDesc, opts_...)}
-}
-func WithHaltedHooks(h HaltedHooks) HaltedOption {
-	return fold.HooksOf[HaltedHookFuncs](h, HaltedHooks.LoadHalted, HaltedHooks.ApplyHalted)
+
+// NewHaltedWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewHaltedWriter(b runtime.Bucket, opts ...runtime.WriterOption) HaltedWriter {
+	return HaltedWriter{runtime.NewWriter(b, HaltedDesc, opts...)}
 }
 
 // ParseHalted parses one entry of the bucket. It needs no fold.
-func ParseHalted(r fold.RawEntry) (HaltedEvent, *fold.Rejection)                  { return HaltedDesc.Parse(r) }
-func (k HaltedKey) String() string                                                { return fold.KeyString(k) }
-func (t HaltedTable) At(s *fold.Snapshot) HaltedTable                             { return HaltedTable{t.Table.At(s)} }
-func (UnimplementedHaltedHooks) LoadHalted(context.Context, HaltedRows) error     { return nil }
-func (UnimplementedHaltedHooks) ApplyHalted(context.Context, []HaltedEvent) error { return nil }
-func (UnimplementedHaltedHooks) mustEmbedUnimplementedHaltedHooks()               {}
-func (HaltedHookFuncs) mustEmbedUnimplementedHaltedHooks()                        {}
-func (h HaltedHookFuncs) LoadHalted(ctx context.Context, rows HaltedRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h HaltedHookFuncs) ApplyHalted(ctx context.Context, events []HaltedEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseHalted(r runtime.RawEntry) (HaltedEvent, *runtime.Rejection) { return HaltedDesc.Parse(r) }
+
+// WithHaltedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithHaltedHooks(h HaltedHooks) HaltedOption {
+	return runtime.HooksOf[HaltedHookFuncs](h, HaltedHooks.LoadHalted, HaltedHooks.ApplyHalted)
 }
 
+// LoadHalted does nothing.
+func (UnimplementedHaltedHooks) LoadHalted(context.Context, HaltedRows) error { return nil }
+
+// ApplyHalted does nothing.
+func (UnimplementedHaltedHooks) ApplyHalted(context.Context, []HaltedEvent) error { return nil }
+
+func (UnimplementedHaltedHooks) mustEmbedUnimplementedHaltedHooks() {}
+func (HaltedHookFuncs) mustEmbedUnimplementedHaltedHooks()          {}
+
+// LoadHalted calls h.Load, unless that is nil.
+func (h HaltedHookFuncs) LoadHalted(ctx context.Context, rows HaltedRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyHalted calls h.Apply, unless that is nil.
+func (h HaltedHookFuncs) ApplyHalted(ctx context.Context, events []HaltedEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k DocKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "doc").Tail(k.Path).End()
+	return runtime.WriteKey(dst, "doc").Tail(k.Path).End()
 }
+
+// String returns the NATS key.
+func (k DocKey) String() string { return runtime.KeyString(k) }
+
+// ParseDocKey parses a NATS key of the table.
 func ParseDocKey(key string) (DocKey, error) {
-	r := fold.ReadKey(key, "doc")
-	return fold.ParsedKey(&r, DocKey{Path: r.Tail("path")})
+	r := runtime.ReadKey(key, "doc")
+	return runtime.ParsedKey(&r, DocKey{Path: r.Tail("path")})
 }
+
+// DocKeyOf returns the key of a row.
 func DocKeyOf(m *foldtestv1.Doc) (DocKey, error) {
 	return DocKey{Path: m.GetPath()}, nil
 }
 
 // DocAll selects every row of the table.
-func DocAll() DocPrefix { return fold.PrefixOf(DocKey{}, 1) }
-func RegisterDoc(b *fold.Builder, opts_ ...DocOption) (DocTable, error) {
-	t, err := fold.Register(b, DocDesc, opts_...)
+func DocAll() DocPrefix { return runtime.PrefixOf(DocKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t DocTable) Get(ctx context.Context, key DocKey) (*foldtestv1.Doc, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t DocTable) GetRow(ctx context.Context, key DocKey) (DocRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(DocDesc), and on a table from At.
+func (t DocTable) Peek(key DocKey) (*foldtestv1.Doc, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as DocAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t DocTable) List(ctx context.Context, prefix DocPrefix, opts ...runtime.ReadOption) iter.Seq2[DocRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t DocTable) Range(ctx context.Context, from runtime.Bound[DocKey], to runtime.Bound[DocKey], opts ...runtime.ReadOption) iter.Seq2[DocRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t DocTable) Count(ctx context.Context, prefix DocPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t DocTable) Watch(ctx context.Context, prefixes []DocPrefix, opts ...runtime.WatchOption) iter.Seq2[DocEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t DocTable) Reconcile(ctx context.Context, f func(ctx context.Context, key DocKey, row *foldtestv1.Doc) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t DocTable) At(s *runtime.Snapshot) DocTable { return DocTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w DocWriter) Put(ctx context.Context, row *foldtestv1.Doc) (DocRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w DocWriter) Create(ctx context.Context, row *foldtestv1.Doc) (DocRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w DocWriter) Update(ctx context.Context, row *foldtestv1.Doc, rev DocRev) (DocRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w DocWriter) Mutate(ctx context.Context, key DocKey, f func(row *foldtestv1.Doc, exists bool) (*foldtestv1.Doc, error)) (DocRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w DocWriter) Delete(ctx context.Context, key DocKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w DocWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Doc) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w DocWriter) DeleteIn(batch *runtime.Batch, key DocKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w DocWriter) Plan(ctx context.Context, rows []*foldtestv1.Doc, prune ...DocPrefix) (*runtime.Plan[DocKey, *foldtestv1.Doc], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterDoc adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterDoc(b *runtime.Builder, opts ...DocOption) (DocTable, error) {
+	t, err := runtime.Register(b, DocDesc, opts...)
 	return DocTable{t}, err
 }
-func NewDocWriter(b fold.Bucket, opts_ ...fold.WriterOption) DocWriter {
-	return DocWriter{fold.NewWriter(b, DocDesc, opts_...)}
-}
-func WithDocHooks(h DocHooks) DocOption {
-	return fold.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
+
+// NewDocWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewDocWriter(b runtime.Bucket, opts ...runtime.WriterOption) DocWriter {
+	return DocWriter{runtime.NewWriter(b, DocDesc, opts...)}
 }
 
 // ParseDoc parses one entry of the bucket. It needs no fold.
-func ParseDoc(r fold.RawEntry) (DocEvent, *fold.Rejection)               { return DocDesc.Parse(r) }
-func (k DocKey) String() string                                          { return fold.KeyString(k) }
-func (t DocTable) At(s *fold.Snapshot) DocTable                          { return DocTable{t.Table.At(s)} }
-func (UnimplementedDocHooks) LoadDoc(context.Context, DocRows) error     { return nil }
-func (UnimplementedDocHooks) ApplyDoc(context.Context, []DocEvent) error { return nil }
-func (UnimplementedDocHooks) mustEmbedUnimplementedDocHooks()            {}
-func (DocHookFuncs) mustEmbedUnimplementedDocHooks()                     {}
-func (h DocHookFuncs) LoadDoc(ctx context.Context, rows DocRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h DocHookFuncs) ApplyDoc(ctx context.Context, events []DocEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseDoc(r runtime.RawEntry) (DocEvent, *runtime.Rejection) { return DocDesc.Parse(r) }
+
+// WithDocHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithDocHooks(h DocHooks) DocOption {
+	return runtime.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
 }
 
+// LoadDoc does nothing.
+func (UnimplementedDocHooks) LoadDoc(context.Context, DocRows) error { return nil }
+
+// ApplyDoc does nothing.
+func (UnimplementedDocHooks) ApplyDoc(context.Context, []DocEvent) error { return nil }
+
+func (UnimplementedDocHooks) mustEmbedUnimplementedDocHooks() {}
+func (DocHookFuncs) mustEmbedUnimplementedDocHooks()          {}
+
+// LoadDoc calls h.Load, unless that is nil.
+func (h DocHookFuncs) LoadDoc(ctx context.Context, rows DocRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyDoc calls h.Apply, unless that is nil.
+func (h DocHookFuncs) ApplyDoc(ctx context.Context, events []DocEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k UnsetKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "unset").Uint(uint64(k.ID)).End()
+	return runtime.WriteKey(dst, "unset").Uint(uint64(k.ID)).End()
 }
+
+// String returns the NATS key.
+func (k UnsetKey) String() string { return runtime.KeyString(k) }
+
+// ParseUnsetKey parses a NATS key of the table.
 func ParseUnsetKey(key string) (UnsetKey, error) {
-	r := fold.ReadKey(key, "unset")
-	return fold.ParsedKey(&r, UnsetKey{ID: fold.ReadInt[uint32](&r, "id")})
+	r := runtime.ReadKey(key, "unset")
+	return runtime.ParsedKey(&r, UnsetKey{ID: runtime.ReadInt[uint32](&r, "id")})
 }
+
+// UnsetKeyOf returns the key of a row.
 func UnsetKeyOf(m *foldtestv1.Unset) (UnsetKey, error) {
-	f := fold.RequiredFields(m, "id")
-	return fold.FieldsKey(&f, UnsetKey{ID: m.GetId()})
+	f := runtime.RequiredFields(m, "id")
+	return runtime.FieldsKey(&f, UnsetKey{ID: m.GetId()})
 }
 
 // UnsetAll selects every row of the table.
-func UnsetAll() UnsetPrefix { return fold.PrefixOf(UnsetKey{}, 1) }
-func RegisterUnset(b *fold.Builder, opts_ ...UnsetOption) (UnsetTable, error) {
-	t, err := fold.Register(b, UnsetDesc, opts_...)
+func UnsetAll() UnsetPrefix { return runtime.PrefixOf(UnsetKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t UnsetTable) Get(ctx context.Context, key UnsetKey) (*foldtestv1.Unset, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t UnsetTable) GetRow(ctx context.Context, key UnsetKey) (UnsetRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(UnsetDesc), and on a table from At.
+func (t UnsetTable) Peek(key UnsetKey) (*foldtestv1.Unset, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as UnsetAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t UnsetTable) List(ctx context.Context, prefix UnsetPrefix, opts ...runtime.ReadOption) iter.Seq2[UnsetRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t UnsetTable) Range(ctx context.Context, from runtime.Bound[UnsetKey], to runtime.Bound[UnsetKey], opts ...runtime.ReadOption) iter.Seq2[UnsetRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t UnsetTable) Count(ctx context.Context, prefix UnsetPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t UnsetTable) Watch(ctx context.Context, prefixes []UnsetPrefix, opts ...runtime.WatchOption) iter.Seq2[UnsetEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t UnsetTable) Reconcile(ctx context.Context, f func(ctx context.Context, key UnsetKey, row *foldtestv1.Unset) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t UnsetTable) At(s *runtime.Snapshot) UnsetTable { return UnsetTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w UnsetWriter) Put(ctx context.Context, row *foldtestv1.Unset) (UnsetRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w UnsetWriter) Create(ctx context.Context, row *foldtestv1.Unset) (UnsetRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w UnsetWriter) Update(ctx context.Context, row *foldtestv1.Unset, rev UnsetRev) (UnsetRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w UnsetWriter) Mutate(ctx context.Context, key UnsetKey, f func(row *foldtestv1.Unset, exists bool) (*foldtestv1.Unset, error)) (UnsetRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w UnsetWriter) Delete(ctx context.Context, key UnsetKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w UnsetWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Unset) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w UnsetWriter) DeleteIn(batch *runtime.Batch, key UnsetKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w UnsetWriter) Plan(ctx context.Context, rows []*foldtestv1.Unset, prune ...UnsetPrefix) (*runtime.Plan[UnsetKey, *foldtestv1.Unset], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterUnset adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterUnset(b *runtime.Builder, opts ...UnsetOption) (UnsetTable, error) {
+	t, err := runtime.Register(b, UnsetDesc, opts...)
 	return UnsetTable{t}, err
 }
-func NewUnsetWriter(b fold.Bucket, opts_ ...fold.WriterOption) UnsetWriter {
-	return UnsetWriter{fold.NewWriter(b, UnsetDesc, opts_...)}
-}
-func WithUnsetHooks(h UnsetHooks) UnsetOption {
-	return fold.HooksOf[UnsetHookFuncs](h, UnsetHooks.LoadUnset, UnsetHooks.ApplyUnset)
+
+// NewUnsetWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewUnsetWriter(b runtime.Bucket, opts ...runtime.WriterOption) UnsetWriter {
+	return UnsetWriter{runtime.NewWriter(b, UnsetDesc, opts...)}
 }
 
 // ParseUnset parses one entry of the bucket. It needs no fold.
-func ParseUnset(r fold.RawEntry) (UnsetEvent, *fold.Rejection)                 { return UnsetDesc.Parse(r) }
-func (k UnsetKey) String() string                                              { return fold.KeyString(k) }
-func (t UnsetTable) At(s *fold.Snapshot) UnsetTable                            { return UnsetTable{t.Table.At(s)} }
-func (UnimplementedUnsetHooks) LoadUnset(context.Context, UnsetRows) error     { return nil }
-func (UnimplementedUnsetHooks) ApplyUnset(context.Context, []UnsetEvent) error { return nil }
-func (UnimplementedUnsetHooks) mustEmbedUnimplementedUnsetHooks()              {}
-func (UnsetHookFuncs) mustEmbedUnimplementedUnsetHooks()                       {}
-func (h UnsetHookFuncs) LoadUnset(ctx context.Context, rows UnsetRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h UnsetHookFuncs) ApplyUnset(ctx context.Context, events []UnsetEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseUnset(r runtime.RawEntry) (UnsetEvent, *runtime.Rejection) { return UnsetDesc.Parse(r) }
+
+// WithUnsetHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithUnsetHooks(h UnsetHooks) UnsetOption {
+	return runtime.HooksOf[UnsetHookFuncs](h, UnsetHooks.LoadUnset, UnsetHooks.ApplyUnset)
 }
 
+// LoadUnset does nothing.
+func (UnimplementedUnsetHooks) LoadUnset(context.Context, UnsetRows) error { return nil }
+
+// ApplyUnset does nothing.
+func (UnimplementedUnsetHooks) ApplyUnset(context.Context, []UnsetEvent) error { return nil }
+
+func (UnimplementedUnsetHooks) mustEmbedUnimplementedUnsetHooks() {}
+func (UnsetHookFuncs) mustEmbedUnimplementedUnsetHooks()          {}
+
+// LoadUnset calls h.Load, unless that is nil.
+func (h UnsetHookFuncs) LoadUnset(ctx context.Context, rows UnsetRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyUnset calls h.Apply, unless that is nil.
+func (h UnsetHookFuncs) ApplyUnset(ctx context.Context, events []UnsetEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ForeignKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "foreign").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "foreign").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k ForeignKey) String() string { return runtime.KeyString(k) }
+
+// ParseForeignKey parses a NATS key of the table.
 func ParseForeignKey(key string) (ForeignKey, error) {
-	r := fold.ReadKey(key, "foreign")
-	return fold.ParsedKey(&r, ForeignKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "foreign")
+	return runtime.ParsedKey(&r, ForeignKey{ID: r.ESC("id")})
 }
+
+// ForeignKeyOf returns the key of a row.
 func ForeignKeyOf(m *foldtestv1.Foreign) (ForeignKey, error) {
 	return ForeignKey{ID: m.GetId()}, nil
 }
 
 // ForeignAll selects every row of the table.
-func ForeignAll() ForeignPrefix { return fold.PrefixOf(ForeignKey{}, 1) }
-func RegisterForeign(b *fold.Builder, opts_ ...ForeignOption) (ForeignTable, error) {
-	t, err := fold.Register(b, ForeignDesc, opts_...)
+func ForeignAll() ForeignPrefix { return runtime.PrefixOf(ForeignKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ForeignTable) Get(ctx context.Context, key ForeignKey) (*foldtestv1.Foreign, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ForeignTable) GetRow(ctx context.Context, key ForeignKey) (ForeignRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ForeignDesc), and on a table from At.
+func (t ForeignTable) Peek(key ForeignKey) (*foldtestv1.Foreign, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ForeignAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ForeignTable) List(ctx context.Context, prefix ForeignPrefix, opts ...runtime.ReadOption) iter.Seq2[ForeignRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ForeignTable) Range(ctx context.Context, from runtime.Bound[ForeignKey], to runtime.Bound[ForeignKey], opts ...runtime.ReadOption) iter.Seq2[ForeignRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ForeignTable) Count(ctx context.Context, prefix ForeignPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ForeignTable) Watch(ctx context.Context, prefixes []ForeignPrefix, opts ...runtime.WatchOption) iter.Seq2[ForeignEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ForeignTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ForeignKey, row *foldtestv1.Foreign) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ForeignTable) At(s *runtime.Snapshot) ForeignTable { return ForeignTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ForeignWriter) Put(ctx context.Context, row *foldtestv1.Foreign) (ForeignRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ForeignWriter) Create(ctx context.Context, row *foldtestv1.Foreign) (ForeignRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ForeignWriter) Update(ctx context.Context, row *foldtestv1.Foreign, rev ForeignRev) (ForeignRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ForeignWriter) Mutate(ctx context.Context, key ForeignKey, f func(row *foldtestv1.Foreign, exists bool) (*foldtestv1.Foreign, error)) (ForeignRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ForeignWriter) Delete(ctx context.Context, key ForeignKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ForeignWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Foreign) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ForeignWriter) DeleteIn(batch *runtime.Batch, key ForeignKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ForeignWriter) Plan(ctx context.Context, rows []*foldtestv1.Foreign, prune ...ForeignPrefix) (*runtime.Plan[ForeignKey, *foldtestv1.Foreign], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterForeign adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterForeign(b *runtime.Builder, opts ...ForeignOption) (ForeignTable, error) {
+	t, err := runtime.Register(b, ForeignDesc, opts...)
 	return ForeignTable{t}, err
 }
-func NewForeignWriter(b fold.Bucket, opts_ ...fold.WriterOption) ForeignWriter {
-	return ForeignWriter{fold.NewWriter(b, ForeignDesc, opts_...)}
-}
-func WithForeignHooks(h ForeignHooks) ForeignOption {
-	return fold.HooksOf[ForeignHookFuncs](h, ForeignHooks.LoadForeign, ForeignHooks.ApplyForeign)
+
+// NewForeignWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewForeignWriter(b runtime.Bucket, opts ...runtime.WriterOption) ForeignWriter {
+	return ForeignWriter{runtime.NewWriter(b, ForeignDesc, opts...)}
 }
 
 // ParseForeign parses one entry of the bucket. It needs no fold.
-func ParseForeign(r fold.RawEntry) (ForeignEvent, *fold.Rejection)                   { return ForeignDesc.Parse(r) }
-func (k ForeignKey) String() string                                                  { return fold.KeyString(k) }
-func (t ForeignTable) At(s *fold.Snapshot) ForeignTable                              { return ForeignTable{t.Table.At(s)} }
-func (UnimplementedForeignHooks) LoadForeign(context.Context, ForeignRows) error     { return nil }
-func (UnimplementedForeignHooks) ApplyForeign(context.Context, []ForeignEvent) error { return nil }
-func (UnimplementedForeignHooks) mustEmbedUnimplementedForeignHooks()                {}
-func (ForeignHookFuncs) mustEmbedUnimplementedForeignHooks()                         {}
-func (h ForeignHookFuncs) LoadForeign(ctx context.Context, rows ForeignRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h ForeignHookFuncs) ApplyForeign(ctx context.Context, events []ForeignEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseForeign(r runtime.RawEntry) (ForeignEvent, *runtime.Rejection) { return ForeignDesc.Parse(r) }
+
+// WithForeignHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithForeignHooks(h ForeignHooks) ForeignOption {
+	return runtime.HooksOf[ForeignHookFuncs](h, ForeignHooks.LoadForeign, ForeignHooks.ApplyForeign)
 }
 
+// LoadForeign does nothing.
+func (UnimplementedForeignHooks) LoadForeign(context.Context, ForeignRows) error { return nil }
+
+// ApplyForeign does nothing.
+func (UnimplementedForeignHooks) ApplyForeign(context.Context, []ForeignEvent) error { return nil }
+
+func (UnimplementedForeignHooks) mustEmbedUnimplementedForeignHooks() {}
+func (ForeignHookFuncs) mustEmbedUnimplementedForeignHooks()          {}
+
+// LoadForeign calls h.Load, unless that is nil.
+func (h ForeignHookFuncs) LoadForeign(ctx context.Context, rows ForeignRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyForeign calls h.Apply, unless that is nil.
+func (h ForeignHookFuncs) ApplyForeign(ctx context.Context, events []ForeignEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k OverlappingKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "route").ESC(k.A).ESC(k.B).End()
+	return runtime.WriteKey(dst, "route").ESC(k.A).ESC(k.B).End()
 }
+
+// String returns the NATS key.
+func (k OverlappingKey) String() string { return runtime.KeyString(k) }
+
+// ParseOverlappingKey parses a NATS key of the table.
 func ParseOverlappingKey(key string) (OverlappingKey, error) {
-	r := fold.ReadKey(key, "route")
-	return fold.ParsedKey(&r, OverlappingKey{A: r.ESC("a"), B: r.ESC("b")})
+	r := runtime.ReadKey(key, "route")
+	return runtime.ParsedKey(&r, OverlappingKey{A: r.ESC("a"), B: r.ESC("b")})
 }
+
+// OverlappingKeyOf returns the key of a row.
 func OverlappingKeyOf(m *foldtestv1.Overlapping) (OverlappingKey, error) {
 	return OverlappingKey{A: m.GetA(), B: m.GetB()}, nil
 }
 
-// OverlappingAll selects every row of the table; OverlappingByA and the like select by leading key parts.
-func OverlappingAll() OverlappingPrefix          { return fold.PrefixOf(OverlappingKey{}, 1) }
-func OverlappingByA(a_ string) OverlappingPrefix { return fold.PrefixOf(OverlappingKey{A: a_}, 2) }
-func RegisterOverlapping(b *fold.Builder, opts_ ...OverlappingOption) (OverlappingTable, error) {
-	t, err := fold.Register(b, OverlappingDesc, opts_...)
+// OverlappingAll selects every row of the table.
+func OverlappingAll() OverlappingPrefix { return runtime.PrefixOf(OverlappingKey{}, 1) }
+
+// OverlappingByA selects the rows with this a.
+func OverlappingByA(a string) OverlappingPrefix { return runtime.PrefixOf(OverlappingKey{A: a}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t OverlappingTable) Get(ctx context.Context, key OverlappingKey) (*foldtestv1.Overlapping, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t OverlappingTable) GetRow(ctx context.Context, key OverlappingKey) (OverlappingRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(OverlappingDesc), and on a table from At.
+func (t OverlappingTable) Peek(key OverlappingKey) (*foldtestv1.Overlapping, bool) {
+	return t.Table.Peek(key)
+}
+
+// List yields the rows of a prefix, such as OverlappingAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t OverlappingTable) List(ctx context.Context, prefix OverlappingPrefix, opts ...runtime.ReadOption) iter.Seq2[OverlappingRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t OverlappingTable) Range(ctx context.Context, from runtime.Bound[OverlappingKey], to runtime.Bound[OverlappingKey], opts ...runtime.ReadOption) iter.Seq2[OverlappingRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t OverlappingTable) Count(ctx context.Context, prefix OverlappingPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t OverlappingTable) Watch(ctx context.Context, prefixes []OverlappingPrefix, opts ...runtime.WatchOption) iter.Seq2[OverlappingEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t OverlappingTable) Reconcile(ctx context.Context, f func(ctx context.Context, key OverlappingKey, row *foldtestv1.Overlapping) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t OverlappingTable) At(s *runtime.Snapshot) OverlappingTable {
+	return OverlappingTable{t.Table.At(s)}
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w OverlappingWriter) Put(ctx context.Context, row *foldtestv1.Overlapping) (OverlappingRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w OverlappingWriter) Create(ctx context.Context, row *foldtestv1.Overlapping) (OverlappingRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w OverlappingWriter) Update(ctx context.Context, row *foldtestv1.Overlapping, rev OverlappingRev) (OverlappingRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w OverlappingWriter) Mutate(ctx context.Context, key OverlappingKey, f func(row *foldtestv1.Overlapping, exists bool) (*foldtestv1.Overlapping, error)) (OverlappingRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w OverlappingWriter) Delete(ctx context.Context, key OverlappingKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w OverlappingWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Overlapping) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w OverlappingWriter) DeleteIn(batch *runtime.Batch, key OverlappingKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w OverlappingWriter) Plan(ctx context.Context, rows []*foldtestv1.Overlapping, prune ...OverlappingPrefix) (*runtime.Plan[OverlappingKey, *foldtestv1.Overlapping], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterOverlapping adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterOverlapping(b *runtime.Builder, opts ...OverlappingOption) (OverlappingTable, error) {
+	t, err := runtime.Register(b, OverlappingDesc, opts...)
 	return OverlappingTable{t}, err
 }
-func NewOverlappingWriter(b fold.Bucket, opts_ ...fold.WriterOption) OverlappingWriter {
-	return OverlappingWriter{fold.NewWriter(b, OverlappingDesc, opts_...)}
-}
-func WithOverlappingHooks(h OverlappingHooks) OverlappingOption {
-	return fold.HooksOf[OverlappingHookFuncs](h, OverlappingHooks.LoadOverlapping, OverlappingHooks.ApplyOverlapping)
+
+// NewOverlappingWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewOverlappingWriter(b runtime.Bucket, opts ...runtime.WriterOption) OverlappingWriter {
+	return OverlappingWriter{runtime.NewWriter(b, OverlappingDesc, opts...)}
 }
 
 // ParseOverlapping parses one entry of the bucket. It needs no fold.
-func ParseOverlapping(r fold.RawEntry) (OverlappingEvent, *fold.Rejection) {
+func ParseOverlapping(r runtime.RawEntry) (OverlappingEvent, *runtime.Rejection) {
 	return OverlappingDesc.Parse(r)
 }
-func (k OverlappingKey) String() string { return fold.KeyString(k) }
-func (t OverlappingTable) At(s *fold.Snapshot) OverlappingTable {
-	return OverlappingTable{t.Table.At(s)}
+
+// WithOverlappingHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithOverlappingHooks(h OverlappingHooks) OverlappingOption {
+	return runtime.HooksOf[OverlappingHookFuncs](h, OverlappingHooks.LoadOverlapping, OverlappingHooks.ApplyOverlapping)
 }
+
+// LoadOverlapping does nothing.
 func (UnimplementedOverlappingHooks) LoadOverlapping(context.Context, OverlappingRows) error {
 	return nil
 }
+
+// ApplyOverlapping does nothing.
 func (UnimplementedOverlappingHooks) ApplyOverlapping(context.Context, []OverlappingEvent) error {
 	return nil
 }
+
 func (UnimplementedOverlappingHooks) mustEmbedUnimplementedOverlappingHooks() {}
 func (OverlappingHookFuncs) mustEmbedUnimplementedOverlappingHooks()          {}
+
+// LoadOverlapping calls h.Load, unless that is nil.
 func (h OverlappingHookFuncs) LoadOverlapping(ctx context.Context, rows OverlappingRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyOverlapping calls h.Apply, unless that is nil.
 func (h OverlappingHookFuncs) ApplyOverlapping(ctx context.Context, events []OverlappingEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,12 +2,12 @@
 
 package foldtestv2fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Test is the schema of bucket "test", for fold.Open.
-var Test = fold.NewSchema("test", func(b *fold.Binder) TestTables {
+var Test = runtime.NewSchema("test", func(b *runtime.Binder) TestTables {
 	return TestTables{
-		Route: RouteReadWriter{RouteTable{fold.BindTable(b, RouteDesc)}, RouteWriter{fold.BindWriter(b, RouteDesc)}},
+		Route: RouteReadWriter{RouteTable{runtime.BindTable(b, RouteDesc)}, RouteWriter{runtime.BindWriter(b, RouteDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Route RouteReadWriter
 	}
 	// RouteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RouteTable] and [RouteWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, foldtestv2fold.Test)
+	//	table := db.Tables.Route
 	RouteReadWriter struct {
 		RouteTable
 		RouteWriter

@@ -5,77 +5,198 @@ package foldtestv2fold
 import (
 	"context"
 	foldtestv2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// RouteKey is the key "route2.{id}" in bucket "test".
 	RouteKey struct{ ID uint32 }
-	// RouteTable reads rows from a fold. Call RegisterRoute before Builder.Start to get one.
+	// RouteTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Route of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Route shares nothing with the other Route but the name and the bucket.
 	RouteTable struct {
-		*fold.Table[RouteKey, *foldtestv2.Route]
+		*runtime.Table[RouteKey, *foldtestv2.Route]
 	}
-	// RouteWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// RouteWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Route has its methods, and a write returns once this node reads it.
 	RouteWriter struct {
-		*fold.Writer[RouteKey, *foldtestv2.Route]
+		*runtime.Writer[RouteKey, *foldtestv2.Route]
 	}
-	RouteRow    = fold.Row[RouteKey, *foldtestv2.Route]
-	RouteRows   = fold.Rows[RouteKey, *foldtestv2.Route]
-	RouteEvent  = fold.Event[RouteKey, *foldtestv2.Route]
-	RouteRev    = fold.Rev[RouteKey]
-	RoutePrefix = fold.Prefix[RouteKey]
-	RouteOption = fold.TableOption
-	// RouteHooks are called by the fold. Embed UnimplementedRouteHooks, or use RouteHookFuncs, whose funcs may be nil.
+	// RouteRow is a row with its Key, its Value and its revision, Rev.
+	RouteRow = runtime.Row[RouteKey, *foldtestv2.Route]
+	// RouteRows yields rows. Check the error of each.
+	RouteRows = runtime.Rows[RouteKey, *foldtestv2.Route]
+	// RouteEvent is a change of one row, as Watch and an apply hook receive it.
+	RouteEvent = runtime.Event[RouteKey, *foldtestv2.Route]
+	// RouteRev is the revision of one row, for a conditional write.
+	RouteRev = runtime.Rev[RouteKey]
+	// RoutePrefix selects rows by the first parts of their keys; see RouteAll.
+	RoutePrefix = runtime.Prefix[RouteKey]
+	// RouteOption configures the table for a program that uses package runtime directly.
+	RouteOption = runtime.TableOption
+	// RouteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
-		ApplyRoute(context.Context, []RouteEvent) error // each batch, in revision order, before its commit
+		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRouteHooks()
 	}
-	RouteHookFuncs          fold.Hooks[RouteKey, *foldtestv2.Route]
+	// RouteHookFuncs implements RouteHooks with two functions. Either may be nil.
+	RouteHookFuncs runtime.Hooks[RouteKey, *foldtestv2.Route]
+	// UnimplementedRouteHooks implements RouteHooks with methods that do nothing.
 	UnimplementedRouteHooks struct{}
 )
 
-var RouteDesc = fold.DescOf(ParseRouteKey, RouteKeyOf)
+// RouteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RouteDesc = runtime.DescOf(ParseRouteKey, RouteKeyOf)
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RouteKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "route2").Uint(uint64(k.ID)).End()
+	return runtime.WriteKey(dst, "route2").Uint(uint64(k.ID)).End()
 }
+
+// String returns the NATS key.
+func (k RouteKey) String() string { return runtime.KeyString(k) }
+
+// ParseRouteKey parses a NATS key of the table.
 func ParseRouteKey(key string) (RouteKey, error) {
-	r := fold.ReadKey(key, "route2")
-	return fold.ParsedKey(&r, RouteKey{ID: fold.ReadInt[uint32](&r, "id")})
+	r := runtime.ReadKey(key, "route2")
+	return runtime.ParsedKey(&r, RouteKey{ID: runtime.ReadInt[uint32](&r, "id")})
 }
+
+// RouteKeyOf returns the key of a row.
 func RouteKeyOf(m *foldtestv2.Route) (RouteKey, error) {
 	return RouteKey{ID: m.GetId()}, nil
 }
 
 // RouteAll selects every row of the table.
-func RouteAll() RoutePrefix { return fold.PrefixOf(RouteKey{}, 1) }
-func RegisterRoute(b *fold.Builder, opts_ ...RouteOption) (RouteTable, error) {
-	t, err := fold.Register(b, RouteDesc, opts_...)
+func RouteAll() RoutePrefix { return runtime.PrefixOf(RouteKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t RouteTable) Get(ctx context.Context, key RouteKey) (*foldtestv2.Route, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RouteTable) GetRow(ctx context.Context, key RouteKey) (RouteRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RouteDesc), and on a table from At.
+func (t RouteTable) Peek(key RouteKey) (*foldtestv2.Route, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as RouteAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RouteTable) List(ctx context.Context, prefix RoutePrefix, opts ...runtime.ReadOption) iter.Seq2[RouteRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RouteTable) Range(ctx context.Context, from runtime.Bound[RouteKey], to runtime.Bound[RouteKey], opts ...runtime.ReadOption) iter.Seq2[RouteRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RouteTable) Count(ctx context.Context, prefix RoutePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RouteTable) Watch(ctx context.Context, prefixes []RoutePrefix, opts ...runtime.WatchOption) iter.Seq2[RouteEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RouteTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RouteKey, row *foldtestv2.Route) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RouteTable) At(s *runtime.Snapshot) RouteTable { return RouteTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w RouteWriter) Put(ctx context.Context, row *foldtestv2.Route) (RouteRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w RouteWriter) Create(ctx context.Context, row *foldtestv2.Route) (RouteRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w RouteWriter) Update(ctx context.Context, row *foldtestv2.Route, rev RouteRev) (RouteRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *foldtestv2.Route, exists bool) (*foldtestv2.Route, error)) (RouteRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w RouteWriter) Delete(ctx context.Context, key RouteKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w RouteWriter) PutIn(batch *runtime.Batch, row *foldtestv2.Route) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w RouteWriter) DeleteIn(batch *runtime.Batch, key RouteKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w RouteWriter) Plan(ctx context.Context, rows []*foldtestv2.Route, prune ...RoutePrefix) (*runtime.Plan[RouteKey, *foldtestv2.Route], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterRoute adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterRoute(b *runtime.Builder, opts ...RouteOption) (RouteTable, error) {
+	t, err := runtime.Register(b, RouteDesc, opts...)
 	return RouteTable{t}, err
 }
-func NewRouteWriter(b fold.Bucket, opts_ ...fold.WriterOption) RouteWriter {
-	return RouteWriter{fold.NewWriter(b, RouteDesc, opts_...)}
-}
-func WithRouteHooks(h RouteHooks) RouteOption {
-	return fold.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
+
+// NewRouteWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter {
+	return RouteWriter{runtime.NewWriter(b, RouteDesc, opts...)}
 }
 
 // ParseRoute parses one entry of the bucket. It needs no fold.
-func ParseRoute(r fold.RawEntry) (RouteEvent, *fold.Rejection)                 { return RouteDesc.Parse(r) }
-func (k RouteKey) String() string                                              { return fold.KeyString(k) }
-func (t RouteTable) At(s *fold.Snapshot) RouteTable                            { return RouteTable{t.Table.At(s)} }
-func (UnimplementedRouteHooks) LoadRoute(context.Context, RouteRows) error     { return nil }
-func (UnimplementedRouteHooks) ApplyRoute(context.Context, []RouteEvent) error { return nil }
-func (UnimplementedRouteHooks) mustEmbedUnimplementedRouteHooks()              {}
-func (RouteHookFuncs) mustEmbedUnimplementedRouteHooks()                       {}
-func (h RouteHookFuncs) LoadRoute(ctx context.Context, rows RouteRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
+
+// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRouteHooks(h RouteHooks) RouteOption {
+	return runtime.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }
+
+// LoadRoute does nothing.
+func (UnimplementedRouteHooks) LoadRoute(context.Context, RouteRows) error { return nil }
+
+// ApplyRoute does nothing.
+func (UnimplementedRouteHooks) ApplyRoute(context.Context, []RouteEvent) error { return nil }
+
+func (UnimplementedRouteHooks) mustEmbedUnimplementedRouteHooks() {}
+func (RouteHookFuncs) mustEmbedUnimplementedRouteHooks()          {}
+
+// LoadRoute calls h.Load, unless that is nil.
+func (h RouteHookFuncs) LoadRoute(ctx context.Context, rows RouteRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyRoute calls h.Apply, unless that is nil.
 func (h RouteHookFuncs) ApplyRoute(ctx context.Context, events []RouteEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

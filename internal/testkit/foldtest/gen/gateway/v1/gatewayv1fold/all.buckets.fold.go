@@ -2,12 +2,12 @@
 
 package gatewayv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Names is the schema of bucket "names", for fold.Open.
-var Names = fold.NewSchema("names", func(b *fold.Binder) NamesTables {
+var Names = runtime.NewSchema("names", func(b *runtime.Binder) NamesTables {
 	return NamesTables{
-		Claim: ClaimReadWriter{ClaimTable{fold.BindTable(b, ClaimDesc)}, ClaimWriter{fold.BindWriter(b, ClaimDesc)}},
+		Claim: ClaimReadWriter{ClaimTable{runtime.BindTable(b, ClaimDesc)}, ClaimWriter{runtime.BindWriter(b, ClaimDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Claim ClaimReadWriter
 	}
 	// ClaimReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ClaimTable] and [ClaimWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, gatewayv1fold.Names)
+	//	table := db.Tables.Claim
 	ClaimReadWriter struct {
 		ClaimTable
 		ClaimWriter
@@ -24,9 +28,9 @@ type (
 )
 
 // Registry is the schema of bucket "registry", for fold.Open.
-var Registry = fold.NewSchema("registry", func(b *fold.Binder) RegistryTables {
+var Registry = runtime.NewSchema("registry", func(b *runtime.Binder) RegistryTables {
 	return RegistryTables{
-		Tunnel: TunnelReadWriter{TunnelTable{fold.BindTable(b, TunnelDesc)}, TunnelWriter{fold.BindWriter(b, TunnelDesc)}},
+		Tunnel: TunnelReadWriter{TunnelTable{runtime.BindTable(b, TunnelDesc)}, TunnelWriter{runtime.BindWriter(b, TunnelDesc)}},
 	}
 })
 
@@ -36,6 +40,10 @@ type (
 		Tunnel TunnelReadWriter
 	}
 	// TunnelReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [TunnelTable] and [TunnelWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, gatewayv1fold.Registry)
+	//	table := db.Tables.Tunnel
 	TunnelReadWriter struct {
 		TunnelTable
 		TunnelWriter
@@ -43,9 +51,9 @@ type (
 )
 
 // Rules is the schema of bucket "rules", for fold.Open.
-var Rules = fold.NewSchema("rules", func(b *fold.Binder) RulesTables {
+var Rules = runtime.NewSchema("rules", func(b *runtime.Binder) RulesTables {
 	return RulesTables{
-		Rule: RuleReadWriter{RuleTable{fold.BindTable(b, RuleDesc)}, RuleWriter{fold.BindWriter(b, RuleDesc)}},
+		Rule: RuleReadWriter{RuleTable{runtime.BindTable(b, RuleDesc)}, RuleWriter{runtime.BindWriter(b, RuleDesc)}},
 	}
 })
 
@@ -55,6 +63,10 @@ type (
 		Rule RuleReadWriter
 	}
 	// RuleReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RuleTable] and [RuleWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, gatewayv1fold.Rules)
+	//	table := db.Tables.Rule
 	RuleReadWriter struct {
 		RuleTable
 		RuleWriter

@@ -5,234 +5,598 @@ package gatewayv1fold
 import (
 	"context"
 	gatewayv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// RuleKey is the key "rule.{host}.{path}" in bucket "rules".
 	RuleKey struct{ Host, Path string }
-	// RuleTable reads rows from a fold. Call RegisterRule before Builder.Start to get one.
+	// RuleTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "rules" to fold.Open, and use Tables.Rule of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// A Rule sends the requests for a host and a path to a service.
 	RuleTable struct {
-		*fold.Table[RuleKey, *gatewayv1.Rule]
+		*runtime.Table[RuleKey, *gatewayv1.Rule]
 	}
-	// RuleWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// RuleWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Rule has its methods, and a write returns once this node reads it.
 	RuleWriter struct {
-		*fold.Writer[RuleKey, *gatewayv1.Rule]
+		*runtime.Writer[RuleKey, *gatewayv1.Rule]
 	}
-	RuleRow    = fold.Row[RuleKey, *gatewayv1.Rule]
-	RuleRows   = fold.Rows[RuleKey, *gatewayv1.Rule]
-	RuleEvent  = fold.Event[RuleKey, *gatewayv1.Rule]
-	RuleRev    = fold.Rev[RuleKey]
-	RulePrefix = fold.Prefix[RuleKey]
-	RuleOption = fold.TableOption
-	// RuleHooks are called by the fold. Embed UnimplementedRuleHooks, or use RuleHookFuncs, whose funcs may be nil.
+	// RuleRow is a row with its Key, its Value and its revision, Rev.
+	RuleRow = runtime.Row[RuleKey, *gatewayv1.Rule]
+	// RuleRows yields rows. Check the error of each.
+	RuleRows = runtime.Rows[RuleKey, *gatewayv1.Rule]
+	// RuleEvent is a change of one row, as Watch and an apply hook receive it.
+	RuleEvent = runtime.Event[RuleKey, *gatewayv1.Rule]
+	// RuleRev is the revision of one row, for a conditional write.
+	RuleRev = runtime.Rev[RuleKey]
+	// RulePrefix selects rows by the first parts of their keys; see RuleAll.
+	RulePrefix = runtime.Prefix[RuleKey]
+	// RuleOption configures the table for a program that uses package runtime directly.
+	RuleOption = runtime.TableOption
+	// RuleHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
 		LoadRule(context.Context, RuleRows) error     // once, before the first apply: the rows on disk
-		ApplyRule(context.Context, []RuleEvent) error // each batch, in revision order, before its commit
+		ApplyRule(context.Context, []RuleEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRuleHooks()
 	}
-	RuleHookFuncs          fold.Hooks[RuleKey, *gatewayv1.Rule]
+	// RuleHookFuncs implements RuleHooks with two functions. Either may be nil.
+	RuleHookFuncs runtime.Hooks[RuleKey, *gatewayv1.Rule]
+	// UnimplementedRuleHooks implements RuleHooks with methods that do nothing.
 	UnimplementedRuleHooks struct{}
-	// TunnelKey is the key "tunnel.{service}.{node}" in bucket "registry".
+	// TunnelKey is the key "tunnels.{service}.{node}" in bucket "registry".
 	TunnelKey struct{ Service, Node string }
-	// TunnelTable reads rows from a fold. Call RegisterTunnel before Builder.Start to get one.
+	// TunnelTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "registry" to fold.Open, and use Tables.Tunnel of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// A Tunnel is an address at which one node offers a service.
 	TunnelTable struct {
-		*fold.Table[TunnelKey, *gatewayv1.Tunnel]
+		*runtime.Table[TunnelKey, *gatewayv1.Tunnel]
 	}
-	// TunnelWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// TunnelWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Tunnel has its methods, and a write returns once this node reads it.
 	TunnelWriter struct {
-		*fold.Writer[TunnelKey, *gatewayv1.Tunnel]
+		*runtime.Writer[TunnelKey, *gatewayv1.Tunnel]
 	}
-	TunnelRow    = fold.Row[TunnelKey, *gatewayv1.Tunnel]
-	TunnelRows   = fold.Rows[TunnelKey, *gatewayv1.Tunnel]
-	TunnelEvent  = fold.Event[TunnelKey, *gatewayv1.Tunnel]
-	TunnelRev    = fold.Rev[TunnelKey]
-	TunnelPrefix = fold.Prefix[TunnelKey]
-	TunnelOption = fold.TableOption
-	// TunnelHooks are called by the fold. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs, whose funcs may be nil.
+	// TunnelRow is a row with its Key, its Value and its revision, Rev.
+	TunnelRow = runtime.Row[TunnelKey, *gatewayv1.Tunnel]
+	// TunnelRows yields rows. Check the error of each.
+	TunnelRows = runtime.Rows[TunnelKey, *gatewayv1.Tunnel]
+	// TunnelEvent is a change of one row, as Watch and an apply hook receive it.
+	TunnelEvent = runtime.Event[TunnelKey, *gatewayv1.Tunnel]
+	// TunnelRev is the revision of one row, for a conditional write.
+	TunnelRev = runtime.Rev[TunnelKey]
+	// TunnelPrefix selects rows by the first parts of their keys; see TunnelAll.
+	TunnelPrefix = runtime.Prefix[TunnelKey]
+	// TunnelOption configures the table for a program that uses package runtime directly.
+	TunnelOption = runtime.TableOption
+	// TunnelHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
-		ApplyTunnel(context.Context, []TunnelEvent) error // each batch, in revision order, before its commit
+		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedTunnelHooks()
 	}
-	TunnelHookFuncs          fold.Hooks[TunnelKey, *gatewayv1.Tunnel]
+	// TunnelHookFuncs implements TunnelHooks with two functions. Either may be nil.
+	TunnelHookFuncs runtime.Hooks[TunnelKey, *gatewayv1.Tunnel]
+	// UnimplementedTunnelHooks implements TunnelHooks with methods that do nothing.
 	UnimplementedTunnelHooks struct{}
 	// ClaimKey is the key "claim.{host}" in bucket "names".
 	ClaimKey struct{ Host string }
-	// ClaimTable reads rows from a fold. Call RegisterClaim before Builder.Start to get one.
+	// ClaimTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "names" to fold.Open, and use Tables.Claim of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// A Claim gives a host name to one node.
 	ClaimTable struct {
-		*fold.Table[ClaimKey, *gatewayv1.Claim]
+		*runtime.Table[ClaimKey, *gatewayv1.Claim]
 	}
-	// ClaimWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ClaimWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Claim has its methods, and a write returns once this node reads it.
 	ClaimWriter struct {
-		*fold.Writer[ClaimKey, *gatewayv1.Claim]
+		*runtime.Writer[ClaimKey, *gatewayv1.Claim]
 	}
-	ClaimRow    = fold.Row[ClaimKey, *gatewayv1.Claim]
-	ClaimRows   = fold.Rows[ClaimKey, *gatewayv1.Claim]
-	ClaimEvent  = fold.Event[ClaimKey, *gatewayv1.Claim]
-	ClaimRev    = fold.Rev[ClaimKey]
-	ClaimPrefix = fold.Prefix[ClaimKey]
-	ClaimOption = fold.TableOption
-	// ClaimHooks are called by the fold. Embed UnimplementedClaimHooks, or use ClaimHookFuncs, whose funcs may be nil.
+	// ClaimRow is a row with its Key, its Value and its revision, Rev.
+	ClaimRow = runtime.Row[ClaimKey, *gatewayv1.Claim]
+	// ClaimRows yields rows. Check the error of each.
+	ClaimRows = runtime.Rows[ClaimKey, *gatewayv1.Claim]
+	// ClaimEvent is a change of one row, as Watch and an apply hook receive it.
+	ClaimEvent = runtime.Event[ClaimKey, *gatewayv1.Claim]
+	// ClaimRev is the revision of one row, for a conditional write.
+	ClaimRev = runtime.Rev[ClaimKey]
+	// ClaimPrefix selects rows by the first parts of their keys; see ClaimAll.
+	ClaimPrefix = runtime.Prefix[ClaimKey]
+	// ClaimOption configures the table for a program that uses package runtime directly.
+	ClaimOption = runtime.TableOption
+	// ClaimHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
 	ClaimHooks interface {
 		LoadClaim(context.Context, ClaimRows) error     // once, before the first apply: the rows on disk
-		ApplyClaim(context.Context, []ClaimEvent) error // each batch, in revision order, before its commit
+		ApplyClaim(context.Context, []ClaimEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedClaimHooks()
 	}
-	ClaimHookFuncs          fold.Hooks[ClaimKey, *gatewayv1.Claim]
+	// ClaimHookFuncs implements ClaimHooks with two functions. Either may be nil.
+	ClaimHookFuncs runtime.Hooks[ClaimKey, *gatewayv1.Claim]
+	// UnimplementedClaimHooks implements ClaimHooks with methods that do nothing.
 	UnimplementedClaimHooks struct{}
 )
 
-var (
-	RuleDesc   = fold.DescOf(ParseRuleKey, RuleKeyOf)
-	TunnelDesc = fold.DescOf(ParseTunnelKey, TunnelKeyOf)
-	ClaimDesc  = fold.DescOf(ParseClaimKey, ClaimKeyOf)
-)
+// RuleDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RuleDesc = runtime.DescOf(ParseRuleKey, RuleKeyOf)
 
+// TunnelDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var TunnelDesc = runtime.DescOf(ParseTunnelKey, TunnelKeyOf)
+
+// ClaimDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ClaimDesc = runtime.DescOf(ParseClaimKey, ClaimKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RuleKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "rule").ESC(fold.CanonicalHost(k.Host)).ESC(fold.CanonicalPath(k.Path)).End()
+	return runtime.WriteKey(dst, "rule").ESC(runtime.CanonicalHost(k.Host)).ESC(runtime.CanonicalPath(k.Path)).End()
 }
+
+// String returns the NATS key.
+func (k RuleKey) String() string { return runtime.KeyString(k) }
+
+// ParseRuleKey parses a NATS key of the table.
 func ParseRuleKey(key string) (RuleKey, error) {
-	r := fold.ReadKey(key, "rule")
-	return fold.ParsedKey(&r, RuleKey{Host: r.Host("host", r.ESC("host")), Path: r.Path("path", r.ESC("path"))})
+	r := runtime.ReadKey(key, "rule")
+	return runtime.ParsedKey(&r, RuleKey{Host: r.Host("host", r.ESC("host")), Path: r.Path("path", r.ESC("path"))})
 }
+
+// RuleKeyOf returns the key of a row.
 func RuleKeyOf(m *gatewayv1.Rule) (RuleKey, error) {
 	return RuleKey{
-		Host: fold.CanonicalHost(m.GetHost()), Path: fold.CanonicalPath(m.GetPath()),
+		Host: runtime.CanonicalHost(m.GetHost()), Path: runtime.CanonicalPath(m.GetPath()),
 	}, nil
 }
 
-// RuleAll selects every row of the table; RuleByHost and the like select by leading key parts.
-func RuleAll() RulePrefix                { return fold.PrefixOf(RuleKey{}, 1) }
-func RuleByHost(host_ string) RulePrefix { return fold.PrefixOf(RuleKey{Host: host_}, 2) }
-func RegisterRule(b *fold.Builder, opts_ ...RuleOption) (RuleTable, error) {
-	t, err := fold.Register(b, RuleDesc, opts_...)
-	return RuleTable{t}, err
-}
-func NewRuleWriter(b fold.Bucket, opts_ ...fold.WriterOption) RuleWriter {
-	return RuleWriter{fold.NewWriter(b, RuleDesc, opts_...)}
-}
-func WithRuleHooks(h RuleHooks) RuleOption {
-	return fold.HooksOf[RuleHookFuncs](h, RuleHooks.LoadRule, RuleHooks.ApplyRule)
+// RuleAll selects every row of the table.
+func RuleAll() RulePrefix { return runtime.PrefixOf(RuleKey{}, 1) }
+
+// RuleByHost selects the rows with this host.
+func RuleByHost(host string) RulePrefix { return runtime.PrefixOf(RuleKey{Host: host}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t RuleTable) Get(ctx context.Context, key RuleKey) (*gatewayv1.Rule, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseRule parses one entry of the bucket. It needs no fold.
-func ParseRule(r fold.RawEntry) (RuleEvent, *fold.Rejection)                { return RuleDesc.Parse(r) }
-func (k RuleKey) String() string                                            { return fold.KeyString(k) }
-func (t RuleTable) At(s *fold.Snapshot) RuleTable                           { return RuleTable{t.Table.At(s)} }
-func (UnimplementedRuleHooks) LoadRule(context.Context, RuleRows) error     { return nil }
-func (UnimplementedRuleHooks) ApplyRule(context.Context, []RuleEvent) error { return nil }
-func (UnimplementedRuleHooks) mustEmbedUnimplementedRuleHooks()             {}
-func (RuleHookFuncs) mustEmbedUnimplementedRuleHooks()                      {}
-func (h RuleHookFuncs) LoadRule(ctx context.Context, rows RuleRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RuleTable) GetRow(ctx context.Context, key RuleKey) (RuleRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h RuleHookFuncs) ApplyRule(ctx context.Context, events []RuleEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RuleDesc), and on a table from At.
+func (t RuleTable) Peek(key RuleKey) (*gatewayv1.Rule, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as RuleAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RuleTable) List(ctx context.Context, prefix RulePrefix, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RuleTable) Range(ctx context.Context, from runtime.Bound[RuleKey], to runtime.Bound[RuleKey], opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RuleTable) Count(ctx context.Context, prefix RulePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RuleTable) Watch(ctx context.Context, prefixes []RulePrefix, opts ...runtime.WatchOption) iter.Seq2[RuleEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RuleTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RuleKey, row *gatewayv1.Rule) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RuleTable) At(s *runtime.Snapshot) RuleTable { return RuleTable{t.Table.At(s)} }
 
 // MatchByURL yields the rows that match by host and path, the most specific first.
-func (t RuleTable) MatchByURL(ctx context.Context, host_ string, path_ string, opts_ ...fold.ReadOption) iter.Seq2[RuleRow, error] {
-	return fold.MatchIndex[RuleKey, *gatewayv1.Rule](ctx, t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}, opts_...)
+func (t RuleTable) MatchByURL(ctx context.Context, host string, path string, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
+	return runtime.MatchIndex[RuleKey, *gatewayv1.Rule](ctx, t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, opts...)
 }
 
 // PeekByURL returns the first row of MatchByURL from memory, as Peek does.
-func (t RuleTable) PeekByURL(host_ string, path_ string) (*gatewayv1.Rule, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}).(*gatewayv1.Rule)
+func (t RuleTable) PeekByURL(host string, path string) (*gatewayv1.Rule, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}).(*gatewayv1.Rule)
 	return m, ok
 }
 
 // PeekAllByURL yields the rows of MatchByURL from memory, as Peek does.
-func (t RuleTable) PeekAllByURL(host_ string, path_ string) iter.Seq2[RuleKey, *gatewayv1.Rule] {
+func (t RuleTable) PeekAllByURL(host string, path string) iter.Seq2[RuleKey, *gatewayv1.Rule] {
 	return func(yield func(RuleKey, *gatewayv1.Rule) bool) {
-		fold.PeekAllIndex(t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*gatewayv1.Rule)) })
+		runtime.PeekAllIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*gatewayv1.Rule)) })
 	}
 }
 
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w RuleWriter) Put(ctx context.Context, row *gatewayv1.Rule) (RuleRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w RuleWriter) Create(ctx context.Context, row *gatewayv1.Rule) (RuleRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w RuleWriter) Update(ctx context.Context, row *gatewayv1.Rule, rev RuleRev) (RuleRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w RuleWriter) Mutate(ctx context.Context, key RuleKey, f func(row *gatewayv1.Rule, exists bool) (*gatewayv1.Rule, error)) (RuleRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w RuleWriter) Delete(ctx context.Context, key RuleKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w RuleWriter) PutIn(batch *runtime.Batch, row *gatewayv1.Rule) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w RuleWriter) DeleteIn(batch *runtime.Batch, key RuleKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w RuleWriter) Plan(ctx context.Context, rows []*gatewayv1.Rule, prune ...RulePrefix) (*runtime.Plan[RuleKey, *gatewayv1.Rule], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterRule adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterRule(b *runtime.Builder, opts ...RuleOption) (RuleTable, error) {
+	t, err := runtime.Register(b, RuleDesc, opts...)
+	return RuleTable{t}, err
+}
+
+// NewRuleWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
+	return RuleWriter{runtime.NewWriter(b, RuleDesc, opts...)}
+}
+
+// ParseRule parses one entry of the bucket. It needs no fold.
+func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
+
+// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRuleHooks(h RuleHooks) RuleOption {
+	return runtime.HooksOf[RuleHookFuncs](h, RuleHooks.LoadRule, RuleHooks.ApplyRule)
+}
+
+// LoadRule does nothing.
+func (UnimplementedRuleHooks) LoadRule(context.Context, RuleRows) error { return nil }
+
+// ApplyRule does nothing.
+func (UnimplementedRuleHooks) ApplyRule(context.Context, []RuleEvent) error { return nil }
+
+func (UnimplementedRuleHooks) mustEmbedUnimplementedRuleHooks() {}
+func (RuleHookFuncs) mustEmbedUnimplementedRuleHooks()          {}
+
+// LoadRule calls h.Load, unless that is nil.
+func (h RuleHookFuncs) LoadRule(ctx context.Context, rows RuleRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyRule calls h.Apply, unless that is nil.
+func (h RuleHookFuncs) ApplyRule(ctx context.Context, events []RuleEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k TunnelKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "tunnel").ESC(k.Service).ESC(k.Node).End()
+	return runtime.WriteKey(dst, "tunnels").ESC(k.Service).ESC(k.Node).End()
 }
+
+// String returns the NATS key.
+func (k TunnelKey) String() string { return runtime.KeyString(k) }
+
+// ParseTunnelKey parses a NATS key of the table.
 func ParseTunnelKey(key string) (TunnelKey, error) {
-	r := fold.ReadKey(key, "tunnel")
-	return fold.ParsedKey(&r, TunnelKey{Service: r.ESC("service"), Node: r.ESC("node")})
+	r := runtime.ReadKey(key, "tunnels")
+	return runtime.ParsedKey(&r, TunnelKey{Service: r.ESC("service"), Node: r.ESC("node")})
 }
+
+// TunnelKeyOf returns the key of a row.
 func TunnelKeyOf(m *gatewayv1.Tunnel) (TunnelKey, error) {
 	return TunnelKey{Service: m.GetService(), Node: m.GetNode()}, nil
 }
 
-// TunnelAll selects every row of the table; TunnelByService and the like select by leading key parts.
-func TunnelAll() TunnelPrefix { return fold.PrefixOf(TunnelKey{}, 1) }
-func TunnelByService(service_ string) TunnelPrefix {
-	return fold.PrefixOf(TunnelKey{Service: service_}, 2)
+// TunnelAll selects every row of the table.
+func TunnelAll() TunnelPrefix { return runtime.PrefixOf(TunnelKey{}, 1) }
+
+// TunnelByService selects the rows with this service.
+func TunnelByService(service string) TunnelPrefix {
+	return runtime.PrefixOf(TunnelKey{Service: service}, 2)
 }
-func RegisterTunnel(b *fold.Builder, opts_ ...TunnelOption) (TunnelTable, error) {
-	t, err := fold.Register(b, TunnelDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t TunnelTable) Get(ctx context.Context, key TunnelKey) (*gatewayv1.Tunnel, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t TunnelTable) GetRow(ctx context.Context, key TunnelKey) (TunnelRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(TunnelDesc), and on a table from At.
+func (t TunnelTable) Peek(key TunnelKey) (*gatewayv1.Tunnel, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as TunnelAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t TunnelTable) List(ctx context.Context, prefix TunnelPrefix, opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t TunnelTable) Range(ctx context.Context, from runtime.Bound[TunnelKey], to runtime.Bound[TunnelKey], opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t TunnelTable) Count(ctx context.Context, prefix TunnelPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t TunnelTable) Watch(ctx context.Context, prefixes []TunnelPrefix, opts ...runtime.WatchOption) iter.Seq2[TunnelEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t TunnelTable) Reconcile(ctx context.Context, f func(ctx context.Context, key TunnelKey, row *gatewayv1.Tunnel) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t TunnelTable) At(s *runtime.Snapshot) TunnelTable { return TunnelTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w TunnelWriter) Put(ctx context.Context, row *gatewayv1.Tunnel) (TunnelRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w TunnelWriter) Create(ctx context.Context, row *gatewayv1.Tunnel) (TunnelRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w TunnelWriter) Update(ctx context.Context, row *gatewayv1.Tunnel, rev TunnelRev) (TunnelRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *gatewayv1.Tunnel, exists bool) (*gatewayv1.Tunnel, error)) (TunnelRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w TunnelWriter) Delete(ctx context.Context, key TunnelKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w TunnelWriter) PutIn(batch *runtime.Batch, row *gatewayv1.Tunnel) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w TunnelWriter) DeleteIn(batch *runtime.Batch, key TunnelKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w TunnelWriter) Plan(ctx context.Context, rows []*gatewayv1.Tunnel, prune ...TunnelPrefix) (*runtime.Plan[TunnelKey, *gatewayv1.Tunnel], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterTunnel adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterTunnel(b *runtime.Builder, opts ...TunnelOption) (TunnelTable, error) {
+	t, err := runtime.Register(b, TunnelDesc, opts...)
 	return TunnelTable{t}, err
 }
-func NewTunnelWriter(b fold.Bucket, opts_ ...fold.WriterOption) TunnelWriter {
-	return TunnelWriter{fold.NewWriter(b, TunnelDesc, opts_...)}
-}
-func WithTunnelHooks(h TunnelHooks) TunnelOption {
-	return fold.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
+
+// NewTunnelWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWriter {
+	return TunnelWriter{runtime.NewWriter(b, TunnelDesc, opts...)}
 }
 
 // ParseTunnel parses one entry of the bucket. It needs no fold.
-func ParseTunnel(r fold.RawEntry) (TunnelEvent, *fold.Rejection)                  { return TunnelDesc.Parse(r) }
-func (k TunnelKey) String() string                                                { return fold.KeyString(k) }
-func (t TunnelTable) At(s *fold.Snapshot) TunnelTable                             { return TunnelTable{t.Table.At(s)} }
-func (UnimplementedTunnelHooks) LoadTunnel(context.Context, TunnelRows) error     { return nil }
-func (UnimplementedTunnelHooks) ApplyTunnel(context.Context, []TunnelEvent) error { return nil }
-func (UnimplementedTunnelHooks) mustEmbedUnimplementedTunnelHooks()               {}
-func (TunnelHookFuncs) mustEmbedUnimplementedTunnelHooks()                        {}
-func (h TunnelHookFuncs) LoadTunnel(ctx context.Context, rows TunnelRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h TunnelHookFuncs) ApplyTunnel(ctx context.Context, events []TunnelEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
+
+// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithTunnelHooks(h TunnelHooks) TunnelOption {
+	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
 
+// LoadTunnel does nothing.
+func (UnimplementedTunnelHooks) LoadTunnel(context.Context, TunnelRows) error { return nil }
+
+// ApplyTunnel does nothing.
+func (UnimplementedTunnelHooks) ApplyTunnel(context.Context, []TunnelEvent) error { return nil }
+
+func (UnimplementedTunnelHooks) mustEmbedUnimplementedTunnelHooks() {}
+func (TunnelHookFuncs) mustEmbedUnimplementedTunnelHooks()          {}
+
+// LoadTunnel calls h.Load, unless that is nil.
+func (h TunnelHookFuncs) LoadTunnel(ctx context.Context, rows TunnelRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyTunnel calls h.Apply, unless that is nil.
+func (h TunnelHookFuncs) ApplyTunnel(ctx context.Context, events []TunnelEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ClaimKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "claim").ESC(fold.CanonicalHost(k.Host)).End()
+	return runtime.WriteKey(dst, "claim").ESC(runtime.CanonicalHost(k.Host)).End()
 }
+
+// String returns the NATS key.
+func (k ClaimKey) String() string { return runtime.KeyString(k) }
+
+// ParseClaimKey parses a NATS key of the table.
 func ParseClaimKey(key string) (ClaimKey, error) {
-	r := fold.ReadKey(key, "claim")
-	return fold.ParsedKey(&r, ClaimKey{Host: r.Host("host", r.ESC("host"))})
+	r := runtime.ReadKey(key, "claim")
+	return runtime.ParsedKey(&r, ClaimKey{Host: r.Host("host", r.ESC("host"))})
 }
+
+// ClaimKeyOf returns the key of a row.
 func ClaimKeyOf(m *gatewayv1.Claim) (ClaimKey, error) {
-	return ClaimKey{Host: fold.CanonicalHost(m.GetHost())}, nil
+	return ClaimKey{Host: runtime.CanonicalHost(m.GetHost())}, nil
 }
 
 // ClaimAll selects every row of the table.
-func ClaimAll() ClaimPrefix { return fold.PrefixOf(ClaimKey{}, 1) }
-func RegisterClaim(b *fold.Builder, opts_ ...ClaimOption) (ClaimTable, error) {
-	t, err := fold.Register(b, ClaimDesc, opts_...)
+func ClaimAll() ClaimPrefix { return runtime.PrefixOf(ClaimKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ClaimTable) Get(ctx context.Context, key ClaimKey) (*gatewayv1.Claim, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ClaimTable) GetRow(ctx context.Context, key ClaimKey) (ClaimRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ClaimDesc), and on a table from At.
+func (t ClaimTable) Peek(key ClaimKey) (*gatewayv1.Claim, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ClaimAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ClaimTable) List(ctx context.Context, prefix ClaimPrefix, opts ...runtime.ReadOption) iter.Seq2[ClaimRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ClaimTable) Range(ctx context.Context, from runtime.Bound[ClaimKey], to runtime.Bound[ClaimKey], opts ...runtime.ReadOption) iter.Seq2[ClaimRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ClaimTable) Count(ctx context.Context, prefix ClaimPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ClaimTable) Watch(ctx context.Context, prefixes []ClaimPrefix, opts ...runtime.WatchOption) iter.Seq2[ClaimEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ClaimTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ClaimKey, row *gatewayv1.Claim) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ClaimTable) At(s *runtime.Snapshot) ClaimTable { return ClaimTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ClaimWriter) Put(ctx context.Context, row *gatewayv1.Claim) (ClaimRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ClaimWriter) Create(ctx context.Context, row *gatewayv1.Claim) (ClaimRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ClaimWriter) Update(ctx context.Context, row *gatewayv1.Claim, rev ClaimRev) (ClaimRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ClaimWriter) Mutate(ctx context.Context, key ClaimKey, f func(row *gatewayv1.Claim, exists bool) (*gatewayv1.Claim, error)) (ClaimRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ClaimWriter) Delete(ctx context.Context, key ClaimKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ClaimWriter) PutIn(batch *runtime.Batch, row *gatewayv1.Claim) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ClaimWriter) DeleteIn(batch *runtime.Batch, key ClaimKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ClaimWriter) Plan(ctx context.Context, rows []*gatewayv1.Claim, prune ...ClaimPrefix) (*runtime.Plan[ClaimKey, *gatewayv1.Claim], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterClaim adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterClaim(b *runtime.Builder, opts ...ClaimOption) (ClaimTable, error) {
+	t, err := runtime.Register(b, ClaimDesc, opts...)
 	return ClaimTable{t}, err
 }
-func NewClaimWriter(b fold.Bucket, opts_ ...fold.WriterOption) ClaimWriter {
-	return ClaimWriter{fold.NewWriter(b, ClaimDesc, opts_...)}
-}
-func WithClaimHooks(h ClaimHooks) ClaimOption {
-	return fold.HooksOf[ClaimHookFuncs](h, ClaimHooks.LoadClaim, ClaimHooks.ApplyClaim)
+
+// NewClaimWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewClaimWriter(b runtime.Bucket, opts ...runtime.WriterOption) ClaimWriter {
+	return ClaimWriter{runtime.NewWriter(b, ClaimDesc, opts...)}
 }
 
 // ParseClaim parses one entry of the bucket. It needs no fold.
-func ParseClaim(r fold.RawEntry) (ClaimEvent, *fold.Rejection)                 { return ClaimDesc.Parse(r) }
-func (k ClaimKey) String() string                                              { return fold.KeyString(k) }
-func (t ClaimTable) At(s *fold.Snapshot) ClaimTable                            { return ClaimTable{t.Table.At(s)} }
-func (UnimplementedClaimHooks) LoadClaim(context.Context, ClaimRows) error     { return nil }
-func (UnimplementedClaimHooks) ApplyClaim(context.Context, []ClaimEvent) error { return nil }
-func (UnimplementedClaimHooks) mustEmbedUnimplementedClaimHooks()              {}
-func (ClaimHookFuncs) mustEmbedUnimplementedClaimHooks()                       {}
-func (h ClaimHookFuncs) LoadClaim(ctx context.Context, rows ClaimRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseClaim(r runtime.RawEntry) (ClaimEvent, *runtime.Rejection) { return ClaimDesc.Parse(r) }
+
+// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithClaimHooks(h ClaimHooks) ClaimOption {
+	return runtime.HooksOf[ClaimHookFuncs](h, ClaimHooks.LoadClaim, ClaimHooks.ApplyClaim)
 }
+
+// LoadClaim does nothing.
+func (UnimplementedClaimHooks) LoadClaim(context.Context, ClaimRows) error { return nil }
+
+// ApplyClaim does nothing.
+func (UnimplementedClaimHooks) ApplyClaim(context.Context, []ClaimEvent) error { return nil }
+
+func (UnimplementedClaimHooks) mustEmbedUnimplementedClaimHooks() {}
+func (ClaimHookFuncs) mustEmbedUnimplementedClaimHooks()          {}
+
+// LoadClaim calls h.Load, unless that is nil.
+func (h ClaimHookFuncs) LoadClaim(ctx context.Context, rows ClaimRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyClaim calls h.Apply, unless that is nil.
 func (h ClaimHookFuncs) ApplyClaim(ctx context.Context, events []ClaimEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,12 +2,12 @@
 
 package indexedv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // One is the schema of bucket "one", for fold.Open.
-var One = fold.NewSchema("one", func(b *fold.Binder) OneTables {
+var One = runtime.NewSchema("one", func(b *runtime.Binder) OneTables {
 	return OneTables{
-		RouteOne: RouteOneReadWriter{RouteOneTable{fold.BindTable(b, RouteOneDesc)}, RouteOneWriter{fold.BindWriter(b, RouteOneDesc)}},
+		RouteOne: RouteOneReadWriter{RouteOneTable{runtime.BindTable(b, RouteOneDesc)}, RouteOneWriter{runtime.BindWriter(b, RouteOneDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		RouteOne RouteOneReadWriter
 	}
 	// RouteOneReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RouteOneTable] and [RouteOneWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.One)
+	//	table := db.Tables.RouteOne
 	RouteOneReadWriter struct {
 		RouteOneTable
 		RouteOneWriter
@@ -24,17 +28,17 @@ type (
 )
 
 // Test is the schema of bucket "test", for fold.Open.
-var Test = fold.NewSchema("test", func(b *fold.Binder) TestTables {
+var Test = runtime.NewSchema("test", func(b *runtime.Binder) TestTables {
 	return TestTables{
-		Host:     HostReadWriter{HostTable{fold.BindTable(b, HostDesc)}, HostWriter{fold.BindWriter(b, HostDesc)}},
-		HostNote: HostNoteReadWriter{HostNoteTable{fold.BindTable(b, HostNoteDesc)}, HostNoteWriter{fold.BindWriter(b, HostNoteDesc)}},
-		Tagged:   TaggedReadWriter{TaggedTable{fold.BindTable(b, TaggedDesc)}, TaggedWriter{fold.BindWriter(b, TaggedDesc)}},
-		Lease:    LeaseReadWriter{LeaseTable{fold.BindUnorderedTable(b, LeaseDesc)}, LeaseWriter{fold.BindWriter(b, LeaseDesc)}},
-		Mode:     ModeReadWriter{ModeTable{fold.BindTable(b, ModeDesc)}, ModeWriter{fold.BindWriter(b, ModeDesc)}},
-		Plain:    PlainReadWriter{PlainTable{fold.BindTable(b, PlainDesc)}, PlainWriter{fold.BindWriter(b, PlainDesc)}},
-		Doc:      DocReadWriter{DocTable{fold.BindTable(b, DocDesc)}, DocWriter{fold.BindWriter(b, DocDesc)}},
-		Blob:     BlobReadWriter{BlobTable{fold.BindTable(b, BlobDesc)}, BlobWriter{fold.BindKeyedWriter(b, BlobDesc)}},
-		Legacy:   LegacyReadWriter{LegacyTable{fold.BindTable(b, LegacyDesc)}, LegacyWriter{fold.BindKeyedWriter(b, LegacyDesc)}},
+		Host:     HostReadWriter{HostTable{runtime.BindTable(b, HostDesc)}, HostWriter{runtime.BindWriter(b, HostDesc)}},
+		HostNote: HostNoteReadWriter{HostNoteTable{runtime.BindTable(b, HostNoteDesc)}, HostNoteWriter{runtime.BindWriter(b, HostNoteDesc)}},
+		Tagged:   TaggedReadWriter{TaggedTable{runtime.BindTable(b, TaggedDesc)}, TaggedWriter{runtime.BindWriter(b, TaggedDesc)}},
+		Lease:    LeaseReadWriter{LeaseTable{runtime.BindUnorderedTable(b, LeaseDesc)}, LeaseWriter{runtime.BindWriter(b, LeaseDesc)}},
+		Mode:     ModeReadWriter{ModeTable{runtime.BindTable(b, ModeDesc)}, ModeWriter{runtime.BindWriter(b, ModeDesc)}},
+		Plain:    PlainReadWriter{PlainTable{runtime.BindTable(b, PlainDesc)}, PlainWriter{runtime.BindWriter(b, PlainDesc)}},
+		Doc:      DocReadWriter{DocTable{runtime.BindTable(b, DocDesc)}, DocWriter{runtime.BindWriter(b, DocDesc)}},
+		Blob:     BlobReadWriter{BlobTable{runtime.BindTable(b, BlobDesc)}, BlobWriter{runtime.BindKeyedWriter(b, BlobDesc)}},
+		Legacy:   LegacyReadWriter{LegacyTable{runtime.BindTable(b, LegacyDesc)}, LegacyWriter{runtime.BindKeyedWriter(b, LegacyDesc)}},
 	}
 })
 
@@ -52,46 +56,82 @@ type (
 		Legacy   LegacyReadWriter
 	}
 	// HostReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [HostTable] and [HostWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
+	//	table := db.Tables.Host
 	HostReadWriter struct {
 		HostTable
 		HostWriter
 	}
 	// HostNoteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [HostNoteTable] and [HostNoteWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
+	//	table := db.Tables.HostNote
 	HostNoteReadWriter struct {
 		HostNoteTable
 		HostNoteWriter
 	}
 	// TaggedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [TaggedTable] and [TaggedWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
+	//	table := db.Tables.Tagged
 	TaggedReadWriter struct {
 		TaggedTable
 		TaggedWriter
 	}
 	// LeaseReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [LeaseTable] and [LeaseWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
+	//	table := db.Tables.Lease
 	LeaseReadWriter struct {
 		LeaseTable
 		LeaseWriter
 	}
 	// ModeReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ModeTable] and [ModeWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
+	//	table := db.Tables.Mode
 	ModeReadWriter struct {
 		ModeTable
 		ModeWriter
 	}
 	// PlainReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [PlainTable] and [PlainWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
+	//	table := db.Tables.Plain
 	PlainReadWriter struct {
 		PlainTable
 		PlainWriter
 	}
 	// DocReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [DocTable] and [DocWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
+	//	table := db.Tables.Doc
 	DocReadWriter struct {
 		DocTable
 		DocWriter
 	}
 	// BlobReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [BlobTable] and [BlobWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
+	//	table := db.Tables.Blob
 	BlobReadWriter struct {
 		BlobTable
 		BlobWriter
 	}
 	// LegacyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [LegacyTable] and [LegacyWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
+	//	table := db.Tables.Legacy
 	LegacyReadWriter struct {
 		LegacyTable
 		LegacyWriter
@@ -99,9 +139,9 @@ type (
 )
 
 // Three is the schema of bucket "three", for fold.Open.
-var Three = fold.NewSchema("three", func(b *fold.Binder) ThreeTables {
+var Three = runtime.NewSchema("three", func(b *runtime.Binder) ThreeTables {
 	return ThreeTables{
-		RouteThree: RouteThreeReadWriter{RouteThreeTable{fold.BindTable(b, RouteThreeDesc)}, RouteThreeWriter{fold.BindWriter(b, RouteThreeDesc)}},
+		RouteThree: RouteThreeReadWriter{RouteThreeTable{runtime.BindTable(b, RouteThreeDesc)}, RouteThreeWriter{runtime.BindWriter(b, RouteThreeDesc)}},
 	}
 })
 
@@ -111,6 +151,10 @@ type (
 		RouteThree RouteThreeReadWriter
 	}
 	// RouteThreeReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RouteThreeTable] and [RouteThreeWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Three)
+	//	table := db.Tables.RouteThree
 	RouteThreeReadWriter struct {
 		RouteThreeTable
 		RouteThreeWriter

@@ -5,197 +5,450 @@ package indexedv1fold
 import (
 	"context"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// RouteOneKey is the key "route.{tenant}.{domain}" in bucket "one".
 	RouteOneKey struct{ Tenant, Domain string }
-	// RouteOneTable reads rows from a fold. Call RegisterRouteOne before Builder.Start to get one.
+	// RouteOneTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "one" to fold.Open, and use Tables.RouteOne of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	RouteOneTable struct {
-		*fold.Table[RouteOneKey, *indexedv1.RouteOne]
+		*runtime.Table[RouteOneKey, *indexedv1.RouteOne]
 	}
-	// RouteOneWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// RouteOneWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.RouteOne has its methods, and a write returns once this node reads it.
 	RouteOneWriter struct {
-		*fold.Writer[RouteOneKey, *indexedv1.RouteOne]
+		*runtime.Writer[RouteOneKey, *indexedv1.RouteOne]
 	}
-	RouteOneRow    = fold.Row[RouteOneKey, *indexedv1.RouteOne]
-	RouteOneRows   = fold.Rows[RouteOneKey, *indexedv1.RouteOne]
-	RouteOneEvent  = fold.Event[RouteOneKey, *indexedv1.RouteOne]
-	RouteOneRev    = fold.Rev[RouteOneKey]
-	RouteOnePrefix = fold.Prefix[RouteOneKey]
-	RouteOneOption = fold.TableOption
-	// RouteOneHooks are called by the fold. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs, whose funcs may be nil.
+	// RouteOneRow is a row with its Key, its Value and its revision, Rev.
+	RouteOneRow = runtime.Row[RouteOneKey, *indexedv1.RouteOne]
+	// RouteOneRows yields rows. Check the error of each.
+	RouteOneRows = runtime.Rows[RouteOneKey, *indexedv1.RouteOne]
+	// RouteOneEvent is a change of one row, as Watch and an apply hook receive it.
+	RouteOneEvent = runtime.Event[RouteOneKey, *indexedv1.RouteOne]
+	// RouteOneRev is the revision of one row, for a conditional write.
+	RouteOneRev = runtime.Rev[RouteOneKey]
+	// RouteOnePrefix selects rows by the first parts of their keys; see RouteOneAll.
+	RouteOnePrefix = runtime.Prefix[RouteOneKey]
+	// RouteOneOption configures the table for a program that uses package runtime directly.
+	RouteOneOption = runtime.TableOption
+	// RouteOneHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs.
 	RouteOneHooks interface {
 		LoadRouteOne(context.Context, RouteOneRows) error     // once, before the first apply: the rows on disk
-		ApplyRouteOne(context.Context, []RouteOneEvent) error // each batch, in revision order, before its commit
+		ApplyRouteOne(context.Context, []RouteOneEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRouteOneHooks()
 	}
-	RouteOneHookFuncs          fold.Hooks[RouteOneKey, *indexedv1.RouteOne]
+	// RouteOneHookFuncs implements RouteOneHooks with two functions. Either may be nil.
+	RouteOneHookFuncs runtime.Hooks[RouteOneKey, *indexedv1.RouteOne]
+	// UnimplementedRouteOneHooks implements RouteOneHooks with methods that do nothing.
 	UnimplementedRouteOneHooks struct{}
 	// RouteThreeKey is the key "route.{tenant}.{domain}" in bucket "three".
 	RouteThreeKey struct{ Tenant, Domain string }
-	// RouteThreeTable reads rows from a fold. Call RegisterRouteThree before Builder.Start to get one.
+	// RouteThreeTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "three" to fold.Open, and use Tables.RouteThree of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	RouteThreeTable struct {
-		*fold.Table[RouteThreeKey, *indexedv1.RouteThree]
+		*runtime.Table[RouteThreeKey, *indexedv1.RouteThree]
 	}
-	// RouteThreeWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// RouteThreeWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.RouteThree has its methods, and a write returns once this node reads it.
 	RouteThreeWriter struct {
-		*fold.Writer[RouteThreeKey, *indexedv1.RouteThree]
+		*runtime.Writer[RouteThreeKey, *indexedv1.RouteThree]
 	}
-	RouteThreeRow    = fold.Row[RouteThreeKey, *indexedv1.RouteThree]
-	RouteThreeRows   = fold.Rows[RouteThreeKey, *indexedv1.RouteThree]
-	RouteThreeEvent  = fold.Event[RouteThreeKey, *indexedv1.RouteThree]
-	RouteThreeRev    = fold.Rev[RouteThreeKey]
-	RouteThreePrefix = fold.Prefix[RouteThreeKey]
-	RouteThreeOption = fold.TableOption
-	// RouteThreeHooks are called by the fold. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs, whose funcs may be nil.
+	// RouteThreeRow is a row with its Key, its Value and its revision, Rev.
+	RouteThreeRow = runtime.Row[RouteThreeKey, *indexedv1.RouteThree]
+	// RouteThreeRows yields rows. Check the error of each.
+	RouteThreeRows = runtime.Rows[RouteThreeKey, *indexedv1.RouteThree]
+	// RouteThreeEvent is a change of one row, as Watch and an apply hook receive it.
+	RouteThreeEvent = runtime.Event[RouteThreeKey, *indexedv1.RouteThree]
+	// RouteThreeRev is the revision of one row, for a conditional write.
+	RouteThreeRev = runtime.Rev[RouteThreeKey]
+	// RouteThreePrefix selects rows by the first parts of their keys; see RouteThreeAll.
+	RouteThreePrefix = runtime.Prefix[RouteThreeKey]
+	// RouteThreeOption configures the table for a program that uses package runtime directly.
+	RouteThreeOption = runtime.TableOption
+	// RouteThreeHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs.
 	RouteThreeHooks interface {
 		LoadRouteThree(context.Context, RouteThreeRows) error     // once, before the first apply: the rows on disk
-		ApplyRouteThree(context.Context, []RouteThreeEvent) error // each batch, in revision order, before its commit
+		ApplyRouteThree(context.Context, []RouteThreeEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRouteThreeHooks()
 	}
-	RouteThreeHookFuncs          fold.Hooks[RouteThreeKey, *indexedv1.RouteThree]
+	// RouteThreeHookFuncs implements RouteThreeHooks with two functions. Either may be nil.
+	RouteThreeHookFuncs runtime.Hooks[RouteThreeKey, *indexedv1.RouteThree]
+	// UnimplementedRouteThreeHooks implements RouteThreeHooks with methods that do nothing.
 	UnimplementedRouteThreeHooks struct{}
 )
 
-var (
-	RouteOneDesc   = fold.DescOf(ParseRouteOneKey, RouteOneKeyOf)
-	RouteThreeDesc = fold.DescOf(ParseRouteThreeKey, RouteThreeKeyOf)
-)
+// RouteOneDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RouteOneDesc = runtime.DescOf(ParseRouteOneKey, RouteOneKeyOf)
 
+// RouteThreeDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RouteThreeDesc = runtime.DescOf(ParseRouteThreeKey, RouteThreeKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RouteOneKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "route").ESC(k.Tenant).ESC(k.Domain).End()
+	return runtime.WriteKey(dst, "route").ESC(k.Tenant).ESC(k.Domain).End()
 }
+
+// String returns the NATS key.
+func (k RouteOneKey) String() string { return runtime.KeyString(k) }
+
+// ParseRouteOneKey parses a NATS key of the table.
 func ParseRouteOneKey(key string) (RouteOneKey, error) {
-	r := fold.ReadKey(key, "route")
-	return fold.ParsedKey(&r, RouteOneKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")})
+	r := runtime.ReadKey(key, "route")
+	return runtime.ParsedKey(&r, RouteOneKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")})
 }
+
+// RouteOneKeyOf returns the key of a row.
 func RouteOneKeyOf(m *indexedv1.RouteOne) (RouteOneKey, error) {
 	return RouteOneKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// RouteOneAll selects every row of the table; RouteOneByTenant and the like select by leading key parts.
-func RouteOneAll() RouteOnePrefix { return fold.PrefixOf(RouteOneKey{}, 1) }
-func RouteOneByTenant(tenant_ string) RouteOnePrefix {
-	return fold.PrefixOf(RouteOneKey{Tenant: tenant_}, 2)
-}
-func RegisterRouteOne(b *fold.Builder, opts_ ...RouteOneOption) (RouteOneTable, error) {
-	t, err := fold.Register(b, RouteOneDesc, opts_...)
-	return RouteOneTable{t}, err
-}
-func NewRouteOneWriter(b fold.Bucket, opts_ ...fold.WriterOption) RouteOneWriter {
-	return RouteOneWriter{fold.NewWriter(b, RouteOneDesc, opts_...)}
-}
-func WithRouteOneHooks(h RouteOneHooks) RouteOneOption {
-	return fold.HooksOf[RouteOneHookFuncs](h, RouteOneHooks.LoadRouteOne, RouteOneHooks.ApplyRouteOne)
+// RouteOneAll selects every row of the table.
+func RouteOneAll() RouteOnePrefix { return runtime.PrefixOf(RouteOneKey{}, 1) }
+
+// RouteOneByTenant selects the rows with this tenant.
+func RouteOneByTenant(tenant string) RouteOnePrefix {
+	return runtime.PrefixOf(RouteOneKey{Tenant: tenant}, 2)
 }
 
-// ParseRouteOne parses one entry of the bucket. It needs no fold.
-func ParseRouteOne(r fold.RawEntry) (RouteOneEvent, *fold.Rejection)                    { return RouteOneDesc.Parse(r) }
-func (k RouteOneKey) String() string                                                    { return fold.KeyString(k) }
-func (t RouteOneTable) At(s *fold.Snapshot) RouteOneTable                               { return RouteOneTable{t.Table.At(s)} }
-func (UnimplementedRouteOneHooks) LoadRouteOne(context.Context, RouteOneRows) error     { return nil }
-func (UnimplementedRouteOneHooks) ApplyRouteOne(context.Context, []RouteOneEvent) error { return nil }
-func (UnimplementedRouteOneHooks) mustEmbedUnimplementedRouteOneHooks()                 {}
-func (RouteOneHookFuncs) mustEmbedUnimplementedRouteOneHooks()                          {}
-func (h RouteOneHookFuncs) LoadRouteOne(ctx context.Context, rows RouteOneRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// Get returns the row at key as a new message, or false if there is none.
+func (t RouteOneTable) Get(ctx context.Context, key RouteOneKey) (*indexedv1.RouteOne, bool, error) {
+	return t.Table.Get(ctx, key)
 }
-func (h RouteOneHookFuncs) ApplyRouteOne(ctx context.Context, events []RouteOneEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RouteOneTable) GetRow(ctx context.Context, key RouteOneKey) (RouteOneRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RouteOneDesc), and on a table from At.
+func (t RouteOneTable) Peek(key RouteOneKey) (*indexedv1.RouteOne, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as RouteOneAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RouteOneTable) List(ctx context.Context, prefix RouteOnePrefix, opts ...runtime.ReadOption) iter.Seq2[RouteOneRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RouteOneTable) Range(ctx context.Context, from runtime.Bound[RouteOneKey], to runtime.Bound[RouteOneKey], opts ...runtime.ReadOption) iter.Seq2[RouteOneRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RouteOneTable) Count(ctx context.Context, prefix RouteOnePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RouteOneTable) Watch(ctx context.Context, prefixes []RouteOnePrefix, opts ...runtime.WatchOption) iter.Seq2[RouteOneEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RouteOneTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RouteOneKey, row *indexedv1.RouteOne) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RouteOneTable) At(s *runtime.Snapshot) RouteOneTable { return RouteOneTable{t.Table.At(s)} }
 
 // ListByDomain yields the rows with this domain, in key order.
-func (t RouteOneTable) ListByDomain(ctx context.Context, domain_ string, opts_ ...fold.ReadOption) iter.Seq2[RouteOneRow, error] {
-	return fold.ListIndex[RouteOneKey, *indexedv1.RouteOne](ctx, t.Table, "by_domain", fold.NewIndexKey(fold.AppendESC(nil, domain_), nil), opts_...)
+func (t RouteOneTable) ListByDomain(ctx context.Context, domain string, opts ...runtime.ReadOption) iter.Seq2[RouteOneRow, error] {
+	return runtime.ListIndex[RouteOneKey, *indexedv1.RouteOne](ctx, t.Table, "by_domain", runtime.NewIndexKey(runtime.AppendESC(nil, domain), nil), opts...)
 }
 
 // CountByDomain returns the number of rows with this domain.
-func (t RouteOneTable) CountByDomain(ctx context.Context, domain_ string) (uint64, error) {
-	return fold.CountIndex[RouteOneKey, *indexedv1.RouteOne](ctx, t.Table, "by_domain", fold.NewIndexKey(fold.AppendESC(nil, domain_), nil))
+func (t RouteOneTable) CountByDomain(ctx context.Context, domain string) (uint64, error) {
+	return runtime.CountIndex[RouteOneKey, *indexedv1.RouteOne](ctx, t.Table, "by_domain", runtime.NewIndexKey(runtime.AppendESC(nil, domain), nil))
 }
 
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w RouteOneWriter) Put(ctx context.Context, row *indexedv1.RouteOne) (RouteOneRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w RouteOneWriter) Create(ctx context.Context, row *indexedv1.RouteOne) (RouteOneRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w RouteOneWriter) Update(ctx context.Context, row *indexedv1.RouteOne, rev RouteOneRev) (RouteOneRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w RouteOneWriter) Mutate(ctx context.Context, key RouteOneKey, f func(row *indexedv1.RouteOne, exists bool) (*indexedv1.RouteOne, error)) (RouteOneRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w RouteOneWriter) Delete(ctx context.Context, key RouteOneKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w RouteOneWriter) PutIn(batch *runtime.Batch, row *indexedv1.RouteOne) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w RouteOneWriter) DeleteIn(batch *runtime.Batch, key RouteOneKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w RouteOneWriter) Plan(ctx context.Context, rows []*indexedv1.RouteOne, prune ...RouteOnePrefix) (*runtime.Plan[RouteOneKey, *indexedv1.RouteOne], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterRouteOne adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterRouteOne(b *runtime.Builder, opts ...RouteOneOption) (RouteOneTable, error) {
+	t, err := runtime.Register(b, RouteOneDesc, opts...)
+	return RouteOneTable{t}, err
+}
+
+// NewRouteOneWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewRouteOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteOneWriter {
+	return RouteOneWriter{runtime.NewWriter(b, RouteOneDesc, opts...)}
+}
+
+// ParseRouteOne parses one entry of the bucket. It needs no fold.
+func ParseRouteOne(r runtime.RawEntry) (RouteOneEvent, *runtime.Rejection) {
+	return RouteOneDesc.Parse(r)
+}
+
+// WithRouteOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRouteOneHooks(h RouteOneHooks) RouteOneOption {
+	return runtime.HooksOf[RouteOneHookFuncs](h, RouteOneHooks.LoadRouteOne, RouteOneHooks.ApplyRouteOne)
+}
+
+// LoadRouteOne does nothing.
+func (UnimplementedRouteOneHooks) LoadRouteOne(context.Context, RouteOneRows) error { return nil }
+
+// ApplyRouteOne does nothing.
+func (UnimplementedRouteOneHooks) ApplyRouteOne(context.Context, []RouteOneEvent) error { return nil }
+
+func (UnimplementedRouteOneHooks) mustEmbedUnimplementedRouteOneHooks() {}
+func (RouteOneHookFuncs) mustEmbedUnimplementedRouteOneHooks()          {}
+
+// LoadRouteOne calls h.Load, unless that is nil.
+func (h RouteOneHookFuncs) LoadRouteOne(ctx context.Context, rows RouteOneRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyRouteOne calls h.Apply, unless that is nil.
+func (h RouteOneHookFuncs) ApplyRouteOne(ctx context.Context, events []RouteOneEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RouteThreeKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "route").ESC(k.Tenant).ESC(k.Domain).End()
+	return runtime.WriteKey(dst, "route").ESC(k.Tenant).ESC(k.Domain).End()
 }
+
+// String returns the NATS key.
+func (k RouteThreeKey) String() string { return runtime.KeyString(k) }
+
+// ParseRouteThreeKey parses a NATS key of the table.
 func ParseRouteThreeKey(key string) (RouteThreeKey, error) {
-	r := fold.ReadKey(key, "route")
-	return fold.ParsedKey(&r, RouteThreeKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")})
+	r := runtime.ReadKey(key, "route")
+	return runtime.ParsedKey(&r, RouteThreeKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")})
 }
+
+// RouteThreeKeyOf returns the key of a row.
 func RouteThreeKeyOf(m *indexedv1.RouteThree) (RouteThreeKey, error) {
 	return RouteThreeKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// RouteThreeAll selects every row of the table; RouteThreeByTenant and the like select by leading key parts.
-func RouteThreeAll() RouteThreePrefix { return fold.PrefixOf(RouteThreeKey{}, 1) }
-func RouteThreeByTenant(tenant_ string) RouteThreePrefix {
-	return fold.PrefixOf(RouteThreeKey{Tenant: tenant_}, 2)
-}
-func RegisterRouteThree(b *fold.Builder, opts_ ...RouteThreeOption) (RouteThreeTable, error) {
-	t, err := fold.Register(b, RouteThreeDesc, opts_...)
-	return RouteThreeTable{t}, err
-}
-func NewRouteThreeWriter(b fold.Bucket, opts_ ...fold.WriterOption) RouteThreeWriter {
-	return RouteThreeWriter{fold.NewWriter(b, RouteThreeDesc, opts_...)}
-}
-func WithRouteThreeHooks(h RouteThreeHooks) RouteThreeOption {
-	return fold.HooksOf[RouteThreeHookFuncs](h, RouteThreeHooks.LoadRouteThree, RouteThreeHooks.ApplyRouteThree)
+// RouteThreeAll selects every row of the table.
+func RouteThreeAll() RouteThreePrefix { return runtime.PrefixOf(RouteThreeKey{}, 1) }
+
+// RouteThreeByTenant selects the rows with this tenant.
+func RouteThreeByTenant(tenant string) RouteThreePrefix {
+	return runtime.PrefixOf(RouteThreeKey{Tenant: tenant}, 2)
 }
 
-// ParseRouteThree parses one entry of the bucket. It needs no fold.
-func ParseRouteThree(r fold.RawEntry) (RouteThreeEvent, *fold.Rejection) {
-	return RouteThreeDesc.Parse(r)
+// Get returns the row at key as a new message, or false if there is none.
+func (t RouteThreeTable) Get(ctx context.Context, key RouteThreeKey) (*indexedv1.RouteThree, bool, error) {
+	return t.Table.Get(ctx, key)
 }
-func (k RouteThreeKey) String() string                                                    { return fold.KeyString(k) }
-func (t RouteThreeTable) At(s *fold.Snapshot) RouteThreeTable                             { return RouteThreeTable{t.Table.At(s)} }
-func (UnimplementedRouteThreeHooks) LoadRouteThree(context.Context, RouteThreeRows) error { return nil }
-func (UnimplementedRouteThreeHooks) ApplyRouteThree(context.Context, []RouteThreeEvent) error {
-	return nil
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RouteThreeTable) GetRow(ctx context.Context, key RouteThreeKey) (RouteThreeRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (UnimplementedRouteThreeHooks) mustEmbedUnimplementedRouteThreeHooks() {}
-func (RouteThreeHookFuncs) mustEmbedUnimplementedRouteThreeHooks()          {}
-func (h RouteThreeHookFuncs) LoadRouteThree(ctx context.Context, rows RouteThreeRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RouteThreeDesc), and on a table from At.
+func (t RouteThreeTable) Peek(key RouteThreeKey) (*indexedv1.RouteThree, bool) {
+	return t.Table.Peek(key)
 }
-func (h RouteThreeHookFuncs) ApplyRouteThree(ctx context.Context, events []RouteThreeEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// List yields the rows of a prefix, such as RouteThreeAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RouteThreeTable) List(ctx context.Context, prefix RouteThreePrefix, opts ...runtime.ReadOption) iter.Seq2[RouteThreeRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RouteThreeTable) Range(ctx context.Context, from runtime.Bound[RouteThreeKey], to runtime.Bound[RouteThreeKey], opts ...runtime.ReadOption) iter.Seq2[RouteThreeRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RouteThreeTable) Count(ctx context.Context, prefix RouteThreePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RouteThreeTable) Watch(ctx context.Context, prefixes []RouteThreePrefix, opts ...runtime.WatchOption) iter.Seq2[RouteThreeEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RouteThreeTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RouteThreeKey, row *indexedv1.RouteThree) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RouteThreeTable) At(s *runtime.Snapshot) RouteThreeTable {
+	return RouteThreeTable{t.Table.At(s)}
 }
 
 // ListByDomain yields the rows with this domain, in key order.
-func (t RouteThreeTable) ListByDomain(ctx context.Context, domain_ string, opts_ ...fold.ReadOption) iter.Seq2[RouteThreeRow, error] {
-	return fold.ListIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_domain", fold.NewIndexKey(fold.AppendESC(nil, domain_), nil), opts_...)
+func (t RouteThreeTable) ListByDomain(ctx context.Context, domain string, opts ...runtime.ReadOption) iter.Seq2[RouteThreeRow, error] {
+	return runtime.ListIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_domain", runtime.NewIndexKey(runtime.AppendESC(nil, domain), nil), opts...)
 }
 
 // CountByDomain returns the number of rows with this domain.
-func (t RouteThreeTable) CountByDomain(ctx context.Context, domain_ string) (uint64, error) {
-	return fold.CountIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_domain", fold.NewIndexKey(fold.AppendESC(nil, domain_), nil))
+func (t RouteThreeTable) CountByDomain(ctx context.Context, domain string) (uint64, error) {
+	return runtime.CountIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_domain", runtime.NewIndexKey(runtime.AppendESC(nil, domain), nil))
 }
 
 // ListByPort yields the rows with this port, in key order.
-func (t RouteThreeTable) ListByPort(ctx context.Context, port_ uint32, opts_ ...fold.ReadOption) iter.Seq2[RouteThreeRow, error] {
-	return fold.ListIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port", fold.NewIndexKey(fold.AppendInt(nil, port_), nil), opts_...)
+func (t RouteThreeTable) ListByPort(ctx context.Context, port uint32, opts ...runtime.ReadOption) iter.Seq2[RouteThreeRow, error] {
+	return runtime.ListIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port", runtime.NewIndexKey(runtime.AppendInt(nil, port), nil), opts...)
 }
 
 // CountByPort returns the number of rows with this port.
-func (t RouteThreeTable) CountByPort(ctx context.Context, port_ uint32) (uint64, error) {
-	return fold.CountIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port", fold.NewIndexKey(fold.AppendInt(nil, port_), nil))
+func (t RouteThreeTable) CountByPort(ctx context.Context, port uint32) (uint64, error) {
+	return runtime.CountIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port", runtime.NewIndexKey(runtime.AppendInt(nil, port), nil))
 }
 
 // ListByPortDomain yields the rows with this port and domain, in key order.
-func (t RouteThreeTable) ListByPortDomain(ctx context.Context, port_ uint32, domain_ string, opts_ ...fold.ReadOption) iter.Seq2[RouteThreeRow, error] {
-	dst := fold.AppendInt(nil, port_)
-	dst = fold.AppendESC(append(dst, '.'), domain_)
-	return fold.ListIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port_domain", fold.NewIndexKey(dst, nil), opts_...)
+func (t RouteThreeTable) ListByPortDomain(ctx context.Context, port uint32, domain string, opts ...runtime.ReadOption) iter.Seq2[RouteThreeRow, error] {
+	dst := runtime.AppendInt(nil, port)
+	dst = runtime.AppendESC(append(dst, '.'), domain)
+	return runtime.ListIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port_domain", runtime.NewIndexKey(dst, nil), opts...)
 }
 
 // CountByPortDomain returns the number of rows with this port and domain.
-func (t RouteThreeTable) CountByPortDomain(ctx context.Context, port_ uint32, domain_ string) (uint64, error) {
-	dst := fold.AppendInt(nil, port_)
-	dst = fold.AppendESC(append(dst, '.'), domain_)
-	return fold.CountIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port_domain", fold.NewIndexKey(dst, nil))
+func (t RouteThreeTable) CountByPortDomain(ctx context.Context, port uint32, domain string) (uint64, error) {
+	dst := runtime.AppendInt(nil, port)
+	dst = runtime.AppendESC(append(dst, '.'), domain)
+	return runtime.CountIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port_domain", runtime.NewIndexKey(dst, nil))
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w RouteThreeWriter) Put(ctx context.Context, row *indexedv1.RouteThree) (RouteThreeRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w RouteThreeWriter) Create(ctx context.Context, row *indexedv1.RouteThree) (RouteThreeRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w RouteThreeWriter) Update(ctx context.Context, row *indexedv1.RouteThree, rev RouteThreeRev) (RouteThreeRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w RouteThreeWriter) Mutate(ctx context.Context, key RouteThreeKey, f func(row *indexedv1.RouteThree, exists bool) (*indexedv1.RouteThree, error)) (RouteThreeRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w RouteThreeWriter) Delete(ctx context.Context, key RouteThreeKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w RouteThreeWriter) PutIn(batch *runtime.Batch, row *indexedv1.RouteThree) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w RouteThreeWriter) DeleteIn(batch *runtime.Batch, key RouteThreeKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w RouteThreeWriter) Plan(ctx context.Context, rows []*indexedv1.RouteThree, prune ...RouteThreePrefix) (*runtime.Plan[RouteThreeKey, *indexedv1.RouteThree], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterRouteThree adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterRouteThree(b *runtime.Builder, opts ...RouteThreeOption) (RouteThreeTable, error) {
+	t, err := runtime.Register(b, RouteThreeDesc, opts...)
+	return RouteThreeTable{t}, err
+}
+
+// NewRouteThreeWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewRouteThreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteThreeWriter {
+	return RouteThreeWriter{runtime.NewWriter(b, RouteThreeDesc, opts...)}
+}
+
+// ParseRouteThree parses one entry of the bucket. It needs no fold.
+func ParseRouteThree(r runtime.RawEntry) (RouteThreeEvent, *runtime.Rejection) {
+	return RouteThreeDesc.Parse(r)
+}
+
+// WithRouteThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRouteThreeHooks(h RouteThreeHooks) RouteThreeOption {
+	return runtime.HooksOf[RouteThreeHookFuncs](h, RouteThreeHooks.LoadRouteThree, RouteThreeHooks.ApplyRouteThree)
+}
+
+// LoadRouteThree does nothing.
+func (UnimplementedRouteThreeHooks) LoadRouteThree(context.Context, RouteThreeRows) error { return nil }
+
+// ApplyRouteThree does nothing.
+func (UnimplementedRouteThreeHooks) ApplyRouteThree(context.Context, []RouteThreeEvent) error {
+	return nil
+}
+
+func (UnimplementedRouteThreeHooks) mustEmbedUnimplementedRouteThreeHooks() {}
+func (RouteThreeHookFuncs) mustEmbedUnimplementedRouteThreeHooks()          {}
+
+// LoadRouteThree calls h.Load, unless that is nil.
+func (h RouteThreeHookFuncs) LoadRouteThree(ctx context.Context, rows RouteThreeRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyRouteThree calls h.Apply, unless that is nil.
+func (h RouteThreeHookFuncs) ApplyRouteThree(ctx context.Context, events []RouteThreeEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
 }

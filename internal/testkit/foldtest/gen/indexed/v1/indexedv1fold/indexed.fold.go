@@ -5,723 +5,1695 @@ package indexedv1fold
 import (
 	"context"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// HostKey is the key "host.{region}.{name}" in bucket "test".
 	HostKey struct{ Region, Name string }
-	// HostTable reads rows from a fold. Call RegisterHost before Builder.Start to get one.
+	// HostTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Host of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Host has an index of every kind that is read without decoding.
 	HostTable struct {
-		*fold.Table[HostKey, *indexedv1.Host]
+		*runtime.Table[HostKey, *indexedv1.Host]
 	}
-	// HostWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// HostWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Host has its methods, and a write returns once this node reads it.
 	HostWriter struct {
-		*fold.Writer[HostKey, *indexedv1.Host]
+		*runtime.Writer[HostKey, *indexedv1.Host]
 	}
-	HostRow    = fold.Row[HostKey, *indexedv1.Host]
-	HostRows   = fold.Rows[HostKey, *indexedv1.Host]
-	HostEvent  = fold.Event[HostKey, *indexedv1.Host]
-	HostRev    = fold.Rev[HostKey]
-	HostPrefix = fold.Prefix[HostKey]
-	HostOption = fold.TableOption
-	// HostHooks are called by the fold. Embed UnimplementedHostHooks, or use HostHookFuncs, whose funcs may be nil.
+	// HostRow is a row with its Key, its Value and its revision, Rev.
+	HostRow = runtime.Row[HostKey, *indexedv1.Host]
+	// HostRows yields rows. Check the error of each.
+	HostRows = runtime.Rows[HostKey, *indexedv1.Host]
+	// HostEvent is a change of one row, as Watch and an apply hook receive it.
+	HostEvent = runtime.Event[HostKey, *indexedv1.Host]
+	// HostRev is the revision of one row, for a conditional write.
+	HostRev = runtime.Rev[HostKey]
+	// HostPrefix selects rows by the first parts of their keys; see HostAll.
+	HostPrefix = runtime.Prefix[HostKey]
+	// HostOption configures the table for a program that uses package runtime directly.
+	HostOption = runtime.TableOption
+	// HostHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedHostHooks, or use HostHookFuncs.
 	HostHooks interface {
 		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows on disk
-		ApplyHost(context.Context, []HostEvent) error // each batch, in revision order, before its commit
+		ApplyHost(context.Context, []HostEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedHostHooks()
 	}
-	HostHookFuncs          fold.Hooks[HostKey, *indexedv1.Host]
+	// HostHookFuncs implements HostHooks with two functions. Either may be nil.
+	HostHookFuncs runtime.Hooks[HostKey, *indexedv1.Host]
+	// UnimplementedHostHooks implements HostHooks with methods that do nothing.
 	UnimplementedHostHooks struct{}
 	// HostNoteKey is the key "host.{region}.{name}.note" in bucket "test".
 	HostNoteKey struct{ Region, Name string }
-	// HostNoteTable reads rows from a fold. Call RegisterHostNote before Builder.Start to get one.
+	// HostNoteTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.HostNote of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// HostNote lies between the keys of Host, and has an index of the same definition.
 	HostNoteTable struct {
-		*fold.Table[HostNoteKey, *indexedv1.HostNote]
+		*runtime.Table[HostNoteKey, *indexedv1.HostNote]
 	}
-	// HostNoteWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// HostNoteWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.HostNote has its methods, and a write returns once this node reads it.
 	HostNoteWriter struct {
-		*fold.Writer[HostNoteKey, *indexedv1.HostNote]
+		*runtime.Writer[HostNoteKey, *indexedv1.HostNote]
 	}
-	HostNoteRow    = fold.Row[HostNoteKey, *indexedv1.HostNote]
-	HostNoteRows   = fold.Rows[HostNoteKey, *indexedv1.HostNote]
-	HostNoteEvent  = fold.Event[HostNoteKey, *indexedv1.HostNote]
-	HostNoteRev    = fold.Rev[HostNoteKey]
-	HostNotePrefix = fold.Prefix[HostNoteKey]
-	HostNoteOption = fold.TableOption
-	// HostNoteHooks are called by the fold. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs, whose funcs may be nil.
+	// HostNoteRow is a row with its Key, its Value and its revision, Rev.
+	HostNoteRow = runtime.Row[HostNoteKey, *indexedv1.HostNote]
+	// HostNoteRows yields rows. Check the error of each.
+	HostNoteRows = runtime.Rows[HostNoteKey, *indexedv1.HostNote]
+	// HostNoteEvent is a change of one row, as Watch and an apply hook receive it.
+	HostNoteEvent = runtime.Event[HostNoteKey, *indexedv1.HostNote]
+	// HostNoteRev is the revision of one row, for a conditional write.
+	HostNoteRev = runtime.Rev[HostNoteKey]
+	// HostNotePrefix selects rows by the first parts of their keys; see HostNoteAll.
+	HostNotePrefix = runtime.Prefix[HostNoteKey]
+	// HostNoteOption configures the table for a program that uses package runtime directly.
+	HostNoteOption = runtime.TableOption
+	// HostNoteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs.
 	HostNoteHooks interface {
 		LoadHostNote(context.Context, HostNoteRows) error     // once, before the first apply: the rows on disk
-		ApplyHostNote(context.Context, []HostNoteEvent) error // each batch, in revision order, before its commit
+		ApplyHostNote(context.Context, []HostNoteEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedHostNoteHooks()
 	}
-	HostNoteHookFuncs          fold.Hooks[HostNoteKey, *indexedv1.HostNote]
+	// HostNoteHookFuncs implements HostNoteHooks with two functions. Either may be nil.
+	HostNoteHookFuncs runtime.Hooks[HostNoteKey, *indexedv1.HostNote]
+	// UnimplementedHostNoteHooks implements HostNoteHooks with methods that do nothing.
 	UnimplementedHostNoteHooks struct{}
 	// TaggedKey is the key "tagged.{id}" in bucket "test".
 	TaggedKey struct{ ID uint32 }
-	// TaggedTable reads rows from a fold. Call RegisterTagged before Builder.Start to get one.
+	// TaggedTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Tagged of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Tagged has an index of a repeated field, which is read by decoding.
 	TaggedTable struct {
-		*fold.Table[TaggedKey, *indexedv1.Tagged]
+		*runtime.Table[TaggedKey, *indexedv1.Tagged]
 	}
-	// TaggedWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// TaggedWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Tagged has its methods, and a write returns once this node reads it.
 	TaggedWriter struct {
-		*fold.Writer[TaggedKey, *indexedv1.Tagged]
+		*runtime.Writer[TaggedKey, *indexedv1.Tagged]
 	}
-	TaggedRow    = fold.Row[TaggedKey, *indexedv1.Tagged]
-	TaggedRows   = fold.Rows[TaggedKey, *indexedv1.Tagged]
-	TaggedEvent  = fold.Event[TaggedKey, *indexedv1.Tagged]
-	TaggedRev    = fold.Rev[TaggedKey]
-	TaggedPrefix = fold.Prefix[TaggedKey]
-	TaggedOption = fold.TableOption
-	// TaggedHooks are called by the fold. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs, whose funcs may be nil.
+	// TaggedRow is a row with its Key, its Value and its revision, Rev.
+	TaggedRow = runtime.Row[TaggedKey, *indexedv1.Tagged]
+	// TaggedRows yields rows. Check the error of each.
+	TaggedRows = runtime.Rows[TaggedKey, *indexedv1.Tagged]
+	// TaggedEvent is a change of one row, as Watch and an apply hook receive it.
+	TaggedEvent = runtime.Event[TaggedKey, *indexedv1.Tagged]
+	// TaggedRev is the revision of one row, for a conditional write.
+	TaggedRev = runtime.Rev[TaggedKey]
+	// TaggedPrefix selects rows by the first parts of their keys; see TaggedAll.
+	TaggedPrefix = runtime.Prefix[TaggedKey]
+	// TaggedOption configures the table for a program that uses package runtime directly.
+	TaggedOption = runtime.TableOption
+	// TaggedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs.
 	TaggedHooks interface {
 		LoadTagged(context.Context, TaggedRows) error     // once, before the first apply: the rows on disk
-		ApplyTagged(context.Context, []TaggedEvent) error // each batch, in revision order, before its commit
+		ApplyTagged(context.Context, []TaggedEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedTaggedHooks()
 	}
-	TaggedHookFuncs          fold.Hooks[TaggedKey, *indexedv1.Tagged]
+	// TaggedHookFuncs implements TaggedHooks with two functions. Either may be nil.
+	TaggedHookFuncs runtime.Hooks[TaggedKey, *indexedv1.Tagged]
+	// UnimplementedTaggedHooks implements TaggedHooks with methods that do nothing.
 	UnimplementedTaggedHooks struct{}
 	// LeaseKey is the key "lease.{spec.zone}.{id}.{at}" in bucket "test".
 	LeaseKey struct {
 		SpecZone int64
 		ID       [16]byte
-		At       fold.Span
+		At       runtime.Span
 	}
-	// LeaseTable reads rows from a fold. Call RegisterLease before Builder.Start to get one.
+	// LeaseTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Lease of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Lease has fields in its index that the key fills, and goes when its value ages out.
 	LeaseTable struct {
-		*fold.UnorderedTable[LeaseKey, *indexedv1.Lease]
+		*runtime.UnorderedTable[LeaseKey, *indexedv1.Lease]
 	}
-	// LeaseWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// LeaseWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Lease has its methods, and a write returns once this node reads it.
 	LeaseWriter struct {
-		*fold.Writer[LeaseKey, *indexedv1.Lease]
+		*runtime.Writer[LeaseKey, *indexedv1.Lease]
 	}
-	LeaseRow    = fold.Row[LeaseKey, *indexedv1.Lease]
-	LeaseRows   = fold.Rows[LeaseKey, *indexedv1.Lease]
-	LeaseEvent  = fold.Event[LeaseKey, *indexedv1.Lease]
-	LeaseRev    = fold.Rev[LeaseKey]
-	LeasePrefix = fold.Prefix[LeaseKey]
-	LeaseOption = fold.TableOption
-	// LeaseHooks are called by the fold. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs, whose funcs may be nil.
+	// LeaseRow is a row with its Key, its Value and its revision, Rev.
+	LeaseRow = runtime.Row[LeaseKey, *indexedv1.Lease]
+	// LeaseRows yields rows. Check the error of each.
+	LeaseRows = runtime.Rows[LeaseKey, *indexedv1.Lease]
+	// LeaseEvent is a change of one row, as Watch and an apply hook receive it.
+	LeaseEvent = runtime.Event[LeaseKey, *indexedv1.Lease]
+	// LeaseRev is the revision of one row, for a conditional write.
+	LeaseRev = runtime.Rev[LeaseKey]
+	// LeasePrefix selects rows by the first parts of their keys; see LeaseAll.
+	LeasePrefix = runtime.Prefix[LeaseKey]
+	// LeaseOption configures the table for a program that uses package runtime directly.
+	LeaseOption = runtime.TableOption
+	// LeaseHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
 	LeaseHooks interface {
 		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows on disk
-		ApplyLease(context.Context, []LeaseEvent) error // each batch, in revision order, before its commit
+		ApplyLease(context.Context, []LeaseEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedLeaseHooks()
 	}
-	LeaseHookFuncs          fold.Hooks[LeaseKey, *indexedv1.Lease]
+	// LeaseHookFuncs implements LeaseHooks with two functions. Either may be nil.
+	LeaseHookFuncs runtime.Hooks[LeaseKey, *indexedv1.Lease]
+	// UnimplementedLeaseHooks implements LeaseHooks with methods that do nothing.
 	UnimplementedLeaseHooks struct{}
 	// ModeKey is the key "mode" in bucket "test".
 	ModeKey struct{}
-	// ModeTable reads rows from a fold. Call RegisterMode before Builder.Start to get one.
+	// ModeTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Mode of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Mode has one row, and an index all the same.
 	ModeTable struct {
-		*fold.Table[ModeKey, *indexedv1.Mode]
+		*runtime.Table[ModeKey, *indexedv1.Mode]
 	}
-	// ModeWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ModeWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Mode has its methods, and a write returns once this node reads it.
 	ModeWriter struct {
-		*fold.Writer[ModeKey, *indexedv1.Mode]
+		*runtime.Writer[ModeKey, *indexedv1.Mode]
 	}
-	ModeRow    = fold.Row[ModeKey, *indexedv1.Mode]
-	ModeRows   = fold.Rows[ModeKey, *indexedv1.Mode]
-	ModeEvent  = fold.Event[ModeKey, *indexedv1.Mode]
-	ModeRev    = fold.Rev[ModeKey]
-	ModePrefix = fold.Prefix[ModeKey]
-	ModeOption = fold.TableOption
-	// ModeHooks are called by the fold. Embed UnimplementedModeHooks, or use ModeHookFuncs, whose funcs may be nil.
+	// ModeRow is a row with its Key, its Value and its revision, Rev.
+	ModeRow = runtime.Row[ModeKey, *indexedv1.Mode]
+	// ModeRows yields rows. Check the error of each.
+	ModeRows = runtime.Rows[ModeKey, *indexedv1.Mode]
+	// ModeEvent is a change of one row, as Watch and an apply hook receive it.
+	ModeEvent = runtime.Event[ModeKey, *indexedv1.Mode]
+	// ModeRev is the revision of one row, for a conditional write.
+	ModeRev = runtime.Rev[ModeKey]
+	// ModePrefix selects rows by the first parts of their keys; see ModeAll.
+	ModePrefix = runtime.Prefix[ModeKey]
+	// ModeOption configures the table for a program that uses package runtime directly.
+	ModeOption = runtime.TableOption
+	// ModeHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedModeHooks, or use ModeHookFuncs.
 	ModeHooks interface {
 		LoadMode(context.Context, ModeRows) error     // once, before the first apply: the rows on disk
-		ApplyMode(context.Context, []ModeEvent) error // each batch, in revision order, before its commit
+		ApplyMode(context.Context, []ModeEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedModeHooks()
 	}
-	ModeHookFuncs          fold.Hooks[ModeKey, *indexedv1.Mode]
+	// ModeHookFuncs implements ModeHooks with two functions. Either may be nil.
+	ModeHookFuncs runtime.Hooks[ModeKey, *indexedv1.Mode]
+	// UnimplementedModeHooks implements ModeHooks with methods that do nothing.
 	UnimplementedModeHooks struct{}
 	// PlainKey is the key "plain.{id}" in bucket "test".
 	PlainKey struct{ ID uint32 }
-	// PlainTable reads rows from a fold. Call RegisterPlain before Builder.Start to get one.
+	// PlainTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Plain of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Plain has no index.
 	PlainTable struct {
-		*fold.Table[PlainKey, *indexedv1.Plain]
+		*runtime.Table[PlainKey, *indexedv1.Plain]
 	}
-	// PlainWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// PlainWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Plain has its methods, and a write returns once this node reads it.
 	PlainWriter struct {
-		*fold.Writer[PlainKey, *indexedv1.Plain]
+		*runtime.Writer[PlainKey, *indexedv1.Plain]
 	}
-	PlainRow    = fold.Row[PlainKey, *indexedv1.Plain]
-	PlainRows   = fold.Rows[PlainKey, *indexedv1.Plain]
-	PlainEvent  = fold.Event[PlainKey, *indexedv1.Plain]
-	PlainRev    = fold.Rev[PlainKey]
-	PlainPrefix = fold.Prefix[PlainKey]
-	PlainOption = fold.TableOption
-	// PlainHooks are called by the fold. Embed UnimplementedPlainHooks, or use PlainHookFuncs, whose funcs may be nil.
+	// PlainRow is a row with its Key, its Value and its revision, Rev.
+	PlainRow = runtime.Row[PlainKey, *indexedv1.Plain]
+	// PlainRows yields rows. Check the error of each.
+	PlainRows = runtime.Rows[PlainKey, *indexedv1.Plain]
+	// PlainEvent is a change of one row, as Watch and an apply hook receive it.
+	PlainEvent = runtime.Event[PlainKey, *indexedv1.Plain]
+	// PlainRev is the revision of one row, for a conditional write.
+	PlainRev = runtime.Rev[PlainKey]
+	// PlainPrefix selects rows by the first parts of their keys; see PlainAll.
+	PlainPrefix = runtime.Prefix[PlainKey]
+	// PlainOption configures the table for a program that uses package runtime directly.
+	PlainOption = runtime.TableOption
+	// PlainHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
-		ApplyPlain(context.Context, []PlainEvent) error // each batch, in revision order, before its commit
+		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedPlainHooks()
 	}
-	PlainHookFuncs          fold.Hooks[PlainKey, *indexedv1.Plain]
+	// PlainHookFuncs implements PlainHooks with two functions. Either may be nil.
+	PlainHookFuncs runtime.Hooks[PlainKey, *indexedv1.Plain]
+	// UnimplementedPlainHooks implements PlainHooks with methods that do nothing.
 	UnimplementedPlainHooks struct{}
 	// DocKey is the key "record.{id}" in bucket "test".
 	DocKey struct{ ID string }
-	// DocTable reads rows from a fold. Call RegisterDoc before Builder.Start to get one.
+	// DocTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Doc of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Doc is written as JSON, and read as an encoded message too.
 	DocTable struct {
-		*fold.Table[DocKey, *indexedv1.Doc]
+		*runtime.Table[DocKey, *indexedv1.Doc]
 	}
-	// DocWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// DocWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Doc has its methods, and a write returns once this node reads it.
 	DocWriter struct {
-		*fold.Writer[DocKey, *indexedv1.Doc]
+		*runtime.Writer[DocKey, *indexedv1.Doc]
 	}
-	DocRow    = fold.Row[DocKey, *indexedv1.Doc]
-	DocRows   = fold.Rows[DocKey, *indexedv1.Doc]
-	DocEvent  = fold.Event[DocKey, *indexedv1.Doc]
-	DocRev    = fold.Rev[DocKey]
-	DocPrefix = fold.Prefix[DocKey]
-	DocOption = fold.TableOption
-	// DocHooks are called by the fold. Embed UnimplementedDocHooks, or use DocHookFuncs, whose funcs may be nil.
+	// DocRow is a row with its Key, its Value and its revision, Rev.
+	DocRow = runtime.Row[DocKey, *indexedv1.Doc]
+	// DocRows yields rows. Check the error of each.
+	DocRows = runtime.Rows[DocKey, *indexedv1.Doc]
+	// DocEvent is a change of one row, as Watch and an apply hook receive it.
+	DocEvent = runtime.Event[DocKey, *indexedv1.Doc]
+	// DocRev is the revision of one row, for a conditional write.
+	DocRev = runtime.Rev[DocKey]
+	// DocPrefix selects rows by the first parts of their keys; see DocAll.
+	DocPrefix = runtime.Prefix[DocKey]
+	// DocOption configures the table for a program that uses package runtime directly.
+	DocOption = runtime.TableOption
+	// DocHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedDocHooks, or use DocHookFuncs.
 	DocHooks interface {
 		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows on disk
-		ApplyDoc(context.Context, []DocEvent) error // each batch, in revision order, before its commit
+		ApplyDoc(context.Context, []DocEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedDocHooks()
 	}
-	DocHookFuncs          fold.Hooks[DocKey, *indexedv1.Doc]
+	// DocHookFuncs implements DocHooks with two functions. Either may be nil.
+	DocHookFuncs runtime.Hooks[DocKey, *indexedv1.Doc]
+	// UnimplementedDocHooks implements DocHooks with methods that do nothing.
 	UnimplementedDocHooks struct{}
 	// BlobKey is the key "blob.{id}" in bucket "test".
 	BlobKey struct{ ID string }
-	// BlobTable reads rows from a fold. Call RegisterBlob before Builder.Start to get one.
+	// BlobTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Blob of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Blob holds text, and nothing around it.
 	BlobTable struct {
-		*fold.Table[BlobKey, *indexedv1.Blob]
+		*runtime.Table[BlobKey, *indexedv1.Blob]
 	}
-	// BlobWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// BlobWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Blob has its methods, and a write returns once this node reads it.
 	BlobWriter struct {
-		*fold.KeyedWriter[BlobKey, *indexedv1.Blob]
+		*runtime.KeyedWriter[BlobKey, *indexedv1.Blob]
 	}
-	BlobRow    = fold.Row[BlobKey, *indexedv1.Blob]
-	BlobRows   = fold.Rows[BlobKey, *indexedv1.Blob]
-	BlobEvent  = fold.Event[BlobKey, *indexedv1.Blob]
-	BlobRev    = fold.Rev[BlobKey]
-	BlobPrefix = fold.Prefix[BlobKey]
-	BlobOption = fold.TableOption
-	// BlobHooks are called by the fold. Embed UnimplementedBlobHooks, or use BlobHookFuncs, whose funcs may be nil.
+	// BlobRow is a row with its Key, its Value and its revision, Rev.
+	BlobRow = runtime.Row[BlobKey, *indexedv1.Blob]
+	// BlobRows yields rows. Check the error of each.
+	BlobRows = runtime.Rows[BlobKey, *indexedv1.Blob]
+	// BlobEvent is a change of one row, as Watch and an apply hook receive it.
+	BlobEvent = runtime.Event[BlobKey, *indexedv1.Blob]
+	// BlobRev is the revision of one row, for a conditional write.
+	BlobRev = runtime.Rev[BlobKey]
+	// BlobPrefix selects rows by the first parts of their keys; see BlobAll.
+	BlobPrefix = runtime.Prefix[BlobKey]
+	// BlobOption configures the table for a program that uses package runtime directly.
+	BlobOption = runtime.TableOption
+	// BlobHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
-		ApplyBlob(context.Context, []BlobEvent) error // each batch, in revision order, before its commit
+		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedBlobHooks()
 	}
-	BlobHookFuncs          fold.Hooks[BlobKey, *indexedv1.Blob]
+	// BlobHookFuncs implements BlobHooks with two functions. Either may be nil.
+	BlobHookFuncs runtime.Hooks[BlobKey, *indexedv1.Blob]
+	// UnimplementedBlobHooks implements BlobHooks with methods that do nothing.
 	UnimplementedBlobHooks struct{}
 )
 
-var (
-	HostDesc     = fold.DescOf(ParseHostKey, HostKeyOf)
-	HostNoteDesc = fold.DescOf(ParseHostNoteKey, HostNoteKeyOf)
-	TaggedDesc   = fold.DescOf(ParseTaggedKey, TaggedKeyOf)
-	LeaseDesc    = fold.FillDescOf(ParseLeaseKey, LeaseKeyOf, func(m *indexedv1.Lease, k LeaseKey) error {
-		return fold.FillKey(m).Set(k.SpecZone, 1, 1).Set(k.ID, 2).Set(k.At, 3).End()
-	})
-	ModeDesc  = fold.DescOf(ParseModeKey, ModeKeyOf)
-	PlainDesc = fold.DescOf(ParsePlainKey, PlainKeyOf)
-	DocDesc   = fold.DescOf(ParseDocKey, DocKeyOf)
-	BlobDesc  = fold.NewDesc(fold.DescConfig[BlobKey, *indexedv1.Blob]{
-		ParseKey: ParseBlobKey,
-	})
-)
+// HostDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var HostDesc = runtime.DescOf(ParseHostKey, HostKeyOf)
 
+// HostNoteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var HostNoteDesc = runtime.DescOf(ParseHostNoteKey, HostNoteKeyOf)
+
+// TaggedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var TaggedDesc = runtime.DescOf(ParseTaggedKey, TaggedKeyOf)
+
+// LeaseDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var LeaseDesc = runtime.FillDescOf(ParseLeaseKey, LeaseKeyOf, func(m *indexedv1.Lease, k LeaseKey) error {
+	return runtime.FillKey(m).Set(k.SpecZone, 1, 1).Set(k.ID, 2).Set(k.At, 3).End()
+})
+
+// ModeDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ModeDesc = runtime.DescOf(ParseModeKey, ModeKeyOf)
+
+// PlainDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var PlainDesc = runtime.DescOf(ParsePlainKey, PlainKeyOf)
+
+// DocDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var DocDesc = runtime.DescOf(ParseDocKey, DocKeyOf)
+
+// BlobDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var BlobDesc = runtime.NewDesc(runtime.DescConfig[BlobKey, *indexedv1.Blob]{
+	ParseKey: ParseBlobKey,
+})
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k HostKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "host").ESC(k.Region).ESC(k.Name).End()
+	return runtime.WriteKey(dst, "host").ESC(k.Region).ESC(k.Name).End()
 }
+
+// String returns the NATS key.
+func (k HostKey) String() string { return runtime.KeyString(k) }
+
+// ParseHostKey parses a NATS key of the table.
 func ParseHostKey(key string) (HostKey, error) {
-	r := fold.ReadKey(key, "host")
-	return fold.ParsedKey(&r, HostKey{Region: r.ESC("region"), Name: r.ESC("name")})
+	r := runtime.ReadKey(key, "host")
+	return runtime.ParsedKey(&r, HostKey{Region: r.ESC("region"), Name: r.ESC("name")})
 }
+
+// HostKeyOf returns the key of a row.
 func HostKeyOf(m *indexedv1.Host) (HostKey, error) {
 	return HostKey{Region: m.GetRegion(), Name: m.GetName()}, nil
 }
 
-// HostAll selects every row of the table; HostByRegion and the like select by leading key parts.
-func HostAll() HostPrefix                    { return fold.PrefixOf(HostKey{}, 1) }
-func HostByRegion(region_ string) HostPrefix { return fold.PrefixOf(HostKey{Region: region_}, 2) }
-func RegisterHost(b *fold.Builder, opts_ ...HostOption) (HostTable, error) {
-	t, err := fold.Register(b, HostDesc, opts_...)
-	return HostTable{t}, err
-}
-func NewHostWriter(b fold.Bucket, opts_ ...fold.WriterOption) HostWriter {
-	return HostWriter{fold.NewWriter(b, HostDesc, opts_...)}
-}
-func WithHostHooks(h HostHooks) HostOption {
-	return fold.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
+// HostAll selects every row of the table.
+func HostAll() HostPrefix { return runtime.PrefixOf(HostKey{}, 1) }
+
+// HostByRegion selects the rows with this region.
+func HostByRegion(region string) HostPrefix { return runtime.PrefixOf(HostKey{Region: region}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t HostTable) Get(ctx context.Context, key HostKey) (*indexedv1.Host, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseHost parses one entry of the bucket. It needs no fold.
-func ParseHost(r fold.RawEntry) (HostEvent, *fold.Rejection)                { return HostDesc.Parse(r) }
-func (k HostKey) String() string                                            { return fold.KeyString(k) }
-func (t HostTable) At(s *fold.Snapshot) HostTable                           { return HostTable{t.Table.At(s)} }
-func (UnimplementedHostHooks) LoadHost(context.Context, HostRows) error     { return nil }
-func (UnimplementedHostHooks) ApplyHost(context.Context, []HostEvent) error { return nil }
-func (UnimplementedHostHooks) mustEmbedUnimplementedHostHooks()             {}
-func (HostHookFuncs) mustEmbedUnimplementedHostHooks()                      {}
-func (h HostHookFuncs) LoadHost(ctx context.Context, rows HostRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t HostTable) GetRow(ctx context.Context, key HostKey) (HostRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h HostHookFuncs) ApplyHost(ctx context.Context, events []HostEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(HostDesc), and on a table from At.
+func (t HostTable) Peek(key HostKey) (*indexedv1.Host, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as HostAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t HostTable) List(ctx context.Context, prefix HostPrefix, opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t HostTable) Range(ctx context.Context, from runtime.Bound[HostKey], to runtime.Bound[HostKey], opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t HostTable) Count(ctx context.Context, prefix HostPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t HostTable) Watch(ctx context.Context, prefixes []HostPrefix, opts ...runtime.WatchOption) iter.Seq2[HostEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t HostTable) Reconcile(ctx context.Context, f func(ctx context.Context, key HostKey, row *indexedv1.Host) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t HostTable) At(s *runtime.Snapshot) HostTable { return HostTable{t.Table.At(s)} }
 
 // ListByNode yields the rows with this node_id, in key order.
-func (t HostTable) ListByNode(ctx context.Context, nodeID_ string, opts_ ...fold.ReadOption) iter.Seq2[HostRow, error] {
-	return fold.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil), opts_...)
+func (t HostTable) ListByNode(ctx context.Context, nodeID string, opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
+	return runtime.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_node", runtime.NewIndexKey(runtime.AppendESC(nil, nodeID), nil), opts...)
 }
 
 // CountByNode returns the number of rows with this node_id.
-func (t HostTable) CountByNode(ctx context.Context, nodeID_ string) (uint64, error) {
-	return fold.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil))
+func (t HostTable) CountByNode(ctx context.Context, nodeID string) (uint64, error) {
+	return runtime.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_node", runtime.NewIndexKey(runtime.AppendESC(nil, nodeID), nil))
 }
 
 // ListByRackState yields the rows with this rack and state, in key order.
-func (t HostTable) ListByRackState(ctx context.Context, rack_ uint32, state_ indexedv1.State, opts_ ...fold.ReadOption) iter.Seq2[HostRow, error] {
-	dst := fold.AppendInt(nil, rack_)
-	dst = fold.AppendInt(append(dst, '.'), state_)
-	return fold.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_rack_state", fold.NewIndexKey(dst, nil), opts_...)
+func (t HostTable) ListByRackState(ctx context.Context, rack uint32, state indexedv1.State, opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
+	dst := runtime.AppendInt(nil, rack)
+	dst = runtime.AppendInt(append(dst, '.'), state)
+	return runtime.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_rack_state", runtime.NewIndexKey(dst, nil), opts...)
 }
 
 // CountByRackState returns the number of rows with this rack and state.
-func (t HostTable) CountByRackState(ctx context.Context, rack_ uint32, state_ indexedv1.State) (uint64, error) {
-	dst := fold.AppendInt(nil, rack_)
-	dst = fold.AppendInt(append(dst, '.'), state_)
-	return fold.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_rack_state", fold.NewIndexKey(dst, nil))
+func (t HostTable) CountByRackState(ctx context.Context, rack uint32, state indexedv1.State) (uint64, error) {
+	dst := runtime.AppendInt(nil, rack)
+	dst = runtime.AppendInt(append(dst, '.'), state)
+	return runtime.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_rack_state", runtime.NewIndexKey(dst, nil))
 }
 
 // ListByOwner yields the rows with this spec.owner, in key order.
-func (t HostTable) ListByOwner(ctx context.Context, specOwner_ string, opts_ ...fold.ReadOption) iter.Seq2[HostRow, error] {
-	return fold.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, specOwner_), nil), opts_...)
+func (t HostTable) ListByOwner(ctx context.Context, specOwner string, opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
+	return runtime.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_owner", runtime.NewIndexKey(runtime.AppendESC(nil, specOwner), nil), opts...)
 }
 
 // CountByOwner returns the number of rows with this spec.owner.
-func (t HostTable) CountByOwner(ctx context.Context, specOwner_ string) (uint64, error) {
-	return fold.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, specOwner_), nil))
+func (t HostTable) CountByOwner(ctx context.Context, specOwner string) (uint64, error) {
+	return runtime.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_owner", runtime.NewIndexKey(runtime.AppendESC(nil, specOwner), nil))
 }
 
 // ListBySeen yields the rows with this seen and drain, in key order.
-func (t HostTable) ListBySeen(ctx context.Context, seen_ fold.Time, drain_ fold.Span, opts_ ...fold.ReadOption) iter.Seq2[HostRow, error] {
-	dst, err := fold.AppendTime(nil, "seen", seen_)
-	dst, err = fold.ThenSpan(dst, err, "drain", drain_)
-	return fold.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_seen", fold.NewIndexKey(dst, err), opts_...)
+func (t HostTable) ListBySeen(ctx context.Context, seen runtime.Time, drain runtime.Span, opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
+	dst, err := runtime.AppendTime(nil, "seen", seen)
+	dst, err = runtime.ThenSpan(dst, err, "drain", drain)
+	return runtime.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_seen", runtime.NewIndexKey(dst, err), opts...)
 }
 
 // CountBySeen returns the number of rows with this seen and drain.
-func (t HostTable) CountBySeen(ctx context.Context, seen_ fold.Time, drain_ fold.Span) (uint64, error) {
-	dst, err := fold.AppendTime(nil, "seen", seen_)
-	dst, err = fold.ThenSpan(dst, err, "drain", drain_)
-	return fold.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_seen", fold.NewIndexKey(dst, err))
+func (t HostTable) CountBySeen(ctx context.Context, seen runtime.Time, drain runtime.Span) (uint64, error) {
+	dst, err := runtime.AppendTime(nil, "seen", seen)
+	dst, err = runtime.ThenSpan(dst, err, "drain", drain)
+	return runtime.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_seen", runtime.NewIndexKey(dst, err))
 }
 
 // GetByCert returns the row with this cert, or a *fold.NotUniqueError if there are several.
-func (t HostTable) GetByCert(ctx context.Context, cert_ []byte) (HostRow, bool, error) {
-	return fold.GetIndex[HostKey, *indexedv1.Host](ctx, t.Table, "cert", fold.NewIndexKey(fold.AppendHex(nil, string(cert_)), nil))
+func (t HostTable) GetByCert(ctx context.Context, cert []byte) (HostRow, bool, error) {
+	return runtime.GetIndex[HostKey, *indexedv1.Host](ctx, t.Table, "cert", runtime.NewIndexKey(runtime.AppendHex(nil, string(cert)), nil))
 }
 
 // ListByChoice yields the rows with this word, in key order.
-func (t HostTable) ListByChoice(ctx context.Context, word_ string, opts_ ...fold.ReadOption) iter.Seq2[HostRow, error] {
-	return fold.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_choice", fold.NewIndexKey(fold.AppendESC(nil, word_), nil), opts_...)
+func (t HostTable) ListByChoice(ctx context.Context, word string, opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
+	return runtime.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_choice", runtime.NewIndexKey(runtime.AppendESC(nil, word), nil), opts...)
 }
 
 // CountByChoice returns the number of rows with this word.
-func (t HostTable) CountByChoice(ctx context.Context, word_ string) (uint64, error) {
-	return fold.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_choice", fold.NewIndexKey(fold.AppendESC(nil, word_), nil))
+func (t HostTable) CountByChoice(ctx context.Context, word string) (uint64, error) {
+	return runtime.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_choice", runtime.NewIndexKey(runtime.AppendESC(nil, word), nil))
 }
 
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w HostWriter) Put(ctx context.Context, row *indexedv1.Host) (HostRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w HostWriter) Create(ctx context.Context, row *indexedv1.Host) (HostRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w HostWriter) Update(ctx context.Context, row *indexedv1.Host, rev HostRev) (HostRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w HostWriter) Mutate(ctx context.Context, key HostKey, f func(row *indexedv1.Host, exists bool) (*indexedv1.Host, error)) (HostRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w HostWriter) Delete(ctx context.Context, key HostKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w HostWriter) PutIn(batch *runtime.Batch, row *indexedv1.Host) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w HostWriter) DeleteIn(batch *runtime.Batch, key HostKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w HostWriter) Plan(ctx context.Context, rows []*indexedv1.Host, prune ...HostPrefix) (*runtime.Plan[HostKey, *indexedv1.Host], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterHost adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterHost(b *runtime.Builder, opts ...HostOption) (HostTable, error) {
+	t, err := runtime.Register(b, HostDesc, opts...)
+	return HostTable{t}, err
+}
+
+// NewHostWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewHostWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostWriter {
+	return HostWriter{runtime.NewWriter(b, HostDesc, opts...)}
+}
+
+// ParseHost parses one entry of the bucket. It needs no fold.
+func ParseHost(r runtime.RawEntry) (HostEvent, *runtime.Rejection) { return HostDesc.Parse(r) }
+
+// WithHostHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithHostHooks(h HostHooks) HostOption {
+	return runtime.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
+}
+
+// LoadHost does nothing.
+func (UnimplementedHostHooks) LoadHost(context.Context, HostRows) error { return nil }
+
+// ApplyHost does nothing.
+func (UnimplementedHostHooks) ApplyHost(context.Context, []HostEvent) error { return nil }
+
+func (UnimplementedHostHooks) mustEmbedUnimplementedHostHooks() {}
+func (HostHookFuncs) mustEmbedUnimplementedHostHooks()          {}
+
+// LoadHost calls h.Load, unless that is nil.
+func (h HostHookFuncs) LoadHost(ctx context.Context, rows HostRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyHost calls h.Apply, unless that is nil.
+func (h HostHookFuncs) ApplyHost(ctx context.Context, events []HostEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k HostNoteKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "host").ESC(k.Region).ESC(k.Name).Lit("note").End()
+	return runtime.WriteKey(dst, "host").ESC(k.Region).ESC(k.Name).Lit("note").End()
 }
+
+// String returns the NATS key.
+func (k HostNoteKey) String() string { return runtime.KeyString(k) }
+
+// ParseHostNoteKey parses a NATS key of the table.
 func ParseHostNoteKey(key string) (HostNoteKey, error) {
-	r := fold.ReadKey(key, "host")
-	return fold.ParsedKey(&r, HostNoteKey{Region: r.ESC("region"), Name: r.ESC("name")}, "note")
+	r := runtime.ReadKey(key, "host")
+	return runtime.ParsedKey(&r, HostNoteKey{Region: r.ESC("region"), Name: r.ESC("name")}, "note")
 }
+
+// HostNoteKeyOf returns the key of a row.
 func HostNoteKeyOf(m *indexedv1.HostNote) (HostNoteKey, error) {
 	return HostNoteKey{Region: m.GetRegion(), Name: m.GetName()}, nil
 }
 
-// HostNoteAll selects every row of the table; HostNoteByRegion and the like select by leading key parts.
-func HostNoteAll() HostNotePrefix { return fold.PrefixOf(HostNoteKey{}, 1) }
-func HostNoteByRegion(region_ string) HostNotePrefix {
-	return fold.PrefixOf(HostNoteKey{Region: region_}, 2)
-}
-func RegisterHostNote(b *fold.Builder, opts_ ...HostNoteOption) (HostNoteTable, error) {
-	t, err := fold.Register(b, HostNoteDesc, opts_...)
-	return HostNoteTable{t}, err
-}
-func NewHostNoteWriter(b fold.Bucket, opts_ ...fold.WriterOption) HostNoteWriter {
-	return HostNoteWriter{fold.NewWriter(b, HostNoteDesc, opts_...)}
-}
-func WithHostNoteHooks(h HostNoteHooks) HostNoteOption {
-	return fold.HooksOf[HostNoteHookFuncs](h, HostNoteHooks.LoadHostNote, HostNoteHooks.ApplyHostNote)
+// HostNoteAll selects every row of the table.
+func HostNoteAll() HostNotePrefix { return runtime.PrefixOf(HostNoteKey{}, 1) }
+
+// HostNoteByRegion selects the rows with this region.
+func HostNoteByRegion(region string) HostNotePrefix {
+	return runtime.PrefixOf(HostNoteKey{Region: region}, 2)
 }
 
-// ParseHostNote parses one entry of the bucket. It needs no fold.
-func ParseHostNote(r fold.RawEntry) (HostNoteEvent, *fold.Rejection)                    { return HostNoteDesc.Parse(r) }
-func (k HostNoteKey) String() string                                                    { return fold.KeyString(k) }
-func (t HostNoteTable) At(s *fold.Snapshot) HostNoteTable                               { return HostNoteTable{t.Table.At(s)} }
-func (UnimplementedHostNoteHooks) LoadHostNote(context.Context, HostNoteRows) error     { return nil }
-func (UnimplementedHostNoteHooks) ApplyHostNote(context.Context, []HostNoteEvent) error { return nil }
-func (UnimplementedHostNoteHooks) mustEmbedUnimplementedHostNoteHooks()                 {}
-func (HostNoteHookFuncs) mustEmbedUnimplementedHostNoteHooks()                          {}
-func (h HostNoteHookFuncs) LoadHostNote(ctx context.Context, rows HostNoteRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// Get returns the row at key as a new message, or false if there is none.
+func (t HostNoteTable) Get(ctx context.Context, key HostNoteKey) (*indexedv1.HostNote, bool, error) {
+	return t.Table.Get(ctx, key)
 }
-func (h HostNoteHookFuncs) ApplyHostNote(ctx context.Context, events []HostNoteEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t HostNoteTable) GetRow(ctx context.Context, key HostNoteKey) (HostNoteRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(HostNoteDesc), and on a table from At.
+func (t HostNoteTable) Peek(key HostNoteKey) (*indexedv1.HostNote, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as HostNoteAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t HostNoteTable) List(ctx context.Context, prefix HostNotePrefix, opts ...runtime.ReadOption) iter.Seq2[HostNoteRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t HostNoteTable) Range(ctx context.Context, from runtime.Bound[HostNoteKey], to runtime.Bound[HostNoteKey], opts ...runtime.ReadOption) iter.Seq2[HostNoteRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t HostNoteTable) Count(ctx context.Context, prefix HostNotePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t HostNoteTable) Watch(ctx context.Context, prefixes []HostNotePrefix, opts ...runtime.WatchOption) iter.Seq2[HostNoteEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t HostNoteTable) Reconcile(ctx context.Context, f func(ctx context.Context, key HostNoteKey, row *indexedv1.HostNote) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t HostNoteTable) At(s *runtime.Snapshot) HostNoteTable { return HostNoteTable{t.Table.At(s)} }
 
 // ListByNode yields the rows with this node_id, in key order.
-func (t HostNoteTable) ListByNode(ctx context.Context, nodeID_ string, opts_ ...fold.ReadOption) iter.Seq2[HostNoteRow, error] {
-	return fold.ListIndex[HostNoteKey, *indexedv1.HostNote](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil), opts_...)
+func (t HostNoteTable) ListByNode(ctx context.Context, nodeID string, opts ...runtime.ReadOption) iter.Seq2[HostNoteRow, error] {
+	return runtime.ListIndex[HostNoteKey, *indexedv1.HostNote](ctx, t.Table, "by_node", runtime.NewIndexKey(runtime.AppendESC(nil, nodeID), nil), opts...)
 }
 
 // CountByNode returns the number of rows with this node_id.
-func (t HostNoteTable) CountByNode(ctx context.Context, nodeID_ string) (uint64, error) {
-	return fold.CountIndex[HostNoteKey, *indexedv1.HostNote](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil))
+func (t HostNoteTable) CountByNode(ctx context.Context, nodeID string) (uint64, error) {
+	return runtime.CountIndex[HostNoteKey, *indexedv1.HostNote](ctx, t.Table, "by_node", runtime.NewIndexKey(runtime.AppendESC(nil, nodeID), nil))
 }
 
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w HostNoteWriter) Put(ctx context.Context, row *indexedv1.HostNote) (HostNoteRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w HostNoteWriter) Create(ctx context.Context, row *indexedv1.HostNote) (HostNoteRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w HostNoteWriter) Update(ctx context.Context, row *indexedv1.HostNote, rev HostNoteRev) (HostNoteRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w HostNoteWriter) Mutate(ctx context.Context, key HostNoteKey, f func(row *indexedv1.HostNote, exists bool) (*indexedv1.HostNote, error)) (HostNoteRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w HostNoteWriter) Delete(ctx context.Context, key HostNoteKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w HostNoteWriter) PutIn(batch *runtime.Batch, row *indexedv1.HostNote) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w HostNoteWriter) DeleteIn(batch *runtime.Batch, key HostNoteKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w HostNoteWriter) Plan(ctx context.Context, rows []*indexedv1.HostNote, prune ...HostNotePrefix) (*runtime.Plan[HostNoteKey, *indexedv1.HostNote], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterHostNote adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterHostNote(b *runtime.Builder, opts ...HostNoteOption) (HostNoteTable, error) {
+	t, err := runtime.Register(b, HostNoteDesc, opts...)
+	return HostNoteTable{t}, err
+}
+
+// NewHostNoteWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewHostNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostNoteWriter {
+	return HostNoteWriter{runtime.NewWriter(b, HostNoteDesc, opts...)}
+}
+
+// ParseHostNote parses one entry of the bucket. It needs no fold.
+func ParseHostNote(r runtime.RawEntry) (HostNoteEvent, *runtime.Rejection) {
+	return HostNoteDesc.Parse(r)
+}
+
+// WithHostNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithHostNoteHooks(h HostNoteHooks) HostNoteOption {
+	return runtime.HooksOf[HostNoteHookFuncs](h, HostNoteHooks.LoadHostNote, HostNoteHooks.ApplyHostNote)
+}
+
+// LoadHostNote does nothing.
+func (UnimplementedHostNoteHooks) LoadHostNote(context.Context, HostNoteRows) error { return nil }
+
+// ApplyHostNote does nothing.
+func (UnimplementedHostNoteHooks) ApplyHostNote(context.Context, []HostNoteEvent) error { return nil }
+
+func (UnimplementedHostNoteHooks) mustEmbedUnimplementedHostNoteHooks() {}
+func (HostNoteHookFuncs) mustEmbedUnimplementedHostNoteHooks()          {}
+
+// LoadHostNote calls h.Load, unless that is nil.
+func (h HostNoteHookFuncs) LoadHostNote(ctx context.Context, rows HostNoteRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyHostNote calls h.Apply, unless that is nil.
+func (h HostNoteHookFuncs) ApplyHostNote(ctx context.Context, events []HostNoteEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k TaggedKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "tagged").Uint(uint64(k.ID)).End()
+	return runtime.WriteKey(dst, "tagged").Uint(uint64(k.ID)).End()
 }
+
+// String returns the NATS key.
+func (k TaggedKey) String() string { return runtime.KeyString(k) }
+
+// ParseTaggedKey parses a NATS key of the table.
 func ParseTaggedKey(key string) (TaggedKey, error) {
-	r := fold.ReadKey(key, "tagged")
-	return fold.ParsedKey(&r, TaggedKey{ID: fold.ReadInt[uint32](&r, "id")})
+	r := runtime.ReadKey(key, "tagged")
+	return runtime.ParsedKey(&r, TaggedKey{ID: runtime.ReadInt[uint32](&r, "id")})
 }
+
+// TaggedKeyOf returns the key of a row.
 func TaggedKeyOf(m *indexedv1.Tagged) (TaggedKey, error) {
 	return TaggedKey{ID: m.GetId()}, nil
 }
 
 // TaggedAll selects every row of the table.
-func TaggedAll() TaggedPrefix { return fold.PrefixOf(TaggedKey{}, 1) }
-func RegisterTagged(b *fold.Builder, opts_ ...TaggedOption) (TaggedTable, error) {
-	t, err := fold.Register(b, TaggedDesc, opts_...)
-	return TaggedTable{t}, err
-}
-func NewTaggedWriter(b fold.Bucket, opts_ ...fold.WriterOption) TaggedWriter {
-	return TaggedWriter{fold.NewWriter(b, TaggedDesc, opts_...)}
-}
-func WithTaggedHooks(h TaggedHooks) TaggedOption {
-	return fold.HooksOf[TaggedHookFuncs](h, TaggedHooks.LoadTagged, TaggedHooks.ApplyTagged)
+func TaggedAll() TaggedPrefix { return runtime.PrefixOf(TaggedKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t TaggedTable) Get(ctx context.Context, key TaggedKey) (*indexedv1.Tagged, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseTagged parses one entry of the bucket. It needs no fold.
-func ParseTagged(r fold.RawEntry) (TaggedEvent, *fold.Rejection)                  { return TaggedDesc.Parse(r) }
-func (k TaggedKey) String() string                                                { return fold.KeyString(k) }
-func (t TaggedTable) At(s *fold.Snapshot) TaggedTable                             { return TaggedTable{t.Table.At(s)} }
-func (UnimplementedTaggedHooks) LoadTagged(context.Context, TaggedRows) error     { return nil }
-func (UnimplementedTaggedHooks) ApplyTagged(context.Context, []TaggedEvent) error { return nil }
-func (UnimplementedTaggedHooks) mustEmbedUnimplementedTaggedHooks()               {}
-func (TaggedHookFuncs) mustEmbedUnimplementedTaggedHooks()                        {}
-func (h TaggedHookFuncs) LoadTagged(ctx context.Context, rows TaggedRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t TaggedTable) GetRow(ctx context.Context, key TaggedKey) (TaggedRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h TaggedHookFuncs) ApplyTagged(ctx context.Context, events []TaggedEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(TaggedDesc), and on a table from At.
+func (t TaggedTable) Peek(key TaggedKey) (*indexedv1.Tagged, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as TaggedAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t TaggedTable) List(ctx context.Context, prefix TaggedPrefix, opts ...runtime.ReadOption) iter.Seq2[TaggedRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t TaggedTable) Range(ctx context.Context, from runtime.Bound[TaggedKey], to runtime.Bound[TaggedKey], opts ...runtime.ReadOption) iter.Seq2[TaggedRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t TaggedTable) Count(ctx context.Context, prefix TaggedPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t TaggedTable) Watch(ctx context.Context, prefixes []TaggedPrefix, opts ...runtime.WatchOption) iter.Seq2[TaggedEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t TaggedTable) Reconcile(ctx context.Context, f func(ctx context.Context, key TaggedKey, row *indexedv1.Tagged) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t TaggedTable) At(s *runtime.Snapshot) TaggedTable { return TaggedTable{t.Table.At(s)} }
 
 // ListByTag yields the rows with this kind and element of tags, in key order.
-func (t TaggedTable) ListByTag(ctx context.Context, kind_ string, tags_ string, opts_ ...fold.ReadOption) iter.Seq2[TaggedRow, error] {
-	dst := fold.AppendESC(nil, kind_)
-	dst = fold.AppendESC(append(dst, '.'), tags_)
-	return fold.ListIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_tag", fold.NewIndexKey(dst, nil), opts_...)
+func (t TaggedTable) ListByTag(ctx context.Context, kind string, tags string, opts ...runtime.ReadOption) iter.Seq2[TaggedRow, error] {
+	dst := runtime.AppendESC(nil, kind)
+	dst = runtime.AppendESC(append(dst, '.'), tags)
+	return runtime.ListIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_tag", runtime.NewIndexKey(dst, nil), opts...)
 }
 
 // CountByTag returns the number of rows with this kind and element of tags.
-func (t TaggedTable) CountByTag(ctx context.Context, kind_ string, tags_ string) (uint64, error) {
-	dst := fold.AppendESC(nil, kind_)
-	dst = fold.AppendESC(append(dst, '.'), tags_)
-	return fold.CountIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_tag", fold.NewIndexKey(dst, nil))
+func (t TaggedTable) CountByTag(ctx context.Context, kind string, tags string) (uint64, error) {
+	dst := runtime.AppendESC(nil, kind)
+	dst = runtime.AppendESC(append(dst, '.'), tags)
+	return runtime.CountIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_tag", runtime.NewIndexKey(dst, nil))
 }
 
 // ListByPort yields the rows with this element of ports, in key order.
-func (t TaggedTable) ListByPort(ctx context.Context, ports_ int32, opts_ ...fold.ReadOption) iter.Seq2[TaggedRow, error] {
-	return fold.ListIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_port", fold.NewIndexKey(fold.AppendInt(nil, ports_), nil), opts_...)
+func (t TaggedTable) ListByPort(ctx context.Context, ports int32, opts ...runtime.ReadOption) iter.Seq2[TaggedRow, error] {
+	return runtime.ListIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_port", runtime.NewIndexKey(runtime.AppendInt(nil, ports), nil), opts...)
 }
 
 // CountByPort returns the number of rows with this element of ports.
-func (t TaggedTable) CountByPort(ctx context.Context, ports_ int32) (uint64, error) {
-	return fold.CountIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_port", fold.NewIndexKey(fold.AppendInt(nil, ports_), nil))
+func (t TaggedTable) CountByPort(ctx context.Context, ports int32) (uint64, error) {
+	return runtime.CountIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_port", runtime.NewIndexKey(runtime.AppendInt(nil, ports), nil))
 }
 
-func (k LeaseKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "lease").DecimalInt(k.SpecZone).UUID(k.ID).Span("at", k.At).End()
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w TaggedWriter) Put(ctx context.Context, row *indexedv1.Tagged) (TaggedRev, error) {
+	return w.Writer.Put(ctx, row)
 }
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w TaggedWriter) Create(ctx context.Context, row *indexedv1.Tagged) (TaggedRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w TaggedWriter) Update(ctx context.Context, row *indexedv1.Tagged, rev TaggedRev) (TaggedRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w TaggedWriter) Mutate(ctx context.Context, key TaggedKey, f func(row *indexedv1.Tagged, exists bool) (*indexedv1.Tagged, error)) (TaggedRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w TaggedWriter) Delete(ctx context.Context, key TaggedKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w TaggedWriter) PutIn(batch *runtime.Batch, row *indexedv1.Tagged) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w TaggedWriter) DeleteIn(batch *runtime.Batch, key TaggedKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w TaggedWriter) Plan(ctx context.Context, rows []*indexedv1.Tagged, prune ...TaggedPrefix) (*runtime.Plan[TaggedKey, *indexedv1.Tagged], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterTagged adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterTagged(b *runtime.Builder, opts ...TaggedOption) (TaggedTable, error) {
+	t, err := runtime.Register(b, TaggedDesc, opts...)
+	return TaggedTable{t}, err
+}
+
+// NewTaggedWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewTaggedWriter(b runtime.Bucket, opts ...runtime.WriterOption) TaggedWriter {
+	return TaggedWriter{runtime.NewWriter(b, TaggedDesc, opts...)}
+}
+
+// ParseTagged parses one entry of the bucket. It needs no fold.
+func ParseTagged(r runtime.RawEntry) (TaggedEvent, *runtime.Rejection) { return TaggedDesc.Parse(r) }
+
+// WithTaggedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithTaggedHooks(h TaggedHooks) TaggedOption {
+	return runtime.HooksOf[TaggedHookFuncs](h, TaggedHooks.LoadTagged, TaggedHooks.ApplyTagged)
+}
+
+// LoadTagged does nothing.
+func (UnimplementedTaggedHooks) LoadTagged(context.Context, TaggedRows) error { return nil }
+
+// ApplyTagged does nothing.
+func (UnimplementedTaggedHooks) ApplyTagged(context.Context, []TaggedEvent) error { return nil }
+
+func (UnimplementedTaggedHooks) mustEmbedUnimplementedTaggedHooks() {}
+func (TaggedHookFuncs) mustEmbedUnimplementedTaggedHooks()          {}
+
+// LoadTagged calls h.Load, unless that is nil.
+func (h TaggedHookFuncs) LoadTagged(ctx context.Context, rows TaggedRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyTagged calls h.Apply, unless that is nil.
+func (h TaggedHookFuncs) ApplyTagged(ctx context.Context, events []TaggedEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k LeaseKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "lease").DecimalInt(k.SpecZone).UUID(k.ID).Span("at", k.At).End()
+}
+
+// String returns the NATS key.
+func (k LeaseKey) String() string { return runtime.KeyString(k) }
+
+// ParseLeaseKey parses a NATS key of the table.
 func ParseLeaseKey(key string) (LeaseKey, error) {
-	r := fold.ReadKey(key, "lease")
-	return fold.ParsedKey(&r, LeaseKey{
-		SpecZone: fold.ReadDecimal[int64](&r, "spec.zone"), ID: r.UUID("id"), At: r.Span("at"),
+	r := runtime.ReadKey(key, "lease")
+	return runtime.ParsedKey(&r, LeaseKey{
+		SpecZone: runtime.ReadDecimal[int64](&r, "spec.zone"), ID: r.UUID("id"), At: r.Span("at"),
 	})
 }
+
+// LeaseKeyOf returns the key of a row.
 func LeaseKeyOf(m *indexedv1.Lease) (LeaseKey, error) {
-	f := fold.RequiredFields(m, "spec.zone", "at")
-	return fold.FieldsKey(&f, LeaseKey{
+	f := runtime.RequiredFields(m, "spec.zone", "at")
+	return runtime.FieldsKey(&f, LeaseKey{
 		SpecZone: m.GetSpec().GetZone(), ID: f.UUIDBytes("id", m.GetId()), At: f.Span("at", m.GetAt()),
 	})
 }
 
-// LeaseAll selects every row of the table; LeaseBySpecZone and the like select by leading key parts.
-func LeaseAll() LeasePrefix { return fold.PrefixOf(LeaseKey{}, 1) }
-func LeaseBySpecZone(specZone_ int64) LeasePrefix {
-	return fold.PrefixOf(LeaseKey{SpecZone: specZone_}, 2)
-}
-func LeaseBySpecZoneID(specZone_ int64, id_ [16]byte) LeasePrefix {
-	return fold.PrefixOf(LeaseKey{SpecZone: specZone_, ID: id_}, 3)
-}
-func RegisterLease(b *fold.Builder, opts_ ...LeaseOption) (LeaseTable, error) {
-	t, err := fold.RegisterUnordered(b, LeaseDesc, opts_...)
-	return LeaseTable{t}, err
-}
-func NewLeaseWriter(b fold.Bucket, opts_ ...fold.WriterOption) LeaseWriter {
-	return LeaseWriter{fold.NewWriter(b, LeaseDesc, opts_...)}
-}
-func WithLeaseHooks(h LeaseHooks) LeaseOption {
-	return fold.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
+// LeaseAll selects every row of the table.
+func LeaseAll() LeasePrefix { return runtime.PrefixOf(LeaseKey{}, 1) }
+
+// LeaseBySpecZone selects the rows with this spec.zone.
+func LeaseBySpecZone(specZone int64) LeasePrefix {
+	return runtime.PrefixOf(LeaseKey{SpecZone: specZone}, 2)
 }
 
-// ParseLease parses one entry of the bucket. It needs no fold.
-func ParseLease(r fold.RawEntry) (LeaseEvent, *fold.Rejection)                 { return LeaseDesc.Parse(r) }
-func (k LeaseKey) String() string                                              { return fold.KeyString(k) }
-func (t LeaseTable) At(s *fold.Snapshot) LeaseTable                            { return LeaseTable{t.UnorderedTable.At(s)} }
-func (UnimplementedLeaseHooks) LoadLease(context.Context, LeaseRows) error     { return nil }
-func (UnimplementedLeaseHooks) ApplyLease(context.Context, []LeaseEvent) error { return nil }
-func (UnimplementedLeaseHooks) mustEmbedUnimplementedLeaseHooks()              {}
-func (LeaseHookFuncs) mustEmbedUnimplementedLeaseHooks()                       {}
-func (h LeaseHookFuncs) LoadLease(ctx context.Context, rows LeaseRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// LeaseBySpecZoneID selects the rows with this spec.zone and id.
+func LeaseBySpecZoneID(specZone int64, id [16]byte) LeasePrefix {
+	return runtime.PrefixOf(LeaseKey{SpecZone: specZone, ID: id}, 3)
 }
-func (h LeaseHookFuncs) ApplyLease(ctx context.Context, events []LeaseEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t LeaseTable) Get(ctx context.Context, key LeaseKey) (*indexedv1.Lease, bool, error) {
+	return t.UnorderedTable.Get(ctx, key)
 }
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t LeaseTable) GetRow(ctx context.Context, key LeaseKey) (LeaseRow, bool, error) {
+	return t.UnorderedTable.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(LeaseDesc), and on a table from At.
+func (t LeaseTable) Peek(key LeaseKey) (*indexedv1.Lease, bool) { return t.UnorderedTable.Peek(key) }
+
+// List yields the rows of a prefix, such as LeaseAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t LeaseTable) List(ctx context.Context, prefix LeasePrefix, opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
+	return t.UnorderedTable.List(ctx, prefix, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t LeaseTable) Count(ctx context.Context, prefix LeasePrefix) (uint64, error) {
+	return t.UnorderedTable.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t LeaseTable) Watch(ctx context.Context, prefixes []LeasePrefix, opts ...runtime.WatchOption) iter.Seq2[LeaseEvent, error] {
+	return t.UnorderedTable.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t LeaseTable) Reconcile(ctx context.Context, f func(ctx context.Context, key LeaseKey, row *indexedv1.Lease) error, opts ...runtime.ReconcileOption) error {
+	return t.UnorderedTable.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t LeaseTable) At(s *runtime.Snapshot) LeaseTable { return LeaseTable{t.UnorderedTable.At(s)} }
 
 // ListByID yields the rows with this id and user, in key order.
-func (t LeaseTable) ListByID(ctx context.Context, id_ []byte, user_ string, opts_ ...fold.ReadOption) iter.Seq2[LeaseRow, error] {
-	dst := fold.AppendHex(nil, string(id_))
-	dst = fold.AppendESC(append(dst, '.'), user_)
-	return fold.ListIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_id", fold.NewIndexKey(dst, nil), opts_...)
+func (t LeaseTable) ListByID(ctx context.Context, id []byte, user string, opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
+	dst := runtime.AppendHex(nil, string(id))
+	dst = runtime.AppendESC(append(dst, '.'), user)
+	return runtime.ListIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_id", runtime.NewIndexKey(dst, nil), opts...)
 }
 
 // CountByID returns the number of rows with this id and user.
-func (t LeaseTable) CountByID(ctx context.Context, id_ []byte, user_ string) (uint64, error) {
-	dst := fold.AppendHex(nil, string(id_))
-	dst = fold.AppendESC(append(dst, '.'), user_)
-	return fold.CountIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_id", fold.NewIndexKey(dst, nil))
+func (t LeaseTable) CountByID(ctx context.Context, id []byte, user string) (uint64, error) {
+	dst := runtime.AppendHex(nil, string(id))
+	dst = runtime.AppendESC(append(dst, '.'), user)
+	return runtime.CountIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_id", runtime.NewIndexKey(dst, nil))
 }
 
 // ListByAt yields the rows with this at, in key order.
-func (t LeaseTable) ListByAt(ctx context.Context, at_ fold.Span, opts_ ...fold.ReadOption) iter.Seq2[LeaseRow, error] {
-	dst, err := fold.AppendSpan(nil, "at", at_)
-	return fold.ListIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_at", fold.NewIndexKey(dst, err), opts_...)
+func (t LeaseTable) ListByAt(ctx context.Context, at runtime.Span, opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
+	dst, err := runtime.AppendSpan(nil, "at", at)
+	return runtime.ListIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_at", runtime.NewIndexKey(dst, err), opts...)
 }
 
 // CountByAt returns the number of rows with this at.
-func (t LeaseTable) CountByAt(ctx context.Context, at_ fold.Span) (uint64, error) {
-	dst, err := fold.AppendSpan(nil, "at", at_)
-	return fold.CountIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_at", fold.NewIndexKey(dst, err))
+func (t LeaseTable) CountByAt(ctx context.Context, at runtime.Span) (uint64, error) {
+	dst, err := runtime.AppendSpan(nil, "at", at)
+	return runtime.CountIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_at", runtime.NewIndexKey(dst, err))
 }
 
 // ListByShelf yields the rows with this spec.shelf, in key order.
-func (t LeaseTable) ListByShelf(ctx context.Context, specShelf_ string, opts_ ...fold.ReadOption) iter.Seq2[LeaseRow, error] {
-	return fold.ListIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_shelf", fold.NewIndexKey(fold.AppendESC(nil, specShelf_), nil), opts_...)
+func (t LeaseTable) ListByShelf(ctx context.Context, specShelf string, opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
+	return runtime.ListIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_shelf", runtime.NewIndexKey(runtime.AppendESC(nil, specShelf), nil), opts...)
 }
 
 // CountByShelf returns the number of rows with this spec.shelf.
-func (t LeaseTable) CountByShelf(ctx context.Context, specShelf_ string) (uint64, error) {
-	return fold.CountIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_shelf", fold.NewIndexKey(fold.AppendESC(nil, specShelf_), nil))
+func (t LeaseTable) CountByShelf(ctx context.Context, specShelf string) (uint64, error) {
+	return runtime.CountIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_shelf", runtime.NewIndexKey(runtime.AppendESC(nil, specShelf), nil))
 }
 
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w LeaseWriter) Put(ctx context.Context, row *indexedv1.Lease) (LeaseRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w LeaseWriter) Create(ctx context.Context, row *indexedv1.Lease) (LeaseRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w LeaseWriter) Update(ctx context.Context, row *indexedv1.Lease, rev LeaseRev) (LeaseRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w LeaseWriter) Mutate(ctx context.Context, key LeaseKey, f func(row *indexedv1.Lease, exists bool) (*indexedv1.Lease, error)) (LeaseRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w LeaseWriter) Delete(ctx context.Context, key LeaseKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w LeaseWriter) PutIn(batch *runtime.Batch, row *indexedv1.Lease) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w LeaseWriter) DeleteIn(batch *runtime.Batch, key LeaseKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w LeaseWriter) Plan(ctx context.Context, rows []*indexedv1.Lease, prune ...LeasePrefix) (*runtime.Plan[LeaseKey, *indexedv1.Lease], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterLease adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterLease(b *runtime.Builder, opts ...LeaseOption) (LeaseTable, error) {
+	t, err := runtime.RegisterUnordered(b, LeaseDesc, opts...)
+	return LeaseTable{t}, err
+}
+
+// NewLeaseWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewLeaseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeaseWriter {
+	return LeaseWriter{runtime.NewWriter(b, LeaseDesc, opts...)}
+}
+
+// ParseLease parses one entry of the bucket. It needs no fold.
+func ParseLease(r runtime.RawEntry) (LeaseEvent, *runtime.Rejection) { return LeaseDesc.Parse(r) }
+
+// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithLeaseHooks(h LeaseHooks) LeaseOption {
+	return runtime.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
+}
+
+// LoadLease does nothing.
+func (UnimplementedLeaseHooks) LoadLease(context.Context, LeaseRows) error { return nil }
+
+// ApplyLease does nothing.
+func (UnimplementedLeaseHooks) ApplyLease(context.Context, []LeaseEvent) error { return nil }
+
+func (UnimplementedLeaseHooks) mustEmbedUnimplementedLeaseHooks() {}
+func (LeaseHookFuncs) mustEmbedUnimplementedLeaseHooks()          {}
+
+// LoadLease calls h.Load, unless that is nil.
+func (h LeaseHookFuncs) LoadLease(ctx context.Context, rows LeaseRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyLease calls h.Apply, unless that is nil.
+func (h LeaseHookFuncs) ApplyLease(ctx context.Context, events []LeaseEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ModeKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "mode").End()
+	return runtime.WriteKey(dst, "mode").End()
 }
+
+// String returns the NATS key.
+func (k ModeKey) String() string { return runtime.KeyString(k) }
+
+// ParseModeKey parses a NATS key of the table.
 func ParseModeKey(key string) (ModeKey, error) {
-	r := fold.ReadKey(key, "mode")
-	return fold.ParsedKey(&r, ModeKey{})
+	r := runtime.ReadKey(key, "mode")
+	return runtime.ParsedKey(&r, ModeKey{})
 }
+
+// ModeKeyOf returns the key of a row.
 func ModeKeyOf(m *indexedv1.Mode) (ModeKey, error) {
 	return ModeKey{}, nil
 }
 
 // ModeAll selects every row of the table.
-func ModeAll() ModePrefix { return fold.PrefixOf(ModeKey{}, 1) }
-func RegisterMode(b *fold.Builder, opts_ ...ModeOption) (ModeTable, error) {
-	t, err := fold.Register(b, ModeDesc, opts_...)
-	return ModeTable{t}, err
-}
-func NewModeWriter(b fold.Bucket, opts_ ...fold.WriterOption) ModeWriter {
-	return ModeWriter{fold.NewWriter(b, ModeDesc, opts_...)}
-}
-func WithModeHooks(h ModeHooks) ModeOption {
-	return fold.HooksOf[ModeHookFuncs](h, ModeHooks.LoadMode, ModeHooks.ApplyMode)
+func ModeAll() ModePrefix { return runtime.PrefixOf(ModeKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ModeTable) Get(ctx context.Context, key ModeKey) (*indexedv1.Mode, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseMode parses one entry of the bucket. It needs no fold.
-func ParseMode(r fold.RawEntry) (ModeEvent, *fold.Rejection)                { return ModeDesc.Parse(r) }
-func (k ModeKey) String() string                                            { return fold.KeyString(k) }
-func (t ModeTable) At(s *fold.Snapshot) ModeTable                           { return ModeTable{t.Table.At(s)} }
-func (UnimplementedModeHooks) LoadMode(context.Context, ModeRows) error     { return nil }
-func (UnimplementedModeHooks) ApplyMode(context.Context, []ModeEvent) error { return nil }
-func (UnimplementedModeHooks) mustEmbedUnimplementedModeHooks()             {}
-func (ModeHookFuncs) mustEmbedUnimplementedModeHooks()                      {}
-func (h ModeHookFuncs) LoadMode(ctx context.Context, rows ModeRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ModeTable) GetRow(ctx context.Context, key ModeKey) (ModeRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h ModeHookFuncs) ApplyMode(ctx context.Context, events []ModeEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ModeDesc), and on a table from At.
+func (t ModeTable) Peek(key ModeKey) (*indexedv1.Mode, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ModeAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ModeTable) List(ctx context.Context, prefix ModePrefix, opts ...runtime.ReadOption) iter.Seq2[ModeRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ModeTable) Range(ctx context.Context, from runtime.Bound[ModeKey], to runtime.Bound[ModeKey], opts ...runtime.ReadOption) iter.Seq2[ModeRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ModeTable) Count(ctx context.Context, prefix ModePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ModeTable) Watch(ctx context.Context, prefixes []ModePrefix, opts ...runtime.WatchOption) iter.Seq2[ModeEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ModeTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ModeKey, row *indexedv1.Mode) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ModeTable) At(s *runtime.Snapshot) ModeTable { return ModeTable{t.Table.At(s)} }
 
 // ListByOn yields the rows with this on, in key order.
-func (t ModeTable) ListByOn(ctx context.Context, on_ bool, opts_ ...fold.ReadOption) iter.Seq2[ModeRow, error] {
-	return fold.ListIndex[ModeKey, *indexedv1.Mode](ctx, t.Table, "by_on", fold.NewIndexKey(fold.AppendBool(nil, on_), nil), opts_...)
+func (t ModeTable) ListByOn(ctx context.Context, on bool, opts ...runtime.ReadOption) iter.Seq2[ModeRow, error] {
+	return runtime.ListIndex[ModeKey, *indexedv1.Mode](ctx, t.Table, "by_on", runtime.NewIndexKey(runtime.AppendBool(nil, on), nil), opts...)
 }
 
 // CountByOn returns the number of rows with this on.
-func (t ModeTable) CountByOn(ctx context.Context, on_ bool) (uint64, error) {
-	return fold.CountIndex[ModeKey, *indexedv1.Mode](ctx, t.Table, "by_on", fold.NewIndexKey(fold.AppendBool(nil, on_), nil))
+func (t ModeTable) CountByOn(ctx context.Context, on bool) (uint64, error) {
+	return runtime.CountIndex[ModeKey, *indexedv1.Mode](ctx, t.Table, "by_on", runtime.NewIndexKey(runtime.AppendBool(nil, on), nil))
 }
 
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ModeWriter) Put(ctx context.Context, row *indexedv1.Mode) (ModeRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ModeWriter) Create(ctx context.Context, row *indexedv1.Mode) (ModeRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ModeWriter) Update(ctx context.Context, row *indexedv1.Mode, rev ModeRev) (ModeRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ModeWriter) Mutate(ctx context.Context, key ModeKey, f func(row *indexedv1.Mode, exists bool) (*indexedv1.Mode, error)) (ModeRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ModeWriter) Delete(ctx context.Context, key ModeKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ModeWriter) PutIn(batch *runtime.Batch, row *indexedv1.Mode) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ModeWriter) DeleteIn(batch *runtime.Batch, key ModeKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ModeWriter) Plan(ctx context.Context, rows []*indexedv1.Mode, prune ...ModePrefix) (*runtime.Plan[ModeKey, *indexedv1.Mode], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterMode adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterMode(b *runtime.Builder, opts ...ModeOption) (ModeTable, error) {
+	t, err := runtime.Register(b, ModeDesc, opts...)
+	return ModeTable{t}, err
+}
+
+// NewModeWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewModeWriter(b runtime.Bucket, opts ...runtime.WriterOption) ModeWriter {
+	return ModeWriter{runtime.NewWriter(b, ModeDesc, opts...)}
+}
+
+// ParseMode parses one entry of the bucket. It needs no fold.
+func ParseMode(r runtime.RawEntry) (ModeEvent, *runtime.Rejection) { return ModeDesc.Parse(r) }
+
+// WithModeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithModeHooks(h ModeHooks) ModeOption {
+	return runtime.HooksOf[ModeHookFuncs](h, ModeHooks.LoadMode, ModeHooks.ApplyMode)
+}
+
+// LoadMode does nothing.
+func (UnimplementedModeHooks) LoadMode(context.Context, ModeRows) error { return nil }
+
+// ApplyMode does nothing.
+func (UnimplementedModeHooks) ApplyMode(context.Context, []ModeEvent) error { return nil }
+
+func (UnimplementedModeHooks) mustEmbedUnimplementedModeHooks() {}
+func (ModeHookFuncs) mustEmbedUnimplementedModeHooks()          {}
+
+// LoadMode calls h.Load, unless that is nil.
+func (h ModeHookFuncs) LoadMode(ctx context.Context, rows ModeRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyMode calls h.Apply, unless that is nil.
+func (h ModeHookFuncs) ApplyMode(ctx context.Context, events []ModeEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k PlainKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "plain").Uint(uint64(k.ID)).End()
+	return runtime.WriteKey(dst, "plain").Uint(uint64(k.ID)).End()
 }
+
+// String returns the NATS key.
+func (k PlainKey) String() string { return runtime.KeyString(k) }
+
+// ParsePlainKey parses a NATS key of the table.
 func ParsePlainKey(key string) (PlainKey, error) {
-	r := fold.ReadKey(key, "plain")
-	return fold.ParsedKey(&r, PlainKey{ID: fold.ReadInt[uint32](&r, "id")})
+	r := runtime.ReadKey(key, "plain")
+	return runtime.ParsedKey(&r, PlainKey{ID: runtime.ReadInt[uint32](&r, "id")})
 }
+
+// PlainKeyOf returns the key of a row.
 func PlainKeyOf(m *indexedv1.Plain) (PlainKey, error) {
 	return PlainKey{ID: m.GetId()}, nil
 }
 
 // PlainAll selects every row of the table.
-func PlainAll() PlainPrefix { return fold.PrefixOf(PlainKey{}, 1) }
-func RegisterPlain(b *fold.Builder, opts_ ...PlainOption) (PlainTable, error) {
-	t, err := fold.Register(b, PlainDesc, opts_...)
+func PlainAll() PlainPrefix { return runtime.PrefixOf(PlainKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t PlainTable) Get(ctx context.Context, key PlainKey) (*indexedv1.Plain, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t PlainTable) GetRow(ctx context.Context, key PlainKey) (PlainRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(PlainDesc), and on a table from At.
+func (t PlainTable) Peek(key PlainKey) (*indexedv1.Plain, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as PlainAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t PlainTable) List(ctx context.Context, prefix PlainPrefix, opts ...runtime.ReadOption) iter.Seq2[PlainRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t PlainTable) Range(ctx context.Context, from runtime.Bound[PlainKey], to runtime.Bound[PlainKey], opts ...runtime.ReadOption) iter.Seq2[PlainRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t PlainTable) Count(ctx context.Context, prefix PlainPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t PlainTable) Watch(ctx context.Context, prefixes []PlainPrefix, opts ...runtime.WatchOption) iter.Seq2[PlainEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t PlainTable) Reconcile(ctx context.Context, f func(ctx context.Context, key PlainKey, row *indexedv1.Plain) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t PlainTable) At(s *runtime.Snapshot) PlainTable { return PlainTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w PlainWriter) Put(ctx context.Context, row *indexedv1.Plain) (PlainRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w PlainWriter) Create(ctx context.Context, row *indexedv1.Plain) (PlainRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w PlainWriter) Update(ctx context.Context, row *indexedv1.Plain, rev PlainRev) (PlainRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w PlainWriter) Mutate(ctx context.Context, key PlainKey, f func(row *indexedv1.Plain, exists bool) (*indexedv1.Plain, error)) (PlainRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w PlainWriter) Delete(ctx context.Context, key PlainKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w PlainWriter) PutIn(batch *runtime.Batch, row *indexedv1.Plain) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w PlainWriter) DeleteIn(batch *runtime.Batch, key PlainKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w PlainWriter) Plan(ctx context.Context, rows []*indexedv1.Plain, prune ...PlainPrefix) (*runtime.Plan[PlainKey, *indexedv1.Plain], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterPlain adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterPlain(b *runtime.Builder, opts ...PlainOption) (PlainTable, error) {
+	t, err := runtime.Register(b, PlainDesc, opts...)
 	return PlainTable{t}, err
 }
-func NewPlainWriter(b fold.Bucket, opts_ ...fold.WriterOption) PlainWriter {
-	return PlainWriter{fold.NewWriter(b, PlainDesc, opts_...)}
-}
-func WithPlainHooks(h PlainHooks) PlainOption {
-	return fold.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
+
+// NewPlainWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter {
+	return PlainWriter{runtime.NewWriter(b, PlainDesc, opts...)}
 }
 
 // ParsePlain parses one entry of the bucket. It needs no fold.
-func ParsePlain(r fold.RawEntry) (PlainEvent, *fold.Rejection)                 { return PlainDesc.Parse(r) }
-func (k PlainKey) String() string                                              { return fold.KeyString(k) }
-func (t PlainTable) At(s *fold.Snapshot) PlainTable                            { return PlainTable{t.Table.At(s)} }
-func (UnimplementedPlainHooks) LoadPlain(context.Context, PlainRows) error     { return nil }
-func (UnimplementedPlainHooks) ApplyPlain(context.Context, []PlainEvent) error { return nil }
-func (UnimplementedPlainHooks) mustEmbedUnimplementedPlainHooks()              {}
-func (PlainHookFuncs) mustEmbedUnimplementedPlainHooks()                       {}
-func (h PlainHookFuncs) LoadPlain(ctx context.Context, rows PlainRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h PlainHookFuncs) ApplyPlain(ctx context.Context, events []PlainEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
+
+// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithPlainHooks(h PlainHooks) PlainOption {
+	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
 
+// LoadPlain does nothing.
+func (UnimplementedPlainHooks) LoadPlain(context.Context, PlainRows) error { return nil }
+
+// ApplyPlain does nothing.
+func (UnimplementedPlainHooks) ApplyPlain(context.Context, []PlainEvent) error { return nil }
+
+func (UnimplementedPlainHooks) mustEmbedUnimplementedPlainHooks() {}
+func (PlainHookFuncs) mustEmbedUnimplementedPlainHooks()          {}
+
+// LoadPlain calls h.Load, unless that is nil.
+func (h PlainHookFuncs) LoadPlain(ctx context.Context, rows PlainRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyPlain calls h.Apply, unless that is nil.
+func (h PlainHookFuncs) ApplyPlain(ctx context.Context, events []PlainEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k DocKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "record").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "record").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k DocKey) String() string { return runtime.KeyString(k) }
+
+// ParseDocKey parses a NATS key of the table.
 func ParseDocKey(key string) (DocKey, error) {
-	r := fold.ReadKey(key, "record")
-	return fold.ParsedKey(&r, DocKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "record")
+	return runtime.ParsedKey(&r, DocKey{ID: r.ESC("id")})
 }
+
+// DocKeyOf returns the key of a row.
 func DocKeyOf(m *indexedv1.Doc) (DocKey, error) {
 	return DocKey{ID: m.GetId()}, nil
 }
 
 // DocAll selects every row of the table.
-func DocAll() DocPrefix { return fold.PrefixOf(DocKey{}, 1) }
-func RegisterDoc(b *fold.Builder, opts_ ...DocOption) (DocTable, error) {
-	t, err := fold.Register(b, DocDesc, opts_...)
-	return DocTable{t}, err
-}
-func NewDocWriter(b fold.Bucket, opts_ ...fold.WriterOption) DocWriter {
-	return DocWriter{fold.NewWriter(b, DocDesc, opts_...)}
-}
-func WithDocHooks(h DocHooks) DocOption {
-	return fold.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
+func DocAll() DocPrefix { return runtime.PrefixOf(DocKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t DocTable) Get(ctx context.Context, key DocKey) (*indexedv1.Doc, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseDoc parses one entry of the bucket. It needs no fold.
-func ParseDoc(r fold.RawEntry) (DocEvent, *fold.Rejection)               { return DocDesc.Parse(r) }
-func (k DocKey) String() string                                          { return fold.KeyString(k) }
-func (t DocTable) At(s *fold.Snapshot) DocTable                          { return DocTable{t.Table.At(s)} }
-func (UnimplementedDocHooks) LoadDoc(context.Context, DocRows) error     { return nil }
-func (UnimplementedDocHooks) ApplyDoc(context.Context, []DocEvent) error { return nil }
-func (UnimplementedDocHooks) mustEmbedUnimplementedDocHooks()            {}
-func (DocHookFuncs) mustEmbedUnimplementedDocHooks()                     {}
-func (h DocHookFuncs) LoadDoc(ctx context.Context, rows DocRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t DocTable) GetRow(ctx context.Context, key DocKey) (DocRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h DocHookFuncs) ApplyDoc(ctx context.Context, events []DocEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(DocDesc), and on a table from At.
+func (t DocTable) Peek(key DocKey) (*indexedv1.Doc, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as DocAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t DocTable) List(ctx context.Context, prefix DocPrefix, opts ...runtime.ReadOption) iter.Seq2[DocRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t DocTable) Range(ctx context.Context, from runtime.Bound[DocKey], to runtime.Bound[DocKey], opts ...runtime.ReadOption) iter.Seq2[DocRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t DocTable) Count(ctx context.Context, prefix DocPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t DocTable) Watch(ctx context.Context, prefixes []DocPrefix, opts ...runtime.WatchOption) iter.Seq2[DocEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t DocTable) Reconcile(ctx context.Context, f func(ctx context.Context, key DocKey, row *indexedv1.Doc) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t DocTable) At(s *runtime.Snapshot) DocTable { return DocTable{t.Table.At(s)} }
 
 // ListByOwner yields the rows with this owner, in key order.
-func (t DocTable) ListByOwner(ctx context.Context, owner_ string, opts_ ...fold.ReadOption) iter.Seq2[DocRow, error] {
-	return fold.ListIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, owner_), nil), opts_...)
+func (t DocTable) ListByOwner(ctx context.Context, owner string, opts ...runtime.ReadOption) iter.Seq2[DocRow, error] {
+	return runtime.ListIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_owner", runtime.NewIndexKey(runtime.AppendESC(nil, owner), nil), opts...)
 }
 
 // CountByOwner returns the number of rows with this owner.
-func (t DocTable) CountByOwner(ctx context.Context, owner_ string) (uint64, error) {
-	return fold.CountIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, owner_), nil))
+func (t DocTable) CountByOwner(ctx context.Context, owner string) (uint64, error) {
+	return runtime.CountIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_owner", runtime.NewIndexKey(runtime.AppendESC(nil, owner), nil))
 }
 
 // ListBySize yields the rows with this size, in key order.
-func (t DocTable) ListBySize(ctx context.Context, size_ int64, opts_ ...fold.ReadOption) iter.Seq2[DocRow, error] {
-	return fold.ListIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_size", fold.NewIndexKey(fold.AppendInt(nil, size_), nil), opts_...)
+func (t DocTable) ListBySize(ctx context.Context, size int64, opts ...runtime.ReadOption) iter.Seq2[DocRow, error] {
+	return runtime.ListIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_size", runtime.NewIndexKey(runtime.AppendInt(nil, size), nil), opts...)
 }
 
 // CountBySize returns the number of rows with this size.
-func (t DocTable) CountBySize(ctx context.Context, size_ int64) (uint64, error) {
-	return fold.CountIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_size", fold.NewIndexKey(fold.AppendInt(nil, size_), nil))
+func (t DocTable) CountBySize(ctx context.Context, size int64) (uint64, error) {
+	return runtime.CountIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_size", runtime.NewIndexKey(runtime.AppendInt(nil, size), nil))
 }
 
-func (k BlobKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "blob").ESC(k.ID).End()
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w DocWriter) Put(ctx context.Context, row *indexedv1.Doc) (DocRev, error) {
+	return w.Writer.Put(ctx, row)
 }
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w DocWriter) Create(ctx context.Context, row *indexedv1.Doc) (DocRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w DocWriter) Update(ctx context.Context, row *indexedv1.Doc, rev DocRev) (DocRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w DocWriter) Mutate(ctx context.Context, key DocKey, f func(row *indexedv1.Doc, exists bool) (*indexedv1.Doc, error)) (DocRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w DocWriter) Delete(ctx context.Context, key DocKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w DocWriter) PutIn(batch *runtime.Batch, row *indexedv1.Doc) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w DocWriter) DeleteIn(batch *runtime.Batch, key DocKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w DocWriter) Plan(ctx context.Context, rows []*indexedv1.Doc, prune ...DocPrefix) (*runtime.Plan[DocKey, *indexedv1.Doc], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterDoc adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterDoc(b *runtime.Builder, opts ...DocOption) (DocTable, error) {
+	t, err := runtime.Register(b, DocDesc, opts...)
+	return DocTable{t}, err
+}
+
+// NewDocWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewDocWriter(b runtime.Bucket, opts ...runtime.WriterOption) DocWriter {
+	return DocWriter{runtime.NewWriter(b, DocDesc, opts...)}
+}
+
+// ParseDoc parses one entry of the bucket. It needs no fold.
+func ParseDoc(r runtime.RawEntry) (DocEvent, *runtime.Rejection) { return DocDesc.Parse(r) }
+
+// WithDocHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithDocHooks(h DocHooks) DocOption {
+	return runtime.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
+}
+
+// LoadDoc does nothing.
+func (UnimplementedDocHooks) LoadDoc(context.Context, DocRows) error { return nil }
+
+// ApplyDoc does nothing.
+func (UnimplementedDocHooks) ApplyDoc(context.Context, []DocEvent) error { return nil }
+
+func (UnimplementedDocHooks) mustEmbedUnimplementedDocHooks() {}
+func (DocHookFuncs) mustEmbedUnimplementedDocHooks()          {}
+
+// LoadDoc calls h.Load, unless that is nil.
+func (h DocHookFuncs) LoadDoc(ctx context.Context, rows DocRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyDoc calls h.Apply, unless that is nil.
+func (h DocHookFuncs) ApplyDoc(ctx context.Context, events []DocEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k BlobKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "blob").ESC(k.ID).End()
+}
+
+// String returns the NATS key.
+func (k BlobKey) String() string { return runtime.KeyString(k) }
+
+// ParseBlobKey parses a NATS key of the table.
 func ParseBlobKey(key string) (BlobKey, error) {
-	r := fold.ReadKey(key, "blob")
-	return fold.ParsedKey(&r, BlobKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "blob")
+	return runtime.ParsedKey(&r, BlobKey{ID: r.ESC("id")})
 }
 
 // BlobAll selects every row of the table.
-func BlobAll() BlobPrefix { return fold.PrefixOf(BlobKey{}, 1) }
-func RegisterBlob(b *fold.Builder, opts_ ...BlobOption) (BlobTable, error) {
-	t, err := fold.Register(b, BlobDesc, opts_...)
+func BlobAll() BlobPrefix { return runtime.PrefixOf(BlobKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t BlobTable) Get(ctx context.Context, key BlobKey) (*indexedv1.Blob, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t BlobTable) GetRow(ctx context.Context, key BlobKey) (BlobRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(BlobDesc), and on a table from At.
+func (t BlobTable) Peek(key BlobKey) (*indexedv1.Blob, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as BlobAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t BlobTable) List(ctx context.Context, prefix BlobPrefix, opts ...runtime.ReadOption) iter.Seq2[BlobRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t BlobTable) Range(ctx context.Context, from runtime.Bound[BlobKey], to runtime.Bound[BlobKey], opts ...runtime.ReadOption) iter.Seq2[BlobRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t BlobTable) Count(ctx context.Context, prefix BlobPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t BlobTable) Watch(ctx context.Context, prefixes []BlobPrefix, opts ...runtime.WatchOption) iter.Seq2[BlobEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t BlobTable) Reconcile(ctx context.Context, f func(ctx context.Context, key BlobKey, row *indexedv1.Blob) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t BlobTable) At(s *runtime.Snapshot) BlobTable { return BlobTable{t.Table.At(s)} }
+
+// GetByText returns the row with this text, or a *fold.NotUniqueError if there are several.
+func (t BlobTable) GetByText(ctx context.Context, text string) (BlobRow, bool, error) {
+	return runtime.GetIndex[BlobKey, *indexedv1.Blob](ctx, t.Table, "by_text", runtime.NewIndexKey(runtime.AppendESC(nil, text), nil))
+}
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w BlobWriter) PutAt(ctx context.Context, key BlobKey, row *indexedv1.Blob) (BlobRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w BlobWriter) CreateAt(ctx context.Context, key BlobKey, row *indexedv1.Blob) (BlobRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w BlobWriter) UpdateAt(ctx context.Context, key BlobKey, row *indexedv1.Blob, rev BlobRev) (BlobRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w BlobWriter) Mutate(ctx context.Context, key BlobKey, f func(row *indexedv1.Blob, exists bool) (*indexedv1.Blob, error)) (BlobRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w BlobWriter) Delete(ctx context.Context, key BlobKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w BlobWriter) PutInAt(batch *runtime.Batch, key BlobKey, row *indexedv1.Blob) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w BlobWriter) DeleteIn(batch *runtime.Batch, key BlobKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w BlobWriter) PlanAt(ctx context.Context, rows map[BlobKey]*indexedv1.Blob, prune ...BlobPrefix) (*runtime.Plan[BlobKey, *indexedv1.Blob], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterBlob adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterBlob(b *runtime.Builder, opts ...BlobOption) (BlobTable, error) {
+	t, err := runtime.Register(b, BlobDesc, opts...)
 	return BlobTable{t}, err
 }
-func NewBlobWriter(b fold.Bucket, opts_ ...fold.WriterOption) BlobWriter {
-	return BlobWriter{fold.NewKeyedWriter(b, BlobDesc, opts_...)}
-}
-func WithBlobHooks(h BlobHooks) BlobOption {
-	return fold.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
+
+// NewBlobWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
+	return BlobWriter{runtime.NewKeyedWriter(b, BlobDesc, opts...)}
 }
 
 // ParseBlob parses one entry of the bucket. It needs no fold.
-func ParseBlob(r fold.RawEntry) (BlobEvent, *fold.Rejection)                { return BlobDesc.Parse(r) }
-func (k BlobKey) String() string                                            { return fold.KeyString(k) }
-func (t BlobTable) At(s *fold.Snapshot) BlobTable                           { return BlobTable{t.Table.At(s)} }
-func (UnimplementedBlobHooks) LoadBlob(context.Context, BlobRows) error     { return nil }
-func (UnimplementedBlobHooks) ApplyBlob(context.Context, []BlobEvent) error { return nil }
-func (UnimplementedBlobHooks) mustEmbedUnimplementedBlobHooks()             {}
-func (BlobHookFuncs) mustEmbedUnimplementedBlobHooks()                      {}
-func (h BlobHookFuncs) LoadBlob(ctx context.Context, rows BlobRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h BlobHookFuncs) ApplyBlob(ctx context.Context, events []BlobEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
+
+// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithBlobHooks(h BlobHooks) BlobOption {
+	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
 
-// GetByText returns the row with this text, or a *fold.NotUniqueError if there are several.
-func (t BlobTable) GetByText(ctx context.Context, text_ string) (BlobRow, bool, error) {
-	return fold.GetIndex[BlobKey, *indexedv1.Blob](ctx, t.Table, "by_text", fold.NewIndexKey(fold.AppendESC(nil, text_), nil))
+// LoadBlob does nothing.
+func (UnimplementedBlobHooks) LoadBlob(context.Context, BlobRows) error { return nil }
+
+// ApplyBlob does nothing.
+func (UnimplementedBlobHooks) ApplyBlob(context.Context, []BlobEvent) error { return nil }
+
+func (UnimplementedBlobHooks) mustEmbedUnimplementedBlobHooks() {}
+func (BlobHookFuncs) mustEmbedUnimplementedBlobHooks()          {}
+
+// LoadBlob calls h.Load, unless that is nil.
+func (h BlobHookFuncs) LoadBlob(ctx context.Context, rows BlobRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyBlob calls h.Apply, unless that is nil.
+func (h BlobHookFuncs) ApplyBlob(ctx context.Context, events []BlobEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -5,109 +5,231 @@ package indexedv1fold
 import (
 	"context"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// LegacyKey is the key "legacy.{shard}.{id}" in bucket "test".
 	LegacyKey struct{ Shard, ID uint32 }
-	// LegacyTable reads rows from a fold. Call RegisterLegacy before Builder.Start to get one.
+	// LegacyTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Legacy of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Legacy has delimited messages, a closed enum with a default, and implicit and explicit presence.
 	LegacyTable struct {
-		*fold.Table[LegacyKey, *indexedv1.Legacy]
+		*runtime.Table[LegacyKey, *indexedv1.Legacy]
 	}
-	// LegacyWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// LegacyWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Legacy has its methods, and a write returns once this node reads it.
 	LegacyWriter struct {
-		*fold.KeyedWriter[LegacyKey, *indexedv1.Legacy]
+		*runtime.KeyedWriter[LegacyKey, *indexedv1.Legacy]
 	}
-	LegacyRow    = fold.Row[LegacyKey, *indexedv1.Legacy]
-	LegacyRows   = fold.Rows[LegacyKey, *indexedv1.Legacy]
-	LegacyEvent  = fold.Event[LegacyKey, *indexedv1.Legacy]
-	LegacyRev    = fold.Rev[LegacyKey]
-	LegacyPrefix = fold.Prefix[LegacyKey]
-	LegacyOption = fold.TableOption
-	// LegacyHooks are called by the fold. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs, whose funcs may be nil.
+	// LegacyRow is a row with its Key, its Value and its revision, Rev.
+	LegacyRow = runtime.Row[LegacyKey, *indexedv1.Legacy]
+	// LegacyRows yields rows. Check the error of each.
+	LegacyRows = runtime.Rows[LegacyKey, *indexedv1.Legacy]
+	// LegacyEvent is a change of one row, as Watch and an apply hook receive it.
+	LegacyEvent = runtime.Event[LegacyKey, *indexedv1.Legacy]
+	// LegacyRev is the revision of one row, for a conditional write.
+	LegacyRev = runtime.Rev[LegacyKey]
+	// LegacyPrefix selects rows by the first parts of their keys; see LegacyAll.
+	LegacyPrefix = runtime.Prefix[LegacyKey]
+	// LegacyOption configures the table for a program that uses package runtime directly.
+	LegacyOption = runtime.TableOption
+	// LegacyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
 	LegacyHooks interface {
 		LoadLegacy(context.Context, LegacyRows) error     // once, before the first apply: the rows on disk
-		ApplyLegacy(context.Context, []LegacyEvent) error // each batch, in revision order, before its commit
+		ApplyLegacy(context.Context, []LegacyEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedLegacyHooks()
 	}
-	LegacyHookFuncs          fold.Hooks[LegacyKey, *indexedv1.Legacy]
+	// LegacyHookFuncs implements LegacyHooks with two functions. Either may be nil.
+	LegacyHookFuncs runtime.Hooks[LegacyKey, *indexedv1.Legacy]
+	// UnimplementedLegacyHooks implements LegacyHooks with methods that do nothing.
 	UnimplementedLegacyHooks struct{}
 )
 
-var LegacyDesc = fold.NewDesc(fold.DescConfig[LegacyKey, *indexedv1.Legacy]{
+// LegacyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var LegacyDesc = runtime.NewDesc(runtime.DescConfig[LegacyKey, *indexedv1.Legacy]{
 	ParseKey: ParseLegacyKey,
 	Bound: func(m *indexedv1.Legacy, k LegacyKey) (LegacyKey, error) {
-		f := fold.RequiredFields(m, "id")
+		f := runtime.RequiredFields(m, "id")
 		k.ID = m.GetId()
-		return fold.FieldsKey(&f, k)
+		return runtime.FieldsKey(&f, k)
 	},
 })
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k LegacyKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "legacy").Uint(uint64(k.Shard)).Uint(uint64(k.ID)).End()
+	return runtime.WriteKey(dst, "legacy").Uint(uint64(k.Shard)).Uint(uint64(k.ID)).End()
 }
+
+// String returns the NATS key.
+func (k LegacyKey) String() string { return runtime.KeyString(k) }
+
+// ParseLegacyKey parses a NATS key of the table.
 func ParseLegacyKey(key string) (LegacyKey, error) {
-	r := fold.ReadKey(key, "legacy")
-	return fold.ParsedKey(&r, LegacyKey{
-		Shard: fold.ReadInt[uint32](&r, "shard"), ID: fold.ReadInt[uint32](&r, "id"),
+	r := runtime.ReadKey(key, "legacy")
+	return runtime.ParsedKey(&r, LegacyKey{
+		Shard: runtime.ReadInt[uint32](&r, "shard"), ID: runtime.ReadInt[uint32](&r, "id"),
 	})
 }
 
-// LegacyAll selects every row of the table; LegacyByShard and the like select by leading key parts.
-func LegacyAll() LegacyPrefix                  { return fold.PrefixOf(LegacyKey{}, 1) }
-func LegacyByShard(shard_ uint32) LegacyPrefix { return fold.PrefixOf(LegacyKey{Shard: shard_}, 2) }
-func RegisterLegacy(b *fold.Builder, opts_ ...LegacyOption) (LegacyTable, error) {
-	t, err := fold.Register(b, LegacyDesc, opts_...)
-	return LegacyTable{t}, err
-}
-func NewLegacyWriter(b fold.Bucket, opts_ ...fold.WriterOption) LegacyWriter {
-	return LegacyWriter{fold.NewKeyedWriter(b, LegacyDesc, opts_...)}
-}
-func WithLegacyHooks(h LegacyHooks) LegacyOption {
-	return fold.HooksOf[LegacyHookFuncs](h, LegacyHooks.LoadLegacy, LegacyHooks.ApplyLegacy)
+// LegacyAll selects every row of the table.
+func LegacyAll() LegacyPrefix { return runtime.PrefixOf(LegacyKey{}, 1) }
+
+// LegacyByShard selects the rows with this shard.
+func LegacyByShard(shard uint32) LegacyPrefix { return runtime.PrefixOf(LegacyKey{Shard: shard}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t LegacyTable) Get(ctx context.Context, key LegacyKey) (*indexedv1.Legacy, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseLegacy parses one entry of the bucket. It needs no fold.
-func ParseLegacy(r fold.RawEntry) (LegacyEvent, *fold.Rejection)                  { return LegacyDesc.Parse(r) }
-func (k LegacyKey) String() string                                                { return fold.KeyString(k) }
-func (t LegacyTable) At(s *fold.Snapshot) LegacyTable                             { return LegacyTable{t.Table.At(s)} }
-func (UnimplementedLegacyHooks) LoadLegacy(context.Context, LegacyRows) error     { return nil }
-func (UnimplementedLegacyHooks) ApplyLegacy(context.Context, []LegacyEvent) error { return nil }
-func (UnimplementedLegacyHooks) mustEmbedUnimplementedLegacyHooks()               {}
-func (LegacyHookFuncs) mustEmbedUnimplementedLegacyHooks()                        {}
-func (h LegacyHookFuncs) LoadLegacy(ctx context.Context, rows LegacyRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t LegacyTable) GetRow(ctx context.Context, key LegacyKey) (LegacyRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h LegacyHookFuncs) ApplyLegacy(ctx context.Context, events []LegacyEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(LegacyDesc), and on a table from At.
+func (t LegacyTable) Peek(key LegacyKey) (*indexedv1.Legacy, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as LegacyAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t LegacyTable) List(ctx context.Context, prefix LegacyPrefix, opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t LegacyTable) Range(ctx context.Context, from runtime.Bound[LegacyKey], to runtime.Bound[LegacyKey], opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t LegacyTable) Count(ctx context.Context, prefix LegacyPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t LegacyTable) Watch(ctx context.Context, prefixes []LegacyPrefix, opts ...runtime.WatchOption) iter.Seq2[LegacyEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t LegacyTable) Reconcile(ctx context.Context, f func(ctx context.Context, key LegacyKey, row *indexedv1.Legacy) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t LegacyTable) At(s *runtime.Snapshot) LegacyTable { return LegacyTable{t.Table.At(s)} }
 
 // ListByShade yields the rows with this shade, in key order.
-func (t LegacyTable) ListByShade(ctx context.Context, shade_ indexedv1.Shade, opts_ ...fold.ReadOption) iter.Seq2[LegacyRow, error] {
-	return fold.ListIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_shade", fold.NewIndexKey(fold.AppendInt(nil, shade_), nil), opts_...)
+func (t LegacyTable) ListByShade(ctx context.Context, shade indexedv1.Shade, opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
+	return runtime.ListIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_shade", runtime.NewIndexKey(runtime.AppendInt(nil, shade), nil), opts...)
 }
 
 // CountByShade returns the number of rows with this shade.
-func (t LegacyTable) CountByShade(ctx context.Context, shade_ indexedv1.Shade) (uint64, error) {
-	return fold.CountIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_shade", fold.NewIndexKey(fold.AppendInt(nil, shade_), nil))
+func (t LegacyTable) CountByShade(ctx context.Context, shade indexedv1.Shade) (uint64, error) {
+	return runtime.CountIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_shade", runtime.NewIndexKey(runtime.AppendInt(nil, shade), nil))
 }
 
 // ListByInner yields the rows with this inner.code and plain, in key order.
-func (t LegacyTable) ListByInner(ctx context.Context, innerCode_ []byte, plain_ int64, opts_ ...fold.ReadOption) iter.Seq2[LegacyRow, error] {
-	dst := fold.AppendESC(nil, string(innerCode_))
-	dst = fold.AppendHexInt(append(dst, '.'), plain_)
-	return fold.ListIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_inner", fold.NewIndexKey(dst, nil), opts_...)
+func (t LegacyTable) ListByInner(ctx context.Context, innerCode []byte, plain int64, opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
+	dst := runtime.AppendESC(nil, string(innerCode))
+	dst = runtime.AppendHexInt(append(dst, '.'), plain)
+	return runtime.ListIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_inner", runtime.NewIndexKey(dst, nil), opts...)
 }
 
 // CountByInner returns the number of rows with this inner.code and plain.
-func (t LegacyTable) CountByInner(ctx context.Context, innerCode_ []byte, plain_ int64) (uint64, error) {
-	dst := fold.AppendESC(nil, string(innerCode_))
-	dst = fold.AppendHexInt(append(dst, '.'), plain_)
-	return fold.CountIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_inner", fold.NewIndexKey(dst, nil))
+func (t LegacyTable) CountByInner(ctx context.Context, innerCode []byte, plain int64) (uint64, error) {
+	dst := runtime.AppendESC(nil, string(innerCode))
+	dst = runtime.AppendHexInt(append(dst, '.'), plain)
+	return runtime.CountIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_inner", runtime.NewIndexKey(dst, nil))
+}
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w LegacyWriter) PutAt(ctx context.Context, key LegacyKey, row *indexedv1.Legacy) (LegacyRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w LegacyWriter) CreateAt(ctx context.Context, key LegacyKey, row *indexedv1.Legacy) (LegacyRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w LegacyWriter) UpdateAt(ctx context.Context, key LegacyKey, row *indexedv1.Legacy, rev LegacyRev) (LegacyRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w LegacyWriter) Mutate(ctx context.Context, key LegacyKey, f func(row *indexedv1.Legacy, exists bool) (*indexedv1.Legacy, error)) (LegacyRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w LegacyWriter) Delete(ctx context.Context, key LegacyKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w LegacyWriter) PutInAt(batch *runtime.Batch, key LegacyKey, row *indexedv1.Legacy) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w LegacyWriter) DeleteIn(batch *runtime.Batch, key LegacyKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w LegacyWriter) PlanAt(ctx context.Context, rows map[LegacyKey]*indexedv1.Legacy, prune ...LegacyPrefix) (*runtime.Plan[LegacyKey, *indexedv1.Legacy], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterLegacy adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterLegacy(b *runtime.Builder, opts ...LegacyOption) (LegacyTable, error) {
+	t, err := runtime.Register(b, LegacyDesc, opts...)
+	return LegacyTable{t}, err
+}
+
+// NewLegacyWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewLegacyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LegacyWriter {
+	return LegacyWriter{runtime.NewKeyedWriter(b, LegacyDesc, opts...)}
+}
+
+// ParseLegacy parses one entry of the bucket. It needs no fold.
+func ParseLegacy(r runtime.RawEntry) (LegacyEvent, *runtime.Rejection) { return LegacyDesc.Parse(r) }
+
+// WithLegacyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithLegacyHooks(h LegacyHooks) LegacyOption {
+	return runtime.HooksOf[LegacyHookFuncs](h, LegacyHooks.LoadLegacy, LegacyHooks.ApplyLegacy)
+}
+
+// LoadLegacy does nothing.
+func (UnimplementedLegacyHooks) LoadLegacy(context.Context, LegacyRows) error { return nil }
+
+// ApplyLegacy does nothing.
+func (UnimplementedLegacyHooks) ApplyLegacy(context.Context, []LegacyEvent) error { return nil }
+
+func (UnimplementedLegacyHooks) mustEmbedUnimplementedLegacyHooks() {}
+func (LegacyHookFuncs) mustEmbedUnimplementedLegacyHooks()          {}
+
+// LoadLegacy calls h.Load, unless that is nil.
+func (h LegacyHookFuncs) LoadLegacy(ctx context.Context, rows LegacyRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyLegacy calls h.Apply, unless that is nil.
+func (h LegacyHookFuncs) ApplyLegacy(ctx context.Context, events []LegacyEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,25 +2,25 @@
 
 package judgev1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Test is the schema of bucket "test", for fold.Open.
-var Test = fold.NewSchema("test", func(b *fold.Binder) TestTables {
+var Test = runtime.NewSchema("test", func(b *runtime.Binder) TestTables {
 	return TestTables{
-		Texts:        TextsReadWriter{TextsTable{fold.BindTable(b, TextsDesc)}, TextsWriter{fold.BindWriter(b, TextsDesc)}},
-		FilledTexts:  FilledTextsReadWriter{FilledTextsTable{fold.BindTable(b, FilledTextsDesc)}, FilledTextsWriter{fold.BindWriter(b, FilledTextsDesc)}},
-		FilledHex:    FilledHexReadWriter{FilledHexTable{fold.BindTable(b, FilledHexDesc)}, FilledHexWriter{fold.BindWriter(b, FilledHexDesc)}},
-		Numbers:      NumbersReadWriter{NumbersTable{fold.BindTable(b, NumbersDesc)}, NumbersWriter{fold.BindWriter(b, NumbersDesc)}},
-		Times:        TimesReadWriter{TimesTable{fold.BindTable(b, TimesDesc)}, TimesWriter{fold.BindWriter(b, TimesDesc)}},
-		Uuids:        UuidsReadWriter{UuidsTable{fold.BindTable(b, UuidsDesc)}, UuidsWriter{fold.BindWriter(b, UuidsDesc)}},
-		Plain:        PlainReadWriter{PlainTable{fold.BindUnorderedTable(b, PlainDesc)}, PlainWriter{fold.BindWriter(b, PlainDesc)}},
-		FilledKeys:   FilledKeysReadWriter{FilledKeysTable{fold.BindUnorderedTable(b, FilledKeysDesc)}, FilledKeysWriter{fold.BindWriter(b, FilledKeysDesc)}},
-		Leases:       LeasesReadWriter{LeasesTable{fold.BindTable(b, LeasesDesc)}, LeasesWriter{fold.BindKeyedWriter(b, LeasesDesc)}},
-		FilledLeases: FilledLeasesReadWriter{FilledLeasesTable{fold.BindTable(b, FilledLeasesDesc)}, FilledLeasesWriter{fold.BindKeyedWriter(b, FilledLeasesDesc)}},
-		KeyOnly:      KeyOnlyReadWriter{KeyOnlyTable{fold.BindTable(b, KeyOnlyDesc)}, KeyOnlyWriter{fold.BindKeyedWriter(b, KeyOnlyDesc)}},
-		Lazy:         LazyReadWriter{LazyTable{fold.BindTable(b, LazyDesc)}, LazyWriter{fold.BindWriter(b, LazyDesc)}},
-		Legacy:       LegacyReadWriter{LegacyTable{fold.BindTable(b, LegacyDesc)}, LegacyWriter{fold.BindWriter(b, LegacyDesc)}},
-		LegacyFilled: LegacyFilledReadWriter{LegacyFilledTable{fold.BindTable(b, LegacyFilledDesc)}, LegacyFilledWriter{fold.BindWriter(b, LegacyFilledDesc)}},
+		Texts:        TextsReadWriter{TextsTable{runtime.BindTable(b, TextsDesc)}, TextsWriter{runtime.BindWriter(b, TextsDesc)}},
+		FilledTexts:  FilledTextsReadWriter{FilledTextsTable{runtime.BindTable(b, FilledTextsDesc)}, FilledTextsWriter{runtime.BindWriter(b, FilledTextsDesc)}},
+		FilledHex:    FilledHexReadWriter{FilledHexTable{runtime.BindTable(b, FilledHexDesc)}, FilledHexWriter{runtime.BindWriter(b, FilledHexDesc)}},
+		Numbers:      NumbersReadWriter{NumbersTable{runtime.BindTable(b, NumbersDesc)}, NumbersWriter{runtime.BindWriter(b, NumbersDesc)}},
+		Times:        TimesReadWriter{TimesTable{runtime.BindTable(b, TimesDesc)}, TimesWriter{runtime.BindWriter(b, TimesDesc)}},
+		Uuids:        UuidsReadWriter{UuidsTable{runtime.BindTable(b, UuidsDesc)}, UuidsWriter{runtime.BindWriter(b, UuidsDesc)}},
+		Plain:        PlainReadWriter{PlainTable{runtime.BindUnorderedTable(b, PlainDesc)}, PlainWriter{runtime.BindWriter(b, PlainDesc)}},
+		FilledKeys:   FilledKeysReadWriter{FilledKeysTable{runtime.BindUnorderedTable(b, FilledKeysDesc)}, FilledKeysWriter{runtime.BindWriter(b, FilledKeysDesc)}},
+		Leases:       LeasesReadWriter{LeasesTable{runtime.BindTable(b, LeasesDesc)}, LeasesWriter{runtime.BindKeyedWriter(b, LeasesDesc)}},
+		FilledLeases: FilledLeasesReadWriter{FilledLeasesTable{runtime.BindTable(b, FilledLeasesDesc)}, FilledLeasesWriter{runtime.BindKeyedWriter(b, FilledLeasesDesc)}},
+		KeyOnly:      KeyOnlyReadWriter{KeyOnlyTable{runtime.BindTable(b, KeyOnlyDesc)}, KeyOnlyWriter{runtime.BindKeyedWriter(b, KeyOnlyDesc)}},
+		Lazy:         LazyReadWriter{LazyTable{runtime.BindTable(b, LazyDesc)}, LazyWriter{runtime.BindWriter(b, LazyDesc)}},
+		Legacy:       LegacyReadWriter{LegacyTable{runtime.BindTable(b, LegacyDesc)}, LegacyWriter{runtime.BindWriter(b, LegacyDesc)}},
+		LegacyFilled: LegacyFilledReadWriter{LegacyFilledTable{runtime.BindTable(b, LegacyFilledDesc)}, LegacyFilledWriter{runtime.BindWriter(b, LegacyFilledDesc)}},
 	}
 })
 
@@ -43,71 +43,127 @@ type (
 		LegacyFilled LegacyFilledReadWriter
 	}
 	// TextsReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [TextsTable] and [TextsWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.Texts
 	TextsReadWriter struct {
 		TextsTable
 		TextsWriter
 	}
 	// FilledTextsReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [FilledTextsTable] and [FilledTextsWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.FilledTexts
 	FilledTextsReadWriter struct {
 		FilledTextsTable
 		FilledTextsWriter
 	}
 	// FilledHexReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [FilledHexTable] and [FilledHexWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.FilledHex
 	FilledHexReadWriter struct {
 		FilledHexTable
 		FilledHexWriter
 	}
 	// NumbersReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [NumbersTable] and [NumbersWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.Numbers
 	NumbersReadWriter struct {
 		NumbersTable
 		NumbersWriter
 	}
 	// TimesReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [TimesTable] and [TimesWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.Times
 	TimesReadWriter struct {
 		TimesTable
 		TimesWriter
 	}
 	// UuidsReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [UuidsTable] and [UuidsWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.Uuids
 	UuidsReadWriter struct {
 		UuidsTable
 		UuidsWriter
 	}
 	// PlainReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [PlainTable] and [PlainWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.Plain
 	PlainReadWriter struct {
 		PlainTable
 		PlainWriter
 	}
 	// FilledKeysReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [FilledKeysTable] and [FilledKeysWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.FilledKeys
 	FilledKeysReadWriter struct {
 		FilledKeysTable
 		FilledKeysWriter
 	}
 	// LeasesReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [LeasesTable] and [LeasesWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.Leases
 	LeasesReadWriter struct {
 		LeasesTable
 		LeasesWriter
 	}
 	// FilledLeasesReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [FilledLeasesTable] and [FilledLeasesWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.FilledLeases
 	FilledLeasesReadWriter struct {
 		FilledLeasesTable
 		FilledLeasesWriter
 	}
 	// KeyOnlyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [KeyOnlyTable] and [KeyOnlyWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.KeyOnly
 	KeyOnlyReadWriter struct {
 		KeyOnlyTable
 		KeyOnlyWriter
 	}
 	// LazyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [LazyTable] and [LazyWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.Lazy
 	LazyReadWriter struct {
 		LazyTable
 		LazyWriter
 	}
 	// LegacyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [LegacyTable] and [LegacyWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.Legacy
 	LegacyReadWriter struct {
 		LegacyTable
 		LegacyWriter
 	}
 	// LegacyFilledReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [LegacyFilledTable] and [LegacyFilledWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
+	//	table := db.Tables.LegacyFilled
 	LegacyFilledReadWriter struct {
 		LegacyFilledTable
 		LegacyFilledWriter

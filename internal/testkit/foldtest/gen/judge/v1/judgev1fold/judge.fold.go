@@ -5,87 +5,121 @@ package judgev1fold
 import (
 	"context"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// TextsKey is the key "texts.{esc}.{verbatim}.{hex}.{bin}.{raw}.{tail...}" in bucket "test".
 	TextsKey struct{ Esc, Verbatim, Hex, Bin, Raw, Tail string }
-	// TextsTable reads rows from a fold. Call RegisterTexts before Builder.Start to get one.
+	// TextsTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Texts of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Texts has a string in each encoding, in its value too.
 	TextsTable struct {
-		*fold.Table[TextsKey, *judgev1.Texts]
+		*runtime.Table[TextsKey, *judgev1.Texts]
 	}
-	// TextsWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// TextsWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Texts has its methods, and a write returns once this node reads it.
 	TextsWriter struct {
-		*fold.Writer[TextsKey, *judgev1.Texts]
+		*runtime.Writer[TextsKey, *judgev1.Texts]
 	}
-	TextsRow    = fold.Row[TextsKey, *judgev1.Texts]
-	TextsRows   = fold.Rows[TextsKey, *judgev1.Texts]
-	TextsEvent  = fold.Event[TextsKey, *judgev1.Texts]
-	TextsRev    = fold.Rev[TextsKey]
-	TextsPrefix = fold.Prefix[TextsKey]
-	TextsOption = fold.TableOption
-	// TextsHooks are called by the fold. Embed UnimplementedTextsHooks, or use TextsHookFuncs, whose funcs may be nil.
+	// TextsRow is a row with its Key, its Value and its revision, Rev.
+	TextsRow = runtime.Row[TextsKey, *judgev1.Texts]
+	// TextsRows yields rows. Check the error of each.
+	TextsRows = runtime.Rows[TextsKey, *judgev1.Texts]
+	// TextsEvent is a change of one row, as Watch and an apply hook receive it.
+	TextsEvent = runtime.Event[TextsKey, *judgev1.Texts]
+	// TextsRev is the revision of one row, for a conditional write.
+	TextsRev = runtime.Rev[TextsKey]
+	// TextsPrefix selects rows by the first parts of their keys; see TextsAll.
+	TextsPrefix = runtime.Prefix[TextsKey]
+	// TextsOption configures the table for a program that uses package runtime directly.
+	TextsOption = runtime.TableOption
+	// TextsHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTextsHooks, or use TextsHookFuncs.
 	TextsHooks interface {
 		LoadTexts(context.Context, TextsRows) error     // once, before the first apply: the rows on disk
-		ApplyTexts(context.Context, []TextsEvent) error // each batch, in revision order, before its commit
+		ApplyTexts(context.Context, []TextsEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedTextsHooks()
 	}
-	TextsHookFuncs          fold.Hooks[TextsKey, *judgev1.Texts]
+	// TextsHookFuncs implements TextsHooks with two functions. Either may be nil.
+	TextsHookFuncs runtime.Hooks[TextsKey, *judgev1.Texts]
+	// UnimplementedTextsHooks implements TextsHooks with methods that do nothing.
 	UnimplementedTextsHooks struct{}
 	// FilledTextsKey is the key "filled.{esc}.{verbatim}.{hex}.{bin}.{raw}.{tail...}" in bucket "test".
 	FilledTextsKey struct{ Esc, Verbatim, Hex, Bin, Raw, Tail string }
-	// FilledTextsTable reads rows from a fold. Call RegisterFilledTexts before Builder.Start to get one.
+	// FilledTextsTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.FilledTexts of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// FilledTexts are the same, in the key only.
 	FilledTextsTable struct {
-		*fold.Table[FilledTextsKey, *judgev1.FilledTexts]
+		*runtime.Table[FilledTextsKey, *judgev1.FilledTexts]
 	}
-	// FilledTextsWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// FilledTextsWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.FilledTexts has its methods, and a write returns once this node reads it.
 	FilledTextsWriter struct {
-		*fold.Writer[FilledTextsKey, *judgev1.FilledTexts]
+		*runtime.Writer[FilledTextsKey, *judgev1.FilledTexts]
 	}
-	FilledTextsRow    = fold.Row[FilledTextsKey, *judgev1.FilledTexts]
-	FilledTextsRows   = fold.Rows[FilledTextsKey, *judgev1.FilledTexts]
-	FilledTextsEvent  = fold.Event[FilledTextsKey, *judgev1.FilledTexts]
-	FilledTextsRev    = fold.Rev[FilledTextsKey]
-	FilledTextsPrefix = fold.Prefix[FilledTextsKey]
-	FilledTextsOption = fold.TableOption
-	// FilledTextsHooks are called by the fold. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs, whose funcs may be nil.
+	// FilledTextsRow is a row with its Key, its Value and its revision, Rev.
+	FilledTextsRow = runtime.Row[FilledTextsKey, *judgev1.FilledTexts]
+	// FilledTextsRows yields rows. Check the error of each.
+	FilledTextsRows = runtime.Rows[FilledTextsKey, *judgev1.FilledTexts]
+	// FilledTextsEvent is a change of one row, as Watch and an apply hook receive it.
+	FilledTextsEvent = runtime.Event[FilledTextsKey, *judgev1.FilledTexts]
+	// FilledTextsRev is the revision of one row, for a conditional write.
+	FilledTextsRev = runtime.Rev[FilledTextsKey]
+	// FilledTextsPrefix selects rows by the first parts of their keys; see FilledTextsAll.
+	FilledTextsPrefix = runtime.Prefix[FilledTextsKey]
+	// FilledTextsOption configures the table for a program that uses package runtime directly.
+	FilledTextsOption = runtime.TableOption
+	// FilledTextsHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs.
 	FilledTextsHooks interface {
 		LoadFilledTexts(context.Context, FilledTextsRows) error     // once, before the first apply: the rows on disk
-		ApplyFilledTexts(context.Context, []FilledTextsEvent) error // each batch, in revision order, before its commit
+		ApplyFilledTexts(context.Context, []FilledTextsEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedFilledTextsHooks()
 	}
-	FilledTextsHookFuncs          fold.Hooks[FilledTextsKey, *judgev1.FilledTexts]
+	// FilledTextsHookFuncs implements FilledTextsHooks with two functions. Either may be nil.
+	FilledTextsHookFuncs runtime.Hooks[FilledTextsKey, *judgev1.FilledTexts]
+	// UnimplementedFilledTextsHooks implements FilledTextsHooks with methods that do nothing.
 	UnimplementedFilledTextsHooks struct{}
 	// FilledHexKey is the key "fillhex.{hex}" in bucket "test".
 	FilledHexKey struct{ Hex string }
-	// FilledHexTable reads rows from a fold. Call RegisterFilledHex before Builder.Start to get one.
+	// FilledHexTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.FilledHex of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// FilledHex is filled with text that its key holds as digits.
 	FilledHexTable struct {
-		*fold.Table[FilledHexKey, *judgev1.FilledHex]
+		*runtime.Table[FilledHexKey, *judgev1.FilledHex]
 	}
-	// FilledHexWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// FilledHexWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.FilledHex has its methods, and a write returns once this node reads it.
 	FilledHexWriter struct {
-		*fold.Writer[FilledHexKey, *judgev1.FilledHex]
+		*runtime.Writer[FilledHexKey, *judgev1.FilledHex]
 	}
-	FilledHexRow    = fold.Row[FilledHexKey, *judgev1.FilledHex]
-	FilledHexRows   = fold.Rows[FilledHexKey, *judgev1.FilledHex]
-	FilledHexEvent  = fold.Event[FilledHexKey, *judgev1.FilledHex]
-	FilledHexRev    = fold.Rev[FilledHexKey]
-	FilledHexPrefix = fold.Prefix[FilledHexKey]
-	FilledHexOption = fold.TableOption
-	// FilledHexHooks are called by the fold. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs, whose funcs may be nil.
+	// FilledHexRow is a row with its Key, its Value and its revision, Rev.
+	FilledHexRow = runtime.Row[FilledHexKey, *judgev1.FilledHex]
+	// FilledHexRows yields rows. Check the error of each.
+	FilledHexRows = runtime.Rows[FilledHexKey, *judgev1.FilledHex]
+	// FilledHexEvent is a change of one row, as Watch and an apply hook receive it.
+	FilledHexEvent = runtime.Event[FilledHexKey, *judgev1.FilledHex]
+	// FilledHexRev is the revision of one row, for a conditional write.
+	FilledHexRev = runtime.Rev[FilledHexKey]
+	// FilledHexPrefix selects rows by the first parts of their keys; see FilledHexAll.
+	FilledHexPrefix = runtime.Prefix[FilledHexKey]
+	// FilledHexOption configures the table for a program that uses package runtime directly.
+	FilledHexOption = runtime.TableOption
+	// FilledHexHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs.
 	FilledHexHooks interface {
 		LoadFilledHex(context.Context, FilledHexRows) error     // once, before the first apply: the rows on disk
-		ApplyFilledHex(context.Context, []FilledHexEvent) error // each batch, in revision order, before its commit
+		ApplyFilledHex(context.Context, []FilledHexEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedFilledHexHooks()
 	}
-	FilledHexHookFuncs          fold.Hooks[FilledHexKey, *judgev1.FilledHex]
+	// FilledHexHookFuncs implements FilledHexHooks with two functions. Either may be nil.
+	FilledHexHookFuncs runtime.Hooks[FilledHexKey, *judgev1.FilledHex]
+	// UnimplementedFilledHexHooks implements FilledHexHooks with methods that do nothing.
 	UnimplementedFilledHexHooks struct{}
 	// NumbersKey is the key "numbers.{on}.{mode}.{i32}.{s64}.{u64}.{h32}.{h64}.{hmode}" in bucket "test".
 	NumbersKey struct {
@@ -98,54 +132,78 @@ type (
 		H64   uint64
 		Hmode judgev1.Mode
 	}
-	// NumbersTable reads rows from a fold. Call RegisterNumbers before Builder.Start to get one.
+	// NumbersTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Numbers of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Numbers has every kind of number, and a choice.
 	NumbersTable struct {
-		*fold.Table[NumbersKey, *judgev1.Numbers]
+		*runtime.Table[NumbersKey, *judgev1.Numbers]
 	}
-	// NumbersWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// NumbersWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Numbers has its methods, and a write returns once this node reads it.
 	NumbersWriter struct {
-		*fold.Writer[NumbersKey, *judgev1.Numbers]
+		*runtime.Writer[NumbersKey, *judgev1.Numbers]
 	}
-	NumbersRow    = fold.Row[NumbersKey, *judgev1.Numbers]
-	NumbersRows   = fold.Rows[NumbersKey, *judgev1.Numbers]
-	NumbersEvent  = fold.Event[NumbersKey, *judgev1.Numbers]
-	NumbersRev    = fold.Rev[NumbersKey]
-	NumbersPrefix = fold.Prefix[NumbersKey]
-	NumbersOption = fold.TableOption
-	// NumbersHooks are called by the fold. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs, whose funcs may be nil.
+	// NumbersRow is a row with its Key, its Value and its revision, Rev.
+	NumbersRow = runtime.Row[NumbersKey, *judgev1.Numbers]
+	// NumbersRows yields rows. Check the error of each.
+	NumbersRows = runtime.Rows[NumbersKey, *judgev1.Numbers]
+	// NumbersEvent is a change of one row, as Watch and an apply hook receive it.
+	NumbersEvent = runtime.Event[NumbersKey, *judgev1.Numbers]
+	// NumbersRev is the revision of one row, for a conditional write.
+	NumbersRev = runtime.Rev[NumbersKey]
+	// NumbersPrefix selects rows by the first parts of their keys; see NumbersAll.
+	NumbersPrefix = runtime.Prefix[NumbersKey]
+	// NumbersOption configures the table for a program that uses package runtime directly.
+	NumbersOption = runtime.TableOption
+	// NumbersHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs.
 	NumbersHooks interface {
 		LoadNumbers(context.Context, NumbersRows) error     // once, before the first apply: the rows on disk
-		ApplyNumbers(context.Context, []NumbersEvent) error // each batch, in revision order, before its commit
+		ApplyNumbers(context.Context, []NumbersEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedNumbersHooks()
 	}
-	NumbersHookFuncs          fold.Hooks[NumbersKey, *judgev1.Numbers]
+	// NumbersHookFuncs implements NumbersHooks with two functions. Either may be nil.
+	NumbersHookFuncs runtime.Hooks[NumbersKey, *judgev1.Numbers]
+	// UnimplementedNumbersHooks implements NumbersHooks with methods that do nothing.
 	UnimplementedNumbersHooks struct{}
 )
 
-var (
-	TextsDesc       = fold.DescOf(ParseTextsKey, TextsKeyOf)
-	FilledTextsDesc = fold.FillDescOf(ParseFilledTextsKey, FilledTextsKeyOf, func(m *judgev1.FilledTexts, k FilledTextsKey) error {
-		return fold.FillKey(m).Set(k.Esc, 1).Set(k.Verbatim, 2).Set(k.Hex, 3).Set(k.Bin, 4).Set(k.Raw, 5).
-			Set(k.Tail, 6).End()
-	})
-	FilledHexDesc = fold.FillDescOf(ParseFilledHexKey, FilledHexKeyOf, func(m *judgev1.FilledHex, k FilledHexKey) error {
-		return fold.FillKey(m).Set(k.Hex, 1).End()
-	})
-	NumbersDesc = fold.DescOf(ParseNumbersKey, NumbersKeyOf)
-)
+// TextsDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var TextsDesc = runtime.DescOf(ParseTextsKey, TextsKeyOf)
 
+// FilledTextsDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var FilledTextsDesc = runtime.FillDescOf(ParseFilledTextsKey, FilledTextsKeyOf, func(m *judgev1.FilledTexts, k FilledTextsKey) error {
+	return runtime.FillKey(m).Set(k.Esc, 1).Set(k.Verbatim, 2).Set(k.Hex, 3).Set(k.Bin, 4).Set(k.Raw, 5).
+		Set(k.Tail, 6).End()
+})
+
+// FilledHexDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var FilledHexDesc = runtime.FillDescOf(ParseFilledHexKey, FilledHexKeyOf, func(m *judgev1.FilledHex, k FilledHexKey) error {
+	return runtime.FillKey(m).Set(k.Hex, 1).End()
+})
+
+// NumbersDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var NumbersDesc = runtime.DescOf(ParseNumbersKey, NumbersKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k TextsKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "texts").ESC(k.Esc).Verbatim("verbatim", k.Verbatim).Hex(k.Hex).Hex(k.Bin).
+	return runtime.WriteKey(dst, "texts").ESC(k.Esc).Verbatim("verbatim", k.Verbatim).Hex(k.Hex).Hex(k.Bin).
 		ESC(k.Raw).Tail(k.Tail).End()
 }
+
+// String returns the NATS key.
+func (k TextsKey) String() string { return runtime.KeyString(k) }
+
+// ParseTextsKey parses a NATS key of the table.
 func ParseTextsKey(key string) (TextsKey, error) {
-	r := fold.ReadKey(key, "texts")
-	return fold.ParsedKey(&r, TextsKey{
+	r := runtime.ReadKey(key, "texts")
+	return runtime.ParsedKey(&r, TextsKey{
 		Esc: r.ESC("esc"), Verbatim: r.Verbatim("verbatim"), Hex: r.Hex("hex"), Bin: r.Hex("bin"), Raw: r.ESC("raw"),
 		Tail: r.Tail("tail"),
 	})
 }
+
+// TextsKeyOf returns the key of a row.
 func TextsKeyOf(m *judgev1.Texts) (TextsKey, error) {
 	return TextsKey{
 		Esc: m.GetEsc(), Verbatim: m.GetVerbatim(), Hex: m.GetHex(), Bin: string(m.GetBin()), Raw: string(m.GetRaw()),
@@ -153,58 +211,176 @@ func TextsKeyOf(m *judgev1.Texts) (TextsKey, error) {
 	}, nil
 }
 
-// TextsAll selects every row of the table; TextsByEsc and the like select by leading key parts.
-func TextsAll() TextsPrefix              { return fold.PrefixOf(TextsKey{}, 1) }
-func TextsByEsc(esc_ string) TextsPrefix { return fold.PrefixOf(TextsKey{Esc: esc_}, 2) }
-func TextsByEscVerbatim(esc_, verbatim_ string) TextsPrefix {
-	return fold.PrefixOf(TextsKey{Esc: esc_, Verbatim: verbatim_}, 3)
+// TextsAll selects every row of the table.
+func TextsAll() TextsPrefix { return runtime.PrefixOf(TextsKey{}, 1) }
+
+// TextsByEsc selects the rows with this esc.
+func TextsByEsc(esc string) TextsPrefix { return runtime.PrefixOf(TextsKey{Esc: esc}, 2) }
+
+// TextsByEscVerbatim selects the rows with this esc and verbatim.
+func TextsByEscVerbatim(esc, verbatim string) TextsPrefix {
+	return runtime.PrefixOf(TextsKey{Esc: esc, Verbatim: verbatim}, 3)
 }
-func TextsByEscVerbatimHex(esc_, verbatim_, hex_ string) TextsPrefix {
-	return fold.PrefixOf(TextsKey{Esc: esc_, Verbatim: verbatim_, Hex: hex_}, 4)
+
+// TextsByEscVerbatimHex selects the rows with this esc, verbatim and hex.
+func TextsByEscVerbatimHex(esc, verbatim, hex string) TextsPrefix {
+	return runtime.PrefixOf(TextsKey{Esc: esc, Verbatim: verbatim, Hex: hex}, 4)
 }
-func TextsByEscVerbatimHexBin(esc_, verbatim_, hex_, bin_ string) TextsPrefix {
-	return fold.PrefixOf(TextsKey{Esc: esc_, Verbatim: verbatim_, Hex: hex_, Bin: bin_}, 5)
+
+// TextsByEscVerbatimHexBin selects the rows with this esc, verbatim, hex and bin.
+func TextsByEscVerbatimHexBin(esc, verbatim, hex, bin string) TextsPrefix {
+	return runtime.PrefixOf(TextsKey{Esc: esc, Verbatim: verbatim, Hex: hex, Bin: bin}, 5)
 }
-func TextsByEscVerbatimHexBinRaw(esc_, verbatim_, hex_, bin_, raw_ string) TextsPrefix {
-	return fold.PrefixOf(TextsKey{Esc: esc_, Verbatim: verbatim_, Hex: hex_, Bin: bin_, Raw: raw_}, 6)
+
+// TextsByEscVerbatimHexBinRaw selects the rows with this esc, verbatim, hex, bin and raw.
+func TextsByEscVerbatimHexBinRaw(esc, verbatim, hex, bin, raw string) TextsPrefix {
+	return runtime.PrefixOf(TextsKey{Esc: esc, Verbatim: verbatim, Hex: hex, Bin: bin, Raw: raw}, 6)
 }
-func RegisterTexts(b *fold.Builder, opts_ ...TextsOption) (TextsTable, error) {
-	t, err := fold.Register(b, TextsDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t TextsTable) Get(ctx context.Context, key TextsKey) (*judgev1.Texts, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t TextsTable) GetRow(ctx context.Context, key TextsKey) (TextsRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(TextsDesc), and on a table from At.
+func (t TextsTable) Peek(key TextsKey) (*judgev1.Texts, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as TextsAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t TextsTable) List(ctx context.Context, prefix TextsPrefix, opts ...runtime.ReadOption) iter.Seq2[TextsRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t TextsTable) Range(ctx context.Context, from runtime.Bound[TextsKey], to runtime.Bound[TextsKey], opts ...runtime.ReadOption) iter.Seq2[TextsRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t TextsTable) Count(ctx context.Context, prefix TextsPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t TextsTable) Watch(ctx context.Context, prefixes []TextsPrefix, opts ...runtime.WatchOption) iter.Seq2[TextsEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t TextsTable) Reconcile(ctx context.Context, f func(ctx context.Context, key TextsKey, row *judgev1.Texts) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t TextsTable) At(s *runtime.Snapshot) TextsTable { return TextsTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w TextsWriter) Put(ctx context.Context, row *judgev1.Texts) (TextsRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w TextsWriter) Create(ctx context.Context, row *judgev1.Texts) (TextsRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w TextsWriter) Update(ctx context.Context, row *judgev1.Texts, rev TextsRev) (TextsRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w TextsWriter) Mutate(ctx context.Context, key TextsKey, f func(row *judgev1.Texts, exists bool) (*judgev1.Texts, error)) (TextsRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w TextsWriter) Delete(ctx context.Context, key TextsKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w TextsWriter) PutIn(batch *runtime.Batch, row *judgev1.Texts) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w TextsWriter) DeleteIn(batch *runtime.Batch, key TextsKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w TextsWriter) Plan(ctx context.Context, rows []*judgev1.Texts, prune ...TextsPrefix) (*runtime.Plan[TextsKey, *judgev1.Texts], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterTexts adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterTexts(b *runtime.Builder, opts ...TextsOption) (TextsTable, error) {
+	t, err := runtime.Register(b, TextsDesc, opts...)
 	return TextsTable{t}, err
 }
-func NewTextsWriter(b fold.Bucket, opts_ ...fold.WriterOption) TextsWriter {
-	return TextsWriter{fold.NewWriter(b, TextsDesc, opts_...)}
-}
-func WithTextsHooks(h TextsHooks) TextsOption {
-	return fold.HooksOf[TextsHookFuncs](h, TextsHooks.LoadTexts, TextsHooks.ApplyTexts)
+
+// NewTextsWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewTextsWriter(b runtime.Bucket, opts ...runtime.WriterOption) TextsWriter {
+	return TextsWriter{runtime.NewWriter(b, TextsDesc, opts...)}
 }
 
 // ParseTexts parses one entry of the bucket. It needs no fold.
-func ParseTexts(r fold.RawEntry) (TextsEvent, *fold.Rejection)                 { return TextsDesc.Parse(r) }
-func (k TextsKey) String() string                                              { return fold.KeyString(k) }
-func (t TextsTable) At(s *fold.Snapshot) TextsTable                            { return TextsTable{t.Table.At(s)} }
-func (UnimplementedTextsHooks) LoadTexts(context.Context, TextsRows) error     { return nil }
-func (UnimplementedTextsHooks) ApplyTexts(context.Context, []TextsEvent) error { return nil }
-func (UnimplementedTextsHooks) mustEmbedUnimplementedTextsHooks()              {}
-func (TextsHookFuncs) mustEmbedUnimplementedTextsHooks()                       {}
-func (h TextsHookFuncs) LoadTexts(ctx context.Context, rows TextsRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h TextsHookFuncs) ApplyTexts(ctx context.Context, events []TextsEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseTexts(r runtime.RawEntry) (TextsEvent, *runtime.Rejection) { return TextsDesc.Parse(r) }
+
+// WithTextsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithTextsHooks(h TextsHooks) TextsOption {
+	return runtime.HooksOf[TextsHookFuncs](h, TextsHooks.LoadTexts, TextsHooks.ApplyTexts)
 }
 
+// LoadTexts does nothing.
+func (UnimplementedTextsHooks) LoadTexts(context.Context, TextsRows) error { return nil }
+
+// ApplyTexts does nothing.
+func (UnimplementedTextsHooks) ApplyTexts(context.Context, []TextsEvent) error { return nil }
+
+func (UnimplementedTextsHooks) mustEmbedUnimplementedTextsHooks() {}
+func (TextsHookFuncs) mustEmbedUnimplementedTextsHooks()          {}
+
+// LoadTexts calls h.Load, unless that is nil.
+func (h TextsHookFuncs) LoadTexts(ctx context.Context, rows TextsRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyTexts calls h.Apply, unless that is nil.
+func (h TextsHookFuncs) ApplyTexts(ctx context.Context, events []TextsEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k FilledTextsKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "filled").ESC(k.Esc).Verbatim("verbatim", k.Verbatim).Hex(k.Hex).Hex(k.Bin).
+	return runtime.WriteKey(dst, "filled").ESC(k.Esc).Verbatim("verbatim", k.Verbatim).Hex(k.Hex).Hex(k.Bin).
 		ESC(k.Raw).Tail(k.Tail).End()
 }
+
+// String returns the NATS key.
+func (k FilledTextsKey) String() string { return runtime.KeyString(k) }
+
+// ParseFilledTextsKey parses a NATS key of the table.
 func ParseFilledTextsKey(key string) (FilledTextsKey, error) {
-	r := fold.ReadKey(key, "filled")
-	return fold.ParsedKey(&r, FilledTextsKey{
+	r := runtime.ReadKey(key, "filled")
+	return runtime.ParsedKey(&r, FilledTextsKey{
 		Esc: r.ESC("esc"), Verbatim: r.Verbatim("verbatim"), Hex: r.Hex("hex"), Bin: r.Hex("bin"), Raw: r.ESC("raw"),
 		Tail: r.Tail("tail"),
 	})
 }
+
+// FilledTextsKeyOf returns the key of a row.
 func FilledTextsKeyOf(m *judgev1.FilledTexts) (FilledTextsKey, error) {
 	return FilledTextsKey{
 		Esc: m.GetEsc(), Verbatim: m.GetVerbatim(), Hex: m.GetHex(), Bin: string(m.GetBin()), Raw: string(m.GetRaw()),
@@ -212,111 +388,345 @@ func FilledTextsKeyOf(m *judgev1.FilledTexts) (FilledTextsKey, error) {
 	}, nil
 }
 
-// FilledTextsAll selects every row of the table; FilledTextsByEsc and the like select by leading key parts.
-func FilledTextsAll() FilledTextsPrefix { return fold.PrefixOf(FilledTextsKey{}, 1) }
-func FilledTextsByEsc(esc_ string) FilledTextsPrefix {
-	return fold.PrefixOf(FilledTextsKey{Esc: esc_}, 2)
+// FilledTextsAll selects every row of the table.
+func FilledTextsAll() FilledTextsPrefix { return runtime.PrefixOf(FilledTextsKey{}, 1) }
+
+// FilledTextsByEsc selects the rows with this esc.
+func FilledTextsByEsc(esc string) FilledTextsPrefix {
+	return runtime.PrefixOf(FilledTextsKey{Esc: esc}, 2)
 }
-func FilledTextsByEscVerbatim(esc_, verbatim_ string) FilledTextsPrefix {
-	return fold.PrefixOf(FilledTextsKey{Esc: esc_, Verbatim: verbatim_}, 3)
+
+// FilledTextsByEscVerbatim selects the rows with this esc and verbatim.
+func FilledTextsByEscVerbatim(esc, verbatim string) FilledTextsPrefix {
+	return runtime.PrefixOf(FilledTextsKey{Esc: esc, Verbatim: verbatim}, 3)
 }
-func FilledTextsByEscVerbatimHex(esc_, verbatim_, hex_ string) FilledTextsPrefix {
-	return fold.PrefixOf(FilledTextsKey{Esc: esc_, Verbatim: verbatim_, Hex: hex_}, 4)
+
+// FilledTextsByEscVerbatimHex selects the rows with this esc, verbatim and hex.
+func FilledTextsByEscVerbatimHex(esc, verbatim, hex string) FilledTextsPrefix {
+	return runtime.PrefixOf(FilledTextsKey{Esc: esc, Verbatim: verbatim, Hex: hex}, 4)
 }
-func FilledTextsByEscVerbatimHexBin(esc_, verbatim_, hex_, bin_ string) FilledTextsPrefix {
-	return fold.PrefixOf(FilledTextsKey{Esc: esc_, Verbatim: verbatim_, Hex: hex_, Bin: bin_}, 5)
+
+// FilledTextsByEscVerbatimHexBin selects the rows with this esc, verbatim, hex and bin.
+func FilledTextsByEscVerbatimHexBin(esc, verbatim, hex, bin string) FilledTextsPrefix {
+	return runtime.PrefixOf(FilledTextsKey{Esc: esc, Verbatim: verbatim, Hex: hex, Bin: bin}, 5)
 }
-func FilledTextsByEscVerbatimHexBinRaw(esc_, verbatim_, hex_, bin_, raw_ string) FilledTextsPrefix {
-	return fold.PrefixOf(FilledTextsKey{Esc: esc_, Verbatim: verbatim_, Hex: hex_, Bin: bin_, Raw: raw_}, 6)
+
+// FilledTextsByEscVerbatimHexBinRaw selects the rows with this esc, verbatim, hex, bin and raw.
+func FilledTextsByEscVerbatimHexBinRaw(esc, verbatim, hex, bin, raw string) FilledTextsPrefix {
+	return runtime.PrefixOf(FilledTextsKey{Esc: esc, Verbatim: verbatim, Hex: hex, Bin: bin, Raw: raw}, 6)
 }
-func RegisterFilledTexts(b *fold.Builder, opts_ ...FilledTextsOption) (FilledTextsTable, error) {
-	t, err := fold.Register(b, FilledTextsDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t FilledTextsTable) Get(ctx context.Context, key FilledTextsKey) (*judgev1.FilledTexts, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t FilledTextsTable) GetRow(ctx context.Context, key FilledTextsKey) (FilledTextsRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(FilledTextsDesc), and on a table from At.
+func (t FilledTextsTable) Peek(key FilledTextsKey) (*judgev1.FilledTexts, bool) {
+	return t.Table.Peek(key)
+}
+
+// List yields the rows of a prefix, such as FilledTextsAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t FilledTextsTable) List(ctx context.Context, prefix FilledTextsPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledTextsRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t FilledTextsTable) Range(ctx context.Context, from runtime.Bound[FilledTextsKey], to runtime.Bound[FilledTextsKey], opts ...runtime.ReadOption) iter.Seq2[FilledTextsRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t FilledTextsTable) Count(ctx context.Context, prefix FilledTextsPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t FilledTextsTable) Watch(ctx context.Context, prefixes []FilledTextsPrefix, opts ...runtime.WatchOption) iter.Seq2[FilledTextsEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t FilledTextsTable) Reconcile(ctx context.Context, f func(ctx context.Context, key FilledTextsKey, row *judgev1.FilledTexts) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t FilledTextsTable) At(s *runtime.Snapshot) FilledTextsTable {
+	return FilledTextsTable{t.Table.At(s)}
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w FilledTextsWriter) Put(ctx context.Context, row *judgev1.FilledTexts) (FilledTextsRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w FilledTextsWriter) Create(ctx context.Context, row *judgev1.FilledTexts) (FilledTextsRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w FilledTextsWriter) Update(ctx context.Context, row *judgev1.FilledTexts, rev FilledTextsRev) (FilledTextsRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w FilledTextsWriter) Mutate(ctx context.Context, key FilledTextsKey, f func(row *judgev1.FilledTexts, exists bool) (*judgev1.FilledTexts, error)) (FilledTextsRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w FilledTextsWriter) Delete(ctx context.Context, key FilledTextsKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w FilledTextsWriter) PutIn(batch *runtime.Batch, row *judgev1.FilledTexts) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w FilledTextsWriter) DeleteIn(batch *runtime.Batch, key FilledTextsKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w FilledTextsWriter) Plan(ctx context.Context, rows []*judgev1.FilledTexts, prune ...FilledTextsPrefix) (*runtime.Plan[FilledTextsKey, *judgev1.FilledTexts], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterFilledTexts adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterFilledTexts(b *runtime.Builder, opts ...FilledTextsOption) (FilledTextsTable, error) {
+	t, err := runtime.Register(b, FilledTextsDesc, opts...)
 	return FilledTextsTable{t}, err
 }
-func NewFilledTextsWriter(b fold.Bucket, opts_ ...fold.WriterOption) FilledTextsWriter {
-	return FilledTextsWriter{fold.NewWriter(b, FilledTextsDesc, opts_...)}
-}
-func WithFilledTextsHooks(h FilledTextsHooks) FilledTextsOption {
-	return fold.HooksOf[FilledTextsHookFuncs](h, FilledTextsHooks.LoadFilledTexts, FilledTextsHooks.ApplyFilledTexts)
+
+// NewFilledTextsWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewFilledTextsWriter(b runtime.Bucket, opts ...runtime.WriterOption) FilledTextsWriter {
+	return FilledTextsWriter{runtime.NewWriter(b, FilledTextsDesc, opts...)}
 }
 
 // ParseFilledTexts parses one entry of the bucket. It needs no fold.
-func ParseFilledTexts(r fold.RawEntry) (FilledTextsEvent, *fold.Rejection) {
+func ParseFilledTexts(r runtime.RawEntry) (FilledTextsEvent, *runtime.Rejection) {
 	return FilledTextsDesc.Parse(r)
 }
-func (k FilledTextsKey) String() string { return fold.KeyString(k) }
-func (t FilledTextsTable) At(s *fold.Snapshot) FilledTextsTable {
-	return FilledTextsTable{t.Table.At(s)}
+
+// WithFilledTextsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithFilledTextsHooks(h FilledTextsHooks) FilledTextsOption {
+	return runtime.HooksOf[FilledTextsHookFuncs](h, FilledTextsHooks.LoadFilledTexts, FilledTextsHooks.ApplyFilledTexts)
 }
+
+// LoadFilledTexts does nothing.
 func (UnimplementedFilledTextsHooks) LoadFilledTexts(context.Context, FilledTextsRows) error {
 	return nil
 }
+
+// ApplyFilledTexts does nothing.
 func (UnimplementedFilledTextsHooks) ApplyFilledTexts(context.Context, []FilledTextsEvent) error {
 	return nil
 }
+
 func (UnimplementedFilledTextsHooks) mustEmbedUnimplementedFilledTextsHooks() {}
 func (FilledTextsHookFuncs) mustEmbedUnimplementedFilledTextsHooks()          {}
+
+// LoadFilledTexts calls h.Load, unless that is nil.
 func (h FilledTextsHookFuncs) LoadFilledTexts(ctx context.Context, rows FilledTextsRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h FilledTextsHookFuncs) ApplyFilledTexts(ctx context.Context, events []FilledTextsEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
 
+// ApplyFilledTexts calls h.Apply, unless that is nil.
+func (h FilledTextsHookFuncs) ApplyFilledTexts(ctx context.Context, events []FilledTextsEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k FilledHexKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "fillhex").Hex(k.Hex).End()
+	return runtime.WriteKey(dst, "fillhex").Hex(k.Hex).End()
 }
+
+// String returns the NATS key.
+func (k FilledHexKey) String() string { return runtime.KeyString(k) }
+
+// ParseFilledHexKey parses a NATS key of the table.
 func ParseFilledHexKey(key string) (FilledHexKey, error) {
-	r := fold.ReadKey(key, "fillhex")
-	return fold.ParsedKey(&r, FilledHexKey{Hex: r.Hex("hex")})
+	r := runtime.ReadKey(key, "fillhex")
+	return runtime.ParsedKey(&r, FilledHexKey{Hex: r.Hex("hex")})
 }
+
+// FilledHexKeyOf returns the key of a row.
 func FilledHexKeyOf(m *judgev1.FilledHex) (FilledHexKey, error) {
 	return FilledHexKey{Hex: m.GetHex()}, nil
 }
 
 // FilledHexAll selects every row of the table.
-func FilledHexAll() FilledHexPrefix { return fold.PrefixOf(FilledHexKey{}, 1) }
-func RegisterFilledHex(b *fold.Builder, opts_ ...FilledHexOption) (FilledHexTable, error) {
-	t, err := fold.Register(b, FilledHexDesc, opts_...)
+func FilledHexAll() FilledHexPrefix { return runtime.PrefixOf(FilledHexKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t FilledHexTable) Get(ctx context.Context, key FilledHexKey) (*judgev1.FilledHex, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t FilledHexTable) GetRow(ctx context.Context, key FilledHexKey) (FilledHexRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(FilledHexDesc), and on a table from At.
+func (t FilledHexTable) Peek(key FilledHexKey) (*judgev1.FilledHex, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as FilledHexAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t FilledHexTable) List(ctx context.Context, prefix FilledHexPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledHexRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t FilledHexTable) Range(ctx context.Context, from runtime.Bound[FilledHexKey], to runtime.Bound[FilledHexKey], opts ...runtime.ReadOption) iter.Seq2[FilledHexRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t FilledHexTable) Count(ctx context.Context, prefix FilledHexPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t FilledHexTable) Watch(ctx context.Context, prefixes []FilledHexPrefix, opts ...runtime.WatchOption) iter.Seq2[FilledHexEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t FilledHexTable) Reconcile(ctx context.Context, f func(ctx context.Context, key FilledHexKey, row *judgev1.FilledHex) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t FilledHexTable) At(s *runtime.Snapshot) FilledHexTable { return FilledHexTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w FilledHexWriter) Put(ctx context.Context, row *judgev1.FilledHex) (FilledHexRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w FilledHexWriter) Create(ctx context.Context, row *judgev1.FilledHex) (FilledHexRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w FilledHexWriter) Update(ctx context.Context, row *judgev1.FilledHex, rev FilledHexRev) (FilledHexRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w FilledHexWriter) Mutate(ctx context.Context, key FilledHexKey, f func(row *judgev1.FilledHex, exists bool) (*judgev1.FilledHex, error)) (FilledHexRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w FilledHexWriter) Delete(ctx context.Context, key FilledHexKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w FilledHexWriter) PutIn(batch *runtime.Batch, row *judgev1.FilledHex) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w FilledHexWriter) DeleteIn(batch *runtime.Batch, key FilledHexKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w FilledHexWriter) Plan(ctx context.Context, rows []*judgev1.FilledHex, prune ...FilledHexPrefix) (*runtime.Plan[FilledHexKey, *judgev1.FilledHex], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterFilledHex adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterFilledHex(b *runtime.Builder, opts ...FilledHexOption) (FilledHexTable, error) {
+	t, err := runtime.Register(b, FilledHexDesc, opts...)
 	return FilledHexTable{t}, err
 }
-func NewFilledHexWriter(b fold.Bucket, opts_ ...fold.WriterOption) FilledHexWriter {
-	return FilledHexWriter{fold.NewWriter(b, FilledHexDesc, opts_...)}
-}
-func WithFilledHexHooks(h FilledHexHooks) FilledHexOption {
-	return fold.HooksOf[FilledHexHookFuncs](h, FilledHexHooks.LoadFilledHex, FilledHexHooks.ApplyFilledHex)
+
+// NewFilledHexWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewFilledHexWriter(b runtime.Bucket, opts ...runtime.WriterOption) FilledHexWriter {
+	return FilledHexWriter{runtime.NewWriter(b, FilledHexDesc, opts...)}
 }
 
 // ParseFilledHex parses one entry of the bucket. It needs no fold.
-func ParseFilledHex(r fold.RawEntry) (FilledHexEvent, *fold.Rejection)                 { return FilledHexDesc.Parse(r) }
-func (k FilledHexKey) String() string                                                  { return fold.KeyString(k) }
-func (t FilledHexTable) At(s *fold.Snapshot) FilledHexTable                            { return FilledHexTable{t.Table.At(s)} }
+func ParseFilledHex(r runtime.RawEntry) (FilledHexEvent, *runtime.Rejection) {
+	return FilledHexDesc.Parse(r)
+}
+
+// WithFilledHexHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithFilledHexHooks(h FilledHexHooks) FilledHexOption {
+	return runtime.HooksOf[FilledHexHookFuncs](h, FilledHexHooks.LoadFilledHex, FilledHexHooks.ApplyFilledHex)
+}
+
+// LoadFilledHex does nothing.
 func (UnimplementedFilledHexHooks) LoadFilledHex(context.Context, FilledHexRows) error { return nil }
+
+// ApplyFilledHex does nothing.
 func (UnimplementedFilledHexHooks) ApplyFilledHex(context.Context, []FilledHexEvent) error {
 	return nil
 }
+
 func (UnimplementedFilledHexHooks) mustEmbedUnimplementedFilledHexHooks() {}
 func (FilledHexHookFuncs) mustEmbedUnimplementedFilledHexHooks()          {}
+
+// LoadFilledHex calls h.Load, unless that is nil.
 func (h FilledHexHookFuncs) LoadFilledHex(ctx context.Context, rows FilledHexRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h FilledHexHookFuncs) ApplyFilledHex(ctx context.Context, events []FilledHexEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
 
+// ApplyFilledHex calls h.Apply, unless that is nil.
+func (h FilledHexHookFuncs) ApplyFilledHex(ctx context.Context, events []FilledHexEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k NumbersKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "numbers").Bool(k.On).Int(int64(k.Mode)).Int(int64(k.I32)).Int(k.S64).Uint(k.U64).
+	return runtime.WriteKey(dst, "numbers").Bool(k.On).Int(int64(k.Mode)).Int(int64(k.I32)).Int(k.S64).Uint(k.U64).
 		HexInt32(k.H32).HexUint64(k.H64).HexInt32(int32(k.Hmode)).End()
 }
+
+// String returns the NATS key.
+func (k NumbersKey) String() string { return runtime.KeyString(k) }
+
+// ParseNumbersKey parses a NATS key of the table.
 func ParseNumbersKey(key string) (NumbersKey, error) {
-	r := fold.ReadKey(key, "numbers")
-	return fold.ParsedKey(&r, NumbersKey{
-		On: r.Bool("on"), Mode: fold.ReadInt[judgev1.Mode](&r, "mode"), I32: fold.ReadInt[int32](&r, "i32"),
-		S64: fold.ReadInt[int64](&r, "s64"), U64: fold.ReadInt[uint64](&r, "u64"),
-		H32: fold.ReadHexInt[int32](&r, "h32"), H64: fold.ReadHexInt[uint64](&r, "h64"),
-		Hmode: fold.ReadHexInt[judgev1.Mode](&r, "hmode"),
+	r := runtime.ReadKey(key, "numbers")
+	return runtime.ParsedKey(&r, NumbersKey{
+		On: r.Bool("on"), Mode: runtime.ReadInt[judgev1.Mode](&r, "mode"), I32: runtime.ReadInt[int32](&r, "i32"),
+		S64: runtime.ReadInt[int64](&r, "s64"), U64: runtime.ReadInt[uint64](&r, "u64"),
+		H32: runtime.ReadHexInt[int32](&r, "h32"), H64: runtime.ReadHexInt[uint64](&r, "h64"),
+		Hmode: runtime.ReadHexInt[judgev1.Mode](&r, "hmode"),
 	})
 }
+
+// NumbersKeyOf returns the key of a row.
 func NumbersKeyOf(m *judgev1.Numbers) (NumbersKey, error) {
 	return NumbersKey{
 		On: m.GetOn(), Mode: m.GetMode(), I32: m.GetI32(), S64: m.GetS64(), U64: m.GetU64(), H32: m.GetH32(),
@@ -324,49 +734,163 @@ func NumbersKeyOf(m *judgev1.Numbers) (NumbersKey, error) {
 	}, nil
 }
 
-// NumbersAll selects every row of the table; NumbersByOn and the like select by leading key parts.
-func NumbersAll() NumbersPrefix          { return fold.PrefixOf(NumbersKey{}, 1) }
-func NumbersByOn(on_ bool) NumbersPrefix { return fold.PrefixOf(NumbersKey{On: on_}, 2) }
-func NumbersByOnMode(on_ bool, mode_ judgev1.Mode) NumbersPrefix {
-	return fold.PrefixOf(NumbersKey{On: on_, Mode: mode_}, 3)
+// NumbersAll selects every row of the table.
+func NumbersAll() NumbersPrefix { return runtime.PrefixOf(NumbersKey{}, 1) }
+
+// NumbersByOn selects the rows with this on.
+func NumbersByOn(on bool) NumbersPrefix { return runtime.PrefixOf(NumbersKey{On: on}, 2) }
+
+// NumbersByOnMode selects the rows with this on and mode.
+func NumbersByOnMode(on bool, mode judgev1.Mode) NumbersPrefix {
+	return runtime.PrefixOf(NumbersKey{On: on, Mode: mode}, 3)
 }
-func NumbersByOnModeI32(on_ bool, mode_ judgev1.Mode, i32_ int32) NumbersPrefix {
-	return fold.PrefixOf(NumbersKey{On: on_, Mode: mode_, I32: i32_}, 4)
+
+// NumbersByOnModeI32 selects the rows with this on, mode and i32.
+func NumbersByOnModeI32(on bool, mode judgev1.Mode, i32 int32) NumbersPrefix {
+	return runtime.PrefixOf(NumbersKey{On: on, Mode: mode, I32: i32}, 4)
 }
-func NumbersByOnModeI32S64(on_ bool, mode_ judgev1.Mode, i32_ int32, s64_ int64) NumbersPrefix {
-	return fold.PrefixOf(NumbersKey{On: on_, Mode: mode_, I32: i32_, S64: s64_}, 5)
+
+// NumbersByOnModeI32S64 selects the rows with this on, mode, i32 and s64.
+func NumbersByOnModeI32S64(on bool, mode judgev1.Mode, i32 int32, s64 int64) NumbersPrefix {
+	return runtime.PrefixOf(NumbersKey{On: on, Mode: mode, I32: i32, S64: s64}, 5)
 }
-func NumbersByOnModeI32S64U64(on_ bool, mode_ judgev1.Mode, i32_ int32, s64_ int64, u64_ uint64) NumbersPrefix {
-	return fold.PrefixOf(NumbersKey{On: on_, Mode: mode_, I32: i32_, S64: s64_, U64: u64_}, 6)
+
+// NumbersByOnModeI32S64U64 selects the rows with this on, mode, i32, s64 and u64.
+func NumbersByOnModeI32S64U64(on bool, mode judgev1.Mode, i32 int32, s64 int64, u64 uint64) NumbersPrefix {
+	return runtime.PrefixOf(NumbersKey{On: on, Mode: mode, I32: i32, S64: s64, U64: u64}, 6)
 }
-func NumbersByOnModeI32S64U64H32(on_ bool, mode_ judgev1.Mode, i32_ int32, s64_ int64, u64_ uint64, h32_ int32) NumbersPrefix {
-	return fold.PrefixOf(NumbersKey{On: on_, Mode: mode_, I32: i32_, S64: s64_, U64: u64_, H32: h32_}, 7)
+
+// NumbersByOnModeI32S64U64H32 selects the rows with this on, mode, i32, s64, u64 and h32.
+func NumbersByOnModeI32S64U64H32(on bool, mode judgev1.Mode, i32 int32, s64 int64, u64 uint64, h32 int32) NumbersPrefix {
+	return runtime.PrefixOf(NumbersKey{On: on, Mode: mode, I32: i32, S64: s64, U64: u64, H32: h32}, 7)
 }
-func NumbersByOnModeI32S64U64H32H64(on_ bool, mode_ judgev1.Mode, i32_ int32, s64_ int64, u64_ uint64, h32_ int32, h64_ uint64) NumbersPrefix {
-	return fold.PrefixOf(NumbersKey{On: on_, Mode: mode_, I32: i32_, S64: s64_, U64: u64_, H32: h32_, H64: h64_}, 8)
+
+// NumbersByOnModeI32S64U64H32H64 selects the rows with this on, mode, i32, s64, u64, h32 and h64.
+func NumbersByOnModeI32S64U64H32H64(on bool, mode judgev1.Mode, i32 int32, s64 int64, u64 uint64, h32 int32, h64 uint64) NumbersPrefix {
+	return runtime.PrefixOf(NumbersKey{On: on, Mode: mode, I32: i32, S64: s64, U64: u64, H32: h32, H64: h64}, 8)
 }
-func RegisterNumbers(b *fold.Builder, opts_ ...NumbersOption) (NumbersTable, error) {
-	t, err := fold.Register(b, NumbersDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t NumbersTable) Get(ctx context.Context, key NumbersKey) (*judgev1.Numbers, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t NumbersTable) GetRow(ctx context.Context, key NumbersKey) (NumbersRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(NumbersDesc), and on a table from At.
+func (t NumbersTable) Peek(key NumbersKey) (*judgev1.Numbers, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as NumbersAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t NumbersTable) List(ctx context.Context, prefix NumbersPrefix, opts ...runtime.ReadOption) iter.Seq2[NumbersRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t NumbersTable) Range(ctx context.Context, from runtime.Bound[NumbersKey], to runtime.Bound[NumbersKey], opts ...runtime.ReadOption) iter.Seq2[NumbersRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t NumbersTable) Count(ctx context.Context, prefix NumbersPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t NumbersTable) Watch(ctx context.Context, prefixes []NumbersPrefix, opts ...runtime.WatchOption) iter.Seq2[NumbersEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t NumbersTable) Reconcile(ctx context.Context, f func(ctx context.Context, key NumbersKey, row *judgev1.Numbers) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t NumbersTable) At(s *runtime.Snapshot) NumbersTable { return NumbersTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w NumbersWriter) Put(ctx context.Context, row *judgev1.Numbers) (NumbersRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w NumbersWriter) Create(ctx context.Context, row *judgev1.Numbers) (NumbersRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w NumbersWriter) Update(ctx context.Context, row *judgev1.Numbers, rev NumbersRev) (NumbersRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w NumbersWriter) Mutate(ctx context.Context, key NumbersKey, f func(row *judgev1.Numbers, exists bool) (*judgev1.Numbers, error)) (NumbersRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w NumbersWriter) Delete(ctx context.Context, key NumbersKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w NumbersWriter) PutIn(batch *runtime.Batch, row *judgev1.Numbers) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w NumbersWriter) DeleteIn(batch *runtime.Batch, key NumbersKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w NumbersWriter) Plan(ctx context.Context, rows []*judgev1.Numbers, prune ...NumbersPrefix) (*runtime.Plan[NumbersKey, *judgev1.Numbers], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterNumbers adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterNumbers(b *runtime.Builder, opts ...NumbersOption) (NumbersTable, error) {
+	t, err := runtime.Register(b, NumbersDesc, opts...)
 	return NumbersTable{t}, err
 }
-func NewNumbersWriter(b fold.Bucket, opts_ ...fold.WriterOption) NumbersWriter {
-	return NumbersWriter{fold.NewWriter(b, NumbersDesc, opts_...)}
-}
-func WithNumbersHooks(h NumbersHooks) NumbersOption {
-	return fold.HooksOf[NumbersHookFuncs](h, NumbersHooks.LoadNumbers, NumbersHooks.ApplyNumbers)
+
+// NewNumbersWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewNumbersWriter(b runtime.Bucket, opts ...runtime.WriterOption) NumbersWriter {
+	return NumbersWriter{runtime.NewWriter(b, NumbersDesc, opts...)}
 }
 
 // ParseNumbers parses one entry of the bucket. It needs no fold.
-func ParseNumbers(r fold.RawEntry) (NumbersEvent, *fold.Rejection)                   { return NumbersDesc.Parse(r) }
-func (k NumbersKey) String() string                                                  { return fold.KeyString(k) }
-func (t NumbersTable) At(s *fold.Snapshot) NumbersTable                              { return NumbersTable{t.Table.At(s)} }
-func (UnimplementedNumbersHooks) LoadNumbers(context.Context, NumbersRows) error     { return nil }
-func (UnimplementedNumbersHooks) ApplyNumbers(context.Context, []NumbersEvent) error { return nil }
-func (UnimplementedNumbersHooks) mustEmbedUnimplementedNumbersHooks()                {}
-func (NumbersHookFuncs) mustEmbedUnimplementedNumbersHooks()                         {}
-func (h NumbersHookFuncs) LoadNumbers(ctx context.Context, rows NumbersRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseNumbers(r runtime.RawEntry) (NumbersEvent, *runtime.Rejection) { return NumbersDesc.Parse(r) }
+
+// WithNumbersHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithNumbersHooks(h NumbersHooks) NumbersOption {
+	return runtime.HooksOf[NumbersHookFuncs](h, NumbersHooks.LoadNumbers, NumbersHooks.ApplyNumbers)
 }
+
+// LoadNumbers does nothing.
+func (UnimplementedNumbersHooks) LoadNumbers(context.Context, NumbersRows) error { return nil }
+
+// ApplyNumbers does nothing.
+func (UnimplementedNumbersHooks) ApplyNumbers(context.Context, []NumbersEvent) error { return nil }
+
+func (UnimplementedNumbersHooks) mustEmbedUnimplementedNumbersHooks() {}
+func (NumbersHookFuncs) mustEmbedUnimplementedNumbersHooks()          {}
+
+// LoadNumbers calls h.Load, unless that is nil.
+func (h NumbersHookFuncs) LoadNumbers(ctx context.Context, rows NumbersRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyNumbers calls h.Apply, unless that is nil.
 func (h NumbersHookFuncs) ApplyNumbers(ctx context.Context, events []NumbersEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -5,66 +5,89 @@ package judgev1fold
 import (
 	"context"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// TimesKey is the key "times.{at}.{inner.took}.{at.seconds}" in bucket "test".
 	TimesKey struct {
-		At        fold.Time
-		InnerTook fold.Span
+		At        runtime.Time
+		InnerTook runtime.Span
 		AtSeconds int64
 	}
-	// TimesTable reads rows from a fold. Call RegisterTimes before Builder.Start to get one.
+	// TimesTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Times of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Times has an instant and a length of time, and a field inside the instant that is in the key too.
 	TimesTable struct {
-		*fold.Table[TimesKey, *judgev1.Times]
+		*runtime.Table[TimesKey, *judgev1.Times]
 	}
-	// TimesWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// TimesWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Times has its methods, and a write returns once this node reads it.
 	TimesWriter struct {
-		*fold.Writer[TimesKey, *judgev1.Times]
+		*runtime.Writer[TimesKey, *judgev1.Times]
 	}
-	TimesRow    = fold.Row[TimesKey, *judgev1.Times]
-	TimesRows   = fold.Rows[TimesKey, *judgev1.Times]
-	TimesEvent  = fold.Event[TimesKey, *judgev1.Times]
-	TimesRev    = fold.Rev[TimesKey]
-	TimesPrefix = fold.Prefix[TimesKey]
-	TimesOption = fold.TableOption
-	// TimesHooks are called by the fold. Embed UnimplementedTimesHooks, or use TimesHookFuncs, whose funcs may be nil.
+	// TimesRow is a row with its Key, its Value and its revision, Rev.
+	TimesRow = runtime.Row[TimesKey, *judgev1.Times]
+	// TimesRows yields rows. Check the error of each.
+	TimesRows = runtime.Rows[TimesKey, *judgev1.Times]
+	// TimesEvent is a change of one row, as Watch and an apply hook receive it.
+	TimesEvent = runtime.Event[TimesKey, *judgev1.Times]
+	// TimesRev is the revision of one row, for a conditional write.
+	TimesRev = runtime.Rev[TimesKey]
+	// TimesPrefix selects rows by the first parts of their keys; see TimesAll.
+	TimesPrefix = runtime.Prefix[TimesKey]
+	// TimesOption configures the table for a program that uses package runtime directly.
+	TimesOption = runtime.TableOption
+	// TimesHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTimesHooks, or use TimesHookFuncs.
 	TimesHooks interface {
 		LoadTimes(context.Context, TimesRows) error     // once, before the first apply: the rows on disk
-		ApplyTimes(context.Context, []TimesEvent) error // each batch, in revision order, before its commit
+		ApplyTimes(context.Context, []TimesEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedTimesHooks()
 	}
-	TimesHookFuncs          fold.Hooks[TimesKey, *judgev1.Times]
+	// TimesHookFuncs implements TimesHooks with two functions. Either may be nil.
+	TimesHookFuncs runtime.Hooks[TimesKey, *judgev1.Times]
+	// UnimplementedTimesHooks implements TimesHooks with methods that do nothing.
 	UnimplementedTimesHooks struct{}
 	// UuidsKey is the key "uuids.{uuid_text}.{uuid_bytes}" in bucket "test".
 	UuidsKey struct{ UUIDText, UUIDBytes [16]byte }
-	// UuidsTable reads rows from a fold. Call RegisterUuids before Builder.Start to get one.
+	// UuidsTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Uuids of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Uuids has one as text and one as bytes.
 	UuidsTable struct {
-		*fold.Table[UuidsKey, *judgev1.Uuids]
+		*runtime.Table[UuidsKey, *judgev1.Uuids]
 	}
-	// UuidsWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// UuidsWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Uuids has its methods, and a write returns once this node reads it.
 	UuidsWriter struct {
-		*fold.Writer[UuidsKey, *judgev1.Uuids]
+		*runtime.Writer[UuidsKey, *judgev1.Uuids]
 	}
-	UuidsRow    = fold.Row[UuidsKey, *judgev1.Uuids]
-	UuidsRows   = fold.Rows[UuidsKey, *judgev1.Uuids]
-	UuidsEvent  = fold.Event[UuidsKey, *judgev1.Uuids]
-	UuidsRev    = fold.Rev[UuidsKey]
-	UuidsPrefix = fold.Prefix[UuidsKey]
-	UuidsOption = fold.TableOption
-	// UuidsHooks are called by the fold. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs, whose funcs may be nil.
+	// UuidsRow is a row with its Key, its Value and its revision, Rev.
+	UuidsRow = runtime.Row[UuidsKey, *judgev1.Uuids]
+	// UuidsRows yields rows. Check the error of each.
+	UuidsRows = runtime.Rows[UuidsKey, *judgev1.Uuids]
+	// UuidsEvent is a change of one row, as Watch and an apply hook receive it.
+	UuidsEvent = runtime.Event[UuidsKey, *judgev1.Uuids]
+	// UuidsRev is the revision of one row, for a conditional write.
+	UuidsRev = runtime.Rev[UuidsKey]
+	// UuidsPrefix selects rows by the first parts of their keys; see UuidsAll.
+	UuidsPrefix = runtime.Prefix[UuidsKey]
+	// UuidsOption configures the table for a program that uses package runtime directly.
+	UuidsOption = runtime.TableOption
+	// UuidsHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs.
 	UuidsHooks interface {
 		LoadUuids(context.Context, UuidsRows) error     // once, before the first apply: the rows on disk
-		ApplyUuids(context.Context, []UuidsEvent) error // each batch, in revision order, before its commit
+		ApplyUuids(context.Context, []UuidsEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedUuidsHooks()
 	}
-	UuidsHookFuncs          fold.Hooks[UuidsKey, *judgev1.Uuids]
+	// UuidsHookFuncs implements UuidsHooks with two functions. Either may be nil.
+	UuidsHookFuncs runtime.Hooks[UuidsKey, *judgev1.Uuids]
+	// UnimplementedUuidsHooks implements UuidsHooks with methods that do nothing.
 	UnimplementedUuidsHooks struct{}
 	// PlainKey is the key "plain.{mode}.{s32}.{i64}.{u32}.{u64}.{plain_mode}" in bucket "test".
 	PlainKey struct {
@@ -75,529 +98,1383 @@ type (
 		U64       uint64
 		PlainMode judgev1.Answer
 	}
-	// PlainTable reads rows from a fold. Call RegisterPlain before Builder.Start to get one.
+	// PlainTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Plain of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Plain has the encodings that don't keep the order of values.
 	PlainTable struct {
-		*fold.UnorderedTable[PlainKey, *judgev1.Plain]
+		*runtime.UnorderedTable[PlainKey, *judgev1.Plain]
 	}
-	// PlainWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// PlainWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Plain has its methods, and a write returns once this node reads it.
 	PlainWriter struct {
-		*fold.Writer[PlainKey, *judgev1.Plain]
+		*runtime.Writer[PlainKey, *judgev1.Plain]
 	}
-	PlainRow    = fold.Row[PlainKey, *judgev1.Plain]
-	PlainRows   = fold.Rows[PlainKey, *judgev1.Plain]
-	PlainEvent  = fold.Event[PlainKey, *judgev1.Plain]
-	PlainRev    = fold.Rev[PlainKey]
-	PlainPrefix = fold.Prefix[PlainKey]
-	PlainOption = fold.TableOption
-	// PlainHooks are called by the fold. Embed UnimplementedPlainHooks, or use PlainHookFuncs, whose funcs may be nil.
+	// PlainRow is a row with its Key, its Value and its revision, Rev.
+	PlainRow = runtime.Row[PlainKey, *judgev1.Plain]
+	// PlainRows yields rows. Check the error of each.
+	PlainRows = runtime.Rows[PlainKey, *judgev1.Plain]
+	// PlainEvent is a change of one row, as Watch and an apply hook receive it.
+	PlainEvent = runtime.Event[PlainKey, *judgev1.Plain]
+	// PlainRev is the revision of one row, for a conditional write.
+	PlainRev = runtime.Rev[PlainKey]
+	// PlainPrefix selects rows by the first parts of their keys; see PlainAll.
+	PlainPrefix = runtime.Prefix[PlainKey]
+	// PlainOption configures the table for a program that uses package runtime directly.
+	PlainOption = runtime.TableOption
+	// PlainHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
-		ApplyPlain(context.Context, []PlainEvent) error // each batch, in revision order, before its commit
+		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedPlainHooks()
 	}
-	PlainHookFuncs          fold.Hooks[PlainKey, *judgev1.Plain]
+	// PlainHookFuncs implements PlainHooks with two functions. Either may be nil.
+	PlainHookFuncs runtime.Hooks[PlainKey, *judgev1.Plain]
+	// UnimplementedPlainHooks implements PlainHooks with methods that do nothing.
 	UnimplementedPlainHooks struct{}
 	// FilledKeysKey is the key "filledkeys.{uuid_text}.{uuid_bytes}.{at}.{inner.took}.{mode}.{n}" in bucket "test".
 	FilledKeysKey struct {
 		UUIDText, UUIDBytes [16]byte
-		At                  fold.Time
-		InnerTook           fold.Span
+		At                  runtime.Time
+		InnerTook           runtime.Span
 		Mode                judgev1.Answer
 		N                   int64
 	}
-	// FilledKeysTable reads rows from a fold. Call RegisterFilledKeys before Builder.Start to get one.
+	// FilledKeysTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.FilledKeys of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// FilledKeys has one of each, in the key and not in the value.
 	FilledKeysTable struct {
-		*fold.UnorderedTable[FilledKeysKey, *judgev1.FilledKeys]
+		*runtime.UnorderedTable[FilledKeysKey, *judgev1.FilledKeys]
 	}
-	// FilledKeysWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// FilledKeysWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.FilledKeys has its methods, and a write returns once this node reads it.
 	FilledKeysWriter struct {
-		*fold.Writer[FilledKeysKey, *judgev1.FilledKeys]
+		*runtime.Writer[FilledKeysKey, *judgev1.FilledKeys]
 	}
-	FilledKeysRow    = fold.Row[FilledKeysKey, *judgev1.FilledKeys]
-	FilledKeysRows   = fold.Rows[FilledKeysKey, *judgev1.FilledKeys]
-	FilledKeysEvent  = fold.Event[FilledKeysKey, *judgev1.FilledKeys]
-	FilledKeysRev    = fold.Rev[FilledKeysKey]
-	FilledKeysPrefix = fold.Prefix[FilledKeysKey]
-	FilledKeysOption = fold.TableOption
-	// FilledKeysHooks are called by the fold. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs, whose funcs may be nil.
+	// FilledKeysRow is a row with its Key, its Value and its revision, Rev.
+	FilledKeysRow = runtime.Row[FilledKeysKey, *judgev1.FilledKeys]
+	// FilledKeysRows yields rows. Check the error of each.
+	FilledKeysRows = runtime.Rows[FilledKeysKey, *judgev1.FilledKeys]
+	// FilledKeysEvent is a change of one row, as Watch and an apply hook receive it.
+	FilledKeysEvent = runtime.Event[FilledKeysKey, *judgev1.FilledKeys]
+	// FilledKeysRev is the revision of one row, for a conditional write.
+	FilledKeysRev = runtime.Rev[FilledKeysKey]
+	// FilledKeysPrefix selects rows by the first parts of their keys; see FilledKeysAll.
+	FilledKeysPrefix = runtime.Prefix[FilledKeysKey]
+	// FilledKeysOption configures the table for a program that uses package runtime directly.
+	FilledKeysOption = runtime.TableOption
+	// FilledKeysHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs.
 	FilledKeysHooks interface {
 		LoadFilledKeys(context.Context, FilledKeysRows) error     // once, before the first apply: the rows on disk
-		ApplyFilledKeys(context.Context, []FilledKeysEvent) error // each batch, in revision order, before its commit
+		ApplyFilledKeys(context.Context, []FilledKeysEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedFilledKeysHooks()
 	}
-	FilledKeysHookFuncs          fold.Hooks[FilledKeysKey, *judgev1.FilledKeys]
+	// FilledKeysHookFuncs implements FilledKeysHooks with two functions. Either may be nil.
+	FilledKeysHookFuncs runtime.Hooks[FilledKeysKey, *judgev1.FilledKeys]
+	// UnimplementedFilledKeysHooks implements FilledKeysHooks with methods that do nothing.
 	UnimplementedFilledKeysHooks struct{}
 	// LeasesKey is the key "leases.{region}.{tenant}.{since}.{n}" in bucket "test".
 	LeasesKey struct {
 		Region, Tenant string
-		Since          fold.Time
+		Since          runtime.Time
 		N              uint32
 	}
-	// LeasesTable reads rows from a fold. Call RegisterLeases before Builder.Start to get one.
+	// LeasesTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Leases of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Leases has some of its key in the key only.
 	LeasesTable struct {
-		*fold.Table[LeasesKey, *judgev1.Leases]
+		*runtime.Table[LeasesKey, *judgev1.Leases]
 	}
-	// LeasesWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// LeasesWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Leases has its methods, and a write returns once this node reads it.
 	LeasesWriter struct {
-		*fold.KeyedWriter[LeasesKey, *judgev1.Leases]
+		*runtime.KeyedWriter[LeasesKey, *judgev1.Leases]
 	}
-	LeasesRow    = fold.Row[LeasesKey, *judgev1.Leases]
-	LeasesRows   = fold.Rows[LeasesKey, *judgev1.Leases]
-	LeasesEvent  = fold.Event[LeasesKey, *judgev1.Leases]
-	LeasesRev    = fold.Rev[LeasesKey]
-	LeasesPrefix = fold.Prefix[LeasesKey]
-	LeasesOption = fold.TableOption
-	// LeasesHooks are called by the fold. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs, whose funcs may be nil.
+	// LeasesRow is a row with its Key, its Value and its revision, Rev.
+	LeasesRow = runtime.Row[LeasesKey, *judgev1.Leases]
+	// LeasesRows yields rows. Check the error of each.
+	LeasesRows = runtime.Rows[LeasesKey, *judgev1.Leases]
+	// LeasesEvent is a change of one row, as Watch and an apply hook receive it.
+	LeasesEvent = runtime.Event[LeasesKey, *judgev1.Leases]
+	// LeasesRev is the revision of one row, for a conditional write.
+	LeasesRev = runtime.Rev[LeasesKey]
+	// LeasesPrefix selects rows by the first parts of their keys; see LeasesAll.
+	LeasesPrefix = runtime.Prefix[LeasesKey]
+	// LeasesOption configures the table for a program that uses package runtime directly.
+	LeasesOption = runtime.TableOption
+	// LeasesHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs.
 	LeasesHooks interface {
 		LoadLeases(context.Context, LeasesRows) error     // once, before the first apply: the rows on disk
-		ApplyLeases(context.Context, []LeasesEvent) error // each batch, in revision order, before its commit
+		ApplyLeases(context.Context, []LeasesEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedLeasesHooks()
 	}
-	LeasesHookFuncs          fold.Hooks[LeasesKey, *judgev1.Leases]
+	// LeasesHookFuncs implements LeasesHooks with two functions. Either may be nil.
+	LeasesHookFuncs runtime.Hooks[LeasesKey, *judgev1.Leases]
+	// UnimplementedLeasesHooks implements LeasesHooks with methods that do nothing.
 	UnimplementedLeasesHooks struct{}
 	// FilledLeasesKey is the key "filledleases.{region}.{tenant}" in bucket "test".
 	FilledLeasesKey struct{ Region, Tenant string }
-	// FilledLeasesTable reads rows from a fold. Call RegisterFilledLeases before Builder.Start to get one.
+	// FilledLeasesTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.FilledLeases of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// FilledLeases are the same, bound by the key.
 	FilledLeasesTable struct {
-		*fold.Table[FilledLeasesKey, *judgev1.FilledLeases]
+		*runtime.Table[FilledLeasesKey, *judgev1.FilledLeases]
 	}
-	// FilledLeasesWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// FilledLeasesWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.FilledLeases has its methods, and a write returns once this node reads it.
 	FilledLeasesWriter struct {
-		*fold.KeyedWriter[FilledLeasesKey, *judgev1.FilledLeases]
+		*runtime.KeyedWriter[FilledLeasesKey, *judgev1.FilledLeases]
 	}
-	FilledLeasesRow    = fold.Row[FilledLeasesKey, *judgev1.FilledLeases]
-	FilledLeasesRows   = fold.Rows[FilledLeasesKey, *judgev1.FilledLeases]
-	FilledLeasesEvent  = fold.Event[FilledLeasesKey, *judgev1.FilledLeases]
-	FilledLeasesRev    = fold.Rev[FilledLeasesKey]
-	FilledLeasesPrefix = fold.Prefix[FilledLeasesKey]
-	FilledLeasesOption = fold.TableOption
-	// FilledLeasesHooks are called by the fold. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs, whose funcs may be nil.
+	// FilledLeasesRow is a row with its Key, its Value and its revision, Rev.
+	FilledLeasesRow = runtime.Row[FilledLeasesKey, *judgev1.FilledLeases]
+	// FilledLeasesRows yields rows. Check the error of each.
+	FilledLeasesRows = runtime.Rows[FilledLeasesKey, *judgev1.FilledLeases]
+	// FilledLeasesEvent is a change of one row, as Watch and an apply hook receive it.
+	FilledLeasesEvent = runtime.Event[FilledLeasesKey, *judgev1.FilledLeases]
+	// FilledLeasesRev is the revision of one row, for a conditional write.
+	FilledLeasesRev = runtime.Rev[FilledLeasesKey]
+	// FilledLeasesPrefix selects rows by the first parts of their keys; see FilledLeasesAll.
+	FilledLeasesPrefix = runtime.Prefix[FilledLeasesKey]
+	// FilledLeasesOption configures the table for a program that uses package runtime directly.
+	FilledLeasesOption = runtime.TableOption
+	// FilledLeasesHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs.
 	FilledLeasesHooks interface {
 		LoadFilledLeases(context.Context, FilledLeasesRows) error     // once, before the first apply: the rows on disk
-		ApplyFilledLeases(context.Context, []FilledLeasesEvent) error // each batch, in revision order, before its commit
+		ApplyFilledLeases(context.Context, []FilledLeasesEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedFilledLeasesHooks()
 	}
-	FilledLeasesHookFuncs          fold.Hooks[FilledLeasesKey, *judgev1.FilledLeases]
+	// FilledLeasesHookFuncs implements FilledLeasesHooks with two functions. Either may be nil.
+	FilledLeasesHookFuncs runtime.Hooks[FilledLeasesKey, *judgev1.FilledLeases]
+	// UnimplementedFilledLeasesHooks implements FilledLeasesHooks with methods that do nothing.
 	UnimplementedFilledLeasesHooks struct{}
 	// KeyOnlyKey is the key "keyonly.{region}.{path...}" in bucket "test".
 	KeyOnlyKey struct{ Region, Path string }
-	// KeyOnlyTable reads rows from a fold. Call RegisterKeyOnly before Builder.Start to get one.
+	// KeyOnlyTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.KeyOnly of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// KeyOnly has no field in its key.
 	KeyOnlyTable struct {
-		*fold.Table[KeyOnlyKey, *judgev1.KeyOnly]
+		*runtime.Table[KeyOnlyKey, *judgev1.KeyOnly]
 	}
-	// KeyOnlyWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// KeyOnlyWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.KeyOnly has its methods, and a write returns once this node reads it.
 	KeyOnlyWriter struct {
-		*fold.KeyedWriter[KeyOnlyKey, *judgev1.KeyOnly]
+		*runtime.KeyedWriter[KeyOnlyKey, *judgev1.KeyOnly]
 	}
-	KeyOnlyRow    = fold.Row[KeyOnlyKey, *judgev1.KeyOnly]
-	KeyOnlyRows   = fold.Rows[KeyOnlyKey, *judgev1.KeyOnly]
-	KeyOnlyEvent  = fold.Event[KeyOnlyKey, *judgev1.KeyOnly]
-	KeyOnlyRev    = fold.Rev[KeyOnlyKey]
-	KeyOnlyPrefix = fold.Prefix[KeyOnlyKey]
-	KeyOnlyOption = fold.TableOption
-	// KeyOnlyHooks are called by the fold. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs, whose funcs may be nil.
+	// KeyOnlyRow is a row with its Key, its Value and its revision, Rev.
+	KeyOnlyRow = runtime.Row[KeyOnlyKey, *judgev1.KeyOnly]
+	// KeyOnlyRows yields rows. Check the error of each.
+	KeyOnlyRows = runtime.Rows[KeyOnlyKey, *judgev1.KeyOnly]
+	// KeyOnlyEvent is a change of one row, as Watch and an apply hook receive it.
+	KeyOnlyEvent = runtime.Event[KeyOnlyKey, *judgev1.KeyOnly]
+	// KeyOnlyRev is the revision of one row, for a conditional write.
+	KeyOnlyRev = runtime.Rev[KeyOnlyKey]
+	// KeyOnlyPrefix selects rows by the first parts of their keys; see KeyOnlyAll.
+	KeyOnlyPrefix = runtime.Prefix[KeyOnlyKey]
+	// KeyOnlyOption configures the table for a program that uses package runtime directly.
+	KeyOnlyOption = runtime.TableOption
+	// KeyOnlyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs.
 	KeyOnlyHooks interface {
 		LoadKeyOnly(context.Context, KeyOnlyRows) error     // once, before the first apply: the rows on disk
-		ApplyKeyOnly(context.Context, []KeyOnlyEvent) error // each batch, in revision order, before its commit
+		ApplyKeyOnly(context.Context, []KeyOnlyEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedKeyOnlyHooks()
 	}
-	KeyOnlyHookFuncs          fold.Hooks[KeyOnlyKey, *judgev1.KeyOnly]
+	// KeyOnlyHookFuncs implements KeyOnlyHooks with two functions. Either may be nil.
+	KeyOnlyHookFuncs runtime.Hooks[KeyOnlyKey, *judgev1.KeyOnly]
+	// UnimplementedKeyOnlyHooks implements KeyOnlyHooks with methods that do nothing.
 	UnimplementedKeyOnlyHooks struct{}
 )
 
-var (
-	TimesDesc      = fold.DescOf(ParseTimesKey, TimesKeyOf)
-	UuidsDesc      = fold.DescOf(ParseUuidsKey, UuidsKeyOf)
-	PlainDesc      = fold.DescOf(ParsePlainKey, PlainKeyOf)
-	FilledKeysDesc = fold.FillDescOf(ParseFilledKeysKey, FilledKeysKeyOf, func(m *judgev1.FilledKeys, k FilledKeysKey) error {
-		return fold.FillKey(m).Set(k.UUIDText, 1).Set(k.UUIDBytes, 2).Set(k.At, 3).Set(k.InnerTook, 4, 1).
-			Set(k.Mode, 5).Set(k.N, 6).End()
-	})
-	LeasesDesc = fold.NewDesc(fold.DescConfig[LeasesKey, *judgev1.Leases]{
-		ParseKey: ParseLeasesKey,
-		Bound: func(m *judgev1.Leases, k LeasesKey) (LeasesKey, error) {
-			f := fold.RequiredFields(m, "tenant")
-			k.Tenant = m.GetTenant()
-			k.N = m.GetN()
-			return fold.FieldsKey(&f, k)
-		},
-	})
-	FilledLeasesDesc = fold.NewDesc(fold.DescConfig[FilledLeasesKey, *judgev1.FilledLeases]{
-		ParseKey: ParseFilledLeasesKey,
-		Bound: func(m *judgev1.FilledLeases, k FilledLeasesKey) (FilledLeasesKey, error) {
-			k.Tenant = m.GetTenant()
-			return k, nil
-		},
-		Fill: func(m *judgev1.FilledLeases, k FilledLeasesKey) error {
-			return fold.FillKey(m).Set(k.Tenant, 1).End()
-		},
-	})
-	KeyOnlyDesc = fold.NewDesc(fold.DescConfig[KeyOnlyKey, *judgev1.KeyOnly]{
-		ParseKey: ParseKeyOnlyKey,
-	})
-)
+// TimesDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var TimesDesc = runtime.DescOf(ParseTimesKey, TimesKeyOf)
 
+// UuidsDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var UuidsDesc = runtime.DescOf(ParseUuidsKey, UuidsKeyOf)
+
+// PlainDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var PlainDesc = runtime.DescOf(ParsePlainKey, PlainKeyOf)
+
+// FilledKeysDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var FilledKeysDesc = runtime.FillDescOf(ParseFilledKeysKey, FilledKeysKeyOf, func(m *judgev1.FilledKeys, k FilledKeysKey) error {
+	return runtime.FillKey(m).Set(k.UUIDText, 1).Set(k.UUIDBytes, 2).Set(k.At, 3).Set(k.InnerTook, 4, 1).
+		Set(k.Mode, 5).Set(k.N, 6).End()
+})
+
+// LeasesDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var LeasesDesc = runtime.NewDesc(runtime.DescConfig[LeasesKey, *judgev1.Leases]{
+	ParseKey: ParseLeasesKey,
+	Bound: func(m *judgev1.Leases, k LeasesKey) (LeasesKey, error) {
+		f := runtime.RequiredFields(m, "tenant")
+		k.Tenant = m.GetTenant()
+		k.N = m.GetN()
+		return runtime.FieldsKey(&f, k)
+	},
+})
+
+// FilledLeasesDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var FilledLeasesDesc = runtime.NewDesc(runtime.DescConfig[FilledLeasesKey, *judgev1.FilledLeases]{
+	ParseKey: ParseFilledLeasesKey,
+	Bound: func(m *judgev1.FilledLeases, k FilledLeasesKey) (FilledLeasesKey, error) {
+		k.Tenant = m.GetTenant()
+		return k, nil
+	},
+	Fill: func(m *judgev1.FilledLeases, k FilledLeasesKey) error {
+		return runtime.FillKey(m).Set(k.Tenant, 1).End()
+	},
+})
+
+// KeyOnlyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var KeyOnlyDesc = runtime.NewDesc(runtime.DescConfig[KeyOnlyKey, *judgev1.KeyOnly]{
+	ParseKey: ParseKeyOnlyKey,
+})
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k TimesKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "times").Time("at", k.At).Span("inner.took", k.InnerTook).Int(k.AtSeconds).End()
+	return runtime.WriteKey(dst, "times").Time("at", k.At).Span("inner.took", k.InnerTook).Int(k.AtSeconds).End()
 }
+
+// String returns the NATS key.
+func (k TimesKey) String() string { return runtime.KeyString(k) }
+
+// ParseTimesKey parses a NATS key of the table.
 func ParseTimesKey(key string) (TimesKey, error) {
-	r := fold.ReadKey(key, "times")
-	return fold.ParsedKey(&r, TimesKey{
-		At: r.Time("at"), InnerTook: r.Span("inner.took"), AtSeconds: fold.ReadInt[int64](&r, "at.seconds"),
+	r := runtime.ReadKey(key, "times")
+	return runtime.ParsedKey(&r, TimesKey{
+		At: r.Time("at"), InnerTook: r.Span("inner.took"), AtSeconds: runtime.ReadInt[int64](&r, "at.seconds"),
 	})
 }
+
+// TimesKeyOf returns the key of a row.
 func TimesKeyOf(m *judgev1.Times) (TimesKey, error) {
-	f := fold.RequiredFields(m, "at", "inner.took", "at.seconds")
-	return fold.FieldsKey(&f, TimesKey{
+	f := runtime.RequiredFields(m, "at", "inner.took", "at.seconds")
+	return runtime.FieldsKey(&f, TimesKey{
 		At: f.Time("at", m.GetAt()), InnerTook: f.Span("inner.took", m.GetInner().GetTook()),
 		AtSeconds: m.GetAt().GetSeconds(),
 	})
 }
 
-// TimesAll selects every row of the table; TimesByAt and the like select by leading key parts.
-func TimesAll() TimesPrefix               { return fold.PrefixOf(TimesKey{}, 1) }
-func TimesByAt(at_ fold.Time) TimesPrefix { return fold.PrefixOf(TimesKey{At: at_}, 2) }
-func TimesByAtInnerTook(at_ fold.Time, innerTook_ fold.Span) TimesPrefix {
-	return fold.PrefixOf(TimesKey{At: at_, InnerTook: innerTook_}, 3)
+// TimesAll selects every row of the table.
+func TimesAll() TimesPrefix { return runtime.PrefixOf(TimesKey{}, 1) }
+
+// TimesByAt selects the rows with this at.
+func TimesByAt(at runtime.Time) TimesPrefix { return runtime.PrefixOf(TimesKey{At: at}, 2) }
+
+// TimesByAtInnerTook selects the rows with this at and inner.took.
+func TimesByAtInnerTook(at runtime.Time, innerTook runtime.Span) TimesPrefix {
+	return runtime.PrefixOf(TimesKey{At: at, InnerTook: innerTook}, 3)
 }
-func RegisterTimes(b *fold.Builder, opts_ ...TimesOption) (TimesTable, error) {
-	t, err := fold.Register(b, TimesDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t TimesTable) Get(ctx context.Context, key TimesKey) (*judgev1.Times, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t TimesTable) GetRow(ctx context.Context, key TimesKey) (TimesRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(TimesDesc), and on a table from At.
+func (t TimesTable) Peek(key TimesKey) (*judgev1.Times, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as TimesAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t TimesTable) List(ctx context.Context, prefix TimesPrefix, opts ...runtime.ReadOption) iter.Seq2[TimesRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t TimesTable) Range(ctx context.Context, from runtime.Bound[TimesKey], to runtime.Bound[TimesKey], opts ...runtime.ReadOption) iter.Seq2[TimesRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t TimesTable) Count(ctx context.Context, prefix TimesPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t TimesTable) Watch(ctx context.Context, prefixes []TimesPrefix, opts ...runtime.WatchOption) iter.Seq2[TimesEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t TimesTable) Reconcile(ctx context.Context, f func(ctx context.Context, key TimesKey, row *judgev1.Times) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t TimesTable) At(s *runtime.Snapshot) TimesTable { return TimesTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w TimesWriter) Put(ctx context.Context, row *judgev1.Times) (TimesRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w TimesWriter) Create(ctx context.Context, row *judgev1.Times) (TimesRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w TimesWriter) Update(ctx context.Context, row *judgev1.Times, rev TimesRev) (TimesRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w TimesWriter) Mutate(ctx context.Context, key TimesKey, f func(row *judgev1.Times, exists bool) (*judgev1.Times, error)) (TimesRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w TimesWriter) Delete(ctx context.Context, key TimesKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w TimesWriter) PutIn(batch *runtime.Batch, row *judgev1.Times) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w TimesWriter) DeleteIn(batch *runtime.Batch, key TimesKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w TimesWriter) Plan(ctx context.Context, rows []*judgev1.Times, prune ...TimesPrefix) (*runtime.Plan[TimesKey, *judgev1.Times], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterTimes adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterTimes(b *runtime.Builder, opts ...TimesOption) (TimesTable, error) {
+	t, err := runtime.Register(b, TimesDesc, opts...)
 	return TimesTable{t}, err
 }
-func NewTimesWriter(b fold.Bucket, opts_ ...fold.WriterOption) TimesWriter {
-	return TimesWriter{fold.NewWriter(b, TimesDesc, opts_...)}
-}
-func WithTimesHooks(h TimesHooks) TimesOption {
-	return fold.HooksOf[TimesHookFuncs](h, TimesHooks.LoadTimes, TimesHooks.ApplyTimes)
+
+// NewTimesWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewTimesWriter(b runtime.Bucket, opts ...runtime.WriterOption) TimesWriter {
+	return TimesWriter{runtime.NewWriter(b, TimesDesc, opts...)}
 }
 
 // ParseTimes parses one entry of the bucket. It needs no fold.
-func ParseTimes(r fold.RawEntry) (TimesEvent, *fold.Rejection)                 { return TimesDesc.Parse(r) }
-func (k TimesKey) String() string                                              { return fold.KeyString(k) }
-func (t TimesTable) At(s *fold.Snapshot) TimesTable                            { return TimesTable{t.Table.At(s)} }
-func (UnimplementedTimesHooks) LoadTimes(context.Context, TimesRows) error     { return nil }
-func (UnimplementedTimesHooks) ApplyTimes(context.Context, []TimesEvent) error { return nil }
-func (UnimplementedTimesHooks) mustEmbedUnimplementedTimesHooks()              {}
-func (TimesHookFuncs) mustEmbedUnimplementedTimesHooks()                       {}
-func (h TimesHookFuncs) LoadTimes(ctx context.Context, rows TimesRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h TimesHookFuncs) ApplyTimes(ctx context.Context, events []TimesEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseTimes(r runtime.RawEntry) (TimesEvent, *runtime.Rejection) { return TimesDesc.Parse(r) }
+
+// WithTimesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithTimesHooks(h TimesHooks) TimesOption {
+	return runtime.HooksOf[TimesHookFuncs](h, TimesHooks.LoadTimes, TimesHooks.ApplyTimes)
 }
 
+// LoadTimes does nothing.
+func (UnimplementedTimesHooks) LoadTimes(context.Context, TimesRows) error { return nil }
+
+// ApplyTimes does nothing.
+func (UnimplementedTimesHooks) ApplyTimes(context.Context, []TimesEvent) error { return nil }
+
+func (UnimplementedTimesHooks) mustEmbedUnimplementedTimesHooks() {}
+func (TimesHookFuncs) mustEmbedUnimplementedTimesHooks()          {}
+
+// LoadTimes calls h.Load, unless that is nil.
+func (h TimesHookFuncs) LoadTimes(ctx context.Context, rows TimesRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyTimes calls h.Apply, unless that is nil.
+func (h TimesHookFuncs) ApplyTimes(ctx context.Context, events []TimesEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k UuidsKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "uuids").UUID(k.UUIDText).UUID(k.UUIDBytes).End()
+	return runtime.WriteKey(dst, "uuids").UUID(k.UUIDText).UUID(k.UUIDBytes).End()
 }
+
+// String returns the NATS key.
+func (k UuidsKey) String() string { return runtime.KeyString(k) }
+
+// ParseUuidsKey parses a NATS key of the table.
 func ParseUuidsKey(key string) (UuidsKey, error) {
-	r := fold.ReadKey(key, "uuids")
-	return fold.ParsedKey(&r, UuidsKey{UUIDText: r.UUID("uuid_text"), UUIDBytes: r.UUID("uuid_bytes")})
+	r := runtime.ReadKey(key, "uuids")
+	return runtime.ParsedKey(&r, UuidsKey{UUIDText: r.UUID("uuid_text"), UUIDBytes: r.UUID("uuid_bytes")})
 }
+
+// UuidsKeyOf returns the key of a row.
 func UuidsKeyOf(m *judgev1.Uuids) (UuidsKey, error) {
-	var f fold.KeyFields
-	return fold.FieldsKey(&f, UuidsKey{
+	var f runtime.KeyFields
+	return runtime.FieldsKey(&f, UuidsKey{
 		UUIDText: f.UUID("uuid_text", m.GetUuidText()), UUIDBytes: f.UUIDBytes("uuid_bytes", m.GetUuidBytes()),
 	})
 }
 
-// UuidsAll selects every row of the table; UuidsByUUIDText and the like select by leading key parts.
-func UuidsAll() UuidsPrefix { return fold.PrefixOf(UuidsKey{}, 1) }
-func UuidsByUUIDText(uuidText_ [16]byte) UuidsPrefix {
-	return fold.PrefixOf(UuidsKey{UUIDText: uuidText_}, 2)
+// UuidsAll selects every row of the table.
+func UuidsAll() UuidsPrefix { return runtime.PrefixOf(UuidsKey{}, 1) }
+
+// UuidsByUUIDText selects the rows with this uuid_text.
+func UuidsByUUIDText(uuidText [16]byte) UuidsPrefix {
+	return runtime.PrefixOf(UuidsKey{UUIDText: uuidText}, 2)
 }
-func RegisterUuids(b *fold.Builder, opts_ ...UuidsOption) (UuidsTable, error) {
-	t, err := fold.Register(b, UuidsDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t UuidsTable) Get(ctx context.Context, key UuidsKey) (*judgev1.Uuids, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t UuidsTable) GetRow(ctx context.Context, key UuidsKey) (UuidsRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(UuidsDesc), and on a table from At.
+func (t UuidsTable) Peek(key UuidsKey) (*judgev1.Uuids, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as UuidsAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t UuidsTable) List(ctx context.Context, prefix UuidsPrefix, opts ...runtime.ReadOption) iter.Seq2[UuidsRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t UuidsTable) Range(ctx context.Context, from runtime.Bound[UuidsKey], to runtime.Bound[UuidsKey], opts ...runtime.ReadOption) iter.Seq2[UuidsRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t UuidsTable) Count(ctx context.Context, prefix UuidsPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t UuidsTable) Watch(ctx context.Context, prefixes []UuidsPrefix, opts ...runtime.WatchOption) iter.Seq2[UuidsEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t UuidsTable) Reconcile(ctx context.Context, f func(ctx context.Context, key UuidsKey, row *judgev1.Uuids) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t UuidsTable) At(s *runtime.Snapshot) UuidsTable { return UuidsTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w UuidsWriter) Put(ctx context.Context, row *judgev1.Uuids) (UuidsRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w UuidsWriter) Create(ctx context.Context, row *judgev1.Uuids) (UuidsRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w UuidsWriter) Update(ctx context.Context, row *judgev1.Uuids, rev UuidsRev) (UuidsRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w UuidsWriter) Mutate(ctx context.Context, key UuidsKey, f func(row *judgev1.Uuids, exists bool) (*judgev1.Uuids, error)) (UuidsRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w UuidsWriter) Delete(ctx context.Context, key UuidsKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w UuidsWriter) PutIn(batch *runtime.Batch, row *judgev1.Uuids) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w UuidsWriter) DeleteIn(batch *runtime.Batch, key UuidsKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w UuidsWriter) Plan(ctx context.Context, rows []*judgev1.Uuids, prune ...UuidsPrefix) (*runtime.Plan[UuidsKey, *judgev1.Uuids], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterUuids adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterUuids(b *runtime.Builder, opts ...UuidsOption) (UuidsTable, error) {
+	t, err := runtime.Register(b, UuidsDesc, opts...)
 	return UuidsTable{t}, err
 }
-func NewUuidsWriter(b fold.Bucket, opts_ ...fold.WriterOption) UuidsWriter {
-	return UuidsWriter{fold.NewWriter(b, UuidsDesc, opts_...)}
-}
-func WithUuidsHooks(h UuidsHooks) UuidsOption {
-	return fold.HooksOf[UuidsHookFuncs](h, UuidsHooks.LoadUuids, UuidsHooks.ApplyUuids)
+
+// NewUuidsWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewUuidsWriter(b runtime.Bucket, opts ...runtime.WriterOption) UuidsWriter {
+	return UuidsWriter{runtime.NewWriter(b, UuidsDesc, opts...)}
 }
 
 // ParseUuids parses one entry of the bucket. It needs no fold.
-func ParseUuids(r fold.RawEntry) (UuidsEvent, *fold.Rejection)                 { return UuidsDesc.Parse(r) }
-func (k UuidsKey) String() string                                              { return fold.KeyString(k) }
-func (t UuidsTable) At(s *fold.Snapshot) UuidsTable                            { return UuidsTable{t.Table.At(s)} }
-func (UnimplementedUuidsHooks) LoadUuids(context.Context, UuidsRows) error     { return nil }
-func (UnimplementedUuidsHooks) ApplyUuids(context.Context, []UuidsEvent) error { return nil }
-func (UnimplementedUuidsHooks) mustEmbedUnimplementedUuidsHooks()              {}
-func (UuidsHookFuncs) mustEmbedUnimplementedUuidsHooks()                       {}
-func (h UuidsHookFuncs) LoadUuids(ctx context.Context, rows UuidsRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h UuidsHookFuncs) ApplyUuids(ctx context.Context, events []UuidsEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseUuids(r runtime.RawEntry) (UuidsEvent, *runtime.Rejection) { return UuidsDesc.Parse(r) }
+
+// WithUuidsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithUuidsHooks(h UuidsHooks) UuidsOption {
+	return runtime.HooksOf[UuidsHookFuncs](h, UuidsHooks.LoadUuids, UuidsHooks.ApplyUuids)
 }
 
+// LoadUuids does nothing.
+func (UnimplementedUuidsHooks) LoadUuids(context.Context, UuidsRows) error { return nil }
+
+// ApplyUuids does nothing.
+func (UnimplementedUuidsHooks) ApplyUuids(context.Context, []UuidsEvent) error { return nil }
+
+func (UnimplementedUuidsHooks) mustEmbedUnimplementedUuidsHooks() {}
+func (UuidsHookFuncs) mustEmbedUnimplementedUuidsHooks()          {}
+
+// LoadUuids calls h.Load, unless that is nil.
+func (h UuidsHookFuncs) LoadUuids(ctx context.Context, rows UuidsRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyUuids calls h.Apply, unless that is nil.
+func (h UuidsHookFuncs) ApplyUuids(ctx context.Context, events []UuidsEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k PlainKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "plain").EnumName("mode", k.Mode.Descriptor(), k.Mode.Number()).DecimalInt(int64(k.S32)).
+	return runtime.WriteKey(dst, "plain").EnumName("mode", k.Mode.Descriptor(), k.Mode.Number()).DecimalInt(int64(k.S32)).
 		DecimalInt(k.I64).DecimalUint(uint64(k.U32)).DecimalUint(k.U64).DecimalInt(int64(k.PlainMode)).End()
 }
+
+// String returns the NATS key.
+func (k PlainKey) String() string { return runtime.KeyString(k) }
+
+// ParsePlainKey parses a NATS key of the table.
 func ParsePlainKey(key string) (PlainKey, error) {
-	r := fold.ReadKey(key, "plain")
-	return fold.ParsedKey(&r, PlainKey{
-		Mode: fold.ReadEnumName[judgev1.Answer](&r, "mode"), S32: fold.ReadDecimal[int32](&r, "s32"),
-		I64: fold.ReadDecimal[int64](&r, "i64"), U32: fold.ReadDecimal[uint32](&r, "u32"),
-		U64: fold.ReadDecimal[uint64](&r, "u64"), PlainMode: fold.ReadDecimal[judgev1.Answer](&r, "plain_mode"),
+	r := runtime.ReadKey(key, "plain")
+	return runtime.ParsedKey(&r, PlainKey{
+		Mode: runtime.ReadEnumName[judgev1.Answer](&r, "mode"), S32: runtime.ReadDecimal[int32](&r, "s32"),
+		I64: runtime.ReadDecimal[int64](&r, "i64"), U32: runtime.ReadDecimal[uint32](&r, "u32"),
+		U64: runtime.ReadDecimal[uint64](&r, "u64"), PlainMode: runtime.ReadDecimal[judgev1.Answer](&r, "plain_mode"),
 	})
 }
+
+// PlainKeyOf returns the key of a row.
 func PlainKeyOf(m *judgev1.Plain) (PlainKey, error) {
-	f := fold.RequiredFields(m, "i64")
-	return fold.FieldsKey(&f, PlainKey{
+	f := runtime.RequiredFields(m, "i64")
+	return runtime.FieldsKey(&f, PlainKey{
 		Mode: m.GetMode(), S32: m.GetS32(), I64: m.GetI64(), U32: m.GetU32(), U64: m.GetU64(), PlainMode: m.GetPlainMode(),
 	})
 }
 
-// PlainAll selects every row of the table; PlainByMode and the like select by leading key parts.
-func PlainAll() PlainPrefix                        { return fold.PrefixOf(PlainKey{}, 1) }
-func PlainByMode(mode_ judgev1.Answer) PlainPrefix { return fold.PrefixOf(PlainKey{Mode: mode_}, 2) }
-func PlainByModeS32(mode_ judgev1.Answer, s32_ int32) PlainPrefix {
-	return fold.PrefixOf(PlainKey{Mode: mode_, S32: s32_}, 3)
+// PlainAll selects every row of the table.
+func PlainAll() PlainPrefix { return runtime.PrefixOf(PlainKey{}, 1) }
+
+// PlainByMode selects the rows with this mode.
+func PlainByMode(mode judgev1.Answer) PlainPrefix { return runtime.PrefixOf(PlainKey{Mode: mode}, 2) }
+
+// PlainByModeS32 selects the rows with this mode and s32.
+func PlainByModeS32(mode judgev1.Answer, s32 int32) PlainPrefix {
+	return runtime.PrefixOf(PlainKey{Mode: mode, S32: s32}, 3)
 }
-func PlainByModeS32I64(mode_ judgev1.Answer, s32_ int32, i64_ int64) PlainPrefix {
-	return fold.PrefixOf(PlainKey{Mode: mode_, S32: s32_, I64: i64_}, 4)
+
+// PlainByModeS32I64 selects the rows with this mode, s32 and i64.
+func PlainByModeS32I64(mode judgev1.Answer, s32 int32, i64 int64) PlainPrefix {
+	return runtime.PrefixOf(PlainKey{Mode: mode, S32: s32, I64: i64}, 4)
 }
-func PlainByModeS32I64U32(mode_ judgev1.Answer, s32_ int32, i64_ int64, u32_ uint32) PlainPrefix {
-	return fold.PrefixOf(PlainKey{Mode: mode_, S32: s32_, I64: i64_, U32: u32_}, 5)
+
+// PlainByModeS32I64U32 selects the rows with this mode, s32, i64 and u32.
+func PlainByModeS32I64U32(mode judgev1.Answer, s32 int32, i64 int64, u32 uint32) PlainPrefix {
+	return runtime.PrefixOf(PlainKey{Mode: mode, S32: s32, I64: i64, U32: u32}, 5)
 }
-func PlainByModeS32I64U32U64(mode_ judgev1.Answer, s32_ int32, i64_ int64, u32_ uint32, u64_ uint64) PlainPrefix {
-	return fold.PrefixOf(PlainKey{Mode: mode_, S32: s32_, I64: i64_, U32: u32_, U64: u64_}, 6)
+
+// PlainByModeS32I64U32U64 selects the rows with this mode, s32, i64, u32 and u64.
+func PlainByModeS32I64U32U64(mode judgev1.Answer, s32 int32, i64 int64, u32 uint32, u64 uint64) PlainPrefix {
+	return runtime.PrefixOf(PlainKey{Mode: mode, S32: s32, I64: i64, U32: u32, U64: u64}, 6)
 }
-func RegisterPlain(b *fold.Builder, opts_ ...PlainOption) (PlainTable, error) {
-	t, err := fold.RegisterUnordered(b, PlainDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t PlainTable) Get(ctx context.Context, key PlainKey) (*judgev1.Plain, bool, error) {
+	return t.UnorderedTable.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t PlainTable) GetRow(ctx context.Context, key PlainKey) (PlainRow, bool, error) {
+	return t.UnorderedTable.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(PlainDesc), and on a table from At.
+func (t PlainTable) Peek(key PlainKey) (*judgev1.Plain, bool) { return t.UnorderedTable.Peek(key) }
+
+// List yields the rows of a prefix, such as PlainAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t PlainTable) List(ctx context.Context, prefix PlainPrefix, opts ...runtime.ReadOption) iter.Seq2[PlainRow, error] {
+	return t.UnorderedTable.List(ctx, prefix, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t PlainTable) Count(ctx context.Context, prefix PlainPrefix) (uint64, error) {
+	return t.UnorderedTable.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t PlainTable) Watch(ctx context.Context, prefixes []PlainPrefix, opts ...runtime.WatchOption) iter.Seq2[PlainEvent, error] {
+	return t.UnorderedTable.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t PlainTable) Reconcile(ctx context.Context, f func(ctx context.Context, key PlainKey, row *judgev1.Plain) error, opts ...runtime.ReconcileOption) error {
+	return t.UnorderedTable.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t PlainTable) At(s *runtime.Snapshot) PlainTable { return PlainTable{t.UnorderedTable.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w PlainWriter) Put(ctx context.Context, row *judgev1.Plain) (PlainRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w PlainWriter) Create(ctx context.Context, row *judgev1.Plain) (PlainRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w PlainWriter) Update(ctx context.Context, row *judgev1.Plain, rev PlainRev) (PlainRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w PlainWriter) Mutate(ctx context.Context, key PlainKey, f func(row *judgev1.Plain, exists bool) (*judgev1.Plain, error)) (PlainRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w PlainWriter) Delete(ctx context.Context, key PlainKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w PlainWriter) PutIn(batch *runtime.Batch, row *judgev1.Plain) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w PlainWriter) DeleteIn(batch *runtime.Batch, key PlainKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w PlainWriter) Plan(ctx context.Context, rows []*judgev1.Plain, prune ...PlainPrefix) (*runtime.Plan[PlainKey, *judgev1.Plain], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterPlain adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterPlain(b *runtime.Builder, opts ...PlainOption) (PlainTable, error) {
+	t, err := runtime.RegisterUnordered(b, PlainDesc, opts...)
 	return PlainTable{t}, err
 }
-func NewPlainWriter(b fold.Bucket, opts_ ...fold.WriterOption) PlainWriter {
-	return PlainWriter{fold.NewWriter(b, PlainDesc, opts_...)}
-}
-func WithPlainHooks(h PlainHooks) PlainOption {
-	return fold.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
+
+// NewPlainWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter {
+	return PlainWriter{runtime.NewWriter(b, PlainDesc, opts...)}
 }
 
 // ParsePlain parses one entry of the bucket. It needs no fold.
-func ParsePlain(r fold.RawEntry) (PlainEvent, *fold.Rejection)                 { return PlainDesc.Parse(r) }
-func (k PlainKey) String() string                                              { return fold.KeyString(k) }
-func (t PlainTable) At(s *fold.Snapshot) PlainTable                            { return PlainTable{t.UnorderedTable.At(s)} }
-func (UnimplementedPlainHooks) LoadPlain(context.Context, PlainRows) error     { return nil }
-func (UnimplementedPlainHooks) ApplyPlain(context.Context, []PlainEvent) error { return nil }
-func (UnimplementedPlainHooks) mustEmbedUnimplementedPlainHooks()              {}
-func (PlainHookFuncs) mustEmbedUnimplementedPlainHooks()                       {}
-func (h PlainHookFuncs) LoadPlain(ctx context.Context, rows PlainRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h PlainHookFuncs) ApplyPlain(ctx context.Context, events []PlainEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
+
+// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithPlainHooks(h PlainHooks) PlainOption {
+	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
 
+// LoadPlain does nothing.
+func (UnimplementedPlainHooks) LoadPlain(context.Context, PlainRows) error { return nil }
+
+// ApplyPlain does nothing.
+func (UnimplementedPlainHooks) ApplyPlain(context.Context, []PlainEvent) error { return nil }
+
+func (UnimplementedPlainHooks) mustEmbedUnimplementedPlainHooks() {}
+func (PlainHookFuncs) mustEmbedUnimplementedPlainHooks()          {}
+
+// LoadPlain calls h.Load, unless that is nil.
+func (h PlainHookFuncs) LoadPlain(ctx context.Context, rows PlainRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyPlain calls h.Apply, unless that is nil.
+func (h PlainHookFuncs) ApplyPlain(ctx context.Context, events []PlainEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k FilledKeysKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "filledkeys").UUID(k.UUIDText).UUID(k.UUIDBytes).Time("at", k.At).
+	return runtime.WriteKey(dst, "filledkeys").UUID(k.UUIDText).UUID(k.UUIDBytes).Time("at", k.At).
 		Span("inner.took", k.InnerTook).EnumName("mode", k.Mode.Descriptor(), k.Mode.Number()).DecimalInt(k.N).End()
 }
+
+// String returns the NATS key.
+func (k FilledKeysKey) String() string { return runtime.KeyString(k) }
+
+// ParseFilledKeysKey parses a NATS key of the table.
 func ParseFilledKeysKey(key string) (FilledKeysKey, error) {
-	r := fold.ReadKey(key, "filledkeys")
-	return fold.ParsedKey(&r, FilledKeysKey{
+	r := runtime.ReadKey(key, "filledkeys")
+	return runtime.ParsedKey(&r, FilledKeysKey{
 		UUIDText: r.UUID("uuid_text"), UUIDBytes: r.UUID("uuid_bytes"), At: r.Time("at"), InnerTook: r.Span("inner.took"),
-		Mode: fold.ReadEnumName[judgev1.Answer](&r, "mode"), N: fold.ReadDecimal[int64](&r, "n"),
+		Mode: runtime.ReadEnumName[judgev1.Answer](&r, "mode"), N: runtime.ReadDecimal[int64](&r, "n"),
 	})
 }
+
+// FilledKeysKeyOf returns the key of a row.
 func FilledKeysKeyOf(m *judgev1.FilledKeys) (FilledKeysKey, error) {
-	f := fold.RequiredFields(m, "at", "inner.took")
-	return fold.FieldsKey(&f, FilledKeysKey{
+	f := runtime.RequiredFields(m, "at", "inner.took")
+	return runtime.FieldsKey(&f, FilledKeysKey{
 		UUIDText: f.UUID("uuid_text", m.GetUuidText()), UUIDBytes: f.UUIDBytes("uuid_bytes", m.GetUuidBytes()),
 		At: f.Time("at", m.GetAt()), InnerTook: f.Span("inner.took", m.GetInner().GetTook()), Mode: m.GetMode(),
 		N: m.GetN(),
 	})
 }
 
-// FilledKeysAll selects every row of the table; FilledKeysByUUIDText and the like select by leading key parts.
-func FilledKeysAll() FilledKeysPrefix { return fold.PrefixOf(FilledKeysKey{}, 1) }
-func FilledKeysByUUIDText(uuidText_ [16]byte) FilledKeysPrefix {
-	return fold.PrefixOf(FilledKeysKey{UUIDText: uuidText_}, 2)
+// FilledKeysAll selects every row of the table.
+func FilledKeysAll() FilledKeysPrefix { return runtime.PrefixOf(FilledKeysKey{}, 1) }
+
+// FilledKeysByUUIDText selects the rows with this uuid_text.
+func FilledKeysByUUIDText(uuidText [16]byte) FilledKeysPrefix {
+	return runtime.PrefixOf(FilledKeysKey{UUIDText: uuidText}, 2)
 }
-func FilledKeysByUUIDTextUUIDBytes(uuidText_, uuidBytes_ [16]byte) FilledKeysPrefix {
-	return fold.PrefixOf(FilledKeysKey{UUIDText: uuidText_, UUIDBytes: uuidBytes_}, 3)
+
+// FilledKeysByUUIDTextUUIDBytes selects the rows with this uuid_text and uuid_bytes.
+func FilledKeysByUUIDTextUUIDBytes(uuidText, uuidBytes [16]byte) FilledKeysPrefix {
+	return runtime.PrefixOf(FilledKeysKey{UUIDText: uuidText, UUIDBytes: uuidBytes}, 3)
 }
-func FilledKeysByUUIDTextUUIDBytesAt(uuidText_, uuidBytes_ [16]byte, at_ fold.Time) FilledKeysPrefix {
-	return fold.PrefixOf(FilledKeysKey{UUIDText: uuidText_, UUIDBytes: uuidBytes_, At: at_}, 4)
+
+// FilledKeysByUUIDTextUUIDBytesAt selects the rows with this uuid_text, uuid_bytes and at.
+func FilledKeysByUUIDTextUUIDBytesAt(uuidText, uuidBytes [16]byte, at runtime.Time) FilledKeysPrefix {
+	return runtime.PrefixOf(FilledKeysKey{UUIDText: uuidText, UUIDBytes: uuidBytes, At: at}, 4)
 }
-func FilledKeysByUUIDTextUUIDBytesAtInnerTook(
-	uuidText_, uuidBytes_ [16]byte, at_ fold.Time, innerTook_ fold.Span,
-) FilledKeysPrefix {
-	return fold.PrefixOf(FilledKeysKey{UUIDText: uuidText_, UUIDBytes: uuidBytes_, At: at_, InnerTook: innerTook_}, 5)
+
+// FilledKeysByUUIDTextUUIDBytesAtInnerTook selects the rows with this uuid_text, uuid_bytes, at and inner.took.
+func FilledKeysByUUIDTextUUIDBytesAtInnerTook(uuidText, uuidBytes [16]byte, at runtime.Time, innerTook runtime.Span) FilledKeysPrefix {
+	return runtime.PrefixOf(FilledKeysKey{UUIDText: uuidText, UUIDBytes: uuidBytes, At: at, InnerTook: innerTook}, 5)
 }
+
+// FilledKeysByUUIDTextUUIDBytesAtInnerTookMode selects the rows with this uuid_text, uuid_bytes, at, inner.took and mode.
 func FilledKeysByUUIDTextUUIDBytesAtInnerTookMode(
-	uuidText_, uuidBytes_ [16]byte, at_ fold.Time, innerTook_ fold.Span, mode_ judgev1.Answer,
+	uuidText, uuidBytes [16]byte, at runtime.Time, innerTook runtime.Span, mode judgev1.Answer,
 ) FilledKeysPrefix {
-	return fold.PrefixOf(FilledKeysKey{
-		UUIDText: uuidText_, UUIDBytes: uuidBytes_, At: at_, InnerTook: innerTook_, Mode: mode_,
+	return runtime.PrefixOf(FilledKeysKey{
+		UUIDText: uuidText, UUIDBytes: uuidBytes, At: at, InnerTook: innerTook, Mode: mode,
 	}, 6)
 }
-func RegisterFilledKeys(b *fold.Builder, opts_ ...FilledKeysOption) (FilledKeysTable, error) {
-	t, err := fold.RegisterUnordered(b, FilledKeysDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t FilledKeysTable) Get(ctx context.Context, key FilledKeysKey) (*judgev1.FilledKeys, bool, error) {
+	return t.UnorderedTable.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t FilledKeysTable) GetRow(ctx context.Context, key FilledKeysKey) (FilledKeysRow, bool, error) {
+	return t.UnorderedTable.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(FilledKeysDesc), and on a table from At.
+func (t FilledKeysTable) Peek(key FilledKeysKey) (*judgev1.FilledKeys, bool) {
+	return t.UnorderedTable.Peek(key)
+}
+
+// List yields the rows of a prefix, such as FilledKeysAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t FilledKeysTable) List(ctx context.Context, prefix FilledKeysPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledKeysRow, error] {
+	return t.UnorderedTable.List(ctx, prefix, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t FilledKeysTable) Count(ctx context.Context, prefix FilledKeysPrefix) (uint64, error) {
+	return t.UnorderedTable.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t FilledKeysTable) Watch(ctx context.Context, prefixes []FilledKeysPrefix, opts ...runtime.WatchOption) iter.Seq2[FilledKeysEvent, error] {
+	return t.UnorderedTable.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t FilledKeysTable) Reconcile(ctx context.Context, f func(ctx context.Context, key FilledKeysKey, row *judgev1.FilledKeys) error, opts ...runtime.ReconcileOption) error {
+	return t.UnorderedTable.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t FilledKeysTable) At(s *runtime.Snapshot) FilledKeysTable {
+	return FilledKeysTable{t.UnorderedTable.At(s)}
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w FilledKeysWriter) Put(ctx context.Context, row *judgev1.FilledKeys) (FilledKeysRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w FilledKeysWriter) Create(ctx context.Context, row *judgev1.FilledKeys) (FilledKeysRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w FilledKeysWriter) Update(ctx context.Context, row *judgev1.FilledKeys, rev FilledKeysRev) (FilledKeysRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w FilledKeysWriter) Mutate(ctx context.Context, key FilledKeysKey, f func(row *judgev1.FilledKeys, exists bool) (*judgev1.FilledKeys, error)) (FilledKeysRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w FilledKeysWriter) Delete(ctx context.Context, key FilledKeysKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w FilledKeysWriter) PutIn(batch *runtime.Batch, row *judgev1.FilledKeys) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w FilledKeysWriter) DeleteIn(batch *runtime.Batch, key FilledKeysKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w FilledKeysWriter) Plan(ctx context.Context, rows []*judgev1.FilledKeys, prune ...FilledKeysPrefix) (*runtime.Plan[FilledKeysKey, *judgev1.FilledKeys], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterFilledKeys adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterFilledKeys(b *runtime.Builder, opts ...FilledKeysOption) (FilledKeysTable, error) {
+	t, err := runtime.RegisterUnordered(b, FilledKeysDesc, opts...)
 	return FilledKeysTable{t}, err
 }
-func NewFilledKeysWriter(b fold.Bucket, opts_ ...fold.WriterOption) FilledKeysWriter {
-	return FilledKeysWriter{fold.NewWriter(b, FilledKeysDesc, opts_...)}
-}
-func WithFilledKeysHooks(h FilledKeysHooks) FilledKeysOption {
-	return fold.HooksOf[FilledKeysHookFuncs](h, FilledKeysHooks.LoadFilledKeys, FilledKeysHooks.ApplyFilledKeys)
+
+// NewFilledKeysWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewFilledKeysWriter(b runtime.Bucket, opts ...runtime.WriterOption) FilledKeysWriter {
+	return FilledKeysWriter{runtime.NewWriter(b, FilledKeysDesc, opts...)}
 }
 
 // ParseFilledKeys parses one entry of the bucket. It needs no fold.
-func ParseFilledKeys(r fold.RawEntry) (FilledKeysEvent, *fold.Rejection) {
+func ParseFilledKeys(r runtime.RawEntry) (FilledKeysEvent, *runtime.Rejection) {
 	return FilledKeysDesc.Parse(r)
 }
-func (k FilledKeysKey) String() string { return fold.KeyString(k) }
-func (t FilledKeysTable) At(s *fold.Snapshot) FilledKeysTable {
-	return FilledKeysTable{t.UnorderedTable.At(s)}
+
+// WithFilledKeysHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithFilledKeysHooks(h FilledKeysHooks) FilledKeysOption {
+	return runtime.HooksOf[FilledKeysHookFuncs](h, FilledKeysHooks.LoadFilledKeys, FilledKeysHooks.ApplyFilledKeys)
 }
+
+// LoadFilledKeys does nothing.
 func (UnimplementedFilledKeysHooks) LoadFilledKeys(context.Context, FilledKeysRows) error { return nil }
+
+// ApplyFilledKeys does nothing.
 func (UnimplementedFilledKeysHooks) ApplyFilledKeys(context.Context, []FilledKeysEvent) error {
 	return nil
 }
+
 func (UnimplementedFilledKeysHooks) mustEmbedUnimplementedFilledKeysHooks() {}
 func (FilledKeysHookFuncs) mustEmbedUnimplementedFilledKeysHooks()          {}
+
+// LoadFilledKeys calls h.Load, unless that is nil.
 func (h FilledKeysHookFuncs) LoadFilledKeys(ctx context.Context, rows FilledKeysRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h FilledKeysHookFuncs) ApplyFilledKeys(ctx context.Context, events []FilledKeysEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
 
-func (k LeasesKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "leases").ESC(k.Region).ESC(k.Tenant).Time("since", k.Since).Uint(uint64(k.N)).End()
+// ApplyFilledKeys calls h.Apply, unless that is nil.
+func (h FilledKeysHookFuncs) ApplyFilledKeys(ctx context.Context, events []FilledKeysEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
 }
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k LeasesKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "leases").ESC(k.Region).ESC(k.Tenant).Time("since", k.Since).Uint(uint64(k.N)).End()
+}
+
+// String returns the NATS key.
+func (k LeasesKey) String() string { return runtime.KeyString(k) }
+
+// ParseLeasesKey parses a NATS key of the table.
 func ParseLeasesKey(key string) (LeasesKey, error) {
-	r := fold.ReadKey(key, "leases")
-	return fold.ParsedKey(&r, LeasesKey{
-		Region: r.ESC("region"), Tenant: r.ESC("tenant"), Since: r.Time("since"), N: fold.ReadInt[uint32](&r, "n"),
+	r := runtime.ReadKey(key, "leases")
+	return runtime.ParsedKey(&r, LeasesKey{
+		Region: r.ESC("region"), Tenant: r.ESC("tenant"), Since: r.Time("since"), N: runtime.ReadInt[uint32](&r, "n"),
 	})
 }
 
-// LeasesAll selects every row of the table; LeasesByRegion and the like select by leading key parts.
-func LeasesAll() LeasesPrefix                    { return fold.PrefixOf(LeasesKey{}, 1) }
-func LeasesByRegion(region_ string) LeasesPrefix { return fold.PrefixOf(LeasesKey{Region: region_}, 2) }
-func LeasesByRegionTenant(region_, tenant_ string) LeasesPrefix {
-	return fold.PrefixOf(LeasesKey{Region: region_, Tenant: tenant_}, 3)
+// LeasesAll selects every row of the table.
+func LeasesAll() LeasesPrefix { return runtime.PrefixOf(LeasesKey{}, 1) }
+
+// LeasesByRegion selects the rows with this region.
+func LeasesByRegion(region string) LeasesPrefix {
+	return runtime.PrefixOf(LeasesKey{Region: region}, 2)
 }
-func LeasesByRegionTenantSince(region_, tenant_ string, since_ fold.Time) LeasesPrefix {
-	return fold.PrefixOf(LeasesKey{Region: region_, Tenant: tenant_, Since: since_}, 4)
+
+// LeasesByRegionTenant selects the rows with this region and tenant.
+func LeasesByRegionTenant(region, tenant string) LeasesPrefix {
+	return runtime.PrefixOf(LeasesKey{Region: region, Tenant: tenant}, 3)
 }
-func RegisterLeases(b *fold.Builder, opts_ ...LeasesOption) (LeasesTable, error) {
-	t, err := fold.Register(b, LeasesDesc, opts_...)
+
+// LeasesByRegionTenantSince selects the rows with this region, tenant and since.
+func LeasesByRegionTenantSince(region, tenant string, since runtime.Time) LeasesPrefix {
+	return runtime.PrefixOf(LeasesKey{Region: region, Tenant: tenant, Since: since}, 4)
+}
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t LeasesTable) Get(ctx context.Context, key LeasesKey) (*judgev1.Leases, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t LeasesTable) GetRow(ctx context.Context, key LeasesKey) (LeasesRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(LeasesDesc), and on a table from At.
+func (t LeasesTable) Peek(key LeasesKey) (*judgev1.Leases, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as LeasesAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t LeasesTable) List(ctx context.Context, prefix LeasesPrefix, opts ...runtime.ReadOption) iter.Seq2[LeasesRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t LeasesTable) Range(ctx context.Context, from runtime.Bound[LeasesKey], to runtime.Bound[LeasesKey], opts ...runtime.ReadOption) iter.Seq2[LeasesRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t LeasesTable) Count(ctx context.Context, prefix LeasesPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t LeasesTable) Watch(ctx context.Context, prefixes []LeasesPrefix, opts ...runtime.WatchOption) iter.Seq2[LeasesEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t LeasesTable) Reconcile(ctx context.Context, f func(ctx context.Context, key LeasesKey, row *judgev1.Leases) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t LeasesTable) At(s *runtime.Snapshot) LeasesTable { return LeasesTable{t.Table.At(s)} }
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w LeasesWriter) PutAt(ctx context.Context, key LeasesKey, row *judgev1.Leases) (LeasesRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w LeasesWriter) CreateAt(ctx context.Context, key LeasesKey, row *judgev1.Leases) (LeasesRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w LeasesWriter) UpdateAt(ctx context.Context, key LeasesKey, row *judgev1.Leases, rev LeasesRev) (LeasesRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w LeasesWriter) Mutate(ctx context.Context, key LeasesKey, f func(row *judgev1.Leases, exists bool) (*judgev1.Leases, error)) (LeasesRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w LeasesWriter) Delete(ctx context.Context, key LeasesKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w LeasesWriter) PutInAt(batch *runtime.Batch, key LeasesKey, row *judgev1.Leases) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w LeasesWriter) DeleteIn(batch *runtime.Batch, key LeasesKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w LeasesWriter) PlanAt(ctx context.Context, rows map[LeasesKey]*judgev1.Leases, prune ...LeasesPrefix) (*runtime.Plan[LeasesKey, *judgev1.Leases], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterLeases adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterLeases(b *runtime.Builder, opts ...LeasesOption) (LeasesTable, error) {
+	t, err := runtime.Register(b, LeasesDesc, opts...)
 	return LeasesTable{t}, err
 }
-func NewLeasesWriter(b fold.Bucket, opts_ ...fold.WriterOption) LeasesWriter {
-	return LeasesWriter{fold.NewKeyedWriter(b, LeasesDesc, opts_...)}
-}
-func WithLeasesHooks(h LeasesHooks) LeasesOption {
-	return fold.HooksOf[LeasesHookFuncs](h, LeasesHooks.LoadLeases, LeasesHooks.ApplyLeases)
+
+// NewLeasesWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewLeasesWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeasesWriter {
+	return LeasesWriter{runtime.NewKeyedWriter(b, LeasesDesc, opts...)}
 }
 
 // ParseLeases parses one entry of the bucket. It needs no fold.
-func ParseLeases(r fold.RawEntry) (LeasesEvent, *fold.Rejection)                  { return LeasesDesc.Parse(r) }
-func (k LeasesKey) String() string                                                { return fold.KeyString(k) }
-func (t LeasesTable) At(s *fold.Snapshot) LeasesTable                             { return LeasesTable{t.Table.At(s)} }
-func (UnimplementedLeasesHooks) LoadLeases(context.Context, LeasesRows) error     { return nil }
+func ParseLeases(r runtime.RawEntry) (LeasesEvent, *runtime.Rejection) { return LeasesDesc.Parse(r) }
+
+// WithLeasesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithLeasesHooks(h LeasesHooks) LeasesOption {
+	return runtime.HooksOf[LeasesHookFuncs](h, LeasesHooks.LoadLeases, LeasesHooks.ApplyLeases)
+}
+
+// LoadLeases does nothing.
+func (UnimplementedLeasesHooks) LoadLeases(context.Context, LeasesRows) error { return nil }
+
+// ApplyLeases does nothing.
 func (UnimplementedLeasesHooks) ApplyLeases(context.Context, []LeasesEvent) error { return nil }
-func (UnimplementedLeasesHooks) mustEmbedUnimplementedLeasesHooks()               {}
-func (LeasesHookFuncs) mustEmbedUnimplementedLeasesHooks()                        {}
+
+func (UnimplementedLeasesHooks) mustEmbedUnimplementedLeasesHooks() {}
+func (LeasesHookFuncs) mustEmbedUnimplementedLeasesHooks()          {}
+
+// LoadLeases calls h.Load, unless that is nil.
 func (h LeasesHookFuncs) LoadLeases(ctx context.Context, rows LeasesRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyLeases calls h.Apply, unless that is nil.
 func (h LeasesHookFuncs) ApplyLeases(ctx context.Context, events []LeasesEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k FilledLeasesKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "filledleases").Hex(k.Region).ESC(k.Tenant).End()
-}
-func ParseFilledLeasesKey(key string) (FilledLeasesKey, error) {
-	r := fold.ReadKey(key, "filledleases")
-	return fold.ParsedKey(&r, FilledLeasesKey{Region: r.Hex("region"), Tenant: r.ESC("tenant")})
+	return runtime.WriteKey(dst, "filledleases").Hex(k.Region).ESC(k.Tenant).End()
 }
 
-// FilledLeasesAll selects every row of the table; FilledLeasesByRegion and the like select by leading key parts.
-func FilledLeasesAll() FilledLeasesPrefix { return fold.PrefixOf(FilledLeasesKey{}, 1) }
-func FilledLeasesByRegion(region_ string) FilledLeasesPrefix {
-	return fold.PrefixOf(FilledLeasesKey{Region: region_}, 2)
+// String returns the NATS key.
+func (k FilledLeasesKey) String() string { return runtime.KeyString(k) }
+
+// ParseFilledLeasesKey parses a NATS key of the table.
+func ParseFilledLeasesKey(key string) (FilledLeasesKey, error) {
+	r := runtime.ReadKey(key, "filledleases")
+	return runtime.ParsedKey(&r, FilledLeasesKey{Region: r.Hex("region"), Tenant: r.ESC("tenant")})
 }
-func RegisterFilledLeases(b *fold.Builder, opts_ ...FilledLeasesOption) (FilledLeasesTable, error) {
-	t, err := fold.Register(b, FilledLeasesDesc, opts_...)
+
+// FilledLeasesAll selects every row of the table.
+func FilledLeasesAll() FilledLeasesPrefix { return runtime.PrefixOf(FilledLeasesKey{}, 1) }
+
+// FilledLeasesByRegion selects the rows with this region.
+func FilledLeasesByRegion(region string) FilledLeasesPrefix {
+	return runtime.PrefixOf(FilledLeasesKey{Region: region}, 2)
+}
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t FilledLeasesTable) Get(ctx context.Context, key FilledLeasesKey) (*judgev1.FilledLeases, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t FilledLeasesTable) GetRow(ctx context.Context, key FilledLeasesKey) (FilledLeasesRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(FilledLeasesDesc), and on a table from At.
+func (t FilledLeasesTable) Peek(key FilledLeasesKey) (*judgev1.FilledLeases, bool) {
+	return t.Table.Peek(key)
+}
+
+// List yields the rows of a prefix, such as FilledLeasesAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t FilledLeasesTable) List(ctx context.Context, prefix FilledLeasesPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledLeasesRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t FilledLeasesTable) Range(ctx context.Context, from runtime.Bound[FilledLeasesKey], to runtime.Bound[FilledLeasesKey], opts ...runtime.ReadOption) iter.Seq2[FilledLeasesRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t FilledLeasesTable) Count(ctx context.Context, prefix FilledLeasesPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t FilledLeasesTable) Watch(ctx context.Context, prefixes []FilledLeasesPrefix, opts ...runtime.WatchOption) iter.Seq2[FilledLeasesEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t FilledLeasesTable) Reconcile(ctx context.Context, f func(ctx context.Context, key FilledLeasesKey, row *judgev1.FilledLeases) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t FilledLeasesTable) At(s *runtime.Snapshot) FilledLeasesTable {
+	return FilledLeasesTable{t.Table.At(s)}
+}
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w FilledLeasesWriter) PutAt(ctx context.Context, key FilledLeasesKey, row *judgev1.FilledLeases) (FilledLeasesRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w FilledLeasesWriter) CreateAt(ctx context.Context, key FilledLeasesKey, row *judgev1.FilledLeases) (FilledLeasesRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w FilledLeasesWriter) UpdateAt(ctx context.Context, key FilledLeasesKey, row *judgev1.FilledLeases, rev FilledLeasesRev) (FilledLeasesRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w FilledLeasesWriter) Mutate(ctx context.Context, key FilledLeasesKey, f func(row *judgev1.FilledLeases, exists bool) (*judgev1.FilledLeases, error)) (FilledLeasesRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w FilledLeasesWriter) Delete(ctx context.Context, key FilledLeasesKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w FilledLeasesWriter) PutInAt(batch *runtime.Batch, key FilledLeasesKey, row *judgev1.FilledLeases) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w FilledLeasesWriter) DeleteIn(batch *runtime.Batch, key FilledLeasesKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w FilledLeasesWriter) PlanAt(ctx context.Context, rows map[FilledLeasesKey]*judgev1.FilledLeases, prune ...FilledLeasesPrefix) (*runtime.Plan[FilledLeasesKey, *judgev1.FilledLeases], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterFilledLeases adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterFilledLeases(b *runtime.Builder, opts ...FilledLeasesOption) (FilledLeasesTable, error) {
+	t, err := runtime.Register(b, FilledLeasesDesc, opts...)
 	return FilledLeasesTable{t}, err
 }
-func NewFilledLeasesWriter(b fold.Bucket, opts_ ...fold.WriterOption) FilledLeasesWriter {
-	return FilledLeasesWriter{fold.NewKeyedWriter(b, FilledLeasesDesc, opts_...)}
-}
-func WithFilledLeasesHooks(h FilledLeasesHooks) FilledLeasesOption {
-	return fold.HooksOf[FilledLeasesHookFuncs](h, FilledLeasesHooks.LoadFilledLeases, FilledLeasesHooks.ApplyFilledLeases)
+
+// NewFilledLeasesWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewFilledLeasesWriter(b runtime.Bucket, opts ...runtime.WriterOption) FilledLeasesWriter {
+	return FilledLeasesWriter{runtime.NewKeyedWriter(b, FilledLeasesDesc, opts...)}
 }
 
 // ParseFilledLeases parses one entry of the bucket. It needs no fold.
-func ParseFilledLeases(r fold.RawEntry) (FilledLeasesEvent, *fold.Rejection) {
+func ParseFilledLeases(r runtime.RawEntry) (FilledLeasesEvent, *runtime.Rejection) {
 	return FilledLeasesDesc.Parse(r)
 }
-func (k FilledLeasesKey) String() string { return fold.KeyString(k) }
-func (t FilledLeasesTable) At(s *fold.Snapshot) FilledLeasesTable {
-	return FilledLeasesTable{t.Table.At(s)}
+
+// WithFilledLeasesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithFilledLeasesHooks(h FilledLeasesHooks) FilledLeasesOption {
+	return runtime.HooksOf[FilledLeasesHookFuncs](h, FilledLeasesHooks.LoadFilledLeases, FilledLeasesHooks.ApplyFilledLeases)
 }
+
+// LoadFilledLeases does nothing.
 func (UnimplementedFilledLeasesHooks) LoadFilledLeases(context.Context, FilledLeasesRows) error {
 	return nil
 }
+
+// ApplyFilledLeases does nothing.
 func (UnimplementedFilledLeasesHooks) ApplyFilledLeases(context.Context, []FilledLeasesEvent) error {
 	return nil
 }
+
 func (UnimplementedFilledLeasesHooks) mustEmbedUnimplementedFilledLeasesHooks() {}
 func (FilledLeasesHookFuncs) mustEmbedUnimplementedFilledLeasesHooks()          {}
+
+// LoadFilledLeases calls h.Load, unless that is nil.
 func (h FilledLeasesHookFuncs) LoadFilledLeases(ctx context.Context, rows FilledLeasesRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyFilledLeases calls h.Apply, unless that is nil.
 func (h FilledLeasesHookFuncs) ApplyFilledLeases(ctx context.Context, events []FilledLeasesEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k KeyOnlyKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "keyonly").Hex(k.Region).Tail(k.Path).End()
-}
-func ParseKeyOnlyKey(key string) (KeyOnlyKey, error) {
-	r := fold.ReadKey(key, "keyonly")
-	return fold.ParsedKey(&r, KeyOnlyKey{Region: r.Hex("region"), Path: r.Tail("path")})
+	return runtime.WriteKey(dst, "keyonly").Hex(k.Region).Tail(k.Path).End()
 }
 
-// KeyOnlyAll selects every row of the table; KeyOnlyByRegion and the like select by leading key parts.
-func KeyOnlyAll() KeyOnlyPrefix { return fold.PrefixOf(KeyOnlyKey{}, 1) }
-func KeyOnlyByRegion(region_ string) KeyOnlyPrefix {
-	return fold.PrefixOf(KeyOnlyKey{Region: region_}, 2)
+// String returns the NATS key.
+func (k KeyOnlyKey) String() string { return runtime.KeyString(k) }
+
+// ParseKeyOnlyKey parses a NATS key of the table.
+func ParseKeyOnlyKey(key string) (KeyOnlyKey, error) {
+	r := runtime.ReadKey(key, "keyonly")
+	return runtime.ParsedKey(&r, KeyOnlyKey{Region: r.Hex("region"), Path: r.Tail("path")})
 }
-func RegisterKeyOnly(b *fold.Builder, opts_ ...KeyOnlyOption) (KeyOnlyTable, error) {
-	t, err := fold.Register(b, KeyOnlyDesc, opts_...)
+
+// KeyOnlyAll selects every row of the table.
+func KeyOnlyAll() KeyOnlyPrefix { return runtime.PrefixOf(KeyOnlyKey{}, 1) }
+
+// KeyOnlyByRegion selects the rows with this region.
+func KeyOnlyByRegion(region string) KeyOnlyPrefix {
+	return runtime.PrefixOf(KeyOnlyKey{Region: region}, 2)
+}
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t KeyOnlyTable) Get(ctx context.Context, key KeyOnlyKey) (*judgev1.KeyOnly, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t KeyOnlyTable) GetRow(ctx context.Context, key KeyOnlyKey) (KeyOnlyRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(KeyOnlyDesc), and on a table from At.
+func (t KeyOnlyTable) Peek(key KeyOnlyKey) (*judgev1.KeyOnly, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as KeyOnlyAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t KeyOnlyTable) List(ctx context.Context, prefix KeyOnlyPrefix, opts ...runtime.ReadOption) iter.Seq2[KeyOnlyRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t KeyOnlyTable) Range(ctx context.Context, from runtime.Bound[KeyOnlyKey], to runtime.Bound[KeyOnlyKey], opts ...runtime.ReadOption) iter.Seq2[KeyOnlyRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t KeyOnlyTable) Count(ctx context.Context, prefix KeyOnlyPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t KeyOnlyTable) Watch(ctx context.Context, prefixes []KeyOnlyPrefix, opts ...runtime.WatchOption) iter.Seq2[KeyOnlyEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t KeyOnlyTable) Reconcile(ctx context.Context, f func(ctx context.Context, key KeyOnlyKey, row *judgev1.KeyOnly) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t KeyOnlyTable) At(s *runtime.Snapshot) KeyOnlyTable { return KeyOnlyTable{t.Table.At(s)} }
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w KeyOnlyWriter) PutAt(ctx context.Context, key KeyOnlyKey, row *judgev1.KeyOnly) (KeyOnlyRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w KeyOnlyWriter) CreateAt(ctx context.Context, key KeyOnlyKey, row *judgev1.KeyOnly) (KeyOnlyRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w KeyOnlyWriter) UpdateAt(ctx context.Context, key KeyOnlyKey, row *judgev1.KeyOnly, rev KeyOnlyRev) (KeyOnlyRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w KeyOnlyWriter) Mutate(ctx context.Context, key KeyOnlyKey, f func(row *judgev1.KeyOnly, exists bool) (*judgev1.KeyOnly, error)) (KeyOnlyRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w KeyOnlyWriter) Delete(ctx context.Context, key KeyOnlyKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w KeyOnlyWriter) PutInAt(batch *runtime.Batch, key KeyOnlyKey, row *judgev1.KeyOnly) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w KeyOnlyWriter) DeleteIn(batch *runtime.Batch, key KeyOnlyKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w KeyOnlyWriter) PlanAt(ctx context.Context, rows map[KeyOnlyKey]*judgev1.KeyOnly, prune ...KeyOnlyPrefix) (*runtime.Plan[KeyOnlyKey, *judgev1.KeyOnly], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterKeyOnly adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterKeyOnly(b *runtime.Builder, opts ...KeyOnlyOption) (KeyOnlyTable, error) {
+	t, err := runtime.Register(b, KeyOnlyDesc, opts...)
 	return KeyOnlyTable{t}, err
 }
-func NewKeyOnlyWriter(b fold.Bucket, opts_ ...fold.WriterOption) KeyOnlyWriter {
-	return KeyOnlyWriter{fold.NewKeyedWriter(b, KeyOnlyDesc, opts_...)}
-}
-func WithKeyOnlyHooks(h KeyOnlyHooks) KeyOnlyOption {
-	return fold.HooksOf[KeyOnlyHookFuncs](h, KeyOnlyHooks.LoadKeyOnly, KeyOnlyHooks.ApplyKeyOnly)
+
+// NewKeyOnlyWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewKeyOnlyWriter(b runtime.Bucket, opts ...runtime.WriterOption) KeyOnlyWriter {
+	return KeyOnlyWriter{runtime.NewKeyedWriter(b, KeyOnlyDesc, opts...)}
 }
 
 // ParseKeyOnly parses one entry of the bucket. It needs no fold.
-func ParseKeyOnly(r fold.RawEntry) (KeyOnlyEvent, *fold.Rejection)                   { return KeyOnlyDesc.Parse(r) }
-func (k KeyOnlyKey) String() string                                                  { return fold.KeyString(k) }
-func (t KeyOnlyTable) At(s *fold.Snapshot) KeyOnlyTable                              { return KeyOnlyTable{t.Table.At(s)} }
-func (UnimplementedKeyOnlyHooks) LoadKeyOnly(context.Context, KeyOnlyRows) error     { return nil }
-func (UnimplementedKeyOnlyHooks) ApplyKeyOnly(context.Context, []KeyOnlyEvent) error { return nil }
-func (UnimplementedKeyOnlyHooks) mustEmbedUnimplementedKeyOnlyHooks()                {}
-func (KeyOnlyHookFuncs) mustEmbedUnimplementedKeyOnlyHooks()                         {}
-func (h KeyOnlyHookFuncs) LoadKeyOnly(ctx context.Context, rows KeyOnlyRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseKeyOnly(r runtime.RawEntry) (KeyOnlyEvent, *runtime.Rejection) { return KeyOnlyDesc.Parse(r) }
+
+// WithKeyOnlyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithKeyOnlyHooks(h KeyOnlyHooks) KeyOnlyOption {
+	return runtime.HooksOf[KeyOnlyHookFuncs](h, KeyOnlyHooks.LoadKeyOnly, KeyOnlyHooks.ApplyKeyOnly)
 }
+
+// LoadKeyOnly does nothing.
+func (UnimplementedKeyOnlyHooks) LoadKeyOnly(context.Context, KeyOnlyRows) error { return nil }
+
+// ApplyKeyOnly does nothing.
+func (UnimplementedKeyOnlyHooks) ApplyKeyOnly(context.Context, []KeyOnlyEvent) error { return nil }
+
+func (UnimplementedKeyOnlyHooks) mustEmbedUnimplementedKeyOnlyHooks() {}
+func (KeyOnlyHookFuncs) mustEmbedUnimplementedKeyOnlyHooks()          {}
+
+// LoadKeyOnly calls h.Load, unless that is nil.
+func (h KeyOnlyHookFuncs) LoadKeyOnly(ctx context.Context, rows KeyOnlyRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyKeyOnly calls h.Apply, unless that is nil.
 func (h KeyOnlyHookFuncs) ApplyKeyOnly(ctx context.Context, events []KeyOnlyEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -5,11 +5,12 @@ package judgev1fold
 import (
 	"context"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// LazyKey is the key "lazy.{id}.{spec.name}" in bucket "test".
@@ -17,70 +18,192 @@ type (
 		ID       int32
 		SpecName string
 	}
-	// LazyTable reads rows from a fold. Call RegisterLazy before Builder.Start to get one.
+	// LazyTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Lazy of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Lazy has a part of its key beside a message that is decoded when it is asked for.
 	LazyTable struct {
-		*fold.Table[LazyKey, *judgev1.Lazy]
+		*runtime.Table[LazyKey, *judgev1.Lazy]
 	}
-	// LazyWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// LazyWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Lazy has its methods, and a write returns once this node reads it.
 	LazyWriter struct {
-		*fold.Writer[LazyKey, *judgev1.Lazy]
+		*runtime.Writer[LazyKey, *judgev1.Lazy]
 	}
-	LazyRow    = fold.Row[LazyKey, *judgev1.Lazy]
-	LazyRows   = fold.Rows[LazyKey, *judgev1.Lazy]
-	LazyEvent  = fold.Event[LazyKey, *judgev1.Lazy]
-	LazyRev    = fold.Rev[LazyKey]
-	LazyPrefix = fold.Prefix[LazyKey]
-	LazyOption = fold.TableOption
-	// LazyHooks are called by the fold. Embed UnimplementedLazyHooks, or use LazyHookFuncs, whose funcs may be nil.
+	// LazyRow is a row with its Key, its Value and its revision, Rev.
+	LazyRow = runtime.Row[LazyKey, *judgev1.Lazy]
+	// LazyRows yields rows. Check the error of each.
+	LazyRows = runtime.Rows[LazyKey, *judgev1.Lazy]
+	// LazyEvent is a change of one row, as Watch and an apply hook receive it.
+	LazyEvent = runtime.Event[LazyKey, *judgev1.Lazy]
+	// LazyRev is the revision of one row, for a conditional write.
+	LazyRev = runtime.Rev[LazyKey]
+	// LazyPrefix selects rows by the first parts of their keys; see LazyAll.
+	LazyPrefix = runtime.Prefix[LazyKey]
+	// LazyOption configures the table for a program that uses package runtime directly.
+	LazyOption = runtime.TableOption
+	// LazyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLazyHooks, or use LazyHookFuncs.
 	LazyHooks interface {
 		LoadLazy(context.Context, LazyRows) error     // once, before the first apply: the rows on disk
-		ApplyLazy(context.Context, []LazyEvent) error // each batch, in revision order, before its commit
+		ApplyLazy(context.Context, []LazyEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedLazyHooks()
 	}
-	LazyHookFuncs          fold.Hooks[LazyKey, *judgev1.Lazy]
+	// LazyHookFuncs implements LazyHooks with two functions. Either may be nil.
+	LazyHookFuncs runtime.Hooks[LazyKey, *judgev1.Lazy]
+	// UnimplementedLazyHooks implements LazyHooks with methods that do nothing.
 	UnimplementedLazyHooks struct{}
 )
 
-var LazyDesc = fold.DescOf(ParseLazyKey, LazyKeyOf)
+// LazyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var LazyDesc = runtime.DescOf(ParseLazyKey, LazyKeyOf)
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k LazyKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "lazy").Int(int64(k.ID)).ESC(k.SpecName).End()
-}
-func ParseLazyKey(key string) (LazyKey, error) {
-	r := fold.ReadKey(key, "lazy")
-	return fold.ParsedKey(&r, LazyKey{ID: fold.ReadInt[int32](&r, "id"), SpecName: r.ESC("spec.name")})
-}
-func LazyKeyOf(m *judgev1.Lazy) (LazyKey, error) {
-	f := fold.RequiredFields(m, "spec.name")
-	return fold.FieldsKey(&f, LazyKey{ID: m.GetId(), SpecName: m.GetSpec().GetName()})
+	return runtime.WriteKey(dst, "lazy").Int(int64(k.ID)).ESC(k.SpecName).End()
 }
 
-// LazyAll selects every row of the table; LazyByID and the like select by leading key parts.
-func LazyAll() LazyPrefix           { return fold.PrefixOf(LazyKey{}, 1) }
-func LazyByID(id_ int32) LazyPrefix { return fold.PrefixOf(LazyKey{ID: id_}, 2) }
-func RegisterLazy(b *fold.Builder, opts_ ...LazyOption) (LazyTable, error) {
-	t, err := fold.Register(b, LazyDesc, opts_...)
+// String returns the NATS key.
+func (k LazyKey) String() string { return runtime.KeyString(k) }
+
+// ParseLazyKey parses a NATS key of the table.
+func ParseLazyKey(key string) (LazyKey, error) {
+	r := runtime.ReadKey(key, "lazy")
+	return runtime.ParsedKey(&r, LazyKey{ID: runtime.ReadInt[int32](&r, "id"), SpecName: r.ESC("spec.name")})
+}
+
+// LazyKeyOf returns the key of a row.
+func LazyKeyOf(m *judgev1.Lazy) (LazyKey, error) {
+	f := runtime.RequiredFields(m, "spec.name")
+	return runtime.FieldsKey(&f, LazyKey{ID: m.GetId(), SpecName: m.GetSpec().GetName()})
+}
+
+// LazyAll selects every row of the table.
+func LazyAll() LazyPrefix { return runtime.PrefixOf(LazyKey{}, 1) }
+
+// LazyByID selects the rows with this id.
+func LazyByID(id int32) LazyPrefix { return runtime.PrefixOf(LazyKey{ID: id}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t LazyTable) Get(ctx context.Context, key LazyKey) (*judgev1.Lazy, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t LazyTable) GetRow(ctx context.Context, key LazyKey) (LazyRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(LazyDesc), and on a table from At.
+func (t LazyTable) Peek(key LazyKey) (*judgev1.Lazy, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as LazyAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t LazyTable) List(ctx context.Context, prefix LazyPrefix, opts ...runtime.ReadOption) iter.Seq2[LazyRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t LazyTable) Range(ctx context.Context, from runtime.Bound[LazyKey], to runtime.Bound[LazyKey], opts ...runtime.ReadOption) iter.Seq2[LazyRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t LazyTable) Count(ctx context.Context, prefix LazyPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t LazyTable) Watch(ctx context.Context, prefixes []LazyPrefix, opts ...runtime.WatchOption) iter.Seq2[LazyEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t LazyTable) Reconcile(ctx context.Context, f func(ctx context.Context, key LazyKey, row *judgev1.Lazy) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t LazyTable) At(s *runtime.Snapshot) LazyTable { return LazyTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w LazyWriter) Put(ctx context.Context, row *judgev1.Lazy) (LazyRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w LazyWriter) Create(ctx context.Context, row *judgev1.Lazy) (LazyRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w LazyWriter) Update(ctx context.Context, row *judgev1.Lazy, rev LazyRev) (LazyRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w LazyWriter) Mutate(ctx context.Context, key LazyKey, f func(row *judgev1.Lazy, exists bool) (*judgev1.Lazy, error)) (LazyRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w LazyWriter) Delete(ctx context.Context, key LazyKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w LazyWriter) PutIn(batch *runtime.Batch, row *judgev1.Lazy) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w LazyWriter) DeleteIn(batch *runtime.Batch, key LazyKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w LazyWriter) Plan(ctx context.Context, rows []*judgev1.Lazy, prune ...LazyPrefix) (*runtime.Plan[LazyKey, *judgev1.Lazy], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterLazy adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterLazy(b *runtime.Builder, opts ...LazyOption) (LazyTable, error) {
+	t, err := runtime.Register(b, LazyDesc, opts...)
 	return LazyTable{t}, err
 }
-func NewLazyWriter(b fold.Bucket, opts_ ...fold.WriterOption) LazyWriter {
-	return LazyWriter{fold.NewWriter(b, LazyDesc, opts_...)}
-}
-func WithLazyHooks(h LazyHooks) LazyOption {
-	return fold.HooksOf[LazyHookFuncs](h, LazyHooks.LoadLazy, LazyHooks.ApplyLazy)
+
+// NewLazyWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewLazyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LazyWriter {
+	return LazyWriter{runtime.NewWriter(b, LazyDesc, opts...)}
 }
 
 // ParseLazy parses one entry of the bucket. It needs no fold.
-func ParseLazy(r fold.RawEntry) (LazyEvent, *fold.Rejection)                { return LazyDesc.Parse(r) }
-func (k LazyKey) String() string                                            { return fold.KeyString(k) }
-func (t LazyTable) At(s *fold.Snapshot) LazyTable                           { return LazyTable{t.Table.At(s)} }
-func (UnimplementedLazyHooks) LoadLazy(context.Context, LazyRows) error     { return nil }
-func (UnimplementedLazyHooks) ApplyLazy(context.Context, []LazyEvent) error { return nil }
-func (UnimplementedLazyHooks) mustEmbedUnimplementedLazyHooks()             {}
-func (LazyHookFuncs) mustEmbedUnimplementedLazyHooks()                      {}
-func (h LazyHookFuncs) LoadLazy(ctx context.Context, rows LazyRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseLazy(r runtime.RawEntry) (LazyEvent, *runtime.Rejection) { return LazyDesc.Parse(r) }
+
+// WithLazyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithLazyHooks(h LazyHooks) LazyOption {
+	return runtime.HooksOf[LazyHookFuncs](h, LazyHooks.LoadLazy, LazyHooks.ApplyLazy)
 }
+
+// LoadLazy does nothing.
+func (UnimplementedLazyHooks) LoadLazy(context.Context, LazyRows) error { return nil }
+
+// ApplyLazy does nothing.
+func (UnimplementedLazyHooks) ApplyLazy(context.Context, []LazyEvent) error { return nil }
+
+func (UnimplementedLazyHooks) mustEmbedUnimplementedLazyHooks() {}
+func (LazyHookFuncs) mustEmbedUnimplementedLazyHooks()          {}
+
+// LoadLazy calls h.Load, unless that is nil.
+func (h LazyHookFuncs) LoadLazy(ctx context.Context, rows LazyRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyLazy calls h.Apply, unless that is nil.
 func (h LazyHookFuncs) ApplyLazy(ctx context.Context, events []LazyEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -5,11 +5,12 @@ package judgev1fold
 import (
 	"context"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// LegacyKey is the key "legacy.{name}.{grade}.{spec.id}.{spec.target.u32}" in bucket "test".
@@ -19,167 +20,420 @@ type (
 		SpecID        int64
 		SpecTargetU32 uint32
 	}
-	// LegacyTable reads rows from a fold. Call RegisterLegacy before Builder.Start to get one.
+	// LegacyTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Legacy of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Legacy has its key in fields with presence, two levels down.
 	LegacyTable struct {
-		*fold.Table[LegacyKey, *judgev1.Legacy]
+		*runtime.Table[LegacyKey, *judgev1.Legacy]
 	}
-	// LegacyWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// LegacyWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Legacy has its methods, and a write returns once this node reads it.
 	LegacyWriter struct {
-		*fold.Writer[LegacyKey, *judgev1.Legacy]
+		*runtime.Writer[LegacyKey, *judgev1.Legacy]
 	}
-	LegacyRow    = fold.Row[LegacyKey, *judgev1.Legacy]
-	LegacyRows   = fold.Rows[LegacyKey, *judgev1.Legacy]
-	LegacyEvent  = fold.Event[LegacyKey, *judgev1.Legacy]
-	LegacyRev    = fold.Rev[LegacyKey]
-	LegacyPrefix = fold.Prefix[LegacyKey]
-	LegacyOption = fold.TableOption
-	// LegacyHooks are called by the fold. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs, whose funcs may be nil.
+	// LegacyRow is a row with its Key, its Value and its revision, Rev.
+	LegacyRow = runtime.Row[LegacyKey, *judgev1.Legacy]
+	// LegacyRows yields rows. Check the error of each.
+	LegacyRows = runtime.Rows[LegacyKey, *judgev1.Legacy]
+	// LegacyEvent is a change of one row, as Watch and an apply hook receive it.
+	LegacyEvent = runtime.Event[LegacyKey, *judgev1.Legacy]
+	// LegacyRev is the revision of one row, for a conditional write.
+	LegacyRev = runtime.Rev[LegacyKey]
+	// LegacyPrefix selects rows by the first parts of their keys; see LegacyAll.
+	LegacyPrefix = runtime.Prefix[LegacyKey]
+	// LegacyOption configures the table for a program that uses package runtime directly.
+	LegacyOption = runtime.TableOption
+	// LegacyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
 	LegacyHooks interface {
 		LoadLegacy(context.Context, LegacyRows) error     // once, before the first apply: the rows on disk
-		ApplyLegacy(context.Context, []LegacyEvent) error // each batch, in revision order, before its commit
+		ApplyLegacy(context.Context, []LegacyEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedLegacyHooks()
 	}
-	LegacyHookFuncs          fold.Hooks[LegacyKey, *judgev1.Legacy]
+	// LegacyHookFuncs implements LegacyHooks with two functions. Either may be nil.
+	LegacyHookFuncs runtime.Hooks[LegacyKey, *judgev1.Legacy]
+	// UnimplementedLegacyHooks implements LegacyHooks with methods that do nothing.
 	UnimplementedLegacyHooks struct{}
 	// LegacyFilledKey is the key "legfill.{grade}.{spec.id}" in bucket "test".
 	LegacyFilledKey struct {
 		Grade  judgev1.Grade
 		SpecID string
 	}
-	// LegacyFilledTable reads rows from a fold. Call RegisterLegacyFilled before Builder.Start to get one.
+	// LegacyFilledTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.LegacyFilled of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// LegacyFilled has its key on the way to required fields.
 	LegacyFilledTable struct {
-		*fold.Table[LegacyFilledKey, *judgev1.LegacyFilled]
+		*runtime.Table[LegacyFilledKey, *judgev1.LegacyFilled]
 	}
-	// LegacyFilledWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// LegacyFilledWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.LegacyFilled has its methods, and a write returns once this node reads it.
 	LegacyFilledWriter struct {
-		*fold.Writer[LegacyFilledKey, *judgev1.LegacyFilled]
+		*runtime.Writer[LegacyFilledKey, *judgev1.LegacyFilled]
 	}
-	LegacyFilledRow    = fold.Row[LegacyFilledKey, *judgev1.LegacyFilled]
-	LegacyFilledRows   = fold.Rows[LegacyFilledKey, *judgev1.LegacyFilled]
-	LegacyFilledEvent  = fold.Event[LegacyFilledKey, *judgev1.LegacyFilled]
-	LegacyFilledRev    = fold.Rev[LegacyFilledKey]
-	LegacyFilledPrefix = fold.Prefix[LegacyFilledKey]
-	LegacyFilledOption = fold.TableOption
-	// LegacyFilledHooks are called by the fold. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs, whose funcs may be nil.
+	// LegacyFilledRow is a row with its Key, its Value and its revision, Rev.
+	LegacyFilledRow = runtime.Row[LegacyFilledKey, *judgev1.LegacyFilled]
+	// LegacyFilledRows yields rows. Check the error of each.
+	LegacyFilledRows = runtime.Rows[LegacyFilledKey, *judgev1.LegacyFilled]
+	// LegacyFilledEvent is a change of one row, as Watch and an apply hook receive it.
+	LegacyFilledEvent = runtime.Event[LegacyFilledKey, *judgev1.LegacyFilled]
+	// LegacyFilledRev is the revision of one row, for a conditional write.
+	LegacyFilledRev = runtime.Rev[LegacyFilledKey]
+	// LegacyFilledPrefix selects rows by the first parts of their keys; see LegacyFilledAll.
+	LegacyFilledPrefix = runtime.Prefix[LegacyFilledKey]
+	// LegacyFilledOption configures the table for a program that uses package runtime directly.
+	LegacyFilledOption = runtime.TableOption
+	// LegacyFilledHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs.
 	LegacyFilledHooks interface {
 		LoadLegacyFilled(context.Context, LegacyFilledRows) error     // once, before the first apply: the rows on disk
-		ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error // each batch, in revision order, before its commit
+		ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedLegacyFilledHooks()
 	}
-	LegacyFilledHookFuncs          fold.Hooks[LegacyFilledKey, *judgev1.LegacyFilled]
+	// LegacyFilledHookFuncs implements LegacyFilledHooks with two functions. Either may be nil.
+	LegacyFilledHookFuncs runtime.Hooks[LegacyFilledKey, *judgev1.LegacyFilled]
+	// UnimplementedLegacyFilledHooks implements LegacyFilledHooks with methods that do nothing.
 	UnimplementedLegacyFilledHooks struct{}
 )
 
-var (
-	LegacyDesc       = fold.DescOf(ParseLegacyKey, LegacyKeyOf)
-	LegacyFilledDesc = fold.FillDescOf(ParseLegacyFilledKey, LegacyFilledKeyOf, func(m *judgev1.LegacyFilled, k LegacyFilledKey) error {
-		return fold.FillKey(m).Set(k.Grade, 1).Set(k.SpecID, 2, 1).End()
-	})
-)
+// LegacyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var LegacyDesc = runtime.DescOf(ParseLegacyKey, LegacyKeyOf)
 
+// LegacyFilledDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var LegacyFilledDesc = runtime.FillDescOf(ParseLegacyFilledKey, LegacyFilledKeyOf, func(m *judgev1.LegacyFilled, k LegacyFilledKey) error {
+	return runtime.FillKey(m).Set(k.Grade, 1).Set(k.SpecID, 2, 1).End()
+})
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k LegacyKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "legacy").ESC(k.Name).Int(int64(k.Grade)).Int(k.SpecID).Uint(uint64(k.SpecTargetU32)).
+	return runtime.WriteKey(dst, "legacy").ESC(k.Name).Int(int64(k.Grade)).Int(k.SpecID).Uint(uint64(k.SpecTargetU32)).
 		End()
 }
+
+// String returns the NATS key.
+func (k LegacyKey) String() string { return runtime.KeyString(k) }
+
+// ParseLegacyKey parses a NATS key of the table.
 func ParseLegacyKey(key string) (LegacyKey, error) {
-	r := fold.ReadKey(key, "legacy")
-	return fold.ParsedKey(&r, LegacyKey{
-		Name: r.ESC("name"), Grade: fold.ReadInt[judgev1.Grade](&r, "grade"), SpecID: fold.ReadInt[int64](&r, "spec.id"),
-		SpecTargetU32: fold.ReadInt[uint32](&r, "spec.target.u32"),
+	r := runtime.ReadKey(key, "legacy")
+	return runtime.ParsedKey(&r, LegacyKey{
+		Name: r.ESC("name"), Grade: runtime.ReadInt[judgev1.Grade](&r, "grade"), SpecID: runtime.ReadInt[int64](&r, "spec.id"),
+		SpecTargetU32: runtime.ReadInt[uint32](&r, "spec.target.u32"),
 	})
 }
+
+// LegacyKeyOf returns the key of a row.
 func LegacyKeyOf(m *judgev1.Legacy) (LegacyKey, error) {
-	f := fold.RequiredFields(m, "name", "grade", "spec.id", "spec.target.u32")
-	return fold.FieldsKey(&f, LegacyKey{
+	f := runtime.RequiredFields(m, "name", "grade", "spec.id", "spec.target.u32")
+	return runtime.FieldsKey(&f, LegacyKey{
 		Name: m.GetName(), Grade: m.GetGrade(), SpecID: m.GetSpec().GetId(),
 		SpecTargetU32: m.GetSpec().GetTarget().GetU32(),
 	})
 }
 
-// LegacyAll selects every row of the table; LegacyByName and the like select by leading key parts.
-func LegacyAll() LegacyPrefix                { return fold.PrefixOf(LegacyKey{}, 1) }
-func LegacyByName(name_ string) LegacyPrefix { return fold.PrefixOf(LegacyKey{Name: name_}, 2) }
-func LegacyByNameGrade(name_ string, grade_ judgev1.Grade) LegacyPrefix {
-	return fold.PrefixOf(LegacyKey{Name: name_, Grade: grade_}, 3)
+// LegacyAll selects every row of the table.
+func LegacyAll() LegacyPrefix { return runtime.PrefixOf(LegacyKey{}, 1) }
+
+// LegacyByName selects the rows with this name.
+func LegacyByName(name string) LegacyPrefix { return runtime.PrefixOf(LegacyKey{Name: name}, 2) }
+
+// LegacyByNameGrade selects the rows with this name and grade.
+func LegacyByNameGrade(name string, grade judgev1.Grade) LegacyPrefix {
+	return runtime.PrefixOf(LegacyKey{Name: name, Grade: grade}, 3)
 }
-func LegacyByNameGradeSpecID(name_ string, grade_ judgev1.Grade, specID_ int64) LegacyPrefix {
-	return fold.PrefixOf(LegacyKey{Name: name_, Grade: grade_, SpecID: specID_}, 4)
+
+// LegacyByNameGradeSpecID selects the rows with this name, grade and spec.id.
+func LegacyByNameGradeSpecID(name string, grade judgev1.Grade, specID int64) LegacyPrefix {
+	return runtime.PrefixOf(LegacyKey{Name: name, Grade: grade, SpecID: specID}, 4)
 }
-func RegisterLegacy(b *fold.Builder, opts_ ...LegacyOption) (LegacyTable, error) {
-	t, err := fold.Register(b, LegacyDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t LegacyTable) Get(ctx context.Context, key LegacyKey) (*judgev1.Legacy, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t LegacyTable) GetRow(ctx context.Context, key LegacyKey) (LegacyRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(LegacyDesc), and on a table from At.
+func (t LegacyTable) Peek(key LegacyKey) (*judgev1.Legacy, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as LegacyAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t LegacyTable) List(ctx context.Context, prefix LegacyPrefix, opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t LegacyTable) Range(ctx context.Context, from runtime.Bound[LegacyKey], to runtime.Bound[LegacyKey], opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t LegacyTable) Count(ctx context.Context, prefix LegacyPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t LegacyTable) Watch(ctx context.Context, prefixes []LegacyPrefix, opts ...runtime.WatchOption) iter.Seq2[LegacyEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t LegacyTable) Reconcile(ctx context.Context, f func(ctx context.Context, key LegacyKey, row *judgev1.Legacy) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t LegacyTable) At(s *runtime.Snapshot) LegacyTable { return LegacyTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w LegacyWriter) Put(ctx context.Context, row *judgev1.Legacy) (LegacyRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w LegacyWriter) Create(ctx context.Context, row *judgev1.Legacy) (LegacyRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w LegacyWriter) Update(ctx context.Context, row *judgev1.Legacy, rev LegacyRev) (LegacyRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w LegacyWriter) Mutate(ctx context.Context, key LegacyKey, f func(row *judgev1.Legacy, exists bool) (*judgev1.Legacy, error)) (LegacyRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w LegacyWriter) Delete(ctx context.Context, key LegacyKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w LegacyWriter) PutIn(batch *runtime.Batch, row *judgev1.Legacy) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w LegacyWriter) DeleteIn(batch *runtime.Batch, key LegacyKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w LegacyWriter) Plan(ctx context.Context, rows []*judgev1.Legacy, prune ...LegacyPrefix) (*runtime.Plan[LegacyKey, *judgev1.Legacy], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterLegacy adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterLegacy(b *runtime.Builder, opts ...LegacyOption) (LegacyTable, error) {
+	t, err := runtime.Register(b, LegacyDesc, opts...)
 	return LegacyTable{t}, err
 }
-func NewLegacyWriter(b fold.Bucket, opts_ ...fold.WriterOption) LegacyWriter {
-	return LegacyWriter{fold.NewWriter(b, LegacyDesc, opts_...)}
-}
-func WithLegacyHooks(h LegacyHooks) LegacyOption {
-	return fold.HooksOf[LegacyHookFuncs](h, LegacyHooks.LoadLegacy, LegacyHooks.ApplyLegacy)
+
+// NewLegacyWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewLegacyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LegacyWriter {
+	return LegacyWriter{runtime.NewWriter(b, LegacyDesc, opts...)}
 }
 
 // ParseLegacy parses one entry of the bucket. It needs no fold.
-func ParseLegacy(r fold.RawEntry) (LegacyEvent, *fold.Rejection)                  { return LegacyDesc.Parse(r) }
-func (k LegacyKey) String() string                                                { return fold.KeyString(k) }
-func (t LegacyTable) At(s *fold.Snapshot) LegacyTable                             { return LegacyTable{t.Table.At(s)} }
-func (UnimplementedLegacyHooks) LoadLegacy(context.Context, LegacyRows) error     { return nil }
+func ParseLegacy(r runtime.RawEntry) (LegacyEvent, *runtime.Rejection) { return LegacyDesc.Parse(r) }
+
+// WithLegacyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithLegacyHooks(h LegacyHooks) LegacyOption {
+	return runtime.HooksOf[LegacyHookFuncs](h, LegacyHooks.LoadLegacy, LegacyHooks.ApplyLegacy)
+}
+
+// LoadLegacy does nothing.
+func (UnimplementedLegacyHooks) LoadLegacy(context.Context, LegacyRows) error { return nil }
+
+// ApplyLegacy does nothing.
 func (UnimplementedLegacyHooks) ApplyLegacy(context.Context, []LegacyEvent) error { return nil }
-func (UnimplementedLegacyHooks) mustEmbedUnimplementedLegacyHooks()               {}
-func (LegacyHookFuncs) mustEmbedUnimplementedLegacyHooks()                        {}
+
+func (UnimplementedLegacyHooks) mustEmbedUnimplementedLegacyHooks() {}
+func (LegacyHookFuncs) mustEmbedUnimplementedLegacyHooks()          {}
+
+// LoadLegacy calls h.Load, unless that is nil.
 func (h LegacyHookFuncs) LoadLegacy(ctx context.Context, rows LegacyRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyLegacy calls h.Apply, unless that is nil.
 func (h LegacyHookFuncs) ApplyLegacy(ctx context.Context, events []LegacyEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k LegacyFilledKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "legfill").Int(int64(k.Grade)).ESC(k.SpecID).End()
-}
-func ParseLegacyFilledKey(key string) (LegacyFilledKey, error) {
-	r := fold.ReadKey(key, "legfill")
-	return fold.ParsedKey(&r, LegacyFilledKey{Grade: fold.ReadInt[judgev1.Grade](&r, "grade"), SpecID: r.ESC("spec.id")})
-}
-func LegacyFilledKeyOf(m *judgev1.LegacyFilled) (LegacyFilledKey, error) {
-	f := fold.RequiredFields(m, "grade", "spec.id")
-	return fold.FieldsKey(&f, LegacyFilledKey{Grade: m.GetGrade(), SpecID: m.GetSpec().GetId()})
+	return runtime.WriteKey(dst, "legfill").Int(int64(k.Grade)).ESC(k.SpecID).End()
 }
 
-// LegacyFilledAll selects every row of the table; LegacyFilledByGrade and the like select by leading key parts.
-func LegacyFilledAll() LegacyFilledPrefix { return fold.PrefixOf(LegacyFilledKey{}, 1) }
-func LegacyFilledByGrade(grade_ judgev1.Grade) LegacyFilledPrefix {
-	return fold.PrefixOf(LegacyFilledKey{Grade: grade_}, 2)
+// String returns the NATS key.
+func (k LegacyFilledKey) String() string { return runtime.KeyString(k) }
+
+// ParseLegacyFilledKey parses a NATS key of the table.
+func ParseLegacyFilledKey(key string) (LegacyFilledKey, error) {
+	r := runtime.ReadKey(key, "legfill")
+	return runtime.ParsedKey(&r, LegacyFilledKey{
+		Grade: runtime.ReadInt[judgev1.Grade](&r, "grade"), SpecID: r.ESC("spec.id"),
+	})
 }
-func RegisterLegacyFilled(b *fold.Builder, opts_ ...LegacyFilledOption) (LegacyFilledTable, error) {
-	t, err := fold.Register(b, LegacyFilledDesc, opts_...)
+
+// LegacyFilledKeyOf returns the key of a row.
+func LegacyFilledKeyOf(m *judgev1.LegacyFilled) (LegacyFilledKey, error) {
+	f := runtime.RequiredFields(m, "grade", "spec.id")
+	return runtime.FieldsKey(&f, LegacyFilledKey{Grade: m.GetGrade(), SpecID: m.GetSpec().GetId()})
+}
+
+// LegacyFilledAll selects every row of the table.
+func LegacyFilledAll() LegacyFilledPrefix { return runtime.PrefixOf(LegacyFilledKey{}, 1) }
+
+// LegacyFilledByGrade selects the rows with this grade.
+func LegacyFilledByGrade(grade judgev1.Grade) LegacyFilledPrefix {
+	return runtime.PrefixOf(LegacyFilledKey{Grade: grade}, 2)
+}
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t LegacyFilledTable) Get(ctx context.Context, key LegacyFilledKey) (*judgev1.LegacyFilled, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t LegacyFilledTable) GetRow(ctx context.Context, key LegacyFilledKey) (LegacyFilledRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(LegacyFilledDesc), and on a table from At.
+func (t LegacyFilledTable) Peek(key LegacyFilledKey) (*judgev1.LegacyFilled, bool) {
+	return t.Table.Peek(key)
+}
+
+// List yields the rows of a prefix, such as LegacyFilledAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t LegacyFilledTable) List(ctx context.Context, prefix LegacyFilledPrefix, opts ...runtime.ReadOption) iter.Seq2[LegacyFilledRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t LegacyFilledTable) Range(ctx context.Context, from runtime.Bound[LegacyFilledKey], to runtime.Bound[LegacyFilledKey], opts ...runtime.ReadOption) iter.Seq2[LegacyFilledRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t LegacyFilledTable) Count(ctx context.Context, prefix LegacyFilledPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t LegacyFilledTable) Watch(ctx context.Context, prefixes []LegacyFilledPrefix, opts ...runtime.WatchOption) iter.Seq2[LegacyFilledEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t LegacyFilledTable) Reconcile(ctx context.Context, f func(ctx context.Context, key LegacyFilledKey, row *judgev1.LegacyFilled) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t LegacyFilledTable) At(s *runtime.Snapshot) LegacyFilledTable {
+	return LegacyFilledTable{t.Table.At(s)}
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w LegacyFilledWriter) Put(ctx context.Context, row *judgev1.LegacyFilled) (LegacyFilledRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w LegacyFilledWriter) Create(ctx context.Context, row *judgev1.LegacyFilled) (LegacyFilledRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w LegacyFilledWriter) Update(ctx context.Context, row *judgev1.LegacyFilled, rev LegacyFilledRev) (LegacyFilledRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w LegacyFilledWriter) Mutate(ctx context.Context, key LegacyFilledKey, f func(row *judgev1.LegacyFilled, exists bool) (*judgev1.LegacyFilled, error)) (LegacyFilledRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w LegacyFilledWriter) Delete(ctx context.Context, key LegacyFilledKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w LegacyFilledWriter) PutIn(batch *runtime.Batch, row *judgev1.LegacyFilled) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w LegacyFilledWriter) DeleteIn(batch *runtime.Batch, key LegacyFilledKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w LegacyFilledWriter) Plan(ctx context.Context, rows []*judgev1.LegacyFilled, prune ...LegacyFilledPrefix) (*runtime.Plan[LegacyFilledKey, *judgev1.LegacyFilled], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterLegacyFilled adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterLegacyFilled(b *runtime.Builder, opts ...LegacyFilledOption) (LegacyFilledTable, error) {
+	t, err := runtime.Register(b, LegacyFilledDesc, opts...)
 	return LegacyFilledTable{t}, err
 }
-func NewLegacyFilledWriter(b fold.Bucket, opts_ ...fold.WriterOption) LegacyFilledWriter {
-	return LegacyFilledWriter{fold.NewWriter(b, LegacyFilledDesc, opts_...)}
-}
-func WithLegacyFilledHooks(h LegacyFilledHooks) LegacyFilledOption {
-	return fold.HooksOf[LegacyFilledHookFuncs](h, LegacyFilledHooks.LoadLegacyFilled, LegacyFilledHooks.ApplyLegacyFilled)
+
+// NewLegacyFilledWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewLegacyFilledWriter(b runtime.Bucket, opts ...runtime.WriterOption) LegacyFilledWriter {
+	return LegacyFilledWriter{runtime.NewWriter(b, LegacyFilledDesc, opts...)}
 }
 
 // ParseLegacyFilled parses one entry of the bucket. It needs no fold.
-func ParseLegacyFilled(r fold.RawEntry) (LegacyFilledEvent, *fold.Rejection) {
+func ParseLegacyFilled(r runtime.RawEntry) (LegacyFilledEvent, *runtime.Rejection) {
 	return LegacyFilledDesc.Parse(r)
 }
-func (k LegacyFilledKey) String() string { return fold.KeyString(k) }
-func (t LegacyFilledTable) At(s *fold.Snapshot) LegacyFilledTable {
-	return LegacyFilledTable{t.Table.At(s)}
+
+// WithLegacyFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithLegacyFilledHooks(h LegacyFilledHooks) LegacyFilledOption {
+	return runtime.HooksOf[LegacyFilledHookFuncs](h, LegacyFilledHooks.LoadLegacyFilled, LegacyFilledHooks.ApplyLegacyFilled)
 }
+
+// LoadLegacyFilled does nothing.
 func (UnimplementedLegacyFilledHooks) LoadLegacyFilled(context.Context, LegacyFilledRows) error {
 	return nil
 }
+
+// ApplyLegacyFilled does nothing.
 func (UnimplementedLegacyFilledHooks) ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error {
 	return nil
 }
+
 func (UnimplementedLegacyFilledHooks) mustEmbedUnimplementedLegacyFilledHooks() {}
 func (LegacyFilledHookFuncs) mustEmbedUnimplementedLegacyFilledHooks()          {}
+
+// LoadLegacyFilled calls h.Load, unless that is nil.
 func (h LegacyFilledHookFuncs) LoadLegacyFilled(ctx context.Context, rows LegacyFilledRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyLegacyFilled calls h.Apply, unless that is nil.
 func (h LegacyFilledHookFuncs) ApplyLegacyFilled(ctx context.Context, events []LegacyFilledEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,12 +2,12 @@
 
 package lifev1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Control is the schema of bucket "control", for fold.Open.
-var Control = fold.NewSchema("control", func(b *fold.Binder) ControlTables {
+var Control = runtime.NewSchema("control", func(b *runtime.Binder) ControlTables {
 	return ControlTables{
-		Order: OrderReadWriter{OrderTable{fold.BindTable(b, OrderDesc)}, OrderWriter{fold.BindWriter(b, OrderDesc)}},
+		Order: OrderReadWriter{OrderTable{runtime.BindTable(b, OrderDesc)}, OrderWriter{runtime.BindWriter(b, OrderDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Order OrderReadWriter
 	}
 	// OrderReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [OrderTable] and [OrderWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, lifev1fold.Control)
+	//	table := db.Tables.Order
 	OrderReadWriter struct {
 		OrderTable
 		OrderWriter
@@ -24,9 +28,9 @@ type (
 )
 
 // Edge is the schema of bucket "edge", for fold.Open.
-var Edge = fold.NewSchema("edge", func(b *fold.Binder) EdgeTables {
+var Edge = runtime.NewSchema("edge", func(b *runtime.Binder) EdgeTables {
 	return EdgeTables{
-		Item: ItemReadWriter{ItemTable{fold.BindTable(b, ItemDesc)}, ItemWriter{fold.BindWriter(b, ItemDesc)}},
+		Item: ItemReadWriter{ItemTable{runtime.BindTable(b, ItemDesc)}, ItemWriter{runtime.BindWriter(b, ItemDesc)}},
 	}
 })
 
@@ -36,6 +40,10 @@ type (
 		Item ItemReadWriter
 	}
 	// ItemReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ItemTable] and [ItemWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, lifev1fold.Edge)
+	//	table := db.Tables.Item
 	ItemReadWriter struct {
 		ItemTable
 		ItemWriter
@@ -43,9 +51,9 @@ type (
 )
 
 // Registry is the schema of bucket "registry", for fold.Open.
-var Registry = fold.NewSchema("registry", func(b *fold.Binder) RegistryTables {
+var Registry = runtime.NewSchema("registry", func(b *runtime.Binder) RegistryTables {
 	return RegistryTables{
-		Tunnel: TunnelReadWriter{TunnelTable{fold.BindTable(b, TunnelDesc)}, TunnelWriter{fold.BindWriter(b, TunnelDesc)}},
+		Tunnel: TunnelReadWriter{TunnelTable{runtime.BindTable(b, TunnelDesc)}, TunnelWriter{runtime.BindWriter(b, TunnelDesc)}},
 	}
 })
 
@@ -55,6 +63,10 @@ type (
 		Tunnel TunnelReadWriter
 	}
 	// TunnelReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [TunnelTable] and [TunnelWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, lifev1fold.Registry)
+	//	table := db.Tables.Tunnel
 	TunnelReadWriter struct {
 		TunnelTable
 		TunnelWriter

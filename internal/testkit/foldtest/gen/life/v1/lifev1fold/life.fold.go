@@ -5,220 +5,587 @@ package lifev1fold
 import (
 	"context"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// ItemKey is the key "item.{group}.{id}" in bucket "edge".
 	ItemKey struct{ Group, ID string }
-	// ItemTable reads rows from a fold. Call RegisterItem before Builder.Start to get one.
+	// ItemTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "edge" to fold.Open, and use Tables.Item of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Item is a row that anybody may write.
 	ItemTable struct {
-		*fold.Table[ItemKey, *lifev1.Item]
+		*runtime.Table[ItemKey, *lifev1.Item]
 	}
-	// ItemWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ItemWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Item has its methods, and a write returns once this node reads it.
 	ItemWriter struct {
-		*fold.Writer[ItemKey, *lifev1.Item]
+		*runtime.Writer[ItemKey, *lifev1.Item]
 	}
-	ItemRow    = fold.Row[ItemKey, *lifev1.Item]
-	ItemRows   = fold.Rows[ItemKey, *lifev1.Item]
-	ItemEvent  = fold.Event[ItemKey, *lifev1.Item]
-	ItemRev    = fold.Rev[ItemKey]
-	ItemPrefix = fold.Prefix[ItemKey]
-	ItemOption = fold.TableOption
-	// ItemHooks are called by the fold. Embed UnimplementedItemHooks, or use ItemHookFuncs, whose funcs may be nil.
+	// ItemRow is a row with its Key, its Value and its revision, Rev.
+	ItemRow = runtime.Row[ItemKey, *lifev1.Item]
+	// ItemRows yields rows. Check the error of each.
+	ItemRows = runtime.Rows[ItemKey, *lifev1.Item]
+	// ItemEvent is a change of one row, as Watch and an apply hook receive it.
+	ItemEvent = runtime.Event[ItemKey, *lifev1.Item]
+	// ItemRev is the revision of one row, for a conditional write.
+	ItemRev = runtime.Rev[ItemKey]
+	// ItemPrefix selects rows by the first parts of their keys; see ItemAll.
+	ItemPrefix = runtime.Prefix[ItemKey]
+	// ItemOption configures the table for a program that uses package runtime directly.
+	ItemOption = runtime.TableOption
+	// ItemHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
 		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
-		ApplyItem(context.Context, []ItemEvent) error // each batch, in revision order, before its commit
+		ApplyItem(context.Context, []ItemEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedItemHooks()
 	}
-	ItemHookFuncs          fold.Hooks[ItemKey, *lifev1.Item]
+	// ItemHookFuncs implements ItemHooks with two functions. Either may be nil.
+	ItemHookFuncs runtime.Hooks[ItemKey, *lifev1.Item]
+	// UnimplementedItemHooks implements ItemHooks with methods that do nothing.
 	UnimplementedItemHooks struct{}
 	// TunnelKey is the key "tunnel.{process}.{id}" in bucket "registry".
 	TunnelKey struct{ Process, ID string }
-	// TunnelTable reads rows from a fold. Call RegisterTunnel before Builder.Start to get one.
+	// TunnelTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "registry" to fold.Open, and use Tables.Tunnel of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Tunnel is a row that lives as long as its process.
 	TunnelTable struct {
-		*fold.Table[TunnelKey, *lifev1.Tunnel]
+		*runtime.Table[TunnelKey, *lifev1.Tunnel]
 	}
-	// TunnelWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// TunnelWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Tunnel has its methods, and a write returns once this node reads it.
 	TunnelWriter struct {
-		*fold.Writer[TunnelKey, *lifev1.Tunnel]
+		*runtime.Writer[TunnelKey, *lifev1.Tunnel]
 	}
-	TunnelRow    = fold.Row[TunnelKey, *lifev1.Tunnel]
-	TunnelRows   = fold.Rows[TunnelKey, *lifev1.Tunnel]
-	TunnelEvent  = fold.Event[TunnelKey, *lifev1.Tunnel]
-	TunnelRev    = fold.Rev[TunnelKey]
-	TunnelPrefix = fold.Prefix[TunnelKey]
-	TunnelOption = fold.TableOption
-	// TunnelHooks are called by the fold. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs, whose funcs may be nil.
+	// TunnelRow is a row with its Key, its Value and its revision, Rev.
+	TunnelRow = runtime.Row[TunnelKey, *lifev1.Tunnel]
+	// TunnelRows yields rows. Check the error of each.
+	TunnelRows = runtime.Rows[TunnelKey, *lifev1.Tunnel]
+	// TunnelEvent is a change of one row, as Watch and an apply hook receive it.
+	TunnelEvent = runtime.Event[TunnelKey, *lifev1.Tunnel]
+	// TunnelRev is the revision of one row, for a conditional write.
+	TunnelRev = runtime.Rev[TunnelKey]
+	// TunnelPrefix selects rows by the first parts of their keys; see TunnelAll.
+	TunnelPrefix = runtime.Prefix[TunnelKey]
+	// TunnelOption configures the table for a program that uses package runtime directly.
+	TunnelOption = runtime.TableOption
+	// TunnelHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
-		ApplyTunnel(context.Context, []TunnelEvent) error // each batch, in revision order, before its commit
+		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedTunnelHooks()
 	}
-	TunnelHookFuncs          fold.Hooks[TunnelKey, *lifev1.Tunnel]
+	// TunnelHookFuncs implements TunnelHooks with two functions. Either may be nil.
+	TunnelHookFuncs runtime.Hooks[TunnelKey, *lifev1.Tunnel]
+	// UnimplementedTunnelHooks implements TunnelHooks with methods that do nothing.
 	UnimplementedTunnelHooks struct{}
 	// OrderKey is the key "order.{term}.{id}" in bucket "control".
 	OrderKey struct{ Term, ID string }
-	// OrderTable reads rows from a fold. Call RegisterOrder before Builder.Start to get one.
+	// OrderTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "control" to fold.Open, and use Tables.Order of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Order is a row that only the leader may write.
 	OrderTable struct {
-		*fold.Table[OrderKey, *lifev1.Order]
+		*runtime.Table[OrderKey, *lifev1.Order]
 	}
-	// OrderWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// OrderWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Order has its methods, and a write returns once this node reads it.
 	OrderWriter struct {
-		*fold.Writer[OrderKey, *lifev1.Order]
+		*runtime.Writer[OrderKey, *lifev1.Order]
 	}
-	OrderRow    = fold.Row[OrderKey, *lifev1.Order]
-	OrderRows   = fold.Rows[OrderKey, *lifev1.Order]
-	OrderEvent  = fold.Event[OrderKey, *lifev1.Order]
-	OrderRev    = fold.Rev[OrderKey]
-	OrderPrefix = fold.Prefix[OrderKey]
-	OrderOption = fold.TableOption
-	// OrderHooks are called by the fold. Embed UnimplementedOrderHooks, or use OrderHookFuncs, whose funcs may be nil.
+	// OrderRow is a row with its Key, its Value and its revision, Rev.
+	OrderRow = runtime.Row[OrderKey, *lifev1.Order]
+	// OrderRows yields rows. Check the error of each.
+	OrderRows = runtime.Rows[OrderKey, *lifev1.Order]
+	// OrderEvent is a change of one row, as Watch and an apply hook receive it.
+	OrderEvent = runtime.Event[OrderKey, *lifev1.Order]
+	// OrderRev is the revision of one row, for a conditional write.
+	OrderRev = runtime.Rev[OrderKey]
+	// OrderPrefix selects rows by the first parts of their keys; see OrderAll.
+	OrderPrefix = runtime.Prefix[OrderKey]
+	// OrderOption configures the table for a program that uses package runtime directly.
+	OrderOption = runtime.TableOption
+	// OrderHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
 	OrderHooks interface {
 		LoadOrder(context.Context, OrderRows) error     // once, before the first apply: the rows on disk
-		ApplyOrder(context.Context, []OrderEvent) error // each batch, in revision order, before its commit
+		ApplyOrder(context.Context, []OrderEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedOrderHooks()
 	}
-	OrderHookFuncs          fold.Hooks[OrderKey, *lifev1.Order]
+	// OrderHookFuncs implements OrderHooks with two functions. Either may be nil.
+	OrderHookFuncs runtime.Hooks[OrderKey, *lifev1.Order]
+	// UnimplementedOrderHooks implements OrderHooks with methods that do nothing.
 	UnimplementedOrderHooks struct{}
 )
 
-var (
-	ItemDesc = fold.FillDescOf(ParseItemKey, ItemKeyOf, func(m *lifev1.Item, k ItemKey) error {
-		return fold.FillKey(m).Set(k.Group, 1).Set(k.ID, 2).End()
-	})
-	TunnelDesc = fold.FillDescOf(ParseTunnelKey, TunnelKeyOf, func(m *lifev1.Tunnel, k TunnelKey) error {
-		return fold.FillKey(m).Set(k.Process, 1).Set(k.ID, 2).End()
-	})
-	OrderDesc = fold.FillDescOf(ParseOrderKey, OrderKeyOf, func(m *lifev1.Order, k OrderKey) error {
-		return fold.FillKey(m).Set(k.Term, 1).Set(k.ID, 2).End()
-	})
-)
+// ItemDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ItemDesc = runtime.FillDescOf(ParseItemKey, ItemKeyOf, func(m *lifev1.Item, k ItemKey) error {
+	return runtime.FillKey(m).Set(k.Group, 1).Set(k.ID, 2).End()
+})
 
+// TunnelDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var TunnelDesc = runtime.FillDescOf(ParseTunnelKey, TunnelKeyOf, func(m *lifev1.Tunnel, k TunnelKey) error {
+	return runtime.FillKey(m).Set(k.Process, 1).Set(k.ID, 2).End()
+})
+
+// OrderDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var OrderDesc = runtime.FillDescOf(ParseOrderKey, OrderKeyOf, func(m *lifev1.Order, k OrderKey) error {
+	return runtime.FillKey(m).Set(k.Term, 1).Set(k.ID, 2).End()
+})
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ItemKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "item").Verbatim("group", k.Group).Verbatim("id", k.ID).End()
+	return runtime.WriteKey(dst, "item").Verbatim("group", k.Group).Verbatim("id", k.ID).End()
 }
+
+// String returns the NATS key.
+func (k ItemKey) String() string { return runtime.KeyString(k) }
+
+// ParseItemKey parses a NATS key of the table.
 func ParseItemKey(key string) (ItemKey, error) {
-	r := fold.ReadKey(key, "item")
-	return fold.ParsedKey(&r, ItemKey{Group: r.Verbatim("group"), ID: r.Verbatim("id")})
+	r := runtime.ReadKey(key, "item")
+	return runtime.ParsedKey(&r, ItemKey{Group: r.Verbatim("group"), ID: r.Verbatim("id")})
 }
+
+// ItemKeyOf returns the key of a row.
 func ItemKeyOf(m *lifev1.Item) (ItemKey, error) {
 	return ItemKey{Group: m.GetGroup(), ID: m.GetId()}, nil
 }
 
-// ItemAll selects every row of the table; ItemByGroup and the like select by leading key parts.
-func ItemAll() ItemPrefix                  { return fold.PrefixOf(ItemKey{}, 1) }
-func ItemByGroup(group_ string) ItemPrefix { return fold.PrefixOf(ItemKey{Group: group_}, 2) }
-func RegisterItem(b *fold.Builder, opts_ ...ItemOption) (ItemTable, error) {
-	t, err := fold.Register(b, ItemDesc, opts_...)
+// ItemAll selects every row of the table.
+func ItemAll() ItemPrefix { return runtime.PrefixOf(ItemKey{}, 1) }
+
+// ItemByGroup selects the rows with this group.
+func ItemByGroup(group string) ItemPrefix { return runtime.PrefixOf(ItemKey{Group: group}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ItemTable) Get(ctx context.Context, key ItemKey) (*lifev1.Item, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ItemTable) GetRow(ctx context.Context, key ItemKey) (ItemRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ItemDesc), and on a table from At.
+func (t ItemTable) Peek(key ItemKey) (*lifev1.Item, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ItemAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ItemTable) List(ctx context.Context, prefix ItemPrefix, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ItemTable) Range(ctx context.Context, from runtime.Bound[ItemKey], to runtime.Bound[ItemKey], opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ItemTable) Count(ctx context.Context, prefix ItemPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ItemTable) Watch(ctx context.Context, prefixes []ItemPrefix, opts ...runtime.WatchOption) iter.Seq2[ItemEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ItemTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ItemKey, row *lifev1.Item) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ItemTable) At(s *runtime.Snapshot) ItemTable { return ItemTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ItemWriter) Put(ctx context.Context, row *lifev1.Item) (ItemRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ItemWriter) Create(ctx context.Context, row *lifev1.Item) (ItemRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ItemWriter) Update(ctx context.Context, row *lifev1.Item, rev ItemRev) (ItemRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ItemWriter) Mutate(ctx context.Context, key ItemKey, f func(row *lifev1.Item, exists bool) (*lifev1.Item, error)) (ItemRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ItemWriter) Delete(ctx context.Context, key ItemKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ItemWriter) PutIn(batch *runtime.Batch, row *lifev1.Item) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ItemWriter) DeleteIn(batch *runtime.Batch, key ItemKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ItemWriter) Plan(ctx context.Context, rows []*lifev1.Item, prune ...ItemPrefix) (*runtime.Plan[ItemKey, *lifev1.Item], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterItem adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterItem(b *runtime.Builder, opts ...ItemOption) (ItemTable, error) {
+	t, err := runtime.Register(b, ItemDesc, opts...)
 	return ItemTable{t}, err
 }
-func NewItemWriter(b fold.Bucket, opts_ ...fold.WriterOption) ItemWriter {
-	return ItemWriter{fold.NewWriter(b, ItemDesc, opts_...)}
-}
-func WithItemHooks(h ItemHooks) ItemOption {
-	return fold.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
+
+// NewItemWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
+	return ItemWriter{runtime.NewWriter(b, ItemDesc, opts...)}
 }
 
 // ParseItem parses one entry of the bucket. It needs no fold.
-func ParseItem(r fold.RawEntry) (ItemEvent, *fold.Rejection)                { return ItemDesc.Parse(r) }
-func (k ItemKey) String() string                                            { return fold.KeyString(k) }
-func (t ItemTable) At(s *fold.Snapshot) ItemTable                           { return ItemTable{t.Table.At(s)} }
-func (UnimplementedItemHooks) LoadItem(context.Context, ItemRows) error     { return nil }
-func (UnimplementedItemHooks) ApplyItem(context.Context, []ItemEvent) error { return nil }
-func (UnimplementedItemHooks) mustEmbedUnimplementedItemHooks()             {}
-func (ItemHookFuncs) mustEmbedUnimplementedItemHooks()                      {}
-func (h ItemHookFuncs) LoadItem(ctx context.Context, rows ItemRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h ItemHookFuncs) ApplyItem(ctx context.Context, events []ItemEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
+
+// WithItemHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithItemHooks(h ItemHooks) ItemOption {
+	return runtime.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }
 
+// LoadItem does nothing.
+func (UnimplementedItemHooks) LoadItem(context.Context, ItemRows) error { return nil }
+
+// ApplyItem does nothing.
+func (UnimplementedItemHooks) ApplyItem(context.Context, []ItemEvent) error { return nil }
+
+func (UnimplementedItemHooks) mustEmbedUnimplementedItemHooks() {}
+func (ItemHookFuncs) mustEmbedUnimplementedItemHooks()          {}
+
+// LoadItem calls h.Load, unless that is nil.
+func (h ItemHookFuncs) LoadItem(ctx context.Context, rows ItemRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyItem calls h.Apply, unless that is nil.
+func (h ItemHookFuncs) ApplyItem(ctx context.Context, events []ItemEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k TunnelKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "tunnel").Verbatim("process", k.Process).Verbatim("id", k.ID).End()
+	return runtime.WriteKey(dst, "tunnel").Verbatim("process", k.Process).Verbatim("id", k.ID).End()
 }
+
+// String returns the NATS key.
+func (k TunnelKey) String() string { return runtime.KeyString(k) }
+
+// ParseTunnelKey parses a NATS key of the table.
 func ParseTunnelKey(key string) (TunnelKey, error) {
-	r := fold.ReadKey(key, "tunnel")
-	return fold.ParsedKey(&r, TunnelKey{Process: r.Verbatim("process"), ID: r.Verbatim("id")})
+	r := runtime.ReadKey(key, "tunnel")
+	return runtime.ParsedKey(&r, TunnelKey{Process: r.Verbatim("process"), ID: r.Verbatim("id")})
 }
+
+// TunnelKeyOf returns the key of a row.
 func TunnelKeyOf(m *lifev1.Tunnel) (TunnelKey, error) {
 	return TunnelKey{Process: m.GetProcess(), ID: m.GetId()}, nil
 }
 
-// TunnelAll selects every row of the table; TunnelByProcess and the like select by leading key parts.
-func TunnelAll() TunnelPrefix { return fold.PrefixOf(TunnelKey{}, 1) }
-func TunnelByProcess(process_ string) TunnelPrefix {
-	return fold.PrefixOf(TunnelKey{Process: process_}, 2)
+// TunnelAll selects every row of the table.
+func TunnelAll() TunnelPrefix { return runtime.PrefixOf(TunnelKey{}, 1) }
+
+// TunnelByProcess selects the rows with this process.
+func TunnelByProcess(process string) TunnelPrefix {
+	return runtime.PrefixOf(TunnelKey{Process: process}, 2)
 }
-func RegisterTunnel(b *fold.Builder, opts_ ...TunnelOption) (TunnelTable, error) {
-	t, err := fold.Register(b, TunnelDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t TunnelTable) Get(ctx context.Context, key TunnelKey) (*lifev1.Tunnel, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t TunnelTable) GetRow(ctx context.Context, key TunnelKey) (TunnelRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(TunnelDesc), and on a table from At.
+func (t TunnelTable) Peek(key TunnelKey) (*lifev1.Tunnel, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as TunnelAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t TunnelTable) List(ctx context.Context, prefix TunnelPrefix, opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t TunnelTable) Range(ctx context.Context, from runtime.Bound[TunnelKey], to runtime.Bound[TunnelKey], opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t TunnelTable) Count(ctx context.Context, prefix TunnelPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t TunnelTable) Watch(ctx context.Context, prefixes []TunnelPrefix, opts ...runtime.WatchOption) iter.Seq2[TunnelEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t TunnelTable) Reconcile(ctx context.Context, f func(ctx context.Context, key TunnelKey, row *lifev1.Tunnel) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t TunnelTable) At(s *runtime.Snapshot) TunnelTable { return TunnelTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w TunnelWriter) Put(ctx context.Context, row *lifev1.Tunnel) (TunnelRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w TunnelWriter) Create(ctx context.Context, row *lifev1.Tunnel) (TunnelRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w TunnelWriter) Update(ctx context.Context, row *lifev1.Tunnel, rev TunnelRev) (TunnelRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *lifev1.Tunnel, exists bool) (*lifev1.Tunnel, error)) (TunnelRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w TunnelWriter) Delete(ctx context.Context, key TunnelKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w TunnelWriter) PutIn(batch *runtime.Batch, row *lifev1.Tunnel) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w TunnelWriter) DeleteIn(batch *runtime.Batch, key TunnelKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w TunnelWriter) Plan(ctx context.Context, rows []*lifev1.Tunnel, prune ...TunnelPrefix) (*runtime.Plan[TunnelKey, *lifev1.Tunnel], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterTunnel adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterTunnel(b *runtime.Builder, opts ...TunnelOption) (TunnelTable, error) {
+	t, err := runtime.Register(b, TunnelDesc, opts...)
 	return TunnelTable{t}, err
 }
-func NewTunnelWriter(b fold.Bucket, opts_ ...fold.WriterOption) TunnelWriter {
-	return TunnelWriter{fold.NewWriter(b, TunnelDesc, opts_...)}
-}
-func WithTunnelHooks(h TunnelHooks) TunnelOption {
-	return fold.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
+
+// NewTunnelWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWriter {
+	return TunnelWriter{runtime.NewWriter(b, TunnelDesc, opts...)}
 }
 
 // ParseTunnel parses one entry of the bucket. It needs no fold.
-func ParseTunnel(r fold.RawEntry) (TunnelEvent, *fold.Rejection)                  { return TunnelDesc.Parse(r) }
-func (k TunnelKey) String() string                                                { return fold.KeyString(k) }
-func (t TunnelTable) At(s *fold.Snapshot) TunnelTable                             { return TunnelTable{t.Table.At(s)} }
-func (UnimplementedTunnelHooks) LoadTunnel(context.Context, TunnelRows) error     { return nil }
-func (UnimplementedTunnelHooks) ApplyTunnel(context.Context, []TunnelEvent) error { return nil }
-func (UnimplementedTunnelHooks) mustEmbedUnimplementedTunnelHooks()               {}
-func (TunnelHookFuncs) mustEmbedUnimplementedTunnelHooks()                        {}
-func (h TunnelHookFuncs) LoadTunnel(ctx context.Context, rows TunnelRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h TunnelHookFuncs) ApplyTunnel(ctx context.Context, events []TunnelEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
+
+// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithTunnelHooks(h TunnelHooks) TunnelOption {
+	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
 
+// LoadTunnel does nothing.
+func (UnimplementedTunnelHooks) LoadTunnel(context.Context, TunnelRows) error { return nil }
+
+// ApplyTunnel does nothing.
+func (UnimplementedTunnelHooks) ApplyTunnel(context.Context, []TunnelEvent) error { return nil }
+
+func (UnimplementedTunnelHooks) mustEmbedUnimplementedTunnelHooks() {}
+func (TunnelHookFuncs) mustEmbedUnimplementedTunnelHooks()          {}
+
+// LoadTunnel calls h.Load, unless that is nil.
+func (h TunnelHookFuncs) LoadTunnel(ctx context.Context, rows TunnelRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyTunnel calls h.Apply, unless that is nil.
+func (h TunnelHookFuncs) ApplyTunnel(ctx context.Context, events []TunnelEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k OrderKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "order").Verbatim("term", k.Term).Verbatim("id", k.ID).End()
+	return runtime.WriteKey(dst, "order").Verbatim("term", k.Term).Verbatim("id", k.ID).End()
 }
+
+// String returns the NATS key.
+func (k OrderKey) String() string { return runtime.KeyString(k) }
+
+// ParseOrderKey parses a NATS key of the table.
 func ParseOrderKey(key string) (OrderKey, error) {
-	r := fold.ReadKey(key, "order")
-	return fold.ParsedKey(&r, OrderKey{Term: r.Verbatim("term"), ID: r.Verbatim("id")})
+	r := runtime.ReadKey(key, "order")
+	return runtime.ParsedKey(&r, OrderKey{Term: r.Verbatim("term"), ID: r.Verbatim("id")})
 }
+
+// OrderKeyOf returns the key of a row.
 func OrderKeyOf(m *lifev1.Order) (OrderKey, error) {
 	return OrderKey{Term: m.GetTerm(), ID: m.GetId()}, nil
 }
 
-// OrderAll selects every row of the table; OrderByTerm and the like select by leading key parts.
-func OrderAll() OrderPrefix                { return fold.PrefixOf(OrderKey{}, 1) }
-func OrderByTerm(term_ string) OrderPrefix { return fold.PrefixOf(OrderKey{Term: term_}, 2) }
-func RegisterOrder(b *fold.Builder, opts_ ...OrderOption) (OrderTable, error) {
-	t, err := fold.Register(b, OrderDesc, opts_...)
+// OrderAll selects every row of the table.
+func OrderAll() OrderPrefix { return runtime.PrefixOf(OrderKey{}, 1) }
+
+// OrderByTerm selects the rows with this term.
+func OrderByTerm(term string) OrderPrefix { return runtime.PrefixOf(OrderKey{Term: term}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t OrderTable) Get(ctx context.Context, key OrderKey) (*lifev1.Order, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t OrderTable) GetRow(ctx context.Context, key OrderKey) (OrderRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(OrderDesc), and on a table from At.
+func (t OrderTable) Peek(key OrderKey) (*lifev1.Order, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as OrderAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t OrderTable) List(ctx context.Context, prefix OrderPrefix, opts ...runtime.ReadOption) iter.Seq2[OrderRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t OrderTable) Range(ctx context.Context, from runtime.Bound[OrderKey], to runtime.Bound[OrderKey], opts ...runtime.ReadOption) iter.Seq2[OrderRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t OrderTable) Count(ctx context.Context, prefix OrderPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t OrderTable) Watch(ctx context.Context, prefixes []OrderPrefix, opts ...runtime.WatchOption) iter.Seq2[OrderEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t OrderTable) Reconcile(ctx context.Context, f func(ctx context.Context, key OrderKey, row *lifev1.Order) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t OrderTable) At(s *runtime.Snapshot) OrderTable { return OrderTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w OrderWriter) Put(ctx context.Context, row *lifev1.Order) (OrderRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w OrderWriter) Create(ctx context.Context, row *lifev1.Order) (OrderRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w OrderWriter) Update(ctx context.Context, row *lifev1.Order, rev OrderRev) (OrderRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w OrderWriter) Mutate(ctx context.Context, key OrderKey, f func(row *lifev1.Order, exists bool) (*lifev1.Order, error)) (OrderRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w OrderWriter) Delete(ctx context.Context, key OrderKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w OrderWriter) PutIn(batch *runtime.Batch, row *lifev1.Order) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w OrderWriter) DeleteIn(batch *runtime.Batch, key OrderKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w OrderWriter) Plan(ctx context.Context, rows []*lifev1.Order, prune ...OrderPrefix) (*runtime.Plan[OrderKey, *lifev1.Order], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterOrder adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterOrder(b *runtime.Builder, opts ...OrderOption) (OrderTable, error) {
+	t, err := runtime.Register(b, OrderDesc, opts...)
 	return OrderTable{t}, err
 }
-func NewOrderWriter(b fold.Bucket, opts_ ...fold.WriterOption) OrderWriter {
-	return OrderWriter{fold.NewWriter(b, OrderDesc, opts_...)}
-}
-func WithOrderHooks(h OrderHooks) OrderOption {
-	return fold.HooksOf[OrderHookFuncs](h, OrderHooks.LoadOrder, OrderHooks.ApplyOrder)
+
+// NewOrderWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewOrderWriter(b runtime.Bucket, opts ...runtime.WriterOption) OrderWriter {
+	return OrderWriter{runtime.NewWriter(b, OrderDesc, opts...)}
 }
 
 // ParseOrder parses one entry of the bucket. It needs no fold.
-func ParseOrder(r fold.RawEntry) (OrderEvent, *fold.Rejection)                 { return OrderDesc.Parse(r) }
-func (k OrderKey) String() string                                              { return fold.KeyString(k) }
-func (t OrderTable) At(s *fold.Snapshot) OrderTable                            { return OrderTable{t.Table.At(s)} }
-func (UnimplementedOrderHooks) LoadOrder(context.Context, OrderRows) error     { return nil }
-func (UnimplementedOrderHooks) ApplyOrder(context.Context, []OrderEvent) error { return nil }
-func (UnimplementedOrderHooks) mustEmbedUnimplementedOrderHooks()              {}
-func (OrderHookFuncs) mustEmbedUnimplementedOrderHooks()                       {}
-func (h OrderHookFuncs) LoadOrder(ctx context.Context, rows OrderRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseOrder(r runtime.RawEntry) (OrderEvent, *runtime.Rejection) { return OrderDesc.Parse(r) }
+
+// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithOrderHooks(h OrderHooks) OrderOption {
+	return runtime.HooksOf[OrderHookFuncs](h, OrderHooks.LoadOrder, OrderHooks.ApplyOrder)
 }
+
+// LoadOrder does nothing.
+func (UnimplementedOrderHooks) LoadOrder(context.Context, OrderRows) error { return nil }
+
+// ApplyOrder does nothing.
+func (UnimplementedOrderHooks) ApplyOrder(context.Context, []OrderEvent) error { return nil }
+
+func (UnimplementedOrderHooks) mustEmbedUnimplementedOrderHooks() {}
+func (OrderHookFuncs) mustEmbedUnimplementedOrderHooks()          {}
+
+// LoadOrder calls h.Load, unless that is nil.
+func (h OrderHookFuncs) LoadOrder(ctx context.Context, rows OrderRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyOrder calls h.Apply, unless that is nil.
 func (h OrderHookFuncs) ApplyOrder(ctx context.Context, events []OrderEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

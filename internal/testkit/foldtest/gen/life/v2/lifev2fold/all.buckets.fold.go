@@ -2,12 +2,12 @@
 
 package lifev2fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Edge is the schema of bucket "edge", for fold.Open.
-var Edge = fold.NewSchema("edge", func(b *fold.Binder) EdgeTables {
+var Edge = runtime.NewSchema("edge", func(b *runtime.Binder) EdgeTables {
 	return EdgeTables{
-		Note: NoteReadWriter{NoteTable{fold.BindTable(b, NoteDesc)}, NoteWriter{fold.BindWriter(b, NoteDesc)}},
+		Note: NoteReadWriter{NoteTable{runtime.BindTable(b, NoteDesc)}, NoteWriter{runtime.BindWriter(b, NoteDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Note NoteReadWriter
 	}
 	// NoteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [NoteTable] and [NoteWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, lifev2fold.Edge)
+	//	table := db.Tables.Note
 	NoteReadWriter struct {
 		NoteTable
 		NoteWriter

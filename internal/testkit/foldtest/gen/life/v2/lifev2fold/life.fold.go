@@ -5,88 +5,208 @@ package lifev2fold
 import (
 	"context"
 	lifev2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v2"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// NoteKey is the key "note.{id}" in bucket "edge".
 	NoteKey struct{ ID string }
-	// NoteTable reads rows from a fold. Call RegisterNote before Builder.Start to get one.
+	// NoteTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "edge" to fold.Open, and use Tables.Note of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Note is a table that the earlier release lacks.
 	NoteTable struct {
-		*fold.Table[NoteKey, *lifev2.Note]
+		*runtime.Table[NoteKey, *lifev2.Note]
 	}
-	// NoteWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// NoteWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Note has its methods, and a write returns once this node reads it.
 	NoteWriter struct {
-		*fold.Writer[NoteKey, *lifev2.Note]
+		*runtime.Writer[NoteKey, *lifev2.Note]
 	}
-	NoteRow    = fold.Row[NoteKey, *lifev2.Note]
-	NoteRows   = fold.Rows[NoteKey, *lifev2.Note]
-	NoteEvent  = fold.Event[NoteKey, *lifev2.Note]
-	NoteRev    = fold.Rev[NoteKey]
-	NotePrefix = fold.Prefix[NoteKey]
-	NoteOption = fold.TableOption
-	// NoteHooks are called by the fold. Embed UnimplementedNoteHooks, or use NoteHookFuncs, whose funcs may be nil.
+	// NoteRow is a row with its Key, its Value and its revision, Rev.
+	NoteRow = runtime.Row[NoteKey, *lifev2.Note]
+	// NoteRows yields rows. Check the error of each.
+	NoteRows = runtime.Rows[NoteKey, *lifev2.Note]
+	// NoteEvent is a change of one row, as Watch and an apply hook receive it.
+	NoteEvent = runtime.Event[NoteKey, *lifev2.Note]
+	// NoteRev is the revision of one row, for a conditional write.
+	NoteRev = runtime.Rev[NoteKey]
+	// NotePrefix selects rows by the first parts of their keys; see NoteAll.
+	NotePrefix = runtime.Prefix[NoteKey]
+	// NoteOption configures the table for a program that uses package runtime directly.
+	NoteOption = runtime.TableOption
+	// NoteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
-		ApplyNote(context.Context, []NoteEvent) error // each batch, in revision order, before its commit
+		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedNoteHooks()
 	}
-	NoteHookFuncs          fold.Hooks[NoteKey, *lifev2.Note]
+	// NoteHookFuncs implements NoteHooks with two functions. Either may be nil.
+	NoteHookFuncs runtime.Hooks[NoteKey, *lifev2.Note]
+	// UnimplementedNoteHooks implements NoteHooks with methods that do nothing.
 	UnimplementedNoteHooks struct{}
 )
 
-var NoteDesc = fold.DescOf(ParseNoteKey, NoteKeyOf)
+// NoteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var NoteDesc = runtime.DescOf(ParseNoteKey, NoteKeyOf)
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k NoteKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "note").Verbatim("id", k.ID).End()
+	return runtime.WriteKey(dst, "note").Verbatim("id", k.ID).End()
 }
+
+// String returns the NATS key.
+func (k NoteKey) String() string { return runtime.KeyString(k) }
+
+// ParseNoteKey parses a NATS key of the table.
 func ParseNoteKey(key string) (NoteKey, error) {
-	r := fold.ReadKey(key, "note")
-	return fold.ParsedKey(&r, NoteKey{ID: r.Verbatim("id")})
+	r := runtime.ReadKey(key, "note")
+	return runtime.ParsedKey(&r, NoteKey{ID: r.Verbatim("id")})
 }
+
+// NoteKeyOf returns the key of a row.
 func NoteKeyOf(m *lifev2.Note) (NoteKey, error) {
 	return NoteKey{ID: m.GetId()}, nil
 }
 
 // NoteAll selects every row of the table.
-func NoteAll() NotePrefix { return fold.PrefixOf(NoteKey{}, 1) }
-func RegisterNote(b *fold.Builder, opts_ ...NoteOption) (NoteTable, error) {
-	t, err := fold.Register(b, NoteDesc, opts_...)
-	return NoteTable{t}, err
-}
-func NewNoteWriter(b fold.Bucket, opts_ ...fold.WriterOption) NoteWriter {
-	return NoteWriter{fold.NewWriter(b, NoteDesc, opts_...)}
-}
-func WithNoteHooks(h NoteHooks) NoteOption {
-	return fold.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
+func NoteAll() NotePrefix { return runtime.PrefixOf(NoteKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t NoteTable) Get(ctx context.Context, key NoteKey) (*lifev2.Note, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseNote parses one entry of the bucket. It needs no fold.
-func ParseNote(r fold.RawEntry) (NoteEvent, *fold.Rejection)                { return NoteDesc.Parse(r) }
-func (k NoteKey) String() string                                            { return fold.KeyString(k) }
-func (t NoteTable) At(s *fold.Snapshot) NoteTable                           { return NoteTable{t.Table.At(s)} }
-func (UnimplementedNoteHooks) LoadNote(context.Context, NoteRows) error     { return nil }
-func (UnimplementedNoteHooks) ApplyNote(context.Context, []NoteEvent) error { return nil }
-func (UnimplementedNoteHooks) mustEmbedUnimplementedNoteHooks()             {}
-func (NoteHookFuncs) mustEmbedUnimplementedNoteHooks()                      {}
-func (h NoteHookFuncs) LoadNote(ctx context.Context, rows NoteRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t NoteTable) GetRow(ctx context.Context, key NoteKey) (NoteRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h NoteHookFuncs) ApplyNote(ctx context.Context, events []NoteEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(NoteDesc), and on a table from At.
+func (t NoteTable) Peek(key NoteKey) (*lifev2.Note, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as NoteAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t NoteTable) List(ctx context.Context, prefix NotePrefix, opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t NoteTable) Range(ctx context.Context, from runtime.Bound[NoteKey], to runtime.Bound[NoteKey], opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t NoteTable) Count(ctx context.Context, prefix NotePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t NoteTable) Watch(ctx context.Context, prefixes []NotePrefix, opts ...runtime.WatchOption) iter.Seq2[NoteEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t NoteTable) Reconcile(ctx context.Context, f func(ctx context.Context, key NoteKey, row *lifev2.Note) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t NoteTable) At(s *runtime.Snapshot) NoteTable { return NoteTable{t.Table.At(s)} }
 
 // ListByAuthor yields the rows with this author, in key order.
-func (t NoteTable) ListByAuthor(ctx context.Context, author_ string, opts_ ...fold.ReadOption) iter.Seq2[NoteRow, error] {
-	return fold.ListIndex[NoteKey, *lifev2.Note](ctx, t.Table, "by_author", fold.NewIndexKey(fold.AppendESC(nil, author_), nil), opts_...)
+func (t NoteTable) ListByAuthor(ctx context.Context, author string, opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
+	return runtime.ListIndex[NoteKey, *lifev2.Note](ctx, t.Table, "by_author", runtime.NewIndexKey(runtime.AppendESC(nil, author), nil), opts...)
 }
 
 // CountByAuthor returns the number of rows with this author.
-func (t NoteTable) CountByAuthor(ctx context.Context, author_ string) (uint64, error) {
-	return fold.CountIndex[NoteKey, *lifev2.Note](ctx, t.Table, "by_author", fold.NewIndexKey(fold.AppendESC(nil, author_), nil))
+func (t NoteTable) CountByAuthor(ctx context.Context, author string) (uint64, error) {
+	return runtime.CountIndex[NoteKey, *lifev2.Note](ctx, t.Table, "by_author", runtime.NewIndexKey(runtime.AppendESC(nil, author), nil))
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w NoteWriter) Put(ctx context.Context, row *lifev2.Note) (NoteRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w NoteWriter) Create(ctx context.Context, row *lifev2.Note) (NoteRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w NoteWriter) Update(ctx context.Context, row *lifev2.Note, rev NoteRev) (NoteRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w NoteWriter) Mutate(ctx context.Context, key NoteKey, f func(row *lifev2.Note, exists bool) (*lifev2.Note, error)) (NoteRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w NoteWriter) Delete(ctx context.Context, key NoteKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w NoteWriter) PutIn(batch *runtime.Batch, row *lifev2.Note) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w NoteWriter) DeleteIn(batch *runtime.Batch, key NoteKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w NoteWriter) Plan(ctx context.Context, rows []*lifev2.Note, prune ...NotePrefix) (*runtime.Plan[NoteKey, *lifev2.Note], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterNote adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterNote(b *runtime.Builder, opts ...NoteOption) (NoteTable, error) {
+	t, err := runtime.Register(b, NoteDesc, opts...)
+	return NoteTable{t}, err
+}
+
+// NewNoteWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
+	return NoteWriter{runtime.NewWriter(b, NoteDesc, opts...)}
+}
+
+// ParseNote parses one entry of the bucket. It needs no fold.
+func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
+
+// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithNoteHooks(h NoteHooks) NoteOption {
+	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
+}
+
+// LoadNote does nothing.
+func (UnimplementedNoteHooks) LoadNote(context.Context, NoteRows) error { return nil }
+
+// ApplyNote does nothing.
+func (UnimplementedNoteHooks) ApplyNote(context.Context, []NoteEvent) error { return nil }
+
+func (UnimplementedNoteHooks) mustEmbedUnimplementedNoteHooks() {}
+func (NoteHookFuncs) mustEmbedUnimplementedNoteHooks()          {}
+
+// LoadNote calls h.Load, unless that is nil.
+func (h NoteHookFuncs) LoadNote(ctx context.Context, rows NoteRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyNote calls h.Apply, unless that is nil.
+func (h NoteHookFuncs) ApplyNote(ctx context.Context, events []NoteEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,12 +2,12 @@
 
 package manualv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Bans is the schema of bucket "bans", for fold.Open.
-var Bans = fold.NewSchema("bans", func(b *fold.Binder) BansTables {
+var Bans = runtime.NewSchema("bans", func(b *runtime.Binder) BansTables {
 	return BansTables{
-		Ban: BanReadWriter{BanTable{fold.BindTable(b, BanDesc)}, BanWriter{fold.BindWriter(b, BanDesc)}},
+		Ban: BanReadWriter{BanTable{runtime.BindTable(b, BanDesc)}, BanWriter{runtime.BindWriter(b, BanDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Ban BanReadWriter
 	}
 	// BanReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [BanTable] and [BanWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, manualv1fold.Bans)
+	//	table := db.Tables.Ban
 	BanReadWriter struct {
 		BanTable
 		BanWriter
@@ -24,12 +28,12 @@ type (
 )
 
 // Manual is the schema of bucket "manual", for fold.Open.
-var Manual = fold.NewSchema("manual", func(b *fold.Binder) ManualTables {
+var Manual = runtime.NewSchema("manual", func(b *runtime.Binder) ManualTables {
 	return ManualTables{
-		Site:     SiteReadWriter{SiteTable{fold.BindTable(b, SiteDesc)}, SiteWriter{fold.BindWriter(b, SiteDesc)}},
-		Listener: ListenerReadWriter{ListenerTable{fold.BindUnorderedTable(b, ListenerDesc)}, ListenerWriter{fold.BindWriter(b, ListenerDesc)}},
-		File:     FileReadWriter{FileTable{fold.BindTable(b, FileDesc)}, FileWriter{fold.BindWriter(b, FileDesc)}},
-		Quota:    QuotaReadWriter{QuotaTable{fold.BindTable(b, QuotaDesc)}, QuotaWriter{fold.BindKeyedWriter(b, QuotaDesc)}},
+		Site:     SiteReadWriter{SiteTable{runtime.BindTable(b, SiteDesc)}, SiteWriter{runtime.BindWriter(b, SiteDesc)}},
+		Listener: ListenerReadWriter{ListenerTable{runtime.BindUnorderedTable(b, ListenerDesc)}, ListenerWriter{runtime.BindWriter(b, ListenerDesc)}},
+		File:     FileReadWriter{FileTable{runtime.BindTable(b, FileDesc)}, FileWriter{runtime.BindWriter(b, FileDesc)}},
+		Quota:    QuotaReadWriter{QuotaTable{runtime.BindTable(b, QuotaDesc)}, QuotaWriter{runtime.BindKeyedWriter(b, QuotaDesc)}},
 	}
 })
 
@@ -42,21 +46,37 @@ type (
 		Quota    QuotaReadWriter
 	}
 	// SiteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [SiteTable] and [SiteWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, manualv1fold.Manual)
+	//	table := db.Tables.Site
 	SiteReadWriter struct {
 		SiteTable
 		SiteWriter
 	}
 	// ListenerReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ListenerTable] and [ListenerWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, manualv1fold.Manual)
+	//	table := db.Tables.Listener
 	ListenerReadWriter struct {
 		ListenerTable
 		ListenerWriter
 	}
 	// FileReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [FileTable] and [FileWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, manualv1fold.Manual)
+	//	table := db.Tables.File
 	FileReadWriter struct {
 		FileTable
 		FileWriter
 	}
 	// QuotaReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [QuotaTable] and [QuotaWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, manualv1fold.Manual)
+	//	table := db.Tables.Quota
 	QuotaReadWriter struct {
 		QuotaTable
 		QuotaWriter

@@ -5,386 +5,995 @@ package manualv1fold
 import (
 	"context"
 	manualv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/manual/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"iter"
 	"net/netip"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// SiteKey is the key "site.{host}.{path}" in bucket "manual".
 	SiteKey struct{ Host, Path string }
-	// SiteTable reads rows from a fold. Call RegisterSite before Builder.Start to get one.
+	// SiteTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "manual" to fold.Open, and use Tables.Site of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	SiteTable struct {
-		*fold.Table[SiteKey, *manualv1.Site]
+		*runtime.Table[SiteKey, *manualv1.Site]
 	}
-	// SiteWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// SiteWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Site has its methods, and a write returns once this node reads it.
 	SiteWriter struct {
-		*fold.Writer[SiteKey, *manualv1.Site]
+		*runtime.Writer[SiteKey, *manualv1.Site]
 	}
-	SiteRow    = fold.Row[SiteKey, *manualv1.Site]
-	SiteRows   = fold.Rows[SiteKey, *manualv1.Site]
-	SiteEvent  = fold.Event[SiteKey, *manualv1.Site]
-	SiteRev    = fold.Rev[SiteKey]
-	SitePrefix = fold.Prefix[SiteKey]
-	SiteOption = fold.TableOption
-	// SiteHooks are called by the fold. Embed UnimplementedSiteHooks, or use SiteHookFuncs, whose funcs may be nil.
+	// SiteRow is a row with its Key, its Value and its revision, Rev.
+	SiteRow = runtime.Row[SiteKey, *manualv1.Site]
+	// SiteRows yields rows. Check the error of each.
+	SiteRows = runtime.Rows[SiteKey, *manualv1.Site]
+	// SiteEvent is a change of one row, as Watch and an apply hook receive it.
+	SiteEvent = runtime.Event[SiteKey, *manualv1.Site]
+	// SiteRev is the revision of one row, for a conditional write.
+	SiteRev = runtime.Rev[SiteKey]
+	// SitePrefix selects rows by the first parts of their keys; see SiteAll.
+	SitePrefix = runtime.Prefix[SiteKey]
+	// SiteOption configures the table for a program that uses package runtime directly.
+	SiteOption = runtime.TableOption
+	// SiteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
-		ApplySite(context.Context, []SiteEvent) error // each batch, in revision order, before its commit
+		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedSiteHooks()
 	}
-	SiteHookFuncs          fold.Hooks[SiteKey, *manualv1.Site]
+	// SiteHookFuncs implements SiteHooks with two functions. Either may be nil.
+	SiteHookFuncs runtime.Hooks[SiteKey, *manualv1.Site]
+	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing.
 	UnimplementedSiteHooks struct{}
 	// ListenerKey is the key "listener.{region}.{port}" in bucket "manual".
 	ListenerKey struct {
 		Region string
 		Port   uint32
 	}
-	// ListenerTable reads rows from a fold. Call RegisterListener before Builder.Start to get one.
+	// ListenerTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "manual" to fold.Open, and use Tables.Listener of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	ListenerTable struct {
-		*fold.UnorderedTable[ListenerKey, *manualv1.Listener]
+		*runtime.UnorderedTable[ListenerKey, *manualv1.Listener]
 	}
-	// ListenerWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ListenerWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Listener has its methods, and a write returns once this node reads it.
 	ListenerWriter struct {
-		*fold.Writer[ListenerKey, *manualv1.Listener]
+		*runtime.Writer[ListenerKey, *manualv1.Listener]
 	}
-	ListenerRow    = fold.Row[ListenerKey, *manualv1.Listener]
-	ListenerRows   = fold.Rows[ListenerKey, *manualv1.Listener]
-	ListenerEvent  = fold.Event[ListenerKey, *manualv1.Listener]
-	ListenerRev    = fold.Rev[ListenerKey]
-	ListenerPrefix = fold.Prefix[ListenerKey]
-	ListenerOption = fold.TableOption
-	// ListenerHooks are called by the fold. Embed UnimplementedListenerHooks, or use ListenerHookFuncs, whose funcs may be nil.
+	// ListenerRow is a row with its Key, its Value and its revision, Rev.
+	ListenerRow = runtime.Row[ListenerKey, *manualv1.Listener]
+	// ListenerRows yields rows. Check the error of each.
+	ListenerRows = runtime.Rows[ListenerKey, *manualv1.Listener]
+	// ListenerEvent is a change of one row, as Watch and an apply hook receive it.
+	ListenerEvent = runtime.Event[ListenerKey, *manualv1.Listener]
+	// ListenerRev is the revision of one row, for a conditional write.
+	ListenerRev = runtime.Rev[ListenerKey]
+	// ListenerPrefix selects rows by the first parts of their keys; see ListenerAll.
+	ListenerPrefix = runtime.Prefix[ListenerKey]
+	// ListenerOption configures the table for a program that uses package runtime directly.
+	ListenerOption = runtime.TableOption
+	// ListenerHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedListenerHooks, or use ListenerHookFuncs.
 	ListenerHooks interface {
 		LoadListener(context.Context, ListenerRows) error     // once, before the first apply: the rows on disk
-		ApplyListener(context.Context, []ListenerEvent) error // each batch, in revision order, before its commit
+		ApplyListener(context.Context, []ListenerEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedListenerHooks()
 	}
-	ListenerHookFuncs          fold.Hooks[ListenerKey, *manualv1.Listener]
+	// ListenerHookFuncs implements ListenerHooks with two functions. Either may be nil.
+	ListenerHookFuncs runtime.Hooks[ListenerKey, *manualv1.Listener]
+	// UnimplementedListenerHooks implements ListenerHooks with methods that do nothing.
 	UnimplementedListenerHooks struct{}
 	// FileKey is the key "file.{path...}" in bucket "manual".
 	FileKey struct{ Path string }
-	// FileTable reads rows from a fold. Call RegisterFile before Builder.Start to get one.
+	// FileTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "manual" to fold.Open, and use Tables.File of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	FileTable struct {
-		*fold.Table[FileKey, *manualv1.File]
+		*runtime.Table[FileKey, *manualv1.File]
 	}
-	// FileWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// FileWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.File has its methods, and a write returns once this node reads it.
 	FileWriter struct {
-		*fold.Writer[FileKey, *manualv1.File]
+		*runtime.Writer[FileKey, *manualv1.File]
 	}
-	FileRow    = fold.Row[FileKey, *manualv1.File]
-	FileRows   = fold.Rows[FileKey, *manualv1.File]
-	FileEvent  = fold.Event[FileKey, *manualv1.File]
-	FileRev    = fold.Rev[FileKey]
-	FilePrefix = fold.Prefix[FileKey]
-	FileOption = fold.TableOption
-	// FileHooks are called by the fold. Embed UnimplementedFileHooks, or use FileHookFuncs, whose funcs may be nil.
+	// FileRow is a row with its Key, its Value and its revision, Rev.
+	FileRow = runtime.Row[FileKey, *manualv1.File]
+	// FileRows yields rows. Check the error of each.
+	FileRows = runtime.Rows[FileKey, *manualv1.File]
+	// FileEvent is a change of one row, as Watch and an apply hook receive it.
+	FileEvent = runtime.Event[FileKey, *manualv1.File]
+	// FileRev is the revision of one row, for a conditional write.
+	FileRev = runtime.Rev[FileKey]
+	// FilePrefix selects rows by the first parts of their keys; see FileAll.
+	FilePrefix = runtime.Prefix[FileKey]
+	// FileOption configures the table for a program that uses package runtime directly.
+	FileOption = runtime.TableOption
+	// FileHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFileHooks, or use FileHookFuncs.
 	FileHooks interface {
 		LoadFile(context.Context, FileRows) error     // once, before the first apply: the rows on disk
-		ApplyFile(context.Context, []FileEvent) error // each batch, in revision order, before its commit
+		ApplyFile(context.Context, []FileEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedFileHooks()
 	}
-	FileHookFuncs          fold.Hooks[FileKey, *manualv1.File]
+	// FileHookFuncs implements FileHooks with two functions. Either may be nil.
+	FileHookFuncs runtime.Hooks[FileKey, *manualv1.File]
+	// UnimplementedFileHooks implements FileHooks with methods that do nothing.
 	UnimplementedFileHooks struct{}
 	// QuotaKey is the key "quota.{tenant}" in bucket "manual".
 	QuotaKey struct{ Tenant string }
-	// QuotaTable reads rows from a fold. Call RegisterQuota before Builder.Start to get one.
+	// QuotaTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "manual" to fold.Open, and use Tables.Quota of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	QuotaTable struct {
-		*fold.Table[QuotaKey, *manualv1.Quota]
+		*runtime.Table[QuotaKey, *manualv1.Quota]
 	}
-	// QuotaWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// QuotaWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Quota has its methods, and a write returns once this node reads it.
 	QuotaWriter struct {
-		*fold.KeyedWriter[QuotaKey, *manualv1.Quota]
+		*runtime.KeyedWriter[QuotaKey, *manualv1.Quota]
 	}
-	QuotaRow    = fold.Row[QuotaKey, *manualv1.Quota]
-	QuotaRows   = fold.Rows[QuotaKey, *manualv1.Quota]
-	QuotaEvent  = fold.Event[QuotaKey, *manualv1.Quota]
-	QuotaRev    = fold.Rev[QuotaKey]
-	QuotaPrefix = fold.Prefix[QuotaKey]
-	QuotaOption = fold.TableOption
-	// QuotaHooks are called by the fold. Embed UnimplementedQuotaHooks, or use QuotaHookFuncs, whose funcs may be nil.
+	// QuotaRow is a row with its Key, its Value and its revision, Rev.
+	QuotaRow = runtime.Row[QuotaKey, *manualv1.Quota]
+	// QuotaRows yields rows. Check the error of each.
+	QuotaRows = runtime.Rows[QuotaKey, *manualv1.Quota]
+	// QuotaEvent is a change of one row, as Watch and an apply hook receive it.
+	QuotaEvent = runtime.Event[QuotaKey, *manualv1.Quota]
+	// QuotaRev is the revision of one row, for a conditional write.
+	QuotaRev = runtime.Rev[QuotaKey]
+	// QuotaPrefix selects rows by the first parts of their keys; see QuotaAll.
+	QuotaPrefix = runtime.Prefix[QuotaKey]
+	// QuotaOption configures the table for a program that uses package runtime directly.
+	QuotaOption = runtime.TableOption
+	// QuotaHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedQuotaHooks, or use QuotaHookFuncs.
 	QuotaHooks interface {
 		LoadQuota(context.Context, QuotaRows) error     // once, before the first apply: the rows on disk
-		ApplyQuota(context.Context, []QuotaEvent) error // each batch, in revision order, before its commit
+		ApplyQuota(context.Context, []QuotaEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedQuotaHooks()
 	}
-	QuotaHookFuncs          fold.Hooks[QuotaKey, *manualv1.Quota]
+	// QuotaHookFuncs implements QuotaHooks with two functions. Either may be nil.
+	QuotaHookFuncs runtime.Hooks[QuotaKey, *manualv1.Quota]
+	// UnimplementedQuotaHooks implements QuotaHooks with methods that do nothing.
 	UnimplementedQuotaHooks struct{}
 	// BanKey is the key "ban.{address}" in bucket "bans".
 	BanKey struct{ Address string }
-	// BanTable reads rows from a fold. Call RegisterBan before Builder.Start to get one.
+	// BanTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "bans" to fold.Open, and use Tables.Ban of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	BanTable struct {
-		*fold.Table[BanKey, *manualv1.Ban]
+		*runtime.Table[BanKey, *manualv1.Ban]
 	}
-	// BanWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// BanWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Ban has its methods, and a write returns once this node reads it.
 	BanWriter struct {
-		*fold.Writer[BanKey, *manualv1.Ban]
+		*runtime.Writer[BanKey, *manualv1.Ban]
 	}
-	BanRow    = fold.Row[BanKey, *manualv1.Ban]
-	BanRows   = fold.Rows[BanKey, *manualv1.Ban]
-	BanEvent  = fold.Event[BanKey, *manualv1.Ban]
-	BanRev    = fold.Rev[BanKey]
-	BanPrefix = fold.Prefix[BanKey]
-	BanOption = fold.TableOption
-	// BanHooks are called by the fold. Embed UnimplementedBanHooks, or use BanHookFuncs, whose funcs may be nil.
+	// BanRow is a row with its Key, its Value and its revision, Rev.
+	BanRow = runtime.Row[BanKey, *manualv1.Ban]
+	// BanRows yields rows. Check the error of each.
+	BanRows = runtime.Rows[BanKey, *manualv1.Ban]
+	// BanEvent is a change of one row, as Watch and an apply hook receive it.
+	BanEvent = runtime.Event[BanKey, *manualv1.Ban]
+	// BanRev is the revision of one row, for a conditional write.
+	BanRev = runtime.Rev[BanKey]
+	// BanPrefix selects rows by the first parts of their keys; see BanAll.
+	BanPrefix = runtime.Prefix[BanKey]
+	// BanOption configures the table for a program that uses package runtime directly.
+	BanOption = runtime.TableOption
+	// BanHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBanHooks, or use BanHookFuncs.
 	BanHooks interface {
 		LoadBan(context.Context, BanRows) error     // once, before the first apply: the rows on disk
-		ApplyBan(context.Context, []BanEvent) error // each batch, in revision order, before its commit
+		ApplyBan(context.Context, []BanEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedBanHooks()
 	}
-	BanHookFuncs          fold.Hooks[BanKey, *manualv1.Ban]
+	// BanHookFuncs implements BanHooks with two functions. Either may be nil.
+	BanHookFuncs runtime.Hooks[BanKey, *manualv1.Ban]
+	// UnimplementedBanHooks implements BanHooks with methods that do nothing.
 	UnimplementedBanHooks struct{}
 )
 
-var (
-	SiteDesc     = fold.DescOf(ParseSiteKey, SiteKeyOf)
-	ListenerDesc = fold.FillDescOf(ParseListenerKey, ListenerKeyOf, func(m *manualv1.Listener, k ListenerKey) error {
-		return fold.FillKey(m).Set(k.Region, 1).Set(k.Port, 2).End()
-	})
-	FileDesc = fold.FillDescOf(ParseFileKey, FileKeyOf, func(m *manualv1.File, k FileKey) error {
-		return fold.FillKey(m).Set(k.Path, 1).End()
-	})
-	QuotaDesc = fold.NewDesc(fold.DescConfig[QuotaKey, *manualv1.Quota]{
-		ParseKey: ParseQuotaKey,
-	})
-	BanDesc = fold.DescOf(ParseBanKey, BanKeyOf)
-)
+// SiteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var SiteDesc = runtime.DescOf(ParseSiteKey, SiteKeyOf)
 
+// ListenerDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ListenerDesc = runtime.FillDescOf(ParseListenerKey, ListenerKeyOf, func(m *manualv1.Listener, k ListenerKey) error {
+	return runtime.FillKey(m).Set(k.Region, 1).Set(k.Port, 2).End()
+})
+
+// FileDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var FileDesc = runtime.FillDescOf(ParseFileKey, FileKeyOf, func(m *manualv1.File, k FileKey) error {
+	return runtime.FillKey(m).Set(k.Path, 1).End()
+})
+
+// QuotaDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var QuotaDesc = runtime.NewDesc(runtime.DescConfig[QuotaKey, *manualv1.Quota]{
+	ParseKey: ParseQuotaKey,
+})
+
+// BanDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var BanDesc = runtime.DescOf(ParseBanKey, BanKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k SiteKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "site").ESC(fold.CanonicalHost(k.Host)).ESC(fold.CanonicalPath(k.Path)).End()
+	return runtime.WriteKey(dst, "site").ESC(runtime.CanonicalHost(k.Host)).ESC(runtime.CanonicalPath(k.Path)).End()
 }
+
+// String returns the NATS key.
+func (k SiteKey) String() string { return runtime.KeyString(k) }
+
+// ParseSiteKey parses a NATS key of the table.
 func ParseSiteKey(key string) (SiteKey, error) {
-	r := fold.ReadKey(key, "site")
-	return fold.ParsedKey(&r, SiteKey{Host: r.Host("host", r.ESC("host")), Path: r.Path("path", r.ESC("path"))})
+	r := runtime.ReadKey(key, "site")
+	return runtime.ParsedKey(&r, SiteKey{Host: r.Host("host", r.ESC("host")), Path: r.Path("path", r.ESC("path"))})
 }
+
+// SiteKeyOf returns the key of a row.
 func SiteKeyOf(m *manualv1.Site) (SiteKey, error) {
 	return SiteKey{
-		Host: fold.CanonicalHost(m.GetHost()), Path: fold.CanonicalPath(m.GetPath()),
+		Host: runtime.CanonicalHost(m.GetHost()), Path: runtime.CanonicalPath(m.GetPath()),
 	}, nil
 }
 
-// SiteAll selects every row of the table; SiteByHost and the like select by leading key parts.
-func SiteAll() SitePrefix                { return fold.PrefixOf(SiteKey{}, 1) }
-func SiteByHost(host_ string) SitePrefix { return fold.PrefixOf(SiteKey{Host: host_}, 2) }
-func RegisterSite(b *fold.Builder, opts_ ...SiteOption) (SiteTable, error) {
-	t, err := fold.Register(b, SiteDesc, opts_...)
-	return SiteTable{t}, err
-}
-func NewSiteWriter(b fold.Bucket, opts_ ...fold.WriterOption) SiteWriter {
-	return SiteWriter{fold.NewWriter(b, SiteDesc, opts_...)}
-}
-func WithSiteHooks(h SiteHooks) SiteOption {
-	return fold.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
+// SiteAll selects every row of the table.
+func SiteAll() SitePrefix { return runtime.PrefixOf(SiteKey{}, 1) }
+
+// SiteByHost selects the rows with this host.
+func SiteByHost(host string) SitePrefix { return runtime.PrefixOf(SiteKey{Host: host}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t SiteTable) Get(ctx context.Context, key SiteKey) (*manualv1.Site, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseSite parses one entry of the bucket. It needs no fold.
-func ParseSite(r fold.RawEntry) (SiteEvent, *fold.Rejection)                { return SiteDesc.Parse(r) }
-func (k SiteKey) String() string                                            { return fold.KeyString(k) }
-func (t SiteTable) At(s *fold.Snapshot) SiteTable                           { return SiteTable{t.Table.At(s)} }
-func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error     { return nil }
-func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
-func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks()             {}
-func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()                      {}
-func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h SiteHookFuncs) ApplySite(ctx context.Context, events []SiteEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(SiteDesc), and on a table from At.
+func (t SiteTable) Peek(key SiteKey) (*manualv1.Site, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as SiteAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t SiteTable) Range(ctx context.Context, from runtime.Bound[SiteKey], to runtime.Bound[SiteKey], opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t SiteTable) Count(ctx context.Context, prefix SitePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t SiteTable) Watch(ctx context.Context, prefixes []SitePrefix, opts ...runtime.WatchOption) iter.Seq2[SiteEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t SiteTable) Reconcile(ctx context.Context, f func(ctx context.Context, key SiteKey, row *manualv1.Site) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t SiteTable) At(s *runtime.Snapshot) SiteTable { return SiteTable{t.Table.At(s)} }
 
 // MatchByURL yields the rows that match by host and path, the most specific first.
-func (t SiteTable) MatchByURL(ctx context.Context, host_ string, path_ string, opts_ ...fold.ReadOption) iter.Seq2[SiteRow, error] {
-	return fold.MatchIndex[SiteKey, *manualv1.Site](ctx, t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}, opts_...)
+func (t SiteTable) MatchByURL(ctx context.Context, host string, path string, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return runtime.MatchIndex[SiteKey, *manualv1.Site](ctx, t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, opts...)
 }
 
 // PeekByURL returns the first row of MatchByURL from memory, as Peek does.
-func (t SiteTable) PeekByURL(host_ string, path_ string) (*manualv1.Site, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}).(*manualv1.Site)
+func (t SiteTable) PeekByURL(host string, path string) (*manualv1.Site, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}).(*manualv1.Site)
 	return m, ok
 }
 
 // PeekAllByURL yields the rows of MatchByURL from memory, as Peek does.
-func (t SiteTable) PeekAllByURL(host_ string, path_ string) iter.Seq2[SiteKey, *manualv1.Site] {
+func (t SiteTable) PeekAllByURL(host string, path string) iter.Seq2[SiteKey, *manualv1.Site] {
 	return func(yield func(SiteKey, *manualv1.Site) bool) {
-		fold.PeekAllIndex(t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}, func(k, m any) bool { return yield(*k.(*SiteKey), m.(*manualv1.Site)) })
+		runtime.PeekAllIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, func(k, m any) bool { return yield(*k.(*SiteKey), m.(*manualv1.Site)) })
 	}
 }
 
 // MatchByClient yields the rows that match by element of allowed, the most specific first.
-func (t SiteTable) MatchByClient(ctx context.Context, allowed_ netip.Addr, opts_ ...fold.ReadOption) iter.Seq2[SiteRow, error] {
-	return fold.MatchIndex[SiteKey, *manualv1.Site](ctx, t.Table, "by_client", fold.IndexKey{}, fold.MatchKey{Addr: allowed_}, opts_...)
+func (t SiteTable) MatchByClient(ctx context.Context, allowed netip.Addr, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return runtime.MatchIndex[SiteKey, *manualv1.Site](ctx, t.Table, "by_client", runtime.IndexKey{}, runtime.MatchKey{Addr: allowed}, opts...)
 }
 
 // PeekByClient returns the first row of MatchByClient from memory, as Peek does.
-func (t SiteTable) PeekByClient(allowed_ netip.Addr) (*manualv1.Site, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_client", fold.IndexKey{}, fold.MatchKey{Addr: allowed_}).(*manualv1.Site)
+func (t SiteTable) PeekByClient(allowed netip.Addr) (*manualv1.Site, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_client", runtime.IndexKey{}, runtime.MatchKey{Addr: allowed}).(*manualv1.Site)
 	return m, ok
 }
 
 // PeekAllByClient yields the rows of MatchByClient from memory, as Peek does.
-func (t SiteTable) PeekAllByClient(allowed_ netip.Addr) iter.Seq2[SiteKey, *manualv1.Site] {
+func (t SiteTable) PeekAllByClient(allowed netip.Addr) iter.Seq2[SiteKey, *manualv1.Site] {
 	return func(yield func(SiteKey, *manualv1.Site) bool) {
-		fold.PeekAllIndex(t.Table, "by_client", fold.IndexKey{}, fold.MatchKey{Addr: allowed_}, func(k, m any) bool { return yield(*k.(*SiteKey), m.(*manualv1.Site)) })
+		runtime.PeekAllIndex(t.Table, "by_client", runtime.IndexKey{}, runtime.MatchKey{Addr: allowed}, func(k, m any) bool { return yield(*k.(*SiteKey), m.(*manualv1.Site)) })
 	}
 }
 
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w SiteWriter) Put(ctx context.Context, row *manualv1.Site) (SiteRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w SiteWriter) Create(ctx context.Context, row *manualv1.Site) (SiteRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w SiteWriter) Update(ctx context.Context, row *manualv1.Site, rev SiteRev) (SiteRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w SiteWriter) Mutate(ctx context.Context, key SiteKey, f func(row *manualv1.Site, exists bool) (*manualv1.Site, error)) (SiteRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w SiteWriter) Delete(ctx context.Context, key SiteKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w SiteWriter) PutIn(batch *runtime.Batch, row *manualv1.Site) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w SiteWriter) DeleteIn(batch *runtime.Batch, key SiteKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w SiteWriter) Plan(ctx context.Context, rows []*manualv1.Site, prune ...SitePrefix) (*runtime.Plan[SiteKey, *manualv1.Site], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterSite adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterSite(b *runtime.Builder, opts ...SiteOption) (SiteTable, error) {
+	t, err := runtime.Register(b, SiteDesc, opts...)
+	return SiteTable{t}, err
+}
+
+// NewSiteWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
+	return SiteWriter{runtime.NewWriter(b, SiteDesc, opts...)}
+}
+
+// ParseSite parses one entry of the bucket. It needs no fold.
+func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
+
+// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithSiteHooks(h SiteHooks) SiteOption {
+	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
+}
+
+// LoadSite does nothing.
+func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error { return nil }
+
+// ApplySite does nothing.
+func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
+
+func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks() {}
+func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()          {}
+
+// LoadSite calls h.Load, unless that is nil.
+func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplySite calls h.Apply, unless that is nil.
+func (h SiteHookFuncs) ApplySite(ctx context.Context, events []SiteEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ListenerKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "listener").Verbatim("region", k.Region).DecimalUint(uint64(k.Port)).End()
+	return runtime.WriteKey(dst, "listener").Verbatim("region", k.Region).DecimalUint(uint64(k.Port)).End()
 }
+
+// String returns the NATS key.
+func (k ListenerKey) String() string { return runtime.KeyString(k) }
+
+// ParseListenerKey parses a NATS key of the table.
 func ParseListenerKey(key string) (ListenerKey, error) {
-	r := fold.ReadKey(key, "listener")
-	return fold.ParsedKey(&r, ListenerKey{Region: r.Verbatim("region"), Port: fold.ReadDecimal[uint32](&r, "port")})
+	r := runtime.ReadKey(key, "listener")
+	return runtime.ParsedKey(&r, ListenerKey{
+		Region: r.Verbatim("region"), Port: runtime.ReadDecimal[uint32](&r, "port"),
+	})
 }
+
+// ListenerKeyOf returns the key of a row.
 func ListenerKeyOf(m *manualv1.Listener) (ListenerKey, error) {
 	return ListenerKey{Region: m.GetRegion(), Port: m.GetPort()}, nil
 }
 
-// ListenerAll selects every row of the table; ListenerByRegion and the like select by leading key parts.
-func ListenerAll() ListenerPrefix { return fold.PrefixOf(ListenerKey{}, 1) }
-func ListenerByRegion(region_ string) ListenerPrefix {
-	return fold.PrefixOf(ListenerKey{Region: region_}, 2)
+// ListenerAll selects every row of the table.
+func ListenerAll() ListenerPrefix { return runtime.PrefixOf(ListenerKey{}, 1) }
+
+// ListenerByRegion selects the rows with this region.
+func ListenerByRegion(region string) ListenerPrefix {
+	return runtime.PrefixOf(ListenerKey{Region: region}, 2)
 }
-func RegisterListener(b *fold.Builder, opts_ ...ListenerOption) (ListenerTable, error) {
-	t, err := fold.RegisterUnordered(b, ListenerDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ListenerTable) Get(ctx context.Context, key ListenerKey) (*manualv1.Listener, bool, error) {
+	return t.UnorderedTable.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ListenerTable) GetRow(ctx context.Context, key ListenerKey) (ListenerRow, bool, error) {
+	return t.UnorderedTable.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ListenerDesc), and on a table from At.
+func (t ListenerTable) Peek(key ListenerKey) (*manualv1.Listener, bool) {
+	return t.UnorderedTable.Peek(key)
+}
+
+// List yields the rows of a prefix, such as ListenerAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ListenerTable) List(ctx context.Context, prefix ListenerPrefix, opts ...runtime.ReadOption) iter.Seq2[ListenerRow, error] {
+	return t.UnorderedTable.List(ctx, prefix, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ListenerTable) Count(ctx context.Context, prefix ListenerPrefix) (uint64, error) {
+	return t.UnorderedTable.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ListenerTable) Watch(ctx context.Context, prefixes []ListenerPrefix, opts ...runtime.WatchOption) iter.Seq2[ListenerEvent, error] {
+	return t.UnorderedTable.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ListenerTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ListenerKey, row *manualv1.Listener) error, opts ...runtime.ReconcileOption) error {
+	return t.UnorderedTable.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ListenerTable) At(s *runtime.Snapshot) ListenerTable {
+	return ListenerTable{t.UnorderedTable.At(s)}
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ListenerWriter) Put(ctx context.Context, row *manualv1.Listener) (ListenerRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ListenerWriter) Create(ctx context.Context, row *manualv1.Listener) (ListenerRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ListenerWriter) Update(ctx context.Context, row *manualv1.Listener, rev ListenerRev) (ListenerRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ListenerWriter) Mutate(ctx context.Context, key ListenerKey, f func(row *manualv1.Listener, exists bool) (*manualv1.Listener, error)) (ListenerRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ListenerWriter) Delete(ctx context.Context, key ListenerKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ListenerWriter) PutIn(batch *runtime.Batch, row *manualv1.Listener) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ListenerWriter) DeleteIn(batch *runtime.Batch, key ListenerKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ListenerWriter) Plan(ctx context.Context, rows []*manualv1.Listener, prune ...ListenerPrefix) (*runtime.Plan[ListenerKey, *manualv1.Listener], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterListener adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterListener(b *runtime.Builder, opts ...ListenerOption) (ListenerTable, error) {
+	t, err := runtime.RegisterUnordered(b, ListenerDesc, opts...)
 	return ListenerTable{t}, err
 }
-func NewListenerWriter(b fold.Bucket, opts_ ...fold.WriterOption) ListenerWriter {
-	return ListenerWriter{fold.NewWriter(b, ListenerDesc, opts_...)}
-}
-func WithListenerHooks(h ListenerHooks) ListenerOption {
-	return fold.HooksOf[ListenerHookFuncs](h, ListenerHooks.LoadListener, ListenerHooks.ApplyListener)
+
+// NewListenerWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewListenerWriter(b runtime.Bucket, opts ...runtime.WriterOption) ListenerWriter {
+	return ListenerWriter{runtime.NewWriter(b, ListenerDesc, opts...)}
 }
 
 // ParseListener parses one entry of the bucket. It needs no fold.
-func ParseListener(r fold.RawEntry) (ListenerEvent, *fold.Rejection) { return ListenerDesc.Parse(r) }
-func (k ListenerKey) String() string                                 { return fold.KeyString(k) }
-func (t ListenerTable) At(s *fold.Snapshot) ListenerTable {
-	return ListenerTable{t.UnorderedTable.At(s)}
-}
-func (UnimplementedListenerHooks) LoadListener(context.Context, ListenerRows) error     { return nil }
-func (UnimplementedListenerHooks) ApplyListener(context.Context, []ListenerEvent) error { return nil }
-func (UnimplementedListenerHooks) mustEmbedUnimplementedListenerHooks()                 {}
-func (ListenerHookFuncs) mustEmbedUnimplementedListenerHooks()                          {}
-func (h ListenerHookFuncs) LoadListener(ctx context.Context, rows ListenerRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h ListenerHookFuncs) ApplyListener(ctx context.Context, events []ListenerEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseListener(r runtime.RawEntry) (ListenerEvent, *runtime.Rejection) {
+	return ListenerDesc.Parse(r)
 }
 
+// WithListenerHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithListenerHooks(h ListenerHooks) ListenerOption {
+	return runtime.HooksOf[ListenerHookFuncs](h, ListenerHooks.LoadListener, ListenerHooks.ApplyListener)
+}
+
+// LoadListener does nothing.
+func (UnimplementedListenerHooks) LoadListener(context.Context, ListenerRows) error { return nil }
+
+// ApplyListener does nothing.
+func (UnimplementedListenerHooks) ApplyListener(context.Context, []ListenerEvent) error { return nil }
+
+func (UnimplementedListenerHooks) mustEmbedUnimplementedListenerHooks() {}
+func (ListenerHookFuncs) mustEmbedUnimplementedListenerHooks()          {}
+
+// LoadListener calls h.Load, unless that is nil.
+func (h ListenerHookFuncs) LoadListener(ctx context.Context, rows ListenerRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyListener calls h.Apply, unless that is nil.
+func (h ListenerHookFuncs) ApplyListener(ctx context.Context, events []ListenerEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k FileKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "file").Tail(k.Path).End()
+	return runtime.WriteKey(dst, "file").Tail(k.Path).End()
 }
+
+// String returns the NATS key.
+func (k FileKey) String() string { return runtime.KeyString(k) }
+
+// ParseFileKey parses a NATS key of the table.
 func ParseFileKey(key string) (FileKey, error) {
-	r := fold.ReadKey(key, "file")
-	return fold.ParsedKey(&r, FileKey{Path: r.Tail("path")})
+	r := runtime.ReadKey(key, "file")
+	return runtime.ParsedKey(&r, FileKey{Path: r.Tail("path")})
 }
+
+// FileKeyOf returns the key of a row.
 func FileKeyOf(m *manualv1.File) (FileKey, error) {
 	return FileKey{Path: m.GetPath()}, nil
 }
 
 // FileAll selects every row of the table.
-func FileAll() FilePrefix { return fold.PrefixOf(FileKey{}, 1) }
-func RegisterFile(b *fold.Builder, opts_ ...FileOption) (FileTable, error) {
-	t, err := fold.Register(b, FileDesc, opts_...)
+func FileAll() FilePrefix { return runtime.PrefixOf(FileKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t FileTable) Get(ctx context.Context, key FileKey) (*manualv1.File, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t FileTable) GetRow(ctx context.Context, key FileKey) (FileRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(FileDesc), and on a table from At.
+func (t FileTable) Peek(key FileKey) (*manualv1.File, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as FileAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t FileTable) List(ctx context.Context, prefix FilePrefix, opts ...runtime.ReadOption) iter.Seq2[FileRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t FileTable) Range(ctx context.Context, from runtime.Bound[FileKey], to runtime.Bound[FileKey], opts ...runtime.ReadOption) iter.Seq2[FileRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t FileTable) Count(ctx context.Context, prefix FilePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t FileTable) Watch(ctx context.Context, prefixes []FilePrefix, opts ...runtime.WatchOption) iter.Seq2[FileEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t FileTable) Reconcile(ctx context.Context, f func(ctx context.Context, key FileKey, row *manualv1.File) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t FileTable) At(s *runtime.Snapshot) FileTable { return FileTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w FileWriter) Put(ctx context.Context, row *manualv1.File) (FileRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w FileWriter) Create(ctx context.Context, row *manualv1.File) (FileRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w FileWriter) Update(ctx context.Context, row *manualv1.File, rev FileRev) (FileRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w FileWriter) Mutate(ctx context.Context, key FileKey, f func(row *manualv1.File, exists bool) (*manualv1.File, error)) (FileRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w FileWriter) Delete(ctx context.Context, key FileKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w FileWriter) PutIn(batch *runtime.Batch, row *manualv1.File) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w FileWriter) DeleteIn(batch *runtime.Batch, key FileKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w FileWriter) Plan(ctx context.Context, rows []*manualv1.File, prune ...FilePrefix) (*runtime.Plan[FileKey, *manualv1.File], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterFile adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterFile(b *runtime.Builder, opts ...FileOption) (FileTable, error) {
+	t, err := runtime.Register(b, FileDesc, opts...)
 	return FileTable{t}, err
 }
-func NewFileWriter(b fold.Bucket, opts_ ...fold.WriterOption) FileWriter {
-	return FileWriter{fold.NewWriter(b, FileDesc, opts_...)}
-}
-func WithFileHooks(h FileHooks) FileOption {
-	return fold.HooksOf[FileHookFuncs](h, FileHooks.LoadFile, FileHooks.ApplyFile)
+
+// NewFileWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewFileWriter(b runtime.Bucket, opts ...runtime.WriterOption) FileWriter {
+	return FileWriter{runtime.NewWriter(b, FileDesc, opts...)}
 }
 
 // ParseFile parses one entry of the bucket. It needs no fold.
-func ParseFile(r fold.RawEntry) (FileEvent, *fold.Rejection)                { return FileDesc.Parse(r) }
-func (k FileKey) String() string                                            { return fold.KeyString(k) }
-func (t FileTable) At(s *fold.Snapshot) FileTable                           { return FileTable{t.Table.At(s)} }
-func (UnimplementedFileHooks) LoadFile(context.Context, FileRows) error     { return nil }
-func (UnimplementedFileHooks) ApplyFile(context.Context, []FileEvent) error { return nil }
-func (UnimplementedFileHooks) mustEmbedUnimplementedFileHooks()             {}
-func (FileHookFuncs) mustEmbedUnimplementedFileHooks()                      {}
-func (h FileHookFuncs) LoadFile(ctx context.Context, rows FileRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h FileHookFuncs) ApplyFile(ctx context.Context, events []FileEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseFile(r runtime.RawEntry) (FileEvent, *runtime.Rejection) { return FileDesc.Parse(r) }
+
+// WithFileHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithFileHooks(h FileHooks) FileOption {
+	return runtime.HooksOf[FileHookFuncs](h, FileHooks.LoadFile, FileHooks.ApplyFile)
 }
 
-func (k QuotaKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "quota").ESC(k.Tenant).End()
+// LoadFile does nothing.
+func (UnimplementedFileHooks) LoadFile(context.Context, FileRows) error { return nil }
+
+// ApplyFile does nothing.
+func (UnimplementedFileHooks) ApplyFile(context.Context, []FileEvent) error { return nil }
+
+func (UnimplementedFileHooks) mustEmbedUnimplementedFileHooks() {}
+func (FileHookFuncs) mustEmbedUnimplementedFileHooks()          {}
+
+// LoadFile calls h.Load, unless that is nil.
+func (h FileHookFuncs) LoadFile(ctx context.Context, rows FileRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyFile calls h.Apply, unless that is nil.
+func (h FileHookFuncs) ApplyFile(ctx context.Context, events []FileEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k QuotaKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "quota").ESC(k.Tenant).End()
+}
+
+// String returns the NATS key.
+func (k QuotaKey) String() string { return runtime.KeyString(k) }
+
+// ParseQuotaKey parses a NATS key of the table.
 func ParseQuotaKey(key string) (QuotaKey, error) {
-	r := fold.ReadKey(key, "quota")
-	return fold.ParsedKey(&r, QuotaKey{Tenant: r.ESC("tenant")})
+	r := runtime.ReadKey(key, "quota")
+	return runtime.ParsedKey(&r, QuotaKey{Tenant: r.ESC("tenant")})
 }
 
 // QuotaAll selects every row of the table.
-func QuotaAll() QuotaPrefix { return fold.PrefixOf(QuotaKey{}, 1) }
-func RegisterQuota(b *fold.Builder, opts_ ...QuotaOption) (QuotaTable, error) {
-	t, err := fold.Register(b, QuotaDesc, opts_...)
+func QuotaAll() QuotaPrefix { return runtime.PrefixOf(QuotaKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t QuotaTable) Get(ctx context.Context, key QuotaKey) (*manualv1.Quota, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t QuotaTable) GetRow(ctx context.Context, key QuotaKey) (QuotaRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(QuotaDesc), and on a table from At.
+func (t QuotaTable) Peek(key QuotaKey) (*manualv1.Quota, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as QuotaAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t QuotaTable) List(ctx context.Context, prefix QuotaPrefix, opts ...runtime.ReadOption) iter.Seq2[QuotaRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t QuotaTable) Range(ctx context.Context, from runtime.Bound[QuotaKey], to runtime.Bound[QuotaKey], opts ...runtime.ReadOption) iter.Seq2[QuotaRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t QuotaTable) Count(ctx context.Context, prefix QuotaPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t QuotaTable) Watch(ctx context.Context, prefixes []QuotaPrefix, opts ...runtime.WatchOption) iter.Seq2[QuotaEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t QuotaTable) Reconcile(ctx context.Context, f func(ctx context.Context, key QuotaKey, row *manualv1.Quota) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t QuotaTable) At(s *runtime.Snapshot) QuotaTable { return QuotaTable{t.Table.At(s)} }
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w QuotaWriter) PutAt(ctx context.Context, key QuotaKey, row *manualv1.Quota) (QuotaRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w QuotaWriter) CreateAt(ctx context.Context, key QuotaKey, row *manualv1.Quota) (QuotaRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w QuotaWriter) UpdateAt(ctx context.Context, key QuotaKey, row *manualv1.Quota, rev QuotaRev) (QuotaRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w QuotaWriter) Mutate(ctx context.Context, key QuotaKey, f func(row *manualv1.Quota, exists bool) (*manualv1.Quota, error)) (QuotaRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w QuotaWriter) Delete(ctx context.Context, key QuotaKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w QuotaWriter) PutInAt(batch *runtime.Batch, key QuotaKey, row *manualv1.Quota) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w QuotaWriter) DeleteIn(batch *runtime.Batch, key QuotaKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w QuotaWriter) PlanAt(ctx context.Context, rows map[QuotaKey]*manualv1.Quota, prune ...QuotaPrefix) (*runtime.Plan[QuotaKey, *manualv1.Quota], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterQuota adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterQuota(b *runtime.Builder, opts ...QuotaOption) (QuotaTable, error) {
+	t, err := runtime.Register(b, QuotaDesc, opts...)
 	return QuotaTable{t}, err
 }
-func NewQuotaWriter(b fold.Bucket, opts_ ...fold.WriterOption) QuotaWriter {
-	return QuotaWriter{fold.NewKeyedWriter(b, QuotaDesc, opts_...)}
-}
-func WithQuotaHooks(h QuotaHooks) QuotaOption {
-	return fold.HooksOf[QuotaHookFuncs](h, QuotaHooks.LoadQuota, QuotaHooks.ApplyQuota)
+
+// NewQuotaWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewQuotaWriter(b runtime.Bucket, opts ...runtime.WriterOption) QuotaWriter {
+	return QuotaWriter{runtime.NewKeyedWriter(b, QuotaDesc, opts...)}
 }
 
 // ParseQuota parses one entry of the bucket. It needs no fold.
-func ParseQuota(r fold.RawEntry) (QuotaEvent, *fold.Rejection)                 { return QuotaDesc.Parse(r) }
-func (k QuotaKey) String() string                                              { return fold.KeyString(k) }
-func (t QuotaTable) At(s *fold.Snapshot) QuotaTable                            { return QuotaTable{t.Table.At(s)} }
-func (UnimplementedQuotaHooks) LoadQuota(context.Context, QuotaRows) error     { return nil }
-func (UnimplementedQuotaHooks) ApplyQuota(context.Context, []QuotaEvent) error { return nil }
-func (UnimplementedQuotaHooks) mustEmbedUnimplementedQuotaHooks()              {}
-func (QuotaHookFuncs) mustEmbedUnimplementedQuotaHooks()                       {}
-func (h QuotaHookFuncs) LoadQuota(ctx context.Context, rows QuotaRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h QuotaHookFuncs) ApplyQuota(ctx context.Context, events []QuotaEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseQuota(r runtime.RawEntry) (QuotaEvent, *runtime.Rejection) { return QuotaDesc.Parse(r) }
+
+// WithQuotaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithQuotaHooks(h QuotaHooks) QuotaOption {
+	return runtime.HooksOf[QuotaHookFuncs](h, QuotaHooks.LoadQuota, QuotaHooks.ApplyQuota)
 }
 
+// LoadQuota does nothing.
+func (UnimplementedQuotaHooks) LoadQuota(context.Context, QuotaRows) error { return nil }
+
+// ApplyQuota does nothing.
+func (UnimplementedQuotaHooks) ApplyQuota(context.Context, []QuotaEvent) error { return nil }
+
+func (UnimplementedQuotaHooks) mustEmbedUnimplementedQuotaHooks() {}
+func (QuotaHookFuncs) mustEmbedUnimplementedQuotaHooks()          {}
+
+// LoadQuota calls h.Load, unless that is nil.
+func (h QuotaHookFuncs) LoadQuota(ctx context.Context, rows QuotaRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyQuota calls h.Apply, unless that is nil.
+func (h QuotaHookFuncs) ApplyQuota(ctx context.Context, events []QuotaEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k BanKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "ban").ESC(k.Address).End()
+	return runtime.WriteKey(dst, "ban").ESC(k.Address).End()
 }
+
+// String returns the NATS key.
+func (k BanKey) String() string { return runtime.KeyString(k) }
+
+// ParseBanKey parses a NATS key of the table.
 func ParseBanKey(key string) (BanKey, error) {
-	r := fold.ReadKey(key, "ban")
-	return fold.ParsedKey(&r, BanKey{Address: r.ESC("address")})
+	r := runtime.ReadKey(key, "ban")
+	return runtime.ParsedKey(&r, BanKey{Address: r.ESC("address")})
 }
+
+// BanKeyOf returns the key of a row.
 func BanKeyOf(m *manualv1.Ban) (BanKey, error) {
 	return BanKey{Address: m.GetAddress()}, nil
 }
 
 // BanAll selects every row of the table.
-func BanAll() BanPrefix { return fold.PrefixOf(BanKey{}, 1) }
-func RegisterBan(b *fold.Builder, opts_ ...BanOption) (BanTable, error) {
-	t, err := fold.Register(b, BanDesc, opts_...)
+func BanAll() BanPrefix { return runtime.PrefixOf(BanKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t BanTable) Get(ctx context.Context, key BanKey) (*manualv1.Ban, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t BanTable) GetRow(ctx context.Context, key BanKey) (BanRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(BanDesc), and on a table from At.
+func (t BanTable) Peek(key BanKey) (*manualv1.Ban, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as BanAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t BanTable) List(ctx context.Context, prefix BanPrefix, opts ...runtime.ReadOption) iter.Seq2[BanRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t BanTable) Range(ctx context.Context, from runtime.Bound[BanKey], to runtime.Bound[BanKey], opts ...runtime.ReadOption) iter.Seq2[BanRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t BanTable) Count(ctx context.Context, prefix BanPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t BanTable) Watch(ctx context.Context, prefixes []BanPrefix, opts ...runtime.WatchOption) iter.Seq2[BanEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t BanTable) Reconcile(ctx context.Context, f func(ctx context.Context, key BanKey, row *manualv1.Ban) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t BanTable) At(s *runtime.Snapshot) BanTable { return BanTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w BanWriter) Put(ctx context.Context, row *manualv1.Ban) (BanRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w BanWriter) Create(ctx context.Context, row *manualv1.Ban) (BanRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w BanWriter) Update(ctx context.Context, row *manualv1.Ban, rev BanRev) (BanRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w BanWriter) Mutate(ctx context.Context, key BanKey, f func(row *manualv1.Ban, exists bool) (*manualv1.Ban, error)) (BanRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w BanWriter) Delete(ctx context.Context, key BanKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w BanWriter) PutIn(batch *runtime.Batch, row *manualv1.Ban) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w BanWriter) DeleteIn(batch *runtime.Batch, key BanKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w BanWriter) Plan(ctx context.Context, rows []*manualv1.Ban, prune ...BanPrefix) (*runtime.Plan[BanKey, *manualv1.Ban], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterBan adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterBan(b *runtime.Builder, opts ...BanOption) (BanTable, error) {
+	t, err := runtime.Register(b, BanDesc, opts...)
 	return BanTable{t}, err
 }
-func NewBanWriter(b fold.Bucket, opts_ ...fold.WriterOption) BanWriter {
-	return BanWriter{fold.NewWriter(b, BanDesc, opts_...)}
-}
-func WithBanHooks(h BanHooks) BanOption {
-	return fold.HooksOf[BanHookFuncs](h, BanHooks.LoadBan, BanHooks.ApplyBan)
+
+// NewBanWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewBanWriter(b runtime.Bucket, opts ...runtime.WriterOption) BanWriter {
+	return BanWriter{runtime.NewWriter(b, BanDesc, opts...)}
 }
 
 // ParseBan parses one entry of the bucket. It needs no fold.
-func ParseBan(r fold.RawEntry) (BanEvent, *fold.Rejection)               { return BanDesc.Parse(r) }
-func (k BanKey) String() string                                          { return fold.KeyString(k) }
-func (t BanTable) At(s *fold.Snapshot) BanTable                          { return BanTable{t.Table.At(s)} }
-func (UnimplementedBanHooks) LoadBan(context.Context, BanRows) error     { return nil }
-func (UnimplementedBanHooks) ApplyBan(context.Context, []BanEvent) error { return nil }
-func (UnimplementedBanHooks) mustEmbedUnimplementedBanHooks()            {}
-func (BanHookFuncs) mustEmbedUnimplementedBanHooks()                     {}
-func (h BanHookFuncs) LoadBan(ctx context.Context, rows BanRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseBan(r runtime.RawEntry) (BanEvent, *runtime.Rejection) { return BanDesc.Parse(r) }
+
+// WithBanHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithBanHooks(h BanHooks) BanOption {
+	return runtime.HooksOf[BanHookFuncs](h, BanHooks.LoadBan, BanHooks.ApplyBan)
 }
+
+// LoadBan does nothing.
+func (UnimplementedBanHooks) LoadBan(context.Context, BanRows) error { return nil }
+
+// ApplyBan does nothing.
+func (UnimplementedBanHooks) ApplyBan(context.Context, []BanEvent) error { return nil }
+
+func (UnimplementedBanHooks) mustEmbedUnimplementedBanHooks() {}
+func (BanHookFuncs) mustEmbedUnimplementedBanHooks()          {}
+
+// LoadBan calls h.Load, unless that is nil.
+func (h BanHookFuncs) LoadBan(ctx context.Context, rows BanRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyBan calls h.Apply, unless that is nil.
 func (h BanHookFuncs) ApplyBan(ctx context.Context, events []BanEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

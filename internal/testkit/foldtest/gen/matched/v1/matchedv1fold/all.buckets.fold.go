@@ -2,13 +2,13 @@
 
 package matchedv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Test is the schema of bucket "test", for fold.Open.
-var Test = fold.NewSchema("test", func(b *fold.Binder) TestTables {
+var Test = runtime.NewSchema("test", func(b *runtime.Binder) TestTables {
 	return TestTables{
-		Rule: RuleReadWriter{RuleTable{fold.BindTable(b, RuleDesc)}, RuleWriter{fold.BindWriter(b, RuleDesc)}},
-		Site: SiteReadWriter{SiteTable{fold.BindTable(b, SiteDesc)}, SiteWriter{fold.BindWriter(b, SiteDesc)}},
+		Rule: RuleReadWriter{RuleTable{runtime.BindTable(b, RuleDesc)}, RuleWriter{runtime.BindWriter(b, RuleDesc)}},
+		Site: SiteReadWriter{SiteTable{runtime.BindTable(b, SiteDesc)}, SiteWriter{runtime.BindWriter(b, SiteDesc)}},
 	}
 })
 
@@ -19,11 +19,19 @@ type (
 		Site SiteReadWriter
 	}
 	// RuleReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RuleTable] and [RuleWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, matchedv1fold.Test)
+	//	table := db.Tables.Rule
 	RuleReadWriter struct {
 		RuleTable
 		RuleWriter
 	}
 	// SiteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [SiteTable] and [SiteWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, matchedv1fold.Test)
+	//	table := db.Tables.Site
 	SiteReadWriter struct {
 		SiteTable
 		SiteWriter

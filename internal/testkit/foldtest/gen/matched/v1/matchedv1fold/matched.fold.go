@@ -5,220 +5,461 @@ package matchedv1fold
 import (
 	"context"
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"iter"
 	"net/netip"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// RuleKey is the key "rule.{id}" in bucket "test".
 	RuleKey struct{ ID uint32 }
-	// RuleTable reads rows from a fold. Call RegisterRule before Builder.Start to get one.
+	// RuleTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Rule of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	RuleTable struct {
-		*fold.Table[RuleKey, *matchedv1.Rule]
+		*runtime.Table[RuleKey, *matchedv1.Rule]
 	}
-	// RuleWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// RuleWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Rule has its methods, and a write returns once this node reads it.
 	RuleWriter struct {
-		*fold.Writer[RuleKey, *matchedv1.Rule]
+		*runtime.Writer[RuleKey, *matchedv1.Rule]
 	}
-	RuleRow    = fold.Row[RuleKey, *matchedv1.Rule]
-	RuleRows   = fold.Rows[RuleKey, *matchedv1.Rule]
-	RuleEvent  = fold.Event[RuleKey, *matchedv1.Rule]
-	RuleRev    = fold.Rev[RuleKey]
-	RulePrefix = fold.Prefix[RuleKey]
-	RuleOption = fold.TableOption
-	// RuleHooks are called by the fold. Embed UnimplementedRuleHooks, or use RuleHookFuncs, whose funcs may be nil.
+	// RuleRow is a row with its Key, its Value and its revision, Rev.
+	RuleRow = runtime.Row[RuleKey, *matchedv1.Rule]
+	// RuleRows yields rows. Check the error of each.
+	RuleRows = runtime.Rows[RuleKey, *matchedv1.Rule]
+	// RuleEvent is a change of one row, as Watch and an apply hook receive it.
+	RuleEvent = runtime.Event[RuleKey, *matchedv1.Rule]
+	// RuleRev is the revision of one row, for a conditional write.
+	RuleRev = runtime.Rev[RuleKey]
+	// RulePrefix selects rows by the first parts of their keys; see RuleAll.
+	RulePrefix = runtime.Prefix[RuleKey]
+	// RuleOption configures the table for a program that uses package runtime directly.
+	RuleOption = runtime.TableOption
+	// RuleHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
 		LoadRule(context.Context, RuleRows) error     // once, before the first apply: the rows on disk
-		ApplyRule(context.Context, []RuleEvent) error // each batch, in revision order, before its commit
+		ApplyRule(context.Context, []RuleEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRuleHooks()
 	}
-	RuleHookFuncs          fold.Hooks[RuleKey, *matchedv1.Rule]
+	// RuleHookFuncs implements RuleHooks with two functions. Either may be nil.
+	RuleHookFuncs runtime.Hooks[RuleKey, *matchedv1.Rule]
+	// UnimplementedRuleHooks implements RuleHooks with methods that do nothing.
 	UnimplementedRuleHooks struct{}
 	// SiteKey is the key "served.{tenant}.{domain}" in bucket "test".
 	SiteKey struct{ Tenant, Domain string }
-	// SiteTable reads rows from a fold. Call RegisterSite before Builder.Start to get one.
+	// SiteTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Site of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Site has its pattern in the key only.
 	SiteTable struct {
-		*fold.Table[SiteKey, *matchedv1.Site]
+		*runtime.Table[SiteKey, *matchedv1.Site]
 	}
-	// SiteWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// SiteWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Site has its methods, and a write returns once this node reads it.
 	SiteWriter struct {
-		*fold.Writer[SiteKey, *matchedv1.Site]
+		*runtime.Writer[SiteKey, *matchedv1.Site]
 	}
-	SiteRow    = fold.Row[SiteKey, *matchedv1.Site]
-	SiteRows   = fold.Rows[SiteKey, *matchedv1.Site]
-	SiteEvent  = fold.Event[SiteKey, *matchedv1.Site]
-	SiteRev    = fold.Rev[SiteKey]
-	SitePrefix = fold.Prefix[SiteKey]
-	SiteOption = fold.TableOption
-	// SiteHooks are called by the fold. Embed UnimplementedSiteHooks, or use SiteHookFuncs, whose funcs may be nil.
+	// SiteRow is a row with its Key, its Value and its revision, Rev.
+	SiteRow = runtime.Row[SiteKey, *matchedv1.Site]
+	// SiteRows yields rows. Check the error of each.
+	SiteRows = runtime.Rows[SiteKey, *matchedv1.Site]
+	// SiteEvent is a change of one row, as Watch and an apply hook receive it.
+	SiteEvent = runtime.Event[SiteKey, *matchedv1.Site]
+	// SiteRev is the revision of one row, for a conditional write.
+	SiteRev = runtime.Rev[SiteKey]
+	// SitePrefix selects rows by the first parts of their keys; see SiteAll.
+	SitePrefix = runtime.Prefix[SiteKey]
+	// SiteOption configures the table for a program that uses package runtime directly.
+	SiteOption = runtime.TableOption
+	// SiteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
-		ApplySite(context.Context, []SiteEvent) error // each batch, in revision order, before its commit
+		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedSiteHooks()
 	}
-	SiteHookFuncs          fold.Hooks[SiteKey, *matchedv1.Site]
+	// SiteHookFuncs implements SiteHooks with two functions. Either may be nil.
+	SiteHookFuncs runtime.Hooks[SiteKey, *matchedv1.Site]
+	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing.
 	UnimplementedSiteHooks struct{}
 )
 
-var (
-	RuleDesc = fold.DescOf(ParseRuleKey, RuleKeyOf)
-	SiteDesc = fold.FillDescOf(ParseSiteKey, SiteKeyOf, func(m *matchedv1.Site, k SiteKey) error {
-		return fold.FillKey(m).Set(k.Tenant, 1).Set(k.Domain, 2).End()
-	})
-)
+// RuleDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RuleDesc = runtime.DescOf(ParseRuleKey, RuleKeyOf)
 
+// SiteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var SiteDesc = runtime.FillDescOf(ParseSiteKey, SiteKeyOf, func(m *matchedv1.Site, k SiteKey) error {
+	return runtime.FillKey(m).Set(k.Tenant, 1).Set(k.Domain, 2).End()
+})
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RuleKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "rule").Uint(uint64(k.ID)).End()
+	return runtime.WriteKey(dst, "rule").Uint(uint64(k.ID)).End()
 }
+
+// String returns the NATS key.
+func (k RuleKey) String() string { return runtime.KeyString(k) }
+
+// ParseRuleKey parses a NATS key of the table.
 func ParseRuleKey(key string) (RuleKey, error) {
-	r := fold.ReadKey(key, "rule")
-	return fold.ParsedKey(&r, RuleKey{ID: fold.ReadInt[uint32](&r, "id")})
+	r := runtime.ReadKey(key, "rule")
+	return runtime.ParsedKey(&r, RuleKey{ID: runtime.ReadInt[uint32](&r, "id")})
 }
+
+// RuleKeyOf returns the key of a row.
 func RuleKeyOf(m *matchedv1.Rule) (RuleKey, error) {
 	return RuleKey{ID: m.GetId()}, nil
 }
 
 // RuleAll selects every row of the table.
-func RuleAll() RulePrefix { return fold.PrefixOf(RuleKey{}, 1) }
-func RegisterRule(b *fold.Builder, opts_ ...RuleOption) (RuleTable, error) {
-	t, err := fold.Register(b, RuleDesc, opts_...)
-	return RuleTable{t}, err
-}
-func NewRuleWriter(b fold.Bucket, opts_ ...fold.WriterOption) RuleWriter {
-	return RuleWriter{fold.NewWriter(b, RuleDesc, opts_...)}
-}
-func WithRuleHooks(h RuleHooks) RuleOption {
-	return fold.HooksOf[RuleHookFuncs](h, RuleHooks.LoadRule, RuleHooks.ApplyRule)
+func RuleAll() RulePrefix { return runtime.PrefixOf(RuleKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t RuleTable) Get(ctx context.Context, key RuleKey) (*matchedv1.Rule, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseRule parses one entry of the bucket. It needs no fold.
-func ParseRule(r fold.RawEntry) (RuleEvent, *fold.Rejection)                { return RuleDesc.Parse(r) }
-func (k RuleKey) String() string                                            { return fold.KeyString(k) }
-func (t RuleTable) At(s *fold.Snapshot) RuleTable                           { return RuleTable{t.Table.At(s)} }
-func (UnimplementedRuleHooks) LoadRule(context.Context, RuleRows) error     { return nil }
-func (UnimplementedRuleHooks) ApplyRule(context.Context, []RuleEvent) error { return nil }
-func (UnimplementedRuleHooks) mustEmbedUnimplementedRuleHooks()             {}
-func (RuleHookFuncs) mustEmbedUnimplementedRuleHooks()                      {}
-func (h RuleHookFuncs) LoadRule(ctx context.Context, rows RuleRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RuleTable) GetRow(ctx context.Context, key RuleKey) (RuleRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h RuleHookFuncs) ApplyRule(ctx context.Context, events []RuleEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RuleDesc), and on a table from At.
+func (t RuleTable) Peek(key RuleKey) (*matchedv1.Rule, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as RuleAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RuleTable) List(ctx context.Context, prefix RulePrefix, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RuleTable) Range(ctx context.Context, from runtime.Bound[RuleKey], to runtime.Bound[RuleKey], opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RuleTable) Count(ctx context.Context, prefix RulePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RuleTable) Watch(ctx context.Context, prefixes []RulePrefix, opts ...runtime.WatchOption) iter.Seq2[RuleEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RuleTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RuleKey, row *matchedv1.Rule) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RuleTable) At(s *runtime.Snapshot) RuleTable { return RuleTable{t.Table.At(s)} }
 
 // MatchByURL yields the rows that match by tenant, element of hosts and path, the most specific first.
-func (t RuleTable) MatchByURL(ctx context.Context, tenant_ string, hosts_ string, path_ string, opts_ ...fold.ReadOption) iter.Seq2[RuleRow, error] {
-	return fold.MatchIndex[RuleKey, *matchedv1.Rule](ctx, t.Table, "by_url", fold.NewIndexKey(fold.AppendESC(nil, tenant_), nil), fold.MatchKey{Host: hosts_, Path: path_}, opts_...)
+func (t RuleTable) MatchByURL(ctx context.Context, tenant string, hosts string, path string, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
+	return runtime.MatchIndex[RuleKey, *matchedv1.Rule](ctx, t.Table, "by_url", runtime.NewIndexKey(runtime.AppendESC(nil, tenant), nil), runtime.MatchKey{Host: hosts, Path: path}, opts...)
 }
 
 // PeekByURL returns the first row of MatchByURL from memory, as Peek does.
-func (t RuleTable) PeekByURL(tenant_ string, hosts_ string, path_ string) (*matchedv1.Rule, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_url", fold.NewIndexKey(fold.AppendESC(make([]byte, 0, 256), tenant_), nil), fold.MatchKey{Host: hosts_, Path: path_}).(*matchedv1.Rule)
+func (t RuleTable) PeekByURL(tenant string, hosts string, path string) (*matchedv1.Rule, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), tenant), nil), runtime.MatchKey{Host: hosts, Path: path}).(*matchedv1.Rule)
 	return m, ok
 }
 
 // PeekAllByURL yields the rows of MatchByURL from memory, as Peek does.
-func (t RuleTable) PeekAllByURL(tenant_ string, hosts_ string, path_ string) iter.Seq2[RuleKey, *matchedv1.Rule] {
+func (t RuleTable) PeekAllByURL(tenant string, hosts string, path string) iter.Seq2[RuleKey, *matchedv1.Rule] {
 	return func(yield func(RuleKey, *matchedv1.Rule) bool) {
-		fold.PeekAllIndex(t.Table, "by_url", fold.NewIndexKey(fold.AppendESC(make([]byte, 0, 256), tenant_), nil), fold.MatchKey{Host: hosts_, Path: path_}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*matchedv1.Rule)) })
+		runtime.PeekAllIndex(t.Table, "by_url", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), tenant), nil), runtime.MatchKey{Host: hosts, Path: path}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*matchedv1.Rule)) })
 	}
 }
 
 // MatchByClient yields the rows that match by clients, the most specific first.
-func (t RuleTable) MatchByClient(ctx context.Context, clients_ netip.Addr, opts_ ...fold.ReadOption) iter.Seq2[RuleRow, error] {
-	return fold.MatchIndex[RuleKey, *matchedv1.Rule](ctx, t.Table, "by_client", fold.IndexKey{}, fold.MatchKey{Addr: clients_}, opts_...)
+func (t RuleTable) MatchByClient(ctx context.Context, clients netip.Addr, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
+	return runtime.MatchIndex[RuleKey, *matchedv1.Rule](ctx, t.Table, "by_client", runtime.IndexKey{}, runtime.MatchKey{Addr: clients}, opts...)
 }
 
 // PeekByClient returns the first row of MatchByClient from memory, as Peek does.
-func (t RuleTable) PeekByClient(clients_ netip.Addr) (*matchedv1.Rule, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_client", fold.IndexKey{}, fold.MatchKey{Addr: clients_}).(*matchedv1.Rule)
+func (t RuleTable) PeekByClient(clients netip.Addr) (*matchedv1.Rule, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_client", runtime.IndexKey{}, runtime.MatchKey{Addr: clients}).(*matchedv1.Rule)
 	return m, ok
 }
 
 // PeekAllByClient yields the rows of MatchByClient from memory, as Peek does.
-func (t RuleTable) PeekAllByClient(clients_ netip.Addr) iter.Seq2[RuleKey, *matchedv1.Rule] {
+func (t RuleTable) PeekAllByClient(clients netip.Addr) iter.Seq2[RuleKey, *matchedv1.Rule] {
 	return func(yield func(RuleKey, *matchedv1.Rule) bool) {
-		fold.PeekAllIndex(t.Table, "by_client", fold.IndexKey{}, fold.MatchKey{Addr: clients_}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*matchedv1.Rule)) })
+		runtime.PeekAllIndex(t.Table, "by_client", runtime.IndexKey{}, runtime.MatchKey{Addr: clients}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*matchedv1.Rule)) })
 	}
 }
 
 // MatchByIngress yields the rows that match by element of hosts and path, the most specific first.
-func (t RuleTable) MatchByIngress(ctx context.Context, hosts_ string, path_ string, opts_ ...fold.ReadOption) iter.Seq2[RuleRow, error] {
-	return fold.MatchIndex[RuleKey, *matchedv1.Rule](ctx, t.Table, "by_ingress", fold.IndexKey{}, fold.MatchKey{Host: hosts_, Path: path_}, opts_...)
+func (t RuleTable) MatchByIngress(ctx context.Context, hosts string, path string, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
+	return runtime.MatchIndex[RuleKey, *matchedv1.Rule](ctx, t.Table, "by_ingress", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path}, opts...)
 }
 
 // PeekByIngress returns the first row of MatchByIngress from memory, as Peek does.
-func (t RuleTable) PeekByIngress(hosts_ string, path_ string) (*matchedv1.Rule, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_ingress", fold.IndexKey{}, fold.MatchKey{Host: hosts_, Path: path_}).(*matchedv1.Rule)
+func (t RuleTable) PeekByIngress(hosts string, path string) (*matchedv1.Rule, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_ingress", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path}).(*matchedv1.Rule)
 	return m, ok
 }
 
 // PeekAllByIngress yields the rows of MatchByIngress from memory, as Peek does.
-func (t RuleTable) PeekAllByIngress(hosts_ string, path_ string) iter.Seq2[RuleKey, *matchedv1.Rule] {
+func (t RuleTable) PeekAllByIngress(hosts string, path string) iter.Seq2[RuleKey, *matchedv1.Rule] {
 	return func(yield func(RuleKey, *matchedv1.Rule) bool) {
-		fold.PeekAllIndex(t.Table, "by_ingress", fold.IndexKey{}, fold.MatchKey{Host: hosts_, Path: path_}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*matchedv1.Rule)) })
+		runtime.PeekAllIndex(t.Table, "by_ingress", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*matchedv1.Rule)) })
 	}
 }
 
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w RuleWriter) Put(ctx context.Context, row *matchedv1.Rule) (RuleRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w RuleWriter) Create(ctx context.Context, row *matchedv1.Rule) (RuleRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w RuleWriter) Update(ctx context.Context, row *matchedv1.Rule, rev RuleRev) (RuleRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w RuleWriter) Mutate(ctx context.Context, key RuleKey, f func(row *matchedv1.Rule, exists bool) (*matchedv1.Rule, error)) (RuleRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w RuleWriter) Delete(ctx context.Context, key RuleKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w RuleWriter) PutIn(batch *runtime.Batch, row *matchedv1.Rule) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w RuleWriter) DeleteIn(batch *runtime.Batch, key RuleKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w RuleWriter) Plan(ctx context.Context, rows []*matchedv1.Rule, prune ...RulePrefix) (*runtime.Plan[RuleKey, *matchedv1.Rule], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterRule adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterRule(b *runtime.Builder, opts ...RuleOption) (RuleTable, error) {
+	t, err := runtime.Register(b, RuleDesc, opts...)
+	return RuleTable{t}, err
+}
+
+// NewRuleWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
+	return RuleWriter{runtime.NewWriter(b, RuleDesc, opts...)}
+}
+
+// ParseRule parses one entry of the bucket. It needs no fold.
+func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
+
+// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRuleHooks(h RuleHooks) RuleOption {
+	return runtime.HooksOf[RuleHookFuncs](h, RuleHooks.LoadRule, RuleHooks.ApplyRule)
+}
+
+// LoadRule does nothing.
+func (UnimplementedRuleHooks) LoadRule(context.Context, RuleRows) error { return nil }
+
+// ApplyRule does nothing.
+func (UnimplementedRuleHooks) ApplyRule(context.Context, []RuleEvent) error { return nil }
+
+func (UnimplementedRuleHooks) mustEmbedUnimplementedRuleHooks() {}
+func (RuleHookFuncs) mustEmbedUnimplementedRuleHooks()          {}
+
+// LoadRule calls h.Load, unless that is nil.
+func (h RuleHookFuncs) LoadRule(ctx context.Context, rows RuleRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyRule calls h.Apply, unless that is nil.
+func (h RuleHookFuncs) ApplyRule(ctx context.Context, events []RuleEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k SiteKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "served").ESC(k.Tenant).ESC(k.Domain).End()
+	return runtime.WriteKey(dst, "served").ESC(k.Tenant).ESC(k.Domain).End()
 }
+
+// String returns the NATS key.
+func (k SiteKey) String() string { return runtime.KeyString(k) }
+
+// ParseSiteKey parses a NATS key of the table.
 func ParseSiteKey(key string) (SiteKey, error) {
-	r := fold.ReadKey(key, "served")
-	return fold.ParsedKey(&r, SiteKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")})
+	r := runtime.ReadKey(key, "served")
+	return runtime.ParsedKey(&r, SiteKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")})
 }
+
+// SiteKeyOf returns the key of a row.
 func SiteKeyOf(m *matchedv1.Site) (SiteKey, error) {
 	return SiteKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// SiteAll selects every row of the table; SiteByTenant and the like select by leading key parts.
-func SiteAll() SitePrefix                    { return fold.PrefixOf(SiteKey{}, 1) }
-func SiteByTenant(tenant_ string) SitePrefix { return fold.PrefixOf(SiteKey{Tenant: tenant_}, 2) }
-func RegisterSite(b *fold.Builder, opts_ ...SiteOption) (SiteTable, error) {
-	t, err := fold.Register(b, SiteDesc, opts_...)
-	return SiteTable{t}, err
-}
-func NewSiteWriter(b fold.Bucket, opts_ ...fold.WriterOption) SiteWriter {
-	return SiteWriter{fold.NewWriter(b, SiteDesc, opts_...)}
-}
-func WithSiteHooks(h SiteHooks) SiteOption {
-	return fold.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
+// SiteAll selects every row of the table.
+func SiteAll() SitePrefix { return runtime.PrefixOf(SiteKey{}, 1) }
+
+// SiteByTenant selects the rows with this tenant.
+func SiteByTenant(tenant string) SitePrefix { return runtime.PrefixOf(SiteKey{Tenant: tenant}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t SiteTable) Get(ctx context.Context, key SiteKey) (*matchedv1.Site, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseSite parses one entry of the bucket. It needs no fold.
-func ParseSite(r fold.RawEntry) (SiteEvent, *fold.Rejection)                { return SiteDesc.Parse(r) }
-func (k SiteKey) String() string                                            { return fold.KeyString(k) }
-func (t SiteTable) At(s *fold.Snapshot) SiteTable                           { return SiteTable{t.Table.At(s)} }
-func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error     { return nil }
-func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
-func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks()             {}
-func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()                      {}
-func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h SiteHookFuncs) ApplySite(ctx context.Context, events []SiteEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(SiteDesc), and on a table from At.
+func (t SiteTable) Peek(key SiteKey) (*matchedv1.Site, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as SiteAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t SiteTable) Range(ctx context.Context, from runtime.Bound[SiteKey], to runtime.Bound[SiteKey], opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t SiteTable) Count(ctx context.Context, prefix SitePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t SiteTable) Watch(ctx context.Context, prefixes []SitePrefix, opts ...runtime.WatchOption) iter.Seq2[SiteEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t SiteTable) Reconcile(ctx context.Context, f func(ctx context.Context, key SiteKey, row *matchedv1.Site) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t SiteTable) At(s *runtime.Snapshot) SiteTable { return SiteTable{t.Table.At(s)} }
 
 // MatchByHost yields the rows that match by domain, the most specific first.
-func (t SiteTable) MatchByHost(ctx context.Context, domain_ string, opts_ ...fold.ReadOption) iter.Seq2[SiteRow, error] {
-	return fold.MatchIndex[SiteKey, *matchedv1.Site](ctx, t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}, opts_...)
+func (t SiteTable) MatchByHost(ctx context.Context, domain string, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return runtime.MatchIndex[SiteKey, *matchedv1.Site](ctx, t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: domain}, opts...)
 }
 
 // PeekByHost returns the first row of MatchByHost from memory, as Peek does.
-func (t SiteTable) PeekByHost(domain_ string) (*matchedv1.Site, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}).(*matchedv1.Site)
+func (t SiteTable) PeekByHost(domain string) (*matchedv1.Site, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: domain}).(*matchedv1.Site)
 	return m, ok
 }
 
 // PeekAllByHost yields the rows of MatchByHost from memory, as Peek does.
-func (t SiteTable) PeekAllByHost(domain_ string) iter.Seq2[SiteKey, *matchedv1.Site] {
+func (t SiteTable) PeekAllByHost(domain string) iter.Seq2[SiteKey, *matchedv1.Site] {
 	return func(yield func(SiteKey, *matchedv1.Site) bool) {
-		fold.PeekAllIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}, func(k, m any) bool { return yield(*k.(*SiteKey), m.(*matchedv1.Site)) })
+		runtime.PeekAllIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: domain}, func(k, m any) bool { return yield(*k.(*SiteKey), m.(*matchedv1.Site)) })
 	}
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w SiteWriter) Put(ctx context.Context, row *matchedv1.Site) (SiteRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w SiteWriter) Create(ctx context.Context, row *matchedv1.Site) (SiteRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w SiteWriter) Update(ctx context.Context, row *matchedv1.Site, rev SiteRev) (SiteRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w SiteWriter) Mutate(ctx context.Context, key SiteKey, f func(row *matchedv1.Site, exists bool) (*matchedv1.Site, error)) (SiteRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w SiteWriter) Delete(ctx context.Context, key SiteKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w SiteWriter) PutIn(batch *runtime.Batch, row *matchedv1.Site) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w SiteWriter) DeleteIn(batch *runtime.Batch, key SiteKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w SiteWriter) Plan(ctx context.Context, rows []*matchedv1.Site, prune ...SitePrefix) (*runtime.Plan[SiteKey, *matchedv1.Site], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterSite adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterSite(b *runtime.Builder, opts ...SiteOption) (SiteTable, error) {
+	t, err := runtime.Register(b, SiteDesc, opts...)
+	return SiteTable{t}, err
+}
+
+// NewSiteWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
+	return SiteWriter{runtime.NewWriter(b, SiteDesc, opts...)}
+}
+
+// ParseSite parses one entry of the bucket. It needs no fold.
+func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
+
+// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithSiteHooks(h SiteHooks) SiteOption {
+	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
+}
+
+// LoadSite does nothing.
+func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error { return nil }
+
+// ApplySite does nothing.
+func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
+
+func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks() {}
+func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()          {}
+
+// LoadSite calls h.Load, unless that is nil.
+func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplySite calls h.Apply, unless that is nil.
+func (h SiteHookFuncs) ApplySite(ctx context.Context, events []SiteEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
 }

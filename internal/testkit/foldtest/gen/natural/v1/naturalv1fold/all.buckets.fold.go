@@ -2,13 +2,13 @@
 
 package naturalv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Test is the schema of bucket "test", for fold.Open.
-var Test = fold.NewSchema("test", func(b *fold.Binder) TestTables {
+var Test = runtime.NewSchema("test", func(b *runtime.Binder) TestTables {
 	return TestTables{
-		Site: SiteReadWriter{SiteTable{fold.BindTable(b, SiteDesc)}, SiteWriter{fold.BindWriter(b, SiteDesc)}},
-		Port: PortReadWriter{PortTable{fold.BindUnorderedTable(b, PortDesc)}, PortWriter{fold.BindWriter(b, PortDesc)}},
+		Site: SiteReadWriter{SiteTable{runtime.BindTable(b, SiteDesc)}, SiteWriter{runtime.BindWriter(b, SiteDesc)}},
+		Port: PortReadWriter{PortTable{runtime.BindUnorderedTable(b, PortDesc)}, PortWriter{runtime.BindWriter(b, PortDesc)}},
 	}
 })
 
@@ -19,11 +19,19 @@ type (
 		Port PortReadWriter
 	}
 	// SiteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [SiteTable] and [SiteWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, naturalv1fold.Test)
+	//	table := db.Tables.Site
 	SiteReadWriter struct {
 		SiteTable
 		SiteWriter
 	}
 	// PortReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [PortTable] and [PortWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, naturalv1fold.Test)
+	//	table := db.Tables.Port
 	PortReadWriter struct {
 		PortTable
 		PortWriter

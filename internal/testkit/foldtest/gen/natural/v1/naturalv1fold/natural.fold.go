@@ -5,162 +5,402 @@ package naturalv1fold
 import (
 	"context"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// SiteKey is the key "site.{tenant}.{host...}" in bucket "test".
 	SiteKey struct{ Tenant, Host string }
-	// SiteTable reads rows from a fold. Call RegisterSite before Builder.Start to get one.
+	// SiteTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Site of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Site repeats its key in its value.
 	SiteTable struct {
-		*fold.Table[SiteKey, *naturalv1.Site]
+		*runtime.Table[SiteKey, *naturalv1.Site]
 	}
-	// SiteWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// SiteWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Site has its methods, and a write returns once this node reads it.
 	SiteWriter struct {
-		*fold.Writer[SiteKey, *naturalv1.Site]
+		*runtime.Writer[SiteKey, *naturalv1.Site]
 	}
-	SiteRow    = fold.Row[SiteKey, *naturalv1.Site]
-	SiteRows   = fold.Rows[SiteKey, *naturalv1.Site]
-	SiteEvent  = fold.Event[SiteKey, *naturalv1.Site]
-	SiteRev    = fold.Rev[SiteKey]
-	SitePrefix = fold.Prefix[SiteKey]
-	SiteOption = fold.TableOption
-	// SiteHooks are called by the fold. Embed UnimplementedSiteHooks, or use SiteHookFuncs, whose funcs may be nil.
+	// SiteRow is a row with its Key, its Value and its revision, Rev.
+	SiteRow = runtime.Row[SiteKey, *naturalv1.Site]
+	// SiteRows yields rows. Check the error of each.
+	SiteRows = runtime.Rows[SiteKey, *naturalv1.Site]
+	// SiteEvent is a change of one row, as Watch and an apply hook receive it.
+	SiteEvent = runtime.Event[SiteKey, *naturalv1.Site]
+	// SiteRev is the revision of one row, for a conditional write.
+	SiteRev = runtime.Rev[SiteKey]
+	// SitePrefix selects rows by the first parts of their keys; see SiteAll.
+	SitePrefix = runtime.Prefix[SiteKey]
+	// SiteOption configures the table for a program that uses package runtime directly.
+	SiteOption = runtime.TableOption
+	// SiteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
-		ApplySite(context.Context, []SiteEvent) error // each batch, in revision order, before its commit
+		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedSiteHooks()
 	}
-	SiteHookFuncs          fold.Hooks[SiteKey, *naturalv1.Site]
+	// SiteHookFuncs implements SiteHooks with two functions. Either may be nil.
+	SiteHookFuncs runtime.Hooks[SiteKey, *naturalv1.Site]
+	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing.
 	UnimplementedSiteHooks struct{}
 	// PortKey is the key "port.{number}.{host...}" in bucket "test".
 	PortKey struct {
 		Number int32
 		Host   string
 	}
-	// PortTable reads rows from a fold. Call RegisterPort before Builder.Start to get one.
+	// PortTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Port of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Port has an index of a tail that only the key holds.
 	PortTable struct {
-		*fold.UnorderedTable[PortKey, *naturalv1.Port]
+		*runtime.UnorderedTable[PortKey, *naturalv1.Port]
 	}
-	// PortWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// PortWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Port has its methods, and a write returns once this node reads it.
 	PortWriter struct {
-		*fold.Writer[PortKey, *naturalv1.Port]
+		*runtime.Writer[PortKey, *naturalv1.Port]
 	}
-	PortRow    = fold.Row[PortKey, *naturalv1.Port]
-	PortRows   = fold.Rows[PortKey, *naturalv1.Port]
-	PortEvent  = fold.Event[PortKey, *naturalv1.Port]
-	PortRev    = fold.Rev[PortKey]
-	PortPrefix = fold.Prefix[PortKey]
-	PortOption = fold.TableOption
-	// PortHooks are called by the fold. Embed UnimplementedPortHooks, or use PortHookFuncs, whose funcs may be nil.
+	// PortRow is a row with its Key, its Value and its revision, Rev.
+	PortRow = runtime.Row[PortKey, *naturalv1.Port]
+	// PortRows yields rows. Check the error of each.
+	PortRows = runtime.Rows[PortKey, *naturalv1.Port]
+	// PortEvent is a change of one row, as Watch and an apply hook receive it.
+	PortEvent = runtime.Event[PortKey, *naturalv1.Port]
+	// PortRev is the revision of one row, for a conditional write.
+	PortRev = runtime.Rev[PortKey]
+	// PortPrefix selects rows by the first parts of their keys; see PortAll.
+	PortPrefix = runtime.Prefix[PortKey]
+	// PortOption configures the table for a program that uses package runtime directly.
+	PortOption = runtime.TableOption
+	// PortHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPortHooks, or use PortHookFuncs.
 	PortHooks interface {
 		LoadPort(context.Context, PortRows) error     // once, before the first apply: the rows on disk
-		ApplyPort(context.Context, []PortEvent) error // each batch, in revision order, before its commit
+		ApplyPort(context.Context, []PortEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedPortHooks()
 	}
-	PortHookFuncs          fold.Hooks[PortKey, *naturalv1.Port]
+	// PortHookFuncs implements PortHooks with two functions. Either may be nil.
+	PortHookFuncs runtime.Hooks[PortKey, *naturalv1.Port]
+	// UnimplementedPortHooks implements PortHooks with methods that do nothing.
 	UnimplementedPortHooks struct{}
 )
 
-var (
-	SiteDesc = fold.DescOf(ParseSiteKey, SiteKeyOf)
-	PortDesc = fold.FillDescOf(ParsePortKey, PortKeyOf, func(m *naturalv1.Port, k PortKey) error {
-		return fold.FillKey(m).Set(k.Number, 1).Set(k.Host, 2).End()
-	})
-)
+// SiteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var SiteDesc = runtime.DescOf(ParseSiteKey, SiteKeyOf)
 
+// PortDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var PortDesc = runtime.FillDescOf(ParsePortKey, PortKeyOf, func(m *naturalv1.Port, k PortKey) error {
+	return runtime.FillKey(m).Set(k.Number, 1).Set(k.Host, 2).End()
+})
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k SiteKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "site").Verbatim("tenant", k.Tenant).VerbatimTail("host", k.Host).End()
+	return runtime.WriteKey(dst, "site").Verbatim("tenant", k.Tenant).VerbatimTail("host", k.Host).End()
 }
+
+// String returns the NATS key.
+func (k SiteKey) String() string { return runtime.KeyString(k) }
+
+// ParseSiteKey parses a NATS key of the table.
 func ParseSiteKey(key string) (SiteKey, error) {
-	r := fold.ReadKey(key, "site")
-	return fold.ParsedKey(&r, SiteKey{Tenant: r.Verbatim("tenant"), Host: r.VerbatimTail("host")})
+	r := runtime.ReadKey(key, "site")
+	return runtime.ParsedKey(&r, SiteKey{Tenant: r.Verbatim("tenant"), Host: r.VerbatimTail("host")})
 }
+
+// SiteKeyOf returns the key of a row.
 func SiteKeyOf(m *naturalv1.Site) (SiteKey, error) {
 	return SiteKey{Tenant: m.GetTenant(), Host: m.GetHost()}, nil
 }
 
-// SiteAll selects every row of the table; SiteByTenant and the like select by leading key parts.
-func SiteAll() SitePrefix                    { return fold.PrefixOf(SiteKey{}, 1) }
-func SiteByTenant(tenant_ string) SitePrefix { return fold.PrefixOf(SiteKey{Tenant: tenant_}, 2) }
-func RegisterSite(b *fold.Builder, opts_ ...SiteOption) (SiteTable, error) {
-	t, err := fold.Register(b, SiteDesc, opts_...)
+// SiteAll selects every row of the table.
+func SiteAll() SitePrefix { return runtime.PrefixOf(SiteKey{}, 1) }
+
+// SiteByTenant selects the rows with this tenant.
+func SiteByTenant(tenant string) SitePrefix { return runtime.PrefixOf(SiteKey{Tenant: tenant}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t SiteTable) Get(ctx context.Context, key SiteKey) (*naturalv1.Site, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(SiteDesc), and on a table from At.
+func (t SiteTable) Peek(key SiteKey) (*naturalv1.Site, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as SiteAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t SiteTable) Range(ctx context.Context, from runtime.Bound[SiteKey], to runtime.Bound[SiteKey], opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t SiteTable) Count(ctx context.Context, prefix SitePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t SiteTable) Watch(ctx context.Context, prefixes []SitePrefix, opts ...runtime.WatchOption) iter.Seq2[SiteEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t SiteTable) Reconcile(ctx context.Context, f func(ctx context.Context, key SiteKey, row *naturalv1.Site) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t SiteTable) At(s *runtime.Snapshot) SiteTable { return SiteTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w SiteWriter) Put(ctx context.Context, row *naturalv1.Site) (SiteRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w SiteWriter) Create(ctx context.Context, row *naturalv1.Site) (SiteRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w SiteWriter) Update(ctx context.Context, row *naturalv1.Site, rev SiteRev) (SiteRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w SiteWriter) Mutate(ctx context.Context, key SiteKey, f func(row *naturalv1.Site, exists bool) (*naturalv1.Site, error)) (SiteRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w SiteWriter) Delete(ctx context.Context, key SiteKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w SiteWriter) PutIn(batch *runtime.Batch, row *naturalv1.Site) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w SiteWriter) DeleteIn(batch *runtime.Batch, key SiteKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w SiteWriter) Plan(ctx context.Context, rows []*naturalv1.Site, prune ...SitePrefix) (*runtime.Plan[SiteKey, *naturalv1.Site], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterSite adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterSite(b *runtime.Builder, opts ...SiteOption) (SiteTable, error) {
+	t, err := runtime.Register(b, SiteDesc, opts...)
 	return SiteTable{t}, err
 }
-func NewSiteWriter(b fold.Bucket, opts_ ...fold.WriterOption) SiteWriter {
-	return SiteWriter{fold.NewWriter(b, SiteDesc, opts_...)}
-}
-func WithSiteHooks(h SiteHooks) SiteOption {
-	return fold.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
+
+// NewSiteWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
+	return SiteWriter{runtime.NewWriter(b, SiteDesc, opts...)}
 }
 
 // ParseSite parses one entry of the bucket. It needs no fold.
-func ParseSite(r fold.RawEntry) (SiteEvent, *fold.Rejection)                { return SiteDesc.Parse(r) }
-func (k SiteKey) String() string                                            { return fold.KeyString(k) }
-func (t SiteTable) At(s *fold.Snapshot) SiteTable                           { return SiteTable{t.Table.At(s)} }
-func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error     { return nil }
-func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
-func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks()             {}
-func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()                      {}
-func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h SiteHookFuncs) ApplySite(ctx context.Context, events []SiteEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
+
+// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithSiteHooks(h SiteHooks) SiteOption {
+	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }
 
+// LoadSite does nothing.
+func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error { return nil }
+
+// ApplySite does nothing.
+func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
+
+func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks() {}
+func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()          {}
+
+// LoadSite calls h.Load, unless that is nil.
+func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplySite calls h.Apply, unless that is nil.
+func (h SiteHookFuncs) ApplySite(ctx context.Context, events []SiteEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k PortKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "port").DecimalInt(int64(k.Number)).VerbatimTail("host", k.Host).End()
+	return runtime.WriteKey(dst, "port").DecimalInt(int64(k.Number)).VerbatimTail("host", k.Host).End()
 }
+
+// String returns the NATS key.
+func (k PortKey) String() string { return runtime.KeyString(k) }
+
+// ParsePortKey parses a NATS key of the table.
 func ParsePortKey(key string) (PortKey, error) {
-	r := fold.ReadKey(key, "port")
-	return fold.ParsedKey(&r, PortKey{Number: fold.ReadDecimal[int32](&r, "number"), Host: r.VerbatimTail("host")})
+	r := runtime.ReadKey(key, "port")
+	return runtime.ParsedKey(&r, PortKey{
+		Number: runtime.ReadDecimal[int32](&r, "number"), Host: r.VerbatimTail("host"),
+	})
 }
+
+// PortKeyOf returns the key of a row.
 func PortKeyOf(m *naturalv1.Port) (PortKey, error) {
 	return PortKey{Number: m.GetNumber(), Host: m.GetHost()}, nil
 }
 
-// PortAll selects every row of the table; PortByNumber and the like select by leading key parts.
-func PortAll() PortPrefix                   { return fold.PrefixOf(PortKey{}, 1) }
-func PortByNumber(number_ int32) PortPrefix { return fold.PrefixOf(PortKey{Number: number_}, 2) }
-func RegisterPort(b *fold.Builder, opts_ ...PortOption) (PortTable, error) {
-	t, err := fold.RegisterUnordered(b, PortDesc, opts_...)
-	return PortTable{t}, err
-}
-func NewPortWriter(b fold.Bucket, opts_ ...fold.WriterOption) PortWriter {
-	return PortWriter{fold.NewWriter(b, PortDesc, opts_...)}
-}
-func WithPortHooks(h PortHooks) PortOption {
-	return fold.HooksOf[PortHookFuncs](h, PortHooks.LoadPort, PortHooks.ApplyPort)
+// PortAll selects every row of the table.
+func PortAll() PortPrefix { return runtime.PrefixOf(PortKey{}, 1) }
+
+// PortByNumber selects the rows with this number.
+func PortByNumber(number int32) PortPrefix { return runtime.PrefixOf(PortKey{Number: number}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t PortTable) Get(ctx context.Context, key PortKey) (*naturalv1.Port, bool, error) {
+	return t.UnorderedTable.Get(ctx, key)
 }
 
-// ParsePort parses one entry of the bucket. It needs no fold.
-func ParsePort(r fold.RawEntry) (PortEvent, *fold.Rejection)                { return PortDesc.Parse(r) }
-func (k PortKey) String() string                                            { return fold.KeyString(k) }
-func (t PortTable) At(s *fold.Snapshot) PortTable                           { return PortTable{t.UnorderedTable.At(s)} }
-func (UnimplementedPortHooks) LoadPort(context.Context, PortRows) error     { return nil }
-func (UnimplementedPortHooks) ApplyPort(context.Context, []PortEvent) error { return nil }
-func (UnimplementedPortHooks) mustEmbedUnimplementedPortHooks()             {}
-func (PortHookFuncs) mustEmbedUnimplementedPortHooks()                      {}
-func (h PortHookFuncs) LoadPort(ctx context.Context, rows PortRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t PortTable) GetRow(ctx context.Context, key PortKey) (PortRow, bool, error) {
+	return t.UnorderedTable.GetRow(ctx, key)
 }
-func (h PortHookFuncs) ApplyPort(ctx context.Context, events []PortEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(PortDesc), and on a table from At.
+func (t PortTable) Peek(key PortKey) (*naturalv1.Port, bool) { return t.UnorderedTable.Peek(key) }
+
+// List yields the rows of a prefix, such as PortAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t PortTable) List(ctx context.Context, prefix PortPrefix, opts ...runtime.ReadOption) iter.Seq2[PortRow, error] {
+	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t PortTable) Count(ctx context.Context, prefix PortPrefix) (uint64, error) {
+	return t.UnorderedTable.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t PortTable) Watch(ctx context.Context, prefixes []PortPrefix, opts ...runtime.WatchOption) iter.Seq2[PortEvent, error] {
+	return t.UnorderedTable.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t PortTable) Reconcile(ctx context.Context, f func(ctx context.Context, key PortKey, row *naturalv1.Port) error, opts ...runtime.ReconcileOption) error {
+	return t.UnorderedTable.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t PortTable) At(s *runtime.Snapshot) PortTable { return PortTable{t.UnorderedTable.At(s)} }
 
 // ListByHost yields the rows with this host, in key order.
-func (t PortTable) ListByHost(ctx context.Context, host_ string, opts_ ...fold.ReadOption) iter.Seq2[PortRow, error] {
-	return fold.ListIndex[PortKey, *naturalv1.Port](ctx, t.UnorderedTable, "by_host", fold.NewIndexKey(fold.AppendESC(nil, host_), nil), opts_...)
+func (t PortTable) ListByHost(ctx context.Context, host string, opts ...runtime.ReadOption) iter.Seq2[PortRow, error] {
+	return runtime.ListIndex[PortKey, *naturalv1.Port](ctx, t.UnorderedTable, "by_host", runtime.NewIndexKey(runtime.AppendESC(nil, host), nil), opts...)
 }
 
 // CountByHost returns the number of rows with this host.
-func (t PortTable) CountByHost(ctx context.Context, host_ string) (uint64, error) {
-	return fold.CountIndex[PortKey, *naturalv1.Port](ctx, t.UnorderedTable, "by_host", fold.NewIndexKey(fold.AppendESC(nil, host_), nil))
+func (t PortTable) CountByHost(ctx context.Context, host string) (uint64, error) {
+	return runtime.CountIndex[PortKey, *naturalv1.Port](ctx, t.UnorderedTable, "by_host", runtime.NewIndexKey(runtime.AppendESC(nil, host), nil))
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w PortWriter) Put(ctx context.Context, row *naturalv1.Port) (PortRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w PortWriter) Create(ctx context.Context, row *naturalv1.Port) (PortRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w PortWriter) Update(ctx context.Context, row *naturalv1.Port, rev PortRev) (PortRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w PortWriter) Mutate(ctx context.Context, key PortKey, f func(row *naturalv1.Port, exists bool) (*naturalv1.Port, error)) (PortRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w PortWriter) Delete(ctx context.Context, key PortKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w PortWriter) PutIn(batch *runtime.Batch, row *naturalv1.Port) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w PortWriter) DeleteIn(batch *runtime.Batch, key PortKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w PortWriter) Plan(ctx context.Context, rows []*naturalv1.Port, prune ...PortPrefix) (*runtime.Plan[PortKey, *naturalv1.Port], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterPort adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterPort(b *runtime.Builder, opts ...PortOption) (PortTable, error) {
+	t, err := runtime.RegisterUnordered(b, PortDesc, opts...)
+	return PortTable{t}, err
+}
+
+// NewPortWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewPortWriter(b runtime.Bucket, opts ...runtime.WriterOption) PortWriter {
+	return PortWriter{runtime.NewWriter(b, PortDesc, opts...)}
+}
+
+// ParsePort parses one entry of the bucket. It needs no fold.
+func ParsePort(r runtime.RawEntry) (PortEvent, *runtime.Rejection) { return PortDesc.Parse(r) }
+
+// WithPortHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithPortHooks(h PortHooks) PortOption {
+	return runtime.HooksOf[PortHookFuncs](h, PortHooks.LoadPort, PortHooks.ApplyPort)
+}
+
+// LoadPort does nothing.
+func (UnimplementedPortHooks) LoadPort(context.Context, PortRows) error { return nil }
+
+// ApplyPort does nothing.
+func (UnimplementedPortHooks) ApplyPort(context.Context, []PortEvent) error { return nil }
+
+func (UnimplementedPortHooks) mustEmbedUnimplementedPortHooks() {}
+func (PortHookFuncs) mustEmbedUnimplementedPortHooks()          {}
+
+// LoadPort calls h.Load, unless that is nil.
+func (h PortHookFuncs) LoadPort(ctx context.Context, rows PortRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyPort calls h.Apply, unless that is nil.
+func (h PortHookFuncs) ApplyPort(ctx context.Context, events []PortEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
 }

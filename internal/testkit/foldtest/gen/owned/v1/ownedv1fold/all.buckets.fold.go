@@ -2,12 +2,12 @@
 
 package ownedv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Control is the schema of bucket "control", for fold.Open.
-var Control = fold.NewSchema("control", func(b *fold.Binder) ControlTables {
+var Control = runtime.NewSchema("control", func(b *runtime.Binder) ControlTables {
 	return ControlTables{
-		Policy: PolicyReadWriter{PolicyTable{fold.BindTable(b, PolicyDesc)}, PolicyWriter{fold.BindWriter(b, PolicyDesc)}},
+		Policy: PolicyReadWriter{PolicyTable{runtime.BindTable(b, PolicyDesc)}, PolicyWriter{runtime.BindWriter(b, PolicyDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Policy PolicyReadWriter
 	}
 	// PolicyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [PolicyTable] and [PolicyWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, ownedv1fold.Control)
+	//	table := db.Tables.Policy
 	PolicyReadWriter struct {
 		PolicyTable
 		PolicyWriter
@@ -24,10 +28,10 @@ type (
 )
 
 // Tunnels is the schema of bucket "tunnels", for fold.Open.
-var Tunnels = fold.NewSchema("tunnels", func(b *fold.Binder) TunnelsTables {
+var Tunnels = runtime.NewSchema("tunnels", func(b *runtime.Binder) TunnelsTables {
 	return TunnelsTables{
-		Tunnel: TunnelReadWriter{TunnelTable{fold.BindTable(b, TunnelDesc)}, TunnelWriter{fold.BindWriter(b, TunnelDesc)}},
-		Note:   NoteReadWriter{NoteTable{fold.BindTable(b, NoteDesc)}, NoteWriter{fold.BindWriter(b, NoteDesc)}},
+		Tunnel: TunnelReadWriter{TunnelTable{runtime.BindTable(b, TunnelDesc)}, TunnelWriter{runtime.BindWriter(b, TunnelDesc)}},
+		Note:   NoteReadWriter{NoteTable{runtime.BindTable(b, NoteDesc)}, NoteWriter{runtime.BindWriter(b, NoteDesc)}},
 	}
 })
 
@@ -38,11 +42,19 @@ type (
 		Note   NoteReadWriter
 	}
 	// TunnelReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [TunnelTable] and [TunnelWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, ownedv1fold.Tunnels)
+	//	table := db.Tables.Tunnel
 	TunnelReadWriter struct {
 		TunnelTable
 		TunnelWriter
 	}
 	// NoteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [NoteTable] and [NoteWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, ownedv1fold.Tunnels)
+	//	table := db.Tables.Note
 	NoteReadWriter struct {
 		NoteTable
 		NoteWriter

@@ -5,208 +5,569 @@ package ownedv1fold
 import (
 	"context"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// TunnelKey is the key "tunnel.{id}" in bucket "tunnels".
 	TunnelKey struct{ ID string }
-	// TunnelTable reads rows from a fold. Call RegisterTunnel before Builder.Start to get one.
+	// TunnelTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "tunnels" to fold.Open, and use Tables.Tunnel of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	TunnelTable struct {
-		*fold.Table[TunnelKey, *ownedv1.Tunnel]
+		*runtime.Table[TunnelKey, *ownedv1.Tunnel]
 	}
-	// TunnelWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// TunnelWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Tunnel has its methods, and a write returns once this node reads it.
 	TunnelWriter struct {
-		*fold.Writer[TunnelKey, *ownedv1.Tunnel]
+		*runtime.Writer[TunnelKey, *ownedv1.Tunnel]
 	}
-	TunnelRow    = fold.Row[TunnelKey, *ownedv1.Tunnel]
-	TunnelRows   = fold.Rows[TunnelKey, *ownedv1.Tunnel]
-	TunnelEvent  = fold.Event[TunnelKey, *ownedv1.Tunnel]
-	TunnelRev    = fold.Rev[TunnelKey]
-	TunnelPrefix = fold.Prefix[TunnelKey]
-	TunnelOption = fold.TableOption
-	// TunnelHooks are called by the fold. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs, whose funcs may be nil.
+	// TunnelRow is a row with its Key, its Value and its revision, Rev.
+	TunnelRow = runtime.Row[TunnelKey, *ownedv1.Tunnel]
+	// TunnelRows yields rows. Check the error of each.
+	TunnelRows = runtime.Rows[TunnelKey, *ownedv1.Tunnel]
+	// TunnelEvent is a change of one row, as Watch and an apply hook receive it.
+	TunnelEvent = runtime.Event[TunnelKey, *ownedv1.Tunnel]
+	// TunnelRev is the revision of one row, for a conditional write.
+	TunnelRev = runtime.Rev[TunnelKey]
+	// TunnelPrefix selects rows by the first parts of their keys; see TunnelAll.
+	TunnelPrefix = runtime.Prefix[TunnelKey]
+	// TunnelOption configures the table for a program that uses package runtime directly.
+	TunnelOption = runtime.TableOption
+	// TunnelHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
-		ApplyTunnel(context.Context, []TunnelEvent) error // each batch, in revision order, before its commit
+		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedTunnelHooks()
 	}
-	TunnelHookFuncs          fold.Hooks[TunnelKey, *ownedv1.Tunnel]
+	// TunnelHookFuncs implements TunnelHooks with two functions. Either may be nil.
+	TunnelHookFuncs runtime.Hooks[TunnelKey, *ownedv1.Tunnel]
+	// UnimplementedTunnelHooks implements TunnelHooks with methods that do nothing.
 	UnimplementedTunnelHooks struct{}
 	// NoteKey is the key "note.{id}" in bucket "tunnels".
 	NoteKey struct{ ID string }
-	// NoteTable reads rows from a fold. Call RegisterNote before Builder.Start to get one.
+	// NoteTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "tunnels" to fold.Open, and use Tables.Note of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	NoteTable struct {
-		*fold.Table[NoteKey, *ownedv1.Note]
+		*runtime.Table[NoteKey, *ownedv1.Note]
 	}
-	// NoteWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// NoteWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Note has its methods, and a write returns once this node reads it.
 	NoteWriter struct {
-		*fold.Writer[NoteKey, *ownedv1.Note]
+		*runtime.Writer[NoteKey, *ownedv1.Note]
 	}
-	NoteRow    = fold.Row[NoteKey, *ownedv1.Note]
-	NoteRows   = fold.Rows[NoteKey, *ownedv1.Note]
-	NoteEvent  = fold.Event[NoteKey, *ownedv1.Note]
-	NoteRev    = fold.Rev[NoteKey]
-	NotePrefix = fold.Prefix[NoteKey]
-	NoteOption = fold.TableOption
-	// NoteHooks are called by the fold. Embed UnimplementedNoteHooks, or use NoteHookFuncs, whose funcs may be nil.
+	// NoteRow is a row with its Key, its Value and its revision, Rev.
+	NoteRow = runtime.Row[NoteKey, *ownedv1.Note]
+	// NoteRows yields rows. Check the error of each.
+	NoteRows = runtime.Rows[NoteKey, *ownedv1.Note]
+	// NoteEvent is a change of one row, as Watch and an apply hook receive it.
+	NoteEvent = runtime.Event[NoteKey, *ownedv1.Note]
+	// NoteRev is the revision of one row, for a conditional write.
+	NoteRev = runtime.Rev[NoteKey]
+	// NotePrefix selects rows by the first parts of their keys; see NoteAll.
+	NotePrefix = runtime.Prefix[NoteKey]
+	// NoteOption configures the table for a program that uses package runtime directly.
+	NoteOption = runtime.TableOption
+	// NoteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
-		ApplyNote(context.Context, []NoteEvent) error // each batch, in revision order, before its commit
+		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedNoteHooks()
 	}
-	NoteHookFuncs          fold.Hooks[NoteKey, *ownedv1.Note]
+	// NoteHookFuncs implements NoteHooks with two functions. Either may be nil.
+	NoteHookFuncs runtime.Hooks[NoteKey, *ownedv1.Note]
+	// UnimplementedNoteHooks implements NoteHooks with methods that do nothing.
 	UnimplementedNoteHooks struct{}
 	// PolicyKey is the key "policy.{id}" in bucket "control".
 	PolicyKey struct{ ID string }
-	// PolicyTable reads rows from a fold. Call RegisterPolicy before Builder.Start to get one.
+	// PolicyTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "control" to fold.Open, and use Tables.Policy of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	PolicyTable struct {
-		*fold.Table[PolicyKey, *ownedv1.Policy]
+		*runtime.Table[PolicyKey, *ownedv1.Policy]
 	}
-	// PolicyWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// PolicyWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Policy has its methods, and a write returns once this node reads it.
 	PolicyWriter struct {
-		*fold.Writer[PolicyKey, *ownedv1.Policy]
+		*runtime.Writer[PolicyKey, *ownedv1.Policy]
 	}
-	PolicyRow    = fold.Row[PolicyKey, *ownedv1.Policy]
-	PolicyRows   = fold.Rows[PolicyKey, *ownedv1.Policy]
-	PolicyEvent  = fold.Event[PolicyKey, *ownedv1.Policy]
-	PolicyRev    = fold.Rev[PolicyKey]
-	PolicyPrefix = fold.Prefix[PolicyKey]
-	PolicyOption = fold.TableOption
-	// PolicyHooks are called by the fold. Embed UnimplementedPolicyHooks, or use PolicyHookFuncs, whose funcs may be nil.
+	// PolicyRow is a row with its Key, its Value and its revision, Rev.
+	PolicyRow = runtime.Row[PolicyKey, *ownedv1.Policy]
+	// PolicyRows yields rows. Check the error of each.
+	PolicyRows = runtime.Rows[PolicyKey, *ownedv1.Policy]
+	// PolicyEvent is a change of one row, as Watch and an apply hook receive it.
+	PolicyEvent = runtime.Event[PolicyKey, *ownedv1.Policy]
+	// PolicyRev is the revision of one row, for a conditional write.
+	PolicyRev = runtime.Rev[PolicyKey]
+	// PolicyPrefix selects rows by the first parts of their keys; see PolicyAll.
+	PolicyPrefix = runtime.Prefix[PolicyKey]
+	// PolicyOption configures the table for a program that uses package runtime directly.
+	PolicyOption = runtime.TableOption
+	// PolicyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPolicyHooks, or use PolicyHookFuncs.
 	PolicyHooks interface {
 		LoadPolicy(context.Context, PolicyRows) error     // once, before the first apply: the rows on disk
-		ApplyPolicy(context.Context, []PolicyEvent) error // each batch, in revision order, before its commit
+		ApplyPolicy(context.Context, []PolicyEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedPolicyHooks()
 	}
-	PolicyHookFuncs          fold.Hooks[PolicyKey, *ownedv1.Policy]
+	// PolicyHookFuncs implements PolicyHooks with two functions. Either may be nil.
+	PolicyHookFuncs runtime.Hooks[PolicyKey, *ownedv1.Policy]
+	// UnimplementedPolicyHooks implements PolicyHooks with methods that do nothing.
 	UnimplementedPolicyHooks struct{}
 )
 
-var (
-	TunnelDesc = fold.DescOf(ParseTunnelKey, TunnelKeyOf)
-	NoteDesc   = fold.FillDescOf(ParseNoteKey, NoteKeyOf, func(m *ownedv1.Note, k NoteKey) error {
-		return fold.FillKey(m).Set(k.ID, 1).End()
-	})
-	PolicyDesc = fold.DescOf(ParsePolicyKey, PolicyKeyOf)
-)
+// TunnelDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var TunnelDesc = runtime.DescOf(ParseTunnelKey, TunnelKeyOf)
 
+// NoteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var NoteDesc = runtime.FillDescOf(ParseNoteKey, NoteKeyOf, func(m *ownedv1.Note, k NoteKey) error {
+	return runtime.FillKey(m).Set(k.ID, 1).End()
+})
+
+// PolicyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var PolicyDesc = runtime.DescOf(ParsePolicyKey, PolicyKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k TunnelKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "tunnel").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "tunnel").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k TunnelKey) String() string { return runtime.KeyString(k) }
+
+// ParseTunnelKey parses a NATS key of the table.
 func ParseTunnelKey(key string) (TunnelKey, error) {
-	r := fold.ReadKey(key, "tunnel")
-	return fold.ParsedKey(&r, TunnelKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "tunnel")
+	return runtime.ParsedKey(&r, TunnelKey{ID: r.ESC("id")})
 }
+
+// TunnelKeyOf returns the key of a row.
 func TunnelKeyOf(m *ownedv1.Tunnel) (TunnelKey, error) {
 	return TunnelKey{ID: m.GetId()}, nil
 }
 
 // TunnelAll selects every row of the table.
-func TunnelAll() TunnelPrefix { return fold.PrefixOf(TunnelKey{}, 1) }
-func RegisterTunnel(b *fold.Builder, opts_ ...TunnelOption) (TunnelTable, error) {
-	t, err := fold.Register(b, TunnelDesc, opts_...)
+func TunnelAll() TunnelPrefix { return runtime.PrefixOf(TunnelKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t TunnelTable) Get(ctx context.Context, key TunnelKey) (*ownedv1.Tunnel, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t TunnelTable) GetRow(ctx context.Context, key TunnelKey) (TunnelRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(TunnelDesc), and on a table from At.
+func (t TunnelTable) Peek(key TunnelKey) (*ownedv1.Tunnel, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as TunnelAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t TunnelTable) List(ctx context.Context, prefix TunnelPrefix, opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t TunnelTable) Range(ctx context.Context, from runtime.Bound[TunnelKey], to runtime.Bound[TunnelKey], opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t TunnelTable) Count(ctx context.Context, prefix TunnelPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t TunnelTable) Watch(ctx context.Context, prefixes []TunnelPrefix, opts ...runtime.WatchOption) iter.Seq2[TunnelEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t TunnelTable) Reconcile(ctx context.Context, f func(ctx context.Context, key TunnelKey, row *ownedv1.Tunnel) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t TunnelTable) At(s *runtime.Snapshot) TunnelTable { return TunnelTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w TunnelWriter) Put(ctx context.Context, row *ownedv1.Tunnel) (TunnelRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w TunnelWriter) Create(ctx context.Context, row *ownedv1.Tunnel) (TunnelRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w TunnelWriter) Update(ctx context.Context, row *ownedv1.Tunnel, rev TunnelRev) (TunnelRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *ownedv1.Tunnel, exists bool) (*ownedv1.Tunnel, error)) (TunnelRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w TunnelWriter) Delete(ctx context.Context, key TunnelKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w TunnelWriter) PutIn(batch *runtime.Batch, row *ownedv1.Tunnel) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w TunnelWriter) DeleteIn(batch *runtime.Batch, key TunnelKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w TunnelWriter) Plan(ctx context.Context, rows []*ownedv1.Tunnel, prune ...TunnelPrefix) (*runtime.Plan[TunnelKey, *ownedv1.Tunnel], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterTunnel adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterTunnel(b *runtime.Builder, opts ...TunnelOption) (TunnelTable, error) {
+	t, err := runtime.Register(b, TunnelDesc, opts...)
 	return TunnelTable{t}, err
 }
-func NewTunnelWriter(b fold.Bucket, opts_ ...fold.WriterOption) TunnelWriter {
-	return TunnelWriter{fold.NewWriter(b, TunnelDesc, opts_...)}
-}
-func WithTunnelHooks(h TunnelHooks) TunnelOption {
-	return fold.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
+
+// NewTunnelWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWriter {
+	return TunnelWriter{runtime.NewWriter(b, TunnelDesc, opts...)}
 }
 
 // ParseTunnel parses one entry of the bucket. It needs no fold.
-func ParseTunnel(r fold.RawEntry) (TunnelEvent, *fold.Rejection)                  { return TunnelDesc.Parse(r) }
-func (k TunnelKey) String() string                                                { return fold.KeyString(k) }
-func (t TunnelTable) At(s *fold.Snapshot) TunnelTable                             { return TunnelTable{t.Table.At(s)} }
-func (UnimplementedTunnelHooks) LoadTunnel(context.Context, TunnelRows) error     { return nil }
-func (UnimplementedTunnelHooks) ApplyTunnel(context.Context, []TunnelEvent) error { return nil }
-func (UnimplementedTunnelHooks) mustEmbedUnimplementedTunnelHooks()               {}
-func (TunnelHookFuncs) mustEmbedUnimplementedTunnelHooks()                        {}
-func (h TunnelHookFuncs) LoadTunnel(ctx context.Context, rows TunnelRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h TunnelHookFuncs) ApplyTunnel(ctx context.Context, events []TunnelEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
+
+// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithTunnelHooks(h TunnelHooks) TunnelOption {
+	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
 
+// LoadTunnel does nothing.
+func (UnimplementedTunnelHooks) LoadTunnel(context.Context, TunnelRows) error { return nil }
+
+// ApplyTunnel does nothing.
+func (UnimplementedTunnelHooks) ApplyTunnel(context.Context, []TunnelEvent) error { return nil }
+
+func (UnimplementedTunnelHooks) mustEmbedUnimplementedTunnelHooks() {}
+func (TunnelHookFuncs) mustEmbedUnimplementedTunnelHooks()          {}
+
+// LoadTunnel calls h.Load, unless that is nil.
+func (h TunnelHookFuncs) LoadTunnel(ctx context.Context, rows TunnelRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyTunnel calls h.Apply, unless that is nil.
+func (h TunnelHookFuncs) ApplyTunnel(ctx context.Context, events []TunnelEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k NoteKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "note").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "note").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k NoteKey) String() string { return runtime.KeyString(k) }
+
+// ParseNoteKey parses a NATS key of the table.
 func ParseNoteKey(key string) (NoteKey, error) {
-	r := fold.ReadKey(key, "note")
-	return fold.ParsedKey(&r, NoteKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "note")
+	return runtime.ParsedKey(&r, NoteKey{ID: r.ESC("id")})
 }
+
+// NoteKeyOf returns the key of a row.
 func NoteKeyOf(m *ownedv1.Note) (NoteKey, error) {
 	return NoteKey{ID: m.GetId()}, nil
 }
 
 // NoteAll selects every row of the table.
-func NoteAll() NotePrefix { return fold.PrefixOf(NoteKey{}, 1) }
-func RegisterNote(b *fold.Builder, opts_ ...NoteOption) (NoteTable, error) {
-	t, err := fold.Register(b, NoteDesc, opts_...)
+func NoteAll() NotePrefix { return runtime.PrefixOf(NoteKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t NoteTable) Get(ctx context.Context, key NoteKey) (*ownedv1.Note, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t NoteTable) GetRow(ctx context.Context, key NoteKey) (NoteRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(NoteDesc), and on a table from At.
+func (t NoteTable) Peek(key NoteKey) (*ownedv1.Note, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as NoteAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t NoteTable) List(ctx context.Context, prefix NotePrefix, opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t NoteTable) Range(ctx context.Context, from runtime.Bound[NoteKey], to runtime.Bound[NoteKey], opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t NoteTable) Count(ctx context.Context, prefix NotePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t NoteTable) Watch(ctx context.Context, prefixes []NotePrefix, opts ...runtime.WatchOption) iter.Seq2[NoteEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t NoteTable) Reconcile(ctx context.Context, f func(ctx context.Context, key NoteKey, row *ownedv1.Note) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t NoteTable) At(s *runtime.Snapshot) NoteTable { return NoteTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w NoteWriter) Put(ctx context.Context, row *ownedv1.Note) (NoteRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w NoteWriter) Create(ctx context.Context, row *ownedv1.Note) (NoteRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w NoteWriter) Update(ctx context.Context, row *ownedv1.Note, rev NoteRev) (NoteRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w NoteWriter) Mutate(ctx context.Context, key NoteKey, f func(row *ownedv1.Note, exists bool) (*ownedv1.Note, error)) (NoteRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w NoteWriter) Delete(ctx context.Context, key NoteKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w NoteWriter) PutIn(batch *runtime.Batch, row *ownedv1.Note) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w NoteWriter) DeleteIn(batch *runtime.Batch, key NoteKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w NoteWriter) Plan(ctx context.Context, rows []*ownedv1.Note, prune ...NotePrefix) (*runtime.Plan[NoteKey, *ownedv1.Note], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterNote adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterNote(b *runtime.Builder, opts ...NoteOption) (NoteTable, error) {
+	t, err := runtime.Register(b, NoteDesc, opts...)
 	return NoteTable{t}, err
 }
-func NewNoteWriter(b fold.Bucket, opts_ ...fold.WriterOption) NoteWriter {
-	return NoteWriter{fold.NewWriter(b, NoteDesc, opts_...)}
-}
-func WithNoteHooks(h NoteHooks) NoteOption {
-	return fold.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
+
+// NewNoteWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
+	return NoteWriter{runtime.NewWriter(b, NoteDesc, opts...)}
 }
 
 // ParseNote parses one entry of the bucket. It needs no fold.
-func ParseNote(r fold.RawEntry) (NoteEvent, *fold.Rejection)                { return NoteDesc.Parse(r) }
-func (k NoteKey) String() string                                            { return fold.KeyString(k) }
-func (t NoteTable) At(s *fold.Snapshot) NoteTable                           { return NoteTable{t.Table.At(s)} }
-func (UnimplementedNoteHooks) LoadNote(context.Context, NoteRows) error     { return nil }
-func (UnimplementedNoteHooks) ApplyNote(context.Context, []NoteEvent) error { return nil }
-func (UnimplementedNoteHooks) mustEmbedUnimplementedNoteHooks()             {}
-func (NoteHookFuncs) mustEmbedUnimplementedNoteHooks()                      {}
-func (h NoteHookFuncs) LoadNote(ctx context.Context, rows NoteRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h NoteHookFuncs) ApplyNote(ctx context.Context, events []NoteEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
+
+// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithNoteHooks(h NoteHooks) NoteOption {
+	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }
 
+// LoadNote does nothing.
+func (UnimplementedNoteHooks) LoadNote(context.Context, NoteRows) error { return nil }
+
+// ApplyNote does nothing.
+func (UnimplementedNoteHooks) ApplyNote(context.Context, []NoteEvent) error { return nil }
+
+func (UnimplementedNoteHooks) mustEmbedUnimplementedNoteHooks() {}
+func (NoteHookFuncs) mustEmbedUnimplementedNoteHooks()          {}
+
+// LoadNote calls h.Load, unless that is nil.
+func (h NoteHookFuncs) LoadNote(ctx context.Context, rows NoteRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyNote calls h.Apply, unless that is nil.
+func (h NoteHookFuncs) ApplyNote(ctx context.Context, events []NoteEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k PolicyKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "policy").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "policy").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k PolicyKey) String() string { return runtime.KeyString(k) }
+
+// ParsePolicyKey parses a NATS key of the table.
 func ParsePolicyKey(key string) (PolicyKey, error) {
-	r := fold.ReadKey(key, "policy")
-	return fold.ParsedKey(&r, PolicyKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "policy")
+	return runtime.ParsedKey(&r, PolicyKey{ID: r.ESC("id")})
 }
+
+// PolicyKeyOf returns the key of a row.
 func PolicyKeyOf(m *ownedv1.Policy) (PolicyKey, error) {
 	return PolicyKey{ID: m.GetId()}, nil
 }
 
 // PolicyAll selects every row of the table.
-func PolicyAll() PolicyPrefix { return fold.PrefixOf(PolicyKey{}, 1) }
-func RegisterPolicy(b *fold.Builder, opts_ ...PolicyOption) (PolicyTable, error) {
-	t, err := fold.Register(b, PolicyDesc, opts_...)
+func PolicyAll() PolicyPrefix { return runtime.PrefixOf(PolicyKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t PolicyTable) Get(ctx context.Context, key PolicyKey) (*ownedv1.Policy, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t PolicyTable) GetRow(ctx context.Context, key PolicyKey) (PolicyRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(PolicyDesc), and on a table from At.
+func (t PolicyTable) Peek(key PolicyKey) (*ownedv1.Policy, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as PolicyAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t PolicyTable) List(ctx context.Context, prefix PolicyPrefix, opts ...runtime.ReadOption) iter.Seq2[PolicyRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t PolicyTable) Range(ctx context.Context, from runtime.Bound[PolicyKey], to runtime.Bound[PolicyKey], opts ...runtime.ReadOption) iter.Seq2[PolicyRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t PolicyTable) Count(ctx context.Context, prefix PolicyPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t PolicyTable) Watch(ctx context.Context, prefixes []PolicyPrefix, opts ...runtime.WatchOption) iter.Seq2[PolicyEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t PolicyTable) Reconcile(ctx context.Context, f func(ctx context.Context, key PolicyKey, row *ownedv1.Policy) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t PolicyTable) At(s *runtime.Snapshot) PolicyTable { return PolicyTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w PolicyWriter) Put(ctx context.Context, row *ownedv1.Policy) (PolicyRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w PolicyWriter) Create(ctx context.Context, row *ownedv1.Policy) (PolicyRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w PolicyWriter) Update(ctx context.Context, row *ownedv1.Policy, rev PolicyRev) (PolicyRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w PolicyWriter) Mutate(ctx context.Context, key PolicyKey, f func(row *ownedv1.Policy, exists bool) (*ownedv1.Policy, error)) (PolicyRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w PolicyWriter) Delete(ctx context.Context, key PolicyKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w PolicyWriter) PutIn(batch *runtime.Batch, row *ownedv1.Policy) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w PolicyWriter) DeleteIn(batch *runtime.Batch, key PolicyKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w PolicyWriter) Plan(ctx context.Context, rows []*ownedv1.Policy, prune ...PolicyPrefix) (*runtime.Plan[PolicyKey, *ownedv1.Policy], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterPolicy adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterPolicy(b *runtime.Builder, opts ...PolicyOption) (PolicyTable, error) {
+	t, err := runtime.Register(b, PolicyDesc, opts...)
 	return PolicyTable{t}, err
 }
-func NewPolicyWriter(b fold.Bucket, opts_ ...fold.WriterOption) PolicyWriter {
-	return PolicyWriter{fold.NewWriter(b, PolicyDesc, opts_...)}
-}
-func WithPolicyHooks(h PolicyHooks) PolicyOption {
-	return fold.HooksOf[PolicyHookFuncs](h, PolicyHooks.LoadPolicy, PolicyHooks.ApplyPolicy)
+
+// NewPolicyWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewPolicyWriter(b runtime.Bucket, opts ...runtime.WriterOption) PolicyWriter {
+	return PolicyWriter{runtime.NewWriter(b, PolicyDesc, opts...)}
 }
 
 // ParsePolicy parses one entry of the bucket. It needs no fold.
-func ParsePolicy(r fold.RawEntry) (PolicyEvent, *fold.Rejection)                  { return PolicyDesc.Parse(r) }
-func (k PolicyKey) String() string                                                { return fold.KeyString(k) }
-func (t PolicyTable) At(s *fold.Snapshot) PolicyTable                             { return PolicyTable{t.Table.At(s)} }
-func (UnimplementedPolicyHooks) LoadPolicy(context.Context, PolicyRows) error     { return nil }
-func (UnimplementedPolicyHooks) ApplyPolicy(context.Context, []PolicyEvent) error { return nil }
-func (UnimplementedPolicyHooks) mustEmbedUnimplementedPolicyHooks()               {}
-func (PolicyHookFuncs) mustEmbedUnimplementedPolicyHooks()                        {}
-func (h PolicyHookFuncs) LoadPolicy(ctx context.Context, rows PolicyRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParsePolicy(r runtime.RawEntry) (PolicyEvent, *runtime.Rejection) { return PolicyDesc.Parse(r) }
+
+// WithPolicyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithPolicyHooks(h PolicyHooks) PolicyOption {
+	return runtime.HooksOf[PolicyHookFuncs](h, PolicyHooks.LoadPolicy, PolicyHooks.ApplyPolicy)
 }
+
+// LoadPolicy does nothing.
+func (UnimplementedPolicyHooks) LoadPolicy(context.Context, PolicyRows) error { return nil }
+
+// ApplyPolicy does nothing.
+func (UnimplementedPolicyHooks) ApplyPolicy(context.Context, []PolicyEvent) error { return nil }
+
+func (UnimplementedPolicyHooks) mustEmbedUnimplementedPolicyHooks() {}
+func (PolicyHookFuncs) mustEmbedUnimplementedPolicyHooks()          {}
+
+// LoadPolicy calls h.Load, unless that is nil.
+func (h PolicyHookFuncs) LoadPolicy(ctx context.Context, rows PolicyRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyPolicy calls h.Apply, unless that is nil.
 func (h PolicyHookFuncs) ApplyPolicy(ctx context.Context, events []PolicyEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,15 +2,15 @@
 
 package spelledv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Spelled is the schema of bucket "spelled", for fold.Open.
-var Spelled = fold.NewSchema("spelled", func(b *fold.Binder) SpelledTables {
+var Spelled = runtime.NewSchema("spelled", func(b *runtime.Binder) SpelledTables {
 	return SpelledTables{
-		Site:  SiteReadWriter{SiteTable{fold.BindTable(b, SiteDesc)}, SiteWriter{fold.BindWriter(b, SiteDesc)}},
-		Page:  PageReadWriter{PageTable{fold.BindTable(b, PageDesc)}, PageWriter{fold.BindKeyedWriter(b, PageDesc)}},
-		Zone:  ZoneReadWriter{ZoneTable{fold.BindTable(b, ZoneDesc)}, ZoneWriter{fold.BindWriter(b, ZoneDesc)}},
-		Loose: LooseReadWriter{LooseTable{fold.BindTable(b, LooseDesc)}, LooseWriter{fold.BindWriter(b, LooseDesc)}},
+		Site:  SiteReadWriter{SiteTable{runtime.BindTable(b, SiteDesc)}, SiteWriter{runtime.BindWriter(b, SiteDesc)}},
+		Page:  PageReadWriter{PageTable{runtime.BindTable(b, PageDesc)}, PageWriter{runtime.BindKeyedWriter(b, PageDesc)}},
+		Zone:  ZoneReadWriter{ZoneTable{runtime.BindTable(b, ZoneDesc)}, ZoneWriter{runtime.BindWriter(b, ZoneDesc)}},
+		Loose: LooseReadWriter{LooseTable{runtime.BindTable(b, LooseDesc)}, LooseWriter{runtime.BindWriter(b, LooseDesc)}},
 	}
 })
 
@@ -23,21 +23,37 @@ type (
 		Loose LooseReadWriter
 	}
 	// SiteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [SiteTable] and [SiteWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, spelledv1fold.Spelled)
+	//	table := db.Tables.Site
 	SiteReadWriter struct {
 		SiteTable
 		SiteWriter
 	}
 	// PageReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [PageTable] and [PageWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, spelledv1fold.Spelled)
+	//	table := db.Tables.Page
 	PageReadWriter struct {
 		PageTable
 		PageWriter
 	}
 	// ZoneReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ZoneTable] and [ZoneWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, spelledv1fold.Spelled)
+	//	table := db.Tables.Zone
 	ZoneReadWriter struct {
 		ZoneTable
 		ZoneWriter
 	}
 	// LooseReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [LooseTable] and [LooseWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, spelledv1fold.Spelled)
+	//	table := db.Tables.Loose
 	LooseReadWriter struct {
 		LooseTable
 		LooseWriter

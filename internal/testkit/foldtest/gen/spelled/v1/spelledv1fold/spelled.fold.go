@@ -6,88 +6,121 @@ import (
 	"context"
 	"github.com/typedfold/fold/client"
 	spelledv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldstream"
 	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// SiteKey is the key "site.{host}.{path}" in bucket "spelled".
 	SiteKey struct{ Host, Path string }
-	// SiteTable reads rows from a fold. Call RegisterSite before Builder.Start to get one.
+	// SiteTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "spelled" to fold.Open, and use Tables.Site of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	SiteTable struct {
-		*fold.Table[SiteKey, *spelledv1.Site]
+		*runtime.Table[SiteKey, *spelledv1.Site]
 	}
-	// SiteWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// SiteWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Site has its methods, and a write returns once this node reads it.
 	SiteWriter struct {
-		*fold.Writer[SiteKey, *spelledv1.Site]
+		*runtime.Writer[SiteKey, *spelledv1.Site]
 	}
-	SiteRow    = fold.Row[SiteKey, *spelledv1.Site]
-	SiteRows   = fold.Rows[SiteKey, *spelledv1.Site]
-	SiteEvent  = fold.Event[SiteKey, *spelledv1.Site]
-	SiteRev    = fold.Rev[SiteKey]
-	SitePrefix = fold.Prefix[SiteKey]
-	SiteOption = fold.TableOption
-	// SiteHooks are called by the fold. Embed UnimplementedSiteHooks, or use SiteHookFuncs, whose funcs may be nil.
+	// SiteRow is a row with its Key, its Value and its revision, Rev.
+	SiteRow = runtime.Row[SiteKey, *spelledv1.Site]
+	// SiteRows yields rows. Check the error of each.
+	SiteRows = runtime.Rows[SiteKey, *spelledv1.Site]
+	// SiteEvent is a change of one row, as Watch and an apply hook receive it.
+	SiteEvent = runtime.Event[SiteKey, *spelledv1.Site]
+	// SiteRev is the revision of one row, for a conditional write.
+	SiteRev = runtime.Rev[SiteKey]
+	// SitePrefix selects rows by the first parts of their keys; see SiteAll.
+	SitePrefix = runtime.Prefix[SiteKey]
+	// SiteOption configures the table for a program that uses package runtime directly.
+	SiteOption = runtime.TableOption
+	// SiteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
-		ApplySite(context.Context, []SiteEvent) error // each batch, in revision order, before its commit
+		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedSiteHooks()
 	}
-	SiteHookFuncs          fold.Hooks[SiteKey, *spelledv1.Site]
+	// SiteHookFuncs implements SiteHooks with two functions. Either may be nil.
+	SiteHookFuncs runtime.Hooks[SiteKey, *spelledv1.Site]
+	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing.
 	UnimplementedSiteHooks struct{}
 	// PageKey is the key "page.{host}.at.{path...}" in bucket "spelled".
 	PageKey struct{ Host, Path string }
-	// PageTable reads rows from a fold. Call RegisterPage before Builder.Start to get one.
+	// PageTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "spelled" to fold.Open, and use Tables.Page of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Page has a key-only host, and a path that the key fills.
 	PageTable struct {
-		*fold.Table[PageKey, *spelledv1.Page]
+		*runtime.Table[PageKey, *spelledv1.Page]
 	}
-	// PageWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// PageWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Page has its methods, and a write returns once this node reads it.
 	PageWriter struct {
-		*fold.KeyedWriter[PageKey, *spelledv1.Page]
+		*runtime.KeyedWriter[PageKey, *spelledv1.Page]
 	}
-	PageRow    = fold.Row[PageKey, *spelledv1.Page]
-	PageRows   = fold.Rows[PageKey, *spelledv1.Page]
-	PageEvent  = fold.Event[PageKey, *spelledv1.Page]
-	PageRev    = fold.Rev[PageKey]
-	PagePrefix = fold.Prefix[PageKey]
-	PageOption = fold.TableOption
-	// PageHooks are called by the fold. Embed UnimplementedPageHooks, or use PageHookFuncs, whose funcs may be nil.
+	// PageRow is a row with its Key, its Value and its revision, Rev.
+	PageRow = runtime.Row[PageKey, *spelledv1.Page]
+	// PageRows yields rows. Check the error of each.
+	PageRows = runtime.Rows[PageKey, *spelledv1.Page]
+	// PageEvent is a change of one row, as Watch and an apply hook receive it.
+	PageEvent = runtime.Event[PageKey, *spelledv1.Page]
+	// PageRev is the revision of one row, for a conditional write.
+	PageRev = runtime.Rev[PageKey]
+	// PagePrefix selects rows by the first parts of their keys; see PageAll.
+	PagePrefix = runtime.Prefix[PageKey]
+	// PageOption configures the table for a program that uses package runtime directly.
+	PageOption = runtime.TableOption
+	// PageHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPageHooks, or use PageHookFuncs.
 	PageHooks interface {
 		LoadPage(context.Context, PageRows) error     // once, before the first apply: the rows on disk
-		ApplyPage(context.Context, []PageEvent) error // each batch, in revision order, before its commit
+		ApplyPage(context.Context, []PageEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedPageHooks()
 	}
-	PageHookFuncs          fold.Hooks[PageKey, *spelledv1.Page]
+	// PageHookFuncs implements PageHooks with two functions. Either may be nil.
+	PageHookFuncs runtime.Hooks[PageKey, *spelledv1.Page]
+	// UnimplementedPageHooks implements PageHooks with methods that do nothing.
 	UnimplementedPageHooks struct{}
 	// ZoneKey is the key "zone.{spec.host...}" in bucket "spelled".
 	ZoneKey struct{ SpecHost string }
-	// ZoneTable reads rows from a fold. Call RegisterZone before Builder.Start to get one.
+	// ZoneTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "spelled" to fold.Open, and use Tables.Zone of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Zone has a nested host in JSON, and keys as other clients write them.
 	ZoneTable struct {
-		*fold.Table[ZoneKey, *spelledv1.Zone]
+		*runtime.Table[ZoneKey, *spelledv1.Zone]
 	}
-	// ZoneWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ZoneWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Zone has its methods, and a write returns once this node reads it.
 	ZoneWriter struct {
-		*fold.Writer[ZoneKey, *spelledv1.Zone]
+		*runtime.Writer[ZoneKey, *spelledv1.Zone]
 	}
-	ZoneRow    = fold.Row[ZoneKey, *spelledv1.Zone]
-	ZoneRows   = fold.Rows[ZoneKey, *spelledv1.Zone]
-	ZoneEvent  = fold.Event[ZoneKey, *spelledv1.Zone]
-	ZoneRev    = fold.Rev[ZoneKey]
-	ZonePrefix = fold.Prefix[ZoneKey]
-	ZoneOption = fold.TableOption
-	// ZoneHooks are called by the fold. Embed UnimplementedZoneHooks, or use ZoneHookFuncs, whose funcs may be nil.
+	// ZoneRow is a row with its Key, its Value and its revision, Rev.
+	ZoneRow = runtime.Row[ZoneKey, *spelledv1.Zone]
+	// ZoneRows yields rows. Check the error of each.
+	ZoneRows = runtime.Rows[ZoneKey, *spelledv1.Zone]
+	// ZoneEvent is a change of one row, as Watch and an apply hook receive it.
+	ZoneEvent = runtime.Event[ZoneKey, *spelledv1.Zone]
+	// ZoneRev is the revision of one row, for a conditional write.
+	ZoneRev = runtime.Rev[ZoneKey]
+	// ZonePrefix selects rows by the first parts of their keys; see ZoneAll.
+	ZonePrefix = runtime.Prefix[ZoneKey]
+	// ZoneOption configures the table for a program that uses package runtime directly.
+	ZoneOption = runtime.TableOption
+	// ZoneHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedZoneHooks, or use ZoneHookFuncs.
 	ZoneHooks interface {
 		LoadZone(context.Context, ZoneRows) error     // once, before the first apply: the rows on disk
-		ApplyZone(context.Context, []ZoneEvent) error // each batch, in revision order, before its commit
+		ApplyZone(context.Context, []ZoneEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedZoneHooks()
 	}
-	ZoneHookFuncs          fold.Hooks[ZoneKey, *spelledv1.Zone]
+	// ZoneHookFuncs implements ZoneHooks with two functions. Either may be nil.
+	ZoneHookFuncs runtime.Hooks[ZoneKey, *spelledv1.Zone]
+	// UnimplementedZoneHooks implements ZoneHooks with methods that do nothing.
 	UnimplementedZoneHooks struct{}
 	// LooseKey is the key "loose.{tenant}.{host}.{id}.{path...}" in bucket "spelled".
 	LooseKey struct {
@@ -95,55 +128,77 @@ type (
 		ID           uint32
 		Path         string
 	}
-	// LooseTable reads rows from a fold. Call RegisterLoose before Builder.Start to get one.
+	// LooseTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "spelled" to fold.Open, and use Tables.Loose of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Loose matches key fields that are plain strings.
 	LooseTable struct {
-		*fold.Table[LooseKey, *spelledv1.Loose]
+		*runtime.Table[LooseKey, *spelledv1.Loose]
 	}
-	// LooseWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// LooseWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Loose has its methods, and a write returns once this node reads it.
 	LooseWriter struct {
-		*fold.Writer[LooseKey, *spelledv1.Loose]
+		*runtime.Writer[LooseKey, *spelledv1.Loose]
 	}
-	LooseRow    = fold.Row[LooseKey, *spelledv1.Loose]
-	LooseRows   = fold.Rows[LooseKey, *spelledv1.Loose]
-	LooseEvent  = fold.Event[LooseKey, *spelledv1.Loose]
-	LooseRev    = fold.Rev[LooseKey]
-	LoosePrefix = fold.Prefix[LooseKey]
-	LooseOption = fold.TableOption
-	// LooseHooks are called by the fold. Embed UnimplementedLooseHooks, or use LooseHookFuncs, whose funcs may be nil.
+	// LooseRow is a row with its Key, its Value and its revision, Rev.
+	LooseRow = runtime.Row[LooseKey, *spelledv1.Loose]
+	// LooseRows yields rows. Check the error of each.
+	LooseRows = runtime.Rows[LooseKey, *spelledv1.Loose]
+	// LooseEvent is a change of one row, as Watch and an apply hook receive it.
+	LooseEvent = runtime.Event[LooseKey, *spelledv1.Loose]
+	// LooseRev is the revision of one row, for a conditional write.
+	LooseRev = runtime.Rev[LooseKey]
+	// LoosePrefix selects rows by the first parts of their keys; see LooseAll.
+	LoosePrefix = runtime.Prefix[LooseKey]
+	// LooseOption configures the table for a program that uses package runtime directly.
+	LooseOption = runtime.TableOption
+	// LooseHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLooseHooks, or use LooseHookFuncs.
 	LooseHooks interface {
 		LoadLoose(context.Context, LooseRows) error     // once, before the first apply: the rows on disk
-		ApplyLoose(context.Context, []LooseEvent) error // each batch, in revision order, before its commit
+		ApplyLoose(context.Context, []LooseEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedLooseHooks()
 	}
-	LooseHookFuncs          fold.Hooks[LooseKey, *spelledv1.Loose]
+	// LooseHookFuncs implements LooseHooks with two functions. Either may be nil.
+	LooseHookFuncs runtime.Hooks[LooseKey, *spelledv1.Loose]
+	// UnimplementedLooseHooks implements LooseHooks with methods that do nothing.
 	UnimplementedLooseHooks struct{}
 	// TotalKey is the key "total.{host}" in the projection of stream "visits".
 	TotalKey struct{ Host string }
-	// TotalTable reads rows from that projection.
+	// TotalTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass this package's Project function to fold.OpenProjection, and use Tables.Total of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	TotalTable struct {
-		*fold.Table[TotalKey, *spelledv1.Total]
+		*runtime.Table[TotalKey, *spelledv1.Total]
 	}
-	TotalRow    = fold.Row[TotalKey, *spelledv1.Total]
-	TotalRows   = fold.Rows[TotalKey, *spelledv1.Total]
-	TotalEvent  = fold.Event[TotalKey, *spelledv1.Total]
-	TotalRev    = fold.Rev[TotalKey]
-	TotalPrefix = fold.Prefix[TotalKey]
-	TotalOption = fold.TableOption
-	// TotalHooks are called by the fold. Embed UnimplementedTotalHooks, or use TotalHookFuncs, whose funcs may be nil.
+	// TotalRow is a row with its Key, its Value and its revision, Rev.
+	TotalRow = runtime.Row[TotalKey, *spelledv1.Total]
+	// TotalRows yields rows. Check the error of each.
+	TotalRows = runtime.Rows[TotalKey, *spelledv1.Total]
+	// TotalEvent is a change of one row, as Watch and an apply hook receive it.
+	TotalEvent = runtime.Event[TotalKey, *spelledv1.Total]
+	// TotalRev is the revision of one row, for a conditional write.
+	TotalRev = runtime.Rev[TotalKey]
+	// TotalPrefix selects rows by the first parts of their keys; see TotalAll.
+	TotalPrefix = runtime.Prefix[TotalKey]
+	// TotalOption configures the table for a program that uses package runtime directly.
+	TotalOption = runtime.TableOption
+	// TotalHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTotalHooks, or use TotalHookFuncs.
 	TotalHooks interface {
 		LoadTotal(context.Context, TotalRows) error     // once, before the first apply: the rows on disk
-		ApplyTotal(context.Context, []TotalEvent) error // each batch, in revision order, before its commit
+		ApplyTotal(context.Context, []TotalEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedTotalHooks()
 	}
-	TotalHookFuncs          fold.Hooks[TotalKey, *spelledv1.Total]
+	// TotalHookFuncs implements TotalHooks with two functions. Either may be nil.
+	TotalHookFuncs runtime.Hooks[TotalKey, *spelledv1.Total]
+	// UnimplementedTotalHooks implements TotalHooks with methods that do nothing.
 	UnimplementedTotalHooks struct{}
 	// VisitsStream appends and reads the records of stream "visits".
 	VisitsStream = foldstream.Stream[*spelledv1.Visit]
-	VisitsRecord = fold.Record[*spelledv1.Visit]
+	// VisitsRecord is a record of the stream, as a projection's apply receives it.
+	VisitsRecord = runtime.Record[*spelledv1.Visit]
 	// VisitsTx reads and writes rows while a record is applied.
 	VisitsTx struct {
-		Total fold.TxTable[TotalKey, *spelledv1.Total]
+		Total runtime.TxTable[TotalKey, *spelledv1.Total]
 	}
 	// VisitsView reads committed rows.
 	VisitsView struct {
@@ -151,306 +206,819 @@ type (
 	}
 	// VisitsProjection keeps its tables up to date with stream "visits".
 	VisitsProjection struct {
-		*fold.Projection
+		*runtime.Projection
 		VisitsView
 	}
 )
 
-var (
-	SiteDesc = fold.DescOf(ParseSiteKey, SiteKeyOf)
-	PageDesc = fold.NewDesc(fold.DescConfig[PageKey, *spelledv1.Page]{
-		ParseKey: ParsePageKey,
-		Bound: func(m *spelledv1.Page, k PageKey) (PageKey, error) {
-			k.Path = fold.CanonicalPath(m.GetPath())
-			return k, nil
-		},
-		Fill: func(m *spelledv1.Page, k PageKey) error {
-			return fold.FillKey(m).Set(k.Path, 1).End()
-		},
-	})
-	ZoneDesc  = fold.DescOf(ParseZoneKey, ZoneKeyOf)
-	LooseDesc = fold.DescOf(ParseLooseKey, LooseKeyOf)
-	TotalDesc = fold.DescOf(ParseTotalKey, TotalKeyOf)
-)
+// SiteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var SiteDesc = runtime.DescOf(ParseSiteKey, SiteKeyOf)
 
+// PageDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var PageDesc = runtime.NewDesc(runtime.DescConfig[PageKey, *spelledv1.Page]{
+	ParseKey: ParsePageKey,
+	Bound: func(m *spelledv1.Page, k PageKey) (PageKey, error) {
+		k.Path = runtime.CanonicalPath(m.GetPath())
+		return k, nil
+	},
+	Fill: func(m *spelledv1.Page, k PageKey) error {
+		return runtime.FillKey(m).Set(k.Path, 1).End()
+	},
+})
+
+// ZoneDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ZoneDesc = runtime.DescOf(ParseZoneKey, ZoneKeyOf)
+
+// LooseDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var LooseDesc = runtime.DescOf(ParseLooseKey, LooseKeyOf)
+
+// TotalDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var TotalDesc = runtime.DescOf(ParseTotalKey, TotalKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k SiteKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "site").ESC(fold.CanonicalHost(k.Host)).ESC(fold.CanonicalPath(k.Path)).End()
+	return runtime.WriteKey(dst, "site").ESC(runtime.CanonicalHost(k.Host)).ESC(runtime.CanonicalPath(k.Path)).End()
 }
+
+// String returns the NATS key.
+func (k SiteKey) String() string { return runtime.KeyString(k) }
+
+// ParseSiteKey parses a NATS key of the table.
 func ParseSiteKey(key string) (SiteKey, error) {
-	r := fold.ReadKey(key, "site")
-	return fold.ParsedKey(&r, SiteKey{Host: r.Host("host", r.ESC("host")), Path: r.Path("path", r.ESC("path"))})
+	r := runtime.ReadKey(key, "site")
+	return runtime.ParsedKey(&r, SiteKey{Host: r.Host("host", r.ESC("host")), Path: r.Path("path", r.ESC("path"))})
 }
+
+// SiteKeyOf returns the key of a row.
 func SiteKeyOf(m *spelledv1.Site) (SiteKey, error) {
 	return SiteKey{
-		Host: fold.CanonicalHost(m.GetHost()), Path: fold.CanonicalPath(m.GetPath()),
+		Host: runtime.CanonicalHost(m.GetHost()), Path: runtime.CanonicalPath(m.GetPath()),
 	}, nil
 }
 
-// SiteAll selects every row of the table; SiteByHost and the like select by leading key parts.
-func SiteAll() SitePrefix                { return fold.PrefixOf(SiteKey{}, 1) }
-func SiteByHost(host_ string) SitePrefix { return fold.PrefixOf(SiteKey{Host: host_}, 2) }
-func RegisterSite(b *fold.Builder, opts_ ...SiteOption) (SiteTable, error) {
-	t, err := fold.Register(b, SiteDesc, opts_...)
-	return SiteTable{t}, err
-}
-func NewSiteWriter(b fold.Bucket, opts_ ...fold.WriterOption) SiteWriter {
-	return SiteWriter{fold.NewWriter(b, SiteDesc, opts_...)}
-}
-func WithSiteHooks(h SiteHooks) SiteOption {
-	return fold.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
+// SiteAll selects every row of the table.
+func SiteAll() SitePrefix { return runtime.PrefixOf(SiteKey{}, 1) }
+
+// SiteByHost selects the rows with this host.
+func SiteByHost(host string) SitePrefix { return runtime.PrefixOf(SiteKey{Host: host}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t SiteTable) Get(ctx context.Context, key SiteKey) (*spelledv1.Site, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseSite parses one entry of the bucket. It needs no fold.
-func ParseSite(r fold.RawEntry) (SiteEvent, *fold.Rejection)                { return SiteDesc.Parse(r) }
-func (k SiteKey) String() string                                            { return fold.KeyString(k) }
-func (t SiteTable) At(s *fold.Snapshot) SiteTable                           { return SiteTable{t.Table.At(s)} }
-func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error     { return nil }
-func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
-func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks()             {}
-func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()                      {}
-func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h SiteHookFuncs) ApplySite(ctx context.Context, events []SiteEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(SiteDesc), and on a table from At.
+func (t SiteTable) Peek(key SiteKey) (*spelledv1.Site, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as SiteAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t SiteTable) Range(ctx context.Context, from runtime.Bound[SiteKey], to runtime.Bound[SiteKey], opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t SiteTable) Count(ctx context.Context, prefix SitePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t SiteTable) Watch(ctx context.Context, prefixes []SitePrefix, opts ...runtime.WatchOption) iter.Seq2[SiteEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t SiteTable) Reconcile(ctx context.Context, f func(ctx context.Context, key SiteKey, row *spelledv1.Site) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t SiteTable) At(s *runtime.Snapshot) SiteTable { return SiteTable{t.Table.At(s)} }
 
 // MatchByURL yields the rows that match by host and path, the most specific first.
-func (t SiteTable) MatchByURL(ctx context.Context, host_ string, path_ string, opts_ ...fold.ReadOption) iter.Seq2[SiteRow, error] {
-	return fold.MatchIndex[SiteKey, *spelledv1.Site](ctx, t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}, opts_...)
+func (t SiteTable) MatchByURL(ctx context.Context, host string, path string, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return runtime.MatchIndex[SiteKey, *spelledv1.Site](ctx, t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, opts...)
 }
 
 // PeekByURL returns the first row of MatchByURL from memory, as Peek does.
-func (t SiteTable) PeekByURL(host_ string, path_ string) (*spelledv1.Site, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}).(*spelledv1.Site)
+func (t SiteTable) PeekByURL(host string, path string) (*spelledv1.Site, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}).(*spelledv1.Site)
 	return m, ok
 }
 
 // PeekAllByURL yields the rows of MatchByURL from memory, as Peek does.
-func (t SiteTable) PeekAllByURL(host_ string, path_ string) iter.Seq2[SiteKey, *spelledv1.Site] {
+func (t SiteTable) PeekAllByURL(host string, path string) iter.Seq2[SiteKey, *spelledv1.Site] {
 	return func(yield func(SiteKey, *spelledv1.Site) bool) {
-		fold.PeekAllIndex(t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}, func(k, m any) bool { return yield(*k.(*SiteKey), m.(*spelledv1.Site)) })
+		runtime.PeekAllIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, func(k, m any) bool { return yield(*k.(*SiteKey), m.(*spelledv1.Site)) })
 	}
 }
 
 // ListByPath yields the rows with this path, in key order.
-func (t SiteTable) ListByPath(ctx context.Context, path_ string, opts_ ...fold.ReadOption) iter.Seq2[SiteRow, error] {
-	return fold.ListIndex[SiteKey, *spelledv1.Site](ctx, t.Table, "by_path", fold.NewIndexKey(fold.AppendESC(nil, fold.CanonicalPath(path_)), nil), opts_...)
+func (t SiteTable) ListByPath(ctx context.Context, path string, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
+	return runtime.ListIndex[SiteKey, *spelledv1.Site](ctx, t.Table, "by_path", runtime.NewIndexKey(runtime.AppendESC(nil, runtime.CanonicalPath(path)), nil), opts...)
 }
 
 // CountByPath returns the number of rows with this path.
-func (t SiteTable) CountByPath(ctx context.Context, path_ string) (uint64, error) {
-	return fold.CountIndex[SiteKey, *spelledv1.Site](ctx, t.Table, "by_path", fold.NewIndexKey(fold.AppendESC(nil, fold.CanonicalPath(path_)), nil))
+func (t SiteTable) CountByPath(ctx context.Context, path string) (uint64, error) {
+	return runtime.CountIndex[SiteKey, *spelledv1.Site](ctx, t.Table, "by_path", runtime.NewIndexKey(runtime.AppendESC(nil, runtime.CanonicalPath(path)), nil))
 }
 
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w SiteWriter) Put(ctx context.Context, row *spelledv1.Site) (SiteRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w SiteWriter) Create(ctx context.Context, row *spelledv1.Site) (SiteRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w SiteWriter) Update(ctx context.Context, row *spelledv1.Site, rev SiteRev) (SiteRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w SiteWriter) Mutate(ctx context.Context, key SiteKey, f func(row *spelledv1.Site, exists bool) (*spelledv1.Site, error)) (SiteRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w SiteWriter) Delete(ctx context.Context, key SiteKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w SiteWriter) PutIn(batch *runtime.Batch, row *spelledv1.Site) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w SiteWriter) DeleteIn(batch *runtime.Batch, key SiteKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w SiteWriter) Plan(ctx context.Context, rows []*spelledv1.Site, prune ...SitePrefix) (*runtime.Plan[SiteKey, *spelledv1.Site], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterSite adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterSite(b *runtime.Builder, opts ...SiteOption) (SiteTable, error) {
+	t, err := runtime.Register(b, SiteDesc, opts...)
+	return SiteTable{t}, err
+}
+
+// NewSiteWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
+	return SiteWriter{runtime.NewWriter(b, SiteDesc, opts...)}
+}
+
+// ParseSite parses one entry of the bucket. It needs no fold.
+func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
+
+// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithSiteHooks(h SiteHooks) SiteOption {
+	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
+}
+
+// LoadSite does nothing.
+func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error { return nil }
+
+// ApplySite does nothing.
+func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
+
+func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks() {}
+func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()          {}
+
+// LoadSite calls h.Load, unless that is nil.
+func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplySite calls h.Apply, unless that is nil.
+func (h SiteHookFuncs) ApplySite(ctx context.Context, events []SiteEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k PageKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "page").ESC(fold.CanonicalHost(k.Host)).Lit("at").Tail(fold.CanonicalPath(k.Path)).
+	return runtime.WriteKey(dst, "page").ESC(runtime.CanonicalHost(k.Host)).Lit("at").Tail(runtime.CanonicalPath(k.Path)).
 		End()
 }
+
+// String returns the NATS key.
+func (k PageKey) String() string { return runtime.KeyString(k) }
+
+// ParsePageKey parses a NATS key of the table.
 func ParsePageKey(key string) (PageKey, error) {
-	r := fold.ReadKey(key, "page")
-	return fold.ParsedKey(&r, PageKey{
+	r := runtime.ReadKey(key, "page")
+	return runtime.ParsedKey(&r, PageKey{
 		Host: r.Host("host", r.ESC("host")), Path: r.Path("path", r.Lit("at").Tail("path")),
 	})
 }
 
-// PageAll selects every row of the table; PageByHost and the like select by leading key parts.
-func PageAll() PagePrefix                { return fold.PrefixOf(PageKey{}, 1) }
-func PageByHost(host_ string) PagePrefix { return fold.PrefixOf(PageKey{Host: host_}, 3) }
-func RegisterPage(b *fold.Builder, opts_ ...PageOption) (PageTable, error) {
-	t, err := fold.Register(b, PageDesc, opts_...)
+// PageAll selects every row of the table.
+func PageAll() PagePrefix { return runtime.PrefixOf(PageKey{}, 1) }
+
+// PageByHost selects the rows with this host.
+func PageByHost(host string) PagePrefix { return runtime.PrefixOf(PageKey{Host: host}, 3) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t PageTable) Get(ctx context.Context, key PageKey) (*spelledv1.Page, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t PageTable) GetRow(ctx context.Context, key PageKey) (PageRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(PageDesc), and on a table from At.
+func (t PageTable) Peek(key PageKey) (*spelledv1.Page, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as PageAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t PageTable) List(ctx context.Context, prefix PagePrefix, opts ...runtime.ReadOption) iter.Seq2[PageRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t PageTable) Range(ctx context.Context, from runtime.Bound[PageKey], to runtime.Bound[PageKey], opts ...runtime.ReadOption) iter.Seq2[PageRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t PageTable) Count(ctx context.Context, prefix PagePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t PageTable) Watch(ctx context.Context, prefixes []PagePrefix, opts ...runtime.WatchOption) iter.Seq2[PageEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t PageTable) Reconcile(ctx context.Context, f func(ctx context.Context, key PageKey, row *spelledv1.Page) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t PageTable) At(s *runtime.Snapshot) PageTable { return PageTable{t.Table.At(s)} }
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w PageWriter) PutAt(ctx context.Context, key PageKey, row *spelledv1.Page) (PageRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w PageWriter) CreateAt(ctx context.Context, key PageKey, row *spelledv1.Page) (PageRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w PageWriter) UpdateAt(ctx context.Context, key PageKey, row *spelledv1.Page, rev PageRev) (PageRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w PageWriter) Mutate(ctx context.Context, key PageKey, f func(row *spelledv1.Page, exists bool) (*spelledv1.Page, error)) (PageRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w PageWriter) Delete(ctx context.Context, key PageKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w PageWriter) PutInAt(batch *runtime.Batch, key PageKey, row *spelledv1.Page) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w PageWriter) DeleteIn(batch *runtime.Batch, key PageKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w PageWriter) PlanAt(ctx context.Context, rows map[PageKey]*spelledv1.Page, prune ...PagePrefix) (*runtime.Plan[PageKey, *spelledv1.Page], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterPage adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterPage(b *runtime.Builder, opts ...PageOption) (PageTable, error) {
+	t, err := runtime.Register(b, PageDesc, opts...)
 	return PageTable{t}, err
 }
-func NewPageWriter(b fold.Bucket, opts_ ...fold.WriterOption) PageWriter {
-	return PageWriter{fold.NewKeyedWriter(b, PageDesc, opts_...)}
-}
-func WithPageHooks(h PageHooks) PageOption {
-	return fold.HooksOf[PageHookFuncs](h, PageHooks.LoadPage, PageHooks.ApplyPage)
+
+// NewPageWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewPageWriter(b runtime.Bucket, opts ...runtime.WriterOption) PageWriter {
+	return PageWriter{runtime.NewKeyedWriter(b, PageDesc, opts...)}
 }
 
 // ParsePage parses one entry of the bucket. It needs no fold.
-func ParsePage(r fold.RawEntry) (PageEvent, *fold.Rejection)                { return PageDesc.Parse(r) }
-func (k PageKey) String() string                                            { return fold.KeyString(k) }
-func (t PageTable) At(s *fold.Snapshot) PageTable                           { return PageTable{t.Table.At(s)} }
-func (UnimplementedPageHooks) LoadPage(context.Context, PageRows) error     { return nil }
-func (UnimplementedPageHooks) ApplyPage(context.Context, []PageEvent) error { return nil }
-func (UnimplementedPageHooks) mustEmbedUnimplementedPageHooks()             {}
-func (PageHookFuncs) mustEmbedUnimplementedPageHooks()                      {}
-func (h PageHookFuncs) LoadPage(ctx context.Context, rows PageRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h PageHookFuncs) ApplyPage(ctx context.Context, events []PageEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParsePage(r runtime.RawEntry) (PageEvent, *runtime.Rejection) { return PageDesc.Parse(r) }
+
+// WithPageHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithPageHooks(h PageHooks) PageOption {
+	return runtime.HooksOf[PageHookFuncs](h, PageHooks.LoadPage, PageHooks.ApplyPage)
 }
 
+// LoadPage does nothing.
+func (UnimplementedPageHooks) LoadPage(context.Context, PageRows) error { return nil }
+
+// ApplyPage does nothing.
+func (UnimplementedPageHooks) ApplyPage(context.Context, []PageEvent) error { return nil }
+
+func (UnimplementedPageHooks) mustEmbedUnimplementedPageHooks() {}
+func (PageHookFuncs) mustEmbedUnimplementedPageHooks()          {}
+
+// LoadPage calls h.Load, unless that is nil.
+func (h PageHookFuncs) LoadPage(ctx context.Context, rows PageRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyPage calls h.Apply, unless that is nil.
+func (h PageHookFuncs) ApplyPage(ctx context.Context, events []PageEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ZoneKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "zone").VerbatimTail("spec.host", fold.CanonicalHost(k.SpecHost)).End()
+	return runtime.WriteKey(dst, "zone").VerbatimTail("spec.host", runtime.CanonicalHost(k.SpecHost)).End()
 }
+
+// String returns the NATS key.
+func (k ZoneKey) String() string { return runtime.KeyString(k) }
+
+// ParseZoneKey parses a NATS key of the table.
 func ParseZoneKey(key string) (ZoneKey, error) {
-	r := fold.ReadKey(key, "zone")
-	return fold.ParsedKey(&r, ZoneKey{SpecHost: r.Host("spec.host", r.VerbatimTail("spec.host"))})
+	r := runtime.ReadKey(key, "zone")
+	return runtime.ParsedKey(&r, ZoneKey{SpecHost: r.Host("spec.host", r.VerbatimTail("spec.host"))})
 }
+
+// ZoneKeyOf returns the key of a row.
 func ZoneKeyOf(m *spelledv1.Zone) (ZoneKey, error) {
-	f := fold.RequiredFields(m, "spec.host")
-	return fold.FieldsKey(&f, ZoneKey{SpecHost: fold.CanonicalHost(m.GetSpec().GetHost())})
+	f := runtime.RequiredFields(m, "spec.host")
+	return runtime.FieldsKey(&f, ZoneKey{SpecHost: runtime.CanonicalHost(m.GetSpec().GetHost())})
 }
 
 // ZoneAll selects every row of the table.
-func ZoneAll() ZonePrefix { return fold.PrefixOf(ZoneKey{}, 1) }
-func RegisterZone(b *fold.Builder, opts_ ...ZoneOption) (ZoneTable, error) {
-	t, err := fold.Register(b, ZoneDesc, opts_...)
+func ZoneAll() ZonePrefix { return runtime.PrefixOf(ZoneKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ZoneTable) Get(ctx context.Context, key ZoneKey) (*spelledv1.Zone, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ZoneTable) GetRow(ctx context.Context, key ZoneKey) (ZoneRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ZoneDesc), and on a table from At.
+func (t ZoneTable) Peek(key ZoneKey) (*spelledv1.Zone, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ZoneAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ZoneTable) List(ctx context.Context, prefix ZonePrefix, opts ...runtime.ReadOption) iter.Seq2[ZoneRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ZoneTable) Range(ctx context.Context, from runtime.Bound[ZoneKey], to runtime.Bound[ZoneKey], opts ...runtime.ReadOption) iter.Seq2[ZoneRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ZoneTable) Count(ctx context.Context, prefix ZonePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ZoneTable) Watch(ctx context.Context, prefixes []ZonePrefix, opts ...runtime.WatchOption) iter.Seq2[ZoneEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ZoneTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ZoneKey, row *spelledv1.Zone) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ZoneTable) At(s *runtime.Snapshot) ZoneTable { return ZoneTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ZoneWriter) Put(ctx context.Context, row *spelledv1.Zone) (ZoneRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ZoneWriter) Create(ctx context.Context, row *spelledv1.Zone) (ZoneRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ZoneWriter) Update(ctx context.Context, row *spelledv1.Zone, rev ZoneRev) (ZoneRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ZoneWriter) Mutate(ctx context.Context, key ZoneKey, f func(row *spelledv1.Zone, exists bool) (*spelledv1.Zone, error)) (ZoneRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ZoneWriter) Delete(ctx context.Context, key ZoneKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ZoneWriter) PutIn(batch *runtime.Batch, row *spelledv1.Zone) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ZoneWriter) DeleteIn(batch *runtime.Batch, key ZoneKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ZoneWriter) Plan(ctx context.Context, rows []*spelledv1.Zone, prune ...ZonePrefix) (*runtime.Plan[ZoneKey, *spelledv1.Zone], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterZone adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterZone(b *runtime.Builder, opts ...ZoneOption) (ZoneTable, error) {
+	t, err := runtime.Register(b, ZoneDesc, opts...)
 	return ZoneTable{t}, err
 }
-func NewZoneWriter(b fold.Bucket, opts_ ...fold.WriterOption) ZoneWriter {
-	return ZoneWriter{fold.NewWriter(b, ZoneDesc, opts_...)}
-}
-func WithZoneHooks(h ZoneHooks) ZoneOption {
-	return fold.HooksOf[ZoneHookFuncs](h, ZoneHooks.LoadZone, ZoneHooks.ApplyZone)
+
+// NewZoneWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewZoneWriter(b runtime.Bucket, opts ...runtime.WriterOption) ZoneWriter {
+	return ZoneWriter{runtime.NewWriter(b, ZoneDesc, opts...)}
 }
 
 // ParseZone parses one entry of the bucket. It needs no fold.
-func ParseZone(r fold.RawEntry) (ZoneEvent, *fold.Rejection)                { return ZoneDesc.Parse(r) }
-func (k ZoneKey) String() string                                            { return fold.KeyString(k) }
-func (t ZoneTable) At(s *fold.Snapshot) ZoneTable                           { return ZoneTable{t.Table.At(s)} }
-func (UnimplementedZoneHooks) LoadZone(context.Context, ZoneRows) error     { return nil }
-func (UnimplementedZoneHooks) ApplyZone(context.Context, []ZoneEvent) error { return nil }
-func (UnimplementedZoneHooks) mustEmbedUnimplementedZoneHooks()             {}
-func (ZoneHookFuncs) mustEmbedUnimplementedZoneHooks()                      {}
-func (h ZoneHookFuncs) LoadZone(ctx context.Context, rows ZoneRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h ZoneHookFuncs) ApplyZone(ctx context.Context, events []ZoneEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseZone(r runtime.RawEntry) (ZoneEvent, *runtime.Rejection) { return ZoneDesc.Parse(r) }
+
+// WithZoneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithZoneHooks(h ZoneHooks) ZoneOption {
+	return runtime.HooksOf[ZoneHookFuncs](h, ZoneHooks.LoadZone, ZoneHooks.ApplyZone)
 }
 
-func (k LooseKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "loose").ESC(k.Tenant).ESC(k.Host).Uint(uint64(k.ID)).Tail(k.Path).End()
+// LoadZone does nothing.
+func (UnimplementedZoneHooks) LoadZone(context.Context, ZoneRows) error { return nil }
+
+// ApplyZone does nothing.
+func (UnimplementedZoneHooks) ApplyZone(context.Context, []ZoneEvent) error { return nil }
+
+func (UnimplementedZoneHooks) mustEmbedUnimplementedZoneHooks() {}
+func (ZoneHookFuncs) mustEmbedUnimplementedZoneHooks()          {}
+
+// LoadZone calls h.Load, unless that is nil.
+func (h ZoneHookFuncs) LoadZone(ctx context.Context, rows ZoneRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyZone calls h.Apply, unless that is nil.
+func (h ZoneHookFuncs) ApplyZone(ctx context.Context, events []ZoneEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k LooseKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "loose").ESC(k.Tenant).ESC(k.Host).Uint(uint64(k.ID)).Tail(k.Path).End()
+}
+
+// String returns the NATS key.
+func (k LooseKey) String() string { return runtime.KeyString(k) }
+
+// ParseLooseKey parses a NATS key of the table.
 func ParseLooseKey(key string) (LooseKey, error) {
-	r := fold.ReadKey(key, "loose")
-	return fold.ParsedKey(&r, LooseKey{
-		Tenant: r.ESC("tenant"), Host: r.ESC("host"), ID: fold.ReadInt[uint32](&r, "id"), Path: r.Tail("path"),
+	r := runtime.ReadKey(key, "loose")
+	return runtime.ParsedKey(&r, LooseKey{
+		Tenant: r.ESC("tenant"), Host: r.ESC("host"), ID: runtime.ReadInt[uint32](&r, "id"), Path: r.Tail("path"),
 	})
 }
+
+// LooseKeyOf returns the key of a row.
 func LooseKeyOf(m *spelledv1.Loose) (LooseKey, error) {
 	return LooseKey{Tenant: m.GetTenant(), Host: m.GetHost(), ID: m.GetId(), Path: m.GetPath()}, nil
 }
 
-// LooseAll selects every row of the table; LooseByTenant and the like select by leading key parts.
-func LooseAll() LoosePrefix                    { return fold.PrefixOf(LooseKey{}, 1) }
-func LooseByTenant(tenant_ string) LoosePrefix { return fold.PrefixOf(LooseKey{Tenant: tenant_}, 2) }
-func LooseByTenantHost(tenant_, host_ string) LoosePrefix {
-	return fold.PrefixOf(LooseKey{Tenant: tenant_, Host: host_}, 3)
-}
-func LooseByTenantHostID(tenant_, host_ string, id_ uint32) LoosePrefix {
-	return fold.PrefixOf(LooseKey{Tenant: tenant_, Host: host_, ID: id_}, 4)
-}
-func RegisterLoose(b *fold.Builder, opts_ ...LooseOption) (LooseTable, error) {
-	t, err := fold.Register(b, LooseDesc, opts_...)
-	return LooseTable{t}, err
-}
-func NewLooseWriter(b fold.Bucket, opts_ ...fold.WriterOption) LooseWriter {
-	return LooseWriter{fold.NewWriter(b, LooseDesc, opts_...)}
-}
-func WithLooseHooks(h LooseHooks) LooseOption {
-	return fold.HooksOf[LooseHookFuncs](h, LooseHooks.LoadLoose, LooseHooks.ApplyLoose)
+// LooseAll selects every row of the table.
+func LooseAll() LoosePrefix { return runtime.PrefixOf(LooseKey{}, 1) }
+
+// LooseByTenant selects the rows with this tenant.
+func LooseByTenant(tenant string) LoosePrefix { return runtime.PrefixOf(LooseKey{Tenant: tenant}, 2) }
+
+// LooseByTenantHost selects the rows with this tenant and host.
+func LooseByTenantHost(tenant, host string) LoosePrefix {
+	return runtime.PrefixOf(LooseKey{Tenant: tenant, Host: host}, 3)
 }
 
-// ParseLoose parses one entry of the bucket. It needs no fold.
-func ParseLoose(r fold.RawEntry) (LooseEvent, *fold.Rejection)                 { return LooseDesc.Parse(r) }
-func (k LooseKey) String() string                                              { return fold.KeyString(k) }
-func (t LooseTable) At(s *fold.Snapshot) LooseTable                            { return LooseTable{t.Table.At(s)} }
-func (UnimplementedLooseHooks) LoadLoose(context.Context, LooseRows) error     { return nil }
-func (UnimplementedLooseHooks) ApplyLoose(context.Context, []LooseEvent) error { return nil }
-func (UnimplementedLooseHooks) mustEmbedUnimplementedLooseHooks()              {}
-func (LooseHookFuncs) mustEmbedUnimplementedLooseHooks()                       {}
-func (h LooseHookFuncs) LoadLoose(ctx context.Context, rows LooseRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// LooseByTenantHostID selects the rows with this tenant, host and id.
+func LooseByTenantHostID(tenant, host string, id uint32) LoosePrefix {
+	return runtime.PrefixOf(LooseKey{Tenant: tenant, Host: host, ID: id}, 4)
 }
-func (h LooseHookFuncs) ApplyLoose(ctx context.Context, events []LooseEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t LooseTable) Get(ctx context.Context, key LooseKey) (*spelledv1.Loose, bool, error) {
+	return t.Table.Get(ctx, key)
 }
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t LooseTable) GetRow(ctx context.Context, key LooseKey) (LooseRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(LooseDesc), and on a table from At.
+func (t LooseTable) Peek(key LooseKey) (*spelledv1.Loose, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as LooseAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t LooseTable) List(ctx context.Context, prefix LoosePrefix, opts ...runtime.ReadOption) iter.Seq2[LooseRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t LooseTable) Range(ctx context.Context, from runtime.Bound[LooseKey], to runtime.Bound[LooseKey], opts ...runtime.ReadOption) iter.Seq2[LooseRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t LooseTable) Count(ctx context.Context, prefix LoosePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t LooseTable) Watch(ctx context.Context, prefixes []LoosePrefix, opts ...runtime.WatchOption) iter.Seq2[LooseEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t LooseTable) Reconcile(ctx context.Context, f func(ctx context.Context, key LooseKey, row *spelledv1.Loose) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t LooseTable) At(s *runtime.Snapshot) LooseTable { return LooseTable{t.Table.At(s)} }
 
 // MatchByURL yields the rows that match by host and path, the most specific first.
-func (t LooseTable) MatchByURL(ctx context.Context, host_ string, path_ string, opts_ ...fold.ReadOption) iter.Seq2[LooseRow, error] {
-	return fold.MatchIndex[LooseKey, *spelledv1.Loose](ctx, t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}, opts_...)
+func (t LooseTable) MatchByURL(ctx context.Context, host string, path string, opts ...runtime.ReadOption) iter.Seq2[LooseRow, error] {
+	return runtime.MatchIndex[LooseKey, *spelledv1.Loose](ctx, t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, opts...)
 }
 
 // PeekByURL returns the first row of MatchByURL from memory, as Peek does.
-func (t LooseTable) PeekByURL(host_ string, path_ string) (*spelledv1.Loose, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}).(*spelledv1.Loose)
+func (t LooseTable) PeekByURL(host string, path string) (*spelledv1.Loose, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}).(*spelledv1.Loose)
 	return m, ok
 }
 
 // PeekAllByURL yields the rows of MatchByURL from memory, as Peek does.
-func (t LooseTable) PeekAllByURL(host_ string, path_ string) iter.Seq2[LooseKey, *spelledv1.Loose] {
+func (t LooseTable) PeekAllByURL(host string, path string) iter.Seq2[LooseKey, *spelledv1.Loose] {
 	return func(yield func(LooseKey, *spelledv1.Loose) bool) {
-		fold.PeekAllIndex(t.Table, "by_url", fold.IndexKey{}, fold.MatchKey{Host: host_, Path: path_}, func(k, m any) bool { return yield(*k.(*LooseKey), m.(*spelledv1.Loose)) })
+		runtime.PeekAllIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, func(k, m any) bool { return yield(*k.(*LooseKey), m.(*spelledv1.Loose)) })
 	}
 }
 
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w LooseWriter) Put(ctx context.Context, row *spelledv1.Loose) (LooseRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w LooseWriter) Create(ctx context.Context, row *spelledv1.Loose) (LooseRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w LooseWriter) Update(ctx context.Context, row *spelledv1.Loose, rev LooseRev) (LooseRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w LooseWriter) Mutate(ctx context.Context, key LooseKey, f func(row *spelledv1.Loose, exists bool) (*spelledv1.Loose, error)) (LooseRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w LooseWriter) Delete(ctx context.Context, key LooseKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w LooseWriter) PutIn(batch *runtime.Batch, row *spelledv1.Loose) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w LooseWriter) DeleteIn(batch *runtime.Batch, key LooseKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w LooseWriter) Plan(ctx context.Context, rows []*spelledv1.Loose, prune ...LoosePrefix) (*runtime.Plan[LooseKey, *spelledv1.Loose], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterLoose adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterLoose(b *runtime.Builder, opts ...LooseOption) (LooseTable, error) {
+	t, err := runtime.Register(b, LooseDesc, opts...)
+	return LooseTable{t}, err
+}
+
+// NewLooseWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewLooseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LooseWriter {
+	return LooseWriter{runtime.NewWriter(b, LooseDesc, opts...)}
+}
+
+// ParseLoose parses one entry of the bucket. It needs no fold.
+func ParseLoose(r runtime.RawEntry) (LooseEvent, *runtime.Rejection) { return LooseDesc.Parse(r) }
+
+// WithLooseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithLooseHooks(h LooseHooks) LooseOption {
+	return runtime.HooksOf[LooseHookFuncs](h, LooseHooks.LoadLoose, LooseHooks.ApplyLoose)
+}
+
+// LoadLoose does nothing.
+func (UnimplementedLooseHooks) LoadLoose(context.Context, LooseRows) error { return nil }
+
+// ApplyLoose does nothing.
+func (UnimplementedLooseHooks) ApplyLoose(context.Context, []LooseEvent) error { return nil }
+
+func (UnimplementedLooseHooks) mustEmbedUnimplementedLooseHooks() {}
+func (LooseHookFuncs) mustEmbedUnimplementedLooseHooks()          {}
+
+// LoadLoose calls h.Load, unless that is nil.
+func (h LooseHookFuncs) LoadLoose(ctx context.Context, rows LooseRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyLoose calls h.Apply, unless that is nil.
+func (h LooseHookFuncs) ApplyLoose(ctx context.Context, events []LooseEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k TotalKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "total").ESC(fold.CanonicalHost(k.Host)).End()
+	return runtime.WriteKey(dst, "total").ESC(runtime.CanonicalHost(k.Host)).End()
 }
+
+// String returns the NATS key.
+func (k TotalKey) String() string { return runtime.KeyString(k) }
+
+// ParseTotalKey parses a NATS key of the table.
 func ParseTotalKey(key string) (TotalKey, error) {
-	r := fold.ReadKey(key, "total")
-	return fold.ParsedKey(&r, TotalKey{Host: r.Host("host", r.ESC("host"))})
+	r := runtime.ReadKey(key, "total")
+	return runtime.ParsedKey(&r, TotalKey{Host: r.Host("host", r.ESC("host"))})
 }
+
+// TotalKeyOf returns the key of a row.
 func TotalKeyOf(m *spelledv1.Total) (TotalKey, error) {
-	return TotalKey{Host: fold.CanonicalHost(m.GetHost())}, nil
+	return TotalKey{Host: runtime.CanonicalHost(m.GetHost())}, nil
 }
 
 // TotalAll selects every row of the table.
-func TotalAll() TotalPrefix { return fold.PrefixOf(TotalKey{}, 1) }
-func WithTotalHooks(h TotalHooks) TotalOption {
-	return fold.HooksOf[TotalHookFuncs](h, TotalHooks.LoadTotal, TotalHooks.ApplyTotal)
+func TotalAll() TotalPrefix { return runtime.PrefixOf(TotalKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t TotalTable) Get(ctx context.Context, key TotalKey) (*spelledv1.Total, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseTotal parses one entry of the bucket. It needs no fold.
-func ParseTotal(r fold.RawEntry) (TotalEvent, *fold.Rejection)                 { return TotalDesc.Parse(r) }
-func (k TotalKey) String() string                                              { return fold.KeyString(k) }
-func (t TotalTable) At(s *fold.Snapshot) TotalTable                            { return TotalTable{t.Table.At(s)} }
-func (UnimplementedTotalHooks) LoadTotal(context.Context, TotalRows) error     { return nil }
-func (UnimplementedTotalHooks) ApplyTotal(context.Context, []TotalEvent) error { return nil }
-func (UnimplementedTotalHooks) mustEmbedUnimplementedTotalHooks()              {}
-func (TotalHookFuncs) mustEmbedUnimplementedTotalHooks()                       {}
-func (h TotalHookFuncs) LoadTotal(ctx context.Context, rows TotalRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t TotalTable) GetRow(ctx context.Context, key TotalKey) (TotalRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(TotalDesc), and on a table from At.
+func (t TotalTable) Peek(key TotalKey) (*spelledv1.Total, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as TotalAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t TotalTable) List(ctx context.Context, prefix TotalPrefix, opts ...runtime.ReadOption) iter.Seq2[TotalRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t TotalTable) Range(ctx context.Context, from runtime.Bound[TotalKey], to runtime.Bound[TotalKey], opts ...runtime.ReadOption) iter.Seq2[TotalRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t TotalTable) Count(ctx context.Context, prefix TotalPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t TotalTable) Watch(ctx context.Context, prefixes []TotalPrefix, opts ...runtime.WatchOption) iter.Seq2[TotalEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t TotalTable) Reconcile(ctx context.Context, f func(ctx context.Context, key TotalKey, row *spelledv1.Total) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t TotalTable) At(s *runtime.Snapshot) TotalTable { return TotalTable{t.Table.At(s)} }
+
+// ParseTotal parses one entry of the bucket. It needs no fold.
+func ParseTotal(r runtime.RawEntry) (TotalEvent, *runtime.Rejection) { return TotalDesc.Parse(r) }
+
+// WithTotalHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithTotalHooks(h TotalHooks) TotalOption {
+	return runtime.HooksOf[TotalHookFuncs](h, TotalHooks.LoadTotal, TotalHooks.ApplyTotal)
+}
+
+// LoadTotal does nothing.
+func (UnimplementedTotalHooks) LoadTotal(context.Context, TotalRows) error { return nil }
+
+// ApplyTotal does nothing.
+func (UnimplementedTotalHooks) ApplyTotal(context.Context, []TotalEvent) error { return nil }
+
+func (UnimplementedTotalHooks) mustEmbedUnimplementedTotalHooks() {}
+func (TotalHookFuncs) mustEmbedUnimplementedTotalHooks()          {}
+
+// LoadTotal calls h.Load, unless that is nil.
+func (h TotalHookFuncs) LoadTotal(ctx context.Context, rows TotalRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyTotal calls h.Apply, unless that is nil.
 func (h TotalHookFuncs) ApplyTotal(ctx context.Context, events []TotalEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }
 
 // NewVisitsStream returns the stream at an address such as nova://namespace/name.
-func NewVisitsStream(c_ *client.Client, addr_ string) *VisitsStream {
-	return foldstream.New[*spelledv1.Visit](c_, addr_)
+func NewVisitsStream(c *client.Client, addr string) *VisitsStream {
+	return foldstream.New[*spelledv1.Visit](c, addr)
 }
 
-// ProjectVisits starts applying the stream's records to the rows in the store. See fold.Project.
-func ProjectVisits(ctx context.Context, s *VisitsStream, store_ fold.Store, apply_ func(*VisitsTx, VisitsRecord) error, opts_ fold.ProjectionOptions) (*VisitsProjection, error) {
-	b := fold.NewProjectionBuilder(s.Log(), store_, opts_)
-	view_ := VisitsView{
-		Total: TotalTable{fold.ProjectedTable(b, TotalDesc)},
+// ProjectVisits starts applying the stream's records to the rows in the store. Pass it to fold.OpenProjection.
+func ProjectVisits(ctx context.Context, s *VisitsStream, store runtime.Store, apply func(*VisitsTx, VisitsRecord) error, opts runtime.ProjectionOptions) (*VisitsProjection, error) {
+	b := runtime.NewProjectionBuilder(s.Log(), store, opts)
+	view := VisitsView{
+		Total: TotalTable{runtime.ProjectedTable(b, TotalDesc)},
 	}
-	p_, err := fold.Project(ctx, b, apply_, func(t *fold.Tx) *VisitsTx {
+	p, err := runtime.Project(ctx, b, apply, func(t *runtime.Tx) *VisitsTx {
 		return &VisitsTx{
-			Total: fold.InTx(t, TotalDesc),
+			Total: runtime.InTx(t, TotalDesc),
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &VisitsProjection{p_, view_}, nil
+	return &VisitsProjection{p, view}, nil
 }
 
 // At returns the tables as of a snapshot.
-func (p_ *VisitsProjection) At(s *fold.Snapshot) VisitsView {
+func (p *VisitsProjection) At(s *runtime.Snapshot) VisitsView {
 	return VisitsView{
-		Total: p_.VisitsView.Total.At(s),
+		Total: p.VisitsView.Total.At(s),
 	}
 }
 
-// Decide appends the records that f returns, provided that the rows it read are still current. See fold.Decide.
-func (p_ *VisitsProjection) Decide(ctx context.Context, f func(VisitsView) ([]*spelledv1.Visit, error)) (fold.Seq, error) {
-	return fold.Decide(ctx, p_.Projection, p_.At, f)
+// Decide appends the records that f returns, provided that the rows it read are still current. See runtime.Decide.
+func (p *VisitsProjection) Decide(ctx context.Context, f func(VisitsView) ([]*spelledv1.Visit, error)) (runtime.Seq, error) {
+	return runtime.Decide(ctx, p.Projection, p.At, f)
 }

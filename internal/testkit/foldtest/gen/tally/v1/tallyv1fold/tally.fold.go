@@ -6,104 +6,145 @@ import (
 	"context"
 	"github.com/typedfold/fold/client"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldstream"
 	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// CounterKey is the key "counter.{group}.{name}" in the projection of stream "tally".
 	CounterKey struct{ Group, Name string }
-	// CounterTable reads rows from that projection.
+	// CounterTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass this package's Project function to fold.OpenProjection, and use Tables.Counter of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	CounterTable struct {
-		*fold.Table[CounterKey, *tallyv1.Counter]
+		*runtime.Table[CounterKey, *tallyv1.Counter]
 	}
-	CounterRow    = fold.Row[CounterKey, *tallyv1.Counter]
-	CounterRows   = fold.Rows[CounterKey, *tallyv1.Counter]
-	CounterEvent  = fold.Event[CounterKey, *tallyv1.Counter]
-	CounterRev    = fold.Rev[CounterKey]
-	CounterPrefix = fold.Prefix[CounterKey]
-	CounterOption = fold.TableOption
-	// CounterHooks are called by the fold. Embed UnimplementedCounterHooks, or use CounterHookFuncs, whose funcs may be nil.
+	// CounterRow is a row with its Key, its Value and its revision, Rev.
+	CounterRow = runtime.Row[CounterKey, *tallyv1.Counter]
+	// CounterRows yields rows. Check the error of each.
+	CounterRows = runtime.Rows[CounterKey, *tallyv1.Counter]
+	// CounterEvent is a change of one row, as Watch and an apply hook receive it.
+	CounterEvent = runtime.Event[CounterKey, *tallyv1.Counter]
+	// CounterRev is the revision of one row, for a conditional write.
+	CounterRev = runtime.Rev[CounterKey]
+	// CounterPrefix selects rows by the first parts of their keys; see CounterAll.
+	CounterPrefix = runtime.Prefix[CounterKey]
+	// CounterOption configures the table for a program that uses package runtime directly.
+	CounterOption = runtime.TableOption
+	// CounterHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedCounterHooks, or use CounterHookFuncs.
 	CounterHooks interface {
 		LoadCounter(context.Context, CounterRows) error     // once, before the first apply: the rows on disk
-		ApplyCounter(context.Context, []CounterEvent) error // each batch, in revision order, before its commit
+		ApplyCounter(context.Context, []CounterEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedCounterHooks()
 	}
-	CounterHookFuncs          fold.Hooks[CounterKey, *tallyv1.Counter]
+	// CounterHookFuncs implements CounterHooks with two functions. Either may be nil.
+	CounterHookFuncs runtime.Hooks[CounterKey, *tallyv1.Counter]
+	// UnimplementedCounterHooks implements CounterHooks with methods that do nothing.
 	UnimplementedCounterHooks struct{}
 	// NoteKey is the key "note.{author}.{number}" in the projection of stream "strict".
 	NoteKey struct {
 		Author string
 		Number uint64
 	}
-	// NoteTable reads rows from that projection.
+	// NoteTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass this package's Project function to fold.OpenProjection, and use Tables.Note of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	NoteTable struct {
-		*fold.UnorderedTable[NoteKey, *tallyv1.Note]
+		*runtime.UnorderedTable[NoteKey, *tallyv1.Note]
 	}
-	NoteRow    = fold.Row[NoteKey, *tallyv1.Note]
-	NoteRows   = fold.Rows[NoteKey, *tallyv1.Note]
-	NoteEvent  = fold.Event[NoteKey, *tallyv1.Note]
-	NoteRev    = fold.Rev[NoteKey]
-	NotePrefix = fold.Prefix[NoteKey]
-	NoteOption = fold.TableOption
-	// NoteHooks are called by the fold. Embed UnimplementedNoteHooks, or use NoteHookFuncs, whose funcs may be nil.
+	// NoteRow is a row with its Key, its Value and its revision, Rev.
+	NoteRow = runtime.Row[NoteKey, *tallyv1.Note]
+	// NoteRows yields rows. Check the error of each.
+	NoteRows = runtime.Rows[NoteKey, *tallyv1.Note]
+	// NoteEvent is a change of one row, as Watch and an apply hook receive it.
+	NoteEvent = runtime.Event[NoteKey, *tallyv1.Note]
+	// NoteRev is the revision of one row, for a conditional write.
+	NoteRev = runtime.Rev[NoteKey]
+	// NotePrefix selects rows by the first parts of their keys; see NoteAll.
+	NotePrefix = runtime.Prefix[NoteKey]
+	// NoteOption configures the table for a program that uses package runtime directly.
+	NoteOption = runtime.TableOption
+	// NoteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
-		ApplyNote(context.Context, []NoteEvent) error // each batch, in revision order, before its commit
+		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedNoteHooks()
 	}
-	NoteHookFuncs          fold.Hooks[NoteKey, *tallyv1.Note]
+	// NoteHookFuncs implements NoteHooks with two functions. Either may be nil.
+	NoteHookFuncs runtime.Hooks[NoteKey, *tallyv1.Note]
+	// UnimplementedNoteHooks implements NoteHooks with methods that do nothing.
 	UnimplementedNoteHooks struct{}
 	// PageKey is the key "page.{id}" in the projection of stream "hits".
 	PageKey struct{ ID uint32 }
-	// PageTable reads rows from that projection.
+	// PageTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass this package's Project function to fold.OpenProjection, and use Tables.Page of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	PageTable struct {
-		*fold.Table[PageKey, *tallyv1.Page]
+		*runtime.Table[PageKey, *tallyv1.Page]
 	}
-	PageRow    = fold.Row[PageKey, *tallyv1.Page]
-	PageRows   = fold.Rows[PageKey, *tallyv1.Page]
-	PageEvent  = fold.Event[PageKey, *tallyv1.Page]
-	PageRev    = fold.Rev[PageKey]
-	PagePrefix = fold.Prefix[PageKey]
-	PageOption = fold.TableOption
-	// PageHooks are called by the fold. Embed UnimplementedPageHooks, or use PageHookFuncs, whose funcs may be nil.
+	// PageRow is a row with its Key, its Value and its revision, Rev.
+	PageRow = runtime.Row[PageKey, *tallyv1.Page]
+	// PageRows yields rows. Check the error of each.
+	PageRows = runtime.Rows[PageKey, *tallyv1.Page]
+	// PageEvent is a change of one row, as Watch and an apply hook receive it.
+	PageEvent = runtime.Event[PageKey, *tallyv1.Page]
+	// PageRev is the revision of one row, for a conditional write.
+	PageRev = runtime.Rev[PageKey]
+	// PagePrefix selects rows by the first parts of their keys; see PageAll.
+	PagePrefix = runtime.Prefix[PageKey]
+	// PageOption configures the table for a program that uses package runtime directly.
+	PageOption = runtime.TableOption
+	// PageHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPageHooks, or use PageHookFuncs.
 	PageHooks interface {
 		LoadPage(context.Context, PageRows) error     // once, before the first apply: the rows on disk
-		ApplyPage(context.Context, []PageEvent) error // each batch, in revision order, before its commit
+		ApplyPage(context.Context, []PageEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedPageHooks()
 	}
-	PageHookFuncs          fold.Hooks[PageKey, *tallyv1.Page]
+	// PageHookFuncs implements PageHooks with two functions. Either may be nil.
+	PageHookFuncs runtime.Hooks[PageKey, *tallyv1.Page]
+	// UnimplementedPageHooks implements PageHooks with methods that do nothing.
 	UnimplementedPageHooks struct{}
 	// ClaimKey is the key "claim.{domain}" in the projection of stream "claims".
 	ClaimKey struct{ Domain string }
-	// ClaimTable reads rows from that projection.
+	// ClaimTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass this package's Project function to fold.OpenProjection, and use Tables.Claim of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	ClaimTable struct {
-		*fold.Table[ClaimKey, *tallyv1.Claim]
+		*runtime.Table[ClaimKey, *tallyv1.Claim]
 	}
-	ClaimRow    = fold.Row[ClaimKey, *tallyv1.Claim]
-	ClaimRows   = fold.Rows[ClaimKey, *tallyv1.Claim]
-	ClaimEvent  = fold.Event[ClaimKey, *tallyv1.Claim]
-	ClaimRev    = fold.Rev[ClaimKey]
-	ClaimPrefix = fold.Prefix[ClaimKey]
-	ClaimOption = fold.TableOption
-	// ClaimHooks are called by the fold. Embed UnimplementedClaimHooks, or use ClaimHookFuncs, whose funcs may be nil.
+	// ClaimRow is a row with its Key, its Value and its revision, Rev.
+	ClaimRow = runtime.Row[ClaimKey, *tallyv1.Claim]
+	// ClaimRows yields rows. Check the error of each.
+	ClaimRows = runtime.Rows[ClaimKey, *tallyv1.Claim]
+	// ClaimEvent is a change of one row, as Watch and an apply hook receive it.
+	ClaimEvent = runtime.Event[ClaimKey, *tallyv1.Claim]
+	// ClaimRev is the revision of one row, for a conditional write.
+	ClaimRev = runtime.Rev[ClaimKey]
+	// ClaimPrefix selects rows by the first parts of their keys; see ClaimAll.
+	ClaimPrefix = runtime.Prefix[ClaimKey]
+	// ClaimOption configures the table for a program that uses package runtime directly.
+	ClaimOption = runtime.TableOption
+	// ClaimHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
 	ClaimHooks interface {
 		LoadClaim(context.Context, ClaimRows) error     // once, before the first apply: the rows on disk
-		ApplyClaim(context.Context, []ClaimEvent) error // each batch, in revision order, before its commit
+		ApplyClaim(context.Context, []ClaimEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedClaimHooks()
 	}
-	ClaimHookFuncs          fold.Hooks[ClaimKey, *tallyv1.Claim]
+	// ClaimHookFuncs implements ClaimHooks with two functions. Either may be nil.
+	ClaimHookFuncs runtime.Hooks[ClaimKey, *tallyv1.Claim]
+	// UnimplementedClaimHooks implements ClaimHooks with methods that do nothing.
 	UnimplementedClaimHooks struct{}
 	// TallyStream appends and reads the records of stream "tally".
 	TallyStream = foldstream.Stream[*tallyv1.Change]
-	TallyRecord = fold.Record[*tallyv1.Change]
+	// TallyRecord is a record of the stream, as a projection's apply receives it.
+	TallyRecord = runtime.Record[*tallyv1.Change]
 	// TallyTx reads and writes rows while a record is applied.
 	TallyTx struct {
-		Counter fold.TxTable[CounterKey, *tallyv1.Counter]
+		Counter runtime.TxTable[CounterKey, *tallyv1.Counter]
 	}
 	// TallyView reads committed rows.
 	TallyView struct {
@@ -111,15 +152,16 @@ type (
 	}
 	// TallyProjection keeps its tables up to date with stream "tally".
 	TallyProjection struct {
-		*fold.Projection
+		*runtime.Projection
 		TallyView
 	}
 	// StrictStream appends and reads the records of stream "strict".
 	StrictStream = foldstream.Stream[*tallyv1.Line]
-	StrictRecord = fold.Record[*tallyv1.Line]
+	// StrictRecord is a record of the stream, as a projection's apply receives it.
+	StrictRecord = runtime.Record[*tallyv1.Line]
 	// StrictTx reads and writes rows while a record is applied.
 	StrictTx struct {
-		Note fold.TxTable[NoteKey, *tallyv1.Note]
+		Note runtime.TxTable[NoteKey, *tallyv1.Note]
 	}
 	// StrictView reads committed rows.
 	StrictView struct {
@@ -127,15 +169,16 @@ type (
 	}
 	// StrictProjection keeps its tables up to date with stream "strict".
 	StrictProjection struct {
-		*fold.Projection
+		*runtime.Projection
 		StrictView
 	}
 	// HitsStream appends and reads the records of stream "hits".
 	HitsStream = foldstream.Stream[*tallyv1.Hit]
-	HitsRecord = fold.Record[*tallyv1.Hit]
+	// HitsRecord is a record of the stream, as a projection's apply receives it.
+	HitsRecord = runtime.Record[*tallyv1.Hit]
 	// HitsTx reads and writes rows while a record is applied.
 	HitsTx struct {
-		Page fold.TxTable[PageKey, *tallyv1.Page]
+		Page runtime.TxTable[PageKey, *tallyv1.Page]
 	}
 	// HitsView reads committed rows.
 	HitsView struct {
@@ -143,15 +186,16 @@ type (
 	}
 	// HitsProjection keeps its tables up to date with stream "hits".
 	HitsProjection struct {
-		*fold.Projection
+		*runtime.Projection
 		HitsView
 	}
 	// ClaimsStream appends and reads the records of stream "claims".
 	ClaimsStream = foldstream.Stream[*tallyv1.Claimed]
-	ClaimsRecord = fold.Record[*tallyv1.Claimed]
+	// ClaimsRecord is a record of the stream, as a projection's apply receives it.
+	ClaimsRecord = runtime.Record[*tallyv1.Claimed]
 	// ClaimsTx reads and writes rows while a record is applied.
 	ClaimsTx struct {
-		Claim fold.TxTable[ClaimKey, *tallyv1.Claim]
+		Claim runtime.TxTable[ClaimKey, *tallyv1.Claim]
 	}
 	// ClaimsView reads committed rows.
 	ClaimsView struct {
@@ -159,314 +203,572 @@ type (
 	}
 	// ClaimsProjection keeps its tables up to date with stream "claims".
 	ClaimsProjection struct {
-		*fold.Projection
+		*runtime.Projection
 		ClaimsView
 	}
 )
 
-var (
-	CounterDesc = fold.DescOf(ParseCounterKey, CounterKeyOf)
-	NoteDesc    = fold.NewDesc(fold.DescConfig[NoteKey, *tallyv1.Note]{
-		ParseKey: ParseNoteKey,
-		Bound: func(m *tallyv1.Note, k NoteKey) (NoteKey, error) {
-			k.Author = m.GetAuthor()
-			return k, nil
-		},
-		Fill: func(m *tallyv1.Note, k NoteKey) error {
-			return fold.FillKey(m).Set(k.Author, 1).End()
-		},
-	})
-	PageDesc  = fold.DescOf(ParsePageKey, PageKeyOf)
-	ClaimDesc = fold.DescOf(ParseClaimKey, ClaimKeyOf)
-)
+// CounterDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var CounterDesc = runtime.DescOf(ParseCounterKey, CounterKeyOf)
 
+// NoteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var NoteDesc = runtime.NewDesc(runtime.DescConfig[NoteKey, *tallyv1.Note]{
+	ParseKey: ParseNoteKey,
+	Bound: func(m *tallyv1.Note, k NoteKey) (NoteKey, error) {
+		k.Author = m.GetAuthor()
+		return k, nil
+	},
+	Fill: func(m *tallyv1.Note, k NoteKey) error {
+		return runtime.FillKey(m).Set(k.Author, 1).End()
+	},
+})
+
+// PageDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var PageDesc = runtime.DescOf(ParsePageKey, PageKeyOf)
+
+// ClaimDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ClaimDesc = runtime.DescOf(ParseClaimKey, ClaimKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k CounterKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "counter").ESC(k.Group).ESC(k.Name).End()
+	return runtime.WriteKey(dst, "counter").ESC(k.Group).ESC(k.Name).End()
 }
+
+// String returns the NATS key.
+func (k CounterKey) String() string { return runtime.KeyString(k) }
+
+// ParseCounterKey parses a NATS key of the table.
 func ParseCounterKey(key string) (CounterKey, error) {
-	r := fold.ReadKey(key, "counter")
-	return fold.ParsedKey(&r, CounterKey{Group: r.ESC("group"), Name: r.ESC("name")})
+	r := runtime.ReadKey(key, "counter")
+	return runtime.ParsedKey(&r, CounterKey{Group: r.ESC("group"), Name: r.ESC("name")})
 }
+
+// CounterKeyOf returns the key of a row.
 func CounterKeyOf(m *tallyv1.Counter) (CounterKey, error) {
 	return CounterKey{Group: m.GetGroup(), Name: m.GetName()}, nil
 }
 
-// CounterAll selects every row of the table; CounterByGroup and the like select by leading key parts.
-func CounterAll() CounterPrefix                  { return fold.PrefixOf(CounterKey{}, 1) }
-func CounterByGroup(group_ string) CounterPrefix { return fold.PrefixOf(CounterKey{Group: group_}, 2) }
-func WithCounterHooks(h CounterHooks) CounterOption {
-	return fold.HooksOf[CounterHookFuncs](h, CounterHooks.LoadCounter, CounterHooks.ApplyCounter)
+// CounterAll selects every row of the table.
+func CounterAll() CounterPrefix { return runtime.PrefixOf(CounterKey{}, 1) }
+
+// CounterByGroup selects the rows with this group.
+func CounterByGroup(group string) CounterPrefix { return runtime.PrefixOf(CounterKey{Group: group}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t CounterTable) Get(ctx context.Context, key CounterKey) (*tallyv1.Counter, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseCounter parses one entry of the bucket. It needs no fold.
-func ParseCounter(r fold.RawEntry) (CounterEvent, *fold.Rejection)                   { return CounterDesc.Parse(r) }
-func (k CounterKey) String() string                                                  { return fold.KeyString(k) }
-func (t CounterTable) At(s *fold.Snapshot) CounterTable                              { return CounterTable{t.Table.At(s)} }
-func (UnimplementedCounterHooks) LoadCounter(context.Context, CounterRows) error     { return nil }
-func (UnimplementedCounterHooks) ApplyCounter(context.Context, []CounterEvent) error { return nil }
-func (UnimplementedCounterHooks) mustEmbedUnimplementedCounterHooks()                {}
-func (CounterHookFuncs) mustEmbedUnimplementedCounterHooks()                         {}
-func (h CounterHookFuncs) LoadCounter(ctx context.Context, rows CounterRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t CounterTable) GetRow(ctx context.Context, key CounterKey) (CounterRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h CounterHookFuncs) ApplyCounter(ctx context.Context, events []CounterEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(CounterDesc), and on a table from At.
+func (t CounterTable) Peek(key CounterKey) (*tallyv1.Counter, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as CounterAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t CounterTable) List(ctx context.Context, prefix CounterPrefix, opts ...runtime.ReadOption) iter.Seq2[CounterRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t CounterTable) Range(ctx context.Context, from runtime.Bound[CounterKey], to runtime.Bound[CounterKey], opts ...runtime.ReadOption) iter.Seq2[CounterRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t CounterTable) Count(ctx context.Context, prefix CounterPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t CounterTable) Watch(ctx context.Context, prefixes []CounterPrefix, opts ...runtime.WatchOption) iter.Seq2[CounterEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t CounterTable) Reconcile(ctx context.Context, f func(ctx context.Context, key CounterKey, row *tallyv1.Counter) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t CounterTable) At(s *runtime.Snapshot) CounterTable { return CounterTable{t.Table.At(s)} }
 
 // ListByTotal yields the rows with this total, in key order.
-func (t CounterTable) ListByTotal(ctx context.Context, total_ int64, opts_ ...fold.ReadOption) iter.Seq2[CounterRow, error] {
-	return fold.ListIndex[CounterKey, *tallyv1.Counter](ctx, t.Table, "by_total", fold.NewIndexKey(fold.AppendInt(nil, total_), nil), opts_...)
+func (t CounterTable) ListByTotal(ctx context.Context, total int64, opts ...runtime.ReadOption) iter.Seq2[CounterRow, error] {
+	return runtime.ListIndex[CounterKey, *tallyv1.Counter](ctx, t.Table, "by_total", runtime.NewIndexKey(runtime.AppendInt(nil, total), nil), opts...)
 }
 
 // CountByTotal returns the number of rows with this total.
-func (t CounterTable) CountByTotal(ctx context.Context, total_ int64) (uint64, error) {
-	return fold.CountIndex[CounterKey, *tallyv1.Counter](ctx, t.Table, "by_total", fold.NewIndexKey(fold.AppendInt(nil, total_), nil))
+func (t CounterTable) CountByTotal(ctx context.Context, total int64) (uint64, error) {
+	return runtime.CountIndex[CounterKey, *tallyv1.Counter](ctx, t.Table, "by_total", runtime.NewIndexKey(runtime.AppendInt(nil, total), nil))
 }
 
+// ParseCounter parses one entry of the bucket. It needs no fold.
+func ParseCounter(r runtime.RawEntry) (CounterEvent, *runtime.Rejection) { return CounterDesc.Parse(r) }
+
+// WithCounterHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithCounterHooks(h CounterHooks) CounterOption {
+	return runtime.HooksOf[CounterHookFuncs](h, CounterHooks.LoadCounter, CounterHooks.ApplyCounter)
+}
+
+// LoadCounter does nothing.
+func (UnimplementedCounterHooks) LoadCounter(context.Context, CounterRows) error { return nil }
+
+// ApplyCounter does nothing.
+func (UnimplementedCounterHooks) ApplyCounter(context.Context, []CounterEvent) error { return nil }
+
+func (UnimplementedCounterHooks) mustEmbedUnimplementedCounterHooks() {}
+func (CounterHookFuncs) mustEmbedUnimplementedCounterHooks()          {}
+
+// LoadCounter calls h.Load, unless that is nil.
+func (h CounterHookFuncs) LoadCounter(ctx context.Context, rows CounterRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyCounter calls h.Apply, unless that is nil.
+func (h CounterHookFuncs) ApplyCounter(ctx context.Context, events []CounterEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k NoteKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "note").ESC(k.Author).DecimalUint(k.Number).End()
-}
-func ParseNoteKey(key string) (NoteKey, error) {
-	r := fold.ReadKey(key, "note")
-	return fold.ParsedKey(&r, NoteKey{Author: r.ESC("author"), Number: fold.ReadDecimal[uint64](&r, "number")})
+	return runtime.WriteKey(dst, "note").ESC(k.Author).DecimalUint(k.Number).End()
 }
 
-// NoteAll selects every row of the table; NoteByAuthor and the like select by leading key parts.
-func NoteAll() NotePrefix                    { return fold.PrefixOf(NoteKey{}, 1) }
-func NoteByAuthor(author_ string) NotePrefix { return fold.PrefixOf(NoteKey{Author: author_}, 2) }
-func WithNoteHooks(h NoteHooks) NoteOption {
-	return fold.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
+// String returns the NATS key.
+func (k NoteKey) String() string { return runtime.KeyString(k) }
+
+// ParseNoteKey parses a NATS key of the table.
+func ParseNoteKey(key string) (NoteKey, error) {
+	r := runtime.ReadKey(key, "note")
+	return runtime.ParsedKey(&r, NoteKey{Author: r.ESC("author"), Number: runtime.ReadDecimal[uint64](&r, "number")})
 }
+
+// NoteAll selects every row of the table.
+func NoteAll() NotePrefix { return runtime.PrefixOf(NoteKey{}, 1) }
+
+// NoteByAuthor selects the rows with this author.
+func NoteByAuthor(author string) NotePrefix { return runtime.PrefixOf(NoteKey{Author: author}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t NoteTable) Get(ctx context.Context, key NoteKey) (*tallyv1.Note, bool, error) {
+	return t.UnorderedTable.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t NoteTable) GetRow(ctx context.Context, key NoteKey) (NoteRow, bool, error) {
+	return t.UnorderedTable.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(NoteDesc), and on a table from At.
+func (t NoteTable) Peek(key NoteKey) (*tallyv1.Note, bool) { return t.UnorderedTable.Peek(key) }
+
+// List yields the rows of a prefix, such as NoteAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t NoteTable) List(ctx context.Context, prefix NotePrefix, opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
+	return t.UnorderedTable.List(ctx, prefix, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t NoteTable) Count(ctx context.Context, prefix NotePrefix) (uint64, error) {
+	return t.UnorderedTable.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t NoteTable) Watch(ctx context.Context, prefixes []NotePrefix, opts ...runtime.WatchOption) iter.Seq2[NoteEvent, error] {
+	return t.UnorderedTable.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t NoteTable) Reconcile(ctx context.Context, f func(ctx context.Context, key NoteKey, row *tallyv1.Note) error, opts ...runtime.ReconcileOption) error {
+	return t.UnorderedTable.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t NoteTable) At(s *runtime.Snapshot) NoteTable { return NoteTable{t.UnorderedTable.At(s)} }
 
 // ParseNote parses one entry of the bucket. It needs no fold.
-func ParseNote(r fold.RawEntry) (NoteEvent, *fold.Rejection)                { return NoteDesc.Parse(r) }
-func (k NoteKey) String() string                                            { return fold.KeyString(k) }
-func (t NoteTable) At(s *fold.Snapshot) NoteTable                           { return NoteTable{t.UnorderedTable.At(s)} }
-func (UnimplementedNoteHooks) LoadNote(context.Context, NoteRows) error     { return nil }
-func (UnimplementedNoteHooks) ApplyNote(context.Context, []NoteEvent) error { return nil }
-func (UnimplementedNoteHooks) mustEmbedUnimplementedNoteHooks()             {}
-func (NoteHookFuncs) mustEmbedUnimplementedNoteHooks()                      {}
-func (h NoteHookFuncs) LoadNote(ctx context.Context, rows NoteRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h NoteHookFuncs) ApplyNote(ctx context.Context, events []NoteEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
+
+// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithNoteHooks(h NoteHooks) NoteOption {
+	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }
 
+// LoadNote does nothing.
+func (UnimplementedNoteHooks) LoadNote(context.Context, NoteRows) error { return nil }
+
+// ApplyNote does nothing.
+func (UnimplementedNoteHooks) ApplyNote(context.Context, []NoteEvent) error { return nil }
+
+func (UnimplementedNoteHooks) mustEmbedUnimplementedNoteHooks() {}
+func (NoteHookFuncs) mustEmbedUnimplementedNoteHooks()          {}
+
+// LoadNote calls h.Load, unless that is nil.
+func (h NoteHookFuncs) LoadNote(ctx context.Context, rows NoteRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyNote calls h.Apply, unless that is nil.
+func (h NoteHookFuncs) ApplyNote(ctx context.Context, events []NoteEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k PageKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "page").Uint(uint64(k.ID)).End()
+	return runtime.WriteKey(dst, "page").Uint(uint64(k.ID)).End()
 }
+
+// String returns the NATS key.
+func (k PageKey) String() string { return runtime.KeyString(k) }
+
+// ParsePageKey parses a NATS key of the table.
 func ParsePageKey(key string) (PageKey, error) {
-	r := fold.ReadKey(key, "page")
-	return fold.ParsedKey(&r, PageKey{ID: fold.ReadInt[uint32](&r, "id")})
+	r := runtime.ReadKey(key, "page")
+	return runtime.ParsedKey(&r, PageKey{ID: runtime.ReadInt[uint32](&r, "id")})
 }
+
+// PageKeyOf returns the key of a row.
 func PageKeyOf(m *tallyv1.Page) (PageKey, error) {
 	return PageKey{ID: m.GetId()}, nil
 }
 
 // PageAll selects every row of the table.
-func PageAll() PagePrefix { return fold.PrefixOf(PageKey{}, 1) }
-func WithPageHooks(h PageHooks) PageOption {
-	return fold.HooksOf[PageHookFuncs](h, PageHooks.LoadPage, PageHooks.ApplyPage)
+func PageAll() PagePrefix { return runtime.PrefixOf(PageKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t PageTable) Get(ctx context.Context, key PageKey) (*tallyv1.Page, bool, error) {
+	return t.Table.Get(ctx, key)
 }
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t PageTable) GetRow(ctx context.Context, key PageKey) (PageRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(PageDesc), and on a table from At.
+func (t PageTable) Peek(key PageKey) (*tallyv1.Page, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as PageAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t PageTable) List(ctx context.Context, prefix PagePrefix, opts ...runtime.ReadOption) iter.Seq2[PageRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t PageTable) Range(ctx context.Context, from runtime.Bound[PageKey], to runtime.Bound[PageKey], opts ...runtime.ReadOption) iter.Seq2[PageRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t PageTable) Count(ctx context.Context, prefix PagePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t PageTable) Watch(ctx context.Context, prefixes []PagePrefix, opts ...runtime.WatchOption) iter.Seq2[PageEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t PageTable) Reconcile(ctx context.Context, f func(ctx context.Context, key PageKey, row *tallyv1.Page) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t PageTable) At(s *runtime.Snapshot) PageTable { return PageTable{t.Table.At(s)} }
 
 // ParsePage parses one entry of the bucket. It needs no fold.
-func ParsePage(r fold.RawEntry) (PageEvent, *fold.Rejection)                { return PageDesc.Parse(r) }
-func (k PageKey) String() string                                            { return fold.KeyString(k) }
-func (t PageTable) At(s *fold.Snapshot) PageTable                           { return PageTable{t.Table.At(s)} }
-func (UnimplementedPageHooks) LoadPage(context.Context, PageRows) error     { return nil }
-func (UnimplementedPageHooks) ApplyPage(context.Context, []PageEvent) error { return nil }
-func (UnimplementedPageHooks) mustEmbedUnimplementedPageHooks()             {}
-func (PageHookFuncs) mustEmbedUnimplementedPageHooks()                      {}
-func (h PageHookFuncs) LoadPage(ctx context.Context, rows PageRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h PageHookFuncs) ApplyPage(ctx context.Context, events []PageEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParsePage(r runtime.RawEntry) (PageEvent, *runtime.Rejection) { return PageDesc.Parse(r) }
+
+// WithPageHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithPageHooks(h PageHooks) PageOption {
+	return runtime.HooksOf[PageHookFuncs](h, PageHooks.LoadPage, PageHooks.ApplyPage)
 }
 
+// LoadPage does nothing.
+func (UnimplementedPageHooks) LoadPage(context.Context, PageRows) error { return nil }
+
+// ApplyPage does nothing.
+func (UnimplementedPageHooks) ApplyPage(context.Context, []PageEvent) error { return nil }
+
+func (UnimplementedPageHooks) mustEmbedUnimplementedPageHooks() {}
+func (PageHookFuncs) mustEmbedUnimplementedPageHooks()          {}
+
+// LoadPage calls h.Load, unless that is nil.
+func (h PageHookFuncs) LoadPage(ctx context.Context, rows PageRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyPage calls h.Apply, unless that is nil.
+func (h PageHookFuncs) ApplyPage(ctx context.Context, events []PageEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ClaimKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "claim").ESC(k.Domain).End()
+	return runtime.WriteKey(dst, "claim").ESC(k.Domain).End()
 }
+
+// String returns the NATS key.
+func (k ClaimKey) String() string { return runtime.KeyString(k) }
+
+// ParseClaimKey parses a NATS key of the table.
 func ParseClaimKey(key string) (ClaimKey, error) {
-	r := fold.ReadKey(key, "claim")
-	return fold.ParsedKey(&r, ClaimKey{Domain: r.ESC("domain")})
+	r := runtime.ReadKey(key, "claim")
+	return runtime.ParsedKey(&r, ClaimKey{Domain: r.ESC("domain")})
 }
+
+// ClaimKeyOf returns the key of a row.
 func ClaimKeyOf(m *tallyv1.Claim) (ClaimKey, error) {
 	return ClaimKey{Domain: m.GetDomain()}, nil
 }
 
 // ClaimAll selects every row of the table.
-func ClaimAll() ClaimPrefix { return fold.PrefixOf(ClaimKey{}, 1) }
-func WithClaimHooks(h ClaimHooks) ClaimOption {
-	return fold.HooksOf[ClaimHookFuncs](h, ClaimHooks.LoadClaim, ClaimHooks.ApplyClaim)
+func ClaimAll() ClaimPrefix { return runtime.PrefixOf(ClaimKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ClaimTable) Get(ctx context.Context, key ClaimKey) (*tallyv1.Claim, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseClaim parses one entry of the bucket. It needs no fold.
-func ParseClaim(r fold.RawEntry) (ClaimEvent, *fold.Rejection)                 { return ClaimDesc.Parse(r) }
-func (k ClaimKey) String() string                                              { return fold.KeyString(k) }
-func (t ClaimTable) At(s *fold.Snapshot) ClaimTable                            { return ClaimTable{t.Table.At(s)} }
-func (UnimplementedClaimHooks) LoadClaim(context.Context, ClaimRows) error     { return nil }
-func (UnimplementedClaimHooks) ApplyClaim(context.Context, []ClaimEvent) error { return nil }
-func (UnimplementedClaimHooks) mustEmbedUnimplementedClaimHooks()              {}
-func (ClaimHookFuncs) mustEmbedUnimplementedClaimHooks()                       {}
-func (h ClaimHookFuncs) LoadClaim(ctx context.Context, rows ClaimRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ClaimTable) GetRow(ctx context.Context, key ClaimKey) (ClaimRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h ClaimHookFuncs) ApplyClaim(ctx context.Context, events []ClaimEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ClaimDesc), and on a table from At.
+func (t ClaimTable) Peek(key ClaimKey) (*tallyv1.Claim, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ClaimAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ClaimTable) List(ctx context.Context, prefix ClaimPrefix, opts ...runtime.ReadOption) iter.Seq2[ClaimRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ClaimTable) Range(ctx context.Context, from runtime.Bound[ClaimKey], to runtime.Bound[ClaimKey], opts ...runtime.ReadOption) iter.Seq2[ClaimRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ClaimTable) Count(ctx context.Context, prefix ClaimPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ClaimTable) Watch(ctx context.Context, prefixes []ClaimPrefix, opts ...runtime.WatchOption) iter.Seq2[ClaimEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ClaimTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ClaimKey, row *tallyv1.Claim) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ClaimTable) At(s *runtime.Snapshot) ClaimTable { return ClaimTable{t.Table.At(s)} }
 
 // MatchByHost yields the rows that match by domain, the most specific first.
-func (t ClaimTable) MatchByHost(ctx context.Context, domain_ string, opts_ ...fold.ReadOption) iter.Seq2[ClaimRow, error] {
-	return fold.MatchIndex[ClaimKey, *tallyv1.Claim](ctx, t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}, opts_...)
+func (t ClaimTable) MatchByHost(ctx context.Context, domain string, opts ...runtime.ReadOption) iter.Seq2[ClaimRow, error] {
+	return runtime.MatchIndex[ClaimKey, *tallyv1.Claim](ctx, t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: domain}, opts...)
 }
 
 // PeekByHost returns the first row of MatchByHost from memory, as Peek does.
-func (t ClaimTable) PeekByHost(domain_ string) (*tallyv1.Claim, bool) {
-	m, ok := fold.PeekIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}).(*tallyv1.Claim)
+func (t ClaimTable) PeekByHost(domain string) (*tallyv1.Claim, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: domain}).(*tallyv1.Claim)
 	return m, ok
 }
 
 // PeekAllByHost yields the rows of MatchByHost from memory, as Peek does.
-func (t ClaimTable) PeekAllByHost(domain_ string) iter.Seq2[ClaimKey, *tallyv1.Claim] {
+func (t ClaimTable) PeekAllByHost(domain string) iter.Seq2[ClaimKey, *tallyv1.Claim] {
 	return func(yield func(ClaimKey, *tallyv1.Claim) bool) {
-		fold.PeekAllIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}, func(k, m any) bool { return yield(*k.(*ClaimKey), m.(*tallyv1.Claim)) })
+		runtime.PeekAllIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: domain}, func(k, m any) bool { return yield(*k.(*ClaimKey), m.(*tallyv1.Claim)) })
 	}
+}
+
+// ParseClaim parses one entry of the bucket. It needs no fold.
+func ParseClaim(r runtime.RawEntry) (ClaimEvent, *runtime.Rejection) { return ClaimDesc.Parse(r) }
+
+// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithClaimHooks(h ClaimHooks) ClaimOption {
+	return runtime.HooksOf[ClaimHookFuncs](h, ClaimHooks.LoadClaim, ClaimHooks.ApplyClaim)
+}
+
+// LoadClaim does nothing.
+func (UnimplementedClaimHooks) LoadClaim(context.Context, ClaimRows) error { return nil }
+
+// ApplyClaim does nothing.
+func (UnimplementedClaimHooks) ApplyClaim(context.Context, []ClaimEvent) error { return nil }
+
+func (UnimplementedClaimHooks) mustEmbedUnimplementedClaimHooks() {}
+func (ClaimHookFuncs) mustEmbedUnimplementedClaimHooks()          {}
+
+// LoadClaim calls h.Load, unless that is nil.
+func (h ClaimHookFuncs) LoadClaim(ctx context.Context, rows ClaimRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyClaim calls h.Apply, unless that is nil.
+func (h ClaimHookFuncs) ApplyClaim(ctx context.Context, events []ClaimEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
 }
 
 // NewTallyStream returns the stream at an address such as nova://namespace/name.
-func NewTallyStream(c_ *client.Client, addr_ string) *TallyStream {
-	return foldstream.New[*tallyv1.Change](c_, addr_)
+func NewTallyStream(c *client.Client, addr string) *TallyStream {
+	return foldstream.New[*tallyv1.Change](c, addr)
 }
 
-// ProjectTally starts applying the stream's records to the rows in the store. See fold.Project.
-func ProjectTally(ctx context.Context, s *TallyStream, store_ fold.Store, apply_ func(*TallyTx, TallyRecord) error, opts_ fold.ProjectionOptions) (*TallyProjection, error) {
-	b := fold.NewProjectionBuilder(s.Log(), store_, opts_)
-	view_ := TallyView{
-		Counter: CounterTable{fold.ProjectedTable(b, CounterDesc)},
+// ProjectTally starts applying the stream's records to the rows in the store. Pass it to fold.OpenProjection.
+func ProjectTally(ctx context.Context, s *TallyStream, store runtime.Store, apply func(*TallyTx, TallyRecord) error, opts runtime.ProjectionOptions) (*TallyProjection, error) {
+	b := runtime.NewProjectionBuilder(s.Log(), store, opts)
+	view := TallyView{
+		Counter: CounterTable{runtime.ProjectedTable(b, CounterDesc)},
 	}
-	p_, err := fold.Project(ctx, b, apply_, func(t *fold.Tx) *TallyTx {
+	p, err := runtime.Project(ctx, b, apply, func(t *runtime.Tx) *TallyTx {
 		return &TallyTx{
-			Counter: fold.InTx(t, CounterDesc),
+			Counter: runtime.InTx(t, CounterDesc),
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &TallyProjection{p_, view_}, nil
+	return &TallyProjection{p, view}, nil
 }
 
 // At returns the tables as of a snapshot.
-func (p_ *TallyProjection) At(s *fold.Snapshot) TallyView {
+func (p *TallyProjection) At(s *runtime.Snapshot) TallyView {
 	return TallyView{
-		Counter: p_.TallyView.Counter.At(s),
+		Counter: p.TallyView.Counter.At(s),
 	}
 }
 
-// Decide appends the records that f returns, provided that the rows it read are still current. See fold.Decide.
-func (p_ *TallyProjection) Decide(ctx context.Context, f func(TallyView) ([]*tallyv1.Change, error)) (fold.Seq, error) {
-	return fold.Decide(ctx, p_.Projection, p_.At, f)
+// Decide appends the records that f returns, provided that the rows it read are still current. See runtime.Decide.
+func (p *TallyProjection) Decide(ctx context.Context, f func(TallyView) ([]*tallyv1.Change, error)) (runtime.Seq, error) {
+	return runtime.Decide(ctx, p.Projection, p.At, f)
 }
 
 // NewStrictStream returns the stream at an address such as nova://namespace/name.
-func NewStrictStream(c_ *client.Client, addr_ string) *StrictStream {
-	return foldstream.New[*tallyv1.Line](c_, addr_)
+func NewStrictStream(c *client.Client, addr string) *StrictStream {
+	return foldstream.New[*tallyv1.Line](c, addr)
 }
 
-// ProjectStrict starts applying the stream's records to the rows in the store. See fold.Project.
-func ProjectStrict(ctx context.Context, s *StrictStream, store_ fold.Store, apply_ func(*StrictTx, StrictRecord) error, opts_ fold.ProjectionOptions) (*StrictProjection, error) {
-	b := fold.NewProjectionBuilder(s.Log(), store_, opts_)
-	view_ := StrictView{
-		Note: NoteTable{fold.ProjectedUnorderedTable(b, NoteDesc)},
+// ProjectStrict starts applying the stream's records to the rows in the store. Pass it to fold.OpenProjection.
+func ProjectStrict(ctx context.Context, s *StrictStream, store runtime.Store, apply func(*StrictTx, StrictRecord) error, opts runtime.ProjectionOptions) (*StrictProjection, error) {
+	b := runtime.NewProjectionBuilder(s.Log(), store, opts)
+	view := StrictView{
+		Note: NoteTable{runtime.ProjectedUnorderedTable(b, NoteDesc)},
 	}
-	p_, err := fold.Project(ctx, b, apply_, func(t *fold.Tx) *StrictTx {
+	p, err := runtime.Project(ctx, b, apply, func(t *runtime.Tx) *StrictTx {
 		return &StrictTx{
-			Note: fold.InTx(t, NoteDesc),
+			Note: runtime.InTx(t, NoteDesc),
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &StrictProjection{p_, view_}, nil
+	return &StrictProjection{p, view}, nil
 }
 
 // At returns the tables as of a snapshot.
-func (p_ *StrictProjection) At(s *fold.Snapshot) StrictView {
+func (p *StrictProjection) At(s *runtime.Snapshot) StrictView {
 	return StrictView{
-		Note: p_.StrictView.Note.At(s),
+		Note: p.StrictView.Note.At(s),
 	}
 }
 
-// Decide appends the records that f returns, provided that the rows it read are still current. See fold.Decide.
-func (p_ *StrictProjection) Decide(ctx context.Context, f func(StrictView) ([]*tallyv1.Line, error)) (fold.Seq, error) {
-	return fold.Decide(ctx, p_.Projection, p_.At, f)
+// Decide appends the records that f returns, provided that the rows it read are still current. See runtime.Decide.
+func (p *StrictProjection) Decide(ctx context.Context, f func(StrictView) ([]*tallyv1.Line, error)) (runtime.Seq, error) {
+	return runtime.Decide(ctx, p.Projection, p.At, f)
 }
 
 // NewHitsStream returns the stream at an address such as nova://namespace/name.
-func NewHitsStream(c_ *client.Client, addr_ string) *HitsStream {
-	return foldstream.New[*tallyv1.Hit](c_, addr_)
+func NewHitsStream(c *client.Client, addr string) *HitsStream {
+	return foldstream.New[*tallyv1.Hit](c, addr)
 }
 
-// ProjectHits starts applying the stream's records to the rows in the store. See fold.Project.
-func ProjectHits(ctx context.Context, s *HitsStream, store_ fold.Store, apply_ func(*HitsTx, HitsRecord) error, opts_ fold.ProjectionOptions) (*HitsProjection, error) {
-	b := fold.NewProjectionBuilder(s.Log(), store_, opts_)
-	view_ := HitsView{
-		Page: PageTable{fold.ProjectedTable(b, PageDesc)},
+// ProjectHits starts applying the stream's records to the rows in the store. Pass it to fold.OpenProjection.
+func ProjectHits(ctx context.Context, s *HitsStream, store runtime.Store, apply func(*HitsTx, HitsRecord) error, opts runtime.ProjectionOptions) (*HitsProjection, error) {
+	b := runtime.NewProjectionBuilder(s.Log(), store, opts)
+	view := HitsView{
+		Page: PageTable{runtime.ProjectedTable(b, PageDesc)},
 	}
-	p_, err := fold.Project(ctx, b, apply_, func(t *fold.Tx) *HitsTx {
+	p, err := runtime.Project(ctx, b, apply, func(t *runtime.Tx) *HitsTx {
 		return &HitsTx{
-			Page: fold.InTx(t, PageDesc),
+			Page: runtime.InTx(t, PageDesc),
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &HitsProjection{p_, view_}, nil
+	return &HitsProjection{p, view}, nil
 }
 
 // At returns the tables as of a snapshot.
-func (p_ *HitsProjection) At(s *fold.Snapshot) HitsView {
+func (p *HitsProjection) At(s *runtime.Snapshot) HitsView {
 	return HitsView{
-		Page: p_.HitsView.Page.At(s),
+		Page: p.HitsView.Page.At(s),
 	}
 }
 
-// Decide appends the records that f returns, provided that the rows it read are still current. See fold.Decide.
-func (p_ *HitsProjection) Decide(ctx context.Context, f func(HitsView) ([]*tallyv1.Hit, error)) (fold.Seq, error) {
-	return fold.Decide(ctx, p_.Projection, p_.At, f)
+// Decide appends the records that f returns, provided that the rows it read are still current. See runtime.Decide.
+func (p *HitsProjection) Decide(ctx context.Context, f func(HitsView) ([]*tallyv1.Hit, error)) (runtime.Seq, error) {
+	return runtime.Decide(ctx, p.Projection, p.At, f)
 }
 
 // NewClaimsStream returns the stream at an address such as nova://namespace/name.
-func NewClaimsStream(c_ *client.Client, addr_ string) *ClaimsStream {
-	return foldstream.New[*tallyv1.Claimed](c_, addr_)
+func NewClaimsStream(c *client.Client, addr string) *ClaimsStream {
+	return foldstream.New[*tallyv1.Claimed](c, addr)
 }
 
-// ProjectClaims starts applying the stream's records to the rows in the store. See fold.Project.
-func ProjectClaims(ctx context.Context, s *ClaimsStream, store_ fold.Store, apply_ func(*ClaimsTx, ClaimsRecord) error, opts_ fold.ProjectionOptions) (*ClaimsProjection, error) {
-	b := fold.NewProjectionBuilder(s.Log(), store_, opts_)
-	view_ := ClaimsView{
-		Claim: ClaimTable{fold.ProjectedTable(b, ClaimDesc)},
+// ProjectClaims starts applying the stream's records to the rows in the store. Pass it to fold.OpenProjection.
+func ProjectClaims(ctx context.Context, s *ClaimsStream, store runtime.Store, apply func(*ClaimsTx, ClaimsRecord) error, opts runtime.ProjectionOptions) (*ClaimsProjection, error) {
+	b := runtime.NewProjectionBuilder(s.Log(), store, opts)
+	view := ClaimsView{
+		Claim: ClaimTable{runtime.ProjectedTable(b, ClaimDesc)},
 	}
-	p_, err := fold.Project(ctx, b, apply_, func(t *fold.Tx) *ClaimsTx {
+	p, err := runtime.Project(ctx, b, apply, func(t *runtime.Tx) *ClaimsTx {
 		return &ClaimsTx{
-			Claim: fold.InTx(t, ClaimDesc),
+			Claim: runtime.InTx(t, ClaimDesc),
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &ClaimsProjection{p_, view_}, nil
+	return &ClaimsProjection{p, view}, nil
 }
 
 // At returns the tables as of a snapshot.
-func (p_ *ClaimsProjection) At(s *fold.Snapshot) ClaimsView {
+func (p *ClaimsProjection) At(s *runtime.Snapshot) ClaimsView {
 	return ClaimsView{
-		Claim: p_.ClaimsView.Claim.At(s),
+		Claim: p.ClaimsView.Claim.At(s),
 	}
 }
 
-// Decide appends the records that f returns, provided that the rows it read are still current. See fold.Decide.
-func (p_ *ClaimsProjection) Decide(ctx context.Context, f func(ClaimsView) ([]*tallyv1.Claimed, error)) (fold.Seq, error) {
-	return fold.Decide(ctx, p_.Projection, p_.At, f)
+// Decide appends the records that f returns, provided that the rows it read are still current. See runtime.Decide.
+func (p *ClaimsProjection) Decide(ctx context.Context, f func(ClaimsView) ([]*tallyv1.Claimed, error)) (runtime.Seq, error) {
+	return runtime.Decide(ctx, p.Projection, p.At, f)
 }

@@ -2,12 +2,12 @@
 
 package samepkgv1
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Same is the schema of bucket "same", for fold.Open.
-var Same = fold.NewSchema("same", func(b *fold.Binder) SameTables {
+var Same = runtime.NewSchema("same", func(b *runtime.Binder) SameTables {
 	return SameTables{
-		Thing: ThingReadWriter{ThingTable{fold.BindTable(b, ThingDesc)}, ThingWriter{fold.BindWriter(b, ThingDesc)}},
+		Thing: ThingReadWriter{ThingTable{runtime.BindTable(b, ThingDesc)}, ThingWriter{runtime.BindWriter(b, ThingDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Thing ThingReadWriter
 	}
 	// ThingReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ThingTable] and [ThingWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, samepkgv1.Same)
+	//	table := db.Tables.Thing
 	ThingReadWriter struct {
 		ThingTable
 		ThingWriter

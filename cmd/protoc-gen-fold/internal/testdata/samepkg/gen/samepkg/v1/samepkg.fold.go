@@ -4,11 +4,12 @@ package samepkgv1
 
 import (
 	"context"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// ThingKey is the key "thing.{kind}.{name}" in bucket "same".
@@ -16,68 +17,190 @@ type (
 		Kind Kind
 		Name string
 	}
-	// ThingTable reads rows from a fold. Call RegisterThing before Builder.Start to get one.
+	// ThingTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "same" to fold.Open, and use Tables.Thing of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	ThingTable struct {
-		*fold.Table[ThingKey, *Thing]
+		*runtime.Table[ThingKey, *Thing]
 	}
-	// ThingWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ThingWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Thing has its methods, and a write returns once this node reads it.
 	ThingWriter struct {
-		*fold.Writer[ThingKey, *Thing]
+		*runtime.Writer[ThingKey, *Thing]
 	}
-	ThingRow    = fold.Row[ThingKey, *Thing]
-	ThingRows   = fold.Rows[ThingKey, *Thing]
-	ThingEvent  = fold.Event[ThingKey, *Thing]
-	ThingRev    = fold.Rev[ThingKey]
-	ThingPrefix = fold.Prefix[ThingKey]
-	ThingOption = fold.TableOption
-	// ThingHooks are called by the fold. Embed UnimplementedThingHooks, or use ThingHookFuncs, whose funcs may be nil.
+	// ThingRow is a row with its Key, its Value and its revision, Rev.
+	ThingRow = runtime.Row[ThingKey, *Thing]
+	// ThingRows yields rows. Check the error of each.
+	ThingRows = runtime.Rows[ThingKey, *Thing]
+	// ThingEvent is a change of one row, as Watch and an apply hook receive it.
+	ThingEvent = runtime.Event[ThingKey, *Thing]
+	// ThingRev is the revision of one row, for a conditional write.
+	ThingRev = runtime.Rev[ThingKey]
+	// ThingPrefix selects rows by the first parts of their keys; see ThingAll.
+	ThingPrefix = runtime.Prefix[ThingKey]
+	// ThingOption configures the table for a program that uses package runtime directly.
+	ThingOption = runtime.TableOption
+	// ThingHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedThingHooks, or use ThingHookFuncs.
 	ThingHooks interface {
 		LoadThing(context.Context, ThingRows) error     // once, before the first apply: the rows on disk
-		ApplyThing(context.Context, []ThingEvent) error // each batch, in revision order, before its commit
+		ApplyThing(context.Context, []ThingEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedThingHooks()
 	}
-	ThingHookFuncs          fold.Hooks[ThingKey, *Thing]
+	// ThingHookFuncs implements ThingHooks with two functions. Either may be nil.
+	ThingHookFuncs runtime.Hooks[ThingKey, *Thing]
+	// UnimplementedThingHooks implements ThingHooks with methods that do nothing.
 	UnimplementedThingHooks struct{}
 )
 
-var ThingDesc = fold.DescOf(ParseThingKey, ThingKeyOf)
+// ThingDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ThingDesc = runtime.DescOf(ParseThingKey, ThingKeyOf)
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ThingKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "thing").Int(int64(k.Kind)).ESC(k.Name).End()
+	return runtime.WriteKey(dst, "thing").Int(int64(k.Kind)).ESC(k.Name).End()
 }
+
+// String returns the NATS key.
+func (k ThingKey) String() string { return runtime.KeyString(k) }
+
+// ParseThingKey parses a NATS key of the table.
 func ParseThingKey(key string) (ThingKey, error) {
-	r := fold.ReadKey(key, "thing")
-	return fold.ParsedKey(&r, ThingKey{Kind: fold.ReadInt[Kind](&r, "kind"), Name: r.ESC("name")})
+	r := runtime.ReadKey(key, "thing")
+	return runtime.ParsedKey(&r, ThingKey{Kind: runtime.ReadInt[Kind](&r, "kind"), Name: r.ESC("name")})
 }
+
+// ThingKeyOf returns the key of a row.
 func ThingKeyOf(m *Thing) (ThingKey, error) {
 	return ThingKey{Kind: m.GetKind(), Name: m.GetName()}, nil
 }
 
-// ThingAll selects every row of the table; ThingByKind and the like select by leading key parts.
-func ThingAll() ThingPrefix              { return fold.PrefixOf(ThingKey{}, 1) }
-func ThingByKind(kind_ Kind) ThingPrefix { return fold.PrefixOf(ThingKey{Kind: kind_}, 2) }
-func RegisterThing(b *fold.Builder, opts_ ...ThingOption) (ThingTable, error) {
-	t, err := fold.Register(b, ThingDesc, opts_...)
+// ThingAll selects every row of the table.
+func ThingAll() ThingPrefix { return runtime.PrefixOf(ThingKey{}, 1) }
+
+// ThingByKind selects the rows with this kind.
+func ThingByKind(kind Kind) ThingPrefix { return runtime.PrefixOf(ThingKey{Kind: kind}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ThingTable) Get(ctx context.Context, key ThingKey) (*Thing, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ThingTable) GetRow(ctx context.Context, key ThingKey) (ThingRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ThingDesc), and on a table from At.
+func (t ThingTable) Peek(key ThingKey) (*Thing, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ThingAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ThingTable) List(ctx context.Context, prefix ThingPrefix, opts ...runtime.ReadOption) iter.Seq2[ThingRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ThingTable) Range(ctx context.Context, from runtime.Bound[ThingKey], to runtime.Bound[ThingKey], opts ...runtime.ReadOption) iter.Seq2[ThingRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ThingTable) Count(ctx context.Context, prefix ThingPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ThingTable) Watch(ctx context.Context, prefixes []ThingPrefix, opts ...runtime.WatchOption) iter.Seq2[ThingEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ThingTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ThingKey, row *Thing) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ThingTable) At(s *runtime.Snapshot) ThingTable { return ThingTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ThingWriter) Put(ctx context.Context, row *Thing) (ThingRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ThingWriter) Create(ctx context.Context, row *Thing) (ThingRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ThingWriter) Update(ctx context.Context, row *Thing, rev ThingRev) (ThingRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ThingWriter) Mutate(ctx context.Context, key ThingKey, f func(row *Thing, exists bool) (*Thing, error)) (ThingRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ThingWriter) Delete(ctx context.Context, key ThingKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ThingWriter) PutIn(batch *runtime.Batch, row *Thing) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ThingWriter) DeleteIn(batch *runtime.Batch, key ThingKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ThingWriter) Plan(ctx context.Context, rows []*Thing, prune ...ThingPrefix) (*runtime.Plan[ThingKey, *Thing], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterThing adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterThing(b *runtime.Builder, opts ...ThingOption) (ThingTable, error) {
+	t, err := runtime.Register(b, ThingDesc, opts...)
 	return ThingTable{t}, err
 }
-func NewThingWriter(b fold.Bucket, opts_ ...fold.WriterOption) ThingWriter {
-	return ThingWriter{fold.NewWriter(b, ThingDesc, opts_...)}
-}
-func WithThingHooks(h ThingHooks) ThingOption {
-	return fold.HooksOf[ThingHookFuncs](h, ThingHooks.LoadThing, ThingHooks.ApplyThing)
+
+// NewThingWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewThingWriter(b runtime.Bucket, opts ...runtime.WriterOption) ThingWriter {
+	return ThingWriter{runtime.NewWriter(b, ThingDesc, opts...)}
 }
 
 // ParseThing parses one entry of the bucket. It needs no fold.
-func ParseThing(r fold.RawEntry) (ThingEvent, *fold.Rejection)                 { return ThingDesc.Parse(r) }
-func (k ThingKey) String() string                                              { return fold.KeyString(k) }
-func (t ThingTable) At(s *fold.Snapshot) ThingTable                            { return ThingTable{t.Table.At(s)} }
-func (UnimplementedThingHooks) LoadThing(context.Context, ThingRows) error     { return nil }
-func (UnimplementedThingHooks) ApplyThing(context.Context, []ThingEvent) error { return nil }
-func (UnimplementedThingHooks) mustEmbedUnimplementedThingHooks()              {}
-func (ThingHookFuncs) mustEmbedUnimplementedThingHooks()                       {}
-func (h ThingHookFuncs) LoadThing(ctx context.Context, rows ThingRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseThing(r runtime.RawEntry) (ThingEvent, *runtime.Rejection) { return ThingDesc.Parse(r) }
+
+// WithThingHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithThingHooks(h ThingHooks) ThingOption {
+	return runtime.HooksOf[ThingHookFuncs](h, ThingHooks.LoadThing, ThingHooks.ApplyThing)
 }
+
+// LoadThing does nothing.
+func (UnimplementedThingHooks) LoadThing(context.Context, ThingRows) error { return nil }
+
+// ApplyThing does nothing.
+func (UnimplementedThingHooks) ApplyThing(context.Context, []ThingEvent) error { return nil }
+
+func (UnimplementedThingHooks) mustEmbedUnimplementedThingHooks() {}
+func (ThingHookFuncs) mustEmbedUnimplementedThingHooks()          {}
+
+// LoadThing calls h.Load, unless that is nil.
+func (h ThingHookFuncs) LoadThing(ctx context.Context, rows ThingRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyThing calls h.Apply, unless that is nil.
 func (h ThingHookFuncs) ApplyThing(ctx context.Context, events []ThingEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,14 +2,14 @@
 
 package validatetestv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Test is the schema of bucket "test", for fold.Open.
-var Test = fold.NewSchema("test", func(b *fold.Binder) TestTables {
+var Test = runtime.NewSchema("test", func(b *runtime.Binder) TestTables {
 	return TestTables{
-		Account: AccountReadWriter{AccountTable{fold.BindTable(b, AccountDesc)}, AccountWriter{fold.BindWriter(b, AccountDesc)}},
-		Secret:  SecretReadWriter{SecretTable{fold.BindTable(b, SecretDesc)}, SecretWriter{fold.BindWriter(b, SecretDesc)}},
-		Broken:  BrokenReadWriter{BrokenTable{fold.BindTable(b, BrokenDesc)}, BrokenWriter{fold.BindWriter(b, BrokenDesc)}},
+		Account: AccountReadWriter{AccountTable{runtime.BindTable(b, AccountDesc)}, AccountWriter{runtime.BindWriter(b, AccountDesc)}},
+		Secret:  SecretReadWriter{SecretTable{runtime.BindTable(b, SecretDesc)}, SecretWriter{runtime.BindWriter(b, SecretDesc)}},
+		Broken:  BrokenReadWriter{BrokenTable{runtime.BindTable(b, BrokenDesc)}, BrokenWriter{runtime.BindWriter(b, BrokenDesc)}},
 	}
 })
 
@@ -21,16 +21,28 @@ type (
 		Broken  BrokenReadWriter
 	}
 	// AccountReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [AccountTable] and [AccountWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, validatetestv1fold.Test)
+	//	table := db.Tables.Account
 	AccountReadWriter struct {
 		AccountTable
 		AccountWriter
 	}
 	// SecretReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [SecretTable] and [SecretWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, validatetestv1fold.Test)
+	//	table := db.Tables.Secret
 	SecretReadWriter struct {
 		SecretTable
 		SecretWriter
 	}
 	// BrokenReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [BrokenTable] and [BrokenWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, validatetestv1fold.Test)
+	//	table := db.Tables.Broken
 	BrokenReadWriter struct {
 		BrokenTable
 		BrokenWriter

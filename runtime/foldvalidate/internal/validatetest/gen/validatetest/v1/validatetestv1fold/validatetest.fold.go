@@ -4,211 +4,578 @@ package validatetestv1fold
 
 import (
 	"context"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	validatetestv1 "github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// AccountKey is the key "account.{id}" in bucket "test".
 	AccountKey struct{ ID string }
-	// AccountTable reads rows from a fold. Call RegisterAccount before Builder.Start to get one.
+	// AccountTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Account of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	AccountTable struct {
-		*fold.Table[AccountKey, *validatetestv1.Account]
+		*runtime.Table[AccountKey, *validatetestv1.Account]
 	}
-	// AccountWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// AccountWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Account has its methods, and a write returns once this node reads it.
 	AccountWriter struct {
-		*fold.Writer[AccountKey, *validatetestv1.Account]
+		*runtime.Writer[AccountKey, *validatetestv1.Account]
 	}
-	AccountRow    = fold.Row[AccountKey, *validatetestv1.Account]
-	AccountRows   = fold.Rows[AccountKey, *validatetestv1.Account]
-	AccountEvent  = fold.Event[AccountKey, *validatetestv1.Account]
-	AccountRev    = fold.Rev[AccountKey]
-	AccountPrefix = fold.Prefix[AccountKey]
-	AccountOption = fold.TableOption
-	// AccountHooks are called by the fold. Embed UnimplementedAccountHooks, or use AccountHookFuncs, whose funcs may be nil.
+	// AccountRow is a row with its Key, its Value and its revision, Rev.
+	AccountRow = runtime.Row[AccountKey, *validatetestv1.Account]
+	// AccountRows yields rows. Check the error of each.
+	AccountRows = runtime.Rows[AccountKey, *validatetestv1.Account]
+	// AccountEvent is a change of one row, as Watch and an apply hook receive it.
+	AccountEvent = runtime.Event[AccountKey, *validatetestv1.Account]
+	// AccountRev is the revision of one row, for a conditional write.
+	AccountRev = runtime.Rev[AccountKey]
+	// AccountPrefix selects rows by the first parts of their keys; see AccountAll.
+	AccountPrefix = runtime.Prefix[AccountKey]
+	// AccountOption configures the table for a program that uses package runtime directly.
+	AccountOption = runtime.TableOption
+	// AccountHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
 	AccountHooks interface {
 		LoadAccount(context.Context, AccountRows) error     // once, before the first apply: the rows on disk
-		ApplyAccount(context.Context, []AccountEvent) error // each batch, in revision order, before its commit
+		ApplyAccount(context.Context, []AccountEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedAccountHooks()
 	}
-	AccountHookFuncs          fold.Hooks[AccountKey, *validatetestv1.Account]
+	// AccountHookFuncs implements AccountHooks with two functions. Either may be nil.
+	AccountHookFuncs runtime.Hooks[AccountKey, *validatetestv1.Account]
+	// UnimplementedAccountHooks implements AccountHooks with methods that do nothing.
 	UnimplementedAccountHooks struct{}
 	// SecretKey is the key "secret.{id}" in bucket "test".
 	SecretKey struct{ ID string }
-	// SecretTable reads rows from a fold. Call RegisterSecret before Builder.Start to get one.
+	// SecretTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Secret of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Secret has fields that are not to be told.
 	SecretTable struct {
-		*fold.Table[SecretKey, *validatetestv1.Secret]
+		*runtime.Table[SecretKey, *validatetestv1.Secret]
 	}
-	// SecretWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// SecretWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Secret has its methods, and a write returns once this node reads it.
 	SecretWriter struct {
-		*fold.Writer[SecretKey, *validatetestv1.Secret]
+		*runtime.Writer[SecretKey, *validatetestv1.Secret]
 	}
-	SecretRow    = fold.Row[SecretKey, *validatetestv1.Secret]
-	SecretRows   = fold.Rows[SecretKey, *validatetestv1.Secret]
-	SecretEvent  = fold.Event[SecretKey, *validatetestv1.Secret]
-	SecretRev    = fold.Rev[SecretKey]
-	SecretPrefix = fold.Prefix[SecretKey]
-	SecretOption = fold.TableOption
-	// SecretHooks are called by the fold. Embed UnimplementedSecretHooks, or use SecretHookFuncs, whose funcs may be nil.
+	// SecretRow is a row with its Key, its Value and its revision, Rev.
+	SecretRow = runtime.Row[SecretKey, *validatetestv1.Secret]
+	// SecretRows yields rows. Check the error of each.
+	SecretRows = runtime.Rows[SecretKey, *validatetestv1.Secret]
+	// SecretEvent is a change of one row, as Watch and an apply hook receive it.
+	SecretEvent = runtime.Event[SecretKey, *validatetestv1.Secret]
+	// SecretRev is the revision of one row, for a conditional write.
+	SecretRev = runtime.Rev[SecretKey]
+	// SecretPrefix selects rows by the first parts of their keys; see SecretAll.
+	SecretPrefix = runtime.Prefix[SecretKey]
+	// SecretOption configures the table for a program that uses package runtime directly.
+	SecretOption = runtime.TableOption
+	// SecretHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSecretHooks, or use SecretHookFuncs.
 	SecretHooks interface {
 		LoadSecret(context.Context, SecretRows) error     // once, before the first apply: the rows on disk
-		ApplySecret(context.Context, []SecretEvent) error // each batch, in revision order, before its commit
+		ApplySecret(context.Context, []SecretEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedSecretHooks()
 	}
-	SecretHookFuncs          fold.Hooks[SecretKey, *validatetestv1.Secret]
+	// SecretHookFuncs implements SecretHooks with two functions. Either may be nil.
+	SecretHookFuncs runtime.Hooks[SecretKey, *validatetestv1.Secret]
+	// UnimplementedSecretHooks implements SecretHooks with methods that do nothing.
 	UnimplementedSecretHooks struct{}
 	// BrokenKey is the key "broken.{id}" in bucket "test".
 	BrokenKey struct{ ID string }
-	// BrokenTable reads rows from a fold. Call RegisterBroken before Builder.Start to get one.
+	// BrokenTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "test" to fold.Open, and use Tables.Broken of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Broken has a rule that does not compile, one message down.
 	BrokenTable struct {
-		*fold.Table[BrokenKey, *validatetestv1.Broken]
+		*runtime.Table[BrokenKey, *validatetestv1.Broken]
 	}
-	// BrokenWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// BrokenWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Broken has its methods, and a write returns once this node reads it.
 	BrokenWriter struct {
-		*fold.Writer[BrokenKey, *validatetestv1.Broken]
+		*runtime.Writer[BrokenKey, *validatetestv1.Broken]
 	}
-	BrokenRow    = fold.Row[BrokenKey, *validatetestv1.Broken]
-	BrokenRows   = fold.Rows[BrokenKey, *validatetestv1.Broken]
-	BrokenEvent  = fold.Event[BrokenKey, *validatetestv1.Broken]
-	BrokenRev    = fold.Rev[BrokenKey]
-	BrokenPrefix = fold.Prefix[BrokenKey]
-	BrokenOption = fold.TableOption
-	// BrokenHooks are called by the fold. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs, whose funcs may be nil.
+	// BrokenRow is a row with its Key, its Value and its revision, Rev.
+	BrokenRow = runtime.Row[BrokenKey, *validatetestv1.Broken]
+	// BrokenRows yields rows. Check the error of each.
+	BrokenRows = runtime.Rows[BrokenKey, *validatetestv1.Broken]
+	// BrokenEvent is a change of one row, as Watch and an apply hook receive it.
+	BrokenEvent = runtime.Event[BrokenKey, *validatetestv1.Broken]
+	// BrokenRev is the revision of one row, for a conditional write.
+	BrokenRev = runtime.Rev[BrokenKey]
+	// BrokenPrefix selects rows by the first parts of their keys; see BrokenAll.
+	BrokenPrefix = runtime.Prefix[BrokenKey]
+	// BrokenOption configures the table for a program that uses package runtime directly.
+	BrokenOption = runtime.TableOption
+	// BrokenHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs.
 	BrokenHooks interface {
 		LoadBroken(context.Context, BrokenRows) error     // once, before the first apply: the rows on disk
-		ApplyBroken(context.Context, []BrokenEvent) error // each batch, in revision order, before its commit
+		ApplyBroken(context.Context, []BrokenEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedBrokenHooks()
 	}
-	BrokenHookFuncs          fold.Hooks[BrokenKey, *validatetestv1.Broken]
+	// BrokenHookFuncs implements BrokenHooks with two functions. Either may be nil.
+	BrokenHookFuncs runtime.Hooks[BrokenKey, *validatetestv1.Broken]
+	// UnimplementedBrokenHooks implements BrokenHooks with methods that do nothing.
 	UnimplementedBrokenHooks struct{}
 )
 
-var (
-	AccountDesc = fold.FillDescOf(ParseAccountKey, AccountKeyOf, func(m *validatetestv1.Account, k AccountKey) error {
-		return fold.FillKey(m).Set(k.ID, 1).End()
-	})
-	SecretDesc = fold.DescOf(ParseSecretKey, SecretKeyOf)
-	BrokenDesc = fold.DescOf(ParseBrokenKey, BrokenKeyOf)
-)
+// AccountDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var AccountDesc = runtime.FillDescOf(ParseAccountKey, AccountKeyOf, func(m *validatetestv1.Account, k AccountKey) error {
+	return runtime.FillKey(m).Set(k.ID, 1).End()
+})
 
+// SecretDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var SecretDesc = runtime.DescOf(ParseSecretKey, SecretKeyOf)
+
+// BrokenDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var BrokenDesc = runtime.DescOf(ParseBrokenKey, BrokenKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k AccountKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "account").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "account").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k AccountKey) String() string { return runtime.KeyString(k) }
+
+// ParseAccountKey parses a NATS key of the table.
 func ParseAccountKey(key string) (AccountKey, error) {
-	r := fold.ReadKey(key, "account")
-	return fold.ParsedKey(&r, AccountKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "account")
+	return runtime.ParsedKey(&r, AccountKey{ID: r.ESC("id")})
 }
+
+// AccountKeyOf returns the key of a row.
 func AccountKeyOf(m *validatetestv1.Account) (AccountKey, error) {
 	return AccountKey{ID: m.GetId()}, nil
 }
 
 // AccountAll selects every row of the table.
-func AccountAll() AccountPrefix { return fold.PrefixOf(AccountKey{}, 1) }
-func RegisterAccount(b *fold.Builder, opts_ ...AccountOption) (AccountTable, error) {
-	t, err := fold.Register(b, AccountDesc, opts_...)
+func AccountAll() AccountPrefix { return runtime.PrefixOf(AccountKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t AccountTable) Get(ctx context.Context, key AccountKey) (*validatetestv1.Account, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t AccountTable) GetRow(ctx context.Context, key AccountKey) (AccountRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(AccountDesc), and on a table from At.
+func (t AccountTable) Peek(key AccountKey) (*validatetestv1.Account, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as AccountAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t AccountTable) List(ctx context.Context, prefix AccountPrefix, opts ...runtime.ReadOption) iter.Seq2[AccountRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t AccountTable) Range(ctx context.Context, from runtime.Bound[AccountKey], to runtime.Bound[AccountKey], opts ...runtime.ReadOption) iter.Seq2[AccountRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t AccountTable) Count(ctx context.Context, prefix AccountPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t AccountTable) Watch(ctx context.Context, prefixes []AccountPrefix, opts ...runtime.WatchOption) iter.Seq2[AccountEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t AccountTable) Reconcile(ctx context.Context, f func(ctx context.Context, key AccountKey, row *validatetestv1.Account) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t AccountTable) At(s *runtime.Snapshot) AccountTable { return AccountTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w AccountWriter) Put(ctx context.Context, row *validatetestv1.Account) (AccountRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w AccountWriter) Create(ctx context.Context, row *validatetestv1.Account) (AccountRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w AccountWriter) Update(ctx context.Context, row *validatetestv1.Account, rev AccountRev) (AccountRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w AccountWriter) Mutate(ctx context.Context, key AccountKey, f func(row *validatetestv1.Account, exists bool) (*validatetestv1.Account, error)) (AccountRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w AccountWriter) Delete(ctx context.Context, key AccountKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w AccountWriter) PutIn(batch *runtime.Batch, row *validatetestv1.Account) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w AccountWriter) DeleteIn(batch *runtime.Batch, key AccountKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w AccountWriter) Plan(ctx context.Context, rows []*validatetestv1.Account, prune ...AccountPrefix) (*runtime.Plan[AccountKey, *validatetestv1.Account], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterAccount adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterAccount(b *runtime.Builder, opts ...AccountOption) (AccountTable, error) {
+	t, err := runtime.Register(b, AccountDesc, opts...)
 	return AccountTable{t}, err
 }
-func NewAccountWriter(b fold.Bucket, opts_ ...fold.WriterOption) AccountWriter {
-	return AccountWriter{fold.NewWriter(b, AccountDesc, opts_...)}
-}
-func WithAccountHooks(h AccountHooks) AccountOption {
-	return fold.HooksOf[AccountHookFuncs](h, AccountHooks.LoadAccount, AccountHooks.ApplyAccount)
+
+// NewAccountWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewAccountWriter(b runtime.Bucket, opts ...runtime.WriterOption) AccountWriter {
+	return AccountWriter{runtime.NewWriter(b, AccountDesc, opts...)}
 }
 
 // ParseAccount parses one entry of the bucket. It needs no fold.
-func ParseAccount(r fold.RawEntry) (AccountEvent, *fold.Rejection)                   { return AccountDesc.Parse(r) }
-func (k AccountKey) String() string                                                  { return fold.KeyString(k) }
-func (t AccountTable) At(s *fold.Snapshot) AccountTable                              { return AccountTable{t.Table.At(s)} }
-func (UnimplementedAccountHooks) LoadAccount(context.Context, AccountRows) error     { return nil }
-func (UnimplementedAccountHooks) ApplyAccount(context.Context, []AccountEvent) error { return nil }
-func (UnimplementedAccountHooks) mustEmbedUnimplementedAccountHooks()                {}
-func (AccountHookFuncs) mustEmbedUnimplementedAccountHooks()                         {}
-func (h AccountHookFuncs) LoadAccount(ctx context.Context, rows AccountRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h AccountHookFuncs) ApplyAccount(ctx context.Context, events []AccountEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseAccount(r runtime.RawEntry) (AccountEvent, *runtime.Rejection) { return AccountDesc.Parse(r) }
+
+// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithAccountHooks(h AccountHooks) AccountOption {
+	return runtime.HooksOf[AccountHookFuncs](h, AccountHooks.LoadAccount, AccountHooks.ApplyAccount)
 }
 
+// LoadAccount does nothing.
+func (UnimplementedAccountHooks) LoadAccount(context.Context, AccountRows) error { return nil }
+
+// ApplyAccount does nothing.
+func (UnimplementedAccountHooks) ApplyAccount(context.Context, []AccountEvent) error { return nil }
+
+func (UnimplementedAccountHooks) mustEmbedUnimplementedAccountHooks() {}
+func (AccountHookFuncs) mustEmbedUnimplementedAccountHooks()          {}
+
+// LoadAccount calls h.Load, unless that is nil.
+func (h AccountHookFuncs) LoadAccount(ctx context.Context, rows AccountRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyAccount calls h.Apply, unless that is nil.
+func (h AccountHookFuncs) ApplyAccount(ctx context.Context, events []AccountEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k SecretKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "secret").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "secret").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k SecretKey) String() string { return runtime.KeyString(k) }
+
+// ParseSecretKey parses a NATS key of the table.
 func ParseSecretKey(key string) (SecretKey, error) {
-	r := fold.ReadKey(key, "secret")
-	return fold.ParsedKey(&r, SecretKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "secret")
+	return runtime.ParsedKey(&r, SecretKey{ID: r.ESC("id")})
 }
+
+// SecretKeyOf returns the key of a row.
 func SecretKeyOf(m *validatetestv1.Secret) (SecretKey, error) {
 	return SecretKey{ID: m.GetId()}, nil
 }
 
 // SecretAll selects every row of the table.
-func SecretAll() SecretPrefix { return fold.PrefixOf(SecretKey{}, 1) }
-func RegisterSecret(b *fold.Builder, opts_ ...SecretOption) (SecretTable, error) {
-	t, err := fold.Register(b, SecretDesc, opts_...)
+func SecretAll() SecretPrefix { return runtime.PrefixOf(SecretKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t SecretTable) Get(ctx context.Context, key SecretKey) (*validatetestv1.Secret, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t SecretTable) GetRow(ctx context.Context, key SecretKey) (SecretRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(SecretDesc), and on a table from At.
+func (t SecretTable) Peek(key SecretKey) (*validatetestv1.Secret, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as SecretAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t SecretTable) List(ctx context.Context, prefix SecretPrefix, opts ...runtime.ReadOption) iter.Seq2[SecretRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t SecretTable) Range(ctx context.Context, from runtime.Bound[SecretKey], to runtime.Bound[SecretKey], opts ...runtime.ReadOption) iter.Seq2[SecretRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t SecretTable) Count(ctx context.Context, prefix SecretPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t SecretTable) Watch(ctx context.Context, prefixes []SecretPrefix, opts ...runtime.WatchOption) iter.Seq2[SecretEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t SecretTable) Reconcile(ctx context.Context, f func(ctx context.Context, key SecretKey, row *validatetestv1.Secret) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t SecretTable) At(s *runtime.Snapshot) SecretTable { return SecretTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w SecretWriter) Put(ctx context.Context, row *validatetestv1.Secret) (SecretRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w SecretWriter) Create(ctx context.Context, row *validatetestv1.Secret) (SecretRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w SecretWriter) Update(ctx context.Context, row *validatetestv1.Secret, rev SecretRev) (SecretRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w SecretWriter) Mutate(ctx context.Context, key SecretKey, f func(row *validatetestv1.Secret, exists bool) (*validatetestv1.Secret, error)) (SecretRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w SecretWriter) Delete(ctx context.Context, key SecretKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w SecretWriter) PutIn(batch *runtime.Batch, row *validatetestv1.Secret) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w SecretWriter) DeleteIn(batch *runtime.Batch, key SecretKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w SecretWriter) Plan(ctx context.Context, rows []*validatetestv1.Secret, prune ...SecretPrefix) (*runtime.Plan[SecretKey, *validatetestv1.Secret], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterSecret adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterSecret(b *runtime.Builder, opts ...SecretOption) (SecretTable, error) {
+	t, err := runtime.Register(b, SecretDesc, opts...)
 	return SecretTable{t}, err
 }
-func NewSecretWriter(b fold.Bucket, opts_ ...fold.WriterOption) SecretWriter {
-	return SecretWriter{fold.NewWriter(b, SecretDesc, opts_...)}
-}
-func WithSecretHooks(h SecretHooks) SecretOption {
-	return fold.HooksOf[SecretHookFuncs](h, SecretHooks.LoadSecret, SecretHooks.ApplySecret)
+
+// NewSecretWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewSecretWriter(b runtime.Bucket, opts ...runtime.WriterOption) SecretWriter {
+	return SecretWriter{runtime.NewWriter(b, SecretDesc, opts...)}
 }
 
 // ParseSecret parses one entry of the bucket. It needs no fold.
-func ParseSecret(r fold.RawEntry) (SecretEvent, *fold.Rejection)                  { return SecretDesc.Parse(r) }
-func (k SecretKey) String() string                                                { return fold.KeyString(k) }
-func (t SecretTable) At(s *fold.Snapshot) SecretTable                             { return SecretTable{t.Table.At(s)} }
-func (UnimplementedSecretHooks) LoadSecret(context.Context, SecretRows) error     { return nil }
-func (UnimplementedSecretHooks) ApplySecret(context.Context, []SecretEvent) error { return nil }
-func (UnimplementedSecretHooks) mustEmbedUnimplementedSecretHooks()               {}
-func (SecretHookFuncs) mustEmbedUnimplementedSecretHooks()                        {}
-func (h SecretHookFuncs) LoadSecret(ctx context.Context, rows SecretRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h SecretHookFuncs) ApplySecret(ctx context.Context, events []SecretEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseSecret(r runtime.RawEntry) (SecretEvent, *runtime.Rejection) { return SecretDesc.Parse(r) }
+
+// WithSecretHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithSecretHooks(h SecretHooks) SecretOption {
+	return runtime.HooksOf[SecretHookFuncs](h, SecretHooks.LoadSecret, SecretHooks.ApplySecret)
 }
 
+// LoadSecret does nothing.
+func (UnimplementedSecretHooks) LoadSecret(context.Context, SecretRows) error { return nil }
+
+// ApplySecret does nothing.
+func (UnimplementedSecretHooks) ApplySecret(context.Context, []SecretEvent) error { return nil }
+
+func (UnimplementedSecretHooks) mustEmbedUnimplementedSecretHooks() {}
+func (SecretHookFuncs) mustEmbedUnimplementedSecretHooks()          {}
+
+// LoadSecret calls h.Load, unless that is nil.
+func (h SecretHookFuncs) LoadSecret(ctx context.Context, rows SecretRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplySecret calls h.Apply, unless that is nil.
+func (h SecretHookFuncs) ApplySecret(ctx context.Context, events []SecretEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k BrokenKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "broken").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "broken").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k BrokenKey) String() string { return runtime.KeyString(k) }
+
+// ParseBrokenKey parses a NATS key of the table.
 func ParseBrokenKey(key string) (BrokenKey, error) {
-	r := fold.ReadKey(key, "broken")
-	return fold.ParsedKey(&r, BrokenKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "broken")
+	return runtime.ParsedKey(&r, BrokenKey{ID: r.ESC("id")})
 }
+
+// BrokenKeyOf returns the key of a row.
 func BrokenKeyOf(m *validatetestv1.Broken) (BrokenKey, error) {
 	return BrokenKey{ID: m.GetId()}, nil
 }
 
 // BrokenAll selects every row of the table.
-func BrokenAll() BrokenPrefix { return fold.PrefixOf(BrokenKey{}, 1) }
-func RegisterBroken(b *fold.Builder, opts_ ...BrokenOption) (BrokenTable, error) {
-	t, err := fold.Register(b, BrokenDesc, opts_...)
+func BrokenAll() BrokenPrefix { return runtime.PrefixOf(BrokenKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t BrokenTable) Get(ctx context.Context, key BrokenKey) (*validatetestv1.Broken, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t BrokenTable) GetRow(ctx context.Context, key BrokenKey) (BrokenRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(BrokenDesc), and on a table from At.
+func (t BrokenTable) Peek(key BrokenKey) (*validatetestv1.Broken, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as BrokenAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t BrokenTable) List(ctx context.Context, prefix BrokenPrefix, opts ...runtime.ReadOption) iter.Seq2[BrokenRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t BrokenTable) Range(ctx context.Context, from runtime.Bound[BrokenKey], to runtime.Bound[BrokenKey], opts ...runtime.ReadOption) iter.Seq2[BrokenRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t BrokenTable) Count(ctx context.Context, prefix BrokenPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t BrokenTable) Watch(ctx context.Context, prefixes []BrokenPrefix, opts ...runtime.WatchOption) iter.Seq2[BrokenEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t BrokenTable) Reconcile(ctx context.Context, f func(ctx context.Context, key BrokenKey, row *validatetestv1.Broken) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t BrokenTable) At(s *runtime.Snapshot) BrokenTable { return BrokenTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w BrokenWriter) Put(ctx context.Context, row *validatetestv1.Broken) (BrokenRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w BrokenWriter) Create(ctx context.Context, row *validatetestv1.Broken) (BrokenRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w BrokenWriter) Update(ctx context.Context, row *validatetestv1.Broken, rev BrokenRev) (BrokenRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w BrokenWriter) Mutate(ctx context.Context, key BrokenKey, f func(row *validatetestv1.Broken, exists bool) (*validatetestv1.Broken, error)) (BrokenRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w BrokenWriter) Delete(ctx context.Context, key BrokenKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w BrokenWriter) PutIn(batch *runtime.Batch, row *validatetestv1.Broken) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w BrokenWriter) DeleteIn(batch *runtime.Batch, key BrokenKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w BrokenWriter) Plan(ctx context.Context, rows []*validatetestv1.Broken, prune ...BrokenPrefix) (*runtime.Plan[BrokenKey, *validatetestv1.Broken], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterBroken adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterBroken(b *runtime.Builder, opts ...BrokenOption) (BrokenTable, error) {
+	t, err := runtime.Register(b, BrokenDesc, opts...)
 	return BrokenTable{t}, err
 }
-func NewBrokenWriter(b fold.Bucket, opts_ ...fold.WriterOption) BrokenWriter {
-	return BrokenWriter{fold.NewWriter(b, BrokenDesc, opts_...)}
-}
-func WithBrokenHooks(h BrokenHooks) BrokenOption {
-	return fold.HooksOf[BrokenHookFuncs](h, BrokenHooks.LoadBroken, BrokenHooks.ApplyBroken)
+
+// NewBrokenWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewBrokenWriter(b runtime.Bucket, opts ...runtime.WriterOption) BrokenWriter {
+	return BrokenWriter{runtime.NewWriter(b, BrokenDesc, opts...)}
 }
 
 // ParseBroken parses one entry of the bucket. It needs no fold.
-func ParseBroken(r fold.RawEntry) (BrokenEvent, *fold.Rejection)                  { return BrokenDesc.Parse(r) }
-func (k BrokenKey) String() string                                                { return fold.KeyString(k) }
-func (t BrokenTable) At(s *fold.Snapshot) BrokenTable                             { return BrokenTable{t.Table.At(s)} }
-func (UnimplementedBrokenHooks) LoadBroken(context.Context, BrokenRows) error     { return nil }
-func (UnimplementedBrokenHooks) ApplyBroken(context.Context, []BrokenEvent) error { return nil }
-func (UnimplementedBrokenHooks) mustEmbedUnimplementedBrokenHooks()               {}
-func (BrokenHookFuncs) mustEmbedUnimplementedBrokenHooks()                        {}
-func (h BrokenHookFuncs) LoadBroken(ctx context.Context, rows BrokenRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseBroken(r runtime.RawEntry) (BrokenEvent, *runtime.Rejection) { return BrokenDesc.Parse(r) }
+
+// WithBrokenHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithBrokenHooks(h BrokenHooks) BrokenOption {
+	return runtime.HooksOf[BrokenHookFuncs](h, BrokenHooks.LoadBroken, BrokenHooks.ApplyBroken)
 }
+
+// LoadBroken does nothing.
+func (UnimplementedBrokenHooks) LoadBroken(context.Context, BrokenRows) error { return nil }
+
+// ApplyBroken does nothing.
+func (UnimplementedBrokenHooks) ApplyBroken(context.Context, []BrokenEvent) error { return nil }
+
+func (UnimplementedBrokenHooks) mustEmbedUnimplementedBrokenHooks() {}
+func (BrokenHookFuncs) mustEmbedUnimplementedBrokenHooks()          {}
+
+// LoadBroken calls h.Load, unless that is nil.
+func (h BrokenHookFuncs) LoadBroken(ctx context.Context, rows BrokenRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyBroken calls h.Apply, unless that is nil.
 func (h BrokenHookFuncs) ApplyBroken(ctx context.Context, events []BrokenEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,12 +2,12 @@
 
 package basicv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Accounts is the schema of bucket "accounts", for fold.Open.
-var Accounts = fold.NewSchema("accounts", func(b *fold.Binder) AccountsTables {
+var Accounts = runtime.NewSchema("accounts", func(b *runtime.Binder) AccountsTables {
 	return AccountsTables{
-		User: UserReadWriter{UserTable{fold.BindTable(b, UserDesc)}, UserWriter{fold.BindWriter(b, UserDesc)}},
+		User: UserReadWriter{UserTable{runtime.BindTable(b, UserDesc)}, UserWriter{runtime.BindWriter(b, UserDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		User UserReadWriter
 	}
 	// UserReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [UserTable] and [UserWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, basicv1fold.Accounts)
+	//	table := db.Tables.User
 	UserReadWriter struct {
 		UserTable
 		UserWriter
@@ -24,11 +28,11 @@ type (
 )
 
 // Edge is the schema of bucket "edge", for fold.Open.
-var Edge = fold.NewSchema("edge", func(b *fold.Binder) EdgeTables {
+var Edge = runtime.NewSchema("edge", func(b *runtime.Binder) EdgeTables {
 	return EdgeTables{
-		Host:      HostReadWriter{HostTable{fold.BindTable(b, HostDesc)}, HostWriter{fold.BindWriter(b, HostDesc)}},
-		Host_Slot: Host_SlotReadWriter{Host_SlotTable{fold.BindTable(b, Host_SlotDesc)}, Host_SlotWriter{fold.BindWriter(b, Host_SlotDesc)}},
-		Origin:    OriginReadWriter{OriginTable{fold.BindTable(b, OriginDesc)}, OriginWriter{fold.BindWriter(b, OriginDesc)}},
+		Host:      HostReadWriter{HostTable{runtime.BindTable(b, HostDesc)}, HostWriter{runtime.BindWriter(b, HostDesc)}},
+		Host_Slot: Host_SlotReadWriter{Host_SlotTable{runtime.BindTable(b, Host_SlotDesc)}, Host_SlotWriter{runtime.BindWriter(b, Host_SlotDesc)}},
+		Origin:    OriginReadWriter{OriginTable{runtime.BindTable(b, OriginDesc)}, OriginWriter{runtime.BindWriter(b, OriginDesc)}},
 	}
 })
 
@@ -40,16 +44,28 @@ type (
 		Origin    OriginReadWriter
 	}
 	// HostReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [HostTable] and [HostWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, basicv1fold.Edge)
+	//	table := db.Tables.Host
 	HostReadWriter struct {
 		HostTable
 		HostWriter
 	}
 	// Host_SlotReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [Host_SlotTable] and [Host_SlotWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, basicv1fold.Edge)
+	//	table := db.Tables.Host_Slot
 	Host_SlotReadWriter struct {
 		Host_SlotTable
 		Host_SlotWriter
 	}
 	// OriginReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [OriginTable] and [OriginWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, basicv1fold.Edge)
+	//	table := db.Tables.Origin
 	OriginReadWriter struct {
 		OriginTable
 		OriginWriter

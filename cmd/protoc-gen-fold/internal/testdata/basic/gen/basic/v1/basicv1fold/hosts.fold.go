@@ -5,217 +5,588 @@ package basicv1fold
 import (
 	"context"
 	basicv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/basic/gen/basic/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// HostKey is the key "host.{region}.{host_id}" in bucket "edge".
 	HostKey struct{ Region, HostID string }
-	// HostTable reads rows from a fold. Call RegisterHost before Builder.Start to get one.
+	// HostTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "edge" to fold.Open, and use Tables.Host of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Host is one machine.
 	HostTable struct {
-		*fold.Table[HostKey, *basicv1.Host]
+		*runtime.Table[HostKey, *basicv1.Host]
 	}
-	// HostWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// HostWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Host has its methods, and a write returns once this node reads it.
 	HostWriter struct {
-		*fold.Writer[HostKey, *basicv1.Host]
+		*runtime.Writer[HostKey, *basicv1.Host]
 	}
-	HostRow    = fold.Row[HostKey, *basicv1.Host]
-	HostRows   = fold.Rows[HostKey, *basicv1.Host]
-	HostEvent  = fold.Event[HostKey, *basicv1.Host]
-	HostRev    = fold.Rev[HostKey]
-	HostPrefix = fold.Prefix[HostKey]
-	HostOption = fold.TableOption
-	// HostHooks are called by the fold. Embed UnimplementedHostHooks, or use HostHookFuncs, whose funcs may be nil.
+	// HostRow is a row with its Key, its Value and its revision, Rev.
+	HostRow = runtime.Row[HostKey, *basicv1.Host]
+	// HostRows yields rows. Check the error of each.
+	HostRows = runtime.Rows[HostKey, *basicv1.Host]
+	// HostEvent is a change of one row, as Watch and an apply hook receive it.
+	HostEvent = runtime.Event[HostKey, *basicv1.Host]
+	// HostRev is the revision of one row, for a conditional write.
+	HostRev = runtime.Rev[HostKey]
+	// HostPrefix selects rows by the first parts of their keys; see HostAll.
+	HostPrefix = runtime.Prefix[HostKey]
+	// HostOption configures the table for a program that uses package runtime directly.
+	HostOption = runtime.TableOption
+	// HostHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedHostHooks, or use HostHookFuncs.
 	HostHooks interface {
 		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows on disk
-		ApplyHost(context.Context, []HostEvent) error // each batch, in revision order, before its commit
+		ApplyHost(context.Context, []HostEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedHostHooks()
 	}
-	HostHookFuncs          fold.Hooks[HostKey, *basicv1.Host]
+	// HostHookFuncs implements HostHooks with two functions. Either may be nil.
+	HostHookFuncs runtime.Hooks[HostKey, *basicv1.Host]
+	// UnimplementedHostHooks implements HostHooks with methods that do nothing.
 	UnimplementedHostHooks struct{}
 	// Host_SlotKey is the key "slot.{host_id}.{index}" in bucket "edge".
 	Host_SlotKey struct {
 		HostID string
 		Index  uint32
 	}
-	// Host_SlotTable reads rows from a fold. Call RegisterHost_Slot before Builder.Start to get one.
+	// Host_SlotTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "edge" to fold.Open, and use Tables.Host_Slot of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Slot is inside Host.
 	Host_SlotTable struct {
-		*fold.Table[Host_SlotKey, *basicv1.Host_Slot]
+		*runtime.Table[Host_SlotKey, *basicv1.Host_Slot]
 	}
-	// Host_SlotWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// Host_SlotWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Host_Slot has its methods, and a write returns once this node reads it.
 	Host_SlotWriter struct {
-		*fold.Writer[Host_SlotKey, *basicv1.Host_Slot]
+		*runtime.Writer[Host_SlotKey, *basicv1.Host_Slot]
 	}
-	Host_SlotRow    = fold.Row[Host_SlotKey, *basicv1.Host_Slot]
-	Host_SlotRows   = fold.Rows[Host_SlotKey, *basicv1.Host_Slot]
-	Host_SlotEvent  = fold.Event[Host_SlotKey, *basicv1.Host_Slot]
-	Host_SlotRev    = fold.Rev[Host_SlotKey]
-	Host_SlotPrefix = fold.Prefix[Host_SlotKey]
-	Host_SlotOption = fold.TableOption
-	// Host_SlotHooks are called by the fold. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs, whose funcs may be nil.
+	// Host_SlotRow is a row with its Key, its Value and its revision, Rev.
+	Host_SlotRow = runtime.Row[Host_SlotKey, *basicv1.Host_Slot]
+	// Host_SlotRows yields rows. Check the error of each.
+	Host_SlotRows = runtime.Rows[Host_SlotKey, *basicv1.Host_Slot]
+	// Host_SlotEvent is a change of one row, as Watch and an apply hook receive it.
+	Host_SlotEvent = runtime.Event[Host_SlotKey, *basicv1.Host_Slot]
+	// Host_SlotRev is the revision of one row, for a conditional write.
+	Host_SlotRev = runtime.Rev[Host_SlotKey]
+	// Host_SlotPrefix selects rows by the first parts of their keys; see Host_SlotAll.
+	Host_SlotPrefix = runtime.Prefix[Host_SlotKey]
+	// Host_SlotOption configures the table for a program that uses package runtime directly.
+	Host_SlotOption = runtime.TableOption
+	// Host_SlotHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs.
 	Host_SlotHooks interface {
 		LoadHost_Slot(context.Context, Host_SlotRows) error     // once, before the first apply: the rows on disk
-		ApplyHost_Slot(context.Context, []Host_SlotEvent) error // each batch, in revision order, before its commit
+		ApplyHost_Slot(context.Context, []Host_SlotEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedHost_SlotHooks()
 	}
-	Host_SlotHookFuncs          fold.Hooks[Host_SlotKey, *basicv1.Host_Slot]
+	// Host_SlotHookFuncs implements Host_SlotHooks with two functions. Either may be nil.
+	Host_SlotHookFuncs runtime.Hooks[Host_SlotKey, *basicv1.Host_Slot]
+	// UnimplementedHost_SlotHooks implements Host_SlotHooks with methods that do nothing.
 	UnimplementedHost_SlotHooks struct{}
 	// OriginKey is the key "origin.{name}" in bucket "edge".
 	OriginKey struct{ Label string }
-	// OriginTable reads rows from a fold. Call RegisterOrigin before Builder.Start to get one.
+	// OriginTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "edge" to fold.Open, and use Tables.Origin of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	OriginTable struct {
-		*fold.Table[OriginKey, *basicv1.HttpOrigin]
+		*runtime.Table[OriginKey, *basicv1.HttpOrigin]
 	}
-	// OriginWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// OriginWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Origin has its methods, and a write returns once this node reads it.
 	OriginWriter struct {
-		*fold.Writer[OriginKey, *basicv1.HttpOrigin]
+		*runtime.Writer[OriginKey, *basicv1.HttpOrigin]
 	}
-	OriginRow    = fold.Row[OriginKey, *basicv1.HttpOrigin]
-	OriginRows   = fold.Rows[OriginKey, *basicv1.HttpOrigin]
-	OriginEvent  = fold.Event[OriginKey, *basicv1.HttpOrigin]
-	OriginRev    = fold.Rev[OriginKey]
-	OriginPrefix = fold.Prefix[OriginKey]
-	OriginOption = fold.TableOption
-	// OriginHooks are called by the fold. Embed UnimplementedOriginHooks, or use OriginHookFuncs, whose funcs may be nil.
+	// OriginRow is a row with its Key, its Value and its revision, Rev.
+	OriginRow = runtime.Row[OriginKey, *basicv1.HttpOrigin]
+	// OriginRows yields rows. Check the error of each.
+	OriginRows = runtime.Rows[OriginKey, *basicv1.HttpOrigin]
+	// OriginEvent is a change of one row, as Watch and an apply hook receive it.
+	OriginEvent = runtime.Event[OriginKey, *basicv1.HttpOrigin]
+	// OriginRev is the revision of one row, for a conditional write.
+	OriginRev = runtime.Rev[OriginKey]
+	// OriginPrefix selects rows by the first parts of their keys; see OriginAll.
+	OriginPrefix = runtime.Prefix[OriginKey]
+	// OriginOption configures the table for a program that uses package runtime directly.
+	OriginOption = runtime.TableOption
+	// OriginHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
 	OriginHooks interface {
 		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows on disk
-		ApplyOrigin(context.Context, []OriginEvent) error // each batch, in revision order, before its commit
+		ApplyOrigin(context.Context, []OriginEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedOriginHooks()
 	}
-	OriginHookFuncs          fold.Hooks[OriginKey, *basicv1.HttpOrigin]
+	// OriginHookFuncs implements OriginHooks with two functions. Either may be nil.
+	OriginHookFuncs runtime.Hooks[OriginKey, *basicv1.HttpOrigin]
+	// UnimplementedOriginHooks implements OriginHooks with methods that do nothing.
 	UnimplementedOriginHooks struct{}
 )
 
-var (
-	HostDesc      = fold.DescOf(ParseHostKey, HostKeyOf)
-	Host_SlotDesc = fold.DescOf(ParseHost_SlotKey, Host_SlotKeyOf)
-	OriginDesc    = fold.DescOf(ParseOriginKey, OriginKeyOf)
-)
+// HostDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var HostDesc = runtime.DescOf(ParseHostKey, HostKeyOf)
 
+// Host_SlotDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var Host_SlotDesc = runtime.DescOf(ParseHost_SlotKey, Host_SlotKeyOf)
+
+// OriginDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var OriginDesc = runtime.DescOf(ParseOriginKey, OriginKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k HostKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "host").ESC(k.Region).ESC(k.HostID).End()
+	return runtime.WriteKey(dst, "host").ESC(k.Region).ESC(k.HostID).End()
 }
+
+// String returns the NATS key.
+func (k HostKey) String() string { return runtime.KeyString(k) }
+
+// ParseHostKey parses a NATS key of the table.
 func ParseHostKey(key string) (HostKey, error) {
-	r := fold.ReadKey(key, "host")
-	return fold.ParsedKey(&r, HostKey{Region: r.ESC("region"), HostID: r.ESC("host_id")})
+	r := runtime.ReadKey(key, "host")
+	return runtime.ParsedKey(&r, HostKey{Region: r.ESC("region"), HostID: r.ESC("host_id")})
 }
+
+// HostKeyOf returns the key of a row.
 func HostKeyOf(m *basicv1.Host) (HostKey, error) {
 	return HostKey{Region: m.GetRegion(), HostID: m.GetHostId()}, nil
 }
 
-// HostAll selects every row of the table; HostByRegion and the like select by leading key parts.
-func HostAll() HostPrefix                    { return fold.PrefixOf(HostKey{}, 1) }
-func HostByRegion(region_ string) HostPrefix { return fold.PrefixOf(HostKey{Region: region_}, 2) }
-func RegisterHost(b *fold.Builder, opts_ ...HostOption) (HostTable, error) {
-	t, err := fold.Register(b, HostDesc, opts_...)
+// HostAll selects every row of the table.
+func HostAll() HostPrefix { return runtime.PrefixOf(HostKey{}, 1) }
+
+// HostByRegion selects the rows with this region.
+func HostByRegion(region string) HostPrefix { return runtime.PrefixOf(HostKey{Region: region}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t HostTable) Get(ctx context.Context, key HostKey) (*basicv1.Host, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t HostTable) GetRow(ctx context.Context, key HostKey) (HostRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(HostDesc), and on a table from At.
+func (t HostTable) Peek(key HostKey) (*basicv1.Host, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as HostAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t HostTable) List(ctx context.Context, prefix HostPrefix, opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t HostTable) Range(ctx context.Context, from runtime.Bound[HostKey], to runtime.Bound[HostKey], opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t HostTable) Count(ctx context.Context, prefix HostPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t HostTable) Watch(ctx context.Context, prefixes []HostPrefix, opts ...runtime.WatchOption) iter.Seq2[HostEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t HostTable) Reconcile(ctx context.Context, f func(ctx context.Context, key HostKey, row *basicv1.Host) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t HostTable) At(s *runtime.Snapshot) HostTable { return HostTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w HostWriter) Put(ctx context.Context, row *basicv1.Host) (HostRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w HostWriter) Create(ctx context.Context, row *basicv1.Host) (HostRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w HostWriter) Update(ctx context.Context, row *basicv1.Host, rev HostRev) (HostRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w HostWriter) Mutate(ctx context.Context, key HostKey, f func(row *basicv1.Host, exists bool) (*basicv1.Host, error)) (HostRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w HostWriter) Delete(ctx context.Context, key HostKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w HostWriter) PutIn(batch *runtime.Batch, row *basicv1.Host) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w HostWriter) DeleteIn(batch *runtime.Batch, key HostKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w HostWriter) Plan(ctx context.Context, rows []*basicv1.Host, prune ...HostPrefix) (*runtime.Plan[HostKey, *basicv1.Host], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterHost adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterHost(b *runtime.Builder, opts ...HostOption) (HostTable, error) {
+	t, err := runtime.Register(b, HostDesc, opts...)
 	return HostTable{t}, err
 }
-func NewHostWriter(b fold.Bucket, opts_ ...fold.WriterOption) HostWriter {
-	return HostWriter{fold.NewWriter(b, HostDesc, opts_...)}
-}
-func WithHostHooks(h HostHooks) HostOption {
-	return fold.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
+
+// NewHostWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewHostWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostWriter {
+	return HostWriter{runtime.NewWriter(b, HostDesc, opts...)}
 }
 
 // ParseHost parses one entry of the bucket. It needs no fold.
-func ParseHost(r fold.RawEntry) (HostEvent, *fold.Rejection)                { return HostDesc.Parse(r) }
-func (k HostKey) String() string                                            { return fold.KeyString(k) }
-func (t HostTable) At(s *fold.Snapshot) HostTable                           { return HostTable{t.Table.At(s)} }
-func (UnimplementedHostHooks) LoadHost(context.Context, HostRows) error     { return nil }
-func (UnimplementedHostHooks) ApplyHost(context.Context, []HostEvent) error { return nil }
-func (UnimplementedHostHooks) mustEmbedUnimplementedHostHooks()             {}
-func (HostHookFuncs) mustEmbedUnimplementedHostHooks()                      {}
-func (h HostHookFuncs) LoadHost(ctx context.Context, rows HostRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h HostHookFuncs) ApplyHost(ctx context.Context, events []HostEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseHost(r runtime.RawEntry) (HostEvent, *runtime.Rejection) { return HostDesc.Parse(r) }
+
+// WithHostHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithHostHooks(h HostHooks) HostOption {
+	return runtime.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
 }
 
+// LoadHost does nothing.
+func (UnimplementedHostHooks) LoadHost(context.Context, HostRows) error { return nil }
+
+// ApplyHost does nothing.
+func (UnimplementedHostHooks) ApplyHost(context.Context, []HostEvent) error { return nil }
+
+func (UnimplementedHostHooks) mustEmbedUnimplementedHostHooks() {}
+func (HostHookFuncs) mustEmbedUnimplementedHostHooks()          {}
+
+// LoadHost calls h.Load, unless that is nil.
+func (h HostHookFuncs) LoadHost(ctx context.Context, rows HostRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyHost calls h.Apply, unless that is nil.
+func (h HostHookFuncs) ApplyHost(ctx context.Context, events []HostEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k Host_SlotKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "slot").ESC(k.HostID).Uint(uint64(k.Index)).End()
+	return runtime.WriteKey(dst, "slot").ESC(k.HostID).Uint(uint64(k.Index)).End()
 }
+
+// String returns the NATS key.
+func (k Host_SlotKey) String() string { return runtime.KeyString(k) }
+
+// ParseHost_SlotKey parses a NATS key of the table.
 func ParseHost_SlotKey(key string) (Host_SlotKey, error) {
-	r := fold.ReadKey(key, "slot")
-	return fold.ParsedKey(&r, Host_SlotKey{HostID: r.ESC("host_id"), Index: fold.ReadInt[uint32](&r, "index")})
+	r := runtime.ReadKey(key, "slot")
+	return runtime.ParsedKey(&r, Host_SlotKey{HostID: r.ESC("host_id"), Index: runtime.ReadInt[uint32](&r, "index")})
 }
+
+// Host_SlotKeyOf returns the key of a row.
 func Host_SlotKeyOf(m *basicv1.Host_Slot) (Host_SlotKey, error) {
 	return Host_SlotKey{HostID: m.GetHostId(), Index: m.GetIndex()}, nil
 }
 
-// Host_SlotAll selects every row of the table; Host_SlotByHostID and the like select by leading key parts.
-func Host_SlotAll() Host_SlotPrefix { return fold.PrefixOf(Host_SlotKey{}, 1) }
-func Host_SlotByHostID(hostID_ string) Host_SlotPrefix {
-	return fold.PrefixOf(Host_SlotKey{HostID: hostID_}, 2)
+// Host_SlotAll selects every row of the table.
+func Host_SlotAll() Host_SlotPrefix { return runtime.PrefixOf(Host_SlotKey{}, 1) }
+
+// Host_SlotByHostID selects the rows with this host_id.
+func Host_SlotByHostID(hostID string) Host_SlotPrefix {
+	return runtime.PrefixOf(Host_SlotKey{HostID: hostID}, 2)
 }
-func RegisterHost_Slot(b *fold.Builder, opts_ ...Host_SlotOption) (Host_SlotTable, error) {
-	t, err := fold.Register(b, Host_SlotDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t Host_SlotTable) Get(ctx context.Context, key Host_SlotKey) (*basicv1.Host_Slot, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t Host_SlotTable) GetRow(ctx context.Context, key Host_SlotKey) (Host_SlotRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(Host_SlotDesc), and on a table from At.
+func (t Host_SlotTable) Peek(key Host_SlotKey) (*basicv1.Host_Slot, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as Host_SlotAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t Host_SlotTable) List(ctx context.Context, prefix Host_SlotPrefix, opts ...runtime.ReadOption) iter.Seq2[Host_SlotRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t Host_SlotTable) Range(ctx context.Context, from runtime.Bound[Host_SlotKey], to runtime.Bound[Host_SlotKey], opts ...runtime.ReadOption) iter.Seq2[Host_SlotRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t Host_SlotTable) Count(ctx context.Context, prefix Host_SlotPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t Host_SlotTable) Watch(ctx context.Context, prefixes []Host_SlotPrefix, opts ...runtime.WatchOption) iter.Seq2[Host_SlotEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t Host_SlotTable) Reconcile(ctx context.Context, f func(ctx context.Context, key Host_SlotKey, row *basicv1.Host_Slot) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t Host_SlotTable) At(s *runtime.Snapshot) Host_SlotTable { return Host_SlotTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w Host_SlotWriter) Put(ctx context.Context, row *basicv1.Host_Slot) (Host_SlotRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w Host_SlotWriter) Create(ctx context.Context, row *basicv1.Host_Slot) (Host_SlotRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w Host_SlotWriter) Update(ctx context.Context, row *basicv1.Host_Slot, rev Host_SlotRev) (Host_SlotRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w Host_SlotWriter) Mutate(ctx context.Context, key Host_SlotKey, f func(row *basicv1.Host_Slot, exists bool) (*basicv1.Host_Slot, error)) (Host_SlotRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w Host_SlotWriter) Delete(ctx context.Context, key Host_SlotKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w Host_SlotWriter) PutIn(batch *runtime.Batch, row *basicv1.Host_Slot) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w Host_SlotWriter) DeleteIn(batch *runtime.Batch, key Host_SlotKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w Host_SlotWriter) Plan(ctx context.Context, rows []*basicv1.Host_Slot, prune ...Host_SlotPrefix) (*runtime.Plan[Host_SlotKey, *basicv1.Host_Slot], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterHost_Slot adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterHost_Slot(b *runtime.Builder, opts ...Host_SlotOption) (Host_SlotTable, error) {
+	t, err := runtime.Register(b, Host_SlotDesc, opts...)
 	return Host_SlotTable{t}, err
 }
-func NewHost_SlotWriter(b fold.Bucket, opts_ ...fold.WriterOption) Host_SlotWriter {
-	return Host_SlotWriter{fold.NewWriter(b, Host_SlotDesc, opts_...)}
-}
-func WithHost_SlotHooks(h Host_SlotHooks) Host_SlotOption {
-	return fold.HooksOf[Host_SlotHookFuncs](h, Host_SlotHooks.LoadHost_Slot, Host_SlotHooks.ApplyHost_Slot)
+
+// NewHost_SlotWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewHost_SlotWriter(b runtime.Bucket, opts ...runtime.WriterOption) Host_SlotWriter {
+	return Host_SlotWriter{runtime.NewWriter(b, Host_SlotDesc, opts...)}
 }
 
 // ParseHost_Slot parses one entry of the bucket. It needs no fold.
-func ParseHost_Slot(r fold.RawEntry) (Host_SlotEvent, *fold.Rejection)                 { return Host_SlotDesc.Parse(r) }
-func (k Host_SlotKey) String() string                                                  { return fold.KeyString(k) }
-func (t Host_SlotTable) At(s *fold.Snapshot) Host_SlotTable                            { return Host_SlotTable{t.Table.At(s)} }
+func ParseHost_Slot(r runtime.RawEntry) (Host_SlotEvent, *runtime.Rejection) {
+	return Host_SlotDesc.Parse(r)
+}
+
+// WithHost_SlotHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithHost_SlotHooks(h Host_SlotHooks) Host_SlotOption {
+	return runtime.HooksOf[Host_SlotHookFuncs](h, Host_SlotHooks.LoadHost_Slot, Host_SlotHooks.ApplyHost_Slot)
+}
+
+// LoadHost_Slot does nothing.
 func (UnimplementedHost_SlotHooks) LoadHost_Slot(context.Context, Host_SlotRows) error { return nil }
+
+// ApplyHost_Slot does nothing.
 func (UnimplementedHost_SlotHooks) ApplyHost_Slot(context.Context, []Host_SlotEvent) error {
 	return nil
 }
+
 func (UnimplementedHost_SlotHooks) mustEmbedUnimplementedHost_SlotHooks() {}
 func (Host_SlotHookFuncs) mustEmbedUnimplementedHost_SlotHooks()          {}
+
+// LoadHost_Slot calls h.Load, unless that is nil.
 func (h Host_SlotHookFuncs) LoadHost_Slot(ctx context.Context, rows Host_SlotRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h Host_SlotHookFuncs) ApplyHost_Slot(ctx context.Context, events []Host_SlotEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Load, rows)
 }
 
+// ApplyHost_Slot calls h.Apply, unless that is nil.
+func (h Host_SlotHookFuncs) ApplyHost_Slot(ctx context.Context, events []Host_SlotEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k OriginKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "origin").ESC(k.Label).End()
+	return runtime.WriteKey(dst, "origin").ESC(k.Label).End()
 }
+
+// String returns the NATS key.
+func (k OriginKey) String() string { return runtime.KeyString(k) }
+
+// ParseOriginKey parses a NATS key of the table.
 func ParseOriginKey(key string) (OriginKey, error) {
-	r := fold.ReadKey(key, "origin")
-	return fold.ParsedKey(&r, OriginKey{Label: r.ESC("name")})
+	r := runtime.ReadKey(key, "origin")
+	return runtime.ParsedKey(&r, OriginKey{Label: r.ESC("name")})
 }
+
+// OriginKeyOf returns the key of a row.
 func OriginKeyOf(m *basicv1.HttpOrigin) (OriginKey, error) {
 	return OriginKey{Label: m.GetName()}, nil
 }
 
 // OriginAll selects every row of the table.
-func OriginAll() OriginPrefix { return fold.PrefixOf(OriginKey{}, 1) }
-func RegisterOrigin(b *fold.Builder, opts_ ...OriginOption) (OriginTable, error) {
-	t, err := fold.Register(b, OriginDesc, opts_...)
+func OriginAll() OriginPrefix { return runtime.PrefixOf(OriginKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t OriginTable) Get(ctx context.Context, key OriginKey) (*basicv1.HttpOrigin, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t OriginTable) GetRow(ctx context.Context, key OriginKey) (OriginRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(OriginDesc), and on a table from At.
+func (t OriginTable) Peek(key OriginKey) (*basicv1.HttpOrigin, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as OriginAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t OriginTable) List(ctx context.Context, prefix OriginPrefix, opts ...runtime.ReadOption) iter.Seq2[OriginRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t OriginTable) Range(ctx context.Context, from runtime.Bound[OriginKey], to runtime.Bound[OriginKey], opts ...runtime.ReadOption) iter.Seq2[OriginRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t OriginTable) Count(ctx context.Context, prefix OriginPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t OriginTable) Watch(ctx context.Context, prefixes []OriginPrefix, opts ...runtime.WatchOption) iter.Seq2[OriginEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t OriginTable) Reconcile(ctx context.Context, f func(ctx context.Context, key OriginKey, row *basicv1.HttpOrigin) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t OriginTable) At(s *runtime.Snapshot) OriginTable { return OriginTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w OriginWriter) Put(ctx context.Context, row *basicv1.HttpOrigin) (OriginRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w OriginWriter) Create(ctx context.Context, row *basicv1.HttpOrigin) (OriginRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w OriginWriter) Update(ctx context.Context, row *basicv1.HttpOrigin, rev OriginRev) (OriginRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w OriginWriter) Mutate(ctx context.Context, key OriginKey, f func(row *basicv1.HttpOrigin, exists bool) (*basicv1.HttpOrigin, error)) (OriginRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w OriginWriter) Delete(ctx context.Context, key OriginKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w OriginWriter) PutIn(batch *runtime.Batch, row *basicv1.HttpOrigin) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w OriginWriter) DeleteIn(batch *runtime.Batch, key OriginKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w OriginWriter) Plan(ctx context.Context, rows []*basicv1.HttpOrigin, prune ...OriginPrefix) (*runtime.Plan[OriginKey, *basicv1.HttpOrigin], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterOrigin adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterOrigin(b *runtime.Builder, opts ...OriginOption) (OriginTable, error) {
+	t, err := runtime.Register(b, OriginDesc, opts...)
 	return OriginTable{t}, err
 }
-func NewOriginWriter(b fold.Bucket, opts_ ...fold.WriterOption) OriginWriter {
-	return OriginWriter{fold.NewWriter(b, OriginDesc, opts_...)}
-}
-func WithOriginHooks(h OriginHooks) OriginOption {
-	return fold.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
+
+// NewOriginWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewOriginWriter(b runtime.Bucket, opts ...runtime.WriterOption) OriginWriter {
+	return OriginWriter{runtime.NewWriter(b, OriginDesc, opts...)}
 }
 
 // ParseOrigin parses one entry of the bucket. It needs no fold.
-func ParseOrigin(r fold.RawEntry) (OriginEvent, *fold.Rejection)                  { return OriginDesc.Parse(r) }
-func (k OriginKey) String() string                                                { return fold.KeyString(k) }
-func (t OriginTable) At(s *fold.Snapshot) OriginTable                             { return OriginTable{t.Table.At(s)} }
-func (UnimplementedOriginHooks) LoadOrigin(context.Context, OriginRows) error     { return nil }
-func (UnimplementedOriginHooks) ApplyOrigin(context.Context, []OriginEvent) error { return nil }
-func (UnimplementedOriginHooks) mustEmbedUnimplementedOriginHooks()               {}
-func (OriginHookFuncs) mustEmbedUnimplementedOriginHooks()                        {}
-func (h OriginHookFuncs) LoadOrigin(ctx context.Context, rows OriginRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseOrigin(r runtime.RawEntry) (OriginEvent, *runtime.Rejection) { return OriginDesc.Parse(r) }
+
+// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithOriginHooks(h OriginHooks) OriginOption {
+	return runtime.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
 }
+
+// LoadOrigin does nothing.
+func (UnimplementedOriginHooks) LoadOrigin(context.Context, OriginRows) error { return nil }
+
+// ApplyOrigin does nothing.
+func (UnimplementedOriginHooks) ApplyOrigin(context.Context, []OriginEvent) error { return nil }
+
+func (UnimplementedOriginHooks) mustEmbedUnimplementedOriginHooks() {}
+func (OriginHookFuncs) mustEmbedUnimplementedOriginHooks()          {}
+
+// LoadOrigin calls h.Load, unless that is nil.
+func (h OriginHookFuncs) LoadOrigin(ctx context.Context, rows OriginRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyOrigin calls h.Apply, unless that is nil.
 func (h OriginHookFuncs) ApplyOrigin(ctx context.Context, events []OriginEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -5,76 +5,197 @@ package basicv1fold
 import (
 	"context"
 	basicv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/basic/gen/basic/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// UserKey is the key "user.{user_id}" in bucket "accounts".
 	UserKey struct{ UserID uint64 }
-	// UserTable reads rows from a fold. Call RegisterUser before Builder.Start to get one.
+	// UserTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "accounts" to fold.Open, and use Tables.User of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	UserTable struct {
-		*fold.Table[UserKey, *basicv1.User]
+		*runtime.Table[UserKey, *basicv1.User]
 	}
-	// UserWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// UserWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.User has its methods, and a write returns once this node reads it.
 	UserWriter struct {
-		*fold.Writer[UserKey, *basicv1.User]
+		*runtime.Writer[UserKey, *basicv1.User]
 	}
-	UserRow    = fold.Row[UserKey, *basicv1.User]
-	UserRows   = fold.Rows[UserKey, *basicv1.User]
-	UserEvent  = fold.Event[UserKey, *basicv1.User]
-	UserRev    = fold.Rev[UserKey]
-	UserPrefix = fold.Prefix[UserKey]
-	UserOption = fold.TableOption
-	// UserHooks are called by the fold. Embed UnimplementedUserHooks, or use UserHookFuncs, whose funcs may be nil.
+	// UserRow is a row with its Key, its Value and its revision, Rev.
+	UserRow = runtime.Row[UserKey, *basicv1.User]
+	// UserRows yields rows. Check the error of each.
+	UserRows = runtime.Rows[UserKey, *basicv1.User]
+	// UserEvent is a change of one row, as Watch and an apply hook receive it.
+	UserEvent = runtime.Event[UserKey, *basicv1.User]
+	// UserRev is the revision of one row, for a conditional write.
+	UserRev = runtime.Rev[UserKey]
+	// UserPrefix selects rows by the first parts of their keys; see UserAll.
+	UserPrefix = runtime.Prefix[UserKey]
+	// UserOption configures the table for a program that uses package runtime directly.
+	UserOption = runtime.TableOption
+	// UserHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedUserHooks, or use UserHookFuncs.
 	UserHooks interface {
 		LoadUser(context.Context, UserRows) error     // once, before the first apply: the rows on disk
-		ApplyUser(context.Context, []UserEvent) error // each batch, in revision order, before its commit
+		ApplyUser(context.Context, []UserEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedUserHooks()
 	}
-	UserHookFuncs          fold.Hooks[UserKey, *basicv1.User]
+	// UserHookFuncs implements UserHooks with two functions. Either may be nil.
+	UserHookFuncs runtime.Hooks[UserKey, *basicv1.User]
+	// UnimplementedUserHooks implements UserHooks with methods that do nothing.
 	UnimplementedUserHooks struct{}
 )
 
-var UserDesc = fold.DescOf(ParseUserKey, UserKeyOf)
+// UserDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var UserDesc = runtime.DescOf(ParseUserKey, UserKeyOf)
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k UserKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "user").Uint(k.UserID).End()
+	return runtime.WriteKey(dst, "user").Uint(k.UserID).End()
 }
+
+// String returns the NATS key.
+func (k UserKey) String() string { return runtime.KeyString(k) }
+
+// ParseUserKey parses a NATS key of the table.
 func ParseUserKey(key string) (UserKey, error) {
-	r := fold.ReadKey(key, "user")
-	return fold.ParsedKey(&r, UserKey{UserID: fold.ReadInt[uint64](&r, "user_id")})
+	r := runtime.ReadKey(key, "user")
+	return runtime.ParsedKey(&r, UserKey{UserID: runtime.ReadInt[uint64](&r, "user_id")})
 }
+
+// UserKeyOf returns the key of a row.
 func UserKeyOf(m *basicv1.User) (UserKey, error) {
 	return UserKey{UserID: m.GetUserId()}, nil
 }
 
 // UserAll selects every row of the table.
-func UserAll() UserPrefix { return fold.PrefixOf(UserKey{}, 1) }
-func RegisterUser(b *fold.Builder, opts_ ...UserOption) (UserTable, error) {
-	t, err := fold.Register(b, UserDesc, opts_...)
+func UserAll() UserPrefix { return runtime.PrefixOf(UserKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t UserTable) Get(ctx context.Context, key UserKey) (*basicv1.User, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t UserTable) GetRow(ctx context.Context, key UserKey) (UserRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(UserDesc), and on a table from At.
+func (t UserTable) Peek(key UserKey) (*basicv1.User, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as UserAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t UserTable) List(ctx context.Context, prefix UserPrefix, opts ...runtime.ReadOption) iter.Seq2[UserRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t UserTable) Range(ctx context.Context, from runtime.Bound[UserKey], to runtime.Bound[UserKey], opts ...runtime.ReadOption) iter.Seq2[UserRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t UserTable) Count(ctx context.Context, prefix UserPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t UserTable) Watch(ctx context.Context, prefixes []UserPrefix, opts ...runtime.WatchOption) iter.Seq2[UserEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t UserTable) Reconcile(ctx context.Context, f func(ctx context.Context, key UserKey, row *basicv1.User) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t UserTable) At(s *runtime.Snapshot) UserTable { return UserTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w UserWriter) Put(ctx context.Context, row *basicv1.User) (UserRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w UserWriter) Create(ctx context.Context, row *basicv1.User) (UserRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w UserWriter) Update(ctx context.Context, row *basicv1.User, rev UserRev) (UserRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w UserWriter) Mutate(ctx context.Context, key UserKey, f func(row *basicv1.User, exists bool) (*basicv1.User, error)) (UserRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w UserWriter) Delete(ctx context.Context, key UserKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w UserWriter) PutIn(batch *runtime.Batch, row *basicv1.User) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w UserWriter) DeleteIn(batch *runtime.Batch, key UserKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w UserWriter) Plan(ctx context.Context, rows []*basicv1.User, prune ...UserPrefix) (*runtime.Plan[UserKey, *basicv1.User], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterUser adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterUser(b *runtime.Builder, opts ...UserOption) (UserTable, error) {
+	t, err := runtime.Register(b, UserDesc, opts...)
 	return UserTable{t}, err
 }
-func NewUserWriter(b fold.Bucket, opts_ ...fold.WriterOption) UserWriter {
-	return UserWriter{fold.NewWriter(b, UserDesc, opts_...)}
-}
-func WithUserHooks(h UserHooks) UserOption {
-	return fold.HooksOf[UserHookFuncs](h, UserHooks.LoadUser, UserHooks.ApplyUser)
+
+// NewUserWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewUserWriter(b runtime.Bucket, opts ...runtime.WriterOption) UserWriter {
+	return UserWriter{runtime.NewWriter(b, UserDesc, opts...)}
 }
 
 // ParseUser parses one entry of the bucket. It needs no fold.
-func ParseUser(r fold.RawEntry) (UserEvent, *fold.Rejection)                { return UserDesc.Parse(r) }
-func (k UserKey) String() string                                            { return fold.KeyString(k) }
-func (t UserTable) At(s *fold.Snapshot) UserTable                           { return UserTable{t.Table.At(s)} }
-func (UnimplementedUserHooks) LoadUser(context.Context, UserRows) error     { return nil }
-func (UnimplementedUserHooks) ApplyUser(context.Context, []UserEvent) error { return nil }
-func (UnimplementedUserHooks) mustEmbedUnimplementedUserHooks()             {}
-func (UserHookFuncs) mustEmbedUnimplementedUserHooks()                      {}
-func (h UserHookFuncs) LoadUser(ctx context.Context, rows UserRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseUser(r runtime.RawEntry) (UserEvent, *runtime.Rejection) { return UserDesc.Parse(r) }
+
+// WithUserHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithUserHooks(h UserHooks) UserOption {
+	return runtime.HooksOf[UserHookFuncs](h, UserHooks.LoadUser, UserHooks.ApplyUser)
 }
+
+// LoadUser does nothing.
+func (UnimplementedUserHooks) LoadUser(context.Context, UserRows) error { return nil }
+
+// ApplyUser does nothing.
+func (UnimplementedUserHooks) ApplyUser(context.Context, []UserEvent) error { return nil }
+
+func (UnimplementedUserHooks) mustEmbedUnimplementedUserHooks() {}
+func (UserHookFuncs) mustEmbedUnimplementedUserHooks()          {}
+
+// LoadUser calls h.Load, unless that is nil.
+func (h UserHookFuncs) LoadUser(ctx context.Context, rows UserRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyUser calls h.Apply, unless that is nil.
 func (h UserHookFuncs) ApplyUser(ctx context.Context, events []UserEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,12 +2,12 @@
 
 package anyfold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Collide is the schema of bucket "collide", for fold.Open.
-var Collide = fold.NewSchema("collide", func(b *fold.Binder) CollideTables {
+var Collide = runtime.NewSchema("collide", func(b *runtime.Binder) CollideTables {
 	return CollideTables{
-		Item: ItemReadWriter{ItemTable{fold.BindTable(b, ItemDesc)}, ItemWriter{fold.BindWriter(b, ItemDesc)}},
+		Item: ItemReadWriter{ItemTable{runtime.BindTable(b, ItemDesc)}, ItemWriter{runtime.BindWriter(b, ItemDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Item ItemReadWriter
 	}
 	// ItemReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ItemTable] and [ItemWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, anyfold.Collide)
+	//	table := db.Tables.Item
 	ItemReadWriter struct {
 		ItemTable
 		ItemWriter

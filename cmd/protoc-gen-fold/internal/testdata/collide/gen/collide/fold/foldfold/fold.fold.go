@@ -5,11 +5,12 @@ package foldfold
 import (
 	"context"
 	foldpb "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// ItemKey is the key "fold.{mode}.{name}" in bucket "collide".
@@ -17,68 +18,190 @@ type (
 		Mode foldpb.Mode
 		Name string
 	}
-	// ItemTable reads rows from a fold. Call RegisterItem before Builder.Start to get one.
+	// ItemTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "collide" to fold.Open, and use Tables.Item of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	ItemTable struct {
-		*fold.Table[ItemKey, *foldpb.Item]
+		*runtime.Table[ItemKey, *foldpb.Item]
 	}
-	// ItemWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ItemWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Item has its methods, and a write returns once this node reads it.
 	ItemWriter struct {
-		*fold.Writer[ItemKey, *foldpb.Item]
+		*runtime.Writer[ItemKey, *foldpb.Item]
 	}
-	ItemRow    = fold.Row[ItemKey, *foldpb.Item]
-	ItemRows   = fold.Rows[ItemKey, *foldpb.Item]
-	ItemEvent  = fold.Event[ItemKey, *foldpb.Item]
-	ItemRev    = fold.Rev[ItemKey]
-	ItemPrefix = fold.Prefix[ItemKey]
-	ItemOption = fold.TableOption
-	// ItemHooks are called by the fold. Embed UnimplementedItemHooks, or use ItemHookFuncs, whose funcs may be nil.
+	// ItemRow is a row with its Key, its Value and its revision, Rev.
+	ItemRow = runtime.Row[ItemKey, *foldpb.Item]
+	// ItemRows yields rows. Check the error of each.
+	ItemRows = runtime.Rows[ItemKey, *foldpb.Item]
+	// ItemEvent is a change of one row, as Watch and an apply hook receive it.
+	ItemEvent = runtime.Event[ItemKey, *foldpb.Item]
+	// ItemRev is the revision of one row, for a conditional write.
+	ItemRev = runtime.Rev[ItemKey]
+	// ItemPrefix selects rows by the first parts of their keys; see ItemAll.
+	ItemPrefix = runtime.Prefix[ItemKey]
+	// ItemOption configures the table for a program that uses package runtime directly.
+	ItemOption = runtime.TableOption
+	// ItemHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
 		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
-		ApplyItem(context.Context, []ItemEvent) error // each batch, in revision order, before its commit
+		ApplyItem(context.Context, []ItemEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedItemHooks()
 	}
-	ItemHookFuncs          fold.Hooks[ItemKey, *foldpb.Item]
+	// ItemHookFuncs implements ItemHooks with two functions. Either may be nil.
+	ItemHookFuncs runtime.Hooks[ItemKey, *foldpb.Item]
+	// UnimplementedItemHooks implements ItemHooks with methods that do nothing.
 	UnimplementedItemHooks struct{}
 )
 
-var ItemDesc = fold.DescOf(ParseItemKey, ItemKeyOf)
+// ItemDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ItemDesc = runtime.DescOf(ParseItemKey, ItemKeyOf)
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ItemKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "fold").Int(int64(k.Mode)).ESC(k.Name).End()
+	return runtime.WriteKey(dst, "fold").Int(int64(k.Mode)).ESC(k.Name).End()
 }
+
+// String returns the NATS key.
+func (k ItemKey) String() string { return runtime.KeyString(k) }
+
+// ParseItemKey parses a NATS key of the table.
 func ParseItemKey(key string) (ItemKey, error) {
-	r := fold.ReadKey(key, "fold")
-	return fold.ParsedKey(&r, ItemKey{Mode: fold.ReadInt[foldpb.Mode](&r, "mode"), Name: r.ESC("name")})
+	r := runtime.ReadKey(key, "fold")
+	return runtime.ParsedKey(&r, ItemKey{Mode: runtime.ReadInt[foldpb.Mode](&r, "mode"), Name: r.ESC("name")})
 }
+
+// ItemKeyOf returns the key of a row.
 func ItemKeyOf(m *foldpb.Item) (ItemKey, error) {
 	return ItemKey{Mode: m.GetMode(), Name: m.GetName()}, nil
 }
 
-// ItemAll selects every row of the table; ItemByMode and the like select by leading key parts.
-func ItemAll() ItemPrefix                     { return fold.PrefixOf(ItemKey{}, 1) }
-func ItemByMode(mode_ foldpb.Mode) ItemPrefix { return fold.PrefixOf(ItemKey{Mode: mode_}, 2) }
-func RegisterItem(b *fold.Builder, opts_ ...ItemOption) (ItemTable, error) {
-	t, err := fold.Register(b, ItemDesc, opts_...)
+// ItemAll selects every row of the table.
+func ItemAll() ItemPrefix { return runtime.PrefixOf(ItemKey{}, 1) }
+
+// ItemByMode selects the rows with this mode.
+func ItemByMode(mode foldpb.Mode) ItemPrefix { return runtime.PrefixOf(ItemKey{Mode: mode}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ItemTable) Get(ctx context.Context, key ItemKey) (*foldpb.Item, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ItemTable) GetRow(ctx context.Context, key ItemKey) (ItemRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ItemDesc), and on a table from At.
+func (t ItemTable) Peek(key ItemKey) (*foldpb.Item, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ItemAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ItemTable) List(ctx context.Context, prefix ItemPrefix, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ItemTable) Range(ctx context.Context, from runtime.Bound[ItemKey], to runtime.Bound[ItemKey], opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ItemTable) Count(ctx context.Context, prefix ItemPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ItemTable) Watch(ctx context.Context, prefixes []ItemPrefix, opts ...runtime.WatchOption) iter.Seq2[ItemEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ItemTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ItemKey, row *foldpb.Item) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ItemTable) At(s *runtime.Snapshot) ItemTable { return ItemTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ItemWriter) Put(ctx context.Context, row *foldpb.Item) (ItemRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ItemWriter) Create(ctx context.Context, row *foldpb.Item) (ItemRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ItemWriter) Update(ctx context.Context, row *foldpb.Item, rev ItemRev) (ItemRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ItemWriter) Mutate(ctx context.Context, key ItemKey, f func(row *foldpb.Item, exists bool) (*foldpb.Item, error)) (ItemRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ItemWriter) Delete(ctx context.Context, key ItemKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ItemWriter) PutIn(batch *runtime.Batch, row *foldpb.Item) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ItemWriter) DeleteIn(batch *runtime.Batch, key ItemKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ItemWriter) Plan(ctx context.Context, rows []*foldpb.Item, prune ...ItemPrefix) (*runtime.Plan[ItemKey, *foldpb.Item], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterItem adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterItem(b *runtime.Builder, opts ...ItemOption) (ItemTable, error) {
+	t, err := runtime.Register(b, ItemDesc, opts...)
 	return ItemTable{t}, err
 }
-func NewItemWriter(b fold.Bucket, opts_ ...fold.WriterOption) ItemWriter {
-	return ItemWriter{fold.NewWriter(b, ItemDesc, opts_...)}
-}
-func WithItemHooks(h ItemHooks) ItemOption {
-	return fold.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
+
+// NewItemWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
+	return ItemWriter{runtime.NewWriter(b, ItemDesc, opts...)}
 }
 
 // ParseItem parses one entry of the bucket. It needs no fold.
-func ParseItem(r fold.RawEntry) (ItemEvent, *fold.Rejection)                { return ItemDesc.Parse(r) }
-func (k ItemKey) String() string                                            { return fold.KeyString(k) }
-func (t ItemTable) At(s *fold.Snapshot) ItemTable                           { return ItemTable{t.Table.At(s)} }
-func (UnimplementedItemHooks) LoadItem(context.Context, ItemRows) error     { return nil }
-func (UnimplementedItemHooks) ApplyItem(context.Context, []ItemEvent) error { return nil }
-func (UnimplementedItemHooks) mustEmbedUnimplementedItemHooks()             {}
-func (ItemHookFuncs) mustEmbedUnimplementedItemHooks()                      {}
-func (h ItemHookFuncs) LoadItem(ctx context.Context, rows ItemRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
+
+// WithItemHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithItemHooks(h ItemHooks) ItemOption {
+	return runtime.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }
+
+// LoadItem does nothing.
+func (UnimplementedItemHooks) LoadItem(context.Context, ItemRows) error { return nil }
+
+// ApplyItem does nothing.
+func (UnimplementedItemHooks) ApplyItem(context.Context, []ItemEvent) error { return nil }
+
+func (UnimplementedItemHooks) mustEmbedUnimplementedItemHooks() {}
+func (ItemHookFuncs) mustEmbedUnimplementedItemHooks()          {}
+
+// LoadItem calls h.Load, unless that is nil.
+func (h ItemHookFuncs) LoadItem(ctx context.Context, rows ItemRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyItem calls h.Apply, unless that is nil.
 func (h ItemHookFuncs) ApplyItem(ctx context.Context, events []ItemEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,15 +2,15 @@
 
 package errfold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Collide is the schema of bucket "collide", for fold.Open.
-var Collide = fold.NewSchema("collide", func(b *fold.Binder) CollideTables {
+var Collide = runtime.NewSchema("collide", func(b *runtime.Binder) CollideTables {
 	return CollideTables{
-		Word:   WordReadWriter{WordTable{fold.BindTable(b, WordDesc)}, WordWriter{fold.BindWriter(b, WordDesc)}},
-		Name:   NameReadWriter{NameTable{fold.BindTable(b, NameDesc)}, NameWriter{fold.BindWriter(b, NameDesc)}},
-		Import: ImportReadWriter{ImportTable{fold.BindTable(b, ImportDesc)}, ImportWriter{fold.BindWriter(b, ImportDesc)}},
-		Get:    GetReadWriter{GetTable{fold.BindTable(b, GetDesc)}, GetWriter{fold.BindWriter(b, GetDesc)}},
+		Word:   WordReadWriter{WordTable{runtime.BindTable(b, WordDesc)}, WordWriter{runtime.BindWriter(b, WordDesc)}},
+		Name:   NameReadWriter{NameTable{runtime.BindTable(b, NameDesc)}, NameWriter{runtime.BindWriter(b, NameDesc)}},
+		Import: ImportReadWriter{ImportTable{runtime.BindTable(b, ImportDesc)}, ImportWriter{runtime.BindWriter(b, ImportDesc)}},
+		Get:    GetReadWriter{GetTable{runtime.BindTable(b, GetDesc)}, GetWriter{runtime.BindWriter(b, GetDesc)}},
 	}
 })
 
@@ -23,21 +23,37 @@ type (
 		Get    GetReadWriter
 	}
 	// WordReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [WordTable] and [WordWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, errfold.Collide)
+	//	table := db.Tables.Word
 	WordReadWriter struct {
 		WordTable
 		WordWriter
 	}
 	// NameReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [NameTable] and [NameWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, errfold.Collide)
+	//	table := db.Tables.Name
 	NameReadWriter struct {
 		NameTable
 		NameWriter
 	}
 	// ImportReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ImportTable] and [ImportWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, errfold.Collide)
+	//	table := db.Tables.Import
 	ImportReadWriter struct {
 		ImportTable
 		ImportWriter
 	}
 	// GetReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [GetTable] and [GetWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, errfold.Collide)
+	//	table := db.Tables.Get
 	GetReadWriter struct {
 		GetTable
 		GetWriter

@@ -8,62 +8,85 @@ import (
 	contextpb "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/context"
 	foldpb "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/fold"
 	errpb "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/keywords"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// WordKey is the key "word.{type}.{range}.{func}.{err}.{dst}" in bucket "collide".
 	WordKey struct{ Type, Range, Func, Err, Dst string }
-	// WordTable reads rows from a fold. Call RegisterWord before Builder.Start to get one.
+	// WordTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "collide" to fold.Open, and use Tables.Word of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Word has key fields that are Go keywords and our own variables.
 	WordTable struct {
-		*fold.Table[WordKey, *errpb.Word]
+		*runtime.Table[WordKey, *errpb.Word]
 	}
-	// WordWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// WordWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Word has its methods, and a write returns once this node reads it.
 	WordWriter struct {
-		*fold.Writer[WordKey, *errpb.Word]
+		*runtime.Writer[WordKey, *errpb.Word]
 	}
-	WordRow    = fold.Row[WordKey, *errpb.Word]
-	WordRows   = fold.Rows[WordKey, *errpb.Word]
-	WordEvent  = fold.Event[WordKey, *errpb.Word]
-	WordRev    = fold.Rev[WordKey]
-	WordPrefix = fold.Prefix[WordKey]
-	WordOption = fold.TableOption
-	// WordHooks are called by the fold. Embed UnimplementedWordHooks, or use WordHookFuncs, whose funcs may be nil.
+	// WordRow is a row with its Key, its Value and its revision, Rev.
+	WordRow = runtime.Row[WordKey, *errpb.Word]
+	// WordRows yields rows. Check the error of each.
+	WordRows = runtime.Rows[WordKey, *errpb.Word]
+	// WordEvent is a change of one row, as Watch and an apply hook receive it.
+	WordEvent = runtime.Event[WordKey, *errpb.Word]
+	// WordRev is the revision of one row, for a conditional write.
+	WordRev = runtime.Rev[WordKey]
+	// WordPrefix selects rows by the first parts of their keys; see WordAll.
+	WordPrefix = runtime.Prefix[WordKey]
+	// WordOption configures the table for a program that uses package runtime directly.
+	WordOption = runtime.TableOption
+	// WordHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedWordHooks, or use WordHookFuncs.
 	WordHooks interface {
 		LoadWord(context.Context, WordRows) error     // once, before the first apply: the rows on disk
-		ApplyWord(context.Context, []WordEvent) error // each batch, in revision order, before its commit
+		ApplyWord(context.Context, []WordEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedWordHooks()
 	}
-	WordHookFuncs          fold.Hooks[WordKey, *errpb.Word]
+	// WordHookFuncs implements WordHooks with two functions. Either may be nil.
+	WordHookFuncs runtime.Hooks[WordKey, *errpb.Word]
+	// UnimplementedWordHooks implements WordHooks with methods that do nothing.
 	UnimplementedWordHooks struct{}
 	// NameKey is the key "name.{id}.{iD}.{x_1}.{url_path}" in bucket "collide".
 	NameKey struct{ ID, Id, X1, URLPath string }
-	// NameTable reads rows from a fold. Call RegisterName before Builder.Start to get one.
+	// NameTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "collide" to fold.Open, and use Tables.Name of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Name has key fields whose names differ by case only, or not at all in Go.
 	NameTable struct {
-		*fold.Table[NameKey, *errpb.Name]
+		*runtime.Table[NameKey, *errpb.Name]
 	}
-	// NameWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// NameWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Name has its methods, and a write returns once this node reads it.
 	NameWriter struct {
-		*fold.Writer[NameKey, *errpb.Name]
+		*runtime.Writer[NameKey, *errpb.Name]
 	}
-	NameRow    = fold.Row[NameKey, *errpb.Name]
-	NameRows   = fold.Rows[NameKey, *errpb.Name]
-	NameEvent  = fold.Event[NameKey, *errpb.Name]
-	NameRev    = fold.Rev[NameKey]
-	NamePrefix = fold.Prefix[NameKey]
-	NameOption = fold.TableOption
-	// NameHooks are called by the fold. Embed UnimplementedNameHooks, or use NameHookFuncs, whose funcs may be nil.
+	// NameRow is a row with its Key, its Value and its revision, Rev.
+	NameRow = runtime.Row[NameKey, *errpb.Name]
+	// NameRows yields rows. Check the error of each.
+	NameRows = runtime.Rows[NameKey, *errpb.Name]
+	// NameEvent is a change of one row, as Watch and an apply hook receive it.
+	NameEvent = runtime.Event[NameKey, *errpb.Name]
+	// NameRev is the revision of one row, for a conditional write.
+	NameRev = runtime.Rev[NameKey]
+	// NamePrefix selects rows by the first parts of their keys; see NameAll.
+	NamePrefix = runtime.Prefix[NameKey]
+	// NameOption configures the table for a program that uses package runtime directly.
+	NameOption = runtime.TableOption
+	// NameHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNameHooks, or use NameHookFuncs.
 	NameHooks interface {
 		LoadName(context.Context, NameRows) error     // once, before the first apply: the rows on disk
-		ApplyName(context.Context, []NameEvent) error // each batch, in revision order, before its commit
+		ApplyName(context.Context, []NameEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedNameHooks()
 	}
-	NameHookFuncs          fold.Hooks[NameKey, *errpb.Name]
+	// NameHookFuncs implements NameHooks with two functions. Either may be nil.
+	NameHookFuncs runtime.Hooks[NameKey, *errpb.Name]
+	// UnimplementedNameHooks implements NameHooks with methods that do nothing.
 	UnimplementedNameHooks struct{}
 	// ImportKey is the key "import.{fold}.{context}.{any}.{last}" in bucket "collide".
 	ImportKey struct {
@@ -72,245 +95,730 @@ type (
 		Any     anypb.Mode
 		Last    string
 	}
-	// ImportTable reads rows from a fold. Call RegisterImport before Builder.Start to get one.
+	// ImportTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "collide" to fold.Open, and use Tables.Import of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Import has key fields that are named as the packages of their types, which are named as ours.
 	ImportTable struct {
-		*fold.Table[ImportKey, *errpb.Import]
+		*runtime.Table[ImportKey, *errpb.Import]
 	}
-	// ImportWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ImportWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Import has its methods, and a write returns once this node reads it.
 	ImportWriter struct {
-		*fold.Writer[ImportKey, *errpb.Import]
+		*runtime.Writer[ImportKey, *errpb.Import]
 	}
-	ImportRow    = fold.Row[ImportKey, *errpb.Import]
-	ImportRows   = fold.Rows[ImportKey, *errpb.Import]
-	ImportEvent  = fold.Event[ImportKey, *errpb.Import]
-	ImportRev    = fold.Rev[ImportKey]
-	ImportPrefix = fold.Prefix[ImportKey]
-	ImportOption = fold.TableOption
-	// ImportHooks are called by the fold. Embed UnimplementedImportHooks, or use ImportHookFuncs, whose funcs may be nil.
+	// ImportRow is a row with its Key, its Value and its revision, Rev.
+	ImportRow = runtime.Row[ImportKey, *errpb.Import]
+	// ImportRows yields rows. Check the error of each.
+	ImportRows = runtime.Rows[ImportKey, *errpb.Import]
+	// ImportEvent is a change of one row, as Watch and an apply hook receive it.
+	ImportEvent = runtime.Event[ImportKey, *errpb.Import]
+	// ImportRev is the revision of one row, for a conditional write.
+	ImportRev = runtime.Rev[ImportKey]
+	// ImportPrefix selects rows by the first parts of their keys; see ImportAll.
+	ImportPrefix = runtime.Prefix[ImportKey]
+	// ImportOption configures the table for a program that uses package runtime directly.
+	ImportOption = runtime.TableOption
+	// ImportHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedImportHooks, or use ImportHookFuncs.
 	ImportHooks interface {
 		LoadImport(context.Context, ImportRows) error     // once, before the first apply: the rows on disk
-		ApplyImport(context.Context, []ImportEvent) error // each batch, in revision order, before its commit
+		ApplyImport(context.Context, []ImportEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedImportHooks()
 	}
-	ImportHookFuncs          fold.Hooks[ImportKey, *errpb.Import]
+	// ImportHookFuncs implements ImportHooks with two functions. Either may be nil.
+	ImportHookFuncs runtime.Hooks[ImportKey, *errpb.Import]
+	// UnimplementedImportHooks implements ImportHooks with methods that do nothing.
 	UnimplementedImportHooks struct{}
 	// GetKey is the key "get.{reset}.{descriptor}" in bucket "collide".
 	GetKey struct{ Reset, Descriptor string }
-	// GetTable reads rows from a fold. Call RegisterGet before Builder.Start to get one.
+	// GetTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "collide" to fold.Open, and use Tables.Get of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	GetTable struct {
-		*fold.Table[GetKey, *errpb.Get]
+		*runtime.Table[GetKey, *errpb.Get]
 	}
-	// GetWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// GetWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Get has its methods, and a write returns once this node reads it.
 	GetWriter struct {
-		*fold.Writer[GetKey, *errpb.Get]
+		*runtime.Writer[GetKey, *errpb.Get]
 	}
-	GetRow    = fold.Row[GetKey, *errpb.Get]
-	GetRows   = fold.Rows[GetKey, *errpb.Get]
-	GetEvent  = fold.Event[GetKey, *errpb.Get]
-	GetRev    = fold.Rev[GetKey]
-	GetPrefix = fold.Prefix[GetKey]
-	GetOption = fold.TableOption
-	// GetHooks are called by the fold. Embed UnimplementedGetHooks, or use GetHookFuncs, whose funcs may be nil.
+	// GetRow is a row with its Key, its Value and its revision, Rev.
+	GetRow = runtime.Row[GetKey, *errpb.Get]
+	// GetRows yields rows. Check the error of each.
+	GetRows = runtime.Rows[GetKey, *errpb.Get]
+	// GetEvent is a change of one row, as Watch and an apply hook receive it.
+	GetEvent = runtime.Event[GetKey, *errpb.Get]
+	// GetRev is the revision of one row, for a conditional write.
+	GetRev = runtime.Rev[GetKey]
+	// GetPrefix selects rows by the first parts of their keys; see GetAll.
+	GetPrefix = runtime.Prefix[GetKey]
+	// GetOption configures the table for a program that uses package runtime directly.
+	GetOption = runtime.TableOption
+	// GetHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedGetHooks, or use GetHookFuncs.
 	GetHooks interface {
 		LoadGet(context.Context, GetRows) error     // once, before the first apply: the rows on disk
-		ApplyGet(context.Context, []GetEvent) error // each batch, in revision order, before its commit
+		ApplyGet(context.Context, []GetEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedGetHooks()
 	}
-	GetHookFuncs          fold.Hooks[GetKey, *errpb.Get]
+	// GetHookFuncs implements GetHooks with two functions. Either may be nil.
+	GetHookFuncs runtime.Hooks[GetKey, *errpb.Get]
+	// UnimplementedGetHooks implements GetHooks with methods that do nothing.
 	UnimplementedGetHooks struct{}
 )
 
-var (
-	WordDesc   = fold.DescOf(ParseWordKey, WordKeyOf)
-	NameDesc   = fold.DescOf(ParseNameKey, NameKeyOf)
-	ImportDesc = fold.DescOf(ParseImportKey, ImportKeyOf)
-	GetDesc    = fold.DescOf(ParseGetKey, GetKeyOf)
-)
+// WordDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var WordDesc = runtime.DescOf(ParseWordKey, WordKeyOf)
 
+// NameDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var NameDesc = runtime.DescOf(ParseNameKey, NameKeyOf)
+
+// ImportDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ImportDesc = runtime.DescOf(ParseImportKey, ImportKeyOf)
+
+// GetDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var GetDesc = runtime.DescOf(ParseGetKey, GetKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k WordKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "word").ESC(k.Type).ESC(k.Range).ESC(k.Func).Verbatim("err", k.Err).
+	return runtime.WriteKey(dst, "word").ESC(k.Type).ESC(k.Range).ESC(k.Func).Verbatim("err", k.Err).
 		Verbatim("dst", k.Dst).End()
 }
+
+// String returns the NATS key.
+func (k WordKey) String() string { return runtime.KeyString(k) }
+
+// ParseWordKey parses a NATS key of the table.
 func ParseWordKey(key string) (WordKey, error) {
-	r := fold.ReadKey(key, "word")
-	return fold.ParsedKey(&r, WordKey{
+	r := runtime.ReadKey(key, "word")
+	return runtime.ParsedKey(&r, WordKey{
 		Type: r.ESC("type"), Range: r.ESC("range"), Func: r.ESC("func"), Err: r.Verbatim("err"), Dst: r.Verbatim("dst"),
 	})
 }
+
+// WordKeyOf returns the key of a row.
 func WordKeyOf(m *errpb.Word) (WordKey, error) {
 	return WordKey{
 		Type: m.GetType(), Range: m.GetRange(), Func: m.GetFunc(), Err: m.GetErr(), Dst: m.GetDst(),
 	}, nil
 }
 
-// WordAll selects every row of the table; WordByType and the like select by leading key parts.
-func WordAll() WordPrefix                { return fold.PrefixOf(WordKey{}, 1) }
-func WordByType(type_ string) WordPrefix { return fold.PrefixOf(WordKey{Type: type_}, 2) }
+// WordAll selects every row of the table.
+func WordAll() WordPrefix { return runtime.PrefixOf(WordKey{}, 1) }
+
+// WordByType selects the rows with this type.
+func WordByType(type_ string) WordPrefix { return runtime.PrefixOf(WordKey{Type: type_}, 2) }
+
+// WordByTypeRange selects the rows with this type and range.
 func WordByTypeRange(type_, range_ string) WordPrefix {
-	return fold.PrefixOf(WordKey{Type: type_, Range: range_}, 3)
+	return runtime.PrefixOf(WordKey{Type: type_, Range: range_}, 3)
 }
+
+// WordByTypeRangeFunc selects the rows with this type, range and func.
 func WordByTypeRangeFunc(type_, range_, func_ string) WordPrefix {
-	return fold.PrefixOf(WordKey{Type: type_, Range: range_, Func: func_}, 4)
+	return runtime.PrefixOf(WordKey{Type: type_, Range: range_, Func: func_}, 4)
 }
+
+// WordByTypeRangeFuncErr selects the rows with this type, range, func and err.
 func WordByTypeRangeFuncErr(type_, range_, func_, err_ string) WordPrefix {
-	return fold.PrefixOf(WordKey{Type: type_, Range: range_, Func: func_, Err: err_}, 5)
+	return runtime.PrefixOf(WordKey{Type: type_, Range: range_, Func: func_, Err: err_}, 5)
 }
-func RegisterWord(b *fold.Builder, opts_ ...WordOption) (WordTable, error) {
-	t, err := fold.Register(b, WordDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t WordTable) Get(ctx context.Context, key WordKey) (*errpb.Word, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t WordTable) GetRow(ctx context.Context, key WordKey) (WordRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(WordDesc), and on a table from At.
+func (t WordTable) Peek(key WordKey) (*errpb.Word, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as WordAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t WordTable) List(ctx context.Context, prefix WordPrefix, opts ...runtime.ReadOption) iter.Seq2[WordRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t WordTable) Range(ctx context.Context, from runtime.Bound[WordKey], to runtime.Bound[WordKey], opts ...runtime.ReadOption) iter.Seq2[WordRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t WordTable) Count(ctx context.Context, prefix WordPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t WordTable) Watch(ctx context.Context, prefixes []WordPrefix, opts ...runtime.WatchOption) iter.Seq2[WordEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t WordTable) Reconcile(ctx context.Context, f func(ctx context.Context, key WordKey, row *errpb.Word) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t WordTable) At(s *runtime.Snapshot) WordTable { return WordTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w WordWriter) Put(ctx context.Context, row *errpb.Word) (WordRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w WordWriter) Create(ctx context.Context, row *errpb.Word) (WordRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w WordWriter) Update(ctx context.Context, row *errpb.Word, rev WordRev) (WordRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w WordWriter) Mutate(ctx context.Context, key WordKey, f func(row *errpb.Word, exists bool) (*errpb.Word, error)) (WordRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w WordWriter) Delete(ctx context.Context, key WordKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w WordWriter) PutIn(batch *runtime.Batch, row *errpb.Word) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w WordWriter) DeleteIn(batch *runtime.Batch, key WordKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w WordWriter) Plan(ctx context.Context, rows []*errpb.Word, prune ...WordPrefix) (*runtime.Plan[WordKey, *errpb.Word], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterWord adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterWord(b *runtime.Builder, opts ...WordOption) (WordTable, error) {
+	t, err := runtime.Register(b, WordDesc, opts...)
 	return WordTable{t}, err
 }
-func NewWordWriter(b fold.Bucket, opts_ ...fold.WriterOption) WordWriter {
-	return WordWriter{fold.NewWriter(b, WordDesc, opts_...)}
-}
-func WithWordHooks(h WordHooks) WordOption {
-	return fold.HooksOf[WordHookFuncs](h, WordHooks.LoadWord, WordHooks.ApplyWord)
+
+// NewWordWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewWordWriter(b runtime.Bucket, opts ...runtime.WriterOption) WordWriter {
+	return WordWriter{runtime.NewWriter(b, WordDesc, opts...)}
 }
 
 // ParseWord parses one entry of the bucket. It needs no fold.
-func ParseWord(r fold.RawEntry) (WordEvent, *fold.Rejection)                { return WordDesc.Parse(r) }
-func (k WordKey) String() string                                            { return fold.KeyString(k) }
-func (t WordTable) At(s *fold.Snapshot) WordTable                           { return WordTable{t.Table.At(s)} }
-func (UnimplementedWordHooks) LoadWord(context.Context, WordRows) error     { return nil }
-func (UnimplementedWordHooks) ApplyWord(context.Context, []WordEvent) error { return nil }
-func (UnimplementedWordHooks) mustEmbedUnimplementedWordHooks()             {}
-func (WordHookFuncs) mustEmbedUnimplementedWordHooks()                      {}
-func (h WordHookFuncs) LoadWord(ctx context.Context, rows WordRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h WordHookFuncs) ApplyWord(ctx context.Context, events []WordEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseWord(r runtime.RawEntry) (WordEvent, *runtime.Rejection) { return WordDesc.Parse(r) }
+
+// WithWordHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithWordHooks(h WordHooks) WordOption {
+	return runtime.HooksOf[WordHookFuncs](h, WordHooks.LoadWord, WordHooks.ApplyWord)
 }
 
+// LoadWord does nothing.
+func (UnimplementedWordHooks) LoadWord(context.Context, WordRows) error { return nil }
+
+// ApplyWord does nothing.
+func (UnimplementedWordHooks) ApplyWord(context.Context, []WordEvent) error { return nil }
+
+func (UnimplementedWordHooks) mustEmbedUnimplementedWordHooks() {}
+func (WordHookFuncs) mustEmbedUnimplementedWordHooks()          {}
+
+// LoadWord calls h.Load, unless that is nil.
+func (h WordHookFuncs) LoadWord(ctx context.Context, rows WordRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyWord calls h.Apply, unless that is nil.
+func (h WordHookFuncs) ApplyWord(ctx context.Context, events []WordEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k NameKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "name").ESC(k.ID).ESC(k.Id).ESC(k.X1).ESC(k.URLPath).End()
+	return runtime.WriteKey(dst, "name").ESC(k.ID).ESC(k.Id).ESC(k.X1).ESC(k.URLPath).End()
 }
+
+// String returns the NATS key.
+func (k NameKey) String() string { return runtime.KeyString(k) }
+
+// ParseNameKey parses a NATS key of the table.
 func ParseNameKey(key string) (NameKey, error) {
-	r := fold.ReadKey(key, "name")
-	return fold.ParsedKey(&r, NameKey{ID: r.ESC("id"), Id: r.ESC("iD"), X1: r.ESC("x_1"), URLPath: r.ESC("url_path")})
+	r := runtime.ReadKey(key, "name")
+	return runtime.ParsedKey(&r, NameKey{
+		ID: r.ESC("id"), Id: r.ESC("iD"), X1: r.ESC("x_1"), URLPath: r.ESC("url_path"),
+	})
 }
+
+// NameKeyOf returns the key of a row.
 func NameKeyOf(m *errpb.Name) (NameKey, error) {
 	return NameKey{ID: m.GetId(), Id: m.GetID(), X1: m.GetX_1(), URLPath: m.GetUrlPath()}, nil
 }
 
-// NameAll selects every row of the table; NameByID and the like select by leading key parts.
-func NameAll() NamePrefix                    { return fold.PrefixOf(NameKey{}, 1) }
-func NameByID(id_ string) NamePrefix         { return fold.PrefixOf(NameKey{ID: id_}, 2) }
-func NameByIDId(id_, id2_ string) NamePrefix { return fold.PrefixOf(NameKey{ID: id_, Id: id2_}, 3) }
-func NameByIDIdX1(id_, id2_, x1_ string) NamePrefix {
-	return fold.PrefixOf(NameKey{ID: id_, Id: id2_, X1: x1_}, 4)
+// NameAll selects every row of the table.
+func NameAll() NamePrefix { return runtime.PrefixOf(NameKey{}, 1) }
+
+// NameByID selects the rows with this id.
+func NameByID(id string) NamePrefix { return runtime.PrefixOf(NameKey{ID: id}, 2) }
+
+// NameByIDId selects the rows with this id and iD.
+func NameByIDId(id, id_ string) NamePrefix { return runtime.PrefixOf(NameKey{ID: id, Id: id_}, 3) }
+
+// NameByIDIdX1 selects the rows with this id, iD and x_1.
+func NameByIDIdX1(id, id_, x1 string) NamePrefix {
+	return runtime.PrefixOf(NameKey{ID: id, Id: id_, X1: x1}, 4)
 }
-func RegisterName(b *fold.Builder, opts_ ...NameOption) (NameTable, error) {
-	t, err := fold.Register(b, NameDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t NameTable) Get(ctx context.Context, key NameKey) (*errpb.Name, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t NameTable) GetRow(ctx context.Context, key NameKey) (NameRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(NameDesc), and on a table from At.
+func (t NameTable) Peek(key NameKey) (*errpb.Name, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as NameAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t NameTable) List(ctx context.Context, prefix NamePrefix, opts ...runtime.ReadOption) iter.Seq2[NameRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t NameTable) Range(ctx context.Context, from runtime.Bound[NameKey], to runtime.Bound[NameKey], opts ...runtime.ReadOption) iter.Seq2[NameRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t NameTable) Count(ctx context.Context, prefix NamePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t NameTable) Watch(ctx context.Context, prefixes []NamePrefix, opts ...runtime.WatchOption) iter.Seq2[NameEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t NameTable) Reconcile(ctx context.Context, f func(ctx context.Context, key NameKey, row *errpb.Name) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t NameTable) At(s *runtime.Snapshot) NameTable { return NameTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w NameWriter) Put(ctx context.Context, row *errpb.Name) (NameRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w NameWriter) Create(ctx context.Context, row *errpb.Name) (NameRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w NameWriter) Update(ctx context.Context, row *errpb.Name, rev NameRev) (NameRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w NameWriter) Mutate(ctx context.Context, key NameKey, f func(row *errpb.Name, exists bool) (*errpb.Name, error)) (NameRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w NameWriter) Delete(ctx context.Context, key NameKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w NameWriter) PutIn(batch *runtime.Batch, row *errpb.Name) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w NameWriter) DeleteIn(batch *runtime.Batch, key NameKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w NameWriter) Plan(ctx context.Context, rows []*errpb.Name, prune ...NamePrefix) (*runtime.Plan[NameKey, *errpb.Name], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterName adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterName(b *runtime.Builder, opts ...NameOption) (NameTable, error) {
+	t, err := runtime.Register(b, NameDesc, opts...)
 	return NameTable{t}, err
 }
-func NewNameWriter(b fold.Bucket, opts_ ...fold.WriterOption) NameWriter {
-	return NameWriter{fold.NewWriter(b, NameDesc, opts_...)}
-}
-func WithNameHooks(h NameHooks) NameOption {
-	return fold.HooksOf[NameHookFuncs](h, NameHooks.LoadName, NameHooks.ApplyName)
+
+// NewNameWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewNameWriter(b runtime.Bucket, opts ...runtime.WriterOption) NameWriter {
+	return NameWriter{runtime.NewWriter(b, NameDesc, opts...)}
 }
 
 // ParseName parses one entry of the bucket. It needs no fold.
-func ParseName(r fold.RawEntry) (NameEvent, *fold.Rejection)                { return NameDesc.Parse(r) }
-func (k NameKey) String() string                                            { return fold.KeyString(k) }
-func (t NameTable) At(s *fold.Snapshot) NameTable                           { return NameTable{t.Table.At(s)} }
-func (UnimplementedNameHooks) LoadName(context.Context, NameRows) error     { return nil }
-func (UnimplementedNameHooks) ApplyName(context.Context, []NameEvent) error { return nil }
-func (UnimplementedNameHooks) mustEmbedUnimplementedNameHooks()             {}
-func (NameHookFuncs) mustEmbedUnimplementedNameHooks()                      {}
-func (h NameHookFuncs) LoadName(ctx context.Context, rows NameRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h NameHookFuncs) ApplyName(ctx context.Context, events []NameEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseName(r runtime.RawEntry) (NameEvent, *runtime.Rejection) { return NameDesc.Parse(r) }
+
+// WithNameHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithNameHooks(h NameHooks) NameOption {
+	return runtime.HooksOf[NameHookFuncs](h, NameHooks.LoadName, NameHooks.ApplyName)
 }
 
-func (k ImportKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "import").Int(int64(k.Fold)).Int(int64(k.Context)).Int(int64(k.Any)).ESC(k.Last).End()
+// LoadName does nothing.
+func (UnimplementedNameHooks) LoadName(context.Context, NameRows) error { return nil }
+
+// ApplyName does nothing.
+func (UnimplementedNameHooks) ApplyName(context.Context, []NameEvent) error { return nil }
+
+func (UnimplementedNameHooks) mustEmbedUnimplementedNameHooks() {}
+func (NameHookFuncs) mustEmbedUnimplementedNameHooks()          {}
+
+// LoadName calls h.Load, unless that is nil.
+func (h NameHookFuncs) LoadName(ctx context.Context, rows NameRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyName calls h.Apply, unless that is nil.
+func (h NameHookFuncs) ApplyName(ctx context.Context, events []NameEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k ImportKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "import").Int(int64(k.Fold)).Int(int64(k.Context)).Int(int64(k.Any)).ESC(k.Last).End()
+}
+
+// String returns the NATS key.
+func (k ImportKey) String() string { return runtime.KeyString(k) }
+
+// ParseImportKey parses a NATS key of the table.
 func ParseImportKey(key string) (ImportKey, error) {
-	r := fold.ReadKey(key, "import")
-	return fold.ParsedKey(&r, ImportKey{
-		Fold: fold.ReadInt[foldpb.Mode](&r, "fold"), Context: fold.ReadInt[contextpb.Mode](&r, "context"),
-		Any: fold.ReadInt[anypb.Mode](&r, "any"), Last: r.ESC("last"),
+	r := runtime.ReadKey(key, "import")
+	return runtime.ParsedKey(&r, ImportKey{
+		Fold: runtime.ReadInt[foldpb.Mode](&r, "fold"), Context: runtime.ReadInt[contextpb.Mode](&r, "context"),
+		Any: runtime.ReadInt[anypb.Mode](&r, "any"), Last: r.ESC("last"),
 	})
 }
+
+// ImportKeyOf returns the key of a row.
 func ImportKeyOf(m *errpb.Import) (ImportKey, error) {
-	return ImportKey{Fold: m.GetFold(), Context: m.GetContext(), Any: m.GetAny(), Last: m.GetLast()}, nil
+	return ImportKey{
+		Fold: m.GetFold(), Context: m.GetContext(), Any: m.GetAny(), Last: m.GetLast(),
+	}, nil
 }
 
-// ImportAll selects every row of the table; ImportByFold and the like select by leading key parts.
-func ImportAll() ImportPrefix                     { return fold.PrefixOf(ImportKey{}, 1) }
-func ImportByFold(fold_ foldpb.Mode) ImportPrefix { return fold.PrefixOf(ImportKey{Fold: fold_}, 2) }
-func ImportByFoldContext(fold_ foldpb.Mode, context_ contextpb.Mode) ImportPrefix {
-	return fold.PrefixOf(ImportKey{Fold: fold_, Context: context_}, 3)
+// ImportAll selects every row of the table.
+func ImportAll() ImportPrefix { return runtime.PrefixOf(ImportKey{}, 1) }
+
+// ImportByFold selects the rows with this fold.
+func ImportByFold(fold foldpb.Mode) ImportPrefix { return runtime.PrefixOf(ImportKey{Fold: fold}, 2) }
+
+// ImportByFoldContext selects the rows with this fold and context.
+func ImportByFoldContext(fold foldpb.Mode, context contextpb.Mode) ImportPrefix {
+	return runtime.PrefixOf(ImportKey{Fold: fold, Context: context}, 3)
 }
-func ImportByFoldContextAny(fold_ foldpb.Mode, context_ contextpb.Mode, any_ anypb.Mode) ImportPrefix {
-	return fold.PrefixOf(ImportKey{Fold: fold_, Context: context_, Any: any_}, 4)
+
+// ImportByFoldContextAny selects the rows with this fold, context and any.
+func ImportByFoldContextAny(fold foldpb.Mode, context contextpb.Mode, any_ anypb.Mode) ImportPrefix {
+	return runtime.PrefixOf(ImportKey{Fold: fold, Context: context, Any: any_}, 4)
 }
-func RegisterImport(b *fold.Builder, opts_ ...ImportOption) (ImportTable, error) {
-	t, err := fold.Register(b, ImportDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ImportTable) Get(ctx context.Context, key ImportKey) (*errpb.Import, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ImportTable) GetRow(ctx context.Context, key ImportKey) (ImportRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ImportDesc), and on a table from At.
+func (t ImportTable) Peek(key ImportKey) (*errpb.Import, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ImportAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ImportTable) List(ctx context.Context, prefix ImportPrefix, opts ...runtime.ReadOption) iter.Seq2[ImportRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ImportTable) Range(ctx context.Context, from runtime.Bound[ImportKey], to runtime.Bound[ImportKey], opts ...runtime.ReadOption) iter.Seq2[ImportRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ImportTable) Count(ctx context.Context, prefix ImportPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ImportTable) Watch(ctx context.Context, prefixes []ImportPrefix, opts ...runtime.WatchOption) iter.Seq2[ImportEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ImportTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ImportKey, row *errpb.Import) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ImportTable) At(s *runtime.Snapshot) ImportTable { return ImportTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ImportWriter) Put(ctx context.Context, row *errpb.Import) (ImportRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ImportWriter) Create(ctx context.Context, row *errpb.Import) (ImportRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ImportWriter) Update(ctx context.Context, row *errpb.Import, rev ImportRev) (ImportRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ImportWriter) Mutate(ctx context.Context, key ImportKey, f func(row *errpb.Import, exists bool) (*errpb.Import, error)) (ImportRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ImportWriter) Delete(ctx context.Context, key ImportKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ImportWriter) PutIn(batch *runtime.Batch, row *errpb.Import) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ImportWriter) DeleteIn(batch *runtime.Batch, key ImportKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ImportWriter) Plan(ctx context.Context, rows []*errpb.Import, prune ...ImportPrefix) (*runtime.Plan[ImportKey, *errpb.Import], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterImport adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterImport(b *runtime.Builder, opts ...ImportOption) (ImportTable, error) {
+	t, err := runtime.Register(b, ImportDesc, opts...)
 	return ImportTable{t}, err
 }
-func NewImportWriter(b fold.Bucket, opts_ ...fold.WriterOption) ImportWriter {
-	return ImportWriter{fold.NewWriter(b, ImportDesc, opts_...)}
-}
-func WithImportHooks(h ImportHooks) ImportOption {
-	return fold.HooksOf[ImportHookFuncs](h, ImportHooks.LoadImport, ImportHooks.ApplyImport)
+
+// NewImportWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewImportWriter(b runtime.Bucket, opts ...runtime.WriterOption) ImportWriter {
+	return ImportWriter{runtime.NewWriter(b, ImportDesc, opts...)}
 }
 
 // ParseImport parses one entry of the bucket. It needs no fold.
-func ParseImport(r fold.RawEntry) (ImportEvent, *fold.Rejection)                  { return ImportDesc.Parse(r) }
-func (k ImportKey) String() string                                                { return fold.KeyString(k) }
-func (t ImportTable) At(s *fold.Snapshot) ImportTable                             { return ImportTable{t.Table.At(s)} }
-func (UnimplementedImportHooks) LoadImport(context.Context, ImportRows) error     { return nil }
-func (UnimplementedImportHooks) ApplyImport(context.Context, []ImportEvent) error { return nil }
-func (UnimplementedImportHooks) mustEmbedUnimplementedImportHooks()               {}
-func (ImportHookFuncs) mustEmbedUnimplementedImportHooks()                        {}
-func (h ImportHookFuncs) LoadImport(ctx context.Context, rows ImportRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h ImportHookFuncs) ApplyImport(ctx context.Context, events []ImportEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseImport(r runtime.RawEntry) (ImportEvent, *runtime.Rejection) { return ImportDesc.Parse(r) }
+
+// WithImportHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithImportHooks(h ImportHooks) ImportOption {
+	return runtime.HooksOf[ImportHookFuncs](h, ImportHooks.LoadImport, ImportHooks.ApplyImport)
 }
 
+// LoadImport does nothing.
+func (UnimplementedImportHooks) LoadImport(context.Context, ImportRows) error { return nil }
+
+// ApplyImport does nothing.
+func (UnimplementedImportHooks) ApplyImport(context.Context, []ImportEvent) error { return nil }
+
+func (UnimplementedImportHooks) mustEmbedUnimplementedImportHooks() {}
+func (ImportHookFuncs) mustEmbedUnimplementedImportHooks()          {}
+
+// LoadImport calls h.Load, unless that is nil.
+func (h ImportHookFuncs) LoadImport(ctx context.Context, rows ImportRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyImport calls h.Apply, unless that is nil.
+func (h ImportHookFuncs) ApplyImport(ctx context.Context, events []ImportEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k GetKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "get").ESC(k.Reset).ESC(k.Descriptor).End()
+	return runtime.WriteKey(dst, "get").ESC(k.Reset).ESC(k.Descriptor).End()
 }
+
+// String returns the NATS key.
+func (k GetKey) String() string { return runtime.KeyString(k) }
+
+// ParseGetKey parses a NATS key of the table.
 func ParseGetKey(key string) (GetKey, error) {
-	r := fold.ReadKey(key, "get")
-	return fold.ParsedKey(&r, GetKey{Reset: r.ESC("reset"), Descriptor: r.ESC("descriptor")})
+	r := runtime.ReadKey(key, "get")
+	return runtime.ParsedKey(&r, GetKey{Reset: r.ESC("reset"), Descriptor: r.ESC("descriptor")})
 }
+
+// GetKeyOf returns the key of a row.
 func GetKeyOf(m *errpb.Get) (GetKey, error) {
 	return GetKey{Reset: m.GetReset_(), Descriptor: m.GetDescriptor_()}, nil
 }
 
-// GetAll selects every row of the table; GetByReset and the like select by leading key parts.
-func GetAll() GetPrefix                  { return fold.PrefixOf(GetKey{}, 1) }
-func GetByReset(reset_ string) GetPrefix { return fold.PrefixOf(GetKey{Reset: reset_}, 2) }
-func RegisterGet(b *fold.Builder, opts_ ...GetOption) (GetTable, error) {
-	t, err := fold.Register(b, GetDesc, opts_...)
+// GetAll selects every row of the table.
+func GetAll() GetPrefix { return runtime.PrefixOf(GetKey{}, 1) }
+
+// GetByReset selects the rows with this reset.
+func GetByReset(reset string) GetPrefix { return runtime.PrefixOf(GetKey{Reset: reset}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t GetTable) Get(ctx context.Context, key GetKey) (*errpb.Get, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t GetTable) GetRow(ctx context.Context, key GetKey) (GetRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(GetDesc), and on a table from At.
+func (t GetTable) Peek(key GetKey) (*errpb.Get, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as GetAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t GetTable) List(ctx context.Context, prefix GetPrefix, opts ...runtime.ReadOption) iter.Seq2[GetRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t GetTable) Range(ctx context.Context, from runtime.Bound[GetKey], to runtime.Bound[GetKey], opts ...runtime.ReadOption) iter.Seq2[GetRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t GetTable) Count(ctx context.Context, prefix GetPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t GetTable) Watch(ctx context.Context, prefixes []GetPrefix, opts ...runtime.WatchOption) iter.Seq2[GetEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t GetTable) Reconcile(ctx context.Context, f func(ctx context.Context, key GetKey, row *errpb.Get) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t GetTable) At(s *runtime.Snapshot) GetTable { return GetTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w GetWriter) Put(ctx context.Context, row *errpb.Get) (GetRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w GetWriter) Create(ctx context.Context, row *errpb.Get) (GetRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w GetWriter) Update(ctx context.Context, row *errpb.Get, rev GetRev) (GetRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w GetWriter) Mutate(ctx context.Context, key GetKey, f func(row *errpb.Get, exists bool) (*errpb.Get, error)) (GetRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w GetWriter) Delete(ctx context.Context, key GetKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w GetWriter) PutIn(batch *runtime.Batch, row *errpb.Get) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w GetWriter) DeleteIn(batch *runtime.Batch, key GetKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w GetWriter) Plan(ctx context.Context, rows []*errpb.Get, prune ...GetPrefix) (*runtime.Plan[GetKey, *errpb.Get], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterGet adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterGet(b *runtime.Builder, opts ...GetOption) (GetTable, error) {
+	t, err := runtime.Register(b, GetDesc, opts...)
 	return GetTable{t}, err
 }
-func NewGetWriter(b fold.Bucket, opts_ ...fold.WriterOption) GetWriter {
-	return GetWriter{fold.NewWriter(b, GetDesc, opts_...)}
-}
-func WithGetHooks(h GetHooks) GetOption {
-	return fold.HooksOf[GetHookFuncs](h, GetHooks.LoadGet, GetHooks.ApplyGet)
+
+// NewGetWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewGetWriter(b runtime.Bucket, opts ...runtime.WriterOption) GetWriter {
+	return GetWriter{runtime.NewWriter(b, GetDesc, opts...)}
 }
 
 // ParseGet parses one entry of the bucket. It needs no fold.
-func ParseGet(r fold.RawEntry) (GetEvent, *fold.Rejection)               { return GetDesc.Parse(r) }
-func (k GetKey) String() string                                          { return fold.KeyString(k) }
-func (t GetTable) At(s *fold.Snapshot) GetTable                          { return GetTable{t.Table.At(s)} }
-func (UnimplementedGetHooks) LoadGet(context.Context, GetRows) error     { return nil }
-func (UnimplementedGetHooks) ApplyGet(context.Context, []GetEvent) error { return nil }
-func (UnimplementedGetHooks) mustEmbedUnimplementedGetHooks()            {}
-func (GetHookFuncs) mustEmbedUnimplementedGetHooks()                     {}
-func (h GetHookFuncs) LoadGet(ctx context.Context, rows GetRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseGet(r runtime.RawEntry) (GetEvent, *runtime.Rejection) { return GetDesc.Parse(r) }
+
+// WithGetHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithGetHooks(h GetHooks) GetOption {
+	return runtime.HooksOf[GetHookFuncs](h, GetHooks.LoadGet, GetHooks.ApplyGet)
 }
+
+// LoadGet does nothing.
+func (UnimplementedGetHooks) LoadGet(context.Context, GetRows) error { return nil }
+
+// ApplyGet does nothing.
+func (UnimplementedGetHooks) ApplyGet(context.Context, []GetEvent) error { return nil }
+
+func (UnimplementedGetHooks) mustEmbedUnimplementedGetHooks() {}
+func (GetHookFuncs) mustEmbedUnimplementedGetHooks()          {}
+
+// LoadGet calls h.Load, unless that is nil.
+func (h GetHookFuncs) LoadGet(ctx context.Context, rows GetRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyGet calls h.Apply, unless that is nil.
 func (h GetHookFuncs) ApplyGet(ctx context.Context, events []GetEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

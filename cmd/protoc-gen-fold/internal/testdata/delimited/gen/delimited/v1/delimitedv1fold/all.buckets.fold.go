@@ -2,12 +2,12 @@
 
 package delimitedv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Edge is the schema of bucket "edge", for fold.Open.
-var Edge = fold.NewSchema("edge", func(b *fold.Binder) EdgeTables {
+var Edge = runtime.NewSchema("edge", func(b *runtime.Binder) EdgeTables {
 	return EdgeTables{
-		Run: RunReadWriter{RunTable{fold.BindTable(b, RunDesc)}, RunWriter{fold.BindWriter(b, RunDesc)}},
+		Run: RunReadWriter{RunTable{runtime.BindTable(b, RunDesc)}, RunWriter{runtime.BindWriter(b, RunDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Run RunReadWriter
 	}
 	// RunReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [RunTable] and [RunWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, delimitedv1fold.Edge)
+	//	table := db.Tables.Run
 	RunReadWriter struct {
 		RunTable
 		RunWriter

@@ -5,102 +5,222 @@ package delimitedv1fold
 import (
 	"context"
 	delimitedv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/delimited/gen/delimited/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// RunKey is the key "run.{at}" in bucket "edge".
-	RunKey struct{ At fold.Time }
-	// RunTable reads rows from a fold. Call RegisterRun before Builder.Start to get one.
+	RunKey struct{ At runtime.Time }
+	// RunTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "edge" to fold.Open, and use Tables.Run of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	RunTable struct {
-		*fold.Table[RunKey, *delimitedv1.Run]
+		*runtime.Table[RunKey, *delimitedv1.Run]
 	}
-	// RunWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// RunWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Run has its methods, and a write returns once this node reads it.
 	RunWriter struct {
-		*fold.Writer[RunKey, *delimitedv1.Run]
+		*runtime.Writer[RunKey, *delimitedv1.Run]
 	}
-	RunRow    = fold.Row[RunKey, *delimitedv1.Run]
-	RunRows   = fold.Rows[RunKey, *delimitedv1.Run]
-	RunEvent  = fold.Event[RunKey, *delimitedv1.Run]
-	RunRev    = fold.Rev[RunKey]
-	RunPrefix = fold.Prefix[RunKey]
-	RunOption = fold.TableOption
-	// RunHooks are called by the fold. Embed UnimplementedRunHooks, or use RunHookFuncs, whose funcs may be nil.
+	// RunRow is a row with its Key, its Value and its revision, Rev.
+	RunRow = runtime.Row[RunKey, *delimitedv1.Run]
+	// RunRows yields rows. Check the error of each.
+	RunRows = runtime.Rows[RunKey, *delimitedv1.Run]
+	// RunEvent is a change of one row, as Watch and an apply hook receive it.
+	RunEvent = runtime.Event[RunKey, *delimitedv1.Run]
+	// RunRev is the revision of one row, for a conditional write.
+	RunRev = runtime.Rev[RunKey]
+	// RunPrefix selects rows by the first parts of their keys; see RunAll.
+	RunPrefix = runtime.Prefix[RunKey]
+	// RunOption configures the table for a program that uses package runtime directly.
+	RunOption = runtime.TableOption
+	// RunHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRunHooks, or use RunHookFuncs.
 	RunHooks interface {
 		LoadRun(context.Context, RunRows) error     // once, before the first apply: the rows on disk
-		ApplyRun(context.Context, []RunEvent) error // each batch, in revision order, before its commit
+		ApplyRun(context.Context, []RunEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedRunHooks()
 	}
-	RunHookFuncs          fold.Hooks[RunKey, *delimitedv1.Run]
+	// RunHookFuncs implements RunHooks with two functions. Either may be nil.
+	RunHookFuncs runtime.Hooks[RunKey, *delimitedv1.Run]
+	// UnimplementedRunHooks implements RunHooks with methods that do nothing.
 	UnimplementedRunHooks struct{}
 )
 
-var RunDesc = fold.DescOf(ParseRunKey, RunKeyOf)
+// RunDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var RunDesc = runtime.DescOf(ParseRunKey, RunKeyOf)
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RunKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "run").Time("at", k.At).End()
+	return runtime.WriteKey(dst, "run").Time("at", k.At).End()
 }
+
+// String returns the NATS key.
+func (k RunKey) String() string { return runtime.KeyString(k) }
+
+// ParseRunKey parses a NATS key of the table.
 func ParseRunKey(key string) (RunKey, error) {
-	r := fold.ReadKey(key, "run")
-	return fold.ParsedKey(&r, RunKey{At: r.Time("at")})
+	r := runtime.ReadKey(key, "run")
+	return runtime.ParsedKey(&r, RunKey{At: r.Time("at")})
 }
+
+// RunKeyOf returns the key of a row.
 func RunKeyOf(m *delimitedv1.Run) (RunKey, error) {
-	f := fold.RequiredFields(m, "at")
-	return fold.FieldsKey(&f, RunKey{At: f.Time("at", m.GetAt())})
+	f := runtime.RequiredFields(m, "at")
+	return runtime.FieldsKey(&f, RunKey{At: f.Time("at", m.GetAt())})
 }
 
 // RunAll selects every row of the table.
-func RunAll() RunPrefix { return fold.PrefixOf(RunKey{}, 1) }
-func RegisterRun(b *fold.Builder, opts_ ...RunOption) (RunTable, error) {
-	t, err := fold.Register(b, RunDesc, opts_...)
-	return RunTable{t}, err
-}
-func NewRunWriter(b fold.Bucket, opts_ ...fold.WriterOption) RunWriter {
-	return RunWriter{fold.NewWriter(b, RunDesc, opts_...)}
-}
-func WithRunHooks(h RunHooks) RunOption {
-	return fold.HooksOf[RunHookFuncs](h, RunHooks.LoadRun, RunHooks.ApplyRun)
+func RunAll() RunPrefix { return runtime.PrefixOf(RunKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t RunTable) Get(ctx context.Context, key RunKey) (*delimitedv1.Run, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseRun parses one entry of the bucket. It needs no fold.
-func ParseRun(r fold.RawEntry) (RunEvent, *fold.Rejection)               { return RunDesc.Parse(r) }
-func (k RunKey) String() string                                          { return fold.KeyString(k) }
-func (t RunTable) At(s *fold.Snapshot) RunTable                          { return RunTable{t.Table.At(s)} }
-func (UnimplementedRunHooks) LoadRun(context.Context, RunRows) error     { return nil }
-func (UnimplementedRunHooks) ApplyRun(context.Context, []RunEvent) error { return nil }
-func (UnimplementedRunHooks) mustEmbedUnimplementedRunHooks()            {}
-func (RunHookFuncs) mustEmbedUnimplementedRunHooks()                     {}
-func (h RunHookFuncs) LoadRun(ctx context.Context, rows RunRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t RunTable) GetRow(ctx context.Context, key RunKey) (RunRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h RunHookFuncs) ApplyRun(ctx context.Context, events []RunEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(RunDesc), and on a table from At.
+func (t RunTable) Peek(key RunKey) (*delimitedv1.Run, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as RunAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t RunTable) List(ctx context.Context, prefix RunPrefix, opts ...runtime.ReadOption) iter.Seq2[RunRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t RunTable) Range(ctx context.Context, from runtime.Bound[RunKey], to runtime.Bound[RunKey], opts ...runtime.ReadOption) iter.Seq2[RunRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t RunTable) Count(ctx context.Context, prefix RunPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t RunTable) Watch(ctx context.Context, prefixes []RunPrefix, opts ...runtime.WatchOption) iter.Seq2[RunEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t RunTable) Reconcile(ctx context.Context, f func(ctx context.Context, key RunKey, row *delimitedv1.Run) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t RunTable) At(s *runtime.Snapshot) RunTable { return RunTable{t.Table.At(s)} }
 
 // ListByTook yields the rows with this took, in key order.
-func (t RunTable) ListByTook(ctx context.Context, took_ fold.Span, opts_ ...fold.ReadOption) iter.Seq2[RunRow, error] {
-	dst, err := fold.AppendSpan(nil, "took", took_)
-	return fold.ListIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_took", fold.NewIndexKey(dst, err), opts_...)
+func (t RunTable) ListByTook(ctx context.Context, took runtime.Span, opts ...runtime.ReadOption) iter.Seq2[RunRow, error] {
+	dst, err := runtime.AppendSpan(nil, "took", took)
+	return runtime.ListIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_took", runtime.NewIndexKey(dst, err), opts...)
 }
 
 // CountByTook returns the number of rows with this took.
-func (t RunTable) CountByTook(ctx context.Context, took_ fold.Span) (uint64, error) {
-	dst, err := fold.AppendSpan(nil, "took", took_)
-	return fold.CountIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_took", fold.NewIndexKey(dst, err))
+func (t RunTable) CountByTook(ctx context.Context, took runtime.Span) (uint64, error) {
+	dst, err := runtime.AppendSpan(nil, "took", took)
+	return runtime.CountIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_took", runtime.NewIndexKey(dst, err))
 }
 
 // ListByRetry yields the rows with this element of retries, in key order.
-func (t RunTable) ListByRetry(ctx context.Context, retries_ fold.Time, opts_ ...fold.ReadOption) iter.Seq2[RunRow, error] {
-	dst, err := fold.AppendTime(nil, "retries", retries_)
-	return fold.ListIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_retry", fold.NewIndexKey(dst, err), opts_...)
+func (t RunTable) ListByRetry(ctx context.Context, retries runtime.Time, opts ...runtime.ReadOption) iter.Seq2[RunRow, error] {
+	dst, err := runtime.AppendTime(nil, "retries", retries)
+	return runtime.ListIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_retry", runtime.NewIndexKey(dst, err), opts...)
 }
 
 // CountByRetry returns the number of rows with this element of retries.
-func (t RunTable) CountByRetry(ctx context.Context, retries_ fold.Time) (uint64, error) {
-	dst, err := fold.AppendTime(nil, "retries", retries_)
-	return fold.CountIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_retry", fold.NewIndexKey(dst, err))
+func (t RunTable) CountByRetry(ctx context.Context, retries runtime.Time) (uint64, error) {
+	dst, err := runtime.AppendTime(nil, "retries", retries)
+	return runtime.CountIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_retry", runtime.NewIndexKey(dst, err))
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w RunWriter) Put(ctx context.Context, row *delimitedv1.Run) (RunRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w RunWriter) Create(ctx context.Context, row *delimitedv1.Run) (RunRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w RunWriter) Update(ctx context.Context, row *delimitedv1.Run, rev RunRev) (RunRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w RunWriter) Mutate(ctx context.Context, key RunKey, f func(row *delimitedv1.Run, exists bool) (*delimitedv1.Run, error)) (RunRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w RunWriter) Delete(ctx context.Context, key RunKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w RunWriter) PutIn(batch *runtime.Batch, row *delimitedv1.Run) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w RunWriter) DeleteIn(batch *runtime.Batch, key RunKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w RunWriter) Plan(ctx context.Context, rows []*delimitedv1.Run, prune ...RunPrefix) (*runtime.Plan[RunKey, *delimitedv1.Run], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterRun adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterRun(b *runtime.Builder, opts ...RunOption) (RunTable, error) {
+	t, err := runtime.Register(b, RunDesc, opts...)
+	return RunTable{t}, err
+}
+
+// NewRunWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewRunWriter(b runtime.Bucket, opts ...runtime.WriterOption) RunWriter {
+	return RunWriter{runtime.NewWriter(b, RunDesc, opts...)}
+}
+
+// ParseRun parses one entry of the bucket. It needs no fold.
+func ParseRun(r runtime.RawEntry) (RunEvent, *runtime.Rejection) { return RunDesc.Parse(r) }
+
+// WithRunHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithRunHooks(h RunHooks) RunOption {
+	return runtime.HooksOf[RunHookFuncs](h, RunHooks.LoadRun, RunHooks.ApplyRun)
+}
+
+// LoadRun does nothing.
+func (UnimplementedRunHooks) LoadRun(context.Context, RunRows) error { return nil }
+
+// ApplyRun does nothing.
+func (UnimplementedRunHooks) ApplyRun(context.Context, []RunEvent) error { return nil }
+
+func (UnimplementedRunHooks) mustEmbedUnimplementedRunHooks() {}
+func (RunHookFuncs) mustEmbedUnimplementedRunHooks()          {}
+
+// LoadRun calls h.Load, unless that is nil.
+func (h RunHookFuncs) LoadRun(ctx context.Context, rows RunRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyRun calls h.Apply, unless that is nil.
+func (h RunHookFuncs) ApplyRun(ctx context.Context, events []RunEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,13 +2,13 @@
 
 package fillv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Fill is the schema of bucket "fill", for fold.Open.
-var Fill = fold.NewSchema("fill", func(b *fold.Binder) FillTables {
+var Fill = runtime.NewSchema("fill", func(b *runtime.Binder) FillTables {
 	return FillTables{
-		Entry: EntryReadWriter{EntryTable{fold.BindTable(b, EntryDesc)}, EntryWriter{fold.BindWriter(b, EntryDesc)}},
-		Only:  OnlyReadWriter{OnlyTable{fold.BindTable(b, OnlyDesc)}, OnlyWriter{fold.BindWriter(b, OnlyDesc)}},
+		Entry: EntryReadWriter{EntryTable{runtime.BindTable(b, EntryDesc)}, EntryWriter{runtime.BindWriter(b, EntryDesc)}},
+		Only:  OnlyReadWriter{OnlyTable{runtime.BindTable(b, OnlyDesc)}, OnlyWriter{runtime.BindWriter(b, OnlyDesc)}},
 	}
 })
 
@@ -19,11 +19,19 @@ type (
 		Only  OnlyReadWriter
 	}
 	// EntryReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [EntryTable] and [EntryWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, fillv1fold.Fill)
+	//	table := db.Tables.Entry
 	EntryReadWriter struct {
 		EntryTable
 		EntryWriter
 	}
 	// OnlyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [OnlyTable] and [OnlyWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, fillv1fold.Fill)
+	//	table := db.Tables.Only
 	OnlyReadWriter struct {
 		OnlyTable
 		OnlyWriter

@@ -5,11 +5,12 @@ package fillv1fold
 import (
 	"context"
 	fillv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/fill/gen/fill/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// EntryKey is the key "entry.{name}.{state}.{spec.digest}.{spec.port}.{live}.{opt}" in bucket "fill".
@@ -21,161 +22,408 @@ type (
 		Live       bool
 		Opt        int64
 	}
-	// EntryTable reads rows from a fold. Call RegisterEntry before Builder.Start to get one.
+	// EntryTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "fill" to fold.Open, and use Tables.Entry of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	EntryTable struct {
-		*fold.Table[EntryKey, *fillv1.Entry]
+		*runtime.Table[EntryKey, *fillv1.Entry]
 	}
-	// EntryWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// EntryWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Entry has its methods, and a write returns once this node reads it.
 	EntryWriter struct {
-		*fold.Writer[EntryKey, *fillv1.Entry]
+		*runtime.Writer[EntryKey, *fillv1.Entry]
 	}
-	EntryRow    = fold.Row[EntryKey, *fillv1.Entry]
-	EntryRows   = fold.Rows[EntryKey, *fillv1.Entry]
-	EntryEvent  = fold.Event[EntryKey, *fillv1.Entry]
-	EntryRev    = fold.Rev[EntryKey]
-	EntryPrefix = fold.Prefix[EntryKey]
-	EntryOption = fold.TableOption
-	// EntryHooks are called by the fold. Embed UnimplementedEntryHooks, or use EntryHookFuncs, whose funcs may be nil.
+	// EntryRow is a row with its Key, its Value and its revision, Rev.
+	EntryRow = runtime.Row[EntryKey, *fillv1.Entry]
+	// EntryRows yields rows. Check the error of each.
+	EntryRows = runtime.Rows[EntryKey, *fillv1.Entry]
+	// EntryEvent is a change of one row, as Watch and an apply hook receive it.
+	EntryEvent = runtime.Event[EntryKey, *fillv1.Entry]
+	// EntryRev is the revision of one row, for a conditional write.
+	EntryRev = runtime.Rev[EntryKey]
+	// EntryPrefix selects rows by the first parts of their keys; see EntryAll.
+	EntryPrefix = runtime.Prefix[EntryKey]
+	// EntryOption configures the table for a program that uses package runtime directly.
+	EntryOption = runtime.TableOption
+	// EntryHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedEntryHooks, or use EntryHookFuncs.
 	EntryHooks interface {
 		LoadEntry(context.Context, EntryRows) error     // once, before the first apply: the rows on disk
-		ApplyEntry(context.Context, []EntryEvent) error // each batch, in revision order, before its commit
+		ApplyEntry(context.Context, []EntryEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedEntryHooks()
 	}
-	EntryHookFuncs          fold.Hooks[EntryKey, *fillv1.Entry]
+	// EntryHookFuncs implements EntryHooks with two functions. Either may be nil.
+	EntryHookFuncs runtime.Hooks[EntryKey, *fillv1.Entry]
+	// UnimplementedEntryHooks implements EntryHooks with methods that do nothing.
 	UnimplementedEntryHooks struct{}
 	// OnlyKey is the key "only" in bucket "fill".
 	OnlyKey struct{}
-	// OnlyTable reads rows from a fold. Call RegisterOnly before Builder.Start to get one.
+	// OnlyTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "fill" to fold.Open, and use Tables.Only of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	OnlyTable struct {
-		*fold.Table[OnlyKey, *fillv1.Only]
+		*runtime.Table[OnlyKey, *fillv1.Only]
 	}
-	// OnlyWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// OnlyWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Only has its methods, and a write returns once this node reads it.
 	OnlyWriter struct {
-		*fold.Writer[OnlyKey, *fillv1.Only]
+		*runtime.Writer[OnlyKey, *fillv1.Only]
 	}
-	OnlyRow    = fold.Row[OnlyKey, *fillv1.Only]
-	OnlyRows   = fold.Rows[OnlyKey, *fillv1.Only]
-	OnlyEvent  = fold.Event[OnlyKey, *fillv1.Only]
-	OnlyRev    = fold.Rev[OnlyKey]
-	OnlyPrefix = fold.Prefix[OnlyKey]
-	OnlyOption = fold.TableOption
-	// OnlyHooks are called by the fold. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs, whose funcs may be nil.
+	// OnlyRow is a row with its Key, its Value and its revision, Rev.
+	OnlyRow = runtime.Row[OnlyKey, *fillv1.Only]
+	// OnlyRows yields rows. Check the error of each.
+	OnlyRows = runtime.Rows[OnlyKey, *fillv1.Only]
+	// OnlyEvent is a change of one row, as Watch and an apply hook receive it.
+	OnlyEvent = runtime.Event[OnlyKey, *fillv1.Only]
+	// OnlyRev is the revision of one row, for a conditional write.
+	OnlyRev = runtime.Rev[OnlyKey]
+	// OnlyPrefix selects rows by the first parts of their keys; see OnlyAll.
+	OnlyPrefix = runtime.Prefix[OnlyKey]
+	// OnlyOption configures the table for a program that uses package runtime directly.
+	OnlyOption = runtime.TableOption
+	// OnlyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs.
 	OnlyHooks interface {
 		LoadOnly(context.Context, OnlyRows) error     // once, before the first apply: the rows on disk
-		ApplyOnly(context.Context, []OnlyEvent) error // each batch, in revision order, before its commit
+		ApplyOnly(context.Context, []OnlyEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedOnlyHooks()
 	}
-	OnlyHookFuncs          fold.Hooks[OnlyKey, *fillv1.Only]
+	// OnlyHookFuncs implements OnlyHooks with two functions. Either may be nil.
+	OnlyHookFuncs runtime.Hooks[OnlyKey, *fillv1.Only]
+	// UnimplementedOnlyHooks implements OnlyHooks with methods that do nothing.
 	UnimplementedOnlyHooks struct{}
 )
 
-var (
-	EntryDesc = fold.FillDescOf(ParseEntryKey, EntryKeyOf, func(m *fillv1.Entry, k EntryKey) error {
-		return fold.FillKey(m).Set(k.Name, 1).Set(k.State, 2).Set(k.SpecDigest, 3, 1).Set(k.SpecPort, 3, 2).
-			Set(k.Live, 4).Set(k.Opt, 5).End()
-	})
-	OnlyDesc = fold.DescOf(ParseOnlyKey, OnlyKeyOf)
-)
+// EntryDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var EntryDesc = runtime.FillDescOf(ParseEntryKey, EntryKeyOf, func(m *fillv1.Entry, k EntryKey) error {
+	return runtime.FillKey(m).Set(k.Name, 1).Set(k.State, 2).Set(k.SpecDigest, 3, 1).Set(k.SpecPort, 3, 2).
+		Set(k.Live, 4).Set(k.Opt, 5).End()
+})
 
+// OnlyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var OnlyDesc = runtime.DescOf(ParseOnlyKey, OnlyKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k EntryKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "entry").ESC(k.Name).Int(int64(k.State)).Hex(k.SpecDigest).Uint(uint64(k.SpecPort)).
+	return runtime.WriteKey(dst, "entry").ESC(k.Name).Int(int64(k.State)).Hex(k.SpecDigest).Uint(uint64(k.SpecPort)).
 		Bool(k.Live).Int(k.Opt).End()
 }
+
+// String returns the NATS key.
+func (k EntryKey) String() string { return runtime.KeyString(k) }
+
+// ParseEntryKey parses a NATS key of the table.
 func ParseEntryKey(key string) (EntryKey, error) {
-	r := fold.ReadKey(key, "entry")
-	return fold.ParsedKey(&r, EntryKey{
-		Name: r.ESC("name"), State: fold.ReadInt[fillv1.Entry_State](&r, "state"), SpecDigest: r.Hex("spec.digest"),
-		SpecPort: fold.ReadInt[uint32](&r, "spec.port"), Live: r.Bool("live"), Opt: fold.ReadInt[int64](&r, "opt"),
+	r := runtime.ReadKey(key, "entry")
+	return runtime.ParsedKey(&r, EntryKey{
+		Name: r.ESC("name"), State: runtime.ReadInt[fillv1.Entry_State](&r, "state"), SpecDigest: r.Hex("spec.digest"),
+		SpecPort: runtime.ReadInt[uint32](&r, "spec.port"), Live: r.Bool("live"), Opt: runtime.ReadInt[int64](&r, "opt"),
 	})
 }
+
+// EntryKeyOf returns the key of a row.
 func EntryKeyOf(m *fillv1.Entry) (EntryKey, error) {
-	f := fold.RequiredFields(m, "spec.digest", "spec.port", "opt")
-	return fold.FieldsKey(&f, EntryKey{
+	f := runtime.RequiredFields(m, "spec.digest", "spec.port", "opt")
+	return runtime.FieldsKey(&f, EntryKey{
 		Name: m.GetName(), State: m.GetState(), SpecDigest: string(m.GetSpec().GetDigest()),
 		SpecPort: m.GetSpec().GetPort(), Live: m.GetLive(), Opt: m.GetOpt(),
 	})
 }
 
-// EntryAll selects every row of the table; EntryByName and the like select by leading key parts.
-func EntryAll() EntryPrefix                { return fold.PrefixOf(EntryKey{}, 1) }
-func EntryByName(name_ string) EntryPrefix { return fold.PrefixOf(EntryKey{Name: name_}, 2) }
-func EntryByNameState(name_ string, state_ fillv1.Entry_State) EntryPrefix {
-	return fold.PrefixOf(EntryKey{Name: name_, State: state_}, 3)
+// EntryAll selects every row of the table.
+func EntryAll() EntryPrefix { return runtime.PrefixOf(EntryKey{}, 1) }
+
+// EntryByName selects the rows with this name.
+func EntryByName(name string) EntryPrefix { return runtime.PrefixOf(EntryKey{Name: name}, 2) }
+
+// EntryByNameState selects the rows with this name and state.
+func EntryByNameState(name string, state fillv1.Entry_State) EntryPrefix {
+	return runtime.PrefixOf(EntryKey{Name: name, State: state}, 3)
 }
-func EntryByNameStateSpecDigest(name_ string, state_ fillv1.Entry_State, specDigest_ string) EntryPrefix {
-	return fold.PrefixOf(EntryKey{Name: name_, State: state_, SpecDigest: specDigest_}, 4)
+
+// EntryByNameStateSpecDigest selects the rows with this name, state and spec.digest.
+func EntryByNameStateSpecDigest(name string, state fillv1.Entry_State, specDigest string) EntryPrefix {
+	return runtime.PrefixOf(EntryKey{Name: name, State: state, SpecDigest: specDigest}, 4)
 }
-func EntryByNameStateSpecDigestSpecPort(name_ string, state_ fillv1.Entry_State, specDigest_ string, specPort_ uint32) EntryPrefix {
-	return fold.PrefixOf(EntryKey{Name: name_, State: state_, SpecDigest: specDigest_, SpecPort: specPort_}, 5)
+
+// EntryByNameStateSpecDigestSpecPort selects the rows with this name, state, spec.digest and spec.port.
+func EntryByNameStateSpecDigestSpecPort(name string, state fillv1.Entry_State, specDigest string, specPort uint32) EntryPrefix {
+	return runtime.PrefixOf(EntryKey{Name: name, State: state, SpecDigest: specDigest, SpecPort: specPort}, 5)
 }
-func EntryByNameStateSpecDigestSpecPortLive(
-	name_ string, state_ fillv1.Entry_State, specDigest_ string, specPort_ uint32, live_ bool,
-) EntryPrefix {
-	return fold.PrefixOf(EntryKey{
-		Name: name_, State: state_, SpecDigest: specDigest_, SpecPort: specPort_, Live: live_,
+
+// EntryByNameStateSpecDigestSpecPortLive selects the rows with this name, state, spec.digest, spec.port and live.
+func EntryByNameStateSpecDigestSpecPortLive(name string, state fillv1.Entry_State, specDigest string, specPort uint32, live bool) EntryPrefix {
+	return runtime.PrefixOf(EntryKey{
+		Name: name, State: state, SpecDigest: specDigest, SpecPort: specPort, Live: live,
 	}, 6)
 }
-func RegisterEntry(b *fold.Builder, opts_ ...EntryOption) (EntryTable, error) {
-	t, err := fold.Register(b, EntryDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t EntryTable) Get(ctx context.Context, key EntryKey) (*fillv1.Entry, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t EntryTable) GetRow(ctx context.Context, key EntryKey) (EntryRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(EntryDesc), and on a table from At.
+func (t EntryTable) Peek(key EntryKey) (*fillv1.Entry, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as EntryAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t EntryTable) List(ctx context.Context, prefix EntryPrefix, opts ...runtime.ReadOption) iter.Seq2[EntryRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t EntryTable) Range(ctx context.Context, from runtime.Bound[EntryKey], to runtime.Bound[EntryKey], opts ...runtime.ReadOption) iter.Seq2[EntryRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t EntryTable) Count(ctx context.Context, prefix EntryPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t EntryTable) Watch(ctx context.Context, prefixes []EntryPrefix, opts ...runtime.WatchOption) iter.Seq2[EntryEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t EntryTable) Reconcile(ctx context.Context, f func(ctx context.Context, key EntryKey, row *fillv1.Entry) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t EntryTable) At(s *runtime.Snapshot) EntryTable { return EntryTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w EntryWriter) Put(ctx context.Context, row *fillv1.Entry) (EntryRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w EntryWriter) Create(ctx context.Context, row *fillv1.Entry) (EntryRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w EntryWriter) Update(ctx context.Context, row *fillv1.Entry, rev EntryRev) (EntryRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w EntryWriter) Mutate(ctx context.Context, key EntryKey, f func(row *fillv1.Entry, exists bool) (*fillv1.Entry, error)) (EntryRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w EntryWriter) Delete(ctx context.Context, key EntryKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w EntryWriter) PutIn(batch *runtime.Batch, row *fillv1.Entry) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w EntryWriter) DeleteIn(batch *runtime.Batch, key EntryKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w EntryWriter) Plan(ctx context.Context, rows []*fillv1.Entry, prune ...EntryPrefix) (*runtime.Plan[EntryKey, *fillv1.Entry], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterEntry adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterEntry(b *runtime.Builder, opts ...EntryOption) (EntryTable, error) {
+	t, err := runtime.Register(b, EntryDesc, opts...)
 	return EntryTable{t}, err
 }
-func NewEntryWriter(b fold.Bucket, opts_ ...fold.WriterOption) EntryWriter {
-	return EntryWriter{fold.NewWriter(b, EntryDesc, opts_...)}
-}
-func WithEntryHooks(h EntryHooks) EntryOption {
-	return fold.HooksOf[EntryHookFuncs](h, EntryHooks.LoadEntry, EntryHooks.ApplyEntry)
+
+// NewEntryWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewEntryWriter(b runtime.Bucket, opts ...runtime.WriterOption) EntryWriter {
+	return EntryWriter{runtime.NewWriter(b, EntryDesc, opts...)}
 }
 
 // ParseEntry parses one entry of the bucket. It needs no fold.
-func ParseEntry(r fold.RawEntry) (EntryEvent, *fold.Rejection)                 { return EntryDesc.Parse(r) }
-func (k EntryKey) String() string                                              { return fold.KeyString(k) }
-func (t EntryTable) At(s *fold.Snapshot) EntryTable                            { return EntryTable{t.Table.At(s)} }
-func (UnimplementedEntryHooks) LoadEntry(context.Context, EntryRows) error     { return nil }
-func (UnimplementedEntryHooks) ApplyEntry(context.Context, []EntryEvent) error { return nil }
-func (UnimplementedEntryHooks) mustEmbedUnimplementedEntryHooks()              {}
-func (EntryHookFuncs) mustEmbedUnimplementedEntryHooks()                       {}
-func (h EntryHookFuncs) LoadEntry(ctx context.Context, rows EntryRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h EntryHookFuncs) ApplyEntry(ctx context.Context, events []EntryEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseEntry(r runtime.RawEntry) (EntryEvent, *runtime.Rejection) { return EntryDesc.Parse(r) }
+
+// WithEntryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithEntryHooks(h EntryHooks) EntryOption {
+	return runtime.HooksOf[EntryHookFuncs](h, EntryHooks.LoadEntry, EntryHooks.ApplyEntry)
 }
 
+// LoadEntry does nothing.
+func (UnimplementedEntryHooks) LoadEntry(context.Context, EntryRows) error { return nil }
+
+// ApplyEntry does nothing.
+func (UnimplementedEntryHooks) ApplyEntry(context.Context, []EntryEvent) error { return nil }
+
+func (UnimplementedEntryHooks) mustEmbedUnimplementedEntryHooks() {}
+func (EntryHookFuncs) mustEmbedUnimplementedEntryHooks()          {}
+
+// LoadEntry calls h.Load, unless that is nil.
+func (h EntryHookFuncs) LoadEntry(ctx context.Context, rows EntryRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyEntry calls h.Apply, unless that is nil.
+func (h EntryHookFuncs) ApplyEntry(ctx context.Context, events []EntryEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k OnlyKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "only").End()
+	return runtime.WriteKey(dst, "only").End()
 }
+
+// String returns the NATS key.
+func (k OnlyKey) String() string { return runtime.KeyString(k) }
+
+// ParseOnlyKey parses a NATS key of the table.
 func ParseOnlyKey(key string) (OnlyKey, error) {
-	r := fold.ReadKey(key, "only")
-	return fold.ParsedKey(&r, OnlyKey{})
+	r := runtime.ReadKey(key, "only")
+	return runtime.ParsedKey(&r, OnlyKey{})
 }
+
+// OnlyKeyOf returns the key of a row.
 func OnlyKeyOf(m *fillv1.Only) (OnlyKey, error) {
 	return OnlyKey{}, nil
 }
 
 // OnlyAll selects every row of the table.
-func OnlyAll() OnlyPrefix { return fold.PrefixOf(OnlyKey{}, 1) }
-func RegisterOnly(b *fold.Builder, opts_ ...OnlyOption) (OnlyTable, error) {
-	t, err := fold.Register(b, OnlyDesc, opts_...)
+func OnlyAll() OnlyPrefix { return runtime.PrefixOf(OnlyKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t OnlyTable) Get(ctx context.Context, key OnlyKey) (*fillv1.Only, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t OnlyTable) GetRow(ctx context.Context, key OnlyKey) (OnlyRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(OnlyDesc), and on a table from At.
+func (t OnlyTable) Peek(key OnlyKey) (*fillv1.Only, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as OnlyAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t OnlyTable) List(ctx context.Context, prefix OnlyPrefix, opts ...runtime.ReadOption) iter.Seq2[OnlyRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t OnlyTable) Range(ctx context.Context, from runtime.Bound[OnlyKey], to runtime.Bound[OnlyKey], opts ...runtime.ReadOption) iter.Seq2[OnlyRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t OnlyTable) Count(ctx context.Context, prefix OnlyPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t OnlyTable) Watch(ctx context.Context, prefixes []OnlyPrefix, opts ...runtime.WatchOption) iter.Seq2[OnlyEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t OnlyTable) Reconcile(ctx context.Context, f func(ctx context.Context, key OnlyKey, row *fillv1.Only) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t OnlyTable) At(s *runtime.Snapshot) OnlyTable { return OnlyTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w OnlyWriter) Put(ctx context.Context, row *fillv1.Only) (OnlyRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w OnlyWriter) Create(ctx context.Context, row *fillv1.Only) (OnlyRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w OnlyWriter) Update(ctx context.Context, row *fillv1.Only, rev OnlyRev) (OnlyRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w OnlyWriter) Mutate(ctx context.Context, key OnlyKey, f func(row *fillv1.Only, exists bool) (*fillv1.Only, error)) (OnlyRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w OnlyWriter) Delete(ctx context.Context, key OnlyKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w OnlyWriter) PutIn(batch *runtime.Batch, row *fillv1.Only) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w OnlyWriter) DeleteIn(batch *runtime.Batch, key OnlyKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w OnlyWriter) Plan(ctx context.Context, rows []*fillv1.Only, prune ...OnlyPrefix) (*runtime.Plan[OnlyKey, *fillv1.Only], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterOnly adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterOnly(b *runtime.Builder, opts ...OnlyOption) (OnlyTable, error) {
+	t, err := runtime.Register(b, OnlyDesc, opts...)
 	return OnlyTable{t}, err
 }
-func NewOnlyWriter(b fold.Bucket, opts_ ...fold.WriterOption) OnlyWriter {
-	return OnlyWriter{fold.NewWriter(b, OnlyDesc, opts_...)}
-}
-func WithOnlyHooks(h OnlyHooks) OnlyOption {
-	return fold.HooksOf[OnlyHookFuncs](h, OnlyHooks.LoadOnly, OnlyHooks.ApplyOnly)
+
+// NewOnlyWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewOnlyWriter(b runtime.Bucket, opts ...runtime.WriterOption) OnlyWriter {
+	return OnlyWriter{runtime.NewWriter(b, OnlyDesc, opts...)}
 }
 
 // ParseOnly parses one entry of the bucket. It needs no fold.
-func ParseOnly(r fold.RawEntry) (OnlyEvent, *fold.Rejection)                { return OnlyDesc.Parse(r) }
-func (k OnlyKey) String() string                                            { return fold.KeyString(k) }
-func (t OnlyTable) At(s *fold.Snapshot) OnlyTable                           { return OnlyTable{t.Table.At(s)} }
-func (UnimplementedOnlyHooks) LoadOnly(context.Context, OnlyRows) error     { return nil }
-func (UnimplementedOnlyHooks) ApplyOnly(context.Context, []OnlyEvent) error { return nil }
-func (UnimplementedOnlyHooks) mustEmbedUnimplementedOnlyHooks()             {}
-func (OnlyHookFuncs) mustEmbedUnimplementedOnlyHooks()                      {}
-func (h OnlyHookFuncs) LoadOnly(ctx context.Context, rows OnlyRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseOnly(r runtime.RawEntry) (OnlyEvent, *runtime.Rejection) { return OnlyDesc.Parse(r) }
+
+// WithOnlyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithOnlyHooks(h OnlyHooks) OnlyOption {
+	return runtime.HooksOf[OnlyHookFuncs](h, OnlyHooks.LoadOnly, OnlyHooks.ApplyOnly)
 }
+
+// LoadOnly does nothing.
+func (UnimplementedOnlyHooks) LoadOnly(context.Context, OnlyRows) error { return nil }
+
+// ApplyOnly does nothing.
+func (UnimplementedOnlyHooks) ApplyOnly(context.Context, []OnlyEvent) error { return nil }
+
+func (UnimplementedOnlyHooks) mustEmbedUnimplementedOnlyHooks() {}
+func (OnlyHookFuncs) mustEmbedUnimplementedOnlyHooks()          {}
+
+// LoadOnly calls h.Load, unless that is nil.
+func (h OnlyHookFuncs) LoadOnly(ctx context.Context, rows OnlyRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyOnly calls h.Apply, unless that is nil.
 func (h OnlyHookFuncs) ApplyOnly(ctx context.Context, events []OnlyEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,13 +2,13 @@
 
 package indexv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Index is the schema of bucket "index", for fold.Open.
-var Index = fold.NewSchema("index", func(b *fold.Binder) IndexTables {
+var Index = runtime.NewSchema("index", func(b *runtime.Binder) IndexTables {
 	return IndexTables{
-		Item:      ItemReadWriter{ItemTable{fold.BindTable(b, ItemDesc)}, ItemWriter{fold.BindWriter(b, ItemDesc)}},
-		Unordered: UnorderedReadWriter{UnorderedTable{fold.BindUnorderedTable(b, UnorderedDesc)}, UnorderedWriter{fold.BindKeyedWriter(b, UnorderedDesc)}},
+		Item:      ItemReadWriter{ItemTable{runtime.BindTable(b, ItemDesc)}, ItemWriter{runtime.BindWriter(b, ItemDesc)}},
+		Unordered: UnorderedReadWriter{UnorderedTable{runtime.BindUnorderedTable(b, UnorderedDesc)}, UnorderedWriter{runtime.BindKeyedWriter(b, UnorderedDesc)}},
 	}
 })
 
@@ -19,11 +19,19 @@ type (
 		Unordered UnorderedReadWriter
 	}
 	// ItemReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ItemTable] and [ItemWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexv1fold.Index)
+	//	table := db.Tables.Item
 	ItemReadWriter struct {
 		ItemTable
 		ItemWriter
 	}
 	// UnorderedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [UnorderedTable] and [UnorderedWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, indexv1fold.Index)
+	//	table := db.Tables.Unordered
 	UnorderedReadWriter struct {
 		UnorderedTable
 		UnorderedWriter

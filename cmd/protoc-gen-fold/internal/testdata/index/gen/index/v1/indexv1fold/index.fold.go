@@ -6,319 +6,561 @@ import (
 	"context"
 	indexv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/index/gen/index/v1"
 	contextpb "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/index/gen/tint/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"iter"
 	"net/netip"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// ItemKey is the key "item.{tenant}.{domain}" in bucket "index".
 	ItemKey struct{ Tenant, Domain string }
-	// ItemTable reads rows from a fold. Call RegisterItem before Builder.Start to get one.
+	// ItemTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "index" to fold.Open, and use Tables.Item of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Item has indexes of every type.
 	ItemTable struct {
-		*fold.Table[ItemKey, *indexv1.Item]
+		*runtime.Table[ItemKey, *indexv1.Item]
 	}
-	// ItemWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ItemWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Item has its methods, and a write returns once this node reads it.
 	ItemWriter struct {
-		*fold.Writer[ItemKey, *indexv1.Item]
+		*runtime.Writer[ItemKey, *indexv1.Item]
 	}
-	ItemRow    = fold.Row[ItemKey, *indexv1.Item]
-	ItemRows   = fold.Rows[ItemKey, *indexv1.Item]
-	ItemEvent  = fold.Event[ItemKey, *indexv1.Item]
-	ItemRev    = fold.Rev[ItemKey]
-	ItemPrefix = fold.Prefix[ItemKey]
-	ItemOption = fold.TableOption
-	// ItemHooks are called by the fold. Embed UnimplementedItemHooks, or use ItemHookFuncs, whose funcs may be nil.
+	// ItemRow is a row with its Key, its Value and its revision, Rev.
+	ItemRow = runtime.Row[ItemKey, *indexv1.Item]
+	// ItemRows yields rows. Check the error of each.
+	ItemRows = runtime.Rows[ItemKey, *indexv1.Item]
+	// ItemEvent is a change of one row, as Watch and an apply hook receive it.
+	ItemEvent = runtime.Event[ItemKey, *indexv1.Item]
+	// ItemRev is the revision of one row, for a conditional write.
+	ItemRev = runtime.Rev[ItemKey]
+	// ItemPrefix selects rows by the first parts of their keys; see ItemAll.
+	ItemPrefix = runtime.Prefix[ItemKey]
+	// ItemOption configures the table for a program that uses package runtime directly.
+	ItemOption = runtime.TableOption
+	// ItemHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
 		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
-		ApplyItem(context.Context, []ItemEvent) error // each batch, in revision order, before its commit
+		ApplyItem(context.Context, []ItemEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedItemHooks()
 	}
-	ItemHookFuncs          fold.Hooks[ItemKey, *indexv1.Item]
+	// ItemHookFuncs implements ItemHooks with two functions. Either may be nil.
+	ItemHookFuncs runtime.Hooks[ItemKey, *indexv1.Item]
+	// UnimplementedItemHooks implements ItemHooks with methods that do nothing.
 	UnimplementedItemHooks struct{}
 	// UnorderedKey is the key "unordered.{shard}.{id}" in bucket "index".
 	UnorderedKey struct {
 		Shard uint32
 		ID    int32
 	}
-	// UnorderedTable reads rows from a fold. Call RegisterUnordered before Builder.Start to get one.
+	// UnorderedTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "index" to fold.Open, and use Tables.Unordered of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Unordered has a key without an order, some of which is in the key only.
 	UnorderedTable struct {
-		*fold.UnorderedTable[UnorderedKey, *indexv1.Unordered]
+		*runtime.UnorderedTable[UnorderedKey, *indexv1.Unordered]
 	}
-	// UnorderedWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// UnorderedWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Unordered has its methods, and a write returns once this node reads it.
 	UnorderedWriter struct {
-		*fold.KeyedWriter[UnorderedKey, *indexv1.Unordered]
+		*runtime.KeyedWriter[UnorderedKey, *indexv1.Unordered]
 	}
-	UnorderedRow    = fold.Row[UnorderedKey, *indexv1.Unordered]
-	UnorderedRows   = fold.Rows[UnorderedKey, *indexv1.Unordered]
-	UnorderedEvent  = fold.Event[UnorderedKey, *indexv1.Unordered]
-	UnorderedRev    = fold.Rev[UnorderedKey]
-	UnorderedPrefix = fold.Prefix[UnorderedKey]
-	UnorderedOption = fold.TableOption
-	// UnorderedHooks are called by the fold. Embed UnimplementedUnorderedHooks, or use UnorderedHookFuncs, whose funcs may be nil.
+	// UnorderedRow is a row with its Key, its Value and its revision, Rev.
+	UnorderedRow = runtime.Row[UnorderedKey, *indexv1.Unordered]
+	// UnorderedRows yields rows. Check the error of each.
+	UnorderedRows = runtime.Rows[UnorderedKey, *indexv1.Unordered]
+	// UnorderedEvent is a change of one row, as Watch and an apply hook receive it.
+	UnorderedEvent = runtime.Event[UnorderedKey, *indexv1.Unordered]
+	// UnorderedRev is the revision of one row, for a conditional write.
+	UnorderedRev = runtime.Rev[UnorderedKey]
+	// UnorderedPrefix selects rows by the first parts of their keys; see UnorderedAll.
+	UnorderedPrefix = runtime.Prefix[UnorderedKey]
+	// UnorderedOption configures the table for a program that uses package runtime directly.
+	UnorderedOption = runtime.TableOption
+	// UnorderedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedUnorderedHooks, or use UnorderedHookFuncs.
 	UnorderedHooks interface {
 		LoadUnordered(context.Context, UnorderedRows) error     // once, before the first apply: the rows on disk
-		ApplyUnordered(context.Context, []UnorderedEvent) error // each batch, in revision order, before its commit
+		ApplyUnordered(context.Context, []UnorderedEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedUnorderedHooks()
 	}
-	UnorderedHookFuncs          fold.Hooks[UnorderedKey, *indexv1.Unordered]
+	// UnorderedHookFuncs implements UnorderedHooks with two functions. Either may be nil.
+	UnorderedHookFuncs runtime.Hooks[UnorderedKey, *indexv1.Unordered]
+	// UnimplementedUnorderedHooks implements UnorderedHooks with methods that do nothing.
 	UnimplementedUnorderedHooks struct{}
 )
 
-var (
-	ItemDesc      = fold.DescOf(ParseItemKey, ItemKeyOf)
-	UnorderedDesc = fold.NewDesc(fold.DescConfig[UnorderedKey, *indexv1.Unordered]{
-		ParseKey: ParseUnorderedKey,
-		Bound: func(m *indexv1.Unordered, k UnorderedKey) (UnorderedKey, error) {
-			k.ID = m.GetId()
-			return k, nil
-		},
-	})
-)
+// ItemDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ItemDesc = runtime.DescOf(ParseItemKey, ItemKeyOf)
 
+// UnorderedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var UnorderedDesc = runtime.NewDesc(runtime.DescConfig[UnorderedKey, *indexv1.Unordered]{
+	ParseKey: ParseUnorderedKey,
+	Bound: func(m *indexv1.Unordered, k UnorderedKey) (UnorderedKey, error) {
+		k.ID = m.GetId()
+		return k, nil
+	},
+})
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ItemKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "item").ESC(k.Tenant).ESC(k.Domain).End()
+	return runtime.WriteKey(dst, "item").ESC(k.Tenant).ESC(k.Domain).End()
 }
+
+// String returns the NATS key.
+func (k ItemKey) String() string { return runtime.KeyString(k) }
+
+// ParseItemKey parses a NATS key of the table.
 func ParseItemKey(key string) (ItemKey, error) {
-	r := fold.ReadKey(key, "item")
-	return fold.ParsedKey(&r, ItemKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")})
+	r := runtime.ReadKey(key, "item")
+	return runtime.ParsedKey(&r, ItemKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")})
 }
+
+// ItemKeyOf returns the key of a row.
 func ItemKeyOf(m *indexv1.Item) (ItemKey, error) {
 	return ItemKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// ItemAll selects every row of the table; ItemByTenant and the like select by leading key parts.
-func ItemAll() ItemPrefix                    { return fold.PrefixOf(ItemKey{}, 1) }
-func ItemByTenant(tenant_ string) ItemPrefix { return fold.PrefixOf(ItemKey{Tenant: tenant_}, 2) }
-func RegisterItem(b *fold.Builder, opts_ ...ItemOption) (ItemTable, error) {
-	t, err := fold.Register(b, ItemDesc, opts_...)
-	return ItemTable{t}, err
-}
-func NewItemWriter(b fold.Bucket, opts_ ...fold.WriterOption) ItemWriter {
-	return ItemWriter{fold.NewWriter(b, ItemDesc, opts_...)}
-}
-func WithItemHooks(h ItemHooks) ItemOption {
-	return fold.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
+// ItemAll selects every row of the table.
+func ItemAll() ItemPrefix { return runtime.PrefixOf(ItemKey{}, 1) }
+
+// ItemByTenant selects the rows with this tenant.
+func ItemByTenant(tenant string) ItemPrefix { return runtime.PrefixOf(ItemKey{Tenant: tenant}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ItemTable) Get(ctx context.Context, key ItemKey) (*indexv1.Item, bool, error) {
+	return t.Table.Get(ctx, key)
 }
 
-// ParseItem parses one entry of the bucket. It needs no fold.
-func ParseItem(r fold.RawEntry) (ItemEvent, *fold.Rejection)                { return ItemDesc.Parse(r) }
-func (k ItemKey) String() string                                            { return fold.KeyString(k) }
-func (t ItemTable) At(s *fold.Snapshot) ItemTable                           { return ItemTable{t.Table.At(s)} }
-func (UnimplementedItemHooks) LoadItem(context.Context, ItemRows) error     { return nil }
-func (UnimplementedItemHooks) ApplyItem(context.Context, []ItemEvent) error { return nil }
-func (UnimplementedItemHooks) mustEmbedUnimplementedItemHooks()             {}
-func (ItemHookFuncs) mustEmbedUnimplementedItemHooks()                      {}
-func (h ItemHookFuncs) LoadItem(ctx context.Context, rows ItemRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ItemTable) GetRow(ctx context.Context, key ItemKey) (ItemRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
 }
-func (h ItemHookFuncs) ApplyItem(ctx context.Context, events []ItemEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ItemDesc), and on a table from At.
+func (t ItemTable) Peek(key ItemKey) (*indexv1.Item, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ItemAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ItemTable) List(ctx context.Context, prefix ItemPrefix, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
 }
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ItemTable) Range(ctx context.Context, from runtime.Bound[ItemKey], to runtime.Bound[ItemKey], opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ItemTable) Count(ctx context.Context, prefix ItemPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ItemTable) Watch(ctx context.Context, prefixes []ItemPrefix, opts ...runtime.WatchOption) iter.Seq2[ItemEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ItemTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ItemKey, row *indexv1.Item) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ItemTable) At(s *runtime.Snapshot) ItemTable { return ItemTable{t.Table.At(s)} }
 
 // ListByNode yields the rows with this node_id, in key order.
-func (t ItemTable) ListByNode(ctx context.Context, nodeID_ string, opts_ ...fold.ReadOption) iter.Seq2[ItemRow, error] {
-	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil), opts_...)
+func (t ItemTable) ListByNode(ctx context.Context, nodeID string, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_node", runtime.NewIndexKey(runtime.AppendESC(nil, nodeID), nil), opts...)
 }
 
 // CountByNode returns the number of rows with this node_id.
-func (t ItemTable) CountByNode(ctx context.Context, nodeID_ string) (uint64, error) {
-	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil))
+func (t ItemTable) CountByNode(ctx context.Context, nodeID string) (uint64, error) {
+	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_node", runtime.NewIndexKey(runtime.AppendESC(nil, nodeID), nil))
 }
 
 // GetByCert returns the row with this cert, or a *fold.NotUniqueError if there are several.
-func (t ItemTable) GetByCert(ctx context.Context, cert_ []byte) (ItemRow, bool, error) {
-	return fold.GetIndex[ItemKey, *indexv1.Item](ctx, t.Table, "cert", fold.NewIndexKey(fold.AppendHex(nil, string(cert_)), nil))
+func (t ItemTable) GetByCert(ctx context.Context, cert []byte) (ItemRow, bool, error) {
+	return runtime.GetIndex[ItemKey, *indexv1.Item](ctx, t.Table, "cert", runtime.NewIndexKey(runtime.AppendHex(nil, string(cert)), nil))
 }
 
 // ListByTimes yields the rows with this seen, node_id and left, in key order.
-func (t ItemTable) ListByTimes(ctx context.Context, seen_ fold.Time, nodeID_ string, left_ fold.Span, opts_ ...fold.ReadOption) iter.Seq2[ItemRow, error] {
-	dst, err := fold.AppendTime(nil, "seen", seen_)
-	dst = fold.AppendESC(append(dst, '.'), nodeID_)
-	dst, err = fold.ThenSpan(dst, err, "left", left_)
-	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_times", fold.NewIndexKey(dst, err), opts_...)
+func (t ItemTable) ListByTimes(ctx context.Context, seen runtime.Time, nodeID string, left runtime.Span, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	dst, err := runtime.AppendTime(nil, "seen", seen)
+	dst = runtime.AppendESC(append(dst, '.'), nodeID)
+	dst, err = runtime.ThenSpan(dst, err, "left", left)
+	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_times", runtime.NewIndexKey(dst, err), opts...)
 }
 
 // CountByTimes returns the number of rows with this seen, node_id and left.
-func (t ItemTable) CountByTimes(ctx context.Context, seen_ fold.Time, nodeID_ string, left_ fold.Span) (uint64, error) {
-	dst, err := fold.AppendTime(nil, "seen", seen_)
-	dst = fold.AppendESC(append(dst, '.'), nodeID_)
-	dst, err = fold.ThenSpan(dst, err, "left", left_)
-	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_times", fold.NewIndexKey(dst, err))
+func (t ItemTable) CountByTimes(ctx context.Context, seen runtime.Time, nodeID string, left runtime.Span) (uint64, error) {
+	dst, err := runtime.AppendTime(nil, "seen", seen)
+	dst = runtime.AppendESC(append(dst, '.'), nodeID)
+	dst, err = runtime.ThenSpan(dst, err, "left", left)
+	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_times", runtime.NewIndexKey(dst, err))
 }
 
 // ListByTint yields the rows with this tint and on, in key order.
-func (t ItemTable) ListByTint(ctx context.Context, tint_ contextpb.Tint, on_ bool, opts_ ...fold.ReadOption) iter.Seq2[ItemRow, error] {
-	dst := fold.AppendInt(nil, tint_)
-	dst = fold.AppendBool(append(dst, '.'), on_)
-	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_tint", fold.NewIndexKey(dst, nil), opts_...)
+func (t ItemTable) ListByTint(ctx context.Context, tint contextpb.Tint, on bool, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	dst := runtime.AppendInt(nil, tint)
+	dst = runtime.AppendBool(append(dst, '.'), on)
+	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_tint", runtime.NewIndexKey(dst, nil), opts...)
 }
 
 // CountByTint returns the number of rows with this tint and on.
-func (t ItemTable) CountByTint(ctx context.Context, tint_ contextpb.Tint, on_ bool) (uint64, error) {
-	dst := fold.AppendInt(nil, tint_)
-	dst = fold.AppendBool(append(dst, '.'), on_)
-	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_tint", fold.NewIndexKey(dst, nil))
+func (t ItemTable) CountByTint(ctx context.Context, tint contextpb.Tint, on bool) (uint64, error) {
+	dst := runtime.AppendInt(nil, tint)
+	dst = runtime.AppendBool(append(dst, '.'), on)
+	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_tint", runtime.NewIndexKey(dst, nil))
 }
 
 // ListByNumbers yields the rows with this i32, i64, u32 and u64, in key order.
-func (t ItemTable) ListByNumbers(ctx context.Context, i32_ int32, i64_ int64, u32_ uint32, u64_ uint64, opts_ ...fold.ReadOption) iter.Seq2[ItemRow, error] {
-	dst := fold.AppendHexInt(nil, i32_)
-	dst = fold.AppendDecimal(append(dst, '.'), i64_)
-	dst = fold.AppendInt(append(dst, '.'), u32_)
-	dst = fold.AppendHexInt(append(dst, '.'), u64_)
-	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_numbers", fold.NewIndexKey(dst, nil), opts_...)
+func (t ItemTable) ListByNumbers(ctx context.Context, i32 int32, i64 int64, u32 uint32, u64 uint64, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	dst := runtime.AppendHexInt(nil, i32)
+	dst = runtime.AppendDecimal(append(dst, '.'), i64)
+	dst = runtime.AppendInt(append(dst, '.'), u32)
+	dst = runtime.AppendHexInt(append(dst, '.'), u64)
+	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_numbers", runtime.NewIndexKey(dst, nil), opts...)
 }
 
 // CountByNumbers returns the number of rows with this i32, i64, u32 and u64.
-func (t ItemTable) CountByNumbers(ctx context.Context, i32_ int32, i64_ int64, u32_ uint32, u64_ uint64) (uint64, error) {
-	dst := fold.AppendHexInt(nil, i32_)
-	dst = fold.AppendDecimal(append(dst, '.'), i64_)
-	dst = fold.AppendInt(append(dst, '.'), u32_)
-	dst = fold.AppendHexInt(append(dst, '.'), u64_)
-	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_numbers", fold.NewIndexKey(dst, nil))
+func (t ItemTable) CountByNumbers(ctx context.Context, i32 int32, i64 int64, u32 uint32, u64 uint64) (uint64, error) {
+	dst := runtime.AppendHexInt(nil, i32)
+	dst = runtime.AppendDecimal(append(dst, '.'), i64)
+	dst = runtime.AppendInt(append(dst, '.'), u32)
+	dst = runtime.AppendHexInt(append(dst, '.'), u64)
+	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_numbers", runtime.NewIndexKey(dst, nil))
 }
 
 // ListByTag yields the rows with this element of tags, in key order.
-func (t ItemTable) ListByTag(ctx context.Context, tags_ string, opts_ ...fold.ReadOption) iter.Seq2[ItemRow, error] {
-	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_tag", fold.NewIndexKey(fold.AppendESC(nil, tags_), nil), opts_...)
+func (t ItemTable) ListByTag(ctx context.Context, tags string, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_tag", runtime.NewIndexKey(runtime.AppendESC(nil, tags), nil), opts...)
 }
 
 // CountByTag returns the number of rows with this element of tags.
-func (t ItemTable) CountByTag(ctx context.Context, tags_ string) (uint64, error) {
-	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_tag", fold.NewIndexKey(fold.AppendESC(nil, tags_), nil))
+func (t ItemTable) CountByTag(ctx context.Context, tags string) (uint64, error) {
+	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_tag", runtime.NewIndexKey(runtime.AppendESC(nil, tags), nil))
 }
 
 // ListBySame yields the rows with this spec.id and spec_id, in key order.
-func (t ItemTable) ListBySame(ctx context.Context, specID_ string, specID2_ string, opts_ ...fold.ReadOption) iter.Seq2[ItemRow, error] {
-	dst := fold.AppendESC(nil, specID_)
-	dst = fold.AppendESC(append(dst, '.'), specID2_)
-	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_same", fold.NewIndexKey(dst, nil), opts_...)
+func (t ItemTable) ListBySame(ctx context.Context, specID string, specID_ string, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	dst := runtime.AppendESC(nil, specID)
+	dst = runtime.AppendESC(append(dst, '.'), specID_)
+	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_same", runtime.NewIndexKey(dst, nil), opts...)
 }
 
 // CountBySame returns the number of rows with this spec.id and spec_id.
-func (t ItemTable) CountBySame(ctx context.Context, specID_ string, specID2_ string) (uint64, error) {
-	dst := fold.AppendESC(nil, specID_)
-	dst = fold.AppendESC(append(dst, '.'), specID2_)
-	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_same", fold.NewIndexKey(dst, nil))
+func (t ItemTable) CountBySame(ctx context.Context, specID string, specID_ string) (uint64, error) {
+	dst := runtime.AppendESC(nil, specID)
+	dst = runtime.AppendESC(append(dst, '.'), specID_)
+	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_same", runtime.NewIndexKey(dst, nil))
 }
 
 // GetByRaw returns the row with this spec.raw, or a *fold.NotUniqueError if there are several.
-func (t ItemTable) GetByRaw(ctx context.Context, specRaw_ []byte) (ItemRow, bool, error) {
-	return fold.GetIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_raw", fold.NewIndexKey(fold.AppendESC(nil, string(specRaw_)), nil))
+func (t ItemTable) GetByRaw(ctx context.Context, specRaw []byte) (ItemRow, bool, error) {
+	return runtime.GetIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_raw", runtime.NewIndexKey(runtime.AppendESC(nil, string(specRaw)), nil))
 }
 
 // ListByAll yields the rows with this node_id, cert, seen, left, tint, on, i32 and element of tags, in key order.
-func (t ItemTable) ListByAll(ctx context.Context, nodeID_ string, cert_ []byte, seen_ fold.Time, left_ fold.Span, tint_ contextpb.Tint, on_ bool, i32_ int32, tags_ string, opts_ ...fold.ReadOption) iter.Seq2[ItemRow, error] {
-	dst, err := fold.AppendTime(append(fold.AppendHex(append(fold.AppendESC(nil, nodeID_), '.'), string(cert_)), '.'), "seen", seen_)
-	dst, err = fold.ThenSpan(dst, err, "left", left_)
-	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_all", fold.NewIndexKey(fold.AppendESC(append(fold.AppendHexInt(append(fold.AppendBool(append(fold.AppendInt(append(dst, '.'), tint_), '.'), on_), '.'), i32_), '.'), tags_), err), opts_...)
+func (t ItemTable) ListByAll(ctx context.Context, nodeID string, cert []byte, seen runtime.Time, left runtime.Span, tint contextpb.Tint, on bool, i32 int32, tags string, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	dst, err := runtime.AppendTime(append(runtime.AppendHex(append(runtime.AppendESC(nil, nodeID), '.'), string(cert)), '.'), "seen", seen)
+	dst, err = runtime.ThenSpan(dst, err, "left", left)
+	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_all", runtime.NewIndexKey(runtime.AppendESC(append(runtime.AppendHexInt(append(runtime.AppendBool(append(runtime.AppendInt(append(dst, '.'), tint), '.'), on), '.'), i32), '.'), tags), err), opts...)
 }
 
 // CountByAll returns the number of rows with this node_id, cert, seen, left, tint, on, i32 and element of tags.
-func (t ItemTable) CountByAll(ctx context.Context, nodeID_ string, cert_ []byte, seen_ fold.Time, left_ fold.Span, tint_ contextpb.Tint, on_ bool, i32_ int32, tags_ string) (uint64, error) {
-	dst, err := fold.AppendTime(append(fold.AppendHex(append(fold.AppendESC(nil, nodeID_), '.'), string(cert_)), '.'), "seen", seen_)
-	dst, err = fold.ThenSpan(dst, err, "left", left_)
-	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_all", fold.NewIndexKey(fold.AppendESC(append(fold.AppendHexInt(append(fold.AppendBool(append(fold.AppendInt(append(dst, '.'), tint_), '.'), on_), '.'), i32_), '.'), tags_), err))
+func (t ItemTable) CountByAll(ctx context.Context, nodeID string, cert []byte, seen runtime.Time, left runtime.Span, tint contextpb.Tint, on bool, i32 int32, tags string) (uint64, error) {
+	dst, err := runtime.AppendTime(append(runtime.AppendHex(append(runtime.AppendESC(nil, nodeID), '.'), string(cert)), '.'), "seen", seen)
+	dst, err = runtime.ThenSpan(dst, err, "left", left)
+	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_all", runtime.NewIndexKey(runtime.AppendESC(append(runtime.AppendHexInt(append(runtime.AppendBool(append(runtime.AppendInt(append(dst, '.'), tint), '.'), on), '.'), i32), '.'), tags), err))
 }
 
 // ListByRank yields the rows with this rank, in key order.
-func (t ItemTable) ListByRank(ctx context.Context, rank_ contextpb.Tint, opts_ ...fold.ReadOption) iter.Seq2[ItemRow, error] {
-	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_rank", fold.NewIndexKey(fold.AppendHexInt(nil, rank_), nil), opts_...)
+func (t ItemTable) ListByRank(ctx context.Context, rank contextpb.Tint, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_rank", runtime.NewIndexKey(runtime.AppendHexInt(nil, rank), nil), opts...)
 }
 
 // CountByRank returns the number of rows with this rank.
-func (t ItemTable) CountByRank(ctx context.Context, rank_ contextpb.Tint) (uint64, error) {
-	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_rank", fold.NewIndexKey(fold.AppendHexInt(nil, rank_), nil))
+func (t ItemTable) CountByRank(ctx context.Context, rank contextpb.Tint) (uint64, error) {
+	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_rank", runtime.NewIndexKey(runtime.AppendHexInt(nil, rank), nil))
 }
 
-func (k UnorderedKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "unordered").DecimalUint(uint64(k.Shard)).Int(int64(k.ID)).End()
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ItemWriter) Put(ctx context.Context, row *indexv1.Item) (ItemRev, error) {
+	return w.Writer.Put(ctx, row)
 }
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ItemWriter) Create(ctx context.Context, row *indexv1.Item) (ItemRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ItemWriter) Update(ctx context.Context, row *indexv1.Item, rev ItemRev) (ItemRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ItemWriter) Mutate(ctx context.Context, key ItemKey, f func(row *indexv1.Item, exists bool) (*indexv1.Item, error)) (ItemRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ItemWriter) Delete(ctx context.Context, key ItemKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ItemWriter) PutIn(batch *runtime.Batch, row *indexv1.Item) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ItemWriter) DeleteIn(batch *runtime.Batch, key ItemKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ItemWriter) Plan(ctx context.Context, rows []*indexv1.Item, prune ...ItemPrefix) (*runtime.Plan[ItemKey, *indexv1.Item], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterItem adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterItem(b *runtime.Builder, opts ...ItemOption) (ItemTable, error) {
+	t, err := runtime.Register(b, ItemDesc, opts...)
+	return ItemTable{t}, err
+}
+
+// NewItemWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
+	return ItemWriter{runtime.NewWriter(b, ItemDesc, opts...)}
+}
+
+// ParseItem parses one entry of the bucket. It needs no fold.
+func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
+
+// WithItemHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithItemHooks(h ItemHooks) ItemOption {
+	return runtime.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
+}
+
+// LoadItem does nothing.
+func (UnimplementedItemHooks) LoadItem(context.Context, ItemRows) error { return nil }
+
+// ApplyItem does nothing.
+func (UnimplementedItemHooks) ApplyItem(context.Context, []ItemEvent) error { return nil }
+
+func (UnimplementedItemHooks) mustEmbedUnimplementedItemHooks() {}
+func (ItemHookFuncs) mustEmbedUnimplementedItemHooks()          {}
+
+// LoadItem calls h.Load, unless that is nil.
+func (h ItemHookFuncs) LoadItem(ctx context.Context, rows ItemRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyItem calls h.Apply, unless that is nil.
+func (h ItemHookFuncs) ApplyItem(ctx context.Context, events []ItemEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k UnorderedKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "unordered").DecimalUint(uint64(k.Shard)).Int(int64(k.ID)).End()
+}
+
+// String returns the NATS key.
+func (k UnorderedKey) String() string { return runtime.KeyString(k) }
+
+// ParseUnorderedKey parses a NATS key of the table.
 func ParseUnorderedKey(key string) (UnorderedKey, error) {
-	r := fold.ReadKey(key, "unordered")
-	return fold.ParsedKey(&r, UnorderedKey{
-		Shard: fold.ReadDecimal[uint32](&r, "shard"), ID: fold.ReadInt[int32](&r, "id"),
+	r := runtime.ReadKey(key, "unordered")
+	return runtime.ParsedKey(&r, UnorderedKey{
+		Shard: runtime.ReadDecimal[uint32](&r, "shard"), ID: runtime.ReadInt[int32](&r, "id"),
 	})
 }
 
-// UnorderedAll selects every row of the table; UnorderedByShard and the like select by leading key parts.
-func UnorderedAll() UnorderedPrefix { return fold.PrefixOf(UnorderedKey{}, 1) }
-func UnorderedByShard(shard_ uint32) UnorderedPrefix {
-	return fold.PrefixOf(UnorderedKey{Shard: shard_}, 2)
-}
-func RegisterUnordered(b *fold.Builder, opts_ ...UnorderedOption) (UnorderedTable, error) {
-	t, err := fold.RegisterUnordered(b, UnorderedDesc, opts_...)
-	return UnorderedTable{t}, err
-}
-func NewUnorderedWriter(b fold.Bucket, opts_ ...fold.WriterOption) UnorderedWriter {
-	return UnorderedWriter{fold.NewKeyedWriter(b, UnorderedDesc, opts_...)}
-}
-func WithUnorderedHooks(h UnorderedHooks) UnorderedOption {
-	return fold.HooksOf[UnorderedHookFuncs](h, UnorderedHooks.LoadUnordered, UnorderedHooks.ApplyUnordered)
+// UnorderedAll selects every row of the table.
+func UnorderedAll() UnorderedPrefix { return runtime.PrefixOf(UnorderedKey{}, 1) }
+
+// UnorderedByShard selects the rows with this shard.
+func UnorderedByShard(shard uint32) UnorderedPrefix {
+	return runtime.PrefixOf(UnorderedKey{Shard: shard}, 2)
 }
 
-// ParseUnordered parses one entry of the bucket. It needs no fold.
-func ParseUnordered(r fold.RawEntry) (UnorderedEvent, *fold.Rejection) { return UnorderedDesc.Parse(r) }
-func (k UnorderedKey) String() string                                  { return fold.KeyString(k) }
-func (t UnorderedTable) At(s *fold.Snapshot) UnorderedTable {
+// Get returns the row at key as a new message, or false if there is none.
+func (t UnorderedTable) Get(ctx context.Context, key UnorderedKey) (*indexv1.Unordered, bool, error) {
+	return t.UnorderedTable.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t UnorderedTable) GetRow(ctx context.Context, key UnorderedKey) (UnorderedRow, bool, error) {
+	return t.UnorderedTable.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(UnorderedDesc), and on a table from At.
+func (t UnorderedTable) Peek(key UnorderedKey) (*indexv1.Unordered, bool) {
+	return t.UnorderedTable.Peek(key)
+}
+
+// List yields the rows of a prefix, such as UnorderedAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t UnorderedTable) List(ctx context.Context, prefix UnorderedPrefix, opts ...runtime.ReadOption) iter.Seq2[UnorderedRow, error] {
+	return t.UnorderedTable.List(ctx, prefix, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t UnorderedTable) Count(ctx context.Context, prefix UnorderedPrefix) (uint64, error) {
+	return t.UnorderedTable.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t UnorderedTable) Watch(ctx context.Context, prefixes []UnorderedPrefix, opts ...runtime.WatchOption) iter.Seq2[UnorderedEvent, error] {
+	return t.UnorderedTable.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t UnorderedTable) Reconcile(ctx context.Context, f func(ctx context.Context, key UnorderedKey, row *indexv1.Unordered) error, opts ...runtime.ReconcileOption) error {
+	return t.UnorderedTable.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t UnorderedTable) At(s *runtime.Snapshot) UnorderedTable {
 	return UnorderedTable{t.UnorderedTable.At(s)}
-}
-func (UnimplementedUnorderedHooks) LoadUnordered(context.Context, UnorderedRows) error { return nil }
-func (UnimplementedUnorderedHooks) ApplyUnordered(context.Context, []UnorderedEvent) error {
-	return nil
-}
-func (UnimplementedUnorderedHooks) mustEmbedUnimplementedUnorderedHooks() {}
-func (UnorderedHookFuncs) mustEmbedUnimplementedUnorderedHooks()          {}
-func (h UnorderedHookFuncs) LoadUnordered(ctx context.Context, rows UnorderedRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h UnorderedHookFuncs) ApplyUnordered(ctx context.Context, events []UnorderedEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
 }
 
 // ListByOwner yields the rows with this owner, in key order.
-func (t UnorderedTable) ListByOwner(ctx context.Context, owner_ string, opts_ ...fold.ReadOption) iter.Seq2[UnorderedRow, error] {
-	return fold.ListIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, owner_), nil), opts_...)
+func (t UnorderedTable) ListByOwner(ctx context.Context, owner string, opts ...runtime.ReadOption) iter.Seq2[UnorderedRow, error] {
+	return runtime.ListIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "by_owner", runtime.NewIndexKey(runtime.AppendESC(nil, owner), nil), opts...)
 }
 
 // CountByOwner returns the number of rows with this owner.
-func (t UnorderedTable) CountByOwner(ctx context.Context, owner_ string) (uint64, error) {
-	return fold.CountIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, owner_), nil))
+func (t UnorderedTable) CountByOwner(ctx context.Context, owner string) (uint64, error) {
+	return runtime.CountIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "by_owner", runtime.NewIndexKey(runtime.AppendESC(nil, owner), nil))
 }
 
 // GetByOwnerAndID returns the row with this owner and id, or a *fold.NotUniqueError if there are several.
-func (t UnorderedTable) GetByOwnerAndID(ctx context.Context, owner_ string, id_ int32) (UnorderedRow, bool, error) {
-	dst := fold.AppendESC(nil, owner_)
-	dst = fold.AppendInt(append(dst, '.'), id_)
-	return fold.GetIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "owner_and_id", fold.NewIndexKey(dst, nil))
+func (t UnorderedTable) GetByOwnerAndID(ctx context.Context, owner string, id int32) (UnorderedRow, bool, error) {
+	dst := runtime.AppendESC(nil, owner)
+	dst = runtime.AppendInt(append(dst, '.'), id)
+	return runtime.GetIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "owner_and_id", runtime.NewIndexKey(dst, nil))
 }
 
 // MatchByRequest yields the rows that match by id, since, element of hosts, prefix and range, the most specific first.
-func (t UnorderedTable) MatchByRequest(ctx context.Context, id_ int32, since_ fold.Time, hosts_ string, prefix_ string, range_ netip.Addr, opts_ ...fold.ReadOption) iter.Seq2[UnorderedRow, error] {
-	dst := fold.AppendInt(nil, id_)
-	dst, err := fold.AppendTime(append(dst, '.'), "since", since_)
-	return fold.MatchIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "by_request", fold.NewIndexKey(dst, err), fold.MatchKey{Host: hosts_, Path: prefix_, Addr: range_}, opts_...)
+func (t UnorderedTable) MatchByRequest(ctx context.Context, id int32, since runtime.Time, hosts string, prefix string, range_ netip.Addr, opts ...runtime.ReadOption) iter.Seq2[UnorderedRow, error] {
+	dst := runtime.AppendInt(nil, id)
+	dst, err := runtime.AppendTime(append(dst, '.'), "since", since)
+	return runtime.MatchIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "by_request", runtime.NewIndexKey(dst, err), runtime.MatchKey{Host: hosts, Path: prefix, Addr: range_}, opts...)
 }
 
 // PeekByRequest returns the first row of MatchByRequest from memory, as Peek does.
-func (t UnorderedTable) PeekByRequest(id_ int32, since_ fold.Time, hosts_ string, prefix_ string, range_ netip.Addr) (*indexv1.Unordered, bool) {
-	dst := fold.AppendInt(make([]byte, 0, 256), id_)
-	dst, err := fold.AppendTime(append(dst, '.'), "since", since_)
-	m, ok := fold.PeekIndex(t.UnorderedTable, "by_request", fold.NewIndexKey(dst, err), fold.MatchKey{Host: hosts_, Path: prefix_, Addr: range_}).(*indexv1.Unordered)
+func (t UnorderedTable) PeekByRequest(id int32, since runtime.Time, hosts string, prefix string, range_ netip.Addr) (*indexv1.Unordered, bool) {
+	dst := runtime.AppendInt(make([]byte, 0, 256), id)
+	dst, err := runtime.AppendTime(append(dst, '.'), "since", since)
+	m, ok := runtime.PeekIndex(t.UnorderedTable, "by_request", runtime.NewIndexKey(dst, err), runtime.MatchKey{Host: hosts, Path: prefix, Addr: range_}).(*indexv1.Unordered)
 	return m, ok
 }
 
 // PeekAllByRequest yields the rows of MatchByRequest from memory, as Peek does.
-func (t UnorderedTable) PeekAllByRequest(id_ int32, since_ fold.Time, hosts_ string, prefix_ string, range_ netip.Addr) iter.Seq2[UnorderedKey, *indexv1.Unordered] {
+func (t UnorderedTable) PeekAllByRequest(id int32, since runtime.Time, hosts string, prefix string, range_ netip.Addr) iter.Seq2[UnorderedKey, *indexv1.Unordered] {
 	return func(yield func(UnorderedKey, *indexv1.Unordered) bool) {
-		dst := fold.AppendInt(make([]byte, 0, 256), id_)
-		dst, err := fold.AppendTime(append(dst, '.'), "since", since_)
-		fold.PeekAllIndex(t.UnorderedTable, "by_request", fold.NewIndexKey(dst, err), fold.MatchKey{Host: hosts_, Path: prefix_, Addr: range_}, func(k, m any) bool { return yield(*k.(*UnorderedKey), m.(*indexv1.Unordered)) })
+		dst := runtime.AppendInt(make([]byte, 0, 256), id)
+		dst, err := runtime.AppendTime(append(dst, '.'), "since", since)
+		runtime.PeekAllIndex(t.UnorderedTable, "by_request", runtime.NewIndexKey(dst, err), runtime.MatchKey{Host: hosts, Path: prefix, Addr: range_}, func(k, m any) bool { return yield(*k.(*UnorderedKey), m.(*indexv1.Unordered)) })
 	}
+}
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w UnorderedWriter) PutAt(ctx context.Context, key UnorderedKey, row *indexv1.Unordered) (UnorderedRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w UnorderedWriter) CreateAt(ctx context.Context, key UnorderedKey, row *indexv1.Unordered) (UnorderedRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w UnorderedWriter) UpdateAt(ctx context.Context, key UnorderedKey, row *indexv1.Unordered, rev UnorderedRev) (UnorderedRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w UnorderedWriter) Mutate(ctx context.Context, key UnorderedKey, f func(row *indexv1.Unordered, exists bool) (*indexv1.Unordered, error)) (UnorderedRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w UnorderedWriter) Delete(ctx context.Context, key UnorderedKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w UnorderedWriter) PutInAt(batch *runtime.Batch, key UnorderedKey, row *indexv1.Unordered) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w UnorderedWriter) DeleteIn(batch *runtime.Batch, key UnorderedKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w UnorderedWriter) PlanAt(ctx context.Context, rows map[UnorderedKey]*indexv1.Unordered, prune ...UnorderedPrefix) (*runtime.Plan[UnorderedKey, *indexv1.Unordered], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterUnordered adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterUnordered(b *runtime.Builder, opts ...UnorderedOption) (UnorderedTable, error) {
+	t, err := runtime.RegisterUnordered(b, UnorderedDesc, opts...)
+	return UnorderedTable{t}, err
+}
+
+// NewUnorderedWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewUnorderedWriter(b runtime.Bucket, opts ...runtime.WriterOption) UnorderedWriter {
+	return UnorderedWriter{runtime.NewKeyedWriter(b, UnorderedDesc, opts...)}
+}
+
+// ParseUnordered parses one entry of the bucket. It needs no fold.
+func ParseUnordered(r runtime.RawEntry) (UnorderedEvent, *runtime.Rejection) {
+	return UnorderedDesc.Parse(r)
+}
+
+// WithUnorderedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithUnorderedHooks(h UnorderedHooks) UnorderedOption {
+	return runtime.HooksOf[UnorderedHookFuncs](h, UnorderedHooks.LoadUnordered, UnorderedHooks.ApplyUnordered)
+}
+
+// LoadUnordered does nothing.
+func (UnimplementedUnorderedHooks) LoadUnordered(context.Context, UnorderedRows) error { return nil }
+
+// ApplyUnordered does nothing.
+func (UnimplementedUnorderedHooks) ApplyUnordered(context.Context, []UnorderedEvent) error {
+	return nil
+}
+
+func (UnimplementedUnorderedHooks) mustEmbedUnimplementedUnorderedHooks() {}
+func (UnorderedHookFuncs) mustEmbedUnimplementedUnorderedHooks()          {}
+
+// LoadUnordered calls h.Load, unless that is nil.
+func (h UnorderedHookFuncs) LoadUnordered(ctx context.Context, rows UnorderedRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyUnordered calls h.Apply, unless that is nil.
+func (h UnorderedHookFuncs) ApplyUnordered(ctx context.Context, events []UnorderedEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,17 +2,17 @@
 
 package keysv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Keys is the schema of bucket "keys", for fold.Open.
-var Keys = fold.NewSchema("keys", func(b *fold.Binder) KeysTables {
+var Keys = runtime.NewSchema("keys", func(b *runtime.Binder) KeysTables {
 	return KeysTables{
-		Plain:  PlainReadWriter{PlainTable{fold.BindUnorderedTable(b, PlainDesc)}, PlainWriter{fold.BindWriter(b, PlainDesc)}},
-		Moment: MomentReadWriter{MomentTable{fold.BindTable(b, MomentDesc)}, MomentWriter{fold.BindWriter(b, MomentDesc)}},
-		Filled: FilledReadWriter{FilledTable{fold.BindUnorderedTable(b, FilledDesc)}, FilledWriter{fold.BindWriter(b, FilledDesc)}},
-		Lease:  LeaseReadWriter{LeaseTable{fold.BindTable(b, LeaseDesc)}, LeaseWriter{fold.BindKeyedWriter(b, LeaseDesc)}},
-		Blob:   BlobReadWriter{BlobTable{fold.BindUnorderedTable(b, BlobDesc)}, BlobWriter{fold.BindKeyedWriter(b, BlobDesc)}},
-		Mixed:  MixedReadWriter{MixedTable{fold.BindTable(b, MixedDesc)}, MixedWriter{fold.BindKeyedWriter(b, MixedDesc)}},
+		Plain:  PlainReadWriter{PlainTable{runtime.BindUnorderedTable(b, PlainDesc)}, PlainWriter{runtime.BindWriter(b, PlainDesc)}},
+		Moment: MomentReadWriter{MomentTable{runtime.BindTable(b, MomentDesc)}, MomentWriter{runtime.BindWriter(b, MomentDesc)}},
+		Filled: FilledReadWriter{FilledTable{runtime.BindUnorderedTable(b, FilledDesc)}, FilledWriter{runtime.BindWriter(b, FilledDesc)}},
+		Lease:  LeaseReadWriter{LeaseTable{runtime.BindTable(b, LeaseDesc)}, LeaseWriter{runtime.BindKeyedWriter(b, LeaseDesc)}},
+		Blob:   BlobReadWriter{BlobTable{runtime.BindUnorderedTable(b, BlobDesc)}, BlobWriter{runtime.BindKeyedWriter(b, BlobDesc)}},
+		Mixed:  MixedReadWriter{MixedTable{runtime.BindTable(b, MixedDesc)}, MixedWriter{runtime.BindKeyedWriter(b, MixedDesc)}},
 	}
 })
 
@@ -27,31 +27,55 @@ type (
 		Mixed  MixedReadWriter
 	}
 	// PlainReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [PlainTable] and [PlainWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)
+	//	table := db.Tables.Plain
 	PlainReadWriter struct {
 		PlainTable
 		PlainWriter
 	}
 	// MomentReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [MomentTable] and [MomentWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)
+	//	table := db.Tables.Moment
 	MomentReadWriter struct {
 		MomentTable
 		MomentWriter
 	}
 	// FilledReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [FilledTable] and [FilledWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)
+	//	table := db.Tables.Filled
 	FilledReadWriter struct {
 		FilledTable
 		FilledWriter
 	}
 	// LeaseReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [LeaseTable] and [LeaseWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)
+	//	table := db.Tables.Lease
 	LeaseReadWriter struct {
 		LeaseTable
 		LeaseWriter
 	}
 	// BlobReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [BlobTable] and [BlobWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)
+	//	table := db.Tables.Blob
 	BlobReadWriter struct {
 		BlobTable
 		BlobWriter
 	}
 	// MixedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [MixedTable] and [MixedWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)
+	//	table := db.Tables.Mixed
 	MixedReadWriter struct {
 		MixedTable
 		MixedWriter

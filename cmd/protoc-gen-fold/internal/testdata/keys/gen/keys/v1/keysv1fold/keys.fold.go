@@ -5,11 +5,12 @@ package keysv1fold
 import (
 	"context"
 	keysv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/keys/gen/keys/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// PlainKey is the key "plain.{i32}.{i64}.{u32}.{u64}.{color}.{name}" in bucket "keys".
@@ -20,116 +21,160 @@ type (
 		U64         uint64
 		Color, Name keysv1.Color
 	}
-	// PlainTable reads rows from a fold. Call RegisterPlain before Builder.Start to get one.
+	// PlainTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "keys" to fold.Open, and use Tables.Plain of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Unordered keys: no Range.
 	PlainTable struct {
-		*fold.UnorderedTable[PlainKey, *keysv1.Plain]
+		*runtime.UnorderedTable[PlainKey, *keysv1.Plain]
 	}
-	// PlainWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// PlainWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Plain has its methods, and a write returns once this node reads it.
 	PlainWriter struct {
-		*fold.Writer[PlainKey, *keysv1.Plain]
+		*runtime.Writer[PlainKey, *keysv1.Plain]
 	}
-	PlainRow    = fold.Row[PlainKey, *keysv1.Plain]
-	PlainRows   = fold.Rows[PlainKey, *keysv1.Plain]
-	PlainEvent  = fold.Event[PlainKey, *keysv1.Plain]
-	PlainRev    = fold.Rev[PlainKey]
-	PlainPrefix = fold.Prefix[PlainKey]
-	PlainOption = fold.TableOption
-	// PlainHooks are called by the fold. Embed UnimplementedPlainHooks, or use PlainHookFuncs, whose funcs may be nil.
+	// PlainRow is a row with its Key, its Value and its revision, Rev.
+	PlainRow = runtime.Row[PlainKey, *keysv1.Plain]
+	// PlainRows yields rows. Check the error of each.
+	PlainRows = runtime.Rows[PlainKey, *keysv1.Plain]
+	// PlainEvent is a change of one row, as Watch and an apply hook receive it.
+	PlainEvent = runtime.Event[PlainKey, *keysv1.Plain]
+	// PlainRev is the revision of one row, for a conditional write.
+	PlainRev = runtime.Rev[PlainKey]
+	// PlainPrefix selects rows by the first parts of their keys; see PlainAll.
+	PlainPrefix = runtime.Prefix[PlainKey]
+	// PlainOption configures the table for a program that uses package runtime directly.
+	PlainOption = runtime.TableOption
+	// PlainHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
-		ApplyPlain(context.Context, []PlainEvent) error // each batch, in revision order, before its commit
+		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedPlainHooks()
 	}
-	PlainHookFuncs          fold.Hooks[PlainKey, *keysv1.Plain]
+	// PlainHookFuncs implements PlainHooks with two functions. Either may be nil.
+	PlainHookFuncs runtime.Hooks[PlainKey, *keysv1.Plain]
+	// UnimplementedPlainHooks implements PlainHooks with methods that do nothing.
 	UnimplementedPlainHooks struct{}
 	// MomentKey is the key "moment.{id}.{raw}.{at}.{inner.took}" in bucket "keys".
 	MomentKey struct {
 		ID, Raw   [16]byte
-		At        fold.Time
-		InnerTook fold.Span
+		At        runtime.Time
+		InnerTook runtime.Span
 	}
-	// MomentTable reads rows from a fold. Call RegisterMoment before Builder.Start to get one.
+	// MomentTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "keys" to fold.Open, and use Tables.Moment of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	MomentTable struct {
-		*fold.Table[MomentKey, *keysv1.Moment]
+		*runtime.Table[MomentKey, *keysv1.Moment]
 	}
-	// MomentWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// MomentWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Moment has its methods, and a write returns once this node reads it.
 	MomentWriter struct {
-		*fold.Writer[MomentKey, *keysv1.Moment]
+		*runtime.Writer[MomentKey, *keysv1.Moment]
 	}
-	MomentRow    = fold.Row[MomentKey, *keysv1.Moment]
-	MomentRows   = fold.Rows[MomentKey, *keysv1.Moment]
-	MomentEvent  = fold.Event[MomentKey, *keysv1.Moment]
-	MomentRev    = fold.Rev[MomentKey]
-	MomentPrefix = fold.Prefix[MomentKey]
-	MomentOption = fold.TableOption
-	// MomentHooks are called by the fold. Embed UnimplementedMomentHooks, or use MomentHookFuncs, whose funcs may be nil.
+	// MomentRow is a row with its Key, its Value and its revision, Rev.
+	MomentRow = runtime.Row[MomentKey, *keysv1.Moment]
+	// MomentRows yields rows. Check the error of each.
+	MomentRows = runtime.Rows[MomentKey, *keysv1.Moment]
+	// MomentEvent is a change of one row, as Watch and an apply hook receive it.
+	MomentEvent = runtime.Event[MomentKey, *keysv1.Moment]
+	// MomentRev is the revision of one row, for a conditional write.
+	MomentRev = runtime.Rev[MomentKey]
+	// MomentPrefix selects rows by the first parts of their keys; see MomentAll.
+	MomentPrefix = runtime.Prefix[MomentKey]
+	// MomentOption configures the table for a program that uses package runtime directly.
+	MomentOption = runtime.TableOption
+	// MomentHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedMomentHooks, or use MomentHookFuncs.
 	MomentHooks interface {
 		LoadMoment(context.Context, MomentRows) error     // once, before the first apply: the rows on disk
-		ApplyMoment(context.Context, []MomentEvent) error // each batch, in revision order, before its commit
+		ApplyMoment(context.Context, []MomentEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedMomentHooks()
 	}
-	MomentHookFuncs          fold.Hooks[MomentKey, *keysv1.Moment]
+	// MomentHookFuncs implements MomentHooks with two functions. Either may be nil.
+	MomentHookFuncs runtime.Hooks[MomentKey, *keysv1.Moment]
+	// UnimplementedMomentHooks implements MomentHooks with methods that do nothing.
 	UnimplementedMomentHooks struct{}
 	// FilledKey is the key "filled.{id}.{raw}.{at}.{took}.{name}.{n}" in bucket "keys".
 	FilledKey struct {
 		ID, Raw [16]byte
-		At      fold.Time
-		Took    fold.Span
+		At      runtime.Time
+		Took    runtime.Span
 		Name    keysv1.Color
 		N       int64
 	}
-	// FilledTable reads rows from a fold. Call RegisterFilled before Builder.Start to get one.
+	// FilledTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "keys" to fold.Open, and use Tables.Filled of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	FilledTable struct {
-		*fold.UnorderedTable[FilledKey, *keysv1.Filled]
+		*runtime.UnorderedTable[FilledKey, *keysv1.Filled]
 	}
-	// FilledWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// FilledWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Filled has its methods, and a write returns once this node reads it.
 	FilledWriter struct {
-		*fold.Writer[FilledKey, *keysv1.Filled]
+		*runtime.Writer[FilledKey, *keysv1.Filled]
 	}
-	FilledRow    = fold.Row[FilledKey, *keysv1.Filled]
-	FilledRows   = fold.Rows[FilledKey, *keysv1.Filled]
-	FilledEvent  = fold.Event[FilledKey, *keysv1.Filled]
-	FilledRev    = fold.Rev[FilledKey]
-	FilledPrefix = fold.Prefix[FilledKey]
-	FilledOption = fold.TableOption
-	// FilledHooks are called by the fold. Embed UnimplementedFilledHooks, or use FilledHookFuncs, whose funcs may be nil.
+	// FilledRow is a row with its Key, its Value and its revision, Rev.
+	FilledRow = runtime.Row[FilledKey, *keysv1.Filled]
+	// FilledRows yields rows. Check the error of each.
+	FilledRows = runtime.Rows[FilledKey, *keysv1.Filled]
+	// FilledEvent is a change of one row, as Watch and an apply hook receive it.
+	FilledEvent = runtime.Event[FilledKey, *keysv1.Filled]
+	// FilledRev is the revision of one row, for a conditional write.
+	FilledRev = runtime.Rev[FilledKey]
+	// FilledPrefix selects rows by the first parts of their keys; see FilledAll.
+	FilledPrefix = runtime.Prefix[FilledKey]
+	// FilledOption configures the table for a program that uses package runtime directly.
+	FilledOption = runtime.TableOption
+	// FilledHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFilledHooks, or use FilledHookFuncs.
 	FilledHooks interface {
 		LoadFilled(context.Context, FilledRows) error     // once, before the first apply: the rows on disk
-		ApplyFilled(context.Context, []FilledEvent) error // each batch, in revision order, before its commit
+		ApplyFilled(context.Context, []FilledEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedFilledHooks()
 	}
-	FilledHookFuncs          fold.Hooks[FilledKey, *keysv1.Filled]
+	// FilledHookFuncs implements FilledHooks with two functions. Either may be nil.
+	FilledHookFuncs runtime.Hooks[FilledKey, *keysv1.Filled]
+	// UnimplementedFilledHooks implements FilledHooks with methods that do nothing.
 	UnimplementedFilledHooks struct{}
 	// LeaseKey is the key "lease.{region}.{tenant}.{hash}.{since}.{ttl}.{path...}" in bucket "keys".
 	LeaseKey struct {
 		Region, Tenant, Digest string
-		Since                  fold.Time
-		TTL                    fold.Span
+		Since                  runtime.Time
+		TTL                    runtime.Span
 		Path                   string
 	}
-	// LeaseTable reads rows from a fold. Call RegisterLease before Builder.Start to get one.
+	// LeaseTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "keys" to fold.Open, and use Tables.Lease of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Some of the key is in the key only.
 	LeaseTable struct {
-		*fold.Table[LeaseKey, *keysv1.Lease]
+		*runtime.Table[LeaseKey, *keysv1.Lease]
 	}
-	// LeaseWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// LeaseWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Lease has its methods, and a write returns once this node reads it.
 	LeaseWriter struct {
-		*fold.KeyedWriter[LeaseKey, *keysv1.Lease]
+		*runtime.KeyedWriter[LeaseKey, *keysv1.Lease]
 	}
-	LeaseRow    = fold.Row[LeaseKey, *keysv1.Lease]
-	LeaseRows   = fold.Rows[LeaseKey, *keysv1.Lease]
-	LeaseEvent  = fold.Event[LeaseKey, *keysv1.Lease]
-	LeaseRev    = fold.Rev[LeaseKey]
-	LeasePrefix = fold.Prefix[LeaseKey]
-	LeaseOption = fold.TableOption
-	// LeaseHooks are called by the fold. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs, whose funcs may be nil.
+	// LeaseRow is a row with its Key, its Value and its revision, Rev.
+	LeaseRow = runtime.Row[LeaseKey, *keysv1.Lease]
+	// LeaseRows yields rows. Check the error of each.
+	LeaseRows = runtime.Rows[LeaseKey, *keysv1.Lease]
+	// LeaseEvent is a change of one row, as Watch and an apply hook receive it.
+	LeaseEvent = runtime.Event[LeaseKey, *keysv1.Lease]
+	// LeaseRev is the revision of one row, for a conditional write.
+	LeaseRev = runtime.Rev[LeaseKey]
+	// LeasePrefix selects rows by the first parts of their keys; see LeaseAll.
+	LeasePrefix = runtime.Prefix[LeaseKey]
+	// LeaseOption configures the table for a program that uses package runtime directly.
+	LeaseOption = runtime.TableOption
+	// LeaseHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
 	LeaseHooks interface {
 		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows on disk
-		ApplyLease(context.Context, []LeaseEvent) error // each batch, in revision order, before its commit
+		ApplyLease(context.Context, []LeaseEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedLeaseHooks()
 	}
-	LeaseHookFuncs          fold.Hooks[LeaseKey, *keysv1.Lease]
+	// LeaseHookFuncs implements LeaseHooks with two functions. Either may be nil.
+	LeaseHookFuncs runtime.Hooks[LeaseKey, *keysv1.Lease]
+	// UnimplementedLeaseHooks implements LeaseHooks with methods that do nothing.
 	UnimplementedLeaseHooks struct{}
 	// BlobKey is the key "blob.{id}.{on}.{i32}.{i64}.{u32}.{u64}.{text}" in bucket "keys".
 	BlobKey struct {
@@ -141,411 +186,1125 @@ type (
 		U64  uint64
 		Text string
 	}
-	// BlobTable reads rows from a fold. Call RegisterBlob before Builder.Start to get one.
+	// BlobTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "keys" to fold.Open, and use Tables.Blob of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// All of the key is in the key only.
 	BlobTable struct {
-		*fold.UnorderedTable[BlobKey, *keysv1.Blob]
+		*runtime.UnorderedTable[BlobKey, *keysv1.Blob]
 	}
-	// BlobWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// BlobWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Blob has its methods, and a write returns once this node reads it.
 	BlobWriter struct {
-		*fold.KeyedWriter[BlobKey, *keysv1.Blob]
+		*runtime.KeyedWriter[BlobKey, *keysv1.Blob]
 	}
-	BlobRow    = fold.Row[BlobKey, *keysv1.Blob]
-	BlobRows   = fold.Rows[BlobKey, *keysv1.Blob]
-	BlobEvent  = fold.Event[BlobKey, *keysv1.Blob]
-	BlobRev    = fold.Rev[BlobKey]
-	BlobPrefix = fold.Prefix[BlobKey]
-	BlobOption = fold.TableOption
-	// BlobHooks are called by the fold. Embed UnimplementedBlobHooks, or use BlobHookFuncs, whose funcs may be nil.
+	// BlobRow is a row with its Key, its Value and its revision, Rev.
+	BlobRow = runtime.Row[BlobKey, *keysv1.Blob]
+	// BlobRows yields rows. Check the error of each.
+	BlobRows = runtime.Rows[BlobKey, *keysv1.Blob]
+	// BlobEvent is a change of one row, as Watch and an apply hook receive it.
+	BlobEvent = runtime.Event[BlobKey, *keysv1.Blob]
+	// BlobRev is the revision of one row, for a conditional write.
+	BlobRev = runtime.Rev[BlobKey]
+	// BlobPrefix selects rows by the first parts of their keys; see BlobAll.
+	BlobPrefix = runtime.Prefix[BlobKey]
+	// BlobOption configures the table for a program that uses package runtime directly.
+	BlobOption = runtime.TableOption
+	// BlobHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
-		ApplyBlob(context.Context, []BlobEvent) error // each batch, in revision order, before its commit
+		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedBlobHooks()
 	}
-	BlobHookFuncs          fold.Hooks[BlobKey, *keysv1.Blob]
+	// BlobHookFuncs implements BlobHooks with two functions. Either may be nil.
+	BlobHookFuncs runtime.Hooks[BlobKey, *keysv1.Blob]
+	// UnimplementedBlobHooks implements BlobHooks with methods that do nothing.
 	UnimplementedBlobHooks struct{}
 	// MixedKey is the key "mixed.{shard}.{owner}.{since}" in bucket "keys".
 	MixedKey struct {
 		Shard uint32
 		Owner string
-		Since fold.Time
+		Since runtime.Time
 	}
-	// MixedTable reads rows from a fold. Call RegisterMixed before Builder.Start to get one.
+	// MixedTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "keys" to fold.Open, and use Tables.Mixed of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	MixedTable struct {
-		*fold.Table[MixedKey, *keysv1.Mixed]
+		*runtime.Table[MixedKey, *keysv1.Mixed]
 	}
-	// MixedWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// MixedWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Mixed has its methods, and a write returns once this node reads it.
 	MixedWriter struct {
-		*fold.KeyedWriter[MixedKey, *keysv1.Mixed]
+		*runtime.KeyedWriter[MixedKey, *keysv1.Mixed]
 	}
-	MixedRow    = fold.Row[MixedKey, *keysv1.Mixed]
-	MixedRows   = fold.Rows[MixedKey, *keysv1.Mixed]
-	MixedEvent  = fold.Event[MixedKey, *keysv1.Mixed]
-	MixedRev    = fold.Rev[MixedKey]
-	MixedPrefix = fold.Prefix[MixedKey]
-	MixedOption = fold.TableOption
-	// MixedHooks are called by the fold. Embed UnimplementedMixedHooks, or use MixedHookFuncs, whose funcs may be nil.
+	// MixedRow is a row with its Key, its Value and its revision, Rev.
+	MixedRow = runtime.Row[MixedKey, *keysv1.Mixed]
+	// MixedRows yields rows. Check the error of each.
+	MixedRows = runtime.Rows[MixedKey, *keysv1.Mixed]
+	// MixedEvent is a change of one row, as Watch and an apply hook receive it.
+	MixedEvent = runtime.Event[MixedKey, *keysv1.Mixed]
+	// MixedRev is the revision of one row, for a conditional write.
+	MixedRev = runtime.Rev[MixedKey]
+	// MixedPrefix selects rows by the first parts of their keys; see MixedAll.
+	MixedPrefix = runtime.Prefix[MixedKey]
+	// MixedOption configures the table for a program that uses package runtime directly.
+	MixedOption = runtime.TableOption
+	// MixedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedMixedHooks, or use MixedHookFuncs.
 	MixedHooks interface {
 		LoadMixed(context.Context, MixedRows) error     // once, before the first apply: the rows on disk
-		ApplyMixed(context.Context, []MixedEvent) error // each batch, in revision order, before its commit
+		ApplyMixed(context.Context, []MixedEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedMixedHooks()
 	}
-	MixedHookFuncs          fold.Hooks[MixedKey, *keysv1.Mixed]
+	// MixedHookFuncs implements MixedHooks with two functions. Either may be nil.
+	MixedHookFuncs runtime.Hooks[MixedKey, *keysv1.Mixed]
+	// UnimplementedMixedHooks implements MixedHooks with methods that do nothing.
 	UnimplementedMixedHooks struct{}
 )
 
-var (
-	PlainDesc  = fold.DescOf(ParsePlainKey, PlainKeyOf)
-	MomentDesc = fold.DescOf(ParseMomentKey, MomentKeyOf)
-	FilledDesc = fold.FillDescOf(ParseFilledKey, FilledKeyOf, func(m *keysv1.Filled, k FilledKey) error {
-		return fold.FillKey(m).Set(k.ID, 1).Set(k.Raw, 2).Set(k.At, 3).Set(k.Took, 4).Set(k.Name, 5).Set(k.N, 6).
-			End()
-	})
-	LeaseDesc = fold.NewDesc(fold.DescConfig[LeaseKey, *keysv1.Lease]{
-		ParseKey: ParseLeaseKey,
-		Bound: func(m *keysv1.Lease, k LeaseKey) (LeaseKey, error) {
-			f := fold.RequiredFields(m, "tenant")
-			k.Tenant = m.GetTenant()
-			return fold.FieldsKey(&f, k)
-		},
-	})
-	BlobDesc = fold.NewDesc(fold.DescConfig[BlobKey, *keysv1.Blob]{
-		ParseKey: ParseBlobKey,
-	})
-	MixedDesc = fold.NewDesc(fold.DescConfig[MixedKey, *keysv1.Mixed]{
-		ParseKey: ParseMixedKey,
-		Bound: func(m *keysv1.Mixed, k MixedKey) (MixedKey, error) {
-			f := fold.RequiredFields(m, "since")
-			k.Owner = m.GetOwner()
-			k.Since = f.Time("since", m.GetSince())
-			return fold.FieldsKey(&f, k)
-		},
-		Fill: func(m *keysv1.Mixed, k MixedKey) error {
-			return fold.FillKey(m).Set(k.Owner, 1).Set(k.Since, 2).End()
-		},
-	})
-)
+// PlainDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var PlainDesc = runtime.DescOf(ParsePlainKey, PlainKeyOf)
 
+// MomentDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var MomentDesc = runtime.DescOf(ParseMomentKey, MomentKeyOf)
+
+// FilledDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var FilledDesc = runtime.FillDescOf(ParseFilledKey, FilledKeyOf, func(m *keysv1.Filled, k FilledKey) error {
+	return runtime.FillKey(m).Set(k.ID, 1).Set(k.Raw, 2).Set(k.At, 3).Set(k.Took, 4).Set(k.Name, 5).Set(k.N, 6).
+		End()
+})
+
+// LeaseDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var LeaseDesc = runtime.NewDesc(runtime.DescConfig[LeaseKey, *keysv1.Lease]{
+	ParseKey: ParseLeaseKey,
+	Bound: func(m *keysv1.Lease, k LeaseKey) (LeaseKey, error) {
+		f := runtime.RequiredFields(m, "tenant")
+		k.Tenant = m.GetTenant()
+		return runtime.FieldsKey(&f, k)
+	},
+})
+
+// BlobDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var BlobDesc = runtime.NewDesc(runtime.DescConfig[BlobKey, *keysv1.Blob]{
+	ParseKey: ParseBlobKey,
+})
+
+// MixedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var MixedDesc = runtime.NewDesc(runtime.DescConfig[MixedKey, *keysv1.Mixed]{
+	ParseKey: ParseMixedKey,
+	Bound: func(m *keysv1.Mixed, k MixedKey) (MixedKey, error) {
+		f := runtime.RequiredFields(m, "since")
+		k.Owner = m.GetOwner()
+		k.Since = f.Time("since", m.GetSince())
+		return runtime.FieldsKey(&f, k)
+	},
+	Fill: func(m *keysv1.Mixed, k MixedKey) error {
+		return runtime.FillKey(m).Set(k.Owner, 1).Set(k.Since, 2).End()
+	},
+})
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k PlainKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "plain").DecimalInt(int64(k.I32)).DecimalInt(k.I64).DecimalUint(uint64(k.U32)).
+	return runtime.WriteKey(dst, "plain").DecimalInt(int64(k.I32)).DecimalInt(k.I64).DecimalUint(uint64(k.U32)).
 		DecimalUint(k.U64).DecimalInt(int64(k.Color)).EnumName("name", k.Name.Descriptor(), k.Name.Number()).End()
 }
+
+// String returns the NATS key.
+func (k PlainKey) String() string { return runtime.KeyString(k) }
+
+// ParsePlainKey parses a NATS key of the table.
 func ParsePlainKey(key string) (PlainKey, error) {
-	r := fold.ReadKey(key, "plain")
-	return fold.ParsedKey(&r, PlainKey{
-		I32: fold.ReadDecimal[int32](&r, "i32"), I64: fold.ReadDecimal[int64](&r, "i64"),
-		U32: fold.ReadDecimal[uint32](&r, "u32"), U64: fold.ReadDecimal[uint64](&r, "u64"),
-		Color: fold.ReadDecimal[keysv1.Color](&r, "color"), Name: fold.ReadEnumName[keysv1.Color](&r, "name"),
+	r := runtime.ReadKey(key, "plain")
+	return runtime.ParsedKey(&r, PlainKey{
+		I32: runtime.ReadDecimal[int32](&r, "i32"), I64: runtime.ReadDecimal[int64](&r, "i64"),
+		U32: runtime.ReadDecimal[uint32](&r, "u32"), U64: runtime.ReadDecimal[uint64](&r, "u64"),
+		Color: runtime.ReadDecimal[keysv1.Color](&r, "color"), Name: runtime.ReadEnumName[keysv1.Color](&r, "name"),
 	})
 }
+
+// PlainKeyOf returns the key of a row.
 func PlainKeyOf(m *keysv1.Plain) (PlainKey, error) {
 	return PlainKey{
 		I32: m.GetI32(), I64: m.GetI64(), U32: m.GetU32(), U64: m.GetU64(), Color: m.GetColor(), Name: m.GetName(),
 	}, nil
 }
 
-// PlainAll selects every row of the table; PlainByI32 and the like select by leading key parts.
-func PlainAll() PlainPrefix             { return fold.PrefixOf(PlainKey{}, 1) }
-func PlainByI32(i32_ int32) PlainPrefix { return fold.PrefixOf(PlainKey{I32: i32_}, 2) }
-func PlainByI32I64(i32_ int32, i64_ int64) PlainPrefix {
-	return fold.PrefixOf(PlainKey{I32: i32_, I64: i64_}, 3)
+// PlainAll selects every row of the table.
+func PlainAll() PlainPrefix { return runtime.PrefixOf(PlainKey{}, 1) }
+
+// PlainByI32 selects the rows with this i32.
+func PlainByI32(i32 int32) PlainPrefix { return runtime.PrefixOf(PlainKey{I32: i32}, 2) }
+
+// PlainByI32I64 selects the rows with this i32 and i64.
+func PlainByI32I64(i32 int32, i64 int64) PlainPrefix {
+	return runtime.PrefixOf(PlainKey{I32: i32, I64: i64}, 3)
 }
-func PlainByI32I64U32(i32_ int32, i64_ int64, u32_ uint32) PlainPrefix {
-	return fold.PrefixOf(PlainKey{I32: i32_, I64: i64_, U32: u32_}, 4)
+
+// PlainByI32I64U32 selects the rows with this i32, i64 and u32.
+func PlainByI32I64U32(i32 int32, i64 int64, u32 uint32) PlainPrefix {
+	return runtime.PrefixOf(PlainKey{I32: i32, I64: i64, U32: u32}, 4)
 }
-func PlainByI32I64U32U64(i32_ int32, i64_ int64, u32_ uint32, u64_ uint64) PlainPrefix {
-	return fold.PrefixOf(PlainKey{I32: i32_, I64: i64_, U32: u32_, U64: u64_}, 5)
+
+// PlainByI32I64U32U64 selects the rows with this i32, i64, u32 and u64.
+func PlainByI32I64U32U64(i32 int32, i64 int64, u32 uint32, u64 uint64) PlainPrefix {
+	return runtime.PrefixOf(PlainKey{I32: i32, I64: i64, U32: u32, U64: u64}, 5)
 }
-func PlainByI32I64U32U64Color(i32_ int32, i64_ int64, u32_ uint32, u64_ uint64, color_ keysv1.Color) PlainPrefix {
-	return fold.PrefixOf(PlainKey{I32: i32_, I64: i64_, U32: u32_, U64: u64_, Color: color_}, 6)
+
+// PlainByI32I64U32U64Color selects the rows with this i32, i64, u32, u64 and color.
+func PlainByI32I64U32U64Color(i32 int32, i64 int64, u32 uint32, u64 uint64, color keysv1.Color) PlainPrefix {
+	return runtime.PrefixOf(PlainKey{I32: i32, I64: i64, U32: u32, U64: u64, Color: color}, 6)
 }
-func RegisterPlain(b *fold.Builder, opts_ ...PlainOption) (PlainTable, error) {
-	t, err := fold.RegisterUnordered(b, PlainDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t PlainTable) Get(ctx context.Context, key PlainKey) (*keysv1.Plain, bool, error) {
+	return t.UnorderedTable.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t PlainTable) GetRow(ctx context.Context, key PlainKey) (PlainRow, bool, error) {
+	return t.UnorderedTable.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(PlainDesc), and on a table from At.
+func (t PlainTable) Peek(key PlainKey) (*keysv1.Plain, bool) { return t.UnorderedTable.Peek(key) }
+
+// List yields the rows of a prefix, such as PlainAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t PlainTable) List(ctx context.Context, prefix PlainPrefix, opts ...runtime.ReadOption) iter.Seq2[PlainRow, error] {
+	return t.UnorderedTable.List(ctx, prefix, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t PlainTable) Count(ctx context.Context, prefix PlainPrefix) (uint64, error) {
+	return t.UnorderedTable.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t PlainTable) Watch(ctx context.Context, prefixes []PlainPrefix, opts ...runtime.WatchOption) iter.Seq2[PlainEvent, error] {
+	return t.UnorderedTable.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t PlainTable) Reconcile(ctx context.Context, f func(ctx context.Context, key PlainKey, row *keysv1.Plain) error, opts ...runtime.ReconcileOption) error {
+	return t.UnorderedTable.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t PlainTable) At(s *runtime.Snapshot) PlainTable { return PlainTable{t.UnorderedTable.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w PlainWriter) Put(ctx context.Context, row *keysv1.Plain) (PlainRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w PlainWriter) Create(ctx context.Context, row *keysv1.Plain) (PlainRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w PlainWriter) Update(ctx context.Context, row *keysv1.Plain, rev PlainRev) (PlainRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w PlainWriter) Mutate(ctx context.Context, key PlainKey, f func(row *keysv1.Plain, exists bool) (*keysv1.Plain, error)) (PlainRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w PlainWriter) Delete(ctx context.Context, key PlainKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w PlainWriter) PutIn(batch *runtime.Batch, row *keysv1.Plain) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w PlainWriter) DeleteIn(batch *runtime.Batch, key PlainKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w PlainWriter) Plan(ctx context.Context, rows []*keysv1.Plain, prune ...PlainPrefix) (*runtime.Plan[PlainKey, *keysv1.Plain], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterPlain adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterPlain(b *runtime.Builder, opts ...PlainOption) (PlainTable, error) {
+	t, err := runtime.RegisterUnordered(b, PlainDesc, opts...)
 	return PlainTable{t}, err
 }
-func NewPlainWriter(b fold.Bucket, opts_ ...fold.WriterOption) PlainWriter {
-	return PlainWriter{fold.NewWriter(b, PlainDesc, opts_...)}
-}
-func WithPlainHooks(h PlainHooks) PlainOption {
-	return fold.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
+
+// NewPlainWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter {
+	return PlainWriter{runtime.NewWriter(b, PlainDesc, opts...)}
 }
 
 // ParsePlain parses one entry of the bucket. It needs no fold.
-func ParsePlain(r fold.RawEntry) (PlainEvent, *fold.Rejection)                 { return PlainDesc.Parse(r) }
-func (k PlainKey) String() string                                              { return fold.KeyString(k) }
-func (t PlainTable) At(s *fold.Snapshot) PlainTable                            { return PlainTable{t.UnorderedTable.At(s)} }
-func (UnimplementedPlainHooks) LoadPlain(context.Context, PlainRows) error     { return nil }
-func (UnimplementedPlainHooks) ApplyPlain(context.Context, []PlainEvent) error { return nil }
-func (UnimplementedPlainHooks) mustEmbedUnimplementedPlainHooks()              {}
-func (PlainHookFuncs) mustEmbedUnimplementedPlainHooks()                       {}
-func (h PlainHookFuncs) LoadPlain(ctx context.Context, rows PlainRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h PlainHookFuncs) ApplyPlain(ctx context.Context, events []PlainEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
+
+// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithPlainHooks(h PlainHooks) PlainOption {
+	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
 
+// LoadPlain does nothing.
+func (UnimplementedPlainHooks) LoadPlain(context.Context, PlainRows) error { return nil }
+
+// ApplyPlain does nothing.
+func (UnimplementedPlainHooks) ApplyPlain(context.Context, []PlainEvent) error { return nil }
+
+func (UnimplementedPlainHooks) mustEmbedUnimplementedPlainHooks() {}
+func (PlainHookFuncs) mustEmbedUnimplementedPlainHooks()          {}
+
+// LoadPlain calls h.Load, unless that is nil.
+func (h PlainHookFuncs) LoadPlain(ctx context.Context, rows PlainRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyPlain calls h.Apply, unless that is nil.
+func (h PlainHookFuncs) ApplyPlain(ctx context.Context, events []PlainEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k MomentKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "moment").UUID(k.ID).UUID(k.Raw).Time("at", k.At).Span("inner.took", k.InnerTook).
+	return runtime.WriteKey(dst, "moment").UUID(k.ID).UUID(k.Raw).Time("at", k.At).Span("inner.took", k.InnerTook).
 		End()
 }
+
+// String returns the NATS key.
+func (k MomentKey) String() string { return runtime.KeyString(k) }
+
+// ParseMomentKey parses a NATS key of the table.
 func ParseMomentKey(key string) (MomentKey, error) {
-	r := fold.ReadKey(key, "moment")
-	return fold.ParsedKey(&r, MomentKey{
+	r := runtime.ReadKey(key, "moment")
+	return runtime.ParsedKey(&r, MomentKey{
 		ID: r.UUID("id"), Raw: r.UUID("raw"), At: r.Time("at"), InnerTook: r.Span("inner.took"),
 	})
 }
+
+// MomentKeyOf returns the key of a row.
 func MomentKeyOf(m *keysv1.Moment) (MomentKey, error) {
-	f := fold.RequiredFields(m, "at", "inner.took")
-	return fold.FieldsKey(&f, MomentKey{
+	f := runtime.RequiredFields(m, "at", "inner.took")
+	return runtime.FieldsKey(&f, MomentKey{
 		ID: f.UUID("id", m.GetId()), Raw: f.UUIDBytes("raw", m.GetRaw()), At: f.Time("at", m.GetAt()),
 		InnerTook: f.Span("inner.took", m.GetInner().GetTook()),
 	})
 }
 
-// MomentAll selects every row of the table; MomentByID and the like select by leading key parts.
-func MomentAll() MomentPrefix              { return fold.PrefixOf(MomentKey{}, 1) }
-func MomentByID(id_ [16]byte) MomentPrefix { return fold.PrefixOf(MomentKey{ID: id_}, 2) }
-func MomentByIDRaw(id_, raw_ [16]byte) MomentPrefix {
-	return fold.PrefixOf(MomentKey{ID: id_, Raw: raw_}, 3)
+// MomentAll selects every row of the table.
+func MomentAll() MomentPrefix { return runtime.PrefixOf(MomentKey{}, 1) }
+
+// MomentByID selects the rows with this id.
+func MomentByID(id [16]byte) MomentPrefix { return runtime.PrefixOf(MomentKey{ID: id}, 2) }
+
+// MomentByIDRaw selects the rows with this id and raw.
+func MomentByIDRaw(id, raw [16]byte) MomentPrefix {
+	return runtime.PrefixOf(MomentKey{ID: id, Raw: raw}, 3)
 }
-func MomentByIDRawAt(id_, raw_ [16]byte, at_ fold.Time) MomentPrefix {
-	return fold.PrefixOf(MomentKey{ID: id_, Raw: raw_, At: at_}, 4)
+
+// MomentByIDRawAt selects the rows with this id, raw and at.
+func MomentByIDRawAt(id, raw [16]byte, at runtime.Time) MomentPrefix {
+	return runtime.PrefixOf(MomentKey{ID: id, Raw: raw, At: at}, 4)
 }
-func RegisterMoment(b *fold.Builder, opts_ ...MomentOption) (MomentTable, error) {
-	t, err := fold.Register(b, MomentDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t MomentTable) Get(ctx context.Context, key MomentKey) (*keysv1.Moment, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t MomentTable) GetRow(ctx context.Context, key MomentKey) (MomentRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(MomentDesc), and on a table from At.
+func (t MomentTable) Peek(key MomentKey) (*keysv1.Moment, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as MomentAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t MomentTable) List(ctx context.Context, prefix MomentPrefix, opts ...runtime.ReadOption) iter.Seq2[MomentRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t MomentTable) Range(ctx context.Context, from runtime.Bound[MomentKey], to runtime.Bound[MomentKey], opts ...runtime.ReadOption) iter.Seq2[MomentRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t MomentTable) Count(ctx context.Context, prefix MomentPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t MomentTable) Watch(ctx context.Context, prefixes []MomentPrefix, opts ...runtime.WatchOption) iter.Seq2[MomentEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t MomentTable) Reconcile(ctx context.Context, f func(ctx context.Context, key MomentKey, row *keysv1.Moment) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t MomentTable) At(s *runtime.Snapshot) MomentTable { return MomentTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w MomentWriter) Put(ctx context.Context, row *keysv1.Moment) (MomentRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w MomentWriter) Create(ctx context.Context, row *keysv1.Moment) (MomentRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w MomentWriter) Update(ctx context.Context, row *keysv1.Moment, rev MomentRev) (MomentRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w MomentWriter) Mutate(ctx context.Context, key MomentKey, f func(row *keysv1.Moment, exists bool) (*keysv1.Moment, error)) (MomentRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w MomentWriter) Delete(ctx context.Context, key MomentKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w MomentWriter) PutIn(batch *runtime.Batch, row *keysv1.Moment) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w MomentWriter) DeleteIn(batch *runtime.Batch, key MomentKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w MomentWriter) Plan(ctx context.Context, rows []*keysv1.Moment, prune ...MomentPrefix) (*runtime.Plan[MomentKey, *keysv1.Moment], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterMoment adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterMoment(b *runtime.Builder, opts ...MomentOption) (MomentTable, error) {
+	t, err := runtime.Register(b, MomentDesc, opts...)
 	return MomentTable{t}, err
 }
-func NewMomentWriter(b fold.Bucket, opts_ ...fold.WriterOption) MomentWriter {
-	return MomentWriter{fold.NewWriter(b, MomentDesc, opts_...)}
-}
-func WithMomentHooks(h MomentHooks) MomentOption {
-	return fold.HooksOf[MomentHookFuncs](h, MomentHooks.LoadMoment, MomentHooks.ApplyMoment)
+
+// NewMomentWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewMomentWriter(b runtime.Bucket, opts ...runtime.WriterOption) MomentWriter {
+	return MomentWriter{runtime.NewWriter(b, MomentDesc, opts...)}
 }
 
 // ParseMoment parses one entry of the bucket. It needs no fold.
-func ParseMoment(r fold.RawEntry) (MomentEvent, *fold.Rejection)                  { return MomentDesc.Parse(r) }
-func (k MomentKey) String() string                                                { return fold.KeyString(k) }
-func (t MomentTable) At(s *fold.Snapshot) MomentTable                             { return MomentTable{t.Table.At(s)} }
-func (UnimplementedMomentHooks) LoadMoment(context.Context, MomentRows) error     { return nil }
-func (UnimplementedMomentHooks) ApplyMoment(context.Context, []MomentEvent) error { return nil }
-func (UnimplementedMomentHooks) mustEmbedUnimplementedMomentHooks()               {}
-func (MomentHookFuncs) mustEmbedUnimplementedMomentHooks()                        {}
-func (h MomentHookFuncs) LoadMoment(ctx context.Context, rows MomentRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h MomentHookFuncs) ApplyMoment(ctx context.Context, events []MomentEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseMoment(r runtime.RawEntry) (MomentEvent, *runtime.Rejection) { return MomentDesc.Parse(r) }
+
+// WithMomentHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithMomentHooks(h MomentHooks) MomentOption {
+	return runtime.HooksOf[MomentHookFuncs](h, MomentHooks.LoadMoment, MomentHooks.ApplyMoment)
 }
 
+// LoadMoment does nothing.
+func (UnimplementedMomentHooks) LoadMoment(context.Context, MomentRows) error { return nil }
+
+// ApplyMoment does nothing.
+func (UnimplementedMomentHooks) ApplyMoment(context.Context, []MomentEvent) error { return nil }
+
+func (UnimplementedMomentHooks) mustEmbedUnimplementedMomentHooks() {}
+func (MomentHookFuncs) mustEmbedUnimplementedMomentHooks()          {}
+
+// LoadMoment calls h.Load, unless that is nil.
+func (h MomentHookFuncs) LoadMoment(ctx context.Context, rows MomentRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyMoment calls h.Apply, unless that is nil.
+func (h MomentHookFuncs) ApplyMoment(ctx context.Context, events []MomentEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k FilledKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "filled").UUID(k.ID).UUID(k.Raw).Time("at", k.At).Span("took", k.Took).
+	return runtime.WriteKey(dst, "filled").UUID(k.ID).UUID(k.Raw).Time("at", k.At).Span("took", k.Took).
 		EnumName("name", k.Name.Descriptor(), k.Name.Number()).DecimalInt(k.N).End()
 }
+
+// String returns the NATS key.
+func (k FilledKey) String() string { return runtime.KeyString(k) }
+
+// ParseFilledKey parses a NATS key of the table.
 func ParseFilledKey(key string) (FilledKey, error) {
-	r := fold.ReadKey(key, "filled")
-	return fold.ParsedKey(&r, FilledKey{
+	r := runtime.ReadKey(key, "filled")
+	return runtime.ParsedKey(&r, FilledKey{
 		ID: r.UUID("id"), Raw: r.UUID("raw"), At: r.Time("at"), Took: r.Span("took"),
-		Name: fold.ReadEnumName[keysv1.Color](&r, "name"), N: fold.ReadDecimal[int64](&r, "n"),
+		Name: runtime.ReadEnumName[keysv1.Color](&r, "name"), N: runtime.ReadDecimal[int64](&r, "n"),
 	})
 }
+
+// FilledKeyOf returns the key of a row.
 func FilledKeyOf(m *keysv1.Filled) (FilledKey, error) {
-	f := fold.RequiredFields(m, "at", "took")
-	return fold.FieldsKey(&f, FilledKey{
+	f := runtime.RequiredFields(m, "at", "took")
+	return runtime.FieldsKey(&f, FilledKey{
 		ID: f.UUID("id", m.GetId()), Raw: f.UUIDBytes("raw", m.GetRaw()), At: f.Time("at", m.GetAt()),
 		Took: f.Span("took", m.GetTook()), Name: m.GetName(), N: m.GetN(),
 	})
 }
 
-// FilledAll selects every row of the table; FilledByID and the like select by leading key parts.
-func FilledAll() FilledPrefix              { return fold.PrefixOf(FilledKey{}, 1) }
-func FilledByID(id_ [16]byte) FilledPrefix { return fold.PrefixOf(FilledKey{ID: id_}, 2) }
-func FilledByIDRaw(id_, raw_ [16]byte) FilledPrefix {
-	return fold.PrefixOf(FilledKey{ID: id_, Raw: raw_}, 3)
+// FilledAll selects every row of the table.
+func FilledAll() FilledPrefix { return runtime.PrefixOf(FilledKey{}, 1) }
+
+// FilledByID selects the rows with this id.
+func FilledByID(id [16]byte) FilledPrefix { return runtime.PrefixOf(FilledKey{ID: id}, 2) }
+
+// FilledByIDRaw selects the rows with this id and raw.
+func FilledByIDRaw(id, raw [16]byte) FilledPrefix {
+	return runtime.PrefixOf(FilledKey{ID: id, Raw: raw}, 3)
 }
-func FilledByIDRawAt(id_, raw_ [16]byte, at_ fold.Time) FilledPrefix {
-	return fold.PrefixOf(FilledKey{ID: id_, Raw: raw_, At: at_}, 4)
+
+// FilledByIDRawAt selects the rows with this id, raw and at.
+func FilledByIDRawAt(id, raw [16]byte, at runtime.Time) FilledPrefix {
+	return runtime.PrefixOf(FilledKey{ID: id, Raw: raw, At: at}, 4)
 }
-func FilledByIDRawAtTook(id_, raw_ [16]byte, at_ fold.Time, took_ fold.Span) FilledPrefix {
-	return fold.PrefixOf(FilledKey{ID: id_, Raw: raw_, At: at_, Took: took_}, 5)
+
+// FilledByIDRawAtTook selects the rows with this id, raw, at and took.
+func FilledByIDRawAtTook(id, raw [16]byte, at runtime.Time, took runtime.Span) FilledPrefix {
+	return runtime.PrefixOf(FilledKey{ID: id, Raw: raw, At: at, Took: took}, 5)
 }
-func FilledByIDRawAtTookName(id_, raw_ [16]byte, at_ fold.Time, took_ fold.Span, name_ keysv1.Color) FilledPrefix {
-	return fold.PrefixOf(FilledKey{ID: id_, Raw: raw_, At: at_, Took: took_, Name: name_}, 6)
+
+// FilledByIDRawAtTookName selects the rows with this id, raw, at, took and name.
+func FilledByIDRawAtTookName(id, raw [16]byte, at runtime.Time, took runtime.Span, name keysv1.Color) FilledPrefix {
+	return runtime.PrefixOf(FilledKey{ID: id, Raw: raw, At: at, Took: took, Name: name}, 6)
 }
-func RegisterFilled(b *fold.Builder, opts_ ...FilledOption) (FilledTable, error) {
-	t, err := fold.RegisterUnordered(b, FilledDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t FilledTable) Get(ctx context.Context, key FilledKey) (*keysv1.Filled, bool, error) {
+	return t.UnorderedTable.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t FilledTable) GetRow(ctx context.Context, key FilledKey) (FilledRow, bool, error) {
+	return t.UnorderedTable.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(FilledDesc), and on a table from At.
+func (t FilledTable) Peek(key FilledKey) (*keysv1.Filled, bool) { return t.UnorderedTable.Peek(key) }
+
+// List yields the rows of a prefix, such as FilledAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t FilledTable) List(ctx context.Context, prefix FilledPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledRow, error] {
+	return t.UnorderedTable.List(ctx, prefix, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t FilledTable) Count(ctx context.Context, prefix FilledPrefix) (uint64, error) {
+	return t.UnorderedTable.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t FilledTable) Watch(ctx context.Context, prefixes []FilledPrefix, opts ...runtime.WatchOption) iter.Seq2[FilledEvent, error] {
+	return t.UnorderedTable.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t FilledTable) Reconcile(ctx context.Context, f func(ctx context.Context, key FilledKey, row *keysv1.Filled) error, opts ...runtime.ReconcileOption) error {
+	return t.UnorderedTable.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t FilledTable) At(s *runtime.Snapshot) FilledTable { return FilledTable{t.UnorderedTable.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w FilledWriter) Put(ctx context.Context, row *keysv1.Filled) (FilledRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w FilledWriter) Create(ctx context.Context, row *keysv1.Filled) (FilledRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w FilledWriter) Update(ctx context.Context, row *keysv1.Filled, rev FilledRev) (FilledRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w FilledWriter) Mutate(ctx context.Context, key FilledKey, f func(row *keysv1.Filled, exists bool) (*keysv1.Filled, error)) (FilledRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w FilledWriter) Delete(ctx context.Context, key FilledKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w FilledWriter) PutIn(batch *runtime.Batch, row *keysv1.Filled) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w FilledWriter) DeleteIn(batch *runtime.Batch, key FilledKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w FilledWriter) Plan(ctx context.Context, rows []*keysv1.Filled, prune ...FilledPrefix) (*runtime.Plan[FilledKey, *keysv1.Filled], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterFilled adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterFilled(b *runtime.Builder, opts ...FilledOption) (FilledTable, error) {
+	t, err := runtime.RegisterUnordered(b, FilledDesc, opts...)
 	return FilledTable{t}, err
 }
-func NewFilledWriter(b fold.Bucket, opts_ ...fold.WriterOption) FilledWriter {
-	return FilledWriter{fold.NewWriter(b, FilledDesc, opts_...)}
-}
-func WithFilledHooks(h FilledHooks) FilledOption {
-	return fold.HooksOf[FilledHookFuncs](h, FilledHooks.LoadFilled, FilledHooks.ApplyFilled)
+
+// NewFilledWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewFilledWriter(b runtime.Bucket, opts ...runtime.WriterOption) FilledWriter {
+	return FilledWriter{runtime.NewWriter(b, FilledDesc, opts...)}
 }
 
 // ParseFilled parses one entry of the bucket. It needs no fold.
-func ParseFilled(r fold.RawEntry) (FilledEvent, *fold.Rejection)                  { return FilledDesc.Parse(r) }
-func (k FilledKey) String() string                                                { return fold.KeyString(k) }
-func (t FilledTable) At(s *fold.Snapshot) FilledTable                             { return FilledTable{t.UnorderedTable.At(s)} }
-func (UnimplementedFilledHooks) LoadFilled(context.Context, FilledRows) error     { return nil }
-func (UnimplementedFilledHooks) ApplyFilled(context.Context, []FilledEvent) error { return nil }
-func (UnimplementedFilledHooks) mustEmbedUnimplementedFilledHooks()               {}
-func (FilledHookFuncs) mustEmbedUnimplementedFilledHooks()                        {}
-func (h FilledHookFuncs) LoadFilled(ctx context.Context, rows FilledRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h FilledHookFuncs) ApplyFilled(ctx context.Context, events []FilledEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseFilled(r runtime.RawEntry) (FilledEvent, *runtime.Rejection) { return FilledDesc.Parse(r) }
+
+// WithFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithFilledHooks(h FilledHooks) FilledOption {
+	return runtime.HooksOf[FilledHookFuncs](h, FilledHooks.LoadFilled, FilledHooks.ApplyFilled)
 }
 
+// LoadFilled does nothing.
+func (UnimplementedFilledHooks) LoadFilled(context.Context, FilledRows) error { return nil }
+
+// ApplyFilled does nothing.
+func (UnimplementedFilledHooks) ApplyFilled(context.Context, []FilledEvent) error { return nil }
+
+func (UnimplementedFilledHooks) mustEmbedUnimplementedFilledHooks() {}
+func (FilledHookFuncs) mustEmbedUnimplementedFilledHooks()          {}
+
+// LoadFilled calls h.Load, unless that is nil.
+func (h FilledHookFuncs) LoadFilled(ctx context.Context, rows FilledRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyFilled calls h.Apply, unless that is nil.
+func (h FilledHookFuncs) ApplyFilled(ctx context.Context, events []FilledEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k LeaseKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "lease").Verbatim("region", k.Region).ESC(k.Tenant).Hex(k.Digest).
+	return runtime.WriteKey(dst, "lease").Verbatim("region", k.Region).ESC(k.Tenant).Hex(k.Digest).
 		Time("since", k.Since).Span("ttl", k.TTL).Tail(k.Path).End()
 }
+
+// String returns the NATS key.
+func (k LeaseKey) String() string { return runtime.KeyString(k) }
+
+// ParseLeaseKey parses a NATS key of the table.
 func ParseLeaseKey(key string) (LeaseKey, error) {
-	r := fold.ReadKey(key, "lease")
-	return fold.ParsedKey(&r, LeaseKey{
+	r := runtime.ReadKey(key, "lease")
+	return runtime.ParsedKey(&r, LeaseKey{
 		Region: r.Verbatim("region"), Tenant: r.ESC("tenant"), Digest: r.Hex("hash"), Since: r.Time("since"),
 		TTL: r.Span("ttl"), Path: r.Tail("path"),
 	})
 }
 
-// LeaseAll selects every row of the table; LeaseByRegion and the like select by leading key parts.
-func LeaseAll() LeasePrefix                    { return fold.PrefixOf(LeaseKey{}, 1) }
-func LeaseByRegion(region_ string) LeasePrefix { return fold.PrefixOf(LeaseKey{Region: region_}, 2) }
-func LeaseByRegionTenant(region_, tenant_ string) LeasePrefix {
-	return fold.PrefixOf(LeaseKey{Region: region_, Tenant: tenant_}, 3)
+// LeaseAll selects every row of the table.
+func LeaseAll() LeasePrefix { return runtime.PrefixOf(LeaseKey{}, 1) }
+
+// LeaseByRegion selects the rows with this region.
+func LeaseByRegion(region string) LeasePrefix { return runtime.PrefixOf(LeaseKey{Region: region}, 2) }
+
+// LeaseByRegionTenant selects the rows with this region and tenant.
+func LeaseByRegionTenant(region, tenant string) LeasePrefix {
+	return runtime.PrefixOf(LeaseKey{Region: region, Tenant: tenant}, 3)
 }
-func LeaseByRegionTenantDigest(region_, tenant_, digest_ string) LeasePrefix {
-	return fold.PrefixOf(LeaseKey{Region: region_, Tenant: tenant_, Digest: digest_}, 4)
+
+// LeaseByRegionTenantDigest selects the rows with this region, tenant and hash.
+func LeaseByRegionTenantDigest(region, tenant, digest string) LeasePrefix {
+	return runtime.PrefixOf(LeaseKey{Region: region, Tenant: tenant, Digest: digest}, 4)
 }
-func LeaseByRegionTenantDigestSince(region_, tenant_, digest_ string, since_ fold.Time) LeasePrefix {
-	return fold.PrefixOf(LeaseKey{Region: region_, Tenant: tenant_, Digest: digest_, Since: since_}, 5)
+
+// LeaseByRegionTenantDigestSince selects the rows with this region, tenant, hash and since.
+func LeaseByRegionTenantDigestSince(region, tenant, digest string, since runtime.Time) LeasePrefix {
+	return runtime.PrefixOf(LeaseKey{Region: region, Tenant: tenant, Digest: digest, Since: since}, 5)
 }
-func LeaseByRegionTenantDigestSinceTTL(region_, tenant_, digest_ string, since_ fold.Time, ttl_ fold.Span) LeasePrefix {
-	return fold.PrefixOf(LeaseKey{Region: region_, Tenant: tenant_, Digest: digest_, Since: since_, TTL: ttl_}, 6)
+
+// LeaseByRegionTenantDigestSinceTTL selects the rows with this region, tenant, hash, since and ttl.
+func LeaseByRegionTenantDigestSinceTTL(region, tenant, digest string, since runtime.Time, ttl runtime.Span) LeasePrefix {
+	return runtime.PrefixOf(LeaseKey{Region: region, Tenant: tenant, Digest: digest, Since: since, TTL: ttl}, 6)
 }
-func RegisterLease(b *fold.Builder, opts_ ...LeaseOption) (LeaseTable, error) {
-	t, err := fold.Register(b, LeaseDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t LeaseTable) Get(ctx context.Context, key LeaseKey) (*keysv1.Lease, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t LeaseTable) GetRow(ctx context.Context, key LeaseKey) (LeaseRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(LeaseDesc), and on a table from At.
+func (t LeaseTable) Peek(key LeaseKey) (*keysv1.Lease, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as LeaseAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t LeaseTable) List(ctx context.Context, prefix LeasePrefix, opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t LeaseTable) Range(ctx context.Context, from runtime.Bound[LeaseKey], to runtime.Bound[LeaseKey], opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t LeaseTable) Count(ctx context.Context, prefix LeasePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t LeaseTable) Watch(ctx context.Context, prefixes []LeasePrefix, opts ...runtime.WatchOption) iter.Seq2[LeaseEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t LeaseTable) Reconcile(ctx context.Context, f func(ctx context.Context, key LeaseKey, row *keysv1.Lease) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t LeaseTable) At(s *runtime.Snapshot) LeaseTable { return LeaseTable{t.Table.At(s)} }
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w LeaseWriter) PutAt(ctx context.Context, key LeaseKey, row *keysv1.Lease) (LeaseRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w LeaseWriter) CreateAt(ctx context.Context, key LeaseKey, row *keysv1.Lease) (LeaseRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w LeaseWriter) UpdateAt(ctx context.Context, key LeaseKey, row *keysv1.Lease, rev LeaseRev) (LeaseRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w LeaseWriter) Mutate(ctx context.Context, key LeaseKey, f func(row *keysv1.Lease, exists bool) (*keysv1.Lease, error)) (LeaseRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w LeaseWriter) Delete(ctx context.Context, key LeaseKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w LeaseWriter) PutInAt(batch *runtime.Batch, key LeaseKey, row *keysv1.Lease) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w LeaseWriter) DeleteIn(batch *runtime.Batch, key LeaseKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w LeaseWriter) PlanAt(ctx context.Context, rows map[LeaseKey]*keysv1.Lease, prune ...LeasePrefix) (*runtime.Plan[LeaseKey, *keysv1.Lease], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterLease adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterLease(b *runtime.Builder, opts ...LeaseOption) (LeaseTable, error) {
+	t, err := runtime.Register(b, LeaseDesc, opts...)
 	return LeaseTable{t}, err
 }
-func NewLeaseWriter(b fold.Bucket, opts_ ...fold.WriterOption) LeaseWriter {
-	return LeaseWriter{fold.NewKeyedWriter(b, LeaseDesc, opts_...)}
-}
-func WithLeaseHooks(h LeaseHooks) LeaseOption {
-	return fold.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
+
+// NewLeaseWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewLeaseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeaseWriter {
+	return LeaseWriter{runtime.NewKeyedWriter(b, LeaseDesc, opts...)}
 }
 
 // ParseLease parses one entry of the bucket. It needs no fold.
-func ParseLease(r fold.RawEntry) (LeaseEvent, *fold.Rejection)                 { return LeaseDesc.Parse(r) }
-func (k LeaseKey) String() string                                              { return fold.KeyString(k) }
-func (t LeaseTable) At(s *fold.Snapshot) LeaseTable                            { return LeaseTable{t.Table.At(s)} }
-func (UnimplementedLeaseHooks) LoadLease(context.Context, LeaseRows) error     { return nil }
-func (UnimplementedLeaseHooks) ApplyLease(context.Context, []LeaseEvent) error { return nil }
-func (UnimplementedLeaseHooks) mustEmbedUnimplementedLeaseHooks()              {}
-func (LeaseHookFuncs) mustEmbedUnimplementedLeaseHooks()                       {}
-func (h LeaseHookFuncs) LoadLease(ctx context.Context, rows LeaseRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h LeaseHookFuncs) ApplyLease(ctx context.Context, events []LeaseEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseLease(r runtime.RawEntry) (LeaseEvent, *runtime.Rejection) { return LeaseDesc.Parse(r) }
+
+// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithLeaseHooks(h LeaseHooks) LeaseOption {
+	return runtime.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
 }
 
+// LoadLease does nothing.
+func (UnimplementedLeaseHooks) LoadLease(context.Context, LeaseRows) error { return nil }
+
+// ApplyLease does nothing.
+func (UnimplementedLeaseHooks) ApplyLease(context.Context, []LeaseEvent) error { return nil }
+
+func (UnimplementedLeaseHooks) mustEmbedUnimplementedLeaseHooks() {}
+func (LeaseHookFuncs) mustEmbedUnimplementedLeaseHooks()          {}
+
+// LoadLease calls h.Load, unless that is nil.
+func (h LeaseHookFuncs) LoadLease(ctx context.Context, rows LeaseRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyLease calls h.Apply, unless that is nil.
+func (h LeaseHookFuncs) ApplyLease(ctx context.Context, events []LeaseEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k BlobKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "blob").UUID(k.ID).Bool(k.On).Int(int64(k.I32)).DecimalInt(k.I64).HexUint32(k.U32).
+	return runtime.WriteKey(dst, "blob").UUID(k.ID).Bool(k.On).Int(int64(k.I32)).DecimalInt(k.I64).HexUint32(k.U32).
 		Uint(k.U64).Hex(k.Text).End()
 }
+
+// String returns the NATS key.
+func (k BlobKey) String() string { return runtime.KeyString(k) }
+
+// ParseBlobKey parses a NATS key of the table.
 func ParseBlobKey(key string) (BlobKey, error) {
-	r := fold.ReadKey(key, "blob")
-	return fold.ParsedKey(&r, BlobKey{
-		ID: r.UUID("id"), On: r.Bool("on"), I32: fold.ReadInt[int32](&r, "i32"),
-		I64: fold.ReadDecimal[int64](&r, "i64"), U32: fold.ReadHexInt[uint32](&r, "u32"),
-		U64: fold.ReadInt[uint64](&r, "u64"), Text: r.Hex("text"),
+	r := runtime.ReadKey(key, "blob")
+	return runtime.ParsedKey(&r, BlobKey{
+		ID: r.UUID("id"), On: r.Bool("on"), I32: runtime.ReadInt[int32](&r, "i32"),
+		I64: runtime.ReadDecimal[int64](&r, "i64"), U32: runtime.ReadHexInt[uint32](&r, "u32"),
+		U64: runtime.ReadInt[uint64](&r, "u64"), Text: r.Hex("text"),
 	})
 }
 
-// BlobAll selects every row of the table; BlobByID and the like select by leading key parts.
-func BlobAll() BlobPrefix              { return fold.PrefixOf(BlobKey{}, 1) }
-func BlobByID(id_ [16]byte) BlobPrefix { return fold.PrefixOf(BlobKey{ID: id_}, 2) }
-func BlobByIDOn(id_ [16]byte, on_ bool) BlobPrefix {
-	return fold.PrefixOf(BlobKey{ID: id_, On: on_}, 3)
+// BlobAll selects every row of the table.
+func BlobAll() BlobPrefix { return runtime.PrefixOf(BlobKey{}, 1) }
+
+// BlobByID selects the rows with this id.
+func BlobByID(id [16]byte) BlobPrefix { return runtime.PrefixOf(BlobKey{ID: id}, 2) }
+
+// BlobByIDOn selects the rows with this id and on.
+func BlobByIDOn(id [16]byte, on bool) BlobPrefix { return runtime.PrefixOf(BlobKey{ID: id, On: on}, 3) }
+
+// BlobByIDOnI32 selects the rows with this id, on and i32.
+func BlobByIDOnI32(id [16]byte, on bool, i32 int32) BlobPrefix {
+	return runtime.PrefixOf(BlobKey{ID: id, On: on, I32: i32}, 4)
 }
-func BlobByIDOnI32(id_ [16]byte, on_ bool, i32_ int32) BlobPrefix {
-	return fold.PrefixOf(BlobKey{ID: id_, On: on_, I32: i32_}, 4)
+
+// BlobByIDOnI32I64 selects the rows with this id, on, i32 and i64.
+func BlobByIDOnI32I64(id [16]byte, on bool, i32 int32, i64 int64) BlobPrefix {
+	return runtime.PrefixOf(BlobKey{ID: id, On: on, I32: i32, I64: i64}, 5)
 }
-func BlobByIDOnI32I64(id_ [16]byte, on_ bool, i32_ int32, i64_ int64) BlobPrefix {
-	return fold.PrefixOf(BlobKey{ID: id_, On: on_, I32: i32_, I64: i64_}, 5)
+
+// BlobByIDOnI32I64U32 selects the rows with this id, on, i32, i64 and u32.
+func BlobByIDOnI32I64U32(id [16]byte, on bool, i32 int32, i64 int64, u32 uint32) BlobPrefix {
+	return runtime.PrefixOf(BlobKey{ID: id, On: on, I32: i32, I64: i64, U32: u32}, 6)
 }
-func BlobByIDOnI32I64U32(id_ [16]byte, on_ bool, i32_ int32, i64_ int64, u32_ uint32) BlobPrefix {
-	return fold.PrefixOf(BlobKey{ID: id_, On: on_, I32: i32_, I64: i64_, U32: u32_}, 6)
+
+// BlobByIDOnI32I64U32U64 selects the rows with this id, on, i32, i64, u32 and u64.
+func BlobByIDOnI32I64U32U64(id [16]byte, on bool, i32 int32, i64 int64, u32 uint32, u64 uint64) BlobPrefix {
+	return runtime.PrefixOf(BlobKey{ID: id, On: on, I32: i32, I64: i64, U32: u32, U64: u64}, 7)
 }
-func BlobByIDOnI32I64U32U64(id_ [16]byte, on_ bool, i32_ int32, i64_ int64, u32_ uint32, u64_ uint64) BlobPrefix {
-	return fold.PrefixOf(BlobKey{ID: id_, On: on_, I32: i32_, I64: i64_, U32: u32_, U64: u64_}, 7)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t BlobTable) Get(ctx context.Context, key BlobKey) (*keysv1.Blob, bool, error) {
+	return t.UnorderedTable.Get(ctx, key)
 }
-func RegisterBlob(b *fold.Builder, opts_ ...BlobOption) (BlobTable, error) {
-	t, err := fold.RegisterUnordered(b, BlobDesc, opts_...)
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t BlobTable) GetRow(ctx context.Context, key BlobKey) (BlobRow, bool, error) {
+	return t.UnorderedTable.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(BlobDesc), and on a table from At.
+func (t BlobTable) Peek(key BlobKey) (*keysv1.Blob, bool) { return t.UnorderedTable.Peek(key) }
+
+// List yields the rows of a prefix, such as BlobAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t BlobTable) List(ctx context.Context, prefix BlobPrefix, opts ...runtime.ReadOption) iter.Seq2[BlobRow, error] {
+	return t.UnorderedTable.List(ctx, prefix, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t BlobTable) Count(ctx context.Context, prefix BlobPrefix) (uint64, error) {
+	return t.UnorderedTable.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t BlobTable) Watch(ctx context.Context, prefixes []BlobPrefix, opts ...runtime.WatchOption) iter.Seq2[BlobEvent, error] {
+	return t.UnorderedTable.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t BlobTable) Reconcile(ctx context.Context, f func(ctx context.Context, key BlobKey, row *keysv1.Blob) error, opts ...runtime.ReconcileOption) error {
+	return t.UnorderedTable.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t BlobTable) At(s *runtime.Snapshot) BlobTable { return BlobTable{t.UnorderedTable.At(s)} }
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w BlobWriter) PutAt(ctx context.Context, key BlobKey, row *keysv1.Blob) (BlobRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w BlobWriter) CreateAt(ctx context.Context, key BlobKey, row *keysv1.Blob) (BlobRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w BlobWriter) UpdateAt(ctx context.Context, key BlobKey, row *keysv1.Blob, rev BlobRev) (BlobRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w BlobWriter) Mutate(ctx context.Context, key BlobKey, f func(row *keysv1.Blob, exists bool) (*keysv1.Blob, error)) (BlobRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w BlobWriter) Delete(ctx context.Context, key BlobKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w BlobWriter) PutInAt(batch *runtime.Batch, key BlobKey, row *keysv1.Blob) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w BlobWriter) DeleteIn(batch *runtime.Batch, key BlobKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w BlobWriter) PlanAt(ctx context.Context, rows map[BlobKey]*keysv1.Blob, prune ...BlobPrefix) (*runtime.Plan[BlobKey, *keysv1.Blob], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterBlob adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterBlob(b *runtime.Builder, opts ...BlobOption) (BlobTable, error) {
+	t, err := runtime.RegisterUnordered(b, BlobDesc, opts...)
 	return BlobTable{t}, err
 }
-func NewBlobWriter(b fold.Bucket, opts_ ...fold.WriterOption) BlobWriter {
-	return BlobWriter{fold.NewKeyedWriter(b, BlobDesc, opts_...)}
-}
-func WithBlobHooks(h BlobHooks) BlobOption {
-	return fold.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
+
+// NewBlobWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
+	return BlobWriter{runtime.NewKeyedWriter(b, BlobDesc, opts...)}
 }
 
 // ParseBlob parses one entry of the bucket. It needs no fold.
-func ParseBlob(r fold.RawEntry) (BlobEvent, *fold.Rejection)                { return BlobDesc.Parse(r) }
-func (k BlobKey) String() string                                            { return fold.KeyString(k) }
-func (t BlobTable) At(s *fold.Snapshot) BlobTable                           { return BlobTable{t.UnorderedTable.At(s)} }
-func (UnimplementedBlobHooks) LoadBlob(context.Context, BlobRows) error     { return nil }
-func (UnimplementedBlobHooks) ApplyBlob(context.Context, []BlobEvent) error { return nil }
-func (UnimplementedBlobHooks) mustEmbedUnimplementedBlobHooks()             {}
-func (BlobHookFuncs) mustEmbedUnimplementedBlobHooks()                      {}
-func (h BlobHookFuncs) LoadBlob(ctx context.Context, rows BlobRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h BlobHookFuncs) ApplyBlob(ctx context.Context, events []BlobEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
+
+// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithBlobHooks(h BlobHooks) BlobOption {
+	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
 
-func (k MixedKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "mixed").Uint(uint64(k.Shard)).ESC(k.Owner).Time("since", k.Since).End()
+// LoadBlob does nothing.
+func (UnimplementedBlobHooks) LoadBlob(context.Context, BlobRows) error { return nil }
+
+// ApplyBlob does nothing.
+func (UnimplementedBlobHooks) ApplyBlob(context.Context, []BlobEvent) error { return nil }
+
+func (UnimplementedBlobHooks) mustEmbedUnimplementedBlobHooks() {}
+func (BlobHookFuncs) mustEmbedUnimplementedBlobHooks()          {}
+
+// LoadBlob calls h.Load, unless that is nil.
+func (h BlobHookFuncs) LoadBlob(ctx context.Context, rows BlobRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyBlob calls h.Apply, unless that is nil.
+func (h BlobHookFuncs) ApplyBlob(ctx context.Context, events []BlobEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k MixedKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "mixed").Uint(uint64(k.Shard)).ESC(k.Owner).Time("since", k.Since).End()
+}
+
+// String returns the NATS key.
+func (k MixedKey) String() string { return runtime.KeyString(k) }
+
+// ParseMixedKey parses a NATS key of the table.
 func ParseMixedKey(key string) (MixedKey, error) {
-	r := fold.ReadKey(key, "mixed")
-	return fold.ParsedKey(&r, MixedKey{
-		Shard: fold.ReadInt[uint32](&r, "shard"), Owner: r.ESC("owner"), Since: r.Time("since"),
+	r := runtime.ReadKey(key, "mixed")
+	return runtime.ParsedKey(&r, MixedKey{
+		Shard: runtime.ReadInt[uint32](&r, "shard"), Owner: r.ESC("owner"), Since: r.Time("since"),
 	})
 }
 
-// MixedAll selects every row of the table; MixedByShard and the like select by leading key parts.
-func MixedAll() MixedPrefix                  { return fold.PrefixOf(MixedKey{}, 1) }
-func MixedByShard(shard_ uint32) MixedPrefix { return fold.PrefixOf(MixedKey{Shard: shard_}, 2) }
-func MixedByShardOwner(shard_ uint32, owner_ string) MixedPrefix {
-	return fold.PrefixOf(MixedKey{Shard: shard_, Owner: owner_}, 3)
+// MixedAll selects every row of the table.
+func MixedAll() MixedPrefix { return runtime.PrefixOf(MixedKey{}, 1) }
+
+// MixedByShard selects the rows with this shard.
+func MixedByShard(shard uint32) MixedPrefix { return runtime.PrefixOf(MixedKey{Shard: shard}, 2) }
+
+// MixedByShardOwner selects the rows with this shard and owner.
+func MixedByShardOwner(shard uint32, owner string) MixedPrefix {
+	return runtime.PrefixOf(MixedKey{Shard: shard, Owner: owner}, 3)
 }
-func RegisterMixed(b *fold.Builder, opts_ ...MixedOption) (MixedTable, error) {
-	t, err := fold.Register(b, MixedDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t MixedTable) Get(ctx context.Context, key MixedKey) (*keysv1.Mixed, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t MixedTable) GetRow(ctx context.Context, key MixedKey) (MixedRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(MixedDesc), and on a table from At.
+func (t MixedTable) Peek(key MixedKey) (*keysv1.Mixed, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as MixedAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t MixedTable) List(ctx context.Context, prefix MixedPrefix, opts ...runtime.ReadOption) iter.Seq2[MixedRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t MixedTable) Range(ctx context.Context, from runtime.Bound[MixedKey], to runtime.Bound[MixedKey], opts ...runtime.ReadOption) iter.Seq2[MixedRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t MixedTable) Count(ctx context.Context, prefix MixedPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t MixedTable) Watch(ctx context.Context, prefixes []MixedPrefix, opts ...runtime.WatchOption) iter.Seq2[MixedEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t MixedTable) Reconcile(ctx context.Context, f func(ctx context.Context, key MixedKey, row *keysv1.Mixed) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t MixedTable) At(s *runtime.Snapshot) MixedTable { return MixedTable{t.Table.At(s)} }
+
+// PutAt writes the row, whether or not it exists. It replaces the whole value.
+func (w MixedWriter) PutAt(ctx context.Context, key MixedKey, row *keysv1.Mixed) (MixedRev, error) {
+	return w.KeyedWriter.PutAt(ctx, key, row)
+}
+
+// CreateAt writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w MixedWriter) CreateAt(ctx context.Context, key MixedKey, row *keysv1.Mixed) (MixedRev, error) {
+	return w.KeyedWriter.CreateAt(ctx, key, row)
+}
+
+// UpdateAt writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w MixedWriter) UpdateAt(ctx context.Context, key MixedKey, row *keysv1.Mixed, rev MixedRev) (MixedRev, error) {
+	return w.KeyedWriter.UpdateAt(ctx, key, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w MixedWriter) Mutate(ctx context.Context, key MixedKey, f func(row *keysv1.Mixed, exists bool) (*keysv1.Mixed, error)) (MixedRev, error) {
+	return w.KeyedWriter.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w MixedWriter) Delete(ctx context.Context, key MixedKey, opts ...runtime.DeleteOption) error {
+	return w.KeyedWriter.Delete(ctx, key, opts...)
+}
+
+// PutInAt adds a PutAt to an atomic batch, which a DB's NewBatch returns.
+func (w MixedWriter) PutInAt(batch *runtime.Batch, key MixedKey, row *keysv1.Mixed) {
+	w.KeyedWriter.PutInAt(batch, key, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w MixedWriter) DeleteIn(batch *runtime.Batch, key MixedKey, opts ...runtime.DeleteOption) {
+	w.KeyedWriter.DeleteIn(batch, key, opts...)
+}
+
+// PlanAt compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w MixedWriter) PlanAt(ctx context.Context, rows map[MixedKey]*keysv1.Mixed, prune ...MixedPrefix) (*runtime.Plan[MixedKey, *keysv1.Mixed], error) {
+	return w.KeyedWriter.PlanAt(ctx, rows, prune...)
+}
+
+// RegisterMixed adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterMixed(b *runtime.Builder, opts ...MixedOption) (MixedTable, error) {
+	t, err := runtime.Register(b, MixedDesc, opts...)
 	return MixedTable{t}, err
 }
-func NewMixedWriter(b fold.Bucket, opts_ ...fold.WriterOption) MixedWriter {
-	return MixedWriter{fold.NewKeyedWriter(b, MixedDesc, opts_...)}
-}
-func WithMixedHooks(h MixedHooks) MixedOption {
-	return fold.HooksOf[MixedHookFuncs](h, MixedHooks.LoadMixed, MixedHooks.ApplyMixed)
+
+// NewMixedWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewMixedWriter(b runtime.Bucket, opts ...runtime.WriterOption) MixedWriter {
+	return MixedWriter{runtime.NewKeyedWriter(b, MixedDesc, opts...)}
 }
 
 // ParseMixed parses one entry of the bucket. It needs no fold.
-func ParseMixed(r fold.RawEntry) (MixedEvent, *fold.Rejection)                 { return MixedDesc.Parse(r) }
-func (k MixedKey) String() string                                              { return fold.KeyString(k) }
-func (t MixedTable) At(s *fold.Snapshot) MixedTable                            { return MixedTable{t.Table.At(s)} }
-func (UnimplementedMixedHooks) LoadMixed(context.Context, MixedRows) error     { return nil }
-func (UnimplementedMixedHooks) ApplyMixed(context.Context, []MixedEvent) error { return nil }
-func (UnimplementedMixedHooks) mustEmbedUnimplementedMixedHooks()              {}
-func (MixedHookFuncs) mustEmbedUnimplementedMixedHooks()                       {}
-func (h MixedHookFuncs) LoadMixed(ctx context.Context, rows MixedRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseMixed(r runtime.RawEntry) (MixedEvent, *runtime.Rejection) { return MixedDesc.Parse(r) }
+
+// WithMixedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithMixedHooks(h MixedHooks) MixedOption {
+	return runtime.HooksOf[MixedHookFuncs](h, MixedHooks.LoadMixed, MixedHooks.ApplyMixed)
 }
+
+// LoadMixed does nothing.
+func (UnimplementedMixedHooks) LoadMixed(context.Context, MixedRows) error { return nil }
+
+// ApplyMixed does nothing.
+func (UnimplementedMixedHooks) ApplyMixed(context.Context, []MixedEvent) error { return nil }
+
+func (UnimplementedMixedHooks) mustEmbedUnimplementedMixedHooks() {}
+func (MixedHookFuncs) mustEmbedUnimplementedMixedHooks()          {}
+
+// LoadMixed calls h.Load, unless that is nil.
+func (h MixedHookFuncs) LoadMixed(ctx context.Context, rows MixedRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyMixed calls h.Apply, unless that is nil.
 func (h MixedHookFuncs) ApplyMixed(ctx context.Context, events []MixedEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -2,15 +2,15 @@
 
 package presencev1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Presence is the schema of bucket "presence", for fold.Open.
-var Presence = fold.NewSchema("presence", func(b *fold.Binder) PresenceTables {
+var Presence = runtime.NewSchema("presence", func(b *runtime.Binder) PresenceTables {
 	return PresenceTables{
-		Edition: EditionReadWriter{EditionTable{fold.BindTable(b, EditionDesc)}, EditionWriter{fold.BindWriter(b, EditionDesc)}},
-		Opaque:  OpaqueReadWriter{OpaqueTable{fold.BindTable(b, OpaqueDesc)}, OpaqueWriter{fold.BindWriter(b, OpaqueDesc)}},
-		Three:   ThreeReadWriter{ThreeTable{fold.BindTable(b, ThreeDesc)}, ThreeWriter{fold.BindWriter(b, ThreeDesc)}},
-		Two:     TwoReadWriter{TwoTable{fold.BindTable(b, TwoDesc)}, TwoWriter{fold.BindWriter(b, TwoDesc)}},
+		Edition: EditionReadWriter{EditionTable{runtime.BindTable(b, EditionDesc)}, EditionWriter{runtime.BindWriter(b, EditionDesc)}},
+		Opaque:  OpaqueReadWriter{OpaqueTable{runtime.BindTable(b, OpaqueDesc)}, OpaqueWriter{runtime.BindWriter(b, OpaqueDesc)}},
+		Three:   ThreeReadWriter{ThreeTable{runtime.BindTable(b, ThreeDesc)}, ThreeWriter{runtime.BindWriter(b, ThreeDesc)}},
+		Two:     TwoReadWriter{TwoTable{runtime.BindTable(b, TwoDesc)}, TwoWriter{runtime.BindWriter(b, TwoDesc)}},
 	}
 })
 
@@ -23,21 +23,37 @@ type (
 		Two     TwoReadWriter
 	}
 	// EditionReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [EditionTable] and [EditionWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, presencev1fold.Presence)
+	//	table := db.Tables.Edition
 	EditionReadWriter struct {
 		EditionTable
 		EditionWriter
 	}
 	// OpaqueReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [OpaqueTable] and [OpaqueWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, presencev1fold.Presence)
+	//	table := db.Tables.Opaque
 	OpaqueReadWriter struct {
 		OpaqueTable
 		OpaqueWriter
 	}
 	// ThreeReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ThreeTable] and [ThreeWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, presencev1fold.Presence)
+	//	table := db.Tables.Three
 	ThreeReadWriter struct {
 		ThreeTable
 		ThreeWriter
 	}
 	// TwoReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [TwoTable] and [TwoWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, presencev1fold.Presence)
+	//	table := db.Tables.Two
 	TwoReadWriter struct {
 		TwoTable
 		TwoWriter

@@ -5,11 +5,12 @@ package presencev1fold
 import (
 	"context"
 	presencev1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/presence/gen/presence/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// EditionKey is the key "edition.{explicit}.{implicit}.{inner.id}" in bucket "presence".
@@ -17,78 +18,204 @@ type (
 		Explicit, Implicit string
 		InnerID            uint64
 	}
-	// EditionTable reads rows from a fold. Call RegisterEdition before Builder.Start to get one.
+	// EditionTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "presence" to fold.Open, and use Tables.Edition of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	EditionTable struct {
-		*fold.Table[EditionKey, *presencev1.Edition]
+		*runtime.Table[EditionKey, *presencev1.Edition]
 	}
-	// EditionWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// EditionWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Edition has its methods, and a write returns once this node reads it.
 	EditionWriter struct {
-		*fold.Writer[EditionKey, *presencev1.Edition]
+		*runtime.Writer[EditionKey, *presencev1.Edition]
 	}
-	EditionRow    = fold.Row[EditionKey, *presencev1.Edition]
-	EditionRows   = fold.Rows[EditionKey, *presencev1.Edition]
-	EditionEvent  = fold.Event[EditionKey, *presencev1.Edition]
-	EditionRev    = fold.Rev[EditionKey]
-	EditionPrefix = fold.Prefix[EditionKey]
-	EditionOption = fold.TableOption
-	// EditionHooks are called by the fold. Embed UnimplementedEditionHooks, or use EditionHookFuncs, whose funcs may be nil.
+	// EditionRow is a row with its Key, its Value and its revision, Rev.
+	EditionRow = runtime.Row[EditionKey, *presencev1.Edition]
+	// EditionRows yields rows. Check the error of each.
+	EditionRows = runtime.Rows[EditionKey, *presencev1.Edition]
+	// EditionEvent is a change of one row, as Watch and an apply hook receive it.
+	EditionEvent = runtime.Event[EditionKey, *presencev1.Edition]
+	// EditionRev is the revision of one row, for a conditional write.
+	EditionRev = runtime.Rev[EditionKey]
+	// EditionPrefix selects rows by the first parts of their keys; see EditionAll.
+	EditionPrefix = runtime.Prefix[EditionKey]
+	// EditionOption configures the table for a program that uses package runtime directly.
+	EditionOption = runtime.TableOption
+	// EditionHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedEditionHooks, or use EditionHookFuncs.
 	EditionHooks interface {
 		LoadEdition(context.Context, EditionRows) error     // once, before the first apply: the rows on disk
-		ApplyEdition(context.Context, []EditionEvent) error // each batch, in revision order, before its commit
+		ApplyEdition(context.Context, []EditionEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedEditionHooks()
 	}
-	EditionHookFuncs          fold.Hooks[EditionKey, *presencev1.Edition]
+	// EditionHookFuncs implements EditionHooks with two functions. Either may be nil.
+	EditionHookFuncs runtime.Hooks[EditionKey, *presencev1.Edition]
+	// UnimplementedEditionHooks implements EditionHooks with methods that do nothing.
 	UnimplementedEditionHooks struct{}
 )
 
-var EditionDesc = fold.DescOf(ParseEditionKey, EditionKeyOf)
+// EditionDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var EditionDesc = runtime.DescOf(ParseEditionKey, EditionKeyOf)
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k EditionKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "edition").ESC(k.Explicit).ESC(k.Implicit).Uint(k.InnerID).End()
+	return runtime.WriteKey(dst, "edition").ESC(k.Explicit).ESC(k.Implicit).Uint(k.InnerID).End()
 }
+
+// String returns the NATS key.
+func (k EditionKey) String() string { return runtime.KeyString(k) }
+
+// ParseEditionKey parses a NATS key of the table.
 func ParseEditionKey(key string) (EditionKey, error) {
-	r := fold.ReadKey(key, "edition")
-	return fold.ParsedKey(&r, EditionKey{
-		Explicit: r.ESC("explicit"), Implicit: r.ESC("implicit"), InnerID: fold.ReadInt[uint64](&r, "inner.id"),
+	r := runtime.ReadKey(key, "edition")
+	return runtime.ParsedKey(&r, EditionKey{
+		Explicit: r.ESC("explicit"), Implicit: r.ESC("implicit"), InnerID: runtime.ReadInt[uint64](&r, "inner.id"),
 	})
 }
+
+// EditionKeyOf returns the key of a row.
 func EditionKeyOf(m *presencev1.Edition) (EditionKey, error) {
-	f := fold.RequiredFields(m, "explicit", "inner.id")
-	return fold.FieldsKey(&f, EditionKey{
+	f := runtime.RequiredFields(m, "explicit", "inner.id")
+	return runtime.FieldsKey(&f, EditionKey{
 		Explicit: m.GetExplicit(), Implicit: m.GetImplicit(), InnerID: m.GetInner().GetId(),
 	})
 }
 
-// EditionAll selects every row of the table; EditionByExplicit and the like select by leading key parts.
-func EditionAll() EditionPrefix { return fold.PrefixOf(EditionKey{}, 1) }
-func EditionByExplicit(explicit_ string) EditionPrefix {
-	return fold.PrefixOf(EditionKey{Explicit: explicit_}, 2)
+// EditionAll selects every row of the table.
+func EditionAll() EditionPrefix { return runtime.PrefixOf(EditionKey{}, 1) }
+
+// EditionByExplicit selects the rows with this explicit.
+func EditionByExplicit(explicit string) EditionPrefix {
+	return runtime.PrefixOf(EditionKey{Explicit: explicit}, 2)
 }
-func EditionByExplicitImplicit(explicit_, implicit_ string) EditionPrefix {
-	return fold.PrefixOf(EditionKey{Explicit: explicit_, Implicit: implicit_}, 3)
+
+// EditionByExplicitImplicit selects the rows with this explicit and implicit.
+func EditionByExplicitImplicit(explicit, implicit string) EditionPrefix {
+	return runtime.PrefixOf(EditionKey{Explicit: explicit, Implicit: implicit}, 3)
 }
-func RegisterEdition(b *fold.Builder, opts_ ...EditionOption) (EditionTable, error) {
-	t, err := fold.Register(b, EditionDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t EditionTable) Get(ctx context.Context, key EditionKey) (*presencev1.Edition, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t EditionTable) GetRow(ctx context.Context, key EditionKey) (EditionRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(EditionDesc), and on a table from At.
+func (t EditionTable) Peek(key EditionKey) (*presencev1.Edition, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as EditionAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t EditionTable) List(ctx context.Context, prefix EditionPrefix, opts ...runtime.ReadOption) iter.Seq2[EditionRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t EditionTable) Range(ctx context.Context, from runtime.Bound[EditionKey], to runtime.Bound[EditionKey], opts ...runtime.ReadOption) iter.Seq2[EditionRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t EditionTable) Count(ctx context.Context, prefix EditionPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t EditionTable) Watch(ctx context.Context, prefixes []EditionPrefix, opts ...runtime.WatchOption) iter.Seq2[EditionEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t EditionTable) Reconcile(ctx context.Context, f func(ctx context.Context, key EditionKey, row *presencev1.Edition) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t EditionTable) At(s *runtime.Snapshot) EditionTable { return EditionTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w EditionWriter) Put(ctx context.Context, row *presencev1.Edition) (EditionRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w EditionWriter) Create(ctx context.Context, row *presencev1.Edition) (EditionRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w EditionWriter) Update(ctx context.Context, row *presencev1.Edition, rev EditionRev) (EditionRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w EditionWriter) Mutate(ctx context.Context, key EditionKey, f func(row *presencev1.Edition, exists bool) (*presencev1.Edition, error)) (EditionRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w EditionWriter) Delete(ctx context.Context, key EditionKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w EditionWriter) PutIn(batch *runtime.Batch, row *presencev1.Edition) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w EditionWriter) DeleteIn(batch *runtime.Batch, key EditionKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w EditionWriter) Plan(ctx context.Context, rows []*presencev1.Edition, prune ...EditionPrefix) (*runtime.Plan[EditionKey, *presencev1.Edition], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterEdition adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterEdition(b *runtime.Builder, opts ...EditionOption) (EditionTable, error) {
+	t, err := runtime.Register(b, EditionDesc, opts...)
 	return EditionTable{t}, err
 }
-func NewEditionWriter(b fold.Bucket, opts_ ...fold.WriterOption) EditionWriter {
-	return EditionWriter{fold.NewWriter(b, EditionDesc, opts_...)}
-}
-func WithEditionHooks(h EditionHooks) EditionOption {
-	return fold.HooksOf[EditionHookFuncs](h, EditionHooks.LoadEdition, EditionHooks.ApplyEdition)
+
+// NewEditionWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewEditionWriter(b runtime.Bucket, opts ...runtime.WriterOption) EditionWriter {
+	return EditionWriter{runtime.NewWriter(b, EditionDesc, opts...)}
 }
 
 // ParseEdition parses one entry of the bucket. It needs no fold.
-func ParseEdition(r fold.RawEntry) (EditionEvent, *fold.Rejection)                   { return EditionDesc.Parse(r) }
-func (k EditionKey) String() string                                                  { return fold.KeyString(k) }
-func (t EditionTable) At(s *fold.Snapshot) EditionTable                              { return EditionTable{t.Table.At(s)} }
-func (UnimplementedEditionHooks) LoadEdition(context.Context, EditionRows) error     { return nil }
-func (UnimplementedEditionHooks) ApplyEdition(context.Context, []EditionEvent) error { return nil }
-func (UnimplementedEditionHooks) mustEmbedUnimplementedEditionHooks()                {}
-func (EditionHookFuncs) mustEmbedUnimplementedEditionHooks()                         {}
-func (h EditionHookFuncs) LoadEdition(ctx context.Context, rows EditionRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseEdition(r runtime.RawEntry) (EditionEvent, *runtime.Rejection) { return EditionDesc.Parse(r) }
+
+// WithEditionHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithEditionHooks(h EditionHooks) EditionOption {
+	return runtime.HooksOf[EditionHookFuncs](h, EditionHooks.LoadEdition, EditionHooks.ApplyEdition)
 }
+
+// LoadEdition does nothing.
+func (UnimplementedEditionHooks) LoadEdition(context.Context, EditionRows) error { return nil }
+
+// ApplyEdition does nothing.
+func (UnimplementedEditionHooks) ApplyEdition(context.Context, []EditionEvent) error { return nil }
+
+func (UnimplementedEditionHooks) mustEmbedUnimplementedEditionHooks() {}
+func (EditionHookFuncs) mustEmbedUnimplementedEditionHooks()          {}
+
+// LoadEdition calls h.Load, unless that is nil.
+func (h EditionHookFuncs) LoadEdition(ctx context.Context, rows EditionRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyEdition calls h.Apply, unless that is nil.
 func (h EditionHookFuncs) ApplyEdition(ctx context.Context, events []EditionEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

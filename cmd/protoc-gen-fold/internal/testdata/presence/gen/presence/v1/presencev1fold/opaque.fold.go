@@ -5,11 +5,12 @@ package presencev1fold
 import (
 	"context"
 	presencev1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/presence/gen/presence/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// OpaqueKey is the key "opaque.{name}.{inner.id}" in bucket "presence".
@@ -17,71 +18,193 @@ type (
 		Name    string
 		InnerID uint64
 	}
-	// OpaqueTable reads rows from a fold. Call RegisterOpaque before Builder.Start to get one.
+	// OpaqueTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "presence" to fold.Open, and use Tables.Opaque of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	OpaqueTable struct {
-		*fold.Table[OpaqueKey, *presencev1.Opaque]
+		*runtime.Table[OpaqueKey, *presencev1.Opaque]
 	}
-	// OpaqueWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// OpaqueWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Opaque has its methods, and a write returns once this node reads it.
 	OpaqueWriter struct {
-		*fold.Writer[OpaqueKey, *presencev1.Opaque]
+		*runtime.Writer[OpaqueKey, *presencev1.Opaque]
 	}
-	OpaqueRow    = fold.Row[OpaqueKey, *presencev1.Opaque]
-	OpaqueRows   = fold.Rows[OpaqueKey, *presencev1.Opaque]
-	OpaqueEvent  = fold.Event[OpaqueKey, *presencev1.Opaque]
-	OpaqueRev    = fold.Rev[OpaqueKey]
-	OpaquePrefix = fold.Prefix[OpaqueKey]
-	OpaqueOption = fold.TableOption
-	// OpaqueHooks are called by the fold. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs, whose funcs may be nil.
+	// OpaqueRow is a row with its Key, its Value and its revision, Rev.
+	OpaqueRow = runtime.Row[OpaqueKey, *presencev1.Opaque]
+	// OpaqueRows yields rows. Check the error of each.
+	OpaqueRows = runtime.Rows[OpaqueKey, *presencev1.Opaque]
+	// OpaqueEvent is a change of one row, as Watch and an apply hook receive it.
+	OpaqueEvent = runtime.Event[OpaqueKey, *presencev1.Opaque]
+	// OpaqueRev is the revision of one row, for a conditional write.
+	OpaqueRev = runtime.Rev[OpaqueKey]
+	// OpaquePrefix selects rows by the first parts of their keys; see OpaqueAll.
+	OpaquePrefix = runtime.Prefix[OpaqueKey]
+	// OpaqueOption configures the table for a program that uses package runtime directly.
+	OpaqueOption = runtime.TableOption
+	// OpaqueHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs.
 	OpaqueHooks interface {
 		LoadOpaque(context.Context, OpaqueRows) error     // once, before the first apply: the rows on disk
-		ApplyOpaque(context.Context, []OpaqueEvent) error // each batch, in revision order, before its commit
+		ApplyOpaque(context.Context, []OpaqueEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedOpaqueHooks()
 	}
-	OpaqueHookFuncs          fold.Hooks[OpaqueKey, *presencev1.Opaque]
+	// OpaqueHookFuncs implements OpaqueHooks with two functions. Either may be nil.
+	OpaqueHookFuncs runtime.Hooks[OpaqueKey, *presencev1.Opaque]
+	// UnimplementedOpaqueHooks implements OpaqueHooks with methods that do nothing.
 	UnimplementedOpaqueHooks struct{}
 )
 
-var OpaqueDesc = fold.FillDescOf(ParseOpaqueKey, OpaqueKeyOf, func(m *presencev1.Opaque, k OpaqueKey) error {
-	return fold.FillKey(m).Set(k.Name, 1).Set(k.InnerID, 2, 1).End()
+// OpaqueDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var OpaqueDesc = runtime.FillDescOf(ParseOpaqueKey, OpaqueKeyOf, func(m *presencev1.Opaque, k OpaqueKey) error {
+	return runtime.FillKey(m).Set(k.Name, 1).Set(k.InnerID, 2, 1).End()
 })
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k OpaqueKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "opaque").ESC(k.Name).Uint(k.InnerID).End()
-}
-func ParseOpaqueKey(key string) (OpaqueKey, error) {
-	r := fold.ReadKey(key, "opaque")
-	return fold.ParsedKey(&r, OpaqueKey{Name: r.ESC("name"), InnerID: fold.ReadInt[uint64](&r, "inner.id")})
-}
-func OpaqueKeyOf(m *presencev1.Opaque) (OpaqueKey, error) {
-	f := fold.RequiredFields(m, "name", "inner.id")
-	return fold.FieldsKey(&f, OpaqueKey{Name: m.GetName(), InnerID: m.GetInner().GetId()})
+	return runtime.WriteKey(dst, "opaque").ESC(k.Name).Uint(k.InnerID).End()
 }
 
-// OpaqueAll selects every row of the table; OpaqueByName and the like select by leading key parts.
-func OpaqueAll() OpaquePrefix                { return fold.PrefixOf(OpaqueKey{}, 1) }
-func OpaqueByName(name_ string) OpaquePrefix { return fold.PrefixOf(OpaqueKey{Name: name_}, 2) }
-func RegisterOpaque(b *fold.Builder, opts_ ...OpaqueOption) (OpaqueTable, error) {
-	t, err := fold.Register(b, OpaqueDesc, opts_...)
+// String returns the NATS key.
+func (k OpaqueKey) String() string { return runtime.KeyString(k) }
+
+// ParseOpaqueKey parses a NATS key of the table.
+func ParseOpaqueKey(key string) (OpaqueKey, error) {
+	r := runtime.ReadKey(key, "opaque")
+	return runtime.ParsedKey(&r, OpaqueKey{Name: r.ESC("name"), InnerID: runtime.ReadInt[uint64](&r, "inner.id")})
+}
+
+// OpaqueKeyOf returns the key of a row.
+func OpaqueKeyOf(m *presencev1.Opaque) (OpaqueKey, error) {
+	f := runtime.RequiredFields(m, "name", "inner.id")
+	return runtime.FieldsKey(&f, OpaqueKey{Name: m.GetName(), InnerID: m.GetInner().GetId()})
+}
+
+// OpaqueAll selects every row of the table.
+func OpaqueAll() OpaquePrefix { return runtime.PrefixOf(OpaqueKey{}, 1) }
+
+// OpaqueByName selects the rows with this name.
+func OpaqueByName(name string) OpaquePrefix { return runtime.PrefixOf(OpaqueKey{Name: name}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t OpaqueTable) Get(ctx context.Context, key OpaqueKey) (*presencev1.Opaque, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t OpaqueTable) GetRow(ctx context.Context, key OpaqueKey) (OpaqueRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(OpaqueDesc), and on a table from At.
+func (t OpaqueTable) Peek(key OpaqueKey) (*presencev1.Opaque, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as OpaqueAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t OpaqueTable) List(ctx context.Context, prefix OpaquePrefix, opts ...runtime.ReadOption) iter.Seq2[OpaqueRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t OpaqueTable) Range(ctx context.Context, from runtime.Bound[OpaqueKey], to runtime.Bound[OpaqueKey], opts ...runtime.ReadOption) iter.Seq2[OpaqueRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t OpaqueTable) Count(ctx context.Context, prefix OpaquePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t OpaqueTable) Watch(ctx context.Context, prefixes []OpaquePrefix, opts ...runtime.WatchOption) iter.Seq2[OpaqueEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t OpaqueTable) Reconcile(ctx context.Context, f func(ctx context.Context, key OpaqueKey, row *presencev1.Opaque) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t OpaqueTable) At(s *runtime.Snapshot) OpaqueTable { return OpaqueTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w OpaqueWriter) Put(ctx context.Context, row *presencev1.Opaque) (OpaqueRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w OpaqueWriter) Create(ctx context.Context, row *presencev1.Opaque) (OpaqueRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w OpaqueWriter) Update(ctx context.Context, row *presencev1.Opaque, rev OpaqueRev) (OpaqueRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w OpaqueWriter) Mutate(ctx context.Context, key OpaqueKey, f func(row *presencev1.Opaque, exists bool) (*presencev1.Opaque, error)) (OpaqueRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w OpaqueWriter) Delete(ctx context.Context, key OpaqueKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w OpaqueWriter) PutIn(batch *runtime.Batch, row *presencev1.Opaque) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w OpaqueWriter) DeleteIn(batch *runtime.Batch, key OpaqueKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w OpaqueWriter) Plan(ctx context.Context, rows []*presencev1.Opaque, prune ...OpaquePrefix) (*runtime.Plan[OpaqueKey, *presencev1.Opaque], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterOpaque adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterOpaque(b *runtime.Builder, opts ...OpaqueOption) (OpaqueTable, error) {
+	t, err := runtime.Register(b, OpaqueDesc, opts...)
 	return OpaqueTable{t}, err
 }
-func NewOpaqueWriter(b fold.Bucket, opts_ ...fold.WriterOption) OpaqueWriter {
-	return OpaqueWriter{fold.NewWriter(b, OpaqueDesc, opts_...)}
-}
-func WithOpaqueHooks(h OpaqueHooks) OpaqueOption {
-	return fold.HooksOf[OpaqueHookFuncs](h, OpaqueHooks.LoadOpaque, OpaqueHooks.ApplyOpaque)
+
+// NewOpaqueWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewOpaqueWriter(b runtime.Bucket, opts ...runtime.WriterOption) OpaqueWriter {
+	return OpaqueWriter{runtime.NewWriter(b, OpaqueDesc, opts...)}
 }
 
 // ParseOpaque parses one entry of the bucket. It needs no fold.
-func ParseOpaque(r fold.RawEntry) (OpaqueEvent, *fold.Rejection)                  { return OpaqueDesc.Parse(r) }
-func (k OpaqueKey) String() string                                                { return fold.KeyString(k) }
-func (t OpaqueTable) At(s *fold.Snapshot) OpaqueTable                             { return OpaqueTable{t.Table.At(s)} }
-func (UnimplementedOpaqueHooks) LoadOpaque(context.Context, OpaqueRows) error     { return nil }
-func (UnimplementedOpaqueHooks) ApplyOpaque(context.Context, []OpaqueEvent) error { return nil }
-func (UnimplementedOpaqueHooks) mustEmbedUnimplementedOpaqueHooks()               {}
-func (OpaqueHookFuncs) mustEmbedUnimplementedOpaqueHooks()                        {}
-func (h OpaqueHookFuncs) LoadOpaque(ctx context.Context, rows OpaqueRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseOpaque(r runtime.RawEntry) (OpaqueEvent, *runtime.Rejection) { return OpaqueDesc.Parse(r) }
+
+// WithOpaqueHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithOpaqueHooks(h OpaqueHooks) OpaqueOption {
+	return runtime.HooksOf[OpaqueHookFuncs](h, OpaqueHooks.LoadOpaque, OpaqueHooks.ApplyOpaque)
 }
+
+// LoadOpaque does nothing.
+func (UnimplementedOpaqueHooks) LoadOpaque(context.Context, OpaqueRows) error { return nil }
+
+// ApplyOpaque does nothing.
+func (UnimplementedOpaqueHooks) ApplyOpaque(context.Context, []OpaqueEvent) error { return nil }
+
+func (UnimplementedOpaqueHooks) mustEmbedUnimplementedOpaqueHooks() {}
+func (OpaqueHookFuncs) mustEmbedUnimplementedOpaqueHooks()          {}
+
+// LoadOpaque calls h.Load, unless that is nil.
+func (h OpaqueHookFuncs) LoadOpaque(ctx context.Context, rows OpaqueRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyOpaque calls h.Apply, unless that is nil.
 func (h OpaqueHookFuncs) ApplyOpaque(ctx context.Context, events []OpaqueEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -5,78 +5,201 @@ package presencev1fold
 import (
 	"context"
 	presencev1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/presence/gen/presence/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// ThreeKey is the key "three.{plain}.{opt}" in bucket "presence".
 	ThreeKey struct{ Plain, Opt string }
-	// ThreeTable reads rows from a fold. Call RegisterThree before Builder.Start to get one.
+	// ThreeTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "presence" to fold.Open, and use Tables.Three of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	ThreeTable struct {
-		*fold.Table[ThreeKey, *presencev1.Three]
+		*runtime.Table[ThreeKey, *presencev1.Three]
 	}
-	// ThreeWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ThreeWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Three has its methods, and a write returns once this node reads it.
 	ThreeWriter struct {
-		*fold.Writer[ThreeKey, *presencev1.Three]
+		*runtime.Writer[ThreeKey, *presencev1.Three]
 	}
-	ThreeRow    = fold.Row[ThreeKey, *presencev1.Three]
-	ThreeRows   = fold.Rows[ThreeKey, *presencev1.Three]
-	ThreeEvent  = fold.Event[ThreeKey, *presencev1.Three]
-	ThreeRev    = fold.Rev[ThreeKey]
-	ThreePrefix = fold.Prefix[ThreeKey]
-	ThreeOption = fold.TableOption
-	// ThreeHooks are called by the fold. Embed UnimplementedThreeHooks, or use ThreeHookFuncs, whose funcs may be nil.
+	// ThreeRow is a row with its Key, its Value and its revision, Rev.
+	ThreeRow = runtime.Row[ThreeKey, *presencev1.Three]
+	// ThreeRows yields rows. Check the error of each.
+	ThreeRows = runtime.Rows[ThreeKey, *presencev1.Three]
+	// ThreeEvent is a change of one row, as Watch and an apply hook receive it.
+	ThreeEvent = runtime.Event[ThreeKey, *presencev1.Three]
+	// ThreeRev is the revision of one row, for a conditional write.
+	ThreeRev = runtime.Rev[ThreeKey]
+	// ThreePrefix selects rows by the first parts of their keys; see ThreeAll.
+	ThreePrefix = runtime.Prefix[ThreeKey]
+	// ThreeOption configures the table for a program that uses package runtime directly.
+	ThreeOption = runtime.TableOption
+	// ThreeHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedThreeHooks, or use ThreeHookFuncs.
 	ThreeHooks interface {
 		LoadThree(context.Context, ThreeRows) error     // once, before the first apply: the rows on disk
-		ApplyThree(context.Context, []ThreeEvent) error // each batch, in revision order, before its commit
+		ApplyThree(context.Context, []ThreeEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedThreeHooks()
 	}
-	ThreeHookFuncs          fold.Hooks[ThreeKey, *presencev1.Three]
+	// ThreeHookFuncs implements ThreeHooks with two functions. Either may be nil.
+	ThreeHookFuncs runtime.Hooks[ThreeKey, *presencev1.Three]
+	// UnimplementedThreeHooks implements ThreeHooks with methods that do nothing.
 	UnimplementedThreeHooks struct{}
 )
 
-var ThreeDesc = fold.DescOf(ParseThreeKey, ThreeKeyOf)
+// ThreeDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ThreeDesc = runtime.DescOf(ParseThreeKey, ThreeKeyOf)
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ThreeKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "three").ESC(k.Plain).Hex(k.Opt).End()
-}
-func ParseThreeKey(key string) (ThreeKey, error) {
-	r := fold.ReadKey(key, "three")
-	return fold.ParsedKey(&r, ThreeKey{Plain: r.ESC("plain"), Opt: r.Hex("opt")})
-}
-func ThreeKeyOf(m *presencev1.Three) (ThreeKey, error) {
-	f := fold.RequiredFields(m, "opt")
-	return fold.FieldsKey(&f, ThreeKey{Plain: m.GetPlain(), Opt: string(m.GetOpt())})
+	return runtime.WriteKey(dst, "three").ESC(k.Plain).Hex(k.Opt).End()
 }
 
-// ThreeAll selects every row of the table; ThreeByPlain and the like select by leading key parts.
-func ThreeAll() ThreePrefix                  { return fold.PrefixOf(ThreeKey{}, 1) }
-func ThreeByPlain(plain_ string) ThreePrefix { return fold.PrefixOf(ThreeKey{Plain: plain_}, 2) }
-func RegisterThree(b *fold.Builder, opts_ ...ThreeOption) (ThreeTable, error) {
-	t, err := fold.Register(b, ThreeDesc, opts_...)
+// String returns the NATS key.
+func (k ThreeKey) String() string { return runtime.KeyString(k) }
+
+// ParseThreeKey parses a NATS key of the table.
+func ParseThreeKey(key string) (ThreeKey, error) {
+	r := runtime.ReadKey(key, "three")
+	return runtime.ParsedKey(&r, ThreeKey{Plain: r.ESC("plain"), Opt: r.Hex("opt")})
+}
+
+// ThreeKeyOf returns the key of a row.
+func ThreeKeyOf(m *presencev1.Three) (ThreeKey, error) {
+	f := runtime.RequiredFields(m, "opt")
+	return runtime.FieldsKey(&f, ThreeKey{Plain: m.GetPlain(), Opt: string(m.GetOpt())})
+}
+
+// ThreeAll selects every row of the table.
+func ThreeAll() ThreePrefix { return runtime.PrefixOf(ThreeKey{}, 1) }
+
+// ThreeByPlain selects the rows with this plain.
+func ThreeByPlain(plain string) ThreePrefix { return runtime.PrefixOf(ThreeKey{Plain: plain}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ThreeTable) Get(ctx context.Context, key ThreeKey) (*presencev1.Three, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ThreeTable) GetRow(ctx context.Context, key ThreeKey) (ThreeRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ThreeDesc), and on a table from At.
+func (t ThreeTable) Peek(key ThreeKey) (*presencev1.Three, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ThreeAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ThreeTable) List(ctx context.Context, prefix ThreePrefix, opts ...runtime.ReadOption) iter.Seq2[ThreeRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ThreeTable) Range(ctx context.Context, from runtime.Bound[ThreeKey], to runtime.Bound[ThreeKey], opts ...runtime.ReadOption) iter.Seq2[ThreeRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ThreeTable) Count(ctx context.Context, prefix ThreePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ThreeTable) Watch(ctx context.Context, prefixes []ThreePrefix, opts ...runtime.WatchOption) iter.Seq2[ThreeEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ThreeTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ThreeKey, row *presencev1.Three) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ThreeTable) At(s *runtime.Snapshot) ThreeTable { return ThreeTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ThreeWriter) Put(ctx context.Context, row *presencev1.Three) (ThreeRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ThreeWriter) Create(ctx context.Context, row *presencev1.Three) (ThreeRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ThreeWriter) Update(ctx context.Context, row *presencev1.Three, rev ThreeRev) (ThreeRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ThreeWriter) Mutate(ctx context.Context, key ThreeKey, f func(row *presencev1.Three, exists bool) (*presencev1.Three, error)) (ThreeRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ThreeWriter) Delete(ctx context.Context, key ThreeKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ThreeWriter) PutIn(batch *runtime.Batch, row *presencev1.Three) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ThreeWriter) DeleteIn(batch *runtime.Batch, key ThreeKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ThreeWriter) Plan(ctx context.Context, rows []*presencev1.Three, prune ...ThreePrefix) (*runtime.Plan[ThreeKey, *presencev1.Three], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterThree adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterThree(b *runtime.Builder, opts ...ThreeOption) (ThreeTable, error) {
+	t, err := runtime.Register(b, ThreeDesc, opts...)
 	return ThreeTable{t}, err
 }
-func NewThreeWriter(b fold.Bucket, opts_ ...fold.WriterOption) ThreeWriter {
-	return ThreeWriter{fold.NewWriter(b, ThreeDesc, opts_...)}
-}
-func WithThreeHooks(h ThreeHooks) ThreeOption {
-	return fold.HooksOf[ThreeHookFuncs](h, ThreeHooks.LoadThree, ThreeHooks.ApplyThree)
+
+// NewThreeWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewThreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) ThreeWriter {
+	return ThreeWriter{runtime.NewWriter(b, ThreeDesc, opts...)}
 }
 
 // ParseThree parses one entry of the bucket. It needs no fold.
-func ParseThree(r fold.RawEntry) (ThreeEvent, *fold.Rejection)                 { return ThreeDesc.Parse(r) }
-func (k ThreeKey) String() string                                              { return fold.KeyString(k) }
-func (t ThreeTable) At(s *fold.Snapshot) ThreeTable                            { return ThreeTable{t.Table.At(s)} }
-func (UnimplementedThreeHooks) LoadThree(context.Context, ThreeRows) error     { return nil }
-func (UnimplementedThreeHooks) ApplyThree(context.Context, []ThreeEvent) error { return nil }
-func (UnimplementedThreeHooks) mustEmbedUnimplementedThreeHooks()              {}
-func (ThreeHookFuncs) mustEmbedUnimplementedThreeHooks()                       {}
-func (h ThreeHookFuncs) LoadThree(ctx context.Context, rows ThreeRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseThree(r runtime.RawEntry) (ThreeEvent, *runtime.Rejection) { return ThreeDesc.Parse(r) }
+
+// WithThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithThreeHooks(h ThreeHooks) ThreeOption {
+	return runtime.HooksOf[ThreeHookFuncs](h, ThreeHooks.LoadThree, ThreeHooks.ApplyThree)
 }
+
+// LoadThree does nothing.
+func (UnimplementedThreeHooks) LoadThree(context.Context, ThreeRows) error { return nil }
+
+// ApplyThree does nothing.
+func (UnimplementedThreeHooks) ApplyThree(context.Context, []ThreeEvent) error { return nil }
+
+func (UnimplementedThreeHooks) mustEmbedUnimplementedThreeHooks() {}
+func (ThreeHookFuncs) mustEmbedUnimplementedThreeHooks()          {}
+
+// LoadThree calls h.Load, unless that is nil.
+func (h ThreeHookFuncs) LoadThree(ctx context.Context, rows ThreeRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyThree calls h.Apply, unless that is nil.
 func (h ThreeHookFuncs) ApplyThree(ctx context.Context, events []ThreeEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -5,11 +5,12 @@ package presencev1fold
 import (
 	"context"
 	presencev1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/presence/gen/presence/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// TwoKey is the key "two.{need}.{opt}.{kind}" in bucket "presence".
@@ -18,74 +19,198 @@ type (
 		Opt  int32
 		Kind presencev1.Two_Kind
 	}
-	// TwoTable reads rows from a fold. Call RegisterTwo before Builder.Start to get one.
+	// TwoTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "presence" to fold.Open, and use Tables.Two of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	TwoTable struct {
-		*fold.Table[TwoKey, *presencev1.Two]
+		*runtime.Table[TwoKey, *presencev1.Two]
 	}
-	// TwoWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// TwoWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Two has its methods, and a write returns once this node reads it.
 	TwoWriter struct {
-		*fold.Writer[TwoKey, *presencev1.Two]
+		*runtime.Writer[TwoKey, *presencev1.Two]
 	}
-	TwoRow    = fold.Row[TwoKey, *presencev1.Two]
-	TwoRows   = fold.Rows[TwoKey, *presencev1.Two]
-	TwoEvent  = fold.Event[TwoKey, *presencev1.Two]
-	TwoRev    = fold.Rev[TwoKey]
-	TwoPrefix = fold.Prefix[TwoKey]
-	TwoOption = fold.TableOption
-	// TwoHooks are called by the fold. Embed UnimplementedTwoHooks, or use TwoHookFuncs, whose funcs may be nil.
+	// TwoRow is a row with its Key, its Value and its revision, Rev.
+	TwoRow = runtime.Row[TwoKey, *presencev1.Two]
+	// TwoRows yields rows. Check the error of each.
+	TwoRows = runtime.Rows[TwoKey, *presencev1.Two]
+	// TwoEvent is a change of one row, as Watch and an apply hook receive it.
+	TwoEvent = runtime.Event[TwoKey, *presencev1.Two]
+	// TwoRev is the revision of one row, for a conditional write.
+	TwoRev = runtime.Rev[TwoKey]
+	// TwoPrefix selects rows by the first parts of their keys; see TwoAll.
+	TwoPrefix = runtime.Prefix[TwoKey]
+	// TwoOption configures the table for a program that uses package runtime directly.
+	TwoOption = runtime.TableOption
+	// TwoHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTwoHooks, or use TwoHookFuncs.
 	TwoHooks interface {
 		LoadTwo(context.Context, TwoRows) error     // once, before the first apply: the rows on disk
-		ApplyTwo(context.Context, []TwoEvent) error // each batch, in revision order, before its commit
+		ApplyTwo(context.Context, []TwoEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedTwoHooks()
 	}
-	TwoHookFuncs          fold.Hooks[TwoKey, *presencev1.Two]
+	// TwoHookFuncs implements TwoHooks with two functions. Either may be nil.
+	TwoHookFuncs runtime.Hooks[TwoKey, *presencev1.Two]
+	// UnimplementedTwoHooks implements TwoHooks with methods that do nothing.
 	UnimplementedTwoHooks struct{}
 )
 
-var TwoDesc = fold.DescOf(ParseTwoKey, TwoKeyOf)
+// TwoDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var TwoDesc = runtime.DescOf(ParseTwoKey, TwoKeyOf)
 
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k TwoKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "two").ESC(k.Need).Int(int64(k.Opt)).Int(int64(k.Kind)).End()
+	return runtime.WriteKey(dst, "two").ESC(k.Need).Int(int64(k.Opt)).Int(int64(k.Kind)).End()
 }
+
+// String returns the NATS key.
+func (k TwoKey) String() string { return runtime.KeyString(k) }
+
+// ParseTwoKey parses a NATS key of the table.
 func ParseTwoKey(key string) (TwoKey, error) {
-	r := fold.ReadKey(key, "two")
-	return fold.ParsedKey(&r, TwoKey{
-		Need: r.ESC("need"), Opt: fold.ReadInt[int32](&r, "opt"), Kind: fold.ReadInt[presencev1.Two_Kind](&r, "kind"),
+	r := runtime.ReadKey(key, "two")
+	return runtime.ParsedKey(&r, TwoKey{
+		Need: r.ESC("need"), Opt: runtime.ReadInt[int32](&r, "opt"), Kind: runtime.ReadInt[presencev1.Two_Kind](&r, "kind"),
 	})
 }
+
+// TwoKeyOf returns the key of a row.
 func TwoKeyOf(m *presencev1.Two) (TwoKey, error) {
-	f := fold.RequiredFields(m, "need", "opt", "kind")
-	return fold.FieldsKey(&f, TwoKey{Need: m.GetNeed(), Opt: m.GetOpt(), Kind: m.GetKind()})
+	f := runtime.RequiredFields(m, "need", "opt", "kind")
+	return runtime.FieldsKey(&f, TwoKey{Need: m.GetNeed(), Opt: m.GetOpt(), Kind: m.GetKind()})
 }
 
-// TwoAll selects every row of the table; TwoByNeed and the like select by leading key parts.
-func TwoAll() TwoPrefix                { return fold.PrefixOf(TwoKey{}, 1) }
-func TwoByNeed(need_ string) TwoPrefix { return fold.PrefixOf(TwoKey{Need: need_}, 2) }
-func TwoByNeedOpt(need_ string, opt_ int32) TwoPrefix {
-	return fold.PrefixOf(TwoKey{Need: need_, Opt: opt_}, 3)
+// TwoAll selects every row of the table.
+func TwoAll() TwoPrefix { return runtime.PrefixOf(TwoKey{}, 1) }
+
+// TwoByNeed selects the rows with this need.
+func TwoByNeed(need string) TwoPrefix { return runtime.PrefixOf(TwoKey{Need: need}, 2) }
+
+// TwoByNeedOpt selects the rows with this need and opt.
+func TwoByNeedOpt(need string, opt int32) TwoPrefix {
+	return runtime.PrefixOf(TwoKey{Need: need, Opt: opt}, 3)
 }
-func RegisterTwo(b *fold.Builder, opts_ ...TwoOption) (TwoTable, error) {
-	t, err := fold.Register(b, TwoDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t TwoTable) Get(ctx context.Context, key TwoKey) (*presencev1.Two, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t TwoTable) GetRow(ctx context.Context, key TwoKey) (TwoRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(TwoDesc), and on a table from At.
+func (t TwoTable) Peek(key TwoKey) (*presencev1.Two, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as TwoAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t TwoTable) List(ctx context.Context, prefix TwoPrefix, opts ...runtime.ReadOption) iter.Seq2[TwoRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t TwoTable) Range(ctx context.Context, from runtime.Bound[TwoKey], to runtime.Bound[TwoKey], opts ...runtime.ReadOption) iter.Seq2[TwoRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t TwoTable) Count(ctx context.Context, prefix TwoPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t TwoTable) Watch(ctx context.Context, prefixes []TwoPrefix, opts ...runtime.WatchOption) iter.Seq2[TwoEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t TwoTable) Reconcile(ctx context.Context, f func(ctx context.Context, key TwoKey, row *presencev1.Two) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t TwoTable) At(s *runtime.Snapshot) TwoTable { return TwoTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w TwoWriter) Put(ctx context.Context, row *presencev1.Two) (TwoRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w TwoWriter) Create(ctx context.Context, row *presencev1.Two) (TwoRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w TwoWriter) Update(ctx context.Context, row *presencev1.Two, rev TwoRev) (TwoRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w TwoWriter) Mutate(ctx context.Context, key TwoKey, f func(row *presencev1.Two, exists bool) (*presencev1.Two, error)) (TwoRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w TwoWriter) Delete(ctx context.Context, key TwoKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w TwoWriter) PutIn(batch *runtime.Batch, row *presencev1.Two) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w TwoWriter) DeleteIn(batch *runtime.Batch, key TwoKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w TwoWriter) Plan(ctx context.Context, rows []*presencev1.Two, prune ...TwoPrefix) (*runtime.Plan[TwoKey, *presencev1.Two], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterTwo adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterTwo(b *runtime.Builder, opts ...TwoOption) (TwoTable, error) {
+	t, err := runtime.Register(b, TwoDesc, opts...)
 	return TwoTable{t}, err
 }
-func NewTwoWriter(b fold.Bucket, opts_ ...fold.WriterOption) TwoWriter {
-	return TwoWriter{fold.NewWriter(b, TwoDesc, opts_...)}
-}
-func WithTwoHooks(h TwoHooks) TwoOption {
-	return fold.HooksOf[TwoHookFuncs](h, TwoHooks.LoadTwo, TwoHooks.ApplyTwo)
+
+// NewTwoWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewTwoWriter(b runtime.Bucket, opts ...runtime.WriterOption) TwoWriter {
+	return TwoWriter{runtime.NewWriter(b, TwoDesc, opts...)}
 }
 
 // ParseTwo parses one entry of the bucket. It needs no fold.
-func ParseTwo(r fold.RawEntry) (TwoEvent, *fold.Rejection)               { return TwoDesc.Parse(r) }
-func (k TwoKey) String() string                                          { return fold.KeyString(k) }
-func (t TwoTable) At(s *fold.Snapshot) TwoTable                          { return TwoTable{t.Table.At(s)} }
-func (UnimplementedTwoHooks) LoadTwo(context.Context, TwoRows) error     { return nil }
-func (UnimplementedTwoHooks) ApplyTwo(context.Context, []TwoEvent) error { return nil }
-func (UnimplementedTwoHooks) mustEmbedUnimplementedTwoHooks()            {}
-func (TwoHookFuncs) mustEmbedUnimplementedTwoHooks()                     {}
-func (h TwoHookFuncs) LoadTwo(ctx context.Context, rows TwoRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseTwo(r runtime.RawEntry) (TwoEvent, *runtime.Rejection) { return TwoDesc.Parse(r) }
+
+// WithTwoHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithTwoHooks(h TwoHooks) TwoOption {
+	return runtime.HooksOf[TwoHookFuncs](h, TwoHooks.LoadTwo, TwoHooks.ApplyTwo)
 }
+
+// LoadTwo does nothing.
+func (UnimplementedTwoHooks) LoadTwo(context.Context, TwoRows) error { return nil }
+
+// ApplyTwo does nothing.
+func (UnimplementedTwoHooks) ApplyTwo(context.Context, []TwoEvent) error { return nil }
+
+func (UnimplementedTwoHooks) mustEmbedUnimplementedTwoHooks() {}
+func (TwoHookFuncs) mustEmbedUnimplementedTwoHooks()          {}
+
+// LoadTwo calls h.Load, unless that is nil.
+func (h TwoHookFuncs) LoadTwo(ctx context.Context, rows TwoRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyTwo calls h.Apply, unless that is nil.
 func (h TwoHookFuncs) ApplyTwo(ctx context.Context, events []TwoEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

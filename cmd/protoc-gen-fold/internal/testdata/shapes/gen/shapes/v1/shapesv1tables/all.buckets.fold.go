@@ -2,16 +2,16 @@
 
 package shapesv1tables
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Shapes is the schema of bucket "shapes", for fold.Open.
-var Shapes = fold.NewSchema("shapes", func(b *fold.Binder) ShapesTables {
+var Shapes = runtime.NewSchema("shapes", func(b *runtime.Binder) ShapesTables {
 	return ShapesTables{
-		Settings: SettingsReadWriter{SettingsTable{fold.BindTable(b, SettingsDesc)}, SettingsWriter{fold.BindWriter(b, SettingsDesc)}},
-		Blob:     BlobReadWriter{BlobTable{fold.BindTable(b, BlobDesc)}, BlobWriter{fold.BindWriter(b, BlobDesc)}},
-		Tree:     TreeReadWriter{TreeTable{fold.BindTable(b, TreeDesc)}, TreeWriter{fold.BindWriter(b, TreeDesc)}},
-		Meta:     MetaReadWriter{MetaTable{fold.BindTable(b, MetaDesc)}, MetaWriter{fold.BindWriter(b, MetaDesc)}},
-		Leaf:     LeafReadWriter{LeafTable{fold.BindTable(b, LeafDesc)}, LeafWriter{fold.BindWriter(b, LeafDesc)}},
+		Settings: SettingsReadWriter{SettingsTable{runtime.BindTable(b, SettingsDesc)}, SettingsWriter{runtime.BindWriter(b, SettingsDesc)}},
+		Blob:     BlobReadWriter{BlobTable{runtime.BindTable(b, BlobDesc)}, BlobWriter{runtime.BindWriter(b, BlobDesc)}},
+		Tree:     TreeReadWriter{TreeTable{runtime.BindTable(b, TreeDesc)}, TreeWriter{runtime.BindWriter(b, TreeDesc)}},
+		Meta:     MetaReadWriter{MetaTable{runtime.BindTable(b, MetaDesc)}, MetaWriter{runtime.BindWriter(b, MetaDesc)}},
+		Leaf:     LeafReadWriter{LeafTable{runtime.BindTable(b, LeafDesc)}, LeafWriter{runtime.BindWriter(b, LeafDesc)}},
 	}
 })
 
@@ -25,26 +25,46 @@ type (
 		Leaf     LeafReadWriter
 	}
 	// SettingsReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [SettingsTable] and [SettingsWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, shapesv1tables.Shapes)
+	//	table := db.Tables.Settings
 	SettingsReadWriter struct {
 		SettingsTable
 		SettingsWriter
 	}
 	// BlobReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [BlobTable] and [BlobWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, shapesv1tables.Shapes)
+	//	table := db.Tables.Blob
 	BlobReadWriter struct {
 		BlobTable
 		BlobWriter
 	}
 	// TreeReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [TreeTable] and [TreeWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, shapesv1tables.Shapes)
+	//	table := db.Tables.Tree
 	TreeReadWriter struct {
 		TreeTable
 		TreeWriter
 	}
 	// MetaReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [MetaTable] and [MetaWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, shapesv1tables.Shapes)
+	//	table := db.Tables.Meta
 	MetaReadWriter struct {
 		MetaTable
 		MetaWriter
 	}
 	// LeafReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [LeafTable] and [LeafWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, shapesv1tables.Shapes)
+	//	table := db.Tables.Leaf
 	LeafReadWriter struct {
 		LeafTable
 		LeafWriter

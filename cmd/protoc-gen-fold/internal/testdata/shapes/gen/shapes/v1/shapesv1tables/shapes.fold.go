@@ -5,351 +5,966 @@ package shapesv1tables
 import (
 	"context"
 	shapesv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/shapes/gen/shapes/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// SettingsKey is the key "settings.global" in bucket "shapes".
 	SettingsKey struct{}
-	// SettingsTable reads rows from a fold. Call RegisterSettings before Builder.Start to get one.
+	// SettingsTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "shapes" to fold.Open, and use Tables.Settings of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	SettingsTable struct {
-		*fold.Table[SettingsKey, *shapesv1.Settings]
+		*runtime.Table[SettingsKey, *shapesv1.Settings]
 	}
-	// SettingsWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// SettingsWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Settings has its methods, and a write returns once this node reads it.
 	SettingsWriter struct {
-		*fold.Writer[SettingsKey, *shapesv1.Settings]
+		*runtime.Writer[SettingsKey, *shapesv1.Settings]
 	}
-	SettingsRow    = fold.Row[SettingsKey, *shapesv1.Settings]
-	SettingsRows   = fold.Rows[SettingsKey, *shapesv1.Settings]
-	SettingsEvent  = fold.Event[SettingsKey, *shapesv1.Settings]
-	SettingsRev    = fold.Rev[SettingsKey]
-	SettingsPrefix = fold.Prefix[SettingsKey]
-	SettingsOption = fold.TableOption
-	// SettingsHooks are called by the fold. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs, whose funcs may be nil.
+	// SettingsRow is a row with its Key, its Value and its revision, Rev.
+	SettingsRow = runtime.Row[SettingsKey, *shapesv1.Settings]
+	// SettingsRows yields rows. Check the error of each.
+	SettingsRows = runtime.Rows[SettingsKey, *shapesv1.Settings]
+	// SettingsEvent is a change of one row, as Watch and an apply hook receive it.
+	SettingsEvent = runtime.Event[SettingsKey, *shapesv1.Settings]
+	// SettingsRev is the revision of one row, for a conditional write.
+	SettingsRev = runtime.Rev[SettingsKey]
+	// SettingsPrefix selects rows by the first parts of their keys; see SettingsAll.
+	SettingsPrefix = runtime.Prefix[SettingsKey]
+	// SettingsOption configures the table for a program that uses package runtime directly.
+	SettingsOption = runtime.TableOption
+	// SettingsHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
 	SettingsHooks interface {
 		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows on disk
-		ApplySettings(context.Context, []SettingsEvent) error // each batch, in revision order, before its commit
+		ApplySettings(context.Context, []SettingsEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedSettingsHooks()
 	}
-	SettingsHookFuncs          fold.Hooks[SettingsKey, *shapesv1.Settings]
+	// SettingsHookFuncs implements SettingsHooks with two functions. Either may be nil.
+	SettingsHookFuncs runtime.Hooks[SettingsKey, *shapesv1.Settings]
+	// UnimplementedSettingsHooks implements SettingsHooks with methods that do nothing.
 	UnimplementedSettingsHooks struct{}
 	// BlobKey is the key "blob.{owner}.files.{path...}" in bucket "shapes".
 	BlobKey struct{ Owner, Path string }
-	// BlobTable reads rows from a fold. Call RegisterBlob before Builder.Start to get one.
+	// BlobTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "shapes" to fold.Open, and use Tables.Blob of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	BlobTable struct {
-		*fold.Table[BlobKey, *shapesv1.Blob]
+		*runtime.Table[BlobKey, *shapesv1.Blob]
 	}
-	// BlobWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// BlobWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Blob has its methods, and a write returns once this node reads it.
 	BlobWriter struct {
-		*fold.Writer[BlobKey, *shapesv1.Blob]
+		*runtime.Writer[BlobKey, *shapesv1.Blob]
 	}
-	BlobRow    = fold.Row[BlobKey, *shapesv1.Blob]
-	BlobRows   = fold.Rows[BlobKey, *shapesv1.Blob]
-	BlobEvent  = fold.Event[BlobKey, *shapesv1.Blob]
-	BlobRev    = fold.Rev[BlobKey]
-	BlobPrefix = fold.Prefix[BlobKey]
-	BlobOption = fold.TableOption
-	// BlobHooks are called by the fold. Embed UnimplementedBlobHooks, or use BlobHookFuncs, whose funcs may be nil.
+	// BlobRow is a row with its Key, its Value and its revision, Rev.
+	BlobRow = runtime.Row[BlobKey, *shapesv1.Blob]
+	// BlobRows yields rows. Check the error of each.
+	BlobRows = runtime.Rows[BlobKey, *shapesv1.Blob]
+	// BlobEvent is a change of one row, as Watch and an apply hook receive it.
+	BlobEvent = runtime.Event[BlobKey, *shapesv1.Blob]
+	// BlobRev is the revision of one row, for a conditional write.
+	BlobRev = runtime.Rev[BlobKey]
+	// BlobPrefix selects rows by the first parts of their keys; see BlobAll.
+	BlobPrefix = runtime.Prefix[BlobKey]
+	// BlobOption configures the table for a program that uses package runtime directly.
+	BlobOption = runtime.TableOption
+	// BlobHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
-		ApplyBlob(context.Context, []BlobEvent) error // each batch, in revision order, before its commit
+		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedBlobHooks()
 	}
-	BlobHookFuncs          fold.Hooks[BlobKey, *shapesv1.Blob]
+	// BlobHookFuncs implements BlobHooks with two functions. Either may be nil.
+	BlobHookFuncs runtime.Hooks[BlobKey, *shapesv1.Blob]
+	// UnimplementedBlobHooks implements BlobHooks with methods that do nothing.
 	UnimplementedBlobHooks struct{}
 	// TreeKey is the key "tree.{path...}" in bucket "shapes".
 	TreeKey struct{ Path string }
-	// TreeTable reads rows from a fold. Call RegisterTree before Builder.Start to get one.
+	// TreeTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "shapes" to fold.Open, and use Tables.Tree of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	TreeTable struct {
-		*fold.Table[TreeKey, *shapesv1.Tree]
+		*runtime.Table[TreeKey, *shapesv1.Tree]
 	}
-	// TreeWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// TreeWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Tree has its methods, and a write returns once this node reads it.
 	TreeWriter struct {
-		*fold.Writer[TreeKey, *shapesv1.Tree]
+		*runtime.Writer[TreeKey, *shapesv1.Tree]
 	}
-	TreeRow    = fold.Row[TreeKey, *shapesv1.Tree]
-	TreeRows   = fold.Rows[TreeKey, *shapesv1.Tree]
-	TreeEvent  = fold.Event[TreeKey, *shapesv1.Tree]
-	TreeRev    = fold.Rev[TreeKey]
-	TreePrefix = fold.Prefix[TreeKey]
-	TreeOption = fold.TableOption
-	// TreeHooks are called by the fold. Embed UnimplementedTreeHooks, or use TreeHookFuncs, whose funcs may be nil.
+	// TreeRow is a row with its Key, its Value and its revision, Rev.
+	TreeRow = runtime.Row[TreeKey, *shapesv1.Tree]
+	// TreeRows yields rows. Check the error of each.
+	TreeRows = runtime.Rows[TreeKey, *shapesv1.Tree]
+	// TreeEvent is a change of one row, as Watch and an apply hook receive it.
+	TreeEvent = runtime.Event[TreeKey, *shapesv1.Tree]
+	// TreeRev is the revision of one row, for a conditional write.
+	TreeRev = runtime.Rev[TreeKey]
+	// TreePrefix selects rows by the first parts of their keys; see TreeAll.
+	TreePrefix = runtime.Prefix[TreeKey]
+	// TreeOption configures the table for a program that uses package runtime directly.
+	TreeOption = runtime.TableOption
+	// TreeHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTreeHooks, or use TreeHookFuncs.
 	TreeHooks interface {
 		LoadTree(context.Context, TreeRows) error     // once, before the first apply: the rows on disk
-		ApplyTree(context.Context, []TreeEvent) error // each batch, in revision order, before its commit
+		ApplyTree(context.Context, []TreeEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedTreeHooks()
 	}
-	TreeHookFuncs          fold.Hooks[TreeKey, *shapesv1.Tree]
+	// TreeHookFuncs implements TreeHooks with two functions. Either may be nil.
+	TreeHookFuncs runtime.Hooks[TreeKey, *shapesv1.Tree]
+	// UnimplementedTreeHooks implements TreeHooks with methods that do nothing.
 	UnimplementedTreeHooks struct{}
 	// MetaKey is the key "meta.x.{owner}.{kind}.v1.{name}.end" in bucket "shapes".
 	MetaKey struct{ Owner, Kind, Name string }
-	// MetaTable reads rows from a fold. Call RegisterMeta before Builder.Start to get one.
+	// MetaTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "shapes" to fold.Open, and use Tables.Meta of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	MetaTable struct {
-		*fold.Table[MetaKey, *shapesv1.Meta]
+		*runtime.Table[MetaKey, *shapesv1.Meta]
 	}
-	// MetaWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// MetaWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Meta has its methods, and a write returns once this node reads it.
 	MetaWriter struct {
-		*fold.Writer[MetaKey, *shapesv1.Meta]
+		*runtime.Writer[MetaKey, *shapesv1.Meta]
 	}
-	MetaRow    = fold.Row[MetaKey, *shapesv1.Meta]
-	MetaRows   = fold.Rows[MetaKey, *shapesv1.Meta]
-	MetaEvent  = fold.Event[MetaKey, *shapesv1.Meta]
-	MetaRev    = fold.Rev[MetaKey]
-	MetaPrefix = fold.Prefix[MetaKey]
-	MetaOption = fold.TableOption
-	// MetaHooks are called by the fold. Embed UnimplementedMetaHooks, or use MetaHookFuncs, whose funcs may be nil.
+	// MetaRow is a row with its Key, its Value and its revision, Rev.
+	MetaRow = runtime.Row[MetaKey, *shapesv1.Meta]
+	// MetaRows yields rows. Check the error of each.
+	MetaRows = runtime.Rows[MetaKey, *shapesv1.Meta]
+	// MetaEvent is a change of one row, as Watch and an apply hook receive it.
+	MetaEvent = runtime.Event[MetaKey, *shapesv1.Meta]
+	// MetaRev is the revision of one row, for a conditional write.
+	MetaRev = runtime.Rev[MetaKey]
+	// MetaPrefix selects rows by the first parts of their keys; see MetaAll.
+	MetaPrefix = runtime.Prefix[MetaKey]
+	// MetaOption configures the table for a program that uses package runtime directly.
+	MetaOption = runtime.TableOption
+	// MetaHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedMetaHooks, or use MetaHookFuncs.
 	MetaHooks interface {
 		LoadMeta(context.Context, MetaRows) error     // once, before the first apply: the rows on disk
-		ApplyMeta(context.Context, []MetaEvent) error // each batch, in revision order, before its commit
+		ApplyMeta(context.Context, []MetaEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedMetaHooks()
 	}
-	MetaHookFuncs          fold.Hooks[MetaKey, *shapesv1.Meta]
+	// MetaHookFuncs implements MetaHooks with two functions. Either may be nil.
+	MetaHookFuncs runtime.Hooks[MetaKey, *shapesv1.Meta]
+	// UnimplementedMetaHooks implements MetaHooks with methods that do nothing.
 	UnimplementedMetaHooks struct{}
 	// LeafKey is the key "leaf.{spec.target.host_id}.{spec.url}" in bucket "shapes".
 	LeafKey struct {
 		SpecTargetHostID uint64
 		SpecURL          string
 	}
-	// LeafTable reads rows from a fold. Call RegisterLeaf before Builder.Start to get one.
+	// LeafTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "shapes" to fold.Open, and use Tables.Leaf of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Leaf has its key two messages down.
 	LeafTable struct {
-		*fold.Table[LeafKey, *shapesv1.Leaf]
+		*runtime.Table[LeafKey, *shapesv1.Leaf]
 	}
-	// LeafWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// LeafWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Leaf has its methods, and a write returns once this node reads it.
 	LeafWriter struct {
-		*fold.Writer[LeafKey, *shapesv1.Leaf]
+		*runtime.Writer[LeafKey, *shapesv1.Leaf]
 	}
-	LeafRow    = fold.Row[LeafKey, *shapesv1.Leaf]
-	LeafRows   = fold.Rows[LeafKey, *shapesv1.Leaf]
-	LeafEvent  = fold.Event[LeafKey, *shapesv1.Leaf]
-	LeafRev    = fold.Rev[LeafKey]
-	LeafPrefix = fold.Prefix[LeafKey]
-	LeafOption = fold.TableOption
-	// LeafHooks are called by the fold. Embed UnimplementedLeafHooks, or use LeafHookFuncs, whose funcs may be nil.
+	// LeafRow is a row with its Key, its Value and its revision, Rev.
+	LeafRow = runtime.Row[LeafKey, *shapesv1.Leaf]
+	// LeafRows yields rows. Check the error of each.
+	LeafRows = runtime.Rows[LeafKey, *shapesv1.Leaf]
+	// LeafEvent is a change of one row, as Watch and an apply hook receive it.
+	LeafEvent = runtime.Event[LeafKey, *shapesv1.Leaf]
+	// LeafRev is the revision of one row, for a conditional write.
+	LeafRev = runtime.Rev[LeafKey]
+	// LeafPrefix selects rows by the first parts of their keys; see LeafAll.
+	LeafPrefix = runtime.Prefix[LeafKey]
+	// LeafOption configures the table for a program that uses package runtime directly.
+	LeafOption = runtime.TableOption
+	// LeafHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLeafHooks, or use LeafHookFuncs.
 	LeafHooks interface {
 		LoadLeaf(context.Context, LeafRows) error     // once, before the first apply: the rows on disk
-		ApplyLeaf(context.Context, []LeafEvent) error // each batch, in revision order, before its commit
+		ApplyLeaf(context.Context, []LeafEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedLeafHooks()
 	}
-	LeafHookFuncs          fold.Hooks[LeafKey, *shapesv1.Leaf]
+	// LeafHookFuncs implements LeafHooks with two functions. Either may be nil.
+	LeafHookFuncs runtime.Hooks[LeafKey, *shapesv1.Leaf]
+	// UnimplementedLeafHooks implements LeafHooks with methods that do nothing.
 	UnimplementedLeafHooks struct{}
 )
 
-var (
-	SettingsDesc = fold.DescOf(ParseSettingsKey, SettingsKeyOf)
-	BlobDesc     = fold.DescOf(ParseBlobKey, BlobKeyOf)
-	TreeDesc     = fold.DescOf(ParseTreeKey, TreeKeyOf)
-	MetaDesc     = fold.DescOf(ParseMetaKey, MetaKeyOf)
-	LeafDesc     = fold.DescOf(ParseLeafKey, LeafKeyOf)
-)
+// SettingsDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var SettingsDesc = runtime.DescOf(ParseSettingsKey, SettingsKeyOf)
 
+// BlobDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var BlobDesc = runtime.DescOf(ParseBlobKey, BlobKeyOf)
+
+// TreeDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var TreeDesc = runtime.DescOf(ParseTreeKey, TreeKeyOf)
+
+// MetaDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var MetaDesc = runtime.DescOf(ParseMetaKey, MetaKeyOf)
+
+// LeafDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var LeafDesc = runtime.DescOf(ParseLeafKey, LeafKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k SettingsKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "settings.global").End()
+	return runtime.WriteKey(dst, "settings.global").End()
 }
+
+// String returns the NATS key.
+func (k SettingsKey) String() string { return runtime.KeyString(k) }
+
+// ParseSettingsKey parses a NATS key of the table.
 func ParseSettingsKey(key string) (SettingsKey, error) {
-	r := fold.ReadKey(key, "settings", "global")
-	return fold.ParsedKey(&r, SettingsKey{})
+	r := runtime.ReadKey(key, "settings", "global")
+	return runtime.ParsedKey(&r, SettingsKey{})
 }
+
+// SettingsKeyOf returns the key of a row.
 func SettingsKeyOf(m *shapesv1.Settings) (SettingsKey, error) {
 	return SettingsKey{}, nil
 }
 
 // SettingsAll selects every row of the table.
-func SettingsAll() SettingsPrefix { return fold.PrefixOf(SettingsKey{}, 2) }
-func RegisterSettings(b *fold.Builder, opts_ ...SettingsOption) (SettingsTable, error) {
-	t, err := fold.Register(b, SettingsDesc, opts_...)
+func SettingsAll() SettingsPrefix { return runtime.PrefixOf(SettingsKey{}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t SettingsTable) Get(ctx context.Context, key SettingsKey) (*shapesv1.Settings, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t SettingsTable) GetRow(ctx context.Context, key SettingsKey) (SettingsRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(SettingsDesc), and on a table from At.
+func (t SettingsTable) Peek(key SettingsKey) (*shapesv1.Settings, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as SettingsAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t SettingsTable) List(ctx context.Context, prefix SettingsPrefix, opts ...runtime.ReadOption) iter.Seq2[SettingsRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t SettingsTable) Range(ctx context.Context, from runtime.Bound[SettingsKey], to runtime.Bound[SettingsKey], opts ...runtime.ReadOption) iter.Seq2[SettingsRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t SettingsTable) Count(ctx context.Context, prefix SettingsPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t SettingsTable) Watch(ctx context.Context, prefixes []SettingsPrefix, opts ...runtime.WatchOption) iter.Seq2[SettingsEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t SettingsTable) Reconcile(ctx context.Context, f func(ctx context.Context, key SettingsKey, row *shapesv1.Settings) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t SettingsTable) At(s *runtime.Snapshot) SettingsTable { return SettingsTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w SettingsWriter) Put(ctx context.Context, row *shapesv1.Settings) (SettingsRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w SettingsWriter) Create(ctx context.Context, row *shapesv1.Settings) (SettingsRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w SettingsWriter) Update(ctx context.Context, row *shapesv1.Settings, rev SettingsRev) (SettingsRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w SettingsWriter) Mutate(ctx context.Context, key SettingsKey, f func(row *shapesv1.Settings, exists bool) (*shapesv1.Settings, error)) (SettingsRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w SettingsWriter) Delete(ctx context.Context, key SettingsKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w SettingsWriter) PutIn(batch *runtime.Batch, row *shapesv1.Settings) {
+	w.Writer.PutIn(batch, row)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w SettingsWriter) DeleteIn(batch *runtime.Batch, key SettingsKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w SettingsWriter) Plan(ctx context.Context, rows []*shapesv1.Settings, prune ...SettingsPrefix) (*runtime.Plan[SettingsKey, *shapesv1.Settings], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterSettings adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterSettings(b *runtime.Builder, opts ...SettingsOption) (SettingsTable, error) {
+	t, err := runtime.Register(b, SettingsDesc, opts...)
 	return SettingsTable{t}, err
 }
-func NewSettingsWriter(b fold.Bucket, opts_ ...fold.WriterOption) SettingsWriter {
-	return SettingsWriter{fold.NewWriter(b, SettingsDesc, opts_...)}
-}
-func WithSettingsHooks(h SettingsHooks) SettingsOption {
-	return fold.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
+
+// NewSettingsWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewSettingsWriter(b runtime.Bucket, opts ...runtime.WriterOption) SettingsWriter {
+	return SettingsWriter{runtime.NewWriter(b, SettingsDesc, opts...)}
 }
 
 // ParseSettings parses one entry of the bucket. It needs no fold.
-func ParseSettings(r fold.RawEntry) (SettingsEvent, *fold.Rejection)                    { return SettingsDesc.Parse(r) }
-func (k SettingsKey) String() string                                                    { return fold.KeyString(k) }
-func (t SettingsTable) At(s *fold.Snapshot) SettingsTable                               { return SettingsTable{t.Table.At(s)} }
-func (UnimplementedSettingsHooks) LoadSettings(context.Context, SettingsRows) error     { return nil }
-func (UnimplementedSettingsHooks) ApplySettings(context.Context, []SettingsEvent) error { return nil }
-func (UnimplementedSettingsHooks) mustEmbedUnimplementedSettingsHooks()                 {}
-func (SettingsHookFuncs) mustEmbedUnimplementedSettingsHooks()                          {}
-func (h SettingsHookFuncs) LoadSettings(ctx context.Context, rows SettingsRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h SettingsHookFuncs) ApplySettings(ctx context.Context, events []SettingsEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseSettings(r runtime.RawEntry) (SettingsEvent, *runtime.Rejection) {
+	return SettingsDesc.Parse(r)
 }
 
+// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithSettingsHooks(h SettingsHooks) SettingsOption {
+	return runtime.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
+}
+
+// LoadSettings does nothing.
+func (UnimplementedSettingsHooks) LoadSettings(context.Context, SettingsRows) error { return nil }
+
+// ApplySettings does nothing.
+func (UnimplementedSettingsHooks) ApplySettings(context.Context, []SettingsEvent) error { return nil }
+
+func (UnimplementedSettingsHooks) mustEmbedUnimplementedSettingsHooks() {}
+func (SettingsHookFuncs) mustEmbedUnimplementedSettingsHooks()          {}
+
+// LoadSettings calls h.Load, unless that is nil.
+func (h SettingsHookFuncs) LoadSettings(ctx context.Context, rows SettingsRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplySettings calls h.Apply, unless that is nil.
+func (h SettingsHookFuncs) ApplySettings(ctx context.Context, events []SettingsEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k BlobKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "blob").ESC(k.Owner).Lit("files").Tail(k.Path).End()
+	return runtime.WriteKey(dst, "blob").ESC(k.Owner).Lit("files").Tail(k.Path).End()
 }
+
+// String returns the NATS key.
+func (k BlobKey) String() string { return runtime.KeyString(k) }
+
+// ParseBlobKey parses a NATS key of the table.
 func ParseBlobKey(key string) (BlobKey, error) {
-	r := fold.ReadKey(key, "blob")
-	return fold.ParsedKey(&r, BlobKey{Owner: r.ESC("owner"), Path: r.Lit("files").Tail("path")})
+	r := runtime.ReadKey(key, "blob")
+	return runtime.ParsedKey(&r, BlobKey{Owner: r.ESC("owner"), Path: r.Lit("files").Tail("path")})
 }
+
+// BlobKeyOf returns the key of a row.
 func BlobKeyOf(m *shapesv1.Blob) (BlobKey, error) {
 	return BlobKey{Owner: m.GetOwner(), Path: m.GetPath()}, nil
 }
 
-// BlobAll selects every row of the table; BlobByOwner and the like select by leading key parts.
-func BlobAll() BlobPrefix                  { return fold.PrefixOf(BlobKey{}, 1) }
-func BlobByOwner(owner_ string) BlobPrefix { return fold.PrefixOf(BlobKey{Owner: owner_}, 3) }
-func RegisterBlob(b *fold.Builder, opts_ ...BlobOption) (BlobTable, error) {
-	t, err := fold.Register(b, BlobDesc, opts_...)
+// BlobAll selects every row of the table.
+func BlobAll() BlobPrefix { return runtime.PrefixOf(BlobKey{}, 1) }
+
+// BlobByOwner selects the rows with this owner.
+func BlobByOwner(owner string) BlobPrefix { return runtime.PrefixOf(BlobKey{Owner: owner}, 3) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t BlobTable) Get(ctx context.Context, key BlobKey) (*shapesv1.Blob, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t BlobTable) GetRow(ctx context.Context, key BlobKey) (BlobRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(BlobDesc), and on a table from At.
+func (t BlobTable) Peek(key BlobKey) (*shapesv1.Blob, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as BlobAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t BlobTable) List(ctx context.Context, prefix BlobPrefix, opts ...runtime.ReadOption) iter.Seq2[BlobRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t BlobTable) Range(ctx context.Context, from runtime.Bound[BlobKey], to runtime.Bound[BlobKey], opts ...runtime.ReadOption) iter.Seq2[BlobRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t BlobTable) Count(ctx context.Context, prefix BlobPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t BlobTable) Watch(ctx context.Context, prefixes []BlobPrefix, opts ...runtime.WatchOption) iter.Seq2[BlobEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t BlobTable) Reconcile(ctx context.Context, f func(ctx context.Context, key BlobKey, row *shapesv1.Blob) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t BlobTable) At(s *runtime.Snapshot) BlobTable { return BlobTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w BlobWriter) Put(ctx context.Context, row *shapesv1.Blob) (BlobRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w BlobWriter) Create(ctx context.Context, row *shapesv1.Blob) (BlobRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w BlobWriter) Update(ctx context.Context, row *shapesv1.Blob, rev BlobRev) (BlobRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w BlobWriter) Mutate(ctx context.Context, key BlobKey, f func(row *shapesv1.Blob, exists bool) (*shapesv1.Blob, error)) (BlobRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w BlobWriter) Delete(ctx context.Context, key BlobKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w BlobWriter) PutIn(batch *runtime.Batch, row *shapesv1.Blob) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w BlobWriter) DeleteIn(batch *runtime.Batch, key BlobKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w BlobWriter) Plan(ctx context.Context, rows []*shapesv1.Blob, prune ...BlobPrefix) (*runtime.Plan[BlobKey, *shapesv1.Blob], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterBlob adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterBlob(b *runtime.Builder, opts ...BlobOption) (BlobTable, error) {
+	t, err := runtime.Register(b, BlobDesc, opts...)
 	return BlobTable{t}, err
 }
-func NewBlobWriter(b fold.Bucket, opts_ ...fold.WriterOption) BlobWriter {
-	return BlobWriter{fold.NewWriter(b, BlobDesc, opts_...)}
-}
-func WithBlobHooks(h BlobHooks) BlobOption {
-	return fold.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
+
+// NewBlobWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
+	return BlobWriter{runtime.NewWriter(b, BlobDesc, opts...)}
 }
 
 // ParseBlob parses one entry of the bucket. It needs no fold.
-func ParseBlob(r fold.RawEntry) (BlobEvent, *fold.Rejection)                { return BlobDesc.Parse(r) }
-func (k BlobKey) String() string                                            { return fold.KeyString(k) }
-func (t BlobTable) At(s *fold.Snapshot) BlobTable                           { return BlobTable{t.Table.At(s)} }
-func (UnimplementedBlobHooks) LoadBlob(context.Context, BlobRows) error     { return nil }
-func (UnimplementedBlobHooks) ApplyBlob(context.Context, []BlobEvent) error { return nil }
-func (UnimplementedBlobHooks) mustEmbedUnimplementedBlobHooks()             {}
-func (BlobHookFuncs) mustEmbedUnimplementedBlobHooks()                      {}
-func (h BlobHookFuncs) LoadBlob(ctx context.Context, rows BlobRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h BlobHookFuncs) ApplyBlob(ctx context.Context, events []BlobEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
+
+// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithBlobHooks(h BlobHooks) BlobOption {
+	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
 
+// LoadBlob does nothing.
+func (UnimplementedBlobHooks) LoadBlob(context.Context, BlobRows) error { return nil }
+
+// ApplyBlob does nothing.
+func (UnimplementedBlobHooks) ApplyBlob(context.Context, []BlobEvent) error { return nil }
+
+func (UnimplementedBlobHooks) mustEmbedUnimplementedBlobHooks() {}
+func (BlobHookFuncs) mustEmbedUnimplementedBlobHooks()          {}
+
+// LoadBlob calls h.Load, unless that is nil.
+func (h BlobHookFuncs) LoadBlob(ctx context.Context, rows BlobRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyBlob calls h.Apply, unless that is nil.
+func (h BlobHookFuncs) ApplyBlob(ctx context.Context, events []BlobEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k TreeKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "tree").Tail(k.Path).End()
+	return runtime.WriteKey(dst, "tree").Tail(k.Path).End()
 }
+
+// String returns the NATS key.
+func (k TreeKey) String() string { return runtime.KeyString(k) }
+
+// ParseTreeKey parses a NATS key of the table.
 func ParseTreeKey(key string) (TreeKey, error) {
-	r := fold.ReadKey(key, "tree")
-	return fold.ParsedKey(&r, TreeKey{Path: r.Tail("path")})
+	r := runtime.ReadKey(key, "tree")
+	return runtime.ParsedKey(&r, TreeKey{Path: r.Tail("path")})
 }
+
+// TreeKeyOf returns the key of a row.
 func TreeKeyOf(m *shapesv1.Tree) (TreeKey, error) {
 	return TreeKey{Path: m.GetPath()}, nil
 }
 
 // TreeAll selects every row of the table.
-func TreeAll() TreePrefix { return fold.PrefixOf(TreeKey{}, 1) }
-func RegisterTree(b *fold.Builder, opts_ ...TreeOption) (TreeTable, error) {
-	t, err := fold.Register(b, TreeDesc, opts_...)
+func TreeAll() TreePrefix { return runtime.PrefixOf(TreeKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t TreeTable) Get(ctx context.Context, key TreeKey) (*shapesv1.Tree, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t TreeTable) GetRow(ctx context.Context, key TreeKey) (TreeRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(TreeDesc), and on a table from At.
+func (t TreeTable) Peek(key TreeKey) (*shapesv1.Tree, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as TreeAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t TreeTable) List(ctx context.Context, prefix TreePrefix, opts ...runtime.ReadOption) iter.Seq2[TreeRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t TreeTable) Range(ctx context.Context, from runtime.Bound[TreeKey], to runtime.Bound[TreeKey], opts ...runtime.ReadOption) iter.Seq2[TreeRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t TreeTable) Count(ctx context.Context, prefix TreePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t TreeTable) Watch(ctx context.Context, prefixes []TreePrefix, opts ...runtime.WatchOption) iter.Seq2[TreeEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t TreeTable) Reconcile(ctx context.Context, f func(ctx context.Context, key TreeKey, row *shapesv1.Tree) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t TreeTable) At(s *runtime.Snapshot) TreeTable { return TreeTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w TreeWriter) Put(ctx context.Context, row *shapesv1.Tree) (TreeRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w TreeWriter) Create(ctx context.Context, row *shapesv1.Tree) (TreeRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w TreeWriter) Update(ctx context.Context, row *shapesv1.Tree, rev TreeRev) (TreeRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w TreeWriter) Mutate(ctx context.Context, key TreeKey, f func(row *shapesv1.Tree, exists bool) (*shapesv1.Tree, error)) (TreeRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w TreeWriter) Delete(ctx context.Context, key TreeKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w TreeWriter) PutIn(batch *runtime.Batch, row *shapesv1.Tree) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w TreeWriter) DeleteIn(batch *runtime.Batch, key TreeKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w TreeWriter) Plan(ctx context.Context, rows []*shapesv1.Tree, prune ...TreePrefix) (*runtime.Plan[TreeKey, *shapesv1.Tree], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterTree adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterTree(b *runtime.Builder, opts ...TreeOption) (TreeTable, error) {
+	t, err := runtime.Register(b, TreeDesc, opts...)
 	return TreeTable{t}, err
 }
-func NewTreeWriter(b fold.Bucket, opts_ ...fold.WriterOption) TreeWriter {
-	return TreeWriter{fold.NewWriter(b, TreeDesc, opts_...)}
-}
-func WithTreeHooks(h TreeHooks) TreeOption {
-	return fold.HooksOf[TreeHookFuncs](h, TreeHooks.LoadTree, TreeHooks.ApplyTree)
+
+// NewTreeWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewTreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) TreeWriter {
+	return TreeWriter{runtime.NewWriter(b, TreeDesc, opts...)}
 }
 
 // ParseTree parses one entry of the bucket. It needs no fold.
-func ParseTree(r fold.RawEntry) (TreeEvent, *fold.Rejection)                { return TreeDesc.Parse(r) }
-func (k TreeKey) String() string                                            { return fold.KeyString(k) }
-func (t TreeTable) At(s *fold.Snapshot) TreeTable                           { return TreeTable{t.Table.At(s)} }
-func (UnimplementedTreeHooks) LoadTree(context.Context, TreeRows) error     { return nil }
-func (UnimplementedTreeHooks) ApplyTree(context.Context, []TreeEvent) error { return nil }
-func (UnimplementedTreeHooks) mustEmbedUnimplementedTreeHooks()             {}
-func (TreeHookFuncs) mustEmbedUnimplementedTreeHooks()                      {}
-func (h TreeHookFuncs) LoadTree(ctx context.Context, rows TreeRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h TreeHookFuncs) ApplyTree(ctx context.Context, events []TreeEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseTree(r runtime.RawEntry) (TreeEvent, *runtime.Rejection) { return TreeDesc.Parse(r) }
+
+// WithTreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithTreeHooks(h TreeHooks) TreeOption {
+	return runtime.HooksOf[TreeHookFuncs](h, TreeHooks.LoadTree, TreeHooks.ApplyTree)
 }
 
+// LoadTree does nothing.
+func (UnimplementedTreeHooks) LoadTree(context.Context, TreeRows) error { return nil }
+
+// ApplyTree does nothing.
+func (UnimplementedTreeHooks) ApplyTree(context.Context, []TreeEvent) error { return nil }
+
+func (UnimplementedTreeHooks) mustEmbedUnimplementedTreeHooks() {}
+func (TreeHookFuncs) mustEmbedUnimplementedTreeHooks()          {}
+
+// LoadTree calls h.Load, unless that is nil.
+func (h TreeHookFuncs) LoadTree(ctx context.Context, rows TreeRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyTree calls h.Apply, unless that is nil.
+func (h TreeHookFuncs) ApplyTree(ctx context.Context, events []TreeEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k MetaKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "meta.x").ESC(k.Owner).ESC(k.Kind).Lit("v1").ESC(k.Name).Lit("end").End()
+	return runtime.WriteKey(dst, "meta.x").ESC(k.Owner).ESC(k.Kind).Lit("v1").ESC(k.Name).Lit("end").End()
 }
+
+// String returns the NATS key.
+func (k MetaKey) String() string { return runtime.KeyString(k) }
+
+// ParseMetaKey parses a NATS key of the table.
 func ParseMetaKey(key string) (MetaKey, error) {
-	r := fold.ReadKey(key, "meta", "x")
-	return fold.ParsedKey(&r, MetaKey{Owner: r.ESC("owner"), Kind: r.ESC("kind"), Name: r.Lit("v1").ESC("name")}, "end")
+	r := runtime.ReadKey(key, "meta", "x")
+	return runtime.ParsedKey(&r, MetaKey{Owner: r.ESC("owner"), Kind: r.ESC("kind"), Name: r.Lit("v1").ESC("name")}, "end")
 }
+
+// MetaKeyOf returns the key of a row.
 func MetaKeyOf(m *shapesv1.Meta) (MetaKey, error) {
 	return MetaKey{Owner: m.GetOwner(), Kind: m.GetKind(), Name: m.GetName()}, nil
 }
 
-// MetaAll selects every row of the table; MetaByOwner and the like select by leading key parts.
-func MetaAll() MetaPrefix                  { return fold.PrefixOf(MetaKey{}, 2) }
-func MetaByOwner(owner_ string) MetaPrefix { return fold.PrefixOf(MetaKey{Owner: owner_}, 3) }
-func MetaByOwnerKind(owner_, kind_ string) MetaPrefix {
-	return fold.PrefixOf(MetaKey{Owner: owner_, Kind: kind_}, 5)
+// MetaAll selects every row of the table.
+func MetaAll() MetaPrefix { return runtime.PrefixOf(MetaKey{}, 2) }
+
+// MetaByOwner selects the rows with this owner.
+func MetaByOwner(owner string) MetaPrefix { return runtime.PrefixOf(MetaKey{Owner: owner}, 3) }
+
+// MetaByOwnerKind selects the rows with this owner and kind.
+func MetaByOwnerKind(owner, kind string) MetaPrefix {
+	return runtime.PrefixOf(MetaKey{Owner: owner, Kind: kind}, 5)
 }
-func RegisterMeta(b *fold.Builder, opts_ ...MetaOption) (MetaTable, error) {
-	t, err := fold.Register(b, MetaDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t MetaTable) Get(ctx context.Context, key MetaKey) (*shapesv1.Meta, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t MetaTable) GetRow(ctx context.Context, key MetaKey) (MetaRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(MetaDesc), and on a table from At.
+func (t MetaTable) Peek(key MetaKey) (*shapesv1.Meta, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as MetaAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t MetaTable) List(ctx context.Context, prefix MetaPrefix, opts ...runtime.ReadOption) iter.Seq2[MetaRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t MetaTable) Range(ctx context.Context, from runtime.Bound[MetaKey], to runtime.Bound[MetaKey], opts ...runtime.ReadOption) iter.Seq2[MetaRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t MetaTable) Count(ctx context.Context, prefix MetaPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t MetaTable) Watch(ctx context.Context, prefixes []MetaPrefix, opts ...runtime.WatchOption) iter.Seq2[MetaEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t MetaTable) Reconcile(ctx context.Context, f func(ctx context.Context, key MetaKey, row *shapesv1.Meta) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t MetaTable) At(s *runtime.Snapshot) MetaTable { return MetaTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w MetaWriter) Put(ctx context.Context, row *shapesv1.Meta) (MetaRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w MetaWriter) Create(ctx context.Context, row *shapesv1.Meta) (MetaRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w MetaWriter) Update(ctx context.Context, row *shapesv1.Meta, rev MetaRev) (MetaRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w MetaWriter) Mutate(ctx context.Context, key MetaKey, f func(row *shapesv1.Meta, exists bool) (*shapesv1.Meta, error)) (MetaRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w MetaWriter) Delete(ctx context.Context, key MetaKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w MetaWriter) PutIn(batch *runtime.Batch, row *shapesv1.Meta) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w MetaWriter) DeleteIn(batch *runtime.Batch, key MetaKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w MetaWriter) Plan(ctx context.Context, rows []*shapesv1.Meta, prune ...MetaPrefix) (*runtime.Plan[MetaKey, *shapesv1.Meta], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterMeta adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterMeta(b *runtime.Builder, opts ...MetaOption) (MetaTable, error) {
+	t, err := runtime.Register(b, MetaDesc, opts...)
 	return MetaTable{t}, err
 }
-func NewMetaWriter(b fold.Bucket, opts_ ...fold.WriterOption) MetaWriter {
-	return MetaWriter{fold.NewWriter(b, MetaDesc, opts_...)}
-}
-func WithMetaHooks(h MetaHooks) MetaOption {
-	return fold.HooksOf[MetaHookFuncs](h, MetaHooks.LoadMeta, MetaHooks.ApplyMeta)
+
+// NewMetaWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewMetaWriter(b runtime.Bucket, opts ...runtime.WriterOption) MetaWriter {
+	return MetaWriter{runtime.NewWriter(b, MetaDesc, opts...)}
 }
 
 // ParseMeta parses one entry of the bucket. It needs no fold.
-func ParseMeta(r fold.RawEntry) (MetaEvent, *fold.Rejection)                { return MetaDesc.Parse(r) }
-func (k MetaKey) String() string                                            { return fold.KeyString(k) }
-func (t MetaTable) At(s *fold.Snapshot) MetaTable                           { return MetaTable{t.Table.At(s)} }
-func (UnimplementedMetaHooks) LoadMeta(context.Context, MetaRows) error     { return nil }
-func (UnimplementedMetaHooks) ApplyMeta(context.Context, []MetaEvent) error { return nil }
-func (UnimplementedMetaHooks) mustEmbedUnimplementedMetaHooks()             {}
-func (MetaHookFuncs) mustEmbedUnimplementedMetaHooks()                      {}
-func (h MetaHookFuncs) LoadMeta(ctx context.Context, rows MetaRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h MetaHookFuncs) ApplyMeta(ctx context.Context, events []MetaEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseMeta(r runtime.RawEntry) (MetaEvent, *runtime.Rejection) { return MetaDesc.Parse(r) }
+
+// WithMetaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithMetaHooks(h MetaHooks) MetaOption {
+	return runtime.HooksOf[MetaHookFuncs](h, MetaHooks.LoadMeta, MetaHooks.ApplyMeta)
 }
 
-func (k LeafKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "leaf").Uint(k.SpecTargetHostID).ESC(k.SpecURL).End()
+// LoadMeta does nothing.
+func (UnimplementedMetaHooks) LoadMeta(context.Context, MetaRows) error { return nil }
+
+// ApplyMeta does nothing.
+func (UnimplementedMetaHooks) ApplyMeta(context.Context, []MetaEvent) error { return nil }
+
+func (UnimplementedMetaHooks) mustEmbedUnimplementedMetaHooks() {}
+func (MetaHookFuncs) mustEmbedUnimplementedMetaHooks()          {}
+
+// LoadMeta calls h.Load, unless that is nil.
+func (h MetaHookFuncs) LoadMeta(ctx context.Context, rows MetaRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyMeta calls h.Apply, unless that is nil.
+func (h MetaHookFuncs) ApplyMeta(ctx context.Context, events []MetaEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k LeafKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "leaf").Uint(k.SpecTargetHostID).ESC(k.SpecURL).End()
+}
+
+// String returns the NATS key.
+func (k LeafKey) String() string { return runtime.KeyString(k) }
+
+// ParseLeafKey parses a NATS key of the table.
 func ParseLeafKey(key string) (LeafKey, error) {
-	r := fold.ReadKey(key, "leaf")
-	return fold.ParsedKey(&r, LeafKey{
-		SpecTargetHostID: fold.ReadInt[uint64](&r, "spec.target.host_id"), SpecURL: r.ESC("spec.url"),
+	r := runtime.ReadKey(key, "leaf")
+	return runtime.ParsedKey(&r, LeafKey{
+		SpecTargetHostID: runtime.ReadInt[uint64](&r, "spec.target.host_id"), SpecURL: r.ESC("spec.url"),
 	})
 }
+
+// LeafKeyOf returns the key of a row.
 func LeafKeyOf(m *shapesv1.Leaf) (LeafKey, error) {
-	f := fold.RequiredFields(m, "spec.target.host_id", "spec.url")
-	return fold.FieldsKey(&f, LeafKey{
+	f := runtime.RequiredFields(m, "spec.target.host_id", "spec.url")
+	return runtime.FieldsKey(&f, LeafKey{
 		SpecTargetHostID: m.GetSpec().GetTarget().GetHostId(), SpecURL: m.GetSpec().GetUrl(),
 	})
 }
 
-// LeafAll selects every row of the table; LeafBySpecTargetHostID and the like select by leading key parts.
-func LeafAll() LeafPrefix { return fold.PrefixOf(LeafKey{}, 1) }
-func LeafBySpecTargetHostID(specTargetHostID_ uint64) LeafPrefix {
-	return fold.PrefixOf(LeafKey{SpecTargetHostID: specTargetHostID_}, 2)
+// LeafAll selects every row of the table.
+func LeafAll() LeafPrefix { return runtime.PrefixOf(LeafKey{}, 1) }
+
+// LeafBySpecTargetHostID selects the rows with this spec.target.host_id.
+func LeafBySpecTargetHostID(specTargetHostID uint64) LeafPrefix {
+	return runtime.PrefixOf(LeafKey{SpecTargetHostID: specTargetHostID}, 2)
 }
-func RegisterLeaf(b *fold.Builder, opts_ ...LeafOption) (LeafTable, error) {
-	t, err := fold.Register(b, LeafDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t LeafTable) Get(ctx context.Context, key LeafKey) (*shapesv1.Leaf, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t LeafTable) GetRow(ctx context.Context, key LeafKey) (LeafRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(LeafDesc), and on a table from At.
+func (t LeafTable) Peek(key LeafKey) (*shapesv1.Leaf, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as LeafAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t LeafTable) List(ctx context.Context, prefix LeafPrefix, opts ...runtime.ReadOption) iter.Seq2[LeafRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t LeafTable) Range(ctx context.Context, from runtime.Bound[LeafKey], to runtime.Bound[LeafKey], opts ...runtime.ReadOption) iter.Seq2[LeafRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t LeafTable) Count(ctx context.Context, prefix LeafPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t LeafTable) Watch(ctx context.Context, prefixes []LeafPrefix, opts ...runtime.WatchOption) iter.Seq2[LeafEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t LeafTable) Reconcile(ctx context.Context, f func(ctx context.Context, key LeafKey, row *shapesv1.Leaf) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t LeafTable) At(s *runtime.Snapshot) LeafTable { return LeafTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w LeafWriter) Put(ctx context.Context, row *shapesv1.Leaf) (LeafRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w LeafWriter) Create(ctx context.Context, row *shapesv1.Leaf) (LeafRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w LeafWriter) Update(ctx context.Context, row *shapesv1.Leaf, rev LeafRev) (LeafRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w LeafWriter) Mutate(ctx context.Context, key LeafKey, f func(row *shapesv1.Leaf, exists bool) (*shapesv1.Leaf, error)) (LeafRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w LeafWriter) Delete(ctx context.Context, key LeafKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w LeafWriter) PutIn(batch *runtime.Batch, row *shapesv1.Leaf) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w LeafWriter) DeleteIn(batch *runtime.Batch, key LeafKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w LeafWriter) Plan(ctx context.Context, rows []*shapesv1.Leaf, prune ...LeafPrefix) (*runtime.Plan[LeafKey, *shapesv1.Leaf], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterLeaf adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterLeaf(b *runtime.Builder, opts ...LeafOption) (LeafTable, error) {
+	t, err := runtime.Register(b, LeafDesc, opts...)
 	return LeafTable{t}, err
 }
-func NewLeafWriter(b fold.Bucket, opts_ ...fold.WriterOption) LeafWriter {
-	return LeafWriter{fold.NewWriter(b, LeafDesc, opts_...)}
-}
-func WithLeafHooks(h LeafHooks) LeafOption {
-	return fold.HooksOf[LeafHookFuncs](h, LeafHooks.LoadLeaf, LeafHooks.ApplyLeaf)
+
+// NewLeafWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewLeafWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeafWriter {
+	return LeafWriter{runtime.NewWriter(b, LeafDesc, opts...)}
 }
 
 // ParseLeaf parses one entry of the bucket. It needs no fold.
-func ParseLeaf(r fold.RawEntry) (LeafEvent, *fold.Rejection)                { return LeafDesc.Parse(r) }
-func (k LeafKey) String() string                                            { return fold.KeyString(k) }
-func (t LeafTable) At(s *fold.Snapshot) LeafTable                           { return LeafTable{t.Table.At(s)} }
-func (UnimplementedLeafHooks) LoadLeaf(context.Context, LeafRows) error     { return nil }
-func (UnimplementedLeafHooks) ApplyLeaf(context.Context, []LeafEvent) error { return nil }
-func (UnimplementedLeafHooks) mustEmbedUnimplementedLeafHooks()             {}
-func (LeafHookFuncs) mustEmbedUnimplementedLeafHooks()                      {}
-func (h LeafHookFuncs) LoadLeaf(ctx context.Context, rows LeafRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseLeaf(r runtime.RawEntry) (LeafEvent, *runtime.Rejection) { return LeafDesc.Parse(r) }
+
+// WithLeafHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithLeafHooks(h LeafHooks) LeafOption {
+	return runtime.HooksOf[LeafHookFuncs](h, LeafHooks.LoadLeaf, LeafHooks.ApplyLeaf)
 }
+
+// LoadLeaf does nothing.
+func (UnimplementedLeafHooks) LoadLeaf(context.Context, LeafRows) error { return nil }
+
+// ApplyLeaf does nothing.
+func (UnimplementedLeafHooks) ApplyLeaf(context.Context, []LeafEvent) error { return nil }
+
+func (UnimplementedLeafHooks) mustEmbedUnimplementedLeafHooks() {}
+func (LeafHookFuncs) mustEmbedUnimplementedLeafHooks()          {}
+
+// LoadLeaf calls h.Load, unless that is nil.
+func (h LeafHookFuncs) LoadLeaf(ctx context.Context, rows LeafRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyLeaf calls h.Apply, unless that is nil.
 func (h LeafHookFuncs) ApplyLeaf(ctx context.Context, events []LeafEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -5,20 +5,21 @@ package clientfold
 import (
 	"github.com/typedfold/fold/client"
 	clientpb "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/streams/gen/client/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldstream"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// OrderEventsStream appends and reads the records of stream "order-events".
 	OrderEventsStream = foldstream.Stream[*clientpb.OrderEvent]
-	OrderEventsRecord = fold.Record[*clientpb.OrderEvent]
+	// OrderEventsRecord is a record of the stream, as a projection's apply receives it.
+	OrderEventsRecord = runtime.Record[*clientpb.OrderEvent]
 )
 
 // NewOrderEventsStream returns the stream at an address such as nova://namespace/name.
-func NewOrderEventsStream(c_ *client.Client, addr_ string) *OrderEventsStream {
-	return foldstream.New[*clientpb.OrderEvent](c_, addr_)
+func NewOrderEventsStream(c *client.Client, addr string) *OrderEventsStream {
+	return foldstream.New[*clientpb.OrderEvent](c, addr)
 }

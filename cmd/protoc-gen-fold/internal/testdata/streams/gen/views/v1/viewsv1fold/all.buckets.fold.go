@@ -2,12 +2,12 @@
 
 package viewsv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Shop is the schema of bucket "shop", for fold.Open.
-var Shop = fold.NewSchema("shop", func(b *fold.Binder) ShopTables {
+var Shop = runtime.NewSchema("shop", func(b *runtime.Binder) ShopTables {
 	return ShopTables{
-		Order: OrderReadWriter{OrderTable{fold.BindTable(b, OrderDesc)}, OrderWriter{fold.BindWriter(b, OrderDesc)}},
+		Order: OrderReadWriter{OrderTable{runtime.BindTable(b, OrderDesc)}, OrderWriter{runtime.BindWriter(b, OrderDesc)}},
 	}
 })
 
@@ -17,6 +17,10 @@ type (
 		Order OrderReadWriter
 	}
 	// OrderReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [OrderTable] and [OrderWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, viewsv1fold.Shop)
+	//	table := db.Tables.Order
 	OrderReadWriter struct {
 		OrderTable
 		OrderWriter

@@ -6,63 +6,85 @@ import (
 	"context"
 	clientpb "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/streams/gen/client/v1"
 	viewsv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/streams/gen/views/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldstream"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// DecideKey is the key "order.{id}" in the projection of stream "order-events".
 	DecideKey struct{ ID string }
-	// DecideTable reads rows from that projection.
+	// DecideTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass this package's Project function to fold.OpenProjection, and use Tables.Decide of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Decide has the name of a method of its projection.
 	DecideTable struct {
-		*fold.Table[DecideKey, *viewsv1.Decide]
+		*runtime.Table[DecideKey, *viewsv1.Decide]
 	}
-	DecideRow    = fold.Row[DecideKey, *viewsv1.Decide]
-	DecideRows   = fold.Rows[DecideKey, *viewsv1.Decide]
-	DecideEvent  = fold.Event[DecideKey, *viewsv1.Decide]
-	DecideRev    = fold.Rev[DecideKey]
-	DecidePrefix = fold.Prefix[DecideKey]
-	DecideOption = fold.TableOption
-	// DecideHooks are called by the fold. Embed UnimplementedDecideHooks, or use DecideHookFuncs, whose funcs may be nil.
+	// DecideRow is a row with its Key, its Value and its revision, Rev.
+	DecideRow = runtime.Row[DecideKey, *viewsv1.Decide]
+	// DecideRows yields rows. Check the error of each.
+	DecideRows = runtime.Rows[DecideKey, *viewsv1.Decide]
+	// DecideEvent is a change of one row, as Watch and an apply hook receive it.
+	DecideEvent = runtime.Event[DecideKey, *viewsv1.Decide]
+	// DecideRev is the revision of one row, for a conditional write.
+	DecideRev = runtime.Rev[DecideKey]
+	// DecidePrefix selects rows by the first parts of their keys; see DecideAll.
+	DecidePrefix = runtime.Prefix[DecideKey]
+	// DecideOption configures the table for a program that uses package runtime directly.
+	DecideOption = runtime.TableOption
+	// DecideHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedDecideHooks, or use DecideHookFuncs.
 	DecideHooks interface {
 		LoadDecide(context.Context, DecideRows) error     // once, before the first apply: the rows on disk
-		ApplyDecide(context.Context, []DecideEvent) error // each batch, in revision order, before its commit
+		ApplyDecide(context.Context, []DecideEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedDecideHooks()
 	}
-	DecideHookFuncs          fold.Hooks[DecideKey, *viewsv1.Decide]
+	// DecideHookFuncs implements DecideHooks with two functions. Either may be nil.
+	DecideHookFuncs runtime.Hooks[DecideKey, *viewsv1.Decide]
+	// UnimplementedDecideHooks implements DecideHooks with methods that do nothing.
 	UnimplementedDecideHooks struct{}
 	// OrderKey is the key "order.{id}" in bucket "shop".
 	OrderKey struct{ ID string }
-	// OrderTable reads rows from a fold. Call RegisterOrder before Builder.Start to get one.
+	// OrderTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "shop" to fold.Open, and use Tables.Order of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	// Order has the same key, in a bucket.
 	OrderTable struct {
-		*fold.Table[OrderKey, *viewsv1.Order]
+		*runtime.Table[OrderKey, *viewsv1.Order]
 	}
-	// OrderWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// OrderWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Order has its methods, and a write returns once this node reads it.
 	OrderWriter struct {
-		*fold.Writer[OrderKey, *viewsv1.Order]
+		*runtime.Writer[OrderKey, *viewsv1.Order]
 	}
-	OrderRow    = fold.Row[OrderKey, *viewsv1.Order]
-	OrderRows   = fold.Rows[OrderKey, *viewsv1.Order]
-	OrderEvent  = fold.Event[OrderKey, *viewsv1.Order]
-	OrderRev    = fold.Rev[OrderKey]
-	OrderPrefix = fold.Prefix[OrderKey]
-	OrderOption = fold.TableOption
-	// OrderHooks are called by the fold. Embed UnimplementedOrderHooks, or use OrderHookFuncs, whose funcs may be nil.
+	// OrderRow is a row with its Key, its Value and its revision, Rev.
+	OrderRow = runtime.Row[OrderKey, *viewsv1.Order]
+	// OrderRows yields rows. Check the error of each.
+	OrderRows = runtime.Rows[OrderKey, *viewsv1.Order]
+	// OrderEvent is a change of one row, as Watch and an apply hook receive it.
+	OrderEvent = runtime.Event[OrderKey, *viewsv1.Order]
+	// OrderRev is the revision of one row, for a conditional write.
+	OrderRev = runtime.Rev[OrderKey]
+	// OrderPrefix selects rows by the first parts of their keys; see OrderAll.
+	OrderPrefix = runtime.Prefix[OrderKey]
+	// OrderOption configures the table for a program that uses package runtime directly.
+	OrderOption = runtime.TableOption
+	// OrderHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
 	OrderHooks interface {
 		LoadOrder(context.Context, OrderRows) error     // once, before the first apply: the rows on disk
-		ApplyOrder(context.Context, []OrderEvent) error // each batch, in revision order, before its commit
+		ApplyOrder(context.Context, []OrderEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedOrderHooks()
 	}
-	OrderHookFuncs          fold.Hooks[OrderKey, *viewsv1.Order]
+	// OrderHookFuncs implements OrderHooks with two functions. Either may be nil.
+	OrderHookFuncs runtime.Hooks[OrderKey, *viewsv1.Order]
+	// UnimplementedOrderHooks implements OrderHooks with methods that do nothing.
 	UnimplementedOrderHooks struct{}
 	// OrderEventsTx reads and writes rows while a record is applied.
 	OrderEventsTx struct {
-		Decide fold.TxTable[DecideKey, *viewsv1.Decide]
+		Decide runtime.TxTable[DecideKey, *viewsv1.Decide]
 	}
 	// OrderEventsView reads committed rows.
 	OrderEventsView struct {
@@ -70,112 +92,285 @@ type (
 	}
 	// OrderEventsProjection keeps its tables up to date with stream "order-events".
 	OrderEventsProjection struct {
-		*fold.Projection
+		*runtime.Projection
 		OrderEventsView
 	}
 )
 
-var (
-	DecideDesc = fold.DescOf(ParseDecideKey, DecideKeyOf)
-	OrderDesc  = fold.DescOf(ParseOrderKey, OrderKeyOf)
-)
+// DecideDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var DecideDesc = runtime.DescOf(ParseDecideKey, DecideKeyOf)
 
+// OrderDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var OrderDesc = runtime.DescOf(ParseOrderKey, OrderKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k DecideKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "order").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "order").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k DecideKey) String() string { return runtime.KeyString(k) }
+
+// ParseDecideKey parses a NATS key of the table.
 func ParseDecideKey(key string) (DecideKey, error) {
-	r := fold.ReadKey(key, "order")
-	return fold.ParsedKey(&r, DecideKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "order")
+	return runtime.ParsedKey(&r, DecideKey{ID: r.ESC("id")})
 }
+
+// DecideKeyOf returns the key of a row.
 func DecideKeyOf(m *viewsv1.Decide) (DecideKey, error) {
 	return DecideKey{ID: m.GetId()}, nil
 }
 
 // DecideAll selects every row of the table.
-func DecideAll() DecidePrefix { return fold.PrefixOf(DecideKey{}, 1) }
-func WithDecideHooks(h DecideHooks) DecideOption {
-	return fold.HooksOf[DecideHookFuncs](h, DecideHooks.LoadDecide, DecideHooks.ApplyDecide)
+func DecideAll() DecidePrefix { return runtime.PrefixOf(DecideKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t DecideTable) Get(ctx context.Context, key DecideKey) (*viewsv1.Decide, bool, error) {
+	return t.Table.Get(ctx, key)
 }
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t DecideTable) GetRow(ctx context.Context, key DecideKey) (DecideRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(DecideDesc), and on a table from At.
+func (t DecideTable) Peek(key DecideKey) (*viewsv1.Decide, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as DecideAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t DecideTable) List(ctx context.Context, prefix DecidePrefix, opts ...runtime.ReadOption) iter.Seq2[DecideRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t DecideTable) Range(ctx context.Context, from runtime.Bound[DecideKey], to runtime.Bound[DecideKey], opts ...runtime.ReadOption) iter.Seq2[DecideRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t DecideTable) Count(ctx context.Context, prefix DecidePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t DecideTable) Watch(ctx context.Context, prefixes []DecidePrefix, opts ...runtime.WatchOption) iter.Seq2[DecideEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t DecideTable) Reconcile(ctx context.Context, f func(ctx context.Context, key DecideKey, row *viewsv1.Decide) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t DecideTable) At(s *runtime.Snapshot) DecideTable { return DecideTable{t.Table.At(s)} }
 
 // ParseDecide parses one entry of the bucket. It needs no fold.
-func ParseDecide(r fold.RawEntry) (DecideEvent, *fold.Rejection)                  { return DecideDesc.Parse(r) }
-func (k DecideKey) String() string                                                { return fold.KeyString(k) }
-func (t DecideTable) At(s *fold.Snapshot) DecideTable                             { return DecideTable{t.Table.At(s)} }
-func (UnimplementedDecideHooks) LoadDecide(context.Context, DecideRows) error     { return nil }
-func (UnimplementedDecideHooks) ApplyDecide(context.Context, []DecideEvent) error { return nil }
-func (UnimplementedDecideHooks) mustEmbedUnimplementedDecideHooks()               {}
-func (DecideHookFuncs) mustEmbedUnimplementedDecideHooks()                        {}
-func (h DecideHookFuncs) LoadDecide(ctx context.Context, rows DecideRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h DecideHookFuncs) ApplyDecide(ctx context.Context, events []DecideEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseDecide(r runtime.RawEntry) (DecideEvent, *runtime.Rejection) { return DecideDesc.Parse(r) }
+
+// WithDecideHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithDecideHooks(h DecideHooks) DecideOption {
+	return runtime.HooksOf[DecideHookFuncs](h, DecideHooks.LoadDecide, DecideHooks.ApplyDecide)
 }
 
+// LoadDecide does nothing.
+func (UnimplementedDecideHooks) LoadDecide(context.Context, DecideRows) error { return nil }
+
+// ApplyDecide does nothing.
+func (UnimplementedDecideHooks) ApplyDecide(context.Context, []DecideEvent) error { return nil }
+
+func (UnimplementedDecideHooks) mustEmbedUnimplementedDecideHooks() {}
+func (DecideHookFuncs) mustEmbedUnimplementedDecideHooks()          {}
+
+// LoadDecide calls h.Load, unless that is nil.
+func (h DecideHookFuncs) LoadDecide(ctx context.Context, rows DecideRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyDecide calls h.Apply, unless that is nil.
+func (h DecideHookFuncs) ApplyDecide(ctx context.Context, events []DecideEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k OrderKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "order").ESC(k.ID).End()
+	return runtime.WriteKey(dst, "order").ESC(k.ID).End()
 }
+
+// String returns the NATS key.
+func (k OrderKey) String() string { return runtime.KeyString(k) }
+
+// ParseOrderKey parses a NATS key of the table.
 func ParseOrderKey(key string) (OrderKey, error) {
-	r := fold.ReadKey(key, "order")
-	return fold.ParsedKey(&r, OrderKey{ID: r.ESC("id")})
+	r := runtime.ReadKey(key, "order")
+	return runtime.ParsedKey(&r, OrderKey{ID: r.ESC("id")})
 }
+
+// OrderKeyOf returns the key of a row.
 func OrderKeyOf(m *viewsv1.Order) (OrderKey, error) {
 	return OrderKey{ID: m.GetId()}, nil
 }
 
 // OrderAll selects every row of the table.
-func OrderAll() OrderPrefix { return fold.PrefixOf(OrderKey{}, 1) }
-func RegisterOrder(b *fold.Builder, opts_ ...OrderOption) (OrderTable, error) {
-	t, err := fold.Register(b, OrderDesc, opts_...)
+func OrderAll() OrderPrefix { return runtime.PrefixOf(OrderKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t OrderTable) Get(ctx context.Context, key OrderKey) (*viewsv1.Order, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t OrderTable) GetRow(ctx context.Context, key OrderKey) (OrderRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(OrderDesc), and on a table from At.
+func (t OrderTable) Peek(key OrderKey) (*viewsv1.Order, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as OrderAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t OrderTable) List(ctx context.Context, prefix OrderPrefix, opts ...runtime.ReadOption) iter.Seq2[OrderRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t OrderTable) Range(ctx context.Context, from runtime.Bound[OrderKey], to runtime.Bound[OrderKey], opts ...runtime.ReadOption) iter.Seq2[OrderRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t OrderTable) Count(ctx context.Context, prefix OrderPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t OrderTable) Watch(ctx context.Context, prefixes []OrderPrefix, opts ...runtime.WatchOption) iter.Seq2[OrderEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t OrderTable) Reconcile(ctx context.Context, f func(ctx context.Context, key OrderKey, row *viewsv1.Order) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t OrderTable) At(s *runtime.Snapshot) OrderTable { return OrderTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w OrderWriter) Put(ctx context.Context, row *viewsv1.Order) (OrderRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w OrderWriter) Create(ctx context.Context, row *viewsv1.Order) (OrderRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w OrderWriter) Update(ctx context.Context, row *viewsv1.Order, rev OrderRev) (OrderRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w OrderWriter) Mutate(ctx context.Context, key OrderKey, f func(row *viewsv1.Order, exists bool) (*viewsv1.Order, error)) (OrderRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w OrderWriter) Delete(ctx context.Context, key OrderKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w OrderWriter) PutIn(batch *runtime.Batch, row *viewsv1.Order) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w OrderWriter) DeleteIn(batch *runtime.Batch, key OrderKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w OrderWriter) Plan(ctx context.Context, rows []*viewsv1.Order, prune ...OrderPrefix) (*runtime.Plan[OrderKey, *viewsv1.Order], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterOrder adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterOrder(b *runtime.Builder, opts ...OrderOption) (OrderTable, error) {
+	t, err := runtime.Register(b, OrderDesc, opts...)
 	return OrderTable{t}, err
 }
-func NewOrderWriter(b fold.Bucket, opts_ ...fold.WriterOption) OrderWriter {
-	return OrderWriter{fold.NewWriter(b, OrderDesc, opts_...)}
-}
-func WithOrderHooks(h OrderHooks) OrderOption {
-	return fold.HooksOf[OrderHookFuncs](h, OrderHooks.LoadOrder, OrderHooks.ApplyOrder)
+
+// NewOrderWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewOrderWriter(b runtime.Bucket, opts ...runtime.WriterOption) OrderWriter {
+	return OrderWriter{runtime.NewWriter(b, OrderDesc, opts...)}
 }
 
 // ParseOrder parses one entry of the bucket. It needs no fold.
-func ParseOrder(r fold.RawEntry) (OrderEvent, *fold.Rejection)                 { return OrderDesc.Parse(r) }
-func (k OrderKey) String() string                                              { return fold.KeyString(k) }
-func (t OrderTable) At(s *fold.Snapshot) OrderTable                            { return OrderTable{t.Table.At(s)} }
-func (UnimplementedOrderHooks) LoadOrder(context.Context, OrderRows) error     { return nil }
-func (UnimplementedOrderHooks) ApplyOrder(context.Context, []OrderEvent) error { return nil }
-func (UnimplementedOrderHooks) mustEmbedUnimplementedOrderHooks()              {}
-func (OrderHookFuncs) mustEmbedUnimplementedOrderHooks()                       {}
-func (h OrderHookFuncs) LoadOrder(ctx context.Context, rows OrderRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h OrderHookFuncs) ApplyOrder(ctx context.Context, events []OrderEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseOrder(r runtime.RawEntry) (OrderEvent, *runtime.Rejection) { return OrderDesc.Parse(r) }
+
+// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithOrderHooks(h OrderHooks) OrderOption {
+	return runtime.HooksOf[OrderHookFuncs](h, OrderHooks.LoadOrder, OrderHooks.ApplyOrder)
 }
 
-// ProjectOrderEvents starts applying the stream's records to the rows in the store. See fold.Project.
-func ProjectOrderEvents(ctx context.Context, s *foldstream.Stream[*clientpb.OrderEvent], store_ fold.Store, apply_ func(*OrderEventsTx, fold.Record[*clientpb.OrderEvent]) error, opts_ fold.ProjectionOptions) (*OrderEventsProjection, error) {
-	b := fold.NewProjectionBuilder(s.Log(), store_, opts_)
-	view_ := OrderEventsView{
-		Decide: DecideTable{fold.ProjectedTable(b, DecideDesc)},
+// LoadOrder does nothing.
+func (UnimplementedOrderHooks) LoadOrder(context.Context, OrderRows) error { return nil }
+
+// ApplyOrder does nothing.
+func (UnimplementedOrderHooks) ApplyOrder(context.Context, []OrderEvent) error { return nil }
+
+func (UnimplementedOrderHooks) mustEmbedUnimplementedOrderHooks() {}
+func (OrderHookFuncs) mustEmbedUnimplementedOrderHooks()          {}
+
+// LoadOrder calls h.Load, unless that is nil.
+func (h OrderHookFuncs) LoadOrder(ctx context.Context, rows OrderRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyOrder calls h.Apply, unless that is nil.
+func (h OrderHookFuncs) ApplyOrder(ctx context.Context, events []OrderEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// ProjectOrderEvents starts applying the stream's records to the rows in the store. Pass it to fold.OpenProjection.
+func ProjectOrderEvents(ctx context.Context, s *foldstream.Stream[*clientpb.OrderEvent], store runtime.Store, apply func(*OrderEventsTx, runtime.Record[*clientpb.OrderEvent]) error, opts runtime.ProjectionOptions) (*OrderEventsProjection, error) {
+	b := runtime.NewProjectionBuilder(s.Log(), store, opts)
+	view := OrderEventsView{
+		Decide: DecideTable{runtime.ProjectedTable(b, DecideDesc)},
 	}
-	p_, err := fold.Project(ctx, b, apply_, func(t *fold.Tx) *OrderEventsTx {
+	p, err := runtime.Project(ctx, b, apply, func(t *runtime.Tx) *OrderEventsTx {
 		return &OrderEventsTx{
-			Decide: fold.InTx(t, DecideDesc),
+			Decide: runtime.InTx(t, DecideDesc),
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &OrderEventsProjection{p_, view_}, nil
+	return &OrderEventsProjection{p, view}, nil
 }
 
 // At returns the tables as of a snapshot.
-func (p_ *OrderEventsProjection) At(s *fold.Snapshot) OrderEventsView {
+func (p *OrderEventsProjection) At(s *runtime.Snapshot) OrderEventsView {
 	return OrderEventsView{
-		Decide: p_.OrderEventsView.Decide.At(s),
+		Decide: p.OrderEventsView.Decide.At(s),
 	}
 }
 
-// Decide appends the records that f returns, provided that the rows it read are still current. See fold.Decide.
-func (p_ *OrderEventsProjection) Decide(ctx context.Context, f func(OrderEventsView) ([]*clientpb.OrderEvent, error)) (fold.Seq, error) {
-	return fold.Decide(ctx, p_.Projection, p_.At, f)
+// Decide appends the records that f returns, provided that the rows it read are still current. See runtime.Decide.
+func (p *OrderEventsProjection) Decide(ctx context.Context, f func(OrderEventsView) ([]*clientpb.OrderEvent, error)) (runtime.Seq, error) {
+	return runtime.Decide(ctx, p.Projection, p.At, f)
 }

@@ -2,15 +2,15 @@
 
 package typesv1fold
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
 // Types is the schema of bucket "types", for fold.Open.
-var Types = fold.NewSchema("types", func(b *fold.Binder) TypesTables {
+var Types = runtime.NewSchema("types", func(b *runtime.Binder) TypesTables {
 	return TypesTables{
-		Text:   TextReadWriter{TextTable{fold.BindTable(b, TextDesc)}, TextWriter{fold.BindWriter(b, TextDesc)}},
-		Number: NumberReadWriter{NumberTable{fold.BindTable(b, NumberDesc)}, NumberWriter{fold.BindWriter(b, NumberDesc)}},
-		Wide:   WideReadWriter{WideTable{fold.BindTable(b, WideDesc)}, WideWriter{fold.BindWriter(b, WideDesc)}},
-		Choice: ChoiceReadWriter{ChoiceTable{fold.BindTable(b, ChoiceDesc)}, ChoiceWriter{fold.BindWriter(b, ChoiceDesc)}},
+		Text:   TextReadWriter{TextTable{runtime.BindTable(b, TextDesc)}, TextWriter{runtime.BindWriter(b, TextDesc)}},
+		Number: NumberReadWriter{NumberTable{runtime.BindTable(b, NumberDesc)}, NumberWriter{runtime.BindWriter(b, NumberDesc)}},
+		Wide:   WideReadWriter{WideTable{runtime.BindTable(b, WideDesc)}, WideWriter{runtime.BindWriter(b, WideDesc)}},
+		Choice: ChoiceReadWriter{ChoiceTable{runtime.BindTable(b, ChoiceDesc)}, ChoiceWriter{runtime.BindWriter(b, ChoiceDesc)}},
 	}
 })
 
@@ -23,21 +23,37 @@ type (
 		Choice ChoiceReadWriter
 	}
 	// TextReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [TextTable] and [TextWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, typesv1fold.Types)
+	//	table := db.Tables.Text
 	TextReadWriter struct {
 		TextTable
 		TextWriter
 	}
 	// NumberReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [NumberTable] and [NumberWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, typesv1fold.Types)
+	//	table := db.Tables.Number
 	NumberReadWriter struct {
 		NumberTable
 		NumberWriter
 	}
 	// WideReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [WideTable] and [WideWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, typesv1fold.Types)
+	//	table := db.Tables.Wide
 	WideReadWriter struct {
 		WideTable
 		WideWriter
 	}
 	// ChoiceReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// It has the methods of [ChoiceTable] and [ChoiceWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, typesv1fold.Types)
+	//	table := db.Tables.Choice
 	ChoiceReadWriter struct {
 		ChoiceTable
 		ChoiceWriter

@@ -6,36 +6,48 @@ import (
 	"context"
 	palettev1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/palette/v1"
 	typesv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/types/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
+	"iter"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
-const _ = fold.SupportsGen1
+const _ = runtime.SupportsGen1
 
 type (
 	// TextKey is the key "text.{esc}.{verbatim}.{hex}.{digest}.{raw}" in bucket "types".
 	TextKey struct{ Esc, Verbatim, Hex, Digest, Raw string }
-	// TextTable reads rows from a fold. Call RegisterText before Builder.Start to get one.
+	// TextTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "types" to fold.Open, and use Tables.Text of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	TextTable struct {
-		*fold.Table[TextKey, *typesv1.Text]
+		*runtime.Table[TextKey, *typesv1.Text]
 	}
-	// TextWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// TextWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Text has its methods, and a write returns once this node reads it.
 	TextWriter struct {
-		*fold.Writer[TextKey, *typesv1.Text]
+		*runtime.Writer[TextKey, *typesv1.Text]
 	}
-	TextRow    = fold.Row[TextKey, *typesv1.Text]
-	TextRows   = fold.Rows[TextKey, *typesv1.Text]
-	TextEvent  = fold.Event[TextKey, *typesv1.Text]
-	TextRev    = fold.Rev[TextKey]
-	TextPrefix = fold.Prefix[TextKey]
-	TextOption = fold.TableOption
-	// TextHooks are called by the fold. Embed UnimplementedTextHooks, or use TextHookFuncs, whose funcs may be nil.
+	// TextRow is a row with its Key, its Value and its revision, Rev.
+	TextRow = runtime.Row[TextKey, *typesv1.Text]
+	// TextRows yields rows. Check the error of each.
+	TextRows = runtime.Rows[TextKey, *typesv1.Text]
+	// TextEvent is a change of one row, as Watch and an apply hook receive it.
+	TextEvent = runtime.Event[TextKey, *typesv1.Text]
+	// TextRev is the revision of one row, for a conditional write.
+	TextRev = runtime.Rev[TextKey]
+	// TextPrefix selects rows by the first parts of their keys; see TextAll.
+	TextPrefix = runtime.Prefix[TextKey]
+	// TextOption configures the table for a program that uses package runtime directly.
+	TextOption = runtime.TableOption
+	// TextHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTextHooks, or use TextHookFuncs.
 	TextHooks interface {
 		LoadText(context.Context, TextRows) error     // once, before the first apply: the rows on disk
-		ApplyText(context.Context, []TextEvent) error // each batch, in revision order, before its commit
+		ApplyText(context.Context, []TextEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedTextHooks()
 	}
-	TextHookFuncs          fold.Hooks[TextKey, *typesv1.Text]
+	// TextHookFuncs implements TextHooks with two functions. Either may be nil.
+	TextHookFuncs runtime.Hooks[TextKey, *typesv1.Text]
+	// UnimplementedTextHooks implements TextHooks with methods that do nothing.
 	UnimplementedTextHooks struct{}
 	// NumberKey is the key "number.{i32}.{s32}.{f32}.{i64}.{s64}.{f64}.{u32}.{x32}.{u64}.{x64}" in bucket "types".
 	NumberKey struct {
@@ -44,27 +56,38 @@ type (
 		U32, X32      uint32
 		U64, X64      uint64
 	}
-	// NumberTable reads rows from a fold. Call RegisterNumber before Builder.Start to get one.
+	// NumberTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "types" to fold.Open, and use Tables.Number of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	NumberTable struct {
-		*fold.Table[NumberKey, *typesv1.Number]
+		*runtime.Table[NumberKey, *typesv1.Number]
 	}
-	// NumberWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// NumberWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Number has its methods, and a write returns once this node reads it.
 	NumberWriter struct {
-		*fold.Writer[NumberKey, *typesv1.Number]
+		*runtime.Writer[NumberKey, *typesv1.Number]
 	}
-	NumberRow    = fold.Row[NumberKey, *typesv1.Number]
-	NumberRows   = fold.Rows[NumberKey, *typesv1.Number]
-	NumberEvent  = fold.Event[NumberKey, *typesv1.Number]
-	NumberRev    = fold.Rev[NumberKey]
-	NumberPrefix = fold.Prefix[NumberKey]
-	NumberOption = fold.TableOption
-	// NumberHooks are called by the fold. Embed UnimplementedNumberHooks, or use NumberHookFuncs, whose funcs may be nil.
+	// NumberRow is a row with its Key, its Value and its revision, Rev.
+	NumberRow = runtime.Row[NumberKey, *typesv1.Number]
+	// NumberRows yields rows. Check the error of each.
+	NumberRows = runtime.Rows[NumberKey, *typesv1.Number]
+	// NumberEvent is a change of one row, as Watch and an apply hook receive it.
+	NumberEvent = runtime.Event[NumberKey, *typesv1.Number]
+	// NumberRev is the revision of one row, for a conditional write.
+	NumberRev = runtime.Rev[NumberKey]
+	// NumberPrefix selects rows by the first parts of their keys; see NumberAll.
+	NumberPrefix = runtime.Prefix[NumberKey]
+	// NumberOption configures the table for a program that uses package runtime directly.
+	NumberOption = runtime.TableOption
+	// NumberHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNumberHooks, or use NumberHookFuncs.
 	NumberHooks interface {
 		LoadNumber(context.Context, NumberRows) error     // once, before the first apply: the rows on disk
-		ApplyNumber(context.Context, []NumberEvent) error // each batch, in revision order, before its commit
+		ApplyNumber(context.Context, []NumberEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedNumberHooks()
 	}
-	NumberHookFuncs          fold.Hooks[NumberKey, *typesv1.Number]
+	// NumberHookFuncs implements NumberHooks with two functions. Either may be nil.
+	NumberHookFuncs runtime.Hooks[NumberKey, *typesv1.Number]
+	// UnimplementedNumberHooks implements NumberHooks with methods that do nothing.
 	UnimplementedNumberHooks struct{}
 	// WideKey is the key "wide.{i32}.{i64}.{u32}.{u64}" in bucket "types".
 	WideKey struct {
@@ -73,27 +96,38 @@ type (
 		U32 uint32
 		U64 uint64
 	}
-	// WideTable reads rows from a fold. Call RegisterWide before Builder.Start to get one.
+	// WideTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "types" to fold.Open, and use Tables.Wide of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	WideTable struct {
-		*fold.Table[WideKey, *typesv1.Wide]
+		*runtime.Table[WideKey, *typesv1.Wide]
 	}
-	// WideWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// WideWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Wide has its methods, and a write returns once this node reads it.
 	WideWriter struct {
-		*fold.Writer[WideKey, *typesv1.Wide]
+		*runtime.Writer[WideKey, *typesv1.Wide]
 	}
-	WideRow    = fold.Row[WideKey, *typesv1.Wide]
-	WideRows   = fold.Rows[WideKey, *typesv1.Wide]
-	WideEvent  = fold.Event[WideKey, *typesv1.Wide]
-	WideRev    = fold.Rev[WideKey]
-	WidePrefix = fold.Prefix[WideKey]
-	WideOption = fold.TableOption
-	// WideHooks are called by the fold. Embed UnimplementedWideHooks, or use WideHookFuncs, whose funcs may be nil.
+	// WideRow is a row with its Key, its Value and its revision, Rev.
+	WideRow = runtime.Row[WideKey, *typesv1.Wide]
+	// WideRows yields rows. Check the error of each.
+	WideRows = runtime.Rows[WideKey, *typesv1.Wide]
+	// WideEvent is a change of one row, as Watch and an apply hook receive it.
+	WideEvent = runtime.Event[WideKey, *typesv1.Wide]
+	// WideRev is the revision of one row, for a conditional write.
+	WideRev = runtime.Rev[WideKey]
+	// WidePrefix selects rows by the first parts of their keys; see WideAll.
+	WidePrefix = runtime.Prefix[WideKey]
+	// WideOption configures the table for a program that uses package runtime directly.
+	WideOption = runtime.TableOption
+	// WideHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedWideHooks, or use WideHookFuncs.
 	WideHooks interface {
 		LoadWide(context.Context, WideRows) error     // once, before the first apply: the rows on disk
-		ApplyWide(context.Context, []WideEvent) error // each batch, in revision order, before its commit
+		ApplyWide(context.Context, []WideEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedWideHooks()
 	}
-	WideHookFuncs          fold.Hooks[WideKey, *typesv1.Wide]
+	// WideHookFuncs implements WideHooks with two functions. Either may be nil.
+	WideHookFuncs runtime.Hooks[WideKey, *typesv1.Wide]
+	// UnimplementedWideHooks implements WideHooks with methods that do nothing.
 	UnimplementedWideHooks struct{}
 	// ChoiceKey is the key "choice.{on}.{color}.{size}.{hue}" in bucket "types".
 	ChoiceKey struct {
@@ -102,47 +136,71 @@ type (
 		Size  typesv1.Choice_Size
 		Hue   palettev1.Color
 	}
-	// ChoiceTable reads rows from a fold. Call RegisterChoice before Builder.Start to get one.
+	// ChoiceTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "types" to fold.Open, and use Tables.Choice of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
 	ChoiceTable struct {
-		*fold.Table[ChoiceKey, *typesv1.Choice]
+		*runtime.Table[ChoiceKey, *typesv1.Choice]
 	}
-	// ChoiceWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	// ChoiceWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Choice has its methods, and a write returns once this node reads it.
 	ChoiceWriter struct {
-		*fold.Writer[ChoiceKey, *typesv1.Choice]
+		*runtime.Writer[ChoiceKey, *typesv1.Choice]
 	}
-	ChoiceRow    = fold.Row[ChoiceKey, *typesv1.Choice]
-	ChoiceRows   = fold.Rows[ChoiceKey, *typesv1.Choice]
-	ChoiceEvent  = fold.Event[ChoiceKey, *typesv1.Choice]
-	ChoiceRev    = fold.Rev[ChoiceKey]
-	ChoicePrefix = fold.Prefix[ChoiceKey]
-	ChoiceOption = fold.TableOption
-	// ChoiceHooks are called by the fold. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs, whose funcs may be nil.
+	// ChoiceRow is a row with its Key, its Value and its revision, Rev.
+	ChoiceRow = runtime.Row[ChoiceKey, *typesv1.Choice]
+	// ChoiceRows yields rows. Check the error of each.
+	ChoiceRows = runtime.Rows[ChoiceKey, *typesv1.Choice]
+	// ChoiceEvent is a change of one row, as Watch and an apply hook receive it.
+	ChoiceEvent = runtime.Event[ChoiceKey, *typesv1.Choice]
+	// ChoiceRev is the revision of one row, for a conditional write.
+	ChoiceRev = runtime.Rev[ChoiceKey]
+	// ChoicePrefix selects rows by the first parts of their keys; see ChoiceAll.
+	ChoicePrefix = runtime.Prefix[ChoiceKey]
+	// ChoiceOption configures the table for a program that uses package runtime directly.
+	ChoiceOption = runtime.TableOption
+	// ChoiceHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs.
 	ChoiceHooks interface {
 		LoadChoice(context.Context, ChoiceRows) error     // once, before the first apply: the rows on disk
-		ApplyChoice(context.Context, []ChoiceEvent) error // each batch, in revision order, before its commit
+		ApplyChoice(context.Context, []ChoiceEvent) error // the events of each commit, in revision order, before it
 		mustEmbedUnimplementedChoiceHooks()
 	}
-	ChoiceHookFuncs          fold.Hooks[ChoiceKey, *typesv1.Choice]
+	// ChoiceHookFuncs implements ChoiceHooks with two functions. Either may be nil.
+	ChoiceHookFuncs runtime.Hooks[ChoiceKey, *typesv1.Choice]
+	// UnimplementedChoiceHooks implements ChoiceHooks with methods that do nothing.
 	UnimplementedChoiceHooks struct{}
 )
 
-var (
-	TextDesc   = fold.DescOf(ParseTextKey, TextKeyOf)
-	NumberDesc = fold.DescOf(ParseNumberKey, NumberKeyOf)
-	WideDesc   = fold.DescOf(ParseWideKey, WideKeyOf)
-	ChoiceDesc = fold.DescOf(ParseChoiceKey, ChoiceKeyOf)
-)
+// TextDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var TextDesc = runtime.DescOf(ParseTextKey, TextKeyOf)
 
+// NumberDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var NumberDesc = runtime.DescOf(ParseNumberKey, NumberKeyOf)
+
+// WideDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var WideDesc = runtime.DescOf(ParseWideKey, WideKeyOf)
+
+// ChoiceDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+var ChoiceDesc = runtime.DescOf(ParseChoiceKey, ChoiceKeyOf)
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k TextKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "text").ESC(k.Esc).Verbatim("verbatim", k.Verbatim).Hex(k.Hex).Hex(k.Digest).
+	return runtime.WriteKey(dst, "text").ESC(k.Esc).Verbatim("verbatim", k.Verbatim).Hex(k.Hex).Hex(k.Digest).
 		ESC(k.Raw).End()
 }
+
+// String returns the NATS key.
+func (k TextKey) String() string { return runtime.KeyString(k) }
+
+// ParseTextKey parses a NATS key of the table.
 func ParseTextKey(key string) (TextKey, error) {
-	r := fold.ReadKey(key, "text")
-	return fold.ParsedKey(&r, TextKey{
+	r := runtime.ReadKey(key, "text")
+	return runtime.ParsedKey(&r, TextKey{
 		Esc: r.ESC("esc"), Verbatim: r.Verbatim("verbatim"), Hex: r.Hex("hex"), Digest: r.Hex("digest"), Raw: r.ESC("raw"),
 	})
 }
+
+// TextKeyOf returns the key of a row.
 func TextKeyOf(m *typesv1.Text) (TextKey, error) {
 	return TextKey{
 		Esc: m.GetEsc(), Verbatim: m.GetVerbatim(), Hex: m.GetHex(), Digest: string(m.GetDigest()),
@@ -150,58 +208,174 @@ func TextKeyOf(m *typesv1.Text) (TextKey, error) {
 	}, nil
 }
 
-// TextAll selects every row of the table; TextByEsc and the like select by leading key parts.
-func TextAll() TextPrefix              { return fold.PrefixOf(TextKey{}, 1) }
-func TextByEsc(esc_ string) TextPrefix { return fold.PrefixOf(TextKey{Esc: esc_}, 2) }
-func TextByEscVerbatim(esc_, verbatim_ string) TextPrefix {
-	return fold.PrefixOf(TextKey{Esc: esc_, Verbatim: verbatim_}, 3)
+// TextAll selects every row of the table.
+func TextAll() TextPrefix { return runtime.PrefixOf(TextKey{}, 1) }
+
+// TextByEsc selects the rows with this esc.
+func TextByEsc(esc string) TextPrefix { return runtime.PrefixOf(TextKey{Esc: esc}, 2) }
+
+// TextByEscVerbatim selects the rows with this esc and verbatim.
+func TextByEscVerbatim(esc, verbatim string) TextPrefix {
+	return runtime.PrefixOf(TextKey{Esc: esc, Verbatim: verbatim}, 3)
 }
-func TextByEscVerbatimHex(esc_, verbatim_, hex_ string) TextPrefix {
-	return fold.PrefixOf(TextKey{Esc: esc_, Verbatim: verbatim_, Hex: hex_}, 4)
+
+// TextByEscVerbatimHex selects the rows with this esc, verbatim and hex.
+func TextByEscVerbatimHex(esc, verbatim, hex string) TextPrefix {
+	return runtime.PrefixOf(TextKey{Esc: esc, Verbatim: verbatim, Hex: hex}, 4)
 }
-func TextByEscVerbatimHexDigest(esc_, verbatim_, hex_, digest_ string) TextPrefix {
-	return fold.PrefixOf(TextKey{Esc: esc_, Verbatim: verbatim_, Hex: hex_, Digest: digest_}, 5)
+
+// TextByEscVerbatimHexDigest selects the rows with this esc, verbatim, hex and digest.
+func TextByEscVerbatimHexDigest(esc, verbatim, hex, digest string) TextPrefix {
+	return runtime.PrefixOf(TextKey{Esc: esc, Verbatim: verbatim, Hex: hex, Digest: digest}, 5)
 }
-func RegisterText(b *fold.Builder, opts_ ...TextOption) (TextTable, error) {
-	t, err := fold.Register(b, TextDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t TextTable) Get(ctx context.Context, key TextKey) (*typesv1.Text, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t TextTable) GetRow(ctx context.Context, key TextKey) (TextRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(TextDesc), and on a table from At.
+func (t TextTable) Peek(key TextKey) (*typesv1.Text, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as TextAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t TextTable) List(ctx context.Context, prefix TextPrefix, opts ...runtime.ReadOption) iter.Seq2[TextRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t TextTable) Range(ctx context.Context, from runtime.Bound[TextKey], to runtime.Bound[TextKey], opts ...runtime.ReadOption) iter.Seq2[TextRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t TextTable) Count(ctx context.Context, prefix TextPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t TextTable) Watch(ctx context.Context, prefixes []TextPrefix, opts ...runtime.WatchOption) iter.Seq2[TextEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t TextTable) Reconcile(ctx context.Context, f func(ctx context.Context, key TextKey, row *typesv1.Text) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t TextTable) At(s *runtime.Snapshot) TextTable { return TextTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w TextWriter) Put(ctx context.Context, row *typesv1.Text) (TextRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w TextWriter) Create(ctx context.Context, row *typesv1.Text) (TextRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w TextWriter) Update(ctx context.Context, row *typesv1.Text, rev TextRev) (TextRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w TextWriter) Mutate(ctx context.Context, key TextKey, f func(row *typesv1.Text, exists bool) (*typesv1.Text, error)) (TextRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w TextWriter) Delete(ctx context.Context, key TextKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w TextWriter) PutIn(batch *runtime.Batch, row *typesv1.Text) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w TextWriter) DeleteIn(batch *runtime.Batch, key TextKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w TextWriter) Plan(ctx context.Context, rows []*typesv1.Text, prune ...TextPrefix) (*runtime.Plan[TextKey, *typesv1.Text], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterText adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterText(b *runtime.Builder, opts ...TextOption) (TextTable, error) {
+	t, err := runtime.Register(b, TextDesc, opts...)
 	return TextTable{t}, err
 }
-func NewTextWriter(b fold.Bucket, opts_ ...fold.WriterOption) TextWriter {
-	return TextWriter{fold.NewWriter(b, TextDesc, opts_...)}
-}
-func WithTextHooks(h TextHooks) TextOption {
-	return fold.HooksOf[TextHookFuncs](h, TextHooks.LoadText, TextHooks.ApplyText)
+
+// NewTextWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewTextWriter(b runtime.Bucket, opts ...runtime.WriterOption) TextWriter {
+	return TextWriter{runtime.NewWriter(b, TextDesc, opts...)}
 }
 
 // ParseText parses one entry of the bucket. It needs no fold.
-func ParseText(r fold.RawEntry) (TextEvent, *fold.Rejection)                { return TextDesc.Parse(r) }
-func (k TextKey) String() string                                            { return fold.KeyString(k) }
-func (t TextTable) At(s *fold.Snapshot) TextTable                           { return TextTable{t.Table.At(s)} }
-func (UnimplementedTextHooks) LoadText(context.Context, TextRows) error     { return nil }
-func (UnimplementedTextHooks) ApplyText(context.Context, []TextEvent) error { return nil }
-func (UnimplementedTextHooks) mustEmbedUnimplementedTextHooks()             {}
-func (TextHookFuncs) mustEmbedUnimplementedTextHooks()                      {}
-func (h TextHookFuncs) LoadText(ctx context.Context, rows TextRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h TextHookFuncs) ApplyText(ctx context.Context, events []TextEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseText(r runtime.RawEntry) (TextEvent, *runtime.Rejection) { return TextDesc.Parse(r) }
+
+// WithTextHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithTextHooks(h TextHooks) TextOption {
+	return runtime.HooksOf[TextHookFuncs](h, TextHooks.LoadText, TextHooks.ApplyText)
 }
 
+// LoadText does nothing.
+func (UnimplementedTextHooks) LoadText(context.Context, TextRows) error { return nil }
+
+// ApplyText does nothing.
+func (UnimplementedTextHooks) ApplyText(context.Context, []TextEvent) error { return nil }
+
+func (UnimplementedTextHooks) mustEmbedUnimplementedTextHooks() {}
+func (TextHookFuncs) mustEmbedUnimplementedTextHooks()          {}
+
+// LoadText calls h.Load, unless that is nil.
+func (h TextHookFuncs) LoadText(ctx context.Context, rows TextRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyText calls h.Apply, unless that is nil.
+func (h TextHookFuncs) ApplyText(ctx context.Context, events []TextEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k NumberKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "number").Int(int64(k.I32)).Int(int64(k.S32)).Int(int64(k.F32)).Int(k.I64).
+	return runtime.WriteKey(dst, "number").Int(int64(k.I32)).Int(int64(k.S32)).Int(int64(k.F32)).Int(k.I64).
 		Int(k.S64).Int(k.F64).Uint(uint64(k.U32)).Uint(uint64(k.X32)).Uint(k.U64).Uint(k.X64).End()
 }
+
+// String returns the NATS key.
+func (k NumberKey) String() string { return runtime.KeyString(k) }
+
+// ParseNumberKey parses a NATS key of the table.
 func ParseNumberKey(key string) (NumberKey, error) {
-	r := fold.ReadKey(key, "number")
-	return fold.ParsedKey(&r, NumberKey{
-		I32: fold.ReadInt[int32](&r, "i32"), S32: fold.ReadInt[int32](&r, "s32"),
-		F32: fold.ReadInt[int32](&r, "f32"), I64: fold.ReadInt[int64](&r, "i64"),
-		S64: fold.ReadInt[int64](&r, "s64"), F64: fold.ReadInt[int64](&r, "f64"),
-		U32: fold.ReadInt[uint32](&r, "u32"), X32: fold.ReadInt[uint32](&r, "x32"),
-		U64: fold.ReadInt[uint64](&r, "u64"), X64: fold.ReadInt[uint64](&r, "x64"),
+	r := runtime.ReadKey(key, "number")
+	return runtime.ParsedKey(&r, NumberKey{
+		I32: runtime.ReadInt[int32](&r, "i32"), S32: runtime.ReadInt[int32](&r, "s32"),
+		F32: runtime.ReadInt[int32](&r, "f32"), I64: runtime.ReadInt[int64](&r, "i64"),
+		S64: runtime.ReadInt[int64](&r, "s64"), F64: runtime.ReadInt[int64](&r, "f64"),
+		U32: runtime.ReadInt[uint32](&r, "u32"), X32: runtime.ReadInt[uint32](&r, "x32"),
+		U64: runtime.ReadInt[uint64](&r, "u64"), X64: runtime.ReadInt[uint64](&r, "x64"),
 	})
 }
+
+// NumberKeyOf returns the key of a row.
 func NumberKeyOf(m *typesv1.Number) (NumberKey, error) {
 	return NumberKey{
 		I32: m.GetI32(), S32: m.GetS32(), F32: m.GetF32(), I64: m.GetI64(), S64: m.GetS64(), F64: m.GetF64(),
@@ -209,158 +383,504 @@ func NumberKeyOf(m *typesv1.Number) (NumberKey, error) {
 	}, nil
 }
 
-// NumberAll selects every row of the table; NumberByI32 and the like select by leading key parts.
-func NumberAll() NumberPrefix             { return fold.PrefixOf(NumberKey{}, 1) }
-func NumberByI32(i32_ int32) NumberPrefix { return fold.PrefixOf(NumberKey{I32: i32_}, 2) }
-func NumberByI32S32(i32_, s32_ int32) NumberPrefix {
-	return fold.PrefixOf(NumberKey{I32: i32_, S32: s32_}, 3)
+// NumberAll selects every row of the table.
+func NumberAll() NumberPrefix { return runtime.PrefixOf(NumberKey{}, 1) }
+
+// NumberByI32 selects the rows with this i32.
+func NumberByI32(i32 int32) NumberPrefix { return runtime.PrefixOf(NumberKey{I32: i32}, 2) }
+
+// NumberByI32S32 selects the rows with this i32 and s32.
+func NumberByI32S32(i32, s32 int32) NumberPrefix {
+	return runtime.PrefixOf(NumberKey{I32: i32, S32: s32}, 3)
 }
-func NumberByI32S32F32(i32_, s32_, f32_ int32) NumberPrefix {
-	return fold.PrefixOf(NumberKey{I32: i32_, S32: s32_, F32: f32_}, 4)
+
+// NumberByI32S32F32 selects the rows with this i32, s32 and f32.
+func NumberByI32S32F32(i32, s32, f32 int32) NumberPrefix {
+	return runtime.PrefixOf(NumberKey{I32: i32, S32: s32, F32: f32}, 4)
 }
-func NumberByI32S32F32I64(i32_, s32_, f32_ int32, i64_ int64) NumberPrefix {
-	return fold.PrefixOf(NumberKey{I32: i32_, S32: s32_, F32: f32_, I64: i64_}, 5)
+
+// NumberByI32S32F32I64 selects the rows with this i32, s32, f32 and i64.
+func NumberByI32S32F32I64(i32, s32, f32 int32, i64 int64) NumberPrefix {
+	return runtime.PrefixOf(NumberKey{I32: i32, S32: s32, F32: f32, I64: i64}, 5)
 }
-func NumberByI32S32F32I64S64(i32_, s32_, f32_ int32, i64_, s64_ int64) NumberPrefix {
-	return fold.PrefixOf(NumberKey{I32: i32_, S32: s32_, F32: f32_, I64: i64_, S64: s64_}, 6)
+
+// NumberByI32S32F32I64S64 selects the rows with this i32, s32, f32, i64 and s64.
+func NumberByI32S32F32I64S64(i32, s32, f32 int32, i64, s64 int64) NumberPrefix {
+	return runtime.PrefixOf(NumberKey{I32: i32, S32: s32, F32: f32, I64: i64, S64: s64}, 6)
 }
-func NumberByI32S32F32I64S64F64(i32_, s32_, f32_ int32, i64_, s64_, f64_ int64) NumberPrefix {
-	return fold.PrefixOf(NumberKey{I32: i32_, S32: s32_, F32: f32_, I64: i64_, S64: s64_, F64: f64_}, 7)
+
+// NumberByI32S32F32I64S64F64 selects the rows with this i32, s32, f32, i64, s64 and f64.
+func NumberByI32S32F32I64S64F64(i32, s32, f32 int32, i64, s64, f64 int64) NumberPrefix {
+	return runtime.PrefixOf(NumberKey{I32: i32, S32: s32, F32: f32, I64: i64, S64: s64, F64: f64}, 7)
 }
-func NumberByI32S32F32I64S64F64U32(i32_, s32_, f32_ int32, i64_, s64_, f64_ int64, u32_ uint32) NumberPrefix {
-	return fold.PrefixOf(NumberKey{I32: i32_, S32: s32_, F32: f32_, I64: i64_, S64: s64_, F64: f64_, U32: u32_}, 8)
+
+// NumberByI32S32F32I64S64F64U32 selects the rows with this i32, s32, f32, i64, s64, f64 and u32.
+func NumberByI32S32F32I64S64F64U32(i32, s32, f32 int32, i64, s64, f64 int64, u32 uint32) NumberPrefix {
+	return runtime.PrefixOf(NumberKey{I32: i32, S32: s32, F32: f32, I64: i64, S64: s64, F64: f64, U32: u32}, 8)
 }
-func NumberByI32S32F32I64S64F64U32X32(i32_, s32_, f32_ int32, i64_, s64_, f64_ int64, u32_, x32_ uint32) NumberPrefix {
-	return fold.PrefixOf(NumberKey{
-		I32: i32_, S32: s32_, F32: f32_, I64: i64_, S64: s64_, F64: f64_, U32: u32_, X32: x32_,
+
+// NumberByI32S32F32I64S64F64U32X32 selects the rows with this i32, s32, f32, i64, s64, f64, u32 and x32.
+func NumberByI32S32F32I64S64F64U32X32(i32, s32, f32 int32, i64, s64, f64 int64, u32, x32 uint32) NumberPrefix {
+	return runtime.PrefixOf(NumberKey{
+		I32: i32, S32: s32, F32: f32, I64: i64, S64: s64, F64: f64, U32: u32, X32: x32,
 	}, 9)
 }
-func NumberByI32S32F32I64S64F64U32X32U64(i32_, s32_, f32_ int32, i64_, s64_, f64_ int64, u32_, x32_ uint32, u64_ uint64) NumberPrefix {
-	return fold.PrefixOf(NumberKey{
-		I32: i32_, S32: s32_, F32: f32_, I64: i64_, S64: s64_, F64: f64_, U32: u32_, X32: x32_, U64: u64_,
+
+// NumberByI32S32F32I64S64F64U32X32U64 selects the rows with this i32, s32, f32, i64, s64, f64, u32, x32 and u64.
+func NumberByI32S32F32I64S64F64U32X32U64(i32, s32, f32 int32, i64, s64, f64 int64, u32, x32 uint32, u64 uint64) NumberPrefix {
+	return runtime.PrefixOf(NumberKey{
+		I32: i32, S32: s32, F32: f32, I64: i64, S64: s64, F64: f64, U32: u32, X32: x32, U64: u64,
 	}, 10)
 }
-func RegisterNumber(b *fold.Builder, opts_ ...NumberOption) (NumberTable, error) {
-	t, err := fold.Register(b, NumberDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t NumberTable) Get(ctx context.Context, key NumberKey) (*typesv1.Number, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t NumberTable) GetRow(ctx context.Context, key NumberKey) (NumberRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(NumberDesc), and on a table from At.
+func (t NumberTable) Peek(key NumberKey) (*typesv1.Number, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as NumberAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t NumberTable) List(ctx context.Context, prefix NumberPrefix, opts ...runtime.ReadOption) iter.Seq2[NumberRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t NumberTable) Range(ctx context.Context, from runtime.Bound[NumberKey], to runtime.Bound[NumberKey], opts ...runtime.ReadOption) iter.Seq2[NumberRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t NumberTable) Count(ctx context.Context, prefix NumberPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t NumberTable) Watch(ctx context.Context, prefixes []NumberPrefix, opts ...runtime.WatchOption) iter.Seq2[NumberEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t NumberTable) Reconcile(ctx context.Context, f func(ctx context.Context, key NumberKey, row *typesv1.Number) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t NumberTable) At(s *runtime.Snapshot) NumberTable { return NumberTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w NumberWriter) Put(ctx context.Context, row *typesv1.Number) (NumberRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w NumberWriter) Create(ctx context.Context, row *typesv1.Number) (NumberRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w NumberWriter) Update(ctx context.Context, row *typesv1.Number, rev NumberRev) (NumberRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w NumberWriter) Mutate(ctx context.Context, key NumberKey, f func(row *typesv1.Number, exists bool) (*typesv1.Number, error)) (NumberRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w NumberWriter) Delete(ctx context.Context, key NumberKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w NumberWriter) PutIn(batch *runtime.Batch, row *typesv1.Number) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w NumberWriter) DeleteIn(batch *runtime.Batch, key NumberKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w NumberWriter) Plan(ctx context.Context, rows []*typesv1.Number, prune ...NumberPrefix) (*runtime.Plan[NumberKey, *typesv1.Number], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterNumber adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterNumber(b *runtime.Builder, opts ...NumberOption) (NumberTable, error) {
+	t, err := runtime.Register(b, NumberDesc, opts...)
 	return NumberTable{t}, err
 }
-func NewNumberWriter(b fold.Bucket, opts_ ...fold.WriterOption) NumberWriter {
-	return NumberWriter{fold.NewWriter(b, NumberDesc, opts_...)}
-}
-func WithNumberHooks(h NumberHooks) NumberOption {
-	return fold.HooksOf[NumberHookFuncs](h, NumberHooks.LoadNumber, NumberHooks.ApplyNumber)
+
+// NewNumberWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewNumberWriter(b runtime.Bucket, opts ...runtime.WriterOption) NumberWriter {
+	return NumberWriter{runtime.NewWriter(b, NumberDesc, opts...)}
 }
 
 // ParseNumber parses one entry of the bucket. It needs no fold.
-func ParseNumber(r fold.RawEntry) (NumberEvent, *fold.Rejection)                  { return NumberDesc.Parse(r) }
-func (k NumberKey) String() string                                                { return fold.KeyString(k) }
-func (t NumberTable) At(s *fold.Snapshot) NumberTable                             { return NumberTable{t.Table.At(s)} }
-func (UnimplementedNumberHooks) LoadNumber(context.Context, NumberRows) error     { return nil }
-func (UnimplementedNumberHooks) ApplyNumber(context.Context, []NumberEvent) error { return nil }
-func (UnimplementedNumberHooks) mustEmbedUnimplementedNumberHooks()               {}
-func (NumberHookFuncs) mustEmbedUnimplementedNumberHooks()                        {}
-func (h NumberHookFuncs) LoadNumber(ctx context.Context, rows NumberRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h NumberHookFuncs) ApplyNumber(ctx context.Context, events []NumberEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseNumber(r runtime.RawEntry) (NumberEvent, *runtime.Rejection) { return NumberDesc.Parse(r) }
+
+// WithNumberHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithNumberHooks(h NumberHooks) NumberOption {
+	return runtime.HooksOf[NumberHookFuncs](h, NumberHooks.LoadNumber, NumberHooks.ApplyNumber)
 }
 
-func (k WideKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "wide").HexInt32(k.I32).HexInt64(k.I64).HexUint32(k.U32).HexUint64(k.U64).End()
+// LoadNumber does nothing.
+func (UnimplementedNumberHooks) LoadNumber(context.Context, NumberRows) error { return nil }
+
+// ApplyNumber does nothing.
+func (UnimplementedNumberHooks) ApplyNumber(context.Context, []NumberEvent) error { return nil }
+
+func (UnimplementedNumberHooks) mustEmbedUnimplementedNumberHooks() {}
+func (NumberHookFuncs) mustEmbedUnimplementedNumberHooks()          {}
+
+// LoadNumber calls h.Load, unless that is nil.
+func (h NumberHookFuncs) LoadNumber(ctx context.Context, rows NumberRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
 }
+
+// ApplyNumber calls h.Apply, unless that is nil.
+func (h NumberHookFuncs) ApplyNumber(ctx context.Context, events []NumberEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k WideKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "wide").HexInt32(k.I32).HexInt64(k.I64).HexUint32(k.U32).HexUint64(k.U64).End()
+}
+
+// String returns the NATS key.
+func (k WideKey) String() string { return runtime.KeyString(k) }
+
+// ParseWideKey parses a NATS key of the table.
 func ParseWideKey(key string) (WideKey, error) {
-	r := fold.ReadKey(key, "wide")
-	return fold.ParsedKey(&r, WideKey{
-		I32: fold.ReadHexInt[int32](&r, "i32"), I64: fold.ReadHexInt[int64](&r, "i64"),
-		U32: fold.ReadHexInt[uint32](&r, "u32"), U64: fold.ReadHexInt[uint64](&r, "u64"),
+	r := runtime.ReadKey(key, "wide")
+	return runtime.ParsedKey(&r, WideKey{
+		I32: runtime.ReadHexInt[int32](&r, "i32"), I64: runtime.ReadHexInt[int64](&r, "i64"),
+		U32: runtime.ReadHexInt[uint32](&r, "u32"), U64: runtime.ReadHexInt[uint64](&r, "u64"),
 	})
 }
+
+// WideKeyOf returns the key of a row.
 func WideKeyOf(m *typesv1.Wide) (WideKey, error) {
 	return WideKey{I32: m.GetI32(), I64: m.GetI64(), U32: m.GetU32(), U64: m.GetU64()}, nil
 }
 
-// WideAll selects every row of the table; WideByI32 and the like select by leading key parts.
-func WideAll() WidePrefix             { return fold.PrefixOf(WideKey{}, 1) }
-func WideByI32(i32_ int32) WidePrefix { return fold.PrefixOf(WideKey{I32: i32_}, 2) }
-func WideByI32I64(i32_ int32, i64_ int64) WidePrefix {
-	return fold.PrefixOf(WideKey{I32: i32_, I64: i64_}, 3)
+// WideAll selects every row of the table.
+func WideAll() WidePrefix { return runtime.PrefixOf(WideKey{}, 1) }
+
+// WideByI32 selects the rows with this i32.
+func WideByI32(i32 int32) WidePrefix { return runtime.PrefixOf(WideKey{I32: i32}, 2) }
+
+// WideByI32I64 selects the rows with this i32 and i64.
+func WideByI32I64(i32 int32, i64 int64) WidePrefix {
+	return runtime.PrefixOf(WideKey{I32: i32, I64: i64}, 3)
 }
-func WideByI32I64U32(i32_ int32, i64_ int64, u32_ uint32) WidePrefix {
-	return fold.PrefixOf(WideKey{I32: i32_, I64: i64_, U32: u32_}, 4)
+
+// WideByI32I64U32 selects the rows with this i32, i64 and u32.
+func WideByI32I64U32(i32 int32, i64 int64, u32 uint32) WidePrefix {
+	return runtime.PrefixOf(WideKey{I32: i32, I64: i64, U32: u32}, 4)
 }
-func RegisterWide(b *fold.Builder, opts_ ...WideOption) (WideTable, error) {
-	t, err := fold.Register(b, WideDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t WideTable) Get(ctx context.Context, key WideKey) (*typesv1.Wide, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t WideTable) GetRow(ctx context.Context, key WideKey) (WideRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(WideDesc), and on a table from At.
+func (t WideTable) Peek(key WideKey) (*typesv1.Wide, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as WideAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t WideTable) List(ctx context.Context, prefix WidePrefix, opts ...runtime.ReadOption) iter.Seq2[WideRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t WideTable) Range(ctx context.Context, from runtime.Bound[WideKey], to runtime.Bound[WideKey], opts ...runtime.ReadOption) iter.Seq2[WideRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t WideTable) Count(ctx context.Context, prefix WidePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t WideTable) Watch(ctx context.Context, prefixes []WidePrefix, opts ...runtime.WatchOption) iter.Seq2[WideEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t WideTable) Reconcile(ctx context.Context, f func(ctx context.Context, key WideKey, row *typesv1.Wide) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t WideTable) At(s *runtime.Snapshot) WideTable { return WideTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w WideWriter) Put(ctx context.Context, row *typesv1.Wide) (WideRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w WideWriter) Create(ctx context.Context, row *typesv1.Wide) (WideRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w WideWriter) Update(ctx context.Context, row *typesv1.Wide, rev WideRev) (WideRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w WideWriter) Mutate(ctx context.Context, key WideKey, f func(row *typesv1.Wide, exists bool) (*typesv1.Wide, error)) (WideRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w WideWriter) Delete(ctx context.Context, key WideKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w WideWriter) PutIn(batch *runtime.Batch, row *typesv1.Wide) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w WideWriter) DeleteIn(batch *runtime.Batch, key WideKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w WideWriter) Plan(ctx context.Context, rows []*typesv1.Wide, prune ...WidePrefix) (*runtime.Plan[WideKey, *typesv1.Wide], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterWide adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterWide(b *runtime.Builder, opts ...WideOption) (WideTable, error) {
+	t, err := runtime.Register(b, WideDesc, opts...)
 	return WideTable{t}, err
 }
-func NewWideWriter(b fold.Bucket, opts_ ...fold.WriterOption) WideWriter {
-	return WideWriter{fold.NewWriter(b, WideDesc, opts_...)}
-}
-func WithWideHooks(h WideHooks) WideOption {
-	return fold.HooksOf[WideHookFuncs](h, WideHooks.LoadWide, WideHooks.ApplyWide)
+
+// NewWideWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewWideWriter(b runtime.Bucket, opts ...runtime.WriterOption) WideWriter {
+	return WideWriter{runtime.NewWriter(b, WideDesc, opts...)}
 }
 
 // ParseWide parses one entry of the bucket. It needs no fold.
-func ParseWide(r fold.RawEntry) (WideEvent, *fold.Rejection)                { return WideDesc.Parse(r) }
-func (k WideKey) String() string                                            { return fold.KeyString(k) }
-func (t WideTable) At(s *fold.Snapshot) WideTable                           { return WideTable{t.Table.At(s)} }
-func (UnimplementedWideHooks) LoadWide(context.Context, WideRows) error     { return nil }
-func (UnimplementedWideHooks) ApplyWide(context.Context, []WideEvent) error { return nil }
-func (UnimplementedWideHooks) mustEmbedUnimplementedWideHooks()             {}
-func (WideHookFuncs) mustEmbedUnimplementedWideHooks()                      {}
-func (h WideHookFuncs) LoadWide(ctx context.Context, rows WideRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
-}
-func (h WideHookFuncs) ApplyWide(ctx context.Context, events []WideEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+func ParseWide(r runtime.RawEntry) (WideEvent, *runtime.Rejection) { return WideDesc.Parse(r) }
+
+// WithWideHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithWideHooks(h WideHooks) WideOption {
+	return runtime.HooksOf[WideHookFuncs](h, WideHooks.LoadWide, WideHooks.ApplyWide)
 }
 
+// LoadWide does nothing.
+func (UnimplementedWideHooks) LoadWide(context.Context, WideRows) error { return nil }
+
+// ApplyWide does nothing.
+func (UnimplementedWideHooks) ApplyWide(context.Context, []WideEvent) error { return nil }
+
+func (UnimplementedWideHooks) mustEmbedUnimplementedWideHooks() {}
+func (WideHookFuncs) mustEmbedUnimplementedWideHooks()          {}
+
+// LoadWide calls h.Load, unless that is nil.
+func (h WideHookFuncs) LoadWide(ctx context.Context, rows WideRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyWide calls h.Apply, unless that is nil.
+func (h WideHookFuncs) ApplyWide(ctx context.Context, events []WideEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k ChoiceKey) AppendKey(dst []byte) ([]byte, error) {
-	return fold.WriteKey(dst, "choice").Bool(k.On).Int(int64(k.Color)).Int(int64(k.Size)).HexInt32(int32(k.Hue)).
+	return runtime.WriteKey(dst, "choice").Bool(k.On).Int(int64(k.Color)).Int(int64(k.Size)).HexInt32(int32(k.Hue)).
 		End()
 }
+
+// String returns the NATS key.
+func (k ChoiceKey) String() string { return runtime.KeyString(k) }
+
+// ParseChoiceKey parses a NATS key of the table.
 func ParseChoiceKey(key string) (ChoiceKey, error) {
-	r := fold.ReadKey(key, "choice")
-	return fold.ParsedKey(&r, ChoiceKey{
-		On: r.Bool("on"), Color: fold.ReadInt[palettev1.Color](&r, "color"), Size: fold.ReadInt[typesv1.Choice_Size](&r, "size"),
-		Hue: fold.ReadHexInt[palettev1.Color](&r, "hue"),
+	r := runtime.ReadKey(key, "choice")
+	return runtime.ParsedKey(&r, ChoiceKey{
+		On: r.Bool("on"), Color: runtime.ReadInt[palettev1.Color](&r, "color"), Size: runtime.ReadInt[typesv1.Choice_Size](&r, "size"),
+		Hue: runtime.ReadHexInt[palettev1.Color](&r, "hue"),
 	})
 }
+
+// ChoiceKeyOf returns the key of a row.
 func ChoiceKeyOf(m *typesv1.Choice) (ChoiceKey, error) {
 	return ChoiceKey{On: m.GetOn(), Color: m.GetColor(), Size: m.GetSize(), Hue: m.GetHue()}, nil
 }
 
-// ChoiceAll selects every row of the table; ChoiceByOn and the like select by leading key parts.
-func ChoiceAll() ChoicePrefix          { return fold.PrefixOf(ChoiceKey{}, 1) }
-func ChoiceByOn(on_ bool) ChoicePrefix { return fold.PrefixOf(ChoiceKey{On: on_}, 2) }
-func ChoiceByOnColor(on_ bool, color_ palettev1.Color) ChoicePrefix {
-	return fold.PrefixOf(ChoiceKey{On: on_, Color: color_}, 3)
+// ChoiceAll selects every row of the table.
+func ChoiceAll() ChoicePrefix { return runtime.PrefixOf(ChoiceKey{}, 1) }
+
+// ChoiceByOn selects the rows with this on.
+func ChoiceByOn(on bool) ChoicePrefix { return runtime.PrefixOf(ChoiceKey{On: on}, 2) }
+
+// ChoiceByOnColor selects the rows with this on and color.
+func ChoiceByOnColor(on bool, color palettev1.Color) ChoicePrefix {
+	return runtime.PrefixOf(ChoiceKey{On: on, Color: color}, 3)
 }
-func ChoiceByOnColorSize(on_ bool, color_ palettev1.Color, size_ typesv1.Choice_Size) ChoicePrefix {
-	return fold.PrefixOf(ChoiceKey{On: on_, Color: color_, Size: size_}, 4)
+
+// ChoiceByOnColorSize selects the rows with this on, color and size.
+func ChoiceByOnColorSize(on bool, color palettev1.Color, size typesv1.Choice_Size) ChoicePrefix {
+	return runtime.PrefixOf(ChoiceKey{On: on, Color: color, Size: size}, 4)
 }
-func RegisterChoice(b *fold.Builder, opts_ ...ChoiceOption) (ChoiceTable, error) {
-	t, err := fold.Register(b, ChoiceDesc, opts_...)
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ChoiceTable) Get(ctx context.Context, key ChoiceKey) (*typesv1.Choice, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ChoiceTable) GetRow(ctx context.Context, key ChoiceKey) (ChoiceRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek panics without the option fold.Resident(ChoiceDesc), and on a table from At.
+func (t ChoiceTable) Peek(key ChoiceKey) (*typesv1.Choice, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ChoiceAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+func (t ChoiceTable) List(ctx context.Context, prefix ChoicePrefix, opts ...runtime.ReadOption) iter.Seq2[ChoiceRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ChoiceTable) Range(ctx context.Context, from runtime.Bound[ChoiceKey], to runtime.Bound[ChoiceKey], opts ...runtime.ReadOption) iter.Seq2[ChoiceRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ChoiceTable) Count(ctx context.Context, prefix ChoicePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ChoiceTable) Watch(ctx context.Context, prefixes []ChoicePrefix, opts ...runtime.WatchOption) iter.Seq2[ChoiceEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ChoiceTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ChoiceKey, row *typesv1.Choice) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ChoiceTable) At(s *runtime.Snapshot) ChoiceTable { return ChoiceTable{t.Table.At(s)} }
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ChoiceWriter) Put(ctx context.Context, row *typesv1.Choice) (ChoiceRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ChoiceWriter) Create(ctx context.Context, row *typesv1.Choice) (ChoiceRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ChoiceWriter) Update(ctx context.Context, row *typesv1.Choice, rev ChoiceRev) (ChoiceRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives an empty message. f may change and return its argument.
+func (w ChoiceWriter) Mutate(ctx context.Context, key ChoiceKey, f func(row *typesv1.Choice, exists bool) (*typesv1.Choice, error)) (ChoiceRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+func (w ChoiceWriter) Delete(ctx context.Context, key ChoiceKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ChoiceWriter) PutIn(batch *runtime.Batch, row *typesv1.Choice) { w.Writer.PutIn(batch, row) }
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ChoiceWriter) DeleteIn(batch *runtime.Batch, key ChoiceKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ChoiceWriter) Plan(ctx context.Context, rows []*typesv1.Choice, prune ...ChoicePrefix) (*runtime.Plan[ChoiceKey, *typesv1.Choice], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterChoice adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterChoice(b *runtime.Builder, opts ...ChoiceOption) (ChoiceTable, error) {
+	t, err := runtime.Register(b, ChoiceDesc, opts...)
 	return ChoiceTable{t}, err
 }
-func NewChoiceWriter(b fold.Bucket, opts_ ...fold.WriterOption) ChoiceWriter {
-	return ChoiceWriter{fold.NewWriter(b, ChoiceDesc, opts_...)}
-}
-func WithChoiceHooks(h ChoiceHooks) ChoiceOption {
-	return fold.HooksOf[ChoiceHookFuncs](h, ChoiceHooks.LoadChoice, ChoiceHooks.ApplyChoice)
+
+// NewChoiceWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewChoiceWriter(b runtime.Bucket, opts ...runtime.WriterOption) ChoiceWriter {
+	return ChoiceWriter{runtime.NewWriter(b, ChoiceDesc, opts...)}
 }
 
 // ParseChoice parses one entry of the bucket. It needs no fold.
-func ParseChoice(r fold.RawEntry) (ChoiceEvent, *fold.Rejection)                  { return ChoiceDesc.Parse(r) }
-func (k ChoiceKey) String() string                                                { return fold.KeyString(k) }
-func (t ChoiceTable) At(s *fold.Snapshot) ChoiceTable                             { return ChoiceTable{t.Table.At(s)} }
-func (UnimplementedChoiceHooks) LoadChoice(context.Context, ChoiceRows) error     { return nil }
-func (UnimplementedChoiceHooks) ApplyChoice(context.Context, []ChoiceEvent) error { return nil }
-func (UnimplementedChoiceHooks) mustEmbedUnimplementedChoiceHooks()               {}
-func (ChoiceHookFuncs) mustEmbedUnimplementedChoiceHooks()                        {}
-func (h ChoiceHookFuncs) LoadChoice(ctx context.Context, rows ChoiceRows) error {
-	return fold.CallHook(ctx, h.Load, rows)
+func ParseChoice(r runtime.RawEntry) (ChoiceEvent, *runtime.Rejection) { return ChoiceDesc.Parse(r) }
+
+// WithChoiceHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+func WithChoiceHooks(h ChoiceHooks) ChoiceOption {
+	return runtime.HooksOf[ChoiceHookFuncs](h, ChoiceHooks.LoadChoice, ChoiceHooks.ApplyChoice)
 }
+
+// LoadChoice does nothing.
+func (UnimplementedChoiceHooks) LoadChoice(context.Context, ChoiceRows) error { return nil }
+
+// ApplyChoice does nothing.
+func (UnimplementedChoiceHooks) ApplyChoice(context.Context, []ChoiceEvent) error { return nil }
+
+func (UnimplementedChoiceHooks) mustEmbedUnimplementedChoiceHooks() {}
+func (ChoiceHookFuncs) mustEmbedUnimplementedChoiceHooks()          {}
+
+// LoadChoice calls h.Load, unless that is nil.
+func (h ChoiceHookFuncs) LoadChoice(ctx context.Context, rows ChoiceRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyChoice calls h.Apply, unless that is nil.
 func (h ChoiceHookFuncs) ApplyChoice(ctx context.Context, events []ChoiceEvent) error {
-	return fold.CallHook(ctx, h.Apply, events)
+	return runtime.CallHook(ctx, h.Apply, events)
 }

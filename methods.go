@@ -1,0 +1,151 @@
+package fold
+
+import (
+	"context"
+	"iter"
+	"time"
+
+	"github.com/typedfold/fold/runtime/foldhttp"
+)
+
+// These methods only call those of the embedded Node. They are declared because go doc shows no promoted method.
+// Their receivers are values, since a pointer receiver would take the promoted method away from a DB or Projection value.
+
+// Close commits the updates received so far, and closes the store. Close each [Snapshot] before it, and the connection after it.
+//
+// It first ends the work of Lead, Elect and Reconcile, and waits for it. It closes the sessions too. If NATS is down,
+// sessions and terms end with their TTL instead, which is no error. Config.ShutdownTimeout bounds the wait.
+// Later calls return the result of the first.
+func (db DB[T]) Close() error { return db.Node.Close() }
+
+// Status returns how far the node has got, and what is failing. It does not contact the server.
+func (db DB[T]) Status() Status { return db.Node.Status() }
+
+// Handler returns the handler of /metrics, /readyz, /livez and the status page. It is read-only and shows no values.
+func (db DB[T]) Handler() *foldhttp.Server { return db.Node.Handler() }
+
+// Snapshot returns a view of all tables that later writes don't change. Read it with [DB.At], and close it when you are done.
+func (db DB[T]) Snapshot() (*Snapshot, error) { return db.Node.Snapshot() }
+
+// Sync waits until this node reads every write that was acknowledged to anyone before the call, or a later value of its key.
+// Concurrent calls share their round trips, so you can call it on every miss. Give ctx a deadline, since Sync waits while NATS is down.
+//
+// On a replicated bucket it needs the role "syncer". It fails on a bucket that mirrors or sources another.
+// The error matches [ErrStopped] if the node has stopped, and [ErrInHook] in a hook.
+func (db DB[T]) Sync(ctx context.Context) error { return db.Node.Sync(ctx) }
+
+// WaitApplied waits until this node reads every write up to rev, or a later value of its key. Use it for a revision that
+// another process wrote. A value that this node has rejected counts as applied.
+//
+// If the node has not reached rev, the error matches [ErrStopped] once it has stopped, and [ErrInHook] in a hook.
+func (db DB[T]) WaitApplied(ctx context.Context, rev Revision) error {
+	return db.Node.WaitApplied(ctx, rev)
+}
+
+// WaitHydrated waits until the node has caught up with what the bucket held when the node began to follow it.
+// After a restart [Open] returns with the stored rows, so call WaitHydrated if you must not serve stale ones.
+//
+// It returns an error if the server denies a permission, if the node stops for good, and in a hook.
+func (db DB[T]) WaitHydrated(ctx context.Context) error { return db.Node.WaitHydrated(ctx) }
+
+// Rejected yields the reason for each key whose newest value this node has rejected, table by table.
+func (db DB[T]) Rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
+	return db.Node.Rejected(ctx)
+}
+
+// Done returns a channel that is closed when the node has stopped. Reads work until Close.
+func (db DB[T]) Done() <-chan struct{} { return db.Node.Done() }
+
+// Err returns the error that stopped the node. It is nil while the node runs, and after a Close that committed everything.
+func (db DB[T]) Err() error { return db.Node.Err() }
+
+// StartSession starts a [Session], whose rows exist for as long as this process lives. It returns at once, also while NATS is down.
+// If the session sends no heartbeat for ttl while NATS is up, another node deletes its rows. ttl is in whole seconds, from 3 s to 10 min.
+//
+// register should write all rows that the process wants now, through db.With(session). It is called whenever the session becomes held,
+// when something else has deleted one of its rows, and again after an error. Calls don't overlap. register may be nil.
+//
+// The context of a call stays valid after the call has succeeded. It ends when the session may be lost, and before the next call.
+// Run work that needs the rows under it.
+//
+// StartSession fails if no table has an owner, or if the node has stopped. It retries other failures, and shows them in [DB.Status].
+func (db DB[T]) StartSession(ttl time.Duration, register func(context.Context, *Session) error) (*Session, error) {
+	return db.Node.StartSession(ttl, register)
+}
+
+// OpenSession is like [DB.StartSession], but waits for NATS until ctx ends, and leaves the first writes to the caller.
+//
+// restore should write the rows again. It is called after the session was lost, and when something else has deleted one of its rows.
+// It is retried until it returns nil, and its context ends only with Close. restore may be nil.
+//
+// OpenSession fails if no table has an owner, or if the bucket is fenced or evicts rows.
+func (db DB[T]) OpenSession(ctx context.Context, ttl time.Duration, restore func(context.Context, *Session) error) (*Session, error) {
+	return db.Node.OpenSession(ctx, ttl, restore)
+}
+
+// Lead elects one process as the bucket's only writer, and calls work each time that this process wins. Write through db.With(term).
+// The server refuses the writes of earlier leaders. Another process takes over when the leader sends no heartbeat for ttl,
+// which is in whole seconds, from 1 s to 10 min.
+//
+// work must return when its context ends. That happens when the term is lost, when ctx ends, and at Close. If work returns nil earlier,
+// the process stays the leader. If it fails, Lead logs the error, resigns, and campaigns again after ttl.
+//
+// Lead returns only with an error of [DB.Campaign], such as that of ctx.
+func (db DB[T]) Lead(ctx context.Context, ttl time.Duration, work func(context.Context, *Term) error) error {
+	return db.Node.Lead(ctx, ttl, work)
+}
+
+// Campaign waits until this process wins one term; [DB.Lead] does so repeatedly. The node then reads all that earlier leaders wrote.
+// The first election on a bucket that was never fenced takes six seconds more.
+//
+// Campaign goes on through outages. It fails when ctx ends, when the node stops, for a denied permission, and in a hook.
+// It also fails if the bucket can't be fenced or has owned rows.
+func (db DB[T]) Campaign(ctx context.Context, ttl time.Duration) (*Term, error) {
+	return db.Node.Campaign(ctx, ttl)
+}
+
+// Elect runs work on one of the processes that pass the same name. Unlike [DB.Lead] it does not fence the bucket, so other
+// writers, sessions and elections go on. ttl, the context of work and the errors of work are treated as in Lead.
+//
+// A leader that was paused can still write after another has won. Use conditional writes: Create, Update or Mutate.
+func (db DB[T]) Elect(ctx context.Context, name string, ttl time.Duration, work func(context.Context) error) error {
+	return db.Node.Elect(ctx, name, ttl, work)
+}
+
+// Close commits the records received so far, and closes the store. Close each [Snapshot] before it.
+// Later calls return the result of the first.
+func (p Projection[P]) Close() error { return p.Node.Close() }
+
+// Status returns how far the node has got, and what is failing. It does not contact the server.
+func (p Projection[P]) Status() Status { return p.Node.Status() }
+
+// Handler returns the handler of /metrics, /readyz, /livez and the status page. It is read-only and shows no values.
+func (p Projection[P]) Handler() *foldhttp.Server { return p.Node.Handler() }
+
+// Snapshot returns a view of all tables that later records don't change. Read it with Tables.At, and close it when you are done.
+func (p Projection[P]) Snapshot() (*Snapshot, error) { return p.Node.Snapshot() }
+
+// Sync waits until the tables reflect every record that was acknowledged to anyone before the call.
+// Give ctx a deadline, since Sync waits while the server is down.
+func (p Projection[P]) Sync(ctx context.Context) error { return p.Node.Sync(ctx) }
+
+// WaitApplied waits until the tables reflect the records up to rev, such as the result of another node's Decide.
+// It also waits for the rebuild after a new [Version].
+func (p Projection[P]) WaitApplied(ctx context.Context, rev Revision) error {
+	return p.Node.WaitApplied(ctx, rev)
+}
+
+// WaitHydrated waits until the node has caught up with what the stream held when the node began to follow it.
+// After a restart [OpenProjection] returns with the stored rows, so call WaitHydrated if you must not serve stale ones.
+func (p Projection[P]) WaitHydrated(ctx context.Context) error { return p.Node.WaitHydrated(ctx) }
+
+// Rejected yields the reason for each rejected record, in order. Its Revision is the record's number plus one.
+func (p Projection[P]) Rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
+	return p.Node.Rejected(ctx)
+}
+
+// Done returns a channel that is closed when the node has stopped. Reads work until Close.
+func (p Projection[P]) Done() <-chan struct{} { return p.Node.Done() }
+
+// Err returns the error that stopped the node. It is nil while the node runs, and after a Close that committed everything.
+func (p Projection[P]) Err() error { return p.Node.Err() }

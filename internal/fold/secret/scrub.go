@@ -2,10 +2,12 @@ package secret
 
 import (
 	"encoding/base64"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/prototext"
@@ -54,7 +56,8 @@ func ScrubText(text string, rows ...proto.Message) string {
 			continue
 		}
 		eachValue(row.ProtoReflect(), false, func(fd protoreflect.FieldDescriptor, v protoreflect.Value) {
-			for _, form := range renderings(fd, v) {
+			s.prepare()
+			for _, form := range s.renderings(fd, v) {
 				s.hide(form)
 			}
 		})
@@ -65,8 +68,12 @@ func ScrubText(text string, rows ...proto.Message) string {
 // pemLabel matches the lines around a PEM block. They are no secret, and errors about keys name them.
 var pemLabel = regexp.MustCompile(`-----(BEGIN|END) [A-Z0-9 ]+-----`)
 
-// renderings returns the usual ways to print a scalar.
-func renderings(fd protoreflect.FieldDescriptor, v protoreflect.Value) []string {
+// byteList matches minPart bytes of a []byte as fmt prints it in decimal or hexadecimal.
+var byteList = regexp.MustCompile(`[0-9 ]{8}|[0-9a-fA-F]{8}|[0-9a-f] [0-9a-f]{2} [0-9a-f]{2}|[0-9a-f]{2} [0-9a-f]{2} [0-9a-f]|, 0x`)
+
+// renderings returns the usual ways to print a scalar. It leaves out the costly ones of which the text shows no sign, since
+// one error may be compared with thousands of rows.
+func (s *scrubber) renderings(fd protoreflect.FieldDescriptor, v protoreflect.Value) []string {
 	var b []byte
 	switch fd.Kind() {
 	case protoreflect.StringKind:
@@ -82,18 +89,27 @@ func renderings(fd protoreflect.FieldDescriptor, v protoreflect.Value) []string 
 		return []string{v.String()}
 	}
 	text := pemLabel.ReplaceAllString(string(b), "")
-	asJSON, _ := json.Marshal(text) // a string always encodes
-	return []string{
-		text, strings.TrimSpace(text), url.QueryEscape(text), url.PathEscape(text),
-		between(fmt.Sprintf("%q", text), `"`, `"`),
-		between(fmt.Sprintf("%+q", text), `"`, `"`),
-		between(string(asJSON), `"`, `"`),
-		between(prototext.Format(wrapperspb.Bytes([]byte(text))), `"`, `"`),
-		between(fmt.Sprint(b), "[", "]"),
-		between(fmt.Sprintf("%#v", b), "{", "}"),
-		fmt.Sprintf("%x", b), fmt.Sprintf("%X", b), fmt.Sprintf("% x", b),
-		base64.StdEncoding.EncodeToString(b), base64.RawURLEncoding.EncodeToString(b),
+	forms := []string{text, strings.TrimSpace(text), base64.StdEncoding.EncodeToString(b), base64.RawURLEncoding.EncodeToString(b)}
+	if s.hasURLEscapes {
+		forms = append(forms, url.QueryEscape(text), url.PathEscape(text))
 	}
+	if s.hasBackslashes {
+		asJSON, _ := json.Marshal(text) // a string always encodes
+		forms = append(forms,
+			between(fmt.Sprintf("%q", text), `"`, `"`),
+			between(fmt.Sprintf("%+q", text), `"`, `"`),
+			between(string(asJSON), `"`, `"`),
+			between(prototext.Format(wrapperspb.Bytes([]byte(text))), `"`, `"`),
+		)
+	}
+	if s.hasByteLists || len(b) < minPart {
+		forms = append(forms,
+			between(fmt.Sprint(b), "[", "]"),
+			between(fmt.Sprintf("%#v", b), "{", "}"),
+			fmt.Sprintf("%x", b), fmt.Sprintf("%X", b), fmt.Sprintf("% x", b),
+		)
+	}
+	return slices.Compact(forms)
 }
 
 // between returns what s has between the first left and the last right.
@@ -107,21 +123,45 @@ type scrubber struct {
 	text   string
 	hidden []bool           // by byte; nil until there is a secret
 	parts  map[string][]int // the offsets of each run of minPart bytes that is not hidden yet
+	// maybe is true at the filterIndex of each part. It spares most lookups in parts.
+	maybe []bool
+
+	hasURLEscapes, hasBackslashes, hasByteLists bool
+}
+
+const filterBits = 14
+
+// filterIndex hashes the minPart bytes of part.
+func filterIndex(part string) uint64 {
+	const goldenRatio = 0x9e3779b97f4a7c15
+	return binary.LittleEndian.Uint64([]byte(part)) * goldenRatio >> (64 - filterBits)
+}
+
+// prepare indexes the text, unless that is done.
+func (s *scrubber) prepare() {
+	if s.hidden != nil {
+		return
+	}
+	s.hidden, s.parts, s.maybe = make([]bool, len(s.text)), map[string][]int{}, make([]bool, 1<<filterBits)
+	for i := 0; i+minPart <= len(s.text); i++ {
+		part := s.text[i : i+minPart]
+		s.parts[part] = append(s.parts[part], i)
+		s.maybe[filterIndex(part)] = true
+	}
+	s.hasURLEscapes = strings.ContainsAny(s.text, "%+")
+	s.hasBackslashes = strings.Contains(s.text, `\`)
+	s.hasByteLists = byteList.MatchString(s.text)
 }
 
 func (s *scrubber) hide(form string) {
-	if s.hidden == nil {
-		s.hidden, s.parts = make([]bool, len(s.text)), map[string][]int{}
-		for i := 0; i+minPart <= len(s.text); i++ {
-			part := s.text[i : i+minPart]
-			s.parts[part] = append(s.parts[part], i)
-		}
-	}
 	if len(form) < minPart {
 		s.hideShort(form)
 	}
 	for i := 0; i+minPart <= len(form); i++ {
 		part := form[i : i+minPart]
+		if !s.maybe[filterIndex(part)] {
+			continue
+		}
 		for _, at := range s.parts[part] {
 			s.mark(at, minPart)
 			delete(s.parts, part)

@@ -62,6 +62,9 @@ func (h *History) Covers(to protocol.Point, last uint64) error {
 	switch {
 	case protocol.JournalCovers(h.From, h.Head, last, to):
 		return nil
+	case to.Before(h.From) && h.From.Revision == 0: // a revert to that revision would delete every row
+		return &notCovered{fmt.Sprintf("it begins at %s, after revision 0", Stamp(h.From.UnixNano)),
+			"the bucket was empty then; choose a later point, such as a revision that fold log prints"}
 	case to.Before(h.From) && h.latest != "" && len(h.Tables) > 1:
 		return &notCovered{fmt.Sprintf("for table %s it begins at %s, after revision %d", h.latest, Stamp(h.From.UnixNano), h.From.Revision),
 			fmt.Sprintf("give the prefix of another table, or --to %d for the earliest state of all", h.From.Revision)}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold"
@@ -22,15 +23,18 @@ var errOutside = errors.New("the outside system is busy")
 
 // outside is a system that only Reconcile writes. It has the stamp of each item.
 type outside struct {
-	mu       sync.Mutex
-	stamps   map[string]string
-	busy     map[string]bool
-	calls    int
+	mu     sync.Mutex
+	stamps map[string]string
+	busy   map[string]bool
+	calls  int
+	// mended stops the failures.
+	mended   *atomic.Bool
 	overlaps int
 }
 
 // reconcile copies the items to the outside system until ctx ends.
 func (n *node) reconcile(ctx context.Context) {
+	n.outside.mended = &n.quiet
 	err := n.edge.Tables.Item.Reconcile(ctx, n.outside.set, fold.Workers(4))
 	n.log.Info("life: Reconcile has ended", "err", err)
 }
@@ -67,7 +71,7 @@ func (o *outside) begin(key string) bool {
 	}
 	o.busy[key] = true
 	o.calls++
-	return o.calls%slowEvery == 0
+	return o.calls%slowEvery == 0 && !o.mended.Load()
 }
 
 func (o *outside) state() (stamps map[string]string, overlaps int) {

@@ -173,6 +173,9 @@ func Example_watch() {
 		if err != nil {
 			log.Fatal(err)
 		}
+		if event.Op == fold.OpAgedOut { // the bucket has evicted the value, but this table keeps the row
+			continue
+		}
 		if event.Op != fold.OpPut {
 			fmt.Println(event.Key.Host, "is free")
 			break

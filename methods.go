@@ -30,7 +30,7 @@ func (db DB[T]) Snapshot() (*Snapshot, error) { return db.Node.Snapshot() }
 // Sync waits until this node reads every write that was acknowledged to anyone before the call, or a later value of its key.
 // Concurrent calls share their round trips, so you can call it on every miss. Give ctx a deadline, since Sync waits while NATS is down.
 //
-// On a replicated bucket it needs the role "syncer". It fails on a bucket that mirrors or sources another.
+// On a replicated bucket it needs the role "syncer" or "writer". It fails on a bucket that mirrors or sources another.
 // The error matches [ErrStopped] if the node has stopped, and [ErrInHook] in a hook.
 func (db DB[T]) Sync(ctx context.Context) error { return db.Node.Sync(ctx) }
 

@@ -19,7 +19,7 @@ func WithBuffer(n int) WatchOption { return runtime.WithBuffer(n) }
 
 // The ops of an event without a value.
 const (
-	// OpDelete is a delete, or a removal by a repair.
+	// OpDelete is a delete, a removal by a repair, or a rejected put in a table with ON_REJECT_DROP_ROW.
 	OpDelete = runtime.OpDelete
 	// OpPurge is a delete that also removes the key's history.
 	OpPurge = runtime.OpPurge

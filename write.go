@@ -30,7 +30,9 @@ func WithFencingToken(token string) WriterOption { return runtime.WithFencingTok
 // Fence installs a token on the bucket, in place of any other. From then on only writes with that token succeed; see
 // [WithFencingToken]. The empty token admits only writes without one. A bucket's first other token takes six seconds.
 //
-// Fence returns a revision after which no other writer's write is stored. Pass it to WaitApplied before you read.
+// Fence returns a revision after which, until the next Fence, this library stores only writes with the token. Pass it to
+// WaitApplied before you read. Other NATS clients are not locked out. Nor, at a bucket's first fence, is a write that the
+// network delays for over four seconds. After [ErrOutcomeUnknown], call Fence again.
 func (db *DB[T]) Fence(ctx context.Context, token string) (Seq, error) {
 	return runtime.Fence(ctx, db.bucket, token)
 }

@@ -56,11 +56,11 @@ func Example_router() {
 	routerControl(ctx, rules)
 
 	findTunnel := func(ctx context.Context, service string) (*gatewayv1.Tunnel, error) {
-		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		briefly, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		prefix := gatewayv1fold.TunnelByService(service)
 		row, found, err := registry.Tables.Tunnel.First(ctx, prefix)
-		if err == nil && !found && registry.Sync(ctx) == nil {
+		if err == nil && !found && registry.Sync(briefly) == nil {
 			row, _, err = registry.Tables.Tunnel.First(ctx, prefix)
 		}
 		return row.Value, err

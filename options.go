@@ -59,7 +59,7 @@ type Config struct {
 	errs     []error
 }
 
-// BucketConfig holds the settings of a new bucket, such as Replicas and MaxAge.
+// BucketConfig holds the settings of a new bucket, such as Replicas and MaxAge. [natskv.BucketConfig] lists them all.
 type BucketConfig = natskv.BucketConfig
 
 // CreateBucket creates the bucket if it does not exist. A node that has followed the bucket before does so only if

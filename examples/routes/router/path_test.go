@@ -17,6 +17,7 @@ func TestTheOriginGetsThePathThatWasMatched(t *testing.T) {
 	e.put(&routesv1.Route{Tenant: "acme", Domain: "h", Origin: origin(t, "open").URL, Enabled: true})
 	r := e.router
 	r.policy = foldtest.Open(t, tunnelsv1fold.Policy, fold.Resident(tunnelsv1fold.RuleDesc), fold.Logger(slog.New(slog.DiscardHandler)))
+	r.tunnels = foldtest.Open(t, tunnelsv1fold.Tunnels)
 	if _, err := r.policy.Tables.Rule.Put(e.ctx, &tunnelsv1.Rule{Host: "h", Path: "/admin", Service: "guard"}); err != nil {
 		t.Fatal(err)
 	}

@@ -44,8 +44,8 @@ type Router struct {
 	policy  *fold.DB[tunnelsv1fold.PolicyTables] // nil without FollowTunnels
 	tunnels *fold.DB[tunnelsv1fold.TunnelsTables]
 	pools   *pools
-	edge    *fold.Node   // of the fixed routes
-	others  []*fold.Node // of FollowTunnels and FollowCerts
+	edge    *fold.Node // of the fixed routes
+	certs   *fold.Node // nil without FollowCerts
 
 	log      *slog.Logger
 	origins  *http.Transport
@@ -69,10 +69,15 @@ func Open(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger, opts
 	return r, nil
 }
 
-// add includes nodes in the status page, and in Close.
-func (r *Router) add(nodes ...*fold.Node) {
-	r.others = append(r.others, nodes...)
-	r.ops = fold.Handler(r.edge, r.others...)
+// others returns the nodes that FollowTunnels and FollowCerts have added.
+func (r *Router) others() (nodes []*fold.Node) {
+	if r.policy != nil {
+		nodes = append(nodes, r.policy.Node, r.tunnels.Node)
+	}
+	if r.certs != nil {
+		nodes = append(nodes, r.certs)
+	}
+	return nodes
 }
 
 // Fold returns the router's fold.
@@ -89,7 +94,7 @@ func (r *Router) Drain() { r.draining.Store(true) }
 
 // Close commits what the folds have received, and closes their stores.
 func (r *Router) Close() (err error) {
-	for _, n := range r.others {
+	for _, n := range r.others() {
 		err = errors.Join(err, n.Close())
 	}
 	return errors.Join(err, r.fold.Close())

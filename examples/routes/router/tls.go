@@ -25,7 +25,8 @@ func (r *Router) FollowCerts(ctx context.Context, nc *nats.Conn, dir string, opt
 	if err != nil {
 		return nil, err
 	}
-	r.add(db.Node)
+	r.certs = db.Node
+	r.ops = fold.Handler(r.edge, r.others()...)
 	return &tls.Config{GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		host := requestedHost(hello)
 		for key := range db.Tables.Cert.PeekAllByHost(host) {

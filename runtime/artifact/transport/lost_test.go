@@ -19,12 +19,12 @@ func TestLostUploadIsNotPublished(t *testing.T) {
 			h := &hooked{Store: memory(t)}
 			tr, plain := transportOn(t, h), transportOn(t, h.Store)
 			wantPublished(t, plain, old, live)
-			h.call = func(op, key string) fate {
+			h.call = func(op, _ string) fate {
 				if op != "stat" {
 					return fate{}
 				}
 				h.call = nil
-				key = keyOf(tr, Name(young.m))
+				key := keyOf(tr, Name(young.m))
 				if left < 0 {
 					must(t, h.Store.Delete(bounded(t), key))
 				} else {

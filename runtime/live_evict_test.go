@@ -124,7 +124,7 @@ func TestLiveStaleArtifactRefused(t *testing.T) {
 		if !errors.As(tb.f.Err(), &no) || len(no.Candidates) != 2 {
 			t.Fatalf("stopped with %v", tb.f.Err())
 		}
-		for i, want := range []struct{ id, why string }{{"stale", "log"}, {"same", "not ahead"}} {
+		for i, want := range []struct{ id, why string }{{"stale", "retention window"}, {"same", "not ahead"}} {
 			if c := no.Candidates[i]; c.ID != want.id || !strings.Contains(c.Why, want.why) {
 				t.Errorf("candidate %+v", c)
 			}

@@ -35,7 +35,7 @@ func (is issuer) run(ctx context.Context) error {
 	both, ctx := errgroup.WithContext(ctx)
 	both.Go(func() error {
 		return is.domains.Tables.Domain.Reconcile(ctx, func(ctx context.Context, key domainsv1fold.DomainKey, domain *domainsv1.Domain) error {
-			has, err := is.certs.Tables.Cert.Has(ctx, domainsv1fold.CertKey{Host: key.Host})
+			has, err := is.certs.Tables.Cert.Has(ctx, domainsv1fold.CertKey(key))
 			if err != nil || has && domain != nil {
 				return err // only the other Reconcile renews, so that the two don't both order a certificate
 			}

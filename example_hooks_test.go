@@ -90,7 +90,7 @@ func Example_reconcile() {
 	}()
 
 	ensure := func(ctx context.Context, key domainsv1fold.DomainKey, domain *domainsv1.Domain) error {
-		certKey := domainsv1fold.CertKey(key) // both keys are a host
+		certKey := domainsv1fold.CertKey(key)
 		if domain == nil { // the row is gone
 			return certs.Tables.Cert.Delete(ctx, certKey, fold.Purge())
 		}

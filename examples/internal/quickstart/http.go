@@ -33,7 +33,7 @@ func Listen(addr string, log *slog.Logger, handler ...http.Handler) (*Server, er
 	return start(l, log, handler...), nil
 }
 
-// ListenTLS is Listen for HTTPS.
+// ListenTLS serves HTTPS at an address, or on an inherited socket as Listen does.
 func ListenTLS(addr string, config *tls.Config, log *slog.Logger, handler http.Handler) (*Server, error) {
 	l, err := listen(addr)
 	if err != nil {

@@ -226,7 +226,7 @@ func Validate(route *routesv1.Route) error {
 	return err
 }
 
-// ValidateDomain is the part of Validate that checks the tenant and the domain.
+// ValidateDomain returns an error if the tenant is empty, or if the domain is neither a host name nor a wildcard.
 func ValidateDomain(tenant, domain string) error {
 	switch {
 	case tenant == "":

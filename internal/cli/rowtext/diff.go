@@ -47,7 +47,7 @@ func Diff(before, after proto.Message, types Resolver) []Change {
 	return place{types: types}.diff(before, after)
 }
 
-// HiddenDiff is Diff for two rows of t, with the placeholder for each secret. after is not nil.
+// HiddenDiff returns the differences between two rows of t, with the placeholder for each secret. after is not nil.
 func HiddenDiff(t *schema.Table, before, after proto.Message, types Resolver) []Change {
 	return rowPlace(t, after.ProtoReflect().Descriptor(), types).diff(before, after)
 }

@@ -16,7 +16,7 @@ func (t *Table) Encode(m proto.Message, keyOnly map[string]string) (kv.BatchOp, 
 	return t.encode(m, keyOnly, t)
 }
 
-// EncodeUnvalidated is Encode without protovalidate's rules and the checks of patterns.
+// EncodeUnvalidated encodes a row as Encode does, but skips protovalidate's rules and the checks of patterns.
 func (t *Table) EncodeUnvalidated(m proto.Message, keyOnly map[string]string) (kv.BatchOp, error) {
 	op, err := t.encode(m, keyOnly, noRules{})
 	if isPatternError(err) {

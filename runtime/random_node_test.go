@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/fold/badrow"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -54,7 +55,7 @@ func (n *node) start() error {
 	}
 	n.received = kept
 	n.w.note("fold %s starts at %v", n.name, s.Cursor())
-	n.hooks = &hookMirror{rng: n.rng, rows: map[ft.RouteKey]*foldtestv1.Route{}, revs: map[ft.RouteKey]uint64{}}
+	n.hooks = newHookMirror(n.rng)
 	resident := []fold.TableOption{fold.Resident()}
 	n.tb, err = tryStart(n.w.t, &recordingBucket{Log: n.w.log, n: n}, n.store, startOptions{
 		fold:   fold.Options{Batch: n.batch},
@@ -209,12 +210,18 @@ func (d *memDisk) crashed(rng *rand.Rand) (disk, error) {
 
 // hookMirror keeps the routes as its hooks see them, and sometimes fails.
 type hookMirror struct {
-	rng      *rand.Rand
-	rows     map[ft.RouteKey]*foldtestv1.Route
-	revs     map[ft.RouteKey]uint64
-	failures int
-	again    bool // the batch came before, and may be in rows
-	err      error
+	rng  *rand.Rand
+	rows map[ft.RouteKey]*foldtestv1.Route
+	revs map[ft.RouteKey]uint64
+	// before has the row before each event that is in rows although its call failed, by revision. Only those may come again.
+	before     map[uint64]*foldtestv1.Route
+	failures   int    // of the flush in progress
+	failedUpTo uint64 // the last revision of a failed call
+	err        error
+}
+
+func newHookMirror(rng *rand.Rand) *hookMirror {
+	return &hookMirror{rng: rng, rows: map[ft.RouteKey]*foldtestv1.Route{}, revs: map[ft.RouteKey]uint64{}, before: map[uint64]*foldtestv1.Route{}}
 }
 
 func (h *hookMirror) load(_ context.Context, rows iter.Seq2[ft.RouteRow, error]) error {
@@ -228,29 +235,64 @@ func (h *hookMirror) load(_ context.Context, rows iter.Seq2[ft.RouteRow, error])
 }
 
 func (h *hookMirror) apply(_ context.Context, events []ft.RouteEvent) error {
-	fails := h.failures < 3 && h.rng.IntN(12) == 0
-	h.failures++
+	last := events[len(events)-1].Rev.Seq()
+	fails := h.fails(events)
+	if fails {
+		h.failures++
+		h.failedUpTo = last
+	}
 	if fails && h.rng.IntN(2) == 0 {
 		return errHook
 	}
 	for i := range events {
-		e := &events[i]
-		if e.Rev.Seq() < h.revs[e.Key] && !h.again {
-			h.err = fmt.Errorf("hook saw %v go from revision %d back to %d", e.Key, h.revs[e.Key], e.Rev.Seq())
-		}
-		old, had, err := e.Old()
-		if want, ok := h.rows[e.Key]; !h.again && (err != nil || had != ok || ok && !proto.Equal(old, want)) {
-			h.err = fmt.Errorf("hook at revision %d of %v: old value %v (%v, %v), want %v", e.Rev.Seq(), e.Key, old, had, err, want)
-		}
-		h.revs[e.Key] = e.Rev.Seq()
-		follow(h.rows, e)
+		h.take(&events[i])
 	}
 	if fails {
-		h.again = true
 		panic("a hook's bug")
 	}
-	h.failures, h.again = 0, false
+	for _, e := range events {
+		delete(h.before, e.Rev.Seq())
+	}
+	if last >= h.failedUpTo { // a retry may come in parts, and this is the last one
+		h.failures = 0
+	}
 	return nil
+}
+
+// fails decides whether a call fails. It lets the fold divide a retry, but never single out a row: the fold could then go on
+// without that row, which the model does not allow for.
+func (h *hookMirror) fails(events []ft.RouteEvent) bool {
+	switch {
+	case h.failures == 0:
+		return h.rng.IntN(12) == 0
+	case h.failures < badrow.SearchAfter:
+		return h.rng.IntN(2) == 0
+	}
+	keys := map[ft.RouteKey]bool{}
+	for _, e := range events {
+		keys[e.Key] = true
+	}
+	divisible := len(events) > 1 && len(keys) == len(events)
+	return h.failures == badrow.SearchAfter && divisible
+}
+
+// take checks an event's revision and old value, and applies it to rows.
+func (h *hookMirror) take(e *ft.RouteEvent) {
+	rev := e.Rev.Seq()
+	want, repeated := h.before[rev]
+	if !repeated {
+		if rev <= h.revs[e.Key] {
+			h.err = fmt.Errorf("hook got revision %d of %v after revision %d", rev, e.Key, h.revs[e.Key])
+		}
+		want = h.rows[e.Key]
+		h.before[rev] = want
+	}
+	old, had, err := e.Old()
+	if err != nil || had != (want != nil) || had && !proto.Equal(old, want) {
+		h.err = fmt.Errorf("hook at revision %d of %v: old value %v (%v, %v), want %v", rev, e.Key, old, had, err, want)
+	}
+	h.revs[e.Key] = rev
+	follow(h.rows, e)
 }
 
 func follow(rows map[ft.RouteKey]*foldtestv1.Route, e *ft.RouteEvent) {

@@ -12,6 +12,7 @@ const (
 	// maxCompactions leaves the rest of the machine to the fold.
 	maxCompactions = 2
 	// scheduleEvery is how often the scheduler checks for changes that Pebble does not report, such as an ingest.
+	// It does so only while a compaction may be waiting.
 	scheduleEvery = 100 * time.Millisecond
 )
 
@@ -57,33 +58,37 @@ func (s *scheduler) limit() int64 {
 func (s *scheduler) Register(_ int, db pebble.DBForCompaction) {
 	s.db = db
 	s.loop.Go(func() {
-		tick := time.NewTicker(scheduleEvery)
-		defer tick.Stop()
+		var poll <-chan time.Time
 		for {
 			select {
 			case <-s.stopped:
 				return
 			case <-s.wake:
-			case <-tick.C:
+			case <-poll:
 			}
-			s.grant()
+			poll = nil
+			if mayWait := s.grant(); mayWait {
+				poll = time.After(scheduleEvery)
+			}
 		}
 	})
 }
 
-func (s *scheduler) grant() {
+// grant starts waiting compactions up to the limit, and reports whether another may still wait.
+func (s *scheduler) grant() (mayWait bool) {
 	for s.running.Load() < s.limit() {
 		if waiting, _ := s.db.GetWaitingCompaction(); !waiting {
-			return
+			return false
 		}
 		if ok, _ := s.TrySchedule(); !ok {
-			return
+			return true
 		}
 		if !s.db.Schedule(s) {
 			s.running.Add(-1)
-			return
+			return false
 		}
 	}
+	return true
 }
 
 // Unregister stops the scheduler and waits for its calls into Pebble.
@@ -92,10 +97,11 @@ func (s *scheduler) Unregister() {
 	s.loop.Wait()
 }
 
-// TrySchedule takes a slot for a compaction if one is free.
+// TrySchedule takes a slot for a compaction if one is free. In Pebble, a compaction begins to wait only after a refusal here.
 func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	if s.running.Add(1) > s.limit() {
 		s.running.Add(-1)
+		s.UpdateGetAllowedWithoutPermission()
 		return false, nil
 	}
 	return true, s

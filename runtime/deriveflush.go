@@ -8,6 +8,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/derive"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/secret"
+	"github.com/typedfold/fold/internal/store/withheld"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -95,13 +96,13 @@ func (t *table) appendWithheldOps(ops []store.Op, batches []*follower.Batch, rej
 		}
 	}
 	for _, key := range rejected {
-		switch record, err := derive.Withheld(t.store, key); {
+		switch record, err := withheld.Get(t.store, key); {
 		case err != nil:
 			return ops, err
 		case record != nil && !changed[key]:
-			ops = append(ops, derive.WithholdOp(key, newest[key], record))
+			ops = append(ops, withheld.PutOp(key, newest[key], record))
 		case record != nil:
-			ops = append(ops, derive.ForgetOp(key))
+			ops = append(ops, withheld.DeleteOp(key))
 		}
 	}
 	return ops, nil

@@ -1,11 +1,10 @@
 package repair
 
 import (
-	"bytes"
 	"context"
-	"encoding/binary"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/store/withheld"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -110,25 +109,15 @@ func acceptedOf(g store.Getter, key []byte) (store.Record, bool, error) {
 	return recordOf(g, in)
 }
 
-// spaceWithheld is derive.SpaceWithheld, which documents its values. This package can't import that one.
-const spaceWithheld = 'w'
-
 // lastGoodOf is acceptedOf, but also returns an older record on which the exporter's derived value failed. This node may be able to use it.
 func lastGoodOf(g store.Getter, key []byte) (r store.Record, ok bool, err error) {
 	if r, ok, err = acceptedOf(g, key); err != nil || ok {
 		return r, ok, err
 	}
-	var v store.Value
-	if ok, err = g.Get(append([]byte{spaceWithheld}, key[1:]...), &v); err != nil || !ok {
+	if r, ok, err = withheld.Record(g, store.NATSKey(key)); err != nil || !ok {
 		return r, false, err
 	}
-	defer v.Release()
 	newest, _, err := recordOf(g, key)
-	record, current := bytes.CutPrefix(v.Bytes, binary.BigEndian.AppendUint64(nil, newest.Version.Seq()))
-	if err != nil || !current {
-		return r, false, err
-	}
-	r, err = store.ParseRecord(bytes.Clone(record))
 	return r, err == nil && r.Version != newest.Version, err
 }
 

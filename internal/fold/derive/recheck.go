@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/store/withheld"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 
@@ -121,12 +122,12 @@ func (k *storedKey) readRejected(g store.Getter) (err error) {
 	if k.rejection == nil {
 		return fmt.Errorf("%w: key %q is rejected without a reason", store.ErrCorrupt, key)
 	}
-	encoded, withheld, err := LastGood(g, key)
+	encoded, isWithheld, err := LastGood(g, key)
 	if err != nil || encoded == nil {
 		return err
 	}
 	rec, err := store.ParseRecord(encoded)
-	k.lastGood, k.withheld = rowcodec.PutOf(key, &rec), withheld
+	k.lastGood, k.withheld = rowcodec.PutOf(key, &rec), isWithheld
 	return err
 }
 
@@ -192,18 +193,18 @@ func (k *storedKey) addChange(b *store.Batch) int64 {
 	switch {
 	case k.verdict == ServeNewest && k.rejection != nil:
 		b.Updates = append(b.Updates, *k.newest)
-		b.Ops = append(b.Ops, deleteOp(store.SpaceRejected, key), deleteOp(store.SpaceAccepted, key), ForgetOp(key))
+		b.Ops = append(b.Ops, deleteOp(store.SpaceRejected, key), deleteOp(store.SpaceAccepted, key), withheld.DeleteOp(key))
 		return -1
 	case k.verdict == WithholdNewest:
 		rejected := *k.newest
 		rejected.Rejected = true
 		b.Updates = append(b.Updates, rejected)
-		b.Ops = append(b.Ops, WithholdOp(key, revision, store.AppendRecord(nil, k.newest)))
+		b.Ops = append(b.Ops, withheld.PutOp(key, revision, store.AppendRecord(nil, k.newest)))
 		return 1
 	case k.verdict == ServeLastGood && k.withheld:
-		b.Ops = append(b.Ops, ForgetOp(key), store.Op{Key: store.AppendKey(nil, store.SpaceAccepted, key), Value: store.AppendRecord(nil, k.lastGood)})
+		b.Ops = append(b.Ops, withheld.DeleteOp(key), store.Op{Key: store.AppendKey(nil, store.SpaceAccepted, key), Value: store.AppendRecord(nil, k.lastGood)})
 	case k.verdict == WithholdLastGood && !k.withheld:
-		b.Ops = append(b.Ops, deleteOp(store.SpaceAccepted, key), WithholdOp(key, revision, store.AppendRecord(nil, k.lastGood)))
+		b.Ops = append(b.Ops, deleteOp(store.SpaceAccepted, key), withheld.PutOp(key, revision, store.AppendRecord(nil, k.lastGood)))
 	}
 	return 0
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/typedfold/fold/internal/store/erase"
+	"github.com/typedfold/fold/internal/store/withheld"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -30,14 +31,11 @@ func (p *pass) tablesOf(s erase.Span) (upper, last []pebble.SSTableInfo, err err
 	return slices.Concat(levels[:len(levels)-1]...), levels[len(levels)-1], nil
 }
 
-// spaceWithheld has the rows that a fold withholds because their derived value fails.
-const spaceWithheld store.Space = 'w'
-
 // compactSpans leaves no earlier value of the pass's keys in an sstable that is in use. It includes all records of rejected
 // keys, which are few.
 func (p *pass) compactSpans(ctx context.Context) error {
 	spans := slices.Clone(p.spans)
-	for _, space := range []store.Space{store.SpaceAccepted, store.SpaceRejected, spaceWithheld} {
+	for _, space := range []store.Space{store.SpaceAccepted, store.SpaceRejected, withheld.Space} {
 		spans = append(spans, erase.Prefix([]byte{byte(space)}))
 	}
 	for _, s := range spans {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/typedfold/fold"
@@ -76,30 +77,49 @@ func (c claims) get(ctx context.Context, domain string) (claim domainsv1fold.Dom
 // checkFree returns errTaken if domain would take requests from another tenant. That tenant may have a wildcard above it, or a
 // route that was written without a claim. The most specific of those decides, as it does for a request.
 func (c claims) checkFree(ctx context.Context, tenant, domain string) error {
-	scope, err := runtime.Prefixes(routesv1fold.RouteAll().String(), domainsv1fold.DomainAll().String())
+	var names []string
+	for name := runtime.CanonicalHost(domain); name != ""; name = wildcardAbove(name) {
+		names = append(names, name)
+	}
+	routed, err := c.tenantsWithRoutes(ctx, names)
 	if err != nil {
 		return err
 	}
-	tenants := map[string]string{} // by domain
-	for entry, err := range c.bucket.Scan(ctx, scope) {
+	for _, name := range names {
+		claim, _, err := c.get(ctx, name)
 		if err != nil {
 			return err
 		}
-		if claim, rej := domainsv1fold.ParseDomain(entry.Update); rej == nil {
-			tenants[claim.Key.Host] = claim.New.GetTenant()
-		} else if route, rej := routesv1fold.ParseRoute(entry.Update); rej == nil {
-			host := runtime.CanonicalHost(route.Key.Domain) // routers serve a route in any spelling
-			tenants[host] = cmp.Or(tenants[host], route.Key.Tenant)
-		}
-	}
-	for name := domain; name != ""; name = wildcardAbove(name) {
-		if has := tenants[name]; has == tenant {
+		if has := cmp.Or(claim.New.GetTenant(), routed[name]); has == tenant {
 			return nil
 		} else if has != "" {
 			return taken(has, name)
 		}
 	}
 	return nil
+}
+
+// tenantsWithRoutes returns a tenant for each of the domains that has a route. It lists the keys of all routes, since routers
+// serve a route in any spelling. It ignores the values, since routers keep a route whose newest value is rejected.
+func (c claims) tenantsWithRoutes(ctx context.Context, domains []string) (map[string]string, error) {
+	scope, err := runtime.Prefixes(routesv1fold.RouteAll().String())
+	if err != nil {
+		return nil, err
+	}
+	tenants := map[string]string{}
+	for entry, err := range c.bucket.Keys(ctx, scope) {
+		if err != nil {
+			return nil, err
+		}
+		key, err := routesv1fold.ParseRouteKey(entry.Key)
+		if err != nil {
+			continue // no router serves it
+		}
+		if host := runtime.CanonicalHost(key.Domain); slices.Contains(domains, host) {
+			tenants[host] = cmp.Or(tenants[host], key.Tenant)
+		}
+	}
+	return tenants, nil
 }
 
 // wildcardAbove returns *.example.com for www.example.com and for *.eu.example.com, and "" for a name of one label.

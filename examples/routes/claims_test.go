@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/typedfold/fold"
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
@@ -28,10 +30,18 @@ func TestADomainHasOneTenant(t *testing.T) {
 	other, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, createBucket, fold.Logger(quiet)) // it writes no claims
 	check(t, err)
 	defer other.Close()
-	for _, domain := range []string{"unclaimed.example", "Capital.example"} {
+	for _, domain := range []string{"unclaimed.example", "Capital.example", "127.0.0.1"} {
 		_, err = other.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "zeta", Domain: domain})
 		check(t, err)
 	}
+
+	_, err = other.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "zeta", Domain: "broken.example"})
+	check(t, err)
+	js, err := jetstream.New(nc)
+	check(t, err)
+	broken := routesv1fold.RouteKey{Tenant: "zeta", Domain: "broken.example"}
+	_, err = js.Publish(ctx, "$KV.edge."+broken.String(), []byte("\xff")) // routers go on serving the last good value
+	check(t, err)
 
 	for _, step := range []struct {
 		verb, tenant, domain string
@@ -46,8 +56,10 @@ func TestADomainHasOneTenant(t *testing.T) {
 		{"put", "acme", "unclaimed.example", errTaken},
 		{"put", "zeta", "unclaimed.example", nil},
 		{"put", "acme", "capital.example", errTaken},
+		{"put", "acme", "broken.example", errTaken},
 		{"put", "zeta", "::1", nil},
 		{"put", "acme", "::1", errTaken},
+		{"claim", "acme", "::ffff:127.0.0.1", errTaken},
 		{"put", "zeta", "_a-.example", nil},
 		{"claim", "acme", "*.acme.example", nil},
 		{"put", "zeta", "a.b.acme.example", errTaken},

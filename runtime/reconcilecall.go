@@ -115,6 +115,7 @@ func (c *reconcileCall) isOwn(b kv.Bucket, key string) bool {
 }
 
 // mutating records the row that Mutate or a plan has read, so that another writer's rewrite of an equal row is not taken for a change.
+// row is nil if there is none.
 func (c *reconcileCall) mutating(b kv.Bucket, key string, row proto.Message, at kv.Version) {
 	if c == nil || !c.isOwn(b, key) {
 		return
@@ -123,7 +124,7 @@ func (c *reconcileCall) mutating(b kv.Bucket, key string, row proto.Message, at 
 	defer c.mu.Unlock()
 	if c.r.digest(row) == c.seen {
 		c.latest = at.Seq()
-	} else if c.latest == at.Seq() { // the revision is one of another log
+	} else { // the function has seen two rows, so it needs another call even if the first one comes back
 		c.seen = reconcile.Unknown
 	}
 }

@@ -313,6 +313,8 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 		}
 		encode = edit.Encode
 		reconcileCallOf(ctx).mutating(w.bucket, key, m, entry.Version)
+	} else {
+		reconcileCallOf(ctx).mutating(w.bucket, key, nil, kv.Version{})
 	}
 	given := m
 	c.noteSecrets(ctx, given)

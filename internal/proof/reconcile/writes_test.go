@@ -10,6 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/sys/backoff"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
 type editFunc = func(*route, bool) (*route, error)
@@ -146,5 +147,47 @@ func TestAWriteWithAnotherContextDoesNotSpin(t *testing.T) {
 		})
 		pass(time.Minute)
 		wantBetween(t, "calls", w.status().Calls, 1, 80)
+	})
+}
+
+// The function skips its write, as the guide advises, and relies on another call.
+func TestAChangeThatOnlyMutateHasSeenCausesACall(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.put("a", 1)
+		w.start(t.Context(), func(ctx context.Context, key ft.RouteKey, row *route) error {
+			time.Sleep(2 * time.Second)
+			_, _ = w.Tables.Route.Mutate(ctx, key, func(now *route, exists bool) (*route, error) {
+				if now.GetPort() != row.GetPort() {
+					return nil, errors.New("the row has changed")
+				}
+				return stamp(now, exists)
+			})
+			return backoff.Sleep(ctx, 2*time.Second)
+		})
+		w.put("a", 2)
+		pass(3 * time.Second)
+		w.put("a", 1)
+		pass(time.Minute)
+		row, _, err := w.Tables.Route.Get(t.Context(), keyOf("a"))
+		check(t, err)
+		want(t, "the status", row.GetNodeId(), "1")
+	})
+}
+
+func TestADeleteThatOnlyMutateHasSeenCausesACall(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.put("a", 1)
+		w.start(t.Context(), func(ctx context.Context, key ft.RouteKey, row *route) error {
+			time.Sleep(time.Second)
+			_, _ = w.Tables.Route.Mutate(ctx, key, stamp) // it fails while the row is gone
+			return w.record(ctx, key, row)
+		})
+		w.log.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: 5 * time.Second}) // the node misses the delete
+		w.log.LoseWatches()
+		w.remove("a")
+		pass(2 * time.Second)
+		w.put("a", 1)
+		pass(time.Minute)
+		w.wantCalls("in a minute", "a=1 a=1")
 	})
 }

@@ -8,10 +8,8 @@ import (
 	"hash/maphash"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/reconcile"
 	"github.com/typedfold/fold/internal/fold/secret"
-	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
@@ -150,13 +148,14 @@ func (r *reconciler) run(ctx context.Context, c reconcile.Config) error {
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// waitCurrent waits until the fold has a watch and has caught up, or ctx ends.
+// longestCatchUpPause limits the pause of waitCurrent between its attempts.
+const longestCatchUpPause = 10 * time.Second
+
+// waitCurrent waits until the fold has a watch and has caught up, or ctx ends. It also waits while the fold needs an operator.
 func (f *Fold) waitCurrent(ctx context.Context) error {
-	current := func(s *follower.Status) (bool, error) {
-		return s.Hydrated && s.Phase == machine.PhaseWatching && !s.CatchingUp && s.Failures == 0 && !s.LogChanged(), nil
-	}
-	for ctx.Err() == nil && f.follower.WaitFor(ctx, 0, current) != nil {
-		_ = backoff.Sleep(ctx, resumePoll) // the fold waits for an operator; the loop checks ctx
+	for attempt := 0; ctx.Err() == nil && f.follower.CatchUp(ctx) != nil; attempt++ {
+		pause := backoff.Double(resumePoll, attempt, longestCatchUpPause)
+		_ = backoff.Sleep(ctx, backoff.Shorten(pause)) // the loop checks ctx
 	}
 	return ctx.Err()
 }

@@ -47,6 +47,11 @@ type putBackResult struct {
 	Examples exampleKeys `json:"examples"`
 	// InvalidKeys has the first few skipped keys that a bucket's API does not accept.
 	InvalidKeys exampleKeys `json:"invalid_keys,omitempty"`
+	// StillRejected counts the rejected values in the bucket that --rejected can't replace. StillRejectedKeys has the first few.
+	StillRejected     uint64      `json:"still_rejected,omitempty"`
+	StillRejectedKeys exampleKeys `json:"still_rejected_keys,omitempty"`
+	// Incomplete gives the reason for exit code 1.
+	Incomplete string `json:"incomplete,omitempty"`
 }
 
 func (p *program) putBackVerb() *cobra.Command {
@@ -57,7 +62,8 @@ func (p *program) putBackVerb() *cobra.Command {
 so the command can be repeated. Keys that were deleted on purpose return too, unless PREFIX or --deleted-since excludes them.
 After a restore from an older backup use fold restore-bucket, which also writes newer values and deletes.
 
-With --rejected, instead replace each value that the fold rejected with the last one that it accepted.`, 1, &f.json, func(ctx context.Context, args []string) error {
+With --rejected, instead replace each value that the fold rejected with the last one that it accepted.
+The exit code is then 1 if the fold has no such value for one of them.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			if err := f.parse(args); err != nil {
 				return err
 			}
@@ -106,6 +112,12 @@ func (f *putBackFlags) parse(args []string) (err error) {
 	return nil
 }
 
+// isRejected reports whether the key's last message is the one that the fold rejected. Revisions start again in a re-created
+// bucket, so the time must match too.
+func isRejected(row *foldhttp.Row, last lastMessage) bool {
+	return row.Rejected && last == lastMessage{row.Revision, row.Time.UnixNano(), kv.OpPut}
+}
+
 // choose returns the value to write for a row. If that is nil, present reports whether the bucket needs none.
 func (f *putBackFlags) choose(row *foldhttp.Row, last lastMessage) (value *foldhttp.Row, present bool) {
 	value = row
@@ -113,8 +125,7 @@ func (f *putBackFlags) choose(row *foldhttp.Row, last lastMessage) (value *foldh
 		value = row.Accepted
 	}
 	switch {
-	// Revisions start again in a re-created bucket, so the time must match too.
-	case f.rejected && row.Rejected && last == lastMessage{row.Revision, row.Time.UnixNano(), kv.OpPut}:
+	case f.rejected && isRejected(row, last):
 		if value != nil && value.Revision == row.Revision { // the node withholds the value that the bucket has
 			return nil, true
 		}
@@ -141,7 +152,12 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 	r := &putBackResult{Source: path, Cursor: cursorOf(x.store.Cursor()), Bucket: x.bucket.Name(), DryRun: f.dryRun, Examples: exampleKeys{}}
 	err = foldhttp.ScanRows(ctx, x.store, f.prefix, func(row foldhttp.Row) error {
 		r.Rows++
-		switch value, present := f.choose(&row, listed[row.Key]); {
+		value, present := f.choose(&row, listed[row.Key])
+		if f.rejected && value == nil && isRejected(&row, listed[row.Key]) {
+			r.StillRejected++
+			r.StillRejectedKeys.add(row.Key)
+		}
+		switch {
 		case present:
 			r.Present++
 		case value == nil:
@@ -177,14 +193,28 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 		}
 		r.Written, r.Changed = w.written, uint64(len(w.conflicts))
 	}
+	return p.reportPutBack(r)
+}
+
+// reportPutBack prints a result, and fails the command if rejected values stay in the bucket.
+func (p *program) reportPutBack(r *putBackResult) error {
+	if r.StillRejected > 0 {
+		r.Incomplete = fmt.Sprintf("the store has no replacement for %s: %s", plural(int(r.StillRejected), "rejected value"), r.StillRejectedKeys.String())
+	}
 	p.Print(r, func(w io.Writer) {
-		if f.dryRun {
+		if r.DryRun {
 			fmt.Fprint(w, r.text("Would write", r.Selected))
 		} else {
 			fmt.Fprint(w, r.text("Wrote", r.Written))
 		}
 	})
-	return nil
+	switch {
+	case r.Incomplete == "":
+		return nil
+	case p.JSON: // an error would replace the counts
+		return errReported
+	}
+	return failure("use a node that still serves an earlier value, or correct or delete each key yourself", "%s", r.Incomplete)
 }
 
 // eachChange calls add with the write of each chosen value.

@@ -172,7 +172,7 @@ var everyVerb = []struct {
 	{"log NODE --schema IMAGE", 0, true},
 	{"revert NODE --to 7 --dry-run", 0, true},
 	{"revert NODE --to 7 --dry-run --schema IMAGE", 0, true},
-	{"put-back NODE --rejected --dry-run", 0, false},
+	{"put-back NODE --rejected --dry-run", 1, false},
 	{"restore-bucket NODE --dry-run", 0, false},
 	{"adopt-log STOPPED --dry-run", 0, false},
 	{"repair --explain --dir STOPPED", 0, false},

@@ -106,7 +106,7 @@ func (r reloader) setAside(ctx context.Context, files reload.Dir, found error) e
 		err = files.SetAside(ctx, log)
 	}
 	if refusal, ok := errors.AsType[*reload.Refusal](err); ok {
-		return newOnlyCopyError(refusal, log.Stream, found)
+		return newOnlyCopyError(refusal, log, found)
 	}
 	if err != nil {
 		return fmt.Errorf("set the damaged store aside: %w; the damage: %w", err, found)
@@ -146,8 +146,12 @@ type onlyCopyError struct {
 	hint       string
 }
 
-func newOnlyCopyError(r *reload.Refusal, stream bool, found error) error {
-	log := "bucket"
+// hintAdopt needs another node, since the commands may not be able to read the damaged store.
+const hintAdopt = "on a node with an undamaged store in $STORE, run `fold restore-bucket \"$STORE\" --keep-later` if the bucket lost writes, " +
+	"and then `fold adopt-log --fleet \"$STORE\"`; then start this node again; without such a node, restore the store from a backup"
+
+func newOnlyCopyError(r *reload.Refusal, from reload.Log, found error) error {
+	log, stream := "bucket", from.Stream
 	if stream {
 		log = "stream"
 	}
@@ -174,6 +178,14 @@ func newOnlyCopyError(r *reload.Refusal, stream bool, found error) error {
 			why = "the stream was trimmed"
 		} else {
 			hint = "start again with fold.Artifacts while a healthy node runs with that option, or " + hint
+		}
+	}
+	if from.Permitted != nil {
+		switch r.Verdict {
+		case reload.Gone:
+			hint = "create the bucket again; " + hintAdopt
+		case reload.Replaced, reload.Rewound:
+			hint = hintAdopt
 		}
 	}
 	e := &onlyCopyError{errors.New(why), found, hint + "; to go on with only what the " + log + " has, start with an empty directory"}

@@ -126,6 +126,10 @@ func (p *peers) wantKept(dir, why string, opts ...fold.Option) {
 	if !errors.Is(err, fold.ErrOnlyCopy) || !errors.Is(err, store.ErrCorrupt) || !strings.Contains(err.Error(), why) {
 		p.Fatalf("Open returns %v; want ErrOnlyCopy and %q", err, why)
 	}
+	needsPermit := why == "the bucket was replaced" || why == "the bucket was rewound" || why == "the bucket is gone"
+	if strings.Contains(fold.Hint(err), "fold adopt-log --fleet") != needsPermit {
+		p.Errorf("%s, and the hint is: %s", why, fold.Hint(err))
+	}
 	p.Log(err, "\nhint:", fold.Hint(err))
 	wantAside(p.T, dir, false)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/follower"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -48,6 +49,11 @@ type adoption struct {
 	Examples exampleKeys `json:"examples"`
 	// Fleet is true if the permit is for all nodes of the bucket. The counts are those of the fold at Path.
 	Fleet bool `json:"fleet,omitempty"`
+
+	flags *adoptFlags
+	env   func(string) string
+	// restorable is true if the bucket has lost writes, and fold restore-bucket takes the store.
+	restorable bool
 }
 
 func (p *program) adoptLogVerb() *cobra.Command {
@@ -77,7 +83,7 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 	if isArtifact(path) {
 		return cli.Usage("fold import turns it into a store", "%s is an artifact, which follows no bucket", path)
 	}
-	a := &adoption{Path: path, Outcome: adoptNotNeeded, Examples: exampleKeys{}}
+	a := &adoption{Path: path, Outcome: adoptNotNeeded, Examples: exampleKeys{}, flags: f, env: p.env}
 	var running *fold.Status
 	var permit repair.Permit
 	err := p.onPair(ctx, &f.changeFlags, path, prog, func(x *pair) (err error) {
@@ -114,7 +120,7 @@ func (p *program) confirmAdoption(ctx context.Context, f *adoptFlags, a *adoptio
 	// A program that starts creates a missing bucket, so the fold may be the only copy. Without --yes, the question shows that.
 	if f.yes && !f.force && a.Rows > 0 && a.Removed == a.Rows {
 		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("bucket %q has none of the fold's %d keys; nothing was changed", a.Bucket, a.Rows),
-			Advice: "to keep the rows, run fold put-back first; to remove them all, add --force"}
+			Advice: "to keep the rows, first run " + a.keepCommand() + "; to remove them all, add --force"}
 	}
 	return p.confirm(ctx, &f.changeFlags, a.String(), prog)
 }
@@ -159,6 +165,12 @@ func (a *adoption) plan(ctx context.Context, x *pair, running *fold.Status, forc
 	if err != nil {
 		return permit, info, err
 	}
+	_, loaded, err := follower.Loaded(x.store)
+	if err != nil {
+		return permit, info, err
+	}
+	expired := strings.Contains(a.Reason, kv.ErrCursorExpired.Error()) // a running fold reports only text
+	a.restorable = loaded && x.recorded != "" && !expired
 	a.Outcome = adoptDryRun
 	permit = repair.Permit{FromLog: known.CreatedUnixNano, FromRevision: x.store.Cursor().Revision(), ToLog: info.Created.UnixNano(), ToRevision: info.Last}
 	return permit, info, foldhttp.ScanRows(ctx, x.store, "", func(row foldhttp.Row) error {
@@ -221,6 +233,14 @@ func sawPermit(r *fold.RepairReport, permit repair.Permit) bool {
 		slices.ContainsFunc(r.Decisions, func(d repair.Decision) bool { return d.Kernel == "permit_applies" })
 }
 
+// keepCommand returns the command that writes what the fold would lose to the bucket.
+func (a *adoption) keepCommand() string {
+	if a.restorable {
+		return a.flags.pairCommand(a.env, "restore-bucket", a.Path, "--keep-later")
+	}
+	return a.flags.pairCommand(a.env, "put-back", a.Path)
+}
+
 func (a *adoption) String() string {
 	if a.Outcome == adoptNotNeeded {
 		return fmt.Sprintf("The fold in %s can follow bucket %q from its cursor. Nothing was changed.\n", a.Path, a.Bucket)
@@ -236,13 +256,13 @@ func (a *adoption) String() string {
 	cli.Line(t, "older", unlessZero(a.Older, "rows go back to an earlier value"))
 	switch {
 	case a.Fleet && a.Outcome != adoptDryRun:
-		cli.Line(t, "next", "fold top --bucket "+a.Bucket+" shows the nodes that are still stopped")
+		cli.Line(t, "next", a.flags.commandLine(a.env, "top", "--bucket", a.Bucket)+" shows the nodes that are still stopped")
 	case a.Outcome == adoptPermitted:
 		cli.Line(t, "next", "start or restart its process")
-	case a.Outcome == adoptDryRun && a.Older > 0:
-		cli.Line(t, "hint", "to keep the fold's values and deletes, run fold restore-bucket first")
+	case a.Outcome == adoptDryRun && a.Older > 0 && a.restorable:
+		cli.Line(t, "hint", "to keep the fold's values and deletes, first run "+a.keepCommand())
 	case a.Outcome == adoptDryRun && a.Removed > 0:
-		cli.Line(t, "hint", "to keep these rows, run fold put-back first")
+		cli.Line(t, "hint", "to keep these rows, first run "+a.keepCommand())
 	}
 	_ = t.Flush() // to a buffer
 	return b.String()

@@ -101,8 +101,12 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path, pref
 	}
 	// The backup may have been restored to undo a purge or a mass delete, which the store has followed.
 	if rows := int(r.Same) + len(r.Change) + len(r.Delete); f.yes && !f.force && 2*len(r.Delete) > rows {
+		putBack := []string{"put-back", path}
+		if prefix != "" {
+			putBack = append(putBack, prefix)
+		}
 		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("this would delete %d of %d rows; nothing was changed", len(r.Delete), rows),
-			Advice: "see them with --dry-run; add --force to delete them, or use fold put-back, which only adds rows"}
+			Advice: "see them with --dry-run; add --force to delete them, or run " + f.pairCommand(p.env, putBack...) + ", which only adds rows"}
 	}
 	if total > 0 {
 		if err := p.confirm(ctx, &f.changeFlags, r.text("This writes", total), x.prog); err != nil {

@@ -119,7 +119,7 @@ func (p *Repairer) permitted(q Request, info kv.LogInfo, r *Report) bool {
 var plainWord = regexp.MustCompile(`^[\w/.@+:,=-]+$`)
 
 // command returns a command line for the fold's store, for use in a hint.
-func (p *Repairer) command(verb string) string {
+func (p *Repairer) command(verb string, flags ...string) string {
 	path := p.storePath()
 	if path == "" {
 		path = "DIR"
@@ -129,7 +129,7 @@ func (p *Repairer) command(verb string) string {
 	if !plainWord.MatchString(path) {
 		path = "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 	}
-	return "`fold " + verb + " " + path + "`"
+	return "`" + strings.Join(append([]string{"fold", verb, path}, flags...), " ") + "`"
 }
 
 // orAdopt returns the end of a hint for a fold that lacks an artifact.

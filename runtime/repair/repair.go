@@ -396,7 +396,7 @@ func (p *Repairer) refuse(plan protocol.Plan, q Request, info kv.LogInfo) *Refus
 		e.What = hintImport + hintContinue + p.orAdopt()
 	case p.o.Mode != Off && (q.Cause == protocol.CauseReplaced || q.Cause == protocol.CauseRewound):
 		e.Why = "the bucket was re-created or restored since the fold loaded it"
-		e.What = "if the bucket lost writes, run " + p.command("restore-bucket") + " on one node; once it is correct, run " + p.command("adopt-log") +
+		e.What = "if the bucket lost writes, run " + p.command("restore-bucket", "--keep-later") + " on one node; once it is correct, run " + p.command("adopt-log") +
 			" on each (for nodes of fold.Open, once with --fleet), which replaces the fold's rows with the bucket's; reads still serve the local data"
 	default:
 		e.Why = "repairs are off"

@@ -37,6 +37,37 @@ func (e *DamageError) Hint() string {
 	return "check the disk; then restore an artifact, or start with an empty directory: the fold fills it from the bucket, except for values that the bucket has evicted"
 }
 
+// carrierLine is the text of the error that Pebble joins to a corruption error to carry its details.
+const carrierLine = "\n<corruption detail carrier>"
+
+// fileError is a corruption error of Pebble whose text has the damaged file in place of carrierLine.
+type fileError struct {
+	path string
+	err  error
+}
+
+func (e *fileError) Error() string {
+	return e.path + ": " + strings.ReplaceAll(e.err.Error(), carrierLine, "")
+}
+
+func (e *fileError) Unwrap() error { return e.err }
+
+// nameFile returns err as a *fileError if its text has carrierLine, and otherwise unchanged.
+func nameFile(err error) error {
+	if err == nil {
+		return nil
+	}
+	if info := pebble.ExtractDataCorruptionInfo(err); info != nil && strings.Contains(err.Error(), carrierLine) {
+		return &fileError{info.Path, err}
+	}
+	return err
+}
+
+// pebbleText formats a message of Pebble, whose arguments may be corruption errors.
+func pebbleText(format string, args ...any) string {
+	return strings.ReplaceAll(fmt.Sprintf(format, args...), carrierLine, "")
+}
+
 // damageSource is embedded in Store under a name that is not exported.
 type damageSource = damage.Source
 

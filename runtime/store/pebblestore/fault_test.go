@@ -255,7 +255,10 @@ func TestDamagedTable(t *testing.T) {
 		err = errors.Join(script.CheckRecovered(s), s.Close())
 	}
 	if !errors.Is(err, store.ErrCorrupt) {
-		t.Errorf("error is %v, want ErrCorrupt", err)
+		t.Fatalf("error is %v, want ErrCorrupt", err)
+	}
+	if text := err.Error(); strings.Contains(text, "carrier") || !strings.Contains(text, ".sst") {
+		t.Errorf("the error has Pebble's placeholder, or names no file: %s", text)
 	}
 }
 

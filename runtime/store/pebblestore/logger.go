@@ -58,7 +58,7 @@ const backgroundPause = 10 * time.Second
 // background records and logs the error of a flush or a compaction.
 func (l *logger) background(err error) {
 	if pebble.IsCorruptionError(err) {
-		l.damage.Set(fmt.Errorf("%w: %w", store.ErrCorrupt, err))
+		l.damage.Set(fmt.Errorf("%w: %w", store.ErrCorrupt, nameFile(err)))
 	}
 	last, now := l.lastBackground.Load(), time.Now()
 	if (last == nil || now.Sub(*last) >= backgroundPause) && l.lastBackground.CompareAndSwap(last, &now) {
@@ -75,7 +75,7 @@ func (l *logger) Fatalf(format string, args ...any) {
 
 // poisonError returns an ErrPoisoned that also matches ErrDiskFull if an argument is the error of a full disk.
 func poisonError(format string, args ...any) error {
-	text := fmt.Sprintf(format, args...)
+	text := pebbleText(format, args...)
 	for _, arg := range args {
 		if err, ok := arg.(error); ok && isDiskFull(err) {
 			return fmt.Errorf("%w: %w: %s", store.ErrPoisoned, store.ErrDiskFull, text)
@@ -86,14 +86,14 @@ func poisonError(format string, args ...any) error {
 
 func (l *logger) write(level slog.Level, format string, args []any) {
 	if l.slog.Enabled(context.Background(), level) {
-		l.slog.Log(context.Background(), level, strings.TrimSpace(fmt.Sprintf(format, args...)), "component", Backend)
+		l.slog.Log(context.Background(), level, strings.TrimSpace(pebbleText(format, args...)), "component", Backend)
 	}
 }
 
 // poison fails all further writes and abandons those in progress. It returns the first cause.
 func (l *logger) poison(err error) error {
 	defer l.giveUp()
-	return l.setFatal(err)
+	return l.setFatal(nameFile(err))
 }
 
 // poisonGrace is how long poisonGently lets writes go on.
@@ -149,7 +149,7 @@ func (l *logger) guard(fn func() error) error {
 		if fatal := l.fatalError(); fatal != nil {
 			return fatal
 		}
-		return markDiskFull(err)
+		return markDiskFull(nameFile(err))
 	case <-l.died:
 		return l.fatalError()
 	}

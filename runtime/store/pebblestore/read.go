@@ -175,7 +175,7 @@ func (i *Iterator) Close() error {
 		return nil
 	}
 	i.store.tombstones.countSteps(i.it, i.options)
-	err := i.it.Close()
+	err := nameFile(i.it.Close())
 	i.store.refs.release()
 	i.store = nil
 	return err

@@ -77,8 +77,8 @@ func (s *Store) scanRows(add func(key, value []byte) error) error {
 		}
 		if err != nil {
 			_ = it.Close() // the first error matters
-			return err
+			return nameFile(err)
 		}
 	}
-	return errors.Join(it.Error(), it.Close())
+	return nameFile(errors.Join(it.Error(), it.Close()))
 }

@@ -270,7 +270,7 @@ func (s *Store) mustBeEmpty() error {
 	if it.First() {
 		err = fmt.Errorf("%w: the Pebble database has no fold cursor", store.ErrFormat)
 	}
-	return errors.Join(err, it.Error(), it.Close())
+	return nameFile(errors.Join(err, it.Error(), it.Close()))
 }
 
 func readCursor(r pebble.Reader) (kv.Cursor, bool, error) {
@@ -369,7 +369,7 @@ func isTableMismatch(err error) bool {
 // readError names the operation and marks corruption.
 func readError(op string, err error) error {
 	if pebble.IsCorruptionError(err) {
-		return fmt.Errorf("pebblestore: %s: %w: %w", op, store.ErrCorrupt, err)
+		return fmt.Errorf("pebblestore: %s: %w: %w", op, store.ErrCorrupt, nameFile(err))
 	}
 	return fmt.Errorf("pebblestore: %s: %w", op, err)
 }

@@ -185,7 +185,7 @@ func TestRevertWithAnEndReportsPurgedRows(t *testing.T) {
 	n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
 	good := n.set("a=1")
 	n.purgeStream()
-	n.revertPart(fold.RevertOptions{ToRevision: good, Until: n.set("b=1")}, "1 rows were purged")
+	n.revertPart(fold.RevertOptions{ToRevision: good, Until: n.set("b=1")}, "1 row was purged")
 	n.revert(fold.RevertOptions{ToRevision: good, Purged: true}, "a=1")
 }
 

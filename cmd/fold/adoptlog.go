@@ -119,7 +119,7 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 func (p *program) confirmAdoption(ctx context.Context, f *adoptFlags, a *adoption, prog *progress) error {
 	// A program that starts creates a missing bucket, so the fold may be the only copy. Without --yes, the question shows that.
 	if f.yes && !f.force && a.Rows > 0 && a.Removed == a.Rows {
-		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("bucket %q has none of the fold's %d keys; nothing was changed", a.Bucket, a.Rows),
+		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("bucket %q has none of the fold's %s; nothing was changed", a.Bucket, plural(a.Rows, "key")),
 			Advice: "to keep the rows, first run " + a.keepCommand() + "; to remove them all, add --force"}
 	}
 	return p.confirm(ctx, &f.changeFlags, a.String(), prog)
@@ -247,13 +247,13 @@ func (a *adoption) String() string {
 	}
 	var b strings.Builder
 	verb := map[string]string{adoptDryRun: "would adopt", adoptPermitted: "will adopt", adoptDone: "has adopted"}[a.Outcome]
-	fmt.Fprintf(&b, "The fold in %s %s the log of bucket %q, removing %d of its %d rows.\n", a.Path, verb, a.Bucket, a.Removed, a.Rows)
+	fmt.Fprintf(&b, "The fold in %s %s the log of bucket %q, removing %d of its %s.\n", a.Path, verb, a.Bucket, a.Removed, plural(a.Rows, "row"))
 	if a.Fleet {
 		fmt.Fprintf(&b, "The permit is for every node that the re-created or restored bucket has stopped, also one that is down now.\n")
 	}
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	cli.Line(t, "such as", a.Examples.String())
-	cli.Line(t, "older", unlessZero(a.Older, "rows go back to an earlier value"))
+	cli.Line(t, "older", unlessZero(a.Older, "row goes back to an earlier value", "rows go back to an earlier value"))
 	switch {
 	case a.Fleet && a.Outcome != adoptDryRun:
 		cli.Line(t, "next", a.flags.commandLine(a.env, "top", "--bucket", a.Bucket)+" shows the nodes that are still stopped")

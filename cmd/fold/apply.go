@@ -198,7 +198,7 @@ func (a *applying) write(ctx context.Context) error {
 	}
 	written, err := a.plan.Write(ctx, plan.WriteOptions{
 		Fenced:   fold.WithFencingToken(a.f.token).(plan.Token).Fenced(a.bucket),
-		Progress: func(done, total int) { a.prog.step(fmt.Sprintf("%d of %d changes written", done, total)) },
+		Progress: func(done, total int) { a.prog.step(fmt.Sprintf("%d of %s written", done, plural(total, "change"))) },
 	})
 	a.result.Written, a.result.First, a.result.Last, a.result.Atomic = written.Written, written.First, written.Last, written.Atomic
 	if err == nil {

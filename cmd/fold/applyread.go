@@ -286,7 +286,7 @@ func byField(err error) error {
 			all = append(all, &rowtext.FieldError{Field: v.Field, Err: errors.New(v.Text)})
 		}
 		if broken.More > 0 {
-			all = append(all, fmt.Errorf("the row breaks %d more rules", broken.More))
+			all = append(all, fmt.Errorf("the row breaks %s", plural(broken.More, "more rule")))
 		}
 		return errors.Join(all...)
 	}

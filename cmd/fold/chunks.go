@@ -61,7 +61,7 @@ func (w *chunks) write(ctx context.Context, each func(add func(plan.Change) erro
 		err = w.flush(ctx)
 	}
 	if err != nil {
-		return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %d rows: %w", w.written, w.total, err),
+		return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %s: %w", w.written, plural(w.total, "row"), err),
 			Advice: cmp.Or(fold.Hint(err), "remove the cause") + "; then run the command again, which writes only the rest"}
 	}
 	return nil
@@ -76,7 +76,7 @@ func (w *chunks) flush(ctx context.Context) error {
 	w.pending, w.bytes = nil, 0
 	p.Atomic = false
 	r, err := p.Write(ctx, plan.WriteOptions{Fenced: w.fenced, SkipConflicts: true, EqualConflicts: w.equalConflicts, Progress: func(done, _ int) {
-		w.prog.step(fmt.Sprintf("%d of %d rows written", w.written+uint64(done), w.total))
+		w.prog.step(fmt.Sprintf("%d of %s written", w.written+uint64(done), plural(w.total, "row")))
 	}})
 	w.written += uint64(r.Written)
 	w.log.Last = max(w.log.Last, r.Last) // the next chunk fails if the bucket has lost this one

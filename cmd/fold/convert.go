@@ -70,9 +70,10 @@ func (p *program) convert(ctx context.Context, f *convertFlags, path string, pro
 		p.PrintJSON(done)
 		return nil
 	}
-	fmt.Fprintf(p.Result, "Wrote %d rows at cursor %s to %s (scope: %s).\n", done.Rows, revision(done.Cursor), done.To, orNone(done.Scope))
+	fmt.Fprintf(p.Result, "Wrote %s at cursor %s to %s (scope: %s).\n", plural(done.Rows, "row"), revision(done.Cursor), done.To, orNone(done.Scope))
 	if done.Empty > 0 {
-		fmt.Fprintf(p.Stderr, "note: %d rows have an empty value; a slipstream node that reads them from the bucket takes them as deleted\n", done.Empty)
+		fmt.Fprintf(p.Stderr, "note: %s an empty value; a slipstream node that reads such a row from the bucket takes it as deleted\n",
+			counted(done.Empty, "row has", "rows have"))
 	}
 	if done.Audit != nil {
 		fmt.Fprintf(p.Stderr, "note: an audit is pending (%s), so the file may hold deleted keys; run the fold until it is done and convert again\n", done.Audit.Why)

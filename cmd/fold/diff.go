@@ -207,7 +207,7 @@ func (d *difference) print(w io.Writer) {
 	pair("log", d.A.Log.String(), d.B.Log.String())
 	pair("rows only there", fmt.Sprint(d.OnlyA), fmt.Sprint(d.OnlyB))
 	_ = t.Flush() // to a buffer
-	fmt.Fprintf(w, "\n%d rows are the same, and %d differ.\n", d.Equal, d.Differ)
+	fmt.Fprintf(w, "\n%s the same, and %s.\n", counted(d.Equal, "row is", "rows are"), counted(d.Differ, "differs", "differ"))
 	if len(d.Examples) == 0 {
 		return
 	}

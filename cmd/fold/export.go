@@ -238,7 +238,7 @@ func (p *program) printExported(json bool, done exported) {
 		return
 	}
 	a := done.Artifact
-	fmt.Fprintf(p.Result, "The artifact %s of bucket %q is at cursor %s: %d files, %d bytes.\n", a.Name, a.Bucket, a.Cursor, a.Files, a.Bytes)
+	fmt.Fprintf(p.Result, "The artifact %s of %s is at cursor %s: %s, %d bytes.\n", a.Name, bucketText(a.Bucket), a.Cursor, plural(a.Files, "file"), a.Bytes)
 	if done.To != "" {
 		fmt.Fprintf(p.Result, "It is in %s.\n", done.To)
 	}

@@ -208,7 +208,7 @@ func (f *storeFacts) print(w io.Writer) {
 	}
 	cli.Line(t, "schemas", strings.Join(slices.Sorted(maps.Keys(f.Schemas)), ", "))
 	cli.Line(t, "rows", fmt.Sprintf("%d, %d of them rejected", f.Rows, f.Rejected))
-	cli.Line(t, "unconfirmed", unlessZero(f.Unconfirmed, "rows"))
+	cli.Line(t, "unconfirmed", unlessZero(f.Unconfirmed, "row", "rows"))
 	for _, first := range slices.Sorted(maps.Keys(f.Counts)) {
 		cli.Line(t, "  "+cli.Quote(first), strconv.FormatUint(f.Counts[first], 10))
 	}

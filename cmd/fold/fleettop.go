@@ -226,13 +226,6 @@ func fit(names []string, width int) (text string) {
 	return text
 }
 
-func plural(n int, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprint(n, " ", noun)
-}
-
 // topFleet is fold top --bucket.
 func (p *program) topFleet(ctx context.Context, f *topFlags, screen bool) error {
 	return f.nodes.with(ctx, p, f.timeout, func(fl *fleet.Fleet, where []fleet.Selector) error {

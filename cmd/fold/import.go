@@ -65,7 +65,7 @@ func (p *program) importFrom(ctx context.Context, f *importFlags, from string, p
 		p.PrintJSON(done)
 		return nil
 	}
-	fmt.Fprintf(p.Result, "The artifact %s of bucket %q, at cursor %s, is now the store in %s.\n", done.Artifact.Name, done.Artifact.Bucket, done.Artifact.Cursor, f.to)
+	fmt.Fprintf(p.Result, "The artifact %s of %s, at cursor %s, is now the store in %s.\n", done.Artifact.Name, bucketText(done.Artifact.Bucket), done.Artifact.Cursor, f.to)
 	if a := done.Artifact; a.Schema < 3 {
 		fmt.Fprintf(p.Result, "This store records no bucket or scope. Start its fold with those of the exporter (scope: %s).\n", orNone(a.Scope))
 	}

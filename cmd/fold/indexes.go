@@ -35,15 +35,15 @@ func (f indexFacts) print(w io.Writer) {
 	if f.Indexes == 0 && f.Unmarked == 0 {
 		return
 	}
-	fmt.Fprintf(w, "\n%d secondary indexes with %d entries", f.Indexes, f.Entries)
+	fmt.Fprintf(w, "\n%s with %s", counted(f.Indexes, "secondary index", "secondary indexes"), counted(f.Entries, "entry", "entries"))
 	if f.Typed {
-		fmt.Fprintf(w, ", compared with the values of %d rows", f.Rows)
+		fmt.Fprintf(w, ", compared with the values of %s", plural(f.Rows, "row"))
 	} else {
 		fmt.Fprint(w, ", each of a row; with --schema they are compared with the values")
 	}
 	fmt.Fprintln(w, ".")
 	if f.Unmarked > 0 {
-		fmt.Fprintf(w, "%d entries of an index that is not complete; the next start of a fold removes them.\n", f.Unmarked)
+		fmt.Fprintf(w, "%s of an index that is not complete; the next start of a fold removes such entries.\n", counted(f.Unmarked, "entry", "entries"))
 	}
 }
 

@@ -157,7 +157,7 @@ func TestVerifyChecksIndexes(t *testing.T) {
 		t.Errorf("an entry of no row: code %d, %s", r.code, r.err)
 	}
 	left := artifactOf(indexedFold(t, store.Op{Key: []byte("iold")}))
-	if r := run(t, nil, "verify", left); r.code != cli.ExitOK || !strings.Contains(r.out, "1 entries of an index that is not complete") {
+	if r := run(t, nil, "verify", left); r.code != cli.ExitOK || !strings.Contains(r.out, "1 entry of an index that is not complete") {
 		t.Errorf("an entry of no index: code %d, %s", r.code, r.out)
 	}
 }

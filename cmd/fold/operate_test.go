@@ -131,7 +131,7 @@ func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
 		if stopped, exported := rows(path), rows(export); stopped != live || exported != live {
 			t.Errorf("live:\n%s\nstopped:\n%s\nexported:\n%s", live, stopped, exported)
 		}
-		holdsAll(t, w.expect(t, 1, "status", path), "not running", "1 keys")
+		holdsAll(t, w.expect(t, 1, "status", path), "not running", "1 key\n")
 	}
 }
 
@@ -186,7 +186,7 @@ func TestPutBackAsksAndYieldsToOtherWriters(t *testing.T) {
 	}
 	for key, flag := range map[string]string{"route.t.a": "--rejected=false", "route.t.b": "--rejected"} {
 		holdsAll(t, ask(flag, typist{func() {}, "\n"}), key, "[y/N]", "not confirmed")
-		holdsAll(t, ask(flag, typist{func() { w.raw(t, key, "theirs") }, "Y\r\n"}), "Wrote 0 of", "1 were written by someone else")
+		holdsAll(t, ask(flag, typist{func() { w.raw(t, key, "theirs") }, "Y\r\n"}), "Wrote 0 of", "1 was written by someone else")
 		if got := string(w.entry(t, key).Value); got != "theirs" {
 			t.Errorf("%s is %q", key, got)
 		}
@@ -237,7 +237,7 @@ func TestAdoptLog(t *testing.T) {
 		restart(fold.Options{KeepRetrying: true}, fold.ErrLogReplaced, "b\n")
 		restart(fold.Options{KeepRetrying: true, Repair: fold.RepairOptions{Mode: fold.RepairOff}}, fold.ErrLogReplaced, "b\n")
 		holdsAll(t, abc(t).expect(t, 1, "adopt-log", path, "-y"), "did not use the permit", "--server")
-		holdsAll(t, w.expect(t, 1, "adopt-log", path, "-y"), "none of the fold's 1 keys")
+		holdsAll(t, w.expect(t, 1, "adopt-log", path, "-y"), "none of the fold's 1 key;")
 		holdsAll(t, w.expect(t, 0, "adopt-log", path, "-y", "--force"), "has adopted", "removing 1 of its 1")
 		must(t, f.Status().Ready())
 	}

@@ -38,10 +38,10 @@ func (p *progress) report(since time.Duration) {
 		what = *d
 	}
 	if n := p.listed.Load(); n > 0 {
-		what += fmt.Sprintf(", %d keys listed", n)
+		what += fmt.Sprintf(", %s listed", plural(n, "key"))
 	}
 	if n := p.rows.Load(); n > 0 {
-		what += fmt.Sprintf(", %d rows read", n)
+		what += fmt.Sprintf(", %s read", plural(n, "row"))
 	}
 	if n := p.bytes.Load(); n > 0 {
 		what += fmt.Sprintf(", %d bytes moved", n)

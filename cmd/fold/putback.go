@@ -199,7 +199,7 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 // reportPutBack prints a result, and fails the command if rejected values stay in the bucket.
 func (p *program) reportPutBack(r *putBackResult) error {
 	if r.StillRejected > 0 {
-		r.Incomplete = fmt.Sprintf("the store has no replacement for %s: %s", plural(int(r.StillRejected), "rejected value"), r.StillRejectedKeys.String())
+		r.Incomplete = fmt.Sprintf("the store has no replacement for %s: %s", plural(r.StillRejected, "rejected value"), r.StillRejectedKeys.String())
 	}
 	p.Print(r, func(w io.Writer) {
 		if r.DryRun {
@@ -235,22 +235,17 @@ func (f *putBackFlags) eachChange(ctx context.Context, x *pair, listed map[strin
 
 func (r *putBackResult) text(verb string, n uint64) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s %d of the %d rows in %s (cursor %s) to bucket %q.\n", verb, n, r.Rows, r.Source, revision(r.Cursor), r.Bucket)
+	fmt.Fprintf(&b, "%s %d of the %s in %s (cursor %s) to bucket %q.\n", verb, n, plural(r.Rows, "row"), r.Source, revision(r.Cursor), r.Bucket)
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	cli.Line(t, "such as", r.Examples.String())
-	cli.Line(t, "deleted", unlessZero(r.Deleted, "of them have a delete marker in the bucket"))
-	cli.Line(t, "present", unlessZero(r.Present, "have a value in the bucket"))
-	cli.Line(t, "skipped", unlessZero(r.Skipped, "are excluded by the flags, or have no accepted value or an invalid key"))
-	cli.Line(t, "hint", unlessZero(r.Unmarked, "of them have no delete marker; after a purge, leave out --deleted-since"))
+	cli.Line(t, "deleted", unlessZero(r.Deleted, "of them has a delete marker in the bucket", "of them have a delete marker in the bucket"))
+	cli.Line(t, "present", unlessZero(r.Present, "has a value in the bucket", "have a value in the bucket"))
+	cli.Line(t, "skipped", unlessZero(r.Skipped, "is excluded by the flags, or has no accepted value or an invalid key",
+		"are excluded by the flags, or have no accepted value or an invalid key"))
+	cli.Line(t, "hint", unlessZero(r.Unmarked, "of them has no delete marker; after a purge, leave out --deleted-since",
+		"of them have no delete marker; after a purge, leave out --deleted-since"))
 	cli.Line(t, "invalid", r.InvalidKeys.String())
-	cli.Line(t, "changed", unlessZero(r.Changed, "were written by someone else meanwhile"))
+	cli.Line(t, "changed", unlessZero(r.Changed, "was written by someone else meanwhile", "were written by someone else meanwhile"))
 	_ = t.Flush() // to a buffer
 	return b.String()
-}
-
-func unlessZero(n uint64, text string) string {
-	if n == 0 {
-		return ""
-	}
-	return fmt.Sprint(n, " ", text)
 }

@@ -25,8 +25,8 @@ func (p *program) replay(ctx context.Context, f *verifyFlags, store string, prog
 	if f.json {
 		p.PrintJSON(r)
 	} else {
-		fmt.Fprintf(p.Result, "Applied %d records of %s again, from record %d, as version %q.\n  stored    %s\n  replayed  %s\nRows that differ: %d\n",
-			r.Cursor-r.From, r.Stream, r.From, r.Version, r.Stored, r.Replayed, r.Differences)
+		fmt.Fprintf(p.Result, "Applied %s of %s again, from record %d, as version %q.\n  stored    %s\n  replayed  %s\nRows that differ: %d\n",
+			plural(r.Cursor-r.From, "record"), r.Stream, r.From, r.Version, r.Stored, r.Replayed, r.Differences)
 		for _, key := range r.Keys {
 			fmt.Fprintf(p.Result, "  %s\n", key)
 		}

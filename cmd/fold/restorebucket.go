@@ -105,7 +105,7 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path, pref
 		if prefix != "" {
 			putBack = append(putBack, prefix)
 		}
-		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("this would delete %d of %d rows; nothing was changed", len(r.Delete), rows),
+		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("this would delete %d of %s; nothing was changed", len(r.Delete), plural(rows, "row")),
 			Advice: "see them with --dry-run; add --force to delete them, or run " + f.pairCommand(p.env, putBack...) + ", which only adds rows"}
 	}
 	if total > 0 {
@@ -146,16 +146,17 @@ func (r *restoreResult) note(s restore.Step) error {
 // reportRestore prints a result, and fails the command if the bucket differs in a way that the flags don't accept.
 func (p *program) reportRestore(f *restoreFlags, r *restoreResult, text string) error {
 	var reasons, hints []string
-	differ := func(keys []string, why, hint string) {
+	differ := func(keys []string, one, many, hint string) {
 		if len(keys) > 0 {
-			reasons, hints = append(reasons, fmt.Sprint(len(keys), " keys ", why)), append(hints, hint)
+			reasons, hints = append(reasons, counted(len(keys), one, many)), append(hints, hint)
 		}
 	}
 	if !f.keepLater {
-		differ(r.Later, "were written later", "add --keep-later to accept the later writes, or --overwrite to undo them")
+		differ(r.Later, "key was written later", "keys were written later", "add --keep-later to accept the later writes, or --overwrite to undo them")
 	}
-	differ(r.Unsure, "have no value in the store, and may not have been deleted", "use another node, write or delete the unsure keys yourself, or delete them with --overwrite")
-	differ(r.Conflicts, "changed during the run", "run the command again")
+	differ(r.Unsure, "key has no value in the store, and may not have been deleted", "keys have no value in the store, and may not have been deleted",
+		"use another node, write or delete the unsure keys yourself, or delete them with --overwrite")
+	differ(r.Conflicts, "key changed during the run", "keys changed during the run", "run the command again")
 	if len(reasons) > 0 {
 		r.Incomplete = "the bucket differs from the store: " + strings.Join(reasons, "; ")
 	}
@@ -171,30 +172,34 @@ func (p *program) reportRestore(f *restoreFlags, r *restoreResult, text string) 
 
 func (r *restoreResult) text(verb string, n uint64) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s %d changes to bucket %q from %s (cursor %s).\n", verb, n, r.Bucket, r.Source, revision(r.Cursor))
+	fmt.Fprintf(&b, "%s %s to bucket %q from %s (cursor %s).\n", verb, plural(n, "change"), r.Bucket, r.Source, revision(r.Cursor))
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	cli.Line(t, "tables", strings.Join(r.Tables, ", "))
 	if r.Scope != fold.AllKeys().String() {
 		cli.Line(t, "scope", r.Scope)
 	}
-	cli.Line(t, "same", unlessZero(r.Same, "need no write"))
-	line := func(label string, keys []string, why string) {
+	cli.Line(t, "same", unlessZero(r.Same, "needs no write", "need no write"))
+	line := func(label string, keys []string, one, many string) {
 		shown, more := keys, ""
 		if len(keys) > restoreExamples && !r.DryRun {
 			shown, more = keys[:restoreExamples], ", ..."
 		}
-		cli.Line(t, label, unlessZero(uint64(len(keys)), why+": "+strings.Join(shown, ", ")+more))
+		if len(keys) > 0 {
+			cli.Line(t, label, counted(len(keys), one, many)+": "+strings.Join(shown, ", ")+more)
+		}
 	}
-	line("add", r.Add, "that the bucket lacks")
-	line("change", r.Change, "that get the store's value")
-	line("delete", r.Delete, "that the store lacks")
-	line("later", r.Later, "left alone, since someone wrote them later")
-	line("unsure", r.Unsure, "left alone, since the store has neither a value nor proof of a delete")
-	line("owned", r.Owned, "left to their sessions")
-	line("outside", r.Outside, "left alone, since they are of no table or are invalid keys")
-	line("rejected", r.Rejected, "whose newest values are not written, since the fold rejected them")
-	line("expired", r.Expired, "whose values are not written, since they have expired")
-	line("conflicts", r.Conflicts, "not written, since they changed meanwhile")
+	line("add", r.Add, "that the bucket lacks", "that the bucket lacks")
+	line("change", r.Change, "that gets the store's value", "that get the store's value")
+	line("delete", r.Delete, "that the store lacks", "that the store lacks")
+	line("later", r.Later, "left alone, since someone wrote it later", "left alone, since someone wrote them later")
+	const unsure = "left alone, since the store has neither a value nor proof of a delete"
+	line("unsure", r.Unsure, unsure, unsure)
+	line("owned", r.Owned, "left to its session", "left to their sessions")
+	line("outside", r.Outside, "left alone, since it is of no table or is an invalid key", "left alone, since they are of no table or are invalid keys")
+	line("rejected", r.Rejected, "whose newest value is not written, since the fold rejected it",
+		"whose newest values are not written, since the fold rejected them")
+	line("expired", r.Expired, "whose value is not written, since it has expired", "whose values are not written, since they have expired")
+	line("conflicts", r.Conflicts, "not written, since it changed meanwhile", "not written, since they changed meanwhile")
 	_ = t.Flush() // to a buffer
 	return b.String()
 }

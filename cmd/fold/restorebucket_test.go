@@ -34,7 +34,7 @@ func TestRestoreBucket(t *testing.T) {
 	p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Hour}
 	p.keyboard = typist{func() { w.raw(t, "route.t.a", "meanwhile") }, "y"}
 	code := p.run(bounded(t), []string{"restore-bucket", path, "--keep-later", "--server", w.srv.URL()})
-	holdsAll(t, out.String(), "This writes 2", "Wrote 1 changes", "changed meanwhile: route.t.a")
+	holdsAll(t, out.String(), "This writes 2", "Wrote 1 change to", "changed meanwhile: route.t.a")
 	if got := string(w.entry(t, "route.t.a").Value); code != 1 || got != "meanwhile" {
 		t.Errorf("code %d, value %q", code, got)
 	}

@@ -122,14 +122,14 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix strin
 		if err != nil {
 			return err
 		}
-		err = plan.Write(ctx, x.bucket, fenced, func(n int) { x.prog.step(fmt.Sprintf("%d of %d rows written", n, total)) })
+		err = plan.Write(ctx, x.bucket, fenced, func(n int) { x.prog.step(fmt.Sprintf("%d of %s written", n, plural(total, "row"))) })
 		r = base.with(plan, true)
 		if err != nil {
 			again := fmt.Sprintf("--to %s --until %s", &f.to, f.end(r.Cursor))
 			if plan.RestoresPurged() { // they count as removed after the cursor
 				again = "--to " + f.to.String()
 			}
-			return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %d rows: %w", r.writes(), total, err), Advice: fmt.Sprintf(
+			return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %s: %w", r.writes(), plural(total, "row"), err), Advice: fmt.Sprintf(
 				"%s; then run the command again with %s, which writes only the rest", cmp.Or(fold.Hint(err), "remove the cause"), again)}
 		}
 	}
@@ -216,24 +216,33 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 	} else if f.to.UnixNano == 0 {
 		when = "at revision " + f.to.String()
 	}
-	fmt.Fprintf(&b, "%s %d rows to bucket %q, as they were %s.\n", verb, r.writes(), r.Bucket, when)
+	as := "as they were"
+	if r.writes() == 1 {
+		as = "as it was"
+	}
+	fmt.Fprintf(&b, "%s %s to bucket %q, %s %s.\n", verb, plural(r.writes(), "row"), r.Bucket, as, when)
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	cli.Line(t, "tables", strings.Join(r.Tables, ", "))
 	if r.Scope != fold.AllKeys().String() {
 		cli.Line(t, "scope", r.Scope)
 	}
-	cli.Line(t, "restored", unlessZero(uint64(len(r.Restored)), "were overwritten or deleted"))
-	cli.Line(t, "deleted", unlessZero(uint64(len(r.Deleted)), "were created since"))
-	cli.Line(t, "unsure", unlessZero(uint64(len(r.Unsure)), "of those may be as they were up to 30s earlier, since the node skipped writes; --json names them"))
-	cli.Line(t, "same", unlessZero(uint64(r.Same), "have that value again already"))
-	left := func(label string, keys []string, why string) {
-		cli.Line(t, label, unlessZero(uint64(len(keys)), "left alone, "+why+": "+strings.Join(keys, ", ")))
+	cli.Line(t, "restored", unlessZero(len(r.Restored), "was overwritten or deleted", "were overwritten or deleted"))
+	cli.Line(t, "deleted", unlessZero(len(r.Deleted), "was created since", "were created since"))
+	cli.Line(t, "unsure", unlessZero(len(r.Unsure), "of those may be as it was up to 30s earlier, since the node skipped writes; --json names it",
+		"of those may be as they were up to 30s earlier, since the node skipped writes; --json names them"))
+	cli.Line(t, "same", unlessZero(r.Same, "has that value again already", "have that value again already"))
+	left := func(label string, keys []string, one, many string) {
+		if len(keys) > 0 {
+			cli.Line(t, label, counted(len(keys), "left alone, "+one, "left alone, "+many)+": "+strings.Join(keys, ", "))
+		}
 	}
-	left("later", r.Later, "since someone wrote them later")
-	left("erased", r.Erased, "since a purge of the key erased their journal, or a missed write that may have been one")
-	left("expired", r.Expired, "since their earlier values have expired")
-	left("rejected", r.Rejected, "since they had no accepted value or have an invalid key")
-	cli.Line(t, "behind", unlessZero(r.Head-r.Cursor, "later revisions of the bucket are not in the store, and are not reverted"))
+	left("later", r.Later, "since someone wrote it later", "since someone wrote them later")
+	left("erased", r.Erased, "since a purge of the key erased its journal, or a missed write that may have been one",
+		"since a purge of the key erased their journal, or a missed write that may have been one")
+	left("expired", r.Expired, "since its earlier value has expired", "since their earlier values have expired")
+	left("rejected", r.Rejected, "since it had no accepted value or has an invalid key", "since they had no accepted value or have an invalid key")
+	cli.Line(t, "behind", unlessZero(r.Head-r.Cursor, "later revision of the bucket is not in the store, and is not reverted",
+		"later revisions of the bucket are not in the store, and are not reverted"))
 	if r.Last != 0 && r.undoable {
 		cli.Line(t, "to undo", fmt.Sprintf("run the command with --to %d --until %d", r.First-1, r.Last))
 	}

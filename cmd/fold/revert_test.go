@@ -249,7 +249,7 @@ func TestRevertNamesUnsureRows(t *testing.T) {
 	w.awaitAll(t, f)
 	holdsAll(t, w.expect(t, 1, "revert", path, "--to=4", "-y"), "--to 3 for the state before")
 	holdsAll(t, w.expect(t, 0, "revert", path, "--to", before, "--dry-run", "--json"), `"unsure"`)
-	holdsAll(t, w.expect(t, 0, "revert", path, "--to", before, "-y"), "Wrote 1 rows", "unsure:")
+	holdsAll(t, w.expect(t, 0, "revert", path, "--to", before, "-y"), "Wrote 1 row to", "as it was", "1 was", "unsure:")
 }
 
 func TestRevertOfAFencedBucket(t *testing.T) {

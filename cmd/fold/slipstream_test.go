@@ -34,7 +34,7 @@ func TestFromSlipstreamAndBack(t *testing.T) {
 	if v := read[verified](t, succeeds(t, nil, "verify", slipstreamArtifact, "--json")); v.Store.Scope != ">" || v.Store.Cursor.Revision != 1520 {
 		t.Errorf("%+v", v)
 	}
-	holdsAll(t, succeeds(t, nil, "import", slipstreamArtifact, "--to", at).out, "records no bucket or scope")
+	holdsAll(t, succeeds(t, nil, "import", slipstreamArtifact, "--to", at).out, "of an unknown bucket", "records no bucket or scope")
 	succeeds(t, nil, "export", at, "--to", export)
 	succeeds(t, nil, "convert", export, "--to", back)
 	want, err := os.ReadFile(filepath.Join(slipstreamArtifact, "data", "fold.snap"))
@@ -54,13 +54,13 @@ func TestEmptyPuts(t *testing.T) {
 	w.put(t, "a", "b")
 	_, err := w.js.Publish(bounded(t), "$KV.test.route.t.a", nil)
 	must(t, err)
-	for flag, deletes := range map[string]string{"--empty-put-is-tombstone": "1 deletes", "--empty-put-is-tombstone=false": "0 deletes"} {
+	for flag, deletes := range map[string]string{"--empty-put-is-tombstone": "1 delete and", "--empty-put-is-tombstone=false": "0 deletes"} {
 		holdsAll(t, w.explain(t, before, flag).out, deletes)
 	}
 
 	after, _ := w.fold(t, storePebble)
 	to := filepath.Join(t.TempDir(), "fold.snap")
-	holdsAll(t, succeeds(t, nil, "convert", after, "--to", to).err, "1 rows have an empty value")
+	holdsAll(t, succeeds(t, nil, "convert", after, "--to", to).err, "1 row has an empty value")
 	succeeds(t, nil, "diff", after, to)
 	succeeds(t, nil, "diff", after, after)
 }

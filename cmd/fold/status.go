@@ -126,8 +126,8 @@ func (t *target) print(out io.Writer) {
 		cli.Line(w, "  cursor", s.Cursor.String())
 		cli.Line(w, "  log", s.Log.String())
 		cli.Line(w, "  tables", strings.Join(s.Tables, ", "))
-		cli.Line(w, "  rejected", unlessZero(s.Rejected, "keys"))
-		cli.Line(w, "  unconfirmed", unlessZero(s.Unconfirmed, "rows"))
+		cli.Line(w, "  rejected", unlessZero(s.Rejected, "key", "keys"))
+		cli.Line(w, "  unconfirmed", unlessZero(s.Unconfirmed, "row", "rows"))
 		if s.Audit != nil {
 			cli.Line(w, "  audit", "pending; "+problem.Audit(s.Audit.Why))
 		}
@@ -175,9 +175,10 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 	for _, table := range f.Tables {
 		rows := ""
 		if table.Rows != nil {
-			rows = fmt.Sprintf("%d rows, ", *table.Rows)
+			rows = plural(*table.Rows, "row") + ", "
 		}
-		cli.Line(w, "  table", fmt.Sprintf("%s: %s%d rejected; since the start %d updates, %d removed", table.Name, rows, table.RejectedKeys, table.Updates, table.Removed))
+		cli.Line(w, "  table", fmt.Sprintf("%s: %s%d rejected; since the start %s, %d removed",
+			table.Name, rows, table.RejectedKeys, plural(table.Updates, "update"), table.Removed))
 	}
 	if r := f.Repair; r != nil && r.Error == "" {
 		cli.Line(w, "  last repair", fmt.Sprintf("%s (%s) %s ago: %s", r.Plan, r.Cause, elapsed(r.Ended, now), changes(r)))

@@ -76,7 +76,7 @@ func verdictText(x *fold.Explanation) string {
 }
 
 func changes(r *fold.RepairReport) string {
-	return fmt.Sprintf("%d deletes and %d puts, of %d rows; %d keys listed", r.Deleted, r.Put, r.Rows, r.Listed)
+	return fmt.Sprintf("%s and %s, of %s; %s listed", plural(r.Deleted, "delete"), plural(r.Put, "put"), plural(r.Rows, "row"), plural(r.Listed, "key"))
 }
 
 func thenText(r *fold.RepairReport) string {
@@ -126,4 +126,12 @@ func printDecisions(w io.Writer, r *fold.RepairReport) {
 		fmt.Fprintf(t, "%s\t%s\t%s\n", d.Kernel, d.Answer, cli.Cell(strings.Join(in, " ")))
 	}
 	_ = t.Flush()
+}
+
+// bucketText names the bucket that a store or an artifact records. Those of slipstream record none.
+func bucketText(name string) string {
+	if name == "" {
+		return "an unknown bucket"
+	}
+	return fmt.Sprintf("bucket %q", name)
 }

@@ -273,7 +273,7 @@ func TestDiffers(t *testing.T) {
 	if r.code != cli.ExitFailed || r.err != "" {
 		t.Errorf("code %d, %s", r.code, r.err)
 	}
-	holdsAll(t, r.out, "differ", "1 rows are the same, and 1 differ", "route.t.z")
+	holdsAll(t, r.out, "differ", "1 row is the same, and 1 differs", "route.t.z")
 	if now, err := storetest.Files(a); err != nil || len(now) != len(files) {
 		t.Errorf("files were %v and are %v, %v", files, now, err)
 	}

@@ -144,8 +144,8 @@ func (p *program) printVerified(json bool, at string, v verified) {
 		p.PrintJSON(v)
 		return
 	}
-	fmt.Fprintf(p.Result, "The artifact %s in %s is good: %d files, %d bytes, exported at %s.\n\n",
-		v.Artifact.Name, at, v.Artifact.Files, v.Artifact.Bytes, stamp(v.Artifact.Created))
+	fmt.Fprintf(p.Result, "The artifact %s in %s is good: %s, %d bytes, exported at %s.\n\n",
+		v.Artifact.Name, at, plural(v.Artifact.Files, "file"), v.Artifact.Bytes, stamp(v.Artifact.Created))
 	v.Store.print(p.Result)
 	v.Indexes.print(p.Result)
 }

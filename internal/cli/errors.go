@@ -39,6 +39,9 @@ func Usage(hint, format string, args ...any) error {
 func Args(low, high int, what string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) < low || len(args) > high {
+			if len(args) == 1 {
+				return Usage(seeHelp(c), "expected %s, got 1 argument", what)
+			}
 			return Usage(seeHelp(c), "expected %s, got %d arguments", what, len(args))
 		}
 		return nil

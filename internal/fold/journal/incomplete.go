@@ -45,12 +45,14 @@ func (p *Plan) Err() error {
 	e := &incomplete{}
 	if later > 0 {
 		e.add("to undo the later writes too, stop their writer and repeat the revert on a node that is up to date",
-			"%d rows were written after the node's revision %d", later, p.h.Head.Revision)
+			"%s written after the node's revision %d", rowsWere(later), p.h.Head.Revision)
 	}
 	if undated > 0 {
-		e.add("to restore the purged rows, repeat the revert with --purged and without --until", "%d rows were purged, perhaps before the end of the range", undated)
+		e.add("to restore the purged rows, repeat the revert with --purged and without --until", "%s purged, perhaps before the end of the range", rowsWere(undated))
 	}
-	if lost > 0 {
+	if lost == 1 {
+		e.add("write or delete that row yourself", "the earlier value of 1 row was erased, has expired or was rejected")
+	} else if lost > 1 {
 		e.add("write or delete the rows without an earlier value yourself", "the earlier values of %d rows were erased, have expired or were rejected", lost)
 	}
 	if p.selection.Purged {
@@ -81,4 +83,11 @@ func (p *Plan) addUnknownRows(e *incomplete) {
 	if p.Log.First > h.Head.Revision+1 {
 		e.add(another, missed, h.Head.Revision, p.Log.First)
 	}
+}
+
+func rowsWere(n int) string {
+	if n == 1 {
+		return "1 row was"
+	}
+	return fmt.Sprint(n, " rows were")
 }

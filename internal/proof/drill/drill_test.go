@@ -75,7 +75,7 @@ func TestBucketRecreated(t *testing.T) {
 	n.await("the other router stops", 0, stopped)
 	n.put("two", "b")
 	n.serves("one", "a", "b")
-	n.contains(n.runbook("The bucket was re-created or restored", 0), "Wrote 1 changes", "wrote them later: route.acme.b")
+	n.contains(n.runbook("The bucket was re-created or restored", 0), "Wrote 1 change to", "wrote it later: route.acme.b")
 	for _, n := range []*node{n, other} {
 		n.contains(n.runbook("The bucket was re-created or restored", 2), "has adopted", "removing 0 of")
 		n.serves("one", "a")

@@ -111,6 +111,9 @@ type outdated string
 func (e outdated) Error() string      { return string(e) }
 func (outdated) Is(target error) bool { return target == kv.ErrCursorExpired }
 
+// Planned reports whether the follower logs a rebuild, and not a failure.
+func (e outdated) Planned() bool { return e != errRestored }
+
 // Open opens a watch, unless the rows need a rebuild first.
 func (r *Rebuilder) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
 	switch version, _, err := VersionOf(r.served); {

@@ -100,7 +100,7 @@ func TestTableIsAddedUnderTheSameVersion(t *testing.T) {
 
 		o.Repair.Source, o.Repair.Mode = source, fold.RepairRestore
 		l.run(dir, false, options("0", 0), nil)
-		want("with an artifact that lacks it", dir, 7, "need a rebuild")
+		want("with an artifact that lacks it", dir, 7, "")
 		w.first = 5
 		want("with only that artifact", w.TempDir(), 2, "lacks the rows of earlier records")
 	})

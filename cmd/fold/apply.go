@@ -140,6 +140,9 @@ func (p *program) apply(ctx context.Context, f *applyFlags, prog *progress) erro
 }
 
 func (a *applying) carryOut(ctx context.Context) error {
+	if err := a.checkLimits(ctx); err != nil {
+		return err
+	}
 	if err := a.refusal(); err != nil || a.f.dryRun {
 		return err
 	}
@@ -157,6 +160,20 @@ func (a *applying) carryOut(ctx context.Context) error {
 		}
 		return nil
 	})
+}
+
+// checkLimits returns an error if the bucket would refuse a change. The error has the row's file and line.
+func (a *applying) checkLimits(ctx context.Context) error {
+	err := a.plan.CheckLimits(ctx)
+	refused, ok := errors.AsType[*kv.BatchError](err)
+	if !ok {
+		return err
+	}
+	row := &plan.RowError{Index: a.plan.Changes[refused.Index].Row, Key: refused.Key, Err: refused.Err}
+	if row.Index >= 0 {
+		row.Source = a.in.request.Rows[row.Index].Source
+	}
+	return fmt.Errorf("%w; nothing was written", row)
 }
 
 // refusal returns the reason why the plan needs --force, or nil.
@@ -233,10 +250,22 @@ func (a *applying) awaitFleet(ctx context.Context, fl *fleet.Fleet, where []flee
 	case len(r.Rejected)+len(r.Duplicate) == 0:
 		err = &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: fold.Hint(err)}
 	default:
-		err = &cli.Error{Code: cli.ExitFailed, Err: err, Advice: fold.Hint(err)}
+		err = &cli.Error{Code: cli.ExitFailed, Err: err, Advice: a.otherRejection(r) + fold.Hint(err)}
 	}
 	a.result.Wait = &waited{Served: err == nil, Report: r, all: true}
 	return err
+}
+
+// otherRejection returns the beginning of a hint if a node rejects a key that is not in the files, and otherwise "".
+func (a *applying) otherRejection(r *fleet.Report) string {
+	if len(r.Rejected) == 0 {
+		return ""
+	}
+	key := r.Rejected[0].Key
+	if key == "" || slices.ContainsFunc(a.in.request.Rows, func(row plan.Row) bool { return row.Key == key }) {
+		return ""
+	}
+	return fmt.Sprintf("key %q is not in the files, but --wait checks the whole bucket; ", key)
 }
 
 // checkNotOverwritten plans again if anyone else has written since the plan was made.

@@ -268,7 +268,7 @@ func TestApplyWaits(t *testing.T) {
 	w.keyboard = answerAfter(func() { w.raw("route.t.d0", "\x0a\x01t\x12\x02d0") })
 	w.expect(command, exitSuperseded, `"route.t.d0" has changed`)
 	w.raw("route.t.bad", "\xff")
-	w.expect(command+" --yes", cli.ExitFailed, "rejected route.t.bad")
+	w.expect(command+" --yes", cli.ExitFailed, "rejected route.t.bad", "is not in the files")
 }
 
 func TestApplyDeletesOnlyUnderAPrunedPrefix(t *testing.T) {

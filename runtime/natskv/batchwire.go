@@ -106,45 +106,52 @@ func (o *batchAttempt) build(s *batchWrite) error {
 	n := o.lead + len(o.ops)
 	carrier := s.carrier()
 	for number := 1; number <= n; number++ {
-		i := number - 1 - o.lead
-		h, key, value := nats.Header{}, "", proofValue
-		if i < 0 {
-			key = kv.CheckKey(s.check.key)
-			s.check.set(o.b, h, expectAny)
-		} else {
-			op := &o.ops[i]
-			key, value = op.Key, op.Value
-			h = opHeader(op)
-			var check fenceCheck
-			if i == carrier {
-				check = s.check
-			}
-			check.set(o.b, h, s.expect[i])
-		}
-		if s.forever {
-			h[headerTTL] = []string{ttlNever}
-		}
-		if s.settled != "" && key == kv.FenceKey(0) {
-			h[headerSettled] = []string{s.settled}
-		}
-		if number == 1 && s.failsOn2120(o.b.settings.Load().Config.Replicas) {
-			h[headerMsgID] = []string{o.id}
-		}
-		h[headerBatchID] = []string{o.id}
-		h[headerBatchSeq] = []string{strconv.Itoa(number)}
-		h[headerBatchPlace] = []string{strconv.Itoa(number) + "/" + strconv.Itoa(n)}
-		if number == 1 && s.batch.Match != nil {
-			h[headerExpectedLast] = []string{strconv.FormatUint(*s.batch.Match, 10)}
-		}
-		if number == n {
-			h[headerBatchCommit] = []string{batchCommit}
-		}
+		key, h, value := o.message(s, number, carrier)
 		if size := messageSize(h, value); size > limit {
-			return &kv.BatchError{Index: i, Key: key, Err: o.b.withLimit(nats.ErrMaxPayload, size)}
+			return &kv.BatchError{Index: number - 1 - o.lead, Key: key, Err: o.b.withLimit(nats.ErrMaxPayload, size)}
 		}
 		o.msgs = append(o.msgs, &nats.Msg{Subject: o.b.putPrefix + key, Reply: o.inbox + strconv.Itoa(number), Header: h, Data: value})
 	}
 	return nil
+}
+
+// message returns the batch's message with this number, counted from 1. carrier is s.carrier().
+func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats.Header, []byte) {
+	n := o.lead + len(o.ops)
+	i := number - 1 - o.lead
+	h, key, value := nats.Header{}, "", proofValue
+	if i < 0 {
+		key = kv.CheckKey(s.check.key)
+		s.check.set(o.b, h, expectAny)
+	} else {
+		op := &o.ops[i]
+		key, value = op.Key, op.Value
+		h = opHeader(op)
+		var check fenceCheck
+		if i == carrier {
+			check = s.check
+		}
+		check.set(o.b, h, s.expect[i])
+	}
+	if s.forever {
+		h[headerTTL] = []string{ttlNever}
+	}
+	if s.settled != "" && key == kv.FenceKey(0) {
+		h[headerSettled] = []string{s.settled}
+	}
+	if number == 1 && s.failsOn2120(o.b.settings.Load().Config.Replicas) {
+		h[headerMsgID] = []string{o.id}
+	}
+	h[headerBatchID] = []string{o.id}
+	h[headerBatchSeq] = []string{strconv.Itoa(number)}
+	h[headerBatchPlace] = []string{strconv.Itoa(number) + "/" + strconv.Itoa(n)}
+	if number == 1 && s.batch.Match != nil {
+		h[headerExpectedLast] = []string{strconv.FormatUint(*s.batch.Match, 10)}
+	}
+	if number == n {
+		h[headerBatchCommit] = []string{batchCommit}
+	}
+	return key, h, value
 }
 
 // opHeader returns the headers of an operation, without its preconditions.

@@ -24,12 +24,15 @@ func (b *Bucket) withLimit(err error, size int64) error {
 		return &limitError{fmt.Errorf("message of %d bytes, the server's limit is %d: %w", size, b.api.nc.MaxPayload(), err),
 			fmt.Sprintf("write a smaller value, or set `max_payload: %d` or more in the configuration of each NATS server", size+headerRoom)}
 	case code == codeMessageTooLarge:
-		return &limitError{fmt.Errorf("message of at least %d bytes: %w", size, err),
-			"write a smaller value, or run " + b.fixCommand(fmt.Sprint("--max-value-size ", size+headerRoom)) + ", or more"}
+		return &limitError{fmt.Errorf("message of at least %d bytes: %w", size, err), b.hintValueSize(size)}
 	case isFull(err):
 		return &limitError{err, "the bucket is full; " + b.api.checkCommand(b.stream) + " shows its limits, and raises its size with --fix --max-bytes"}
 	}
 	return err
+}
+
+func (b *Bucket) hintValueSize(size int64) string {
+	return "write a smaller value, or run " + b.fixCommand(fmt.Sprint("--max-value-size ", size+headerRoom)) + ", or more"
 }
 
 // isFull reports whether a write was refused because of the stream's limit on its bytes or messages.

@@ -24,6 +24,9 @@ type Log interface {
 	IsDisconnect(err error) bool
 	// List is like kv.Reader's LastVersions, with values.
 	List(ctx context.Context, scope kv.Scope, visit func(*kv.Update)) error
+	// Check returns a *kv.BatchError for the first operation whose key, TTL or size the bucket would refuse. It writes nothing.
+	// If atomic is true, sizes include the headers of one batch.
+	Check(ctx context.Context, ops []kv.BatchOp, atomic bool) error
 	// Pipeline sends each operation once, on condition of its At, and then waits for the answers. After an error nothing was sent.
 	Pipeline(ctx context.Context, ops []kv.BatchOp) ([]Answer, error)
 }

@@ -187,6 +187,19 @@ func (p *Plan) CheckSize() error {
 	return nil
 }
 
+// CheckLimits returns a *kv.BatchError for the first of Changes whose key, TTL or size a NATS bucket would refuse.
+func (p *Plan) CheckLimits(ctx context.Context) error {
+	b, isNATS := p.bucket.(bulk.Bucket)
+	if !isNATS || len(p.Changes) == 0 {
+		return nil
+	}
+	ops := make([]kv.BatchOp, len(p.Changes))
+	for i := range p.Changes {
+		ops[i] = p.Changes[i].Op()
+	}
+	return b.Bulk().Check(ctx, ops, p.Atomic && len(ops) > 1)
+}
+
 // checkLog returns an error unless the bucket is the one that was compared, and has the revision seen.
 func (p *Plan) checkLog(ctx context.Context, seen uint64) error {
 	seen = max(seen, p.Log.Last)

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"fmt"
+	"sort"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/plan"
+	fold "github.com/typedfold/fold/runtime"
+)
+
+func (w *applyWorld) configure(change func(*jetstream.StreamConfig)) {
+	s, err := w.js.Stream(bounded(w.t), "KV_test")
+	w.must(err)
+	cfg := s.CachedInfo().Config
+	change(&cfg)
+	_, err = w.js.UpdateStream(bounded(w.t), cfg)
+	w.must(err)
+}
+
+func TestApplyFindsRefusalsBeforeItWrites(t *testing.T) {
+	w := newApplyWorld(t)
+	for _, atomic := range []bool{true, false} {
+		w.configure(func(c *jetstream.StreamConfig) {
+			c.MaxMsgSize, c.MaxAge, c.AllowAtomicPublish = 1000, time.Hour, atomic
+		})
+		for reason, member := range map[string]string{
+			"TTL 2h":           "$ttl: 2h",
+			"--max-value-size": "node_id: " + strings.Repeat("x", 1000),
+			"max_payload":      "node_id: " + strings.Repeat("x", int(w.js.Conn().MaxPayload())),
+		} {
+			w.file("rows/a.yaml", "Route:\n- {tenant: t, domain: a}\n- {tenant: t, domain: b, "+member+"}\n")
+			for _, flags := range []string{"--dry-run", "--dry-run --json", "--yes --force"} {
+				w.expectNoWrite("apply -f DIR/rows "+flags, cli.ExitFailed, "a.yaml:3", reason)
+			}
+		}
+	}
+}
+
+// The largest value that the check allows is the largest that the server stores, with the headers of each kind of write.
+func TestCheckOfSizesAgreesWithTheServer(t *testing.T) {
+	w := newApplyWorld(t)
+	const limit = 1000
+	w.configure(func(c *jetstream.StreamConfig) { c.MaxMsgSize = limit })
+	for n, c := range []struct {
+		rows, large int
+		atomic      bool
+		token       string
+	}{{1, 0, true, ""}, {3, 1, false, ""}, {3, 0, true, ""}, {3, 1, true, ""}, {3, 2, true, ""}, {3, 0, true, "one"}} {
+		if c.token != "" {
+			w.expect("fence test "+c.token, cli.ExitOK)
+		}
+		planOf := func(size int) *plan.Plan {
+			rows := make([]plan.Row, c.rows)
+			for i := range rows {
+				rows[i].Key = fmt.Sprintf("k.%d.%d.%d", n, size, i)
+			}
+			rows[c.large].Bytes = make([]byte, size)
+			p, err := plan.Make(bounded(t), w.bucket, plan.Request{Rows: rows})
+			w.must(err)
+			p.Atomic = c.atomic
+			return p
+		}
+		refused := sort.Search(limit, func(size int) bool { return planOf(size).CheckLimits(bounded(t)) != nil })
+		for _, size := range []int{refused - 1, refused} {
+			_, err := planOf(size).Write(bounded(t), plan.WriteOptions{Fenced: fold.WithFencingToken(c.token).(plan.Token).Fenced(w.bucket)})
+			if (err != nil) != (size == refused) {
+				t.Errorf("%+v: the check refuses %d bytes or more, and a write of %d returns %v", c, refused, size, err)
+			}
+		}
+	}
+}

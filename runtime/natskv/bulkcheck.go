@@ -1,0 +1,74 @@
+package natskv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nuid"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+func (l bulkLog) Check(ctx context.Context, ops []kv.BatchOp, atomic bool) error {
+	bounded, cancel := l.b.deadline(ctx)
+	defer cancel()
+	b, err := l.b.writeTarget(bounded)
+	if err != nil {
+		return err
+	}
+	info, err := b.readSettings(bounded)
+	if err != nil {
+		return err
+	}
+	fence, err := b.FenceRecord(ctx)
+	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		return err
+	}
+	header := b.headersOf(ops, atomic, fence.Revision)
+	for i := range ops {
+		err := b.checkWrite(ctx, ops[i].Key, ops[i].Put)
+		if err == nil {
+			err = b.checkSize(messageSize(header(i), ops[i].Value), int64(info.Config.MaxMsgSize))
+		}
+		if err != nil {
+			return &kv.BatchError{Index: i, Key: ops[i].Key, Err: err}
+		}
+	}
+	return nil
+}
+
+// headersOf returns a function that gives the headers of each conditional operation. A fenced write outside an atomic batch
+// may be sent in several ways, so it gets only the headers that all of them have.
+func (b *Bucket) headersOf(ops []kv.BatchOp, atomic bool, fence uint64) func(i int) nats.Header {
+	if !atomic {
+		return func(i int) nats.Header {
+			h := opHeader(&ops[i])
+			if fence == 0 {
+				fenceCheck{}.set(b, h, ops[i].At.Seq())
+			}
+			return h
+		}
+	}
+	s := &batchWrite{batch: kv.Batch{Ops: ops, Fence: fence}, expect: make([]uint64, len(ops))}
+	for i := range ops {
+		s.expect[i] = ops[i].At.Seq()
+	}
+	attempt, carrier := &batchAttempt{b: b, id: nuid.Next(), ops: ops, lead: s.lead()}, s.carrier()
+	return func(i int) nats.Header {
+		_, h, _ := attempt.message(s, attempt.lead+i+1, carrier)
+		return h
+	}
+}
+
+// checkSize returns an error if a message exceeds the server's limit, or the bucket's if that is positive.
+func (b *Bucket) checkSize(size, bucketLimit int64) error {
+	switch {
+	case size > b.api.nc.MaxPayload():
+		return b.withLimit(nats.ErrMaxPayload, size)
+	case bucketLimit > 0 && size > bucketLimit:
+		return &limitError{fmt.Errorf("message of %d bytes, the bucket's limit is %d", size, bucketLimit), b.hintValueSize(size)}
+	}
+	return nil
+}

@@ -46,7 +46,11 @@ func run(t *testing.T, env map[string]string, args ...string) result {
 	t.Helper()
 	var out, errs bytes.Buffer
 	p := &program{env: func(name string) string { return env[name] }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Minute}
-	code := p.run(bounded(t), args)
+	ctx := bounded(t)
+	code := p.run(ctx, args)
+	if ctx.Err() != nil {
+		t.Errorf("fold %q did not end by itself", args)
+	}
 	return result{code, out.String(), errs.String()}
 }
 
@@ -330,27 +334,34 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// TestUnreachable: a server that is gone, and one that never answers.
+// TestUnreachable: a server that hangs up, and one that never answers.
 func TestUnreachable(t *testing.T) {
 	testkit.Long(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	w.put(t, "a")
 	path, _ := w.fold(t, storeLog)
-	w.srv.Stop()
+	closing, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer closing.Close()
+	go func() {
+		for {
+			c, err := closing.Accept()
+			if err != nil {
+				return
+			}
+			c.Close()
+		}
+	}()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	for name, server := range map[string]string{"gone": w.srv.Addr(), "silent": silent.Addr().String()} {
-		began := time.Now()
+	for name, server := range map[string]string{"closing": closing.Addr().String(), "silent": silent.Addr().String()} {
 		args := []string{"repair", "--explain", "--dir", path, "--timeout", "1s", "--server", "nats://user:geheim@" + server}
 		r := run(t, nil, args...)
 		if r.code != cli.ExitUnreachable || r.out != "" {
 			t.Errorf("%s: code %d, %s%s", name, r.code, r.out, r.err)
-		}
-		if took := time.Since(began); took > 20*time.Second {
-			t.Errorf("%s: it took %v", name, took)
 		}
 		j := run(t, nil, append(args, "--json")...)
 		holdsAll(t, j.out, `"code": 3`)

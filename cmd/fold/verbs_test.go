@@ -334,15 +334,11 @@ func TestObjectStoreUnreachable(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "geheim")
 	url := "s3://bucket/folder?region=us-east-1&use_path_style=true&endpoint=http://user:geheim@" + silent.Addr().String()
-	began := time.Now()
 	for _, args := range [][]string{{"artifacts", url}, {"verify", url}, {"import", url, "--to", filepath.Join(t.TempDir(), "x")}} {
 		r := run(t, nil, append(args, "--key", "a", "--timeout", "500ms")...)
 		if r.code != cli.ExitUnreachable || strings.Contains(r.out+r.err, "geheim") {
 			t.Errorf("%s: code %d, %s%s", args[0], r.code, r.out, r.err)
 		}
-	}
-	if took := time.Since(began); took > 30*time.Second {
-		t.Errorf("it took %v", took)
 	}
 }
 

@@ -169,8 +169,9 @@ func (a *adoption) plan(ctx context.Context, x *pair, running *fold.Status, forc
 	if err != nil {
 		return permit, info, err
 	}
-	expired := strings.Contains(a.Reason, kv.ErrCursorExpired.Error()) // a running fold reports only text
-	a.restorable = loaded && x.recorded != "" && !expired
+	// A running fold reports only text. --force is for a restore that the cursor does not show.
+	changed := a.Reason == "" || strings.Contains(a.Reason, kv.ErrLogReplaced.Error()) || strings.Contains(a.Reason, kv.ErrLogRewound.Error())
+	a.restorable = loaded && x.recorded != "" && changed
 	a.Outcome = adoptDryRun
 	permit = repair.Permit{FromLog: known.CreatedUnixNano, FromRevision: x.store.Cursor().Revision(), ToLog: info.Created.UnixNano(), ToRevision: info.Last}
 	return permit, info, foldhttp.ScanRows(ctx, x.store, "", func(row foldhttp.Row) error {

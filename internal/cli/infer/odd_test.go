@@ -47,7 +47,7 @@ func TestOddValueAmongObjects(t *testing.T) {
 
 func TestOneValueThatIsNotText(t *testing.T) {
 	r := parseFixture("b", "config.a one\nconfig.b two\nconfig.c K\xf6ln").infer(t)
-	if notes := strings.Join(r.Notes, "\n"); !strings.Contains(notes, "1 of the values are not plain UTF-8 text") || strings.Contains(notes, "protobuf") {
+	if notes := strings.Join(r.Notes, "\n"); !strings.Contains(notes, "1 of the values is not plain UTF-8 text") || strings.Contains(notes, "protobuf") {
 		t.Error(notes)
 	}
 }

@@ -39,3 +39,10 @@ func (r *Result) Report() string {
 	_ = w.Flush() // a Builder does not fail
 	return b.String() + "\n"
 }
+
+func isOrAre(n int) string {
+	if n == 1 {
+		return "is"
+	}
+	return "are"
+}

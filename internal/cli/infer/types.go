@@ -43,7 +43,7 @@ func (t *table) describeValues(o Options) {
 	case kinds&kindBinary != 0:
 		f.typ = "bytes"
 		if n := count(rows, is(kindBinary)); n*2 < len(rows) && !most(rows, is(kindObject)) {
-			t.note("%d of the values are not plain UTF-8 text, so all are read as bytes", n)
+			t.note("%d of the values %s not plain UTF-8 text, so all are read as bytes", n, isOrAre(n))
 		} else if o.Messages == nil && !most(rows, is(kindObject)) {
 			t.note("values are binary; if they are protobuf, pass --descriptor")
 		}
@@ -55,7 +55,7 @@ func (t *table) describeValues(o Options) {
 		t.codec, names.objects = "JSON", len(values) // an empty value lacks every field
 		m.addFields(t.valueName(), names)
 		if n := count(rows, is(kindNull)); n > 0 {
-			t.note("%d of the values are empty or null, and are read as rows with no field set", n)
+			t.note("%d of the values %s empty or null; such a value is read as a row with no field set", n, isOrAre(n))
 		}
 		return
 	default:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -44,6 +45,7 @@ func TestApplyFindsRefusalsBeforeItWrites(t *testing.T) {
 
 // The largest value that the check allows is the largest that the server stores, with the headers of each kind of write.
 func TestCheckOfSizesAgreesWithTheServer(t *testing.T) {
+	testkit.Long(t) // a first fence waits
 	w := newApplyWorld(t)
 	const limit = 1000
 	w.configure(func(c *jetstream.StreamConfig) { c.MaxMsgSize = limit })

@@ -68,7 +68,7 @@ func TestAdoptLogForAFleet(t *testing.T) {
 	until(t, func() bool { return errors.Is(f.Err(), fold.ErrLogReplaced) })
 	holdsAll(t, w.expect(t, 1, "adopt-log", "--fleet", dir, "-y"), "none of the fold's 3 keys")
 	w.put(t, "a")
-	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", export, "--dry-run"), "removing 2 of its 3", "route.t.b", "every node", "put-back")
+	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", export, "--dry-run"), "removing 2 of its 3", "route.t.b", "every node", "restore-bucket")
 	holdsAll(t, w.expect(t, 2, "adopt-log", "--fleet", dir), "needs confirmation")
 	if _, err := w.js.KeyValue(bounded(t), "test-permit"); !errors.Is(err, jetstream.ErrBucketNotFound) {
 		t.Fatalf("the permit's bucket, before any yes: %v", err)

@@ -106,7 +106,7 @@ func TestLogAndRevertOnLiveAndStopped(t *testing.T) {
 		}
 		w.route(t, "a", "later")
 		holdsAll(t, w.expect(t, 1, "revert", path, "--to=1ms", "-y"), "at revision 7 of 8", "up to date")
-		holdsAll(t, w.expect(t, 1, "revert", path, "--to=3", "-y"), "revert incomplete", "Wrote 3 rows", "wrote them later: route.t.a\n", "behind:", "--to 8 --until 11")
+		holdsAll(t, w.expect(t, 1, "revert", path, "--to=3", "-y"), "revert incomplete", "Wrote 3 rows", "wrote it later: route.t.a\n", "behind:", "--to 8 --until 11")
 		if a, d := w.entry(t, "route.t.a"), w.entry(t, "route.t.d"); !bytes.Contains(a.Value, []byte("later")) || !d.IsTombstone() {
 			t.Errorf("route a is %q, and d is a %v", a.Value, d.Op)
 		}

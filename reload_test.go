@@ -126,7 +126,8 @@ func (p *peers) wantKept(dir, why string, opts ...fold.Option) {
 	if !errors.Is(err, fold.ErrOnlyCopy) || !errors.Is(err, store.ErrCorrupt) || !strings.Contains(err.Error(), why) {
 		p.Fatalf("Open returns %v; want ErrOnlyCopy and %q", err, why)
 	}
-	needsPermit := why == "the bucket was replaced" || why == "the bucket was rewound" || why == "the bucket is gone"
+	needsPermit := strings.Contains(err.Error(), "the bucket is gone") || strings.Contains(err.Error(), "the bucket was replaced") ||
+		strings.Contains(err.Error(), "the bucket was rewound")
 	if strings.Contains(fold.Hint(err), "fold adopt-log --fleet") != needsPermit {
 		p.Errorf("%s, and the hint is: %s", why, fold.Hint(err))
 	}

@@ -15,10 +15,10 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-// Artifacts lets the nodes of a bucket pass on the rows that it has evicted. They take turns to publish a snapshot, and a node
+// Artifacts lets the nodes of a bucket pass on the rows that it has evicted. They take turns to publish an artifact, and a node
 // that is new or was away for too long asks for one and restores it. Give the option to every node.
 //
-// Without an argument the snapshots are in NATS, in the object store BUCKET-artifacts. Otherwise they are in the one store
+// Without an argument the artifacts are in NATS, in the object store BUCKET-artifacts. Otherwise they are in the one store
 // given, such as that of s3.OpenURL or dir.Open, which the caller closes after the DB. The option has no effect with
 // Config.Buckets.
 func Artifacts(in ...objects.Store) Option {

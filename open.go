@@ -174,5 +174,5 @@ func (db *DB[T]) At(s *Snapshot) T { return db.schema.Bind(db.binder.At(s)) }
 func (db *DB[T]) With(opts ...WriterOption) T { return db.schema.Bind(db.binder.With(opts...)) }
 
 // NewBatch returns an empty atomic write. Add to it with a table's PutIn and DeleteIn. Its Commit returns once this node
-// reads all of it. It needs nats-server 2.12.
+// reads all of it. It needs nats-server 2.12.1.
 func (db *DB[T]) NewBatch() *Batch { return runtime.NewBatch(db.bucket) }

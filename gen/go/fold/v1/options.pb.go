@@ -631,7 +631,8 @@ type Table struct {
 	//
 	// Default: none.
 	// Changed: REINDEX if an index is added, removed, renamed or given other
-	// fields. The buf plugin refuses a name that was in retired_index.
+	// fields, but REFOLD if it has host, path or cidr. The buf plugin refuses a
+	// name that was in retired_index.
 	Index []*Index `protobuf:"bytes,6,rep,name=index,proto3" json:"index,omitempty"`
 	// Checks values with the program's validator. An invalid value is an error on
 	// write and a rejection in a fold.

@@ -73,8 +73,8 @@ func (p *program) logVerb() *cobra.Command {
 	f, since := &rowsFlags{}, &pointFlag{}
 	c := p.verb(use, "Print the changes in a fold's journal",
 		`Print the changes that a running fold or a stopped store has in its journal, oldest first: the time, the revision, the
-operation, the key, the old value and the new one, separated by tabs. With --json, print one object per line. --schema or
-FOLD_SCHEMA decodes the values.`, 1, &f.json, func(ctx context.Context, args []string) error {
+operation, the key, the old value and the new one, separated by tabs. With --json, print one object per line. --schema decodes
+the values.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			p.AllowClosedPipe = true
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				prog.paused.Store(true) // reports would mix with the changes
@@ -93,7 +93,7 @@ func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, 
 	if err = cmp.Or(err, checkFolders(args[0])); err != nil {
 		return err
 	}
-	tables, err := p.valueCodecs(ctx, f, args[0])
+	tables, err := codecsOf(ctx, f.schema, args[0])
 	if err != nil {
 		return err
 	}

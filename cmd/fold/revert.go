@@ -90,7 +90,7 @@ every selected row is restored.`, 1, &f.json, func(ctx context.Context, args []s
 }
 
 func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix string, x *pair) error {
-	tables, err := p.valueCodecs(ctx, &f.values, path)
+	tables, err := codecsOf(ctx, f.values.schema, path)
 	if err != nil {
 		return err
 	}

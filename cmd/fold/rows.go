@@ -28,7 +28,7 @@ import (
 
 type rowsFlags struct {
 	commonFlags
-	schema         *string // nil without the flag
+	schema         string
 	keys, rejected bool
 	unconfirmed    bool
 	showSecrets    bool
@@ -36,7 +36,6 @@ type rowsFlags struct {
 }
 
 // rowLine is one line of fold rows --json. Without --keys it has one of Message, Value, Bytes and Redacted.
-// With the schema from FOLD_SCHEMA, Message comes in addition to the others, for scripts that did not ask for decoding.
 type rowLine struct {
 	Key         string          `json:"key"`
 	Revision    uint64          `json:"revision,string"`
@@ -58,7 +57,7 @@ func (p *program) rowsVerb() *cobra.Command {
 	f := &rowsFlags{}
 	c := p.verb(use, "Print the keys and values of a fold or an artifact",
 		`Print the rows of a running fold, a stopped store or an artifact in key order, from one snapshot: the key, the revision
-and the value, separated by tabs. With --json, print one object per line. --schema or FOLD_SCHEMA decodes the values.`, 1, &f.json, func(ctx context.Context, args []string) error {
+and the value, separated by tabs. With --json, print one object per line. --schema decodes the values.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			p.AllowClosedPipe = true
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				prog.paused.Store(true) // reports would mix with the rows
@@ -76,10 +75,7 @@ and the value, separated by tabs. With --json, print one object per line. --sche
 
 // addValueFlags adds the flags that control how values are printed.
 func (f *rowsFlags) addValueFlags(c *cobra.Command) {
-	c.Flags().Func("schema", "`path` of a folder of proto files, or of the image that buf build -o writes (default $FOLD_SCHEMA)", func(path string) error {
-		f.schema = &path
-		return nil
-	})
+	c.Flags().StringVar(&f.schema, "schema", "", "`path` of a folder of proto files, or of the image that buf build -o writes")
 	c.Flags().BoolVar(&f.keys, "keys", false, "print no values")
 	addSecretsFlag(c, &f.showSecrets)
 }
@@ -103,7 +99,7 @@ func (p *program) printRows(ctx context.Context, f *rowsFlags, args []string) er
 	if err = cmp.Or(err, checkFolders(args[0])); err != nil {
 		return err
 	}
-	tables, err := p.valueCodecs(ctx, f, args[0])
+	tables, err := codecsOf(ctx, f.schema, args[0])
 	if err != nil {
 		return err
 	}
@@ -165,23 +161,6 @@ func (c codecs) find(key string) (first *rowcodec.Table) {
 	return first
 }
 
-// valueCodecs returns the tables that decode the values of the store at path. FOLD_SCHEMA may be set for another project, so
-// only the store's own tables are taken from it, and a mistake in it does not stop the command.
-func (p *program) valueCodecs(ctx context.Context, f *rowsFlags, path string) (codecs, error) {
-	if f.schema != nil {
-		return codecsOf(ctx, *f.schema, path)
-	}
-	if f.keys {
-		return codecs{}, nil
-	}
-	all, err := codecsOf(ctx, p.env("FOLD_SCHEMA"), path)
-	if err != nil {
-		fmt.Fprintf(p.Stderr, "note: values are not decoded, since FOLD_SCHEMA can't be read: %s\n", cli.Cell(err.Error()))
-		return codecs{}, nil
-	}
-	return codecs{own: all.own}, nil
-}
-
 // codecsOf compiles the tables of a descriptor set for the store at path.
 func codecsOf(ctx context.Context, schemaFile, path string) (all codecs, err error) {
 	messages, err := tablesOf(ctx, schemaFile)
@@ -224,7 +203,7 @@ func (f *rowsFlags) format(row *foldhttp.Row, tables codecs) (string, error) {
 
 // text returns the decoded message, or else the raw value, as one cell.
 func (l *rowLine) text(raw []byte) string {
-	if l.Redacted && l.Message == nil {
+	if l.Redacted {
 		return secret.Placeholder
 	}
 	value := cli.EscapeJSON(string(l.Message))
@@ -254,7 +233,7 @@ func (f *rowsFlags) line(key string, row *foldhttp.Row, tables codecs) *rowLine 
 		l.DecodeError = err.Error()
 	}
 	switch {
-	case l.Message != nil && f.schema != nil:
+	case l.Message != nil:
 	case hide:
 		l.Redacted = true
 	case utf8.Valid(row.Value):

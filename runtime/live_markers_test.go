@@ -1,6 +1,7 @@
 package fold_test
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -78,9 +79,12 @@ func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
 			t.Fatal(err)
 		}
 		r := newReports()
+		var deleted atomic.Int64
+		events := r.events()
+		events.AuditDone = func(audit *fold.RepairReport) { deleted.Add(int64(audit.Deleted)) }
 		st := newStall(t, l.store(t, "node"))
 		tb := start(t, narrow, st, startOptions{fold: fold.Options{
-			Repair: auditSoon, Events: r.events(), Batch: fold.BatchOptions{Max: 4, Queue: 4},
+			Repair: auditSoon, Events: events, Batch: fold.BatchOptions{Max: 4, Queue: 4},
 		}})
 		tb.hydrated(t)
 		st.hold()
@@ -93,11 +97,9 @@ func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
 		}
 		st.release()
 		l.caughtUp(t, tb)
-		audit := awaitPendingAudit(t, tb, "").Audit
+		// So short a lag may count as keeping up. No audit is pending then, and the routine one finds the row.
+		l.until(t, "an audit has deleted one row", func(kv.LogInfo) bool { return deleted.Load() == 1 })
 		wantRoute(t, tb, "t", "zombie", "")
-		if audit == nil || audit.Deleted != 1 {
-			t.Errorf("audit %+v", audit)
-		}
 		if why := r.started(); len(why) != 0 {
 			t.Errorf("repairs began because of %v", why)
 		}

@@ -13,8 +13,12 @@ import (
 // wantBehind takes the next delivery, and checks whether it is marked as following a cut.
 func wantBehind(t *testing.T, w *watch, rev uint64, behind bool) {
 	t.Helper()
-	if d, err := next(t, w); err != nil || d.Frontier != rev || d.Behind != behind {
+	d, err := next(t, w)
+	if err != nil || d.Frontier != rev || d.Behind != behind {
 		t.Errorf("frontier %d, behind %t, %v; want %d, %t", d.Frontier, d.Behind, err, rev, behind)
+	}
+	if behind && d.KeptUp {
+		t.Errorf("the delivery up to %d follows a cut, but is marked as having kept up", rev)
 	}
 }
 

@@ -55,3 +55,14 @@ func TestGapsAreAsOldAsWhatCameBefore(t *testing.T) {
 		}
 	}
 }
+
+func TestAGapNeedsAnAuditUnlessTheWatchKeptUp(t *testing.T) {
+	purgeable := func() protocol.MarkerRules { return protocol.MarkerRules{Purge: true} }
+	for keptUp, want := range map[bool]kv.AuditReason{false: kv.AuditMarkers, true: 0} {
+		g := newGapDetector(kv.OpenRequest{Scope: kv.AllKeys(), After: kv.CursorAt(2)}, kv.LogInfo{Last: 2}, purgeable)
+		updates := []kv.Update{{Key: "a", Op: kv.OpPut, Version: kv.Revision(4)}}
+		if got := g.observe(updates, &kv.Delivery{Frontier: 4, KeptUp: keptUp}); got != want {
+			t.Errorf("kept up %t: reasons %v, want %v", keptUp, got, want)
+		}
+	}
+}

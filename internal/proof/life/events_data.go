@@ -38,12 +38,22 @@ func deploy(ctx context.Context, w *world, _ choice) error {
 	return w.awaitFleet(ctx)
 }
 
+// awaitFleet runs fold wait until it passes. The other lanes can keep one node after another away, so it gives up only after a
+// whole wait during which no event has ended. The lanes stop when the life's time is up.
 func (w *world) awaitFleet(ctx context.Context) error {
-	return await(ctx, "fold wait to pass", func(ctx context.Context) error {
-		return w.during(record.Record{Kind: record.FleetWait}, func() error {
-			_, err := w.fold(ctx, operator, "wait", "--timeout", "15s", "--bucket", record.Edge)
+	for {
+		before := w.eventsOver.Load()
+		err := await(ctx, "fold wait to pass", w.runFleetWait)
+		if err == nil || ctx.Err() != nil || w.eventsOver.Load() == before {
 			return err
-		})
+		}
+	}
+}
+
+func (w *world) runFleetWait(ctx context.Context) error {
+	return w.during(record.Record{Kind: record.FleetWait}, func() error {
+		_, err := w.fold(ctx, operator, "wait", "--timeout", "15s", "--bucket", record.Edge)
+		return err
 	})
 }
 

@@ -100,6 +100,7 @@ func (w *world) playLane(ctx context.Context, lane []event, random *rand.Rand, u
 			if err := lane[i].run(ctx, w, c); err != nil {
 				return fmt.Errorf("%s: %w", lane[i].name, err)
 			}
+			w.eventsOver.Add(1)
 			w.logf("  over after %v: %s", time.Since(began).Round(time.Second/10), lane[i].name)
 		}
 	}

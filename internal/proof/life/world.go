@@ -45,7 +45,8 @@ type world struct {
 	js     jetstream.JetStream
 	serial atomic.Uint64
 	// imported counts the rows of the imports.
-	imported atomic.Int64
+	imported   atomic.Int64
+	eventsOver atomic.Int64 // counts the events that have ended
 
 	// cluster is held by an event that disturbs a server, and by one that needs all of them. Take it before a node.
 	cluster sync.Mutex

@@ -40,13 +40,13 @@ func (e *PatternError) Error() string { return e.Err.Error() }
 // Check returns the error of the first invalid pattern of a row, or nil. m must have its key fields. x may be nil.
 func (x *Table) Check(m proto.Message) *PatternError { return x.firstError(m, checkPattern) }
 
-// CheckDecision is Check for a row that a decision would project. It also refuses a path that looks like a glob or is
+// CheckDecision checks the patterns of a row that a decision would project. Unlike Check, it refuses a path that looks like a glob or is
 // escaped. Folds accept those, because they match literally, and stored rows may rely on that.
 func (x *Table) CheckDecision(m proto.Message) *PatternError {
 	return cmp.Or(x.Check(m), onWriteOnly(x.firstError(m, checkLiteral)))
 }
 
-// CheckWrite is CheckDecision for a writer, which also refuses an empty host or range.
+// CheckWrite checks the patterns of a row that is about to be written. Unlike CheckDecision, it refuses an empty host or range.
 func (x *Table) CheckWrite(m proto.Message) *PatternError {
 	return cmp.Or(x.CheckDecision(m), onWriteOnly(x.firstError(m, checkEmpty)))
 }

@@ -46,7 +46,7 @@ func Get(g store.Getter, key string) ([]byte, error) {
 	return bytes.Clone(v.Bytes[revisionBytes:]), nil
 }
 
-// Record is Get with the record parsed.
+// Record returns the parsed record that is withheld for a key, or false if there is none.
 func Record(g store.Getter, key string) (r store.Record, ok bool, err error) {
 	encoded, err := Get(g, key)
 	if err != nil || encoded == nil {

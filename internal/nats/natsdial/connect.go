@@ -2,6 +2,8 @@ package natsdial
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -15,6 +17,12 @@ import (
 func Connect(servers string, grace time.Duration, options ...nats.Option) (*nats.Conn, error) {
 	l := &link{created: make(chan struct{})}
 	nc, err := nats.Connect(servers, append(options[:len(options):len(options)], l.install)...)
+	if dial, ok := err.(dialError); ok {
+		return nil, dial.error
+	}
+	if why := l.failures.err(); why != nil && errors.Is(err, nats.ErrNoServers) { // nats.go drops "connection refused"
+		return nil, fmt.Errorf("%w: %v", err, why)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -42,10 +50,11 @@ func Status(nc *nats.Conn) nats.Status {
 
 // link is the dialer of one nats.Conn.
 type link struct {
-	inner   nats.CustomDialer
-	nc      atomic.Pointer[nats.Conn]
-	created chan struct{} // closed when nc is set
-	first   *firstRound   // nil if nats.Connect dials
+	inner    nats.CustomDialer
+	nc       atomic.Pointer[nats.Conn]
+	created  chan struct{} // closed when nc is set
+	first    *firstRound   // nil if nats.Connect dials
+	failures failures
 
 	handling sync.Mutex // keeps this package and nats.go from calling an error handler at the same time
 	dropped  time.Time  // when a server last closed the socket after an -ERR; used by the read loop
@@ -56,10 +65,8 @@ func (l *link) install(o *nats.Options) error {
 	if o.InProcessServer != nil {
 		return nil
 	}
-	if l.inner = o.CustomDialer; l.inner == nil {
-		l.inner = tcpDialer(o)
-	}
-	o.CustomDialer = l
+	l.inner = dialerOf(o)
+	o.CustomDialer, o.ReconnectErrCB = l, l.attemptFailed(o.ReconnectErrCB)
 	if handle := o.AsyncErrorCB; handle != nil {
 		o.AsyncErrorCB = func(nc *nats.Conn, sub *nats.Subscription, err error) {
 			l.handling.Lock()
@@ -71,6 +78,30 @@ func (l *link) install(o *nats.Options) error {
 		l.first = newFirstRound(l, o)
 	}
 	return nil
+}
+
+// attemptFailed returns a handler that records the error of an attempt and then calls next, which may be nil.
+func (l *link) attemptFailed(next nats.ConnErrHandler) nats.ConnErrHandler {
+	return func(nc *nats.Conn, err error) {
+		if dial, ok := errors.AsType[dialError](err); ok {
+			err = dial.error
+		} else if !errors.Is(err, nats.ErrServerNotInPool) {
+			l.failures.handshakeFailed(err)
+		}
+		if next != nil && !errors.Is(err, errSkipped) {
+			l.handling.Lock()
+			defer l.handling.Unlock()
+			next(nc, err)
+		}
+	}
+}
+
+// dialerOf returns the dialer that nats.go uses.
+func dialerOf(o *nats.Options) nats.CustomDialer {
+	if o.CustomDialer != nil {
+		return o.CustomDialer
+	}
+	return tcpDialer(o)
 }
 
 // tcpDialer returns the dialer that nats.go uses unless there is a custom one.
@@ -96,8 +127,9 @@ func (l *link) Dial(network, address string) (net.Conn, error) {
 		dial = l.first.dial
 	}
 	c, err := dial(network, address)
+	l.failures.dialed(address, err)
 	if err != nil {
-		return nil, err
+		return nil, dialError{err}
 	}
 	return &socket{Conn: c, link: l}, nil
 }
@@ -107,6 +139,7 @@ type socket struct {
 	net.Conn
 	link     *link
 	shaken   bool // the handshake is over, so only the read loop reads
+	up       bool // the read loop has begun
 	filtered bool
 	own      bool    // it is known to be the socket of link.nc
 	pings    *pinger // may be nil
@@ -129,8 +162,12 @@ func (s *socket) SetDeadline(t time.Time) error {
 }
 
 func (s *socket) Read(p []byte) (int, error) {
-	if s.shaken && s.link.first.running() { // the read loop runs only after a handshake that succeeded
-		s.link.first.end()
+	if s.shaken && !s.up { // the read loop runs only after a handshake that succeeded
+		s.up = true
+		s.link.failures.connected()
+		if s.link.first.running() {
+			s.link.first.end()
+		}
 	}
 	n, err := s.Conn.Read(p)
 	if n > 0 && s.pings != nil {

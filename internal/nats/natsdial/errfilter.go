@@ -1,7 +1,6 @@
 package natsdial
 
 import (
-	"bufio"
 	"bytes"
 	"crypto/tls"
 	"errors"
@@ -11,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -19,44 +19,80 @@ import (
 // dropPause is the least time between two reconnects after an -ERR. A reconnect repeats a subscription that caused one.
 const dropPause = time.Second
 
+// maxErrorLine limits the bytes that wait for the end of an -ERR.
+const maxErrorLine = 32 << 10
+
 // errFilter removes each -ERR for which nats.go would close the connection for good, and passes it to the error handler.
 // If the server then closes the socket, nats.go reconnects.
+//
+// A read without the text -ERR at the start of a line is searched once, and not copied.
 type errFilter struct {
-	in   *bufio.Reader
+	in   io.Reader
 	link *link
 	// between reports whether the parser of nats.go is between two operations, and so not inside a payload.
 	between func() bool
-	line    []byte // the rest of an -ERR that is passed on
+	held    []byte // read from in, and not yet passed on
+	err     error  // from in; it is returned after held
 	removed error  // the last thing that the server sent, if that was removed
 }
 
 func (f *errFilter) Read(p []byte) (int, error) {
-	for len(f.line) == 0 {
-		if _, err := f.in.Peek(1); err != nil {
-			return 0, f.ended(err)
+	for {
+		if n := f.release(p); n > 0 {
+			f.removed = nil
+			return n, nil
 		}
-		f.removed = nil
-		data, _ := f.in.Peek(min(len(p), f.in.Buffered()))
-		if !bytes.HasPrefix(data, []byte("-")) || !f.between() {
-			if i := bytes.Index(data, []byte("\n-")); i >= 0 {
-				data = data[:i+1]
-			}
-			return f.in.Discard(copy(p, data))
+		if f.err != nil {
+			return 0, f.ended(f.err)
 		}
-		line, err := f.in.ReadSlice('\n')
-		if err != nil {
-			return 0, err
+		var n int
+		n, f.err = f.in.Read(p)
+		if n > 0 && len(f.held) == 0 && !f.atError(p) && nextError(p[:n]) == n {
+			f.removed = nil
+			return n, nil
 		}
-		if text := strings.Trim(strings.TrimPrefix(string(line), "-ERR"), " '\r\n"); survived(text) {
-			f.line = line
-		} else {
-			f.removed = errors.New("nats: " + text)
-			go report(f.link.nc.Load(), f.removed)
-		}
+		f.held = append(f.held, p[:n]...)
 	}
-	n := copy(p, f.line)
-	f.line = f.line[n:]
-	return n, nil
+}
+
+// release moves held bytes to p, up to the next possible -ERR. It returns 0 if it needs more input.
+func (f *errFilter) release(p []byte) int {
+	for f.atError(f.held) {
+		line, rest, whole := bytes.Cut(f.held, []byte("\n"))
+		if !whole && len(line) < maxErrorLine {
+			return 0
+		}
+		text := strings.Trim(strings.TrimPrefix(string(line), "-ERR"), " '\r")
+		if !whole || survived(text) {
+			break
+		}
+		f.held, f.removed = rest, errors.New("nats: "+text)
+		go report(f.link.nc.Load(), f.removed)
+	}
+	n := copy(p, f.held[:nextError(f.held)])
+	f.held = f.held[n:]
+	return n
+}
+
+// atError reports whether data, which the parser gets next, begins an -ERR.
+func (f *errFilter) atError(data []byte) bool {
+	return len(data) > 0 && data[0] == '-' && f.between()
+}
+
+// nextError returns the first position after 0 at which an -ERR may begin, or len(data).
+func nextError(data []byte) int {
+	const mark = "\r\n-ERR"
+	if bytes.HasPrefix(data, []byte("\n-")) { // the mark may have begun in the last read
+		return 1
+	}
+	if i := bytes.Index(data, []byte(mark)); i >= 0 {
+		return i + 2
+	}
+	tail := max(0, len(data)-len(mark))
+	if i := bytes.Index(data[tail:], []byte("\r\n-")); i >= 0 { // the mark may end in the next read
+		return tail + i + 2
+	}
+	return len(data)
 }
 
 // ended returns the reason for a disconnect.
@@ -112,25 +148,14 @@ func filterErrors(nc *nats.Conn, s *socket) {
 		return
 	}
 	s.own = true
-	in := *source
+	// The parser exists only once the read loop runs, and lasts as long as the socket.
+	state := sync.OnceValue(func() *int { return pointer[int](field(field(conn, "ps"), "state")) })
+	filter := &errFilter{in: *source, link: s.link, between: func() bool { return state() != nil && *state() == nats.OP_START }}
 	if *from >= 0 { // these bytes arrived with the end of the handshake
-		in = io.MultiReader(bytes.NewReader(bytes.Clone((*buffer)[*from:*to])), in)
+		filter.held = bytes.Clone((*buffer)[*from:*to])
 		*from = -1
 	}
-	*source = &errFilter{in: bufio.NewReaderSize(patient{in}, len(*buffer)), link: s.link, between: func() bool {
-		state := pointer[int](field(field(conn, "ps"), "state"))
-		return state != nil && *state == nats.OP_START
-	}}
-}
-
-// patient repeats an empty read, which a WebSocket returns for a control frame. bufio allows only 100 in a row.
-type patient struct{ io.Reader }
-
-func (r patient) Read(p []byte) (n int, err error) {
-	for n == 0 && err == nil {
-		n, err = r.Reader.Read(p)
-	}
-	return n, err
+	*source = filter
 }
 
 // field returns a field of the struct that v points to, or the zero Value.

@@ -25,13 +25,12 @@ var errSkipped = errors.New("attempt skipped")
 // noServer fails the attempts of nats.Connect, before it looks up a name.
 type noServer struct{}
 
-func (noServer) InProcessConn() (net.Conn, error) { return nil, errSkipped }
+func (noServer) InProcessConn() (net.Conn, error) { return nil, dialError{errSkipped} }
 
 // firstRound tries each server once and without a pause, as nats.Connect does, but in the reconnect loop of nats.go.
 type firstRound struct {
 	link   *link
 	choose nats.ReconnectToServerHandler // the caller's; may be nil
-	failed nats.ConnErrHandler           // the caller's; may be nil
 
 	begin sync.Once
 	begun chan struct{}
@@ -48,16 +47,7 @@ type firstRound struct {
 func newFirstRound(l *link, o *nats.Options) *firstRound {
 	r := &firstRound{link: l, choose: o.ReconnectToServerCB, begun: make(chan struct{})}
 	r.over, r.end = context.WithCancel(context.Background())
-	if handle := o.ReconnectErrCB; handle != nil {
-		r.failed = func(nc *nats.Conn, err error) {
-			if err != nil && !errors.Is(err, errSkipped) {
-				l.handling.Lock()
-				defer l.handling.Unlock()
-				handle(nc, err)
-			}
-		}
-	}
-	o.InProcessServer, o.ReconnectToServerCB, o.ReconnectErrCB = noServer{}, r.next, r.failed
+	o.InProcessServer, o.ReconnectToServerCB = noServer{}, r.next
 	return r
 }
 
@@ -89,11 +79,9 @@ func (r *firstRound) next(pool []nats.Server, info nats.ServerInfo) (*nats.Serve
 		r.attempt, r.skip = context.WithCancel(context.Background())
 		return &server, 0
 	}
-	if r.running() && r.failed != nil { // nats.Connect reports a refused login, and the reconnect loop does not
-		nc := r.link.nc.Load()
-		go func() { r.failed(nc, nc.LastError()) }()
-	}
 	r.end()
+	// While it has this callback, nats.go closes the connection as soon as one server has used up nats.MaxReconnects.
+	r.link.nc.Load().Opts.ReconnectToServerCB = r.choose
 	if r.choose == nil {
 		return nil, 0
 	}
@@ -164,18 +152,22 @@ func (r *firstRound) dial(network, address string) (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		return greetingConn{c, r}, nil
+		return greetingConn{c, r, attempt}, nil
 	}
 }
 
 // greetingConn notes that its server has sent something.
 type greetingConn struct {
 	net.Conn
-	round *firstRound
+	round   *firstRound
+	attempt context.Context
 }
 
 func (c greetingConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
+	if err != nil && c.attempt.Err() != nil {
+		return n, errSkipped
+	}
 	if n > 0 && c.round.running() {
 		c.round.mu.Lock()
 		defer c.round.mu.Unlock()

@@ -6,14 +6,13 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
 )
 
 func TestPingsAreRareWhileBytesArrive(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		var pings atomic.Int32
 		sockets := make(chan net.Conn, 1)
 		server := pipe(func(c net.Conn) {

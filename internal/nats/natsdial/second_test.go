@@ -58,10 +58,14 @@ func TestSecondHasTheTransportAndCredentials(t *testing.T) {
 			o.Websocket = server.WebsocketOpts{Host: "127.0.0.1", Port: server.RANDOM_PORT, TLSConfig: c, NoTLS: c == nil}
 		}
 	}
+	password := func(o *server.Options) { o.Username, o.Password = "u", "p/@" }
+	secret := func(o *server.Options) { o.Authorization = "t" }
+	creds := must(jwt.FormatUserConfig(token, must(user.Seed())))
 	for name, c := range map[string]struct {
 		tune      func(*server.Options)
 		options   []nats.Option
 		webSocket bool
+		inURL     string
 	}{
 		"TLS": {
 			tune: func(o *server.Options) { o.TLSConfig = secure.Clone() },
@@ -80,11 +84,19 @@ func TestSecondHasTheTransportAndCredentials(t *testing.T) {
 			tune:    func(o *server.Options) { o.Nkeys = []*server.NkeyUser{{Nkey: userID}} },
 			options: []nats.Option{nats.Nkey(userID, user.Sign)},
 		},
-		"JWT": {tune: requireJWT, options: []nats.Option{nats.UserJWTAndSeed(token, string(must(user.Seed())))}},
+		"none":                {},
+		"password":            {tune: password, options: []nats.Option{nats.UserInfo("u", "p/@")}},
+		"password handler":    {tune: password, options: []nats.Option{nats.UserInfoHandler(func() (string, string) { return "u", "p/@" })}},
+		"password in the URL": {tune: password, inURL: "u:p%2F%40@"},
+		"token":               {tune: secret, options: []nats.Option{nats.Token("t")}},
+		"token handler":       {tune: secret, options: []nats.Option{nats.TokenHandler(func() string { return "t" })}},
+		"token in the URL":    {tune: secret, inURL: "t@"},
+		"creds":               {tune: requireJWT, options: []nats.Option{nats.UserCredentialBytes(creds)}},
+		"JWT":                 {tune: requireJWT, options: []nats.Option{nats.UserJWTAndSeed(token, string(must(user.Seed())))}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := natstest.New(t, natstest.Options{Tune: c.tune})
-			url := s.URL()
+			url := "nats://" + c.inURL + s.Addr()
 			if c.webSocket {
 				url = s.Server().WebsocketURL()
 			}

@@ -1,0 +1,115 @@
+package natsdial
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/nats-io/nats.go"
+)
+
+// maxFailures is how many addresses an error names.
+const maxFailures = 5
+
+// Failure returns the last error of each address that nc has tried since it was last connected. It returns nil if there is none,
+// or if [Connect] did not make nc. It does not wait for nc's mutex.
+func Failure(nc *nats.Conn) error {
+	if l, ok := nc.Opts.CustomDialer.(*link); ok {
+		return l.failures.err()
+	}
+	return nil
+}
+
+// WhyDown describes a connection that is down, with its servers' addresses and no credentials. Unless [Connect] made nc,
+// only the error of a handshake is known, since nats.go keeps no other.
+func WhyDown(nc *nats.Conn) string {
+	if err := Failure(nc); err != nil {
+		return fmt.Sprintf("%v: %v", nc.Status(), err)
+	}
+	servers := nc.Servers()
+	slices.Sort(servers)
+	text := fmt.Sprintf("%v (%s)", nc.Status(), strings.Join(servers, ", "))
+	if err := nc.LastError(); err != nil {
+		text += ": " + err.Error()
+	}
+	return text
+}
+
+// dialError marks the error of an attempt that got no socket, and so had no handshake.
+type dialError struct{ error }
+
+func (e dialError) Unwrap() error { return e.error }
+
+type failure struct {
+	address string
+	err     error
+}
+
+// failures records why the attempts of one outage have failed.
+type failures struct {
+	mu   sync.Mutex
+	last []failure // one for each address, the oldest first
+	// shaking holds the addresses of handshakes without a result. nats.go reports their errors later and in order, but
+	// without an address.
+	shaking []string
+}
+
+// dialed records the result of a dial.
+func (f *failures) dialed(address string, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err == nil {
+		f.shaking = append(f.shaking, address)
+	} else {
+		f.add(address, err)
+	}
+}
+
+// handshakeFailed records the result of the oldest handshake that has none.
+func (f *failures) handshakeFailed(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.shaking) > 0 {
+		f.add(f.shaking[0], err)
+		f.shaking = f.shaking[1:]
+	}
+}
+
+func (f *failures) add(address string, err error) {
+	if errors.Is(err, errSkipped) {
+		return
+	}
+	if op, ok := err.(*net.OpError); ok && op.Addr != nil && op.Addr.String() == address { // its text repeats the address
+		err = op.Err
+	}
+	f.last = slices.DeleteFunc(f.last, func(old failure) bool { return old.address == address })
+	f.last = append(f.last, failure{address, err})
+	if len(f.last) > maxFailures {
+		f.last = f.last[1:]
+	}
+}
+
+// connected ends the outage.
+func (f *failures) connected() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.last, f.shaking = nil, nil
+}
+
+// err returns the failures in one line, or nil. They are sorted, so that the text stays the same from round to round.
+func (f *failures) err() (all error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	byAddress := func(a, b failure) int { return strings.Compare(a.address, b.address) }
+	for _, failed := range slices.SortedFunc(slices.Values(f.last), byAddress) {
+		err := fmt.Errorf("dial %s: %w", failed.address, failed.err)
+		if all != nil {
+			err = fmt.Errorf("%w; %w", all, err)
+		}
+		all = err
+	}
+	return all
+}

@@ -49,9 +49,18 @@ quick: ## Run the fast tests: no server processes, clusters or long searches
 	$(GO) test -short ./...
 
 .PHONY: servers
-servers: ## Run the TestServers tests on every minor version of nats-server; NATS_VERSIONS=2.12.4 for others
+servers: newest-client ## Run the TestServers tests on every minor version of nats-server; NATS_VERSIONS=2.12.4 for others
 	NATS_VERSIONS=$(or $(NATS_VERSIONS),all) $(GO) run ./internal/testkit/natstest/cmd/servers
 	NATS_VERSIONS=$(or $(NATS_VERSIONS),all) $(GO) test -timeout $(TIMEOUT) -run '^TestServers' $$(git grep -l --untracked '^func TestServers' -- '*_test.go' | sed 's,^,./,; s,/[^/]*$$,,' | sort -u)
+
+.PHONY: newest-client
+newest-client: ## Run the connection's tests with the newest nats.go; NATS_GO=main for another version
+	@mkdir -p .tmp/newest-client
+	cp go.mod go.sum .tmp/newest-client
+	$(GO) get -modfile=.tmp/newest-client/go.mod github.com/nats-io/nats.go@$(or $(NATS_GO),latest)
+	$(GO) test -modfile=.tmp/newest-client/go.mod -mod=mod -timeout $(TIMEOUT) ./internal/nats/natsdial ./internal/nats/lifeline ./internal/natsperm
+	$(GO) test -modfile=.tmp/newest-client/go.mod -mod=mod -timeout $(TIMEOUT) ./runtime/natskv \
+		-run "$$(sed -n 's/^func \(Test[^(]*\).*/^\1$$/p' $(patsubst %,runtime/natskv/%_test.go,background connect dialerror) | paste -sd'|' -)"
 
 .PHONY: test-clouds
 test-clouds: ## Run the object stores' tests against emulators of GCS and Azure (needs node and npm)

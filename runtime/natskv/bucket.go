@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -166,10 +167,7 @@ func (b *Bucket) connected(ctx context.Context) error {
 	if nc.IsConnected() {
 		return nil
 	}
-	if err := nc.LastError(); err != nil { // such as a refused login
-		return fmt.Errorf("bucket %q: %w: %v: %v", b.name, ErrNotConnected, nc.Status(), err)
-	}
-	return fmt.Errorf("bucket %q: %w: %v", b.name, ErrNotConnected, nc.Status())
+	return fmt.Errorf("bucket %q: %w: %s", b.name, ErrNotConnected, natsdial.WhyDown(nc))
 }
 
 // Bind is like [Open], but returns kv.ErrBucketNotFound instead of creating the bucket.

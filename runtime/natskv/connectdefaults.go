@@ -3,6 +3,7 @@ package natskv
 import (
 	"cmp"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -84,7 +85,11 @@ func (h ConnectHooks) install(n *nats.Options) error {
 	return nil
 }
 
-func logAsyncError(_ *nats.Conn, sub *nats.Subscription, err error) {
+func logAsyncError(nc *nats.Conn, sub *nats.Subscription, err error) {
+	// nats.go reports a failed login at each attempt, and not always in the same letter case.
+	if known := natsdial.Failure(nc); known != nil && strings.Contains(strings.ToLower(known.Error()), strings.ToLower(err.Error())) {
+		return
+	}
 	log := slog.Default()
 	if sub != nil {
 		log = log.With("subject", sub.Subject)

@@ -64,6 +64,10 @@ func splitCredentials(list string) (servers string, credentials nats.Option, err
 		if err != nil { // the parser's own error would show the URL
 			return "", nil, fmt.Errorf("server URL %d of %q can't be parsed", i+1, redactURLs(list))
 		}
+		if hostIsSecret(u, list) {
+			return "", nil, fmt.Errorf("server URL %d of %q can't be parsed; in a password or token, write %s", i+1, redactURLs(list),
+				"%2F for a slash, %2C for a comma, %3F for ? and %23 for #")
+		}
 		if u.User != nil {
 			if seen != nil && seen.String() != u.User.String() {
 				return "", nil, errors.New("the server URLs have different credentials; make them the same, or use Creds")
@@ -83,6 +87,15 @@ func splitCredentials(list string) (servers string, credentials nats.Option, err
 		return servers, nats.UserInfo(seen.Username(), password), nil
 	}
 	return servers, nats.Token(seen.Username()), nil
+}
+
+// hostIsSecret reports whether the host of u, a URL of list, is really the start of credentials with a character that needs an
+// escape. The error of a dial would show it.
+func hostIsSecret(u *url.URL, list string) bool {
+	if !strings.HasPrefix(u.Scheme, "ws") && strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") { // only a WebSocket has a path
+		return true
+	}
+	return u.User == nil && !strings.ContainsAny(u.Host, ".:") && !strings.Contains(redactURLs(list), u.Host)
 }
 
 func splitURLs(list string) []string {

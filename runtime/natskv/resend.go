@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -64,13 +65,23 @@ func resend[T any](ctx context.Context, a api, every time.Duration, try func(con
 			next.Reset(every)
 		case last = <-results:
 			if !errors.Is(last.err, errNoQuorum) && apiCode(last.err) != codeClusterUnavailable {
-				return last.value, last.err
+				return last.value, a.withDialFailure(last.err)
 			}
 			next.Reset(noLeaderPause)
 		case <-ctx.Done():
-			return last.value, fmt.Errorf("%w: %w", last.err, ctx.Err())
+			return last.value, a.withDialFailure(fmt.Errorf("%w: %w", last.err, ctx.Err()))
 		}
 	}
+}
+
+// withDialFailure adds to a timeout why the connection is down, if it is.
+func (a api) withDialFailure(err error) error {
+	if errors.Is(err, context.DeadlineExceeded) {
+		if why := natsdial.Failure(a.nc); why != nil {
+			return fmt.Errorf("%w: %v", err, why)
+		}
+	}
+	return err
 }
 
 // fromLeader reports whether an answer comes from a leader that can still commit.

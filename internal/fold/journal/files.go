@@ -23,6 +23,8 @@ type Files interface {
 	// replace creates or replaces a segment atomically.
 	replace(n uint64, data []byte) error
 	append(n uint64, data []byte) error
+	// truncate shortens a segment. It needs no free space.
+	truncate(n uint64, size int64) error
 	remove(n uint64) error
 	close() error
 }
@@ -83,6 +85,7 @@ func (f *folder) read(n uint64) ([]byte, error) {
 
 func (f *folder) replace(n uint64, data []byte) error {
 	if err := errors.Join(f.close(), os.MkdirAll(f.dir, 0o700), os.WriteFile(f.temporary(), data, 0o600)); err != nil {
+		_ = os.Remove(f.temporary()) // it may hold the last free space
 		return err
 	}
 	return os.Rename(f.temporary(), f.path(n))
@@ -101,6 +104,8 @@ func (f *folder) append(n uint64, data []byte) (err error) {
 	_, err = f.file.Write(data)
 	return err
 }
+
+func (f *folder) truncate(n uint64, size int64) error { return os.Truncate(f.path(n), size) }
 
 func (f *folder) remove(n uint64) error {
 	_ = os.Remove(f.temporary()) // a crash may have left one
@@ -143,6 +148,10 @@ func (m *memory) replace(n uint64, data []byte) error {
 
 func (m *memory) append(n uint64, data []byte) error {
 	return m.locked(func() { m.segments[n] = append(m.segments[n], data...) })
+}
+
+func (m *memory) truncate(n uint64, size int64) error {
+	return m.locked(func() { m.segments[n] = slices.Clip(m.segments[n][:size]) })
 }
 
 func (m *memory) remove(n uint64) error { return m.locked(func() { delete(m.segments, n) }) }

@@ -4,23 +4,28 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // TidyEvery is the interval at which to call Tidy.
 const TidyEvery = 10 * time.Second
 
-// Tidy removes the segments that are older than MaxAge, and erases the entries of purged keys.
+// Tidy removes the segments that are older than MaxAge, and erases the entries of purged keys. It also writes what a full disk
+// has refused.
 func (w *Writer) Tidy() {
 	w.mu.Lock()
+	if len(w.unwritten) > 0 {
+		w.check(w.extend(nil))
+	}
 	if len(w.segments) == 0 { // after a failure, which may have left the files in place
 		w.check(w.startAgain())
 	} else if w.last().used && time.Since(w.last().opened) >= w.cfg.MaxAge/segments {
-		w.check(w.roll())
+		w.check(w.rollIfRoom())
 	}
 	w.check(w.dropWhile(func() bool { return time.Since(w.segments[1].opened) >= w.cfg.MaxAge || w.size() > w.cfg.MaxBytes }))
 	all, purged := slices.Clone(w.segments), w.purged
-	w.purged = false
+	w.purged = purged && len(w.unwritten) > 0 // the purge may be among the unwritten records
 	w.mu.Unlock()
 	if !purged {
 		return
@@ -39,12 +44,26 @@ func (w *Writer) Tidy() {
 		}
 		if slices.Contains(w.segments, s) {
 			if err == nil && rest != nil {
-				s.size, err = int64(len(rest)), w.files.replace(s.number, rest)
+				err = w.rewrite(s, rest)
 			}
 			w.check(err)
 		}
 		w.mu.Unlock()
 	}
+}
+
+// rewrite replaces the written part of a segment. If the disk is full, it leaves that to the next Tidy.
+func (w *Writer) rewrite(s *segment, data []byte) error {
+	err := w.files.replace(s.number, data)
+	if disk.IsFull(err) {
+		w.purged = true
+		return nil
+	}
+	s.size = int64(len(data))
+	if s == w.last() {
+		s.size += int64(len(w.unwritten))
+	}
+	return err
 }
 
 // purges has the revision of each key's last entry that erases the earlier ones.

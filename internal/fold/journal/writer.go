@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -57,7 +58,8 @@ type segment struct {
 	used   bool // it has a commit
 }
 
-// Writer keeps the journal of a running fold. A journal that can't be written starts again, and never fails a commit.
+// Writer keeps the journal of a running fold. It never fails a commit. On a full disk it keeps its files, and writes the new
+// records once there is room. After any other failure it starts again.
 //
 // One goroutine calls Begin, Add, Write and End for each commit. Tidy may run concurrently.
 type Writer struct {
@@ -81,6 +83,9 @@ type Writer struct {
 	number   uint64          // the highest that was used
 	purged   bool            // entries may wait for their erasure
 	warned   time.Time
+	// unwritten is the end of the last segment for which the disk had no room. The segment's size includes it. The store refuses
+	// commits soon after the disk fills, so it holds few records.
+	unwritten []byte
 }
 
 // positionOf returns the position of a store or a snapshot.
@@ -181,7 +186,8 @@ func parseSegment(data []byte) (all []record, h header) {
 
 // startAgain replaces the journal with one that begins now.
 func (w *Writer) startAgain() error {
-	w.segments, w.now.unixNano = nil, max(w.now.unixNano, time.Now().UnixNano())
+	w.segments, w.unwritten = nil, nil
+	w.now.unixNano = max(w.now.unixNano, time.Now().UnixNano())
 	for i := range w.cfg.Tables {
 		w.cfg.Tables[i].Added = protocol.Moment{}
 	}
@@ -199,9 +205,41 @@ func (w *Writer) roll() error {
 		return err
 	}
 	data := appendRecord(nil, &w.now, body)
+	if err := w.files.replace(w.number+1, data); err != nil {
+		return err
+	}
 	w.number++
 	w.segments = append(w.segments, &segment{number: w.number, size: int64(len(data)), opened: h.Opened})
-	return w.files.replace(w.number, data)
+	return nil
+}
+
+// rollIfRoom is roll, but goes on in the last segment while the disk is full.
+func (w *Writer) rollIfRoom() error {
+	if len(w.unwritten) > 0 {
+		return nil
+	}
+	if err := w.roll(); !disk.IsFull(err) {
+		return err
+	}
+	return nil
+}
+
+// extend adds data to the last segment, after what is unwritten. If the disk is full, both stay unwritten.
+func (w *Writer) extend(data []byte) error {
+	s := w.last()
+	s.size += int64(len(data))
+	if len(w.unwritten) > 0 {
+		w.unwritten = append(w.unwritten, data...)
+		data = w.unwritten
+	}
+	if err := w.files.append(s.number, data); !disk.IsFull(err) {
+		w.unwritten = nil
+		return err
+	}
+	if len(w.unwritten) == 0 {
+		w.unwritten = slices.Clone(data)
+	}
+	return w.files.truncate(s.number, s.size-int64(len(data))) // a part may have been written
 }
 
 func (w *Writer) last() *segment { return w.segments[len(w.segments)-1] }
@@ -209,15 +247,12 @@ func (w *Writer) last() *segment { return w.segments[len(w.segments)-1] }
 // cut shortens the last segment.
 func (w *Writer) cut(size int64) error {
 	s := w.last()
-	if s.size == size {
+	written := s.size - int64(len(w.unwritten))
+	s.size, w.unwritten = size, w.unwritten[:max(size-written, 0)]
+	if size >= written {
 		return nil
 	}
-	data, err := w.files.read(s.number)
-	if err != nil {
-		return err
-	}
-	s.size = size
-	return w.files.replace(s.number, data[:min(size, int64(len(data)))])
+	return w.files.truncate(s.number, size)
 }
 
 // check gives the journal up after an error. The next commit or Tidy starts another.
@@ -225,7 +260,7 @@ func (w *Writer) check(err error) {
 	if err == nil {
 		return
 	}
-	w.segments = nil
+	w.segments, w.unwritten = nil, nil
 	_ = Remove(w.files) // the next start tries again
 	if time.Since(w.warned) > time.Minute {
 		w.warned = time.Now()
@@ -324,7 +359,7 @@ func (w *Writer) Write(ops []store.Op) []store.Op {
 func (w *Writer) append(record []byte) error {
 	size := int64(len(record))
 	if s := w.last(); s.used && s.size+size > min(w.cfg.MaxBytes, maxSegment)/segments {
-		if err := w.roll(); err != nil {
+		if err := w.rollIfRoom(); err != nil {
 			return err
 		}
 	}
@@ -335,8 +370,8 @@ func (w *Writer) append(record []byte) error {
 	if err := w.dropWhile(func() bool { return w.size()+size > w.cfg.MaxBytes }); err != nil {
 		return err
 	}
-	w.undoTo, s.size, s.used = s.size, s.size+size, true
-	return w.files.append(s.number, record)
+	w.undoTo, s.used = s.size, true
+	return w.extend(record)
 }
 
 func (w *Writer) size() (n int64) {

@@ -197,6 +197,11 @@ life: ## Run every feature at once on three nats-servers and ten nodes, through 
 bench: ## Measure what the README and the decisions quote; the last lines are the ratios
 	$(GO) run ./internal/tools/bench
 
+.PHONY: ordinary-bench
+ordinary-bench: ## Measure a node on a day without faults beside WatchAll, on Linux; FLAGS='-rows 10000'
+	$(GO) build -o .tmp/ordinary/ ./internal/tools/bench/ordinary/...
+	.tmp/ordinary/ordinary $(FLAGS)
+
 .PHONY: peers
 peers: ## Measure folds beside slipstream and WatchAll, and print the table (needs Rust, clang and libclang for slipstream)
 	internal/tools/bench/peers/build.sh .tmp/peers

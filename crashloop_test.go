@@ -1,15 +1,18 @@
 package fold_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -92,10 +95,8 @@ func TestAProgramThatDiesOnAStoredRowComesBack(t *testing.T) {
 	for name, correct := range corrections {
 		t.Run(name, func(t *testing.T) {
 			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
-				want, most := correct(w, w.storeBadRow()), 1
-				if name == "purged without a marker" {
-					most = 4
-				}
+				const most = 4 // so the fifth start has the correction
+				want := correct(w, w.storeBadRow())
 				for deaths := 0; deaths <= most; deaths++ {
 					db := w.open()
 					if w.served(db)["x"] == want {
@@ -131,7 +132,7 @@ func TestHooksThatEndTheProcessGetNoReplacedValue(t *testing.T) {
 		w.put("x", "bad")
 		w.putMany("row", 15, "good")
 		w.put("x", "new")
-		must(t, os.WriteFile(filepath.Join(w.dir, "starting"), []byte("died 2, in start 2, closed 0\n"), 0o600))
+		must(t, os.WriteFile(filepath.Join(w.dir, "starting"), []byte("died 3, in start 3, closed 0\n"), 0o600))
 		w.wantWell(w.open(w.hooks()), "new")
 		if failed := w.tries - len(w.accepted()); failed != 0 || w.loads != 1 {
 			t.Errorf("Apply failed %d times, and Load was called %d times", failed, w.loads)
@@ -139,19 +140,73 @@ func TestHooksThatEndTheProcessGetNoReplacedValue(t *testing.T) {
 	})
 }
 
-func TestOnlyAnEarlyDeathDelaysTheNextStart(t *testing.T) {
-	for lived, want := range map[time.Duration]time.Duration{time.Second: 500 * time.Millisecond, time.Minute: 0} {
-		inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
-			w.put("x", "good")
-			db := w.open()
-			time.Sleep(lived)
-			w.die(db)
-			w.Inject(kvtest.Fault{At: kvtest.PointInfo, Times: 1 << 20, Err: errors.New("no answer")})
-			began := time.Now()
-			w.open()
-			if took := time.Since(began); took != want {
-				t.Errorf("after a life of %v, a start without NATS takes %v, want %v", lived, took, want)
-			}
+// timeStart starts a node, which calls live and then dies. It returns how long Open took.
+func (w *itemWorld) timeStart(live func(*itemDB), opts ...fold.Option) time.Duration {
+	began := time.Now()
+	db := w.open(opts...)
+	took := time.Since(began)
+	live(db)
+	synctest.Wait()
+	w.die(db)
+	return took
+}
+
+func TestOnlyALoopOfEarlyDeathsDelaysAStart(t *testing.T) {
+	const noAnswer, limit = 2500 * time.Millisecond, 5 * time.Second
+	down := kvtest.Fault{At: kvtest.PointInfo, Times: 1 << 20, Err: errors.New("no answer")}
+	slow := kvtest.Fault{At: kvtest.PointNext, Times: 1 << 20, Delay: 20 * time.Second}
+	for name, c := range map[string]struct {
+		faults []kvtest.Fault
+		lives  time.Duration
+		want   []time.Duration
+	}{
+		"late deaths":            {[]kvtest.Fault{down, slow}, time.Minute, []time.Duration{0, 0, 0, 0, 0, 0}},
+		"NATS does not answer":   {[]kvtest.Fault{down, slow}, time.Second, []time.Duration{0, 0, 0, noAnswer, noAnswer}},
+		"the rows take long":     {[]kvtest.Fault{slow}, time.Second, []time.Duration{0, 0, 0, limit, limit}},
+		"each run has caught up": {[]kvtest.Fault{slow}, 22 * time.Second, []time.Duration{0, 0, 0, 0, 0, limit, 0}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+				w.put("x", "good")
+				must(t, w.open().Close())
+				for _, fault := range c.faults {
+					w.Inject(fault)
+				}
+				var got []time.Duration
+				for range c.want {
+					w.put("x", "good")
+					got = append(got, w.timeStart(func(*itemDB) { time.Sleep(c.lives) }))
+				}
+				if !slices.Equal(got, c.want) {
+					t.Errorf("the starts take %v, want %v", got, c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestAHookMayWaitForOpen(t *testing.T) {
+	for name, stored := range map[string]string{"in a crash loop": "good", "after Load has failed": "bad"} {
+		t.Run(name, func(t *testing.T) {
+			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+				w.put("x", stored)
+				must(t, w.open().Close())
+				w.put("x", "new")
+				must(t, os.WriteFile(filepath.Join(w.dir, "starting"), []byte("died 4, in start 0, closed 0\n"), 0o600))
+				opened := make(chan struct{})
+				hooks := fold.Hooks(lifev1fold.ItemDesc, w.load, func(ctx context.Context, events []lifev1fold.ItemEvent) error {
+					<-opened
+					return w.apply(ctx, events)
+				})
+				took := w.timeStart(func(db *itemDB) {
+					close(opened)
+					must(t, db.WaitHydrated(bounded(t)))
+					w.wantWell(db, "new")
+				}, hooks)
+				if took != time.Second {
+					t.Errorf("Open takes %v, want 1s", took)
+				}
+			})
 		})
 	}
 }

@@ -136,7 +136,9 @@ func TestADamagedStoreOfOwnedRowsNeedsNoPermit(t *testing.T) {
 func TestOwnedRowsGetANewBucketAfterAnEarlyCrash(t *testing.T) {
 	t.Parallel()
 	dir, js := tunnelStore(t, natstest.New(t), false)
-	restart.Begin(dir) // a run that never ends
+	for range 3 {
+		restart.Begin(dir) // a run that never ends
+	}
 	db, err := fold.Open(bounded(t), js.Conn(), dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
 	must(t, err)
 	must(t, errors.Join(db.WaitHydrated(bounded(t)), db.Close()))

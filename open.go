@@ -55,8 +55,8 @@ type DB[T any] struct {
 // Otherwise Open waits for the first load, until ctx ends. It then fails if the
 // bucket does not exist, unless [CreateBucket] is given. ctx bounds only Open itself.
 //
-// If a load hook fails, or the last process ended soon after its start, a stored row may be the cause. Open then catches up
-// first, if NATS answers.
+// If a load hook fails, or three processes in a row ended soon after their start, a stored row may be the cause. Open may then
+// catch up first, if NATS answers. It stops waiting once a call of a hook has run for a second.
 //
 // A damaged store is set aside and loaded again, like a new one. If it may be the only copy, the node serves what can
 // be read and is not ready. If it can't start on that store, Open returns [ErrOnlyCopy].

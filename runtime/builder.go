@@ -154,8 +154,8 @@ func scopeIntersects(s kv.Scope, t *schema.Table) bool {
 // Load hooks, and then follows the bucket in the background. It does not wait for the server, so a node serves what it has
 // on disk while the server is unreachable. ctx bounds only Start itself.
 //
-// With Options.KeepRetrying there is one exception. If a Load hook fails, or the last process ended soon after its start, a stored
-// row may be the cause. Start then catches up first, if the server answers.
+// With Options.KeepRetrying there is one exception. If a Load hook fails, or three processes in a row ended soon after their
+// start, a stored row may be the cause. Start may then catch up first, if the server answers.
 //
 // On success the fold owns the store, and Close closes it. On an error the caller must close the store.
 func (b *Builder) Start(ctx context.Context) (*Fold, error) {
@@ -207,7 +207,7 @@ func (b *Builder) open(ctx context.Context) (*Fold, error) {
 	b.started = true
 	f := &Fold{store: b.store, bucket: b.name, source: b.bucket, o: b.o}
 	f.sink = newTableSink(b.tables, b.store, b.o.Events)
-	f.sink.attempt.omitFirst = b.recovery.plan.GuardHooks && b.recovery.log != nil
+	f.sink.attempt.omitFirst = b.recovery.plan.GuardApply && b.recovery.log != nil
 	f.sink.log = b.o.Logger.With("bucket", f.bucket)
 	f.sink.timers = follower.NewWatchdog(cmp.Or(b.o.StuckAfter, DefaultStuckAfter), f.sink.log)
 	return f, b.prepare(ctx, f)

@@ -27,14 +27,16 @@ type recovery struct {
 	log *kv.LogInfo
 	// ahead has the revisions of the values that Load hooks got from the bucket, by key. It is 0 for a removed row.
 	ahead map[string]uint64
+	// waited is the time that NATS took to answer.
+	waited time.Duration
 }
 
 // startRecovering is start for a fold that keeps retrying.
 func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 	record := restart.Begin(b.store.Info().Path)
 	b.recovery = recovery{enabled: true, plan: record.Before.Plan(), ahead: map[string]uint64{}}
-	if p := b.recovery.plan.Patience; p > 0 && b.reachLog(ctx, p) {
-		b.o.Logger.Warn("fold: the last process ended soon after its start, so this one catches up first", "bucket", b.name)
+	if b.recovery.plan.CatchUp && b.reachLog(ctx, restart.Patience) {
+		b.o.Logger.Info(restart.Waiting, "bucket", b.name)
 	}
 	f, err := b.start(ctx)
 	if err != nil {
@@ -47,6 +49,11 @@ func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 	}
 	b.recovery = recovery{}
 	record.Started()
+	go func() { // ends with the fold
+		if f.follower.WaitHydrated(context.WithoutCancel(ctx)) == nil {
+			record.CaughtUp()
+		}
+	}()
 	return f, nil
 }
 
@@ -58,8 +65,9 @@ func (b *Builder) reachLog(ctx context.Context, patience time.Duration) bool {
 	if lazy, ok := b.bucket.(interface{ MustExist() }); ok { // the question must not create a bucket that was lost
 		lazy.MustExist()
 	}
+	began := time.Now()
 	if info, ok := restart.Reach(ctx, b.bucket, patience); ok {
-		b.recovery.log = &info
+		b.recovery.log, b.recovery.waited = &info, time.Since(began)
 	}
 	return b.recovery.log != nil
 }
@@ -75,13 +83,13 @@ func (b *Builder) runLoad(ctx context.Context, t *table, timer *follower.CallTim
 		return fmt.Errorf("load table %s: %w", t.Name, err)
 	}
 	defer func() { _ = snap.Close() }()
-	if b.recovery.plan.GuardHooks && b.recovery.log != nil {
+	if b.recovery.plan.GuardLoad && b.recovery.log != nil {
 		if ops, err := b.corrections(ctx, t, snap); err == nil {
 			return t.callLoad(ctx, projection.Overlay(snap, ops), timer)
 		}
 	}
 	failure := t.callLoad(ctx, snap, timer)
-	if failure == nil || !b.recovery.enabled || errors.Is(failure, store.ErrCorrupt) || !b.reachLog(ctx, restart.FullPatience) {
+	if failure == nil || !b.recovery.enabled || errors.Is(failure, store.ErrCorrupt) || !b.reachLog(ctx, restart.Limit) {
 		return failure
 	}
 	ops, err := b.corrections(ctx, t, snap)
@@ -177,15 +185,19 @@ func (r *recovery) catchUp(ctx context.Context, f *Fold) error {
 	if r.log == nil {
 		return nil
 	}
-	if len(r.ahead) == 0 && !r.plan.Audit {
+	wait, stop := f.sink.timers.UntilSlowCall(ctx, restart.HookLimit)
+	defer stop()
+	if len(r.ahead) == 0 { // otherwise Load has failed on the stored rows, so the program is known to need newer ones
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, restart.BriefCatchUp)
+		wait, cancel = context.WithTimeout(wait, restart.Limit-r.waited)
 		defer cancel()
+	} else if !f.follower.Status().Resumed {
+		_ = f.follower.WaitHydrated(wait) // checkAhead reports the state
 	}
-	if len(r.ahead) > 0 && !f.follower.Status().Resumed {
-		_ = f.follower.WaitHydrated(ctx) // checkAhead reports the state
+	f.follower.WaitStarted(wait, r.plan.Audit)
+	if wait.Err() != nil && ctx.Err() == nil {
+		return nil // the updates go on arriving, so the tables reach what Load got
 	}
-	f.follower.WaitStarted(ctx, r.plan.Audit)
 	return r.checkAhead(ctx, f)
 }
 

@@ -1,12 +1,13 @@
 // Package restart ends the crash loop of a program that fails on a stored row. Such a program ends before the correction of that
 // row has arrived, so the next start finds the same row. A file beside the store counts these runs, and a start that follows
-// one catches up first.
+// several of them catches up first.
 package restart
 
 import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,16 +19,23 @@ import (
 const (
 	// early is how long after its start the end of a process counts.
 	early = 30 * time.Second
-	// Most early ends have other causes, so a start waits only briefly for the first answer of NATS. Every fourth in a row is
-	// thorough, and waits as long as a slow link needs.
-	briefPatience = 500 * time.Millisecond
-	FullPatience  = 5 * time.Second
-	thoroughEvery = 4
-	// BriefCatchUp bounds the catch-up of a start that is not thorough. The next start goes on from where it got to.
-	BriefCatchUp = 10 * time.Second
-	// closedEvery is how many runs in a row must close before they have caught up. One alone is normal for a short command.
-	closedEvery = 3
+	// inARow is how many early ends make a loop. Fewer are normal for a killed pod or a short command.
+	inARow = 3
+	// anywayEvery is how often a start waits although the last run had caught up. That run has read every correction in the
+	// bucket. But it may have died before its store was durable, or the row may have left the bucket without a marker.
+	anywayEvery = 5
+
+	// Limit is the longest that a start after early ends waits, for an answer of NATS and for the rows together. The next start
+	// goes on from where it got to.
+	Limit = 5 * time.Second
+	// Patience is the part of Limit in which NATS must answer. A slower link would bring no rows in the rest.
+	Patience = Limit / 2
+	// HookLimit is how long one call of a hook may run before the start stops waiting. The hook may be waiting for the start.
+	HookLimit = time.Second
 )
+
+// Waiting is the log message of a start that waits because of early ends.
+const Waiting = "fold: several processes in a row ended soon after their start, so this one catches up first"
 
 // History counts the latest runs in a row that ended early.
 type History struct {
@@ -35,38 +43,39 @@ type History struct {
 	Died, InStart int
 	// Closed counts those that called Close before they had caught up, as a deferred call does after an error or a panic.
 	Closed int
+	// CaughtUp is true if the last run had caught up when it died.
+	CaughtUp bool
 }
 
 // Plan is how a fold starts. The zero value is an ordinary start.
 type Plan struct {
-	// Patience, if not 0, is how long the start waits for an answer of NATS. If there is one, the fold catches up first.
-	Patience time.Duration
+	// CatchUp makes the fold catch up before the start returns, if NATS answers.
+	CatchUp bool
 	// Audit makes it also remove the rows that were purged without a marker.
 	Audit bool
-	// GuardHooks keeps replaced values from the hooks, since a hook may have ended the process.
-	GuardHooks bool
+	// GuardApply and GuardLoad keep replaced values from these hooks, since one may have ended the process.
+	GuardApply, GuardLoad bool
 }
 
 // Plan returns how to start after these runs.
 func (h History) Plan() Plan {
-	n := h.Died
-	if h.Closed%closedEvery == 0 {
-		n += h.Closed / closedEvery
-	}
 	switch {
-	case n == 0:
+	case h.Closed > 0:
+		return Plan{CatchUp: h.Closed%inARow == 0}
+	case h.Died < inARow, h.CaughtUp && h.Died%anywayEvery != 0:
 		return Plan{}
-	case n%thoroughEvery == 0:
-		return Plan{Patience: FullPatience, Audit: true, GuardHooks: h.InStart >= 2}
 	}
-	return Plan{Patience: briefPatience, GuardHooks: h.InStart >= 2}
+	// To guard Load, the start lists the bucket, which has no time limit. One death in a start is too little evidence for that.
+	return Plan{CatchUp: true, Audit: true, GuardApply: h.InStart >= 1, GuardLoad: h.InStart >= 2}
 }
 
 // Starting returns the history after one more run, which dies in its start.
 func (h History) Starting() History { return History{Died: h.Died + 1, InStart: h.InStart + 1} }
 
 // Running returns the history after one more run, which dies soon after its start.
-func (h History) Running() History { return History{Died: h.Died + 1} }
+func (h History) Running(caughtUp bool) History {
+	return History{Died: h.Died + 1, CaughtUp: caughtUp}
+}
 
 // Closing returns the history after one more run, which calls Close soon after its start.
 func (h History) Closing(caughtUp bool) History {
@@ -86,7 +95,11 @@ type Record struct {
 	timer *time.Timer
 }
 
-const fileFormat = "died %d, in start %d, closed %d\n"
+const (
+	fileFormat = "died %d, in start %d, closed %d\n"
+	// caughtUpLine follows if History.CaughtUp is true. Earlier releases read only the first line.
+	caughtUpLine = "caught up\n"
+)
 
 // Begin records that a run of the store at path is starting.
 func Begin(path string) *Record {
@@ -98,6 +111,7 @@ func Begin(path string) *Record {
 	text, _ := os.ReadFile(r.path)
 	var h History
 	if _, err := fmt.Sscanf(string(text), fileFormat, &h.Died, &h.InStart, &h.Closed); err == nil && min(h.Died, h.InStart, h.Closed) >= 0 {
+		h.CaughtUp = strings.HasSuffix(string(text), caughtUpLine)
 		r.Before = h
 	}
 	r.write(r.Before.Starting())
@@ -108,8 +122,22 @@ func Begin(path string) *Record {
 func (r *Record) Started() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.write(r.Before.Running())
+	r.write(r.Before.Running(false))
 	r.timer = time.AfterFunc(early, func() { r.End(History{}) })
+}
+
+// CaughtUp records that the run has caught up. Call it after Started. It appends to the file, since the program is running and
+// may crash halfway through a rewrite.
+func (r *Record) CaughtUp() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.path == "" {
+		return
+	}
+	if f, err := os.OpenFile(r.path, os.O_WRONLY|os.O_APPEND, 0); err == nil {
+		_, _ = f.WriteString(caughtUpLine)
+		_ = f.Close()
+	}
 }
 
 // End writes the history that the next start finds. Only the first call counts.
@@ -129,7 +157,11 @@ func (r *Record) write(h History) {
 	case h == History{}:
 		_ = os.Remove(r.path)
 	default:
-		_ = os.WriteFile(r.path, fmt.Appendf(nil, fileFormat, h.Died, h.InStart, h.Closed), 0o600)
+		text := fmt.Appendf(nil, fileFormat, h.Died, h.InStart, h.Closed)
+		if h.CaughtUp {
+			text = append(text, caughtUpLine...)
+		}
+		_ = os.WriteFile(r.path, text, 0o600)
 	}
 }
 

@@ -129,7 +129,7 @@ func (c lostBucket) run(t *testing.T) {
 		check(t, f.Close())
 	}
 	if c.died {
-		check(t, os.WriteFile(path+".starting", []byte("died 1, in start 0, closed 0\n"), 0o600))
+		check(t, os.WriteFile(path+".starting", []byte("died 3, in start 0, closed 0\n"), 0o600))
 	}
 	check(t, js.DeleteStream(ctx, "KV_test"))
 	missed, miss := context.WithCancelCause(ctx)

@@ -10,16 +10,29 @@ import (
 // The crash-loop model starts a program again and again on a store with a row that ends it. The bucket has been corrected. The
 // program always reads the row before the correction arrives, unless its start waits.
 
-const crashLoopEnds = "a program that ends on a stored row comes back"
+const (
+	crashLoopEnds    = "a program that ends on a stored row comes back within five starts"
+	killsAreOrdinary = "the first two early ends change nothing"
+)
+
+// The places at which a program ends.
+const (
+	endsInLoad      = "in Load"
+	endsInApply     = "in Apply"
+	endsAtOnce      = "right after the start"
+	endsAfterAWhile = "after it has caught up, but before that is durable"
+	endsWithClose   = "with Close"
+)
 
 type crashLoopState struct {
 	history restart.History
-	// ends says where the program ends: "in a hook", "after the start" or "with Close".
-	ends string
-	// slow means that NATS needs the full patience, and purged that only an audit finds the correction.
-	slow, purged bool
-	starts       int
-	well         bool
+	ends    string
+	// purged means that only an audit finds the correction.
+	purged bool
+	starts int
+	well   bool
+	// waitedEarly means that a start has waited after fewer than three early ends.
+	waitedEarly bool
 }
 
 type crashLoopForge struct {
@@ -36,50 +49,60 @@ func (s crashLoopState) start(forge crashLoopForge) crashLoopState {
 		forge.plan(&plan)
 	}
 	s.starts++
-	answered := plan.Patience >= restart.FullPatience || plan.Patience > 0 && !s.slow
+	s.waitedEarly = s.waitedEarly || plan.CatchUp && s.history.Died+s.history.Closed < 3
 	switch {
-	case s.ends == "in a hook" && !(answered && plan.GuardHooks):
+	case s.ends == endsInLoad && !plan.GuardLoad, s.ends == endsInApply && plan.CatchUp && !plan.GuardApply:
 		s.history = s.history.Starting()
-	case answered && (plan.Audit || !s.purged || s.ends == "in a hook"):
+	case plan.CatchUp && (plan.Audit || !s.purged):
 		s.well = true
-	case s.ends == "with Close":
-		s.history = s.history.Closing(answered)
+	case s.ends == endsWithClose:
+		s.history = s.history.Closing(plan.CatchUp)
 	default:
-		s.history = s.history.Running()
+		s.history = s.history.Running(plan.CatchUp || s.ends == endsAfterAWhile)
 	}
 	return s
 }
 
 func crashLoopModel(forge crashLoopForge) modelcheck.Model[crashLoopState, string] {
 	type state = crashLoopState
-	const mostStarts = 13
+	const mostStarts = 5
 	var first []state
-	for earlier := range 5 {
-		for _, slow := range []bool{false, true} {
-			first = append(first, state{history: restart.History{Closed: earlier}, ends: "with Close", slow: slow})
-		}
-		for i := range 4 {
-			for _, ends := range []string{"in a hook", "after the start"} {
-				first = append(first, state{history: restart.History{Died: earlier}, ends: ends, slow: i&1 != 0, purged: i&2 != 0})
+	for earlier := range 11 {
+		first = append(first, state{history: restart.History{Closed: earlier}, ends: endsWithClose})
+		for _, purged := range []bool{false, true} {
+			before := restart.History{Died: earlier}
+			for _, ends := range []string{endsInLoad, endsInApply, endsAtOnce} {
+				first = append(first, state{history: before, ends: ends, purged: purged})
+			}
+			for _, ends := range []string{endsInLoad, endsInApply, endsAtOnce, endsAfterAWhile} {
+				first = append(first, state{history: before.Running(true), ends: ends, purged: purged})
 			}
 		}
 	}
 	return modelcheck.Model[state, string]{
 		Name: "crash-loop", Init: first,
-		Actions:    func(_ state, out []string) []string { return append(out, "start") },
-		Next:       func(s state, _ string) (state, bool) { return s.start(forge), !s.well && s.starts < mostStarts },
-		Encode:     func(s state, out []byte) []byte { return fmt.Append(out, s) },
-		Properties: []modelcheck.Property[state]{modelcheck.Terminal(crashLoopEnds, func(s state) bool { return s.well })},
+		Actions: func(_ state, out []string) []string { return append(out, "start") },
+		Next:    func(s state, _ string) (state, bool) { return s.start(forge), !s.well && s.starts < mostStarts },
+		Encode:  func(s state, out []byte) []byte { return fmt.Append(out, s) },
+		Properties: []modelcheck.Property[state]{
+			modelcheck.Terminal(crashLoopEnds, func(s state) bool { return s.well }),
+			modelcheck.Terminal(killsAreOrdinary, func(s state) bool { return !s.waitedEarly }),
+		},
 	}
 }
 
 func crashLoopMutations() (all []modelcheck.Mutation) {
-	add := func(name string, forge crashLoopForge) {
-		all = append(all, modelcheck.MutationOf("crash-loop/"+name, crashLoopModel(forge), modelcheck.Options{}, crashLoopEnds, 15))
+	add := func(name, violates string, forge crashLoopForge) {
+		all = append(all, modelcheck.MutationOf("crash-loop/"+name, crashLoopModel(forge), modelcheck.Options{}, violates, 15))
 	}
-	add("a run that closes is not counted", crashLoopForge{history: func(h *restart.History) { h.Closed = 0 }})
-	add("a death in the start is not counted", crashLoopForge{history: func(h *restart.History) { h.InStart = 0 }})
-	add("no start audits", crashLoopForge{plan: func(p *restart.Plan) { p.Audit = false }})
-	add("no start waits for a slow link", crashLoopForge{plan: func(p *restart.Plan) { p.Patience /= 2 }})
+	add("a run that closes is not counted", crashLoopEnds, crashLoopForge{history: func(h *restart.History) { h.Closed = 0 }})
+	add("a death in the start is not counted", crashLoopEnds, crashLoopForge{history: func(h *restart.History) { h.InStart = 0 }})
+	add("a run that has caught up ends the loop", crashLoopEnds, crashLoopForge{history: func(h *restart.History) {
+		if h.CaughtUp {
+			*h = restart.History{}
+		}
+	}})
+	add("no start audits", crashLoopEnds, crashLoopForge{plan: func(p *restart.Plan) { p.Audit = false }})
+	add("every start waits", killsAreOrdinary, crashLoopForge{plan: func(p *restart.Plan) { p.CatchUp = true }})
 	return all
 }

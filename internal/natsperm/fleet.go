@@ -27,7 +27,7 @@ func FleetRights(bucket string) []Right {
 		{apiPrefix + "STREAM.CREATE" + roster, []Role{Owner}, "Create the roster"},
 		{apiPrefix + "STREAM.INFO" + roster, append([]Role{Owner}, all...), "Open the roster"},
 		{apiPrefix + "STREAM.MSG.GET" + roster, all, "Read the roster"},
-		{"$KV." + Roster(bucket) + ".>", []Role{Node}, "Write a heartbeat"},
+		{"$KV." + Roster(bucket) + ".>", []Role{Node, Operator}, "Write a heartbeat, or mark a node as gone"},
 		{apiPrefix + "STREAM.PURGE" + roster, []Role{Node, Operator}, "Leave, or forget a node"},
 		{apiPrefix + "CONSUMER.CREATE" + roster + ".>", askers, "List the roster, in earlier releases"},
 		{apiPrefix + "CONSUMER.MSG.NEXT" + roster + ".>", askers, "Fetch the listing"},

@@ -17,6 +17,9 @@ import (
 // deniedCreatePause is the time until a node that may not create the roster tries again. The server logs each denial.
 const deniedCreatePause = 10 * time.Minute
 
+// claimRetries is the number of times that a key changes while its last entry is removed.
+const claimRetries = 4
+
 // register writes the node's entry. It returns the roster's state if the roster has stored the entry, or is only full.
 func (n *node) register(ctx context.Context) (*jetstream.StreamInfo, error) {
 	info, err := n.findRoster(ctx)
@@ -82,11 +85,11 @@ func (n *node) renew(ctx context.Context) error {
 			return err
 		}
 	}
-	return n.claim(ctx)
+	return n.claim(ctx, claimRetries)
 }
 
 // claim takes the key of the node's name, unless the process that has it answers. The node then writes a second entry.
-func (n *node) claim(ctx context.Context) error {
+func (n *node) claim(ctx context.Context, retries int) error {
 	e, err := n.roster.Entry(ctx, n.self.Name)
 	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 		return n.roster.explain(err)
@@ -106,6 +109,9 @@ func (n *node) claim(ctx context.Context) error {
 		}
 		if !errors.Is(err, kv.ErrConflict) {
 			return err
+		}
+		if retries > 0 {
+			return n.claim(ctx, retries-1)
 		}
 	}
 	return n.write(ctx, n.self.secondKey(), 0)
@@ -155,7 +161,9 @@ func (n *node) removeOwn(ctx context.Context) error {
 	for _, key := range []string{n.self.Name, n.self.secondKey()} { // a write that was cut short may have been stored
 		e, err := n.roster.Get(ctx, key)
 		if x := parseEntry(e); err == nil && x.Instance == n.self.Instance {
-			_, err = n.roster.remove(ctx, x, info.Created)
+			if _, err = n.roster.remove(ctx, x, info.Created); err == nil && key == n.written.key && ctx.Err() != nil {
+				return nil // the time ran out after the entry was gone
+			}
 		}
 		if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 			return err

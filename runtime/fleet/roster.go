@@ -5,12 +5,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
@@ -33,6 +36,7 @@ type entry struct {
 	key      string
 	revision uint64
 	written  time.Time
+	marker   bool // the message is a delete marker
 }
 
 // parseEntry returns an entry without an Instance if e is not one that a node wrote.
@@ -42,6 +46,7 @@ func parseEntry(e kv.Entry) entry {
 		x = entry{Name: e.Key}
 	}
 	x.key, x.revision, x.written = e.Key, e.Version.Seq(), e.Time()
+	x.marker = e.Op.Removes()
 	return x
 }
 
@@ -53,6 +58,8 @@ type roster struct {
 	set      *side.Set
 	listed   atomic.Pointer[listing]
 	maxBytes atomic.Int64 // as of the first listing
+	// mayNotWrite is true once a marker was denied. The server logs each denial.
+	mayNotWrite atomic.Bool
 }
 
 // roster returns the roster without contacting the server.
@@ -97,13 +104,68 @@ func (r *roster) remove(ctx context.Context, e entry, created time.Time) (remove
 		return false, err
 	case !found.Info.Created.Equal(created):
 		return false, r.explain(errReplaced)
+	case !found.Proven && e.marker:
+		return false, nil
 	case !found.Proven && e.Instance == "":
 		return false, fmt.Errorf("bucket %q: %w: no node has written its key %q", r.Name(), side.ErrForeign, e.key)
 	}
+	if removed, err = r.purge(ctx, e.key, e.revision); removed && found.Info.Config.Storage == jetstream.FileStorage {
+		r.bury(ctx, e.key)
+	}
+	return removed, err
+}
+
+// purge removes the key's messages up to a revision.
+func (r *roster) purge(ctx context.Context, key string, last uint64) (removed bool, err error) {
 	var reply struct{ Purged uint64 }
-	purge := jetstream.StreamPurgeRequest{Subject: "$KV." + r.Name() + "." + e.key, Sequence: e.revision + 1}
+	purge := jetstream.StreamPurgeRequest{Subject: "$KV." + r.Name() + "." + key, Sequence: last + 1}
 	err = callAPI(ctx, r.js, "STREAM.PURGE.KV_"+r.Name(), purge, &reply)
 	return reply.Purged > 0, err
+}
+
+// bury keeps a purged entry from coming back. A server's crash can bring back the newest message of a key that was overwritten
+// and not purged. So bury overwrites one delete marker with another, and purges that. What comes back is then a marker.
+//
+// It ignores a failure, since the entry is gone: the name may be in use again, or the user may lack the right to write. A sweep
+// removes a marker that is left.
+func (r *roster) bury(ctx context.Context, key string) {
+	if r.mayNotWrite.Load() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, beatTimeout)
+	defer cancel()
+	marker, err := r.mark(ctx, key, 0)
+	if err == nil {
+		marker, err = r.mark(ctx, key, marker)
+	}
+	if err == nil {
+		_, _ = r.purge(ctx, key, marker)
+	} else if errors.Is(err, nats.ErrPermissionViolation) {
+		r.mayNotWrite.Store(true)
+	}
+}
+
+// mark writes a delete marker over the key's message at a revision, and returns the new one. Unlike Delete, it takes 0 to mean
+// that the key must have no message.
+func (r *roster) mark(ctx context.Context, key string, at uint64) (uint64, error) {
+	msg := nats.NewMsg("$KV." + r.Name() + "." + key)
+	if prefix := jsapi.Prefix(r.js); prefix != jetstream.DefaultAPIPrefix {
+		msg.Subject = prefix + msg.Subject
+	}
+	msg.Header.Set("KV-Operation", "DEL")
+	msg.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(at, 10))
+	reply, err := natsperm.Request(ctx, r.js.Conn(), msg)
+	if err != nil {
+		return 0, err
+	}
+	var ack struct {
+		Seq   uint64
+		Error *jetstream.APIError
+	}
+	if err = json.Unmarshal(reply.Data, &ack); ack.Error != nil {
+		return 0, ack.Error
+	}
+	return ack.Seq, err
 }
 
 // advised adds a hint to an error.

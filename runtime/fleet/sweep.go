@@ -91,7 +91,7 @@ func (n *node) sweepOnce(ctx context.Context, info *jetstream.StreamInfo, reacha
 	return count.Load(), err
 }
 
-// overdue returns the entries of the next batch that are overdue and can expire.
+// overdue returns the entries of the next batch that are overdue and can expire, and its old delete markers.
 func (n *node) overdue(ctx context.Context, info *jetstream.StreamInfo) (entries []entry, err error) {
 	s := &n.swept
 	for range sweepBatch {
@@ -106,7 +106,7 @@ func (n *node) overdue(ctx context.Context, info *jetstream.StreamInfo) (entries
 			s.cursor = s.lasting
 			break
 		}
-		if e.ForgetAfter > 0 || e.key == e.secondKey() {
+		if e.ForgetAfter > 0 || e.key == e.secondKey() || e.marker && kv.WritableKey(e.key) == nil {
 			entries = append(entries, e)
 		} else if s.lasting == s.cursor {
 			s.lasting = e.revision
@@ -128,6 +128,9 @@ func (e entry) silence(info *jetstream.StreamInfo) served.Silence {
 
 // removeIfExpired completes s if it may be that of an expired entry, and acts on it.
 func (n *node) removeIfExpired(ctx context.Context, e entry, s served.Silence) (removed bool, err error) {
+	if e.marker {
+		return n.roster.remove(ctx, e, n.created)
+	}
 	if !served.Expired(s) {
 		return false, nil
 	}

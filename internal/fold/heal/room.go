@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -33,6 +35,9 @@ func pointerKey(series string) string        { return series + ".manifest.json" 
 
 // artifactKey matches them after the bucket's name. It leaves out what users have published under other keys.
 var artifactKey = regexp.MustCompile(`^(-[0-9a-f]{12})?\.(?:payloads|manifests)/([0-9a-f]{16}-[0-9a-f]{16})\.(?:tar|json)$`)
+
+// scopePointerKey matches the pointer of a scope after the bucket's name.
+var scopePointerKey = regexp.MustCompile(`^(-[0-9a-f]{12})?\.manifest\.json$`)
 
 // usage is the state of a store in NATS.
 type usage struct {
@@ -165,9 +170,13 @@ func (e *exporter) trim(ctx context.Context, limit worth) error {
 // inventory lists the artifacts of all scopes. now is the server's time.
 func (e *exporter) inventory(ctx context.Context, now time.Time) (all []stored, err error) {
 	bySeries := map[string]map[string]stored{}
+	pointers := map[string]objects.Object{} // by series
 	for o, err := range e.store.List(ctx, e.Bucket) {
 		if err != nil {
 			return nil, err
+		}
+		if parts := scopePointerKey.FindStringSubmatch(o.Key[len(e.Bucket):]); parts != nil {
+			pointers[e.Bucket+parts[1]] = o
 		}
 		parts := artifactKey.FindStringSubmatch(o.Key[len(e.Bucket):])
 		if parts == nil {
@@ -204,6 +213,28 @@ func (e *exporter) inventory(ctx context.Context, now time.Time) (all []stored, 
 		}
 		for _, a := range some {
 			a.pointer, a.worth = n.name, e.worthOf(ctx, a, s, n, info, now.Sub(a.written))
+			all = append(all, a)
+		}
+	}
+	maps.DeleteFunc(pointers, func(key string, _ objects.Object) bool { return bySeries[key] != nil })
+	abandoned, err := e.abandonedPointers(ctx, pointers, info)
+	return append(all, abandoned...), err
+}
+
+// abandonedPointers takes the pointers of series without artifacts, and returns those that have no exporter either. A server's
+// crash can bring back the pointer and the lease of a scope that was removed. They only take room.
+func (e *exporter) abandonedPointers(ctx context.Context, pointers map[string]objects.Object, info kv.LogInfo) (all []stored, err error) {
+	for key, o := range pointers {
+		s, err := e.seriesAt(key)
+		if err != nil {
+			return nil, err
+		}
+		n, err := e.newest(ctx, s, transport.End(info).Log)
+		if err != nil {
+			return nil, err
+		}
+		a := stored{series: key, name: n.name, pointer: n.name, size: space{keys: o.Size}, written: o.ModTime}
+		if a.worth = e.worthOf(ctx, a, s, n, info, forgetAfter); a.worth == forgotten && n.name != "" {
 			all = append(all, a)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -17,11 +18,14 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
 func must(t *testing.T, err error) {
@@ -96,6 +100,33 @@ func TestInventoryLeavesOutWhatUsersHavePublished(t *testing.T) {
 	}
 	if want := []string{"edge-backup.payloads", "edge.manifest.json", "edge.payloads", "other.payloads"}; !slices.Equal(left, want) {
 		t.Fatalf("the store has %q, want %q", left, want)
+	}
+}
+
+// A server's crash can bring back such a pointer.
+func TestAPointerWithoutArtifactsOrExportersGivesWay(t *testing.T) {
+	ctx, e := newExporter(t)
+	rows, err := logstore.Open(t.TempDir()+"/store", logstore.Options{})
+	must(t, err)
+	identity := store.Op{Key: store.MetaKey(store.MetaLog), Value: kv.LogIdentity{CreatedUnixNano: 1}.AppendBytes(nil)}
+	must(t, rows.Apply(ctx, &store.Batch{Ops: []store.Op{identity}}, kv.CursorAt(1)))
+	dir := t.TempDir() + "/artifact"
+	_, err = artifact.Export(ctx, rows, dir, artifact.ExportOptions{Created: time.Now()})
+	must(t, errors.Join(err, rows.Close()))
+	pointer, err := os.ReadFile(dir + "/MANIFEST.json")
+	must(t, err)
+	wants := map[string]error{"edge": nil, "edge-backup": nil, "edge-00000000000a": objects.ErrNotFound}
+	for key := range wants {
+		must(t, e.store.SwapPointer(ctx, pointerKey(key), pointer, ""))
+	}
+	all, err := e.inventory(ctx, time.Now())
+	must(t, err)
+	remove, _ := plan(all, space{keys: side.Unlimited}, orphaned)
+	must(t, e.remove(ctx, remove))
+	for key, want := range wants {
+		if _, _, err := e.store.ReadPointer(ctx, pointerKey(key)); !errors.Is(err, want) {
+			t.Errorf("the pointer of %s: got %v, want %v", key, err, want)
+		}
 	}
 }
 

@@ -11,11 +11,12 @@ import (
 
 // describeTransient lets the follower go on in a new log by itself, if every table has an owner or drops the rows that age out.
 func (f *Fold) describeTransient(cfg *follower.Config, createBucket func(context.Context) error) {
+	owned := f.ownedTables()
+	cfg.Tables.NamesSession = func(u *kv.Update) bool { return owners.IsSession(ownerOf(owned, u)) }
 	if len(f.sink.tables) == 0 || slices.ContainsFunc(f.sink.tables, (*table).lasting) {
 		return
 	}
-	owned := f.ownedTables()
-	cfg.Owned = func(u *kv.Update) bool { return owners.IsSession(ownerOf(owned, u)) }
+	cfg.Owned = cfg.Tables.NamesSession
 	cfg.CreateBucket = createBucket
 }
 

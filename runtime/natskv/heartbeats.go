@@ -87,14 +87,18 @@ func (h *heartbeats) Update(ctx context.Context, key string, value []byte, at kv
 }
 
 // beat is write, with the TTL only if the bucket allows it.
+//
+// A value with a TTL is stored without it first. Once a key's last message is gone, a server's crash can bring back the one
+// before. That must not be a heartbeat, since the end of a session is final.
 func (h *heartbeats) beat(ctx context.Context, name string, op kv.BatchOp) (kv.Version, error) {
-	if s := h.recentSettings(); s != nil && !s.Config.AllowMsgTTL {
-		op.Put.TTL = 0
-	}
+	ttl := op.Put.TTL
+	op.Put.TTL = 0
 	v, err := h.writeBeat(ctx, name, op)
-	if op.Put.TTL != 0 && errors.Is(err, kv.ErrUnsupported) {
-		op.Put.TTL = 0
-		v, err = h.writeBeat(ctx, name, op)
+	if err == nil && ttl != 0 && h.settings.Load().Config.AllowMsgTTL {
+		// After a failure the key stays until a cleaner removes it.
+		if expiring, err := h.Bucket.Update(ctx, op.Key, op.Value, v, kv.PutOptions{TTL: ttl}); err == nil {
+			return expiring, nil
+		}
 	}
 	if isFull(err) {
 		hint := fmt.Sprintf("nodes with the role session make room, if they have the rights that `fold permissions` prints; "+
@@ -125,14 +129,19 @@ func (h *heartbeats) Remove(ctx context.Context, key string, at kv.Version, last
 	if err := kv.WritableKey(key); err != nil { // a wildcard would purge other keys
 		return err
 	}
+	var o kv.PutOptions
 	if h.settings.Load().Config.AllowMsgTTL {
-		_, err := h.Bucket.Update(ctx, key, last, at, kv.PutOptions{TTL: time.Second})
-		if errors.Is(err, kv.ErrConflict) {
-			return nil
-		}
-		if !isFull(err) {
-			return err
-		}
+		o.TTL = time.Second
+	}
+	// The write also precedes a purge, so that a server's crash can bring back only the value at that version.
+	switch written, err := h.Bucket.Update(ctx, key, last, at, o); {
+	case errors.Is(err, kv.ErrConflict):
+		return nil
+	case isFull(err):
+	case err != nil || o.TTL != 0:
+		return err
+	default:
+		at = written
 	}
 	err := h.api.request(ctx, "STREAM.PURGE."+h.stream, map[string]any{"filter": h.prefix + key, "seq": at.Seq() + 1}, nil)
 	if err != nil {

@@ -282,6 +282,11 @@ func (a *auditRun) readSuspects(ctx context.Context, info kv.LogInfo) error {
 		if err != nil {
 			return err
 		}
+		// A server's crash can bring back a row whose marker was removed. That is no rewind, and its session or a cleaner
+		// deletes it again.
+		if owned := a.q.Tables.NamesSession; value && keys.version.IsUnknown() && owned != nil && owned(&e.Update) {
+			continue
+		}
 		last := e.Version.Seq()
 		if protocol.SuspectIsMissing(value, last, a.applied) && len(e.Value) == 0 && keys.version.IsUnknown() {
 			return &EmptyValueError{Bucket: info.Bucket, Key: key, Revision: last}

@@ -17,6 +17,8 @@ type Tables struct {
 	// OfSession reports whether the fold's row at key names a session. Such a row does not outlive its value, whatever its table
 	// does with others. It is nil if no table has an owner.
 	OfSession func(key string) bool
+	// NamesSession is OfSession for a value in the bucket. It may be nil.
+	NamesSession func(*kv.Update) bool
 }
 
 // KindOf returns the kind of a key's row.

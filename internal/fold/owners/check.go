@@ -231,7 +231,7 @@ func (s *Session) applyFinding(f finding, l *rowLosses) {
 	r.seen, r.seenAt = f.version, time.Now()
 	switch {
 	case !f.exists && !r.expires.IsZero() && !time.Now().Before(r.expires): // the hold has the expiry of a created row
-		delete(s.rows, f.key)
+		s.drop(f.key)
 		return
 	case f.owner == s.currentID():
 		r.state = rowOwned
@@ -253,6 +253,6 @@ func (s *Session) applyFinding(f finding, l *rowLosses) {
 	if f.exists {
 		s.rows[f.key] = r
 	} else {
-		delete(s.rows, f.key)
+		s.drop(f.key)
 	}
 }

@@ -40,6 +40,8 @@ type cleaner struct {
 	due chan struct{}
 	// delay is how long another cleaner must have made no progress before this one acts.
 	delay time.Duration
+	// overflow belongs to the sweep.
+	overflow overflow
 
 	mu           sync.Mutex
 	sessions     map[string]*watched // by ID
@@ -266,7 +268,7 @@ func (c *cleaner) sweep(ctx context.Context) error {
 		}
 		before = left
 	}
-	return errors.Join(each(ctx, due, c.end), c.deleteRows(ctx, due))
+	return errors.Join(each(ctx, due, c.end), c.deleteRows(ctx, due), c.overflow.mark(ctx, c.log))
 }
 
 func (c *cleaner) rowsOf(sessions map[string]*watched) (n int) {
@@ -316,15 +318,18 @@ func (c *cleaner) deleteRows(ctx context.Context, sessions map[string]*watched) 
 		}
 	}
 	c.mu.Unlock()
-	return each(ctx, rows, func(ctx context.Context, key string, at kv.Version) error {
+	batched := c.tables.deleteInBatches(ctx, rows)
+	err := each(ctx, rows, func(ctx context.Context, key string, at kv.Version) error {
 		c.mu.Lock()
 		gone := !c.has(key, at)
 		c.mu.Unlock()
 		if gone {
 			return nil
 		}
-		if err := c.deleteAt(ctx, key, at); err != nil {
-			return err
+		if _, deleted := batched[key]; !deleted {
+			if err := c.deleteAt(ctx, key, at); err != nil {
+				return err
+			}
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -333,6 +338,13 @@ func (c *cleaner) deleteRows(ctx context.Context, sessions map[string]*watched) 
 		}
 		return nil
 	})
+	if c.log != nil && c.log.IsFull(err) {
+		// A cleaner that may not purge keeps its seat.
+		if failed := c.overflow.evict(ctx, c.tables.Bucket, c.log, rows); failed != nil && !permanent(failed) {
+			return failed
+		}
+	}
+	return err
 }
 
 // deleteAt deletes the row if it is still at that version.

@@ -55,6 +55,7 @@ type Tables struct {
 	Local Local
 
 	tidier   tidier
+	revivals revivals
 	sessions atomic.Int32  // those that are open
 	opened   chan struct{} // wakes the standby when there is a first one
 	// changes counts the reports of a changed log, and followed is its value when the fold last opened a watch.
@@ -76,6 +77,7 @@ func (t *Tables) LogChanged() {
 // WatchOpened records that the fold follows the bucket as it is now. After LogChanged, every session is then lost.
 func (t *Tables) WatchOpened(info kv.LogInfo) {
 	t.watched.Store(&info)
+	t.revivals.noteNewWatch()
 	changes := t.changes.Load()
 	changed := t.followed.Swap(changes) != changes
 	for s := range t.open.Range {

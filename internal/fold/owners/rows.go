@@ -126,9 +126,15 @@ func (s *Session) forget(key string, at kv.Version) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.rows[key].wrote.Seq() <= at.Seq() {
-		delete(s.rows, key)
+		s.drop(key)
 		s.hold.setExpiry(key, time.Time{})
 	}
+}
+
+// drop removes the record of a row that has left the bucket. The caller must hold mu.
+func (s *Session) drop(key string) {
+	delete(s.rows, key)
+	s.tables.revivals.possible.Store(true)
 }
 
 // lastWrite returns the version of the session's last write of the key. usable is false if there is none, or if another

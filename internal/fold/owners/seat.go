@@ -49,7 +49,10 @@ func Clean(t *Tables) (stop func()) {
 	t.tidier.nodes.Store(assumedNodes)
 	stopStandby := start(s.run)
 	stopTidier := start(func(ctx context.Context) { t.tidier.run(ctx, t.Health.reporter()) })
+	revived := &revivedRows{tables: t, log: trim.LogOf(t.Bucket), deleteRow: s.deleteRow}
+	stopRevived := start(revived.run)
 	return func() {
+		stopRevived()
 		stopTidier()
 		stopStandby()
 	}

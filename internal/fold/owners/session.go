@@ -393,10 +393,7 @@ func (s *Session) Close(ctx context.Context) error {
 		rows := maps.Clone(s.rows)
 		s.mu.Unlock()
 		s.answer()
-		s.closeErr = each(ctx, rows, func(ctx context.Context, key string, _ row) error {
-			_, err := s.Release(ctx, key, false)
-			return err
-		})
+		s.closeErr = s.releaseAll(ctx, rows)
 		s.stopBeating()
 		if s.beginErr == nil { // the goroutine that sets it has returned
 			s.tables.sessions.Add(-1)

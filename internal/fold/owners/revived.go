@@ -1,0 +1,200 @@
+package owners
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// A server does not record in its files that a marker has replaced a row. After a crash it works that out again from the
+// markers that are left. So a row whose marker was removed is revived, at its old revision, and no running watch delivers it.
+//
+// A crash ends every watch. The cleaners' new watches find the revived rows of ended sessions. This file finds those of live
+// sessions: only a session knows which rows it holds.
+
+// reviver is a trim.Log that knows whether its server can revive rows.
+type reviver interface{ Revives() bool }
+
+// revivals decides when a node looks for revived rows. The zero value is ready to use.
+type revivals struct {
+	// possible is true once a session of the node has given up or lost a row.
+	possible atomic.Bool
+
+	once    sync.Once
+	channel chan struct{}
+}
+
+// suspected returns the channel that asks for a look.
+func (r *revivals) suspected() chan struct{} {
+	r.once.Do(func() { r.channel = make(chan struct{}, 1) })
+	return r.channel
+}
+
+// noteNewWatch records that the server may have crashed.
+func (r *revivals) noteNewWatch() {
+	if r.possible.Load() {
+		signal(r.suspected())
+	}
+}
+
+// revivedRows deletes the revived rows of a node's sessions. It is for one goroutine.
+type revivedRows struct {
+	tables    *Tables
+	log       trim.Log   // may be nil
+	deleteRow deleteFunc // fails at once in a full bucket
+	overflow  overflow
+	// found has the rows that are still to be deleted. It is nil until the bucket has been listed.
+	found map[string]revivedRow
+}
+
+type revivedRow struct {
+	session *Session
+	owner   string
+	version kv.Version
+}
+
+// run works until ctx ends.
+func (r *revivedRows) run(ctx context.Context) {
+	server, ok := r.log.(reviver)
+	if !ok {
+		return
+	}
+	health := r.tables.Health.reporter()
+	defer health.close()
+	var retry <-chan time.Time
+	for tries := 0; ; tries++ {
+		select {
+		case <-ctx.Done():
+			return
+		case <-retry:
+		case <-r.tables.revivals.suspected():
+			if !server.Revives() || r.tables.sessions.Load() == 0 {
+				continue
+			}
+			r.found, tries = nil, 0
+		}
+		err := r.pass(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		if permanent(err) {
+			r.tables.Log.Info("fold: this node does not delete rows that a server's crash brings back", "err", err, "hint", hintOf(err))
+			r.found, r.overflow, err = nil, overflow{}, nil
+		}
+		health.report(err)
+		retry = nil
+		if err != nil || len(r.found) > 0 || len(r.overflow.unmarked) > 0 {
+			retry = time.After(pace.Jitter(backoff.Double(tick, tries, maxRetryWait)))
+		}
+	}
+}
+
+func (r *revivedRows) pass(ctx context.Context) (err error) {
+	if r.found == nil {
+		if r.found, err = r.list(ctx); err != nil {
+			return fmt.Errorf("look for deleted rows that the server has brought back: %w", err)
+		}
+		if len(r.found) > 0 {
+			r.tables.Log.Warn("fold: the server has brought back deleted rows, as after a crash; deleting them again", "rows", len(r.found))
+		}
+	}
+	if err := r.deleteFound(ctx); err != nil {
+		return fmt.Errorf("delete rows that the server has brought back: %w", err)
+	}
+	return nil
+}
+
+// list waits for the node's turn, and returns the revived rows.
+func (r *revivedRows) list(ctx context.Context) (map[string]revivedRow, error) {
+	t := r.tables
+	info := t.watched.Load()
+	nodes := max(info.Consumers, int(t.tidier.nodes.Load())) // not all are back yet
+	if !elect.Sleep(ctx, rand.N(pace.Listings(nodes, info.Subjects)+1)) {
+		return nil, ctx.Err()
+	}
+	sessions := map[string]*Session{}
+	for s := range t.open.Range {
+		sessions[s.(*Session).ID()] = s.(*Session)
+	}
+	w, err := t.Bucket.Open(ctx, kv.OpenRequest{Scope: t.Scope, OnGap: kv.GapIgnored})
+	if err != nil {
+		return nil, err
+	}
+	defer closeWatch(ctx, w)
+	found, last := map[string]revivedRow{}, min(info.Last, w.Info().Last)
+	for d := (kv.Delivery{}); d.Frontier < last; {
+		if d, err = w.Next(ctx, kv.Delivery{Updates: d.Updates[:0]}, deliveryUpdates, deliveryBytes); err != nil {
+			return nil, err
+		}
+		for i := range d.Updates {
+			u := &d.Updates[i]
+			owner := t.OwnerOf(u)
+			row := revivedRow{sessions[owner], owner, u.Version}
+			if row.session == nil || u.Version.Seq() > last {
+				continue
+			}
+			// The fold has a row that another writer has given the session's ID, since that was never deleted.
+			local, _ := t.Local.Version(u.Key)
+			if unwanted, _ := row.unwanted(u.Key); unwanted && local != u.Version {
+				found[strings.Clone(u.Key)] = row
+			}
+		}
+	}
+	return found, nil
+}
+
+// unwanted reports whether the row names its session although that does not hold it. sure is false while the session writes
+// the key, since the row may come from that write.
+func (r revivedRow) unwanted(key string) (unwanted, sure bool) {
+	s := r.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, held := s.rows[key]
+	return !held && s.sameLog() && r.owner == s.currentID(), s.writing[key] == 0
+}
+
+// deleteFound deletes each row at the version that was listed, so it can't remove a later write.
+func (r *revivedRows) deleteFound(ctx context.Context) error {
+	rows := map[string]kv.Version{}
+	for key, row := range r.found {
+		if unwanted, sure := row.unwanted(key); !unwanted {
+			delete(r.found, key)
+		} else if sure {
+			rows[key] = row.version
+		}
+	}
+	var mu sync.Mutex
+	done := func(key string) {
+		mu.Lock()
+		defer mu.Unlock()
+		delete(rows, key)
+		delete(r.found, key)
+	}
+	for key := range r.tables.deleteInBatches(ctx, rows) {
+		done(key)
+	}
+	err := each(ctx, maps.Clone(rows), func(ctx context.Context, key string, at kv.Version) error {
+		_, err := r.deleteRow(ctx, key, kv.DeleteOptions{At: at})
+		if err != nil && !errors.Is(err, kv.ErrConflict) {
+			return err
+		}
+		done(key)
+		return nil
+	})
+	if r.log.IsFull(err) {
+		err = r.overflow.evict(ctx, r.tables.Bucket, r.log, rows)
+	}
+	return errors.Join(err, r.overflow.mark(ctx, r.log))
+}

@@ -18,6 +18,17 @@ func (t linkedTrimmer) State(ctx context.Context) (trim.Bucket, error) {
 	return send(ctx, t.link, func() (trim.Bucket, error) { return t.log.State(ctx) })
 }
 
+func (t linkedTrimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
+	return send(ctx, t.link, func() (trim.Bucket, error) { return t.log.LocalState(ctx) })
+}
+
+func (t linkedTrimmer) Record(ctx context.Context, r trim.Record) error {
+	if err := t.link.await(ctx); err != nil {
+		return err
+	}
+	return t.log.Record(ctx, r)
+}
+
 func (t linkedTrimmer) Remove(ctx context.Context, key string, seen trim.Message) error {
 	if err := t.link.await(ctx); err != nil {
 		return err

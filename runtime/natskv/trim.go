@@ -7,8 +7,10 @@ import (
 	"slices"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -23,35 +25,100 @@ func (t trimmer) copies(ctx context.Context) ([]*Bucket, error) {
 	return slices.Compact([]*Bucket{origin, t.b}), err
 }
 
-func (t trimmer) State(ctx context.Context) (state trim.Bucket, err error) {
+func (t trimmer) State(ctx context.Context) (trim.Bucket, error) {
 	ctx, cancel := t.b.deadline(ctx)
 	defer cancel()
-	copies, err := t.copies(ctx)
+	origin, err := t.b.writeTarget(ctx)
 	if err != nil {
+		return trim.Bucket{}, err
+	}
+	state, err := t.LocalState(ctx)
+	if err != nil || origin == t.b {
 		return state, err
 	}
-	for _, b := range copies {
-		info, err := b.api.streamInfo(ctx, b.stream)
-		if err != nil {
-			return state, asBucketError(b.name, err)
-		}
-		c, s := &info.Config, &info.State
-		state.Last = max(state.Last, s.LastSeq)
-		state.Nodes = max(state.Nodes, s.Consumers)
-		state.Limited = state.Limited || c.MaxBytes > 0 || c.MaxMsgs > 0
-		state.Used = max(state.Used, usedShare(s.Bytes, c.MaxBytes), usedShare(s.Msgs, c.MaxMsgs))
-		state.Evicts = state.Evicts || b.retention(info).EvictsCurrentValues
-		state.Sealed = state.Sealed || c.DenyPurge
+	theirs, err := trimmer{origin}.LocalState(ctx)
+	if theirs.Used() > state.Used() {
+		state.Size, state.Limit = theirs.Size, theirs.Limit
 	}
-	return state, nil
+	state.Evicts, state.Sealed = state.Evicts || theirs.Evicts, state.Sealed || theirs.Sealed
+	return state, err
 }
 
-// usedShare returns 0 if there is no limit.
-func usedShare(used uint64, limit int64) float64 {
-	if limit <= 0 {
-		return 0
+// LocalState takes one request, and a second one if the bucket has a record.
+func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
+	b := t.b
+	ctx, cancel := b.deadline(ctx)
+	defer cancel()
+	if err := b.ready(ctx); err != nil {
+		return trim.Bucket{}, err
 	}
-	return float64(used) / float64(limit)
+	info, err := b.api.streamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + trim.RecordKey})
+	if err != nil {
+		return trim.Bucket{}, asBucketError(b.name, err)
+	}
+	c, s := &info.Config, &info.State
+	state := trim.Bucket{
+		Last:     s.LastSeq,
+		Size:     trim.Size{Bytes: s.Bytes, Messages: s.Msgs},
+		Limit:    trim.Size{Bytes: uint64(max(c.MaxBytes, 0)), Messages: uint64(max(c.MaxMsgs, 0))},
+		Evicts:   b.retention(info).EvictsCurrentValues,
+		Discards: c.Discard == jetstream.DiscardOld,
+		Sealed:   c.DenyPurge,
+	}
+	if len(s.Subjects) == 0 {
+		return state, nil
+	}
+	record, msg, err := b.trimRecord(ctx)
+	state.Early, state.EarlyAge = record, info.TimeStamp.Sub(msg.Time)
+	return state, err
+}
+
+// trimRecord returns the bucket's record and its message. Both are zero if there is none.
+func (b *Bucket) trimRecord(ctx context.Context) (trim.Record, storedMsg, error) {
+	msg, _, err := b.api.message(ctx, b.stream, msgGetRequest{LastFor: b.prefix + trim.RecordKey})
+	if err != nil {
+		return trim.Record{}, storedMsg{}, asBucketError(b.name, err)
+	}
+	return trim.ParseRecord(msg.Data, msg.Seq), msg, nil
+}
+
+func (t trimmer) Record(ctx context.Context, r trim.Record) error {
+	ctx, cancel := t.b.deadline(ctx)
+	defer cancel()
+	origin, err := t.b.writeTarget(ctx)
+	if err != nil {
+		return err
+	}
+	if err := origin.raiseTrimRecord(ctx, r); err != nil || origin == t.b {
+		return err
+	}
+	for tries := 0; ; tries++ {
+		if copied, _, err := t.b.trimRecord(ctx); err != nil || copied.UpTo >= r.UpTo {
+			return err
+		}
+		if err := backoff.Sleep(ctx, backoff.Double(writeWaitFirst, tries, writeWaitMost)); err != nil {
+			return fmt.Errorf("wait for mirror %q to copy %s: %w", t.b.name, trim.RecordKey, err)
+		}
+	}
+}
+
+// raiseTrimRecord stores r unless the stored record reaches as far. The message is a delete marker, so other clients list no new key.
+func (b *Bucket) raiseTrimRecord(ctx context.Context, r trim.Record) error {
+	for {
+		stored, msg, err := b.trimRecord(ctx)
+		if err != nil || stored.UpTo >= r.UpTo {
+			return err
+		}
+		var at kv.Version
+		if msg.Seq != 0 {
+			at = kv.Revision(msg.Seq)
+		}
+		_, header := deleteHeader(false)
+		_, err = b.writeAt(ctx, "record the removal", trim.RecordKey, r.Bytes(), header, expectAt(trim.RecordKey, at), 0)
+		if !errors.Is(err, kv.ErrConflict) {
+			return err
+		}
+	}
 }
 
 func (t trimmer) Remove(ctx context.Context, key string, seen trim.Message) error {

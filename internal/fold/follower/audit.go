@@ -33,17 +33,20 @@ var errAuditCanceled = errors.New("audit canceled by a repair or a new watch")
 type auditState struct {
 	// Shared with the polls. now skips the random delay of the next audit; lookAgain is set when artifacts could not be read.
 	running, now, lookAgain atomic.Bool
+	// awaited is set while callers wait for the next audit, and syncAsked once Sync has requested the start's audit.
+	awaited, syncAsked atomic.Bool
 
-	id        uint64 // of the running audit; changes from any other are refused
-	stop      context.CancelFunc
-	timer     *time.Timer
-	urgent    bool   // the next audit does not wait for AuditEvery
-	wasUrgent bool   // the running one
-	marks     uint64 // its repair.AuditRequest.MarkUpTo
-	lateGaps  uint64 // the number of the last one before it began
-	failures  int    // in a row
-	ended     time.Time
-	took      time.Duration
+	id         uint64 // of the running audit; changes from any other are refused
+	stop       context.CancelFunc
+	timer      *time.Timer
+	urgent     bool   // the next audit does not wait for AuditEvery
+	wasUrgent  bool   // the running one
+	wasAwaited bool   // the running one
+	marks      uint64 // its repair.AuditRequest.MarkUpTo
+	lateGaps   uint64 // the number of the last one before it began
+	failures   int    // in a row
+	ended      time.Time
+	took       time.Duration
 }
 
 // auditEvery returns the minimum time between routine audits; it is negative if audits are off.
@@ -67,7 +70,7 @@ func (f *Follower) auditPause() time.Duration {
 	a, every := &f.audits, f.auditEvery()
 	if a.urgent {
 		pause := max(time.Until(a.ended.Add(urgentPause<<min(a.failures, 5))), 0)
-		if !f.hydrated && f.late.checking != nil { // the start waits for it, and it costs less than a first load
+		if a.awaited.Load() {
 			return pause
 		}
 		return pause + rand.N(f.fleetListings()+1)
@@ -88,7 +91,7 @@ func (f *Follower) armAudit() {
 // hurryAudit makes the next audit urgent: until it has run, rows may be wrong for a cause as ordinary as a restart.
 func (f *Follower) hurryAudit() {
 	a := &f.audits
-	if was := a.urgent; !was {
+	if !a.urgent || a.awaited.Load() {
 		a.urgent = true
 		if a.timer != nil && a.timer.Stop() {
 			f.armAudit()
@@ -105,7 +108,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 	a.now.Store(false)
 	a.id++
 	a.wasUrgent, a.urgent, a.marks = a.urgent, false, f.unmarkedTo
-	a.lateGaps = f.late.count
+	a.lateGaps, a.wasAwaited = f.late.count, a.awaited.Swap(false)
 	f.repairs.startedAt = e.Committed
 	ctx, cancel := context.WithCancel(f.ctx)
 	a.stop = cancel
@@ -161,6 +164,10 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 		}
 	} else {
 		a.urgent = a.urgent || a.wasUrgent
+		a.awaited.CompareAndSwap(false, a.wasAwaited)
+	}
+	if a.stop != nil {
+		f.draft.startAudit.audited(in)
 	}
 	a.stop, a.ended = nil, time.Now()
 	a.running.Store(false)
@@ -169,7 +176,7 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 	}
 	f.logReport(&f.draft.Audit, ev.report, f.cfg.Events.AuditDone, "audit", in.Err)
 	if succeeded {
-		f.late.caughtUp.Store(new(a.ended.Add(-a.took)))
+		f.late.caughtUp.Store(a.ended.Add(-a.took).UnixNano())
 		f.gapsChecked(a.lateGaps)
 	}
 	return in

@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -94,7 +95,7 @@ type event struct {
 	from     injector        // with Injected
 	swept    bool            // without an input: the first sweep of a watch has ended
 	lost     bool            // with Opened and Received: deletes up to there may have been evicted unseen
-	lateFrom uint64          // with Opened and Received: if not 0, cleaners may have removed markers from there on unseen
+	late     trim.Gap        // with Opened and Received: skipped revisions that must be checked, if any
 	checked  uint64          // without an input: the number of a late gap that needs no audit
 	urgent   bool            // the audit that the input calls for is urgent
 }
@@ -283,7 +284,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		if ev.lost {
 			f.unmarkedTo = in.Head
 		}
-		f.addLateGap(ev.lateFrom)
+		f.checkGap(ev.late)
 	case machine.OpenFailed:
 		f.lost("opening the watch failed", in.Err)
 	case machine.WatchEnded:
@@ -296,7 +297,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		if ev.lost {
 			f.unmarkedTo = f.draft.Head
 		}
-		f.addLateGap(ev.lateFrom)
+		f.checkGap(ev.late)
 		return in, true
 	case machine.Injected:
 		if err := f.superseded(ev.from); err != nil {

@@ -85,7 +85,7 @@ func (d *purgeDetector) check() error {
 	if err := f.waitCaughtUp(info.Last); err != nil {
 		return err
 	}
-	f.late.caughtUp.Store(&asked)
+	f.late.caughtUp.Store(asked.UnixNano())
 	oldest, keeps, err := d.sampleRows(info)
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package follower
 import (
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -16,10 +17,12 @@ const (
 	// metaMirrored holds Config.MirroredID once those tables have no stale row from earlier, and the TTLs of all rows are recorded.
 	// It ends with the cursor, so it is void after a run of a version that does not record TTLs.
 	metaMirrored = "mirrored"
+	// metaCaughtUp holds lateGaps.caughtUp in decimal, rounded down to a minute. It is absent while a long absence is unchecked.
+	metaCaughtUp = "caught-up"
 )
 
 // recordNames are the store's meta records that follow from the follower's state.
-var recordNames = [...]string{store.MetaMirror, metaMirrored, metaLoading, store.MetaUnmarked, metaSettled, metaAging}
+var recordNames = [...]string{store.MetaMirror, metaMirrored, metaLoading, store.MetaUnmarked, metaSettled, metaAging, metaCaughtUp}
 
 // records holds their values in that order. "" is none.
 type records [len(recordNames)]string
@@ -68,6 +71,9 @@ func (f *Follower) load() (err error) {
 	if stored[store.MetaMirror] != "" && !f.cfg.Tables.Mirror && cursor.SeenEvicting {
 		// As a mirror it dropped or skipped what a table now keeps.
 		f.draft.PendingAudit = f.draft.PendingAudit.Add(kv.AuditListing, cursor.Revision())
+	}
+	if at, err := strconv.ParseInt(stored[metaCaughtUp], 10, 64); err == nil && at <= time.Now().UnixNano() {
+		f.late.caughtUp.Store(at)
 	}
 	f.goal = f.loadTo
 	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && wasEmpty(s)
@@ -124,7 +130,7 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	if settled = f.late.limit(settled); settled < cursor.Revision() {
 		belowCursor = strconv.FormatUint(settled, 10)
 	}
-	return records{mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord()}
+	return records{mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord(), f.caughtUpRecord(cursor)}
 }
 
 // commitRecords stores the records without waiting for an update. If the watch ends first, the next commit stores them.

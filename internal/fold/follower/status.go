@@ -54,6 +54,7 @@ type Status struct {
 	whole         *whole.Watch  // that watch, unless it is of a stream
 	refusedPermit repair.Permit // the one that the refused repair had, while Resumable
 	flushed       uint64        // ID of the last committed batch
+	startAudit    startAuditState
 	// denied is the latest watch error that was a denial. Each has its own address.
 	denied *error
 	// logChanged means that Cursor is a revision of a log that was replaced or rewound. It lasts until a watch opens.
@@ -88,6 +89,7 @@ func (f *Follower) Status() Status {
 
 // updateStatus completes the loop's draft with the machine's state, and publishes it.
 func (f *Follower) updateStatus() {
+	f.updateStartAudit()
 	s := &f.draft
 	s.Phase, s.Hydrated, s.Cursor, s.Failures = f.m.Phase(), f.hydrated, f.m.Committed(), f.m.Failures()
 	if s.Phase == machine.PhaseOpening && s.WatchErr != nil {
@@ -130,7 +132,7 @@ func (p *published) set(s Status) {
 	}
 	if p.advanced != nil && (s.Cursor != old.Cursor || s.Settled != old.Settled || s.Hydrated != old.Hydrated || s.flushed != old.flushed ||
 		s.denied != old.denied || s.logChanged != old.logChanged || s.watch != old.watch || s.Failures != old.Failures ||
-		s.Resumable != old.Resumable || s.refusedPermit != old.refusedPermit) {
+		s.Resumable != old.Resumable || s.refusedPermit != old.refusedPermit || s.startAudit != old.startAudit) {
 		close(p.advanced)
 		p.advanced = nil
 	}

@@ -34,7 +34,7 @@ type syncRound struct {
 }
 
 // Sync blocks until the settled revision covers every write that was acknowledged before the call. It fails like
-// WaitSettled, with the next denial of a watch, or with the error of reading the head.
+// WaitSettled, with the next denial of a watch, or with the error of reading the head or of the start's audit.
 func (f *Follower) Sync(ctx context.Context) error {
 	log, ok := f.cfg.Watcher.(kv.Syncer)
 	if !ok {
@@ -43,6 +43,9 @@ func (f *Follower) Sync(ctx context.Context) error {
 	}
 	for {
 		if err := f.waitWatching(ctx); err != nil {
+			return err
+		}
+		if err := f.waitStartAudit(ctx); err != nil {
 			return err
 		}
 		r, begun := f.joinRound(log)

@@ -1,7 +1,7 @@
 package follower
 
 import (
-	"cmp"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -11,15 +11,15 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// A cleaner may remove a delete marker before a late watch has delivered it. So when a late watch skips revisions, the settled
-// revision stops rising until they are checked. Usually the bucket's state shows that no marker can be gone. Otherwise the check
-// is an audit.
+// A delete marker can be removed before a late watch has delivered it. So when a late watch skips revisions, the settled
+// revision stops rising until they are checked. The check is a read of the bucket's state. Only if that gives evidence of a
+// removal does an audit follow.
 
 // lateGaps holds the gaps that are not checked yet. It belongs to the loop, except for on and caughtUp.
 type lateGaps struct {
 	on bool // a table has an owner, and audits are possible
-	// caughtUp is a time at which the log had nothing that the fold has not received since.
-	caughtUp atomic.Pointer[time.Time]
+	// caughtUp is a time at which the log had nothing that the fold has not committed since, in Unix nanoseconds. 0 is unknown.
+	caughtUp atomic.Int64
 
 	count     uint64    // of all gaps so far
 	checking  *lateGap  // may be nil
@@ -28,8 +28,8 @@ type lateGaps struct {
 }
 
 type lateGap struct {
+	trim.Gap
 	number  uint64 // of the last gap that it includes
-	first   uint64 // the lowest revision that may have been skipped
 	settled uint64 // the settled revision before it
 }
 
@@ -44,58 +44,75 @@ func (g *lateGaps) limit(settled uint64) uint64 {
 // watchLateGaps turns the checks on if the fold needs them.
 func (f *Follower) watchLateGaps() {
 	f.late.on = f.cfg.Tables.OfSession != nil && f.auditEvery() >= 0
-	f.late.caughtUp.Store(new(time.Now()))
 	if f.draft.Settled < f.draft.Cursor.Revision() { // the last run may have ended before a check
 		f.addLateGap(f.draft.Settled + 1)
 	}
 }
 
-// isLate reports whether a marker may have come and gone before a delivery.
-func (f *Follower) isLate(ow *openWatch, updates []kv.Update, d *kv.Delivery) bool {
-	latest, opened := f.log.latest.Load(), ow.reading
-	if d.Behind || ow.reported < opened.info.Last && !ow.after.IsNone() {
-		return true
+// away returns the longest that the fold can have been behind. It uses the wall clock, which runs on while a machine sleeps.
+func (g *lateGaps) away() time.Duration { return time.Since(time.Unix(0, g.caughtUp.Load())) }
+
+// caughtUpRecord returns the value of metaCaughtUp to commit with a cursor.
+func (f *Follower) caughtUpRecord(cursor kv.Cursor) string {
+	g := &f.late
+	if !g.on || g.checking != nil && g.checking.Old() || g.waiting != nil && g.waiting.Old() {
+		return ""
 	}
-	if len(updates) > 0 && !latest.info.ServerTime.IsZero() {
-		age := latest.info.ServerTime.Add(time.Since(latest.at)).Sub(updates[0].Time())
-		if trim.MayHaveMissed(min(age, time.Since(opened.at)), trim.ShortLife) {
-			return true
-		}
+	at := g.caughtUp.Load()
+	if ow := f.watch; ow != nil && (ow.after.IsNone() || cursor.Revision() >= ow.reading.info.Last) {
+		at = max(at, ow.reading.at.UnixNano())
 	}
-	caughtUp := *f.late.caughtUp.Load()
-	took := max(time.Since(caughtUp), time.Since(caughtUp.Round(0))) // the monotonic clock stops while a machine sleeps
-	return trim.MayHaveMissed(took, trim.Life(latest.info.Consumers))
+	return strconv.FormatInt(at-at%int64(time.Minute), 10)
 }
 
-// observeLateGap sets ow.lateFrom if a delivery is late and may have skipped a revision in scope. before is ow.gaps as it was
-// before the delivery.
-func (f *Follower) observeLateGap(ow *openWatch, before *gapDetector, updates []kv.Update, d *kv.Delivery) {
+// observeLateGap adds to ow.late what a delivery has skipped. before is ow.gaps as it was before the delivery.
+func (f *Follower) observeLateGap(ow *openWatch, before *gapDetector, updates []kv.Update) {
 	if !f.late.on {
 		return
 	}
-	late, passed := f.isLate(ow, updates, d), ow.gaps.next-before.next
-	if passed == 0 {
-		ow.late = ow.late || late
+	gap := trim.Gap{First: before.next, Age: f.late.away()}
+	previous := before.lastNano // what was skipped was written after this
+	for i := range updates {
+		if updates[i].Version.Seq() == gap.First {
+			gap.First, previous = gap.First+1, updates[i].UnixNano
+		}
+	}
+	if gap.First >= ow.gaps.next {
 		return
 	}
-	// The delay of one delivery also delays the request for the next, whose updates may be new.
-	if (late || ow.late) && (ow.gaps.filtered || ow.gaps.skipped != before.skipped) {
-		ow.lateFrom = cmp.Or(ow.lateFrom, before.next)
+	if gap.First > ow.reading.info.Last {
+		gap.Age = min(gap.Age, time.Since(ow.reading.at.Round(0)))
 	}
-	ow.late = late
+	// A reading that arrived late makes a message look younger, so two are compared.
+	gap.Age = min(gap.Age, max(ow.reading.ageOf(previous), f.log.latest.Load().ageOf(previous)))
+	if !gap.Fresh() {
+		ow.late = ow.late.Merge(gap)
+	}
 }
 
-// addLateGap records that markers from revision first on may be gone. It does nothing if first is 0.
-func (f *Follower) addLateGap(first uint64) {
+// ageOf returns the age of a timestamp by the server's clock, or by the local one if the server has not reported its time.
+func (r *reading) ageOf(unixNano int64) time.Duration {
+	now := time.Now()
+	if !r.info.ServerTime.IsZero() {
+		now = r.info.ServerTime.Add(now.Sub(r.at.Round(0)))
+	}
+	return now.Sub(time.Unix(0, unixNano))
+}
+
+// addLateGap has the revisions from first on checked, which the fold has passed without a watch.
+func (f *Follower) addLateGap(first uint64) { f.checkGap(trim.Gap{First: first, Age: f.late.away()}) }
+
+// checkGap holds the settled revision until a gap is checked. It does nothing for the zero Gap.
+func (f *Follower) checkGap(gap trim.Gap) {
 	g := &f.late
-	if first == 0 || !g.on || !f.log.markerRules().Purge {
+	if gap.First == 0 || !g.on || !f.log.markerRules().Purge {
 		return
 	}
 	if g.waiting == nil {
-		g.waiting = &lateGap{first: first, settled: f.draft.Settled}
+		g.waiting = &lateGap{settled: f.draft.Settled}
 	}
 	g.count++
-	g.waiting.number, g.waiting.first = g.count, min(g.waiting.first, first)
+	g.waiting.number, g.waiting.Gap = g.count, g.waiting.Merge(gap)
 	f.checkNextGap()
 }
 
@@ -103,7 +120,7 @@ func (f *Follower) addLateGap(first uint64) {
 func (f *Follower) restartLateGaps() {
 	if g := &f.late; g.checking != nil {
 		g.checking, g.waiting = nil, nil
-		f.addLateGap(1)
+		f.checkGap(trim.Gap{First: 1, Age: trim.Life})
 	}
 }
 
@@ -131,26 +148,32 @@ func (f *Follower) checkNextGap() {
 	}
 	g.checking, g.waiting = g.waiting, nil
 	gap, head, checkAt := *g.checking, max(f.draft.Head, f.draft.Cursor.Revision()), g.notBefore
-	auditAt := f.audits.ended.Add(routineShare * f.audits.took)
 	f.wg.Go(func() {
 		if backoff.Sleep(f.ctx, time.Until(checkAt)) != nil {
 			return
 		}
-		if f.hasAllMarkers(gap.first, head) {
+		if f.hasAllMarkers(gap.Gap, head) {
 			f.post(event{checked: gap.number})
-		} else if backoff.Sleep(f.ctx, time.Until(auditAt)) == nil {
-			f.askAudit()
+		} else {
+			f.auditAtOnce()
 		}
 	})
 }
 
-// hasAllMarkers reports whether the bucket's state proves that no cleaner has removed a marker from revision first on. The log
-// is known to have reached head.
-func (f *Follower) hasAllMarkers(first, head uint64) bool {
+// hasAllMarkers reports whether there is no evidence that a gap has lost a marker. The log is known to have reached head.
+// A failed read is no evidence, so it is repeated.
+func (f *Follower) hasAllMarkers(gap trim.Gap, head uint64) bool {
 	log := trim.LogOf(f.cfg.Watcher)
-	if log == nil || f.log.latest.Load().info.Mirror { // State would wait for an origin that may be out of reach
+	if log == nil {
 		return false
 	}
-	state, err := log.State(f.ctx)
-	return err == nil && state.Last >= head && !trim.MayHaveRemoved(state, first)
+	for attempt := 0; ; attempt++ {
+		if state, err := log.LocalState(f.ctx); err == nil {
+			return state.Last >= head && !gap.Doubted(state)
+		}
+		pause := pace.Interval(retryPause(attempt), pace.Guard, f.log.latest.Load().info.Consumers)
+		if backoff.Sleep(f.ctx, pace.Jitter(pause)) != nil {
+			return false
+		}
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/fold/whole"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/turns"
@@ -45,8 +46,7 @@ type openWatch struct {
 	hurriedAt    time.Time // when it last made an audit urgent; see gapMayBeOurs
 	sawTTL       bool      // on a log that was stated to have none
 	urgent, lost bool      // of the batch being received, as in event
-	late         bool      // its last delivery came late; see observeLateGap
-	lateFrom     uint64    // of the batch being received, as in event
+	late         trim.Gap  // of the batch being received, as in event
 	behind       bool      // it was interrupted, and has not delivered the backlog yet
 }
 
@@ -94,7 +94,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 		lost := req.OnGap == kv.GapReported && e.Relist && listed != 0 && e.After.SeenEvicting
 		ev := event{in: in, watch: ow, urgent: urgent, lost: lost}
 		if e.Relist && listed != 0 && info.Last > listed {
-			ev.lateFrom = listed + 1
+			ev.late = trim.Gap{First: listed + 1, Age: f.late.away()}
 		}
 		if !f.post(ev) {
 			ow.close()
@@ -188,8 +188,8 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		ow.settled = max(ow.settled, ow.whole.Settled())
 	}
 	batch.settled = ow.settled
-	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent, lost: ow.lost, lateFrom: ow.lateFrom}
-	ow.urgent, ow.lost, ow.lateFrom = false, false, 0
+	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent, lost: ow.lost, late: ow.late}
+	ow.urgent, ow.lost, ow.late = false, false, trim.Gap{}
 	return ev
 }
 
@@ -244,7 +244,7 @@ func (f *Follower) summarize(ow *openWatch, batch *Batch, s *machine.Batch, from
 func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Delivery) kv.AuditReason {
 	before := ow.gaps
 	why := Doubts(f.cfg.Tables, ow.gaps.observe(updates, d))
-	f.observeLateGap(ow, &before, updates, d)
+	f.observeLateGap(ow, &before, updates)
 	ow.skipped.Store(ow.gaps.skipped)
 	// While the fold was away, a row may have been replaced or deleted by a message whose own TTL has ended since.
 	away := ow.behind || d.Behind || ow.reported < ow.reading.info.Last

@@ -16,7 +16,7 @@ const maxBacklog = 200_000
 type markers struct {
 	order list.List // of *marker, oldest first
 	byKey map[string]*list.Element
-	// overflowed is true if some were left out. Only a new watch finds them.
+	// overflowed is true if the newest ones were left out. Only a new watch finds them.
 	overflowed bool
 }
 
@@ -32,7 +32,7 @@ func (m *markers) observe(u *kv.Update, log *kv.LogInfo, rows int) {
 	if !u.Op.Removes() || kv.Reserved(u.Key) {
 		return
 	}
-	if len(m.byKey) >= rows+maxBacklog {
+	if m.overflowed || len(m.byKey) >= rows+maxBacklog {
 		m.overflowed = true
 		return
 	}
@@ -60,15 +60,32 @@ func (m *markers) removed(key string, message trim.Message) {
 	}
 }
 
-// due returns the oldest markers that have been due for delay, at most limit.
-func (m *markers) due(b trim.Bucket, delay time.Duration, limit int) map[string]trim.Message {
-	due := map[string]trim.Message{}
+// due returns the oldest markers that have been due for delay, at most limit. early is the revision up to which they must be
+// recorded first, or 0.
+func (m *markers) due(b trim.Bucket, delay time.Duration, limit int) (due map[string]trim.Message, early uint64) {
+	due = map[string]trim.Message{}
+	excess := trim.Excess(b, m.recentShare(b))
 	for e := m.order.Front(); e != nil && len(due) < limit; e = e.Next() {
 		oldest := e.Value.(*marker)
-		if !trim.Due(b, time.Since(oldest.since)-delay, len(m.byKey)-len(due)-1) {
+		seen := trim.Marker{Revision: oldest.message.Revision, Age: time.Since(oldest.since) - delay, Newer: len(m.byKey) - len(due) - 1}
+		fate := trim.FateOf(b, seen, excess)
+		if fate == trim.Stays {
 			break
 		}
+		if fate == trim.GoesEarly {
+			early = seen.Revision
+		}
 		due[oldest.key] = oldest.message
+		excess -= b.MarkerShare(oldest.key)
 	}
-	return due
+	return due, early
+}
+
+// recentShare returns the share of the bucket's limit that the markers of the last trim.ShortLife take.
+func (m *markers) recentShare(b trim.Bucket) (share float64) {
+	from := time.Now().Add(-trim.ShortLife)
+	for e := m.order.Back(); e != nil && e.Value.(*marker).since.After(from); e = e.Prev() {
+		share += b.MarkerShare(e.Value.(*marker).key)
+	}
+	return share
 }

@@ -19,7 +19,7 @@ type overflow struct {
 
 // evict purges the rows that still have those versions. It does nothing in a bucket that is within its limit.
 func (o *overflow) evict(ctx context.Context, b kv.Bucket, log trim.Log, rows map[string]kv.Version) error {
-	if state, err := log.State(ctx); err != nil || state.Used <= 1 || state.Sealed {
+	if state, err := log.State(ctx); err != nil || state.Used() <= 1 || state.Sealed {
 		return err
 	}
 	if o.unmarked == nil {

@@ -53,6 +53,8 @@ type Tables struct {
 	Roles  *roles.Board
 	// Local is the node's fold.
 	Local Local
+	// ReportSize gets an error while the bucket is too small for its delete markers, and otherwise nil. It may be nil.
+	ReportSize func(error)
 
 	tidier   tidier
 	revivals revivals

@@ -17,6 +17,8 @@ const (
 	busyState, idleState = time.Second, 15 * time.Second
 	// passMarkers limits the removals between two looks at the bucket's state.
 	passMarkers = 4096
+	// roomMarkers is how many markers are removed at first to make room for the record.
+	roomMarkers = 4
 	// evictedRows is how many dead rows are removed at a time to make room for the markers of the others.
 	evictedRows = 16
 	// roomWait is how long a session's delete waits for a cleaner to make room.
@@ -32,14 +34,18 @@ type trimmer struct {
 	state   trim.Bucket
 	readAt  time.Time
 	allowed bool // the server has accepted a pass
+	// unrecorded is the revision up to which markers were removed while the bucket had no room for the record, or 0.
+	unrecorded uint64
 	// unmarked holds the keys of evicted rows that have no marker yet.
 	unmarked map[string]struct{}
 }
 
 // run removes markers until that fails. A cleaner without the permission keeps its seat, and tries again much later.
 func (t *trimmer) run(ctx context.Context, works func()) error {
+	defer t.reportSize(trim.Bucket{})
 	for {
 		more, err := t.pass(ctx)
+		t.reportSize(t.state)
 		if err != nil && !permanent(err) {
 			return fmt.Errorf("remove delete markers: %w", err)
 		}
@@ -57,6 +63,18 @@ func (t *trimmer) run(ctx context.Context, works func()) error {
 	}
 }
 
+// reportSize shows in the status whether a bucket in that state is too small.
+func (t *trimmer) reportSize(b trim.Bucket) {
+	if t.tables.ReportSize == nil {
+		return
+	}
+	if err := b.TooSmall(t.tables.Bucket.Name()); err != nil {
+		t.tables.ReportSize(err)
+	} else {
+		t.tables.ReportSize(nil)
+	}
+}
+
 // pass removes markers that are due. It reports whether there may be more.
 func (t *trimmer) pass(ctx context.Context) (more bool, err error) {
 	if err := t.refresh(ctx); err != nil {
@@ -66,33 +84,76 @@ func (t *trimmer) pass(ctx context.Context) (more bool, err error) {
 	if !t.allowed { // the server logs each denial
 		limit = 1
 	}
+	removed, err := t.removeDue(ctx, limit)
+	if err != nil {
+		return false, err
+	}
+	if removed > 0 {
+		t.allowed, t.readAt = true, time.Time{}
+	}
 	t.mu.Lock()
-	t.state.Rows = len(t.owners)
-	due := t.markers.due(t.state, t.delay, limit)
-	stuck := t.noRoom && len(t.markers.byKey) <= 1 && !t.state.Sealed
+	stuck := t.noRoom && removed == 0 && len(t.markers.byKey) <= 1 && !t.state.Sealed
 	t.noRoom = false
-	if t.markers.overflowed && len(due) == 0 && len(t.markers.byKey) < len(t.owners)+maxBacklog/2 {
+	if t.markers.overflowed && len(t.markers.byKey) < len(t.owners)+maxBacklog/2 {
 		t.rewatch()
 	}
 	t.mu.Unlock()
-	if err := each(ctx, due, t.remove); err != nil {
-		return false, err
-	}
-	t.allowed = t.allowed || len(due) > 0
 	if stuck {
 		if err := t.evict(ctx); err != nil {
 			return false, err
 		}
 	}
-	return len(due) == limit, t.mark(ctx)
+	return removed == limit, t.mark(ctx)
+}
+
+// removeDue removes at most limit markers, and returns their number. A full bucket refuses the record that must come first.
+// Then a few markers go ahead of it, and twice as many each time that other writers have taken the room.
+func (t *trimmer) removeDue(ctx context.Context, limit int) (removed int, err error) {
+	due, early := t.dueMarkers(limit)
+	if err = t.record(ctx, early); err == nil {
+		return len(due), each(ctx, due, t.remove)
+	}
+	for few := roomMarkers; t.log.IsFull(err); few *= 2 {
+		if due, early = t.dueMarkers(min(few, limit-removed)); len(due) == 0 {
+			return removed, nil
+		}
+		t.unrecorded = max(t.unrecorded, early)
+		if err := each(ctx, due, t.remove); err != nil {
+			return removed, err
+		}
+		removed += len(due)
+		err = t.record(ctx, early)
+	}
+	return removed, err
+}
+
+func (t *trimmer) dueMarkers(limit int) (due map[string]trim.Message, early uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.markers.due(t.state, t.delay, limit)
+}
+
+// record tells the folds that markers go early up to a revision, which may be 0. It includes those that are unrecorded.
+func (t *trimmer) record(ctx context.Context, upTo uint64) error {
+	if upTo = max(upTo, t.unrecorded); upTo == 0 {
+		return nil
+	}
+	err := t.log.Record(ctx, trim.Record{UpTo: upTo, Limit: t.state.Limit})
+	if err == nil {
+		t.unrecorded = 0
+	}
+	return err
 }
 
 // refresh reads the bucket's state if that is old and may matter.
 func (t *trimmer) refresh(ctx context.Context) error {
 	t.mu.Lock()
-	matters, every := len(t.markers.byKey) > 1 || t.noRoom, idleState
+	matters, every := len(t.markers.byKey) > 1 || t.noRoom || t.state.Early.UpTo != 0, idleState
 	if t.changed.After(t.readAt) {
 		every = busyState
+		if t.state.Used() > 0.5 { // a second of writes may fill it
+			every = tick
+		}
 	}
 	t.mu.Unlock()
 	if !t.readAt.IsZero() && (!matters || time.Since(t.readAt) < every) {

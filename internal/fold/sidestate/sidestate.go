@@ -15,6 +15,7 @@ import (
 const (
 	Roster     = "roster"
 	Heartbeats = "heartbeats"
+	Size       = "size"
 	Permit     = "permit"
 	Export     = "export"
 	Download   = "download"
@@ -25,7 +26,7 @@ const (
 
 // Parts returns all of them.
 func Parts() []string {
-	return []string{Roster, Heartbeats, Permit, Export, Download, Settings, Mirror, Erase}
+	return []string{Roster, Heartbeats, Permit, Export, Download, Settings, Mirror, Size, Erase}
 }
 
 // messages returns the log messages for the start and the end of a part's failure.

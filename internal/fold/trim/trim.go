@@ -5,61 +5,121 @@ import (
 	"context"
 	"time"
 
-	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 const (
-	// ShortLife is the least time that a marker stays, in a bucket that is short of room.
+	// Life is the least time that a marker stays in a bucket with room.
+	Life = time.Hour
+	// Spare is the least number of markers that a bucket with room keeps.
+	Spare = 10_000
+	// ShortLife is the least time that a marker stays in any bucket.
 	ShortLife = 4 * time.Second
-	// longLife is the least time that a marker stays in a bucket that evicts and has room.
+	// longLife replaces Life in a bucket that evicts.
 	longLife = 24 * time.Hour
-	// spare is the least number of markers that a bucket with room keeps.
-	spare = 256
-	// Shares of a size limit; see Due.
-	crowded, nearlyFull = 0.5, 0.9
+
+	// Markers go early once this share of a limit is in use. A bucket that evicts waits until it is nearlyFull.
+	crowded, nearlyFull = 0.8, 0.9
+	// relief is the share that is then freed beyond that, so that removals come in few rounds.
+	relief = 0.1
+	// A bucket with less room than this is Full.
+	fullBytes, fullMessages = 4 << 10, 16
+	// markerBytes is about what the server stores for a marker beside its key.
+	markerBytes = 100
 )
 
-// Life returns the least time that a marker stays in a bucket with room. Each of its folds reads its head twice in that time.
-func Life(nodes int) time.Duration { return pace.Interval(25*time.Second, 3*pace.Poll, nodes) }
+// Size is an amount of messages. In a limit, 0 means none.
+type Size struct{ Bytes, Messages uint64 }
 
 // Bucket is the state of a bucket, as far as its markers depend on it.
 type Bucket struct {
-	// Rows counts the rows of sessions, and Nodes the readers.
-	Rows, Nodes int
 	// Last is the last revision.
-	Last uint64
-	// Limited is true if the bucket has a size limit. Used is the share of it that is in use, from 0 to 1.
-	Limited bool
-	Used    float64
-	// Evicts is true if values can expire in the bucket. No audit then finds a missed delete of a row without an owner, and
-	// those of earlier releases find none at all. So its markers stay for longLife, or until writes are about to fail.
+	Last        uint64
+	Size, Limit Size
+	// Early is the bucket's record, and EarlyAge the time since it was written.
+	Early    Record
+	EarlyAge time.Duration
+	// Evicts is true if values can expire in the bucket. No audit then finds a missed delete of a row without an owner.
 	Evicts bool
+	// Discards is true if the bucket drops old messages at its limit, and so refuses no write.
+	Discards bool
 	// Sealed is true if the bucket refuses removals.
 	Sealed bool
 }
 
-// Due reports whether a marker should be removed. newer counts the markers after it. The newest always stays, so the log
-// keeps its last message.
-func Due(b Bucket, age time.Duration, newer int) bool {
-	switch {
-	case b.Sealed, newer == 0:
-		return false
-	case b.Evicts && b.Used <= nearlyFull && age < longLife:
-		return false
-	case b.Used > crowded:
-		return age >= ShortLife
+func share(amount, limit uint64) float64 {
+	if limit == 0 {
+		return 0
 	}
-	return age >= Life(b.Nodes) && newer >= max(spare, b.Rows)
+	return float64(amount) / float64(limit)
 }
 
-// MayHaveRemoved reports whether a marker at revision first or later can have been due so far. It disregards Evicts, since
-// nodes can differ in that.
-func MayHaveRemoved(b Bucket, first uint64) bool {
-	if b.Limited { // it may have been crowded
-		return b.Last > first
+func (b Bucket) shareOf(s Size) float64 {
+	return max(share(s.Bytes, b.Limit.Bytes), share(s.Messages, b.Limit.Messages))
+}
+
+// Used returns the share of the limit that is in use, or 0 without a limit.
+func (b Bucket) Used() float64 { return b.shareOf(b.Size) }
+
+// MarkerShare estimates the share of the limit that a key's marker takes.
+func (b Bucket) MarkerShare(key string) float64 {
+	return b.shareOf(Size{markerBytes + uint64(len(key)), 1})
+}
+
+// Full reports whether the bucket may have refused a Record just now. A cleaner then removes a few markers before it records them.
+func (b Bucket) Full() bool {
+	return !b.Discards && b.shareOf(Size{b.Size.Bytes + fullBytes, b.Size.Messages + fullMessages}) > 1
+}
+
+// Excess returns the share of the limit to free early. It is 0 unless the bucket is about to refuse writes.
+// recent is the share of the markers that are younger than ShortLife. As many again are expected.
+func Excess(b Bucket, recent float64) float64 {
+	expected, most := b.Used()+recent, crowded
+	if b.Evicts {
+		most = nearlyFull
 	}
-	return b.Last >= first+spare
+	if expected <= most {
+		return 0
+	}
+	return expected - most + relief
+}
+
+// Fate is what a cleaner does with a marker.
+type Fate uint8
+
+const (
+	// Stays means that the marker is kept.
+	Stays Fate = iota
+	// Goes means that the marker is removed.
+	Goes
+	// GoesEarly means that the marker is removed once the bucket's Record covers it.
+	GoesEarly
+)
+
+// Marker describes a delete marker.
+type Marker struct {
+	Revision uint64
+	Age      time.Duration
+	// Newer counts the markers after it.
+	Newer int
+}
+
+// FateOf decides about a marker. excess is what is left of Excess once the older markers are gone. The newest marker always
+// stays, so the log keeps its last message.
+func FateOf(b Bucket, m Marker, excess float64) Fate {
+	life := Life
+	if b.Evicts {
+		life = longLife
+	}
+	switch {
+	case b.Sealed, m.Newer == 0, m.Age < ShortLife:
+		return Stays
+	case m.Age >= life && m.Newer >= Spare, m.Revision <= b.Early.UpTo:
+		return Goes
+	case excess > 0:
+		return GoesEarly
+	}
+	return Stays
 }
 
 // Message identifies a message. A re-created or rewound log can have another one at the same revision.
@@ -78,13 +138,17 @@ func Below(seen, last Message) (revision uint64, ok bool) {
 }
 
 // MayHaveMissed reports whether a marker may have been removed before a fold received it. took is the longest that the
-// fold can have been behind. A fifth of life is a margin, since nodes differ in their clocks and in their count of the fleet.
+// fold can have been behind. A fifth of life is a margin, since nodes differ in their clocks.
 func MayHaveMissed(took, life time.Duration) bool { return took >= life-life/5 }
 
 // Log removes messages from a bucket. It is safe for concurrent use.
 type Log interface {
-	// State returns all but Bucket.Rows.
+	// State returns the state for a cleaner. That of a mirror has the size and the limit of its origin, if that is fuller.
 	State(ctx context.Context) (Bucket, error)
+	// LocalState returns the state for a fold. It does not ask the origin of a mirror.
+	LocalState(ctx context.Context) (Bucket, error)
+	// Record stores r unless the bucket's record reaches as far. Once it has returned nil, LocalState shows that.
+	Record(ctx context.Context, r Record) error
 	// Remove removes the key's messages as Below decides, and writes no marker.
 	Remove(ctx context.Context, key string, seen Message) error
 	// Mark writes a delete marker if the key has no message, and otherwise does nothing.

@@ -71,13 +71,32 @@ func (b *Bucket) changing(have *config, changes map[string]any) func(context.Con
 func (b *Bucket) dataFindings(ctx context.Context, info *jetstream.StreamInfo) []Finding {
 	all := replicaFindings(info)
 	if info.Cluster == nil || info.Cluster.Leader != "" { // Bind waits for a leader
-		if _, err := natskv.Bind(ctx, b.js, b.name, natskv.BucketConfig{}); errors.Is(err, kv.ErrUnsupported) {
+		if bound, err := natskv.Bind(ctx, b.js, b.name, natskv.BucketConfig{}); errors.Is(err, kv.ErrUnsupported) {
 			all = append(all, b.finding(Problem, "subjects", hintOf(err), "can't be opened: %v", err))
 		} else if err != nil {
 			all = append(all, b.unchecked(b.stream, "subjects", err))
+		} else if info.Config.MaxBytes > 0 || info.Config.MaxMsgs > 0 {
+			all = append(all, b.sizeFindings(ctx, bound)...)
 		}
 	}
 	return slices.Concat(all, b.limitFindings(info), b.featureFindings(info))
+}
+
+// sizeFindings reports a bucket whose cleaners have had to remove delete markers early.
+func (b *Bucket) sizeFindings(ctx context.Context, bound *natskv.Bucket) []Finding {
+	state, err := bound.Trimmer().LocalState(ctx)
+	if err != nil {
+		return []Finding{b.unchecked(b.stream, "size", err)}
+	}
+	small := state.TooSmall(b.name)
+	if small == nil {
+		return nil
+	}
+	f := Finding{Level: Problem, Subject: b.stream, Topic: "size", Text: small.Error(), Hint: small.Hint()}
+	if !small.ByCount {
+		f.Hint = "run: " + b.fixCommand("--max-bytes", sizeFlag(int64(small.BetterBytes())))
+	}
+	return []Finding{f}
 }
 
 // limitFindings reports the limits that refuse writes or folds, or soon will.

@@ -62,6 +62,7 @@ func TestRestartAfterMarkersWereRemoved(t *testing.T) {
 			dir := storeOf(t, l)
 			check(t, goes.Close(t.Context()))
 			time.Sleep(time.Minute)
+			removeEarly(t, l)
 			back := startIn(t, l, dir)
 			back.wantRowsAfter(back.WaitHydrated, stay)
 		})
@@ -75,7 +76,7 @@ func (unchecked) Trimmer() trim.Log { return noState{} }
 
 type noState struct{ trim.Log }
 
-func (noState) State(ctx context.Context) (trim.Bucket, error) {
+func (noState) LocalState(ctx context.Context) (trim.Bucket, error) {
 	<-ctx.Done()
 	return trim.Bucket{}, ctx.Err()
 }
@@ -88,9 +89,10 @@ func TestLateGapOutlastsARestart(t *testing.T) {
 		dir := storeOf(t, l)
 		check(t, goes.Close(t.Context()))
 		time.Sleep(time.Minute)
+		removeEarly(t, l)
 		back := startIn(t, unchecked{l}, dir)
 		time.Sleep(time.Second)
-		if s := back.Status(); s.Applied != 601 || s.Settled != 301 || s.Hydrated {
+		if s := back.Status(); s.Applied != 602 || s.Settled != 301 || s.Hydrated {
 			t.Fatalf("applied %d, settled %d, hydrated %v", s.Applied, s.Settled, s.Hydrated)
 		}
 		check(t, back.Close())
@@ -105,29 +107,20 @@ func TestShortAbsenceNeedsNoAudit(t *testing.T) {
 		nodes[0].own("stays", 1, ttl)
 		dir := storeOf(t, l)
 		check(t, nodes[0].own("goes", 50, ttl).Close(t.Context()))
+		time.Sleep(time.Minute)
 		back := startIn(t, l, dir)
-		back.wantRowsAfter(back.Sync, 1)
+		back.wantRowsAfter(back.WaitHydrated, 1)
 		if audit := back.Status().Audit; audit != nil {
 			t.Errorf("it has audited: %+v", audit)
 		}
 	})
 }
 
-// They stay for a day, since a node of an earlier release that misses one keeps the row for good.
-func TestMarkersStayInABucketWithTTLs(t *testing.T) {
-	if trim.Due(trim.Bucket{Evicts: true, Limited: true, Used: 0.8}, 23*time.Hour, 1e6) {
-		t.Error("a marker is due although there is room")
-	}
-	if !trim.Due(trim.Bucket{Evicts: true, Limited: true, Used: 0.95}, trim.ShortLife, 1) {
-		t.Error("no marker is due in a bucket that is nearly full")
-	}
-}
-
-// crowdedBytes is the limit of a bucket that crowd fills by over a half.
+// crowdedBytes is the limit of a bucket that crowd fills so far that markers go early.
 const crowdedBytes = 64 << 10
 
 func crowd(t *testing.T, b kv.Bucket) {
-	must(b.Put(bounded(t), "ballast", make([]byte, crowdedBytes/2), kv.PutOptions{}))
+	must(b.Put(bounded(t), "ballast", make([]byte, crowdedBytes*82/100), kv.PutOptions{}))
 }
 
 func TestSyncAfterRemovalsFromAReplicatedBucket(t *testing.T) {

@@ -28,7 +28,7 @@ func noRoutineAudits() (o fold.Options) {
 	return o
 }
 
-func TestSizeFollowsLiveRows(t *testing.T) {
+func TestSmallRegistryKeepsItsMarkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 3)
 		reader := startNode(t, l, noRoutineAudits())
@@ -47,7 +47,7 @@ func TestSizeFollowsLiveRows(t *testing.T) {
 			time.Sleep(20 * time.Second)
 		}
 		reader.wantRows(time.Minute, 10)
-		if got := must(l.Info(t.Context())).Messages; got != 10+256+1 {
+		if got := must(l.Info(t.Context())).Messages; got != 10+1200+1 {
 			t.Errorf("%d messages for 10 rows", got)
 		}
 		must(l.Entry(t.Context(), "other.key"))
@@ -58,16 +58,20 @@ func TestSizeFollowsLiveRows(t *testing.T) {
 	})
 }
 
-func TestRemovalsLeaveNoAuditPending(t *testing.T) {
+func TestOldMarkersGoAndLeaveNoAuditPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, _ := fleet(t, 1)
 		reader := startNode(t, l, noRoutineAudits())
 		synctest.Wait()
-		for i := range 300 {
+		for i := range 10_300 {
 			l.Remove(fmt.Sprint("tunnel.a", i))
 		}
-		reader.wantRows(time.Minute, 0)
-		if s := reader.Status(); s.Owed != "" || must(l.Info(t.Context())).Messages != 256 {
+		reader.wantRows(59*time.Minute, 0)
+		if got := must(l.Info(t.Context())).Messages; got != 10_300 {
+			t.Fatalf("%d markers are left within the hour", got)
+		}
+		reader.wantRows(2*time.Minute, 0)
+		if s := reader.Status(); s.Owed != "" || must(l.Info(t.Context())).Messages != 10_000 {
 			t.Fatalf("pending audit %v, log %+v", s.Owed, l.Bounds())
 		}
 	})
@@ -120,8 +124,8 @@ func TestNodeThatMissedMarkersBecomesEqual(t *testing.T) {
 				must(stays.Put(t.Context(), tunnel("a-stays", 1))) // ends the read that is waiting
 				synctest.Wait()
 				check(t, goes.Close(t.Context()))
-				away.wantRows(time.Minute, 302)
-				l.PurgeMarkers()
+				away.wantRows(8*time.Second, 302)
+				removeEarly(t, l)
 				stalled.Store(false)
 				check(t, away.WaitApplied(bounded(t), fold.Seq(must(l.Info(t.Context())).Last)))
 				if got := away.rows(); got != 2 {

@@ -2,6 +2,7 @@ package kvtest
 
 import (
 	"context"
+	"time"
 
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -12,9 +13,33 @@ func (l *Log) Trimmer() trim.Log { return trimmer{l} }
 
 type trimmer struct{ l *Log }
 
-func (t trimmer) State(ctx context.Context) (trim.Bucket, error) {
+func (t trimmer) State(ctx context.Context) (trim.Bucket, error) { return t.LocalState(ctx) }
+
+func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 	info, err := t.l.Info(ctx)
-	return trim.Bucket{Nodes: info.Consumers, Last: info.Last, Evicts: info.Retention.EvictsCurrentValues, Sealed: !info.Markers.Purge}, err
+	state := trim.Bucket{Last: info.Last, Size: trim.Size{Messages: info.Messages}, Evicts: info.Retention.EvictsCurrentValues, Sealed: !info.Markers.Purge}
+	t.l.mu.Lock()
+	defer t.l.mu.Unlock()
+	state.Early, state.EarlyAge = t.recorded()
+	return state, err
+}
+
+// recorded returns the log's record and its age. The caller must hold mu.
+func (t trimmer) recorded() (trim.Record, time.Duration) {
+	if len(t.l.byKey[trim.RecordKey]) == 0 {
+		return trim.Record{}, 0
+	}
+	u := &t.l.lastOf(trim.RecordKey).update
+	return trim.ParseRecord(u.Value, u.Version.Seq()), t.l.now().Sub(u.Time())
+}
+
+func (t trimmer) Record(_ context.Context, r trim.Record) error {
+	t.l.mu.Lock()
+	defer t.l.mu.Unlock()
+	if stored, _ := t.recorded(); stored.UpTo < r.UpTo {
+		t.l.write(trim.RecordKey, r.Bytes(), header{op: protocol.KVOperationDel})
+	}
+	return nil
 }
 
 func (t trimmer) Remove(_ context.Context, key string, seen trim.Message) error {

@@ -9,17 +9,20 @@ import (
 )
 
 // The trim model has one key, a cleaner with a stale view that removes its delete marker, and a fold that can lag for any time.
-// The log can be re-created, except while a purge is in flight. Time passes in fifths of a marker's life.
+// The log can be re-created, except while a purge is in flight. The bucket can be short of room at any time, but takes the record.
 
 const (
-	trimKeepsRows   = "a removal takes no row"
-	trimNoticed     = "a fold that has missed a marker has an audit pending after its next poll"
-	trimQuiet       = "a fold that keeps up requests no audit"
-	trimNotRuledOut = "the log's state never rules out a removal that is due"
-	trimEnds        = "the marker can always go, and the fold become equal to the log"
+	trimKeepsRows = "a removal takes no row"
+	trimNoticed   = "a fold that has missed a marker has an audit pending after its next poll"
+	trimQuiet     = "a fold requests no audit after a short absence, unless markers went early"
+	trimStays     = "a bucket with room keeps its young markers, and its newest ones"
+	trimEnds      = "the marker can always go, and the fold become equal to the log"
 
-	trimWrites, trimHorizon = 4, 5
+	trimWrites, trimHorizon = 4, len(trimAges) - 1
 )
+
+// trimAges are the steps in which time passes.
+var trimAges = [...]time.Duration{0, trim.ShortLife, trim.Life / 2, trim.Life}
 
 type trimState struct {
 	writes int
@@ -28,42 +31,58 @@ type trimState struct {
 	isRow  bool
 	age    int // of last
 
-	seen  trim.Message // the marker that the cleaner knows
-	below uint64       // of the purge in flight
-	took  bool         // a purge has removed a row
+	seen     trim.Message // the marker that the cleaner knows
+	below    uint64       // of the purge in flight
+	recorded uint64       // trim.Record.UpTo
+	hasty    bool         // a marker was picked that should stay
+	took     bool         // a purge has removed a row
 
 	hasRow, audit bool // of the fold
 	sincePoll     int
-	lagged        bool // ever
+	cursor        uint64
+	excused       bool // it was ever away for long, or a marker went early
 	unnoticed     bool
-	ruledOut      bool
 }
 
 type trimAction string
 
 type trimForge struct {
 	below   func(seen, last trim.Message) (uint64, bool)
-	due     func(trim.Bucket, time.Duration, int) bool
-	missed  func(took, life time.Duration) bool
-	removed func(trim.Bucket, uint64) bool
+	fate    func(trim.Bucket, trim.Marker, float64) trim.Fate
+	fresh   func(trim.Gap) bool
+	doubted func(trim.Gap, trim.Bucket) bool
 }
 
-// rulesOutDue reports whether a marker is due in some bucket whose later state would spare a fold its audit.
-func (f trimForge) rulesOutDue(revision uint64, age time.Duration) bool {
-	for _, then := range []trim.Bucket{{}, {Limited: true, Used: 1}} {
-		for _, newer := range []int{0, 1, 255, 256} {
-			later := trim.Bucket{Limited: then.Limited, Last: revision + uint64(newer)}
-			if f.due(then, age, newer) && !f.removed(later, revision) {
-				return true
-			}
-		}
+func (s trimState) bucket() trim.Bucket { return trim.Bucket{Early: trim.Record{UpTo: s.recorded}} }
+
+// pick lets the cleaner decide about the key's marker, and write the record.
+func (s trimState) pick(f trimForge, newer int, excess float64) trimState {
+	m := trim.Marker{Revision: s.last.Revision, Age: trimAges[s.age], Newer: newer}
+	fate := f.fate(s.bucket(), m, excess)
+	if s.isRow || m.Revision == 0 || fate == trim.Stays {
+		return s
 	}
-	return false
+	s.hasty = s.hasty || excess == 0 && m.Revision > s.recorded && (m.Age < time.Hour || newer < 10_000)
+	if s.seen = s.last; fate == trim.GoesEarly {
+		s.recorded, s.excused = m.Revision, true
+	}
+	return s
+}
+
+// poll lets the fold catch up, and check what it has skipped.
+func (s trimState) poll(f trimForge) trimState {
+	skipped := s.head - s.cursor
+	if s.last.Revision > s.cursor {
+		s.hasRow, skipped = s.isRow, skipped-1
+	}
+	gap := trim.Gap{First: s.cursor + 1, Age: trimAges[s.sincePoll]}
+	s.audit = s.audit || skipped > 0 && !f.fresh(gap) && f.doubted(gap, s.bucket())
+	s.cursor, s.sincePoll, s.unnoticed = s.head, 0, s.hasRow != s.isRow && !s.audit
+	return s
 }
 
 func (s trimState) next(a trimAction, f trimForge) (trimState, bool) {
-	was, life := s, trim.Life(1)
-	fifths := func(n int) time.Duration { return time.Duration(n) * life / trimHorizon }
+	was := s
 	switch a {
 	case "put", "delete":
 		s.writes, s.head = s.writes+1, s.head+1
@@ -71,15 +90,17 @@ func (s trimState) next(a trimAction, f trimForge) (trimState, bool) {
 	case "re-create":
 		if s.below == 0 {
 			s.head, s.last, s.isRow, s.hasRow = 0, trim.Message{}, false, false
+			s.cursor, s.recorded = 0, 0
 		}
 	case "time passes":
 		s.age, s.sincePoll = min(s.age+1, trimHorizon), min(s.sincePoll+1, trimHorizon)
-		s.lagged = s.lagged || s.sincePoll > 3
+		s.excused = s.excused || trimAges[s.sincePoll] >= 30*time.Minute
 	case "the cleaner picks":
-		if !s.isRow && f.due(trim.Bucket{Nodes: 1}, fifths(s.age), 1000) {
-			s.seen = s.last
-		}
-		s.ruledOut = s.ruledOut || f.rulesOutDue(s.last.Revision, fifths(s.age))
+		s = s.pick(f, trim.Spare, 0)
+	case "the cleaner picks among few":
+		s = s.pick(f, trim.Spare-1, 0)
+	case "the cleaner needs room":
+		s = s.pick(f, 1, 1)
 	case "the cleaner reads":
 		if below, ok := f.below(s.seen, s.last); ok {
 			s.below = below
@@ -90,21 +111,17 @@ func (s trimState) next(a trimAction, f trimForge) (trimState, bool) {
 		}
 		s.below = 0
 	case "the fold polls":
-		if s.last.Revision != 0 {
-			s.hasRow = s.isRow
-		}
-		s.audit = s.audit || f.missed(fifths(s.sincePoll), life)
-		s.sincePoll, s.unnoticed = 0, s.hasRow != s.isRow && !s.audit
+		s = s.poll(f)
 	case "the fold audits":
 		if s.audit {
-			s.hasRow, s.audit = s.isRow, false
+			s.hasRow, s.audit, s.cursor = s.isRow, false, s.head
 		}
 	}
 	return s, s != was && s.writes <= trimWrites
 }
 
 func trimModel(mutate func(*trimForge)) modelcheck.Model[trimState, trimAction] {
-	forge := trimForge{below: trim.Below, due: trim.Due, missed: trim.MayHaveMissed, removed: trim.MayHaveRemoved}
+	forge := trimForge{below: trim.Below, fate: trim.FateOf, fresh: trim.Gap.Fresh, doubted: trim.Gap.Doubted}
 	mutate(&forge)
 	return modelcheck.Model[trimState, trimAction]{
 		Name: "trim",
@@ -113,15 +130,16 @@ func trimModel(mutate func(*trimForge)) modelcheck.Model[trimState, trimAction] 
 			if s.writes < trimWrites { // so that it is no way out for trimEnds
 				out = append(out, "re-create")
 			}
-			return append(out, "put", "delete", "time passes", "the cleaner picks", "the cleaner reads", "the purge arrives", "the fold polls", "the fold audits")
+			return append(out, "put", "delete", "time passes", "the cleaner picks", "the cleaner picks among few", "the cleaner needs room",
+				"the cleaner reads", "the purge arrives", "the fold polls", "the fold audits")
 		},
 		Next:   func(s trimState, a trimAction) (trimState, bool) { return s.next(a, forge) },
 		Encode: func(s trimState, out []byte) []byte { return fmt.Append(out, s) },
 		Properties: []modelcheck.Property[trimState]{
 			modelcheck.Always(trimKeepsRows, func(s trimState) bool { return !s.took }),
 			modelcheck.Always(trimNoticed, func(s trimState) bool { return !s.unnoticed }),
-			modelcheck.Always(trimQuiet, func(s trimState) bool { return s.lagged || !s.audit }),
-			modelcheck.Always(trimNotRuledOut, func(s trimState) bool { return !s.ruledOut }),
+			modelcheck.Always(trimQuiet, func(s trimState) bool { return s.excused || !s.audit }),
+			modelcheck.Always(trimStays, func(s trimState) bool { return !s.hasty }),
 			modelcheck.Reachable(trimEnds, func(s trimState) bool { return s.hasRow == s.isRow && (s.isRow || s.last.Revision == 0) }),
 		},
 	}
@@ -147,17 +165,35 @@ func trimMutations() (all []modelcheck.Mutation) {
 			return trim.Below(seen, last)
 		}
 	})
-	add("markers go early", trimNoticed, func(f *trimForge) {
-		f.due = func(b trim.Bucket, age time.Duration, newer int) bool { return trim.Due(b, 2*age, newer) }
+	add("markers go early without a record", trimNoticed, func(f *trimForge) {
+		f.fate = func(b trim.Bucket, m trim.Marker, excess float64) trim.Fate {
+			return min(trim.FateOf(b, m, excess), trim.Goes)
+		}
 	})
-	add("every poll raises a doubt", trimQuiet, func(f *trimForge) {
-		f.missed = func(took, _ time.Duration) bool { return trim.MayHaveMissed(took, trim.ShortLife) }
+	add("the record is read one short", trimNoticed, func(f *trimForge) {
+		f.doubted = func(g trim.Gap, b trim.Bucket) bool { return trim.Gap{First: g.First + 1, Age: g.Age}.Doubted(b) }
 	})
-	add("a bucket with room was never crowded", trimNotRuledOut, func(f *trimForge) {
-		f.removed = func(b trim.Bucket, first uint64) bool { return trim.MayHaveRemoved(trim.Bucket{Last: b.Last}, first) }
+	add("a long absence is no evidence", trimNoticed, func(f *trimForge) {
+		f.doubted = func(g trim.Gap, b trim.Bucket) bool { return trim.Gap{First: g.First}.Doubted(b) }
 	})
-	add("markers stay", trimEnds, func(f *trimForge) {
-		f.due = func(b trim.Bucket, age time.Duration, _ int) bool { return trim.Due(b, age, 0) }
+	add("a short pause is not checked", trimNoticed, func(f *trimForge) {
+		f.fresh = func(g trim.Gap) bool { return trim.Gap{Age: g.Age / 2}.Fresh() }
 	})
+	add("every gap raises a doubt", trimQuiet, func(f *trimForge) {
+		f.doubted = func(trim.Gap, trim.Bucket) bool { return true }
+	})
+	add("markers go at half their life", trimStays, trimMisjudging(func(m *trim.Marker) { m.Age *= 2 }))
+	add("a marker counts itself as newer", trimStays, trimMisjudging(func(m *trim.Marker) { m.Newer++ }))
+	add("markers stay", trimEnds, trimMisjudging(func(m *trim.Marker) { m.Newer = 0 }))
 	return all
+}
+
+// trimMisjudging returns a mutation whose cleaner has a wrong view of each marker.
+func trimMisjudging(change func(*trim.Marker)) func(*trimForge) {
+	return func(f *trimForge) {
+		f.fate = func(b trim.Bucket, m trim.Marker, excess float64) trim.Fate {
+			change(&m)
+			return trim.FateOf(b, m, excess)
+		}
+	}
 }

@@ -1,0 +1,151 @@
+package owners
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/nats/setup"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// removeEarly removes all markers, as the cleaner of a bucket without room would.
+func removeEarly(t *testing.T, l *kvtest.Log) {
+	l.PurgeMarkers()
+	check(t, l.Trimmer().Record(t.Context(), trim.Record{UpTo: must(l.Info(t.Context())).Last}))
+}
+
+// inFleet is a log that reports more consumers than it has.
+type inFleet struct {
+	*kvtest.Log
+	others int
+}
+
+func (l inFleet) Info(ctx context.Context) (kv.LogInfo, error) {
+	info, err := l.Log.Info(ctx)
+	info.Consumers += l.others
+	return info, err
+}
+
+func TestPausedNodeAuditsOnlyOnEvidence(t *testing.T) {
+	for name, c := range map[string]struct {
+		pause  time.Duration
+		remove func(*testing.T, *kvtest.Log)
+	}{
+		"a moment":      {100 * time.Millisecond, nil},
+		"some minutes":  {5 * time.Minute, nil},
+		"early removal": {8 * time.Second, removeEarly},
+		"half an hour":  {31 * time.Minute, func(_ *testing.T, l *kvtest.Log) { l.PurgeMarkers() }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l, nodes := fleet(t, 1)
+				stays, goes := nodes[0].own("stays", 1, ttl), nodes[0].own("goes", 5, ttl)
+				removeEarly(t, l) // of markers that the node does not need
+				stalled := new(atomic.Bool)
+				paused := startNode(t, stalling{inFleet{l, 1000}, stalled}, noRoutineAudits())
+				paused.wantRows(time.Minute, 6)
+				stalled.Store(true)
+				for range 300 {
+					l.Remove("other.key")
+					synctest.Wait()
+				}
+				check(t, goes.Close(t.Context()))
+				time.Sleep(c.pause)
+				if c.remove != nil {
+					c.remove(t, l)
+				}
+				last := must(stays.Put(t.Context(), tunnel("stays", 1)))
+				stalled.Store(false)
+				soon, cancel := context.WithTimeout(t.Context(), 6*time.Second)
+				defer cancel()
+				check(t, paused.WaitApplied(soon, last))
+				if rows, audit := paused.rows(), paused.Status().Audit; rows != 2 || (audit != nil) != (c.remove != nil) {
+					t.Errorf("%d rows, want 2; audit %+v", rows, audit)
+				}
+			})
+		})
+	}
+}
+
+func TestSyncOfAShortRunAfterACompaction(t *testing.T) {
+	for _, runsWithoutSync := range []int{0, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			l, nodes := fleet(t, 1)
+			stays, goes := nodes[0].own("stays", 1, ttl), nodes[0].own("goes", 3, ttl)
+			dir := storeOf(t, l)
+			check(t, goes.Close(t.Context()))
+			must(stays.Put(t.Context(), tunnel("stays", 1)))
+			l.PurgeMarkers()
+			for range runsWithoutSync {
+				job := startIn(t, l, dir)
+				job.wantRowsAfter(job.WaitHydrated, 5) // the start itself waits for no audit
+				check(t, job.Close())
+			}
+			job := startIn(t, l, dir)
+			job.wantRowsAfter(job.Sync, 2)
+		})
+	}
+}
+
+func TestTunnelsComeAndGoInASmallBucket(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	url, ctx := natstest.New(t).URL(), t.Context()
+	b := openBucket(t, url, "tunnels", natskv.BucketConfig{MaxBytes: 512 << 10})
+	nc := must(natstest.Connect(url))
+	t.Cleanup(nc.Close)
+	js, n := must(jetstream.New(nc)), startNode(t, b)
+	wantTooSmall := func(want bool) {
+		t.Helper()
+		findings := must(setup.Of(js, "tunnels").Check(bounded(t), setup.Wanted{})).Findings
+		if slices.ContainsFunc(findings, func(f setup.Finding) bool { return f.Topic == "size" }) != want {
+			t.Fatalf("want too small to be %v; findings %+v", want, findings)
+		}
+		eventually(t, patience, "the status agrees", func() bool {
+			return slices.ContainsFunc(n.Status().Side, func(f fold.SideFailure) bool { return f.Part == "size" }) == want
+		})
+	}
+	wantTooSmall(false)
+	for round := range 100 {
+		eventually(t, patience, "there is room", func() bool { return must(b.Trimmer().State(ctx)).Used() < 0.9 })
+		check(t, n.own(fmt.Sprint("visitor", round, "-"), 100, time.Minute).Close(bounded(t)))
+	}
+	wantTooSmall(true)
+	config := must(js.Stream(ctx, "KV_tunnels")).CachedInfo().Config
+	config.MaxBytes = 4 << 20
+	must(js.UpdateStream(ctx, config))
+	must(b.Delete(ctx, "tunnel.last", kv.DeleteOptions{})) // a change makes the cleaner look
+	wantTooSmall(false)
+}
+
+func TestRemovalFromAFullBucketIsRecorded(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	b, ctx := openBucket(t, natstest.New(t).URL(), "tunnels", natskv.BucketConfig{MaxBytes: 16 << 10}), bounded(t)
+	must(b.Heartbeats(ctx, true))
+	for i := 0; ; i++ {
+		_, err := b.Delete(ctx, fmt.Sprint("tunnel.a", i), kv.DeleteOptions{})
+		if b.Trimmer().IsFull(err) {
+			break
+		}
+		check(t, err)
+	}
+	startNode(t, b)
+	eventually(t, patience, "the oldest markers go, up to the record", func() bool {
+		state := must(b.Trimmer().State(ctx))
+		return state.Used() <= 0.8 && state.Early.UpTo == must(b.Info(ctx)).First-1
+	})
+}

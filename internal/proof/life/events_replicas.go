@@ -2,10 +2,12 @@ package life
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/proof/life/judge"
 	"github.com/typedfold/fold/internal/proof/life/record"
 )
@@ -38,7 +40,10 @@ var tunnelsAndSides = []string{record.Tunnels, record.Tunnels + "-fleet", record
 // fixBucket runs fold bucket check --fix until it passes. All streams must then have the replicas.
 func (w *world) fixBucket(ctx context.Context, replicas int, flags ...string) error {
 	err := await(ctx, "fold bucket check to pass", func(ctx context.Context) error {
-		_, err := w.fold(ctx, owner, append([]string{"bucket", "check", record.Tunnels, "--fix"}, flags...)...)
+		out, err := w.fold(ctx, owner, append([]string{"bucket", "check", record.Tunnels, "--fix", "--json"}, flags...)...)
+		if onlyTooSmall(out) {
+			return nil
+		}
 		return err
 	})
 	if err != nil {
@@ -56,6 +61,16 @@ func (w *world) fixBucket(ctx context.Context, replicas int, flags ...string) er
 		}
 		return nil
 	})
+}
+
+// onlyTooSmall reports whether the one problem in a report of fold bucket check is the size. openAndCloseTunnels causes that.
+func onlyTooSmall(out []byte) bool {
+	var report setup.Report
+	if json.Unmarshal(out, &report) != nil || report.Has(setup.Unchecked) {
+		return false
+	}
+	problems := slices.DeleteFunc(report.Findings, func(f setup.Finding) bool { return f.Level != setup.Problem })
+	return len(problems) == 1 && problems[0].Topic == "size"
 }
 
 func (w *world) scaleUp(ctx context.Context) error {

@@ -145,6 +145,9 @@ func (e Ending) electionFaults() []string {
 // as long as the last audit took.
 const pendingAudit = "FoldAuditPending"
 
+// tooSmall is what the registry's cleaners show for an hour once its markers have outgrown it, which they are meant to do.
+const tooSmall = "FoldSideFailing: size"
+
 // auditFaults checks that each pending audit is of the kind that is normal after an absence.
 func (e Ending) auditFaults() (faults []string) {
 	for _, n := range e.Nodes {
@@ -157,13 +160,13 @@ func (e Ending) auditFaults() (faults []string) {
 	return faults
 }
 
-// fleetFaults checks that fold top shows each live node, and no problem but a pending audit.
+// fleetFaults checks that fold top shows each live node, and no problem but a pending audit or the size of the registry.
 func (e Ending) fleetFaults() (faults []string) {
 	for _, bucket := range record.Fleets {
 		shown := map[string]bool{}
 		for _, m := range e.Fleets[bucket] {
 			shown[m.Name] = true
-			problems := slices.DeleteFunc(slices.Clone(m.Problems), func(p string) bool { return p == pendingAudit })
+			problems := slices.DeleteFunc(slices.Clone(m.Problems), func(p string) bool { return p == pendingAudit || p == tooSmall && bucket == record.Tunnels })
 			if m.Missing {
 				problems = append(problems, "missing")
 			}

@@ -42,6 +42,8 @@ func messages(part string) (failed, recovered string) {
 		return "fold: export round failed", "fold: exports no longer fail"
 	case Mirror:
 		return "fold: the mirror's settings differ from its origin's", "fold: the mirror needs no change any more"
+	case Size:
+		return "fold: the bucket is too small for its delete markers", "fold: this node no longer reports the bucket as too small"
 	case Erase:
 		return "fold: purged values are still in the node's files; retrying", "fold: erasing purged values no longer fails"
 	case Download:

@@ -162,7 +162,8 @@ func (r *roster) mark(ctx context.Context, key string, at uint64) (uint64, error
 		Seq   uint64
 		Error *jetstream.APIError
 	}
-	if err = json.Unmarshal(reply.Data, &ack); ack.Error != nil {
+	err = json.Unmarshal(reply.Data, &ack)
+	if ack.Error != nil {
 		return 0, ack.Error
 	}
 	return ack.Seq, err

@@ -15,6 +15,7 @@ import (
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -143,6 +144,7 @@ func (s *Session) registerWith(register func(context.Context, *Session) error, r
 		return nil
 	}
 	var logged string
+	var failingSince time.Time
 	return func(ctx context.Context) error {
 		select {
 		case <-ready:
@@ -150,9 +152,15 @@ func (s *Session) registerWith(register func(context.Context, *Session) error, r
 			return ctx.Err()
 		}
 		err := register(ctx, s)
+		if !outage.Explains(err) {
+			failingSince = time.Time{}
+		} else if failingSince.IsZero() {
+			failingSince = time.Now()
+		}
 		switch {
 		case err == nil:
 			logged = ""
+		case outage.Excuses(err, failingSince):
 		case errors.Is(err, ErrTaken):
 			if logged != ErrTaken.Error() { // the text of err changes with each revision of the row
 				logged = ErrTaken.Error()

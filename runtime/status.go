@@ -98,6 +98,8 @@ type Status struct {
 	// Unproven means that no audit can clear them, only a restore from an artifact.
 	Owed     string `json:"owed,omitempty"`
 	Unproven bool   `json:"unproven,omitempty"`
+	// RoutineAudit is true if the pending audit is only a precaution, as after a restart on busy keys. Nothing points to a fault.
+	RoutineAudit bool `json:"routine_audit,omitempty"`
 	// Unconfirmed counts the rows that may have been deleted while the fold missed updates; see Fold.Unconfirmed.
 	Unconfirmed uint64 `json:"unconfirmed,omitempty"`
 	// Markers is "sealed" if the bucket delivers every delete however long a fold was offline, and "unsealed" if not.
@@ -185,6 +187,7 @@ func (f *Fold) Status() Status {
 	}
 	if v.PendingAudit.Why != 0 {
 		s.Owed, s.Unproven = v.PendingAudit.Why.String(), v.Unproven
+		s.RoutineAudit = time.Now().Before(v.RoutineUntil)
 	}
 	if r := v.Markers; r != nil {
 		s.Markers = protocol.MarkersCanVanish(*r, 0).String()

@@ -17,6 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/roles"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // probeFlags are the flags of fold status and fold top.
@@ -128,7 +129,11 @@ func (t *target) print(out io.Writer) {
 		cli.Line(w, "  tables", strings.Join(s.Tables, ", "))
 		cli.Line(w, "  rejected", unlessZero(s.Rejected, "key", "keys"))
 		cli.Line(w, "  unconfirmed", unlessZero(s.Unconfirmed, "row", "rows"))
-		if s.Audit != nil {
+		switch {
+		case s.Audit == nil:
+		case !strings.Contains(s.Audit.Why, kv.AuditListing.String()):
+			cli.Line(w, "  audit", "pending; the next run compares the rows with the bucket")
+		default:
 			cli.Line(w, "  audit", "pending; "+problem.Audit(s.Audit.Why))
 		}
 		if s.Permit {

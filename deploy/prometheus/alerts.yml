@@ -45,7 +45,7 @@ groups:
         expr: fold_unconfirmed_rows > 0
         labels: {problem: FoldUnconfirmed}
       - record: fold:problem
-        expr: fold_audit_pending == 1
+        expr: fold_audit_pending == 1 unless fold_audit_routine == 1
         labels: {problem: FoldAuditPending}
       - record: fold:problem
         expr: fold_fleet_joined == 0 and fold_watch_up == 1

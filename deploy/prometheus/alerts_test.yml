@@ -316,6 +316,10 @@ tests:
     input_series:
       - series: fold_audit_pending{instance="a", fold="edge"}
         values: 0 1x250
+      - series: fold_audit_pending{instance="b", fold="edge"}
+        values: 0 1x250
+      - series: fold_audit_routine{instance="b", fold="edge"}
+        values: 0 1x250
     alert_rule_test:
       - {alertname: FoldAuditPending, eval_time: 1h}
       - alertname: FoldAuditPending

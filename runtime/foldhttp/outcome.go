@@ -13,10 +13,11 @@ import (
 // The page describes a repair or an audit in sentences. /statusz has its decisions with their inputs.
 
 var causeTexts = map[string]string{
-	"cursor expired": "The bucket had dropped updates that this fold had not read.",
-	"no cursor":      "The fold started without a position in the bucket.",
-	"log replaced":   "The bucket was deleted and created again.",
-	"log rewound":    "The bucket lost its latest writes, as after the restore of a backup.",
+	"cursor expired":   "The bucket had dropped updates that this fold had not read.",
+	"keys overwritten": "The keys were written again while this fold was away, which is normal.",
+	"no cursor":        "The fold started without a position in the bucket.",
+	"log replaced":     "The bucket was deleted and created again.",
+	"log rewound":      "The bucket lost its latest writes, as after the restore of a backup.",
 }
 
 var planTexts = map[string]string{

@@ -95,6 +95,7 @@ var metrics = []metric{
 
 	define("fold_repairs_total", "Repair attempts.", repairs, "cause", "result"),
 	define("fold_audit_pending", "1 if an audit is pending.", func(s *scrape) { s.set(flag(s.Owed != "")) }),
+	define("fold_audit_routine", "1 if the pending audit is only a precaution.", func(s *scrape) { s.set(flag(s.RoutineAudit)) }),
 	define("fold_unconfirmed_rows", "Rows that may have been deleted while the fold missed updates.", func(s *scrape) { s.set(float64(s.Unconfirmed)) }),
 
 	define("fold_store_bytes", "The store's size on disk.", func(s *scrape) { s.set(float64(s.Store.DiskBytes)) }),

@@ -22,6 +22,8 @@ const (
 type logState struct {
 	// keysAtOpen is the log's key count when the last watch opened, until the purge detector takes it.
 	keysAtOpen atomic.Uint64
+	// purgeSeen is true from a sign of a purge until no audit is pending.
+	purgeSeen atomic.Bool
 
 	latest  atomic.Pointer[reading]              // of this log; never nil
 	markers atomic.Pointer[protocol.MarkerRules] // as last read

@@ -161,6 +161,9 @@ func (d *purgeDetector) act(v protocol.PurgeVerdict, removed uint64, info kv.Log
 	}
 	d.removed, d.quiet = removed, info
 	d.f.audits.now.Store(routine)
+	if !routine {
+		d.f.log.purgeSeen.Store(true)
+	}
 	in := machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: info.Last}
 	if routine && !keeps { // for the mirrored and owned rows; it is no reason to doubt the kept ones
 		in = machine.RetentionRead{Audit: true}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -123,6 +124,7 @@ func (f *Follower) startRepair(e machine.Repair) {
 		fn(e.Err)
 	}
 	refusals, futile := f.repairs.refusals, f.repairs.futile
+	unreported := f.mayBeOverwritten(e.Err)
 	f.wg.Go(func() {
 		if futile >= repairsAtOnce {
 			_ = backoff.Sleep(f.ctx, retryPause(futile-repairsAtOnce))
@@ -131,6 +133,9 @@ func (f *Follower) startRepair(e machine.Repair) {
 		out, err := f.repair(q, report)
 		if report.Evicted {
 			f.post(event{in: machine.RetentionRead{Evicted: true}})
+		}
+		if unreported && err == nil {
+			f.explainExpiry(e.Err, report)
 		}
 		ev := event{report: report}
 		switch {
@@ -225,10 +230,10 @@ func (f *Follower) repairFailed(in machine.RepairFailed, ev event) {
 	f.draft.WatchErr = in.Err
 	keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
 	if !f.m.Committed().IsNone() {
-		f.cfg.Logger.Warn("fold: repair failed; retrying", "err", in.Err)
+		f.warnOfOutage("repair failed; retrying", in.Err)
 		return
 	}
-	f.cfg.Logger.Warn("fold: the first load can't begin; retrying", "err", in.Err)
+	f.warnOfOutage("the first load can't begin; retrying", in.Err)
 	if fn := f.cfg.Events.WatchLost; fn != nil {
 		fn(in.Err)
 	}
@@ -271,12 +276,26 @@ func (f *Follower) logReport(latest **repair.Report, r *repair.Report, callback 
 	if r == nil || !hadWork(r) && err == nil {
 		return
 	}
-	if err != nil {
+	switch {
+	case latest == &f.draft.Audit && f.auditInterrupted(err):
+		f.cfg.Logger.Debug("fold: audit interrupted", "report", r)
+	case err != nil:
 		f.cfg.Logger.Error("fold: "+what+" failed", "report", r, "hint", hintOf(err))
-	} else {
+	case r.Cause == causeOverwritten:
+		f.cfg.Logger.Info("fold: the keys were written again while this node was away; reading their values", "keys", r.Listed)
+	default:
 		f.cfg.Logger.Info("fold: "+what+" done", "report", r)
 	}
 	keepReport(latest, r, callback)
+}
+
+// auditInterrupted reports whether a stop, a new watch or an outage has ended an audit. A repeated failure beside a working watch
+// is more than that.
+func (f *Follower) auditInterrupted(err error) bool {
+	if errors.Is(err, context.Canceled) || errors.Is(err, errAuditCanceled) {
+		return true
+	}
+	return outage.Explains(err) && (f.audits.failures <= 1 || f.watch == nil)
 }
 
 func keepReport(latest **repair.Report, r *repair.Report, callback func(*repair.Report)) {

@@ -38,6 +38,8 @@ type Status struct {
 	// PendingAudit is the committed one. Unproven means that no audit can clear it.
 	PendingAudit kv.PendingAudit
 	Unproven     bool
+	// RoutineUntil is the time until which the pending audit is only a precaution, or zero.
+	RoutineUntil time.Time
 	// Unconfirmed counts the rows that are marked so.
 	Unconfirmed uint64
 	// Repair and Audit are the latest reports.
@@ -55,6 +57,8 @@ type Status struct {
 	refusedPermit repair.Permit // the one that the refused repair had, while Resumable
 	flushed       uint64        // ID of the last committed batch
 	startAudit    startAuditState
+	pendingSince  time.Time // when an audit became pending, or zero
+	outage        outageLog // zero while a watch is open
 	// denied is the latest watch error that was a denial. Each has its own address.
 	denied *error
 	// logChanged means that Cursor is a revision of a log that was replaced or rewound. It lasts until a watch opens.
@@ -101,10 +105,12 @@ func (f *Follower) updateStatus() {
 	s.watch, s.whole = nil, nil
 	if f.watch != nil {
 		s.watch, s.whole = f.watch.reading, f.watch.whole
+		s.outage = outageLog{}
 	}
 	settled := f.late.limit(s.Settled)
 	s.CatchingUp = s.watch != nil && (settled < f.goal || s.Cursor.Revision() < s.watch.info.Last)
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
+	s.RoutineUntil = f.routineUntil(s)
 	s.Unconfirmed = uint64(f.notes.unconfirmed.Load())
 	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()
 	s.BehindSince = f.lag.since(s.Cursor.Revision(), max(s.Head, s.Cursor.Revision()+s.Pending), time.Now)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/expiry"
+	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -93,12 +94,14 @@ func (f *Follower) sweepWhileOpen(ow *openWatch) {
 
 // sweepUntilDone repeats a sweep until it succeeds. It returns false if the watch ends first.
 func (f *Follower) sweepUntilDone(ow *openWatch, r *reading) bool {
-	for warned := false; ; warned = true {
+	began, warned := time.Now(), false
+	for {
 		err := f.sweep(ow, r)
 		if err == nil || errors.Is(err, errWatchGone) || ow.ctx.Err() != nil {
 			return err == nil
 		}
-		if !warned {
+		if !warned && !outage.Excuses(err, began) {
+			warned = true
 			f.cfg.Logger.Warn("fold: removing expired rows failed; retrying", "err", err)
 		}
 		if endsWithin(ow.ctx.Done(), pace.Jitter(sweepPace)) {

@@ -59,8 +59,8 @@ func Of(f *fold.Status, now time.Time) []Problem {
 	case f.Unproven || f.Owed == kv.AuditListing.String():
 		p.add("FoldAuditPending", "if the bucket has evicted values, only a restore from an artifact clears this: export a node without this problem, "+
 			"and replace this node's store with the export", "%s", Audit(f.Owed))
-	case f.Owed != "":
-		p.add("FoldAuditPending", "this is normal after an absence, and an audit against the bucket clears it within about ten minutes; "+
+	case f.Owed != "" && !f.RoutineAudit:
+		p.add("FoldAuditPending", "an audit against the bucket normally clears this within about ten minutes; "+
 			"if the bucket was purged by mistake, export this fold now: the audit may remove the purged rows", "%s", Audit(f.Owed))
 	}
 	return p

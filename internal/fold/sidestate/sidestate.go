@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 	"unicode"
+
+	"github.com/typedfold/fold/internal/nats/outage"
 )
 
 // The parts of a node that can fail while its fold is well.
@@ -93,7 +95,8 @@ type State struct {
 	settings map[string]error // the last result of each source of the part Settings
 }
 
-// Failed records a failed attempt. It logs each cause once until the part recovers.
+// Failed records a failed attempt. It logs each cause once until the part recovers. What a restart of NATS would cause is
+// logged only if the failure lasts.
 func (s *State) Failed(log *slog.Logger, name string, err error, hint string) {
 	if s.record(name, err, hint) {
 		message, _ := messages(name)
@@ -121,7 +124,7 @@ func (s *State) record(name string, err error, hint string) (logs bool) {
 		p.window, p.warnings = now, 0
 	}
 	cause := causeOf(err, hint)
-	if p.warnings == maxWarnings || slices.Contains(p.logged, cause) {
+	if outage.Excuses(err, p.Since) || p.warnings == maxWarnings || slices.Contains(p.logged, cause) {
 		return false
 	}
 	if len(p.logged) == maxCauses {

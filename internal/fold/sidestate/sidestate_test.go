@@ -1,6 +1,7 @@
 package sidestate
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -63,6 +64,20 @@ func TestOverdue(t *testing.T) {
 			if a, _ := s.Artifact(); a.Overdue(0) != look.overdue || a.Overdue(1<<40) {
 				t.Errorf("%s: overdue is %v, and for a huge store %v", look.what, a.Overdue(0), a.Overdue(1<<40))
 			}
+		}
+	})
+}
+
+func TestTimeoutIsLoggedIfItLasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s State
+		var out strings.Builder
+		for i, want := range []int{0, 0, 1, 1} {
+			s.Failed(slog.New(slog.NewTextHandler(&out, nil)), Heartbeats, context.DeadlineExceeded, "hint")
+			if got := strings.Count(out.String(), "WARN"); got != want {
+				t.Errorf("%d warnings after failure %d, want %d", got, i+1, want)
+			}
+			time.Sleep(20 * time.Second)
 		}
 	})
 }

@@ -49,6 +49,7 @@ var lower = map[string][]string{
 	"internal/nats/side":         sideBuckets,
 	"internal/machine":           {"runtime/kv", "runtime/protocol"},
 	"internal/fold/expiry":       {"runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/nats/outage":       {},
 	"internal/nats/pace":         {},
 	"internal/fold/badrow":       {},
 	"internal/fold/restart":      {"runtime/store", "runtime/kv", "runtime/protocol"},
@@ -120,7 +121,7 @@ var lower = map[string][]string{
 }
 
 // anywhere are the packages that every package but a pure one may depend on.
-var anywhere = []string{"internal/fold/pattern", "internal/fold/secret", "internal/sys/backoff", "internal/sys/disk"}
+var anywhere = []string{"internal/fold/pattern", "internal/fold/secret", "internal/nats/outage", "internal/sys/backoff", "internal/sys/disk"}
 
 // sideBuckets is package side and what it depends on. It comes with natsperm, which takes the buckets' names from it.
 var sideBuckets = []string{"internal/nats/side", "internal/nats/jsapi", "internal/nats/pace", "runtime/kv", "runtime/protocol"}

@@ -63,7 +63,8 @@ func (s trimState) pick(f trimForge, newer int, excess float64) trimState {
 		return s
 	}
 	s.hasty = s.hasty || excess == 0 && m.Revision > s.recorded && (m.Age < time.Hour || newer < 10_000)
-	if s.seen = s.last; fate == trim.GoesEarly {
+	s.seen = s.last
+	if fate == trim.GoesEarly {
 		s.recorded, s.excused = m.Revision, true
 	}
 	return s

@@ -115,6 +115,9 @@ func (f *Fold) awaitKey(ctx context.Context, op *kv.BatchOp, rev uint64) error {
 
 // rejectionHiding returns the rejection of a write of key. It returns that of a later value if reads get neither of the two.
 func (f *Fold) rejectionHiding(key string, w settle.Write) error {
+	if f.sink.rejected.n.Load() == 0 { // the count changes before a commit is published
+		return nil
+	}
 	var why, accepted store.Value
 	defer why.Release()
 	defer accepted.Release()

@@ -68,6 +68,7 @@ type CallTimer struct {
 
 	mu    sync.Mutex
 	timer *time.Timer
+	armed bool // timer fires within the limit; it runs on between calls, so that a quick call does not touch it
 	call  Call // zero between calls
 	over  bool // the call has exceeded the limit
 
@@ -84,9 +85,10 @@ func (t *CallTimer) Start(kind CallKind) time.Time {
 	t.resting.Store(false)
 	if t.timer == nil {
 		t.timer = time.AfterFunc(t.limit, t.warn)
-	} else {
+	} else if !t.armed {
 		t.timer.Reset(t.limit)
 	}
+	t.armed = true
 	return t.call.Since
 }
 
@@ -125,9 +127,6 @@ func (t *CallTimer) Stop() {
 	t.mu.Lock()
 	call, over := t.call, t.over
 	t.call, t.over = Call{}, false
-	if t.timer != nil {
-		t.timer.Stop()
-	}
 	t.mu.Unlock()
 	if over {
 		t.log.Info("fold: no longer stuck", "part", call.Kind, "table", call.Table, "took", time.Since(call.Since))
@@ -138,13 +137,13 @@ func (t *CallTimer) warn() {
 	t.mu.Lock()
 	call := t.call
 	if left := t.limit - time.Since(call.Since); call.Kind == "" || left > 0 { // the call has returned or restarted since
-		if call.Kind != "" {
+		if t.armed = call.Kind != ""; t.armed {
 			t.timer.Reset(left)
 		}
 		t.mu.Unlock()
 		return
 	}
-	t.over = true
+	t.over, t.armed = true, false
 	t.timer.Reset(stuckWarnEvery)
 	t.mu.Unlock()
 	t.log.Warn("fold: stuck", "part", call.Kind, "table", call.Table, "running", time.Since(call.Since))

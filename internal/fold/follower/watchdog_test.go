@@ -36,3 +36,27 @@ func TestRestartsAfterManyQuickOnesStillCount(t *testing.T) {
 		}
 	})
 }
+
+// The timer of the earlier call may still run, may have fired between the calls, or may wait for its next warning.
+func TestACallIsStuckAtItsOwnLimit(t *testing.T) {
+	const limit = 10 * time.Second
+	for _, earlier := range []struct{ took, pause time.Duration }{{0, limit / 2}, {0, 2 * limit}, {2 * limit, 0}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := NewWatchdog(limit, slog.New(slog.DiscardHandler))
+			stuckAfter := func(d time.Duration) bool {
+				time.Sleep(d) // virtual
+				synctest.Wait()
+				return w.Stuck() != nil
+			}
+			w.Worker.Start(CallHook)
+			stuckAfter(earlier.took)
+			w.Worker.Stop()
+			between := stuckAfter(earlier.pause)
+			w.Worker.Start(CallHook)
+			defer w.Worker.Stop()
+			if early, due := stuckAfter(limit-1), stuckAfter(1); between || early || !due {
+				t.Errorf("after %+v: stuck between the calls %v, before the limit %v, at it %v", earlier, between, early, due)
+			}
+		})
+	}
+}

@@ -34,6 +34,8 @@ type logger struct {
 	flushFull atomic.Bool
 	// flushTimeout is how long flushes may keep failing before the store is poisoned.
 	flushTimeout time.Duration
+	// writes passes a write from guard to runWrites.
+	writes chan func()
 
 	mu     sync.Mutex
 	fatal  error
@@ -43,7 +45,7 @@ type logger struct {
 
 func newLogger(l *slog.Logger, flushTimeout time.Duration) *logger {
 	died := make(chan struct{})
-	return &logger{slog: l, flushTimeout: flushTimeout, died: died, giveUp: sync.OnceFunc(func() { close(died) })}
+	return &logger{slog: l, flushTimeout: flushTimeout, writes: make(chan func()), died: died, giveUp: sync.OnceFunc(func() { close(died) })}
 }
 
 // Infof logs Pebble's progress messages at debug level.
@@ -123,14 +125,27 @@ func (l *logger) fatalError() error {
 
 func (l *logger) isFatal() bool { return l != nil && l.fatalError() != nil }
 
-// guard runs the write fn on a new goroutine, which Fatalf can exit. If the store is poisoned
+// runWrites runs writes for guard until ctx ends. A new goroutine would have to grow its stack for each commit.
+// Nothing may wait for runWrites to return, since an abandoned write may never do so.
+func (l *logger) runWrites(ctx context.Context) {
+	for {
+		select {
+		case write := <-l.writes:
+			write()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// guard runs the write fn on another goroutine, which Fatalf can exit. If the store is poisoned
 // meanwhile, guard abandons fn, which might wait forever for a flush.
 func (l *logger) guard(fn func() error) error {
 	if err := l.fatalError(); err != nil {
 		return err
 	}
 	done := make(chan error, 1)
-	go func() {
+	write := func() {
 		returned := false
 		var err error
 		defer func() {
@@ -143,7 +158,12 @@ func (l *logger) guard(fn func() error) error {
 		}()
 		err = fn()
 		returned = true
-	}()
+	}
+	select {
+	case l.writes <- write:
+	default: // runWrites is busy, or does not run
+		go write()
+	}
 	select {
 	case err := <-done:
 		if fatal := l.fatalError(); fatal != nil {

@@ -122,6 +122,7 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stop = cancel
+	go s.log.runWrites(ctx)
 	if s.opts.Durability == Interval && !s.opts.ReadOnly {
 		s.flusher.Go(func() { s.flushLoop(ctx) })
 	}

@@ -48,10 +48,7 @@ func (h *hookRun) omits(at int) bool { return h.omit != nil && h.omit[at] }
 
 // runHook calls the Apply hook if the batches have events of the table.
 func (k *tableSink) runHook(ctx context.Context, t *table, batches []*follower.Batch) error {
-	n, hydrating := 0, !k.hydrated.Load()
-	for _, b := range batches {
-		n += len(t.partOf(b).events)
-	}
+	n, hydrating := t.countEvents(batches), !k.hydrated.Load()
 	if n == 0 {
 		return nil
 	}

@@ -35,7 +35,7 @@ type BatchOptions struct {
 	Max      int
 	MaxBytes int
 	// BulkMax and BulkMaxBytes replace them while the fold catches up from at least BulkMax revisions behind; defaults
-	// 50,000 and 32 MiB, large enough for a store's bulk loading to pay off (see pebblestore).
+	// 50,000 and 32 MiB. Within those bounds, a batch is a twentieth of the backlog, or Max if that is more.
 	BulkMax      int
 	BulkMaxBytes int
 	// Window, if not 0, keeps a batch open for that long or until it has Max updates.
@@ -66,12 +66,16 @@ func (b BatchOptions) Validate() error {
 	return nil
 }
 
+// bulkParts is the number of commits into which a large backlog is divided. More would save memory, but each costs several syncs.
+const bulkParts = 20
+
 func (b BatchOptions) limits() machine.Config {
 	c := machine.Config{
 		MaxUpdates:   cmp.Or(b.Max, DefaultBatchMax),
 		MaxBytes:     cmp.Or(b.MaxBytes, DefaultBatchMaxBytes),
 		BulkUpdates:  cmp.Or(b.BulkMax, DefaultBulkMax),
 		BulkBytes:    cmp.Or(b.BulkMaxBytes, DefaultBulkMaxBytes),
+		BulkParts:    bulkParts,
 		QueueUpdates: b.Queue,
 		MaxFailures:  MaxFailures,
 	}

@@ -2,6 +2,7 @@ package fold
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
@@ -44,6 +45,9 @@ func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batc
 		return ops, nil
 	}
 	defer s.reset()
+	if all {
+		s.reserve(t.countEvents(batches))
+	}
 	for _, key := range rejected {
 		s.eventsOf(key, true).rejected = true
 	}
@@ -56,6 +60,9 @@ func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batc
 	}
 	if t.entries != nil {
 		t.entries.Begin(hydrated)
+		if len(s.keys) > 0 {
+			t.entries.Expect(batches[0].OpenedAt) // a bucket has no more keys than revisions
+		}
 	}
 	var c rowcodec.RowChange
 	for i := range s.keys {
@@ -128,6 +135,24 @@ func (s *changeSet) link(k *keyEvents, l eventLink) {
 	}
 	k.last = len(s.links)
 	s.links = append(s.links, l)
+}
+
+// maxIdleEvents is how many events a changeSet keeps room for while the fold is idle.
+const maxIdleEvents = 256
+
+// shrink frees what a large commit has left.
+func (s *changeSet) shrink() {
+	if max(cap(s.keys), cap(s.links)) > maxIdleEvents {
+		s.byKey, s.keys, s.links = map[string]int{}, nil, nil
+	}
+}
+
+// reserve makes room for n events in an empty set. Growing step by step would allocate five times as much.
+func (s *changeSet) reserve(n int) {
+	if n > 2*cap(s.keys) {
+		s.byKey = make(map[string]int, n)
+	}
+	s.keys, s.links = slices.Grow(s.keys, n), slices.Grow(s.links, n)
 }
 
 func (s *changeSet) reset() {

@@ -185,6 +185,16 @@ func (k *tableSink) Publish(batches []*follower.Batch) {
 	}
 }
 
+// Shrink implements follower.Shrinker.
+func (k *tableSink) Shrink() {
+	k.changes.shrink()
+	for _, t := range k.tables {
+		if t.entries != nil {
+			t.entries.Shrink()
+		}
+	}
+}
+
 // publishResidents updates the resident tables, all at once if the updates include an atomic batch.
 func (k *tableSink) publishResidents(batches []*follower.Batch) {
 	whole := slices.ContainsFunc(batches, func(b *follower.Batch) bool {

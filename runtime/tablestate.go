@@ -154,6 +154,14 @@ func (t *table) events(batches []*follower.Batch) iter.Seq2[*kv.Update, *rowEven
 	}
 }
 
+// countEvents returns the number of the table's events in the batches.
+func (t *table) countEvents(batches []*follower.Batch) (n int) {
+	for _, b := range batches {
+		n += len(t.partOf(b).events)
+	}
+	return n
+}
+
 // changesRow reports whether an event sets or removes its row. OpPut sets it; the others remove it.
 func (t *table) changesRow(op Op) bool {
 	return op == OpPut || op.Removes() || op == OpAgedOut && t.drops()

@@ -26,6 +26,9 @@ func (m *M) AppendState(out []byte) []byte {
 	if w.headKnown && !w.caughtUp {
 		out = binary.AppendUvarint(out, w.head)
 	}
+	if w.bulk && m.cfg.BulkParts > 0 {
+		out = binary.AppendUvarint(out, uint64(w.bulkSize))
+	}
 	if r.step == repairNeeded {
 		out = append(out, byte(r.end))
 	}

@@ -38,10 +38,19 @@ func (m *M) catchingUp(c kv.Cursor) bool {
 	return m.watch.bulk && m.phase == PhaseWatching && !protocol.Hydrated(c.Revision(), m.watch.head)
 }
 
+// bulkSize returns the most updates in one bulk flush of a backlog. That size decides how much memory a load takes.
+func (c *Config) bulkSize(backlog uint64) int {
+	if c.BulkParts == 0 {
+		return c.BulkUpdates
+	}
+	part := max(backlog/uint64(c.BulkParts)+1, uint64(c.MaxUpdates))
+	return int(min(part, uint64(c.BulkUpdates)))
+}
+
 // limits returns the current bounds of one flush.
 func (m *M) limits() (updates, bytes int) {
 	if m.watch.bulk && !m.cfg.Extends {
-		return m.cfg.BulkUpdates, m.cfg.BulkBytes
+		return m.watch.bulkSize, m.cfg.BulkBytes
 	}
 	return m.cfg.MaxUpdates, m.cfg.MaxBytes
 }

@@ -28,6 +28,8 @@ type Config struct {
 	// BulkUpdates and BulkBytes replace them while a watch catches up from at least BulkUpdates revisions behind.
 	// A receive then collects that much, as long as the log has updates pending.
 	BulkUpdates, BulkBytes int
+	// BulkParts, if not 0, lowers BulkUpdates to that part of the backlog, but not below MaxUpdates.
+	BulkParts int
 	// Extends makes such a flush large by extending it instead; see HooksDone.Extend.
 	Extends bool
 	// QueueUpdates and QueueBytes pause receiving while that much waits for a flush. The limits of a flush apply
@@ -96,6 +98,7 @@ type watchState struct {
 	relisting bool // it began with every current value
 	caughtUp  bool // with head
 	bulk      bool // far behind, until caught up
+	bulkSize  int  // the most updates in a bulk flush
 	bulked    bool // a bulk flush was committed since the fold last caught up
 	receiving bool // a Receive is outstanding
 	openTries int  // since something was last received
@@ -211,6 +214,7 @@ func (m *M) opened(in Opened, out []Effect) []Effect {
 	m.needAudit(in.AuditReasons, in.Head)
 	m.audit.stale = true // the log may have been rewound and rewritten meanwhile
 	m.watch.bulk = !m.cfg.Windowed && in.Backlog >= uint64(m.cfg.BulkUpdates)
+	m.watch.bulkSize = m.cfg.bulkSize(in.Backlog)
 	return m.noteCaughtUp(out)
 }
 

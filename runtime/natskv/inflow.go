@@ -2,6 +2,7 @@ package natskv
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -83,6 +84,9 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 		w.in.last = mark{received: ack.ConsumerSeq, rev: ack.StreamSeq, pending: ack.Pending, nano: ack.UnixNano}
 	}
 	if w.exact || w.req.Scope.Contains(key) {
+		if n := len(w.in.updates); n == cap(w.in.updates) { // append grows a large slice by only a quarter
+			w.in.updates = slices.Grow(w.in.updates, max(min(n, w.b.cfg.Watch.Batch+1-n), 1))
+		}
 		w.in.updates = append(w.in.updates, kv.Update{
 			Key: key, Value: m.Data, Version: kv.Revision(ack.StreamSeq), UnixNano: ack.UnixNano, Op: kv.OpPut, Reason: kv.ReasonUser,
 		})
@@ -124,7 +128,8 @@ func (w *watch) pullLocked() {
 	if w.in.snapshot.active() {
 		err = w.pullSnapshotLocked()
 	} else {
-		err = w.puller.Pull(c.Batch, c.MaxBytes)
+		room := c.Batch + 1 - len(w.in.updates) // until it pauses
+		err = w.puller.Pull(min(room, c.Batch), c.MaxBytes)
 	}
 	if err != nil {
 		w.loseLocked("pull", err)

@@ -55,6 +55,12 @@ type Handler interface {
 	Publish(batches []*Batch)
 }
 
+// Shrinker is a Handler that keeps buffers from one flush to the next.
+type Shrinker interface {
+	// Shrink frees the large ones. It is called after Publish, on the same goroutine, if no more updates are known to come.
+	Shrink()
+}
+
 // Deriver computes the updates to commit. It runs on the worker.
 type Deriver interface {
 	// Derive is called before Handler.RunHooks. If mayExtend is true, it can return true to skip that and the commit. The

@@ -181,6 +181,9 @@ func (f *Follower) flushCommitted(c machine.Committed) {
 	if idle {
 		f.pool.dropLarge()
 		w.merged, w.ops = ifSmall(w.merged), ifSmall(w.ops)
+		if s, ok := f.cfg.Handler.(Shrinker); ok {
+			s.Shrink()
+		}
 	}
 	clear(w.merged)
 	clear(w.ops)

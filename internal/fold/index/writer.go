@@ -33,6 +33,23 @@ func (w *Writer) Begin(hydrated bool) {
 	}
 }
 
+// Expect says that the first load is likely to have at most so many keys, or 0 if that is unknown. It only saves memory.
+func (w *Writer) Expect(keys uint64) {
+	if w.seen != nil && keys > 0 {
+		w.seen.expect(keys)
+	}
+}
+
+// maxIdleArena is the largest arena that Shrink keeps.
+const maxIdleArena = 16 << 10
+
+// Shrink frees what a large commit has left.
+func (w *Writer) Shrink() {
+	if cap(w.arena) > maxIdleArena {
+		w.arena = nil
+	}
+}
+
 // FirstUse reports whether the store certainly has no row at key. It must be called for every key that gets a row, and
 // returns false for that key afterwards, whether or not the commit succeeds.
 func (w *Writer) FirstUse(key string) bool {
@@ -57,6 +74,9 @@ func (w *Writer) AppendOps(ops []store.Op, c *rowcodec.RowChange) []store.Op {
 
 // keep returns a copy of entry that is valid until the next Begin.
 func (w *Writer) keep(entry []byte) []byte {
+	if len(entry) > cap(w.arena)-len(w.arena) { // earlier ops refer to the old arena, so it is not copied
+		w.arena = make([]byte, 0, 2*cap(w.arena)+len(entry))
+	}
 	n := len(w.arena)
 	w.arena = append(w.arena, entry...)
 	return w.arena[n:len(w.arena):len(w.arena)]

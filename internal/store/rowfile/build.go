@@ -12,6 +12,9 @@ import (
 // placeBytes is the size of a place: the high half of a key's hash, and its slot.
 const placeBytes = 4 + slotBytes
 
+// writeBytes is how many bytes of records a build gathers for one write.
+const writeBytes = 256 << 10
+
 // builder writes a new file while commits go on. What it needs again later it keeps in the file, so that its memory is bounded.
 type builder struct {
 	*file
@@ -90,7 +93,7 @@ func (b *builder) add(key, value []byte) error {
 	size := len(b.records) - at
 	b.places = le.AppendUint64(le.AppendUint32(b.places, uint32(hash>>32)), uint64(newSlot(hash, b.end+int64(at), size)))
 	b.rows, b.live = b.rows+1, b.live+int64(size)
-	if len(b.records) < b.owner.cfg.BufferBytes/8 {
+	if len(b.records) < min(b.owner.cfg.BufferBytes/8, writeBytes) {
 		return nil
 	}
 	return b.flush()

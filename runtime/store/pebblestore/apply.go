@@ -21,6 +21,8 @@ const (
 	nodeBytes = 200
 	// minIngest spares ordinary live batches the syncs of an ingest.
 	minIngest = 128 << 10
+	// minBulkIngest is the room in a memtable from which a Bulk batch is ingested by default, however few its updates.
+	minBulkIngest = 1 << 20
 )
 
 // Apply commits the batch and the cursor together. A batch of more than 2 GiB is refused.
@@ -79,15 +81,18 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 // That includes a batch that would fill half of a memtable that was reduced for many other stores. Pebble would make an sstable of
 // it too, but first copy it twice, and then keep one copy on the heap until it has filled further memtables.
 func (s *Store) ingests(b *store.Batch, size uint64) bool {
+	room := size + uint64(len(b.Updates)+len(b.Ops))*nodeBytes
 	switch {
 	case s.opts.BulkMinUpdates < 0:
 		return false
 	case b.Bulk && len(b.Updates) >= s.opts.BulkMinUpdates:
 		return true
+	case b.Bulk && s.opts.BulkMinUpdates == DefaultBulkMinUpdates && room >= minBulkIngest:
+		return true
 	case s.share == nil || !s.share.reduced:
 		return false
 	}
-	return size+uint64(len(b.Updates)+len(b.Ops))*nodeBytes >= uint64(max(s.share.memTable/2, minIngest)) && s.share.memory.queue() != nil
+	return room >= uint64(max(s.share.memTable/2, minIngest)) && s.share.memory.queue() != nil
 }
 
 // releaseBulk drops the buffers of ingests, unless a write that poison has abandoned may still use them. The caller holds

@@ -16,19 +16,9 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// DefaultBulkMinUpdates is the default size from which a Bulk batch is ingested as an sstable. It
-// comes from hydrating a million 25-byte keys with 200-byte values in random order. The table shows
-// CPU per update during the load, and including the later flushes and compactions (two interleaved
-// rounds on a busy machine, so only the ratios are meaningful):
-//
-//	batches of                     load          all
-//	 1,000, not Bulk               5.2 µs        7.2-7.5 µs
-//	 1,000, Bulk but not ingested  3.2-3.5 µs    5.0-5.7 µs
-//	10,000, ingested               3.8-4.6 µs    6.8-7.6 µs
-//	20,000, ingested               3.4-3.6 µs    5.5-5.9 µs
-//	50,000, ingested               2.0 µs        5.1-5.2 µs
-//
-// Below about 20,000 there are too many sstables: each costs several syncs and deepens level 0.
+// DefaultBulkMinUpdates is the default size from which a Bulk batch is ingested as an sstable. With this default, a smaller
+// Bulk batch is ingested too if it would take 1 MiB of a memtable. Each sstable costs several syncs and deepens level 0, so
+// a load should have a few dozen such batches, or batches of at least this size.
 const DefaultBulkMinUpdates = 32_000
 
 const (
@@ -46,7 +36,7 @@ type bulk struct {
 
 // bulkRun is one write of a key: where the key is in the arena, and what is written.
 type bulkRun struct {
-	head uint64 // 8 bytes of the key after the prefix that all keys share, to compare first
+	head uint64 // the part of the key that is being sorted by; see head
 	off  uint32
 	size uint32
 	from int32 // index into Updates, or after them into Ops
@@ -59,7 +49,7 @@ func (w *bulk) init(o *pebble.Options, f sstable.TableFormat) { w.options = o.Ma
 func (s *Store) applyBulk(ctx context.Context, b *store.Batch, c kv.Cursor, n uint64) error {
 	path := s.fs.PathJoin(s.path, bulkName)
 	s.bulk.collect(b)
-	s.bulk.sort()
+	s.bulk.sort(s.bulk.runs, 0)
 	return s.log.guard(func() error {
 		if err := s.bulk.writeTable(s.fs, path, b, c, n, s.writer); err != nil {
 			_ = s.fs.Remove(path) // otherwise the next bulk batch or Open removes it
@@ -71,7 +61,14 @@ func (s *Store) applyBulk(ctx context.Context, b *store.Batch, c kv.Cursor, n ui
 
 // collect gathers the keys of all writes.
 func (w *bulk) collect(b *store.Batch) {
-	w.keys, w.runs = w.keys[:0], slices.Grow(w.runs[:0], len(b.Updates)+len(b.Ops)+1)
+	size := len(cursorKey)
+	for i := range b.Updates {
+		size += 1 + len(b.Updates[i].Key)
+	}
+	for i := range b.Ops {
+		size += len(b.Ops[i].Key)
+	}
+	w.keys, w.runs = slices.Grow(w.keys[:0], size), slices.Grow(w.runs[:0], len(b.Updates)+len(b.Ops)+1)
 	for i := range b.Updates {
 		u := &b.Updates[i]
 		if u.Op == kv.OpAgedOut {
@@ -97,61 +94,54 @@ func (w *bulk) add(off, from int) {
 
 func (w *bulk) key(r *bulkRun) []byte { return w.keys[r.off : r.off+r.size] }
 
-// sort orders the writes by key and, within one key, by age.
-func (w *bulk) sort() {
-	shared := w.sharedPrefix()
-	for i := range w.runs {
-		r := &w.runs[i]
-		r.head = head(w.key(r), shared)
+// sort orders writes by key and, within one key, by age. The first shared bytes of their keys are equal.
+//
+// Keys have long prefixes in common, above all those of one index. So it sorts by the first few bytes that differ, and
+// then sorts each group in which those are equal.
+func (w *bulk) sort(runs []bulkRun, shared int) {
+	shared += w.commonBytes(runs, shared)
+	for i := range runs {
+		runs[i].head = head(w.key(&runs[i])[shared:])
 	}
-	slices.SortFunc(w.runs, func(a, b bulkRun) int {
-		if a.head != b.head {
-			return cmp.Compare(a.head, b.head)
-		}
-		if c := bytes.Compare(w.key(&a), w.key(&b)); c != 0 {
-			return c
-		}
-		return cmp.Compare(a.from, b.from)
-	})
-}
-
-// sharedPrefix returns the length of the common prefix of the SpaceData keys. Other keys differ in
-// their first byte, which head compares first.
-func (w *bulk) sharedPrefix() int {
-	var first []byte
-	shared := 0
-	for i := range w.runs {
-		k := w.key(&w.runs[i])
-		if k[0] != byte(store.SpaceData) {
-			continue
-		}
-		if first == nil {
-			first, shared = k, len(k)
-			continue
-		}
-		n := 0
-		for n < shared && n < len(k) && k[n] == first[n] {
+	slices.SortFunc(runs, func(a, b bulkRun) int { return cmp.Compare(a.head, b.head) })
+	for len(runs) > 0 {
+		n := 1
+		for n < len(runs) && runs[n].head == runs[0].head {
 			n++
 		}
-		shared = n
+		switch {
+		case n == 1:
+		case int(runs[0].size) > shared+headBytes:
+			w.sort(runs[:n], shared+headBytes)
+		default: // they have the same key
+			slices.SortFunc(runs[:n], func(a, b bulkRun) int { return cmp.Compare(a.from, b.from) })
+		}
+		runs = runs[n:]
 	}
-	return max(shared, 1)
 }
 
-// head returns an abbreviated sort key: the space, then the 7 bytes after the shared prefix.
-// Outside SpaceData it is the space alone, so it never contradicts key order.
-func head(k []byte, shared int) uint64 {
-	h := uint64(k[0]) << 56
-	if k[0] != byte(store.SpaceData) {
-		return h
+// commonBytes returns how many bytes are equal in all keys of runs, from a position on.
+func (w *bulk) commonBytes(runs []bulkRun, from int) int {
+	common := w.key(&runs[0])[from:]
+	for i := 1; i < len(runs) && len(common) > 0; i++ {
+		for rest := w.key(&runs[i])[from:]; !bytes.HasPrefix(rest, common); {
+			common = common[:len(common)-1]
+		}
 	}
-	rest := k[shared:]
-	if len(rest) >= 8 {
-		return h | binary.BigEndian.Uint64(rest)>>8
+	return len(common)
+}
+
+const headBytes = 7
+
+// head returns a number that sorts like the first headBytes of k. Its last byte is the length of k, up to headBytes+1.
+// That puts k before a key that adds only zeros to it.
+func head(k []byte) uint64 {
+	if len(k) > headBytes {
+		return binary.BigEndian.Uint64(k)&^0xff | (headBytes + 1)
 	}
-	var b [8]byte
-	copy(b[:], rest)
-	return h | binary.BigEndian.Uint64(b[:])>>8
+	b := [8]byte{headBytes: byte(len(k))}
+	copy(b[:], k)
+	return binary.BigEndian.Uint64(b[:])
 }
 
 func (w *bulk) writeTable(fs vfs.FS, path string, b *store.Batch, c kv.Cursor, n, writer uint64) (err error) {

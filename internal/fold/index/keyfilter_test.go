@@ -1,0 +1,30 @@
+package index
+
+import (
+	"fmt"
+	"testing"
+)
+
+func TestSmallKeyFilterTakesMoreKeysThanExpected(t *testing.T) {
+	const expected = 5000
+	k := newKeyFilter()
+	for i := range 4 * expected {
+		k.expect(expected)
+		k.add(fmt.Sprint("key.", i))
+		if size := 8 * len(k.blocks[len(k.blocks)-1]); i < expected && size > 4*expected {
+			t.Fatalf("%d bytes for %d keys", size, i+1)
+		}
+	}
+	wrong := 0
+	for i := range 4 * expected {
+		if k.isNew(fmt.Sprint("key.", i)) {
+			t.Fatalf("key %d is new", i)
+		}
+		if !k.isNew(fmt.Sprint("other.", i)) {
+			wrong++
+		}
+	}
+	if wrong > 4*expected/100 {
+		t.Errorf("%d of %d keys are taken for old ones", wrong, 4*expected)
+	}
+}

@@ -196,9 +196,21 @@ func (r *recovery) catchUp(ctx context.Context, f *Fold) error {
 	}
 	f.follower.WaitStarted(wait, r.plan.Audit)
 	if wait.Err() != nil && ctx.Err() == nil {
-		return nil // the updates go on arriving, so the tables reach what Load got
+		go recovery{ahead: r.ahead}.checkAheadLater(context.WithoutCancel(ctx), f)
+		return nil
 	}
 	return r.checkAhead(ctx, f)
+}
+
+// checkAheadLater is checkAhead for a start that has stopped waiting. The updates go on arriving, so the tables usually reach
+// what Load got.
+func (r recovery) checkAheadLater(ctx context.Context, f *Fold) {
+	if len(r.ahead) == 0 || f.follower.WaitHydrated(ctx) != nil {
+		return
+	}
+	if err := r.checkAhead(ctx, f); err != nil && !errors.Is(err, store.ErrClosed) {
+		f.sink.log.Error("fold: the hooks may hold a value that the table lacks", "err", err)
+	}
 }
 
 // checkAhead returns an error unless Apply has accepted the values that Load got from the bucket.

@@ -18,7 +18,7 @@ const maxListings = 4
 // auditAtOnce requests an audit that holds up callers. It blocks until the server has room for it.
 func (f *Follower) auditAtOnce() {
 	if f.Status().Hydrated { // a start does not hold back, since an audit costs less than a first load
-		f.awaitFewListings()
+		f.awaitFewListings(f.ctx)
 	}
 	f.audits.awaited.Store(true)
 	f.askAudit()
@@ -26,12 +26,12 @@ func (f *Follower) auditAtOnce() {
 
 // awaitFewListings blocks while other nodes are listing the bucket, and for no longer than an urgent audit would wait.
 // A listing shows as a consumer that the last poll did not count.
-func (f *Follower) awaitFewListings() {
+func (f *Follower) awaitFewListings(ctx context.Context) {
 	nodes := func() int { return f.log.latest.Load().info.Consumers }
 	if nodes() <= maxListings {
 		return
 	}
-	ctx, cancel := context.WithTimeout(f.ctx, rand.N(f.fleetListings()+1))
+	ctx, cancel := context.WithTimeout(ctx, rand.N(f.fleetListings()+1))
 	defer cancel()
 	for backoff.Sleep(ctx, rand.N(2*pace.Interval(pace.Guard, pace.Guard, nodes()))) == nil {
 		if info, err := f.cfg.Watcher.Info(ctx); err == nil && info.Consumers < nodes()+maxListings {

@@ -27,6 +27,8 @@ func (f *Follower) WaitStarted(ctx context.Context, audit bool) {
 	if before.Cursor.SeenEvicting { // no audit could clear that reason
 		in = machine.RetentionRead{Audit: true}
 	}
+	f.awaitFewListings(ctx)
+	f.audits.awaited.Store(true)
 	f.post(event{in: in, urgent: true})
 	for s := before; s.Audit == before.Audit && s.watch != nil && s.Failures == 0; s = f.Status() {
 		if backoff.Sleep(ctx, 20*time.Millisecond) != nil {

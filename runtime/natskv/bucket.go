@@ -61,6 +61,7 @@ type Bucket struct {
 	depth  int
 
 	settings       atomic.Pointer[settings] // not nil once the bucket is open
+	unlimited      atomic.Bool              // see trimmer.Unlimited
 	checkingLeader atomic.Bool
 	// checks counts the checks of the fence record that were sent.
 	checks atomic.Uint64

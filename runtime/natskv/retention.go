@@ -45,6 +45,7 @@ func (b *Bucket) offer(info *jetstream.StreamInfo) {
 const originSilence = 3 * time.Second
 
 func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
+	b.unlimited.Store(info.Config.MaxBytes <= 0 && info.Config.MaxMsgs <= 0 && info.Config.Mirror == nil)
 	maxBytes, maxMessages := limits(&info.Config)
 	mirror := cmp.Or(info.Mirror, &jetstream.StreamSourceInfo{Active: -1}) // -1 means never
 	var reserved uint64

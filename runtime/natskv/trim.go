@@ -177,3 +177,7 @@ func (t trimmer) Mark(ctx context.Context, key string) error {
 }
 
 func (trimmer) IsFull(err error) bool { return isFull(err) }
+
+// Unlimited reports whether the bucket had no size limit at the last poll or new watch. It is false for a mirror, whose
+// origin may have one.
+func (t trimmer) Unlimited() bool { return t.b.unlimited.Load() }

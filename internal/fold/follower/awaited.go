@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"time"
 
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -15,28 +16,40 @@ import (
 // maxListings is how many listings of other nodes make an awaited audit hold back.
 const maxListings = 4
 
-// auditAtOnce requests an audit that holds up callers. It blocks until the server has room for it.
+// auditAtOnce requests an audit that holds up callers. Call awaitFewListings first.
 func (f *Follower) auditAtOnce() {
-	if f.Status().Hydrated { // a start does not hold back, since an audit costs less than a first load
-		f.awaitFewListings(f.ctx)
-	}
 	f.audits.awaited.Store(true)
 	f.askAudit()
 }
 
 // awaitFewListings blocks while other nodes are listing the bucket, and for no longer than an urgent audit would wait.
-// A listing shows as a consumer that the last poll did not count.
+// A listing shows as a consumer that the last poll did not count. One that outlasts a listing is taken for a node that has joined.
 func (f *Follower) awaitFewListings(ctx context.Context) {
-	nodes := func() int { return f.log.latest.Load().info.Consumers }
-	if nodes() <= maxListings {
+	counted, countedAt := f.log.latest.Load().info.Consumers, time.Now()
+	if counted <= maxListings {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, rand.N(f.fleetListings()+1))
 	defer cancel()
-	for backoff.Sleep(ctx, rand.N(2*pace.Interval(pace.Guard, pace.Guard, nodes()))) == nil {
-		if info, err := f.cfg.Watcher.Info(ctx); err == nil && info.Consumers < nodes()+maxListings {
+	for backoff.Sleep(ctx, rand.N(2*pace.Interval(pace.Guard, pace.Guard, counted))) == nil {
+		info, err := f.cfg.Watcher.Info(ctx)
+		if err != nil {
+			continue
+		}
+		if info.Consumers < counted+maxListings {
 			return
 		}
+		if time.Since(countedAt) >= pace.Listings(maxListings, info.Subjects) {
+			counted, countedAt = info.Consumers, time.Now()
+		}
+	}
+}
+
+// askStartAudit requests the start's audit once the server has room, unless it has run by then.
+func (f *Follower) askStartAudit() {
+	f.awaitFewListings(f.ctx)
+	if f.Status().startAudit.due {
+		f.auditAtOnce()
 	}
 }
 
@@ -73,7 +86,7 @@ func (f *Follower) waitStartAudit(ctx context.Context) error {
 		return nil
 	}
 	if !f.audits.syncAsked.Swap(true) {
-		go f.auditAtOnce()
+		go f.askStartAudit()
 	}
 	return f.WaitFor(ctx, 0, func(s *Status) (bool, error) {
 		if now := s.startAudit; now.due && now.failed != earlier.failed {

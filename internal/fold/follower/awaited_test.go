@@ -30,7 +30,7 @@ func TestAwaitedAuditHoldsBackWhileOthersList(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			f.awaitFewListings()
+			f.awaitFewListings(f.ctx)
 		}()
 		if endsWithin(done, time.Second) {
 			t.Fatal("the audit starts although the server is busy")

@@ -1,6 +1,7 @@
 package follower
 
 import (
+	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -85,9 +86,20 @@ func (f *Follower) observeLateGap(ow *openWatch, before *gapDetector, updates []
 	}
 	// A reading that arrived late makes a message look younger, so two are compared.
 	gap.Age = min(gap.Age, max(ow.reading.ageOf(previous), f.log.latest.Load().ageOf(previous)))
-	if !gap.Fresh() {
+	if gap.Fresh() {
+		return
+	}
+	// A watch with a filter skips the revisions of other keys all day.
+	ordinary := before.filtered && gap.First > ow.reading.info.Last && !ow.behind
+	if !ordinary || gap.Old() || f.mayTrimEarly() {
 		ow.late = ow.late.Merge(gap)
 	}
+}
+
+// mayTrimEarly reports whether cleaners can have a reason to remove markers early. It sends no request.
+func (f *Follower) mayTrimEarly() bool {
+	log, ok := trim.LogOf(f.cfg.Watcher).(interface{ Unlimited() bool })
+	return !ok || !log.Unlimited()
 }
 
 // ageOf returns the age of a timestamp by the server's clock, or by the local one if the server has not reported its time.
@@ -148,6 +160,9 @@ func (f *Follower) checkNextGap() {
 	}
 	g.checking, g.waiting = g.waiting, nil
 	gap, head, checkAt := *g.checking, max(f.draft.Head, f.draft.Cursor.Revision()), g.notBefore
+	if now := time.Now(); f.hydrated && checkAt.Before(now) { // all nodes see a gap at the same moment
+		checkAt = now.Add(rand.N(pace.Interval(0, pace.Guard, f.log.latest.Load().info.Consumers) + 1))
+	}
 	f.wg.Go(func() {
 		if backoff.Sleep(f.ctx, time.Until(checkAt)) != nil {
 			return
@@ -155,6 +170,7 @@ func (f *Follower) checkNextGap() {
 		if f.hasAllMarkers(gap.Gap, head) {
 			f.post(event{checked: gap.number})
 		} else {
+			f.awaitFewListings(f.ctx)
 			f.auditAtOnce()
 		}
 	})

@@ -244,10 +244,11 @@ func (f *Follower) summarize(ow *openWatch, batch *Batch, s *machine.Batch, from
 func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Delivery) kv.AuditReason {
 	before := ow.gaps
 	why := Doubts(f.cfg.Tables, ow.gaps.observe(updates, d))
+	ow.behind = ow.behind || d.Behind
 	f.observeLateGap(ow, &before, updates)
 	ow.skipped.Store(ow.gaps.skipped)
 	// While the fold was away, a row may have been replaced or deleted by a message whose own TTL has ended since.
-	away := ow.behind || d.Behind || ow.reported < ow.reading.info.Last
+	away := ow.behind || ow.reported < ow.reading.info.Last
 	ow.behind = away && d.Pending > 0
 	byTTL := why&kv.AuditMarkers != 0 && away && f.log.markerRules().MessageTTL
 	ow.urgent = ow.urgent || byTTL && f.sweeper != nil

@@ -85,7 +85,7 @@ func (c *cleaner) start(ctx context.Context) (running context.Context, stop func
 	var all sync.WaitGroup
 	tasks := []task{c.watchBeats, c.watchRows, c.sweepWhenDue}
 	if c.log != nil {
-		t := &trimmer{cleaner: c, unmarked: map[string]struct{}{}}
+		t := &trimmer{cleaner: c}
 		tasks = append(tasks, t.run)
 	}
 	if c.log != nil && c.onMirror {

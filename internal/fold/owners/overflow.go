@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// overflow removes rows from a bucket that holds more than its limit, as revived rows can make it. Such a bucket refuses every
+// overflow removes rows from a bucket that is full, or that revived rows have put over its limit. Such a bucket refuses every
 // marker that is larger than its row. So the rows are purged first, and get their markers when there is room.
 //
 // It is for one goroutine, and the zero value is ready to use.
@@ -17,11 +17,16 @@ type overflow struct {
 	unmarked map[string]struct{}
 }
 
-// evict purges the rows that still have those versions. It does nothing in a bucket that is within its limit.
+// evict calls purge if the bucket is over its limit.
 func (o *overflow) evict(ctx context.Context, b kv.Bucket, log trim.Log, rows map[string]kv.Version) error {
 	if state, err := log.State(ctx); err != nil || state.Used() <= 1 || state.Sealed {
 		return err
 	}
+	return o.purge(ctx, b, log, rows)
+}
+
+// purge removes the rows that still have those versions, and remembers them for mark.
+func (o *overflow) purge(ctx context.Context, b kv.Bucket, log trim.Log, rows map[string]kv.Version) error {
 	if o.unmarked == nil {
 		o.unmarked = map[string]struct{}{}
 	}

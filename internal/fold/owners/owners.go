@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -79,7 +80,7 @@ func (t *Tables) LogChanged() {
 // WatchOpened records that the fold follows the bucket as it is now. After LogChanged, every session is then lost.
 func (t *Tables) WatchOpened(info kv.LogInfo) {
 	t.watched.Store(&info)
-	t.revivals.noteNewWatch()
+	t.revivals.noteNewWatch(trim.LogOf(t.Bucket))
 	changes := t.changes.Load()
 	changed := t.followed.Swap(changes) != changes
 	for s := range t.open.Range {

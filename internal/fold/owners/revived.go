@@ -25,12 +25,18 @@ import (
 // sessions: only a session knows which rows it holds.
 
 // reviver is a trim.Log that knows whether its server can revive rows.
-type reviver interface{ Revives() bool }
+type reviver interface {
+	Revives() bool
+	// ServerRun returns an ID that changes when the server restarts, or "" if that is unknown.
+	ServerRun() string
+}
 
 // revivals decides when a node looks for revived rows. The zero value is ready to use.
 type revivals struct {
 	// possible is true once a session of the node has given up or lost a row.
 	possible atomic.Bool
+	// serverRun holds the ServerRun of the last watch.
+	serverRun atomic.Value
 
 	once    sync.Once
 	channel chan struct{}
@@ -42,9 +48,15 @@ func (r *revivals) suspected() chan struct{} {
 	return r.channel
 }
 
-// noteNewWatch records that the server may have crashed.
-func (r *revivals) noteNewWatch() {
-	if r.possible.Load() {
+// noteNewWatch asks for a look if the server may have crashed since the last watch opened.
+func (r *revivals) noteNewWatch(log trim.Log) {
+	server, ok := log.(reviver)
+	if !ok {
+		return
+	}
+	run := server.ServerRun()
+	previous := r.serverRun.Swap(run)
+	if r.possible.Load() && (run == "" || run != previous) {
 		signal(r.suspected())
 	}
 }

@@ -36,8 +36,8 @@ type trimmer struct {
 	allowed bool // the server has accepted a pass
 	// unrecorded is the revision up to which markers were removed while the bucket had no room for the record, or 0.
 	unrecorded uint64
-	// unmarked holds the keys of evicted rows that have no marker yet.
-	unmarked map[string]struct{}
+	// evicted removes dead rows when the bucket has no room for a marker, and no marker to remove.
+	evicted overflow
 }
 
 // run removes markers until that fails. A cleaner without the permission keeps its seat, and tries again much later.
@@ -99,11 +99,11 @@ func (t *trimmer) pass(ctx context.Context) (more bool, err error) {
 	}
 	t.mu.Unlock()
 	if stuck {
-		if err := t.evict(ctx); err != nil {
+		if err := t.evicted.purge(ctx, t.tables.Bucket, t.log, t.someDeadRows()); err != nil {
 			return false, err
 		}
 	}
-	return removed == limit, t.mark(ctx)
+	return removed == limit, t.evicted.mark(ctx, t.log)
 }
 
 // removeDue removes at most limit markers, and returns their number. A full bucket refuses the record that must come first.
@@ -177,53 +177,20 @@ func (t *trimmer) remove(ctx context.Context, key string, message trim.Message) 
 	return nil
 }
 
-// evict removes a few rows of ended sessions from a bucket that has no room for a marker, and no marker to remove.
-func (t *trimmer) evict(ctx context.Context) error {
-	for key, id := range t.someDeadRows() {
-		e, err := read(ctx, t.tables.Bucket, key)
-		if err != nil {
-			return err
-		}
-		if t.tables.OwnerOf(&e.Update) != id {
-			continue
-		}
-		t.unmarked[key] = struct{}{}
-		if err := t.log.Remove(ctx, key, trim.MessageOf(&e.Update)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// someDeadRows returns keys to evict, each with the ID of its session.
-func (t *trimmer) someDeadRows() map[string]string {
+// someDeadRows returns a few rows of ended sessions.
+func (t *trimmer) someDeadRows() map[string]kv.Version {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	rows := map[string]string{}
-	for id, s := range t.sessions {
-		for key := range s.rows {
+	rows := map[string]kv.Version{}
+	for _, s := range t.sessions {
+		for key, at := range s.rows {
 			if !s.ended || len(rows) == evictedRows {
 				break
 			}
-			rows[key] = id
+			rows[key] = at
 		}
 	}
 	return rows
-}
-
-// mark writes the markers of evicted rows while there is room. Without its marker, a row stays in folds until their next audit.
-func (t *trimmer) mark(ctx context.Context) error {
-	for key := range t.unmarked {
-		err := t.log.Mark(ctx, key)
-		if t.log.IsFull(err) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		delete(t.unmarked, key)
-	}
-	return nil
 }
 
 type deleteFunc = func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error)

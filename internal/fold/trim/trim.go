@@ -22,6 +22,8 @@ const (
 	crowded, nearlyFull = 0.8, 0.9
 	// relief is the share that is then freed beyond that, so that removals come in few rounds.
 	relief = 0.1
+	// A bucket with this much room loses no marker early, whatever share is in use.
+	ampleBytes, ampleMessages = 64 << 20, 500_000
 	// A bucket with less room than this is Full.
 	fullBytes, fullMessages = 4 << 10, 16
 	// markerBytes is about what the server stores for a marker beside its key.
@@ -78,10 +80,12 @@ func Excess(b Bucket, recent float64) float64 {
 	if b.Evicts {
 		most = nearlyFull
 	}
+	ample := b.shareOf(Size{ampleBytes, ampleMessages})
+	most = max(most, 1-ample)
 	if expected <= most {
 		return 0
 	}
-	return expected - most + relief
+	return expected - most + min(relief, ample/2)
 }
 
 // Fate is what a cleaner does with a marker.

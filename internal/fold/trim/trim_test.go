@@ -48,3 +48,12 @@ func TestTooSmallEndsAfterAnHour(t *testing.T) {
 		}
 	}
 }
+
+func TestLargeBucketKeepsMarkersWhileItHasRoom(t *testing.T) {
+	for freeMiB, wantMiB := range map[uint64]float64{200: 0, 64: 0, 60: 36} {
+		b := Bucket{Size: Size{Bytes: 1<<30 - freeMiB<<20}, Limit: Size{Bytes: 1 << 30}}
+		if got := Excess(b, 0) * 1024; got != wantMiB {
+			t.Errorf("%d MiB free: the excess is %v MiB, want %v", freeMiB, got, wantMiB)
+		}
+	}
+}

@@ -60,6 +60,14 @@ func TestRowsThatACrashRevivesAreDeletedAgain(t *testing.T) {
 			}
 			check(t, running.WaitApplied(ctx, must(stays.Put(ctx, tunnel("a", 1))))) // a name that is in use again
 
+			log := b.Trimmer().(interface {
+				ServerRun() string
+				Unlimited() bool
+			})
+			if log.ServerRun() == "" || log.Unlimited() != (c.maxBytes == 0) {
+				t.Errorf("the server's run is %q, and unlimited is %v", log.ServerRun(), log.Unlimited())
+			}
+
 			running.down.Store(true) // until a new node has loaded the revived rows
 			check(t, server.Crash())
 			reader := openBucket(t, server.URL(), "tunnels", natskv.BucketConfig{MaxBytes: c.maxBytes})

@@ -1,0 +1,27 @@
+package owners
+
+import (
+	"testing"
+
+	"github.com/typedfold/fold/internal/fold/trim"
+)
+
+type logOfRun struct {
+	trim.Log
+	run string
+}
+
+func (logOfRun) Revives() bool       { return true }
+func (l logOfRun) ServerRun() string { return l.run }
+
+func TestReconnectToTheSameServerRevivesNothing(t *testing.T) {
+	for runs, want := range map[[2]string]int{{"a", "a"}: 0, {"a", "b"}: 1, {"", ""}: 1} {
+		var r revivals
+		r.noteNewWatch(logOfRun{run: runs[0]})
+		r.possible.Store(true)
+		r.noteNewWatch(logOfRun{run: runs[1]})
+		if got := len(r.suspected()); got != want {
+			t.Errorf("runs %q: %d listings, want %d", runs, got, want)
+		}
+	}
+}

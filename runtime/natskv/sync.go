@@ -35,6 +35,17 @@ var (
 func (b *Bucket) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, err error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
+	for {
+		head, marked, err := b.tryHead(ctx)
+		wrote = wrote || marked
+		// A disconnect loses the reply. The next request goes out once the client has reconnected.
+		if !errors.Is(err, nats.ErrDisconnected) || backoff.Sleep(ctx, writeWaitFirst) != nil {
+			return head, wrote, err
+		}
+	}
+}
+
+func (b *Bucket) tryHead(ctx context.Context) (_ kv.LogInfo, wrote bool, err error) {
 	if err := b.ready(ctx); err != nil {
 		return kv.LogInfo{}, false, err
 	}

@@ -210,3 +210,21 @@ func TestAHookMayWaitForOpen(t *testing.T) {
 		})
 	}
 }
+
+func TestKillsDuringACatchUpAreNoCrashLoop(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.storeBadRow()
+		w.putMany("row", 2000, "good")
+		for kills := range 5 {
+			took := w.timeStart(func(db *itemDB) {
+				time.Sleep(2500 * time.Millisecond)
+				if db.Status().Hydrated {
+					t.Fatal("the node has caught up")
+				}
+			})
+			if took != 0 {
+				t.Errorf("after %d kills, Open takes %v", kills, took)
+			}
+		}
+	})
+}

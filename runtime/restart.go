@@ -35,7 +35,7 @@ type recovery struct {
 func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 	record := restart.Begin(b.store.Info().Path)
 	b.recovery = recovery{enabled: true, plan: record.Before.Plan(), ahead: map[string]uint64{}}
-	if b.recovery.plan.CatchUp && b.reachLog(ctx, restart.Patience) {
+	if b.recovery.plan.CatchUp && b.reachLog(ctx, record.Before.Patience()) {
 		b.o.Logger.Info(restart.Waiting, "bucket", b.name)
 	}
 	f, err := b.start(ctx)
@@ -49,9 +49,11 @@ func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 	}
 	b.recovery = recovery{}
 	record.Started()
+	from := f.follower.Status().Cursor.Revision()
 	go func() { // ends with the fold
-		if f.follower.WaitHydrated(context.WithoutCancel(ctx)) == nil {
-			record.CaughtUp()
+		follows := func(s *follower.Status) (bool, error) { return s.Hydrated || s.Cursor.Revision() > from, nil }
+		if f.follower.WaitFor(context.WithoutCancel(ctx), 0, follows) == nil {
+			record.Followed()
 		}
 	}()
 	return f, nil

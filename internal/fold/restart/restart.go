@@ -21,15 +21,19 @@ const (
 	early = 30 * time.Second
 	// inARow is how many early ends make a loop. Fewer are normal for a killed pod or a short command.
 	inARow = 3
-	// anywayEvery is how often a start waits although the last run had caught up. That run has read every correction in the
-	// bucket. But it may have died before its store was durable, or the row may have left the bucket without a marker.
+	// anywayEvery is how often a start waits although the last run followed the bucket. Such runs usually reach a correction by
+	// themselves. But they may die before their store is durable, or the row may have left the bucket without a marker.
 	anywayEvery = 5
 
 	// Limit is the longest that a start after early ends waits, for an answer of NATS and for the rows together. The next start
 	// goes on from where it got to.
 	Limit = 5 * time.Second
-	// Patience is the part of Limit in which NATS must answer. A slower link would bring no rows in the rest.
-	Patience = Limit / 2
+	// fullPatience is the part of Limit in which NATS must answer. A slower link would bring no rows in the rest.
+	fullPatience = Limit / 2
+	// A short command closes before it has caught up in every run while NATS is down. So after runs that closed, a start has
+	// only briefPatience, except once in patientEvery runs.
+	briefPatience = 500 * time.Millisecond
+	patientEvery  = 4 * inARow
 	// HookLimit is how long one call of a hook may run before the start stops waiting. The hook may be waiting for the start.
 	HookLimit = time.Second
 )
@@ -43,8 +47,8 @@ type History struct {
 	Died, InStart int
 	// Closed counts those that called Close before they had caught up, as a deferred call does after an error or a panic.
 	Closed int
-	// CaughtUp is true if the last run had caught up when it died.
-	CaughtUp bool
+	// Followed is true if the last run had caught up before it died, or had applied updates after its start.
+	Followed bool
 }
 
 // Plan is how a fold starts. The zero value is an ordinary start.
@@ -62,19 +66,27 @@ func (h History) Plan() Plan {
 	switch {
 	case h.Closed > 0:
 		return Plan{CatchUp: h.Closed%inARow == 0}
-	case h.Died < inARow, h.CaughtUp && h.Died%anywayEvery != 0:
+	case h.Died < inARow, h.Followed && h.Died%anywayEvery != 0:
 		return Plan{}
 	}
 	// To guard Load, the start lists the bucket, which has no time limit. One death in a start is too little evidence for that.
 	return Plan{CatchUp: true, Audit: true, GuardApply: h.InStart >= 1, GuardLoad: h.InStart >= 2}
 }
 
+// Patience returns how long a start that catches up first waits for an answer of NATS.
+func (h History) Patience() time.Duration {
+	if h.Closed%patientEvery != 0 {
+		return briefPatience
+	}
+	return fullPatience
+}
+
 // Starting returns the history after one more run, which dies in its start.
 func (h History) Starting() History { return History{Died: h.Died + 1, InStart: h.InStart + 1} }
 
 // Running returns the history after one more run, which dies soon after its start.
-func (h History) Running(caughtUp bool) History {
-	return History{Died: h.Died + 1, CaughtUp: caughtUp}
+func (h History) Running(followed bool) History {
+	return History{Died: h.Died + 1, Followed: followed}
 }
 
 // Closing returns the history after one more run, which calls Close soon after its start.
@@ -97,8 +109,8 @@ type Record struct {
 
 const (
 	fileFormat = "died %d, in start %d, closed %d\n"
-	// caughtUpLine follows if History.CaughtUp is true. Earlier releases read only the first line.
-	caughtUpLine = "caught up\n"
+	// followedLine follows if History.Followed is true. Earlier releases read only the first line.
+	followedLine = "followed\n"
 )
 
 // Begin records that a run of the store at path is starting.
@@ -111,7 +123,7 @@ func Begin(path string) *Record {
 	text, _ := os.ReadFile(r.path)
 	var h History
 	if _, err := fmt.Sscanf(string(text), fileFormat, &h.Died, &h.InStart, &h.Closed); err == nil && min(h.Died, h.InStart, h.Closed) >= 0 {
-		h.CaughtUp = strings.HasSuffix(string(text), caughtUpLine)
+		h.Followed = strings.HasSuffix(string(text), followedLine)
 		r.Before = h
 	}
 	r.write(r.Before.Starting())
@@ -126,16 +138,16 @@ func (r *Record) Started() {
 	r.timer = time.AfterFunc(early, func() { r.End(History{}) })
 }
 
-// CaughtUp records that the run has caught up. Call it after Started. It appends to the file, since the program is running and
+// Followed records that the run follows the bucket. Call it after Started. It appends to the file, since the program is running and
 // may crash halfway through a rewrite.
-func (r *Record) CaughtUp() {
+func (r *Record) Followed() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.path == "" {
 		return
 	}
 	if f, err := os.OpenFile(r.path, os.O_WRONLY|os.O_APPEND, 0); err == nil {
-		_, _ = f.WriteString(caughtUpLine)
+		_, _ = f.WriteString(followedLine)
 		_ = f.Close()
 	}
 }
@@ -158,8 +170,8 @@ func (r *Record) write(h History) {
 		_ = os.Remove(r.path)
 	default:
 		text := fmt.Appendf(nil, fileFormat, h.Died, h.InStart, h.Closed)
-		if h.CaughtUp {
-			text = append(text, caughtUpLine...)
+		if h.Followed {
+			text = append(text, followedLine...)
 		}
 		_ = os.WriteFile(r.path, text, 0o600)
 	}

@@ -98,7 +98,7 @@ func crashLoopMutations() (all []modelcheck.Mutation) {
 	add("a run that closes is not counted", crashLoopEnds, crashLoopForge{history: func(h *restart.History) { h.Closed = 0 }})
 	add("a death in the start is not counted", crashLoopEnds, crashLoopForge{history: func(h *restart.History) { h.InStart = 0 }})
 	add("a run that has caught up ends the loop", crashLoopEnds, crashLoopForge{history: func(h *restart.History) {
-		if h.CaughtUp {
+		if h.Followed {
 			*h = restart.History{}
 		}
 	}})

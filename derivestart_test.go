@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/foldtest"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/fold/restore"
-	"github.com/typedfold/fold/internal/store/withheld"
+	"github.com/typedfold/fold/internal/store/layout"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
@@ -58,7 +58,7 @@ func wantWithheld(t *testing.T, n *fold.Node, want bool) {
 	snap, err := n.Snapshot()
 	must(t, err)
 	defer func() { must(t, snap.Close()) }()
-	if got, err := store.HasAny(snap.Raw(), withheld.Space); got != want || err != nil {
+	if got, err := store.HasAny(snap.Raw(), layout.SpaceWithheld); got != want || err != nil {
 		t.Fatalf("the store has withheld records: %v, %v; want %v", got, err, want)
 	}
 }

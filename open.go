@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/overlap"
 	"github.com/typedfold/fold/internal/nats/natsdial"
+	"github.com/typedfold/fold/internal/node/place"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -92,7 +92,7 @@ func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error
 	if db.bucket, err = c.Buckets(c.BucketName, c.NATS, c.create); err != nil {
 		return err
 	}
-	db.Node, err = inPlace(ctx, dir, c, func(place *overlap.Place) (*Node, error) { return db.start(ctx, place, c, onNATS) })
+	db.Node, err = inPlace(ctx, dir, c, func(place *place.Place) (*Node, error) { return db.start(ctx, place, c, onNATS) })
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error
 }
 
 // start starts the node on its store.
-func (db *DB[T]) start(ctx context.Context, place *overlap.Place, c *Config, onNATS bool) (*Node, error) {
+func (db *DB[T]) start(ctx context.Context, place *place.Place, c *Config, onNATS bool) (*Node, error) {
 	startHealing, err := db.healer(place.Path, c, onNATS)
 	if err != nil {
 		return nil, err

@@ -3,7 +3,7 @@ package fold
 import (
 	"context"
 
-	"github.com/typedfold/fold/internal/fold/overlap"
+	"github.com/typedfold/fold/internal/node/place"
 )
 
 // Overlap lets a process start while another has the directory open, for a restart without a gap. The new process copies the
@@ -14,8 +14,8 @@ import (
 func Overlap() Option { return func(c *Config) { c.overlap = true } }
 
 // inPlace calls start with the place of this process's store in dir. Without an overlap that is dir itself.
-func inPlace(ctx context.Context, dir string, c *Config, start func(*overlap.Place) (*Node, error)) (n *Node, err error) {
-	place, err := overlap.Take(ctx, dir, c.overlap, c.Store, c.Logger)
+func inPlace(ctx context.Context, dir string, c *Config, start func(*place.Place) (*Node, error)) (n *Node, err error) {
+	place, err := place.Take(ctx, dir, c.overlap, c.Store, c.Logger)
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/fold/overlap"
+	"github.com/typedfold/fold/internal/node/place"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
@@ -67,7 +67,7 @@ func TestOverlapWithoutNATSKeepsRowsAndJournal(t *testing.T) {
 		if got, want := next.Cursor(), db.Cursor(); got != want {
 			t.Fatalf("the new process is at %v, the old one at %v", got, want)
 		}
-		if got, want := overlap.Find(bounded(t), dir), next.Status().Store.Path; got != want {
+		if got, want := place.Find(bounded(t), dir), next.Status().Store.Path; got != want {
 			t.Errorf("Find returns %s, want %s", got, want)
 		}
 		must(t, db.Close())
@@ -201,7 +201,7 @@ func TestRestartAfterAnOverlapGetsTheNewestRows(t *testing.T) {
 					must(t, os.Remove(file))
 				}
 			}
-			if found, _ := filepath.Rel(dir, overlap.Find(bounded(t), dir)); c.stores[found] != fresh {
+			if found, _ := filepath.Rel(dir, place.Find(bounded(t), dir)); c.stores[found] != fresh {
 				t.Errorf("Find returns %s", found)
 			}
 			wantShop(t, open(t, s, dir), false)

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/overlap"
+	"github.com/typedfold/fold/internal/node/place"
 	runtime "github.com/typedfold/fold/runtime"
 )
 
@@ -33,7 +33,7 @@ func OpenProjection[S, Tx, R any, P interface{ Base() *runtime.Fold }](
 	if err == nil && (c.create || c.also != nil || c.artifacts || c.joins) {
 		err = errors.New("options CreateBucket, Also, Artifacts and Join are for buckets")
 	}
-	start := func(place *overlap.Place) (*Node, error) {
+	start := func(place *place.Place) (*Node, error) {
 		return streamReloader(place.Path, c, stream).startNode(ctx, func(error) error { return nil }, func(store runtime.Store) (_ *runtime.Fold, err error) {
 			o := runtime.ProjectionOptions{Options: c.Options, Version: c.Version, Tables: c.tables}
 			if p.Tables, err = project(ctx, stream, place.Wrap(store), apply, o); err != nil {

@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/fold/heal"
-	"github.com/typedfold/fold/internal/fold/reload"
+	"github.com/typedfold/fold/internal/node/place"
 	"github.com/typedfold/fold/internal/projection"
-	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/layout"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -23,7 +23,7 @@ type reloader struct {
 	dir string
 	c   *Config
 	// log returns where the rows come from. It is called only for a damaged store.
-	log func() (reload.Log, error)
+	log func() (place.Log, error)
 }
 
 // startNode calls the function startNode, for a second time if the first has found damage.
@@ -31,12 +31,12 @@ func (r reloader) startNode(ctx context.Context, missing func(error) error, star
 	if r.dir == "" || r.c.Store.ReadOnly {
 		return startNode(ctx, r.dir, r.c, missing, start)
 	}
-	files := reload.NewDir(r.c.Store.FS, r.dir)
+	files := place.NewDir(r.c.Store.FS, r.dir)
 	var opened runtime.Store // set once start has been called
 	try := func(knownDamage error) (*Node, error) {
 		n, err := startNode(ctx, r.dir, r.c, missing, func(s runtime.Store) (*runtime.Fold, error) {
 			if knownDamage != nil {
-				damage.Of(s).Set(knownDamage)
+				layout.DamageOf(s).Set(knownDamage)
 			} else if err := files.Begin(ctx, s); err != nil {
 				return nil, err
 			}
@@ -91,7 +91,7 @@ func checkRows(ctx context.Context, g store.Getter) error {
 
 // isDamaged reports whether a start failed with a damaged store. s is nil if it did not open.
 func isDamaged(s runtime.Store, err error) bool {
-	if damage.Of(s).Err() != nil {
+	if layout.DamageOf(s).Err() != nil {
 		return true
 	}
 	// The user's code may return the error of another store.
@@ -99,13 +99,13 @@ func isDamaged(s runtime.Store, err error) bool {
 	return errors.Is(err, store.ErrCorrupt) && !users
 }
 
-func (r reloader) setAside(ctx context.Context, files reload.Dir, found error) error {
+func (r reloader) setAside(ctx context.Context, files place.Dir, found error) error {
 	log, err := r.log()
 	if err == nil {
 		log.Scope, log.Repair, log.Creates = r.c.Scope, r.c.Repair, r.c.create
 		err = files.SetAside(ctx, log)
 	}
-	if refusal, ok := errors.AsType[*reload.Refusal](err); ok {
+	if refusal, ok := errors.AsType[*place.Refusal](err); ok {
 		return newOnlyCopyError(refusal, log, found)
 	}
 	if err != nil {
@@ -117,7 +117,7 @@ func (r reloader) setAside(ctx context.Context, files reload.Dir, found error) e
 
 // reloader returns that of a bucket's node.
 func (db *DB[T]) reloader(dir string, c *Config, onNATS bool) reloader {
-	return reloader{dir, c, func() (log reload.Log, err error) {
+	return reloader{dir, c, func() (log place.Log, err error) {
 		if onNATS {
 			log.Permitted = func(ctx context.Context, cursor kv.Cursor, known kv.LogIdentity, info kv.LogInfo) bool {
 				js, err := jetStream(db.nc, c.Domain)
@@ -131,12 +131,12 @@ func (db *DB[T]) reloader(dir string, c *Config, onNATS bool) reloader {
 
 // streamReloader returns the reloader of a projection.
 func streamReloader(dir string, c *Config, stream any) reloader {
-	return reloader{dir, c, func() (reload.Log, error) {
+	return reloader{dir, c, func() (place.Log, error) {
 		s, ok := stream.(interface{ Log() runtime.StreamLog })
 		if !ok {
-			return reload.Log{}, fmt.Errorf("%T is not a generated stream", stream)
+			return place.Log{}, fmt.Errorf("%T is not a generated stream", stream)
 		}
-		return reload.Log{Watcher: projection.Source{Log: s.Log()}, Stream: true}, nil
+		return place.Log{Watcher: projection.Source{Log: s.Log()}, Stream: true}, nil
 	}}
 }
 
@@ -150,29 +150,29 @@ type onlyCopyError struct {
 const hintAdopt = "on a node with an undamaged store in $STORE, run `fold restore-bucket \"$STORE\" --keep-later` if the bucket lost writes, " +
 	"and then `fold adopt-log --fleet \"$STORE\"`; then start this node again; without such a node, restore the store from a backup"
 
-func newOnlyCopyError(r *reload.Refusal, from reload.Log, found error) error {
+func newOnlyCopyError(r *place.Refusal, from place.Log, found error) error {
 	log, stream := "bucket", from.Stream
 	if stream {
 		log = "stream"
 	}
 	why, hint := "", "restore the store from a backup or from another node"
 	switch r.Verdict {
-	case reload.NoAnswer:
+	case place.NoAnswer:
 		why, hint = "NATS does not answer", "start again once the "+log+" can be read, which loads the rows again"
 		if stream {
 			why = "the stream can't be read"
 		}
-	case reload.Gone:
+	case place.Gone:
 		why = "the bucket is gone"
-	case reload.UnknownOrigin:
+	case place.UnknownOrigin:
 		why = "no file says which " + log + " it was loaded from"
-	case reload.Replaced:
+	case place.Replaced:
 		why = "the " + log + " was replaced"
-	case reload.Rewound:
+	case place.Rewound:
 		why = "the " + log + " was rewound"
-	case reload.Emptied:
+	case place.Emptied:
 		why, hint = "the bucket was emptied", "start again once the bucket has its rows back"
-	case reload.Evicted:
+	case place.Evicted:
 		why = "the bucket may have evicted rows that no peer can give"
 		if stream {
 			why = "the stream was trimmed"
@@ -182,9 +182,9 @@ func newOnlyCopyError(r *reload.Refusal, from reload.Log, found error) error {
 	}
 	if from.Permitted != nil {
 		switch r.Verdict {
-		case reload.Gone:
+		case place.Gone:
 			hint = "create the bucket again; " + hintAdopt
-		case reload.Replaced, reload.Rewound:
+		case place.Replaced, place.Rewound:
 			hint = hintAdopt
 		}
 	}

@@ -4,16 +4,16 @@ import (
 	"errors"
 
 	"github.com/typedfold/fold/internal/projection"
-	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 // damage returns the flag of the fold's store.
-func (f *Fold) damage() *damage.Flag {
+func (f *Fold) damage() *layout.DamageFlag {
 	if served, ok := f.store.(*projection.Served); ok {
-		return damage.Of(served.Store)
+		return layout.DamageOf(served.Store)
 	}
-	return damage.Of(f.store)
+	return layout.DamageOf(f.store)
 }
 
 // noteDamage records damage that the store can't see itself: a record that does not parse, or a bad block in its export.
@@ -34,7 +34,7 @@ func (t *table) noteDamage(err error) {
 	if t.served != nil {
 		s = t.served.Store
 	}
-	damage.Of(s).Set(err)
+	layout.DamageOf(s).Set(err)
 }
 
 // damageText returns StoreStatus.Damage.

@@ -8,7 +8,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/derive"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/secret"
-	"github.com/typedfold/fold/internal/store/withheld"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -96,13 +96,13 @@ func (t *table) appendWithheldOps(ops []store.Op, batches []*follower.Batch, rej
 		}
 	}
 	for _, key := range rejected {
-		switch record, err := withheld.Get(t.store, key); {
+		switch record, err := layout.Withheld(t.store, key); {
 		case err != nil:
 			return ops, err
 		case record != nil && !changed[key]:
-			ops = append(ops, withheld.PutOp(key, newest[key], record))
+			ops = append(ops, layout.WithholdOp(key, newest[key], record))
 		case record != nil:
-			ops = append(ops, withheld.DeleteOp(key))
+			ops = append(ops, layout.DropWithheldOp(key))
 		}
 	}
 	return ops, nil

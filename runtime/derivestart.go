@@ -9,7 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/derive"
 	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/store/withheld"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -46,7 +46,7 @@ func (b *Builder) deriveStored(ctx context.Context, k *tableSink) error {
 // tablesWithFailures returns the tables of which a function has rejected or withheld a stored value.
 func (k *tableSink) tablesWithFailures(ctx context.Context) (map[*table]bool, error) {
 	tables := map[*table]bool{}
-	if err := withheld.Sweep(ctx, k.store, func(key string) { tables[k.table(key)] = true }); err != nil {
+	if err := layout.SweepWithheld(ctx, k.store, func(key string) { tables[k.table(key)] = true }); err != nil {
 		return nil, err
 	}
 	return tables, store.EachValue(ctx, k.store, []byte{byte(store.SpaceRejected)}, func(key, value []byte) error {

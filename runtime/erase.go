@@ -12,8 +12,8 @@ import (
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/internal/fold/sidestate"
-	"github.com/typedfold/fold/internal/store/damage"
 	"github.com/typedfold/fold/internal/store/erase"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -126,7 +126,7 @@ func (f *Fold) removeLeftovers(c erase.Class) (err error) {
 			err = errors.Join(err, artifact.CleanStages(dir))
 		}
 	}
-	aside := filepath.Join(path, damage.AsideName)
+	aside := filepath.Join(path, layout.AsideFolder)
 	if c != erase.Urgent || !isDir(aside) {
 		return err
 	}

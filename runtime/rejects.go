@@ -8,7 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
-	"github.com/typedfold/fold/internal/store/withheld"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -92,7 +92,7 @@ func (r *rejectedKeys) appendOps(ops []store.Op, g store.Getter, batches []*foll
 			byTable[x.table] = append(byTable[x.table], key)
 		} else if had {
 			ops = append(ops, store.Op{Key: rejKey, Delete: true}, store.Op{Key: store.AppendKey(nil, store.SpaceAccepted, key), Delete: true})
-			ops = append(ops, withheld.DeleteOp(key))
+			ops = append(ops, layout.DropWithheldOp(key))
 		}
 	}
 	return append(ops, rowcodec.SetCounter(rowcodec.MetaRejected, stored+uint64(r.delta))), byTable, nil

@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/typedfold/fold/internal/fold/overlap"
+	"github.com/typedfold/fold/internal/node/place"
 )
 
 // findStores replaces each argument that is a directory of overlapping processes with its current store. use is the command's
@@ -14,7 +14,7 @@ func findStores(ctx context.Context, use string, args []string) []string {
 	for i := range min(len(args), len(names)) {
 		switch names[i] {
 		case "DIR", "DIR|URL", "A", "B":
-			args[i] = overlap.Find(ctx, args[i])
+			args[i] = place.Find(ctx, args[i])
 		}
 	}
 	return args

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/overlap"
+	"github.com/typedfold/fold/internal/node/place"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -41,7 +41,7 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 		},
 		RunE: func(c *cobra.Command, _ []string) error {
 			p.JSON = f.json
-			f.dir = overlap.Find(c.Context(), f.dir)
+			f.dir = place.Find(c.Context(), f.dir)
 			return p.repair(c.Context(), f)
 		},
 	}

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/overlap"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/node/place"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/foldhttp"
@@ -126,7 +126,7 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 		return err
 	}
 	dir := arg
-	arg = overlap.FindRunning(ctx, dir)
+	arg = place.FindRunning(ctx, dir)
 	r, err := foldhttp.NewClient(arg).Status(ctx)
 	if err == nil {
 		t.Kind, t.Report = targetRunning, &r
@@ -151,7 +151,7 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 	if !openStopped {
 		return nil
 	}
-	t.Store, err = summarize(overlap.Find(ctx, dir))
+	t.Store, err = summarize(place.Find(ctx, dir))
 	return err
 }
 

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/store/damage"
 	"github.com/typedfold/fold/internal/store/erase"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -138,7 +138,7 @@ func verifyExport(ctx context.Context, k store.Kind, dir string) (Manifest, erro
 	}
 	m, err := metadataOf(s)
 	if err == nil {
-		err = damage.Scan(ctx, s)
+		err = layout.Scan(ctx, s)
 	}
 	return m, errors.Join(err, s.Close())
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/store/withheld"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -114,7 +114,7 @@ func lastGoodOf(g store.Getter, key []byte) (r store.Record, ok bool, err error)
 	if r, ok, err = acceptedOf(g, key); err != nil || ok {
 		return r, ok, err
 	}
-	if r, ok, err = withheld.Record(g, store.NATSKey(key)); err != nil || !ok {
+	if r, ok, err = layout.WithheldRecord(g, store.NATSKey(key)); err != nil || !ok {
 		return r, false, err
 	}
 	newest, _, err := recordOf(g, key)

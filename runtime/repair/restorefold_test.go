@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/typedfold/fold/internal/store/withheld"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -259,7 +259,7 @@ func TestRestoreTakesWithheldRows(t *testing.T) {
 		_, local := artifactOf(kv.AllKeys(), kv.CursorAt(1))
 		_, remote := artifactOf(kv.AllKeys(), kv.CursorAt(10))
 		keepOld{newest: 8, rejected: true}.into(remote, "a")
-		op := withheld.PutOp("a", c.under, store.AppendRecord(nil, &kv.Update{Key: "a", Version: kv.Revision(c.withheld)}))
+		op := layout.WithholdOp("a", c.under, store.AppendRecord(nil, &kv.Update{Key: "a", Version: kv.Revision(c.withheld)}))
 		remote.rows[string(op.Key)] = op.Value
 		puts, err := putsOf(nil, op.Key[1:], kv.Revision(0), local, remote)
 		var got []uint64

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/fold/rowcodec"
-	"github.com/typedfold/fold/internal/store/withheld"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 
@@ -193,18 +193,18 @@ func (k *storedKey) addChange(b *store.Batch) int64 {
 	switch {
 	case k.verdict == ServeNewest && k.rejection != nil:
 		b.Updates = append(b.Updates, *k.newest)
-		b.Ops = append(b.Ops, deleteOp(store.SpaceRejected, key), deleteOp(store.SpaceAccepted, key), withheld.DeleteOp(key))
+		b.Ops = append(b.Ops, deleteOp(store.SpaceRejected, key), deleteOp(store.SpaceAccepted, key), layout.DropWithheldOp(key))
 		return -1
 	case k.verdict == WithholdNewest:
 		rejected := *k.newest
 		rejected.Rejected = true
 		b.Updates = append(b.Updates, rejected)
-		b.Ops = append(b.Ops, withheld.PutOp(key, revision, store.AppendRecord(nil, k.newest)))
+		b.Ops = append(b.Ops, layout.WithholdOp(key, revision, store.AppendRecord(nil, k.newest)))
 		return 1
 	case k.verdict == ServeLastGood && k.withheld:
-		b.Ops = append(b.Ops, withheld.DeleteOp(key), store.Op{Key: store.AppendKey(nil, store.SpaceAccepted, key), Value: store.AppendRecord(nil, k.lastGood)})
+		b.Ops = append(b.Ops, layout.DropWithheldOp(key), store.Op{Key: store.AppendKey(nil, store.SpaceAccepted, key), Value: store.AppendRecord(nil, k.lastGood)})
 	case k.verdict == WithholdLastGood && !k.withheld:
-		b.Ops = append(b.Ops, deleteOp(store.SpaceAccepted, key), withheld.PutOp(key, revision, store.AppendRecord(nil, k.lastGood)))
+		b.Ops = append(b.Ops, deleteOp(store.SpaceAccepted, key), layout.WithholdOp(key, revision, store.AppendRecord(nil, k.lastGood)))
 	}
 	return 0
 }

@@ -4,7 +4,7 @@ import (
 	"bytes"
 
 	"github.com/typedfold/fold/internal/fold/rowcodec"
-	"github.com/typedfold/fold/internal/store/withheld"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -14,7 +14,7 @@ func deleteOp(space store.Space, key string) store.Op {
 
 // WithheldRow returns the row that is withheld for a key, if any.
 func WithheldRow(g store.Getter, key string) (rowcodec.Row, error) {
-	record, ok, err := withheld.Record(g, key)
+	record, ok, err := layout.WithheldRecord(g, key)
 	return rowcodec.Row{Record: record, Exists: ok}, err
 }
 
@@ -23,7 +23,7 @@ func LastGood(g store.Getter, key string) (record []byte, isWithheld bool, err e
 	if record, err = get(g, store.SpaceAccepted, key); err != nil || record != nil {
 		return record, false, err
 	}
-	record, err = withheld.Get(g, key)
+	record, err = layout.Withheld(g, key)
 	return record, record != nil, err
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/served"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -428,7 +429,7 @@ func (f *Follower) checkHydrated() {
 	}
 	cursor := f.m.Committed()
 	f.cfg.Logger.Info("fold: hydrated", "cursor", cursor.String())
-	saveEmpty(f.cfg.Store, cursor.IsNone())
+	layout.SaveEmpty(f.cfg.Store, cursor.IsNone())
 	if fn := f.cfg.Events.BeforeHydrated; fn != nil {
 		fn()
 	}

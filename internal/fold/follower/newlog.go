@@ -7,8 +7,8 @@ import (
 	"math/rand/v2"
 	"strconv"
 
-	"github.com/typedfold/fold/internal/fold/spare"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -55,12 +55,12 @@ func (f *Follower) allTransient() bool {
 
 // isTransient reports whether an update leaves no row that lasts.
 func (f *Follower) isTransient(u *kv.Update, logAges bool) bool {
-	return u.Op != kv.OpPut || kv.Reserved(u.Key) || spare.Transient(spare.Row{
+	return u.Op != kv.OpPut || kv.Reserved(u.Key) || layout.Transient(layout.Row{
 		Owned: f.cfg.Owned(u), Drops: f.cfg.Tables.KindOf(u.Key) == protocol.RowMirrored, TTL: int64(u.TTL), LogAges: logAges,
 	})
 }
 
-// transientRecord is the state behind spare.MetaTransient. Only commits use it.
+// transientRecord is the state behind layout.MetaTransient. Only commits use it.
 type transientRecord struct {
 	// all is true if every row is transient. After a row that lasts, it stays false until the next scan.
 	all bool
@@ -74,12 +74,12 @@ func (f *Follower) loadTransient(aging string) {
 	if f.cfg.Owned == nil {
 		return
 	}
-	stored, _ := store.Meta(f.cfg.Store, spare.MetaTransient) // without it, the rows are scanned
-	valid := string(stored) == spare.TransientAt(f.cfg.Store.Cursor().Revision())
+	stored, _ := store.Meta(f.cfg.Store, layout.MetaTransient) // without it, the rows are scanned
+	valid := string(stored) == layout.TransientAt(f.cfg.Store.Cursor().Revision())
 	f.transience = transientRecord{all: valid, known: valid, aging: aging}
 }
 
-// appendTransient appends the op that keeps spare.MetaTransient true after a commit.
+// appendTransient appends the op that keeps layout.MetaTransient true after a commit.
 func (f *Follower) appendTransient(ops []store.Op, updates []kv.Update, cursor kv.Cursor) []store.Op {
 	if f.cfg.Owned == nil {
 		return ops
@@ -91,9 +91,9 @@ func (f *Follower) appendTransient(ops []store.Op, updates []kv.Update, cursor k
 	for i := 0; r.all && i < len(updates); i++ {
 		r.all = f.isTransient(&updates[i], aging != "")
 	}
-	op := store.Op{Key: store.MetaKey(spare.MetaTransient), Delete: !r.all}
+	op := store.Op{Key: store.MetaKey(layout.MetaTransient), Delete: !r.all}
 	if r.all {
-		op.Value = []byte(spare.TransientAt(cursor.Revision()))
+		op.Value = []byte(layout.TransientAt(cursor.Revision()))
 	}
 	return append(ops, op)
 }
@@ -136,18 +136,18 @@ func (f *Follower) createBucket(ctx context.Context) error {
 }
 
 // CopyOf describes a store, which may be in use.
-func CopyOf(s store.Store) (_ spare.Copy, err error) {
+func CopyOf(s store.Store) (_ layout.Copy, err error) {
 	snap, err := s.Snapshot()
 	if err != nil {
-		return spare.Copy{}, err
+		return layout.Copy{}, err
 	}
 	log, logErr := store.LogOf(snap)
 	audit, auditErr := store.PendingAuditOf(snap)
 	loading, err := store.Meta(snap, metaLoading)
 	cursor := snap.Cursor()
-	c := spare.Copy{
+	c := layout.Copy{
 		Log: log.CreatedUnixNano, Revision: cursor.Revision(), Lacks: audit.Why&kv.AuditListing != 0,
-		Loaded: len(loading) == 0 && (!cursor.IsNone() || wasEmpty(s)),
+		Loaded: len(loading) == 0 && (!cursor.IsNone() || layout.WasEmpty(s)),
 	}
 	if n := len(log.Samples); n > 0 {
 		c.Written = log.Samples[n-1].UnixNano

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -76,11 +77,11 @@ func (f *Follower) load() (err error) {
 		f.late.caughtUp.Store(at)
 	}
 	f.goal = f.loadTo
-	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && wasEmpty(s)
+	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && layout.WasEmpty(s)
 	f.mirrorAudited.Store(cursor.IsNone() || stored[metaMirrored] == f.mirroredAt(cursor))
 	f.deletes.since.Store(cursor.Revision())
 	f.loadTransient(stored[metaAging])
-	f.abandoned = lastConsumer(s)
+	f.abandoned = layout.LastConsumer(s)
 	return f.notes.load(s)
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/outage"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -196,7 +197,7 @@ func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
 		f.loadTo = report.Last
 	}
 	if out.Adopted && report.Last == 0 { // before the commit that removes the cursor
-		saveEmpty(f.cfg.Store, true)
+		layout.SaveEmpty(f.cfg.Store, true)
 	}
 	if hadWork(report) { // it has removed or marked the fold's own rows
 		f.unmarkedTo = out.Unmarked

@@ -9,6 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/fold/whole"
 	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
@@ -71,7 +72,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 			return
 		}
 		info := w.Info()
-		saveConsumer(f.cfg.Store, info.Consumer)
+		layout.SaveConsumer(f.cfg.Store, info.Consumer)
 		f.Receipts.Resume(info.Created.UnixNano(), req.After.Revision())
 		ow := &openWatch{
 			w: w, reading: &reading{info, time.Now(), req.After.Revision()}, after: e.After, reported: req.After.Revision(),

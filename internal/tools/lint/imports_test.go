@@ -57,9 +57,8 @@ var lower = map[string][]string{
 	"internal/fold/whole":        {"internal/fold/settle", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
 	"internal/fold/served":       {"runtime/kv", "runtime/protocol"},
 	"internal/fold/trim":         {"internal/nats/pace", "runtime/kv", "runtime/protocol"},
-	"internal/fold/spare":        {},
 	"internal/fold/reconcile":    {},
-	"internal/fold/follower":     {"internal/fold/trim", "internal/fold/badrow", "internal/fold/spare", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/marks", "internal/store/turns", "runtime/repair", "internal/store/withheld", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/fold/follower":     {"internal/fold/trim", "internal/fold/badrow", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pullbudget":   {},
 	"internal/sys/elect":         {"internal/nats/pace", "runtime/protocol"},
 	"internal/fold/owners":       {"internal/fold/trim", "internal/fold/roles", "internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
@@ -68,13 +67,12 @@ var lower = map[string][]string{
 	"internal/fold/pattern":      {},
 	"internal/fold/resident":     {},
 	"internal/fold/rowcodec":     belowRowCodec,
-	"internal/fold/journal":      append([]string{"internal/store/withheld", "internal/fold/derive", "internal/fold/plan"}, belowPlan...),
+	"internal/fold/journal":      append([]string{"internal/fold/derive", "internal/fold/plan"}, belowPlan...),
 	"internal/fold/index":        append([]string{"internal/fold/resident", "internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
-	"internal/fold/derive":       append([]string{"internal/store/withheld", "internal/fold/rowcodec"}, belowRowCodec...),
+	"internal/fold/derive":       append([]string{"internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/fold/migrate":      append([]string{"internal/fold/resident", "internal/fold/index", "internal/fold/rowcodec"}, belowRowCodec...),
-	"internal/projection":        append([]string{"internal/fold/rowcodec", "runtime/repair", "internal/store/withheld"}, belowRowCodec...),
-	"internal/store/marks":       {},
+	"internal/projection":        append([]string{"internal/fold/rowcodec", "runtime/repair"}, belowRowCodec...),
 	"internal/store/turns":       {},
 	"internal/fold/wire":         {},
 	"internal/fold/secret":       {},
@@ -87,23 +85,22 @@ var lower = map[string][]string{
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"internal/store/damage":      {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"internal/store/withheld":    {"runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/store/layout":      {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/store/erase":       {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/store/logstore":     {"internal/store/erase", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/store/rowfile":     {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/store/pebblestore":  {"internal/store/withheld", "internal/store/damage", "internal/store/erase", "internal/store/rowfile", "internal/store/marks", "internal/store/turns", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/store/pebblestore":  {"internal/store/erase", "internal/store/rowfile", "internal/store/turns", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/store/*":            {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/artifact":           {"internal/store/damage", "internal/store/erase", "runtime/artifact/objects", "runtime/repair", "internal/store/withheld", "runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/artifact/transport": {"internal/store/damage", "internal/store/erase", "runtime/artifact", "runtime/artifact/objects", "runtime/repair", "internal/store/withheld", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/artifact":           {"internal/store/erase", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/artifact/transport": {"internal/store/erase", "runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/artifact/rounds": {
-		"runtime/artifact/transport", "runtime/lease", "internal/store/damage", "internal/store/erase",
-		"runtime/artifact", "runtime/artifact/objects", "runtime/repair", "internal/store/withheld", "runtime/store", "runtime/kv", "runtime/protocol",
+		"runtime/artifact/transport", "runtime/lease", "internal/store/erase",
+		"runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol",
 	},
 	"runtime/artifact/objects":              {},
 	"runtime/artifact/objects/*":            {"runtime/artifact/objects", "runtime/artifact/objects/blobstore"},
 	"runtime/artifact/objects/natsstore":    {"runtime/artifact/objects", "internal/natsperm", "internal/nats/jsapi"},
-	"runtime/repair":                        {"internal/store/withheld", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/repair":                        {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime":                               belowRuntime,
 	validateTest:                            {},
 	validateTest + "/image":                 {"gen/go/fold/v1"},
@@ -116,6 +113,10 @@ var lower = map[string][]string{
 		"runtime", "runtime/natskv", "internal/fold/problem", "internal/sys/buildinfo", "internal/sys/statuspage",
 		"internal/nats/lifeline", "internal/nats/natsdial", "internal/natsperm", "internal/nats/jsapi", "internal/nats/pullbudget",
 	}, belowRuntime...),
+	"internal/node/place": append([]string{
+		"runtime/foldhttp", "runtime/foldprom", "runtime/store/pebblestore", "internal/store/rowfile",
+		"internal/fold/problem", "internal/sys/statuspage", "internal/sys/unixsock",
+	}, belowMetrics...),
 	"runtime/foldstream": append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
 	"runtime/*":          append([]string{"runtime"}, belowRuntime...),
 }
@@ -138,12 +139,12 @@ var belowPlan = append([]string{
 
 var belowRuntime = []string{
 	"internal/fold/plan", "internal/fold/bulk",
-	"internal/store/damage", "internal/store/erase", "internal/fold/trim", "internal/fold/reconcile", "internal/fold/derive",
+	"internal/store/erase", "internal/fold/trim", "internal/fold/reconcile", "internal/fold/derive",
 	"internal/fold/badrow", "internal/fold/restart", "internal/fold/sidestate", "internal/fold/roles",
-	"internal/fold/spare", "internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
+	"internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",
-	"gen/go/fold/v1", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/marks", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
-	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair", "internal/store/withheld",
+	"gen/go/fold/v1", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
+	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
 
 var belowMetrics = append([]string{"runtime", "internal/sys/buildinfo", "runtime/artifact/rounds", "runtime/artifact/transport", "runtime/lease"}, belowRuntime...)
@@ -180,6 +181,9 @@ func TestImportsGoOneWay(t *testing.T) {
 func upward(p *pkg, allowed []string) (problems []string) {
 	if slices.Contains(allowed, "internal/natsperm") {
 		allowed = slices.Concat(allowed, sideBuckets)
+	}
+	if slices.Contains(allowed, "runtime/store") { // layout says what is in a store
+		allowed = slices.Concat(allowed, []string{"internal/store/layout"})
 	}
 	for _, dep := range p.Deps {
 		if d, own := inModule(dep); own && !slices.Contains(allowed, d) && !slices.Contains(anywhere, d) {

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -69,7 +69,7 @@ func pebbleText(format string, args ...any) string {
 }
 
 // damageSource is embedded in Store under a name that is not exported.
-type damageSource = damage.Source
+type damageSource = layout.DamageSource
 
 // reportDamage logs the first damage, and leaves a mark for the next start. That may not read the same block for a long time.
 func (s *Store) reportDamage(found error) {
@@ -84,7 +84,7 @@ func (s *Store) reportDamage(found error) {
 
 func (s *Store) writeMark(found error) error {
 	fsys := privateFS{s.opts.FS}
-	f, err := fsys.Create(fsys.PathJoin(s.path, damage.MarkName), vfs.WriteCategoryUnspecified)
+	f, err := fsys.Create(fsys.PathJoin(s.path, layout.DamageFile), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}

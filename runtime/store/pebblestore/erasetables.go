@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/typedfold/fold/internal/store/erase"
-	"github.com/typedfold/fold/internal/store/withheld"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -35,7 +35,7 @@ func (p *pass) tablesOf(s erase.Span) (upper, last []pebble.SSTableInfo, err err
 // keys, which are few.
 func (p *pass) compactSpans(ctx context.Context) error {
 	spans := slices.Clone(p.spans)
-	for _, space := range []store.Space{store.SpaceAccepted, store.SpaceRejected, withheld.Space} {
+	for _, space := range []store.Space{store.SpaceAccepted, store.SpaceRejected, layout.SpaceWithheld} {
 		spans = append(spans, erase.Prefix([]byte{byte(space)}))
 	}
 	for _, s := range spans {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -21,7 +21,7 @@ import (
 // the store and exits only the goroutine.
 type logger struct {
 	slog   *slog.Logger
-	damage *damage.Flag
+	damage *layout.DamageFlag
 	// lastBackground is when an error of a flush or a compaction was last logged.
 	lastBackground atomic.Pointer[time.Time]
 	// opening makes a failed flush fail Open. Pebble would retry it forever in a tight loop.

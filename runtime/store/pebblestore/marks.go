@@ -3,12 +3,12 @@ package pebblestore
 import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/typedfold/fold/internal/store/marks"
+	"github.com/typedfold/fold/internal/store/layout"
 )
 
-type markSource = marks.Source
+type markSource = layout.MarkSource
 
-// markDir implements marks.Dir.
+// markDir implements layout.MarkDir.
 type markDir struct {
 	fs   vfs.FS
 	path string

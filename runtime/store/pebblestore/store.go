@@ -35,8 +35,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/typedfold/fold/internal/store/damage"
-	"github.com/typedfold/fold/internal/store/marks"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
@@ -148,7 +147,7 @@ func (s *Store) open() (err error) {
 		return err
 	}
 	if vfs.Root(s.opts.FS) != vfs.Default {
-		s.markSource = marks.NewSource(markDir{s.opts.FS, s.path})
+		s.markSource = layout.NewMarkSource(markDir{s.opts.FS, s.path})
 	}
 	if s.lock, err = lockDirectory(s.path, s.opts.FS); err != nil {
 		return err
@@ -159,8 +158,8 @@ func (s *Store) open() (err error) {
 		}
 	}()
 	s.log = newLogger(s.opts.Logger, s.opts.flushFailTimeout)
-	s.log.damage = damage.NewFlag(s.reportDamage)
-	s.damageSource = damage.NewSource(s.log.damage)
+	s.log.damage = layout.NewDamageFlag(s.reportDamage)
+	s.damageSource = layout.NewDamageSource(s.log.damage)
 	events, compactions := s.log.events(s.opts.Events), newScheduler(&s.hydrating)
 	if err := s.prepareDisk(events.DiskSlow); err != nil {
 		return err

@@ -3,15 +3,15 @@ package models
 import (
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/spare"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
+	"github.com/typedfold/fold/internal/store/layout"
 )
 
 // The transient model has one row of any kind, and a bucket that loses it. Its writer writes it again only if it would
 // otherwise go away.
 
 type transientState struct {
-	row                       spare.Row
+	row                       layout.Row
 	renewed                   bool // its writer keeps it alive
 	inLog, inFold, logChanged bool
 }
@@ -21,14 +21,14 @@ const (
 	transientWell = "a fold of rows that are written again can get well without an operator"
 )
 
-func transientModel(forge func(*spare.Row)) modelcheck.Model[transientState, string] {
+func transientModel(forge func(*layout.Row)) modelcheck.Model[transientState, string] {
 	var kinds []transientState
-	add := func(renewed bool, rows ...spare.Row) {
+	add := func(renewed bool, rows ...layout.Row) {
 		for _, row := range rows {
 			kinds = append(kinds, transientState{row: row, renewed: renewed, inLog: true, inFold: true})
 		}
 	}
-	type row = spare.Row
+	type row = layout.Row
 	add(true, row{Owned: true}, row{Drops: true, TTL: 1}, row{Drops: true, LogAges: true})
 	add(false, row{}, row{Drops: true}, row{TTL: 1}, row{LogAges: true}, row{Drops: true, TTL: -1, LogAges: true})
 	return modelcheck.Model[transientState, string]{
@@ -42,7 +42,7 @@ func transientModel(forge func(*spare.Row)) modelcheck.Model[transientState, str
 				s.inLog, s.logChanged = false, true
 			case a == "write" && s.renewed:
 				s.inLog = true
-			case a == "follow" && (!s.logChanged || !s.inFold || spare.Transient(seen)):
+			case a == "follow" && (!s.logChanged || !s.inFold || layout.Transient(seen)):
 				s.inFold, s.logChanged = s.inLog, false
 			}
 			return s, true
@@ -59,7 +59,7 @@ func transientModel(forge func(*spare.Row)) modelcheck.Model[transientState, str
 // A release that does not look for the other store may load a re-created bucket into its own.
 
 type overlapState struct {
-	stores  [2]spare.Copy // the zero value is none
+	stores  [2]layout.Copy // the zero value is none
 	running [2]bool
 	newest  uint64 // the highest revision of the first log that a store has had
 	stale   bool   // a process has started below it
@@ -76,7 +76,7 @@ const (
 	overlapOne   = "the stores of one log can become one"
 )
 
-func (s overlapState) next(a overlapAction, forge func(verb string, other *spare.Copy)) (overlapState, bool) {
+func (s overlapState) next(a overlapAction, forge func(verb string, other *layout.Copy)) (overlapState, bool) {
 	own, other := &s.stores[a.store], &s.stores[1-a.store]
 	runs, otherRuns, seen := s.running[a.store], s.running[1-a.store], *other
 	forge(a.verb, &seen)
@@ -89,20 +89,20 @@ func (s overlapState) next(a overlapAction, forge func(verb string, other *spare
 	case a.verb == "copy" && !own.Loaded && otherRuns:
 		*own, s.running[a.store] = *other, true
 	case a.verb == "load" && !own.Loaded:
-		*own = spare.Copy{Log: 2, Revision: 3, Loaded: true}
-	case a.verb == "restart" && own.Loaded && !runs && !otherRuns && !spare.Newer(seen, *own):
+		*own = layout.Copy{Log: 2, Revision: 3, Loaded: true}
+	case a.verb == "restart" && own.Loaded && !runs && !otherRuns && !layout.Newer(seen, *own):
 		s.running[a.store], s.stale = true, own.Log == 1 && own.Revision < s.newest
-	case a.verb == "tidy" && runs && !otherRuns && spare.Replaces(*own, seen):
-		*other = spare.Copy{}
+	case a.verb == "tidy" && runs && !otherRuns && layout.Replaces(*own, seen):
+		*other = layout.Copy{}
 	default:
 		return s, false
 	}
 	return s, true
 }
 
-func overlapModel(forge func(verb string, other *spare.Copy)) modelcheck.Model[overlapState, overlapAction] {
+func overlapModel(forge func(verb string, other *layout.Copy)) modelcheck.Model[overlapState, overlapAction] {
 	return modelcheck.Model[overlapState, overlapAction]{
-		Name: "overlap", Init: []overlapState{{stores: [2]spare.Copy{{Log: 1, Loaded: true}}}},
+		Name: "overlap", Init: []overlapState{{stores: [2]layout.Copy{{Log: 1, Loaded: true}}}},
 		Actions: func(_ overlapState, out []overlapAction) []overlapAction {
 			for _, verb := range []string{"follow", "stop", "copy", "load", "restart", "tidy"} {
 				out = append(out, overlapAction{verb, 0}, overlapAction{verb, 1})
@@ -113,7 +113,7 @@ func overlapModel(forge func(verb string, other *spare.Copy)) modelcheck.Model[o
 		Encode: func(s overlapState, out []byte) []byte { return fmt.Append(out, s) },
 		Properties: []modelcheck.Property[overlapState]{
 			modelcheck.Always(overlapKept, func(s overlapState) bool {
-				newest := spare.Copy{Log: 1, Revision: s.newest, Loaded: true}
+				newest := layout.Copy{Log: 1, Revision: s.newest, Loaded: true}
 				return s.stores[0] == newest || s.stores[1] == newest
 			}),
 			modelcheck.Always(overlapFresh, func(s overlapState) bool { return !s.stale }),
@@ -124,29 +124,29 @@ func overlapModel(forge func(verb string, other *spare.Copy)) modelcheck.Model[o
 
 func spareModels() []modelcheck.Case {
 	return []modelcheck.Case{
-		modelcheck.CaseOf(transientModel(func(*spare.Row) {}), modelcheck.Options{}),
-		modelcheck.CaseOf(overlapModel(func(string, *spare.Copy) {}), modelcheck.Options{}),
+		modelcheck.CaseOf(transientModel(func(*layout.Row) {}), modelcheck.Options{}),
+		modelcheck.CaseOf(overlapModel(func(string, *layout.Copy) {}), modelcheck.Options{}),
 	}
 }
 
 func spareMutations() (all []modelcheck.Mutation) {
-	row := func(name, property string, forge func(*spare.Row)) {
+	row := func(name, property string, forge func(*layout.Row)) {
 		all = append(all, modelcheck.MutationOf("transient/"+name, transientModel(forge), modelcheck.Options{}, property, 10))
 	}
-	row("a table that keeps rows counts as dropping them", transientKept, func(r *spare.Row) { r.Drops = true })
-	row("a row that never expires counts as aging", transientKept, func(r *spare.Row) { r.TTL = max(r.TTL, 0) })
-	row("the maximum age is not recorded", transientWell, func(r *spare.Row) { r.LogAges = false })
-	store := func(name, property, at string, forge func(*spare.Copy)) {
-		m := overlapModel(func(verb string, other *spare.Copy) {
+	row("a table that keeps rows counts as dropping them", transientKept, func(r *layout.Row) { r.Drops = true })
+	row("a row that never expires counts as aging", transientKept, func(r *layout.Row) { r.TTL = max(r.TTL, 0) })
+	row("the maximum age is not recorded", transientWell, func(r *layout.Row) { r.LogAges = false })
+	store := func(name, property, at string, forge func(*layout.Copy)) {
+		m := overlapModel(func(verb string, other *layout.Copy) {
 			if verb == at {
 				forge(other)
 			}
 		})
 		all = append(all, modelcheck.MutationOf("overlap/"+name, m, modelcheck.Options{}, property, 10))
 	}
-	store("a newer store is removed", overlapKept, "tidy", func(c *spare.Copy) { c.Revision = 0 })
-	store("a store of another log is removed", overlapKept, "tidy", func(c *spare.Copy) { c.Log = 0 })
-	store("a restart takes any store", overlapFresh, "restart", func(c *spare.Copy) { c.Revision = 0 })
-	store("an equal store stays", overlapOne, "tidy", func(c *spare.Copy) { c.Revision++ })
+	store("a newer store is removed", overlapKept, "tidy", func(c *layout.Copy) { c.Revision = 0 })
+	store("a store of another log is removed", overlapKept, "tidy", func(c *layout.Copy) { c.Log = 0 })
+	store("a restart takes any store", overlapFresh, "restart", func(c *layout.Copy) { c.Revision = 0 })
+	store("an equal store stays", overlapOne, "tidy", func(c *layout.Copy) { c.Revision++ })
 	return all
 }

@@ -1,5 +1,4 @@
-// Package spare decides which stored data a node may give up without an operator. Its functions are pure.
-package spare
+package layout
 
 import "strconv"
 

@@ -1,4 +1,4 @@
-package reload
+package place
 
 import (
 	"cmp"
@@ -16,15 +16,15 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 var (
-	// storeFile matches what is set aside. Any other file may be the user's.
-	storeFile = regexp.MustCompile(`^(\d{6,}\.(sst|log|blob)|(MANIFEST|OPTIONS)-\d+|marker\.format-version\..*|journal|empty|adopt-log\.json|` +
-		damage.MarkName + `)$`)
+	// asideFile matches what is set aside. Any other file may be the user's.
+	asideFile = regexp.MustCompile(`^(\d{6,}\.(sst|log|blob)|(MANIFEST|OPTIONS)-\d+|marker\.format-version\..*|journal|empty|adopt-log\.json|` +
+		layout.DamageFile + `)$`)
 	// manifestMarker is moved first. Without it, no build opens a part of the store.
 	manifestMarker = regexp.MustCompile(`^marker\.manifest\.`)
 )
@@ -45,11 +45,11 @@ func NewDir(fsys vfs.FS, path string) Dir {
 }
 
 // Aside returns the path of the last store that was set aside.
-func (d Dir) Aside() string { return d.join(damage.AsideName) }
+func (d Dir) Aside() string { return d.join(layout.AsideFolder) }
 
 // Damage returns the damage that an earlier process has found, or that opening the store would make worse, or nil.
 func (d Dir) Damage() error {
-	if text, err := d.read(damage.MarkName); err == nil {
+	if text, err := d.read(layout.DamageFile); err == nil {
 		detail := strings.TrimPrefix(strings.TrimSpace(string(text)), store.ErrCorrupt.Error()+": ")
 		const earlier = "found in an earlier run: "
 		return fmt.Errorf("%w: %s%s", store.ErrCorrupt, earlier, strings.TrimPrefix(detail, earlier))
@@ -82,7 +82,7 @@ func (d Dir) ClearIfSound(ctx context.Context, check func(context.Context, store
 		return false
 	}
 	defer func() { _ = s.Close() }()
-	return damage.Scan(ctx, s) == nil && check(ctx, s) == nil && d.fs.RemoveAll(d.join(damage.MarkName)) == nil
+	return layout.Scan(ctx, s) == nil && check(ctx, s) == nil && d.fs.RemoveAll(d.join(layout.DamageFile)) == nil
 }
 
 // SetAside moves the store's files to Aside, in place of an earlier store. It returns a *Refusal and changes nothing if the
@@ -112,7 +112,7 @@ func (d Dir) SetAside(ctx context.Context, from Log) (err error) {
 			return err
 		}
 	}
-	for _, files := range []*regexp.Regexp{manifestMarker, storeFile} {
+	for _, files := range []*regexp.Regexp{manifestMarker, asideFile} {
 		if err := d.move(files); err != nil {
 			return err
 		}

@@ -1,4 +1,4 @@
-package spare
+package layout
 
 import "testing"
 

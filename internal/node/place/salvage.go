@@ -1,4 +1,4 @@
-package reload
+package place
 
 import (
 	"bytes"
@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/wal"
 
 	"github.com/typedfold/fold/internal/fold/journal"
-	"github.com/typedfold/fold/internal/fold/spare"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -31,7 +31,7 @@ func (d Dir) findOrigin(ctx context.Context) (origin, bool) {
 		log, logErr := kv.ParseLogIdentity(r.identity)
 		if o := originAt(c, log); cursorErr == nil && logErr == nil && !c.IsNone() && o.after(newest) {
 			o.Mirror, o.Doubt, o.HasRows = newest.Mirror, newest.Doubt, true
-			o.Transient = string(r.transient) == spare.TransientAt(o.Revision)
+			o.Transient = string(r.transient) == layout.TransientAt(o.Revision)
 			newest, known = o, true
 		}
 	}
@@ -82,7 +82,7 @@ func (d Dir) readTable(ctx context.Context, name string) records {
 	return records{
 		cursor:    tableValue(table, store.CursorKey()),
 		identity:  tableValue(table, store.MetaKey(store.MetaLog)),
-		transient: tableValue(table, store.MetaKey(spare.MetaTransient)),
+		transient: tableValue(table, store.MetaKey(layout.MetaTransient)),
 	}
 }
 
@@ -102,7 +102,7 @@ func tableValue(table *sstable.Reader, key []byte) []byte {
 
 // readWAL returns the last values of the records in a write-ahead log, up to its first damage.
 func readWAL(log wal.LogicalLog) (last records) {
-	cursorKey, identityKey, transientKey := store.CursorKey(), store.MetaKey(store.MetaLog), store.MetaKey(spare.MetaTransient)
+	cursorKey, identityKey, transientKey := store.CursorKey(), store.MetaKey(store.MetaLog), store.MetaKey(layout.MetaTransient)
 	r := log.OpenForRead()
 	defer func() { _ = r.Close() }()
 	for {

@@ -1,4 +1,4 @@
-package overlap
+package place
 
 import (
 	"context"
@@ -16,8 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/typedfold/fold/internal/fold/reload"
-	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/store"
@@ -38,7 +37,7 @@ var (
 	marker = regexp.MustCompile(`^marker\.manifest\.`)
 	// storeFile matches the rest of a store. Any other file in the home may be the user's.
 	storeFile = regexp.MustCompile(`^(\d{6,}\.(sst|log|blob)|(MANIFEST|OPTIONS)-\d+|marker\.format-version\..*|rows-[ab]\.hash|` +
-		`ballast|journal|empty|consumer|origin|starting|adopt-log\.json|` + damage.MarkName + `)$`)
+		`ballast|journal|empty|consumer|origin|starting|adopt-log\.json|` + layout.DamageFile + `)$`)
 )
 
 // folders returns the numbers of the folders in home, in ascending order.
@@ -162,7 +161,7 @@ func clearHome(home string) error {
 
 // removeFolder removes a folder in one step. A damaged store that was set aside in it replaces that of the home.
 func removeFolder(home, path string) error {
-	aside, homeAside := reload.NewDir(nil, path).Aside(), reload.NewDir(nil, home).Aside()
+	aside, homeAside := NewDir(nil, path).Aside(), NewDir(nil, home).Aside()
 	if _, err := os.Stat(aside); err == nil {
 		if err := errors.Join(os.RemoveAll(homeAside), os.Rename(aside, homeAside)); err != nil {
 			return err

@@ -1,4 +1,4 @@
-package reload
+package place
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -195,5 +195,5 @@ func (l Log) verify(ctx context.Context, m repair.Manifest) error {
 	if mirror, _ := store.Meta(snap, store.MetaMirror); mirror != nil { // the scan returns the error
 		return errors.New("its exporter drops evicted rows")
 	}
-	return damage.Scan(ctx, snap)
+	return layout.Scan(ctx, snap)
 }

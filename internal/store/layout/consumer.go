@@ -1,4 +1,4 @@
-package follower
+package layout
 
 import (
 	"os"
@@ -22,15 +22,15 @@ func consumerFile(s store.Store) (path, owner string) {
 	return path, host + ":" + place
 }
 
-func saveConsumer(s store.Store, name string) {
+func SaveConsumer(s store.Store, name string) {
 	if s != nil && name != "" {
 		path, owner := consumerFile(s)
 		_ = os.WriteFile(path, []byte(name+"\n"+owner), 0o600)
 	}
 }
 
-// lastConsumer returns the name that this very store saved, or "".
-func lastConsumer(s store.Store) string {
+// LastConsumer returns the name that this very store saved, or "".
+func LastConsumer(s store.Store) string {
 	path, owner := consumerFile(s)
 	text, _ := os.ReadFile(path)
 	if name, by, _ := strings.Cut(string(text), "\n"); by == owner {

@@ -1,11 +1,4 @@
-// Package overlap lets several processes use one directory, each with a store of its own.
-//
-// One store is in the directory itself, its home. A process that starts beside another gets a copy in the folder overlap-N. A
-// store that nobody uses is removed once another replaces it, and the last process to close moves its store home. No file names
-// the current store: a start compares their contents, so a crash at any step does no harm.
-//
-// Stores are chosen, removed and moved only under the directory's lock.
-package overlap
+package place
 
 import (
 	"context"
@@ -22,8 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/fold/spare"
-	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
@@ -48,14 +40,14 @@ type Place struct {
 	source string    // the running store that this one was copied from, or ""
 
 	store *pebblestore.Store
-	kept  map[string]spare.Copy // other stores as last read, which saves opening them again
-	leave func(spare.Copy)      // set by Opened
+	kept  map[string]layout.Copy // other stores as last read, which saves opening them again
+	leave func(layout.Copy)      // set by Opened
 }
 
 // Take returns the place of the newest store in dir. If a process has one open, Take copies that if beside is true, and
 // otherwise returns store.ErrLocked or leaves that to pebblestore.Open.
 func Take(ctx context.Context, dir string, beside bool, o pebblestore.Options, log *slog.Logger) (*Place, error) {
-	p := &Place{Path: dir, home: dir, log: log, kept: map[string]spare.Copy{}}
+	p := &Place{Path: dir, home: dir, log: log, kept: map[string]layout.Copy{}}
 	switch {
 	case dir == "", o.FS != nil && vfs.Root(o.FS) != vfs.Default, !beside && len(folders(dir)) == 0:
 		return p, nil
@@ -112,7 +104,7 @@ func (p *Place) choose(ctx context.Context, beside bool) (err error) {
 	if len(folders(p.home)) == 0 {
 		return nil
 	}
-	var own spare.Copy
+	var own layout.Copy
 	if p.Path, own, err = newest(free); err != nil {
 		return err
 	}
@@ -125,16 +117,16 @@ func (p *Place) choose(ctx context.Context, beside bool) (err error) {
 }
 
 // tidy removes the unused stores that own, the durable state of this one, replaces.
-func (p *Place) tidy(own spare.Copy) {
+func (p *Place) tidy(own layout.Copy) {
 	for _, path := range p.others() {
-		if was, known := p.kept[path]; known && !spare.Replaces(own, was) || checkFree(path) != nil {
+		if was, known := p.kept[path]; known && !layout.Replaces(own, was) || checkFree(path) != nil {
 			continue
 		}
 		other, err := describe(path)
 		if errors.Is(err, os.ErrNotExist) && !hasStore(path) { // a start beside a damaged store ended before it had one
 			err = nil
 		}
-		if err == nil && spare.Replaces(own, other) {
+		if err == nil && layout.Replaces(own, other) {
 			delete(p.kept, path)
 			err = remove(p.home, path)
 		} else {
@@ -142,7 +134,7 @@ func (p *Place) tidy(own spare.Copy) {
 		}
 		if err != nil && !errors.Is(err, store.ErrLocked) {
 			p.warn(err)
-			p.kept[path] = spare.Copy{Log: -1} // nothing replaces it, so only the next process tries again
+			p.kept[path] = layout.Copy{Log: -1} // nothing replaces it, so only the next process tries again
 		}
 	}
 }
@@ -204,10 +196,10 @@ func (s placedStore) Close() error {
 }
 
 // durable syncs and describes the open store. For a failed or damaged one it returns the zero value, which replaces no rows.
-func (p *Place) durable(ctx context.Context) spare.Copy {
+func (p *Place) durable(ctx context.Context) layout.Copy {
 	own, err := follower.CopyOf(p.store)
-	if err != nil || p.store.Sync(ctx) != nil || damage.Of(p.store).Err() != nil {
-		return spare.Copy{}
+	if err != nil || p.store.Sync(ctx) != nil || layout.DamageOf(p.store).Err() != nil {
+		return layout.Copy{}
 	}
 	return own
 }
@@ -245,7 +237,7 @@ func (p *Place) Opened(ctx context.Context, f *fold.Fold) {
 		}
 	})
 	_ = f.OnClose(func() { stop(); wg.Wait() }) // it is open
-	p.leave = func(own spare.Copy) {
+	p.leave = func(own layout.Copy) {
 		defer func() { _ = p.inUse.Close() }()
 		p.locked(context.Background(), func() {
 			_ = p.inUse.Close()
@@ -256,13 +248,13 @@ func (p *Place) Opened(ctx context.Context, f *fold.Fold) {
 }
 
 // newest returns the newest of some unused stores, and of equal ones the first. One that does not open comes last.
-func newest(paths []string) (path string, best spare.Copy, err error) {
+func newest(paths []string) (path string, best layout.Copy, err error) {
 	for i, other := range paths {
 		c, err := describe(other)
 		if err != nil && len(paths) > 1 && !unreadable(err) {
 			return "", best, fmt.Errorf("find the newest store: %w", err)
 		}
-		if i == 0 || spare.Newer(c, best) {
+		if i == 0 || layout.Newer(c, best) {
 			path, best = other, c
 		}
 	}
@@ -274,20 +266,20 @@ func unreadable(err error) bool {
 }
 
 // describe reads an unused store. With an error it returns the zero value.
-func describe(path string) (spare.Copy, error) {
+func describe(path string) (layout.Copy, error) {
 	s, err := pebblestore.Kind().Open(path)
 	if err != nil {
-		return spare.Copy{}, err
+		return layout.Copy{}, err
 	}
 	c, err := follower.CopyOf(s)
 	if err = errors.Join(err, s.Close()); err != nil {
-		return spare.Copy{}, err
+		return layout.Copy{}, err
 	}
 	c.Damaged = hasDamageMark(path)
 	return c, nil
 }
 
 func hasDamageMark(path string) bool {
-	_, err := os.Stat(filepath.Join(path, damage.MarkName))
+	_, err := os.Stat(filepath.Join(path, layout.DamageFile))
 	return err == nil
 }

@@ -1,4 +1,4 @@
-package reload
+package place
 
 import (
 	"bytes"
@@ -12,7 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/typedfold/fold/internal/fold/spare"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -82,9 +82,9 @@ func originOf(s store.Store) (origin, error) {
 	pending, pendingErr := store.PendingAuditOf(snap)
 	mirror, mirrorErr := store.Meta(snap, store.MetaMirror)
 	hasRows, rowsErr := store.HasAny(snap, store.SpaceData)
-	transient, transientErr := store.Meta(snap, spare.MetaTransient)
+	transient, transientErr := store.Meta(snap, layout.MetaTransient)
 	o := originAt(snap.Cursor(), log)
-	o.Transient = string(transient) == spare.TransientAt(o.Revision)
+	o.Transient = string(transient) == layout.TransientAt(o.Revision)
 	o.Durable = min(s.Durable().Revision(), o.Revision)
 	o.Doubt, o.Mirror, o.HasRows = doubtOf(pending), mirror != nil, hasRows
 	return o, errors.Join(logErr, pendingErr, mirrorErr, rowsErr, transientErr, snap.Close())

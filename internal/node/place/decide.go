@@ -1,12 +1,4 @@
-// Package reload sets a damaged store aside so that its node loads the rows again, unless the store may be their only copy.
-//
-//	decide.go    the decision, as a pure function
-//	check.go     asks the log and the peers for its inputs
-//	origin.go    the file that records a store's log and cursor
-//	salvage.go   the same facts from the files of a store that does not open
-//	lost.go      damage with which a store still opens
-//	dir.go       moves the files
-package reload
+package place
 
 import "github.com/typedfold/fold/runtime/protocol"
 

@@ -1,4 +1,4 @@
-package overlap
+package place
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/unixsock"
 	fold "github.com/typedfold/fold/runtime"
@@ -133,7 +133,7 @@ func copyRunning(ctx context.Context, from, to string) error {
 	if err := copyJournal(filepath.Join(from, journalName), filepath.Join(data, journalName)); err != nil {
 		return err
 	}
-	for _, name := range []string{"empty", "adopt-log.json", damage.MarkName} {
+	for _, name := range []string{"empty", "adopt-log.json", layout.DamageFile} {
 		if err := copyFile(from, data, name); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
@@ -153,7 +153,7 @@ func copyOrigin(from, to string) error {
 	}
 	defer func() { _ = scratch.Remove() }() // the next copy removes a leftover
 	data := filepath.Join(scratch.Dir(), artifact.DataName)
-	if err := errors.Join(os.Mkdir(data, 0o700), copyFile(from, data, "origin"), copyFile(from, data, damage.MarkName), syncDir(data)); err != nil {
+	if err := errors.Join(os.Mkdir(data, 0o700), copyFile(from, data, "origin"), copyFile(from, data, layout.DamageFile), syncDir(data)); err != nil {
 		return err
 	}
 	return os.Rename(data, to)

@@ -1,9 +1,8 @@
-package follower
+package layout
 
 import (
 	"os"
 
-	"github.com/typedfold/fold/internal/store/marks"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -22,9 +21,9 @@ func emptyFile(s store.Store) string {
 	return store.SidePath(s.Info().Path, emptyName)
 }
 
-// saveEmpty records whether the store's last load left it without a cursor.
-func saveEmpty(s store.Store, empty bool) {
-	if dir := marks.Of(s); dir != nil {
+// SaveEmpty records whether the store's last load left it without a cursor.
+func SaveEmpty(s store.Store, empty bool) {
+	if dir := marksOf(s); dir != nil {
 		_ = dir.Set(emptyName, empty)
 	} else if empty {
 		_ = os.WriteFile(emptyFile(s), nil, 0o600)
@@ -33,8 +32,8 @@ func saveEmpty(s store.Store, empty bool) {
 	}
 }
 
-func wasEmpty(s store.Store) bool {
-	if dir := marks.Of(s); dir != nil {
+func WasEmpty(s store.Store) bool {
+	if dir := marksOf(s); dir != nil {
 		return dir.Has(emptyName)
 	}
 	_, err := os.Stat(emptyFile(s))

@@ -1,0 +1,67 @@
+package layout
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// DamageFile is the file in a store's directory that holds the first damage found while the store was open.
+const DamageFile = "damage-found"
+
+// AsideFolder is the folder with the last damaged store. It is inside the store's directory, which may be a mount point.
+const AsideFolder = "damaged-store"
+
+// DamageFlag holds the first damage that was found in a store. It is safe for concurrent use. A nil DamageFlag is never set.
+type DamageFlag struct {
+	report func(error)
+	once   sync.Once
+	err    atomic.Pointer[error]
+}
+
+// NewDamageFlag returns a flag that passes the first damage to report.
+func NewDamageFlag(report func(error)) *DamageFlag { return &DamageFlag{report: report} }
+
+// Set records err unless the flag is set. It returns after the report, since the caller may exit next.
+func (f *DamageFlag) Set(err error) {
+	if f != nil {
+		f.once.Do(func() {
+			f.err.Store(&err)
+			f.report(err)
+		})
+	}
+}
+
+// Err returns the damage, or nil.
+func (f *DamageFlag) Err() error {
+	if f == nil || f.err.Load() == nil {
+		return nil
+	}
+	return *f.err.Load()
+}
+
+// DamageSource is embedded by a store that has a flag. It adds nothing to the store's API.
+type DamageSource struct{ flag *DamageFlag }
+
+// NewDamageSource returns the source of f.
+func NewDamageSource(f *DamageFlag) DamageSource { return DamageSource{f} }
+
+func (s *DamageSource) damageFlag() *DamageFlag { return s.flag }
+
+// DamageOf returns the flag of a store, or nil if it has none.
+func DamageOf(s store.Store) *DamageFlag {
+	if s, ok := s.(interface{ damageFlag() *DamageFlag }); ok {
+		return s.damageFlag()
+	}
+	return nil
+}
+
+// Scan reads every key and value, and returns the first error.
+func Scan(ctx context.Context, g store.Getter) error {
+	return store.Each(ctx, g, store.IterOptions{}, func(it store.Iterator) (bool, error) {
+		_, err := it.Value()
+		return true, err
+	})
+}

@@ -1,0 +1,2 @@
+// Package layout says what a store records.
+package layout

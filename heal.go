@@ -1,12 +1,10 @@
 package fold
 
 import (
-	"context"
 	"errors"
-	"sync"
 
 	"github.com/typedfold/fold/internal/fold/heal"
-	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	runtime "github.com/typedfold/fold/runtime"
@@ -53,17 +51,13 @@ func (db *DB[T]) healer(dir string, c *Config, onNATS bool) (start func(*runtime
 		c.Repair.Source = artifacts.Source
 	}
 	return func(f *runtime.Fold, store runtime.Store) {
-		ctx, cancel := context.WithCancel(context.Background())
-		var wg sync.WaitGroup
-		wg.Go(func() { heal.ObeyPermits(ctx, node, f, store) })
+		heal.ObeyPermits(node, f, store)
 		if artifacts != nil {
-			wg.Go(func() { artifacts.Export(ctx, f, store) })
+			artifacts.Export(f, store)
 		}
 		if kinds := keptSideBuckets(c); len(kinds) > 0 {
-			set := side.Of(node.JS, node.Bucket, natsperm.Request)
-			wg.Go(func() { set.Keep(ctx, func(err error) { f.ReportSide(sidestate.RepairSettings, err) }, kinds...) })
+			side.Of(node.JS, node.Bucket, natsperm.Request).Keep(task.Of(f), kinds...)
 		}
-		_ = f.OnClose(func() { cancel(); wg.Wait() }) // nobody else has f yet, so it is open
 	}, nil
 }
 

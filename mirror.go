@@ -1,10 +1,7 @@
 package fold
 
 import (
-	"context"
-	"sync"
-
-	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/setup"
 )
 
@@ -14,16 +11,5 @@ func (db *DB[T]) watchMirror(c *Config) {
 	if err != nil {
 		return // Open has checked the connection and the domain
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		setup.Of(js, c.BucketName).WatchMirror(ctx, func(err error) { db.ReportSide(sidestate.Mirror, err) })
-	})
-	stop := func() {
-		cancel()
-		wg.Wait()
-	}
-	if db.OnClose(stop) != nil {
-		stop()
-	}
+	setup.Of(js, c.BucketName).WatchMirror(task.Of(db))
 }

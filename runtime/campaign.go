@@ -10,6 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/firstfence"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
@@ -73,7 +74,7 @@ func (f *Fold) newCandidate(name string, ttl time.Duration) *candidate {
 	c := &candidate{f: f}
 	c.Candidate = owners.Candidate{
 		Name: name, TTL: ttl, Cursor: func() uint64 { return f.follower.Status().Cursor.Revision() }, Applied: c.applied,
-		Health: &f.heartbeats, Wakers: &f.leaders.wakers, Role: f.roles.Campaign(name), Log: f.sink.log,
+		Tasks: task.Of(f), Wakers: &f.leaders.wakers, Role: f.roles.Campaign(name), Log: f.sink.log,
 	}
 	if name != "" {
 		c.Log = c.Log.With("election", name)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/secret"
-	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/store/erase"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/artifact"
@@ -89,29 +89,24 @@ func (k *erasingSink) stage(t *table, b *follower.Batch, firstTo uint64) {
 
 // keepErasing erases purged values until Close, even if the fold stops.
 func (f *Fold) keepErasing() {
-	w := &erase.Worker{Store: f.store, Leftovers: f.removeLeftovers, Report: reportErasure(&f.side, f.sink.log)}
-	_ = f.OnClose(w.Start()) // nothing can have closed the fold yet
+	erase.Worker{Store: f.store, Leftovers: f.removeLeftovers}.AddTo(task.Of(f))
 }
 
 // eraseDuringWatch is keepErasing for WatchApplied. s may be nil.
 func eraseDuringWatch(s store.Store, log *slog.Logger) (stop func()) {
-	w := &erase.Worker{Store: s, Report: reportErasure(new(sidestate.State), log)}
-	return w.Start()
+	g := &task.Group{Log: log, Hint: func(_ string, err error) string { return eraseHint(err) }}
+	erase.Worker{Store: s}.AddTo(g)
+	return g.Stop
 }
 
-func reportErasure(side *sidestate.State, log *slog.Logger) func(error) {
-	return func(err error) {
-		switch {
-		case err == nil:
-			side.Succeeded(log, sidestate.Erase)
-		case errors.Is(err, store.ErrBusy):
-			side.Failed(log, sidestate.Erase, err, "close each Snapshot and end each listing soon, or restart the process; the node keeps trying")
-		case errors.Is(err, store.ErrDiskFull):
-			side.Failed(log, sidestate.Erase, err, "free disk space; the node keeps trying")
-		default:
-			side.Failed(log, sidestate.Erase, err, cmp.Or(Hint(err), "check the node's disk; the node keeps trying"))
-		}
+func eraseHint(err error) string {
+	switch {
+	case errors.Is(err, store.ErrBusy):
+		return "close each Snapshot and end each listing soon, or restart the process; the node keeps trying"
+	case errors.Is(err, store.ErrDiskFull):
+		return "free disk space; the node keeps trying"
 	}
+	return cmp.Or(Hint(err), "check the node's disk; the node keeps trying")
 }
 
 // removeLeftovers removes the exports and downloads of dead processes. For a secret it also removes the damaged store, in which

@@ -8,7 +8,6 @@ import (
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/roles"
-	"github.com/typedfold/fold/internal/fold/sidestate"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -32,9 +31,7 @@ type Fold struct {
 	rebuilding    atomic.Pointer[follower.Follower] // that rebuild's follower
 
 	fleet atomic.Pointer[FleetStatus]
-	side  sidestate.State
-	// heartbeats feeds the part of side that has its name.
-	heartbeats owners.Health
+	taskOwner
 	// roles has the campaigns and sessions, for Status.
 	roles   roles.Board
 	keeping sync.Once // of keepHeartbeats
@@ -63,8 +60,8 @@ func (f *Fold) followerConfig(w kv.Watcher, r RepairLog) follower.Config {
 // begin starts the follower.
 func (f *Fold) begin(cfg follower.Config) {
 	f.running, f.stop = context.WithCancelCause(context.Background())
-	f.heartbeats.Report = func(err error) { f.ReportSide(sidestate.Heartbeats, err) }
-	f.follower = follower.New(cfg)
+	f.follower = follower.New(f.endingOutages(cfg))
+	f.prepareTasks()
 	for _, t := range f.sink.tables {
 		t.feed.fold.Store(f)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/derive"
@@ -13,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/journal"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/internal/fold/secret"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -94,31 +94,15 @@ func (b *Builder) openJournal(f *Fold, follow *follower.Config) (err error) {
 
 // keepJournal does the journal's background work until Close, even if the fold stops.
 func (f *Fold) keepJournal() {
-	ctx, stop := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() { f.countRows(ctx) })
-	wg.Go(func() {
-		for sleep := time.NewTicker(journal.TidyEvery); ; {
-			select {
-			case <-sleep.C:
-				f.sink.journal.Tidy()
-				f.sink.warnOfMassChanges()
-			case <-ctx.Done():
-				sleep.Stop()
-				f.sink.journal.Close()
-				return
-			}
-		}
-	})
-	_ = f.OnClose(func() { // nothing can have closed the fold yet
-		stop()
-		done := make(chan struct{})
-		go func() { wg.Wait(); close(done) }()
-		select {
-		case <-done:
-		case <-time.After(f.o.ShutdownTimeout): // a commit hangs
-		}
-	})
+	g := task.Of(f)
+	g.Add(task.Task{Name: "count rows", Do: f.countRows, Wake: []*task.Signal{&g.Changed}})
+	tidy := func(context.Context) (task.Next, error) {
+		next := task.After(journal.TidyEvery) // JournalOptions.MaxAge leaves no room for jitter
+		f.sink.journal.Tidy()
+		f.sink.warnOfMassChanges()
+		return next, nil
+	}
+	g.Add(task.Task{Name: "tidy journal", Do: tidy, Delay: journal.TidyEvery, Finish: f.sink.journal.Close})
 }
 
 // begin, write and end do the journal's part of a commit, if there is a journal.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/fold/task"
 )
 
 // MassChange reports that at least 20 rows of a table were overwritten with other values or deleted, and that they were a tenth
@@ -28,25 +29,22 @@ const minMassChange = 20
 type churn struct {
 	journal.Churn
 	mass atomic.Pointer[MassChange]
-	// Used by the journal's goroutine alone.
+	// Used by the journal's task alone.
 	warned   time.Time // MassChange.Last of the last warning
 	warnings throttle
 }
 
 // countRows makes the fold maintain the row counts that mass changes are measured by.
-func (f *Fold) countRows(ctx context.Context) {
-	for f.follower.WaitHydrated(ctx) != nil { // as for a denied watch, which the fold retries
-		select {
-		case <-time.After(journal.TidyEvery):
-		case <-ctx.Done():
-			return
-		}
+func (f *Fold) countRows(ctx context.Context) (task.Next, error) {
+	if !f.follower.Status().Hydrated {
+		return task.Next{}, nil
 	}
 	for _, t := range f.sink.tables {
 		if t.journal != nil && !t.drops() {
 			_, _ = (&view{t: t}).count(ctx, rawPrefix{text: t.Schema.Prefix()}) // reads and commits report a failing store
 		}
 	}
+	return task.Next{Done: true}, nil
 }
 
 // addChurn fills in the shares and the mass change of a table's status.

@@ -6,8 +6,9 @@ import (
 	"errors"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -37,30 +38,47 @@ type ExportStatus struct {
 
 // ReportSide records the result of an attempt in Status.Side, and logs a change. A nil error ends the part's failure.
 // It is for the packages of this module.
-func (f *Fold) ReportSide(part string, err error) {
-	part, err = f.side.Merge(part, err)
-	switch {
-	case err == nil:
-		f.side.Succeeded(f.sink.log, part)
-	case !errors.Is(err, context.Canceled) && !f.inOutage(err):
-		f.side.Failed(f.sink.log, part, err, cmp.Or(sideHint(err), sidestate.DefaultHint(part, f.bucket)))
+func (f *Fold) ReportSide(part string, err error) { task.Of(f).Report(part, err) }
+
+// taskOwner holds a fold's group of background tasks. The alias keeps the embedded field unexported.
+type taskOwner = task.Owner
+
+// prepareTasks connects the fold's group to its follower. The tasks run until Close, even if the fold stops.
+func (f *Fold) prepareTasks() {
+	g := task.Of(f)
+	g.Log = f.sink.log
+	g.Redundant = func(part string, err error) bool { return part != task.Erase && f.inOutage(err) }
+	g.Hint = func(part string, err error) string {
+		if part == task.Erase {
+			return eraseHint(err)
+		}
+		return cmp.Or(sideHint(err), task.DefaultHint(part, f.bucket))
 	}
+	f.follower.Inform(g)
+	_ = f.OnClose(g.Stop) // nothing can have closed the fold yet
+}
+
+// endingOutages makes each new watch end the failures of heartbeats that date from the outage before it.
+func (f *Fold) endingOutages(cfg follower.Config) follower.Config {
+	opened := cfg.Events.WatchOpened
+	cfg.Events.WatchOpened = func(after kv.Cursor, info kv.LogInfo) {
+		task.Of(f).EndOutage(task.Heartbeats)
+		if opened != nil {
+			opened(after, info)
+		}
+	}
+	return cfg
 }
 
 // ReportArtifact sets Status.Export. created and revision describe the newest artifact, and are zero if there is none. due is
 // true if some node should replace it now. It is for the packages of this module.
 func (f *Fold) ReportArtifact(created time.Time, revision uint64, due bool) {
-	f.side.SawArtifact(created, revision, due)
+	task.Of(f).SawArtifact(created, revision, due)
 }
 
 // keepHeartbeats keeps the heartbeat bucket's settings in line with those of b, from its first call until Close.
 func (f *Fold) keepHeartbeats(b owners.Bucket) {
-	f.keeping.Do(func() {
-		stop := owners.Keep(b, func(err error) { f.ReportSide(sidestate.HeartbeatSettings, err) })
-		if _, err := f.closeWith(stop); err != nil {
-			stop()
-		}
-	})
+	f.keeping.Do(func() { owners.Keep(task.Of(f), b) })
 }
 
 // sideHint returns the hint of err, unless that is advice for the caller of a write.
@@ -89,15 +107,12 @@ func (f *Fold) inOutage(err error) bool {
 
 // addSide sets s.Side and s.Export.
 func (f *Fold) addSide(s *Status) {
-	if a, ok := f.side.Artifact(); ok {
+	if a, ok := task.Of(f).Artifact(); ok {
 		s.Export = &ExportStatus{Newest: a.Created, Revision: a.Revision, AtRisk: a.Overdue(s.Store.DiskBytes)}
 	}
-	for _, p := range f.side.Failures() {
-		if f.inOutage(p.Err) { // it failed before the fold noticed the outage
-			continue
-		}
+	for _, p := range task.Of(f).Failures() {
 		s.Side = append(s.Side, SideFailure{Part: p.Part, Since: p.Since, Failures: p.Count, Error: p.Err.Error(), Hint: p.Hint})
-		if p.Part == sidestate.Export {
+		if p.Part == task.Export {
 			s.Export = cmp.Or(s.Export, &ExportStatus{})
 			s.Export.Failures = p.Count
 		}

@@ -5,7 +5,6 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/fold/sidestate"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -20,7 +19,6 @@ func (f *Fold) describeTrimmed(cfg *follower.Config) {
 	if f.owned == nil {
 		return
 	}
-	f.owned.ReportSize = func(err error) { f.ReportSide(sidestate.Size, err) }
 	f.owned.TrimMarkers(func(key string) bool {
 		return slices.ContainsFunc(tables, func(c *codec) bool { return c.Schema.Matches(key) })
 	})

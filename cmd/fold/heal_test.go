@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"log/slog"
@@ -45,13 +44,7 @@ func (w *world) node(t *testing.T, dir string) *fold.Fold {
 	s, err := kinds[storePebble](dir)
 	must(t, err)
 	f := w.serveStore(t, s, fold.Options{KeepRetrying: true})
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		heal.ObeyPermits(ctx, heal.Config{JS: w.js, Bucket: "test", Log: w.bucket, Dir: dir, Logger: slog.New(slog.DiscardHandler)}, f, s)
-	}()
-	must(t, f.OnClose(func() { cancel(); <-done }))
+	heal.ObeyPermits(heal.Config{JS: w.js, Bucket: "test", Log: w.bucket, Dir: dir, Logger: slog.New(slog.DiscardHandler)}, f, s)
 	return f
 }
 

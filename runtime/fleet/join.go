@@ -17,7 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
@@ -25,6 +25,7 @@ import (
 	"github.com/typedfold/fold/internal/sys/buildinfo"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 const (
@@ -36,8 +37,6 @@ const (
 	maxOverlap = 10 * time.Minute
 	// denialWait is the time for the report of a denial to reach the connection's error handler.
 	denialWait = 100 * time.Millisecond
-	// deniedPause is the least time between two attempts that the server denies.
-	deniedPause = time.Minute
 	// beatTimeout bounds a heartbeat. It is shorter than the time after which natskv moves the connection to another
 	// server, which a roster without a leader is no reason for.
 	beatTimeout = 3 * time.Second
@@ -92,7 +91,7 @@ func (m Member) entry() (entry, error) {
 	return e, nil
 }
 
-// node keeps a fold's entry in the roster. Only its run goroutine uses it.
+// node keeps a fold's entry in the roster. Only its task uses it.
 type node struct {
 	*responder
 	js     jetstream.JetStream
@@ -100,6 +99,10 @@ type node struct {
 	log    *slog.Logger
 
 	began time.Time
+	// retry is the next pause of a node that has no entry yet.
+	retry time.Duration
+	// keeping starts the task that maintains the roster.
+	keeping sync.Once
 
 	origin  *origin // nil until the bucket was found
 	roster  *roster
@@ -130,17 +133,11 @@ func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *fold.Fo
 	n.overlaps.Store(m.Overlaps)
 	n.status = fold.FleetStatus{Name: self.Name, Labels: self.Labels, Version: self.Version, Error: "joining"}
 	f.ReportFleet(n.status)
-	running, stop := context.WithCancel(context.WithoutCancel(ctx))
-	tried, left := make(chan struct{}), make(chan struct{})
-	if err := f.OnClose(func() { stop(); <-left }); err != nil {
-		stop()
-		return fmt.Errorf("join the fleet: %w", err)
+	tasks := task.Of(f)
+	if tasks.Stopped() {
+		return fmt.Errorf("join the fleet of bucket %q: %w", bucket, store.ErrClosed)
 	}
-	n.start(running)
-	go func() {
-		defer close(left)
-		n.run(running, sync.OnceFunc(func() { close(tried) }))
-	}()
+	tried := n.addTo(context.WithoutCancel(ctx), tasks)
 	if f.Status().Resumed && natsdial.Status(js.Conn()) == nats.CONNECTING { // the attempt would wait for the dial
 		return nil
 	}
@@ -151,60 +148,71 @@ func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *fold.Fo
 	return nil
 }
 
-func (n *node) run(ctx context.Context, tried func()) {
-	var keeper sync.WaitGroup
-	defer keeper.Wait()
-	keepRoster := sync.OnceFunc(func() {
-		set := n.roster.set
-		keeper.Go(func() {
-			set.Keep(ctx, func(err error) { n.fold.ReportSide(sidestate.RosterSettings, err) }, side.Roster)
-		})
-	})
-	for retry := time.Second; ctx.Err() == nil; {
-		var reached *jetstream.StreamInfo
-		pause, err := time.Second, error(nats.ErrDisconnected)
-		if n.js.Conn().IsConnected() {
-			reached, err = n.beat(ctx)
-			pause = n.interval(err)
-			switch {
-			case errors.Is(err, nats.ErrPermissionViolation):
-			case n.written.key != "": // other nodes judge the entry by this interval
-				pause = n.written.Every
-			case retry < pause: // no wait includes it yet
-				pause, retry = retry, 3*retry
+// addTo starts to answer questions and to write the node's entry. tried is closed after the first attempt.
+func (n *node) addTo(ctx context.Context, g *task.Group) (tried <-chan struct{}) {
+	answering, stopAnswering := context.WithCancel(ctx)
+	n.start(answering)
+	n.retry = time.Second
+	first, endFirst := context.WithCancel(ctx)
+	roster := g.Reporter(task.Roster)
+	g.Add(task.Task{
+		Name: "roster",
+		Do: func(ctx context.Context) (task.Next, error) {
+			defer endFirst() // after the report, so that the status has it when Join returns
+			next, err := n.attempt(ctx)
+			if ctx.Err() == nil {
+				n.report(roster, err)
 			}
+			return next, err
+		},
+		Finish: func() {
+			endFirst()
+			stopAnswering()
+			n.leave(ctx)
+		},
+	})
+	return first.Done()
+}
+
+// attempt writes the node's entry, and removes those of dead nodes.
+func (n *node) attempt(ctx context.Context) (task.Next, error) {
+	var reached *jetstream.StreamInfo
+	pause, err := time.Second, error(nats.ErrDisconnected)
+	if n.js.Conn().IsConnected() {
+		reached, err = n.beat(ctx)
+		pause = n.interval()
+		switch {
+		case errors.Is(err, nats.ErrPermissionViolation):
+		case n.written.key != "": // other nodes judge the entry by this interval
+			pause = n.written.Every
+		case n.retry < pause: // no wait includes it yet
+			pause, n.retry = n.retry, 3*n.retry
 		}
-		next := time.Now().Add(pace.Jitter(pause))
-		var madeRoom bool
-		var unswept error
-		if reached == nil {
-			n.swept = sweeper{}
-		} else {
-			keepRoster()
-			madeRoom, unswept = n.sweep(ctx, reached, pause)
-		}
-		if madeRoom && isFull(err) {
-			next = time.Now()
-		}
-		if ctx.Err() == nil {
-			n.report(err, unswept)
-		}
-		tried()
-		sleep(ctx, time.Until(next))
 	}
-	tried()
-	n.leave(ctx)
+	n.status.Error, n.status.Hint = "", fold.Hint(err)
+	if err != nil {
+		n.status.Error = err.Error()
+	}
+	next := task.After(pace.Jitter(pause))
+	next.Denied = errors.Is(err, nats.ErrPermissionViolation)
+	if reached == nil {
+		n.swept = sweeper{}
+		return next, err
+	}
+	n.keeping.Do(func() { n.roster.set.Keep(task.Of(n.fold), side.Roster) })
+	madeRoom, unswept := n.sweep(ctx, reached, pause)
+	if madeRoom && isFull(err) {
+		next = task.After(0)
+	}
+	return next, cmp.Or(err, unswept)
 }
 
 // interval returns the time until the next heartbeat. The bucket's consumers stand in for the roster's size until the
 // node has found the roster.
-func (n *node) interval(err error) time.Duration {
+func (n *node) interval() time.Duration {
 	least, nodes := minHeartbeat, int(n.status.Nodes)
 	if d := n.self.ForgetAfter; d > 0 {
 		least = min(least, max(d/beatsToForget, fastestHeartbeat))
-	}
-	if errors.Is(err, nats.ErrPermissionViolation) {
-		least = deniedPause
 	}
 	if nodes == 0 && n.created.IsZero() && n.origin != nil {
 		nodes = n.origin.consumers
@@ -212,14 +220,10 @@ func (n *node) interval(err error) time.Duration {
 	return pace.Interval(least, pace.Heartbeat, nodes)
 }
 
-// report publishes the results of a heartbeat and of the sweep after it. The fold reports a lost connection by itself.
-func (n *node) report(err, unswept error) {
-	n.status.Error, n.status.Hint = "", fold.Hint(err)
-	if err != nil {
-		n.status.Error = err.Error()
-	}
+// report publishes the result of an attempt. The fold reports a lost connection by itself.
+func (n *node) report(to *task.Reporter, err error) {
 	if !errors.Is(err, nats.ErrDisconnected) {
-		n.fold.ReportSide(sidestate.Roster, cmp.Or(err, unswept))
+		to.Report(err)
 	}
 	n.fold.ReportFleet(n.status)
 }

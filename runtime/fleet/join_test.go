@@ -2,7 +2,6 @@ package fleet
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -199,7 +198,7 @@ func TestHeartbeatsSlowDownWithTheFleet(t *testing.T) {
 	for _, nodes := range []uint64{1, 100, 1000, 100_000} {
 		n := node{responder: &responder{}}
 		n.status.Nodes = nodes
-		if rate := float64(nodes) / n.interval(errors.New("timeout")).Seconds(); rate > 5 {
+		if rate := float64(nodes) / n.interval().Seconds(); rate > 5 {
 			t.Errorf("%d nodes write %.0f heartbeats a second", nodes, rate)
 		}
 	}
@@ -207,11 +206,11 @@ func TestHeartbeatsSlowDownWithTheFleet(t *testing.T) {
 
 func TestConsumersSlowHeartbeatsOnlyUntilTheRosterIsFound(t *testing.T) {
 	n := node{responder: &responder{}, origin: &origin{consumers: 300}}
-	if got := n.interval(nil); got != time.Minute {
+	if got := n.interval(); got != time.Minute {
 		t.Errorf("without a roster, the interval is %v", got)
 	}
 	n.created = time.Now()
-	if got := n.interval(nil); got != minHeartbeat {
+	if got := n.interval(); got != minHeartbeat {
 		t.Errorf("with an empty roster, the interval is %v", got)
 	}
 }

@@ -10,12 +10,10 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/runtime/kv"
 )
-
-// deniedCreatePause is the time until a node that may not create the roster tries again. The server logs each denial.
-const deniedCreatePause = 10 * time.Minute
 
 // claimRetries is the number of times that a key changes while its last entry is removed.
 const claimRetries = 4
@@ -28,7 +26,7 @@ func (n *node) register(ctx context.Context) (*jetstream.StreamInfo, error) {
 	}
 	err = n.renew(ctx)
 	if isFull(err) && time.Now().After(n.growAfter) {
-		n.growAfter = time.Now().Add(deniedPause)
+		n.growAfter = time.Now().Add(task.DeniedRetry)
 		_ = n.roster.set.Maintain(ctx, side.Roster) // the next write shows whether it has made room
 		err = n.renew(ctx)
 	}
@@ -62,7 +60,7 @@ func (n *node) findRoster(ctx context.Context) (*jetstream.StreamInfo, error) {
 	}
 	if errors.Is(err, side.ErrMissing) {
 		if errors.Is(err, nats.ErrPermissionViolation) {
-			n.createAfter = time.Now().Add(deniedCreatePause)
+			n.createAfter = time.Now().Add(task.DeniedPause)
 		}
 		return nil, advised{errors.New("the fleet has no roster"), n.roster.set.CreateHint(side.Roster)}
 	}
@@ -120,7 +118,7 @@ func (n *node) claim(ctx context.Context, retries int) error {
 // write stores the node's entry. Under the node's name it expects a revision.
 func (n *node) write(ctx context.Context, key string, at uint64) error {
 	e := n.self
-	e.Every = n.interval(nil)
+	e.Every = n.interval()
 	value, err := json.Marshal(e)
 	var v kv.Version
 	if err == nil && key == e.Name {

@@ -297,7 +297,7 @@ func TestARosterIsYoungUntilEveryNodeHasWritten(t *testing.T) {
 	for _, nodes := range []int{1, 100, 1000, 100_000} {
 		n := node{responder: &responder{}}
 		n.status.Nodes = uint64(nodes)
-		longest := n.interval(nil) * 6 / 5 // with jitter
+		longest := n.interval() * 6 / 5 // with jitter
 		for written := range nodes {
 			if age := longest / time.Duration(nodes) * time.Duration(written+1); !young(age, written) {
 				t.Fatalf("a roster with %d of %d nodes counts as whole after %v", written, nodes, age)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/problem"
+	"github.com/typedfold/fold/internal/fold/task"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -16,34 +17,30 @@ func (s *Server) watchDisk(f *fold.Fold) {
 	if s.disks[f] != nil || f.OnClose(func() { s.unwatchDisk(f) }) != nil {
 		return
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	s.disks[f] = cancel
-	go warnOfLowDisk(ctx, f.Status, s.o.Logger)
+	s.disks[f] = task.Of(f).Add(warnOfLowDisk(f.Status, s.o.Logger))
 }
 
 func (s *Server) unwatchDisk(f *fold.Fold) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if cancel := s.disks[f]; cancel != nil {
-		delete(s.disks, f)
-		cancel()
+	stop := s.disks[f]
+	delete(s.disks, f)
+	s.mu.Unlock()
+	if stop != nil {
+		stop()
 	}
 }
 
-// warnOfLowDisk checks the free space once a minute, and logs each time it has become low.
-func warnOfLowDisk(ctx context.Context, status func() fold.Status, log *slog.Logger) {
-	tick, wasLow := time.Tick(time.Minute), false
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick:
-		}
+// warnOfLowDisk returns a task that checks the free space once a minute, and logs each time it has become low.
+func warnOfLowDisk(status func() fold.Status, log *slog.Logger) task.Task {
+	wasLow := false
+	check := func(context.Context) (task.Next, error) {
 		s := status()
 		low := problem.DiskLow(s.Store)
 		if low && !wasLow {
 			log.Warn("fold: disk low", "bucket", s.Bucket, "path", s.Store.Path, "free_bytes", s.Store.FreeBytes, "total_bytes", s.Store.TotalBytes)
 		}
 		wasLow = low
+		return task.Next{}, nil
 	}
+	return task.Task{Name: "check disk", Do: check, Delay: time.Minute, Every: task.Pace{Least: time.Minute}}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -16,13 +17,15 @@ func TestLowDiskIsLoggedOncePerIncident(t *testing.T) {
 		defer cancel()
 		var out strings.Builder
 		free := []uint64{1 << 30, 7, 6, 1 << 30, 5}
-		warnOfLowDisk(ctx, func() (s fold.Status) {
+		stop := new(task.Group).Add(warnOfLowDisk(func() (s fold.Status) {
 			s.Store = fold.StoreStatus{FreeBytes: free[0], TotalBytes: 2 << 30}
 			if free = free[1:]; len(free) == 0 {
 				cancel()
 			}
 			return s
-		}, slog.New(slog.NewTextHandler(&out, nil)))
+		}, slog.New(slog.NewTextHandler(&out, nil))))
+		<-ctx.Done()
+		stop()
 		if got := out.String(); strings.Count(got, "fold: disk low") != 2 || !strings.Contains(got, "free_bytes=7") || !strings.Contains(got, "free_bytes=5") {
 			t.Errorf("log: %s", got)
 		}

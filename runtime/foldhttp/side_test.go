@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/problem"
-	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/fold/task"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -31,7 +31,7 @@ func wantProblems(t *testing.T, f *fold.Fold, want ...string) {
 func TestSideFailuresShowOnce(t *testing.T) {
 	f := startFold(t, newLog(), filepath.Join(t.TempDir(), "f.log"))
 	s := New(Options{}, f)
-	for _, part := range sidestate.Parts() {
+	for _, part := range task.Parts() {
 		f.ReportSide(part, errors.New("no "+part))
 		wantAnswer(t, s, "/", 200, "no "+part)
 		wantAnswer(t, s, "/metrics", 200, fmt.Sprintf(`fold_side_failing{bucket="test",fold="test",part=%q} 1`, part))
@@ -45,11 +45,11 @@ func TestSideFailuresShowOnce(t *testing.T) {
 
 	f.ReportFleet(fold.FleetStatus{})
 	f.ReportArtifact(time.Now(), 7, false)
-	for _, part := range sidestate.Parts() {
+	for _, part := range task.Parts() {
 		f.ReportSide(part, nil)
 	}
 	wantProblems(t, f)
-	f.ReportSide(sidestate.Roster, errors.New("a dead node was not removed"))
+	f.ReportSide(task.Roster, errors.New("a dead node was not removed"))
 	wantProblems(t, f, "FoldSideFailing: roster")
 	wantAnswer(t, s, "/", 200, "ago, revision 7")
 	wantAnswer(t, s, "/metrics", 200, "fold_export_age_seconds{")
@@ -59,15 +59,15 @@ func TestAnOutageIsOneProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := newLog()
 		f := startFold(t, log, filepath.Join(t.TempDir(), "f.log"))
-		f.ReportSide(sidestate.Heartbeats, context.DeadlineExceeded)
+		f.ReportSide(task.Heartbeats, context.DeadlineExceeded)
 		log.Inject(kvtest.Fault{At: kvtest.PointOpen, Times: 1000, Fail: true})
 		log.Inject(kvtest.Fault{At: kvtest.PointNext, Fail: true})
 		_, err := log.Delete(t.Context(), "route.t.a", kv.DeleteOptions{})
 		check(t, err)
 		time.Sleep(time.Minute)
-		f.ReportSide(sidestate.Export, errors.New("not connected"))
+		f.ReportSide(task.Export, errors.New("not connected"))
 		wantProblems(t, f, "FoldWatchDown")
-		f.ReportSide(sidestate.Permit, &kv.UnsupportedError{Advice: "an operator must act"})
+		f.ReportSide(task.Permit, &kv.UnsupportedError{Advice: "an operator must act"})
 		wantProblems(t, f, "FoldWatchDown", "FoldSideFailing: permit")
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
@@ -153,6 +154,6 @@ func (h *heartbeats) Remove(ctx context.Context, key string, at kv.Version, last
 func (h *heartbeats) Grow(ctx context.Context) error { return h.set.Maintain(ctx, side.Heartbeats) }
 
 // Keep is for owners.Keep.
-func (h *heartbeats) Keep(ctx context.Context, report func(error)) {
-	h.set.Keep(ctx, report, side.Heartbeats)
+func (h *heartbeats) Keep(g *task.Group) {
+	h.set.Keep(g, side.Heartbeats)
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/whole"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
@@ -77,6 +78,7 @@ type published struct {
 	mu       sync.Mutex
 	status   Status
 	advanced chan struct{} // closed when a wait may be over; nil while nobody waits
+	tasks    *task.Group   // may be nil
 }
 
 // Status returns the latest status. It does not wait for the loop.
@@ -142,6 +144,7 @@ func (p *published) set(s Status) {
 		close(p.advanced)
 		p.advanced = nil
 	}
+	p.wakeTasks(old, &s)
 	p.status = s
 }
 

@@ -6,13 +6,12 @@ import (
 	"errors"
 	"math/rand/v2"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
@@ -28,8 +27,9 @@ import (
 )
 
 const (
-	// statusEvery is how often a node reads its own status, which costs the server nothing.
-	statusEvery = 500 * time.Millisecond
+	// A node checks its role when the fold changes or a peer asks, but at most once in roleRest. It also does so every roleEvery,
+	// since a call that hangs sends no signal, and every busyEvery during an export or while it has no role.
+	roleRest, roleEvery, busyEvery = 100 * time.Millisecond, 10 * time.Second, 500 * time.Millisecond
 	// Unasked, the fleet exports four times per max_age, within these bounds. Each node checks that every minPeriod, or
 	// less often in a large fleet, which then checks once for each lookShare.
 	minPeriod, maxPeriod, lookShare = time.Minute, time.Hour, time.Second
@@ -58,33 +58,37 @@ type exporter struct {
 	// requests carries the name of the artifact that a peer wants replaced, and changed a change of the node's role.
 	requests chan string
 	changed  chan struct{}
+	// wakeRounds is notified after a send to either, and checkRole when the groups of the node may be out of date.
+	wakeRounds, checkRole task.Signal
+	// inRound is true while the node runs a round.
+	inRound atomic.Bool
 	// failing is true while the node's rounds keep failing, and writing while it writes an artifact to its disk.
 	failing, writing atomic.Bool
 	// asked is true once the node has received a request, which only an exporter may.
 	asked atomic.Bool
 
-	// The rest belongs to the goroutine of rounds.
-	nodes    int
-	since    uint64 // the node's cursor when it started
-	tested   bool   // the store has passed its self-test
-	restorer bool   // the node lacks the rights of an exporter
-	failures int    // in a row
-	timeouts int    // rounds in a row that were too slow for their lease
+	// The rest belongs to the task of rounds.
+	lookAt   time.Time // when a round is next considered without a request
+	since    uint64    // the node's cursor when it started
+	tested   bool      // the store has passed its self-test
+	restorer bool      // the node lacks the rights of an exporter
+	failures int       // in a row
+	timeouts int       // rounds in a row that were too slow for their lease
 	// unreplaced is the name of the artifact that the last round has failed to replace, or nil.
 	unreplaced *string
 	// notEnlarged is when the node last failed to enlarge the store.
 	notEnlarged time.Time
 }
 
-// Export answers the peers' requests and takes part in the export rounds, until ctx ends. local is the store of f.
-func (a *Artifacts) Export(ctx context.Context, f *fold.Fold, local store.Getter) {
+// Export answers the peers' requests and takes part in the export rounds, until f is closed. local is the store of f.
+func (a *Artifacts) Export(f *fold.Fold, local store.Getter) {
 	e := &exporter{Artifacts: a, fold: f, local: local, requests: make(chan string, 1), changed: make(chan struct{}, 1), since: f.Cursor().Revision()}
 	f.ReportArtifact(time.Time{}, 0, false)
-	a.downloads.attach(f)
-	var wg sync.WaitGroup
-	wg.Go(func() { e.listen(ctx) })
-	e.run(ctx)
-	wg.Wait()
+	g := task.Of(f)
+	a.downloads.attach(g)
+	e.lookAt = time.Now().Add(maxPeriod)
+	g.Add(task.Task{Name: "export", Part: task.Export, Do: e.look, Wake: []*task.Signal{&e.wakeRounds}})
+	e.listen(g)
 }
 
 // role returns the zero value for a node whose rows are not whole, that can't catch up, or that drops evicted rows.
@@ -105,17 +109,17 @@ func (e *exporter) role() role {
 	return role{log.CreatedUnixNano, doubtOf(pending)}
 }
 
-// listen keeps the node in the groups of its role, and in none while it could not serve a request.
-func (e *exporter) listen(ctx context.Context) {
+// listen adds a task that keeps the node in the groups of its role, and in none while it could not serve a request.
+func (e *exporter) listen(g *task.Group) {
 	var was, wasBusy role
 	leave, leaveBusy := func() {}, func() {}
-	defer func() { leave(); leaveBusy() }()
-	for {
+	check := func(context.Context) (task.Next, error) {
 		is := e.role()
 		if is != was {
 			leave()
 			was, leave = is, e.join(is, e.accept, group(is.doubt), anyPeer)
 			offer(e.changed, struct{}{})
+			e.wakeRounds.Notify()
 		}
 		var busy role
 		if e.progressing() {
@@ -126,10 +130,16 @@ func (e *exporter) listen(ctx context.Context) {
 			wasBusy, leaveBusy = busy, e.join(busy, func(string) string { return e.holder }, busyPeer)
 		}
 		e.downloads.follow(e.fold.Status())
-		if backoff.Sleep(ctx, statusEvery) != nil {
-			return
+		next := task.Next{Rest: roleRest}
+		if e.inRound.Load() || busy.log != 0 || is.log == 0 {
+			next.At = time.Now().Add(busyEvery)
 		}
+		return next, nil
 	}
+	g.Add(task.Task{
+		Name: "answer peers", Do: check, Every: task.Pace{Least: roleEvery}, Finish: func() { leave(); leaveBusy() },
+		Wake: []*task.Signal{&g.Changed, &e.checkRole, &e.downloads.noted},
+	})
 }
 
 // progressing reports whether peers should wait for this node's export.
@@ -141,8 +151,10 @@ func (e *exporter) progressing() bool {
 // accept takes a request to replace the artifact with the name, and returns the reply.
 func (e *exporter) accept(name string) string {
 	e.asked.Store(true)
+	e.checkRole.Notify()
 	if name != noArtifact {
 		offer(e.requests, name)
+		e.wakeRounds.Notify()
 	}
 	if e.failing.Load() {
 		return failingText
@@ -182,37 +194,39 @@ func offer[T any](c chan<- T, v T) {
 	}
 }
 
-// run considers a round after each request, and now and then without one.
-func (e *exporter) run(ctx context.Context) {
-	next := time.NewTimer(maxPeriod)
-	defer next.Stop()
-	for {
-		var request *string
-		select {
-		case name := <-e.requests:
-			request = &name
-		case <-e.changed: // many nodes start or recover together
-			next.Reset(rand.N(pace.Interval(time.Second, pace.Poll, e.nodes)))
-			continue
-		case <-next.C:
-		case <-ctx.Done():
-			return
-		}
-		again, err := e.consider(ctx, request)
-		if ctx.Err() != nil {
-			return
-		}
-		if request == nil && e.downloads.failing(takingTurn) {
-			e.checkTurns(ctx)
-		}
-		failing := err != nil || e.unreplaced != nil || request == nil && e.downloads.failing(takingTurn)
-		if failing || request == nil || again > 0 {
-			next.Reset(pace.Jitter(nextLook(again, failing, e.nodes)))
-		}
-		if backoff.Sleep(ctx, e.rest(err)) != nil {
-			return
+// look considers a round after each request, and now and then without one.
+func (e *exporter) look(ctx context.Context) (task.Next, error) {
+	g := task.Of(e.fold)
+	select {
+	case <-e.changed: // many nodes start or recover together
+		e.lookAt = time.Now().Add(rand.N(g.Stretch(task.Pace{Least: time.Second, Share: pace.Poll})))
+	default:
+	}
+	var request *string
+	select {
+	case name := <-e.requests:
+		request = &name
+	default:
+		if time.Now().Before(e.lookAt) {
+			return task.Next{At: e.lookAt}, task.ErrSkipped
 		}
 	}
+	again, err := e.consider(ctx, request)
+	if ctx.Err() != nil {
+		return task.Next{}, ctx.Err()
+	}
+	if request == nil && e.downloads.failing(takingTurn) {
+		e.checkTurns(ctx)
+	}
+	failing := err != nil || e.unreplaced != nil || request == nil && e.downloads.failing(takingTurn)
+	if failing || request == nil || again > 0 {
+		e.lookAt = time.Now().Add(pace.Jitter(nextLook(again, failing, g.Nodes())))
+	}
+	next := task.Next{At: e.lookAt, Rest: e.rest(err)}
+	if err == nil && e.unreplaced != nil { // the failure lasts until the artifact is replaced
+		return next, task.ErrSkipped
+	}
+	return next, err
 }
 
 // nextLook returns the time until a node considers a round without a request. again is the result of consider. A failure is
@@ -231,20 +245,18 @@ func (e *exporter) checkTurns(ctx context.Context) {
 	}
 }
 
-// rest reports the result of a look, and returns the time in which the node considers no further round.
+// rest counts the result of a look, and returns the time in which the node considers no further round.
 func (e *exporter) rest(err error) time.Duration {
 	if err == nil {
 		if e.unreplaced == nil {
 			e.failures = 0
 			e.failing.Store(false)
-			e.fold.ReportSide(sidestate.Export, nil)
 		}
 		return 100 * time.Millisecond
 	}
 	e.failures++
 	// A round that was only too slow gets more time when it is repeated.
 	e.failing.Store(e.failures-min(e.timeouts, maxTimeouts) >= keepsFailing)
-	e.fold.ReportSide(sidestate.Export, err)
 	return backoff.Shorten(backoff.Double(time.Second, e.failures-1, maxRest))
 }
 
@@ -259,7 +271,7 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 	if err != nil || transport.End(info).Log != own.log {
 		return minLease, nil // the fold reports it
 	}
-	e.nodes = info.Consumers
+	task.Of(e.fold).SawNodes(info.Consumers)
 	if err := e.checkStore(ctx); err != nil {
 		return 0, err
 	}
@@ -375,7 +387,10 @@ func (e *exporter) round(ctx context.Context, own role, n newest) (again time.Du
 		Lease: l, TTL: ttl, Transport: e.own.Transport, Scratch: e.scratch(), Live: e.Log.Info, Logger: e.Logger,
 		Export: func(ctx context.Context, dir string) (artifact.Manifest, error) { return e.export(ctx, dir, own, n) },
 	}
+	e.inRound.Store(true)
+	e.checkRole.Notify()
 	res, err := r.Run(ctx)
+	e.inRound.Store(false)
 	switch {
 	case res.Ending == rounds.Published:
 		e.Logger.Info("fold: artifact published", "bucket", e.Bucket, "name", transport.Name(res.Manifest), "bytes", res.Manifest.PackedSize())

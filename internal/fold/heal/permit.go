@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
@@ -75,29 +75,26 @@ func (p Permit) Applies(cursor kv.Cursor, known kv.LogIdentity, log kv.LogInfo) 
 // maxPermitPause is the time to which the pause between a node's looks for a permit grows, or more in a large fleet.
 const maxPermitPause = 15 * time.Second
 
-// ObeyPermits looks for the fleet's permit whenever a changed log has stopped f, until ctx ends. It turns one that applies into
+// ObeyPermits adds a task that looks for the fleet's permit while a changed log has stopped f. It turns one that applies into
 // the store's own permit, which f then uses as it does that of fold adopt-log. local is the store of f.
-func ObeyPermits(ctx context.Context, c Config, f *fold.Fold, local store.Getter) {
-	// A new log has no consumers, so the size of the fleet is read while the old one is there.
-	nodes, looks := 0, 0
-	for wait := statusEvery; backoff.Sleep(ctx, wait) == nil; {
+func ObeyPermits(c Config, f *fold.Fold, local store.Getter) {
+	g, looks := task.Of(f), 0
+	look := func(ctx context.Context) (next task.Next, err error) {
 		if stop := f.Err(); !errors.Is(stop, kv.ErrLogReplaced) && !errors.Is(stop, kv.ErrLogRewound) {
-			if nodes == 0 && f.Status().State == fold.StateLive {
-				info, _ := c.Log.Info(ctx) // the fold reports an error
-				nodes = max(info.Consumers, 1)
+			looks = 0
+			if stop != nil { // the fold may retry, and no signal tells when one error replaces another
+				next = task.After(time.Second)
 			}
-			if looks > 0 {
-				f.ReportSide(sidestate.Permit, nil) // it needs none any more
-			}
-			wait, looks = statusEvery, 0
-			continue
+			return next, nil
 		}
 		if looks > 0 { // the first pause spreads the nodes
-			f.ReportSide(sidestate.Permit, obey(ctx, c, f, local))
+			err = obey(ctx, c, f, local)
 		}
-		wait = backoff.Shorten(pace.Interval(backoff.Double(time.Second, looks/3, maxPermitPause), pace.Poll, nodes))
+		pause := g.Stretch(task.Pace{Least: backoff.Double(time.Second, looks/3, maxPermitPause), Share: pace.Poll})
 		looks++
+		return task.Next{At: time.Now(), Rest: backoff.Shorten(pause)}, err
 	}
+	g.Add(task.Task{Name: "obey permits", Part: task.Permit, Do: look, Wake: []*task.Signal{&g.Changed}})
 }
 
 // readPermit returns the fleet's permit, or false if there is none.

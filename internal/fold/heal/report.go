@@ -1,14 +1,13 @@
 package heal
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"sync"
 
-	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/fold/task"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -26,17 +25,23 @@ const (
 
 // downloadReport passes the failures of the steps to the fold. The first ones can occur before there is a fold.
 type downloadReport struct {
-	mu     sync.Mutex
-	fold   *fold.Fold
+	mu sync.Mutex
+	to []*task.Reporter // by step; nil until there is a fold
+	// noted is notified after each failure.
+	noted  task.Signal
 	failed [steps]error
 	live   bool
 }
 
-func (d *downloadReport) attach(f *fold.Fold) {
+func (d *downloadReport) attach(g *task.Group) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.fold = f
-	f.ReportSide(sidestate.Download, cmp.Or(d.failed[:]...))
+	for s, err := range d.failed {
+		r := g.Reporter(task.Download)
+		r.Rank = s // the failure of an earlier step may be the cause of the others
+		r.Report(err)
+		d.to = append(d.to, r)
+	}
 }
 
 // follow ends the failures of a fold that needs no artifact any more. It repeats the others when the fold becomes live, since
@@ -52,7 +57,9 @@ func (d *downloadReport) follow(s fold.Status) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if live && !d.live {
-		d.fold.ReportSide(sidestate.Download, cmp.Or(d.failed[:]...))
+		for s, r := range d.to {
+			r.Report(d.failed[s])
+		}
 	}
 	d.live = live
 }
@@ -64,13 +71,14 @@ func (d *downloadReport) note(err error, some ...step) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	changed := err != nil
 	for _, s := range some {
-		changed = changed || d.failed[s] != nil
 		d.failed[s] = err
+		if d.to != nil {
+			d.to[s].Report(err)
+		}
 	}
-	if changed && d.fold != nil {
-		d.fold.ReportSide(sidestate.Download, cmp.Or(d.failed[:]...))
+	if err != nil {
+		d.noted.Notify()
 	}
 }
 

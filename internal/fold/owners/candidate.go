@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/sys/elect"
 )
 
@@ -27,7 +28,7 @@ type Candidate struct {
 	Cursor func() uint64
 	// Applied waits until the fold has applied a revision. If ctx ends first, its error describes the fold's state.
 	Applied func(ctx context.Context, revision uint64) error
-	Health  *Health
+	Tasks   *task.Group
 	Wakers  *Wakers
 	Role    *roles.Campaign
 	Log     *slog.Logger
@@ -36,9 +37,9 @@ type Candidate struct {
 // Permanent reports whether an error of a campaign lasts until an operator acts.
 func Permanent(err error) bool { return permanent(err) }
 
-// Campaign runs elect.Campaign. It reports the failures of the campaign and of the term to Health.
+// Campaign runs elect.Campaign. It reports the failures of the campaign and of the term to Tasks.
 func (c *Candidate) Campaign(ctx context.Context) (*elect.Term, error) {
-	r := &campaign{Candidate: c, reads: c.Health.reporter(), writes: c.Health.reporter()}
+	r := &campaign{Candidate: c, reads: c.Tasks.Reporter(task.Heartbeats), writes: c.Tasks.Reporter(task.Heartbeats)}
 	w := &waker{all: c.Wakers, beats: heartbeats{of: c.Bucket}}
 	beats := heartbeats{of: c.Bucket, create: true}
 	if c.Name == "" {
@@ -67,7 +68,7 @@ func (c *Candidate) Campaign(ctx context.Context) (*elect.Term, error) {
 type campaign struct {
 	*Candidate
 	elect.Target
-	reads, writes *reporter
+	reads, writes *task.Reporter
 	seen          elect.Seen
 	leads         bool
 
@@ -117,7 +118,7 @@ func (r *campaign) Read(ctx context.Context) (elect.Seen, error) {
 	seen, err := r.Target.Read(ctx)
 	if err == nil && seen != r.seen { // a leader's write was stored, so a failed claim is not sent again
 		r.seen, r.goalAt = seen, time.Time{}
-		r.writes.report(nil)
+		r.writes.Report(nil)
 		if r.Cursor() >= r.goal {
 			r.Role.Unfit(nil)
 		}
@@ -134,12 +135,12 @@ func (r *campaign) Beat(ctx context.Context, token string, resign bool) error {
 	return r.report(r.writes, r.Target.Beat(ctx, token, resign))
 }
 
-func (r *campaign) report(to *reporter, err error) error {
+func (r *campaign) report(to *task.Reporter, err error) error {
 	if errors.Is(err, elect.ErrReplaced) {
 		return err
 	}
 	if r.leads || !permanent(err) {
-		to.report(err)
+		to.Report(err)
 	}
 	if !r.leads {
 		r.Role.Tried(err)
@@ -148,6 +149,6 @@ func (r *campaign) report(to *reporter, err error) error {
 }
 
 func (r *campaign) close() {
-	r.reads.close()
-	r.writes.close()
+	r.reads.Close()
+	r.writes.Close()
 }

@@ -10,7 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -83,15 +85,15 @@ func (c *cleaner) plan(s *watched) protocol.SessionStep {
 func (c *cleaner) start(ctx context.Context) (running context.Context, stop func()) {
 	running, fail := context.WithCancelCause(ctx)
 	var all sync.WaitGroup
-	tasks := []task{c.watchBeats, c.watchRows, c.sweepWhenDue}
+	jobs := []job{c.watchBeats, c.watchRows, c.sweepWhenDue}
 	if c.log != nil {
 		t := &trimmer{cleaner: c}
-		tasks = append(tasks, t.run)
+		jobs = append(jobs, t.run)
 	}
 	if c.log != nil && c.onMirror {
-		tasks = append(tasks, c.checkMirror)
+		jobs = append(jobs, c.checkMirror)
 	}
-	for _, do := range tasks {
+	for _, do := range jobs {
 		all.Go(func() { fail(c.repeat(running, do)) })
 	}
 	return running, func() {
@@ -100,27 +102,35 @@ func (c *cleaner) start(ctx context.Context) (running context.Context, stop func
 	}
 }
 
-// task is a part of a cleaner's work. One that runs until it fails calls works once it has started.
-type task func(ctx context.Context, works func()) error
+// job is a part of a cleaner's work. One that runs until it fails calls works once it has started.
+type job func(ctx context.Context, works func()) error
 
 // repeat calls do until ctx ends or its error is permanent.
-func (c *cleaner) repeat(ctx context.Context, do task) error {
-	r := c.tables.Health.reporter()
-	defer r.close()
-	for wait := tick; ; {
+func (c *cleaner) repeat(ctx context.Context, do job) error {
+	r := c.tables.Tasks.Reporter(task.Heartbeats)
+	defer r.Close()
+	for wait, watch := tick, c.tables.watched.Load(); ; {
 		began := time.Now()
-		err := do(ctx, func() { r.report(nil) })
+		err := do(ctx, func() { r.Report(nil) })
 		if permanent(err) || ctx.Err() != nil {
 			return err
 		}
-		if err == nil || time.Since(began) > time.Minute {
+		// If the fold has a new watch since the last failure, this one may date from an outage that is over.
+		before := watch
+		watch = c.tables.watched.Load()
+		outdated := watch != before && outage.Explains(err)
+		if err == nil || outdated || time.Since(began) > time.Minute {
 			wait = tick
 		}
 		if err != nil {
 			err = fmt.Errorf("clean up after dead sessions: %w", err)
 			wait = min(2*wait, maxRetryWait)
 		}
-		c.tables.report(r, err)
+		if outdated {
+			c.tables.tidier.note(err)
+		} else {
+			c.tables.report(r, err)
+		}
 		if !elect.Sleep(ctx, wait) {
 			return nil
 		}

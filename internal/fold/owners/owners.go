@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
@@ -50,12 +51,10 @@ type Tables struct {
 	// Delete is Bucket.Delete under the bucket's fence.
 	Delete func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error)
 	Log    *slog.Logger
-	Health *Health
+	Tasks  *task.Group
 	Roles  *roles.Board
 	// Local is the node's fold.
 	Local Local
-	// ReportSize gets an error while the bucket is too small for its delete markers, and otherwise nil. It may be nil.
-	ReportSize func(error)
 
 	tidier   tidier
 	revivals revivals
@@ -98,12 +97,12 @@ func (t *Tables) WatchLost(err error) {
 }
 
 // report records the result of an attempt of a session or a cleaner. Losing a race for a key is no failure.
-func (t *Tables) report(r *reporter, err error) {
+func (t *Tables) report(r *task.Reporter, err error) {
 	if errors.Is(err, errLost) || errors.Is(err, kv.ErrConflict) {
 		err = nil
 	}
 	t.tidier.note(err)
-	r.report(err)
+	r.Report(err)
 }
 
 // IsSession reports whether the value of an owner field is the ID of a session.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -38,14 +38,15 @@ type revivals struct {
 	// serverRun holds the ServerRun of the last watch.
 	serverRun atomic.Value
 
-	once    sync.Once
-	channel chan struct{}
+	// suspected asks for a look. wake is notified after it is set.
+	suspected atomic.Bool
+	wake      task.Signal
 }
 
-// suspected returns the channel that asks for a look.
-func (r *revivals) suspected() chan struct{} {
-	r.once.Do(func() { r.channel = make(chan struct{}, 1) })
-	return r.channel
+// suspect asks for a look.
+func (r *revivals) suspect() {
+	r.suspected.Store(true)
+	r.wake.Notify()
 }
 
 // noteNewWatch asks for a look if the server may have crashed since the last watch opened.
@@ -57,7 +58,7 @@ func (r *revivals) noteNewWatch(log trim.Log) {
 	run := server.ServerRun()
 	previous := r.serverRun.Swap(run)
 	if r.possible.Load() && (run == "" || run != previous) {
-		signal(r.suspected())
+		r.suspect()
 	}
 }
 
@@ -77,40 +78,33 @@ type revivedRow struct {
 	version kv.Version
 }
 
-// run works until ctx ends.
-func (r *revivedRows) run(ctx context.Context) {
+// addTo adds the task to the group, if the server may be one that revives rows.
+func (r *revivedRows) addTo(g *task.Group) {
 	server, ok := r.log.(reviver)
 	if !ok {
 		return
 	}
-	health := r.tables.Health.reporter()
-	defer health.close()
-	var retry <-chan time.Time
-	for tries := 0; ; tries++ {
-		select {
-		case <-ctx.Done():
-			return
-		case <-retry:
-		case <-r.tables.revivals.suspected():
-			if !server.Revives() || r.tables.sessions.Load() == 0 {
-				continue
-			}
-			r.found, tries = nil, 0
+	revivals := &r.tables.revivals
+	unfinished := 0 // passes in a row
+	do := func(ctx context.Context) (task.Next, error) {
+		if revivals.suspected.Swap(false) && server.Revives() && r.tables.sessions.Load() > 0 {
+			r.found, unfinished = nil, 0
+		} else if unfinished == 0 {
+			return task.Next{}, nil
 		}
 		err := r.pass(ctx)
-		if ctx.Err() != nil {
-			return
-		}
 		if permanent(err) {
 			r.tables.Log.Info("fold: this node does not delete rows that a server's crash brings back", "err", err, "hint", hintOf(err))
 			r.found, r.overflow, err = nil, overflow{}, nil
 		}
-		health.report(err)
-		retry = nil
-		if err != nil || len(r.found) > 0 || len(r.overflow.unmarked) > 0 {
-			retry = time.After(pace.Jitter(backoff.Double(tick, tries, maxRetryWait)))
+		if err == nil && len(r.found) == 0 && len(r.overflow.unmarked) == 0 {
+			unfinished = 0
+			return task.Next{}, nil
 		}
+		unfinished++
+		return task.After(pace.Jitter(backoff.Double(tick, unfinished-1, maxRetryWait))), err
 	}
+	g.Add(task.Task{Name: "delete revived rows", Part: task.Heartbeats, Do: do, Wake: []*task.Signal{&revivals.wake}})
 }
 
 func (r *revivedRows) pass(ctx context.Context) (err error) {
@@ -132,7 +126,7 @@ func (r *revivedRows) pass(ctx context.Context) (err error) {
 func (r *revivedRows) list(ctx context.Context) (map[string]revivedRow, error) {
 	t := r.tables
 	info := t.watched.Load()
-	nodes := max(info.Consumers, int(t.tidier.nodes.Load())) // not all are back yet
+	nodes := max(info.Consumers, t.Tasks.Nodes()) // not all are back yet
 	if !elect.Sleep(ctx, rand.N(pace.Listings(nodes, info.Subjects)+1)) {
 		return nil, ctx.Err()
 	}

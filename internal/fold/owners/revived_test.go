@@ -15,13 +15,13 @@ func (logOfRun) Revives() bool       { return true }
 func (l logOfRun) ServerRun() string { return l.run }
 
 func TestReconnectToTheSameServerRevivesNothing(t *testing.T) {
-	for runs, want := range map[[2]string]int{{"a", "a"}: 0, {"a", "b"}: 1, {"", ""}: 1} {
+	for runs, want := range map[[2]string]bool{{"a", "a"}: false, {"a", "b"}: true, {"", ""}: true} {
 		var r revivals
 		r.noteNewWatch(logOfRun{run: runs[0]})
 		r.possible.Store(true)
 		r.noteNewWatch(logOfRun{run: runs[1]})
-		if got := len(r.suspected()); got != want {
-			t.Errorf("runs %q: %d listings, want %d", runs, got, want)
+		if got := r.suspected.Load(); got != want {
+			t.Errorf("runs %q: a listing is due: %v, want %v", runs, got, want)
 		}
 	}
 }

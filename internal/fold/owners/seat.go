@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -32,30 +33,21 @@ const (
 	surveyRounds, surveyEvery = 16, 3 * time.Minute
 	// roundWait bounds a round. It doubles for each that takes too long, up to maxRoundWait.
 	roundWait, maxRoundWait = 3 * seatTTL, time.Minute
-	// refusedWait is the pause of a node that can't be a cleaner.
-	refusedWait = 10 * time.Minute
 )
 
 // Clean competes for a cleaner's seat, and deletes the rows of ended sessions while it has one. stop gives the seat up.
 // It must be called before Open.
 func Clean(t *Tables) (stop func()) {
 	t.opened = make(chan struct{}, 1)
-	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}, nodes: assumedNodes, reporter: t.Health.reporter()}
+	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}, nodes: assumedNodes, reporter: t.Tasks.Reporter(task.Heartbeats)}
 	s.deleteRow = t.Delete
 	if log := trim.LogOf(t.Bucket); log != nil && t.tidier.inOwnedTable != nil {
 		s.log, t.Delete = log, waitingForRoom(log, t.Delete)
 	}
-	t.tidier.wake, t.tidier.beats = make(chan struct{}, 1), heartbeats{of: t.Bucket}
-	t.tidier.nodes.Store(assumedNodes)
-	stopStandby := start(s.run)
-	stopTidier := start(func(ctx context.Context) { t.tidier.run(ctx, t.Health.reporter()) })
+	t.tidier.addTo(t.Tasks, t.Bucket)
 	revived := &revivedRows{tables: t, log: trim.LogOf(t.Bucket), deleteRow: s.deleteRow}
-	stopRevived := start(revived.run)
-	return func() {
-		stopRevived()
-		stopTidier()
-		stopStandby()
-	}
+	revived.addTo(t.Tasks)
+	return start(s.run)
 }
 
 type standby struct {
@@ -63,7 +55,7 @@ type standby struct {
 	name      string
 	beats     heartbeats
 	nodes     int
-	reporter  *reporter
+	reporter  *task.Reporter
 	log       trim.Log   // nil if markers can't be removed
 	deleteRow deleteFunc // fails at once in a full bucket
 
@@ -88,7 +80,7 @@ func (s *standby) anyLate() bool {
 }
 
 func (s *standby) run(ctx context.Context) {
-	defer s.reporter.close()
+	defer s.reporter.Close()
 	for logged, first := false, true; ctx.Err() == nil; first = false {
 		err := s.round(ctx)
 		s.report(err)
@@ -103,7 +95,7 @@ func (s *standby) run(ctx context.Context) {
 			if !logged {
 				s.tables.Log.Info("fold: this node does not delete the rows of dead sessions", "err", err, "hint", hintOf(err))
 			}
-			wait, logged = pace.Jitter(refusedWait), true
+			wait, logged = pace.Jitter(task.DeniedPause), true
 		}
 		select {
 		case <-ctx.Done():
@@ -185,7 +177,7 @@ func (s *standby) survey(ctx context.Context) error {
 		return err
 	}
 	s.info, s.surveyed, s.nodes = info, time.Now(), info.Consumers
-	s.tables.tidier.nodes.Store(int64(info.Consumers))
+	s.tables.Tasks.SawNodes(info.Consumers)
 	if s.tables.sessions.Load() == 0 {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
@@ -120,8 +121,8 @@ func (s *Session) run(beat func(context.Context)) {
 
 // begin stores the first heartbeat.
 func (s *Session) begin(ctx context.Context) error {
-	r := s.tables.Health.reporter()
-	defer r.close()
+	r := s.tables.Tasks.Reporter(task.Heartbeats)
+	defer r.Close()
 	for tries := 0; ; tries++ {
 		err := s.firstBeat(ctx)
 		if err == nil || permanent(err) && !s.started {
@@ -265,8 +266,8 @@ func (s *Session) takeID(ctx context.Context, id string) error {
 
 // keep sends heartbeats. It never gives up by itself: after an outage the session is as alive as before.
 func (s *Session) keep(ctx context.Context) {
-	r := s.tables.Health.reporter()
-	defer r.close()
+	r := s.tables.Tasks.Reporter(task.Heartbeats)
+	defer r.Close()
 	for err := error(nil); s.awaitBeat(ctx, err != nil, s.wake); {
 		if s.started && s.tables.followed.Load() != s.tables.changes.Load() {
 			// It can't be held until the fold follows the changed log. Heartbeats would keep its names there from other sessions.

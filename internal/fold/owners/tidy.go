@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -62,16 +62,19 @@ func Removable(ended bool, silence, ttl time.Duration) bool { return ended || si
 type tidier struct {
 	// inOwnedTable is for the cleaner, which tidies the bucket of the rows.
 	inOwnedTable func(key string) bool
-	// wake asks for a pass soon.
-	wake   chan struct{}
+	// wanted asks for a pass soon, even without a seat. wake is notified after it is set.
+	wanted atomic.Bool
+	wake   task.Signal
 	seated atomic.Bool
-	nodes  atomic.Int64
 	// interrupted is set after a possible outage, which starts the count of silence over.
 	interrupted atomic.Bool
 
-	// The rest belongs to run.
-	beats  heartbeats
-	silent map[keyAt]time.Time // since when
+	// The rest belongs to the task.
+	tasks *task.Group
+	// notBefore is the end of the pause after a pass that made no room.
+	notBefore time.Time
+	beats     heartbeats
+	silent    map[keyAt]time.Time // since when
 }
 
 type keyAt struct {
@@ -82,64 +85,47 @@ type keyAt struct {
 // note takes the result of any request of the node for its heartbeats.
 func (t *tidier) note(err error) {
 	if isFull(err) {
-		signal(t.wake)
+		t.wanted.Store(true)
+		t.wake.Notify()
 	} else if err != nil {
 		t.interrupted.Store(true)
 	}
 }
 
-func (t *tidier) run(ctx context.Context, r *reporter) {
-	defer r.close()
-	for t.await(ctx, r) {
-		madeRoom, full, err := t.pass(ctx)
-		if errors.Is(err, kv.ErrBucketNotFound) || denied(err) && !full { // the bucket's max age may be enough
-			r.report(nil)
-		} else {
-			r.report(err)
-		}
-		switch {
-		case full && !madeRoom:
-			pause := pace.Interval(fullPause, fullShare, int(t.nodes.Load()))
-			if pause > tidyEvery { // the failure may be over by then; if not, the writes report it
-				elect.Sleep(ctx, tidyEvery)
-				r.report(nil)
-			}
-			elect.Sleep(ctx, pause)
-		case denied(err): // the server logs each denial
-			select {
-			case <-t.wake:
-				signal(t.wake)
-			case <-time.After(refusedWait):
-			case <-ctx.Done():
-			}
-		case err != nil:
-			elect.Sleep(ctx, fullPause)
-			if t.seated.Load() {
-				signal(t.wake) // the next pass shows whether the failure is over
-			} else {
-				r.report(nil)
-			}
-		}
-	}
+func (t *tidier) addTo(g *task.Group, rows Bucket) {
+	t.tasks, t.beats = g, heartbeats{of: rows}
+	g.Add(task.Task{Name: "tidy heartbeats", Part: task.Heartbeats, Do: t.attempt, Every: task.Pace{Least: tidyEvery}, Wake: []*task.Signal{&t.wake}})
 }
 
-// await waits until a pass is due. It returns false if ctx has ended.
-func (t *tidier) await(ctx context.Context, r *reporter) bool {
-	for {
-		select {
-		case <-ctx.Done():
-			return false
-		case <-t.wake:
-			spread := min(pace.Interval(tick, roundShare, int(t.nodes.Load())), fullSpread)
-			return backoff.Sleep(ctx, rand.N(spread)) == nil
-		case <-time.After(pace.Jitter(tidyEvery)):
+// attempt makes a pass if one is due. Otherwise it ends the failure of the last one: if that lasts, the writes report it.
+func (t *tidier) attempt(ctx context.Context) (task.Next, error) {
+	switch {
+	case time.Now().Before(t.notBefore):
+		return task.Next{At: t.notBefore, Rest: time.Until(t.notBefore)}, nil
+	case t.wanted.Swap(false):
+		spread := min(t.tasks.Stretch(task.Pace{Least: tick, Share: roundShare}), fullSpread)
+		if err := backoff.Sleep(ctx, rand.N(spread)); err != nil {
+			return task.Next{}, err
 		}
-		if t.seated.Load() {
-			return true
-		}
+	case !t.seated.Load():
 		t.silent = nil
-		r.report(nil)
+		return task.Next{}, nil
 	}
+	madeRoom, full, err := t.pass(ctx)
+	var next task.Next
+	switch {
+	case full && !madeRoom:
+		pause := pace.Jitter(t.tasks.Stretch(task.Pace{Least: fullPause, Share: fullShare}))
+		t.notBefore, next.Rest = time.Now().Add(pause), min(pause, tidyEvery)
+	case denied(err):
+		next.Denied = true
+	case err != nil:
+		next = task.Next{At: time.Now(), Rest: pace.Jitter(fullPause)}
+	}
+	if errors.Is(err, kv.ErrBucketNotFound) || denied(err) && !full { // the bucket's max age may be enough
+		return next, nil
+	}
+	return next, err
 }
 
 // pass removes the keys that are due. It enlarges a full bucket that has none.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -53,7 +54,7 @@ func (t *trimmer) run(ctx context.Context, works func()) error {
 		wait := tick
 		if err != nil {
 			t.tables.Log.Warn("fold: this node can't remove the delete markers of owned rows, so the bucket may grow", "err", err, "hint", hintOf(err))
-			t.allowed, wait = false, refusedWait
+			t.allowed, wait = false, task.DeniedPause
 		} else if more {
 			continue
 		}
@@ -65,13 +66,10 @@ func (t *trimmer) run(ctx context.Context, works func()) error {
 
 // reportSize shows in the status whether a bucket in that state is too small.
 func (t *trimmer) reportSize(b trim.Bucket) {
-	if t.tables.ReportSize == nil {
-		return
-	}
 	if err := b.TooSmall(t.tables.Bucket.Name()); err != nil {
-		t.tables.ReportSize(err)
+		t.tables.Tasks.Report(task.Size, err)
 	} else {
-		t.tables.ReportSize(nil)
+		t.tables.Tasks.Report(task.Size, nil)
 	}
 }
 

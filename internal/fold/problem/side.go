@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/fold/task"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -31,9 +31,9 @@ func (p *problems) ofSide(f *fold.Status) {
 	joined := f.Fleet != nil && f.Fleet.Error == ""
 	for _, s := range f.Side {
 		switch {
-		case s.Part == sidestate.Roster && !joined: // a member can still fail to remove dead nodes
+		case s.Part == task.Roster && !joined: // a member can still fail to remove dead nodes
 			p.add("FoldNotInFleet", s.Hint, notJoined, s.Error)
-		case s.Part == sidestate.Export:
+		case s.Part == task.Export:
 			p.add("FoldExportOld", s.Hint, "exports fail on this node: %s", s.Error)
 		case !p.quotes(s.Error): // a failed download may also be why the watch is down
 			p.add(sideAlert, s.Hint, "%s: %s", s.Part, s.Error)

@@ -8,9 +8,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/pace"
-	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 const (
@@ -18,47 +18,51 @@ const (
 	// together compare once in each compareShare. failingEvery and failingShare apply while it reports a problem.
 	compareEvery, compareShare = time.Minute, 2 * time.Second
 	failingEvery, failingShare = 5 * time.Second, 200 * time.Millisecond
-	// deniedPause is the time for which a denied request is not repeated. The server logs each denial.
-	deniedPause = time.Hour
 )
 
-// WatchMirror compares a mirror's settings and keys with its origin's until ctx ends. After each comparison it calls report with the
-// first problem, or with nil. It returns once it finds that the bucket is no mirror. It changes nothing.
-func (b *Bucket) WatchMirror(ctx context.Context, report func(error)) {
-	nodes := 0
-	var leftovers leftoverWatch
-	for pause := pace.Jitter(failingEvery); backoff.Sleep(ctx, pause) == nil; {
-		pause = pace.Jitter(pace.Interval(compareEvery, compareShare, nodes))
-		if natsdial.Status(b.js.Conn()) != nats.CONNECTED {
-			continue
-		}
-		info, _ := b.info(ctx) // the fold reports a bucket that can't be read
-		if info == nil {
-			continue
-		}
-		if info.Config.Mirror == nil {
-			report(nil)
-			return
-		}
-		first := nodes == 0
-		nodes = max(info.State.Consumers, 1)
-		if first { // the nodes of a site start together
-			pause = rand.N(pace.Interval(0, failingShare, nodes))
-			continue
-		}
-		switch origin, theirs, err := b.origin(ctx, info.Config.Mirror); {
-		case errors.Is(err, nats.ErrPermissionViolation):
-			report(nil)
-			pause = max(pause, pace.Jitter(deniedPause))
-		case err == nil:
-			findings := b.mirrorFindings(&info.Config, &theirs.Config)
-			problem := firstProblem(append(findings, leftovers.findings(ctx, b, origin, info, theirs)...))
-			report(problem)
-			if problem != nil {
-				pause = pace.Jitter(pace.Interval(failingEvery, failingShare, nodes))
-			}
-		}
+// WatchMirror adds a task that compares a mirror's settings and keys with its origin's, and reports the first problem. The task
+// ends once it finds that the bucket is no mirror. It changes nothing.
+func (b *Bucket) WatchMirror(g *task.Group) {
+	w := &mirrorWatch{bucket: b, tasks: g}
+	g.Add(task.Task{
+		Name: "compare mirror", Part: task.Mirror, Do: w.compare, Delay: pace.Jitter(failingEvery),
+		Every: task.Pace{Least: compareEvery, Share: compareShare}, Retry: task.Pace{Least: failingEvery, Share: failingShare},
+	})
+}
+
+type mirrorWatch struct {
+	bucket    *Bucket
+	tasks     *task.Group
+	counted   bool // the nodes of the site
+	leftovers leftoverWatch
+}
+
+func (w *mirrorWatch) compare(ctx context.Context) (task.Next, error) {
+	b := w.bucket
+	if natsdial.Status(b.js.Conn()) != nats.CONNECTED {
+		return task.Next{}, task.ErrSkipped
 	}
+	info, _ := b.info(ctx) // the fold reports a bucket that can't be read
+	if info == nil {
+		return task.Next{}, task.ErrSkipped
+	}
+	w.tasks.SawNodes(info.State.Consumers)
+	if info.Config.Mirror == nil {
+		return task.Next{Done: true}, nil
+	}
+	if !w.counted { // the nodes of a site start together
+		w.counted = true
+		return task.After(rand.N(w.tasks.Stretch(task.Pace{Share: failingShare}))), nil
+	}
+	origin, theirs, err := b.origin(ctx, info.Config.Mirror)
+	switch {
+	case errors.Is(err, nats.ErrPermissionViolation):
+		return task.Next{Denied: true}, nil
+	case err != nil:
+		return task.Next{}, task.ErrSkipped
+	}
+	findings := b.mirrorFindings(&info.Config, &theirs.Config)
+	return task.Next{}, firstProblem(append(findings, w.leftovers.findings(ctx, b, origin, info, theirs)...))
 }
 
 func firstProblem(findings []Finding) error {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/fold/task"
 )
 
 // codeLimitRequired is the refusal of a stream without max_bytes.
@@ -18,7 +20,7 @@ const codeLimitRequired = 10113
 // is false and the budget has none.
 func (s *Set) budget(ctx context.Context, data, files *jetstream.StreamInfo) (b budget, known bool, err error) {
 	b = budget{hold: Unlimited, most: Unlimited, share: Unlimited}
-	if denied := s.accountDenied.Load(); denied != nil && time.Since(*denied) < deniedPause {
+	if denied := s.accountDenied.Load(); denied != nil && time.Since(*denied) < task.DeniedPause {
 		return b, false, nil
 	}
 	var account jetstream.AccountInfo

@@ -3,53 +3,43 @@ package side
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/nats/pace"
-	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/fold/task"
 )
 
 const (
 	// A node checks its side buckets every checkEvery. In a large fleet it checks less often, so that all nodes together
 	// make one check for each checkShare. While it reports a finding, failingShare applies, so that the report ends soon.
 	checkEvery, checkShare, failingShare = 10 * time.Second, time.Second, 50 * time.Millisecond
-	// deniedPause is the time for which a node does not repeat a request that was denied. The server logs each denial.
-	deniedPause = 10 * time.Minute
 )
 
-// Keep maintains side buckets until ctx ends. After each check it calls report with nil, or with an error that matches
-// ErrSettings. It creates none, and leaves other failures to the code that uses the bucket.
-func (s *Set) Keep(ctx context.Context, report func(error), kinds ...Kind) {
-	k := keeper{Set: s, kept: make([]kept, len(kinds))}
+// Keep adds a task that maintains side buckets. Its failures match ErrSettings. It creates no bucket, and leaves other failures
+// to the code that uses one.
+func (s *Set) Keep(g *task.Group, kinds ...Kind) {
+	k := keeper{Set: s, tasks: g, kept: make([]kept, len(kinds))}
 	for i, kind := range kinds {
 		k.kept[i].kind = kind
 	}
-	for pause := rand.N(time.Second); backoff.Sleep(ctx, pause) == nil; {
-		err := k.check(ctx, time.Now())
-		if ctx.Err() != nil {
-			return
-		}
-		report(err)
-		share := checkShare
-		if err != nil {
-			share = failingShare
-		}
-		pause = pace.Jitter(pace.Interval(checkEvery, share, k.nodes))
-		if k.skipped {
-			pause = rand.N(pause)
-		}
-	}
+	g.Add(task.Task{
+		Name: "keep side buckets", Part: task.Settings, Spread: task.Pace{Least: time.Second},
+		Every: task.Pace{Least: checkEvery, Share: checkShare}, Retry: task.Pace{Least: checkEvery, Share: failingShare},
+		Do: func(ctx context.Context) (task.Next, error) {
+			err := k.check(ctx, time.Now())
+			return task.Next{Spread: k.skipped}, err
+		},
+	})
 }
 
 // keeper is the state of Keep.
 type keeper struct {
 	*Set
-	kept []kept
-	// nodes is the number of the data bucket's consumers, and 0 until that was read.
-	nodes int
+	kept  []kept
+	tasks *task.Group
+	// counted is true once a check has counted the nodes.
+	counted bool
 	// skipped is true if the last check only counted the nodes.
 	skipped bool
 }
@@ -70,10 +60,10 @@ func (k *keeper) check(ctx context.Context, now time.Time) (first error) {
 		return nil
 	}
 	if err == nil {
-		nodes := max(data.State.Consumers, 1)
+		k.tasks.SawNodes(data.State.Consumers)
 		// The nodes of a large fleet start together. Their first checks are spread over a whole interval.
-		k.skipped = k.nodes == 0 && pace.Interval(checkEvery, checkShare, nodes) > checkEvery
-		k.nodes = nodes
+		k.skipped = !k.counted && k.tasks.Stretch(task.Pace{Share: checkShare}) > checkEvery
+		k.counted = true
 	}
 	for i := range k.kept {
 		b := &k.kept[i]
@@ -91,7 +81,7 @@ func (k *keeper) maintain(ctx context.Context, b *kept, now time.Time) {
 	all, err := k.Check(ctx, b.kind)
 	switch {
 	case errors.Is(err, nats.ErrPermissionViolation):
-		b.problem, b.readAfter = nil, now.Add(deniedPause)
+		b.problem, b.readAfter = nil, now.Add(task.DeniedPause)
 		return
 	case errors.Is(err, ErrMissing), errors.Is(err, ErrForeign):
 		b.problem = nil
@@ -109,7 +99,7 @@ func (k *keeper) maintain(ctx context.Context, b *kept, now time.Time) {
 	}
 	for _, u := range left {
 		if errors.Is(u.cause, nats.ErrPermissionViolation) {
-			b.updateAfter = now.Add(deniedPause)
+			b.updateAfter = now.Add(task.DeniedPause)
 		}
 	}
 	b.problem = k.serious(left)

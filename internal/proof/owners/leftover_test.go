@@ -1,14 +1,12 @@
 package owners
 
 import (
-	"context"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/testkit"
@@ -48,19 +46,16 @@ func TestMirrorWithoutACleanerReportsDeadRows(t *testing.T) {
 	remove("missed") // as if its marker had come and gone during an outage
 	wantFix(setup.Wanted{}, false)
 
-	var reported atomic.Bool
-	var wg sync.WaitGroup
-	watching, stop := context.WithCancel(ctx)
-	defer wg.Wait()
-	defer stop()
-	wg.Go(func() {
-		site.WatchMirror(watching, func(err error) {
-			reported.Store(err != nil && strings.HasSuffix(fold.Hint(err), "fold bucket check tunnels --fix --yes"))
-		})
-	})
-	eventually(t, patience, "a node reports the row", reported.Load)
+	var tasks task.Group
+	defer tasks.Stop()
+	site.WatchMirror(&tasks)
+	reported := func() bool {
+		all := tasks.Failures()
+		return len(all) == 1 && strings.HasSuffix(fold.Hint(all[0].Err), "fold bucket check tunnels --fix --yes")
+	}
+	eventually(t, patience, "a node reports the row", reported)
 	wantFix(setup.Wanted{MayEvict: true}, true)
 	eventually(t, patience, "the row goes", func() bool { return must(mirror.Entry(ctx, "missed")).Op.Removes() })
-	eventually(t, patience, "the report ends", func() bool { return !reported.Load() })
+	eventually(t, patience, "the report ends", func() bool { return !reported() })
 	must(mirror.Get(ctx, "stays"))
 }

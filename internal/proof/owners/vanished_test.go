@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/task"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -154,7 +155,7 @@ func TestExpiredRowIsNoLoss(t *testing.T) {
 			l := newLog("tunnels")
 			tables := &owners.Tables{
 				Bucket: l, Delete: l.Delete, Local: noFold{}, OwnerOf: func(u *kv.Update) string { return string(u.Value) },
-				Log: slog.New(slog.DiscardHandler), Health: &owners.Health{Report: func(error) {}},
+				Log: slog.New(slog.DiscardHandler), Tasks: new(task.Group),
 			}
 			var calls atomic.Int32
 			s := must(owners.NewSession(tables, ttl, func(context.Context) error {

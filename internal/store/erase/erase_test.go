@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -83,13 +84,14 @@ func TestSteadyPurgesTakeABoundedShareOfTheTime(t *testing.T) {
 			worked[c] += took
 			return took, nil
 		}
-		stop := (&Worker{Store: &queueStore{Source: NewSource(q)}, Report: func(error) {}}).Start()
+		var tasks task.Group
+		Worker{Store: &queueStore{Source: NewSource(q)}}.AddTo(&tasks)
 		for i := range 3600 {
 			q.Stage(Urgent, Row(fmt.Sprint("secret.", i)))
 			purge(q, fmt.Sprint("row.", i))
 			time.Sleep(time.Second)
 		}
-		stop()
+		tasks.Stop()
 		for c, limit := range [classes]time.Duration{time.Hour / 10, time.Hour / 100} {
 			if worked[c] > limit || worked[c] < limit/2 {
 				t.Errorf("class %d has worked for %v of an hour, want nearly %v", c, worked[c], limit)

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -29,7 +30,7 @@ type Backend struct {
 // Queue holds the keys of one store that wait for a pass. It is safe for concurrent use.
 type Queue struct {
 	Backend
-	wake [classes]chan struct{}
+	wake [classes]task.Signal
 
 	mu sync.Mutex
 	// A span is staged until its commit begins, then waiting, and taken from the start of a pass until one succeeds.
@@ -39,11 +40,7 @@ type Queue struct {
 
 // NewQueue returns an empty queue.
 func NewQueue(b Backend) *Queue {
-	q := &Queue{Backend: b}
-	for c := range classes {
-		q.wake[c] = make(chan struct{}, 1)
-	}
-	return q
+	return &Queue{Backend: b}
 }
 
 // Stage adds a span with the store's next commit.
@@ -81,10 +78,7 @@ func (q *Queue) add(c Class, s Span) {
 		return
 	}
 	q.unsaved = true
-	select {
-	case q.wake[c] <- struct{}{}:
-	default:
-	}
+	q.wake[c].Notify()
 }
 
 // AddAll adds every row, for a store that can't tell which were purged.

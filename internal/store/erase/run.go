@@ -1,13 +1,13 @@
 package erase
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
-	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -16,59 +16,44 @@ type Worker struct {
 	Store store.Store
 	// Leftovers, if not nil, removes copies that lie beside the store. It is repeated until it succeeds, and holds up no pass.
 	Leftovers func(Class) error
-	// Report is called after each attempt. The error is nil if no class fails.
-	Report func(error)
-
-	mu   sync.Mutex
-	errs [classes]error
 }
 
-// Start works until stop is called, which waits. It does nothing for a store without a queue.
-func (w *Worker) Start() (stop func()) {
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
+// AddTo adds a task for each class to the group. It does nothing for a store without a queue.
+func (w Worker) AddTo(g *task.Group) {
 	if q := Of(w.Store); q != nil {
 		for c := range classes {
-			wg.Go(func() { w.run(ctx, q, c) })
+			g.Add(w.task(q, c))
 		}
-	}
-	return func() {
-		cancel()
-		wg.Wait()
 	}
 }
 
-func (w *Worker) run(ctx context.Context, q *Queue, c Class) {
-	var err error
-	for retry := minRetry; ; {
-		for err == nil && !q.Due(c) {
-			select {
-			case <-q.wake[c]:
-			case <-ctx.Done():
-				return
-			}
+func (w Worker) task(q *Queue, c Class) task.Task {
+	unfinished, failures := false, 0
+	do := func(ctx context.Context) (task.Next, error) {
+		if !unfinished && !q.Due(c) {
+			return task.Next{}, nil
 		}
-		if !sleep(ctx, gather+rand.N(c.spread(w.Store.Stats().DiskBytes))) {
-			return
+		if err := backoff.Sleep(ctx, gather+rand.N(c.spread(w.Store.Stats().DiskBytes))); err != nil {
+			return task.Next{}, err
 		}
-		var pause time.Duration
-		pause, err = w.attempt(ctx, q, c)
+		pause, err := w.attempt(ctx, q, c)
+		unfinished = err != nil
 		switch {
-		case ctx.Err() != nil:
-			return
 		case err == nil:
-			w.report(c, nil)
-			retry = minRetry
-		case !errors.Is(err, ErrLater):
-			w.report(c, err)
-			pause, retry = max(pause, retry), min(2*retry, maxRetry)
+			failures = 0
+		case errors.Is(err, ErrLater):
+			err = task.ErrSkipped
+		default:
+			pause = max(pause, backoff.Double(minRetry, failures, maxRetry))
+			failures++
 		}
-		sleep(ctx, pause)
+		return task.Next{At: time.Now(), Rest: pause}, err
 	}
+	return task.Task{Name: "erase", Part: task.Erase, Do: do, Wake: []*task.Signal{&q.wake[c]}}
 }
 
 // attempt returns the least pause before the next one.
-func (w *Worker) attempt(ctx context.Context, q *Queue, c Class) (pause time.Duration, err error) {
+func (w Worker) attempt(ctx context.Context, q *Queue, c Class) (pause time.Duration, err error) {
 	if w.Leftovers != nil { // first, since the pass removes the record that makes the next process try again
 		err = w.Leftovers(c)
 	}
@@ -80,21 +65,4 @@ func (w *Worker) attempt(ctx context.Context, q *Queue, c Class) (pause time.Dur
 		return Urgent.rest(worked), failed
 	}
 	return c.rest(worked), err
-}
-
-func (w *Worker) report(c Class, err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.errs[c] = err
-	w.Report(cmp.Or(w.errs[:]...))
-}
-
-// sleep waits for d, and returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -51,6 +51,7 @@ var lower = map[string][]string{
 	"internal/fold/expiry":       {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/outage":       {},
 	"internal/nats/pace":         {},
+	"internal/fold/task":         {},
 	"internal/fold/badrow":       {},
 	"internal/fold/restart":      {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/fold/settle":       {"runtime/protocol"},
@@ -122,7 +123,7 @@ var lower = map[string][]string{
 }
 
 // anywhere are the packages that every package but a pure one may depend on.
-var anywhere = []string{"internal/fold/pattern", "internal/fold/secret", "internal/nats/outage", "internal/sys/backoff", "internal/sys/disk"}
+var anywhere = []string{"internal/fold/pattern", "internal/fold/secret", "internal/fold/task", "internal/nats/outage", "internal/nats/pace", "internal/sys/backoff", "internal/sys/disk"}
 
 // sideBuckets is package side and what it depends on. It comes with natsperm, which takes the buckets' names from it.
 var sideBuckets = []string{"internal/nats/side", "internal/nats/jsapi", "internal/nats/pace", "runtime/kv", "runtime/protocol"}
@@ -140,7 +141,7 @@ var belowPlan = append([]string{
 var belowRuntime = []string{
 	"internal/fold/plan", "internal/fold/bulk",
 	"internal/store/erase", "internal/fold/trim", "internal/fold/reconcile", "internal/fold/derive",
-	"internal/fold/badrow", "internal/fold/restart", "internal/fold/sidestate", "internal/fold/roles",
+	"internal/fold/badrow", "internal/fold/restart", "internal/fold/roles",
 	"internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",
 	"gen/go/fold/v1", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",

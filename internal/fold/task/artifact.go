@@ -1,4 +1,4 @@
-package sidestate
+package task
 
 import "time"
 
@@ -20,10 +20,10 @@ func (a Artifact) Overdue(storeBytes uint64) bool {
 }
 
 // SawArtifact records a look at the newest artifact.
-func (s *State) SawArtifact(created time.Time, revision uint64, due bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	was, is := s.artifact, &Artifact{Created: created, Revision: revision}
+func (g *Group) SawArtifact(created time.Time, revision uint64, due bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	was, is := g.artifact, &Artifact{Created: created, Revision: revision}
 	if due {
 		now := time.Now()
 		is.firstDue, is.lastDue = now, now
@@ -31,15 +31,15 @@ func (s *State) SawArtifact(created time.Time, revision uint64, due bool) {
 			is.firstDue = was.firstDue
 		}
 	}
-	s.artifact = is
+	g.artifact = is
 }
 
 // Artifact returns the result of the last look, if there was one.
-func (s *State) Artifact() (Artifact, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.artifact == nil {
+func (g *Group) Artifact() (Artifact, bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.artifact == nil {
 		return Artifact{}, false
 	}
-	return *s.artifact, true
+	return *g.artifact, true
 }

@@ -1,0 +1,242 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/typedfold/fold/internal/nats/outage"
+)
+
+// The parts of a node that can fail while its fold is well.
+const (
+	Roster     = "roster"
+	Heartbeats = "heartbeats"
+	Size       = "size"
+	Permit     = "permit"
+	Export     = "export"
+	Download   = "download"
+	Settings   = "settings"
+	Mirror     = "mirror"
+	Erase      = "erase"
+)
+
+// Parts returns all of them.
+func Parts() []string {
+	return []string{Roster, Heartbeats, Permit, Export, Download, Settings, Mirror, Size, Erase}
+}
+
+// messages returns the log messages for the start and the end of a part's failure.
+func messages(part string) (failed, recovered string) {
+	switch part {
+	case Roster:
+		return "fold: not a member of the fleet; the fold runs on", "fold: joined the fleet"
+	case Heartbeats:
+		return "fold: heartbeat failed; retrying", "fold: heartbeats no longer fail"
+	case Permit:
+		return "fold: the permit can't be read; retrying", "fold: reading the permit no longer fails"
+	case Export:
+		return "fold: export round failed", "fold: exports no longer fail"
+	case Mirror:
+		return "fold: the mirror's settings differ from its origin's", "fold: the mirror needs no change any more"
+	case Size:
+		return "fold: the bucket is too small for its delete markers", "fold: this node no longer reports the bucket as too small"
+	case Erase:
+		return "fold: purged values are still in the node's files; retrying", "fold: erasing purged values no longer fails"
+	case Download:
+		return "fold: download of an artifact failed", "fold: downloads no longer fail"
+	}
+	return "fold: a side bucket needs a change", "fold: the side buckets need no change any more"
+}
+
+// DefaultHint returns the hint for an error that has none.
+func DefaultHint(part, bucket string) string {
+	check := "run `fold bucket check " + bucket + "`"
+	if part == Export || part == Download {
+		check = "check the object store and the node's disk, and " + check
+	}
+	return "the node keeps trying; if this lasts, " + check
+}
+
+const (
+	// A part logs at most maxWarnings in each logWindow, however often it fails and recovers.
+	maxWarnings, logWindow = 5, 10 * time.Minute
+	// maxCauses is how many logged causes of one failure are remembered.
+	maxCauses = 16
+)
+
+// Failure is a run of failed attempts. Err and Hint are those of the last one.
+type Failure struct {
+	Part  string
+	Since time.Time
+	Count int
+	Err   error
+	Hint  string
+}
+
+type part struct {
+	Failure          // Count is 0 while the part works
+	logged  []string // the causes of this failure that are in the log
+	// warnings is the number logged since window.
+	window   time.Time
+	warnings int
+	failing  []*Reporter // the latest is first
+	shared   *Reporter   // of Group.Report
+}
+
+// part returns the part with the name. The caller must hold mu.
+func (g *Group) part(name string) *part {
+	if g.parts == nil {
+		g.parts = map[string]*part{}
+	}
+	if g.parts[name] == nil {
+		g.parts[name] = &part{shared: g.Reporter(name)}
+	}
+	return g.parts[name]
+}
+
+// Reporter is one source of a part's failures. The part fails while any of its sources does.
+type Reporter struct {
+	// Rank selects the error that the part shows: that of the lowest rank, and among those the latest.
+	Rank int
+
+	group *Group
+	part  string
+	// The group's mu guards the rest.
+	err    error
+	hint   string
+	closed bool
+}
+
+// Reporter returns a new source of the part's failures.
+func (g *Group) Reporter(part string) *Reporter { return &Reporter{group: g, part: part} }
+
+// Report is Reporter.Report for a part with one source.
+func (g *Group) Report(part string, err error) {
+	g.mu.Lock()
+	r := g.part(part).shared
+	g.mu.Unlock()
+	r.Report(err)
+}
+
+// Report records the result of an attempt. It logs each cause once until the part recovers. What a restart of NATS would cause
+// is logged only if the failure lasts.
+func (r *Reporter) Report(err error) {
+	g, hint := r.group, ""
+	if errors.Is(err, context.Canceled) || err != nil && g.redundant(r.part, err) {
+		return
+	}
+	if err != nil && g.Hint != nil {
+		hint = g.Hint(r.part, err)
+	}
+	g.update(r.part, func(p *part) {
+		if r.closed {
+			return
+		}
+		r.err, r.hint = err, hint
+		if err != nil {
+			others := slices.DeleteFunc(p.failing, func(other *Reporter) bool { return other == r })
+			p.failing = slices.Insert(others, 0, r)
+			p.Count++
+		}
+	})
+}
+
+// Close ends the source's failure. Later reports are ignored.
+func (r *Reporter) Close() {
+	r.group.update(r.part, func(*part) { r.err, r.closed = nil, true })
+}
+
+// EndOutage forgets the part's errors that an outage of NATS explains. A source that still fails reports that again.
+func (g *Group) EndOutage(name string) {
+	g.update(name, func(p *part) {
+		for _, r := range p.failing {
+			if outage.Explains(r.err) {
+				r.err = nil
+			}
+		}
+	})
+}
+
+func (g *Group) redundant(part string, err error) bool {
+	return g.Redundant != nil && g.Redundant(part, err)
+}
+
+// update calls change with mu held. It then merges the part's sources, and logs what is new.
+func (g *Group) update(name string, change func(*part)) {
+	g.mu.Lock()
+	p := g.part(name)
+	before, wasLogged := p.Count, len(p.logged) > 0
+	change(p)
+	p.merge(name)
+	now, warns := p.Failure, p.Count > before && p.takeWarning()
+	g.mu.Unlock()
+	switch failed, recovered := messages(name); {
+	case g.Log == nil:
+	case warns:
+		g.Log.Warn(failed, "part", name, "err", now.Err, "hint", now.Hint)
+	case now.Count == 0 && wasLogged:
+		g.Log.Info(recovered, "part", name, "failures", before)
+	}
+}
+
+// merge sets the part's failure from those of its sources.
+func (p *part) merge(name string) {
+	p.failing = slices.DeleteFunc(p.failing, func(r *Reporter) bool { return r.err == nil })
+	if len(p.failing) == 0 {
+		p.Failure, p.logged = Failure{}, nil
+		return
+	}
+	if p.Since.IsZero() {
+		p.Part, p.Since = name, time.Now()
+	}
+	shown := slices.MinFunc(p.failing, func(a, b *Reporter) int { return cmp.Compare(a.Rank, b.Rank) })
+	p.Err, p.Hint = shown.err, shown.hint
+}
+
+// takeWarning reports whether the part's error is to be logged, and counts it if so.
+func (p *part) takeWarning() bool {
+	now := time.Now()
+	if now.Sub(p.window) >= logWindow {
+		p.window, p.warnings = now, 0
+	}
+	cause := causeOf(p.Err, p.Hint)
+	if outage.Excuses(p.Err, p.Since) || p.warnings == maxWarnings || slices.Contains(p.logged, cause) {
+		return false
+	}
+	if len(p.logged) == maxCauses {
+		p.logged = p.logged[1:]
+	}
+	p.logged = append(p.logged, cause)
+	p.warnings++
+	return true
+}
+
+// causeOf leaves out what differs between attempts: the outer errors, which name keys, and all numbers.
+func causeOf(err error, hint string) string {
+	for errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	words := strings.Fields(err.Error() + " " + hint)
+	words = slices.DeleteFunc(words, func(word string) bool { return strings.ContainsFunc(word, unicode.IsDigit) })
+	return strings.Join(words, " ")
+}
+
+// Failures returns the current failures, ordered by part.
+func (g *Group) Failures() (all []Failure) {
+	g.mu.Lock()
+	for _, p := range g.parts {
+		if p.Count > 0 {
+			all = append(all, p.Failure)
+		}
+	}
+	g.mu.Unlock()
+	// A part may have failed before the fold noticed the outage.
+	all = slices.DeleteFunc(all, func(f Failure) bool { return g.redundant(f.Part, f.Err) })
+	slices.SortFunc(all, func(a, b Failure) int { return strings.Compare(a.Part, b.Part) })
+	return all
+}

@@ -15,6 +15,7 @@ func (m *M) AppendState(out []byte) []byte {
 		bits(w.headKnown, w.relisting, w.caughtUp, w.bulk, w.bulked, w.receiving))
 	out = appendCursor(appendCursor(out, m.committed), m.seen)
 	out = appendAudit(appendAudit(out, m.pendingAudit), m.storedAudit)
+	out = m.doubts.appendState(out)
 	transient := m.transient
 	if m.cfg.GrowAfter > 0 { // more of them change only the pauses, and the count in an error
 		transient = min(transient, m.cfg.GrowAfter)

@@ -50,6 +50,8 @@ type Opened struct {
 	Evicted bool
 	// AuditReasons holds the reasons for an audit found when the watch opened.
 	AuditReasons kv.AuditReason
+	// Doubts come from the revisions that the watch has skipped at its start.
+	Doubts Raised
 }
 
 // RetentionRead reports a new reading of the log's settings.
@@ -88,7 +90,10 @@ type OpenFailed struct {
 }
 
 // Received answers a Receive.
-type Received struct{ Batch Batch }
+type Received struct {
+	Batch  Batch
+	Doubts Raised
+}
 
 // WatchEnded answers a Receive when there is nothing more to receive from this watch.
 type WatchEnded struct {
@@ -120,6 +125,10 @@ type Repaired struct {
 	// NewLog is true if the log's identity has changed, which forces a commit.
 	NewLog bool
 	Err    error
+	// Marked is true if the repair has removed or marked the rows that Doubts.UnmarkedTo was about.
+	Marked bool
+	// Doubts are about the rows that it has brought. They apply even with Err.
+	Doubts Raised
 }
 
 // RepairFailed answers Repair when a retry may succeed.
@@ -220,6 +229,8 @@ type CaughtUp struct {
 	Bulk bool
 	// Relisted is true if this watch was a re-list, or an earlier re-list may have been incomplete.
 	Relisted bool
+	// Urgent is true if a doubt makes the next audit urgent.
+	Urgent bool
 }
 
 // Repair starts a repair: the watch cannot resume or there is no cursor, and everything received is committed.
@@ -235,6 +246,8 @@ type Repair struct {
 type Audit struct {
 	Committed    kv.Cursor
 	PendingAudit kv.PendingAudit
+	// MarkUpTo is Doubts.UnmarkedTo.
+	MarkUpTo uint64
 }
 
 // Arm starts a timer; Attempt counts from 0 and makes it longer.

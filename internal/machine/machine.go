@@ -8,6 +8,7 @@
 //   - A failed flush is retried before anything newer is committed; hooks that have succeeded do not run again.
 //   - A flush loses no batch. One whose hooks keep failing takes in newer ones (grow.go).
 //   - Only a repair moves the cursor back.
+//   - An audit clears no doubt that arose after it began (doubts.go).
 package machine
 
 import (
@@ -89,6 +90,7 @@ type M struct {
 	queue  queue
 	repair repairState
 	audit  auditState
+	doubts Doubts
 }
 
 // watchState describes the current watch.
@@ -162,11 +164,14 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 		return out
 	}
 	switch in := in.(type) {
+	case Resumed:
+		out = m.doubts.raise(in.Doubts, out)
 	case Opened:
 		out = m.opened(in, out)
 	case OpenFailed:
 		out = m.watchGone(in.End, in.Err, out)
 	case Received:
+		out = m.doubts.raise(in.Doubts, out)
 		m.received(in.Batch)
 	case WatchEnded:
 		m.watch.receiving = false
@@ -205,6 +210,8 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 }
 
 func (m *M) opened(in Opened, out []Effect) []Effect {
+	m.doubts.auditCanceled()
+	out = m.doubts.raise(in.Doubts, out)
 	if m.phase == PhaseStopping {
 		return append(out, CloseWatch{})
 	}
@@ -270,7 +277,9 @@ func (m *M) noteCaughtUp(out []Effect) []Effect {
 		return out
 	}
 	relisted := m.watch.relisting || m.pendingAudit.Why&kv.AuditListing != 0
-	out = append(out, CaughtUp{Cursor: m.committed, First: !m.hydrated, Bulk: m.watch.bulked, Relisted: relisted})
+	urgent := m.reviewDoubts()
+	m.audit.asked = m.audit.asked || urgent
+	out = append(out, CaughtUp{Cursor: m.committed, First: !m.hydrated, Bulk: m.watch.bulked, Relisted: relisted, Urgent: urgent})
 	m.watch.caughtUp, m.hydrated, m.watch.bulk, m.watch.bulked = true, true, false, false
 	return out
 }

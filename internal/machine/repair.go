@@ -71,6 +71,7 @@ func (m *M) needRepair(end End, err error) {
 }
 
 func (m *M) startRepair(out []Effect) []Effect {
+	m.doubts.auditCanceled()
 	m.repair.step, m.repair.since, m.audit.stale = repairRunning, kv.PendingAudit{}, true
 	return append(out, Repair{Committed: m.committed, PendingAudit: m.pendingAudit, End: m.repair.end, Err: m.repair.err})
 }
@@ -107,6 +108,7 @@ func (m *M) listed(whole bool) {
 
 // repaired records a repair's outcome. A flush may be in progress, so commitState adopts it later.
 func (m *M) repaired(in Repaired, out []Effect) []Effect {
+	out = m.doubts.repaired(in, out)
 	m.repair.step = repairNone
 	if m.phase == PhaseStopping {
 		return out
@@ -170,6 +172,7 @@ func (m *M) commitState(out []Effect) []Effect {
 }
 
 func (m *M) audited(in Audited, out []Effect) []Effect {
+	out = m.doubts.audited(in, out)
 	m.audit.step = auditNone
 	m.audit.asked = m.audit.asked || m.cfg.AuditsUnproven && (m.audit.stale || in.Err != nil)
 	switch {
@@ -215,7 +218,8 @@ func (m *M) scheduleAudit(out []Effect) []Effect {
 	case auditDue:
 		a.step, a.stale = auditRunning, false
 		a.asked = m.cfg.AuditsUnproven && m.pendingAudit != m.storedAudit
-		out = append(out, Audit{Committed: m.committed, PendingAudit: m.storedAudit})
+		m.doubts.auditBegan()
+		out = append(out, Audit{Committed: m.committed, PendingAudit: m.storedAudit, MarkUpTo: m.doubts.UnmarkedTo})
 	}
 	return out
 }

@@ -42,7 +42,6 @@ type auditState struct {
 	urgent     bool   // the next audit does not wait for AuditEvery
 	wasUrgent  bool   // the running one
 	wasAwaited bool   // the running one
-	marks      uint64 // its repair.AuditRequest.MarkUpTo
 	lateGaps   uint64 // the number of the last one before it began
 	failures   int    // in a row
 	ended      time.Time
@@ -107,7 +106,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 	a.running.Store(true)
 	a.now.Store(false)
 	a.id++
-	a.wasUrgent, a.urgent, a.marks = a.urgent, false, f.unmarkedTo
+	a.wasUrgent, a.urgent = a.urgent, false
 	a.lateGaps, a.wasAwaited = f.late.count, a.awaited.Swap(false)
 	f.repairs.startedAt = e.Committed
 	ctx, cancel := context.WithCancel(f.ctx)
@@ -115,7 +114,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 	auditor := f.newRepairer(a.id)
 	q := repair.AuditRequest{
 		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: f.waitCursor,
-		Fits: f.cfg.Fits, Tables: f.cfg.Tables, MarkUpTo: a.marks, DeletesSince: f.deletes.since.Load,
+		Fits: f.cfg.Fits, Tables: f.cfg.Tables, MarkUpTo: e.MarkUpTo, DeletesSince: f.deletes.since.Load,
 	}
 	f.wg.Go(func() {
 		defer cancel()
@@ -158,10 +157,6 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 	succeeded := in.Err == nil && a.stop != nil
 	if succeeded {
 		f.mirrorAudited.Store(true)
-		if f.unmarkedTo != 0 && f.unmarkedTo == a.marks {
-			f.unmarkedTo = 0
-			f.commitRecords() // or the next start would mark the rows that age out until then
-		}
 	} else {
 		a.urgent = a.urgent || a.wasUrgent
 		a.awaited.CompareAndSwap(false, a.wasAwaited)

@@ -76,7 +76,7 @@ type Follower struct {
 	hydrated  bool   // the fold was loaded, and had settled at its goal
 	abandoned string // the consumer of the store's last process, until a watch has opened
 
-	unmarkedTo uint64 // see store.MetaUnmarked
+	inherited machine.Raised // the doubts that the store held at the start
 
 	transience transientRecord
 }
@@ -192,6 +192,7 @@ func (f *Follower) run() (err error) {
 func (f *Follower) loop() error {
 	m, effects := machine.New(f.cfg.Limits, f.draft.Cursor, f.draft.PendingAudit)
 	f.m = m
+	effects = m.Step(machine.Resumed{Doubts: f.inherited}, effects)
 	quit := f.quit
 	var deadline <-chan struct{}
 	// Only a callback can hold up a step, so timing the step covers all of them.
@@ -283,9 +284,10 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 	case machine.Opened:
 		f.opened(ev.watch)
 		if ev.lost {
-			f.unmarkedTo = in.Head
+			in.Doubts.UnmarkedTo = in.Head
 		}
 		f.checkGap(ev.late)
+		return in, true
 	case machine.OpenFailed:
 		f.lost("opening the watch failed", in.Err)
 	case machine.WatchEnded:
@@ -296,7 +298,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		in.Batch.ID = f.register(ev.batch)
 		f.draft.Head = max(f.draft.Head, in.Batch.High.Seq(), in.Batch.Frontier)
 		if ev.lost {
-			f.unmarkedTo = f.draft.Head
+			in.Doubts.UnmarkedTo = f.draft.Head
 		}
 		f.checkGap(ev.late)
 		return in, true
@@ -392,6 +394,8 @@ func (f *Follower) do(e machine.Effect) {
 		f.startRepair(e)
 	case machine.Audit:
 		f.startAudit(e)
+	case machine.RowsMarked:
+		f.commitRecords()
 	}
 }
 
@@ -403,8 +407,8 @@ func (f *Follower) caughtUp(e machine.CaughtUp) {
 	if f.sweeper == nil || !f.startSweeping(e.Cursor) {
 		f.becomeLoaded()
 	}
-	if f.unmarkedTo != 0 {
-		f.wg.Go(f.askAudit)
+	if e.Urgent {
+		f.hurryAudit()
 	}
 	if e.Bulk && f.cfg.Store != nil {
 		f.wg.Go(f.settle)

@@ -48,7 +48,7 @@ func (f *Follower) load() (err error) {
 		}
 		f.flush.stored[i], stored[name] = string(value), string(value)
 	}
-	for name, revision := range map[string]*uint64{metaLoading: &f.loadTo, store.MetaUnmarked: &f.unmarkedTo, metaSettled: &f.draft.Settled} {
+	for name, revision := range map[string]*uint64{metaLoading: &f.loadTo, store.MetaUnmarked: &f.inherited.UnmarkedTo, metaSettled: &f.draft.Settled} {
 		if stored[name] == "" {
 			continue
 		}
@@ -115,6 +115,7 @@ func (f *Follower) mirroredAt(cursor kv.Cursor) string {
 
 // recordsAt returns the records to commit with a cursor and a settled revision.
 func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
+	doubts := f.m.Doubts()
 	var mirror, mirrored, loading, unmarked, belowCursor string
 	if f.cfg.Tables.Mirror {
 		mirror = "1"
@@ -125,8 +126,8 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	if !cursor.IsNone() && f.loading(cursor, settled) {
 		loading = strconv.FormatUint(f.loadTo, 10)
 	}
-	if f.unmarkedTo != 0 {
-		unmarked = strconv.FormatUint(f.unmarkedTo, 10)
+	if doubts.UnmarkedTo != 0 {
+		unmarked = strconv.FormatUint(doubts.UnmarkedTo, 10)
 	}
 	if settled = f.late.limit(settled); settled < cursor.Revision() {
 		belowCursor = strconv.FormatUint(settled, 10)

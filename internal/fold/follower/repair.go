@@ -182,6 +182,9 @@ func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
 	}
 	if in.Err == nil {
 		f.noteOutcome(ev.outcome, ev.report)
+		if hadWork(ev.report) {
+			in.Marked, in.Doubts.UnmarkedTo = true, ev.outcome.Unmarked
+		}
 	}
 	if in.Err == nil && ev.outcome.Adopted {
 		f.logAdoption(ev.report)
@@ -198,9 +201,6 @@ func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
 	}
 	if out.Adopted && report.Last == 0 { // before the commit that removes the cursor
 		layout.SaveEmpty(f.cfg.Store, true)
-	}
-	if hadWork(report) { // it has removed or marked the fold's own rows
-		f.unmarkedTo = out.Unmarked
 	}
 	f.repairs.identity, f.repairs.listed, f.repairs.adopted = &out.Known, out.Listed, out.Adopted
 }

@@ -48,6 +48,7 @@ func All() []modelcheck.Case {
 		undoModels(),
 		reloadModels(),
 		trimModels(),
+		doubtModels(),
 		planModels(),
 		reconcileModels(),
 	)
@@ -90,6 +91,7 @@ func Mutations() []modelcheck.Mutation {
 		undoMutations(),
 		reloadMutations(),
 		trimMutations(),
+		doubtMutations(),
 		planMutations(),
 		reconcileMutations(),
 	)

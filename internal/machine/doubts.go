@@ -1,0 +1,86 @@
+package machine
+
+import "encoding/binary"
+
+// Doubts holds the reasons, beside the pending audit, why rows may be wrong. The zero value has none.
+//
+//	Kind           Urgent audit                 Limits the settled revision  Cleared by
+//	unmarked rows  once a watch has caught up   no                           an audit; a repair that had work
+//
+// An audit clears only the doubts that were there when it began, and none if a repair or a new watch has started since.
+type Doubts struct {
+	// UnmarkedTo is a revision up to which rows may have been deleted unseen, and are not yet marked as unconfirmed. 0 is none.
+	UnmarkedTo uint64
+
+	covered coverage
+}
+
+// coverage is what the running audit clears if it succeeds.
+type coverage struct {
+	unmarkedTo uint64
+}
+
+// Raised holds the doubts that an input brings. A zero field changes nothing.
+type Raised struct {
+	UnmarkedTo uint64
+}
+
+// Resumed brings the doubts that the store holds from an earlier run. It comes before any other input.
+type Resumed struct{ Doubts Raised }
+
+// RowsMarked reports that an audit has cleared Doubts.UnmarkedTo. That must be stored without waiting for an update, or the
+// next start would mark the rows that age out until then.
+type RowsMarked struct{}
+
+func (Resumed) isInput()     {}
+func (RowsMarked) isEffect() {}
+
+// Doubts returns the current doubts. Each commit must store them, so that no cursor passes a doubt that a crash would lose.
+func (m *M) Doubts() Doubts { return m.doubts }
+
+func (d *Doubts) raise(r Raised, out []Effect) []Effect {
+	if r.UnmarkedTo != 0 {
+		d.UnmarkedTo = r.UnmarkedTo
+	}
+	return out
+}
+
+// reviewDoubts is called when a watch has caught up. It reports whether a doubt needs an urgent audit.
+func (m *M) reviewDoubts() (urgent bool) {
+	d := &m.doubts
+	return d.UnmarkedTo != 0
+}
+
+func (d *Doubts) auditBegan() {
+	d.covered.unmarkedTo = d.UnmarkedTo
+}
+
+func (d *Doubts) auditCanceled() { d.covered = coverage{} }
+
+func (d *Doubts) audited(in Audited, out []Effect) []Effect {
+	covered := d.covered
+	d.covered = coverage{}
+	if in.Err != nil {
+		return out
+	}
+	if d.UnmarkedTo != 0 && d.UnmarkedTo == covered.unmarkedTo {
+		d.UnmarkedTo = 0
+		out = append(out, RowsMarked{})
+	}
+	return out
+}
+
+func (d *Doubts) repaired(in Repaired, out []Effect) []Effect {
+	if in.Marked {
+		d.UnmarkedTo = 0
+	}
+	return d.raise(in.Doubts, out)
+}
+
+func (d *Doubts) appendState(out []byte) []byte {
+	if *d == (Doubts{}) {
+		return append(out, 0)
+	}
+	out = append(out, 1)
+	return binary.AppendUvarint(binary.AppendUvarint(out, d.UnmarkedTo), d.covered.unmarkedTo)
+}

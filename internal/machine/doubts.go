@@ -6,11 +6,14 @@ import "encoding/binary"
 //
 //	Kind           Urgent audit                 Limits the settled revision  Cleared by
 //	unmarked rows  once a watch has caught up   no                           an audit; a repair that had work
+//	mirrored rows  once a watch has caught up   no                           an audit; a log that never evicted
 //
 // An audit clears only the doubts that were there when it began, and none if a repair or a new watch has started since.
 type Doubts struct {
 	// UnmarkedTo is a revision up to which rows may have been deleted unseen, and are not yet marked as unconfirmed. 0 is none.
 	UnmarkedTo uint64
+	// Mirrored means that the tables which drop aged-out rows may have stale rows, or rows whose TTL is not recorded.
+	Mirrored bool
 
 	covered coverage
 }
@@ -18,11 +21,13 @@ type Doubts struct {
 // coverage is what the running audit clears if it succeeds.
 type coverage struct {
 	unmarkedTo uint64
+	mirrored   bool
 }
 
 // Raised holds the doubts that an input brings. A zero field changes nothing.
 type Raised struct {
 	UnmarkedTo uint64
+	Mirrored   bool
 }
 
 // Resumed brings the doubts that the store holds from an earlier run. It comes before any other input.
@@ -42,17 +47,23 @@ func (d *Doubts) raise(r Raised, out []Effect) []Effect {
 	if r.UnmarkedTo != 0 {
 		d.UnmarkedTo = r.UnmarkedTo
 	}
+	d.Mirrored = d.Mirrored || r.Mirrored
 	return out
 }
 
 // reviewDoubts is called when a watch has caught up. It reports whether a doubt needs an urgent audit.
 func (m *M) reviewDoubts() (urgent bool) {
 	d := &m.doubts
-	return d.UnmarkedTo != 0
+	sweeps := m.cfg.Sweeps && m.phase == PhaseWatching
+	if sweeps && !m.watch.evicts && !m.committed.SeenEvicting {
+		d.Mirrored = false
+	}
+	return d.UnmarkedTo != 0 || sweeps && d.Mirrored
 }
 
 func (d *Doubts) auditBegan() {
 	d.covered.unmarkedTo = d.UnmarkedTo
+	d.covered.mirrored = d.Mirrored
 }
 
 func (d *Doubts) auditCanceled() { d.covered = coverage{} }
@@ -67,6 +78,7 @@ func (d *Doubts) audited(in Audited, out []Effect) []Effect {
 		d.UnmarkedTo = 0
 		out = append(out, RowsMarked{})
 	}
+	d.Mirrored = d.Mirrored && !covered.mirrored
 	return out
 }
 
@@ -81,6 +93,6 @@ func (d *Doubts) appendState(out []byte) []byte {
 	if *d == (Doubts{}) {
 		return append(out, 0)
 	}
-	out = append(out, 1)
+	out = append(out, bits(true, d.Mirrored, d.covered.mirrored))
 	return binary.AppendUvarint(binary.AppendUvarint(out, d.UnmarkedTo), d.covered.unmarkedTo)
 }

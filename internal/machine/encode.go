@@ -12,7 +12,7 @@ func (m *M) AppendState(out []byte) []byte {
 	w, r, a := &m.watch, &m.repair, &m.audit
 	out = append(out, byte(m.phase)|byte(m.stage)<<4, byte(r.step)|byte(a.step)<<3|byte(m.queue.window)<<6,
 		bits(m.hydrated, m.retryArmed, m.stopWith != nil, r.step == repairNeeded && r.err != nil, a.step == auditRunning && a.stale, a.asked, a.unproven),
-		bits(w.headKnown, w.relisting, w.caughtUp, w.bulk, w.bulked, w.receiving))
+		bits(w.headKnown, w.relisting, w.caughtUp, w.bulk, w.bulked, w.receiving, w.evicts))
 	out = appendCursor(appendCursor(out, m.committed), m.seen)
 	out = appendAudit(appendAudit(out, m.pendingAudit), m.storedAudit)
 	out = m.doubts.appendState(out)

@@ -52,6 +52,8 @@ type Opened struct {
 	AuditReasons kv.AuditReason
 	// Doubts come from the revisions that the watch has skipped at its start.
 	Doubts Raised
+	// Evicts is true if the log's limits can remove current values.
+	Evicts bool
 }
 
 // RetentionRead reports a new reading of the log's settings.

@@ -45,6 +45,8 @@ type Config struct {
 	CanRepair bool
 	// AuditsUnproven runs an audit for each new reason, and until one succeeds, even if none can clear the pending one.
 	AuditsUnproven bool
+	// Sweeps is true if a table drops the rows that age out; see Doubts.Mirrored.
+	Sweeps bool
 }
 
 // Phase is where the loop is, for status.
@@ -97,6 +99,7 @@ type M struct {
 type watchState struct {
 	head      uint64 // the log's end when it began
 	headKnown bool
+	evicts    bool // see Opened.Evicts
 	relisting bool // it began with every current value
 	caughtUp  bool // with head
 	bulk      bool // far behind, until caught up
@@ -217,6 +220,7 @@ func (m *M) opened(in Opened, out []Effect) []Effect {
 	}
 	m.phase = PhaseWatching
 	m.watch.head, m.watch.headKnown, m.watch.caughtUp = in.Head, true, false
+	m.watch.evicts = in.Evicts
 	m.retention(in.Evicted)
 	m.needAudit(in.AuditReasons, in.Head)
 	m.audit.stale = true // the log may have been rewound and rewritten meanwhile

@@ -155,9 +155,7 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 		a.failures = 0
 	}
 	succeeded := in.Err == nil && a.stop != nil
-	if succeeded {
-		f.mirrorAudited.Store(true)
-	} else {
+	if !succeeded {
 		a.urgent = a.urgent || a.wasUrgent
 		a.awaited.CompareAndSwap(false, a.wasAwaited)
 	}

@@ -41,20 +41,19 @@ type Follower struct {
 	askPace    askPace
 
 	// Shared between goroutines.
-	published     published
-	syncs         syncRounds
-	log           logState
-	pool          batchPool
-	lastID        atomic.Uint64 // of the last batch queued
-	pending       atomic.Uint64 // the server's latest count of undelivered updates
-	mirrorAudited atomic.Bool   // see metaMirrored
-	newestRow     atomic.Uint64 // the highest revision of a row that this follower has committed
-	holdsLost     atomic.Int32  // see maxHoldsLost
-	starting      atomic.Bool   // see Status.Starting
-	queued        atomic.Bool   // it waits for other folds to catch up first
-	notes         rowNotes
-	deletes       recentDeletes
-	sweeper       *sweeper // nil without mirrored rows
+	published published
+	syncs     syncRounds
+	log       logState
+	pool      batchPool
+	lastID    atomic.Uint64 // of the last batch queued
+	pending   atomic.Uint64 // the server's latest count of undelivered updates
+	newestRow atomic.Uint64 // the highest revision of a row that this follower has committed
+	holdsLost atomic.Int32  // see maxHoldsLost
+	starting  atomic.Bool   // see Status.Starting
+	queued    atomic.Bool   // it waits for other folds to catch up first
+	notes     rowNotes
+	deletes   recentDeletes
+	sweeper   *sweeper // nil without mirrored rows
 
 	// Owned by the loop.
 	m         *machine.M
@@ -123,6 +122,7 @@ func New(cfg Config) *Follower {
 		batches:    map[uint64]*Batch{},
 		turns:      turnsOf(&cfg),
 	}
+	f.cfg.Limits.Sweeps = f.sweeper != nil
 	f.notes.allTTLs = cfg.Journal != nil
 	f.log.setIdentity(cfg.Identity)
 	f.log.latest.Store(&reading{})
@@ -283,6 +283,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		return nil, false
 	case machine.Opened:
 		f.opened(ev.watch)
+		in.Evicts = ev.watch.reading.info.Retention.EvictsCurrentValues
 		if ev.lost {
 			in.Doubts.UnmarkedTo = in.Head
 		}

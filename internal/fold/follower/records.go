@@ -78,7 +78,7 @@ func (f *Follower) load() (err error) {
 	}
 	f.goal = f.loadTo
 	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && layout.WasEmpty(s)
-	f.mirrorAudited.Store(cursor.IsNone() || stored[metaMirrored] == f.mirroredAt(cursor))
+	f.inherited.Mirrored = !cursor.IsNone() && stored[metaMirrored] != f.mirroredAt(cursor)
 	f.deletes.since.Store(cursor.Revision())
 	f.loadTransient(stored[metaAging])
 	f.abandoned = layout.LastConsumer(s)
@@ -120,7 +120,7 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	if f.cfg.Tables.Mirror {
 		mirror = "1"
 	}
-	if f.mirrorAudited.Load() {
+	if !doubts.Mirrored {
 		mirrored = f.mirroredAt(cursor)
 	}
 	if !cursor.IsNone() && f.loading(cursor, settled) {

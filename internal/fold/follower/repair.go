@@ -177,7 +177,7 @@ func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
 	f.repairs.futile++
 	f.clearRefusal()
 	if ev.report.Artifact != "" {
-		f.mirrorAudited.Store(false)
+		in.Doubts.Mirrored = true
 		f.addLateGap(1) // its exporter may have had one
 	}
 	if in.Err == nil {

@@ -58,6 +58,7 @@ type Status struct {
 	refusedPermit repair.Permit // the one that the refused repair had, while Resumable
 	flushed       uint64        // ID of the last committed batch
 	startAudit    startAuditState
+	mirrorDoubted bool      // machine.Doubts.Mirrored
 	pendingSince  time.Time // when an audit became pending, or zero
 	outage        outageLog // zero while a watch is open
 	// denied is the latest watch error that was a denial. Each has its own address.
@@ -112,6 +113,7 @@ func (f *Follower) updateStatus() {
 	settled := f.late.limit(s.Settled)
 	s.CatchingUp = s.watch != nil && (settled < f.goal || s.Cursor.Revision() < s.watch.info.Last)
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
+	s.mirrorDoubted = f.m.Doubts().Mirrored
 	s.RoutineUntil = f.routineUntil(s)
 	s.Unconfirmed = uint64(f.notes.unconfirmed.Load())
 	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()

@@ -56,12 +56,7 @@ func (f *Follower) startSweeping(cursor kv.Cursor) (wait bool) {
 		return true
 	}
 	evicts := ow.reading.info.Retention.EvictsCurrentValues || cursor.SeenEvicting
-	if !evicts {
-		f.mirrorAudited.Store(true)
-	} else if !f.mirrorAudited.Load() {
-		f.wg.Go(f.askAudit)
-	}
-	f.updateStatus() // a sweep reads the cursor there
+	f.updateStatus() // a sweep reads the cursor and the doubt there
 	f.wg.Go(func() { f.sweepWhileOpen(ow) })
 	return evicts && !ow.after.IsNone()
 }
@@ -187,7 +182,7 @@ func (f *Follower) goneRows(ow *openWatch, info kv.LogInfo, n int) (rows []expir
 // removeGone removes the rows that info shows to be gone. Unless that is sure, it reads their keys first.
 func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
 	for previous := []expiry.Row(nil); ; {
-		audited := f.mirrorAudited.Load() // before the rows: an audit may record their TTLs meanwhile
+		audited := !f.Status().mirrorDoubted // before the rows: an audit may record their TTLs meanwhile
 		rows, applied, err := f.goneRows(ow, info, f.cfg.Repair.Chunk)
 		if err != nil || slices.Equal(rows, previous) {
 			return err

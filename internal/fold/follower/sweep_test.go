@@ -69,16 +69,16 @@ func TestSweepKeepsARowWhoseTTLIsRecordedMeanwhile(t *testing.T) {
 		info.Retention.MaxAge = time.Minute // a put to kvtest can't outlive a real one
 		var f *Follower
 		endAudit := func(string) protocol.RowKind {
-			f.mirrorAudited.Store(true)
+			f.published.set(Status{})
 			return protocol.RowMirrored
 		}
 		f = New(Config{Store: s, Watcher: log, Reader: log, Tables: repair.Tables{Kind: endAudit, Mirror: true}, Repair: repair.Options{Chunk: 1}})
 		f.ctx = t.Context()
-		f.mirrorAudited.Store(false)
+		f.published.set(Status{mirrorDoubted: true})
 		go func() { _ = f.removeGone(&openWatch{ctx: t.Context()}, info, true) }()
 		synctest.Wait()
-		if len(f.inbox) > 0 || !f.mirrorAudited.Load() {
-			t.Fatalf("the sweep removes %d live rows; it has looked: %v", len(f.inbox), f.mirrorAudited.Load())
+		if len(f.inbox) > 0 || f.Status().mirrorDoubted {
+			t.Fatalf("the sweep removes %d live rows; it has looked: %v", len(f.inbox), !f.Status().mirrorDoubted)
 		}
 	})
 }

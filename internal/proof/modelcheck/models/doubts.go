@@ -13,6 +13,7 @@ import (
 
 const (
 	doubtUnmarked = "a row that was deleted unseen is in doubt until it is marked"
+	doubtMirrored = "mirrored rows are in doubt until an audit has seen them"
 	doubtsEnd     = "once faults stop, every row is corrected and every doubt is cleared"
 )
 
@@ -43,6 +44,13 @@ var unmarkedDoubts = doubtWorld{
 	doubted:  func(s doubtState) bool { return s.lastWrong() <= s.m.Doubts().UnmarkedTo },
 }
 
+var mirroredDoubts = doubtWorld{
+	name:     "doubts-mirrored",
+	restored: func(uint64) machine.Repaired { return machine.Repaired{Doubts: machine.Raised{Mirrored: true}} },
+	property: doubtMirrored,
+	doubted:  func(s doubtState) bool { return s.m.Doubts().Mirrored },
+}
+
 func (w doubtWorld) model() modelcheck.Model[doubtState, doubtAction] {
 	return modelcheck.Model[doubtState, doubtAction]{
 		Name:      w.name,
@@ -56,7 +64,7 @@ func (w doubtWorld) model() modelcheck.Model[doubtState, doubtAction] {
 			modelcheck.Always(w.property, func(s doubtState) bool { return s.wrong == 0 || w.doubted(s) }),
 			modelcheck.FairEventually(doubtsEnd, func(s doubtState) bool {
 				d := s.m.Doubts()
-				return s.wrong == 0 && d.UnmarkedTo == 0
+				return s.wrong == 0 && d.UnmarkedTo == 0 && !d.Mirrored
 			}),
 		},
 	}
@@ -65,6 +73,7 @@ func (w doubtWorld) model() modelcheck.Model[doubtState, doubtAction] {
 func doubtModels() []modelcheck.Case {
 	return []modelcheck.Case{
 		modelcheck.CaseOf(unmarkedDoubts.model(), modelcheck.Options{}),
+		modelcheck.CaseOf(mirroredDoubts.model(), modelcheck.Options{}),
 	}
 }
 
@@ -88,5 +97,7 @@ func doubtMutations() []modelcheck.Mutation {
 		doubtMutation(unmarkedDoubts, "a failed audit counts", doubtUnmarked, succeed),
 		doubtMutation(unmarkedDoubts, "a restart forgets", doubtUnmarked, forget),
 		doubtMutation(unmarkedDoubts, "a loss asks for no audit", doubtsEnd, func(in *machine.Received) { in.Batch.AuditReasons = 0 }),
+		doubtMutation(mirroredDoubts, "a failed audit counts", doubtMirrored, succeed),
+		doubtMutation(mirroredDoubts, "the log's limits are ignored", doubtMirrored, func(in *machine.Opened) { in.Evicts = false }),
 	}
 }

@@ -47,6 +47,7 @@ const doubtFairActions = 4
 
 func (w doubtWorld) start(facts doubtFacts) doubtState {
 	cfg := machine.Config{HasStore: true, CanRepair: true, AuditsUnproven: true, MaxUpdates: 1, MaxBytes: 1, BulkUpdates: 9, MaxFailures: 1}
+	cfg.Sweeps = true
 	m, effects := machine.New(cfg, kv.CursorAt(facts.head), facts.storedAudit)
 	s := doubtState{m, doubtFacts{head: facts.head, faults: facts.faults, wrong: facts.wrong, stored: facts.stored, storedAudit: facts.storedAudit}}
 	w.carryOut(&s, effects)
@@ -98,6 +99,7 @@ func (w doubtWorld) carryOut(s *doubtState, effects []machine.Effect) {
 func (s *doubtState) store(flush machine.Flush) {
 	d := s.m.Doubts()
 	s.stored, s.storedAudit = machine.Raised{UnmarkedTo: d.UnmarkedTo}, flush.PendingAudit
+	s.stored.Mirrored = d.Mirrored
 }
 
 // lastWrong returns the highest revision that left a wrong row. There must be one.
@@ -109,7 +111,7 @@ func (w doubtWorld) input(s *doubtState, a doubtAction) machine.Input {
 	switch {
 	case a == "the watch opens" && s.opening:
 		s.opening, s.corrects = false, 0
-		return machine.Opened{Head: s.head}
+		return machine.Opened{Head: s.head, Evicts: true}
 	case a == "the audit is due" && s.auditArmed:
 		s.auditArmed = false
 		return machine.TimerFired{Timer: machine.TimerAudit}

@@ -7,6 +7,7 @@ import "encoding/binary"
 //	Kind           Urgent audit                 Limits the settled revision  Cleared by
 //	unmarked rows  once a watch has caught up   no                           an audit; a repair that had work
 //	mirrored rows  once a watch has caught up   no                           an audit; a log that never evicted
+//	late gaps      if a check finds evidence    yes                          an audit; a check without evidence
 //
 // An audit clears only the doubts that were there when it began, and none if a repair or a new watch has started since.
 type Doubts struct {
@@ -15,6 +16,7 @@ type Doubts struct {
 	// Mirrored means that the tables which drop aged-out rows may have stale rows, or rows whose TTL is not recorded.
 	Mirrored bool
 
+	gaps    lateGaps
 	covered coverage
 }
 
@@ -22,12 +24,14 @@ type Doubts struct {
 type coverage struct {
 	unmarkedTo uint64
 	mirrored   bool
+	lastGap    uint64 // a Gap.Number
 }
 
 // Raised holds the doubts that an input brings. A zero field changes nothing.
 type Raised struct {
 	UnmarkedTo uint64
 	Mirrored   bool
+	Gap        Gap
 }
 
 // Resumed brings the doubts that the store holds from an earlier run. It comes before any other input.
@@ -48,7 +52,7 @@ func (d *Doubts) raise(r Raised, out []Effect) []Effect {
 		d.UnmarkedTo = r.UnmarkedTo
 	}
 	d.Mirrored = d.Mirrored || r.Mirrored
-	return out
+	return d.gaps.add(r.Gap, out)
 }
 
 // reviewDoubts is called when a watch has caught up. It reports whether a doubt needs an urgent audit.
@@ -64,6 +68,7 @@ func (m *M) reviewDoubts() (urgent bool) {
 func (d *Doubts) auditBegan() {
 	d.covered.unmarkedTo = d.UnmarkedTo
 	d.covered.mirrored = d.Mirrored
+	d.covered.lastGap = d.gaps.count
 }
 
 func (d *Doubts) auditCanceled() { d.covered = coverage{} }
@@ -79,7 +84,7 @@ func (d *Doubts) audited(in Audited, out []Effect) []Effect {
 		out = append(out, RowsMarked{})
 	}
 	d.Mirrored = d.Mirrored && !covered.mirrored
-	return out
+	return d.gaps.clear(covered.lastGap, out)
 }
 
 func (d *Doubts) repaired(in Repaired, out []Effect) []Effect {
@@ -94,5 +99,7 @@ func (d *Doubts) appendState(out []byte) []byte {
 		return append(out, 0)
 	}
 	out = append(out, bits(true, d.Mirrored, d.covered.mirrored))
+	out = appendGap(appendGap(out, d.gaps.checking), d.gaps.waiting)
+	out = binary.AppendUvarint(binary.AppendUvarint(out, d.gaps.count), d.covered.lastGap)
 	return binary.AppendUvarint(binary.AppendUvarint(out, d.UnmarkedTo), d.covered.unmarkedTo)
 }

@@ -39,6 +39,7 @@ func (m *M) AppendState(out []byte) []byte {
 	if r.step >= repairDecided {
 		o := &r.outcome
 		out = appendAudit(appendCursor(append(out, bits(o.Relist, o.NewLog)), o.Cursor), o.PendingAudit)
+		out = appendGap(out, o.WholeLog)
 	}
 	out = binary.AppendUvarint(out, uint64(len(m.queue.batches)))
 	for i := range m.queue.batches {

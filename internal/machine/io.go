@@ -131,6 +131,8 @@ type Repaired struct {
 	Marked bool
 	// Doubts are about the rows that it has brought. They apply even with Err.
 	Doubts Raised
+	// WholeLog replaces the gaps that are not cleared when the outcome is committed, since their revisions may be another log's.
+	WholeLog Gap
 }
 
 // RepairFailed answers Repair when a retry may succeed.

@@ -200,6 +200,8 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 		out = m.watchGone(EndTransient, in.Err, out)
 	case Audited:
 		out = m.audited(in, out)
+	case GapChecked:
+		out = m.doubts.gaps.clear(in.Number, out)
 	case TimerFired:
 		out = m.timer(in.Timer, out)
 	case Drain:

@@ -144,13 +144,13 @@ func (m *M) injected(b Batch) {
 // commitState commits a changed cursor or pending audit when there are no updates to carry it, and then opens the watch
 // that follows a repair.
 func (m *M) commitState(out []Effect) []Effect {
-	r, newLog := &m.repair, false
+	r, tookOver := &m.repair, false
 	switch {
 	case r.step >= repairDecided && m.phase != PhaseOpening: // a shutdown drops the outcome
 		r.step = repairNone
 	case r.step == repairDecided:
 		m.takeOver()
-		newLog = r.outcome.NewLog
+		tookOver = true
 	}
 	want := m.committed
 	if r.step == repairCommitting {
@@ -158,12 +158,15 @@ func (m *M) commitState(out []Effect) []Effect {
 	}
 	want.SeenEvicting = m.seen.SeenEvicting
 	switch {
-	case want != m.committed || m.pendingAudit != m.storedAudit || newLog:
+	case want != m.committed || m.pendingAudit != m.storedAudit || tookOver && r.outcome.NewLog:
 		m.flush, m.stage = Flush{Cursor: want, PendingAudit: m.pendingAudit}, stageStore
-		if m.cfg.HasStore {
-			return append(out, ApplyStore{Flush: m.flush})
+		if !m.cfg.HasStore {
+			return m.flushDone(out)
 		}
-		return m.flushDone(out)
+		out = append(out, ApplyStore{Flush: m.flush})
+		if tookOver {
+			out = m.doubts.gaps.replace(r.outcome.WholeLog, out)
+		}
 	case r.step == repairCommitting:
 		r.step = repairNone
 		return m.openWatch(OpenWatch{After: m.seen, Relist: r.outcome.Relist}, out)

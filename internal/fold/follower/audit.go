@@ -39,11 +39,10 @@ type auditState struct {
 	id         uint64 // of the running audit; changes from any other are refused
 	stop       context.CancelFunc
 	timer      *time.Timer
-	urgent     bool   // the next audit does not wait for AuditEvery
-	wasUrgent  bool   // the running one
-	wasAwaited bool   // the running one
-	lateGaps   uint64 // the number of the last one before it began
-	failures   int    // in a row
+	urgent     bool // the next audit does not wait for AuditEvery
+	wasUrgent  bool // the running one
+	wasAwaited bool // the running one
+	failures   int  // in a row
 	ended      time.Time
 	took       time.Duration
 }
@@ -107,7 +106,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 	a.now.Store(false)
 	a.id++
 	a.wasUrgent, a.urgent = a.urgent, false
-	a.lateGaps, a.wasAwaited = f.late.count, a.awaited.Swap(false)
+	a.wasAwaited = a.awaited.Swap(false)
 	f.repairs.startedAt = e.Committed
 	ctx, cancel := context.WithCancel(f.ctx)
 	a.stop = cancel
@@ -170,7 +169,6 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 	f.logReport(&f.draft.Audit, ev.report, f.cfg.Events.AuditDone, "audit", in.Err)
 	if succeeded {
 		f.late.caughtUp.Store(a.ended.Add(-a.took).UnixNano())
-		f.gapsChecked(a.lateGaps)
 	}
 	return in
 }

@@ -67,7 +67,7 @@ type Follower struct {
 	flush     flushState        // lent to the worker for each job
 	repairs   repairState
 	audits    auditState
-	late      lateGaps
+	late      gapChecks
 	loadErr   error  // of reading the store in New
 	loadTo    uint64 // the revision at which the store's first load ends
 	goal      uint64 // the settled revision at which the latest watch has caught up
@@ -96,7 +96,6 @@ type event struct {
 	swept    bool            // without an input: the first sweep of a watch has ended
 	lost     bool            // with Opened and Received: deletes up to there may have been evicted unseen
 	late     trim.Gap        // with Opened and Received: skipped revisions that must be checked, if any
-	checked  uint64          // without an input: the number of a late gap that needs no audit
 	urgent   bool            // the audit that the input calls for is urgent
 }
 
@@ -272,8 +271,6 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 	case nil:
 		if ev.refusal != nil {
 			f.refused(ev)
-		} else if ev.checked != 0 {
-			f.gapsChecked(ev.checked)
 		} else if ev.swept {
 			f.becomeLoaded()
 		} else { // a watch did open, so earlier failures are over
@@ -287,7 +284,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		if ev.lost {
 			in.Doubts.UnmarkedTo = in.Head
 		}
-		f.checkGap(ev.late)
+		in.Doubts.Gap = f.lateGap(ev.late, f.draft.Settled)
 		return in, true
 	case machine.OpenFailed:
 		f.lost("opening the watch failed", in.Err)
@@ -301,7 +298,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		if ev.lost {
 			in.Doubts.UnmarkedTo = f.draft.Head
 		}
-		f.checkGap(ev.late)
+		in.Doubts.Gap = f.lateGap(ev.late, f.draft.Settled)
 		return in, true
 	case machine.Injected:
 		if err := f.superseded(ev.from); err != nil {
@@ -395,6 +392,10 @@ func (f *Follower) do(e machine.Effect) {
 		f.startRepair(e)
 	case machine.Audit:
 		f.startAudit(e)
+	case machine.CheckGap:
+		f.checkGap(e.Gap)
+	case machine.GapsCleared:
+		f.gapsCleared(e.Next)
 	case machine.RowsMarked:
 		f.commitRecords()
 	}
@@ -429,7 +430,7 @@ func (f *Follower) checkHydrated() {
 	if f.hydrated || !f.loaded || f.draft.Settled < f.goal {
 		return
 	}
-	if f.draft.Resumed && f.late.limit(f.draft.Settled) < f.goal {
+	if f.draft.Resumed && f.m.Doubts().LimitSettled(f.draft.Settled) < f.goal {
 		return
 	}
 	cursor := f.m.Committed()

@@ -18,7 +18,7 @@ const (
 	// metaMirrored holds Config.MirroredID once those tables have no stale row from earlier, and the TTLs of all rows are recorded.
 	// It ends with the cursor, so it is void after a run of a version that does not record TTLs.
 	metaMirrored = "mirrored"
-	// metaCaughtUp holds lateGaps.caughtUp in decimal, rounded down to a minute. It is absent while a long absence is unchecked.
+	// metaCaughtUp holds gapChecks.caughtUp in decimal, rounded down to a minute. It is absent while a long absence is unchecked.
 	metaCaughtUp = "caught-up"
 )
 
@@ -129,7 +129,7 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	if doubts.UnmarkedTo != 0 {
 		unmarked = strconv.FormatUint(doubts.UnmarkedTo, 10)
 	}
-	if settled = f.late.limit(settled); settled < cursor.Revision() {
+	if settled = doubts.LimitSettled(settled); settled < cursor.Revision() {
 		belowCursor = strconv.FormatUint(settled, 10)
 	}
 	return records{mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord(), f.caughtUpRecord(cursor)}

@@ -178,10 +178,11 @@ func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
 	f.clearRefusal()
 	if ev.report.Artifact != "" {
 		in.Doubts.Mirrored = true
-		f.addLateGap(1) // its exporter may have had one
+		in.Doubts.Gap = f.unwatchedGap(1) // its exporter may have had one
 	}
 	if in.Err == nil {
 		f.noteOutcome(ev.outcome, ev.report)
+		in.WholeLog = f.wholeLogGap()
 		if hadWork(ev.report) {
 			in.Marked, in.Doubts.UnmarkedTo = true, ev.outcome.Unmarked
 		}
@@ -267,7 +268,6 @@ func (f *Follower) adoptIdentity() {
 	if f.repairs.identity != nil {
 		f.log.setIdentity(*f.repairs.identity)
 		f.draft.Head, f.draft.Settled, f.flush.replacedAt = 0, 0, 0 // they may be another log's
-		f.restartLateGaps()
 		f.repairs.identity, f.lostAt, f.watermark = nil, time.Time{}, kv.Watermark{}
 	}
 }

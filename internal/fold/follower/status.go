@@ -110,7 +110,7 @@ func (f *Follower) updateStatus() {
 		s.watch, s.whole = f.watch.reading, f.watch.whole
 		s.outage = outageLog{}
 	}
-	settled := f.late.limit(s.Settled)
+	settled := f.m.Doubts().LimitSettled(s.Settled)
 	s.CatchingUp = s.watch != nil && (settled < f.goal || s.Cursor.Revision() < s.watch.info.Last)
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
 	s.mirrorDoubted = f.m.Doubts().Mirrored
@@ -124,7 +124,9 @@ func (f *Follower) updateStatus() {
 // publishDraft publishes the draft, whose own settled revision disregards late gaps.
 func (f *Follower) publishDraft() {
 	s := f.draft
-	s.Settled = f.late.limit(s.Settled)
+	if f.m != nil { // nil if the store could not be read
+		s.Settled = f.m.Doubts().LimitSettled(s.Settled)
+	}
 	f.published.set(s)
 }
 

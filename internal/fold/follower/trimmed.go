@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -14,49 +15,32 @@ import (
 
 // A delete marker can be removed before a late watch has delivered it. So when a late watch skips revisions, the settled
 // revision stops rising until they are checked. The check is a read of the bucket's state. Only if that gives evidence of a
-// removal does an audit follow.
+// removal does an audit follow. The machine holds the gaps. This file finds them and runs the checks.
 
-// lateGaps holds the gaps that are not checked yet. It belongs to the loop, except for on and caughtUp.
-type lateGaps struct {
+// gapChecks holds the settings and times of the checks. It belongs to the loop, except for on and caughtUp.
+type gapChecks struct {
 	on bool // a table has an owner, and audits are possible
 	// caughtUp is a time at which the log had nothing that the fold has not committed since, in Unix nanoseconds. 0 is unknown.
 	caughtUp atomic.Int64
 
-	count     uint64    // of all gaps so far
-	checking  *lateGap  // may be nil
-	waiting   *lateGap  // all later ones, merged; may be nil
 	notBefore time.Time // for the next check
-}
-
-type lateGap struct {
-	trim.Gap
-	number  uint64 // of the last gap that it includes
-	settled uint64 // the settled revision before it
-}
-
-// limit returns the part of a settled revision that no unchecked gap affects.
-func (g *lateGaps) limit(settled uint64) uint64 {
-	if g.checking == nil {
-		return settled
-	}
-	return min(settled, g.checking.settled)
 }
 
 // watchLateGaps turns the checks on if the fold needs them.
 func (f *Follower) watchLateGaps() {
 	f.late.on = f.cfg.Tables.OfSession != nil && f.auditEvery() >= 0
 	if f.draft.Settled < f.draft.Cursor.Revision() { // the last run may have ended before a check
-		f.addLateGap(f.draft.Settled + 1)
+		f.inherited.Gap = f.unwatchedGap(f.draft.Settled + 1)
 	}
 }
 
 // away returns the longest that the fold can have been behind. It uses the wall clock, which runs on while a machine sleeps.
-func (g *lateGaps) away() time.Duration { return time.Since(time.Unix(0, g.caughtUp.Load())) }
+func (g *gapChecks) away() time.Duration { return time.Since(time.Unix(0, g.caughtUp.Load())) }
 
 // caughtUpRecord returns the value of metaCaughtUp to commit with a cursor.
 func (f *Follower) caughtUpRecord(cursor kv.Cursor) string {
 	g := &f.late
-	if !g.on || g.checking != nil && g.checking.Old() || g.waiting != nil && g.waiting.Old() {
+	if !g.on || (trim.Gap{Age: f.m.Doubts().GapAge()}).Old() {
 		return ""
 	}
 	at := g.caughtUp.Load()
@@ -111,55 +95,35 @@ func (r *reading) ageOf(unixNano int64) time.Duration {
 	return now.Sub(time.Unix(0, unixNano))
 }
 
-// addLateGap has the revisions from first on checked, which the fold has passed without a watch.
-func (f *Follower) addLateGap(first uint64) { f.checkGap(trim.Gap{First: first, Age: f.late.away()}) }
-
-// checkGap holds the settled revision until a gap is checked. It does nothing for the zero Gap.
-func (f *Follower) checkGap(gap trim.Gap) {
-	g := &f.late
-	if gap.First == 0 || !g.on || !f.log.markerRules().Purge {
-		return
+// lateGap returns a gap for the machine, with the settled revision before it. It is zero if no check is needed.
+func (f *Follower) lateGap(gap trim.Gap, settled uint64) machine.Gap {
+	if gap.First == 0 || !f.late.on || !f.log.markerRules().Purge {
+		return machine.Gap{}
 	}
-	if g.waiting == nil {
-		g.waiting = &lateGap{settled: f.draft.Settled}
-	}
-	g.count++
-	g.waiting.number, g.waiting.Gap = g.count, g.waiting.Merge(gap)
-	f.checkNextGap()
+	return machine.Gap{First: gap.First, Age: gap.Age, Settled: settled}
 }
 
-// restartLateGaps replaces the unchecked gaps by one that covers the whole log, since their revisions may be another log's.
-func (f *Follower) restartLateGaps() {
-	if g := &f.late; g.checking != nil {
-		g.checking, g.waiting = nil, nil
-		f.checkGap(trim.Gap{First: 1, Age: trim.Life})
-	}
+// unwatchedGap returns the gap of the revisions from first on, which the fold has passed without a watch.
+func (f *Follower) unwatchedGap(first uint64) machine.Gap {
+	return f.lateGap(trim.Gap{First: first, Age: f.late.away()}, f.draft.Settled)
 }
 
-// gapsChecked drops the gaps up to a number.
-func (f *Follower) gapsChecked(number uint64) {
-	g := &f.late
-	if g.checking == nil || g.checking.number > number {
-		return
+// wholeLogGap returns a gap of all revisions, so old that only an audit clears it.
+func (f *Follower) wholeLogGap() machine.Gap { return f.lateGap(trim.Gap{First: 1, Age: trim.Life}, 0) }
+
+// gapsCleared starts the next check, if there is one, and stores the settled revision.
+func (f *Follower) gapsCleared(next machine.Gap) {
+	f.late.notBefore = time.Now().Add(pace.Jitter(pace.Interval(0, pace.Guard, f.log.latest.Load().info.Consumers)))
+	if next.First != 0 {
+		f.checkGap(next)
 	}
-	g.checking = nil
-	if g.waiting != nil && g.waiting.number <= number {
-		g.waiting = nil
-	}
-	g.notBefore = time.Now().Add(pace.Jitter(pace.Interval(0, pace.Guard, f.log.latest.Load().info.Consumers)))
-	f.checkNextGap()
 	f.commitRecords()
 	f.checkHydrated()
 }
 
-// checkNextGap starts a check unless one is running.
-func (f *Follower) checkNextGap() {
-	g := &f.late
-	if g.checking != nil || g.waiting == nil {
-		return
-	}
-	g.checking, g.waiting = g.waiting, nil
-	gap, head, checkAt := *g.checking, max(f.draft.Head, f.draft.Cursor.Revision()), g.notBefore
+// checkGap checks a gap in the background.
+func (f *Follower) checkGap(gap machine.Gap) {
+	head, checkAt := max(f.draft.Head, f.draft.Cursor.Revision()), f.late.notBefore
 	if now := time.Now(); f.hydrated && checkAt.Before(now) { // all nodes see a gap at the same moment
 		checkAt = now.Add(rand.N(pace.Interval(0, pace.Guard, f.log.latest.Load().info.Consumers) + 1))
 	}
@@ -167,8 +131,8 @@ func (f *Follower) checkNextGap() {
 		if backoff.Sleep(f.ctx, time.Until(checkAt)) != nil {
 			return
 		}
-		if f.hasAllMarkers(gap.Gap, head) {
-			f.post(event{checked: gap.number})
+		if f.hasAllMarkers(trim.Gap{First: gap.First, Age: gap.Age}, head) {
+			f.post(event{in: machine.GapChecked{Number: gap.Number}})
 		} else {
 			f.awaitFewListings(f.ctx)
 			f.auditAtOnce()

@@ -14,6 +14,7 @@ import (
 const (
 	doubtUnmarked = "a row that was deleted unseen is in doubt until it is marked"
 	doubtMirrored = "mirrored rows are in doubt until an audit has seen them"
+	doubtSettled  = "the settled revision stays below a missed delete"
 	doubtsEnd     = "once faults stop, every row is corrected and every doubt is cleared"
 )
 
@@ -51,6 +52,18 @@ var mirroredDoubts = doubtWorld{
 	doubted:  func(s doubtState) bool { return s.m.Doubts().Mirrored },
 }
 
+var gapDoubts = doubtWorld{
+	name: "doubts-gaps",
+	delivered: func(revision uint64) machine.Received {
+		return machine.Received{Doubts: machine.Raised{Gap: machine.Gap{First: revision, Settled: revision - 1}}}
+	},
+	restored: func(revision uint64) machine.Repaired {
+		return machine.Repaired{Doubts: machine.Raised{Gap: machine.Gap{First: 1, Settled: revision - 1}}, WholeLog: machine.Gap{First: 1}}
+	},
+	property: doubtSettled,
+	doubted:  func(s doubtState) bool { return s.m.Doubts().LimitSettled(s.head) < s.firstWrong() },
+}
+
 func (w doubtWorld) model() modelcheck.Model[doubtState, doubtAction] {
 	return modelcheck.Model[doubtState, doubtAction]{
 		Name:      w.name,
@@ -64,7 +77,7 @@ func (w doubtWorld) model() modelcheck.Model[doubtState, doubtAction] {
 			modelcheck.Always(w.property, func(s doubtState) bool { return s.wrong == 0 || w.doubted(s) }),
 			modelcheck.FairEventually(doubtsEnd, func(s doubtState) bool {
 				d := s.m.Doubts()
-				return s.wrong == 0 && d.UnmarkedTo == 0 && !d.Mirrored
+				return s.wrong == 0 && d.UnmarkedTo == 0 && !d.Mirrored && d.LimitSettled(s.head) == s.head
 			}),
 		},
 	}
@@ -74,6 +87,7 @@ func doubtModels() []modelcheck.Case {
 	return []modelcheck.Case{
 		modelcheck.CaseOf(unmarkedDoubts.model(), modelcheck.Options{}),
 		modelcheck.CaseOf(mirroredDoubts.model(), modelcheck.Options{}),
+		modelcheck.CaseOf(gapDoubts.model(), modelcheck.Options{}),
 	}
 }
 
@@ -99,5 +113,9 @@ func doubtMutations() []modelcheck.Mutation {
 		doubtMutation(unmarkedDoubts, "a loss asks for no audit", doubtsEnd, func(in *machine.Received) { in.Batch.AuditReasons = 0 }),
 		doubtMutation(mirroredDoubts, "a failed audit counts", doubtMirrored, succeed),
 		doubtMutation(mirroredDoubts, "the log's limits are ignored", doubtMirrored, func(in *machine.Opened) { in.Evicts = false }),
+		doubtMutation(gapDoubts, "a restart forgets", doubtSettled, forget),
+		doubtMutation(gapDoubts, "a check clears a later gap", doubtSettled, func(in *machine.GapChecked) { in.Number++ }),
+		doubtMutation(gapDoubts, "a repair drops the gaps", doubtSettled, func(in *machine.Repaired) { in.WholeLog = machine.Gap{} }),
+		doubtMutation(gapDoubts, "evidence asks for no audit", doubtsEnd, func(in *machine.RetentionRead) { in.Audit = false }),
 	}
 }

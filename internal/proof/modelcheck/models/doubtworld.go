@@ -33,6 +33,7 @@ type doubtFacts struct {
 
 	// The effects that are not answered yet.
 	opening, receiving, repairing, auditing, auditArmed bool
+	cleanChecks, failedChecks                           uint16 // a bit for each Gap.Number
 }
 
 type doubtAction string
@@ -40,10 +41,11 @@ type doubtAction string
 // doubtActions begins with the doubtFairActions that go on once faults have stopped.
 var doubtActions = []doubtAction{
 	"the watch opens", "the audit is due", "the audit succeeds", "an artifact is restored",
+	"the oldest check ends",
 	"a delivery raises a needless doubt", "a delivery leaves a wrong row", "the audit fails", "the watch is lost", "the cursor expires", "restart",
 }
 
-const doubtFairActions = 4
+const doubtFairActions = 5
 
 func (w doubtWorld) start(facts doubtFacts) doubtState {
 	cfg := machine.Config{HasStore: true, CanRepair: true, AuditsUnproven: true, MaxUpdates: 1, MaxBytes: 1, BulkUpdates: 9, MaxFailures: 1}
@@ -88,6 +90,10 @@ func (w doubtWorld) carryOut(s *doubtState, effects []machine.Effect) {
 			} else {
 				answers = append(answers, machine.TimerFired{Timer: e.Timer})
 			}
+		case machine.CheckGap:
+			s.check(e.Gap)
+		case machine.GapsCleared:
+			s.check(e.Next)
 		}
 	}
 	for _, in := range answers {
@@ -100,10 +106,38 @@ func (s *doubtState) store(flush machine.Flush) {
 	d := s.m.Doubts()
 	s.stored, s.storedAudit = machine.Raised{UnmarkedTo: d.UnmarkedTo}, flush.PendingAudit
 	s.stored.Mirrored = d.Mirrored
+	if settled := d.LimitSettled(s.head); settled < s.head {
+		s.stored.Gap = machine.Gap{First: settled + 1, Settled: settled}
+	}
+}
+
+// check reads the log at once. Its result arrives later.
+func (s *doubtState) check(gap machine.Gap) {
+	switch {
+	case gap.First == 0:
+	case s.wrong>>gap.First == 0:
+		s.cleanChecks |= 1 << gap.Number
+	default:
+		s.failedChecks |= 1 << gap.Number
+	}
+}
+
+// endCheck returns the result of the oldest check.
+func (s *doubtState) endCheck() machine.Input {
+	number := bits.TrailingZeros16(s.cleanChecks | s.failedChecks)
+	if s.failedChecks&(1<<number) != 0 {
+		s.failedChecks &^= 1 << number
+		return machine.RetentionRead{Audit: true}
+	}
+	s.cleanChecks &^= 1 << number
+	return machine.GapChecked{Number: uint64(number)}
 }
 
 // lastWrong returns the highest revision that left a wrong row. There must be one.
 func (s *doubtState) lastWrong() uint64 { return uint64(bits.Len8(s.wrong) - 1) }
+
+// firstWrong returns the lowest such revision.
+func (s *doubtState) firstWrong() uint64 { return uint64(bits.TrailingZeros8(s.wrong)) }
 
 // input applies an action to the facts and returns what the machine learns of it, or nil if the action is not possible.
 func (w doubtWorld) input(s *doubtState, a doubtAction) machine.Input {
@@ -121,6 +155,8 @@ func (w doubtWorld) input(s *doubtState, a doubtAction) machine.Input {
 	case a == "the audit fails" && s.auditing:
 		s.auditing, s.corrects, s.faults = false, 0, s.faults+1
 		return machine.Audited{Err: errDoubtFault}
+	case a == "the oldest check ends" && s.cleanChecks|s.failedChecks != 0:
+		return s.endCheck()
 	case a == "an artifact is restored" && s.repairing:
 		s.repairing, s.head, s.wrong = false, s.head+1, 1<<1
 		in := w.restored(s.head)

@@ -161,14 +161,25 @@ func (r *revivedRows) list(ctx context.Context) (map[string]revivedRow, error) {
 	return found, nil
 }
 
-// unwanted reports whether the row names its session although that does not hold it. sure is false while the session writes
+// ListedRow is what a session knows about a row in the bucket that names it.
+type ListedRow struct {
+	// Current means that the row has the session's current ID, and that the bucket was not re-created.
+	Current bool
+	// Held means that the session has recorded the key as its own, and Writing that a write to the key has not returned.
+	Held, Writing bool
+}
+
+// Unwanted reports whether the row names its session although that does not hold it. sure is false while the session writes
 // the key, since the row may come from that write.
+func (r ListedRow) Unwanted() (unwanted, sure bool) { return r.Current && !r.Held, !r.Writing }
+
+// unwanted calls ListedRow.Unwanted with the session's present state.
 func (r revivedRow) unwanted(key string) (unwanted, sure bool) {
 	s := r.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, held := s.rows[key]
-	return !held && s.sameLog() && r.owner == s.currentID(), s.writing[key] == 0
+	return ListedRow{Current: s.sameLog() && r.owner == s.currentID(), Held: held, Writing: s.writing[key] > 0}.Unwanted()
 }
 
 // deleteFound deletes each row at the version that was listed, so it can't remove a later write.

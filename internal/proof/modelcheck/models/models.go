@@ -49,6 +49,7 @@ func All() []modelcheck.Case {
 		reloadModels(),
 		trimModels(),
 		doubtModels(),
+		revivedModels(),
 		planModels(),
 		reconcileModels(),
 	)
@@ -92,6 +93,7 @@ func Mutations() []modelcheck.Mutation {
 		reloadMutations(),
 		trimMutations(),
 		doubtMutations(),
+		revivedMutations(),
 		planMutations(),
 		reconcileMutations(),
 	)

@@ -31,6 +31,7 @@ func (w *itemWorld) storeBadRow() uint64 {
 
 // die ends a node, and leaves its record of starts as the death of the process would.
 func (w *itemWorld) die(db *itemDB) {
+	synctest.Wait() // the record is written in the background
 	path := filepath.Join(w.dir, "starting")
 	record, err := os.ReadFile(path)
 	must(w.t, db.Close())
@@ -96,7 +97,9 @@ func TestAProgramThatDiesOnAStoredRowComesBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
 				const most = 4 // so the fifth start has the correction
-				want := correct(w, w.storeBadRow())
+				rev := w.storeBadRow()
+				w.die(w.open()) // the crash that calls for the correction
+				want := correct(w, rev)
 				for deaths := 0; deaths <= most; deaths++ {
 					db := w.open()
 					if w.served(db)["x"] == want {
@@ -146,7 +149,6 @@ func (w *itemWorld) timeStart(live func(*itemDB), opts ...fold.Option) time.Dura
 	db := w.open(opts...)
 	took := time.Since(began)
 	live(db)
-	synctest.Wait()
 	w.die(db)
 	return took
 }

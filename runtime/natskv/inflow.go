@@ -18,11 +18,12 @@ const pullExpires = 30 * time.Second
 type inflow struct {
 	acks     jsapi.AckParser
 	updates  []kv.Update
-	bytes    int    // of updates
-	last     mark   // the last delivery; initially the cursor
-	gapped   bool   // a revision was skipped since the last gap check
-	paused   bool   // nothing more is requested until the reader makes room
-	activity uint64 // incremented on each message and when pulling restarts
+	bytes    int      // of updates
+	last     mark     // the last delivery; initially the cursor
+	gapped   bool     // a revision was skipped since the last gap check
+	paused   bool     // nothing more is requested until the reader makes room
+	activity uint64   // incremented on each message and when pulling restarts
+	status   liveness // at the last message that was no delivery
 	snapshot snapshot
 	lost     error // why the watch has ended
 
@@ -52,6 +53,7 @@ func (w *watch) onMessage(m *nats.Msg) {
 	if n := len(w.b.prefix); len(m.Subject) > n && m.Subject[:n] == w.b.prefix {
 		w.deliverLocked(m, m.Subject[n:])
 	} else {
+		w.in.status = liveness{activity: w.in.activity, at: time.Now()}
 		w.statusLocked(m)
 	}
 	w.noteReachedLocked()

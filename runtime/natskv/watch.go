@@ -87,7 +87,7 @@ type watch struct {
 	removedAt time.Time // when leftovers were last removed
 }
 
-// liveness records when the reader last saw inflow.activity change.
+// liveness is a value of inflow.activity, and when that was first seen.
 type liveness struct {
 	activity uint64
 	at       time.Time
@@ -142,6 +142,8 @@ func (w *watch) await(ctx context.Context) error {
 	wait := min(w.b.cfg.Watch.Heartbeat/2, w.probeEvery(), time.Second)
 	if w.belowGoal() || w.out.reported.pending > 0 {
 		wait = min(wait, hydrateProbeEvery)
+	} else {
+		wait = w.idleWait(wait)
 	}
 	if w.gaps.hold > 0 {
 		wait = min(wait, w.gaps.hold)
@@ -166,15 +168,37 @@ func (w *watch) await(ctx context.Context) error {
 	return nil
 }
 
+// idleWait lets a watch that receives only heartbeats sleep until its next probe, or until their absence would end it. For any
+// other watch it returns tick.
+func (w *watch) idleWait(tick time.Duration) time.Duration {
+	w.mu.Lock()
+	in, p := &w.in, &w.plan
+	heard := in.status.at
+	idle := in.activity == in.status.activity && !in.probing && !in.gapped && !in.paused && !in.drain.wanted && in.last.pending == 0
+	w.mu.Unlock()
+	if !idle || w.b.api.leftovers.any() {
+		return tick
+	}
+	quiet := min(time.Since(p.probedAt), time.Since(p.dataAt), time.Since(p.offeredAt))
+	untilProbe := w.probeInterval() - quiet + tick/2 // a poll that is due at the same time goes first, and saves the probe
+	return max(tick, min(untilProbe, w.maxSilence()-time.Since(heard)))
+}
+
+// maxSilence returns how long a watch may receive nothing.
+func (w *watch) maxSilence() time.Duration { return 5 * w.b.cfg.Watch.Heartbeat / 2 }
+
 // checkAlive ends a watch whose heartbeats have stopped.
 func (w *watch) checkAlive() {
 	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.in.status.activity > w.alive.activity {
+		w.alive = w.in.status
+	}
 	if w.in.activity != w.alive.activity || w.in.paused || w.puller.Waiting() {
 		w.alive.activity, w.alive.at = w.in.activity, now
 	}
-	if quiet := now.Sub(w.alive.at); quiet > 5*w.b.cfg.Watch.Heartbeat/2+w.startupLocked() {
+	if quiet := now.Sub(w.alive.at); quiet > w.maxSilence()+w.startupLocked() {
 		w.loseLocked(fmt.Sprintf("no message or heartbeat for %v", quiet.Round(time.Millisecond)), nil)
 	}
 }

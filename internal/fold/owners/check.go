@@ -8,13 +8,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 const (
-	// A session compares its rows with its fold's every compareEvery, or every compareShare for each row.
+	// While its fold changes, a session compares its rows with the fold's every compareEvery, or every compareShare for each row.
 	compareEvery, compareShare = 500 * time.Millisecond, time.Millisecond
 	// A fold that is behind for longer than maxLag shows nothing about the rows.
 	maxLag = 2 * time.Second
@@ -52,24 +53,41 @@ type difference struct{ session, fold kv.Version }
 // logState changes with each write and each removal.
 type logState struct{ last, messages uint64 }
 
-// checkRows checks the rows until ctx ends.
-func (s *Session) checkRows(ctx context.Context) {
-	c := &checker{session: s}
-	for n := 0; elect.Sleep(ctx, pace.Interval(compareEvery, compareShare, n)); {
-		rows := s.rowsToCheck()
-		n = len(rows)
-		if n > 0 && s.Context().Err() == nil {
-			c.check(ctx, rows)
-		}
-	}
+// checkRows adds the task that checks the rows.
+func (s *Session) checkRows() (stop func()) {
+	c, g := &checker{session: s}, s.tables.Tasks
+	return g.Add(task.Task{
+		Name: "check owned rows", Do: c.attempt, Delay: pace.Jitter(compareEvery), Wake: []*task.Signal{&g.Committed, &g.Changed},
+	})
 }
 
-func (s *Session) rowsToCheck() map[string]row {
+// attempt checks the rows. If that leaves no question open, only a change of the fold or the next poll leads to another.
+func (c *checker) attempt(ctx context.Context) (task.Next, error) {
+	s := c.session
+	rows, settled := s.rowsToCheck()
+	next := task.Next{Rest: pace.Jitter(pace.Interval(compareEvery, compareShare, len(rows)))}
+	switch {
+	case s.Context().Err() != nil:
+		settled = false
+	case len(rows) == 0:
+		next.At = time.Now().Add(min(s.ttl, maxPollPause))
+	default:
+		settled = c.check(ctx, rows) && settled
+		next.At = c.nextPoll
+	}
+	if !settled {
+		next.At = time.Now()
+	}
+	return next, nil
+}
+
+// rowsToCheck returns the rows that can be checked now. all is false if there are others, or a write is under way.
+func (s *Session) rowsToCheck() (rows map[string]row, all bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	rows := maps.Clone(s.rows)
+	rows = maps.Clone(s.rows)
 	maps.DeleteFunc(rows, func(_ string, r row) bool { return !s.checks(r) })
-	return rows
+	return rows, len(rows) == len(s.rows) && len(s.writing) == 0
 }
 
 // checks is false for a row that the running call of register may be about to write. The caller must hold mu.
@@ -77,7 +95,8 @@ func (s *Session) checks(r row) bool {
 	return r.state != rowUnsure && (s.call == nil || r.during == s.call)
 }
 
-func (c *checker) check(ctx context.Context, rows map[string]row) {
+// check reports whether the fold and the server have what the session expects.
+func (c *checker) check(ctx context.Context, rows map[string]row) (agree bool) {
 	s := c.session
 	ctx, cancel := context.WithTimeout(ctx, s.ttl)
 	defer cancel()
@@ -111,6 +130,7 @@ func (c *checker) check(ctx context.Context, rows map[string]row) {
 		s.noteMissing(err)
 		elect.Sleep(ctx, maxPollPause)
 	}
+	return err == nil && len(found) == 0
 }
 
 // compare returns the rows that the fold has in another version or not at all, and those that it does not show.

@@ -116,7 +116,7 @@ func (s *Session) Start() {
 func (s *Session) run(beat func(context.Context)) {
 	s.role = s.tables.Roles.Session(func() (held bool, rows int) { return s.Context().Err() == nil, s.countRows() })
 	s.tables.open.Store(s, nil)
-	s.stopBeating, s.stopRegistering, s.stopChecking = start(beat), start(s.keepRegistered), start(s.checkRows)
+	s.stopBeating, s.stopRegistering, s.stopChecking = start(beat), start(s.keepRegistered), s.checkRows()
 }
 
 // begin stores the first heartbeat.

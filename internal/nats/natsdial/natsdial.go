@@ -134,7 +134,11 @@ func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
 		c.mu.Lock()
-		c.lastRead, c.limit, c.upload, c.greeted, c.overdue = time.Now(), c.dialer.silence, 0, true, false
+		now := time.Now()
+		if now.Sub(c.lastRead) > c.dialer.silence/12 && !c.closed { // so that check does not wake an idle process
+			c.timer.Reset(c.dialer.silence * 2 / 3)
+		}
+		c.lastRead, c.limit, c.upload, c.greeted, c.overdue = now, c.dialer.silence, 0, true, false
 		c.mu.Unlock()
 	}
 	return n, c.explain(err)

@@ -116,6 +116,7 @@ func Open(dir string, o Options) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{dir: dir, opts: o.withDefaults(), kick: make(chan struct{}, 1), resized: make(chan struct{}, 1), writer: rand.Uint64() | 1}
+	s.tombstones.grown = make(chan struct{}, 1)
 	if err := s.open(); err != nil {
 		return nil, fmt.Errorf("pebblestore: open %s: %w", dir, markDiskFull(err))
 	}

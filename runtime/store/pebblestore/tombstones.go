@@ -22,7 +22,7 @@ const (
 	minWaste = 20_000
 	// The indexes of a store up to smallStore bytes are compacted after manyDeletes, before any read is slow.
 	smallStore, manyDeletes = 16 << 20, 1000
-	// compactEvery is how often these figures are checked.
+	// compactEvery is how often these figures are checked while they grow.
 	compactEvery = 500 * time.Millisecond
 	// compactRest is the pause after a compaction, as a multiple of its duration.
 	compactRest = 20
@@ -31,6 +31,8 @@ const (
 // tombstones tracks where deleted keys slow reads down.
 type tombstones struct {
 	deletes atomic.Int64 // of index entries
+	// grown wakes compactLoop.
+	grown chan struct{}
 
 	mu     sync.Mutex
 	waste  int               // the steps of all slow iterators
@@ -45,7 +47,26 @@ func (t *tombstones) countDeletes(b *store.Batch) {
 			n++
 		}
 	}
-	t.deletes.Add(n)
+	if t.deletes.Add(n) >= manyDeletes {
+		t.askForCheck()
+	}
+}
+
+func (t *tombstones) askForCheck() {
+	select {
+	case t.grown <- struct{}{}:
+	default:
+	}
+}
+
+// awaitCheck waits until a check is due, and returns false if ctx is done first.
+func (t *tombstones) awaitCheck(ctx context.Context) bool {
+	select {
+	case <-t.grown:
+		return sleep(ctx, compactEvery)
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // countSteps records an iterator that is about to be closed, if it was slow.
@@ -61,6 +82,7 @@ func (t *tombstones) countSteps(it *pebble.Iterator, o store.IterOptions) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.waste += waste
+	t.askForCheck()
 	if waste <= t.worst {
 		return
 	}
@@ -82,6 +104,7 @@ func (t *tombstones) due(enough int, storeBytes func() uint64) (bounds store.Ite
 	bounds, ok = t.bounds, t.waste >= enough
 	if ok {
 		t.waste, t.worst = 0, 0
+		t.askForCheck() // the indexes may be due too
 	}
 	t.mu.Unlock()
 	if ok || t.deletes.Load() < manyDeletes {
@@ -94,8 +117,9 @@ func (t *tombstones) due(enough int, storeBytes func() uint64) (bounds store.Ite
 // compactLoop compacts the ranges in which tombstones slow reads down.
 func (s *Store) compactLoop(ctx context.Context) {
 	enough := minWaste
-	for sleep(ctx, compactEvery) {
+	for s.tombstones.awaitCheck(ctx) {
 		if s.hydrating.Load() {
+			s.tombstones.askForCheck()
 			continue
 		}
 		bounds, ok := s.tombstones.due(enough, s.tableBytes)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/fold/heal"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/node/place"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -44,7 +45,7 @@ func (r reloader) startNode(ctx context.Context, missing func(error) error, star
 			return start(s)
 		})
 		if err == nil {
-			_ = n.OnClose(files.Record(opened)) // nobody else has n yet, so it is open
+			files.Record(task.Of(n), opened)
 		}
 		return n, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -49,7 +50,9 @@ func filled(t *testing.T, fs vfs.FS) (Dir, *kvtest.Log) {
 	d, log := NewDir(fs, "/store"), kvtest.NewLog(kvtest.Options{})
 	for range 2 {
 		s := open(t, d)
-		d.Record(s)()
+		var tasks task.Group
+		d.Record(&tasks, s)
+		tasks.Stop()
 		write(t, log, s)
 		must(t, s.Close())
 	}
@@ -121,14 +124,17 @@ func TestTheOriginFollowsAnOpenStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, log := filled(t, vfs.NewMem())
 		s := open(t, d)
-		stop := d.Record(s)
+		var tasks task.Group
+		d.Record(&tasks, s)
+		time.Sleep(time.Hour)
 		write(t, log, s)
+		tasks.Committed.Notify()
 		time.Sleep(recordEvery)
 		synctest.Wait()
 		if o, _ := d.readOrigin(); o.Revision != 3 || o.Durable != 3 {
 			t.Errorf("the origin is %+v", o)
 		}
-		stop()
+		tasks.Stop()
 		must(t, s.Close())
 	})
 }

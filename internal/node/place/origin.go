@@ -7,13 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/store/layout"
-	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -133,30 +132,32 @@ func (d Dir) writeOrigin(o origin) error {
 // recordEvery is how far the file may be behind the store.
 const recordEvery = 5 * time.Second
 
-// Record keeps the origin of the open store s up to date. Call stop before the store is closed.
-func (d Dir) Record(s store.Store) (stop func()) {
+// Record writes the origin of the open store s, and adds a task that keeps it up to date. g is the group of the store's fold.
+func (d Dir) Record(g *task.Group, s store.Store) {
 	last, exists := d.readOrigin()
-	record := func() {
+	record := func() (final bool) {
 		// After a failure the older origin stays, and the next call tries again. Commits report a failing disk.
 		o, err := originOf(s)
-		if err == nil && (o != last || !exists) && d.writeOrigin(o) == nil {
-			last, exists = o, true
+		if err != nil || (o != last || !exists) && d.writeOrigin(o) != nil {
+			return false
 		}
+		last, exists = o, true
+		return o.Durable == o.Revision // no signal follows a sync
 	}
 	record()
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for backoff.Sleep(ctx, recordEvery) == nil {
+	g.Add(task.Task{
+		Name: "record origin", Wake: []*task.Signal{&g.Committed, &g.Changed}, Delay: recordEvery,
+		Do: func(context.Context) (task.Next, error) {
+			if !record() {
+				return task.After(recordEvery), nil
+			}
+			return task.Next{}, nil
+		},
+		Finish: func() {
+			_ = s.Sync(context.Background()) // closing the store returns the error
 			record()
-		}
-		_ = s.Sync(context.Background()) // closing the store returns the error
-		record()
+		},
 	})
-	return func() {
-		cancel()
-		wg.Wait()
-	}
 }
 
 // Begin checks a store that was just opened against its origin.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -60,12 +61,11 @@ func (w *writer) rejectionAt(ctx context.Context, key string, revision uint64) *
 }
 
 func rejectionInStore(s store.Getter, key string, revision uint64) *Rejection {
-	var why store.Value
-	defer why.Release()
-	if found, err := s.Get(store.AppendKey(nil, store.SpaceRejected, key), &why); err != nil || !found {
+	why, err := layout.Rejection(s, key)
+	if err != nil || why == nil {
 		return nil
 	}
-	if rej, err := parseRejection(why.Bytes); err == nil && rej.Revision == revision {
+	if rej, err := parseRejection(why); err == nil && rej.Revision == revision {
 		return rej
 	}
 	return nil

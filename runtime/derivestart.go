@@ -49,7 +49,7 @@ func (k *tableSink) tablesWithFailures(ctx context.Context) (map[*table]bool, er
 	if err := layout.SweepWithheld(ctx, k.store, func(key string) { tables[k.table(key)] = true }); err != nil {
 		return nil, err
 	}
-	return tables, store.EachValue(ctx, k.store, []byte{byte(store.SpaceRejected)}, func(key, value []byte) error {
+	return tables, store.EachValue(ctx, k.store, layout.RejectionPrefix(""), func(key, value []byte) error {
 		if isDerivedRejection(value) {
 			tables[k.table(store.NATSKey(key))] = true
 		}

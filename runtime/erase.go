@@ -116,7 +116,7 @@ func (f *Fold) removeLeftovers(c erase.Class) (err error) {
 	if !isDir(path) {
 		return nil
 	}
-	for _, dir := range []string{path, filepath.Join(path, "artifacts")} {
+	for _, dir := range []string{path, filepath.Join(path, layout.ArtifactsFolder)} {
 		if isDir(dir) {
 			err = errors.Join(err, artifact.CleanStages(dir))
 		}
@@ -125,7 +125,7 @@ func (f *Fold) removeLeftovers(c erase.Class) (err error) {
 	if c != erase.Urgent || !isDir(aside) {
 		return err
 	}
-	if loading, failed := follower.Loading(f.store); loading || failed != nil {
+	if loading, failed := layout.Loading(f.store); loading || failed != nil {
 		return cmp.Or(err, failed, erase.ErrLater)
 	}
 	if err := os.RemoveAll(aside); err != nil {

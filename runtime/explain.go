@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -142,33 +143,20 @@ type explainer struct {
 
 func newExplainer(bucket Bucket, s Store, o ExplainOptions) (*explainer, error) {
 	x := &explainer{bucket: bucket, store: s, o: o, cursor: s.Cursor()}
-	name, err := store.Meta(s, store.MetaBucket)
+	facts, err := layout.ReadFacts(s, x.cursor)
 	if err != nil {
 		return nil, err
 	}
-	if name != nil && string(name) != bucket.Name() {
-		return nil, &BucketError{What: "store " + s.Info().Path, Has: string(name), Want: bucket.Name(), hint: hintStore}
+	if facts.Bucket != "" && facts.Bucket != bucket.Name() {
+		return nil, &BucketError{What: "store " + s.Info().Path, Has: facts.Bucket, Want: bucket.Name(), hint: hintStore}
 	}
-	text, err := store.Meta(s, store.MetaScope)
-	if err != nil {
-		return nil, err
-	}
-	if text != nil {
-		if x.scope, err = kv.ParseScope(string(text)); err != nil {
+	if facts.Scope != nil {
+		if x.scope, err = kv.ParseScope(string(facts.Scope)); err != nil {
 			return nil, fmt.Errorf("%w: scope: %w", store.ErrCorrupt, err)
 		}
 	}
-	if x.known, err = store.LogOf(s); err != nil {
-		return nil, err
-	}
-	if x.pending, err = store.PendingAuditOf(s); err != nil {
-		return nil, err
-	}
-	mirror, err := store.Meta(s, store.MetaMirror)
-	if err != nil {
-		return nil, err
-	}
-	if mirror != nil {
+	x.known, x.pending = facts.Log, facts.Audit
+	if facts.Mirror {
 		x.tables = repair.Tables{Mirror: true, Kind: func(string) protocol.RowKind { return protocol.RowMirrored }}
 	}
 	x.Bucket, x.Scope = bucket.Name(), x.scope.String()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -69,9 +70,8 @@ func (h *Held) read(g store.Getter, key string) error {
 	if len(log.Samples) > 0 {
 		h.Newest = log.Samples[len(log.Samples)-1].UnixNano
 	}
-	var data, why store.Value
+	var data store.Value
 	defer data.Release()
-	defer why.Release()
 	if ok, err := g.Get(store.AppendKey(nil, store.SpaceData, key), &data); err != nil || !ok {
 		return err
 	}
@@ -80,10 +80,11 @@ func (h *Held) read(g store.Getter, key string) error {
 		return err
 	}
 	h.Revision, h.UnixNano, h.Value = rec.Version.Seq(), rec.UnixNano, bytes.Clone(rec.Value)
-	if h.Rejected, err = g.Get(store.AppendKey(nil, store.SpaceRejected, key), &why); err != nil || !h.Rejected {
+	why, err := layout.Rejection(g, key)
+	if h.Rejected = why != nil; !h.Rejected {
 		return err
 	}
-	r, err := parseRejection(why.Bytes)
+	r, err := parseRejection(why)
 	if err == nil {
 		h.Code = r.Code
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -136,7 +137,7 @@ func (r *recorder) source() (journal.Source, error) {
 	if r.usesArtifacts() {
 		return journal.Load, nil
 	}
-	if loading, err := follower.Loading(r.fold.store); loading || err != nil {
+	if loading, err := layout.Loading(r.fold.store); loading || err != nil {
 		return journal.Load, err
 	}
 	return journal.Repair, nil

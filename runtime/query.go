@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -227,7 +228,7 @@ func (v *view) rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
 		}
 		g, err := v.getter()
 		if err == nil {
-			err = store.Each(ctx, g, store.WithPrefix(store.AppendKey(nil, store.SpaceRejected, v.t.Schema.Prefix())), visit)
+			err = store.Each(ctx, g, store.WithPrefix(layout.RejectionPrefix(v.t.Schema.Prefix())), visit)
 		}
 		if err != nil && more {
 			v.t.noteDamage(err)

@@ -24,6 +24,7 @@ type rejectedUpdate struct {
 type rejectedKeys struct {
 	n       atomic.Uint64
 	tableOf func(key string) *table
+	lookup  layout.Lookup
 	// The changes of the commit in progress.
 	delta  int64
 	deltas map[*table]int64
@@ -36,7 +37,7 @@ func (r *rejectedKeys) load(ctx context.Context, g store.Getter, tableOf func(st
 	if err != nil || n == 0 {
 		return err
 	}
-	return store.Each(ctx, g, store.WithPrefix([]byte{byte(store.SpaceRejected)}), func(it store.Iterator) (bool, error) {
+	return store.Each(ctx, g, store.WithPrefix(layout.RejectionPrefix("")), func(it store.Iterator) (bool, error) {
 		if t := tableOf(store.NATSKey(it.Key())); t != nil {
 			t.rejectedKeys.Add(1)
 		}
@@ -69,15 +70,13 @@ func (r *rejectedKeys) appendOps(ops []store.Op, g store.Getter, batches []*foll
 		return ops, nil, nil
 	}
 	byTable := map[*table][]string{}
-	var v store.Value
 	for key, x := range newestUpdates(batches) {
-		rejKey, had := store.AppendKey(nil, store.SpaceRejected, key), false
+		had := false
 		if stored > 0 {
 			var err error
-			if had, err = g.Get(rejKey, &v); err != nil {
+			if had, err = r.lookup.IsRejected(g, key); err != nil {
 				return ops, nil, err
 			}
-			v.Release()
 		}
 		if had {
 			r.add(r.tableOf(key), -1)
@@ -88,11 +87,10 @@ func (r *rejectedKeys) appendOps(ops []store.Op, g store.Getter, batches []*foll
 				return ops, nil, err
 			}
 			r.add(x.table, 1)
-			ops = append(ops, store.Op{Key: rejKey, Value: value})
+			ops = append(ops, layout.RejectionOp(key, value))
 			byTable[x.table] = append(byTable[x.table], key)
 		} else if had {
-			ops = append(ops, store.Op{Key: rejKey, Delete: true}, store.Op{Key: store.AppendKey(nil, store.SpaceAccepted, key), Delete: true})
-			ops = append(ops, layout.DropWithheldOp(key))
+			ops = layout.AppendClear(ops, key)
 		}
 	}
 	return append(ops, rowcodec.SetCounter(rowcodec.MetaRejected, stored+uint64(r.delta))), byTable, nil
@@ -122,9 +120,8 @@ func newestUpdates(batches []*follower.Batch) iter.Seq2[string, *rejectedUpdate]
 
 // acceptedOp returns the op that stores the row which reads return while the key's newest value is rejected.
 func acceptedOp(c *rowcodec.RowChange) store.Op {
-	op := store.Op{Key: store.AppendKey(nil, store.SpaceAccepted, c.Key), Delete: !c.After.Exists}
-	if c.After.Exists {
-		op.Value = store.AppendRecord(nil, rowcodec.PutOf(c.Key, &c.After.Record))
+	if !c.After.Exists {
+		return layout.AcceptedOp(c.Key, nil)
 	}
-	return op
+	return layout.AcceptedOp(c.Key, store.AppendRecord(nil, rowcodec.PutOf(c.Key, &c.After.Record)))
 }

@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/internal/fold/secret"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -27,7 +27,7 @@ func (b *Builder) recordSecrets(ctx context.Context) error {
 		if !t.HasSecrets() {
 			continue
 		}
-		prefix := store.AppendKey(nil, store.SpaceRejected, t.Schema.Prefix())
+		prefix := layout.RejectionPrefix(t.Schema.Prefix())
 		ops, err = appendReasons(ctx, ops, b.store, prefix, func(rej *Rejection) error { return t.scrubStored(b.store, rej) })
 		if err != nil {
 			return fmt.Errorf("rejections of table %s: %w", t.Name, err)
@@ -41,21 +41,16 @@ func (b *Builder) recordSecrets(ctx context.Context) error {
 
 // appendReasons calls change with each stored rejection under prefix, and appends the ops that store the changed ones.
 func appendReasons(ctx context.Context, ops []store.Op, g store.Getter, prefix []byte, change func(*Rejection) error) ([]store.Op, error) {
-	err := store.EachValue(ctx, g, prefix, func(key, stored []byte) error {
+	return layout.AppendRewrites(ctx, ops, g, prefix, func(stored []byte) ([]byte, error) {
 		rej, err := parseRejection(stored)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if err := change(rej); err != nil {
-			return err
+			return nil, err
 		}
-		value, err := rej.AppendBinary(nil)
-		if !slices.Equal(value, stored) {
-			ops = append(ops, store.Op{Key: slices.Clone(key), Value: value})
-		}
-		return err
+		return rej.AppendBinary(nil)
 	})
-	return ops, err
 }
 
 // scrubStored removes the secrets of a key's newest value, and of its last accepted one, from its rejection.
@@ -63,19 +58,17 @@ func (t *table) scrubStored(g store.Getter, rej *Rejection) error {
 	if !t.owns(rej.Key) {
 		return nil
 	}
-	var v store.Value
-	defer v.Release()
-	for _, space := range [...]store.Space{store.SpaceData, store.SpaceAccepted} {
-		v.Release()
-		if found, err := g.Get(store.AppendKey(nil, space, rej.Key), &v); err != nil || !found {
+	for i, read := range []func(store.Getter, string) ([]byte, error){layout.Newest, layout.Accepted} {
+		encoded, err := read(g, rej.Key)
+		if err != nil || encoded == nil {
 			return err
 		}
-		rec, err := store.ParseRecord(v.Bytes)
+		rec, err := store.ParseRecord(encoded)
 		if err != nil {
 			return err
 		}
 		m, err := t.DecodeNew(rec.Value, rec.ContentType)
-		if err != nil && space == store.SpaceData && rej.Code == ValueDecode {
+		if isNewest := i == 0; err != nil && isNewest && rej.Code == ValueDecode {
 			rej.Err = err
 			return nil
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -118,26 +119,25 @@ func (f *Fold) rejectionHiding(key string, w settle.Write) error {
 	if f.sink.rejected.n.Load() == 0 { // the count changes before a commit is published
 		return nil
 	}
-	var why, accepted store.Value
-	defer why.Release()
-	defer accepted.Release()
-	if found, err := f.store.Get(store.AppendKey(nil, store.SpaceRejected, key), &why); err != nil || !found {
+	why, err := layout.Rejection(f.store, key)
+	if err != nil || why == nil {
 		return err
 	}
-	rej, err := parseRejection(why.Bytes)
+	rej, err := parseRejection(why)
 	if err != nil {
 		return err
 	}
 	if rej.Revision == w.Revision {
 		return rej
 	}
-	switch found, err := f.store.Get(store.AppendKey(nil, store.SpaceAccepted, key), &accepted); {
-	case err != nil, !found && w.Removes:
+	accepted, err := layout.Accepted(f.store, key)
+	switch {
+	case err != nil, accepted == nil && w.Removes:
 		return err
-	case !found:
+	case accepted == nil:
 		return rej
 	}
-	row, err := store.ParseRecord(accepted.Bytes)
+	row, err := store.ParseRecord(accepted)
 	if err == nil && row.Version.Seq() < w.Revision {
 		return rej
 	}

@@ -13,13 +13,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/store/layout"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 type adoptFlags struct {
@@ -150,7 +149,7 @@ func (a *adoption) plan(ctx context.Context, x *pair, running *fold.Status, forc
 	if a.Bucket = x.bucket.Name(); x.recorded != "" && x.recorded != a.Bucket {
 		return permit, info, cli.Usage("leave out --bucket", "the store follows bucket %q, not %q", x.recorded, a.Bucket)
 	}
-	known, err := store.LogOf(x.store)
+	facts, err := layout.FactsOf(x.store)
 	if err != nil {
 		return permit, info, err
 	}
@@ -158,22 +157,18 @@ func (a *adoption) plan(ctx context.Context, x *pair, running *fold.Status, forc
 	if info, err = x.bucket.Info(ctx); err != nil {
 		return permit, info, err
 	}
-	if a.Reason, err = whyAdopt(ctx, x, known, running); err != nil || a.Reason == "" && (!force || running != nil) {
+	if a.Reason, err = whyAdopt(ctx, x, facts.Log, running); err != nil || a.Reason == "" && (!force || running != nil) {
 		return permit, info, err
 	}
 	listed, err := x.list(ctx, "")
 	if err != nil {
 		return permit, info, err
 	}
-	_, loaded, err := follower.Loaded(x.store)
-	if err != nil {
-		return permit, info, err
-	}
 	// A running fold reports only text. --force is for a restore that the cursor does not show.
 	changed := a.Reason == "" || strings.Contains(a.Reason, kv.ErrLogReplaced.Error()) || strings.Contains(a.Reason, kv.ErrLogRewound.Error())
-	a.restorable = loaded && x.recorded != "" && changed
+	a.restorable = facts.Loaded() && x.recorded != "" && changed
 	a.Outcome = adoptDryRun
-	permit = repair.Permit{FromLog: known.CreatedUnixNano, FromRevision: x.store.Cursor().Revision(), ToLog: info.Created.UnixNano(), ToRevision: info.Last}
+	permit = repair.Permit{FromLog: facts.Log.CreatedUnixNano, FromRevision: x.store.Cursor().Revision(), ToLog: info.Created.UnixNano(), ToRevision: info.Last}
 	return permit, info, foldhttp.ScanRows(ctx, x.store, "", func(row foldhttp.Row) error {
 		a.Rows++
 		if last := listed[row.Key]; last.op != kv.OpPut {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -172,7 +173,7 @@ func openWritable(dir, kind string) (store.Store, error) {
 
 // ballastIn returns the BallastBytes that leave a Pebble store's ballast file unchanged.
 func ballastIn(dir string) int64 {
-	if i, err := os.Stat(filepath.Join(dir, "ballast")); err == nil && i.Size() > 0 {
+	if i, err := os.Stat(filepath.Join(dir, layout.BallastFile)); err == nil && i.Size() > 0 {
 		return i.Size()
 	}
 	return -1

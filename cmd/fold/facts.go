@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/store/layout"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -128,32 +129,17 @@ func readStore(ctx context.Context, path string, s store.Store, prog *progress) 
 	return f, err
 }
 
-func (f *storeFacts) readMeta(g store.Getter) (err error) {
+func (f *storeFacts) readMeta(g store.Snapshot) (err error) {
 	if f.Unconfirmed, err = store.CountUnconfirmed(g); err != nil {
 		return err
 	}
-	bucket, err := store.Meta(g, store.MetaBucket)
+	facts, err := layout.ReadFacts(g, g.Cursor())
 	if err != nil {
 		return err
 	}
-	scope, err := store.Meta(g, store.MetaScope)
-	if err != nil {
-		return err
-	}
-	log, err := store.LogOf(g)
-	if err != nil {
-		return err
-	}
-	pending, err := store.PendingAuditOf(g)
-	if err != nil {
-		return err
-	}
-	f.Bucket, f.Scope, f.Log, f.Audit, f.Schemas = string(bucket), string(scope), logOf(log), pendingAuditOf(pending), map[string]string{}
-	prefix := store.MetaKey(store.MetaSchema)
-	return each(g, prefix, func(key, value []byte) error {
-		f.Schemas[string(key[len(prefix):])] = string(value)
-		return nil
-	})
+	f.Bucket, f.Scope, f.Log, f.Audit = facts.Bucket, string(facts.Scope), logOf(facts.Log), pendingAuditOf(facts.Audit)
+	f.Schemas, err = layout.Schemas(g)
+	return err
 }
 
 func (f *storeFacts) count(ctx context.Context, g store.Getter, prog *progress) error {

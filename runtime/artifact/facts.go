@@ -1,11 +1,11 @@
 package artifact
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -13,37 +13,18 @@ import (
 // metadataOf returns the store metadata that a manifest repeats.
 func metadataOf(s store.Store) (Manifest, error) {
 	m := Manifest{Backend: s.Info().Backend, Format: s.Info().Format, Cursor: s.Cursor()}
-	bucket, err := store.Meta(s, store.MetaBucket)
+	facts, err := layout.ReadFacts(s, m.Cursor)
 	if err != nil {
 		return m, err
 	}
-	m.Bucket = string(bucket)
-	scope, err := store.Meta(s, store.MetaScope)
-	if err != nil {
-		return m, err
-	}
-	if m.HasScope = scope != nil; m.HasScope {
-		if m.Scope, err = kv.ParseScope(string(scope)); err != nil {
+	m.Bucket, m.Log, m.Owed = facts.Bucket, facts.Log, facts.Audit
+	if m.HasScope = facts.Scope != nil; m.HasScope {
+		if m.Scope, err = kv.ParseScope(string(facts.Scope)); err != nil {
 			return m, fmt.Errorf("%w: %w", store.ErrCorrupt, err)
 		}
 	}
-	if m.Log, err = store.LogOf(s); err != nil {
-		return m, err
-	}
-	if m.Owed, err = store.PendingAuditOf(s); err != nil {
-		return m, err
-	}
-	m.Schemas, err = schemasOf(s)
+	m.Schemas, err = layout.Schemas(s)
 	return m, err
-}
-
-func schemasOf(s store.Store) (map[string]string, error) {
-	prefix, all := store.MetaKey(store.MetaSchema), map[string]string{}
-	err := store.EachValue(context.Background(), s, prefix, func(key, value []byte) error {
-		all[string(key[len(prefix):])] = string(value)
-		return nil
-	})
-	return all, err
 }
 
 // differs describes how the store's metadata has differs from the manifest m, or returns "". Before

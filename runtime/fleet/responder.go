@@ -13,10 +13,10 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/problem"
 	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/store/layout"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // Anyone who may publish a question can send any number, so a node only reads, and bounds that. Two goroutines answer:
@@ -232,16 +232,10 @@ func (r *responder) stored() (at served.Node, scope string, err error) {
 		return at, "", errors.New("a commit hangs, so a read may hang too")
 	}
 	err = r.read(func(s *fold.Snapshot) error {
-		log, err := store.LogOf(s.Raw())
-		if err != nil {
-			return err
-		}
-		at.Log = log.CreatedUnixNano
-		if n := len(log.Samples); n > 0 {
-			at.Newest = protocol.Moment{Revision: log.Samples[n-1].Revision, UnixNano: log.Samples[n-1].UnixNano}
-		}
-		unmarked, err := store.Meta(s.Raw(), store.MetaUnmarked) // an audit has yet to mark the unconfirmed rows
-		at.Unconfirmed = len(unmarked) > 0
+		facts, err := layout.ReadFacts(s.Raw(), s.Cursor())
+		last := facts.LastMessage()
+		at.Log, at.Unconfirmed = facts.Log.CreatedUnixNano, facts.Unmarked
+		at.Newest = protocol.Moment{Revision: last.Revision, UnixNano: last.UnixNano}
 		return err
 	})
 	return at, r.scope(), err

@@ -8,8 +8,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/typedfold/fold/internal/fold/derive"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/store/layout"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -54,7 +54,7 @@ func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) er
 		if !row.Rejected {
 			return f(*row)
 		}
-		accepted, _, err := derive.LastGood(g, row.Key)
+		accepted, _, err := layout.LastGood(g, row.Key)
 		if accepted != nil && err == nil {
 			row.Accepted, err = parseRow(row.Key, accepted)
 		}

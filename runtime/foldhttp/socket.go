@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/unixsock"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
@@ -21,7 +22,7 @@ func SocketPath(store string) string {
 		store = file
 	}
 	if info, err := os.Stat(store); err == nil && info.IsDir() {
-		return filepath.Join(store, "fold.sock")
+		return filepath.Join(store, layout.SocketFile)
 	}
 	if target, err := filepath.EvalSymlinks(store); err == nil {
 		store = target

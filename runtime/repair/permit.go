@@ -10,13 +10,14 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 const (
-	permitName   = "adopt-log.json"
+	permitName   = layout.PermitFile
 	permitFormat = 1
 )
 

@@ -105,8 +105,12 @@ func recordOf(g store.Getter, key []byte) (r store.Record, ok bool, err error) {
 
 // acceptedOf returns the last accepted record of a key whose newest one was rejected.
 func acceptedOf(g store.Getter, key []byte) (store.Record, bool, error) {
-	in := append([]byte{byte(store.SpaceAccepted)}, key[1:]...)
-	return recordOf(g, in)
+	encoded, err := layout.Accepted(g, store.NATSKey(key))
+	if err != nil || encoded == nil {
+		return store.Record{}, false, err
+	}
+	r, err := store.ParseRecord(encoded)
+	return r, err == nil, err
 }
 
 // lastGoodOf is acceptedOf, but also returns an older record on which the exporter's derived value failed. This node may be able to use it.

@@ -116,13 +116,13 @@ func (r *Recheck) read(ctx context.Context, from []byte) (keys []*storedKey, nex
 
 func (k *storedKey) readRejected(g store.Getter) (err error) {
 	key := k.newest.Key
-	if k.rejection, err = get(g, store.SpaceRejected, key); err != nil {
+	if k.rejection, err = layout.Rejection(g, key); err != nil {
 		return err
 	}
 	if k.rejection == nil {
 		return fmt.Errorf("%w: key %q is rejected without a reason", store.ErrCorrupt, key)
 	}
-	encoded, isWithheld, err := LastGood(g, key)
+	encoded, isWithheld, err := layout.LastGood(g, key)
 	if err != nil || encoded == nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (r *Recheck) commit(ctx context.Context, keys []*storedKey) error {
 		}
 		added += k.addChange(&batch)
 		if k.failure != nil && !bytes.Equal(k.failure, k.rejection) {
-			reasons = append(reasons, store.Op{Key: store.AppendKey(nil, store.SpaceRejected, k.newest.Key), Value: k.failure})
+			reasons = append(reasons, layout.RejectionOp(k.newest.Key, k.failure))
 		}
 	}
 	if len(batch.Ops) == 0 {
@@ -193,7 +193,7 @@ func (k *storedKey) addChange(b *store.Batch) int64 {
 	switch {
 	case k.verdict == ServeNewest && k.rejection != nil:
 		b.Updates = append(b.Updates, *k.newest)
-		b.Ops = append(b.Ops, deleteOp(store.SpaceRejected, key), deleteOp(store.SpaceAccepted, key), layout.DropWithheldOp(key))
+		b.Ops = layout.AppendClear(b.Ops, key)
 		return -1
 	case k.verdict == WithholdNewest:
 		rejected := *k.newest
@@ -202,9 +202,9 @@ func (k *storedKey) addChange(b *store.Batch) int64 {
 		b.Ops = append(b.Ops, layout.WithholdOp(key, revision, store.AppendRecord(nil, k.newest)))
 		return 1
 	case k.verdict == ServeLastGood && k.withheld:
-		b.Ops = append(b.Ops, layout.DropWithheldOp(key), store.Op{Key: store.AppendKey(nil, store.SpaceAccepted, key), Value: store.AppendRecord(nil, k.lastGood)})
+		b.Ops = layout.AppendServe(b.Ops, k.lastGood)
 	case k.verdict == WithholdLastGood && !k.withheld:
-		b.Ops = append(b.Ops, deleteOp(store.SpaceAccepted, key), layout.WithholdOp(key, revision, store.AppendRecord(nil, k.lastGood)))
+		b.Ops = layout.AppendWithhold(b.Ops, k.lastGood, revision)
 	}
 	return 0
 }

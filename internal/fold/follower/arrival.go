@@ -5,7 +5,6 @@ import (
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // Upcoming describes the commit that Handler.BeginCommit is about to be called for.
@@ -23,12 +22,6 @@ type Upcoming struct {
 func (f *Follower) reloads() bool {
 	return f.m.Repairing() || f.m.TakingOver() || f.m.Committed().Revision() < f.loadTo ||
 		slices.ContainsFunc(f.flush.batches, func(b *Batch) bool { return b.listed })
-}
-
-// Loading reports whether a store has begun its first load of a log, and has not ended it.
-func Loading(g store.Getter) (bool, error) {
-	record, err := store.Meta(g, metaLoading)
-	return len(record) > 0, err
 }
 
 // arrivals works out Batch.Arrival from the deliveries of one watch.

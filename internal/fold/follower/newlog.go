@@ -134,23 +134,3 @@ func (f *Follower) createBucket(ctx context.Context) error {
 	}
 	return f.cfg.CreateBucket(ctx)
 }
-
-// CopyOf describes a store, which may be in use.
-func CopyOf(s store.Store) (_ layout.Copy, err error) {
-	snap, err := s.Snapshot()
-	if err != nil {
-		return layout.Copy{}, err
-	}
-	log, logErr := store.LogOf(snap)
-	audit, auditErr := store.PendingAuditOf(snap)
-	loading, err := store.Meta(snap, metaLoading)
-	cursor := snap.Cursor()
-	c := layout.Copy{
-		Log: log.CreatedUnixNano, Revision: cursor.Revision(), Lacks: audit.Why&kv.AuditListing != 0,
-		Loaded: len(loading) == 0 && (!cursor.IsNone() || layout.WasEmpty(s)),
-	}
-	if n := len(log.Samples); n > 0 {
-		c.Written = log.Samples[n-1].UnixNano
-	}
-	return c, errors.Join(err, logErr, auditErr, snap.Close())
-}

@@ -11,10 +11,6 @@ import (
 )
 
 const (
-	// metaLoading holds the revision at which the store's first load ends, in decimal, until it has.
-	metaLoading = "loading"
-	// metaSettled holds the settled revision, in decimal, while that is below the cursor.
-	metaSettled = "settled"
 	// metaMirrored holds Config.MirroredID once those tables have no stale row from earlier, and the TTLs of all rows are recorded.
 	// It ends with the cursor, so it is void after a run of a version that does not record TTLs.
 	metaMirrored = "mirrored"
@@ -23,7 +19,7 @@ const (
 )
 
 // recordNames are the store's meta records that follow from the follower's state.
-var recordNames = [...]string{store.MetaMirror, metaMirrored, metaLoading, store.MetaUnmarked, metaSettled, metaAging, metaCaughtUp}
+var recordNames = [...]string{store.MetaMirror, metaMirrored, layout.MetaLoading, store.MetaUnmarked, layout.MetaSettled, metaAging, metaCaughtUp}
 
 // records holds their values in that order. "" is none.
 type records [len(recordNames)]string
@@ -48,7 +44,7 @@ func (f *Follower) load() (err error) {
 		}
 		f.flush.stored[i], stored[name] = string(value), string(value)
 	}
-	for name, revision := range map[string]*uint64{metaLoading: &f.loadTo, store.MetaUnmarked: &f.inherited.UnmarkedTo, metaSettled: &f.draft.Settled} {
+	for name, revision := range map[string]*uint64{layout.MetaLoading: &f.loadTo, store.MetaUnmarked: &f.inherited.UnmarkedTo, layout.MetaSettled: &f.draft.Settled} {
 		if stored[name] == "" {
 			continue
 		}
@@ -65,7 +61,7 @@ func (f *Follower) load() (err error) {
 		return err
 	}
 	cursor := s.Cursor()
-	if stored[metaSettled] == "" || f.draft.Settled > cursor.Revision() {
+	if stored[layout.MetaSettled] == "" || f.draft.Settled > cursor.Revision() {
 		f.draft.Settled = cursor.Revision()
 	}
 	f.draft.PendingAudit = f.flush.pendingAudit
@@ -83,22 +79,6 @@ func (f *Follower) load() (err error) {
 	f.loadTransient(stored[metaAging])
 	f.abandoned = layout.LastConsumer(s)
 	return f.notes.load(s)
-}
-
-// Loaded reports whether the first load of a store has ended, and if so returns its settled revision.
-func Loaded(s store.Store) (settled uint64, loaded bool, err error) {
-	loading, err := store.Meta(s, metaLoading)
-	if err != nil || len(loading) > 0 || s.Cursor().IsNone() {
-		return 0, false, err
-	}
-	record, err := store.Meta(s, metaSettled)
-	if err != nil || len(record) == 0 {
-		return s.Cursor().Revision(), true, err
-	}
-	if settled, err = strconv.ParseUint(string(record), 10, 64); err != nil {
-		return 0, false, fmt.Errorf("%w: record %q: %w", store.ErrCorrupt, metaSettled, err)
-	}
-	return min(settled, s.Cursor().Revision()), true, nil
 }
 
 // loading reports whether a store at a cursor and a settled revision lacks part of what the log held at its first load.

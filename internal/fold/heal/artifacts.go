@@ -27,6 +27,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
@@ -116,7 +117,7 @@ func (a *Artifacts) seriesAt(key string) (*series, error) {
 }
 
 // scratch is on the store's file system, so that an export links the files.
-func (a *Artifacts) scratch() string { return filepath.Join(a.Dir, "artifacts") }
+func (a *Artifacts) scratch() string { return filepath.Join(a.Dir, layout.ArtifactsFolder) }
 
 func (a *Artifacts) lease(in *natskv.Bucket, key string) (*lease.Lease, error) {
 	return lease.New(lease.Options{Bucket: in, Key: key, Holder: a.holder})
@@ -171,7 +172,7 @@ func (a *Artifacts) newest(ctx context.Context, s *series, log int64) (newest, e
 	n := newest{name: g.Name, at: protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Rank()}, created: m.Created}
 	n.resume = (kv.OpenRequest{Scope: m.Scope, After: m.Cursor, Known: m.Log})
 	if n.at.Log == log {
-		n.doubt = doubtOf(m.Owed)
+		n.doubt = layout.Doubt(m.Owed)
 	}
 	return n, nil
 }
@@ -180,13 +181,6 @@ func (a *Artifacts) newest(ctx context.Context, s *series, log int64) (newest, e
 func (n newest) restores(revision uint64, log kv.LogInfo) bool {
 	bounds := protocol.LogBounds{Log: transport.End(log).Log, First: log.First, Last: log.Last}
 	return protocol.RestoreAllowed(n.at, protocol.Position{Revision: revision}, bounds)
-}
-
-func doubtOf(pending kv.PendingAudit) uint64 {
-	if pending.Why&kv.AuditListing == 0 {
-		return 0
-	}
-	return max(pending.At, 1)
 }
 
 const (

@@ -15,6 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
@@ -54,7 +55,7 @@ type role struct {
 type exporter struct {
 	*Artifacts
 	fold  *fold.Fold
-	local store.Getter
+	local store.Store
 	// requests carries the name of the artifact that a peer wants replaced, and changed a change of the node's role.
 	requests chan string
 	changed  chan struct{}
@@ -81,7 +82,7 @@ type exporter struct {
 }
 
 // Export answers the peers' requests and takes part in the export rounds, until f is closed. local is the store of f.
-func (a *Artifacts) Export(f *fold.Fold, local store.Getter) {
+func (a *Artifacts) Export(f *fold.Fold, local store.Store) {
 	e := &exporter{Artifacts: a, fold: f, local: local, requests: make(chan string, 1), changed: make(chan struct{}, 1), since: f.Cursor().Revision()}
 	f.ReportArtifact(time.Time{}, 0, false)
 	g := task.Of(f)
@@ -100,13 +101,11 @@ func (e *exporter) role() role {
 	if s.Store.Damage != "" {
 		return role{}
 	}
-	log, logErr := store.LogOf(e.local)
-	pending, pendingErr := store.PendingAuditOf(e.local)
-	mirror, mirrorErr := store.Meta(e.local, store.MetaMirror)
-	if errors.Join(logErr, pendingErr, mirrorErr) != nil || mirror != nil {
+	facts, err := layout.FactsOf(e.local)
+	if err != nil || facts.Mirror {
 		return role{}
 	}
-	return role{log.CreatedUnixNano, doubtOf(pending)}
+	return role{facts.Log.CreatedUnixNano, layout.Doubt(facts.Audit)}
 }
 
 // listen adds a task that keeps the node in the groups of its role, and in none while it could not serve a request.
@@ -431,7 +430,7 @@ func (e *exporter) export(ctx context.Context, dir string, own role, n newest) (
 	switch {
 	case err != nil:
 		return m, err
-	case e.role() != own, role{m.Log.CreatedUnixNano, doubtOf(m.Owed)} != own:
+	case e.role() != own, role{m.Log.CreatedUnixNano, layout.Doubt(m.Owed)} != own:
 		return m, errOutdated
 	case e.inNATS:
 		return m, e.makeRoom(ctx, m)

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -34,7 +35,7 @@ func Beside(path string) Files {
 	if _, err := os.Stat(path); err != nil {
 		return &memory{segments: map[uint64][]byte{}}
 	}
-	return &folder{dir: store.SidePath(path, "journal")}
+	return &folder{dir: store.SidePath(path, layout.JournalFolder)}
 }
 
 // Remove removes all segments.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/index"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
@@ -208,7 +209,7 @@ func storesText(ctx context.Context, g store.Getter, c *rowcodec.Table, text []b
 	}
 	err = c.EachStored(ctx, g, nil, func(_ string, it store.Iterator) (bool, error) { return search(it) })
 	if err == nil && !found {
-		err = store.Each(ctx, g, store.WithPrefix(store.AppendKey(nil, store.SpaceAccepted, c.Schema.Prefix())), search)
+		err = store.Each(ctx, g, store.WithPrefix(layout.AcceptedPrefix(c.Schema.Prefix())), search)
 	}
 	return found, err
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/index"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
@@ -29,7 +30,6 @@ type refold struct {
 	rejected uint64 // keys with a rejected newest message, of all tables
 	batch    store.Batch
 	size     int
-	value    store.Value
 
 	nowRejected, nowAccepted uint64 // rows whose result changed
 	lost                     uint64 // rows that were served and no longer are
@@ -87,10 +87,9 @@ func (r *refold) row(key string, rec *store.Record) (err error) {
 		return nil
 	}
 	u := rowcodec.PutOf(key, rec)
-	rejKey, accKey := store.AppendKey(nil, store.SpaceRejected, key), store.AppendKey(nil, store.SpaceAccepted, key)
 	var stored, accepted []byte
 	if rec.Rejected {
-		if stored, err = r.get(rejKey); err != nil {
+		if stored, err = layout.Rejection(r.Store, key); err != nil {
 			return err
 		}
 	}
@@ -103,7 +102,7 @@ func (r *refold) row(key string, rec *store.Record) (err error) {
 		r.rejected--
 	case !rec.Rejected: // it was the last accepted value, so there is no other to serve
 		if r.stillServes(u) {
-			if accepted, err = r.get(store.AppendKey(nil, store.SpaceData, key)); err != nil {
+			if accepted, err = layout.Newest(r.Store, key); err != nil {
 				return err
 			}
 			r.kept++
@@ -114,13 +113,13 @@ func (r *refold) row(key string, rec *store.Record) (err error) {
 		r.rejected++
 	default:
 		if !bytes.Equal(rej, stored) {
-			r.op(store.Op{Key: rejKey, Value: rej})
+			r.op(layout.RejectionOp(key, rej))
 		}
-		return r.checkAccepted(key, accKey)
+		return r.checkAccepted(key)
 	}
 	r.put(u, rej != nil)
-	r.op(store.Op{Key: rejKey, Value: rej, Delete: rej == nil})
-	r.op(store.Op{Key: accKey, Value: accepted, Delete: accepted == nil})
+	r.op(layout.RejectionOp(key, rej))
+	r.op(layout.AcceptedOp(key, accepted))
 	return nil
 }
 
@@ -131,8 +130,8 @@ func (r *refold) stillServes(u *kv.Update) bool {
 }
 
 // checkAccepted removes the last accepted record of a rejected key if the schema no longer serves it.
-func (r *refold) checkAccepted(key string, accKey []byte) error {
-	value, err := r.get(accKey)
+func (r *refold) checkAccepted(key string) error {
+	value, err := layout.Accepted(r.Store, key)
 	if err != nil || value == nil {
 		return err
 	}
@@ -142,7 +141,7 @@ func (r *refold) checkAccepted(key string, accKey []byte) error {
 	}
 	if !r.stillServes(rowcodec.PutOf(key, &rec)) {
 		r.lose(key)
-		r.op(store.Op{Key: accKey, Delete: true})
+		r.op(layout.AcceptedOp(key, nil))
 	}
 	return nil
 }
@@ -153,15 +152,6 @@ func (r *refold) lose(key string) {
 		r.firstLost = strings.Clone(key)
 	}
 	r.lost++
-}
-
-// get returns a copy of a stored value, or nil if there is none.
-func (r *refold) get(key []byte) ([]byte, error) {
-	if ok, err := r.Store.Get(key, &r.value); err != nil || !ok {
-		return nil, err
-	}
-	defer r.value.Release()
-	return append([]byte{}, r.value.Bytes...), nil
 }
 
 func (r *refold) put(u *kv.Update, rejected bool) {

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -119,7 +120,7 @@ func Begin(path string) *Record {
 	if _, err := os.Stat(path); err != nil {
 		return r
 	}
-	r.path = store.SidePath(path, "starting")
+	r.path = store.SidePath(path, layout.StartingFile)
 	text, _ := os.ReadFile(r.path)
 	var h History
 	if _, err := fmt.Sscanf(string(text), fileFormat, &h.Died, &h.InStart, &h.Closed); err == nil && min(h.Died, h.InStart, h.Closed) >= 0 {

@@ -5,12 +5,10 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/typedfold/fold/internal/fold/derive"
-	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/journal"
 	"github.com/typedfold/fold/internal/fold/migrate"
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
@@ -41,36 +39,23 @@ type source struct {
 // readSource returns an error unless s is a complete copy of its part of the named bucket.
 func readSource(ctx context.Context, s store.Store, bucket string) (*source, error) {
 	const onlyAdds = "fold put-back writes this store's rows, and overwrites and deletes nothing"
-	recorded, err := store.Meta(s, store.MetaBucket)
+	facts, err := layout.FactsOf(s)
 	switch {
 	case err != nil:
 		return nil, err
-	case len(recorded) == 0:
+	case facts.Bucket == "":
 		return nil, &refusal{"the store does not record its bucket", onlyAdds}
-	case string(recorded) != bucket:
-		return nil, &refusal{fmt.Sprintf("the store is of bucket %q, not %q", recorded, bucket), "leave out --bucket; " + onlyAdds}
-	}
-	settled, loaded, err := follower.Loaded(s)
-	if err != nil {
-		return nil, err
-	}
-	if !loaded {
+	case facts.Bucket != bucket:
+		return nil, &refusal{fmt.Sprintf("the store is of bucket %q, not %q", facts.Bucket, bucket), "leave out --bucket; " + onlyAdds}
+	case !facts.Loaded():
 		return nil, &refusal{"the store's first load is incomplete, so it lacks rows that were not deleted", "use another node or an artifact; " + onlyAdds}
 	}
-	identity, err := store.LogOf(s)
-	if err != nil {
-		return nil, err
-	}
-	src := &source{Store: s, log: identity.CreatedUnixNano, head: protocol.Moment{Revision: settled}}
-	for _, sample := range identity.Samples { // the last message is always among them
+	src := &source{Store: s, log: facts.Log.CreatedUnixNano, head: protocol.Moment{Revision: facts.Settled}}
+	for _, sample := range facts.Log.Samples { // the last message is always among them
 		src.head.UnixNano = max(src.head.UnixNano, sample.UnixNano)
 	}
-	pending, err := store.PendingAuditOf(s)
-	if err != nil {
-		return nil, err
-	}
-	if pending.Why&kv.AuditListing != 0 {
-		src.doubt = pending.At
+	if layout.Doubt(facts.Audit) != 0 {
+		src.doubt = facts.Audit.At
 	}
 	return src, src.readTables(ctx)
 }
@@ -109,7 +94,7 @@ func (r rules) owned(value []byte) bool { return r.hasOwner && owners.ContainsSe
 
 // accepted returns the last accepted record of a key whose newest one was rejected, even if it is withheld from reads.
 func (s *source) accepted(key string) (r store.Record, ok bool, err error) {
-	encoded, _, err := derive.LastGood(s, key)
+	encoded, _, err := layout.LastGood(s, key)
 	if err != nil || encoded == nil {
 		return r, false, err
 	}

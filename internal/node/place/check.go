@@ -163,7 +163,7 @@ func (l Log) tryArtifacts(ctx context.Context, o origin, info kv.LogInfo) error 
 
 // covers returns nil if the artifact and the log together have the store's rows.
 func (l Log) covers(ctx context.Context, m repair.Manifest, o origin, info kv.LogInfo) error {
-	switch doubt := doubtOf(m.Owed); {
+	switch doubt := layout.Doubt(m.Owed); {
 	case m.Err != nil:
 		return m.Err
 	case m.Log.CreatedUnixNano != info.Created.UnixNano() || !m.HasScope || !m.Scope.Covers(l.Scope):

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -19,14 +18,6 @@ import (
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/runtime/store"
-)
-
-var (
-	// asideFile matches what is set aside. Any other file may be the user's.
-	asideFile = regexp.MustCompile(`^(\d{6,}\.(sst|log|blob)|(MANIFEST|OPTIONS)-\d+|marker\.format-version\..*|journal|empty|adopt-log\.json|` +
-		layout.DamageFile + `)$`)
-	// manifestMarker is moved first. Without it, no build opens a part of the store.
-	manifestMarker = regexp.MustCompile(`^marker\.manifest\.`)
 )
 
 // Dir is the directory of a pebblestore.
@@ -99,7 +90,7 @@ func (d Dir) SetAside(ctx context.Context, from Log) (err error) {
 		return err
 	}
 	// With a marker, the move has not begun, or an earlier release has made a store here since.
-	if next.Stage != stageMoving || slices.ContainsFunc(names, manifestMarker.MatchString) {
+	if next.Stage != stageMoving || slices.ContainsFunc(names, layout.Marker.Includes) {
 		o, known := d.findOrigin(ctx)
 		if next, err = from.check(ctx, o, known); err != nil {
 			return err
@@ -112,7 +103,7 @@ func (d Dir) SetAside(ctx context.Context, from Log) (err error) {
 			return err
 		}
 	}
-	for _, files := range []*regexp.Regexp{manifestMarker, asideFile} {
+	for _, files := range []layout.Handling{layout.Marker, layout.SetAside} {
 		if err := d.move(files); err != nil {
 			return err
 		}
@@ -145,7 +136,7 @@ func (d Dir) makeRoom() error {
 	return d.sync(d.path)
 }
 
-func (d Dir) move(files *regexp.Regexp) error {
+func (d Dir) move(files layout.Handling) error {
 	if err := errors.Join(d.fs.MkdirAll(d.Aside(), 0o700), d.sync(d.path)); err != nil {
 		return err
 	}
@@ -154,7 +145,7 @@ func (d Dir) move(files *regexp.Regexp) error {
 		return err
 	}
 	for _, name := range names {
-		if !files.MatchString(name) {
+		if !files.Includes(name) {
 			continue
 		}
 		if err := d.fs.Rename(d.join(name), d.fs.PathJoin(d.Aside(), name)); err != nil {

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,29 +21,11 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-const (
-	folderPrefix = "overlap-"
-	// removedName is what a folder is renamed to before its files are removed.
-	removedName = "overlap-removed"
-	lockName    = "overlap.lock"
-	// inUseName is locked from the choice of a store until it is closed. Pebble's own lock begins later.
-	inUseName   = "in-use.lock"
-	journalName = "journal"
-)
-
-var (
-	// marker makes the home a store. It is removed first and added last.
-	marker = regexp.MustCompile(`^marker\.manifest\.`)
-	// storeFile matches the rest of a store. Any other file in the home may be the user's.
-	storeFile = regexp.MustCompile(`^(\d{6,}\.(sst|log|blob)|(MANIFEST|OPTIONS)-\d+|marker\.format-version\..*|rows-[ab]\.hash|` +
-		`ballast|journal|empty|consumer|origin|starting|adopt-log\.json|` + layout.DamageFile + `)$`)
-)
-
 // folders returns the numbers of the folders in home, in ascending order.
 func folders(home string) (numbers []int) {
 	entries, _ := os.ReadDir(home) // opening the store returns the error
 	for _, e := range entries {
-		n, _ := strconv.Atoi(strings.TrimPrefix(e.Name(), folderPrefix))
+		n, _ := strconv.Atoi(strings.TrimPrefix(e.Name(), layout.OverlapPrefix))
 		if n > 0 && e.IsDir() && e.Name() == folder("", n) {
 			numbers = append(numbers, n)
 		}
@@ -53,7 +34,9 @@ func folders(home string) (numbers []int) {
 	return numbers
 }
 
-func folder(home string, n int) string { return filepath.Join(home, folderPrefix+strconv.Itoa(n)) }
+func folder(home string, n int) string {
+	return filepath.Join(home, layout.OverlapPrefix+strconv.Itoa(n))
+}
 
 func nextFolder(home string) string { return folder(home, slices.Max(append(folders(home), 0))+1) }
 
@@ -81,7 +64,7 @@ func hasStore(dir string) bool {
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)
 	}
-	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return marker.MatchString(e.Name()) })
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return layout.Marker.Includes(e.Name()) })
 }
 
 // lockFile locks a file, which it creates. It returns store.ErrLocked if another has it.
@@ -104,7 +87,7 @@ func lockFile(dir, name string) (io.Closer, error) {
 // lockDir waits for the directory's lock.
 func lockDir(ctx context.Context, home string) (io.Closer, error) {
 	for {
-		lock, err := lockFile(home, lockName)
+		lock, err := lockFile(home, layout.OverlapLock)
 		if !errors.Is(err, store.ErrLocked) {
 			return lock, err
 		}
@@ -116,7 +99,7 @@ func lockDir(ctx context.Context, home string) (io.Closer, error) {
 
 // whileFree calls f with the locks of a store. It returns store.ErrLocked if that is in use.
 func whileFree(path string, f func() error) error {
-	inUse, err := lockFile(path, inUseName)
+	inUse, err := lockFile(path, layout.InUseLock)
 	if err != nil {
 		return err
 	}
@@ -150,8 +133,8 @@ func remove(home, path string) error {
 }
 
 func clearHome(home string) error {
-	for _, files := range []*regexp.Regexp{marker, storeFile} {
-		err := eachName(home, files, func(name string) error { return os.RemoveAll(filepath.Join(home, name)) })
+	for _, files := range []layout.Handling{layout.Marker, layout.MovedHome} {
+		err := eachName(home, files.Includes, func(name string) error { return os.RemoveAll(filepath.Join(home, name)) })
 		if err = errors.Join(err, syncDir(home)); err != nil {
 			return err
 		}
@@ -167,7 +150,7 @@ func removeFolder(home, path string) error {
 			return err
 		}
 	}
-	removed := filepath.Join(home, removedName)
+	removed := filepath.Join(home, layout.RemovedFolder)
 	if err := errors.Join(os.RemoveAll(removed), os.Rename(path, removed), syncDir(home)); err != nil {
 		return err
 	}
@@ -183,8 +166,8 @@ func moveHome(home, path string) error {
 		if err := clearHome(home); err != nil {
 			return err
 		}
-		for _, files := range []*regexp.Regexp{storeFile, marker} {
-			err := eachName(path, files, func(name string) error { return link(path, home, name) })
+		for _, files := range []layout.Handling{layout.MovedHome, layout.Marker} {
+			err := eachName(path, files.Includes, func(name string) error { return link(path, home, name) })
 			if err = errors.Join(err, syncDir(home)); err != nil {
 				return errors.Join(err, clearHome(home))
 			}
@@ -195,10 +178,10 @@ func moveHome(home, path string) error {
 }
 
 // eachName calls f with the names in dir that match, or with all if match is nil.
-func eachName(dir string, match *regexp.Regexp, f func(name string) error) error {
+func eachName(dir string, match func(name string) bool, f func(name string) error) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
-		if err == nil && (match == nil || match.MatchString(e.Name())) {
+		if err == nil && (match == nil || match(e.Name())) {
 			err = f(e.Name())
 		}
 	}

@@ -17,10 +17,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// originName is a file with two lines: an origin as JSON, and the CRC-32 of that.
-const originName = "origin"
-
-// origin says where a store's rows came from.
+// origin says where a store's rows came from. Its file has two lines: the origin as JSON, and the CRC-32 of that.
 type origin struct {
 	// Log is the log's creation time, and Revision the store's cursor.
 	Log      int64  `json:"log,string"`
@@ -64,12 +61,12 @@ func (o origin) identity() kv.LogIdentity {
 	return i
 }
 
-func originAt(c kv.Cursor, i kv.LogIdentity) origin {
-	o := origin{Log: i.CreatedUnixNano, Revision: c.Revision(), Evicted: c.SeenEvicting}
-	if n := len(i.Samples); n > 0 {
-		o.Sampled, o.Written = i.Samples[n-1].Revision, i.Samples[n-1].UnixNano
+func originFrom(f layout.Facts) origin {
+	last := f.LastMessage()
+	return origin{
+		Log: f.Log.CreatedUnixNano, Revision: f.Cursor.Revision(), Sampled: last.Revision, Written: last.UnixNano,
+		Evicted: f.Cursor.SeenEvicting, Doubt: layout.Doubt(f.Audit), Mirror: f.Mirror, Transient: f.Transient,
 	}
-	return o
 }
 
 func originOf(s store.Store) (origin, error) {
@@ -77,23 +74,11 @@ func originOf(s store.Store) (origin, error) {
 	if err != nil {
 		return origin{}, err
 	}
-	log, logErr := store.LogOf(snap)
-	pending, pendingErr := store.PendingAuditOf(snap)
-	mirror, mirrorErr := store.Meta(snap, store.MetaMirror)
-	hasRows, rowsErr := store.HasAny(snap, store.SpaceData)
-	transient, transientErr := store.Meta(snap, layout.MetaTransient)
-	o := originAt(snap.Cursor(), log)
-	o.Transient = string(transient) == layout.TransientAt(o.Revision)
+	facts, factsErr := layout.ReadFacts(snap, snap.Cursor())
+	o := originFrom(facts)
+	o.HasRows, err = store.HasAny(snap, store.SpaceData)
 	o.Durable = min(s.Durable().Revision(), o.Revision)
-	o.Doubt, o.Mirror, o.HasRows = doubtOf(pending), mirror != nil, hasRows
-	return o, errors.Join(logErr, pendingErr, mirrorErr, rowsErr, transientErr, snap.Close())
-}
-
-func doubtOf(pending kv.PendingAudit) uint64 {
-	if pending.Why&kv.AuditListing == 0 {
-		return 0
-	}
-	return max(pending.At, 1)
+	return o, errors.Join(factsErr, err, snap.Close())
 }
 
 func withChecksum(line []byte) []byte {
@@ -102,7 +87,7 @@ func withChecksum(line []byte) []byte {
 
 // readOrigin returns false if the file is missing or damaged.
 func (d Dir) readOrigin() (o origin, ok bool) {
-	text, _ := d.read(originName)
+	text, _ := d.read(layout.OriginFile)
 	line, _, _ := bytes.Cut(text, []byte("\n"))
 	if !bytes.Equal(text, withChecksum(line)) || json.Unmarshal(line, &o) != nil {
 		return origin{}, false
@@ -113,7 +98,7 @@ func (d Dir) readOrigin() (o origin, ok bool) {
 // writeOrigin replaces the file atomically and durably.
 func (d Dir) writeOrigin(o origin) error {
 	line, _ := json.Marshal(o) // of numbers and strings
-	temp := d.join(originName + ".tmp")
+	temp := d.join(layout.OriginFile + ".tmp")
 	f, err := d.fs.Create(temp, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
@@ -123,7 +108,7 @@ func (d Dir) writeOrigin(o origin) error {
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := d.fs.Rename(temp, d.join(originName)); err != nil {
+	if err := d.fs.Rename(temp, d.join(layout.OriginFile)); err != nil {
 		return err
 	}
 	return d.sync(d.path)

@@ -14,7 +14,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	fold "github.com/typedfold/fold/runtime"
@@ -66,7 +65,7 @@ func Take(ctx context.Context, dir string, beside bool, o pebblestore.Options, l
 	if err := p.choose(ctx, beside); err != nil {
 		return nil, err
 	}
-	if p.inUse, err = lockFile(p.Path, inUseName); err != nil {
+	if p.inUse, err = lockFile(p.Path, layout.InUseLock); err != nil {
 		return nil, err
 	}
 	return p, nil
@@ -100,7 +99,7 @@ func (p *Place) choose(ctx context.Context, beside bool) (err error) {
 			free = append(free, path)
 		}
 	}
-	p.warn(os.RemoveAll(filepath.Join(p.home, removedName)))
+	p.warn(os.RemoveAll(filepath.Join(p.home, layout.RemovedFolder)))
 	if len(folders(p.home)) == 0 {
 		return nil
 	}
@@ -197,7 +196,7 @@ func (s placedStore) Close() error {
 
 // durable syncs and describes the open store. For a failed or damaged one it returns the zero value, which replaces no rows.
 func (p *Place) durable(ctx context.Context) layout.Copy {
-	own, err := follower.CopyOf(p.store)
+	own, err := layout.CopyOf(p.store)
 	if err != nil || p.store.Sync(ctx) != nil || layout.DamageOf(p.store).Err() != nil {
 		return layout.Copy{}
 	}
@@ -271,7 +270,7 @@ func describe(path string) (layout.Copy, error) {
 	if err != nil {
 		return layout.Copy{}, err
 	}
-	c, err := follower.CopyOf(s)
+	c, err := layout.CopyOf(s)
 	if err = errors.Join(err, s.Close()); err != nil {
 		return layout.Copy{}, err
 	}

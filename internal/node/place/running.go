@@ -130,11 +130,8 @@ func copyRunning(ctx context.Context, from, to string) error {
 	if err := linkExport(export, scratch.Dir()); err != nil {
 		return err
 	}
-	if err := copyJournal(filepath.Join(from, journalName), filepath.Join(data, journalName)); err != nil {
-		return err
-	}
-	for _, name := range []string{"empty", "adopt-log.json", layout.DamageFile} {
-		if err := copyFile(from, data, name); err != nil && !errors.Is(err, os.ErrNotExist) {
+	for _, name := range layout.Copied.Names() {
+		if err := copyIfPresent(from, data, name); err != nil {
 			return err
 		}
 	}
@@ -144,7 +141,17 @@ func copyRunning(ctx context.Context, from, to string) error {
 	return os.Rename(data, to)
 }
 
-// copyOrigin is copyRunning for a damaged store, which can't be exported. With its origin and its mark, package reload loads
+func copyIfPresent(fromDir, toDir, name string) error {
+	if name == layout.JournalFolder {
+		return copyJournal(filepath.Join(fromDir, name), filepath.Join(toDir, name))
+	}
+	if err := copyFile(fromDir, toDir, name); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// copyOrigin is copyRunning for a damaged store, which can't be exported. With its origin and its mark, the new process loads
 // the rows again unless that store may be their only copy.
 func copyOrigin(from, to string) error {
 	scratch, err := artifact.NewScratch(filepath.Dir(to))
@@ -153,7 +160,11 @@ func copyOrigin(from, to string) error {
 	}
 	defer func() { _ = scratch.Remove() }() // the next copy removes a leftover
 	data := filepath.Join(scratch.Dir(), artifact.DataName)
-	if err := errors.Join(os.Mkdir(data, 0o700), copyFile(from, data, "origin"), copyFile(from, data, layout.DamageFile), syncDir(data)); err != nil {
+	err = os.Mkdir(data, 0o700)
+	for _, name := range layout.CopiedIfDamaged.Names() {
+		err = errors.Join(err, copyFile(from, data, name))
+	}
+	if err := errors.Join(err, syncDir(data)); err != nil {
 		return err
 	}
 	return os.Rename(data, to)

@@ -29,7 +29,7 @@ func (d Dir) findOrigin(ctx context.Context) (origin, bool) {
 	add := func(r records) {
 		c, cursorErr := kv.ParseCursor(r.cursor)
 		log, logErr := kv.ParseLogIdentity(r.identity)
-		if o := originAt(c, log); cursorErr == nil && logErr == nil && !c.IsNone() && o.after(newest) {
+		if o := originFrom(layout.Facts{Cursor: c, Log: log}); cursorErr == nil && logErr == nil && !c.IsNone() && o.after(newest) {
 			o.Mirror, o.Doubt, o.HasRows = newest.Mirror, newest.Doubt, true
 			o.Transient = string(r.transient) == layout.TransientAt(o.Revision)
 			newest, known = o, true

@@ -16,12 +16,13 @@ func consumerFile(s store.Store) (path, owner string) {
 	if _, err := os.Stat(s.Info().Path); err != nil {
 		return "", ""
 	}
-	path = store.SidePath(s.Info().Path, "consumer")
+	path = store.SidePath(s.Info().Path, consumerName)
 	host, _ := os.Hostname()
 	place, _ := filepath.Abs(path)
 	return path, host + ":" + place
 }
 
+// SaveConsumer records the name of the store's consumer.
 func SaveConsumer(s store.Store, name string) {
 	if s != nil && name != "" {
 		path, owner := consumerFile(s)

@@ -8,12 +8,6 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// DamageFile is the file in a store's directory that holds the first damage found while the store was open.
-const DamageFile = "damage-found"
-
-// AsideFolder is the folder with the last damaged store. It is inside the store's directory, which may be a mount point.
-const AsideFolder = "damaged-store"
-
 // DamageFlag holds the first damage that was found in a store. It is safe for concurrent use. A nil DamageFlag is never set.
 type DamageFlag struct {
 	report func(error)

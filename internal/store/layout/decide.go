@@ -2,6 +2,8 @@ package layout
 
 import "strconv"
 
+// These pure functions decide which stored data a node may give up without an operator.
+
 // Row describes a stored row.
 type Row struct {
 	// Owned is true if it names a session as its owner.

@@ -8,7 +8,6 @@ import (
 
 // Loading or adopting a log that was never written leaves no cursor, so a file beside the store records it. If anything about
 // that file fails, the next start counts as a first one again.
-const emptyName = "empty"
 
 // emptyFile returns that file, or "" for a store without a path.
 func emptyFile(s store.Store) string {
@@ -32,6 +31,7 @@ func SaveEmpty(s store.Store, empty bool) {
 	}
 }
 
+// WasEmpty returns what SaveEmpty has recorded.
 func WasEmpty(s store.Store) bool {
 	if dir := marksOf(s); dir != nil {
 		return dir.Has(emptyName)

@@ -1,6 +1,6 @@
 package layout
 
-// MarkDir is such a directory.
+// MarkDir gives access to empty files in the directory of a store that package os can't reach, such as one in memory.
 type MarkDir interface {
 	// Set creates or removes the file.
 	Set(name string, present bool) error

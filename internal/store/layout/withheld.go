@@ -9,7 +9,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// SpaceWithheld holds the withheld records.
+// SpaceWithheld holds the last good record of a rejected key while the function of a derived value fails on it.
+// Reads of the table don't find such a record. A later start, a restore and the journal do.
 //
 // A value is the revision of the key's newest record in eight bytes, and then the withheld record. With another revision it is
 // void: a program that does not maintain this space has changed the key, and may have deleted it in between.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -33,7 +34,7 @@ func (e *DiskFullError) Hint() string {
 }
 
 const (
-	ballastName = "ballast"
+	ballastName = layout.BallastFile
 	// diskCheckEvery and diskCheckBytes bound how stale the known free space is.
 	diskCheckEvery = time.Second
 	diskCheckBytes = 16 << 20

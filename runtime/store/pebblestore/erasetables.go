@@ -10,7 +10,6 @@ import (
 
 	"github.com/typedfold/fold/internal/store/erase"
 	"github.com/typedfold/fold/internal/store/layout"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // tables returns the sstables by level.
@@ -35,7 +34,7 @@ func (p *pass) tablesOf(s erase.Span) (upper, last []pebble.SSTableInfo, err err
 // keys, which are few.
 func (p *pass) compactSpans(ctx context.Context) error {
 	spans := slices.Clone(p.spans)
-	for _, space := range []store.Space{store.SpaceAccepted, store.SpaceRejected, layout.SpaceWithheld} {
+	for _, space := range layout.RejectedSpaces() {
 		spans = append(spans, erase.Prefix([]byte{byte(space)}))
 	}
 	for _, s := range spans {

@@ -1,6 +1,9 @@
 package fold
 
-import runtime "github.com/typedfold/fold/runtime"
+import (
+	"github.com/typedfold/fold/internal/node/place"
+	runtime "github.com/typedfold/fold/runtime"
+)
 
 // ErrOutcomeUnknown matches the error of a write that may or may not have been stored, as after a timeout.
 var ErrOutcomeUnknown = runtime.ErrOutcomeUnknown
@@ -19,6 +22,10 @@ var ErrNotCovered = runtime.ErrNotCovered
 
 // ErrRevertIncomplete matches the error of a Revert that has restored only some of the selected rows.
 var ErrRevertIncomplete = runtime.ErrRevertIncomplete
+
+// ErrOnlyCopy means that a damaged store was left in place, because its rows may exist nowhere else. The error says why, and
+// also matches store.ErrCorrupt.
+var ErrOnlyCopy = place.ErrOnlyCopy
 
 // NotUniqueError reports that several rows have one value in a unique index.
 type NotUniqueError = runtime.NotUniqueError

@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/heal"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/node/place"
 	runtime "github.com/typedfold/fold/runtime"
@@ -65,17 +66,33 @@ type DB[T any] struct {
 // that it missed. The fold command reaches it through a private socket in dir.
 func Open[T any](ctx context.Context, nc *nats.Conn, dir string, schema Schema[T], opts ...Option) (*DB[T], error) {
 	db := &DB[T]{nc: nc, schema: schema}
-	if err := db.open(ctx, dir, opts); err != nil {
+	src := &bucketSource[T]{db: db}
+	var err error
+	if db.Node, err = openNode(ctx, dir, src, opts); err != nil {
+		return nil, fmt.Errorf("open %s: %w", dir, err)
+	}
+	if src.onNATS {
+		db.watchMirror(db.cfg) // only now, since the first load may have had to create the bucket
+	}
+	if err := db.join(ctx); err != nil {
 		return nil, fmt.Errorf("open %s: %w", dir, err)
 	}
 	return db, nil
 }
 
-func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error) {
-	c := &Config{BucketName: db.schema.Bucket()}
+// bucketSource is the source of a DB.
+type bucketSource[T any] struct {
+	db           *DB[T]
+	onNATS       bool // false with Config.Buckets
+	startHealing func(*runtime.Fold, runtime.Store)
+}
+
+func (src *bucketSource[T]) configure(c *Config, opts []Option) (err error) {
+	db := src.db
+	c.BucketName = db.schema.Bucket()
 	c.Bucket, c.Repair.Mode = db.schema.Bucket(), runtime.RepairContinue
 	Journal(journalAge, journalBytes)(c)
-	switch err := configure(c, opts); {
+	switch err := applyOptions(c, opts); {
 	case err != nil:
 		return err
 	case db.schema.Bucket() == "":
@@ -83,47 +100,54 @@ func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error
 	case c.Version != "":
 		return errors.New("option Version is for projections")
 	}
-	onNATS := c.Buckets == nil
-	if onNATS {
+	src.onNATS = c.Buckets == nil
+	if src.onNATS {
 		if c.Buckets, err = natsBuckets(db.nc, c); err != nil {
 			return err
 		}
 	}
-	if db.bucket, err = c.Buckets(c.BucketName, c.NATS, c.create); err != nil {
-		return err
-	}
-	db.Node, err = inPlace(ctx, dir, c, func(place *place.Place) (*Node, error) { return db.start(ctx, place, c, onNATS) })
-	if err != nil {
-		return err
-	}
-	if onNATS {
-		db.watchMirror(c)
-	}
-	return db.join(ctx)
+	db.bucket, err = c.Buckets(c.BucketName, c.NATS, c.create)
+	return err
 }
 
-// start starts the node on its store.
-func (db *DB[T]) start(ctx context.Context, place *place.Place, c *Config, onNATS bool) (*Node, error) {
-	startHealing, err := db.healer(place.Path, c, onNATS)
-	if err != nil {
+func (src *bucketSource[T]) useDirectory(c *Config, path string) (err error) {
+	src.startHealing, err = src.db.healer(path, c, src.onNATS)
+	return err
+}
+
+func (src *bucketSource[T]) log(c *Config) (_ place.Log, err error) {
+	log := place.Log{Scope: c.Scope, Repair: c.Repair, Creates: c.create}
+	if src.onNATS {
+		log.Permitted = func(ctx context.Context, cursor kv.Cursor, known kv.LogIdentity, info kv.LogInfo) bool {
+			js, err := jetStream(src.db.nc, c.Domain)
+			return err == nil && heal.Permitted(ctx, js, cursor, known, info)
+		}
+	}
+	log.Watcher, err = c.Buckets(c.BucketName, c.NATS, false)
+	return log, err
+}
+
+func (src *bucketSource[T]) startFold(ctx context.Context, c *Config, s runtime.Store) (*runtime.Fold, error) {
+	db := src.db
+	b := runtime.NewBuilder(db.bucket, s, c.Options)
+	db.binder = runtime.NewBinder(b, c.tables)
+	db.Tables = db.schema.Bind(db.binder)
+	for _, bind := range c.also {
+		bind(db.binder)
+	}
+	if err := db.binder.Err(); err != nil {
 		return nil, err
 	}
-	return db.reloader(place.Path, c, onNATS).startNode(ctx, missingBucket, func(store runtime.Store) (*runtime.Fold, error) {
-		b := runtime.NewBuilder(db.bucket, place.Wrap(store), c.Options)
-		db.binder = runtime.NewBinder(b, c.tables)
-		db.Tables = db.schema.Bind(db.binder)
-		for _, bind := range c.also {
-			bind(db.binder)
-		}
-		if err := db.binder.Err(); err != nil {
-			return nil, err
-		}
-		f, err := b.Start(ctx)
-		if err == nil {
-			startHealing(f, store)
-		}
-		return f, err
-	})
+	return b.Start(ctx)
+}
+
+func (src *bucketSource[T]) addTasks(f *runtime.Fold, s runtime.Store) { src.startHealing(f, s) }
+
+func (*bucketSource[T]) hopeless(err error) error {
+	if !errors.Is(err, kv.ErrBucketNotFound) {
+		return nil
+	}
+	return fmt.Errorf("%w; to create it, run fold bucket create, or pass fold.CreateBucket(fold.BucketConfig{})", err)
 }
 
 // natsBuckets returns the default of Config.Buckets.
@@ -158,13 +182,6 @@ func jetStream(nc *nats.Conn, domain string) (jetstream.JetStream, error) {
 		return jetstream.NewWithDomain(nc, domain)
 	}
 	return jetstream.New(nc)
-}
-
-func missingBucket(err error) error {
-	if !errors.Is(err, kv.ErrBucketNotFound) {
-		return nil
-	}
-	return fmt.Errorf("%w; to create it, run fold bucket create, or pass fold.CreateBucket(fold.BucketConfig{})", err)
 }
 
 // At returns the tables as of a snapshot, for consistent reads of several rows or tables.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/node/place"
+	"github.com/typedfold/fold/internal/projection"
 	runtime "github.com/typedfold/fold/runtime"
 )
 
@@ -28,25 +29,50 @@ func OpenProjection[S, Tx, R any, P interface{ Base() *runtime.Fold }](
 	project func(context.Context, S, runtime.Store, func(Tx, R) error, runtime.ProjectionOptions) (P, error),
 	apply func(Tx, R) error, opts ...Option,
 ) (*Projection[P], error) {
-	c, p := new(Config), new(Projection[P])
-	err := configure(c, opts)
-	if err == nil && (c.create || c.also != nil || c.artifacts || c.joins) {
-		err = errors.New("options CreateBucket, Also, Artifacts and Join are for buckets")
+	p := new(Projection[P])
+	start := func(ctx context.Context, s runtime.Store, o runtime.ProjectionOptions) (_ *runtime.Fold, err error) {
+		if p.Tables, err = project(ctx, stream, s, apply, o); err != nil {
+			return nil, err
+		}
+		return p.Tables.Base(), nil
 	}
-	start := func(place *place.Place) (*Node, error) {
-		return streamReloader(place.Path, c, stream).startNode(ctx, func(error) error { return nil }, func(store runtime.Store) (_ *runtime.Fold, err error) {
-			o := runtime.ProjectionOptions{Options: c.Options, Version: c.Version, Tables: c.tables}
-			if p.Tables, err = project(ctx, stream, place.Wrap(store), apply, o); err != nil {
-				return nil, err
-			}
-			return p.Tables.Base(), nil
-		})
-	}
-	if err == nil {
-		p.Node, err = inPlace(ctx, dir, c, start)
-	}
-	if err != nil {
+	var err error
+	if p.Node, err = openNode(ctx, dir, streamSource{stream, start}, opts); err != nil {
 		return nil, fmt.Errorf("open %s: %w", dir, err)
 	}
 	return p, nil
 }
+
+// streamSource is the source of a Projection.
+type streamSource struct {
+	stream any
+	start  func(context.Context, runtime.Store, runtime.ProjectionOptions) (*runtime.Fold, error)
+}
+
+func (streamSource) configure(c *Config, opts []Option) error {
+	if err := applyOptions(c, opts); err != nil {
+		return err
+	}
+	if c.create || c.also != nil || c.artifacts || c.joins {
+		return errors.New("options CreateBucket, Also, Artifacts and Join are for buckets")
+	}
+	return nil
+}
+
+func (src streamSource) log(c *Config) (place.Log, error) {
+	s, ok := src.stream.(interface{ Log() runtime.StreamLog })
+	if !ok {
+		return place.Log{}, fmt.Errorf("%T is not a generated stream", src.stream)
+	}
+	return place.Log{Watcher: projection.Source{Log: s.Log()}, Stream: true, Scope: c.Scope, Repair: c.Repair}, nil
+}
+
+func (src streamSource) startFold(ctx context.Context, c *Config, s runtime.Store) (*runtime.Fold, error) {
+	return src.start(ctx, s, runtime.ProjectionOptions{Options: c.Options, Version: c.Version, Tables: c.tables})
+}
+
+// A projection has no peers to exchange artifacts with, and it waits for a stream that is missing.
+
+func (streamSource) useDirectory(*Config, string) error    { return nil }
+func (streamSource) addTasks(*runtime.Fold, runtime.Store) {}
+func (streamSource) hopeless(error) error                  { return nil }

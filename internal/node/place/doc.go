@@ -1,5 +1,8 @@
 // Package place decides where in its directory a node has its store, and replaces a store that is damaged.
 //
+// A start calls [Take], [Place.Inspect] and [Place.OpenStore]. If it fails, [Place.Recover] says whether to open the store again.
+// It ends with [Place.Opened] or [Place.Failed].
+//
 // # Several processes
 //
 // One store is in the directory itself, its home. A process that starts beside another gets a copy in the folder overlap-N. A
@@ -16,6 +19,8 @@
 //
 // A damaged store is set aside so that its node loads the rows again, unless the store may be their only copy.
 //
+//	inspect.go   what a start does about damage
+//	errors.go    what it tells the user
 //	decide.go    the decision, as a pure function
 //	check.go     asks the log and the peers for its inputs
 //	origin.go    the file that records a store's log and cursor

@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/typedfold/fold/internal/store/layout"
@@ -104,18 +103,9 @@ func whileFree(path string, f func() error) error {
 		return err
 	}
 	defer func() { _ = inUse.Close() }()
-	// Pebble finds this process's own locks by name, so this must be the name that pebblestore uses.
-	if path, err = filepath.Abs(path); err != nil {
+	lock, err := NewDir(nil, path).lock()
+	if err != nil {
 		return err
-	}
-	if path, err = filepath.EvalSymlinks(path); err != nil {
-		return err
-	}
-	lock, err := pebble.LockDirectory(path, vfs.Default)
-	if errors.As(err, new(*fs.PathError)) {
-		return err
-	} else if err != nil {
-		return fmt.Errorf("%w: %w", store.ErrLocked, err)
 	}
 	return errors.Join(f(), lock.Close())
 }
@@ -229,10 +219,4 @@ func makeDir(dir string) error {
 	return errors.Join(os.MkdirAll(dir, 0o700), syncDir(parent))
 }
 
-func syncDir(dir string) error {
-	f, err := vfs.Default.OpenDir(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
-}
+func syncDir(dir string) error { return Dir{fs: vfs.Default}.sync(dir) }

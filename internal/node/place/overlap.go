@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -28,29 +26,16 @@ const (
 	leaveWait = time.Second
 )
 
-// Place is where one process has its store. Call Opened or Failed once.
-type Place struct {
-	// Path is the store's directory.
-	Path string
-
-	home   string
-	log    *slog.Logger
-	inUse  io.Closer // nil if the directory is not shared
-	source string    // the running store that this one was copied from, or ""
-
-	store *pebblestore.Store
-	kept  map[string]layout.Copy // other stores as last read, which saves opening them again
-	leave func(layout.Copy)      // set by Opened
-}
-
 // Take returns the place of the newest store in dir. If a process has one open, Take copies that if beside is true, and
 // otherwise returns store.ErrLocked or leaves that to pebblestore.Open.
-func Take(ctx context.Context, dir string, beside bool, o pebblestore.Options, log *slog.Logger) (*Place, error) {
-	p := &Place{Path: dir, home: dir, log: log, kept: map[string]layout.Copy{}}
+func Take(ctx context.Context, dir string, beside bool, o Options) (*Place, error) {
+	p := &Place{Path: dir, home: dir, opts: o, kept: map[string]layout.Copy{}}
 	switch {
-	case dir == "", o.FS != nil && vfs.Root(o.FS) != vfs.Default, !beside && len(folders(dir)) == 0:
+	case dir == "":
+		return nil, errors.New("no directory for the store")
+	case o.Store.FS != nil && vfs.Root(o.Store.FS) != vfs.Default, !beside && len(folders(dir)) == 0:
 		return p, nil
-	case o.ReadOnly:
+	case o.Store.ReadOnly:
 		p.Path = Find(ctx, dir)
 		return p, nil
 	}
@@ -108,7 +93,7 @@ func (p *Place) choose(ctx context.Context, beside bool) (err error) {
 		return err
 	}
 	if p.source = sources[p.Path]; p.source != "" {
-		p.log.Info("fold: starting from a copy of the running process's store", "from", p.source, "store", p.Path)
+		p.opts.Logger.Info("fold: starting from a copy of the running process's store", "from", p.source, "store", p.Path)
 	}
 	p.tidy(own)
 	p.goHome()
@@ -156,7 +141,7 @@ func (p *Place) goHome() {
 
 func (p *Place) warn(err error) {
 	if err != nil {
-		p.log.Warn("fold: a store of an overlapping restart stays where it is", "dir", p.home, "err", err)
+		p.opts.Logger.Warn("fold: a store of an overlapping restart stays where it is", "dir", p.home, "err", err)
 	}
 }
 
@@ -170,16 +155,7 @@ func (p *Place) locked(ctx context.Context, f func()) {
 	}
 }
 
-// Wrap returns the store for the fold, given the one that was opened at Path. After Opened, closing it gives up the place.
-func (p *Place) Wrap(s store.Store) store.Store {
-	pebble, ok := s.(*pebblestore.Store)
-	if p.inUse == nil || !ok {
-		return s
-	}
-	p.store = pebble
-	return placedStore{pebble, p}
-}
-
+// placedStore is a store in a shared directory. After Opened, closing it gives up the place.
 type placedStore struct {
 	*pebblestore.Store
 	place *Place
@@ -203,29 +179,8 @@ func (p *Place) durable(ctx context.Context) layout.Copy {
 	return own
 }
 
-// Failed gives up the place after a start that failed. It removes a copy whose source is still in use.
-func (p *Place) Failed() {
-	if p.inUse == nil {
-		return
-	}
-	defer func() { _ = p.inUse.Close() }()
-	p.locked(context.Background(), func() {
-		_ = p.inUse.Close()
-		if p.source != "" && p.Path != p.home && errors.Is(checkFree(p.source), store.ErrLocked) {
-			p.warn(remove(p.home, p.Path))
-		}
-	})
-}
-
-// Opened keeps the directory tidy until f is closed. Nobody else may have f yet. After a copy, it waits until f has the
-// updates that the running process has applied since, unless f can't catch up or ctx ends.
-func (p *Place) Opened(ctx context.Context, f *fold.Fold) {
-	if p.inUse == nil {
-		return
-	}
-	if p.source != "" {
-		catchUp(ctx, f, p.source)
-	}
+// keepTidy removes the stores that others leave, until f is closed.
+func (p *Place) keepTidy(f *fold.Fold) {
 	running, stop := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() {

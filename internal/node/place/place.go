@@ -1,0 +1,98 @@
+package place
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+
+	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/store/layout"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+)
+
+// Options describe the node that takes a place.
+type Options struct {
+	Store  pebblestore.Options
+	Logger *slog.Logger
+	// HasHooks is true if the user's code receives rows while the node starts.
+	HasHooks bool
+	// Source returns where the rows come from. It is called only for a damaged store.
+	Source func() (Log, error)
+}
+
+// Place is where one process has its store.
+type Place struct {
+	// Path is the store's directory.
+	Path string
+
+	opts  Options
+	store *pebblestore.Store // the last one that OpenStore has returned, or nil
+
+	home   string
+	inUse  io.Closer              // nil if the directory is not shared
+	source string                 // the running store that this one was copied from, or ""
+	kept   map[string]layout.Copy // other stores as last read, which saves opening them again
+	leave  func(layout.Copy)      // set by Opened
+
+	// metDamage is true once this start has dealt with damage, which it does only once.
+	metDamage bool
+	// damage is that of a store which is served as it is. onlyCopy says why that was not set aside.
+	damage, onlyCopy error
+}
+
+func (p *Place) dir() Dir { return NewDir(p.opts.Store.FS, p.Path) }
+
+// OpenStore opens the store, and checks it against its origin. The caller closes it.
+func (p *Place) OpenStore(ctx context.Context) (store.Store, error) {
+	s, err := pebblestore.Open(p.Path, p.opts.Store)
+	if err != nil {
+		return nil, err
+	}
+	if p.damage != nil {
+		layout.DamageOf(s).Set(p.damage)
+	} else if !p.opts.Store.ReadOnly {
+		if err := p.dir().Begin(ctx, s); err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
+	}
+	p.store = s
+	if p.inUse == nil {
+		return s, nil
+	}
+	return placedStore{s, p}, nil
+}
+
+// Opened keeps the origin up to date and the directory tidy, until f is closed. Nobody else may have f yet. After a copy, it waits
+// until f has the updates that the running process has applied since, unless f can't catch up or ctx ends.
+func (p *Place) Opened(ctx context.Context, f *fold.Fold) {
+	if !p.opts.Store.ReadOnly {
+		p.dir().Record(task.Of(f), p.store)
+	}
+	if p.onlyCopy != nil {
+		p.opts.Logger.Error("fold: serving what can be read of a damaged store; the node is not ready",
+			"store", p.Path, "err", p.onlyCopy.Error(), "hint", fold.Hint(p.onlyCopy))
+	}
+	if p.Copied() {
+		catchUp(ctx, f, p.source)
+	}
+	if p.inUse != nil {
+		p.keepTidy(f)
+	}
+}
+
+// Failed gives up the place after a start that failed. It removes a copy whose source is still in use.
+func (p *Place) Failed() {
+	if p.inUse == nil {
+		return
+	}
+	defer func() { _ = p.inUse.Close() }()
+	p.locked(context.Background(), func() {
+		_ = p.inUse.Close()
+		if p.source != "" && p.Path != p.home && errors.Is(checkFree(p.source), store.ErrLocked) {
+			p.warn(remove(p.home, p.Path))
+		}
+	})
+}

@@ -1,0 +1,162 @@
+package fold
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/typedfold/fold/internal/node/place"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/foldprom"
+)
+
+// source is what differs between the start of a bucket's node and that of a projection.
+type source interface {
+	// configure fills c from the defaults and the options, and checks it.
+	configure(c *Config, opts []Option) error
+	// useDirectory completes c once the store's directory is known.
+	useDirectory(c *Config, path string) error
+	// log returns where the rows of a damaged store are loaded from.
+	log(c *Config) (place.Log, error)
+	startFold(ctx context.Context, c *Config, s runtime.Store) (*runtime.Fold, error)
+	addTasks(f *runtime.Fold, s runtime.Store)
+	// hopeless returns why the first load can't end after an error of the watch, or nil if it can.
+	hopeless(err error) error
+}
+
+// openNode runs the six steps that Open and OpenProjection share. The seventh, joining the fleet, is only for buckets.
+func openNode(ctx context.Context, dir string, src source, opts []Option) (_ *Node, err error) {
+	o := &opening{src: src, cfg: new(Config)}
+
+	// 1. Configure.
+	if err := src.configure(o.cfg, opts); err != nil {
+		return nil, err
+	}
+
+	// 2. Take the directory.
+	if err := o.takeDirectory(ctx, dir); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			o.place.Failed()
+		}
+	}()
+
+	// 3. Inspect it, and set a damaged store aside.
+	if err := o.place.Inspect(ctx); err != nil {
+		return nil, err
+	}
+
+	for {
+		// 4. Open the store and start the fold.
+		if err = o.startFold(ctx); err == nil {
+			// 5. Add the tasks and open the socket.
+			n := o.serve()
+
+			// 6. Wait for the first load, or for the copy to catch up.
+			if err = o.waitForRows(ctx); err == nil {
+				return n, nil
+			}
+		}
+
+		// If step 4 or 6 has found damage, repeat step 3 and try once more.
+		if err := o.place.Recover(ctx, err); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// opening holds what the steps of openNode pass on to each other.
+type opening struct {
+	src   source
+	cfg   *Config
+	place *place.Place
+	store runtime.Store
+	fold  *runtime.Fold
+	// gaveUp ends, with the reason, when the fold's first load becomes hopeless.
+	gaveUp context.Context
+}
+
+// applyOptions applies the options to c, after the defaults that every node has.
+func applyOptions(c *Config, opts []Option) error {
+	c.KeepRetrying, c.HTTP.Ready = true, foldhttp.StaleOK
+	for _, opt := range opts {
+		if opt != nil {
+			opt(c)
+		}
+	}
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	c.HTTP.Logger = cmp.Or(c.HTTP.Logger, c.Logger)
+	c.Store.Logger = cmp.Or(c.Store.Logger, c.Logger)
+	return errors.Join(c.errs...)
+}
+
+func (o *opening) takeDirectory(ctx context.Context, dir string) (err error) {
+	c := o.cfg
+	o.place, err = place.Take(ctx, dir, c.overlap, place.Options{
+		Store: c.Store, Logger: c.Logger, HasHooks: len(c.hooked) > 0,
+		Source: func() (place.Log, error) { return o.src.log(c) },
+	})
+	if err != nil {
+		return err
+	}
+	c.member.Overlaps = o.place.Copied()
+	if err = o.src.useDirectory(c, o.place.Path); err != nil {
+		o.place.Failed()
+	}
+	return err
+}
+
+// startFold closes the store if it fails.
+func (o *opening) startFold(ctx context.Context) (err error) {
+	if o.store, err = o.place.OpenStore(ctx); err != nil {
+		return err
+	}
+	var giveUp context.CancelCauseFunc
+	o.gaveUp, giveUp = context.WithCancelCause(context.Background())
+	watchLost := o.cfg.Events.WatchLost
+	o.cfg.Events.WatchLost = func(err error) {
+		if why := o.src.hopeless(err); why != nil {
+			giveUp(why)
+		}
+		if watchLost != nil {
+			watchLost(err)
+		}
+	}
+	if o.fold, err = o.src.startFold(ctx, o.cfg, o.store); err != nil {
+		return errors.Join(err, o.store.Close())
+	}
+	return nil
+}
+
+func (o *opening) serve() *Node {
+	o.src.addTasks(o.fold, o.store)
+	return &Node{Fold: o.fold, cfg: o.cfg, target: foldprom.Target{Fold: o.fold}, http: foldhttp.New(o.cfg.HTTP, o.fold)}
+}
+
+// waitForRows closes the fold if it fails.
+func (o *opening) waitForRows(ctx context.Context) error {
+	if !o.fold.Status().Resumed {
+		if err := o.waitForFirstLoad(ctx); err != nil {
+			return errors.Join(fmt.Errorf("first load: %w", err), o.fold.Close())
+		}
+	}
+	o.place.Opened(ctx, o.fold)
+	return nil
+}
+
+func (o *opening) waitForFirstLoad(ctx context.Context) error {
+	loading, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stop := context.AfterFunc(o.gaveUp, cancel)
+	defer stop()
+	err := o.fold.WaitHydrated(loading)
+	if err != nil && ctx.Err() == nil {
+		return cmp.Or(context.Cause(o.gaveUp), err)
+	}
+	return err
+}

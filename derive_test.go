@@ -97,7 +97,7 @@ func (w *itemWorld) wantDerived(db *itemDB, s *stamps, want stampsByID, rejected
 	if listed != rejected || int(status.RejectedKeys) != rejected || int(status.Tables[0].RejectedKeys) != rejected {
 		t.Fatalf("Rejected lists %d keys, the status has %d and its table %d; want %d", listed, status.RejectedKeys, status.Tables[0].RejectedKeys, rejected)
 	}
-	if len(want) > 0 || rejected < 2 { // TestDeriveFailsOnEveryStoredRow has the other case
+	if len(want) > 0 || rejected == 0 { // TestDeriveFailsOnEveryStoredRow has the other case
 		must(t, status.Ready())
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/firstfence"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
@@ -116,16 +117,18 @@ func (c *candidate) campaign(ctx context.Context) (_ *elect.Term, err error) {
 	return t, nil
 }
 
-// applied waits until the fold has applied a revision, has a watch, and its commits succeed.
+// applied waits until the fold has applied a revision, and the node may lead.
 func (c *candidate) applied(ctx context.Context, revision uint64) error {
 	err := c.f.follower.WaitFor(ctx, revision, func(s *follower.Status) (bool, error) {
-		follows := s.Phase == machine.PhaseWatching && s.Hydrated && s.Failures == 0 && !s.LogChanged()
-		return follows && s.Settled >= revision, nil
+		return s.Settled >= revision && !s.LogChanged() && c.f.Barred(condition.Lead) == nil, nil
 	})
-	if err != nil {
-		return fmt.Errorf("the fold has no watch, or has not applied revision %d (%s)", revision, c.f.Status().progress())
+	if err == nil {
+		return nil
 	}
-	return nil
+	if bar := c.f.Barred(condition.Lead); bar != nil {
+		return bar
+	}
+	return fmt.Errorf("the fold has not applied revision %d (%s)", revision, c.f.fitness().progress())
 }
 
 // winAndCatchUp returns a term in which the fold has applied all that was written before.
@@ -155,7 +158,7 @@ func (c *candidate) winAndCatchUp(ctx context.Context) (*elect.Term, error) {
 func (c *candidate) catchUp(t *elect.Term) (err error) {
 	ctx, cancel := context.WithTimeout(t.Context(), owners.CatchUpTimeout)
 	defer cancel()
-	go c.cancelIfStalled(ctx, t)
+	go c.cancelIfUnfit(ctx, t)
 	if c.Name == "" {
 		err = c.awaitFence(ctx, t.Fence())
 	} else {
@@ -199,24 +202,21 @@ func (c *candidate) awaitFence(ctx context.Context, fence uint64) error {
 // leastStall is how long a leader's hook or commit may take, if the TTL is shorter.
 const leastStall = 5 * time.Second
 
-// cancelIfStalled cancels the term once the fold does not apply its updates. It returns false if ctx ends first.
-func (c *candidate) cancelIfStalled(ctx context.Context, t *elect.Term) bool {
+// cancelIfUnfit cancels the term once the node is barred from leading, or its cursor stands still behind the head. It returns
+// false if ctx ends first.
+func (c *candidate) cancelIfUnfit(ctx context.Context, t *elect.Term) bool {
 	limit := max(c.TTL, leastStall) + c.f.o.Batch.Window
-	var watchLost time.Time // Status.Since would start again with each attempt at a repair
-	for elect.Sleep(ctx, leastStall/8) {
-		s := c.f.follower.Status()
-		var stalled bool
+	for lastFit := time.Now(); elect.Sleep(ctx, leastStall/8); {
+		s := c.f.fitness()
+		bar := s.Barred(condition.Lead)
 		switch {
-		case s.Phase == machine.PhaseWatching:
-			watchLost = time.Time{}
-			stalled = !s.BehindSince.IsZero() && min(time.Since(s.BehindSince), time.Since(s.LastApply)) > limit
-		case watchLost.IsZero():
-			watchLost = s.Since
-		default: // replacing a watch can take longer than a short TTL
-			stalled = time.Since(watchLost) > max(limit, owners.CatchUpTimeout)
-		}
-		if stalled {
-			t.Cancel(fmt.Errorf("the fold has applied no update for over %v (%s)", limit, c.f.Status().progress()))
+		case s.WatchUp && !s.BehindSince.IsZero() && min(time.Since(s.BehindSince), time.Since(s.LastApply)) > limit:
+			t.Cancel(fmt.Errorf("the fold has applied no update for over %v (%s)", limit, s.progress()))
+			return true
+		case bar == nil:
+			lastFit = time.Now()
+		case bar.Patience == 0 || time.Since(lastFit) > max(limit, bar.Patience)+leastStall/8:
+			t.Cancel(fmt.Errorf("the node can't lead: %w", bar))
 			return true
 		}
 	}

@@ -2,6 +2,7 @@ package fold
 
 import (
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -62,6 +63,7 @@ func (k *tableSink) deriveEvents(ctx context.Context, t *table, batches []*follo
 		events[i].derived = t.derive(updates[i].Key, updates[i].Version.Seq(), events[i].value)
 		k.timers.Worker.Restart() // a large batch is not a stuck one
 	})
+	k.noteFailuresAtStart(t, events)
 	if err != nil || t.valueless != nil {
 		return err
 	}
@@ -69,6 +71,18 @@ func (k *tableSink) deriveEvents(ctx context.Context, t *table, batches []*follo
 		t.rejectEvents(b, func(_ int, e *rowEvent) *Rejection { return e.failure() })
 	}
 	return nil
+}
+
+// noteFailuresAtStart updates t.failedAtStart. Later failures don't count: a bad row that is written to an empty table would
+// otherwise take all running nodes out of service at once.
+func (k *tableSink) noteFailuresAtStart(t *table, events []*rowEvent) {
+	if k.hydrated.Load() {
+		if t.rejectedKeys.Load() == 0 {
+			t.failedAtStart.Store(false)
+		}
+	} else if slices.ContainsFunc(events, func(e *rowEvent) bool { return e.failure() != nil }) {
+		t.failedAtStart.Store(true)
+	}
 }
 
 // failure returns why the event's row has no derived values, or nil.

@@ -97,6 +97,9 @@ func (k *tableSink) deriveProjected(ctx context.Context, t *table) error {
 		if err := t.parseKey(stored[i].key, key); err != nil {
 			return err
 		}
+		if row.failure != nil {
+			t.failedAtStart.Store(true)
+		}
 		t.setResident(key, row)
 		k.setValueless(t, stored[i].key, row.failure)
 	}

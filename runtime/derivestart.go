@@ -85,7 +85,11 @@ func (k *tableSink) recheckDerived(ctx context.Context, t *table) error {
 		Owns: func(key string) bool { return t.owns(key) && t.ValidKey(key) },
 		Try: func(u *kv.Update, served bool) (derive.Result, error) {
 			defer k.timers.Worker.Restart()
-			return t.tryStored(u, served)
+			result, err := t.tryStored(u, served)
+			if result.Rejection != nil && isDerivedRejection(result.Rejection) {
+				t.failedAtStart.Store(true)
+			}
+			return result, err
 		},
 		Serve: func(row any) {
 			if len(t.derivations) > 0 {
@@ -98,7 +102,6 @@ func (k *tableSink) recheckDerived(ctx context.Context, t *table) error {
 		},
 	}
 	err := r.Run(ctx)
-	t.emptied.Store(r.Withheld > 1 && len(t.derivations) > 0 && t.residents.Len() == 0)
 	if r.Withheld > 0 {
 		k.log.Warn("fold: stored rows are not served, since their derived values fail", "table", t.Name, "rows", r.Withheld,
 			"hint", "fold rows --rejected shows the errors; the next start tries the rows again")

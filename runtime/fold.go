@@ -65,6 +65,7 @@ func (f *Fold) begin(cfg follower.Config) {
 	for _, t := range f.sink.tables {
 		t.feed.fold.Store(f)
 	}
+	f.sink.timers.OnStuck(f.follower.WakeWaits)
 	go func() { _, _ = f.follower.Run() }() // stopped gets the result
 }
 

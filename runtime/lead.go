@@ -22,6 +22,9 @@ import (
 // The context ends too if the fold stops, or applies none of its pending updates for ttl and at least 5 s. work then has ttl to
 // return. Lead campaigns again once the fold has caught up, also after a stop from which it can continue (Status.Resumable).
 //
+// A node with a damaged store or an unusable table does not lead. If work has not returned ttl, and at least 20 s, after its
+// term was lost, the liveness probe fails. If a fenced bucket loses its atomic batches, Lead keeps trying until they are back.
+//
 // Lead returns only with an error of [Fold.Campaign], which is that of ctx once it has ended.
 func (f *Fold) Lead(ctx context.Context, ttl time.Duration, work func(context.Context, *Term) error) error {
 	return f.lead(ctx, "", ttl, func(t *elect.Term) error { return work(t.Context(), &Term{t}) })
@@ -60,6 +63,10 @@ func (f *Fold) lead(ctx context.Context, name string, ttl time.Duration, work fu
 			c.Role.Unfit(ErrStopped)
 			_ = backoff.Sleep(ctx, resumePoll) // the loop checks ctx
 			c.Role.Unfit(nil)
+		case c.waitsForBatches(ctx, err):
+			c.Role.Unfit(err)
+			_ = backoff.Sleep(ctx, backoff.Shorten(ttl)) // the loop checks ctx
+			c.Role.Unfit(nil)
 		case err != nil:
 			return c.wrap(err)
 		case !l.serve(t, work):
@@ -73,6 +80,17 @@ func (f *Fold) lead(ctx context.Context, name string, ttl time.Duration, work fu
 	return c.wrap(context.Cause(ctx))
 }
 
+// waitsForBatches reports whether a campaign has failed because someone has turned off the batches of a fenced bucket.
+// On a bucket that was never fenced, the lack of batches is a mistake in the setup, which Lead returns.
+func (c *candidate) waitsForBatches(ctx context.Context, err error) bool {
+	refusal, ok := errors.AsType[*UnsupportedError](err)
+	if !ok || refusal.Setting != "AtomicPublish" {
+		return false
+	}
+	info, err := c.Bucket.Info(ctx)
+	return err != nil || info.Fenced
+}
+
 // leader is one call of Lead or Elect. A call of Reconcile has one without a candidate, for Close.
 type leader struct {
 	*candidate
@@ -83,12 +101,16 @@ type leader struct {
 	giveUp  context.CancelFunc
 }
 
+// leastWorkGrace is how long work may run after its term before the node asks for a restart, if the TTL is shorter.
+const leastWorkGrace = 20 * time.Second
+
 // serve calls work, and resigns once that has returned and the term's context has ended. It returns false if work failed before.
 func (l *leader) serve(t *elect.Term, work func(*elect.Term) error) (ok bool) {
 	l.Resigned = t.Token() // for the next campaign, which begins after this call
 	defer t.Resign()
 	defer context.AfterFunc(l.overdue, t.Abandon)()
 	go l.stepDownIfUnfit(t)
+	defer l.Role.Works(max(l.TTL, leastWorkGrace))()
 	if err := work(t); err != nil && t.Context().Err() == nil {
 		l.Log.Warn("fold: the leader's work failed; resigning", "err", withoutValue(err))
 		l.Role.WorkFailed(err)
@@ -98,9 +120,9 @@ func (l *leader) serve(t *elect.Term, work func(*elect.Term) error) (ok bool) {
 	return true
 }
 
-// stepDownIfUnfit ends the term of a fold that has stalled or stopped. The work gets only a TTL, since the same cause may block it.
+// stepDownIfUnfit ends the term of a fold that may no longer lead. The work gets only a TTL, since the same cause may block it.
 func (l *leader) stepDownIfUnfit(t *elect.Term) {
-	if l.cancelIfStalled(t.Context(), t) {
+	if l.cancelIfUnfit(t.Context(), t) {
 		l.Log.Warn("fold: the leader steps down", "err", context.Cause(t.Context()))
 	} else if !l.f.follower.Stopped() {
 		return

@@ -3,9 +3,10 @@ package fold
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
+
+	"github.com/typedfold/fold/internal/fold/condition"
 )
 
 // NotReadyReason is why a fold is not ready.
@@ -25,7 +26,7 @@ const (
 	NotReadyFailing NotReadyReason = "failing"
 	// NotReadyNotHydrated means that the fold has not caught up since Start.
 	NotReadyNotHydrated NotReadyReason = "not hydrated"
-	// NotReadyWatchDown means that the server is unreachable, or that a repair runs.
+	// NotReadyWatchDown means that the server is unreachable, that a repair runs, or that a mirror has lost its origin.
 	NotReadyWatchDown NotReadyReason = "watch down"
 	// NotReadyCatchingUp means that the fold is reading what it missed while its watch was down.
 	NotReadyCatchingUp NotReadyReason = "catching up"
@@ -45,31 +46,15 @@ func (e *NotReadyError) Error() string {
 // Ready returns nil if the fold has caught up and is applying the bucket's changes, and otherwise a *NotReadyError. A fold
 // that is not ready still serves reads, which may be stale. Ready does not judge later lag: compare Applied with Head for that.
 func (s Status) Ready() error {
-	var reason NotReadyReason
-	unusable := slices.IndexFunc(s.Tables, func(t TableStatus) bool { return t.Unusable })
-	switch {
-	case s.State == StateStopped || s.State == StateStopping:
-		return &NotReadyError{Reason: NotReadyStopped, Detail: firstLine(cmp.Or(s.Error, s.progress()))}
-	case s.Store.Damage != "":
-		return &NotReadyError{Reason: NotReadyDamaged, Detail: s.Store.Damage}
-	case unusable >= 0:
-		t := s.Tables[unusable]
-		return &NotReadyError{Reason: NotReadyUnusable, Detail: fmt.Sprintf(
-			"table %s serves none of its %d rows, since their derived values fail; correct the program and restart it", t.Name, t.RejectedKeys)}
-	case s.Stuck != nil:
-		reason = NotReadyStuck
-	case s.Failures > 0:
-		reason = NotReadyFailing
-	case !s.Hydrated || s.State == StateHydrating:
-		reason = NotReadyNotHydrated
-	case s.State != StateLive:
-		reason = NotReadyWatchDown
-	case s.CatchingUp:
-		reason = NotReadyCatchingUp
-	default:
+	bar, reason := s.firstBar(condition.StrictlyReady)
+	if bar == nil {
 		return nil
 	}
-	return &NotReadyError{Reason: reason, Detail: firstLine(s.progress())}
+	detail := bar.Finding.Text
+	if bar.Delays {
+		detail = firstLine(cmp.Or(s.Error, s.progress()))
+	}
+	return &NotReadyError{Reason: reason, Detail: detail}
 }
 
 // StuckPart is a kind of call that can hold a fold up.

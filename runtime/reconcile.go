@@ -8,6 +8,8 @@ import (
 	"hash/maphash"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/reconcile"
 	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -24,7 +26,10 @@ import (
 // A write that leaves the row equal causes no call. Nor does f's update of its own row, if it is made with f's context and
 // includes no other writer's change. A row that was deleted before Reconcile began gets no call; see [AfterFirstPass].
 //
-// Reconcile returns the error of ctx, or one that matches [ErrStopped] when the fold is closed or stops for good. It first ends
+// A node makes no calls while it can't apply updates, its store is damaged, or a table is unusable. If that lasts for 10 s,
+// Reconcile returns the reason, so that another node can take over. An outage of NATS does not end it.
+//
+// Otherwise it returns the error of ctx, or one that matches [ErrStopped] when the fold is closed or stops for good. It first ends
 // the context of the running calls, and waits for them. To run it on one node at a time, call it within [Fold.Elect].
 //
 //go:noinline
@@ -138,6 +143,7 @@ func (r *reconciler) run(ctx context.Context, c reconcile.Config) error {
 	work := &leader{cancel: cancel, returned: make(chan struct{}), giveUp: func() {}}
 	f.leaders.add(work)
 	defer f.leaders.remove(work)
+	go func() { cancel(r.awaitLastingBar(ctx)) }()
 
 	r.sub = &subscription{inbox: reconcile.NewInbox(), changesRow: r.t.changesRow}
 	defer r.t.feed.remove(r.sub)
@@ -151,13 +157,49 @@ func (r *reconciler) run(ctx context.Context, c reconcile.Config) error {
 // longestCatchUpPause limits the pause of waitCurrent between its attempts.
 const longestCatchUpPause = 10 * time.Second
 
-// waitCurrent waits until the fold has a watch and has caught up, or ctx ends. It also waits while the fold needs an operator.
+// waitCurrent waits until the fold has caught up and its rows can be trusted, or ctx ends.
 func (f *Fold) waitCurrent(ctx context.Context) error {
-	for attempt := 0; ctx.Err() == nil && f.follower.CatchUp(ctx) != nil; attempt++ {
+	for attempt := 0; ctx.Err() == nil; attempt++ {
+		if f.follower.CatchUp(ctx) == nil && f.Barred(condition.TrustRows) == nil {
+			break
+		}
 		pause := backoff.Double(resumePoll, attempt, longestCatchUpPause)
 		_ = backoff.Sleep(ctx, backoff.Shorten(pause)) // the loop checks ctx
+		f.awaitDuty(ctx, condition.TrustRows)
 	}
 	return ctx.Err()
+}
+
+// awaitDuty waits until nothing bars a duty, or ctx ends. It sends no request.
+func (f *Fold) awaitDuty(ctx context.Context, duty condition.Duty) {
+	for ctx.Err() == nil && f.Barred(duty) != nil {
+		f.follower.WakeWaits()             // damage that a read has found causes no step of the follower
+		_ = backoff.Sleep(ctx, resumePoll) // the loop checks ctx
+	}
+}
+
+// reconcilePatience is how long Reconcile may be barred before it returns.
+const reconcilePatience = 10 * time.Second
+
+// awaitLastingBar returns an error once Reconcile has been barred for reconcilePatience, or ctx has ended. It has no timer
+// while the node is fit.
+func (r *reconciler) awaitLastingBar(ctx context.Context) error {
+	f := r.fold
+	barred := func(*follower.Status) (bool, error) { return f.Barred(condition.Reconcile) != nil, nil }
+	for noticed := time.Now(); ctx.Err() == nil; {
+		switch bar := f.Barred(condition.Reconcile); {
+		case bar == nil:
+			_ = f.follower.WaitFor(ctx, 0, barred) // a fold that has stopped is barred, and the loop checks ctx
+			noticed = time.Now()
+		case time.Since(cmp.Or(bar.Finding.Since, noticed)) < reconcilePatience:
+			_ = backoff.Sleep(ctx, resumePoll) // the loop checks ctx
+		case f.follower.Stopped():
+			return f.waitError(follower.ErrStopped)
+		default:
+			return bar
+		}
+	}
+	return context.Cause(ctx)
 }
 
 // listKeys subscribes to the changes, and then lists the keys.

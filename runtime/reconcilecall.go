@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/fold/reconcile"
@@ -21,6 +22,7 @@ const publishTimeout = 5 * time.Second
 
 // work reads a job's row, and calls the function if the job needs that.
 func (r *reconciler) work(ctx context.Context, job reconcile.Job) reconcile.Result {
+	r.fold.awaitDuty(ctx, condition.Reconcile)
 	key := r.t.newKey()
 	row, revision, err := r.readRow(ctx, job.Key, key)
 	if err != nil {

@@ -36,8 +36,8 @@ func (t *table) setResident(k anyKey, held any) {
 		t.matches.Change(key, residentMessage(old), index.Row{Key: e.Key, Value: residentMessage(held)})
 	}
 	t.residents.Store(hash, e)
-	if held != nil && t.emptied.Load() {
-		t.emptied.Store(false)
+	if row, ok := held.(*derivedRow); ok && row.failure == nil && !t.hasDerived.Load() {
+		t.hasDerived.Store(true)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/task"
@@ -36,6 +37,9 @@ var (
 // It is a [WriterOption]. In a table that has the option owner, such a writer sets that field of each row that it writes.
 // Its Create and CreateIn replace a row that has an earlier ID of the session. Its Delete and DeleteIn leave a row alone that
 // the session does not own, unless they are given [At].
+//
+// A Create of a row that the session does not own yet fails while the node can't apply updates or serve its rows. That leaves
+// the name to a healthy node.
 type Session struct {
 	s *owners.Session
 	f *Fold
@@ -379,7 +383,17 @@ type localRows struct{ f *Fold }
 func (l localRows) Cursor(lag time.Duration) (revision uint64, current bool) {
 	s := l.f.follower.Status()
 	behind := !s.BehindSince.IsZero() && time.Since(s.BehindSince) > lag
-	return s.Cursor.Revision(), s.Hydrated && !behind && s.Err == nil && s.WatchErr == nil
+	return s.Cursor.Revision(), !behind && l.f.Barred(condition.TrustRows) == nil
+}
+
+func (l localRows) Barred(ctx context.Context, duty condition.Duty) error {
+	if call, _ := ctx.Value(inHook{}).(*hookCall); call != nil && call.sink == l.f.sink {
+		return nil // a hook that has failed once could otherwise never succeed
+	}
+	if bar := l.f.Barred(duty); bar != nil {
+		return bar
+	}
+	return nil
 }
 
 func (l localRows) Version(key string) (kv.Version, bool) {

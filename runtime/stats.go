@@ -26,8 +26,8 @@ type TableStatus struct {
 	Rejections uint64 `json:"rejections"`
 	// RejectedKeys is the number of keys whose latest value is rejected.
 	RejectedKeys uint64 `json:"rejected_keys"`
-	// Unusable means that a derived value fails on all of the several rows that an earlier run has served. That points to the
-	// program, so the fold is not ready until it accepts a row or the rejected ones are gone.
+	// Unusable means that the table has served no row since Start, because a derived value has failed on those that the fold found
+	// then. That points to the program, so the fold is not ready until it accepts a row or the rejected ones are gone.
 	Unusable bool `json:"unusable,omitempty"`
 	// UnknownEnumNames counts the accepted updates since Start whose JSON has an enum name that the schema lacks.
 	UnknownEnumNames uint64 `json:"unknown_enum_names,omitempty"`
@@ -231,7 +231,21 @@ func (k *tableSink) warn(b *follower.Batch) {
 	}
 }
 
-// addStats fills in the counters of a status.
+// tableFitness returns the name of each table, and whether it is usable.
+func (k *tableSink) tableFitness() []TableStatus {
+	all := make([]TableStatus, len(k.tables))
+	for i, t := range k.tables {
+		ts := &all[i]
+		ts.Name, ts.RejectedKeys = t.Name, uint64(t.rejectedKeys.Load())
+		ts.Unusable = t.failedAtStart.Load() && !t.hasDerived.Load() && ts.RejectedKeys > 0
+		if slices.ContainsFunc(k.tables, func(o *table) bool { return o != t && o.Name == t.Name }) {
+			ts.Name = string(t.Schema.Message)
+		}
+	}
+	return all
+}
+
+// addStats fills in the counters of a status that has its tables.
 func (k *tableSink) addStats(out *Status) {
 	s := &k.stats
 	s.mu.Lock()
@@ -244,23 +258,16 @@ func (k *tableSink) addStats(out *Status) {
 		out.Unmatched = maps.Clone(s.unmatched)
 	}
 	for i, t := range k.tables {
-		stats := &s.tables[i]
-		ts := TableStatus{
-			Name: t.Name, Pattern: t.Schema.Key(), RejectedKeys: uint64(t.rejectedKeys.Load()),
-			Updates: stats.updates, Removed: stats.removed, Rejections: stats.rejections, UnknownEnumNames: stats.unknownEnums,
-		}
-		if slices.ContainsFunc(k.tables, func(o *table) bool { return o != t && o.Name == t.Name }) {
-			ts.Name = string(t.Schema.Message)
-		}
+		stats, ts := &s.tables[i], &out.Tables[i]
+		ts.Pattern = t.Schema.Key()
+		ts.Updates, ts.Removed, ts.Rejections, ts.UnknownEnumNames = stats.updates, stats.removed, stats.rejections, stats.unknownEnums
 		if n := t.count.shown.Load(); n >= 0 {
 			ts.Rows = new(uint64(n))
 		}
 		if stats.deletes.mass.Removed > 0 {
 			ts.MassDelete = new(stats.deletes.mass)
 		}
-		ts.Unusable = t.emptied.Load() && ts.RejectedKeys > 1
-		t.addChurn(&ts)
+		t.addChurn(ts)
 		out.Rejections += ts.Rejections
-		out.Tables = append(out.Tables, ts)
 	}
 }

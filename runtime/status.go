@@ -5,12 +5,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // State is what a fold is doing. In every state, reads serve the committed data until Close.
@@ -65,6 +63,12 @@ type Status struct {
 	// nothing about writes that were made while WatchUp is false.
 	BehindSince time.Time `json:"behind_since,omitzero"`
 	WatchUp     bool      `json:"watch_up"`
+	// Projection is true if the fold follows a stream.
+	Projection bool `json:"projection,omitempty"`
+	// OriginLostSince is set while the bucket is a mirror that receives nothing from its origin, not even heartbeats.
+	OriginLostSince time.Time `json:"origin_lost_since,omitzero"`
+	// FenceLacksBatches is true if the bucket has been fenced, and no longer allows the atomic batches that change its token.
+	FenceLacksBatches bool `json:"fence_lacks_batches,omitempty"`
 	// Updates and Rejections count what was committed since Start.
 	Updates    uint64 `json:"updates"`
 	Rejections uint64 `json:"rejections"`
@@ -148,6 +152,21 @@ type StoreStatus struct {
 
 // Status returns the fold's current state. It does not contact the server.
 func (f *Fold) Status() Status {
+	s := f.fitness()
+	if s.Stuck == nil || s.Stuck.Part != StuckCommit { // a store's Stats may wait for the write that hangs
+		stats := f.store.Stats()
+		s.Store.DiskBytes, s.Store.MemoryBytes = stats.DiskBytes, stats.MemoryBytes
+		s.Store.FreeBytes, s.Store.TotalBytes = disk.Space(s.Store.Path)
+	}
+	f.sink.addStats(&s)
+	f.addSide(&s)
+	f.addRoles(&s)
+	f.addReconcilers(&s)
+	return s
+}
+
+// fitness returns the part of the status that decides the node's duties. It reads only memory.
+func (f *Fold) fitness() Status {
 	v, info := f.followerStatus(), f.store.Info()
 	// The loop cannot publish that it is stuck, so that comes from the watchdog.
 	timers := f.sink.timers
@@ -155,17 +174,11 @@ func (f *Fold) Status() Status {
 		timers = rebuild
 	}
 	stuck := timers.Stuck()
-	var stats store.Stats
-	var free, total uint64
-	if stuck == nil || stuck.Kind != follower.CallCommit { // a store's Stats may wait for the write that hangs
-		stats = f.store.Stats()
-		free, total = disk.Space(info.Path)
-	}
 	s := Status{
 		Bucket: f.bucket, State: stateOf(v.Phase, v.Hydrated), Since: v.Since,
 		Applied: v.Cursor.Revision(), Durable: min(f.store.Durable().Revision(), v.Cursor.Revision()), Head: max(v.Head, v.Cursor.Revision()),
 		Pending: v.Pending, Hydrated: v.Hydrated, LastApply: v.LastApply, Failures: v.Failures, Repair: v.Repair, Audit: v.Audit,
-		Store: StoreStatus{Backend: info.Backend, Format: info.Format, Path: info.Path, DiskBytes: stats.DiskBytes, MemoryBytes: stats.MemoryBytes},
+		Store: StoreStatus{Backend: info.Backend, Format: info.Format, Path: info.Path},
 	}
 	if f.rebuilder != nil {
 		s.Head = max(s.Head, f.rebuilder.PolledTail.Load())
@@ -173,7 +186,8 @@ func (f *Fold) Status() Status {
 	s.Resumed, s.Closed, s.Fleet = v.Resumed, f.shut.Load(), f.fleet.Load()
 	s.Starting, s.CatchingUp = v.Starting, v.CatchingUp
 	s.Settled, s.Unconfirmed = v.Settled, v.Unconfirmed
-	s.Store.FreeBytes, s.Store.TotalBytes = free, total
+	s.Projection = f.rebuilder != nil
+	s.OriginLostSince, s.FenceLacksBatches = f.follower.OriginLostSince(), f.follower.FenceLacksBatches()
 	s.Store.Damage = f.damageText()
 	s.BehindSince, s.WatchUp = v.BehindSince, v.Phase == machine.PhaseWatching
 	if c := timers.Busy(); c.Kind != "" {
@@ -208,10 +222,7 @@ func (f *Fold) Status() Status {
 	if v.Err != nil {
 		s.Error, s.Hint, s.Resumable = withoutValue(v.Err), Hint(v.Err), v.Resumable
 	}
-	f.sink.addStats(&s)
-	f.addSide(&s)
-	f.addRoles(&s)
-	f.addReconcilers(&s)
+	s.Tables, s.Elections = f.sink.tableFitness(), f.elections()
 	return s
 }
 

@@ -1,8 +1,10 @@
 package fold
 
 import (
-	"errors"
 	"time"
+
+	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/fold/roles"
 )
 
 // ElectionStatus describes an election in which this node is a candidate. Its counts start when the node becomes one.
@@ -22,6 +24,8 @@ type ElectionStatus struct {
 	// WorkError and WorkFailedAt describe the last failure.
 	WorkError    string    `json:"work_error,omitempty"`
 	WorkFailedAt time.Time `json:"work_failed_at,omitzero"`
+	// WorkOverdueSince is set while the work of an ended term has not returned in time: within the TTL, and at least 20 s.
+	WorkOverdueSince time.Time `json:"work_overdue_since,omitzero"`
 }
 
 // SessionStatus is the sum of a node's sessions.
@@ -41,40 +45,37 @@ type SessionStatus struct {
 	Error   string `json:"error,omitempty"`
 }
 
-// cannotApply returns why the fold applies no updates, or "".
-func (s *Status) cannotApply() string {
-	switch {
-	case s.Error != "":
-		return s.Error
-	case s.Stuck != nil:
-		return s.Stuck.String()
-	case s.Failures > 0:
-		return s.FlushError
+// statusText returns the text of an error, which may be nil.
+func statusText(err error) string {
+	if err == nil {
+		return ""
 	}
-	return s.WatchError
+	return withoutValue(err)
 }
 
-// addRoles sets s.Elections and s.Sessions. The other fields must be set.
-func (f *Fold) addRoles(s *Status) {
-	text := func(err error) string {
-		if err == nil {
-			return ""
-		}
-		return withoutValue(err)
-	}
+// elections returns the elections as their campaigns have recorded them.
+func (f *Fold) elections() (all []ElectionStatus) {
 	for _, e := range f.roles.Elections() {
-		if why := s.cannotApply(); why != "" && !e.Leads { // the campaign finds that out only when its claim is due
-			e.Unfit = errors.New(why)
-		}
-		s.Elections = append(s.Elections, ElectionStatus{
-			Name: e.Name, Role: e.Role(), Reason: text(e.Unfit),
-			HasLeader: e.VacantSince.IsZero(), VacantSince: e.VacantSince,
-			Terms: e.Terms, WorkFailures: e.Failures, WorkError: text(e.WorkErr), WorkFailedAt: e.FailedAt,
+		all = append(all, ElectionStatus{
+			Name: e.Name, Role: e.Role(), Reason: statusText(e.Unfit),
+			HasLeader: e.VacantSince.IsZero(), VacantSince: e.VacantSince, WorkOverdueSince: e.OverdueSince,
+			Terms: e.Terms, WorkFailures: e.Failures, WorkError: statusText(e.WorkErr), WorkFailedAt: e.FailedAt,
 		})
+	}
+	return all
+}
+
+// addRoles completes s.Elections, and sets s.Sessions.
+func (f *Fold) addRoles(s *Status) {
+	for i := range s.Elections {
+		e := &s.Elections[i]
+		if bar := s.Barred(condition.Lead); bar != nil && e.Role != roles.Leader { // the campaign asks only when its claim is due
+			e.Role, e.Reason = roles.Unfit, bar.Finding.Text
+		}
 	}
 	sum := f.roles.Sessions()
 	s.Sessions = SessionStatus{
 		Held: sum.Held, InDoubt: sum.Open - sum.Held, Rows: sum.Rows, Losses: sum.Losses,
-		Waiting: sum.Waiting, Failing: sum.Failing, Error: text(sum.Err),
+		Waiting: sum.Waiting, Failing: sum.Failing, Error: statusText(sum.Err),
 	}
 }

@@ -43,9 +43,10 @@ type table struct {
 	shut      atomic.Bool        // the fold is closing its store
 
 	derivations []*derivation
-	rechecked   bool           // a derive.Recheck has run, so there may be withheld records
-	emptied     atomic.Bool    // that Recheck has withheld several rows, and no row has been served since the start
-	valueless   *valuelessRows // nil unless the table is projected and has derivations
+	rechecked   bool // a derive.Recheck has run, so there may be withheld records
+	// failedAtStart is true if a derived value has failed before the fold had caught up, and hasDerived once one is served.
+	failedAtStart, hasDerived atomic.Bool
+	valueless                 *valuelessRows // nil unless the table is projected and has derivations
 
 	entries *index.Writer // nil without indexes
 	count   rowCounter

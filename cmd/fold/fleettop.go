@@ -15,6 +15,8 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/fold/problem"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 )
@@ -29,28 +31,18 @@ type cause struct {
 	alert  string // names its section of the runbook, or is empty
 }
 
-// alertTexts say in a few words what an alert means. An alert that a newer node reports is shown by its name.
-var alertTexts = map[string]string{
-	"FoldStopped": "stopped", "FoldHookStuck": "stuck in a call", "FoldFlushFailing": "commits fail", "FoldWatchDown": "gets no updates",
-	"FoldBehind": "over a minute behind", "FoldMassDelete": "mass delete", "FoldMassChange": "mass change", "FoldRejected": "rejected keys",
-	"FoldUnmatched": "keys of no table", "FoldDiskLow": "disk low", "FoldUnconfirmed": "unconfirmed rows", "FoldAuditPending": "audit pending",
-	"FoldNotInFleet": "not in the roster", "FoldStoreDamaged": "store damaged",
-	"FoldSideFailing": "a side bucket fails", "FoldExportOld": "exports fail or are old",
-	"FoldNoLeader": "sees no working leader", "FoldRegistrationFailing": "a registration fails", "FoldReconcileFailing": "Reconcile fails or hangs",
-}
-
 // causesOf returns at least one cause, the most urgent one first.
 func causesOf(n fleet.Node) (causes []cause) {
 	if n.Missing {
 		return []cause{{unready, cmp.Or(strings.Join(n.Problems, ""), "missing"), "FoldNodesMissing"}}
 	}
 	for _, p := range n.Problems {
-		alert, detail, _ := strings.Cut(p, ":")
-		c := cause{troubled, cmp.Or(alertTexts[alert], alert) + strings.TrimSuffix(":"+detail, ":"), alert}
-		if slices.Contains([]string{"FoldStopped", "FoldHookStuck", "FoldFlushFailing", "FoldWatchDown", "FoldStoreDamaged"}, alert) {
+		row := problem.Named(p)
+		c := cause{troubled, row.Short, row.Alert}
+		if row.Bars&(condition.StrictlyReady|condition.Live) != 0 {
 			c.health = unready
 		}
-		if alert == "FoldNotInFleet" && n.Duplicate {
+		if c.alert == "FoldNotInFleet" && n.Duplicate {
 			continue
 		}
 		causes = append(causes, c)

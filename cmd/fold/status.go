@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/problem"
 	"github.com/typedfold/fold/internal/fold/roles"
 	"github.com/typedfold/fold/internal/sys/statuspage"
@@ -134,7 +135,7 @@ func (t *target) print(out io.Writer) {
 		case !strings.Contains(s.Audit.Why, kv.AuditListing.String()):
 			cli.Line(w, "  audit", "pending; the next run compares the rows with the bucket")
 		default:
-			cli.Line(w, "  audit", "pending; "+problem.Audit(s.Audit.Why))
+			cli.Line(w, "  audit", "pending; "+condition.Audit(s.Audit.Why))
 		}
 		if s.Permit {
 			cli.Line(w, "  permit", "to follow the bucket as it is now at the next start")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/problem"
 	"github.com/typedfold/fold/internal/fold/served"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -170,6 +171,10 @@ func (r *responder) answerServes(ctx context.Context, q request) {
 		for _, w := range q.Writes {
 			last = max(last, w.Revision)
 		}
+	}
+	if bar := r.fold.Barred(condition.ConfirmWait); bar != nil && (a.Serving == protocol.ServingYes || a.Serving == protocol.ServingBehind) {
+		a.Serving, a.Node.Reason = protocol.ServingBehind, bar.Short
+		q.again = true // catching up would not change the answer
 	}
 	q.reply(a)
 	if a.Serving != protocol.ServingBehind || q.again || r.held.Load() >= maxHeld {

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/problem"
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
 	fold "github.com/typedfold/fold/runtime"
 )
@@ -35,7 +35,7 @@ func warnOfLowDisk(status func() fold.Status, log *slog.Logger) task.Task {
 	wasLow := false
 	check := func(context.Context) (task.Next, error) {
 		s := status()
-		low := problem.DiskLow(s.Store)
+		low := condition.DiskLow(s.Store.FreeBytes, s.Store.TotalBytes)
 		if low && !wasLow {
 			log.Warn("fold: disk low", "bucket", s.Bucket, "path", s.Store.Path, "free_bytes", s.Store.FreeBytes, "total_bytes", s.Store.TotalBytes)
 		}

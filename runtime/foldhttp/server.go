@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldprom"
@@ -40,11 +41,10 @@ type Options struct {
 }
 
 // StaleOK is a readiness rule that accepts an open fold with data to serve, however old: one that has caught up once, or that
-// started from a store whose first load was complete and can't catch up; see fold.Status.Starting. It refuses a damaged store
-// and an unusable table.
+// started from a store whose first load was complete and can't catch up; see fold.Status.Starting. It refuses a damaged store,
+// an unusable table, and a projection that stops or fails before it has caught up.
 func StaleOK(s fold.Status) error {
-	unusable := slices.ContainsFunc(s.Tables, func(t fold.TableStatus) bool { return t.Unusable })
-	if (s.Hydrated || s.Resumed && !s.Starting) && !s.Closed && s.Store.Damage == "" && !unusable {
+	if s.Barred(condition.Ready) == nil {
 		return nil
 	}
 	return s.Ready()
@@ -136,7 +136,7 @@ func (v view) routes() *http.ServeMux {
 	for path, h := range map[string]http.HandlerFunc{
 		"/{$}":      func(w http.ResponseWriter, r *http.Request) { v.page.Serve(w, v.pageData(r.Context())) },
 		"/events":   func(w http.ResponseWriter, r *http.Request) { v.page.ServeEvent(w, v.pageData(r.Context())) },
-		"/livez":    func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprintln(w, "live") },
+		"/livez":    v.serveLive,
 		"/readyz":   v.serveReady,
 		"/statusz":  func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, v.report(v.targets())) },
 		"/rejected": v.serveRejected,
@@ -149,6 +149,16 @@ func (v view) routes() *http.ServeMux {
 		})
 	}
 	return mux
+}
+
+func (v view) serveLive(w http.ResponseWriter, _ *http.Request) {
+	for _, t := range v.targets() {
+		if bar := t.Fold.Barred(condition.Live); bar != nil {
+			http.Error(w, t.Name+": "+bar.Finding.Text, http.StatusServiceUnavailable)
+			return
+		}
+	}
+	_, _ = fmt.Fprintln(w, "live")
 }
 
 func (v view) serveReady(w http.ResponseWriter, r *http.Request) {

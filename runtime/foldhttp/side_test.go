@@ -40,8 +40,8 @@ func TestSideFailuresShowOnce(t *testing.T) {
 	wantAnswer(t, s, "/statusz", 200, "fold bucket check test")
 	wantAnswer(t, s, "/metrics", 200, `fold_export_failures{bucket="test",fold="test"} 1`)
 	wantAnswer(t, s, "/readyz", 200, "")
-	wantProblems(t, f, "FoldSideFailing: download", "FoldSideFailing: erase", "FoldExportOld", "FoldSideFailing: heartbeats", "FoldSideFailing: mirror",
-		"FoldSideFailing: permit", "FoldNotInFleet", "FoldSideFailing: settings", "FoldSideFailing: size")
+	wantProblems(t, f, "FoldSideFailing: download", "FoldSideFailing: erase", "FoldSideFailing: heartbeats", "FoldSideFailing: mirror",
+		"FoldSideFailing: permit", "FoldSideFailing: settings", "FoldSideFailing: size", "FoldNotInFleet", "FoldExportOld")
 
 	f.ReportFleet(fold.FleetStatus{})
 	f.ReportArtifact(time.Now(), 7, false)

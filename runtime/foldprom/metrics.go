@@ -40,6 +40,11 @@ func perTable(name, help string, value func(fold.TableStatus) uint64) metric {
 var metrics = []metric{
 	define("fold_state", "1 for the fold's current state, 0 for the others.", states, "state"),
 	define("fold_ready", "1 if Status.Ready returns nil.", func(s *scrape) { s.set(flag(s.Ready() == nil)) }),
+	define("fold_condition", "1 while the node has that condition.", func(s *scrape) {
+		for _, c := range s.Conditions(time.Now()) {
+			s.set(flag(len(c.Findings) > 0), c.Name, c.Alert)
+		}
+	}, "condition", "alert"),
 	define("fold_watch_up", "1 if a watch of the bucket is open.", func(s *scrape) { s.set(flag(s.WatchUp)) }),
 	define("fold_applied_revision", "The committed cursor.", func(s *scrape) { s.set(float64(s.Applied)) }),
 	define("fold_durable_revision", "The revision that survives a crash.", func(s *scrape) { s.set(float64(s.Durable)) }),

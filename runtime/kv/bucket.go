@@ -59,6 +59,8 @@ type LogInfo struct {
 	Lag               uint64
 	// Batches is true if the log may hold atomic batches.
 	Batches bool
+	// Fenced is true if the log has a fence record, even one without a token. It may be left false where Reserved is left 0.
+	Fenced bool
 	// Bytes is the size of the messages on the server. MaxBytes and MaxMessages are the limits at which the log
 	// discards its oldest messages, 0 for no limit. Both are 0 if it may discard messages for another reason, or if
 	// that is unknown.

@@ -54,6 +54,7 @@ func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 	}
 	return kv.LogInfo{
 		Reserved:  reserved,
+		Fenced:    info.State.Subjects[b.prefix+kv.FenceKey(0)] > 0,
 		Mirror:    info.Config.Mirror != nil,
 		Connected: mirror.Active >= 0 && mirror.Active < originSilence,
 		Lag:       mirror.Lag,

@@ -43,7 +43,7 @@ func (f *Follower) CatchUp(ctx context.Context) error {
 	var watch *reading
 	err := f.WaitFor(ctx, 0, func(s *Status) (bool, error) {
 		watch = s.watch
-		return s.follows(), nil
+		return s.passedHead(), nil
 	})
 	if err != nil {
 		return err
@@ -54,11 +54,11 @@ func (f *Follower) CatchUp(ctx context.Context) error {
 	}
 	return f.WaitFor(ctx, info.Last, func(s *Status) (bool, error) {
 		// A later watch has a head of its own, which may be that of another log.
-		return s.follows() && (s.Settled >= info.Last || s.watch != watch), nil
+		return s.passedHead() && (s.Settled >= info.Last || s.watch != watch), nil
 	})
 }
 
-// follows reports whether commits succeed, and the open watch has passed the head that the log had when it opened.
-func (s *Status) follows() bool {
-	return s.Hydrated && s.Phase == machine.PhaseWatching && !s.CatchingUp && s.Failures == 0 && !s.logChanged
+// passedHead reports whether the open watch has passed the head that the log had when it opened.
+func (s *Status) passedHead() bool {
+	return s.Hydrated && s.Phase == machine.PhaseWatching && !s.CatchingUp && !s.logChanged
 }

@@ -25,6 +25,9 @@ type logState struct {
 	// purgeSeen is true from a sign of a purge until no audit is pending.
 	purgeSeen atomic.Bool
 
+	// silentSince is the time of the first of the readings in a row that show a mirror without its origin, or nil.
+	silentSince atomic.Pointer[time.Time]
+
 	latest  atomic.Pointer[reading]              // of this log; never nil
 	markers atomic.Pointer[protocol.MarkerRules] // as last read
 	risk    eviction.Risk                        // since the last watch opened, and on until the next does
@@ -64,7 +67,7 @@ func (l *logState) markerRules() protocol.MarkerRules {
 // opened records the log of a new watch, which has passed the identity check.
 func (l *logState) opened(r *reading) {
 	i := r.info
-	l.latest.Store(r)
+	l.setLatest(r)
 	l.markers.Store(new(i.Markers))
 	l.risk.Reset(i.Retention)
 	l.mu.Lock()
@@ -88,7 +91,7 @@ func (l *logState) read(r *reading) bool {
 		return false
 	}
 	l.identity.AgeLimit = min(l.identity.AgeLimit, i.Retention.AgeLimit.Nanoseconds())
-	l.latest.Store(r)
+	l.setLatest(r)
 	return true
 }
 

@@ -38,6 +38,13 @@ func NewWatchdog(limit time.Duration, log *slog.Logger) *Watchdog {
 	return w
 }
 
+// OnStuck has notify called whenever a call is found over the limit.
+func (w *Watchdog) OnStuck(notify func()) {
+	for _, t := range []*CallTimer{&w.Worker, &w.Callback, &w.Parser} {
+		t.notify.Store(&notify)
+	}
+}
+
 // Stuck returns a call that is over the limit, or nil.
 func (w *Watchdog) Stuck() *Call {
 	return cmp.Or(w.Worker.stuck(), w.Callback.stuck(), w.Parser.stuck())
@@ -63,8 +70,9 @@ const exactRestarts = 64
 
 // CallTimer times one call after the other, and logs those that exceed the limit.
 type CallTimer struct {
-	limit time.Duration
-	log   *slog.Logger
+	limit  time.Duration
+	log    *slog.Logger
+	notify atomic.Pointer[func()]
 
 	mu    sync.Mutex
 	timer *time.Timer
@@ -147,6 +155,9 @@ func (t *CallTimer) warn() {
 	t.timer.Reset(stuckWarnEvery)
 	t.mu.Unlock()
 	t.log.Warn("fold: stuck", "part", call.Kind, "table", call.Table, "running", time.Since(call.Since))
+	if notify := t.notify.Load(); notify != nil {
+		(*notify)()
+	}
 }
 
 func (t *CallTimer) stuck() *Call {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
@@ -94,11 +95,7 @@ func (a *Artifacts) Export(f *fold.Fold, local store.Store) {
 
 // role returns the zero value for a node whose rows are not whole, that can't catch up, or that drops evicted rows.
 func (e *exporter) role() role {
-	s := e.fold.Status()
-	if !s.Resumed && !s.Hydrated || s.Applied == 0 || s.Failures > 0 || s.Error != "" || s.State == fold.StateRepairing || s.State == fold.StateStuck {
-		return role{}
-	}
-	if s.Store.Damage != "" {
+	if e.fold.Barred(condition.Export) != nil || e.fold.Cursor().Revision() == 0 {
 		return role{}
 	}
 	facts, err := layout.FactsOf(e.local)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/elect"
@@ -34,6 +35,16 @@ type Local interface {
 	Cursor(lag time.Duration) (revision uint64, current bool)
 	// Version returns the version of its row, which is unknown if there is none. ok is false if it can't tell, as outside its scope.
 	Version(key string) (v kv.Version, ok bool)
+	// Barred returns why the node may not do a duty, or nil.
+	Barred(ctx context.Context, duty condition.Duty) error
+}
+
+// barred is Local.Barred, if the tables have a fold.
+func (t *Tables) barred(ctx context.Context, duty condition.Duty) error {
+	if t.Local == nil {
+		return nil
+	}
+	return t.Local.Barred(ctx, duty)
 }
 
 // checker finds the rows that a session has lost while its ID lives. The fold only selects rows to read; the server decides.

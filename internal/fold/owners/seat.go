@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -159,7 +160,7 @@ func (s *standby) claim(ctx context.Context) (seat int, err error) {
 			if err != nil {
 				return err
 			}
-			if vacant {
+			if vacant && s.tables.barred(ctx, condition.Clean) == nil {
 				seat = i
 				_, err = b.Update(ctx, s.key(i), []byte(s.name), s.seen[i].version, kv.PutOptions{})
 				return err
@@ -227,7 +228,9 @@ func (s *standby) serve(ctx context.Context, b kv.Bucket, seat int) error {
 		sessions: map[string]*watched{}, owners: map[string]*watched{}, counted: time.Now(), reached: s.reached,
 		delay: time.Duration(seat) * time.Second, // the second cleaner acts later, and normally finds nothing left to do
 	}
-	serving, stop := c.start(ctx)
+	fit, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	serving, stop := c.start(fit)
 	defer stop()
 	s.tables.tidier.seated.Store(true)
 	defer s.tables.tidier.seated.Store(false)
@@ -235,6 +238,9 @@ func (s *standby) serve(ctx context.Context, b kv.Bucket, seat int) error {
 	err := h.hold(serving, func(took time.Duration, err error) {
 		s.report(err)
 		c.count(err == nil, took)
+		if s.tables.barred(ctx, condition.Clean) != nil {
+			giveUp()
+		}
 	})
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
@@ -102,6 +103,9 @@ func Write(ctx context.Context, ops []Op, store func(context.Context, []kv.Batch
 			if err := op.Session.awaitBegun(ctx); err != nil {
 				return kv.Version{}, err
 			}
+			if err := op.checkMayTake(ctx); err != nil {
+				return kv.Version{}, &kv.BatchError{Index: i, Key: op.Key, Err: err}
+			}
 			defer op.Session.beginWrite(op.Key)()
 		}
 	}
@@ -123,6 +127,21 @@ func Write(ctx context.Context, ops []Op, store func(context.Context, []kv.Batch
 			return kv.Version{}, ctx.Err()
 		}
 	}
+}
+
+// checkMayTake refuses a create by which an unfit node would take a name. A session keeps the names that it has.
+func (o *Op) checkMayTake(ctx context.Context) error {
+	if o.Kind != kv.BatchCreate {
+		return nil
+	}
+	s := o.Session
+	bar := s.tables.barred(ctx, condition.TakeName)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if bar == nil || s.rows[o.Key].state == rowOwned {
+		return nil
+	}
+	return fmt.Errorf("this node leaves the row to a healthy one: %w", bar)
 }
 
 // prepareSteps decides how each step is sent. Before a conflict it reads only the rows of deletes whose version is unknown,

@@ -2,6 +2,7 @@ package roles
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -30,6 +31,9 @@ type Campaign struct {
 	term     context.Context // nil once its end is recorded
 	unfit    error
 	failed   error
+	// While the work runs, grace is its time to return after termEnded. Otherwise it is 0.
+	grace     time.Duration
+	termEnded time.Time
 }
 
 // Campaign adds a candidate that stands by. The name of the bucket's fenced election is "".
@@ -88,11 +92,19 @@ func (c *Campaign) Leads(term context.Context) {
 		c.update(func(e *election) {
 			e.ledUntil, e.hasRead = time.Now(), false
 			if c.term != nil && c.term.Err() != nil {
-				c.term = nil
+				c.term, c.termEnded = nil, time.Now()
 			}
 		})
 	})
 }
+
+// Works records that the leader's work runs until returned is called. That is due within grace of the term's end.
+func (c *Campaign) Works(grace time.Duration) (returned func()) {
+	c.update(func(*election) { c.grace = grace })
+	return func() { c.update(func(*election) { c.grace = 0 }) }
+}
+
+var errOverdue = errors.New("the work of its last term has not returned")
 
 // Unfit records why the node does not campaign, or nil once it does.
 func (c *Campaign) Unfit(why error) { c.update(func(*election) { c.unfit = why }) }
@@ -129,6 +141,8 @@ type Election struct {
 	Terms, Failures uint64
 	WorkErr         error
 	FailedAt        time.Time
+	// OverdueSince is zero unless the work of an ended term should have returned.
+	OverdueSince time.Time
 }
 
 // Elections returns the elections that have a candidate, in the order of their names.
@@ -151,6 +165,8 @@ func (e *election) state(name string) Election {
 		switch {
 		case c.term != nil && c.term.Err() == nil:
 			s.Leads, fit = true, true
+		case c.term == nil && c.grace > 0 && time.Since(c.termEnded) > c.grace:
+			s.Unfit, s.OverdueSince = errOverdue, c.termEnded.Add(c.grace)
 		case c.unfit != nil:
 			s.Unfit = c.unfit
 		case c.failed != nil:

@@ -75,15 +75,34 @@ func (b *Bucket) dataFindings(ctx context.Context, info *jetstream.StreamInfo) [
 			all = append(all, b.finding(Problem, "subjects", hintOf(err), "can't be opened: %v", err))
 		} else if err != nil {
 			all = append(all, b.unchecked(b.stream, "subjects", err))
-		} else if info.Config.MaxBytes > 0 || info.Config.MaxMsgs > 0 {
-			all = append(all, b.sizeFindings(ctx, bound)...)
+		} else {
+			all = slices.Concat(all, b.sizeFindings(ctx, bound, &info.Config), b.fenceFindings(ctx, bound, &info.Config))
 		}
 	}
 	return slices.Concat(all, b.limitFindings(info), b.featureFindings(info))
 }
 
+// fenceFindings reports a fenced bucket whose batches were turned off.
+func (b *Bucket) fenceFindings(ctx context.Context, bound *natskv.Bucket, c *config) []Finding {
+	if c.AllowAtomicPublish || c.Mirror != nil {
+		return nil
+	}
+	log, err := bound.Info(ctx)
+	if err != nil {
+		return []Finding{b.unchecked(b.stream, "fence", err)}
+	}
+	if !log.Fenced {
+		return nil
+	}
+	return []Finding{b.finding(Problem, "fence", "run: "+b.fixCommand("--batches"),
+		"has a fence but allows no batches, so no new leader can take over; nats kv edit and UpdateKeyValue turn them off")}
+}
+
 // sizeFindings reports a bucket whose cleaners have had to remove delete markers early.
-func (b *Bucket) sizeFindings(ctx context.Context, bound *natskv.Bucket) []Finding {
+func (b *Bucket) sizeFindings(ctx context.Context, bound *natskv.Bucket, c *config) []Finding {
+	if c.MaxBytes <= 0 && c.MaxMsgs <= 0 {
+		return nil
+	}
 	state, err := bound.Trimmer().LocalState(ctx)
 	if err != nil {
 		return []Finding{b.unchecked(b.stream, "size", err)}

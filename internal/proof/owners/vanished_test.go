@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/task"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
@@ -145,6 +146,8 @@ func TestDeletedNameEndsTheContextWithoutRestore(t *testing.T) {
 
 // noFold is an owners.Local that shows no row.
 type noFold struct{}
+
+func (noFold) Barred(context.Context, condition.Duty) error { return nil }
 
 func (noFold) Cursor(time.Duration) (uint64, bool) { return 0, false }
 func (noFold) Version(string) (kv.Version, bool)   { return kv.Version{}, false }

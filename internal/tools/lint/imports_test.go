@@ -123,7 +123,7 @@ var lower = map[string][]string{
 }
 
 // anywhere are the packages that every package but a pure one may depend on.
-var anywhere = []string{"internal/fold/pattern", "internal/fold/secret", "internal/fold/task", "internal/nats/outage", "internal/nats/pace", "internal/sys/backoff", "internal/sys/disk"}
+var anywhere = []string{"internal/fold/condition", "internal/fold/pattern", "internal/fold/secret", "internal/fold/task", "internal/nats/outage", "internal/nats/pace", "internal/sys/backoff", "internal/sys/disk"}
 
 // sideBuckets is package side and what it depends on. It comes with natsperm, which takes the buckets' names from it.
 var sideBuckets = []string{"internal/nats/side", "internal/nats/jsapi", "internal/nats/pace", "runtime/kv", "runtime/protocol"}

@@ -1,0 +1,80 @@
+// Package condition has the types of the table that decides what a node may do in its present state.
+//
+// The rows are in runtime/conditions.go, since they test a fold's Status. Code that needs a fit node does not look at the status
+// itself. It asks Fold.Barred or Status.Barred for the first condition that bars its duty.
+package condition
+
+import "time"
+
+// Duty is something that a node does only while it is fit for it. Duties combine with |.
+type Duty uint16
+
+const (
+	// Live is to pass the liveness probe. Only what a restart cures may bar it.
+	Live Duty = 1 << iota
+	// Ready is to pass the readiness probe that accepts old rows.
+	Ready
+	// StrictlyReady is to pass Status.Ready.
+	StrictlyReady
+	// Lead is to campaign, and to keep a term.
+	Lead
+	// Reconcile is to call the function of Reconcile.
+	Reconcile
+	// TrustRows is to take the node's rows for the bucket's. Reconcile needs that for its first pass and for removing orphans.
+	// A session needs it to check its rows without asking the server.
+	TrustRows
+	// TakeName is to create a row that a session does not own yet.
+	TakeName
+	// Clean is to hold a cleaner's seat. A cleaner has watches of its own, so it does not need a fold that applies updates.
+	Clean
+	// Export is to publish artifacts for the other nodes.
+	Export
+	// ReplaceStore is to remove the stores that overlapping processes have left.
+	ReplaceStore
+	// ConfirmWait is to tell a wait that the node serves a write.
+	ConfirmWait
+)
+
+// Impaired is the alert of the conditions that have none of their own. Its rule reads the gauge fold_condition.
+const Impaired = "FoldImpaired"
+
+// Row describes a condition.
+type Row struct {
+	// Name is the label of its series in fold_condition.
+	Name string
+	// Short says what it means in a few words, which may leave the node.
+	Short string
+	// Alert is empty if the condition is a normal step, or another one reports its cause.
+	Alert string
+	Bars  Duty
+	// Patience is how long a leader keeps its term, since the condition often passes. If it is not 0, it is raised to the TTL.
+	Patience time.Duration
+	// Delays is true if it holds up updates. One such condition causes the next, so an operator sees only the first.
+	Delays bool
+}
+
+// Finding is one instance of a condition, such as one table's. Text and Hint may quote an error or a path, so they stay on the node.
+type Finding struct {
+	Text, Hint string
+	// Detail may leave the node.
+	Detail string
+	// Since is when it began, or zero if that is not known.
+	Since time.Time
+}
+
+// State is a condition on one node. It holds if it has findings.
+type State struct {
+	Row
+	Findings []Finding
+}
+
+// Bar is the reason why a node may not do a duty.
+type Bar struct {
+	Row
+	Finding Finding
+}
+
+func (b *Bar) Error() string { return b.Short + ": " + b.Finding.Text }
+
+// Hint returns advice for the operator, or "".
+func (b *Bar) Hint() string { return b.Finding.Hint }

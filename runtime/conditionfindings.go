@@ -1,0 +1,248 @@
+package fold
+
+import (
+	"cmp"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file has the longer tests of the table in conditions.go.
+
+// These match the alert rules.
+const (
+	maxBehind        = time.Minute
+	recentFor        = 15 * time.Minute
+	maxReconcileCall = 10 * time.Minute
+	// maxVacancy is longer than a handover, in which the winner may have to catch up.
+	maxVacancy = time.Minute
+	// manyFailures of a leader's work are a problem for maxVacancy after the last one.
+	manyFailures = 3
+)
+
+// afterOutage is how long work that has waited for NATS gets to return, once the watch is open again.
+const afterOutage = 15 * time.Second
+
+func findUnusable(s *inspection) {
+	for _, t := range s.Tables {
+		if t.Unusable {
+			s.add("correct the program and restart it, or correct the rows; to see the errors: fold rows --rejected "+shellWord(s.Store.Path),
+				"table %s serves none of its %d rows, since their derived values fail", t.Name, t.RejectedKeys)
+		}
+	}
+}
+
+func findStuck(s *inspection) {
+	if s.Stuck == nil {
+		return
+	}
+	hint := "nothing is applied until the call returns: check what it waits for, or restart the process"
+	if s.Stuck.Part == StuckCommit {
+		hint = "check the disk under " + s.Store.Path
+	}
+	s.add(hint, "%v", s.Stuck).Since = s.Stuck.Since
+}
+
+func findHungWork(s *inspection) {
+	if !s.WatchUp || s.now.Sub(s.Since) < afterOutage {
+		return
+	}
+	for _, e := range s.Elections {
+		if !e.WorkOverdueSince.IsZero() {
+			s.add("restart the process, and make each call of the work end with its context",
+				"the work of an ended term of election %s has not returned, so this node can't lead again", roles.Label(e.Name))
+		}
+	}
+}
+
+func findBehind(s *inspection) {
+	if !s.BehindSince.IsZero() && s.now.Sub(s.BehindSince) > maxBehind {
+		s.add("", "%s behind, at revision %d of %d", s.now.Sub(s.BehindSince).Round(time.Second), s.Applied, s.Head)
+	}
+}
+
+func findMassDelete(s *inspection) {
+	for _, t := range s.Tables {
+		if d := t.MassDelete; d != nil && s.now.Sub(d.Last) < recentFor {
+			hint := "to undo it from an earlier artifact or store: fold put-back BACKUP"
+			if !d.FirstWritten.IsZero() {
+				hint += " --deleted-since " + d.FirstWritten.UTC().Format(time.RFC3339)
+			}
+			if c := t.MassChange; c != nil && c.Purged > 0 && s.now.Sub(c.Last) < recentFor { // the journal has newer values than a backup
+				hint = massChangeHint(c, s.Store.Path)
+			}
+			s.add(hint, "%d keys of table %s deleted since %s", d.Removed, t.Name, d.Since.UTC().Format(time.RFC3339))
+		}
+	}
+}
+
+func findMassChange(s *inspection) {
+	for _, t := range s.Tables {
+		if c := t.MassChange; c != nil && s.now.Sub(c.Last) < recentFor {
+			s.add(massChangeHint(c, s.Store.Path),
+				"%d of %d rows of table %s overwritten and %d deleted within %s", c.Overwritten, c.Rows, t.Name, c.Removed, c.Within)
+		}
+	}
+}
+
+func massChangeHint(c *MassChange, path string) string {
+	if 2*c.Purged > c.Removed+c.Overwritten {
+		return "if the bucket was purged by mistake: fold revert " + shellWord(path) + " --purged --to " + c.Last.Add(-time.Hour).UTC().Format(time.RFC3339)
+	}
+	return "fold revert undoes it; to see it: fold log " + shellWord(path) + " --since 1h"
+}
+
+// shellWord returns the absolute path as one word of a shell command.
+func shellWord(path string) string {
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+}
+
+func findRejected(s *inspection) {
+	for _, t := range s.Tables {
+		if t.RejectedKeys > 0 {
+			s.add("write valid values or delete the keys; to see them: fold rows --rejected "+shellWord(s.Store.Path),
+				"rejected keys in table %s: %d", t.Name, t.RejectedKeys)
+		}
+	}
+}
+
+func findSetAside(s *inspection) {
+	if s.SetAside > 0 && s.now.Sub(s.LastSetAsideAt) < recentFor {
+		s.add("the page and /rejected list their numbers; nova read prints them", "records set aside since the start: %d", s.SetAside)
+	}
+}
+
+func findUnmatched(s *inspection) {
+	if s.LastUnmatched != "" && s.now.Sub(s.LastUnmatchedAt) < recentFor {
+		s.add("fix the writer, or leave such keys out with Options.Scope", "key %q matches no table", s.LastUnmatched)
+	}
+}
+
+func findDiskLow(s *inspection) {
+	if d := s.Store; condition.DiskLow(d.FreeBytes, d.TotalBytes) {
+		s.add("make room on the file system of "+d.Path, "%d MiB free of %d MiB", d.FreeBytes>>20, d.TotalBytes>>20)
+	}
+}
+
+func (s *inspection) joined() bool { return s.Fleet != nil && s.Fleet.Error == "" }
+
+func findSideFailing(s *inspection) {
+	reported := s.Error + s.FlushError + s.WatchError // a failed download may also be why the watch is down
+	for _, f := range s.Side {
+		hasOwnRow := f.Part == task.Export || f.Part == task.Roster && !s.joined() // a member can still fail to remove dead nodes
+		if !hasOwnRow && !strings.Contains(reported, firstLine(f.Error)) {
+			s.add(f.Hint, "%s: %s", f.Part, f.Error).Detail = f.Part
+		}
+		reported += f.Error
+	}
+}
+
+func findNotInFleet(s *inspection) {
+	const notJoined = "the node has not joined its fleet: %s"
+	if s.joined() {
+		return
+	}
+	for _, f := range s.Side {
+		if f.Part == task.Roster {
+			s.add(f.Hint, notJoined, f.Error)
+			return
+		}
+	}
+	if s.Fleet != nil && s.WatchUp {
+		s.add(cmp.Or(s.Fleet.Hint, "the node keeps trying"), notJoined, s.Fleet.Error)
+	}
+}
+
+func findExportOld(s *inspection) {
+	for _, f := range s.Side {
+		if f.Part == task.Export {
+			s.add(f.Hint, "exports fail on this node: %s", f.Error)
+			return
+		}
+	}
+	if e := s.Export; e != nil && e.AtRisk {
+		s.add("look for `export round failed` in the logs of all nodes, and run `fold bucket check "+s.Bucket+"`",
+			"an export is overdue, and no node has published one")
+	}
+}
+
+func findNoLeader(s *inspection) {
+	if !s.WatchUp { // a vacancy is then the effect of another condition
+		return
+	}
+	for _, e := range s.Elections {
+		name := roles.Label(e.Name)
+		switch {
+		case e.WorkFailures >= manyFailures && s.now.Sub(e.WorkFailedAt) < maxVacancy:
+			s.add("the node resigns after each failure, and campaigns again",
+				"the leader's work in election %s has failed %d times on this node: %s", name, e.WorkFailures, e.WorkError)
+		case !e.HasLeader && s.now.Sub(e.VacantSince) > maxVacancy:
+			s.add(vacancyHint(e, s.Bucket),
+				"this node has seen no leader of election %s for %s", name, s.now.Sub(e.VacantSince).Round(time.Second))
+		}
+	}
+}
+
+func vacancyHint(e ElectionStatus, bucket string) string {
+	switch {
+	case e.Reason != "":
+		return "it can't campaign: " + firstLine(e.Reason)
+	case e.WorkError != "" && e.VacantSince.Sub(e.WorkFailedAt) < maxVacancy:
+		return "this node does not campaign for one TTL, because its work has failed: " + firstLine(e.WorkError)
+	case e.Name == "":
+		return "if the token `hold` suspends the election, `fold fence " + bucket + " --clear` resumes it"
+	}
+	return "run `fold bucket check " + bucket + "`"
+}
+
+func findRegistrationFailing(s *inspection) {
+	if s.WatchUp && s.Sessions.Failing > 0 {
+		s.add("the session's rows may be missing; it keeps trying", "a session can't register its rows: %s", s.Sessions.Error)
+	}
+}
+
+func findReconcileFailing(s *inspection) {
+	for _, r := range s.Reconcilers {
+		if !r.BusySince.IsZero() && s.now.Sub(r.BusySince) > maxReconcileCall {
+			s.add("check what the call waits for, and give the function a timeout",
+				"Reconcile of table %s has worked on %s", r.Table, condition.LongCall(r.BusyKey, s.now.Sub(r.BusySince)))
+		}
+		if len(r.FailingKeys) > 0 {
+			s.add("each key is retried, and a change of its row brings that forward",
+				"keys of table %s that fail to reconcile: %d; %s", r.Table, r.Failing, r.FailingKeys[0].line())
+		}
+		if r.AfterFirstPass != nil {
+			s.add("orphans may remain; the function is retried",
+				"Reconcile of table %s fails in %s", r.Table, r.AfterFirstPass.line())
+		}
+	}
+}
+
+func (f ReconcileFailure) line() string { return condition.FailedCall(f.Key, f.Attempts, f.Error) }
+
+func findUnconfirmed(s *inspection) {
+	if s.Unconfirmed > 0 {
+		s.add("publish an artifact from a node without this problem; to see the rows: fold rows --unconfirmed "+shellWord(s.Store.Path),
+			"rows that may have been deleted or changed while the fold missed updates: %d", s.Unconfirmed)
+	}
+}
+
+func findAuditPending(s *inspection) {
+	switch {
+	case s.Unconfirmed > 0: // that condition says more
+	case s.Unproven || s.Owed == kv.AuditListing.String():
+		s.add("if the bucket has evicted values, only a restore from an artifact clears this: export a node without this problem, "+
+			"and replace this node's store with the export", "%s", condition.Audit(s.Owed))
+	case s.Owed != "" && !s.RoutineAudit:
+		s.add("an audit against the bucket normally clears this within about ten minutes; "+
+			"if the bucket was purged by mistake, export this fold now: the audit may remove the purged rows", "%s", condition.Audit(s.Owed))
+	}
+}

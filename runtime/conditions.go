@@ -1,0 +1,182 @@
+package fold
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/fold/owners"
+)
+
+// These sets of duties have a need in common. Each includes the one before.
+const (
+	// needHead need a fold that has caught up with its bucket. An outage of NATS bars them.
+	needHead = condition.StrictlyReady | condition.Lead | condition.TrustRows
+	// needUpdates need a fold that applies the updates which it gets.
+	needUpdates = needHead | condition.Reconcile | condition.TakeName | condition.Export
+	// needRows need a fold that serves the rows which it has stored.
+	needRows = needUpdates | condition.Ready | condition.ReplaceStore | condition.ConfirmWait
+)
+
+// conditions is the table of all that can be wrong with a node, the most urgent first.
+//
+// A row that bars a duty may test only the fields that Fold.fitness sets.
+var conditions = []conditionRow{
+	{
+		Row:    condition.Row{Name: "stopped", Short: "stopped", Alert: "FoldStopped", Bars: needUpdates, Patience: leastStall, Delays: true},
+		reason: NotReadyStopped,
+		test: func(s *inspection) {
+			if s.State == StateStopped {
+				s.add(s.Hint, "%s", cmp.Or(s.Error, "the fold is closed"))
+			}
+		},
+	},
+	{
+		Row:    condition.Row{Name: "stopping", Short: "stopping", Bars: needUpdates, Patience: leastStall},
+		reason: NotReadyStopped,
+		test:   when(func(s *Status) bool { return s.State == StateStopping }),
+	},
+	{
+		Row:    condition.Row{Name: "closed", Short: "closed", Bars: needUpdates | condition.Ready},
+		reason: NotReadyStopped,
+		test:   when(func(s *Status) bool { return s.Closed }),
+	},
+	{
+		Row:    condition.Row{Name: "damaged", Short: "store damaged", Alert: "FoldStoreDamaged", Bars: needRows | condition.Clean},
+		reason: NotReadyDamaged,
+		test: func(s *inspection) {
+			if s.Store.Damage != "" {
+				s.add("check the disk, and restart the process: fold.Open then loads the rows again, unless this store may be their only copy",
+					"%s", s.Store.Damage)
+			}
+		},
+	},
+	{
+		// Cleaning goes on, since the rows that fail may be those of a dead session.
+		Row:    condition.Row{Name: "unusable", Short: "a table is unusable", Alert: condition.Impaired, Bars: needRows},
+		reason: NotReadyUnusable,
+		test:   findUnusable,
+	},
+	{
+		Row:    condition.Row{Name: "stuck", Short: "stuck in a call", Alert: "FoldHookStuck", Bars: needUpdates, Patience: leastStall, Delays: true},
+		reason: NotReadyStuck,
+		test:   findStuck,
+	},
+	{
+		Row: condition.Row{
+			Name: "failing", Short: "commits fail", Alert: "FoldFlushFailing",
+			Bars: needUpdates, Patience: leastStall, Delays: true,
+		},
+		reason: NotReadyFailing,
+		test: func(s *inspection) {
+			if s.Failures > 0 {
+				s.add(s.Hint, "attempt %d at a commit failed: %s", s.Failures, s.FlushError)
+			}
+		},
+	},
+	{
+		// The release may be unable to apply the stream, so its rollout must not go on.
+		Row:    condition.Row{Name: "projection_blocked", Short: "can't catch up", Bars: needUpdates | condition.Ready},
+		reason: NotReadyFailing,
+		test: when(func(s *Status) bool {
+			return s.Projection && !s.Hydrated && (s.State == StateStopped || s.Failures > 0)
+		}),
+	},
+	{
+		Row: condition.Row{
+			Name: "loading", Short: "first load",
+			Bars: needHead | condition.Ready | condition.Export, Patience: owners.CatchUpTimeout,
+		},
+		reason: NotReadyNotHydrated,
+		test:   when(func(s *Status) bool { return !s.Hydrated && !s.Resumed }),
+	},
+	{
+		Row:    condition.Row{Name: "starting", Short: "starting", Bars: needHead | condition.Ready, Patience: owners.CatchUpTimeout},
+		reason: NotReadyNotHydrated,
+		test:   when(func(s *Status) bool { return !s.Hydrated && s.Starting }),
+	},
+	{
+		Row:    condition.Row{Name: "not_hydrated", Short: "not caught up yet", Bars: needHead, Patience: owners.CatchUpTimeout},
+		reason: NotReadyNotHydrated,
+		test:   when(func(s *Status) bool { return !s.Hydrated || s.State == StateHydrating }),
+	},
+	{
+		Row: condition.Row{
+			Name: "watch_down", Short: "gets no updates", Alert: "FoldWatchDown",
+			Bars: needHead, Patience: owners.CatchUpTimeout, Delays: true,
+		},
+		reason: NotReadyWatchDown,
+		test: func(s *inspection) {
+			if s.WatchError != "" {
+				s.add(cmp.Or(s.Hint, "reads may be stale; the fold keeps retrying"), "%s", s.WatchError)
+			}
+		},
+	},
+	{
+		Row:    condition.Row{Name: "no_watch", Short: "waiting for a watch", Bars: needHead, Patience: owners.CatchUpTimeout},
+		reason: NotReadyWatchDown,
+		test:   when(func(s *Status) bool { return s.State == StateOpening || s.State == StateWaiting }),
+	},
+	{
+		Row:    condition.Row{Name: "repairing", Short: "repairing", Bars: needHead | condition.Export, Patience: owners.CatchUpTimeout},
+		reason: NotReadyWatchDown,
+		test:   when(func(s *Status) bool { return s.State == StateRepairing }),
+	},
+	{
+		Row: condition.Row{
+			Name: "origin_lost", Short: "mirror has no origin", Alert: condition.Impaired,
+			Bars: needHead | condition.TakeName, Patience: owners.CatchUpTimeout,
+		},
+		reason: NotReadyWatchDown,
+		test: func(s *inspection) {
+			if s.WatchUp && !s.OriginLostSince.IsZero() {
+				s.add("reads may be stale; check that the origin's servers are up, and that the leaf node is connected",
+					"the bucket is a mirror that has received nothing from its origin since %s", s.OriginLostSince.UTC().Format(time.RFC3339))
+			}
+		},
+	},
+	{
+		Row:    condition.Row{Name: "catching_up", Short: "catching up", Bars: needHead, Patience: owners.CatchUpTimeout},
+		reason: NotReadyCatchingUp,
+		test:   when(func(s *Status) bool { return s.CatchingUp }),
+	},
+	{
+		// The call that hangs already keeps its candidate out of the election. The node's other terms go on.
+		Row:  condition.Row{Name: "work_hangs", Short: "a leader's work hangs", Alert: condition.Impaired, Bars: condition.Live},
+		test: findHungWork,
+	},
+	{
+		// The server refuses a new token. The present leader can still write, so it keeps its term.
+		Row: condition.Row{Name: "no_batches", Short: "fence without batches", Alert: condition.Impaired},
+		test: func(s *inspection) {
+			if s.FenceLacksBatches {
+				s.add("run `fold bucket check "+s.Bucket+" --fix --batches`",
+					"the bucket has a fence but allows no atomic batches, so no new leader can take over")
+			}
+		},
+	},
+	{Row: condition.Row{Name: "behind", Short: "over a minute behind", Alert: "FoldBehind", Delays: true}, test: findBehind},
+	{Row: condition.Row{Name: "mass_delete", Short: "mass delete", Alert: "FoldMassDelete"}, test: findMassDelete},
+	{Row: condition.Row{Name: "mass_change", Short: "mass change", Alert: "FoldMassChange"}, test: findMassChange},
+	{Row: condition.Row{Name: "rejected", Short: "rejected keys", Alert: "FoldRejected"}, test: findRejected},
+	{Row: condition.Row{Name: "set_aside", Short: "records set aside", Alert: "FoldSetAside"}, test: findSetAside},
+	{Row: condition.Row{Name: "unmatched", Short: "keys of no table", Alert: "FoldUnmatched"}, test: findUnmatched},
+	{Row: condition.Row{Name: "disk_low", Short: "disk low", Alert: "FoldDiskLow"}, test: findDiskLow},
+	{Row: condition.Row{Name: "side_failing", Short: "a side bucket fails", Alert: "FoldSideFailing"}, test: findSideFailing},
+	{Row: condition.Row{Name: "not_in_fleet", Short: "not in the roster", Alert: "FoldNotInFleet"}, test: findNotInFleet},
+	{Row: condition.Row{Name: "export_old", Short: "exports fail or are old", Alert: "FoldExportOld"}, test: findExportOld},
+	{Row: condition.Row{Name: "no_leader", Short: "sees no working leader", Alert: "FoldNoLeader"}, test: findNoLeader},
+	{Row: condition.Row{Name: "registration_failing", Short: "a registration fails", Alert: "FoldRegistrationFailing"}, test: findRegistrationFailing},
+	{Row: condition.Row{Name: "reconcile_failing", Short: "Reconcile fails or hangs", Alert: "FoldReconcileFailing"}, test: findReconcileFailing},
+	{Row: condition.Row{Name: "unconfirmed", Short: "unconfirmed rows", Alert: "FoldUnconfirmed"}, test: findUnconfirmed},
+	{Row: condition.Row{Name: "audit_pending", Short: "audit pending", Alert: "FoldAuditPending"}, test: findAuditPending},
+}
+
+// when returns the test of a condition that the fold's progress describes.
+func when(holds func(*Status) bool) func(*inspection) {
+	return func(s *inspection) {
+		if holds(&s.Status) {
+			s.add(s.Hint, "%s", s.progress())
+		}
+	}
+}

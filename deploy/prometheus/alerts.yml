@@ -61,6 +61,9 @@ groups:
         expr: fold_reconcile_failing_keys > 0 or fold_reconcile_after_first_pass_failing == 1 or fold_reconcile_busy_seconds > 600
         labels: {problem: FoldReconcileFailing}
       - record: fold:problem
+        expr: fold_condition{alert="FoldImpaired"} == 1
+        labels: {problem: FoldImpaired}
+      - record: fold:problem
         expr: last_over_time(fold_ready[1d]) and on (job, instance) up == 0
         labels: {problem: FoldNodesMissing}
 
@@ -168,6 +171,16 @@ groups:
           nodes: *nodes
           description: The node is not ready. Check its disk, and restart it.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldstoredamaged
+
+      # This covers every condition that has no alert of its own.
+      - alert: FoldImpaired
+        expr: count by (job, bucket, fold, problem, condition) (fold:problem{problem="FoldImpaired"} and fold:problem offset 1m)
+        labels: {severity: critical}
+        annotations:
+          summary: Fold {{ $labels.fold }} has the condition {{ $labels.condition }}, on {{ $value }} of its nodes
+          nodes: *nodes
+          description: These nodes cannot do all of their work. fold status shows the cause and a hint.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldimpaired
 
       - alert: FoldDiskLow
         expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldDiskLow"} and fold:problem offset 1m)

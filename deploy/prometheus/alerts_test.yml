@@ -476,3 +476,15 @@ tests:
         exp_samples:
           - {labels: '{alertname="FoldNoLeader", bucket="gone", election="(fence)"}', value: 1}
           - {labels: '{alertname="FoldNoLeader", bucket="rolled-back", election="dns"}', value: 1}
+
+  - name: a condition without an alert of its own
+    interval: 1m
+    input_series:
+      - {series: 'fold_condition{instance="a", condition="origin_lost", alert="FoldImpaired"}', values: 1x5}
+      - {series: 'fold_condition{instance="a", condition="unusable", alert="FoldImpaired"}', values: 0x5}
+      - {series: 'fold_condition{instance="a", condition="catching_up"}', values: 1x5}
+    promql_expr_test:
+      - expr: count by (alertname, condition) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="FoldImpaired", condition="origin_lost"}', value: 1}

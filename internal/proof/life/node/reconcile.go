@@ -35,8 +35,10 @@ type outside struct {
 // reconcile copies the items to the outside system until ctx ends.
 func (n *node) reconcile(ctx context.Context) {
 	n.outside.mended = &n.quiet
-	err := n.edge.Tables.Item.Reconcile(ctx, n.outside.set, fold.Workers(4))
-	n.log.Info("life: Reconcile has ended", "err", err)
+	for again := true; again; again = pause(ctx, time.Second) { // it returns when the node stays unfit
+		err := n.edge.Tables.Item.Reconcile(ctx, n.outside.set, fold.Workers(4))
+		n.log.Info("life: Reconcile has ended", "err", err)
+	}
 }
 
 func (o *outside) set(ctx context.Context, k lifev1fold.ItemKey, row *lifev1.Item) error {

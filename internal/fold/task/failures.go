@@ -175,7 +175,8 @@ func (g *Group) update(name string, change func(*part)) {
 	p.merge(name)
 	now, warns := p.Failure, p.Count > before && p.takeWarning()
 	g.mu.Unlock()
-	switch failed, recovered := messages(name); {
+	failed, recovered := messages(name)
+	switch {
 	case g.Log == nil:
 	case warns:
 		g.Log.Warn(failed, "part", name, "err", now.Err, "hint", now.Hint)

@@ -7,13 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/store/layout"
-	"github.com/typedfold/fold/internal/sys/backoff"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -181,16 +180,13 @@ func (p *Place) durable(ctx context.Context) layout.Copy {
 
 // keepTidy removes the stores that others leave, until f is closed.
 func (p *Place) keepTidy(f *fold.Fold) {
-	running, stop := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for backoff.Sleep(running, tidyEvery) == nil {
-			if len(p.others()) > 0 {
-				p.locked(running, func() { p.tidy(p.durable(running)) })
-			}
+	tidy := func(ctx context.Context) (task.Next, error) {
+		if len(p.others()) > 0 {
+			p.locked(ctx, func() { p.tidy(p.durable(ctx)) })
 		}
-	})
-	_ = f.OnClose(func() { stop(); wg.Wait() }) // it is open
+		return task.Next{}, nil
+	}
+	task.Of(f).Add(task.Task{Name: "remove unused stores", Do: tidy, Delay: tidyEvery, Every: task.Pace{Least: tidyEvery}})
 	p.leave = func(own layout.Copy) {
 		defer func() { _ = p.inUse.Close() }()
 		p.locked(context.Background(), func() {

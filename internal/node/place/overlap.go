@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/store/layout"
 	fold "github.com/typedfold/fold/runtime"
@@ -169,10 +170,10 @@ func (s placedStore) Close() error {
 	return err
 }
 
-// durable syncs and describes the open store. For a failed or damaged one it returns the zero value, which replaces no rows.
+// durable syncs and describes the open store. If that fails, or the node is unfit, it returns the zero value, which replaces no rows.
 func (p *Place) durable(ctx context.Context) layout.Copy {
 	own, err := layout.CopyOf(p.store)
-	if err != nil || p.store.Sync(ctx) != nil || layout.DamageOf(p.store).Err() != nil {
+	if err != nil || p.store.Sync(ctx) != nil || p.barred == nil || p.barred(condition.ReplaceStore) != nil {
 		return layout.Copy{}
 	}
 	return own
@@ -180,6 +181,7 @@ func (p *Place) durable(ctx context.Context) layout.Copy {
 
 // keepTidy removes the stores that others leave, until f is closed.
 func (p *Place) keepTidy(f *fold.Fold) {
+	p.barred = f.Barred
 	tidy := func(ctx context.Context) (task.Next, error) {
 		if len(p.others()) > 0 {
 			p.locked(ctx, func() { p.tidy(p.durable(ctx)) })

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/store/layout"
 	fold "github.com/typedfold/fold/runtime"
@@ -36,6 +37,8 @@ type Place struct {
 	source string                 // the running store that this one was copied from, or ""
 	kept   map[string]layout.Copy // other stores as last read, which saves opening them again
 	leave  func(layout.Copy)      // set by Opened
+	// barred is that method of the fold. It is nil until keepTidy.
+	barred func(condition.Duty) *condition.Bar
 
 	// metDamage is true once this start has dealt with damage, which it does only once.
 	metDamage bool

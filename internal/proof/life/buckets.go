@@ -71,7 +71,7 @@ func (w *world) addIdleConsumers(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for worker := range atOnce {
 		wg.Go(func() {
-			for i := worker; i < idleConsumers && errs[worker] == nil; i += atOnce {
+			for i := worker; i < w.idleConsumers && errs[worker] == nil; i += atOnce {
 				config := jetstream.ConsumerConfig{
 					Durable: fmt.Sprint("idle-", i), FilterSubject: subject("idle"),
 					AckPolicy: jetstream.AckNonePolicy, Replicas: 1, MemoryStorage: true,

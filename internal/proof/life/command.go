@@ -11,10 +11,13 @@ import (
 	"strings"
 )
 
-// buildFold compiles the fold command. The working directory must be within the module.
+// buildFold compiles the fold command, unless one was given. The working directory must be within the module.
 func (w *world) buildFold(ctx context.Context) error {
-	w.foldBinary = filepath.Join(w.dir, dataDir, "fold")
-	build := exec.CommandContext(ctx, "go", "build", "-ldflags=-s -w", "-o", w.foldBinary, "github.com/typedfold/fold/cmd/fold")
+	if w.Fold != "" {
+		return nil
+	}
+	w.Fold = filepath.Join(w.dir, dataDir, "fold")
+	build := exec.CommandContext(ctx, "go", "build", "-ldflags=-s -w", "-o", w.Fold, "github.com/typedfold/fold/cmd/fold")
 	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("build the fold command: %w: %s", err, out)
 	}
@@ -23,7 +26,7 @@ func (w *world) buildFold(ctx context.Context) error {
 
 // fold runs the fold command and returns its standard output. With a user, it connects to the servers as that user.
 func (w *world) fold(ctx context.Context, user string, args ...string) ([]byte, error) {
-	cmd := exec.CommandContext(ctx, w.foldBinary, args...)
+	cmd := exec.CommandContext(ctx, w.Fold, args...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "NATS_") })
 	if user != "" {
 		cmd.Args = append(cmd.Args, "--no-context", "--server", w.urls, "--user", user)

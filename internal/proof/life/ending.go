@@ -58,6 +58,7 @@ func (w *world) ending(ctx context.Context) (e judge.Ending, err error) {
 	if e.Buckets, err = judge.ReadBuckets(ctx, w.js); err != nil {
 		return e, err
 	}
+	e.Watched = w.edgeWatcher.all()
 	e.Nodes = make([]record.State, len(w.nodes))
 	for i, n := range w.nodes {
 		if err := n.ask(ctx, "/state", &e.Nodes[i]); err != nil {

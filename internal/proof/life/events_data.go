@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/typedfold/fold/internal/proof/life/record"
 )
@@ -43,16 +44,16 @@ func deploy(ctx context.Context, w *world, _ choice) error {
 func (w *world) awaitFleet(ctx context.Context) error {
 	for {
 		before := w.eventsOver.Load()
-		err := await(ctx, "fold wait to pass", w.runFleetWait)
+		err := await(ctx, "fold wait to pass", func(ctx context.Context) error { return w.runFleetWait(ctx, 15*time.Second) })
 		if err == nil || ctx.Err() != nil || w.eventsOver.Load() == before {
 			return err
 		}
 	}
 }
 
-func (w *world) runFleetWait(ctx context.Context) error {
+func (w *world) runFleetWait(ctx context.Context, timeout time.Duration) error {
 	return w.during(record.Record{Kind: record.FleetWait}, func() error {
-		_, err := w.fold(ctx, operator, "wait", "--timeout", "15s", "--bucket", record.Edge)
+		_, err := w.fold(ctx, operator, "wait", "--timeout", timeout.String(), "--bucket", record.Edge)
 		return err
 	})
 }

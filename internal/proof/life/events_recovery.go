@@ -152,6 +152,7 @@ func loseTheRegistry(ctx context.Context, w *world, _ choice) error {
 	defer w.cluster.Unlock()
 	w.registry.Lock()
 	defer w.registry.Unlock()
+	defer w.registryWatcher.restart()
 	w.logf("delete the bucket %s, and create it again", record.Tunnels)
 	return w.during(record.Record{Kind: record.RegistryLost}, func() error {
 		return await(ctx, "a new "+record.Tunnels, func(ctx context.Context) error {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/proof/life/judge"
 	"github.com/typedfold/fold/internal/proof/life/record"
 )
@@ -63,14 +62,15 @@ func (w *world) fixBucket(ctx context.Context, replicas int, flags ...string) er
 	})
 }
 
-// onlyTooSmall reports whether the one problem in a report of fold bucket check is the size. openAndCloseTunnels causes that.
+// onlyTooSmall reports whether the one problem in a report of fold bucket check is the size. removeMarkersEarly causes that.
 func onlyTooSmall(out []byte) bool {
-	var report setup.Report
-	if json.Unmarshal(out, &report) != nil || report.Has(setup.Unchecked) {
+	type finding struct{ Level, Topic string }
+	var report struct{ Findings []finding }
+	if json.Unmarshal(out, &report) != nil {
 		return false
 	}
-	problems := slices.DeleteFunc(report.Findings, func(f setup.Finding) bool { return f.Level != setup.Problem })
-	return len(problems) == 1 && problems[0].Topic == "size"
+	open := slices.DeleteFunc(report.Findings, func(f finding) bool { return f.Level == "note" || f.Level == "fixed" })
+	return slices.Equal(open, []finding{{Level: "problem", Topic: "size"}})
 }
 
 func (w *world) scaleUp(ctx context.Context) error {

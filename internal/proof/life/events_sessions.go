@@ -73,20 +73,6 @@ func (w *world) awaitOtherOwner(ctx context.Context, subject, closed string) err
 	})
 }
 
-// openAndCloseTunnels leaves more delete markers than the registry has room for.
-func openAndCloseTunnels(ctx context.Context, w *world, _ choice) error {
-	const sessions, rows = 10, 200
-	w.logf("open and close %d tunnels", sessions*rows)
-	nodes := slices.DeleteFunc(w.owners(), func(n *node) bool { return n.quality != near })
-	for range sessions {
-		// With this name a marker takes over 140 bytes.
-		if _, err := visit(ctx, nodes, "a-client-that-opens-tunnels-and-leaves-"+w.stamp(), rows); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // cutTheNameOff silences the links of the node that has the name, for long enough that another can get it.
 func cutTheNameOff(ctx context.Context, w *world, c choice) error {
 	n, err := w.nodeThat(ctx, "/has-name")

@@ -1,7 +1,7 @@
 // Package life runs every feature of fold at once, on three nats-servers and ten nodes, through the events of a fleet's life.
 // Package judge then checks the guarantees. docs/internals/testing.md describes it.
 //
-// The nodes are this program again, so its main function must call node.Main first.
+// The nodes and the trials are this program again, so its main function must call node.Main and trial.Main first.
 package life
 
 import (
@@ -29,20 +29,20 @@ type Options struct {
 	Settle time.Duration
 	// Progress gets a line for each event, if it is not nil.
 	Progress io.Writer
+	// Fold is the path of the fold command. By default it is built.
+	Fold string
 }
 
 // Run plays one life in a temporary folder, which it keeps if the life has failed. The working directory must be within
 // the module, since Run builds the fold command.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	o.Settle, o.Progress = cmp.Or(o.Settle, time.Minute), cmp.Or(o.Progress, io.Discard)
-	dir, err := os.MkdirTemp("", "life")
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	w, err := newWorld(o, fail)
 	if err != nil {
 		return nil, err
 	}
-	report := &Report{Options: o, Dir: dir}
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	w := &world{Options: o, dir: dir, fail: fail}
+	report := &Report{Options: w.Options, Dir: w.dir}
 
 	report.Err = w.start(ctx)
 	var buckets judge.Buckets
@@ -52,7 +52,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	report.Err = errors.Join(cmp.Or(context.Cause(ctx), report.Err), w.stop())
 
 	if buckets != nil {
-		records, err := record.ReadAll(filepath.Join(dir, recordsDir))
+		records, err := record.ReadAll(filepath.Join(w.dir, recordsDir))
 		if err != nil {
 			return nil, err
 		}
@@ -61,11 +61,15 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	if report.Failed() {
 		return report, nil
 	}
-	return report, os.RemoveAll(dir)
+	return report, os.RemoveAll(w.dir)
 }
 
 // live plays the events and lets the world settle. It returns what the buckets hold in the end.
 func (w *world) live(ctx context.Context, report *Report) (buckets judge.Buckets, err error) {
+	watching, stopWatching := context.WithCancel(ctx)
+	defer stopWatching()
+	w.startWatchers(watching)
+
 	busy, rest := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { w.keepKeysBusy(busy, rand.New(rand.NewPCG(w.Seed, uint64(len(lanes))))) })

@@ -10,14 +10,18 @@ import (
 
 	"github.com/typedfold/fold/internal/proof/life/judge"
 	nodeprogram "github.com/typedfold/fold/internal/proof/life/node"
+	"github.com/typedfold/fold/internal/proof/life/trial"
 	"github.com/typedfold/fold/internal/testkit"
 )
 
-// TestMain makes the test binary a node of a life, if it was started as one.
+// TestMain makes the test binary a node or a trial of a life, if it was started as one.
 func TestMain(m *testing.M) {
-	isNode, err := nodeprogram.Main()
+	isChild, err := nodeprogram.Main()
+	if !isChild {
+		isChild, err = trial.Main()
+	}
 	switch {
-	case !isNode:
+	case !isChild:
 		os.Exit(m.Run())
 	case err != nil:
 		fmt.Fprintln(os.Stderr, err)

@@ -44,6 +44,14 @@ var sites = []site{
 	{record.Reader, narrow, nil},
 }
 
+// fewSites are the least that every event needs.
+var fewSites = []site{
+	{record.Candidate, near, nil},
+	{record.Candidate, narrow, nil},
+	{record.Writer, near, record.NarrowScope},
+	{record.Reader, distant, nil},
+}
+
 // node is the process at a site, and its store.
 type node struct {
 	site
@@ -87,7 +95,7 @@ func (n *node) setLinks(state linkState) {
 
 // startNodes starts the candidates last, so that the first election finds other writers at work.
 func (w *world) startNodes(ctx context.Context) (err error) {
-	for i, s := range sites {
+	for i, s := range w.sites {
 		n := &node{site: s, index: i}
 		if n.links, n.urls, err = w.linksToServers(s.quality); err != nil {
 			return err

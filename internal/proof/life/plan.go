@@ -56,10 +56,11 @@ var lanes = [][]event{
 	},
 	{
 		{"start and stop a twin", startAndStopATwin},
-		{"open and close tunnels", openAndCloseTunnels},
+		{"remove markers early", removeMarkersEarly},
 		{"cut the name's owner off", cutTheNameOff},
 		{"pause a follower", pauseFollower},
 	},
+	trialLane,
 }
 
 // The bounds of a fault's length, and of the time between two events of a lane.

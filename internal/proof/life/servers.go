@@ -68,7 +68,9 @@ const serverConfig = `server_name: %q
 listen: "127.0.0.1:-1"
 ports_file_dir: %[2]q
 jetstream { store_dir: %[2]q, max_file_store: 4GB, max_memory_store: 256MB }
-cluster { name: life, listen: "127.0.0.1:-1", advertise: %q, no_advertise: true, pool_size: -1, routes: [%s] }
+`
+
+const clusterConfig = `cluster { name: life, listen: "127.0.0.1:-1", advertise: %q, no_advertise: true, pool_size: -1, routes: [%s] }
 %s
 `
 
@@ -91,7 +93,7 @@ func (w *world) startCluster(ctx context.Context) (err error) {
 	return nil
 }
 
-// startServer starts a server on its files, and waits until it has its ports.
+// startServer starts a server of the cluster.
 func (w *world) startServer(ctx context.Context, s *server) (err error) {
 	var routes []string
 	for _, other := range w.servers {
@@ -99,8 +101,13 @@ func (w *world) startServer(ctx context.Context, s *server) (err error) {
 			routes = append(routes, fmt.Sprintf(`"nats://%s"`, other.routes.addr()))
 		}
 	}
+	return w.startServerWith(ctx, s, fmt.Sprintf(clusterConfig, s.routes.addr(), strings.Join(routes, ", "), w.accounts))
+}
+
+// startServerWith starts a server on its files, and waits until it has its ports.
+func (w *world) startServerWith(ctx context.Context, s *server, moreConfig string) error {
 	dir := filepath.Join(w.dir, dataDir, s.name)
-	config := fmt.Sprintf(serverConfig, s.name, dir, s.routes.addr(), strings.Join(routes, ", "), w.accounts)
+	config := fmt.Sprintf(serverConfig, s.name, dir) + moreConfig
 	file := filepath.Join(dir, "server.conf")
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(file, []byte(config), 0o600)); err != nil {
 		return err

@@ -1,10 +1,12 @@
 package life
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"sync"
@@ -33,11 +35,15 @@ type world struct {
 	// fail ends the life with an error.
 	fail context.CancelCauseFunc
 
-	foldBinary, serverBinary string
-	password, accounts       string
-	servers                  []*server
-	nodes                    []*node
-	links                    []*link
+	// sites is nil in a world that has no cluster and no fleet.
+	sites         []site
+	idleConsumers int
+
+	serverBinary       string
+	password, accounts string
+	servers            []*server
+	nodes              []*node
+	links              []*link
 
 	// urls lead to the servers without delay.
 	urls   string
@@ -48,12 +54,24 @@ type world struct {
 	imported   atomic.Int64
 	eventsOver atomic.Int64 // counts the events that have ended
 
+	edgeWatcher, registryWatcher watcher
+
 	// cluster is held by an event that disturbs a server, and by one that needs all of them. Take it before a node.
 	cluster sync.Mutex
 	// registry is held by an event that replaces the bucket of the owned rows, and by one that it must not meet. Take it after
 	// cluster, and before a node.
 	registry sync.Mutex
 	logging  sync.Mutex
+}
+
+// newWorld returns a world of the full size, in a new temporary folder.
+func newWorld(o Options, fail context.CancelCauseFunc) (*world, error) {
+	o.Settle, o.Progress = cmp.Or(o.Settle, time.Minute), cmp.Or(o.Progress, io.Discard)
+	dir, err := os.MkdirTemp("", "life")
+	if err != nil {
+		return nil, err
+	}
+	return &world{Options: o, dir: dir, fail: fail, sites: sites, idleConsumers: idleConsumers}, nil
 }
 
 // start brings up the servers, the buckets and the nodes. Call stop even if it fails.
@@ -69,6 +87,9 @@ func (w *world) start(ctx context.Context) (err error) {
 	if w.serverBinary, err = natstest.Newest.Binary(ctx); err != nil {
 		return err
 	}
+	if w.sites == nil {
+		return nil
+	}
 	w.password = rand.Text()
 	if err := w.buildFold(ctx); err != nil {
 		return err
@@ -83,7 +104,7 @@ func (w *world) start(ctx context.Context) (err error) {
 	if err := w.createBuckets(ctx); err != nil {
 		return err
 	}
-	w.logf("starting %d nodes", len(sites))
+	w.logf("starting %d nodes", len(w.sites))
 	return w.startNodes(ctx)
 }
 

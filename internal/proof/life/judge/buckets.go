@@ -50,10 +50,16 @@ func readBucket(ctx context.Context, js jetstream.JetStream, name string) (map[s
 			if entry == nil {
 				return rows, nil
 			}
-			var value struct{ Stamp, Session string }
-			if !strings.HasPrefix(entry.Key(), "_fold.") && json.Unmarshal(entry.Value(), &value) == nil {
-				rows[entry.Key()] = record.Row{Key: entry.Key(), Rev: entry.Revision(), Stamp: value.Stamp + value.Session}
+			if row, isRow := RowOf(entry); isRow {
+				rows[row.Key] = row
 			}
 		}
 	}
+}
+
+// RowOf converts an entry. isRow is false for a delete, for one of fold's own keys, and for a value that does not decode.
+func RowOf(entry jetstream.KeyValueEntry) (row record.Row, isRow bool) {
+	var value struct{ Stamp, Session string }
+	isRow = entry.Operation() == jetstream.KeyValuePut && !strings.HasPrefix(entry.Key(), "_fold.") && json.Unmarshal(entry.Value(), &value) == nil
+	return record.Row{Key: entry.Key(), Rev: entry.Revision(), Stamp: value.Stamp + value.Session}, isRow
 }

@@ -12,6 +12,8 @@ import (
 // Ending is the state of a life after its last event, when nobody writes any more.
 type Ending struct {
 	Buckets Buckets
+	// Watched has the rows of the bucket edge according to a plain watcher.
+	Watched []record.Row
 	// Nodes has each node that lives.
 	Nodes []record.State
 	// Fleets has the nodes that fold top shows for each bucket.
@@ -32,6 +34,9 @@ type Member struct {
 func (e Ending) Faults() (faults []string) {
 	if len(e.Leaders) != 1 {
 		faults = append(faults, fmt.Sprintf("%d leaders work: %v", len(e.Leaders), e.Leaders))
+	}
+	if d := difference(e.Buckets[record.Edge], nil, e.Watched); d != "" {
+		faults = append(faults, "the plain watcher differs from the bucket: "+d)
 	}
 	for _, n := range e.Nodes {
 		for _, bucket := range record.Buckets {
@@ -140,9 +145,7 @@ func (e Ending) electionFaults() []string {
 	return nil
 }
 
-// pendingAudit is the one problem that fold top may still show, for the reasons that auditFaults allows. No option makes
-// an audit come within a minute: the pause before one grows with the bucket's consumers and keys, and is at least 50 times
-// as long as the last audit took.
+// pendingAudit is a true problem on a node whose audits an outage has failed. The next one may be minutes away.
 const pendingAudit = "FoldAuditPending"
 
 // tooSmall is what the registry's cleaners show for an hour once its markers have outgrown it, which they are meant to do.
@@ -160,13 +163,13 @@ func (e Ending) auditFaults() (faults []string) {
 	return faults
 }
 
-// fleetFaults checks that fold top shows each live node, and no problem but a pending audit or the size of the registry.
+// fleetFaults checks that fold top shows each live node, and no problem but those that the events leave behind.
 func (e Ending) fleetFaults() (faults []string) {
 	for _, bucket := range record.Fleets {
 		shown := map[string]bool{}
 		for _, m := range e.Fleets[bucket] {
 			shown[m.Name] = true
-			problems := slices.DeleteFunc(slices.Clone(m.Problems), func(p string) bool { return p == pendingAudit || p == tooSmall && bucket == record.Tunnels })
+			problems := slices.DeleteFunc(slices.Clone(m.Problems), func(p string) bool { return e.leftBehind(p, bucket, m.Name) })
 			if m.Missing {
 				problems = append(problems, "missing")
 			}
@@ -184,4 +187,12 @@ func (e Ending) fleetFaults() (faults []string) {
 		}
 	}
 	return faults
+}
+
+// leftBehind reports whether a node rightly shows a problem after the last event.
+func (e Ending) leftBehind(problem, bucket, node string) bool {
+	if problem == pendingAudit {
+		return slices.ContainsFunc(e.Nodes, func(n record.State) bool { return n.Node == node && n.Audits[bucket].Failed })
+	}
+	return problem == tooSmall && bucket == record.Tunnels
 }

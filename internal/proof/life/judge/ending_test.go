@@ -18,13 +18,14 @@ func goodEnding() Ending {
 			record.Edge:    {item.Key: item, record.OutsideKey: {Key: record.OutsideKey, Rev: 1}},
 			record.Tunnels: {tunnels[0].Key: tunnels[0], tunnels[1].Key: tunnels[1], name.Key: name},
 		},
+		Watched: []record.Row{item, {Key: record.OutsideKey, Rev: 1}},
 		Nodes: []record.State{{
 			Node: "n", Process: "n-1", Scope: record.NarrowScope, Owner: true, Session: "live", NameSession: "first", Elected: true,
 			Rows:       map[string][]record.Row{record.Edge: {item}, record.Tunnels: append(tunnels, name)},
 			Hooked:     []record.Row{item},
 			Derived:    map[string]string{item.Key: item.Stamp},
 			Reconciled: map[string]string{item.Key: item.Stamp},
-			Audits:     map[string]record.Audit{record.Edge: {Reasons: "markers"}},
+			Audits:     map[string]record.Audit{record.Edge: {Reasons: "markers", Failed: true}},
 		}},
 		Fleets: map[string][]Member{
 			record.Edge:    {{Name: "n", Problems: []string{pendingAudit}}},
@@ -43,6 +44,8 @@ func TestAGoodEndingHasNoFaults(t *testing.T) {
 func TestBadEndingsAreFound(t *testing.T) {
 	for want, spoil := range map[string]func(*Ending){
 		"0 leaders work":            func(e *Ending) { e.Leaders = nil },
+		"the plain watcher differs": func(e *Ending) { e.Watched = nil },
+		"shows n: FoldAuditPending": func(e *Ending) { e.Nodes[0].Audits[record.Edge] = record.Audit{Reasons: "markers"} },
 		"0 nodes lead":              func(e *Ending) { e.Nodes[0].Elected = false },
 		"2 nodes lead":              func(e *Ending) { e.Nodes = append(e.Nodes, e.Nodes[0]) },
 		"[] have the name":          func(e *Ending) { e.Nodes[0].NameSession = "" },

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/proof/life/mutants"
 )
 
 const root = "../../../.."
@@ -41,8 +43,8 @@ func subjects(document string) (list []string) {
 // unchecked returns the subjects that have neither a check nor another test.
 func unchecked(subjects []string) []string {
 	return slices.DeleteFunc(subjects, func(subject string) bool {
-		for _, c := range checks {
-			if c.subject == subject {
+		for _, c := range History(nil, nil) {
+			if c.Subject == subject {
 				return true
 			}
 		}
@@ -59,6 +61,11 @@ func TestEveryGuaranteeIsChecked(t *testing.T) {
 	if len(all) < 10 {
 		t.Fatalf("docs/concepts.md has only the guarantees %q", all)
 	}
+	for _, subject := range all {
+		if !slices.ContainsFunc(mutants.All, func(m mutants.Mutant) bool { return m.Guarantee == subject }) {
+			t.Errorf("the guarantee %q needs an entry in mutants.All", subject)
+		}
+	}
 	for _, subject := range unchecked(all) {
 		t.Errorf("the guarantee %q needs an entry in checks or in otherTests", subject)
 	}
@@ -72,7 +79,7 @@ func TestAGuaranteeWithoutACheckIsFound(t *testing.T) {
 
 ### Failures
 
-**Locking.** It has another test.
+**Projection.** It has another test.
 
 **Luck.** It has neither.
 

@@ -78,7 +78,7 @@ func newHistory(records []record.Record, buckets Buckets) *history {
 
 func (p *process) add(r record.Record) {
 	p.byKind[r.Kind] = append(p.byKind[r.Kind], r)
-	if r.View != nil && r.View.Err == "" && r.Kind != record.Load && r.Kind != record.Campaign {
+	if r.View != nil && r.View.Err == "" && r.Kind != record.Load && r.Kind != record.Campaign && r.Kind != record.RegistrySync {
 		p.views = append(p.views, r.View)
 	}
 }

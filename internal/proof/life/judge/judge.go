@@ -41,6 +41,8 @@ var checks = []struct {
 	{"Writes", "a batch is stored whole", batchesAreStoredWhole},
 	{"Batches", "a live fold shows all of a batch or none", batchesShowWhole},
 	{"Fresh reads", "after Sync", syncIsFresh},
+	{"Fresh reads", "Sync of the registry has what a plain watcher had", registrySyncIsFresh},
+	{"Fresh reads", "Sync finds a delete whose marker a cleaner removed", syncFindsRemovedMarkers},
 	{"Scope", "no row outside the scope is read", scopesHold},
 	{"Ready", "with NATS, only once caught up", readyMeansCaughtUp},
 	{"Ready", "without NATS, within seconds", readyWithoutNATS},
@@ -57,6 +59,9 @@ func History(records []record.Record, buckets Buckets) []Result {
 	for i, c := range checks {
 		results[i] = Result{Subject: c.subject, Claim: c.claim}
 		c.run(h, &results[i])
+	}
+	for _, a := range answers {
+		results = append(results, a.judge(h))
 	}
 	return results
 }

@@ -27,6 +27,7 @@ func TestAnEmptyLifeHasNoCases(t *testing.T) {
 
 func tearBatch(s *story)    { s.showEarlier("last look", "first batch") }
 func keepTheName(s *story)  { s.records["first hold"].End = s.tick() }
+func oldOwnedRow(s *story)  { s.row("registry sync", record.NameKey).Rev-- }
 func beReadyEarly(s *story) { s.showEarlier("ready n-2", "before sync") }
 
 // lies falsify the honest story. Each names the beginning of the claim whose check must notice.
@@ -64,6 +65,9 @@ var lies = []struct {
 		s.note(record.Behind, "put")
 	}},
 	{"an old value after Sync", "after Sync", func(s *story) { s.showEarlier("sync", "waited for") }},
+	{"an old owned row after Sync", "Sync of the registry", oldOwnedRow},
+	{"no owned row after Sync", "Sync of the registry", func(s *story) { s.records["registry sync"].View.Rows = nil }},
+	{"a row outlives its marker", "Sync finds", func(s *story) { s.records["registry sync"].View.Rows = s.records["removed"].Wrote }},
 	{"a row outside the scope", "no row outside", func(s *story) { s.showEarlier("last look", "outside") }},
 	{"ready with old rows", "with NATS", beReadyEarly},
 	{"never ready without NATS", "without NATS", func(s *story) { delete(s.records, "ready n-3") }},
@@ -110,6 +114,16 @@ func TestLiesAreFound(t *testing.T) {
 	}
 }
 
+func TestWrongAnswersAreFound(t *testing.T) {
+	for _, a := range answers {
+		s := honestStory()
+		s.records[a.claim].Answer = "something else"
+		if len(findings(t, s, a.claim)) != 1 {
+			t.Errorf("the check %q does not find the wrong answer", a.claim)
+		}
+	}
+}
+
 func TestEachCheckHasALie(t *testing.T) {
 	for _, c := range checks {
 		found := false
@@ -131,6 +145,7 @@ func TestDocumentedExceptionsPass(t *testing.T) {
 		{"half a batch in a long catch-up", "a live fold shows", tearBatch, func(s *story) { s.note(record.Behind, "after the wait") }},
 		{"half a batch in a repair", "a live fold shows", tearBatch, func(s *story) { s.note(record.Repair, "after the wait") }},
 		{"two have the name across a loss of the registry", "no two processes", keepTheName, func(s *story) { s.note(record.RegistryLost, "first hold") }},
+		{"a lower revision in a new registry", "Sync of the registry", oldOwnedRow, func(s *story) { s.note(record.RegistryLost, "removed") }},
 		{"old rows while a server is faulty", "with NATS", beReadyEarly, func(s *story) { s.note(record.ServerFault, "load of n-2") }},
 		{"old rows after a time without progress", "with NATS", beReadyEarly, func(s *story) {
 			s.records["ready n-2"].End = s.now.Add(time.Minute)

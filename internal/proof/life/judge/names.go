@@ -1,10 +1,6 @@
 package judge
 
-import (
-	"slices"
-
-	"github.com/typedfold/fold/internal/proof/life/record"
-)
+import "github.com/typedfold/fold/internal/proof/life/record"
 
 // namesAreExclusive checks that each hold of the name has ended when another process gets it.
 func namesAreExclusive(h *history, r *Result) {
@@ -12,10 +8,7 @@ func namesAreExclusive(h *history, r *Result) {
 	for i, later := range holds {
 		r.Cases++
 		for _, earlier := range holds[:i] {
-			lostBetween := slices.ContainsFunc(h.byKind[record.RegistryLost], func(loss record.Record) bool {
-				return loss.End.After(earlier.Start) && loss.Start.Before(later.Start)
-			})
-			if earlier.Process != later.Process && earlier.End.After(later.Start) && !lostBetween {
+			if earlier.Process != later.Process && earlier.End.After(later.Start) && !h.registryLostBetween(earlier.Start, later.Start) {
 				r.fail("%s gets the name at %s, and %s has it until %s", later.Process, clock(later.Start), earlier.Process, clock(earlier.End))
 			}
 		}

@@ -37,7 +37,21 @@ func honestStory() *story {
 	s.tellElections()
 	s.add("first hold", record.Held).Process = "n-2"
 	s.add("second hold", record.Held)
+	s.tellRegistry()
+	for _, a := range answers {
+		r := s.add(a.claim, record.Saw)
+		r.Question, r.Answer = a.question, a.want
+	}
 	return s
+}
+
+func (s *story) tellRegistry() {
+	name := record.Row{Key: record.NameKey, Rev: 5}
+	s.buckets[record.Tunnels] = map[string]record.Row{name.Key: name}
+	s.add("watched", record.Watched).Wrote = []record.Row{name}
+	s.add("removed", record.MarkerRemoved).Wrote = []record.Row{{Key: "tunnel.guest.0"}}
+	call := s.add("registry sync", record.RegistrySync)
+	call.View = &record.View{Start: s.tick(), End: s.tick(), Rows: []record.Row{name}}
 }
 
 func (s *story) tellCalls() {

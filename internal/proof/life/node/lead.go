@@ -18,32 +18,60 @@ const (
 	orderEvery = 200 * time.Millisecond
 )
 
-// keepCampaigning leads whenever it can. After each term it goes on writing, as a leader does that has not noticed its end.
+// keepCampaigning leads whenever it can, with Lead and Campaign in turn. After each term it goes on writing, as a leader does that
+// has not noticed its end.
 func (n *node) keepCampaigning(ctx context.Context) {
-	for ctx.Err() == nil {
+	for turn := n.Site; ctx.Err() == nil; turn++ {
+		oneTerm := n.leadOnce
+		if turn%2 == 1 {
+			oneTerm = n.campaignOnce
+		}
 		call := record.Record{Kind: record.Campaign, Start: time.Now()}
-		term, err := n.control.Campaign(ctx, leaderTTL)
-		call.Finish(err)
+		l, err := oneTerm(ctx, call)
 		if err != nil {
 			if ctx.Err() == nil {
+				call.Finish(err)
 				n.add(call)
 			}
 			return
 		}
-		call.Term, call.View = n.stamp(), &record.View{Start: time.Now()}
-		if call.View.Rows, err = n.orders(context.Background()); err != nil {
-			call.View.Err = err.Error()
-		}
-		call.View.End = time.Now()
-		n.add(call)
-
-		l := &leader{name: call.Term, term: term, orders: n.control.With(term).Order}
-		n.leader.Store(l)
-		n.lead(l)
-		n.leader.Store(nil)
-		term.Resign()
 		n.outstay(ctx, l)
 	}
+}
+
+func (n *node) campaignOnce(ctx context.Context, call record.Record) (*leader, error) {
+	term, err := n.control.Campaign(ctx, leaderTTL)
+	if err != nil {
+		return nil, err
+	}
+	defer term.Resign()
+	return n.serveTerm(call, term), nil
+}
+
+func (n *node) leadOnce(ctx context.Context, call record.Record) (l *leader, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	err = n.control.Lead(ctx, leaderTTL, func(_ context.Context, term *fold.Term) error {
+		defer cancel()
+		l = n.serveTerm(call, term)
+		return nil
+	})
+	if l == nil {
+		return nil, err
+	}
+	return l, nil
+}
+
+// serveTerm records a call that has just won, and leads.
+func (n *node) serveTerm(call record.Record, term *fold.Term) *leader {
+	call.Finish(nil)
+	call.Term, call.View = n.stamp(), viewOf(n.orders)
+	n.add(call)
+	l := &leader{name: call.Term, term: term, orders: n.control.With(term).Order}
+	n.leader.Store(l)
+	defer n.leader.Store(nil)
+	n.lead(l)
+	return l
 }
 
 // leader is one term of this process.

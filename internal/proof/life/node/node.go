@@ -172,6 +172,7 @@ func (n *node) edgeOptions() []fold.Option {
 func (n *node) work(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { n.keepLooking(ctx) })
+	wg.Go(func() { n.keepSyncingTheRegistry(ctx) })
 	wg.Go(func() { n.reconcile(ctx) })
 	wg.Go(func() { n.keepCalling(ctx, rand.New(rand.NewPCG(n.Seed, 0))) })
 	if n.Role != record.Reader {

@@ -58,6 +58,41 @@ func (n *node) visit(r *http.Request) (any, error) {
 	return id, errors.Join(err, session.Close(r.Context()))
 }
 
+// stay owns one row in the name of a process, until the request is canceled.
+func (n *node) stay(r *http.Request) (any, error) {
+	process := r.FormValue("process")
+	session, err := n.tunnels.StartSession(record.SessionTTL, func(ctx context.Context, s *fold.Session) error {
+		return n.register(ctx, s, process, 1)
+	})
+	if err != nil {
+		return nil, err
+	}
+	<-r.Context().Done()
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+	defer cancel()
+	return true, session.Close(ctx)
+}
+
+func (n *node) keepSyncingTheRegistry(ctx context.Context) {
+	for pause(ctx, 2*time.Second) && !n.quiet.Load() {
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		_, _ = n.syncRegistry(ctx) // it is recorded
+		cancel()
+	}
+}
+
+// syncRegistry calls Sync, and records the rows that the node then has.
+func (n *node) syncRegistry(ctx context.Context) (*record.View, error) {
+	call := record.Record{Kind: record.RegistrySync, Start: time.Now()}
+	err := n.tunnels.Sync(ctx)
+	call.Finish(err)
+	if err == nil {
+		call.View = viewOf(n.ownedRows)
+	}
+	n.add(call)
+	return call.View, err
+}
+
 // storeRegistry returns once all that the bucket of the owned rows has now is durable on this node.
 func (n *node) storeRegistry(ctx context.Context) error {
 	if err := n.tunnels.Sync(ctx); err != nil {

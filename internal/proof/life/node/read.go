@@ -120,7 +120,7 @@ func (n *node) state(ctx context.Context) (record.State, error) {
 	s.Audits = map[string]record.Audit{}
 	for _, db := range []*fold.Node{n.edge.Node, n.tunnels.Node, n.control.Node} {
 		status := db.Status()
-		s.Audits[status.Bucket] = record.Audit{Reasons: status.Owed, Unproven: status.Unproven}
+		s.Audits[status.Bucket] = record.Audit{Reasons: status.Owed, Unproven: status.Unproven, Failed: status.Audit != nil && status.Audit.Error != ""}
 	}
 	if h := n.name.Load(); h.lasts() {
 		s.NameSession = h.session.ID()
@@ -134,15 +134,32 @@ func (n *node) state(ctx context.Context) (record.State, error) {
 		}
 		s.Rows[record.Edge] = append(s.Rows[record.Edge], record.Row{Key: row.Key.String(), Rev: row.Rev.Seq(), Stamp: row.Value.GetStamp()})
 	}
+	tunnels, tunnelsErr := n.ownedRows(ctx)
+	orders, ordersErr := n.orders(ctx)
+	s.Rows[record.Tunnels], s.Rows[record.Control] = tunnels, orders
+	return s, errors.Join(tunnelsErr, ordersErr, n.records.Err())
+}
+
+// viewOf reads all rows of a bucket.
+func viewOf(list func(context.Context) ([]record.Row, error)) *record.View {
+	v := &record.View{Start: time.Now()}
+	rows, err := list(context.Background())
+	if err != nil {
+		v.Err = err.Error()
+	}
+	v.Rows, v.End = rows, time.Now()
+	return v
+}
+
+// ownedRows returns the rows of the registry.
+func (n *node) ownedRows(ctx context.Context) (rows []record.Row, err error) {
 	for row, err := range n.tunnels.Tables.Tunnel.List(ctx, lifev1fold.TunnelAll()) {
 		if err != nil {
-			return s, err
+			return nil, err
 		}
-		s.Rows[record.Tunnels] = append(s.Rows[record.Tunnels], record.Row{Key: row.Key.String(), Rev: row.Rev.Seq(), Stamp: row.Value.GetSession()})
+		rows = append(rows, record.Row{Key: row.Key.String(), Rev: row.Rev.Seq(), Stamp: row.Value.GetSession()})
 	}
-	orders, err := n.orders(ctx)
-	s.Rows[record.Control] = orders
-	return s, errors.Join(err, n.records.Err())
+	return rows, nil
 }
 
 // orders returns the rows of the bucket control.

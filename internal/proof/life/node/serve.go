@@ -35,6 +35,8 @@ func (n *node) serve() (*http.Server, error) {
 	route("/leads", func(*http.Request) (any, error) { return n.leader.Load() != nil, nil })
 	route("/has-name", func(*http.Request) (any, error) { return n.name.Load().lasts(), nil })
 	route("/store-registry", func(r *http.Request) (any, error) { return true, n.storeRegistry(r.Context()) })
+	route("/sync-registry", func(r *http.Request) (any, error) { return n.syncRegistry(r.Context()) })
+	route("/stay", n.stay)
 	route("/visit", n.visit)
 	route("/order", n.orderIfLeader)
 	route("/quiet", func(*http.Request) (any, error) {

@@ -12,12 +12,13 @@ type Kind string
 
 // The calls of the product. Their records have a View that was read right after the call returned nil.
 const (
-	Write       Kind = "write"        // Put, Create, Update or DeleteRev
-	Commit      Kind = "commit"       // a batch
-	Sync        Kind = "sync"         // of the bucket edge
-	WaitApplied Kind = "wait applied" // for Revision
-	Campaign    Kind = "campaign"     // won Term; the View has every row of the bucket control
-	Ready       Kind = "ready"        // the first 200 from /readyz
+	Write        Kind = "write"         // Put, Create, Update or DeleteRev
+	Commit       Kind = "commit"        // a batch
+	Sync         Kind = "sync"          // of the bucket edge
+	RegistrySync Kind = "registry sync" // the View has every owned row
+	WaitApplied  Kind = "wait applied"  // for Revision
+	Campaign     Kind = "campaign"      // Campaign or Lead won Term; the View has every row of the bucket control
+	Ready        Kind = "ready"         // the first 200 from /readyz
 )
 
 // What else a node writes down.
@@ -36,13 +37,16 @@ const (
 
 // What happens outside the nodes.
 const (
-	PlainWrite   Kind = "plain write"   // by nats.go, without the product
-	FleetWait    Kind = "fleet wait"    // fold wait
-	ServerFault  Kind = "server fault"  // from the fault until the cluster is whole again
-	CutOff       Kind = "cut off"       // Node has no way to NATS
-	BadRow       Kind = "bad row"       // from the write of a row that breaks Apply until no node fails on it
-	Damage       Kind = "damage"        // the store of Node is destroyed
-	RegistryLost Kind = "registry lost" // the bucket of the owned rows is replaced with an empty one
+	PlainWrite    Kind = "plain write"    // by nats.go, without the product
+	FleetWait     Kind = "fleet wait"     // fold wait
+	ServerFault   Kind = "server fault"   // from the fault until the cluster is whole again
+	CutOff        Kind = "cut off"        // Node has no way to NATS
+	BadRow        Kind = "bad row"        // from the write of a row that breaks Apply until no node fails on it
+	Damage        Kind = "damage"         // the store of Node is destroyed
+	RegistryLost  Kind = "registry lost"  // the bucket of the owned rows is replaced with an empty one
+	Watched       Kind = "watched"        // a plain watch of the owned rows, which began at Start, got Wrote at End
+	MarkerRemoved Kind = "marker removed" // Wrote was deleted, and lost its marker, while Node was cut off
+	Saw           Kind = "saw"            // a trial saw Answer
 )
 
 // Record is one call or one event. All processes run on one machine, so their times can be compared.
@@ -62,6 +66,9 @@ type Record struct {
 	Term      string   `json:",omitempty"`
 	Scope     Scope    `json:",omitempty"`
 	View      *View    `json:",omitempty"`
+
+	Question Question `json:",omitempty"`
+	Answer   string   `json:",omitempty"`
 }
 
 // Finish sets the end and the result of a call.
@@ -150,4 +157,6 @@ type State struct {
 type Audit struct {
 	Reasons  string
 	Unproven bool
+	// Failed is true if the last audit has failed.
+	Failed bool
 }

@@ -1,0 +1,158 @@
+package mutants
+
+// All has at least one mutant for each guarantee of docs/concepts.md.
+var All = []Mutant{
+	{
+		Name: "nowait", Guarantee: "Read your write", Fault: "a write does not wait for the fold",
+		File: "runtime/written.go", At: "func awaitWritten(", Then: "return nil",
+		Event: "overwrite a write on its way", Check: "a Put that the watch skips",
+	},
+	{
+		Name: "cursor", Guarantee: "Read your write", Fault: "a write waits only for the cursor",
+		File: "runtime/written.go", At: "w.Cursor, w.Settled = ", Then: "if w.Cursor >= rev { return true, nil }",
+		Event: "overwrite a write on its way", Check: "a Put that the watch skips",
+	},
+	{
+		Name: "settled", Guarantee: "Fresh reads", Fault: "a skipped revision counts as settled",
+		File: "internal/fold/settle/settle.go", At: "func Revision(", Then: "w.Gap = false",
+		Event: "overwrite a write on its way", Check: "WaitApplied for a write that the watch skips",
+	},
+	{
+		Name: "sync", Guarantee: "Fresh reads", Fault: "Sync does not wait for the head",
+		File: "runtime/protocol/sync.go", At: "func NextSyncStep(", Then: "s.Cursor = s.Head",
+		Event: "overwrite a write on its way", Check: "Sync after a write that the watch skips",
+	},
+	{
+		Name: "trim", Guarantee: "Fresh reads", Fault: "a fold ignores that markers were removed early",
+		File: "internal/fold/trim/record.go", At: "func (g Gap) Doubted(", Then: "return false",
+		Event: "remove markers early", Check: "Sync finds a delete whose marker a cleaner removed",
+	},
+	{
+		Name: "order", Guarantee: "Order", Fault: "some rows are stored with an old revision",
+		File: "internal/fold/follower/flush.go", At: "b.Ops = ops, ops",
+		Then:  "if len(b.Updates) > 0 && flush.Cursor.Revision()%7 == 0 { b.Updates[0].Version = kv.Revision(1) }",
+		Event: "deploy", Check: "no cursor or revision goes back",
+	},
+	{
+		Name: "update", Guarantee: "Writes", Fault: "Update has no condition",
+		File: "runtime/writer.go", At: "func (w *Writer[K, V]) Update(", Then: "return w.Put(ctx, v)",
+		Event: "write an invalid value", Check: "an Update replaces the revision that it names",
+	},
+	{
+		Name: "torn", Guarantee: "Batches", Fault: "a commit can end inside a batch",
+		File: "runtime/protocol/whole.go", At: "func (w Whole) Visible(", Then: "return true",
+		Event: "write a large batch", Check: "a batch that is larger than a commit shows whole",
+	},
+	{
+		Name: "invalid", Guarantee: "Bad data", Fault: "an invalid value becomes an empty row",
+		File: "runtime/tablestate.go", At: "e.value, rej = t.parse(u, e.key)",
+		Then:  `if rej != nil { u.Value = []byte("{}"); e.value, rej = t.parse(u, e.key) }`,
+		Event: "write an invalid value", Check: "an invalid value is listed, and is no row",
+	},
+	{
+		Name: "delete", Guarantee: "Deletes", Fault: "the deletes of an audit are not stored",
+		File: "internal/fold/follower/flush.go", At: "b.Ops = ops, ops",
+		Then:  "if len(f.flush.batches) > 0 && f.flush.batches[0].Injected() { b.Updates = nil }",
+		Event: "purge a marker", Check: "an audit finds a delete whose marker was purged",
+	},
+	{
+		Name: "scope", Guarantee: "Scope", Fault: "the scope is ignored",
+		File: "options.go", At: "func Scope(", Then: "return func(*Config) {}",
+		Event: "deploy", Check: "no row outside the scope is read",
+	},
+	{
+		Name: "unhooked", Guarantee: "Cursor", Fault: "the last update of a commit does not reach the hook",
+		File: "runtime/hooks.go", At: "func (h *hookRun) apply(", Then: "events = events[:max(len(events)-1, 0)]",
+		Event: "deploy", Check: "hooks have returned for every row that is read",
+	},
+	{
+		Name: "swapped", Guarantee: "Hooks", Fault: "Apply gets two updates in the wrong order",
+		File: "runtime/hooks.go", At: "func (h *hookRun) apply(", Then: "if len(events) > 1 { events[0], events[1] = events[1], events[0] }",
+		Event: "deploy", Check: "Load runs once, then Apply in order",
+	},
+	{
+		Name: "derived", Guarantee: "Derived values", Fault: "a row is accepted though its function fails",
+		File: "runtime/deriveflush.go", At: "func (e *rowEvent) failure(", Then: "return nil",
+		Event: "fail a derived value", Check: "a function that fails rejects only its row",
+	},
+	{
+		Name: "retry", Guarantee: "Reconcile", Fault: "a call that has failed is not repeated",
+		File: "internal/fold/reconcile/queue.go", At: "func (q *Queue) Finish(", Then: "o.Failed = false",
+		Event: "fail a call of Reconcile", Check: "calls go on until one succeeds on the current row",
+	},
+	{
+		Name: "twice", Guarantee: "Projection", Fault: "a record changes the rows twice",
+		File: "runtime/recordsink.go", At: "func (k *recordSink) applyOne(", Then: "k.run(u)",
+		Package: "internal/proof/projections", Test: "TestSchedules", Check: "of no version",
+	},
+	{
+		Name: "migrate", Guarantee: "Schema change", Fault: "Open does not migrate a store that has rows",
+		File: "runtime/storecheck.go", At: "func (b *Builder) checkStore(", Then: "if !b.store.Cursor().IsNone() { return nil }",
+		Event: "add a table", Check: "a new table and its index have the stored rows",
+	},
+	{
+		Name: "forget", Guarantee: "Crash", Fault: "a start discards the store",
+		File: "internal/node/place/overlap.go", At: "func Take(", Then: "os.RemoveAll(dir)",
+		Event: "kill a node", Check: "a restart finds what was durable",
+	},
+	{
+		Name: "offline", Guarantee: "NATS is down", Fault: "a snapshot needs a watch",
+		File: "runtime/snapshot.go", At: "func (f *Fold) Snapshot(", Then: "if !f.Status().WatchUp { return nil, ErrStopped }",
+		Event: "cut a node off", Check: "reads continue, and Status reports it",
+	},
+	{
+		Name: "evicted", Guarantee: "Expired cursor", Fault: "a repair takes evicted rows for deleted",
+		File: "runtime/protocol/repair.go", At: "func ListingTruth(", Then: "return TruthYes",
+		Event: "expire a cursor", Check: "a repair keeps evicted rows, and marks them",
+	},
+	{
+		Name: "adopt", Guarantee: "Bucket re-created or restored", Fault: "a fold follows a new bucket without a permit",
+		File: "internal/fold/follower/newlog.go", At: "func (f *Follower) allTransient(", Then: "return true",
+		Event: "re-create a bucket", Check: "a fold keeps its rows until it may adopt the bucket",
+	},
+	{
+		Name: "disk", Guarantee: "Full disk", Fault: "the store ignores the free space",
+		File: "runtime/store/pebblestore/disk.go", At: "func (d *disk) checkFree(", Then: "return nil",
+		Event: "fill a disk", Check: "commits wait for room, and reads go on",
+	},
+	{
+		Name: "lock", Guarantee: "Locking", Fault: "a store in use opens without Overlap",
+		File: "internal/node/place/overlap.go", At: "func Take(", Then: "beside = true",
+		Event: "open a store twice", Check: "a store in use does not open",
+	},
+	{
+		Name: "ready", Guarantee: "Ready", Fault: "a restarted node is ready at once",
+		File: "internal/fold/follower/starting.go", At: "defer f.starting.Store(false)", Then: "return",
+		Event: "restart a node", Check: "with NATS, only once caught up",
+	},
+	{
+		Name: "wait", Guarantee: "Fleet", Fault: "fold wait passes though a node is missing",
+		File: "cmd/fold/wait.go", At: "fl.WaitAll(", Then: "if r != nil && len(r.Missing) > 0 { err = nil }",
+		Event: "cut a node off", Check: "after fold wait, every node serves the bucket",
+	},
+	{
+		Name: "fence", Guarantee: "Fence", Fault: "a write does not need the installed token",
+		File: "runtime/protocol/fence.go", At: "func PlanFenced(", Then: "s.Holds = true",
+		Event: "pause the leader", Check: "no other writer succeeds after Campaign",
+	},
+	{
+		Name: "hold", Guarantee: "Names", Fault: "an owner relies on its session for twice the TTL",
+		File: "internal/fold/owners/hold.go", At: "func HeldFor(", Then: "return 2*ttl - age",
+		Event: "silence an owner", Check: "a silent owner's context ends before its name is taken",
+	},
+	{
+		Name: "term", Guarantee: "Lead and Elect", Fault: "a term ends before its work has returned",
+		File: "internal/sys/elect/term.go", At: "func (c *candidate) begin(", Then: "c.Lingers = false",
+		Event: "stop a slow leader", Check: "a term lasts until its work has returned",
+	},
+	{
+		Name: "lease", Guarantee: "Lead and Elect", Fault: "a candidate takes over after half of the TTL",
+		File: "internal/sys/elect/elect.go", At: "vacant, held := ", Then: "vacant = vacant || c.Lease && time.Duration(c.silence.For) > ttl/2",
+		Event: "silence a leader", Check: "a silent leader's context ends before another wins",
+	},
+	{
+		Name: "stale", Guarantee: "Lead and Elect", Fault: "a winner does not catch up before its work",
+		File: "runtime/campaign.go", At: "func (c *candidate) awaitHead(", Then: "return nil",
+		Event: "elect a node that is behind", Check: "a winner reads what was written before it won",
+	},
+}

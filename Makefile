@@ -193,6 +193,10 @@ life: ## Run every feature at once on three nats-servers and ten nodes, through 
 	$(GO) build -o .tmp/life ./internal/proof/life/cmd/life
 	.tmp/life -seed $(or $(SEED),1) -time $(or $(TIME),80s)
 
+.PHONY: life-mutants
+life-mutants: ## Check that a life catches a planted fault for each guarantee; ONLY=lease,trim
+	$(GO) run ./internal/proof/life/cmd/mutants -only '$(ONLY)' -jobs $(JOBS)
+
 .PHONY: bench
 bench: ## Measure what the README and the decisions quote; the last lines are the ratios
 	$(GO) run ./internal/tools/bench

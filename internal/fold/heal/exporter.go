@@ -30,7 +30,7 @@ import (
 
 const (
 	// A node checks its role when the fold changes or a peer asks, but at most once in roleRest. It also does so every roleEvery,
-	// since a call that hangs sends no signal, and every busyEvery during an export or while it has no role.
+	// since a call that hangs sends no signal, and every busyEvery during an export or while it has rows but no role.
 	roleRest, roleEvery, busyEvery = 100 * time.Millisecond, 10 * time.Second, 500 * time.Millisecond
 	// Unasked, the fleet exports four times per max_age, within these bounds. Each node checks that every minPeriod, or
 	// less often in a large fleet, which then checks once for each lookShare.
@@ -127,7 +127,8 @@ func (e *exporter) listen(g *task.Group) {
 		}
 		e.downloads.follow(e.fold.Status())
 		next := task.Next{Rest: roleRest}
-		if e.inRound.Load() || busy.log != 0 || is.log == 0 {
+		empty := e.fold.Cursor().Revision() == 0 // the first commit sends a signal
+		if e.inRound.Load() || busy.log != 0 || is.log == 0 && !empty {
 			next.At = time.Now().Add(busyEvery)
 		}
 		return next, nil

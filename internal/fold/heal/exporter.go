@@ -110,6 +110,7 @@ func (e *exporter) listen(g *task.Group) {
 	var was, wasBusy role
 	leave, leaveBusy := func() {}, func() {}
 	check := func(context.Context) (task.Next, error) {
+		barred := e.fold.Barred(condition.Export) != nil // not every condition ends with a signal
 		is := e.role()
 		if is != was {
 			leave()
@@ -127,8 +128,7 @@ func (e *exporter) listen(g *task.Group) {
 		}
 		e.downloads.follow(e.fold.Status())
 		next := task.Next{Rest: roleRest}
-		empty := e.fold.Cursor().Revision() == 0 // the first commit sends a signal
-		if e.inRound.Load() || busy.log != 0 || is.log == 0 && !empty {
+		if e.inRound.Load() || busy.log != 0 || barred {
 			next.At = time.Now().Add(busyEvery)
 		}
 		return next, nil

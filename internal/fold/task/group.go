@@ -32,7 +32,7 @@ type Group struct {
 	// The fold notifies Changed when its state, its error or its pending audit changes, and Committed after each commit.
 	Changed, Committed Signal
 
-	seenNodes atomic.Int64
+	seenNodes atomic.Pointer[nodeCount]
 
 	mu       sync.Mutex
 	runners  map[*runner]bool
@@ -88,13 +88,28 @@ func (g *Group) Stopped() bool {
 	return g.stopped
 }
 
+// countLasts is how long a count of the fleet holds against lower ones. After an outage, not all nodes are back yet.
+const countLasts = 5 * time.Minute
+
+type nodeCount struct {
+	n  int
+	at time.Time
+}
+
 // SawNodes records the number of the bucket's consumers, for a task that has read it anyway.
-func (g *Group) SawNodes(n int) { g.seenNodes.Store(int64(n)) }
+func (g *Group) SawNodes(n int) {
+	if last := g.seenNodes.Load(); last == nil || n >= last.n || time.Since(last.at) >= countLasts {
+		g.seenNodes.Store(&nodeCount{n, time.Now()})
+	}
+}
 
 // Nodes returns the size of the fleet, which is at least 1. It takes the higher of the fold's and the tasks' last readings, since
 // one of them may date from a moment when many nodes were still connecting.
 func (g *Group) Nodes() int {
-	n := max(int(g.seenNodes.Load()), 1)
+	n := 1
+	if seen := g.seenNodes.Load(); seen != nil {
+		n = max(n, seen.n)
+	}
 	if g.Consumers != nil {
 		n = max(n, g.Consumers())
 	}

@@ -91,3 +91,17 @@ func TestATaskThatHangsDoesNotKeepAnotherFromFinishing(t *testing.T) {
 		want(3)
 	})
 }
+
+func TestTheFleetDoesNotShrinkDuringAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var g Group
+		g.SawNodes(1000)
+		g.SawNodes(3)
+		during := g.Nodes()
+		time.Sleep(countLasts)
+		g.SawNodes(3)
+		if later := g.Nodes(); during != 1000 || later != 3 {
+			t.Errorf("the fleet has %d nodes and later %d, want 1000 and 3", during, later)
+		}
+	})
+}

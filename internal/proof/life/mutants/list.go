@@ -28,6 +28,11 @@ var All = []Mutant{
 		Event: "remove markers early", Check: "Sync finds a delete whose marker a cleaner removed",
 	},
 	{
+		Name: "gaps", Guarantee: "Fresh reads", Fault: "a fold does not check the revisions that it has skipped",
+		File: "internal/fold/follower/trimmed.go", At: "f.late.on = ", Then: "f.late.on = false",
+		Event: "remove markers early", Check: "Sync finds a delete whose marker a cleaner removed",
+	},
+	{
 		Name: "order", Guarantee: "Order", Fault: "some rows are stored with an old revision",
 		File: "internal/fold/follower/flush.go", At: "b.Ops = ops, ops",
 		Then:  "if len(b.Updates) > 0 && flush.Cursor.Revision()%7 == 0 { b.Updates[0].Version = kv.Revision(1) }",

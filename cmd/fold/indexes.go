@@ -131,5 +131,5 @@ func tablesOf(ctx context.Context, path string) ([]protoreflect.MessageDescripto
 	if len(messages) == 0 {
 		return nil, cli.Usage(hint, "%s declares no table", path)
 	}
-	return messages, registerForAny(files)
+	return messages, tables.RegisterForAny(files)
 }

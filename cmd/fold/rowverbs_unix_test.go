@@ -55,10 +55,6 @@ func newRowWorldWith(t *testing.T, o natstest.Options) *rowWorld {
 	w.file("proto/rows/v1/rows.proto", rowSchema)
 	w.file("proto/rows/v1/part.proto", `syntax = "proto3"; package rows.v1; message Part { string name = 1; }`)
 	w.file("proto/api.proto", `import "not/here.proto";`)
-	// The first load of a schema with an Any writes to protobuf's registry, so it must come before t.Parallel.
-	// protovalidate.New takes the registry's read lock twice, and would deadlock with that write.
-	p := &program{env: func(name string) string { return w.env[name] }}
-	w.must(p.loadSchema(bounded(t), &tableFlags{}))
 	t.Parallel()
 	w.world = newWorld(t, natskv.BucketConfig{MessageTTL: natskv.Required}, o)
 	w.env["NATS_URL"] = w.srv.URL()

@@ -3,13 +3,9 @@ package main
 import (
 	"cmp"
 	"context"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
-	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/tables"
@@ -55,39 +51,5 @@ func (p *program) loadSchema(ctx context.Context, f *tableFlags) (*tables.Schema
 	if err != nil {
 		return nil, err
 	}
-	return s, registerForAny(s.Files)
-}
-
-// registerForAny registers the messages of a schema that uses Any.
-func registerForAny(files *protoregistry.Files) error {
-	if _, err := files.FindDescriptorByName("google.protobuf.Any"); err != nil {
-		return nil
-	}
-	registering.Lock()
-	defer registering.Unlock()
-	for fd := range files.RangeFiles {
-		if err := register(fd.Messages()); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// registering makes register's look-up and addition one step.
-var registering sync.Mutex
-
-// register adds messages to protobuf's registry, as generated code does. The JSON codecs find the content of an Any there.
-func register(messages protoreflect.MessageDescriptors) error {
-	for i := range messages.Len() {
-		md := messages.Get(i)
-		if _, err := protoregistry.GlobalTypes.FindMessageByName(md.FullName()); err == protoregistry.NotFound && !md.IsMapEntry() {
-			if err := protoregistry.GlobalTypes.RegisterMessage(dynamicpb.NewMessageType(md)); err != nil {
-				return err
-			}
-		}
-		if err := register(md.Messages()); err != nil {
-			return err
-		}
-	}
-	return nil
+	return s, tables.RegisterForAny(s.Files)
 }

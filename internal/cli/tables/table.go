@@ -53,6 +53,8 @@ func newTable(md protoreflect.MessageDescriptor, types *dynamicpb.Types) (*Table
 		Zero:  codec.Message.Zero().Interface(),
 	})
 	t.rules = sync.OnceValues(func() (*foldvalidate.Validator, error) {
+		registering.Lock()
+		defer registering.Unlock()
 		v, err := protovalidate.New(protovalidate.WithExtensionTypeResolver(types))
 		if err != nil {
 			return nil, err

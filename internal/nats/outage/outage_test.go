@@ -1,4 +1,4 @@
-package outage
+package outage_test
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -20,7 +21,7 @@ func TestExplains(t *testing.T) {
 		false: {nil, nats.ErrPermissionViolation, nats.ErrConnectionClosed, kv.ErrBucketNotFound},
 	} {
 		for _, err := range errs {
-			if Explains(err) != want {
+			if outage.Explains(err) != want {
 				t.Errorf("Explains(%v) is not %v", err, want)
 			}
 		}

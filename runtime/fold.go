@@ -66,6 +66,7 @@ func (f *Fold) begin(cfg follower.Config) {
 		t.feed.fold.Store(f)
 	}
 	f.sink.timers.OnStuck(f.follower.WakeWaits)
+	f.damage().OnSet(f.follower.WakeWaits)
 	go func() { _, _ = f.follower.Run() }() // stopped gets the result
 }
 

@@ -173,7 +173,6 @@ func (f *Fold) waitCurrent(ctx context.Context) error {
 // awaitDuty waits until nothing bars a duty, or ctx ends. It sends no request.
 func (f *Fold) awaitDuty(ctx context.Context, duty condition.Duty) {
 	for ctx.Err() == nil && f.Barred(duty) != nil {
-		f.follower.WakeWaits()             // damage that a read has found causes no step of the follower
 		_ = backoff.Sleep(ctx, resumePoll) // the loop checks ctx
 	}
 }

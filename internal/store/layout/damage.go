@@ -13,6 +13,7 @@ type DamageFlag struct {
 	report func(error)
 	once   sync.Once
 	err    atomic.Pointer[error]
+	onSet  atomic.Pointer[func()]
 }
 
 // NewDamageFlag returns a flag that passes the first damage to report.
@@ -24,7 +25,17 @@ func (f *DamageFlag) Set(err error) {
 		f.once.Do(func() {
 			f.err.Store(&err)
 			f.report(err)
+			if wake := f.onSet.Load(); wake != nil {
+				go (*wake)() // the caller may hold any lock
+			}
 		})
+	}
+}
+
+// OnSet has a later Set call wake, in a goroutine of its own.
+func (f *DamageFlag) OnSet(wake func()) {
+	if f != nil {
+		f.onSet.Store(&wake)
 	}
 }
 

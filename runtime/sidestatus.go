@@ -45,7 +45,7 @@ type taskOwner = task.Owner
 
 // prepareTasks connects the fold's group to its follower. The tasks run until Close, even if the fold stops.
 func (f *Fold) prepareTasks() {
-	g := task.Of(f)
+	g := task.Of(&f.taskOwner)
 	g.Log = f.sink.log
 	g.Redundant = func(part string, err error) bool { return part != task.Erase && f.inOutage(err) }
 	g.Hint = func(part string, err error) string {

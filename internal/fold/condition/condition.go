@@ -6,32 +6,32 @@ package condition
 
 import "time"
 
-// Duty is something that a node does only while it is fit for it. Duties combine with |.
+// Duty names work that only a fit node may do. Duties combine with |.
 type Duty uint16
 
 const (
-	// Live is to pass the liveness probe. Only what a restart cures may bar it.
+	// Live lets the node pass the liveness probe. Only what a restart cures may bar it.
 	Live Duty = 1 << iota
-	// Ready is to pass the readiness probe that accepts old rows.
+	// Ready lets the node pass the readiness probe that accepts old rows.
 	Ready
-	// StrictlyReady is to pass Status.Ready.
+	// StrictlyReady lets the node pass Status.Ready.
 	StrictlyReady
-	// Lead is to campaign, and to keep a term.
+	// Lead lets the node campaign and keep a term.
 	Lead
-	// Reconcile is to call the function of Reconcile.
+	// Reconcile lets the node call the function of Reconcile.
 	Reconcile
-	// TrustRows is to take the node's rows for the bucket's. Reconcile needs that for its first pass and for removing orphans.
+	// TrustRows lets the node assume that its rows match the bucket. Reconcile needs that for its first pass and for removing orphans.
 	// A session needs it to check its rows without asking the server.
 	TrustRows
-	// TakeName is to create a row that a session does not own yet.
+	// TakeName lets the node create a row that a session does not own yet.
 	TakeName
-	// Clean is to hold a cleaner's seat. A cleaner has watches of its own, so it does not need a fold that applies updates.
+	// Clean lets the node hold a cleaner's seat. A cleaner has watches of its own, so it does not need a fold that applies updates.
 	Clean
-	// Export is to publish artifacts for the other nodes.
+	// Export lets the node publish artifacts for the other nodes.
 	Export
-	// ReplaceStore is to remove the stores that overlapping processes have left.
+	// ReplaceStore lets the node remove the stores that overlapping processes have left.
 	ReplaceStore
-	// ConfirmWait is to tell a wait that the node serves a write.
+	// ConfirmWait lets the node tell a wait that it serves a write.
 	ConfirmWait
 )
 

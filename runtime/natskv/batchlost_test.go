@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// viaProxy returns the rig's bucket through a proxy, with short time-outs.
+// viaProxy returns the rig's bucket through a proxy.
 func viaProxy(t *testing.T, p *proxy, timeout time.Duration) *natskv.Bucket {
 	t.Helper()
 	b, err := natskv.Open(bounded(t), p.js, "b", natskv.BucketConfig{Timeout: timeout})
@@ -24,11 +24,14 @@ func viaProxy(t *testing.T, p *proxy, timeout time.Duration) *natskv.Bucket {
 
 func TestBatchWhoseAnswerIsLost(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
+	// The time-out also limits the answers that do come, and a server may wait for its disk before it gives one.
+	const timeout = 4 * time.Second
 	for _, n := range []int{1, 3} {
 		r := newRig(t, natskv.BucketConfig{})
 		r.put(t, "a", "1")
 		p := newProxy(t, r)
-		b := viaProxy(t, p, 300*time.Millisecond)
+		b := viaProxy(t, p, timeout)
 		batch := puts("mid", "new", "end")
 		batch.Ops = batch.Ops[3-n:]
 

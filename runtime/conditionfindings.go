@@ -31,7 +31,7 @@ const afterOutage = 15 * time.Second
 func findUnusable(s *inspection) {
 	for _, t := range s.Tables {
 		if t.Unusable {
-			s.add("correct the program and restart it, or correct the rows; to see the errors: fold rows --rejected "+shellWord(s.Store.Path),
+			s.add("roll the program back, or correct it or the rows; to see the errors: fold rows --rejected "+shellWord(s.Store.Path),
 				"table %s serves none of its %d rows, since their derived values fail", t.Name, t.RejectedKeys)
 		}
 	}
@@ -107,8 +107,12 @@ func shellWord(path string) string {
 
 func findRejected(s *inspection) {
 	for _, t := range s.Tables {
+		remedy := "write valid values or delete the keys"
+		if t.Unusable {
+			remedy = "the values may be right, so check the program first"
+		}
 		if t.RejectedKeys > 0 {
-			s.add("write valid values or delete the keys; to see them: fold rows --rejected "+shellWord(s.Store.Path),
+			s.add(remedy+"; to see them: fold rows --rejected "+shellWord(s.Store.Path),
 				"rejected keys in table %s: %d", t.Name, t.RejectedKeys)
 		}
 	}

@@ -371,7 +371,7 @@ func (w *waiter) notServed() error {
 	r, hint := w.report, "fold top --bucket "+w.bucket+" shows why the nodes are behind"
 	switch {
 	case len(r.Rejected) > 0:
-		hint = "write a valid key and value, or delete the key; on a node, fold rows --rejected \"$STORE\" prints the values"
+		hint = "write a valid key and value, or delete the key; if the value is right, correct the program or roll it back; on a node, fold rows --rejected \"$STORE\" prints the values"
 	case len(r.OutOfScope) > 0:
 		hint = "check the key, or select by a label the nodes that follow it"
 	case len(r.Duplicate) > 0:

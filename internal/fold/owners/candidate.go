@@ -97,7 +97,7 @@ func (r *campaign) ready(ctx context.Context, patience time.Duration) (bool, err
 	}
 	if !r.warned && time.Since(r.goalAt) > time.Second {
 		r.warned = true
-		r.Log.Warn("fold: nobody leads, and this node does not campaign until it has caught up", "err", behind)
+		r.Log.Warn("fold: nobody leads, and this node is not fit to campaign", "err", behind)
 	}
 	<-ctx.Done()
 	return false, nil

@@ -61,15 +61,12 @@ func (f *Fold) Held(key string) (h Held, err error) {
 	return h, nil
 }
 
-func (h *Held) read(g store.Getter, key string) error {
-	log, err := store.LogOf(g)
+func (h *Held) read(g store.Snapshot, key string) error {
+	facts, err := layout.ReadFacts(g, g.Cursor())
 	if err != nil {
 		return err
 	}
-	h.Log = log.CreatedUnixNano
-	if len(log.Samples) > 0 {
-		h.Newest = log.Samples[len(log.Samples)-1].UnixNano
-	}
+	h.Log, h.Newest = facts.Log.CreatedUnixNano, facts.LastMessage().UnixNano
 	var data store.Value
 	defer data.Release()
 	if ok, err := g.Get(store.AppendKey(nil, store.SpaceData, key), &data); err != nil || !ok {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -59,14 +60,13 @@ func (r *Rebuilder) trimmedHint(info kv.LogInfo) string {
 // usable returns why the rows in g can't be the start of a rebuild, or "".
 func (r *Rebuilder) usable(ctx context.Context, g store.Getter, c kv.Cursor) (why string, err error) {
 	version, ok, err1 := VersionOf(g)
-	known, err2 := store.LogOf(g)
-	name, err3 := store.Meta(g, store.MetaBucket)
-	takeover, err4 := store.Meta(g, metaTakeover)
-	switch err := cmp.Or(err1, err2, err3, err4); {
+	facts, err2 := layout.ReadFacts(g, c)
+	takeover, err3 := store.Meta(g, metaTakeover)
+	switch err := cmp.Or(err1, err2, err3); {
 	case err != nil:
 		return "", err
-	case !ok || string(name) != r.Name():
-		return fmt.Sprintf("it belongs to %q", name), nil
+	case !ok || facts.Bucket != r.Name():
+		return fmt.Sprintf("it belongs to %q", facts.Bucket), nil
 	case takeover != nil:
 		return "it was exported in the middle of a rebuild", nil
 	case version != r.Version:
@@ -76,7 +76,7 @@ func (r *Rebuilder) usable(ctx context.Context, g store.Getter, c kv.Cursor) (wh
 	if err != nil {
 		return "", err
 	}
-	return r.fitsStream(ctx, c, known, lacking)
+	return r.fitsStream(ctx, c, facts.Log, lacking)
 }
 
 // fitsStream returns why rows can't go on with the stream, or "". Tables that they lack count if the stream can fill them.
@@ -116,9 +116,11 @@ func (r *Rebuilder) restore(ctx context.Context, a *area, m repair.Manifest) (wh
 		return fmt.Sprint(fit.Refused), err
 	}
 	w, version := opWriter{commit: a.commitOuter}, versionOp(r.Version)
-	for _, prefix := range [][]byte{
-		store.MetaKey(""), {byte(store.SpaceAccepted)}, {byte(store.SpaceData)}, {byte(store.SpaceIndex)}, {byte(store.SpaceRejected)}, {byte(SpaceSetAside)},
-	} {
+	prefixes := [][]byte{store.MetaKey("")}
+	for _, space := range append(layout.RejectedSpaces(), store.SpaceData, store.SpaceIndex, SpaceSetAside) {
+		prefixes = append(prefixes, []byte{byte(space)})
+	}
+	for _, prefix := range prefixes {
 		if err := store.EachValue(ctx, snap, prefix, func(key, value []byte) error {
 			return w.add(ctx, a.inner.key(key), value, !bytes.Equal(key, version.Key)) // the version marks the copy as whole
 		}); err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"syscall"
 
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -64,7 +65,7 @@ func invalidFor(cause error, what, format string, args ...any) error {
 
 // markDiskFull makes an out-of-space error match store.ErrDiskFull.
 func markDiskFull(err error) error {
-	if (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)) && !errors.Is(err, store.ErrDiskFull) {
+	if disk.IsFull(err) && !errors.Is(err, store.ErrDiskFull) {
 		return fmt.Errorf("%w: %w", store.ErrDiskFull, err)
 	}
 	return err

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -162,24 +163,17 @@ func verifyFetched(m Manifest, a Artifact, snap store.Snapshot, bucket string) (
 	if fetched.HasScope != m.HasScope || fetched.Scope.String() != m.Scope.String() {
 		return fetched, fmt.Sprintf("arrived with scope %q, expected %q", fetched.Scope, m.Scope), nil
 	}
-	name, err := store.Meta(snap, store.MetaBucket)
+	facts, err := layout.ReadFacts(snap, snap.Cursor())
 	if err != nil {
 		return fetched, "", err
 	}
-	if name != nil && string(name) != bucket { // slipstream records no bucket
-		return fetched, fmt.Sprintf("belongs to bucket %q, expected %q", name, bucket), nil
+	if facts.Bucket != "" && facts.Bucket != bucket { // slipstream records no bucket
+		return fetched, fmt.Sprintf("belongs to bucket %q, expected %q", facts.Bucket, bucket), nil
 	}
-	scope, err := store.Meta(snap, store.MetaScope)
-	if err != nil {
-		return fetched, "", err
+	if facts.Scope != nil && string(facts.Scope) != fetched.Scope.String() {
+		return fetched, fmt.Sprintf("arrived with a store of scope %q, expected %q", facts.Scope, fetched.Scope), nil
 	}
-	if scope != nil && string(scope) != fetched.Scope.String() {
-		return fetched, fmt.Sprintf("arrived with a store of scope %q, expected %q", scope, fetched.Scope), nil
-	}
-	log, err := store.LogOf(snap)
-	if err != nil {
-		return fetched, "", err
-	}
+	log := facts.Log
 	if was := fetched.Log.CreatedUnixNano; was != 0 && log.CreatedUnixNano != 0 && was != log.CreatedUnixNano ||
 		m.Log.CreatedUnixNano != was {
 		return fetched, fmt.Sprintf("arrived from a log created %s, expected %s", stamp(log.CreatedUnixNano), stamp(m.Log.CreatedUnixNano)), nil
@@ -187,7 +181,6 @@ func verifyFetched(m Manifest, a Artifact, snap store.Snapshot, bucket string) (
 	if log.CreatedUnixNano != 0 {
 		fetched.Log = log
 	}
-	pending, err := store.PendingAuditOf(snap)
-	fetched.Owed = pending.Add(fetched.Owed.Why, fetched.Owed.At)
-	return fetched, "", err
+	fetched.Owed = facts.Audit.Add(fetched.Owed.Why, fetched.Owed.At)
+	return fetched, "", nil
 }

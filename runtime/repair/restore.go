@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -152,11 +153,11 @@ func (x *restoreRun) withArtifact(ctx context.Context, m Manifest, use func(fetc
 // fits checks that the artifact is compatible with the fold's tables.
 func (x *restoreRun) fits(fetched Manifest, remote store.Snapshot) error {
 	x.auditReasons = 0
-	mirror, err := store.Meta(remote, store.MetaMirror)
+	facts, err := layout.ReadFacts(remote, remote.Cursor())
 	if err != nil {
 		return artifactError(err)
 	}
-	if mirror != nil && fetched.Cursor.SeenEvicting && !x.q.Tables.Mirror {
+	if facts.Mirror && fetched.Cursor.SeenEvicting && !x.q.Tables.Mirror {
 		return &unusableError{why: "comes from a fold that drops the rows that age out, which this one keeps"}
 	}
 	if x.q.Fits == nil {

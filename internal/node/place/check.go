@@ -11,7 +11,6 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // Log is where a node loads its rows from.
@@ -192,7 +191,11 @@ func (l Log) verify(ctx context.Context, m repair.Manifest) error {
 		return err
 	}
 	defer func() { _ = snap.Close() }()
-	if mirror, _ := store.Meta(snap, store.MetaMirror); mirror != nil { // the scan returns the error
+	facts, err := layout.ReadFacts(snap, snap.Cursor())
+	if err != nil {
+		return err
+	}
+	if facts.Mirror {
 		return errors.New("its exporter drops evicted rows")
 	}
 	return layout.Scan(ctx, snap)

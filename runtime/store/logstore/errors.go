@@ -3,8 +3,8 @@ package logstore
 import (
 	"errors"
 	"fmt"
-	"syscall"
 
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -62,7 +62,7 @@ func (e *SizeError) Hint() string { return "use pebblestore for keys or values o
 
 // ioError wraps the error of a file operation, adding store.ErrDiskFull if it applies.
 func ioError(op, path string, err error) error {
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+	if disk.IsFull(err) {
 		return fmt.Errorf("logstore: %s %s: %w: %w", op, path, store.ErrDiskFull, err)
 	}
 	return fmt.Errorf("logstore: %s %s: %w", op, path, err)

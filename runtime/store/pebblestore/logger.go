@@ -9,11 +9,11 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/typedfold/fold/internal/store/layout"
+	sysdisk "github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -79,7 +79,7 @@ func (l *logger) Fatalf(format string, args ...any) {
 func poisonError(format string, args ...any) error {
 	text := pebbleText(format, args...)
 	for _, arg := range args {
-		if err, ok := arg.(error); ok && isDiskFull(err) {
+		if err, ok := arg.(error); ok && sysdisk.IsFull(err) {
 			return fmt.Errorf("%w: %w: %s", store.ErrPoisoned, store.ErrDiskFull, text)
 		}
 	}
@@ -175,15 +175,9 @@ func (l *logger) guard(fn func() error) error {
 	}
 }
 
-// isDiskFull reports whether err means a full disk. Flushes may keep failing with it: space can be
-// freed, and until then Apply fails instead of blocking.
-func isDiskFull(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-}
-
 // markDiskFull makes the system's error of a full disk match store.ErrDiskFull.
 func markDiskFull(err error) error {
-	if isDiskFull(err) && !errors.Is(err, store.ErrDiskFull) {
+	if sysdisk.IsFull(err) && !errors.Is(err, store.ErrDiskFull) {
 		return fmt.Errorf("%w: %w", store.ErrDiskFull, err)
 	}
 	return err
@@ -206,7 +200,8 @@ func (l *logger) events(user *pebble.EventListener) *pebble.EventListener {
 			}
 			now := time.Now()
 			failing.CompareAndSwap(nil, &now)
-			if since := failing.Load(); since != nil && now.Sub(*since) >= l.flushTimeout && !isDiskFull(err) && !isOutOfDescriptors(err) {
+			// Flushes may keep failing on a full disk: space can be freed, and until then Apply fails instead of blocking.
+			if since := failing.Load(); since != nil && now.Sub(*since) >= l.flushTimeout && !sysdisk.IsFull(err) && !isOutOfDescriptors(err) {
 				l.poison(fmt.Errorf("%w: flushes have failed for %v: %w", store.ErrPoisoned, now.Sub(*since).Round(time.Millisecond), err))
 				runtime.Goexit()
 			}
@@ -223,7 +218,7 @@ func (l *logger) events(user *pebble.EventListener) *pebble.EventListener {
 			}
 		},
 		FlushEnd: func(i pebble.FlushInfo) {
-			l.flushFull.Store(isDiskFull(i.Err))
+			l.flushFull.Store(sysdisk.IsFull(i.Err))
 			if i.Err != nil {
 				flushed.Store(&i.Err)
 			} else {

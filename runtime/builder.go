@@ -187,6 +187,7 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 	f.sink.describeMirrored(&cfg)
 	f.describeTransient(&cfg, b.createBucket)
 	f.describeTrimmed(&cfg)
+	f.sink.describeRetries(&cfg)
 	f.describeErasures(ctx, &cfg)
 	f.reportLogChanges(&cfg.Events)
 	if err := b.openJournal(f, &cfg); err != nil {
@@ -217,10 +218,7 @@ func (b *Builder) prepare(ctx context.Context, f *Fold) error {
 	if err := b.claimDerivations(); err != nil {
 		return err
 	}
-	if err := b.checkStore(ctx); err != nil {
-		return err
-	}
-	if err := b.deriveStored(ctx, f.sink); err != nil {
+	if err := b.checkStore(ctx, f.sink); err != nil {
 		return err
 	}
 	if err := b.indexBuild().Run(ctx); err != nil {

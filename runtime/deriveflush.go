@@ -96,7 +96,7 @@ func (e *rowEvent) failure() *Rejection {
 // appendWithheldOps appends the ops for the keys whose newest value the commit rejects. A withheld record stays, unless an earlier
 // update of the commit has replaced or removed the row. For all other keys it is removed with the rejection.
 func (t *table) appendWithheldOps(ops []store.Op, batches []*follower.Batch, rejected []string) ([]store.Op, error) {
-	if !t.rechecked || len(rejected) == 0 {
+	if t.rejectedKeys.Load() == 0 || len(rejected) == 0 {
 		return ops, nil
 	}
 	changed, newest := map[string]bool{}, map[string]uint64{}

@@ -68,7 +68,7 @@ func (k *tableSink) publishValueless(t *table, batches []*follower.Batch) {
 	}
 }
 
-// deriveProjected is deriveStored for one table of a projection.
+// deriveProjected fills the residents of a projected table that has derived values.
 func (k *tableSink) deriveProjected(ctx context.Context, t *table) error {
 	type storedRow struct {
 		key      string

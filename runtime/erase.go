@@ -73,6 +73,9 @@ func (k *erasingSink) BeginCommit(batches []*follower.Batch, ops []store.Op) ([]
 
 // stage adds a table's keys to the queue. firstTo is the result of erase.FirstList.Next.
 func (k *erasingSink) stage(t *table, b *follower.Batch, firstTo uint64) {
+	if b.Retried() { // its values were staged when they arrived
+		return
+	}
 	mayHaveMissed := b.Injected() || erase.MayHaveMissed(b.Arrival) || k.scoped && k.kinds[t.position].Redacted
 	for u := range t.updates(b) {
 		first := firstTo != 0 && u.Version.Seq() <= firstTo

@@ -45,7 +45,8 @@ type runOptions struct {
 	journal fold.JournalOptions
 	rows    int                                            // that a refold looks at in one batch; 0 is the default
 	apply   func(n int, b *store.Batch, c kv.Cursor) error // before each apply within Start
-	under   *store.Store                                   // gets the store below
+	table   []fold.TableOption
+	under   *store.Store // gets the store below
 }
 
 // tryRun opens the store in dir with one version of the table, or without the table if that is nil.
@@ -72,7 +73,7 @@ func tryRun(t testing.TB, b backend, dir string, log *kvtest.Log, s *itemSchema,
 	l := &foldRun{t: t, store: st, of: s, log: log}
 	var err error
 	if s != nil {
-		l.table, err = s.register(builder, fold.WithValidator(noBad{}))
+		l.table, err = s.register(builder, append([]fold.TableOption{fold.WithValidator(noBad{})}, o.table...)...)
 	}
 	if err == nil {
 		l.f, err = builder.Start(bounded(t))

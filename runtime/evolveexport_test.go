@@ -12,3 +12,6 @@ func (b *Builder) SetRefoldRows(n int) { b.refoldRows = n }
 func (b *Builder) Fits(artifact store.Snapshot) (repair.Fit, error) {
 	return newTableSink(b.tables, b.store, Events{}).fits(artifact)
 }
+
+// OptionsOf returns the options of c, for Register.
+func OptionsOf(c TableConfig) []TableOption { return c.opts }

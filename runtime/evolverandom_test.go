@@ -18,7 +18,7 @@ import (
 type evolved struct {
 	newest   kv.Update
 	accepted *kv.Update // the last accepted one; newest itself, unless that is refused
-	unsure   bool       // a start that was cut short may have taken accepted away
+	unsure   bool       // a start that was cut short may have replaced accepted
 }
 
 type evolvedModel map[string]*evolved
@@ -51,16 +51,6 @@ func (m evolvedModel) open(s *itemSchema, cut bool) {
 		case s.accepts(k.newest):
 			newest := k.newest
 			k.accepted, k.unsure = &newest, false
-		case k.accepted == nil || k.accepted.Version == k.newest.Version:
-			// The newest was accepted, or nothing was: there is no older value. A cut start leaves it to the next one.
-			if !cut {
-				k.accepted, k.unsure = nil, false
-			}
-		case !s.accepts(*k.accepted):
-			k.unsure = true
-			if !cut {
-				k.accepted, k.unsure = nil, false
-			}
 		}
 	}
 }
@@ -80,11 +70,11 @@ func (m evolvedModel) check(l *foldRun) {
 		delete(rows, id)
 		fresh := l.of.accepts(k.newest)
 		switch {
-		case k.accepted == nil || !fresh && k.accepted.Version == k.newest.Version:
+		case k.unsure && !fresh:
+		case k.accepted == nil || !l.of.accepts(*k.accepted):
 			if ok {
 				l.t.Errorf("%v: key %s has row %s, want none", l.of, key, row)
 			}
-		case !ok && k.unsure && !fresh:
 		case !ok:
 			l.t.Errorf("%v: key %s has no row, want revision %v", l.of, key, k.accepted.Version)
 		case !strings.Contains(row, fmt.Sprintf("@%d", k.accepted.Version.Seq())) || strings.Contains(row, "stale") == fresh:

@@ -112,10 +112,14 @@ func itemOf(t testing.TB, name, text string) *itemSchema {
 	if err != nil {
 		t.Fatal(err)
 	}
+	syntax := "proto3"
+	if strings.Contains(text, "optional string id") {
+		syntax = "proto2"
+	}
 	c := protocompile.Compiler{Resolver: protocompile.WithStandardImports(&protocompile.SourceResolver{
 		Accessor: protocompile.SourceAccessorFromMap(map[string]string{
 			"fold/v1/options.proto": string(options),
-			"item.proto": "syntax = \"proto3\";\npackage item.v1;\nimport \"fold/v1/options.proto\";\n" +
+			"item.proto": "syntax = \"" + syntax + "\";\npackage item.v1;\nimport \"fold/v1/options.proto\";\n" +
 				"option (fold.v1.file) = {bucket: \"test\"};\n" + text,
 		}),
 	})}
@@ -129,7 +133,7 @@ func itemOf(t testing.TB, name, text string) *itemSchema {
 		t.Fatalf("%s: %v", name, p)
 	}
 	s := &itemSchema{name: name, table: table, message: dynamicpb.NewMessageType(md)}
-	if kind := files[0].Enums().ByName("Kind"); kind != nil {
+	if kind := files[0].Enums().ByName("Kind"); kind != nil && len(table.Vars) > 1 {
 		s.kinds = map[string]bool{}
 		for i := range kind.Values().Len() {
 			s.kinds[string(kind.Values().Get(i).Name())] = true

@@ -241,7 +241,9 @@ func marksOf(t testing.TB, g store.Getter) (marks [][]byte) {
 		t.Fatal(err)
 	}
 	for it.Next() {
-		marks = append(marks, bytes.Clone(it.Key()))
+		if !bytes.Contains(it.Key(), []byte("(rules)")) {
+			marks = append(marks, bytes.Clone(it.Key()))
+		}
 	}
 	if err := it.Close(); err != nil {
 		t.Fatal(err)

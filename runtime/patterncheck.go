@@ -33,23 +33,6 @@ func (r *rejectedUpdate) halts() bool {
 	return t.OnReject == foldv1.OnReject_ON_REJECT_HALT && r.rej.Err != errReplaced
 }
 
-// rejectPatterns implements migrate.Table.RejectPatterns.
-func (c *storedChecker) rejectPatterns(u *kv.Update) []byte {
-	if c.t.patterns.Passes(u, &c.scratch) || c.t.parseKey(u.Key, c.key) != nil {
-		return nil
-	}
-	m, err := c.t.decode(u.Value, u.ContentType, c.key, nil)
-	if err != nil {
-		return nil
-	}
-	bad := c.t.patterns.Check(m)
-	if bad == nil {
-		return nil
-	}
-	encoded, _ := c.t.rejectPattern(u, bad).AppendBinary(nil) // its code is known
-	return encoded
-}
-
 // rejectedForPattern returns a function that reports whether an invalid pattern is all that is wrong with a put. It returns
 // nil if no table has patterns.
 func (k *tableSink) rejectedForPattern() func(*kv.Update) bool {

@@ -135,10 +135,10 @@ func TestUpgradeChecksStoredPatternsOnce(t *testing.T) {
 	})
 }
 
-func TestStoredPatternsNeitherHaltNorRunTheValidator(t *testing.T) {
+func TestStoredPatternsDoNotHalt(t *testing.T) {
 	const options = `index: {name: "by_host" host: "text"} on_reject: ON_REJECT_HALT `
 	log := newLog()
-	putTexts(t, log, "a", "bad", "b", "b:80")
+	putTexts(t, log, "a", "good", "b", "b:80")
 	old := itemWith(t, options+"validate: true")
 	for _, s := range []*itemSchema{old, itemWith(t, options)} { // the second upgrade also changes the schema
 		run := begin(t, backends[0], uncheckedStore(t, backends[0], log, old), log, s, runOptions{})

@@ -163,12 +163,11 @@ func (b *Builder) corrections(ctx context.Context, t *table, snap store.Snapshot
 	if err != nil {
 		return nil, err
 	}
-	checker := &storedChecker{t: t, key: t.newKey()}
 	for i := range changes {
 		u := &changes[i]
 		key := store.AppendKey(nil, store.SpaceData, u.Key)
 		switch {
-		case u.Op == OpPut && checker.accepts(u) && t.derives(u):
+		case u.Op == OpPut && t.accepts(u):
 			ops = append(ops, store.Op{Key: key, Value: store.AppendRecord(nil, u)})
 			b.recovery.ahead[u.Key] = u.Version.Seq()
 		case u.Op != OpPut || t.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW:

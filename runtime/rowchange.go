@@ -31,8 +31,8 @@ type eventLink struct {
 	event  *rowEvent
 	next   int
 	// batch is the position of the update's batch in the commit.
-	batch    int
-	injected bool
+	batch             int
+	injected, retried bool
 }
 
 // appendOps appends the ops that follow from the table's row changes. rejected are the keys whose newest value the commit
@@ -54,7 +54,7 @@ func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batc
 	for i, b := range batches {
 		for u, e := range t.updates(b) {
 			if k := s.eventsOf(u.Key, keepOld || all && (u.Rejected || t.changesRow(e.op))); k != nil {
-				s.link(k, eventLink{u, e, -1, i, b.Injected()})
+				s.link(k, eventLink{u, e, -1, i, b.Injected(), b.Retried()})
 			}
 		}
 	}
@@ -101,7 +101,7 @@ func (s *changeSet) resolve(c *rowcodec.RowChange, t *table, k *keyEvents, keepO
 		if keepOld {
 			e.old = newOldRow(t, k.key, c.After)
 		}
-		if t.records() {
+		if t.records() && !s.links[i].retried { // the journal has that write already
 			t.journal.add(t, &s.links[i], &lastGood, &newest)
 		}
 		if e.op == OpPut {

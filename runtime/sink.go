@@ -25,6 +25,7 @@ type tableSink struct {
 	timers   *follower.Watchdog
 	hydrated atomic.Bool
 	attempt  hookAttempt
+	forHooks []string // during the start: the rejected keys whose values the Apply hooks get again
 
 	commits  sync.Mutex // held from BeginCommit to EndCommit
 	rejected rejectedKeys

@@ -5,14 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
+	"runtime"
 
 	"github.com/typedfold/fold/internal/fold/migrate"
-	"github.com/typedfold/fold/internal/fold/rowcodec"
-	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // ScopeError reports a store that was written under another scope. Keys in only one of the two scopes would be wrong.
@@ -27,7 +25,7 @@ func (e *ScopeError) Hint() string { return "start an empty store directory for 
 
 // checkStore returns an error for a store of another bucket, another scope or an incompatible schema, and migrates any
 // other.
-func (b *Builder) checkStore(ctx context.Context) error {
+func (b *Builder) checkStore(ctx context.Context, k *tableSink) error {
 	s, batch := b.store, store.Batch{}
 	err := checkMeta(s, &batch, store.MetaBucket, b.name, func(stored string) error {
 		return &BucketError{What: "store " + s.Info().Path, Has: stored, Want: b.name, hint: hintStore}
@@ -42,9 +40,14 @@ func (b *Builder) checkStore(ctx context.Context) error {
 		return err
 	}
 	m := migrate.Migration{Store: s, Tables: migrationTables(b.tables), Log: b.o.Logger, OnProgress: b.onProgress, BatchRows: b.refoldRows}
-	conflicts, err := m.Run(ctx, batch.Ops)
+	scans, conflicts, err := m.Begin(ctx, batch.Ops)
 	if err := cmp.Or(err, schemaErrors(conflicts)); err != nil {
 		return err
+	}
+	for i, t := range b.tables {
+		if err := k.recheck(ctx, t, scans[i]); err != nil {
+			return err
+		}
 	}
 	return b.recordSecrets(ctx)
 }
@@ -83,44 +86,19 @@ func schemaErrors(conflicts []migrate.Conflict) error {
 
 func migrationTables(tables []*table) (all []migrate.Table) {
 	for _, t := range tables {
-		c := &storedChecker{t: t, key: t.newKey()}
-		all = append(all, migrate.Table{Codec: t.Table, Owns: t.owns, Serves: c.serves, Recheck: c.recheck, RejectPatterns: c.rejectPatterns, ValidKey: t.ValidKey})
+		all = append(all, migrate.Table{Codec: t.Table, Owns: t.owns, ValidKey: t.ValidKey, OwnValidator: nameOfOwn(t.validator)})
 	}
 	return all
 }
 
-// storedChecker checks a table's stored values for a migration.
-type storedChecker struct {
-	t       *table
-	key     anyKey
-	scratch rowcodec.Scratch
-}
-
-func (c *storedChecker) accepts(u *kv.Update) bool { return c.t.check(u, c.key, &c.scratch) == nil }
-
-// serves implements migrate.Table.Serves. Neither an upgrade nor a new index removes a row for an invalid pattern.
-func (c *storedChecker) serves(u *kv.Update) bool {
-	rej := c.t.check(u, c.key, &c.scratch)
-	return rej == nil || rej.forPattern()
-}
-
-func (c *storedChecker) recheck(u *kv.Update, stored []byte, mayHalt bool) (_ []byte, err error) {
-	rej := c.t.check(u, c.key, &c.scratch)
-	if rej == nil && stored != nil { // no hook runs here, so a hook's rejection stays
-		if rej, err = parseRejection(stored); err != nil {
-			return nil, err
-		}
-		if rej.Code != Hook {
-			rej = c.t.untilDerived(u)
-		}
+// nameOfOwn returns the name of a validator whose rules are Go code, and otherwise "".
+func nameOfOwn(v Validator) string {
+	name := fmt.Sprintf("%T", v)
+	if v == nil || name == "*foldvalidate.Validator" { // that package imports this one
+		return ""
 	}
-	switch {
-	case rej == nil:
-		return nil, nil
-	case rej.forPattern(): // earlier releases accepted it, and their stores must open
-	case rej.ofDerivedValue(): // deriveStored decides, and never halts
-	case mayHalt && c.t.Schema.OnReject == foldv1.OnReject_ON_REJECT_HALT:
-		return nil, &HaltError{Rejection: rej, Stored: true}
+	if f := reflect.ValueOf(v); f.Kind() == reflect.Func {
+		return runtime.FuncForPC(f.Pointer()).Name()
 	}
-	return rej.AppendBinary(nil)
+	return name
 }

@@ -43,7 +43,6 @@ type table struct {
 	shut      atomic.Bool        // the fold is closing its store
 
 	derivations []*derivation
-	rechecked   bool // a derive.Recheck has run, so there may be withheld records
 	// failedAtStart is true if a derived value has failed before the fold had caught up, and hasDerived once one is served.
 	failedAtStart, hasDerived atomic.Bool
 	valueless                 *valuelessRows // nil unless the table is projected and has derivations
@@ -86,7 +85,7 @@ func (t *table) load(ctx context.Context, s store.Store) error {
 	if t.residents == nil {
 		return nil
 	}
-	if len(t.derivations) == 0 { // deriveStored has filled the others
+	if len(t.derivations) == 0 { // recheck has filled the others
 		if err := t.eachStored(ctx, func(r *reader) { t.setResident(r.key, r.value) }); err != nil {
 			return fmt.Errorf("load table %s: %w", t.Name, err)
 		}

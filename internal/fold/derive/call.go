@@ -1,3 +1,4 @@
+// Package derive runs the functions of derived values. Those are only in memory, so each start computes them again.
 package derive
 
 import (

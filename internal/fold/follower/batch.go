@@ -32,6 +32,9 @@ type Batch struct {
 // Injected reports whether the batch is from a repair. It then has a flush of its own.
 func (b *Batch) Injected() bool { return b.injected != nil }
 
+// Retried reports whether the batch only repeats values that the store has; see Config.RetryRejected. It is injected too.
+func (b *Batch) Retried() bool { return b.injected != nil && b.injected.retry }
+
 func (b *Batch) notes() []*repair.Change {
 	if b.injected == nil {
 		return nil

@@ -30,6 +30,9 @@ type Config struct {
 	Repair repair.Options
 	// NewRepairer, in place of Reader, supplies the repairs of a log that can't be listed. Its watches must need no audits.
 	NewRepairer func(repair.Folder) Repairer
+	// RetryRejected, if set, passes stored values through the Handler again. It is called once the follower has caught up, so that
+	// a value which breaks the program can be replaced first. The follower is hydrated only afterwards.
+	RetryRejected func(context.Context, repair.Folder) error
 	// Fits checks an artifact before it is restored; nil accepts any.
 	Fits func(store.Snapshot) (repair.Fit, error)
 	// Tables says which rows go when their values age out; it needs a Reader. MirroredKeys covers their keys, and MirroredID

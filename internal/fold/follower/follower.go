@@ -75,6 +75,8 @@ type Follower struct {
 	hydrated  bool   // the fold was loaded, and had settled at its goal
 	abandoned string // the consumer of the store's last process, until a watch has opened
 
+	retry func(context.Context, repair.Folder) error // Config.RetryRejected, until it has run
+
 	inherited machine.Raised // the doubts that the store held at the start
 
 	transience transientRecord
@@ -94,6 +96,7 @@ type event struct {
 	outcome  *repair.Outcome // with a Repaired that has no error
 	from     injector        // with Injected
 	swept    bool            // without an input: the first sweep of a watch has ended
+	retried  bool            // without an input: the rejected values have been tried again
 	lost     bool            // with Opened and Received: deletes up to there may have been evicted unseen
 	late     trim.Gap        // with Opened and Received: skipped revisions that must be checked, if any
 	urgent   bool            // the audit that the input calls for is urgent
@@ -121,6 +124,7 @@ func New(cfg Config) *Follower {
 		batches:    map[uint64]*Batch{},
 		turns:      turnsOf(&cfg),
 	}
+	f.retry, f.cfg.RetryRejected = cfg.RetryRejected, nil
 	f.cfg.Limits.Sweeps = f.sweeper != nil
 	f.notes.allTTLs = cfg.Journal != nil
 	f.log.setIdentity(cfg.Identity)
@@ -271,6 +275,9 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 	case nil:
 		if ev.refusal != nil {
 			f.refused(ev)
+		} else if ev.retried {
+			f.retry = nil
+			f.becomeLoaded()
 		} else if ev.swept {
 			f.becomeLoaded()
 		} else { // a watch did open, so earlier failures are over
@@ -421,6 +428,10 @@ func (f *Follower) caughtUp(e machine.CaughtUp) {
 }
 
 func (f *Follower) becomeLoaded() {
+	if f.retry != nil {
+		f.retryRejected()
+		return
+	}
 	f.loaded = true
 	f.checkHydrated()
 }

@@ -10,11 +10,12 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// injector passes the changes of a repair, an audit or a sweep to the loop.
+// injector passes the changes of a repair, an audit, a sweep or a retry to the loop.
 type injector struct {
 	f     *Follower
 	audit uint64     // the ID of an audit
-	sweep *openWatch // the watch of a sweep
+	sweep *openWatch // the watch of a sweep or a retry
+	retry bool
 }
 
 // injection holds a batch's changes, and the channel on which their sender waits for the commit.
@@ -22,6 +23,7 @@ type injection struct {
 	changes  []repair.Change
 	notes    []*repair.Change // those that leave their row as it is, once prepared
 	prepared bool
+	retry    bool
 	done     chan error
 }
 
@@ -35,7 +37,7 @@ func (i *injection) end(err error) {
 func (in injector) Fold(ctx context.Context, changes []repair.Change) error {
 	f := in.f
 	batch := f.pool.get()
-	batch.injected = &injection{changes: changes, done: make(chan error, 1)}
+	batch.injected = &injection{changes: changes, retry: in.retry, done: make(chan error, 1)}
 	done := batch.injected.done
 	s := machine.Batch{Updates: len(changes), Alone: true}
 	for i := range changes {

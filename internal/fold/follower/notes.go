@@ -37,6 +37,9 @@ func (n *rowNotes) appendOps(ops []store.Op, g store.Getter, tables repair.Table
 		marks = map[string]bool{}
 	}
 	for _, b := range batches {
+		if b.Retried() { // it tells nothing about the log
+			continue
+		}
 		for i := range b.Updates {
 			u := &b.Updates[i]
 			forJournal := n.allTTLs && (u.TTL != 0 && u.Op == kv.OpPut || u.Op.Removes())

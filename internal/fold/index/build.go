@@ -77,7 +77,7 @@ func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
 	err := store.EachValue(ctx, b.Store, store.MetaKey(store.MetaIndex), func(key, definition []byte) error {
 		if ix := want[string(key)]; ix != nil && string(definition) == ix.Definition() {
 			built[string(ix.prefix)] = true
-		} else if !checked[string(key)] {
+		} else if !checked[string(key)] && !bytes.HasPrefix(key, store.MetaKey(store.MetaIndex+rulesPrefix)) {
 			b.add(store.Op{Key: bytes.Clone(key), Delete: true})
 		}
 		return nil

@@ -139,6 +139,13 @@ const (
 
 func checkedMark(t *schema.Table) string { return store.IndexMark(string(t.Message), checkedSpace) }
 
+// rulesPrefix can't begin the name of a message.
+const rulesPrefix = "(rules)"
+
+// RulesMark returns the name of the record of the rules that a table's accepted rows have passed. It has the form of an index mark
+// so that an earlier release, which would not keep it true, removes it.
+func RulesMark(message string) string { return store.IndexMark(rulesPrefix+message, checkedSpace) }
+
 func hasPatterns(t *schema.Table) bool {
 	return slices.ContainsFunc(t.Indexes, func(ix schema.Index) bool { return ix.Longest() })
 }

@@ -1,11 +1,11 @@
-// Package migrate brings a store that was written under other schemas in line with the registered tables, before any
-// update is applied. It refuses breaking changes, records compatible ones, and checks the stored values again where a
-// change may alter which of them are valid.
+// Package migrate brings a store in line with the running release, before any update is applied. It refuses breaking changes of
+// the schemas, and records compatible ones. A [Scan] of each table then replaces the verdicts of earlier releases.
 package migrate
 
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -26,13 +26,8 @@ type Table struct {
 	Codec *rowcodec.Table
 	// Owns reports whether a key that matches the pattern belongs to this table, and not to another that it also matches.
 	Owns func(key string) bool
-	// Serves reports whether the table may go on serving a put that it accepted earlier.
-	Serves func(*kv.Update) bool
-	// Recheck returns the encoded rejection of a stored put, or nil if it is valid now. stored is its rejection so far, or
-	// nil. An error ends the migration. mayHalt is false in a rollback, which no rejection may prevent.
-	Recheck func(u *kv.Update, stored []byte, mayHalt bool) ([]byte, error)
-	// RejectPatterns returns the encoded rejection of a stored put that has an invalid pattern, and nil for any other.
-	RejectPatterns func(*kv.Update) []byte
+	// OwnValidator names the table's validator if the descriptors don't tell its rules.
+	OwnValidator string
 	// ValidKey reports whether the table can read a key that matches its pattern.
 	ValidKey func(key string) bool
 }
@@ -53,12 +48,18 @@ type Migration struct {
 	BatchRows  int                  // rows checked per batch
 }
 
-// Run migrates the store, and commits ops with its first batch. If it returns conflicts, it has changed nothing.
-func (m *Migration) Run(ctx context.Context, ops []store.Op) ([]Conflict, error) {
+// Begin commits ops with the schemas that need no refold, and returns the scan of each table. The caller must run them all.
+// If it returns conflicts, it has changed nothing.
+func (m *Migration) Begin(ctx context.Context, ops []store.Op) ([]*Scan, []Conflict, error) {
 	plans, conflicts, err := planTables(ctx, m.Store, m.Tables)
 	if err != nil || len(conflicts) > 0 {
-		return conflicts, err
+		return nil, conflicts, err
 	}
+	scans, err := m.begin(ctx, ops, plans)
+	return scans, nil, err
+}
+
+func (m *Migration) begin(ctx context.Context, ops []store.Op, plans []*tablePlan) (scans []*Scan, err error) {
 	if cursor := m.Store.Cursor(); droppedTable(plans, cursor) != "" { // like a new fold, it lacks what has aged out
 		pending, err := store.PendingAuditOf(m.Store)
 		if err != nil {
@@ -66,20 +67,24 @@ func (m *Migration) Run(ctx context.Context, ops []store.Op) ([]Conflict, error)
 		}
 		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaPendingAudit), Value: pending.Add(kv.AuditListing, cursor.Revision()).AppendBytes(nil)})
 	}
-	var refolds []*refold
 	for _, p := range plans {
-		if err := p.planPatterns(m.Store); err != nil {
+		if err := p.compareRules(m.Store); err != nil {
 			return nil, err
 		}
 		rows, err := p.rowsToCheck(ctx, m.Store)
 		name := p.table.Codec.Name
+		scan := &Scan{m: m, plan: p, progress: index.Progress{Table: name, Total: rows}}
+		scans = append(scans, scan)
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("count rows of table %s: %w", name, err)
 		case rows > 0 || p.unchecked && p.stored != "": // even without rows, a rollback may have left entries
-			refolds = append(refolds, &refold{Migration: m, plan: p, progress: index.Progress{Table: name, Total: rows}})
+			scan.refolds = true
 		case p.stored != p.now || p.storedFields != p.fields:
 			ops = append(ops, p.records()...)
+			if p.verdict.Class == schema.Refold { // it has no rows
+				ops, p.rulesChanged = append(ops, p.rulesRecord()), false
+			}
 			if p.stored != "" && p.stored != p.now {
 				m.Log.Info("fold: schema changed", "table", name, "class", p.verdict.Class.String())
 			}
@@ -94,12 +99,10 @@ func (m *Migration) Run(ctx context.Context, ops []store.Op) ([]Conflict, error)
 	if err != nil {
 		return nil, err
 	}
-	for _, r := range refolds {
-		if err := r.run(ctx); err != nil {
-			return nil, fmt.Errorf("recheck rows of table %s: %w", r.progress.Table, err)
-		}
+	if err := layout.SweepWithheld(ctx, m.Store); err != nil && !errors.Is(err, store.ErrCorrupt) { // damage is for the reads to report
+		return nil, err
 	}
-	return nil, nil
+	return scans, nil
 }
 
 // appendUnregistered appends the ops for stored tables that this fold does not have. It will store their values unchecked
@@ -165,6 +168,24 @@ type tablePlan struct {
 	earlier              []string // the digests in metaEarlier
 	returns              bool     // the store has had the program's schema before
 	unchecked            bool     // accepted rows may have invalid patterns
+	rules                []byte   // the result of rulesOf
+	rulesChanged         bool     // accepted rows may not pass those
+}
+
+// compareRules finds out whether other rules than the table's have accepted rows in g.
+func (p *tablePlan) compareRules(g store.Getter) (err error) {
+	if p.unchecked, err = index.Unchecked(g, p.table.Codec.Schema); err != nil {
+		return err
+	}
+	stored, err := store.Meta(g, index.RulesMark(p.message()))
+	p.rules = rulesOf(&p.table)
+	p.rulesChanged = !bytes.Equal(stored, p.rules)
+	return err
+}
+
+// rulesRecord returns the op that records that all accepted rows pass the table's rules.
+func (p *tablePlan) rulesRecord() store.Op {
+	return store.Op{Key: store.MetaKey(index.RulesMark(p.message())), Value: p.rules}
 }
 
 func (p *tablePlan) message() string { return string(p.table.Codec.Schema.Message) }
@@ -216,8 +237,13 @@ func storesText(ctx context.Context, g store.Getter, c *rowcodec.Table, text []b
 
 // rowsToCheck returns the number of stored values that the schema change requires to be checked again.
 func (p *tablePlan) rowsToCheck(ctx context.Context, g store.Getter) (n uint64, err error) {
-	if p.verdict.Class == schema.Refold {
-		err = p.table.Codec.EachStored(ctx, g, nil, func(string, store.Iterator) (bool, error) { n++; return true, nil })
+	if p.verdict.Class == schema.Refold || p.unchecked {
+		err = p.table.Codec.EachStored(ctx, g, nil, func(key string, _ store.Iterator) (bool, error) {
+			if p.table.Owns(key) {
+				n++
+			}
+			return true, nil
+		})
 	}
 	return n, err
 }

@@ -8,7 +8,7 @@
 //	d     the newest record of each key
 //	r     why that record was rejected
 //	a     the last good record of a key whose newest one was rejected
-//	w     that record instead, while the function of a derived value fails on it
+//	w     that record instead, while the running release rejects it too
 //	i     index entries
 //	e     the TTL of each row that has one, in tables that drop, and in all with a journal
 //	u     the marks of unconfirmed rows
@@ -45,7 +45,7 @@
 //	follower    mirrored, aging, caught-up
 //	rowcodec    rejected, and each table's count. and secret.
 //	migrate     each table's schema., fields., owned. and earlier.
-//	index       index., for each index that is built
+//	index       index., for each index that is built, and for the rules that each table's rows have passed
 //	journal     journal, which counts the commits
 //	projection  projection, takeover, incomplete
 //	runtime     scrubbed, once the reasons in space x hold no secrets

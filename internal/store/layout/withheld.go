@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// SpaceWithheld holds the last good record of a rejected key while the function of a derived value fails on it.
+// SpaceWithheld holds the last good record of a rejected key while the running release rejects that record too.
 // Reads of the table don't find such a record. A later start, a restore and the journal do.
 //
 // A value is the revision of the key's newest record in eight bytes, and then the withheld record. With another revision it is
@@ -55,15 +55,13 @@ func WithheldRecord(g store.Getter, key string) (r store.Record, ok bool, err er
 	return r, err == nil, err
 }
 
-// SweepWithheld removes the void records, and calls found with the key of each other one.
-func SweepWithheld(ctx context.Context, s store.Store, found func(key string)) error {
+// SweepWithheld removes the void records.
+func SweepWithheld(ctx context.Context, s store.Store) error {
 	var void store.Batch
 	err := store.Each(ctx, s, store.WithPrefix([]byte{byte(SpaceWithheld)}), func(it store.Iterator) (bool, error) {
 		key := store.NATSKey(it.Key())
 		record, err := Withheld(s, key)
-		if record != nil {
-			found(key)
-		} else {
+		if record == nil {
 			void.Ops = append(void.Ops, DropWithheldOp(key))
 		}
 		return true, err

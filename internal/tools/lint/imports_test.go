@@ -72,7 +72,7 @@ var lower = map[string][]string{
 	"internal/fold/index":        append([]string{"internal/fold/resident", "internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
 	"internal/fold/derive":       append([]string{"internal/fold/rowcodec"}, belowRowCodec...),
-	"internal/fold/migrate":      append([]string{"internal/fold/resident", "internal/fold/index", "internal/fold/rowcodec"}, belowRowCodec...),
+	"internal/fold/migrate":      append([]string{"internal/fold/derive", "internal/fold/resident", "internal/fold/index", "internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/projection":        append([]string{"internal/fold/rowcodec", "runtime/repair"}, belowRowCodec...),
 	"internal/store/turns":       {},
 	"internal/fold/wire":         {},
@@ -123,7 +123,7 @@ var lower = map[string][]string{
 }
 
 // anywhere are the packages that every package but a pure one may depend on.
-var anywhere = []string{"internal/fold/condition", "internal/fold/pattern", "internal/fold/secret", "internal/fold/task", "internal/nats/outage", "internal/nats/pace", "internal/sys/backoff", "internal/sys/disk"}
+var anywhere = []string{"internal/sys/buildinfo", "internal/fold/condition", "internal/fold/pattern", "internal/fold/secret", "internal/fold/task", "internal/nats/outage", "internal/nats/pace", "internal/sys/backoff", "internal/sys/disk"}
 
 // sideBuckets is package side and what it depends on. It comes with natsperm, which takes the buckets' names from it.
 var sideBuckets = []string{"internal/nats/side", "internal/nats/jsapi", "internal/nats/pace", "runtime/kv", "runtime/protocol"}

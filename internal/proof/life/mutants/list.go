@@ -92,7 +92,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "migrate", Guarantee: "Schema change", Fault: "Open does not migrate a store that has rows",
-		File: "runtime/storecheck.go", At: "func (b *Builder) checkStore(", Then: "if !b.store.Cursor().IsNone() { return nil }",
+		File: "internal/fold/migrate/scan.go", At: "func (s *Scan) Run(", Then: "if s.refolds { return nil, nil }",
 		Event: "add a table", Check: "a new table and its index have the stored rows",
 	},
 	{

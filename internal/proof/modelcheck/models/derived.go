@@ -3,12 +3,12 @@ package models
 import (
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/derive"
+	"github.com/typedfold/fold/internal/fold/migrate"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 
-// The derived model writes one key, and starts programs whose functions fail on any set of its values. A value is one bit,
-// and 0 is none.
+// The derived model writes one key, and starts programs whose checks or functions fail on any set of its values. Their Apply hook
+// rejects one more value, until it is corrected. A value is one bit, and 0 is none.
 
 const (
 	derivedUsable = "a served row has a derived value, and no hook has rejected it"
@@ -20,10 +20,17 @@ const (
 )
 
 type derivedState struct {
-	key                      derive.Key
+	key                      migrate.Key
 	newest, served, withheld uint8
 	failing                  uint8 // the values on which the function fails
+	refused                  uint8 // the values that the hook rejects
 	lastServed               uint8 // since the row was removed; only the properties read it
+}
+
+// derivedFacts is what a start goes by. A mutation forges it.
+type derivedFacts struct {
+	migrate.Key
+	skipped bool // the newest value is not tried
 }
 
 type derivedAction struct {
@@ -32,11 +39,11 @@ type derivedAction struct {
 }
 
 func (s derivedState) usable(value uint8) bool {
-	return value != 0 && value&(s.failing|derivedRefused) == 0
+	return value != 0 && value&(s.failing|s.refused) == 0
 }
 
 func (s derivedState) write(value uint8) derivedState {
-	s.newest, s.key.Rejected, s.key.ByFunction = value, value != 0 && !s.usable(value), value&s.failing != 0
+	s.newest, s.key.Rejected = value, value != 0 && !s.usable(value)
 	if !s.key.Rejected {
 		s.served, s.withheld, s.lastServed = value, 0, value
 	} else if s.key.DropsRow {
@@ -45,42 +52,50 @@ func (s derivedState) write(value uint8) derivedState {
 	return s
 }
 
-func (s derivedState) start(failing uint8, forge func(*derive.Key, derivedState)) derivedState {
+func (s derivedState) start(failing uint8, forge func(*derivedFacts, derivedState)) derivedState {
 	s.failing = failing
 	if s.newest == 0 {
 		return s
 	}
-	known, lastGood := s.key, s.served|s.withheld
-	known.HasLastGood = known.Rejected && lastGood != 0
+	known, lastGood := derivedFacts{Key: s.key}, s.served|s.withheld
+	known.HasLastGood, known.NeedsHook = lastGood != 0, lastGood != s.newest
 	forge(&known, s)
 	s.served, s.withheld = 0, 0
-	switch derive.Decide(known, func() bool { return s.newest&failing == 0 }, func() bool { return lastGood&failing == 0 }) {
-	case derive.ServeNewest:
-		s.served, s.lastServed, s.key.Rejected, s.key.ByFunction = s.newest, s.newest, false, false
-	case derive.WithholdNewest:
-		s.withheld, s.key.Rejected, s.key.ByFunction = s.newest, true, true
-	case derive.ServeLastGood:
+	verdict, askHook := migrate.Decide(known.Key,
+		func() bool { return !known.skipped && s.newest&failing == 0 },
+		func() bool { return lastGood&failing == 0 })
+	s.key.Rejected = verdict != migrate.ServeNewest
+	switch verdict {
+	case migrate.ServeNewest:
+		s.served, s.lastServed = s.newest, s.newest
+	case migrate.ServeLastGood:
 		s.served = lastGood
-	case derive.WithholdLastGood:
+	case migrate.Withhold:
 		s.withheld = lastGood
+	}
+	if askHook {
+		return s.write(s.newest)
 	}
 	return s
 }
 
-func derivedModel(forge func(*derive.Key, derivedState)) modelcheck.Model[derivedState, derivedAction] {
+func derivedModel(forge func(*derivedFacts, derivedState)) modelcheck.Model[derivedState, derivedAction] {
 	type state = derivedState
 	actions := []derivedAction{{"write", 0}, {"write", 1}, {"write", 2}, {"write", derivedRefused}}
 	for failing := range derivedRefused {
-		actions = append(actions, derivedAction{"start", failing}, derivedAction{"start with DROP_ROW", failing})
+		actions = append(actions, derivedAction{"start", failing}, derivedAction{"start with DROP_ROW", failing}, derivedAction{"correct the hook", failing})
 	}
 	return modelcheck.Model[state, derivedAction]{
-		Name: "derived", Init: []state{{}},
+		Name: "derived", Init: []state{{refused: derivedRefused}},
 		Actions: func(_ state, out []derivedAction) []derivedAction { return append(out, actions...) },
 		Next: func(s state, a derivedAction) (state, bool) {
 			if a.kind == "write" {
 				return s.write(a.values), true
 			}
-			s.key.DropsRow = a.kind != "start"
+			if a.kind == "correct the hook" {
+				s.refused = 0
+			}
+			s.key.DropsRow = a.kind == "start with DROP_ROW"
 			return s.start(a.values, forge), true
 		},
 		Encode: func(s state, out []byte) []byte { return fmt.Append(out, s) },
@@ -94,16 +109,16 @@ func derivedModel(forge func(*derive.Key, derivedState)) modelcheck.Model[derive
 }
 
 func derivedModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(derivedModel(func(*derive.Key, derivedState) {}), modelcheck.Options{})}
+	return []modelcheck.Case{modelcheck.CaseOf(derivedModel(func(*derivedFacts, derivedState) {}), modelcheck.Options{})}
 }
 
 func derivedMutations() (all []modelcheck.Mutation) {
-	add := func(name, property string, forge func(*derive.Key, derivedState)) {
+	add := func(name, property string, forge func(*derivedFacts, derivedState)) {
 		all = append(all, modelcheck.MutationOf("derived/"+name, derivedModel(forge), modelcheck.Options{}, property, 6))
 	}
-	add("a start lifts a hook's rejection", derivedUsable, func(k *derive.Key, _ derivedState) { k.ByFunction = true })
-	add("a rejected value is not tried again", derivedWell, func(k *derive.Key, _ derivedState) { k.ByFunction = false })
-	add("a withheld value is discarded", derivedKept, func(k *derive.Key, s derivedState) { k.HasLastGood = s.served != 0 })
-	add("on_reject is ignored", derivedDrops, func(k *derive.Key, _ derivedState) { k.DropsRow = false })
+	add("a start lifts a hook's rejection", derivedUsable, func(k *derivedFacts, _ derivedState) { k.NeedsHook = false })
+	add("a rejected value is not tried again", derivedWell, func(k *derivedFacts, _ derivedState) { k.skipped = k.Rejected })
+	add("a withheld value is discarded", derivedKept, func(k *derivedFacts, s derivedState) { k.HasLastGood = s.served != 0 })
+	add("on_reject is ignored", derivedDrops, func(k *derivedFacts, _ derivedState) { k.DropsRow = false })
 	return all
 }

@@ -1,0 +1,44 @@
+package migrate
+
+// Key is what a start knows of one stored key.
+type Key struct {
+	// Rejected means that an earlier run has rejected the newest value.
+	Rejected bool
+	// NeedsHook means that the table has an Apply hook, and that the newest value has never been served.
+	NeedsHook bool
+	// HasLastGood means that the store has a value which was served. That is the newest one, unless Rejected is true.
+	HasLastGood bool
+	// DropsRow means that the table serves no last good value.
+	DropsRow bool
+}
+
+// Verdict is what becomes of a key. All but ServeNewest leave its newest value rejected.
+type Verdict uint8
+
+const (
+	// ServeNothing is for a key without a last good value.
+	ServeNothing Verdict = iota
+	// ServeNewest accepts the newest value.
+	ServeNewest
+	// ServeLastGood serves the last good value.
+	ServeLastGood
+	// Withhold hides the row. It keeps the last good value, which a later start may be able to use.
+	Withhold
+)
+
+// Decide returns the verdict on a key, and whether the Apply hook has yet to be asked about its newest value.
+//
+// newest and lastGood report whether this release accepts those values, apart from its hook. Each is called at most once, and the
+// last call is about the value that is served.
+func Decide(k Key, newest, lastGood func() bool) (v Verdict, askHook bool) {
+	valid := newest()
+	switch {
+	case valid && !(k.Rejected && k.NeedsHook):
+		return ServeNewest, false
+	case !k.HasLastGood:
+		return ServeNothing, valid
+	case !k.DropsRow && lastGood():
+		return ServeLastGood, valid
+	}
+	return Withhold, valid
+}

@@ -1,0 +1,194 @@
+package fold
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/index"
+	"github.com/typedfold/fold/internal/fold/migrate"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+)
+
+// A rejection belongs to the release that made it. This file has a start judge the stored values again.
+
+// recheck runs a table's scan. That also fills the residents if the table has derived values.
+func (k *tableSink) recheck(ctx context.Context, t *table, scan *migrate.Scan) error {
+	projected := t.Schema.From != ""
+	j := &storedJudge{t: t, derives: len(t.derivations) > 0 && !projected, timer: &k.timers.Worker}
+	judge := migrate.Judge{Try: j.try, HasHook: t.hooks.apply != nil && !projected}
+	judge.Rejected = func(stored []byte) {
+		if rej, _ := parseRejection(stored); rej.ofDerivedValue() { // try has encoded it
+			k.reportRejection(t, rej)
+		}
+	}
+	if j.derives {
+		judge.Serve = func(row any) { t.setResident(row.(keyedRow).key, row.(keyedRow).row) }
+	}
+	if len(t.derivations) > 0 {
+		j.timer.Start(follower.CallHook)
+		j.timer.SetTable(t.Name)
+		defer j.timer.Stop()
+	}
+	forHook, err := scan.Run(ctx, judge)
+	if err != nil {
+		return err
+	}
+	k.forHooks = append(k.forHooks, forHook...)
+	if projected && len(t.derivations) > 0 {
+		if err := k.deriveProjected(ctx, t); err != nil {
+			return fmt.Errorf("derive the values of table %s: %w", t.Name, err)
+		}
+	}
+	for i, d := range t.derivations {
+		d.source.Store(&derivedSource{table: t, position: i})
+	}
+	return nil
+}
+
+// keyedRow is a row on its way into the residents.
+type keyedRow struct {
+	key anyKey
+	row *derivedRow
+}
+
+// storedJudge judges a table's stored values. It is safe for concurrent use.
+type storedJudge struct {
+	t       *table
+	derives bool
+	timer   *follower.CallTimer
+	scratch sync.Pool
+}
+
+// try implements migrate.Judge.Try.
+func (j *storedJudge) try(trial migrate.Trial) (migrate.Result, error) {
+	t, key := j.t, j.t.newKey()
+	m, rej := j.check(trial, key)
+	// Earlier versions accepted invalid patterns, and their stores must open.
+	if rej != nil && !rej.forPattern() && trial.MayHalt && t.Schema.OnReject == foldv1.OnReject_ON_REJECT_HALT {
+		return migrate.Result{}, &HaltError{Rejection: rej, Stored: true}
+	}
+	if rej == nil && trial.Rejection != nil && t.rejectionLasts(trial.Rejection) {
+		return migrate.Result{Rejection: trial.Rejection}, nil
+	}
+	if rej == nil && j.derives {
+		defer j.timer.Restart()
+		row := t.derive(trial.Key, trial.Version.Seq(), m)
+		if rej = row.failure; rej == nil {
+			return migrate.Result{Row: keyedRow{key, row}}, nil
+		}
+		t.failedAtStart.Store(true)
+	}
+	if rej == nil {
+		return migrate.Result{}, nil
+	}
+	stored, err := rej.AppendBinary(nil)
+	return migrate.Result{Rejection: stored, ForPattern: rej.forPattern()}, err
+}
+
+// check runs the schema's checks. It returns the decoded value only if j.derives is true.
+func (j *storedJudge) check(trial migrate.Trial, key anyKey) (m proto.Message, rej *Rejection) {
+	t, u := j.t, trial.Update
+	switch {
+	case trial.Checked:
+		return t.decodeOnly(u, key)
+	case j.derives:
+		m, rej = t.parse(u, key)
+	default:
+		scratch, ok := j.scratch.Get().(*rowcodec.Scratch)
+		if !ok {
+			scratch = new(rowcodec.Scratch)
+		}
+		rej = t.check(u, key, scratch)
+		j.scratch.Put(scratch)
+	}
+	if rej != nil && rej.Code == KeyNotCanonical && trial.AnySpelling {
+		m, rej = t.parsePut(u, key)
+	}
+	if rej.forPattern() && trial.AnyPattern {
+		return t.decodeOnly(u, key)
+	}
+	return m, rej
+}
+
+// decodeOnly is parsePut without the checks.
+func (c *codec) decodeOnly(u *kv.Update, key anyKey) (proto.Message, *Rejection) {
+	if err := c.parseKey(u.Key, key); err != nil {
+		return nil, c.reject(u, KeySegment, err)
+	}
+	m, err := c.decode(u.Value, u.ContentType, key, nil)
+	return m, c.reject(u, ValueDecode, err)
+}
+
+// rejectionLasts reports whether a valid value keeps its stored rejection. One that the bucket has removed must not come back.
+// A projection can't take a row back either, since later records have not seen it.
+func (t *table) rejectionLasts(stored []byte) bool {
+	rej, err := parseRejection(stored)
+	if err != nil || rej.Code != Hook {
+		return false
+	}
+	return t.Schema.From != "" || rej.Err != nil && rej.Err.Error() == errReplaced.Error()
+}
+
+// accepts reports whether a put passes the table's checks and the functions of its derived values.
+func (t *table) accepts(u *kv.Update) bool {
+	m, rej := t.parse(u, t.newKey())
+	return rej == nil && t.derive(u.Key, u.Version.Seq(), m).failure == nil
+}
+
+// describeRetries has the follower pass the values to the Apply hooks that the scans have left for them.
+func (k *tableSink) describeRetries(cfg *follower.Config) {
+	keys := k.forHooks
+	if k.forHooks = nil; len(keys) == 0 {
+		return
+	}
+	limit, judged := cmp.Or(cfg.Limits.MaxUpdates, migrate.DefaultBatchRows), k.store.Cursor().Revision()
+	cfg.RetryRejected = func(ctx context.Context, to repair.Folder) error {
+		for rest := keys; len(rest) > 0; {
+			changes, n, err := stillRejected(k.store, rest[:min(len(rest), limit)], judged)
+			if err == nil && len(changes) > 0 {
+				err = to.Fold(ctx, changes)
+			}
+			if err != nil {
+				return err
+			}
+			rest = rest[n:]
+		}
+		return nil
+	}
+}
+
+// stillRejected reads the first n keys, as many as fit into one commit. It returns their rejected values in revision order.
+// It leaves out those after the revision upTo, which this run has judged.
+func stillRejected(g store.Getter, keys []string, upTo uint64) (changes []repair.Change, n int, err error) {
+	for size := 0; n < len(keys) && size < index.BatchBytes; n++ {
+		encoded, err := layout.Newest(g, keys[n])
+		if err != nil {
+			return nil, 0, err
+		}
+		if encoded == nil {
+			continue
+		}
+		rec, err := store.ParseRecord(encoded)
+		if err != nil {
+			return nil, 0, err
+		}
+		if rec.Rejected && (upTo == 0 || rec.Version.Seq() <= upTo) {
+			changes = append(changes, repair.Change{Update: *rowcodec.PutOf(keys[n], &rec), Expect: rec.Version, ExpectUnknown: rec.Version.IsUnknown()})
+			size += len(encoded)
+		}
+	}
+	slices.SortFunc(changes, func(a, b repair.Change) int { return cmp.Compare(a.Version.Seq(), b.Version.Seq()) })
+	return changes, n, nil
+}

@@ -1,0 +1,365 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/typedfold/fold/internal/testkit"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// itemRelease is one release of a program with the table Item.
+type itemRelease struct {
+	// options and fields are added to the table, and more to its file.
+	options, fields, more string
+	// edit replaces its first text in the file by its second.
+	edit      [2]string
+	proto2    bool
+	validator fold.Validator
+	// derive and hook are the texts that a derived value and the Apply hook refuse. "" means that there is no such function.
+	derive, hook string
+}
+
+// ruleInOption refuses enum values that are not declared, and the text "bad" if that field is deprecated. So its rules are in
+// the descriptors, like those of protovalidate.
+type ruleInOption struct{}
+
+func (ruleInOption) Validate(m proto.Message) (err error) {
+	for fd, v := range m.ProtoReflect().Range {
+		options, _ := fd.Options().(*descriptorpb.FieldOptions)
+		if fd.Enum() != nil && fd.Enum().Values().ByNumber(v.Enum()) == nil || options.GetDeprecated() && v.String() == "bad" {
+			return errors.New("a rule is broken")
+		}
+	}
+	return nil
+}
+
+func refusingHook(text string) fold.TableOption {
+	return fold.WithHooks(fold.Hooks[itemKey, *item]{Apply: func(_ context.Context, events []fold.Event[itemKey, *item]) error {
+		var refused []error
+		for _, e := range events {
+			if e.Op == fold.OpPut && e.New.get("text").String() == text {
+				refused = append(refused, fold.Reject(e, errors.New("refused")))
+			}
+		}
+		return errors.Join(refused...)
+	}})
+}
+
+// start starts the release on a store, and waits until it has caught up.
+func (r itemRelease) start(t *testing.T, codec string, b backend, dir string, log *kvtest.Log, o runOptions) *foldRun {
+	t.Helper()
+	text := r.more + fmt.Sprintf(itemTable, `value: `+codec+` index: {name: "by_n" fields: "n"} `+r.options)
+	if r.proto2 {
+		text = strings.NewReplacer("string ", "optional string ", "uint32 ", "optional uint32 ").Replace(text)
+	}
+	s := itemOf(t, t.Name(), strings.Replace(strings.TrimSuffix(text, "}\n")+r.fields+"}\n", r.edit[0], r.edit[1], 1))
+	o.table = append(o.table, fold.WithValidator(ruleInOption{}))
+	if r.validator != nil {
+		o.table = append(o.table, fold.WithValidator(r.validator))
+	}
+	if r.hook != "" {
+		o.table = append(o.table, refusingHook(r.hook))
+	}
+	if r.derive != "" {
+		_, config := fold.NewDerived(s.desc(), func(m *item) (int, error) {
+			if m.get("text").String() == r.derive {
+				return 0, errors.New("refused")
+			}
+			return 1, nil
+		})
+		o.table = append(o.table, fold.OptionsOf(config)...)
+	}
+	l := begin(t, b, dir, log, s, o)
+	if err := l.f.WaitHydrated(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+// answersAndEnd returns all that the node tells its readers, and closes it.
+func (l *foldRun) answersAndEnd() map[string]string {
+	l.t.Helper()
+	defer l.end()
+	all := l.rows()
+	for id := range releaseRows {
+		row, ok, err := l.table.Get(bounded(l.t), itemKey{id: id})
+		all["Get "+id] = fmt.Sprint(ok, err)
+		if ok {
+			all["Get "+id] += row.get("text").String()
+		}
+	}
+	for entry := range dump(l.t, l.store, store.SpaceIndex) {
+		all[entry] = "index entry"
+	}
+	for rej, err := range l.f.Rejected(bounded(l.t)) {
+		all[fmt.Sprint(rej, err)] = "rejection"
+	}
+	all["rejected keys"] = fmt.Sprint(l.f.Status().RejectedKeys)
+	return all
+}
+
+// releaseRows has the binary and the JSON form of each row, without its id. Each pair of releases disagrees about some of them.
+var releaseRows = map[string][2]string{
+	"good":     {itemProto("", 1, "good", 1), `"n":1,"text":"good","kind":1`},
+	"bad":      {itemProto("", 1, "bad", 1), `"n":1,"text":"bad","kind":1`},
+	"long":     {itemProto("", 2, strings.Repeat("long", 15), 1), `"kind":1,"text":"` + strings.Repeat("long", 15) + `"`},
+	"auto":     {itemProto("", 2, "auto", 2), `"n":2,"text":"auto","kind":2`},
+	"named":    {itemProto("", 2, "named", 2), `"n":2,"text":"named","kind":"KIND_AUTO"`},
+	"kindless": {itemProto("", 3, "kindless", 0), `"n":3,"text":"kindless"`},
+	"extra":    {itemProto("", 3, "extra", 1) + "\x2a\x01\xff", `"text":"extra","kind":1,"extra":30`},
+	"wide":     {itemProto("", 3, "wide", 1) + "\x30\x80\x80\x80\x80\x20", `"text":"wide","kind":1,"wide":8589934592`},
+	"broken":   {"\xff", `"n":`},
+}
+
+func writeReleaseRows(t *testing.T, log *kvtest.Log, codec string) {
+	for _, id := range slices.Sorted(maps.Keys(releaseRows)) {
+		value := fmt.Sprintf("\x0a%c%s%s", len(id), id, releaseRows[id][0])
+		if codec != "CODEC_PROTO" {
+			value = fmt.Sprintf(`{"id":%q,%s}`, id, releaseRows[id][1])
+		}
+		log.Set("item."+id, value)
+		if id == "good" {
+			log.Set("item.misplaced", value)
+		}
+	}
+	if _, err := log.Put(bounded(t), "item.json", []byte(itemJSON("json", 4, "json")), kv.PutOptions{ContentType: typeJSON}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// releasePair is a release and the next one.
+type releasePair struct {
+	before, after itemRelease
+	// agree is true if both give the same answers.
+	agree bool
+	// onlyIn is the only codec that allows the change, or "".
+	onlyIn string
+	// forward is true if a node can't be rolled back to the same rows: no start passes served rows to an Apply hook.
+	forward bool
+}
+
+func releasePairs() map[string]releasePair {
+	const two, three = "enum Kind { KIND_OFF = 0; KIND_ON = 1; }\n", "enum Kind { KIND_OFF = 0; KIND_ON = 1; KIND_AUTO = 2; }\n"
+	const validate, drop = "validate: true ", "on_reject: ON_REJECT_DROP_ROW "
+	rule := [2]string{"text = 3", "text = 3 [deprecated = true]"}
+	type r = itemRelease
+	return map[string]releasePair{
+		"a new field":       {after: r{fields: "string extra = 5;"}},
+		"a removed field":   {before: r{fields: "string extra = 5;"}},
+		"a wider field":     {before: r{fields: "int32 wide = 6;"}, after: r{fields: "int64 wide = 6;"}, onlyIn: "CODEC_PROTOJSON"},
+		"bytes to a string": {before: r{fields: "bytes extra = 5;"}, after: r{fields: "string extra = 5;"}, onlyIn: "CODEC_PROTO"},
+		"a renamed field": {
+			before: r{fields: "int64 wide = 6;"}, after: r{fields: `int64 broad = 6 [json_name = "wide"];`}, agree: true,
+		},
+		"a new oneof": {
+			before: r{fields: "int32 kind = 4; int64 wide = 6;"}, after: r{fields: "oneof either { int32 kind = 4; int64 wide = 6; }"},
+			onlyIn: "CODEC_PROTOJSON",
+		},
+		"a new enum value": {
+			before: r{options: validate, fields: "Kind kind = 4;", more: two}, after: r{options: validate, fields: "Kind kind = 4;", more: three},
+		},
+		"a new enum value beside a hook": {
+			before: r{options: validate, fields: "Kind kind = 4;", more: two, hook: "auto"},
+			after:  r{options: validate, fields: "Kind kind = 4;", more: three, hook: "auto"},
+		},
+		"a removed required field": {before: r{proto2: true, fields: "required Kind kind = 4;", more: three}, after: r{proto2: true}},
+		"a new index":              {after: r{options: `index: {name: "by_text" fields: "text"}`}},
+		"also_read":                {after: r{options: "also_read: CODEC_PROTOJSON"}, onlyIn: "CODEC_PROTO"},
+		"another codec":            {after: r{edit: [2]string{"CODEC_PROTO ", "CODEC_PROTOJSON "}}, onlyIn: "CODEC_PROTO"},
+		"bind":                     {after: r{options: "bind: BIND_FILL"}},
+		"max_value_bytes":          {after: r{options: "max_value_bytes: 64"}},
+		"on_reject":                {after: r{options: drop}, agree: true},
+		"validate":                 {before: r{edit: rule}, after: r{options: validate, edit: rule}},
+		"a relaxed rule":           {before: r{options: validate, edit: rule}, after: r{options: validate}},
+		"a stricter rule":          {before: r{options: validate + drop}, after: r{options: validate + drop, edit: rule}},
+		"another validator":        {before: r{options: validate}, after: r{options: validate, validator: noBad{}}},
+		"another derived value":    {before: r{derive: "bad"}, after: r{derive: "auto"}},
+		"a removed derived value":  {before: r{derive: "bad", hook: "auto"}, after: r{hook: "auto"}},
+		"a corrected hook":         {before: r{hook: "bad"}, after: r{hook: "none"}, forward: true},
+		"a removed hook":           {before: r{options: drop, hook: "bad"}, after: r{options: drop}, forward: true},
+	}
+}
+
+// TestSameReleaseSameRows compares nodes that have lived through another release with a new node.
+func TestSameReleaseSameRows(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	for name, pair := range releasePairs() {
+		for i, codec := range []string{"CODEC_PROTO", "CODEC_PROTOJSON"} {
+			if pair.onlyIn == "" || pair.onlyIn == codec {
+				t.Run(name+"/"+codec, func(t *testing.T) { compareReleases(t, pair, codec, backends[(len(name)+i)%len(backends)]) })
+			}
+		}
+	}
+}
+
+func compareReleases(t *testing.T, pair releasePair, codec string, b backend) {
+	log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{Evicts: true}})
+	start := func(r itemRelease, dir string) *foldRun { return r.start(t, codec, b, dir, log, runOptions{rows: 3}) }
+	same := func(node string, l *foldRun, want map[string]string) {
+		t.Helper()
+		if diff := diffMaps(l.answersAndEnd(), want); diff != "" {
+			t.Errorf("a node that was %s differs from a new one:\n%s", node, diff)
+		}
+	}
+	oldHost, absentHost, artifacts := t.TempDir(), t.TempDir(), t.TempDir()
+	log.Set("anchor", "")
+	start(pair.after, absentHost).end()
+	writeReleaseRows(t, log, codec)
+
+	exporter := start(pair.before, oldHost)
+	if _, err := exporter.f.Export(bounded(t), filepath.Join(artifacts, "x")); err != nil {
+		t.Fatal(err)
+	}
+	before, after := exporter.answersAndEnd(), start(pair.after, t.TempDir()).answersAndEnd()
+	if maps.Equal(before, after) != pair.agree {
+		t.Errorf("the releases should agree: %v; they differ in:\n%s", pair.agree, diffMaps(before, after))
+	}
+	same("upgraded", start(pair.after, oldHost), after)
+	same("restarted", start(pair.after, oldHost), after)
+	if !pair.forward {
+		same("rolled back", start(pair.before, oldHost), before)
+	}
+
+	log.EvictTo(log.Set("anchor", ""))
+	source := &artifact.LocalSource{Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: storeKinds()}}
+	same("restored", pair.after.start(t, codec, b, absentHost, log, runOptions{repair: fold.RepairOptions{Scratch: t.TempDir(), Source: source}}), after)
+}
+
+var linkedTypes atomic.Int32
+
+// A type can't be unlinked within one process, so this pair of releases has no rollback.
+func TestSameRowsOnceATypeIsLinked(t *testing.T) {
+	name := fmt.Sprint("Linked", linkedTypes.Add(1))
+	r := itemRelease{more: `import "google/protobuf/any.proto";`, fields: "google.protobuf.Any any = 5; message " + name + " { int32 n = 1; }"}
+	log, dir := newLog(), t.TempDir()
+	log.Set("item.good", `{"id":"good","any":{"@type":"example.com/item.v1.Item.`+name+`","n":1}}`)
+	log.Set("item.bad", `{"id":"bad","any":{"@type":"example.com/item.v1.Item.`+name+`","n":"x"}}`)
+	start := func(dir string) *foldRun { return r.start(t, "CODEC_PROTOJSON", backends[0], dir, log, runOptions{}) }
+	old := start(dir)
+	before := old.answersAndEnd()
+	if err := protoregistry.GlobalTypes.RegisterMessage(dynamicpb.NewMessageType(old.of.message.Descriptor().Messages().ByName(protoreflect.Name(name)))); err != nil {
+		t.Fatal(err)
+	}
+	after := start(t.TempDir()).answersAndEnd()
+	if diff := diffMaps(start(dir).answersAndEnd(), after); diff != "" || maps.Equal(before, after) {
+		t.Errorf("before %v, after %v, the upgraded node differs in:\n%s", before, after, diff)
+	}
+}
+
+type countingValidator struct{ calls atomic.Int32 }
+
+func (v *countingValidator) Validate(m proto.Message) error {
+	v.calls.Add(1)
+	return noBad{}.Validate(m)
+}
+
+func TestARestartChecksOnlyTheRejectedValues(t *testing.T) {
+	v, log, dir := new(countingValidator), newLog(), t.TempDir()
+	r := itemRelease{options: "validate: true", validator: v}
+	writeReleaseRows(t, log, "CODEC_PROTO")
+	r.start(t, "CODEC_PROTO", backends[0], dir, log, runOptions{}).end()
+	v.calls.Store(0)
+	r.start(t, "CODEC_PROTO", backends[0], dir, log, runOptions{}).end()
+	if n := v.calls.Load(); n != 1 {
+		t.Errorf("%d values were validated, want the one that was rejected", n)
+	}
+}
+
+// A node that failed to start could never receive the corrected row.
+func TestANewFieldFailsNoStart(t *testing.T) {
+	const halt = "on_reject: ON_REJECT_HALT"
+	log, dir := newLog(), t.TempDir()
+	log.Set("item.a", `{"id":"a","extra":30}`)
+	itemRelease{options: halt}.start(t, "CODEC_PROTOJSON", backends[0], dir, log, runOptions{}).end()
+	next := itemRelease{options: halt, fields: "string extra = 5;"}
+	l := next.start(t, "CODEC_PROTOJSON", backends[0], dir, log, runOptions{table: []fold.TableOption{fold.Resident()}})
+	defer l.end()
+	if rows := l.rows(); len(rows) != 0 || l.f.Status().RejectedKeys != 1 {
+		t.Errorf("rows %v, and %d rejected keys", rows, l.f.Status().RejectedKeys)
+	}
+	log.Set("item.a", itemJSON("a", 1, "corrected"))
+	l.caughtUp()
+	if got := sortedRows(l.rows()); got != "a corrected@2" {
+		t.Errorf("rows %s", got)
+	}
+}
+
+func TestAHookGetsOnlyTheRejectedValuesThatAreCurrent(t *testing.T) {
+	log, dir := newLog(), t.TempDir()
+	putTexts(t, log, "a", "bad", "b", "bad", "c", "bad", "d", "good")
+	itemRelease{hook: "bad"}.start(t, "CODEC_PROTO", backends[0], dir, log, runOptions{}).end()
+	putTexts(t, log, "a", "new")
+	log.Remove("item.b")
+	var got []string
+	failed := false
+	hook := fold.WithHooks(fold.Hooks[itemKey, *item]{Apply: func(_ context.Context, events []fold.Event[itemKey, *item]) error {
+		for _, e := range events {
+			if e.Key.id == "c" && !failed {
+				failed = true
+				return errors.New("not yet")
+			}
+			got = append(got, fmt.Sprint(e.Key.id, e.Rev.Seq()))
+		}
+		return nil
+	}})
+	l := itemRelease{}.start(t, "CODEC_PROTO", backends[0], dir, log, runOptions{table: []fold.TableOption{hook}})
+	defer l.end()
+	if rows := sortedRows(l.rows()); rows != "a new@5, c bad@3, d good@4" || fmt.Sprint(got) != "[a5 b6 c3]" {
+		t.Errorf("rows %s, events %v", rows, got)
+	}
+}
+
+// BenchmarkRestart starts a fold on a Pebble store of 100,000 rows, and waits until it has caught up.
+func BenchmarkRestart(b *testing.B) {
+	plain, small := fmt.Sprintf(itemTable, ""), fmt.Sprintf(itemTable, "max_value_bytes: 14")
+	pebble := backends[slices.IndexFunc(backends, func(b backend) bool { return b.name == "pebble" })]
+	log := newLog()
+	for i := range 100_000 {
+		log.Set(fmt.Sprint("item.k", i), itemProto(fmt.Sprint("k", i), 1, "some text of a row", 0))
+	}
+	for _, c := range []struct {
+		name    string
+		schemas []string
+		hook    fold.TableOption
+	}{
+		{"none rejected", []string{plain}, nil},
+		{"a changed field", []string{plain, strings.Replace(plain, "string text", "string extra = 5; string text", 1)}, nil},
+		{"all rejected", []string{small}, nil},
+		{"all rejected by a hook", []string{plain}, refusingHook("some text of a row")},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			dir, starts := b.TempDir(), 0
+			start := func() {
+				starts++
+				l := begin(b, pebble, dir, log, itemOf(b, c.name, c.schemas[starts%len(c.schemas)]), runOptions{table: []fold.TableOption{c.hook}})
+				if err := l.f.WaitHydrated(bounded(b)); err != nil {
+					b.Fatal(err)
+				}
+				l.end()
+			}
+			start()
+			for b.Loop() {
+				start()
+			}
+		})
+	}
+}

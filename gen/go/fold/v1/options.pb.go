@@ -638,8 +638,8 @@ type Table struct {
 	// write and a rejection in a fold.
 	//
 	// Default: false.
-	// Changed: REFOLD. Changing only the validator is not a schema change, so
-	// stored rows are not rechecked.
+	// Changed: REFOLD. Stored rows are also checked again after a change of the
+	// rules or of the validator.
 	Validate bool `protobuf:"varint,7,opt,name=validate,proto3" json:"validate,omitempty"`
 	// What happens to a row whose newest value is rejected.
 	//

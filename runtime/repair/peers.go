@@ -15,7 +15,7 @@ import (
 //
 //   - A new fold does not go on while the source fails: its peers may have rows that it lacks.
 //   - If no peer runs, a new fold starts from an expired artifact. It is then where the exporter would be after an absence.
-//   - A restore keeps, as unconfirmed, the rows that the exporter may never have seen.
+//   - A restore keeps, as unconfirmed, the rows that the exporter may never have seen, unless the bucket has their delete markers.
 type peerSource interface {
 	// AskPeers returns once there is an artifact that a fold at cursor can restore, or no peer that could export one.
 	AskPeers(ctx context.Context, cursor kv.Cursor) error

@@ -198,8 +198,12 @@ func (x *restoreRun) apply(ctx context.Context, fetched Manifest, remote store.S
 	if err := d.compare(ctx, local, remote); err != nil {
 		return err
 	}
-	if d.vanished.len() > 0 {
-		if err := x.spareListed(ctx, fetched, d); err != nil {
+	unconfirmed, err := store.HasAny(remote, store.SpaceUnconfirmed)
+	if err != nil {
+		return artifactError(err)
+	}
+	if d.vanished.len() > 0 || unconfirmed {
+		if err := x.spareListed(ctx, fetched, remote, d); err != nil {
 			return err
 		}
 	}

@@ -20,10 +20,13 @@ type difference struct {
 	// without the space byte, each with the version of the local row that was compared.
 	taken, vanished *spill
 	spills          []*spill // all to close
+	// revived holds the unconfirmed rows of the artifact whose delete markers the bucket has. An exporter of an earlier
+	// release may have kept a few.
+	revived map[string]bool
 }
 
 func newDifference(scope kv.Scope, scratch string, r *Report, at *progress) *difference {
-	d := &difference{scope: scope, r: r, at: at, taken: newSpill(scratch), vanished: newSpill(scratch)}
+	d := &difference{scope: scope, r: r, at: at, taken: newSpill(scratch), vanished: newSpill(scratch), revived: map[string]bool{}}
 	d.spills = append(d.spills, d.taken, d.vanished)
 	return d
 }

@@ -3,7 +3,10 @@ package repair
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
+	"github.com/typedfold/fold/internal/fold/eviction"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -25,6 +28,9 @@ func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote stor
 		if puts, err = putsOf(puts[:0], rows.key, rows.version, local, remote); err != nil {
 			return err
 		}
+		if d.revived[puts[0].Key] {
+			continue
+		}
 		if err := c.add(ctx, puts...); err != nil {
 			return err
 		}
@@ -40,7 +46,7 @@ func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote stor
 		change := Change{Update: u, Expect: rows.version}
 		if unseen, err := x.unseen(u.Key, local, remote); err != nil {
 			return err
-		} else if unseen {
+		} else if unseen && eviction.KeepsDoubtfulRow(kv.Op(rows.flags)) {
 			change.Update, change.Note = kv.Update{Key: u.Key}, NoteUnconfirmed
 		}
 		if err := c.add(ctx, change); err != nil {
@@ -50,14 +56,31 @@ func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote stor
 	if rows.err != nil {
 		return rows.err
 	}
-	// The marks of unconfirmed rows become the artifact's.
-	if err := x.noteEachMarked(ctx, local, remote, NoteConfirmed, c); err != nil {
+	if err := d.deleteRevived(ctx, local, c); err != nil {
 		return err
 	}
-	if err := x.noteEachMarked(ctx, remote, remote, NoteUnconfirmed, c); err != nil {
+	// The marks of unconfirmed rows become the artifact's.
+	if err := x.noteEachMarked(ctx, d, local, remote, NoteConfirmed, c); err != nil {
+		return err
+	}
+	if err := x.noteEachMarked(ctx, d, remote, remote, NoteUnconfirmed, c); err != nil {
 		return err
 	}
 	return c.flush(ctx)
+}
+
+// deleteRevived deletes the fold's rows at the keys in d.revived.
+func (d *difference) deleteRevived(ctx context.Context, local store.Getter, out *chunks) error {
+	for _, key := range slices.Sorted(maps.Keys(d.revived)) {
+		row, found, err := store.RowHeader(local, key)
+		if err == nil && found {
+			err = out.add(ctx, Change{Update: kv.Update{Key: key, Op: kv.OpDelete, Reason: kv.ReasonRepair}, Expect: row.Version})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // putsOf appends the changes that restore one key: its newest message and, if that was rejected, first the last

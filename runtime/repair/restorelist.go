@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/fold/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
 )
 
-// spareListed lists the bucket and removes the keys that have a value from d.vanished.
-func (x *restoreRun) spareListed(ctx context.Context, fetched Manifest, d *difference) (err error) {
+// spareListed lists the bucket and removes the keys that have a value from d.vanished. It also fills d.revived.
+func (x *restoreRun) spareListed(ctx context.Context, fetched Manifest, remote store.Getter, d *difference) (err error) {
 	if err := x.readLog(ctx); err != nil {
 		return err
 	}
@@ -31,7 +33,7 @@ func (x *restoreRun) spareListed(ctx context.Context, fetched Manifest, d *diffe
 	}
 	left := newSpill(x.p.o.Scratch)
 	d.spills = append(d.spills, left)
-	if err := x.sift(ctx, fetched, keys, d.vanished, left); err != nil {
+	if err := d.sift(ctx, fetched, remote, keys, left); err != nil {
 		return err
 	}
 	x.r.Listed = keys.n
@@ -48,14 +50,23 @@ func (x *restoreRun) spareListed(ctx context.Context, fetched Manifest, d *diffe
 }
 
 // sift copies into left the vanished keys that the bucket does not list with a value. Both sequences are in key order.
-func (x *restoreRun) sift(ctx context.Context, fetched Manifest, keys *sortedKeys, vanished, left *spill) error {
-	rows, err := vanished.read()
+// The flags of a key in left are the kv.Op of its last message, or 0.
+func (d *difference) sift(ctx context.Context, fetched Manifest, remote store.Getter, keys *sortedKeys, left *spill) error {
+	rows, err := d.vanished.read()
 	if err != nil {
 		return err
 	}
-	for more := keys.next(); rows.next(); {
+	var readErr error
+	next := func() bool {
+		more := keys.next()
+		if more && readErr == nil {
+			readErr = d.noteRevived(keys, fetched.Cursor, remote)
+		}
+		return more
+	}
+	for more := next(); rows.next(); {
 		order := 1
-		for ; more; more = keys.next() {
+		for ; more; more = next() {
 			if order = bytes.Compare(keys.key, rows.key); order >= 0 {
 				break
 			}
@@ -63,7 +74,11 @@ func (x *restoreRun) sift(ctx context.Context, fetched Manifest, keys *sortedKey
 				return ctx.Err()
 			}
 		}
-		listed := more && order == 0 && keys.hasValue()
+		var last kv.Op
+		if more && order == 0 {
+			last = keys.op
+		}
+		listed := last == kv.OpPut
 		if listed && missed(keys.seq, rows.version, fetched.Cursor) {
 			return &unusableError{why: fmt.Sprintf("lacks a key that the bucket has at revision %d and the fold at revision %v", keys.seq, rows.version)}
 		}
@@ -71,16 +86,32 @@ func (x *restoreRun) sift(ctx context.Context, fetched Manifest, keys *sortedKey
 		if protocol.RestoreKey(local, protocol.KeyState{}, false, listed) != protocol.RestoreDelete {
 			continue
 		}
-		if err := left.add(rows.key, rows.version, 0); err != nil {
+		if err := left.add(rows.key, rows.version, byte(last)); err != nil {
 			return err
 		}
 	}
-	for keys.next() { // the rest is only counted
+	for next() { // the keys after the last vanished one
 		if keys.n%checkEvery == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
-	return errors.Join(rows.err, keys.err)
+	return errors.Join(rows.err, keys.err, readErr)
+}
+
+// noteRevived adds the current key of a listing to d.revived, if it belongs there. The watch delivers a marker after cursor.
+func (d *difference) noteRevived(listed *sortedKeys, cursor kv.Cursor, remote store.Getter) error {
+	if eviction.KeepsDoubtfulRow(listed.op) || listed.seq > cursor.Revision() {
+		return nil
+	}
+	key := store.NATSKey(dataKey(listed.key))
+	unconfirmed, err := store.IsUnconfirmed(remote, key)
+	if err != nil {
+		return artifactError(err)
+	}
+	if unconfirmed {
+		d.revived[key] = true
+	}
+	return nil
 }
 
 // missed reports whether an artifact that lacks a listed key is incomplete: the listed value is newer than the fold's

@@ -112,10 +112,10 @@ func (t *ttlRecorder) see(ctx context.Context, k kv.KeyVersion) error {
 }
 
 // noteEachMarked adds a note for each key in scope that g has as unconfirmed.
-func (x *restoreRun) noteEachMarked(ctx context.Context, g, remote store.Getter, note Note, out *chunks) error {
+func (x *restoreRun) noteEachMarked(ctx context.Context, d *difference, g, remote store.Getter, note Note, out *chunks) error {
 	return store.Each(ctx, g, store.WithPrefix([]byte{byte(store.SpaceUnconfirmed)}), func(it store.Iterator) (bool, error) {
 		key := store.NATSKey(it.Key())
-		if !x.p.scope.Contains(key) || note == NoteUnconfirmed && x.q.Tables.KindOf(key) != protocol.RowKept {
+		if !x.p.scope.Contains(key) || d.revived[key] || note == NoteUnconfirmed && x.q.Tables.KindOf(key) != protocol.RowKept {
 			return true, nil
 		}
 		if unseen, err := x.unseen(key, g, remote); unseen || err != nil { // it keeps its mark

@@ -2,8 +2,11 @@ package models
 
 import (
 	"fmt"
+	"slices"
 
+	"github.com/typedfold/fold/internal/fold/eviction"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -81,7 +84,7 @@ func (s fleetPermitState) next(a permitAction, applies bool) (fleetPermitState, 
 	return s, true
 }
 
-// The peers model has one row, which is written at revision 1 and never deleted, in a log that evicts it. Nodes start, go
+// The peers model has one row, which is written at revision 1 and may be deleted, in a log that evicts. Nodes start, go
 // down, miss updates, export and restore. A node without a usable artifact goes on with a doubt.
 
 type peer struct {
@@ -102,6 +105,9 @@ type peersState struct {
 	// lost is set when a restore deletes the row, and overwritten when an artifact without it replaces one that is whole
 	// although a whole node runs.
 	lost, overwritten bool
+	// deleted is set by the row's delete. marker is kv.OpDelete from then until the next eviction.
+	deleted bool
+	marker  kv.Op
 }
 
 type peersAction struct {
@@ -114,10 +120,13 @@ type peersRules struct {
 	yields   func(own, peer, artifact uint64) bool
 	improves func(own, artifact uint64, usable bool) bool
 	unseen   func(row uint64, unconfirmed bool, fold, artifact uint64) bool
+	// keepsOwn is for a doubtful row of the node, and keepsExported for one of the artifact.
+	keepsOwn, keepsExported func(last kv.Op) bool
 }
 
 const (
 	peersKeepRows   = "a restore does not remove a row that nobody deleted"
+	peersMarkerWins = "no node runs with a row whose delete marker is in the log"
 	peersKeepWhole  = "an artifact that lacks the row replaces no whole one that is usable, and none while a whole node runs"
 	peersStayUseful = "while a node runs, one of them can replace an unusable artifact"
 )
@@ -136,26 +145,44 @@ func (r peersRules) mayExport(s peersState, i int) bool {
 	return own.runs() && r.improves(own.doubt, s.artifact.doubt, s.usable())
 }
 
+// advance appends a message and evicts all earlier ones. marker is kv.OpDelete for the row's delete, and 0 for another key.
+func (s *peersState) advance(marker kv.Op) {
+	s.last, s.marker = s.last+1, marker
+	for i := range s.nodes {
+		n := &s.nodes[i]
+		n.away = n.away || n.down
+		if n.runs() && marker != 0 {
+			n.row, n.marked = false, false
+		}
+	}
+}
+
 func (r peersRules) next(s peersState, a peersAction) (peersState, bool) {
 	switch n := &s.nodes[a.node]; {
 	case a.do == "evict" && a.node == 0 && s.last < 4:
-		s.last++
-		for i := range s.nodes {
-			s.nodes[i].away = s.nodes[i].away || s.nodes[i].down
-		}
+		s.advance(0)
+	case a.do == "delete" && a.node == 0 && s.last < 4 && !s.deleted:
+		s.deleted = true
+		s.advance(kv.OpDelete)
+	case a.do == "export by an earlier release" && a.node == 0 && s.marker != 0:
+		s.artifact, s.at = peer{started: true, row: true, marked: true, doubt: s.last}, s.last
 	case a.do == "up or down" && n.started:
 		n.down = !n.down
 	case a.do == "start" && !n.started && s.last == 1:
 		*n = peer{started: true, row: true}
 	case a.do == "go on" && !n.down && s.last > 1 && (!n.started || n.away): // also if the artifact does not fit its schema
-		*n = peer{started: true, row: n.row, marked: n.row, doubt: s.last}
+		row := n.row && s.marker == 0
+		*n = peer{started: true, row: row, marked: row, doubt: s.last}
 	case a.do == "restore" && !n.down && s.usable() && (!n.started || n.away):
 		was := *n
 		*n = s.artifact
 		if was.row && !n.row {
-			n.row = r.unseen(1, was.marked, was.doubt, s.artifact.doubt)
-			n.marked, s.lost = n.row, !n.row
+			n.row = r.unseen(1, was.marked, was.doubt, s.artifact.doubt) && r.keepsOwn(s.marker)
+			n.marked = n.row
+		} else if n.marked && !r.keepsExported(s.marker) {
+			n.row, n.marked = false, false
 		}
+		s.lost = was.row && !n.row && !s.deleted
 	case a.do == "export" && r.mayExport(s, a.node):
 		s.overwritten = !n.row && s.usable() && s.artifact.doubt == 0
 		for _, other := range s.nodes {
@@ -169,13 +196,13 @@ func (r peersRules) next(s peersState, a peersAction) (peersState, bool) {
 }
 
 func peersModel(forge func(*peersRules)) modelcheck.Model[peersState, peersAction] {
-	r := peersRules{protocol.ExportYields, protocol.ExportImproves, protocol.RowUnseenByExporter}
+	r := peersRules{protocol.ExportYields, protocol.ExportImproves, protocol.RowUnseenByExporter, eviction.KeepsDoubtfulRow, eviction.KeepsDoubtfulRow}
 	forge(&r)
 	return modelcheck.Model[peersState, peersAction]{
 		Name: "peers", Init: []peersState{{last: 1}},
 		Actions: func(s peersState, out []peersAction) []peersAction {
 			for i := range s.nodes {
-				for _, do := range []string{"evict", "up or down", "start", "go on", "restore", "export"} {
+				for _, do := range []string{"evict", "up or down", "start", "go on", "restore", "export", "delete", "export by an earlier release"} {
 					out = append(out, peersAction{do, i})
 				}
 			}
@@ -185,7 +212,10 @@ func peersModel(forge func(*peersRules)) modelcheck.Model[peersState, peersActio
 		Encode: func(s peersState, out []byte) []byte { return fmt.Append(out, s) },
 		Properties: []modelcheck.Property[peersState]{
 			modelcheck.Always(peersKeepRows, func(s peersState) bool { return !s.lost }),
-			modelcheck.Always(peersKeepWhole, func(s peersState) bool { return !s.overwritten }),
+			modelcheck.Always(peersKeepWhole, func(s peersState) bool { return !s.overwritten || s.deleted }),
+			modelcheck.Always(peersMarkerWins, func(s peersState) bool {
+				return s.marker == 0 || !slices.ContainsFunc(s.nodes[:], func(n peer) bool { return n.runs() && n.row })
+			}),
 			modelcheck.Always(peersStayUseful, func(s peersState) bool {
 				runs, exports := false, false
 				for i, n := range s.nodes {
@@ -229,6 +259,9 @@ func healMutations() (all []modelcheck.Mutation) {
 			return protocol.RowUnseenByExporter(row, false, fold, artifact)
 		}
 	})
+	keep := func(kv.Op) bool { return true }
+	peers("the node's row outlives its marker", peersMarkerWins, func(r *peersRules) { r.keepsOwn = keep })
+	peers("the artifact's row outlives its marker", peersMarkerWins, func(r *peersRules) { r.keepsExported = keep })
 	peers("only marked rows are kept", peersKeepRows, func(r *peersRules) { r.unseen = func(_ uint64, marked bool, _, _ uint64) bool { return marked } })
 	return all
 }

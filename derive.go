@@ -25,8 +25,11 @@ type Derived[K Key, T any] struct {
 //
 // f is called once for each new value, before the apply hook and the commit, and during Open for each stored row. It is called
 // concurrently, and must not change the row. The node waits for it, so it should neither use the network nor write to the DB.
+// It must not depend on the time: nothing calls it again for a value before the next Open.
 //
-// An error or a panic rejects that row alone, under the table's on_reject: by default the last good row and its value stay.
+// A write through the DB also calls f first. If f fails, the write returns a [*Rejection] and leaves the bucket as it is.
+//
+// On a value from another writer, an error or a panic rejects that row alone. By default the last good row and its value stay.
 // A stored row on which f fails is rejected too, and Open succeeds. Each Open tries the rejected rows again.
 // In a projection the row stays, because later records read it. It has no value, and the table's Rejected lists it.
 func Derive[K Key, V proto.Message, T any](table *Desc[K, V], f func(row V) (T, error)) *Derived[K, T] {

@@ -112,9 +112,10 @@ func TestDeriveRejectsOneRow(t *testing.T) {
 			w.put("y", "other")
 			_, err := db.Tables.Item.Put(t.Context(), &lifev1.Item{Group: "g", Id: "x", Stamp: stamp})
 			rej, ok := errors.AsType[*fold.Rejection](err)
-			if !errors.As(err, new(*fold.WrittenError)) || !ok || rej.Code != runtime.Hook || !strings.Contains(rej.Error(), why) {
+			if !ok || rej.Code != runtime.Hook || !strings.Contains(err.Error(), why) {
 				t.Errorf("Put of %q returns %v, with the rejection %v", stamp, err, rej)
 			}
+			w.put("x", stamp)
 			w.wantDerived(db, s, stampsByID{"x": "good", "y": "other"}, 1)
 			w.wantWell(db, "good")
 		}
@@ -258,13 +259,16 @@ func TestDeriveUnderDropRow(t *testing.T) {
 		ops = append(ops, events[0].Op)
 		return nil
 	})
-	db, key := foldtest.Open(t, foldtestv1fold.Test, texts.Option(), hooks), foldtestv1fold.DroppedKey{ID: 1}
+	bucket := foldtest.Shared()
+	writer := foldtest.Open(t, foldtestv1fold.Test, bucket)
+	db, key := foldtest.Open(t, foldtestv1fold.Test, bucket, texts.Option(), hooks), foldtestv1fold.DroppedKey{ID: 1}
 	for _, text := range []string{"good", "!"} {
-		_, err := db.Tables.Dropped.Put(bounded(t), &foldtestv1.Dropped{Id: 1, Text: text})
+		_, err := writer.Tables.Dropped.Put(bounded(t), &foldtestv1.Dropped{Id: 1, Text: text})
+		must(t, errors.Join(err, db.Sync(bounded(t))))
 		_, hasValue := texts.Get(key)
 		hasRow, _ := db.Tables.Dropped.Has(bounded(t), key)
-		if want := text == "good"; hasValue != want || hasRow != want || (err == nil) != want {
-			t.Errorf("Put of %q returns %v; a value: %v; a row: %v", text, err, hasValue, hasRow)
+		if want := text == "good"; hasValue != want || hasRow != want {
+			t.Errorf("after %q there is a value: %v; a row: %v", text, hasValue, hasRow)
 		}
 	}
 	if !slices.Equal(ops, []runtime.Op{runtime.OpPut, runtime.OpDelete}) {

@@ -169,8 +169,10 @@ func TestDeriveUnderHalt(t *testing.T) {
 			t.Fatalf("%d rejected keys, want 1", n)
 		}
 	}
-	if _, err = db.Tables.Halted.Put(bounded(t), row); !errors.As(err, new(*runtime.HaltError)) {
-		t.Errorf("Put returns %v, want a halt", err)
+	rev, err := foldtest.Open(t, foldtestv1fold.Test, bucket).Tables.Halted.Put(bounded(t), row)
+	must(t, err)
+	if err := db.WaitApplied(bounded(t), rev); !errors.As(err, new(*runtime.HaltError)) {
+		t.Errorf("WaitApplied returns %v, want a halt", err)
 	}
 }
 

@@ -99,7 +99,7 @@ func (foreignSnapshot) Iter(store.IterOptions) (store.Iterator, error) {
 
 func (b *Binder) writer(d *desc) *writer {
 	w := newWriter(b.b.bucket, d, b.opts)
-	w.reader = &b.b.running
+	w.reader, w.views = &b.b.running, b.views
 	return w
 }
 

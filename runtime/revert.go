@@ -1,6 +1,7 @@
 package fold
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,6 +78,7 @@ type Reverted[K Key] struct {
 	// Later has the rows that were left alone because of a write after Until, or one that the fold had not applied.
 	Later []K
 	// Lost has the rows that were left alone because their earlier value was purged, has expired or was rejected.
+	// That includes a value on which the function of a derived value fails.
 	Lost []K
 	// Unsure has the rows of Restored and Deleted whose state may be from up to 30 seconds before To, since the node skipped
 	// writes at that time. With ToRevision there are none: such a revert is refused.
@@ -172,6 +174,7 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 	if err != nil {
 		return 0, 0, fmt.Errorf("revert table %s: %w", v.t.Name, err)
 	}
+	refused := v.t.leaveOutUnusable(plan)
 	r, fence := v.t.journal, &fencing{token: o.FencingToken}
 	if !o.DryRun {
 		fenced := func(ctx context.Context, send func(context.Context, uint64) error) error {
@@ -202,12 +205,25 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 		err = r.fold.WaitApplied(ctx, Seq(to))
 	}
 	if err == nil {
-		err = plan.Err()
+		err = errors.Join(plan.Err(), refused)
 	}
 	if err != nil {
 		err = fmt.Errorf("revert table %s: %w", v.t.Name, err)
 	}
 	return Seq(from), Seq(to), err
+}
+
+// leaveOutUnusable keeps a revert from writing the values on which a derived value fails. It returns the first one's rejection.
+func (t *table) leaveOutUnusable(plan *journal.Plan) (first error) {
+	for i, s := range plan.Steps {
+		if s.Verdict != protocol.RevertWrite || !s.Then.Exists {
+			continue
+		}
+		if err := t.checkDerived(s.Key, s.Then.Bytes, s.Then.ContentType); err != nil {
+			plan.Steps[i].Verdict, first = protocol.RevertRejected, cmp.Or(first, err)
+		}
+	}
+	return first
 }
 
 func (v *view) planRevert(ctx context.Context, p rawPrefix, o RevertOptions) (plan *journal.Plan, err error) {

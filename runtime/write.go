@@ -16,6 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 var (
@@ -31,6 +32,7 @@ type writer struct {
 	fence  *fencing
 	err    error                 // of an option
 	reader *atomic.Pointer[Fold] // the fold that writes wait for, or nil
+	views  map[*desc]*view       // that fold's tables
 }
 
 func newWriter(b Bucket, d *desc, opts []WriterOption) *writer {
@@ -159,7 +161,26 @@ func (w *writer) encode(c *codec, k anyKey, m proto.Message, encode encodeFunc) 
 		return op, c.rejectPattern(u, bad)
 	}
 	op.Put = kv.PutOptions{TTL: w.o.ttl, ContentType: c.ContentType(op.Key)}
-	return op, nil
+	if v := w.views[w.desc]; v != nil {
+		err = v.t.checkDerived(op.Key, op.Value, op.Put.ContentType)
+	}
+	return op, err
+}
+
+// checkDerived returns a *Rejection if the function of a derived value fails on a value that is about to be written.
+// The function gets the row as nodes will read it. A caller's message may lack the key's fields, and must not be retained.
+func (t *table) checkDerived(key string, value []byte, contentType string) error {
+	if len(t.derivations) == 0 {
+		return nil
+	}
+	row, err := t.DecodeRecord(key, store.Record{Value: value, ContentType: contentType})
+	if err != nil {
+		return t.reject(&kv.Update{Key: key}, ValueDecode, err)
+	}
+	if rej := t.derive(key, 0, row).failure; rej != nil {
+		return rej
+	}
+	return nil
 }
 
 // send sends a put, create or update, and returns k and its new revision.

@@ -21,7 +21,7 @@ func (db DB[T]) Close() error { return db.Node.Close() }
 // Status returns how far the node has got, and what is failing. It does not contact the server.
 func (db DB[T]) Status() Status { return db.Node.Status() }
 
-// Handler returns the handler of /metrics, /readyz, /livez and the status page. It is read-only and shows no values.
+// Handler returns the handler of /metrics, /readyz, /livez and the status page. It is read-only and serves no rows.
 func (db DB[T]) Handler() *foldhttp.Server { return db.Node.Handler() }
 
 // Snapshot returns a view of all tables that later writes don't change. Read it with [DB.At], and close it when you are done.
@@ -119,7 +119,7 @@ func (p Projection[P]) Close() error { return p.Node.Close() }
 // Status returns how far the node has got, and what is failing. It does not contact the server.
 func (p Projection[P]) Status() Status { return p.Node.Status() }
 
-// Handler returns the handler of /metrics, /readyz, /livez and the status page. It is read-only and shows no values.
+// Handler returns the handler of /metrics, /readyz, /livez and the status page. It is read-only and serves no rows.
 func (p Projection[P]) Handler() *foldhttp.Server { return p.Node.Handler() }
 
 // Snapshot returns a view of all tables that later records don't change. Read it with Tables.At, and close it when you are done.

@@ -17,7 +17,7 @@ type Node struct {
 	http   *foldhttp.Server
 }
 
-// Handler returns the handler of /metrics, /readyz, /livez and the status page. It is read-only and shows no values.
+// Handler returns the handler of /metrics, /readyz, /livez and the status page. It is read-only and serves no rows.
 func (n *Node) Handler() *foldhttp.Server { return n.http }
 
 // Handler is [Node.Handler] for several nodes, with the HTTP settings of the first.

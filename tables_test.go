@@ -58,7 +58,7 @@ func TestAWriteReportsItsRejection(t *testing.T) {
 	db := foldtest.Open(t, naturalv1fold.Test, onSites(func(_ context.Context, events []naturalv1fold.SiteEvent) (err error) {
 		for _, e := range events {
 			if e.Op == fold.OpPut && e.Key.Tenant == "acme" {
-				err = errors.Join(err, fold.Reject(e, errors.New("secret reason")))
+				err = errors.Join(err, fold.Reject(e, errors.New("unknown tenant")))
 			}
 		}
 		return err
@@ -67,10 +67,10 @@ func TestAWriteReportsItsRejection(t *testing.T) {
 		t.Helper()
 		written, _ := errors.AsType[*fold.WrittenError](err)
 		rej, _ := errors.AsType[*fold.Rejection](err)
-		if written == nil || written.Revision.Seq() != last || rej == nil || rej.Revision != rejected || rej.Err.Error() != "secret reason" {
+		if written == nil || written.Revision.Seq() != last || rej == nil || rej.Revision != rejected || rej.Err.Error() != "unknown tenant" {
 			t.Fatalf("the write returns %v", err)
 		}
-		if strings.Contains(err.Error(), "secret") || !strings.Contains(fold.Hint(err), "write a valid one") {
+		if !strings.Contains(err.Error(), "HOOK: unknown tenant") || !strings.Contains(fold.Hint(err), "write a valid one") {
 			t.Errorf("error %q, hint %q", err, fold.Hint(err))
 		}
 	}

@@ -149,7 +149,7 @@ func (c *candidate) winAndCatchUp(ctx context.Context) (*elect.Term, error) {
 			return nil, cmp.Or(context.Cause(ctx), err)
 		}
 		c.Role.Unfit(err)
-		c.Log.Warn("fold: the winner of an election could not catch up; resigning", "err", withoutValue(err))
+		c.Log.Warn("fold: the winner of an election could not catch up; resigning", "err", fmt.Sprint(err))
 		elect.Sleep(ctx, c.TTL/4) // lets another candidate go first
 	}
 }

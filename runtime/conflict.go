@@ -17,7 +17,7 @@ type rejectedConflict struct {
 }
 
 func (e *rejectedConflict) Error() string {
-	return fmt.Sprintf("%v; the stored value is rejected: %s", e.conflict, withoutValue(e.stored))
+	return fmt.Sprintf("%v; the stored value is rejected: %v", e.conflict, e.stored)
 }
 
 func (e *rejectedConflict) Unwrap() []error { return []error{e.conflict, e.stored} }

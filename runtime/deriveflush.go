@@ -129,7 +129,7 @@ func (k *tableSink) reportRejection(t *table, rej *Rejection) {
 	stats.rejections++
 	k.stats.mu.Unlock()
 	if stats.warnRejected.allow() {
-		k.log.Warn("fold: the function of a derived value failed", "table", t.Name, "key", rej.Key, "revision", rej.Revision)
+		k.log.Warn("fold: the function of a derived value failed", "table", t.Name, "key", rej.Key, "revision", rej.Revision, "err", rej.Detail())
 	}
 	if f := k.events.Rejected; f != nil {
 		f(rej)

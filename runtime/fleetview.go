@@ -34,9 +34,10 @@ func (f *Fold) Received(page uint64) []byte { return f.follower.Receipts.Page(pa
 // Held is the result of Fold.Held.
 type Held struct {
 	protocol.Holding
-	// Value is the key's newest raw value, and Code why it was rejected.
-	Value []byte
-	Code  RejectCode
+	// Value is the key's newest raw value. Code and Detail say why it was rejected.
+	Value  []byte
+	Code   RejectCode
+	Detail string
 	// Keeps is true if the key's table keeps a row that ages out.
 	Keeps bool
 }
@@ -57,6 +58,7 @@ func (f *Fold) Held(key string) (h Held, err error) {
 	}
 	if halt, ok := errors.AsType[*HaltError](published.Err); ok && halt.Rejection.Key == key { // it was never stored
 		h.Revision, h.UnixNano, h.Value, h.Rejected, h.Code = halt.Rejection.Revision, 0, nil, true, halt.Rejection.Code
+		h.Detail = halt.Rejection.Detail()
 	}
 	return h, nil
 }
@@ -83,7 +85,7 @@ func (h *Held) read(g store.Snapshot, key string) error {
 	}
 	r, err := parseRejection(why)
 	if err == nil {
-		h.Code = r.Code
+		h.Code, h.Detail = r.Code, r.Detail()
 	}
 	return err
 }

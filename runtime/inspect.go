@@ -91,8 +91,8 @@ func (c *closeFuncs) take() []func() {
 	return append([]func(){closeOpen}, funcs...)
 }
 
-// LogValue implements slog.LogValuer. It omits Rejection.Err, which may quote the value.
-func (e *HaltError) LogValue() slog.Value { return slog.StringValue(withoutValue(e)) }
+// LogValue implements slog.LogValuer.
+func (e *HaltError) LogValue() slog.Value { return slog.StringValue(e.Error()) }
 
 // withoutValue returns the text of err without the Err of a Rejection in it.
 func withoutValue(err error) string {

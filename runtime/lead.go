@@ -112,7 +112,7 @@ func (l *leader) serve(t *elect.Term, work func(*elect.Term) error) (ok bool) {
 	go l.stepDownIfUnfit(t)
 	defer l.Role.Works(max(l.TTL, leastWorkGrace))()
 	if err := work(t); err != nil && t.Context().Err() == nil {
-		l.Log.Warn("fold: the leader's work failed; resigning", "err", withoutValue(err))
+		l.Log.Warn("fold: the leader's work failed; resigning", "err", fmt.Sprint(err))
 		l.Role.WorkFailed(err)
 		return false
 	}

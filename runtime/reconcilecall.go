@@ -26,7 +26,7 @@ func (r *reconciler) work(ctx context.Context, job reconcile.Job) reconcile.Resu
 	key := r.t.newKey()
 	row, revision, err := r.readRow(ctx, job.Key, key)
 	if err != nil {
-		return reconcile.Result{Outcome: reconcile.Outcome{Failed: true}, Error: withoutValue(fmt.Errorf("read the row: %w", err))}
+		return reconcile.Result{Outcome: reconcile.Outcome{Failed: true}, Error: fmt.Sprintf("read the row: %v", err)}
 	}
 	seen := r.digest(row)
 	if seen != reconcile.Unknown && !job.Needs(seen) {

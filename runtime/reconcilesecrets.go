@@ -2,6 +2,7 @@ package fold
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -28,7 +29,7 @@ type usedRowsKey struct{}
 func callHidingSecrets(ctx context.Context, given []proto.Message, f func(context.Context) error) reconcile.Result {
 	used := new(usedRows)
 	describe := func(err error) string {
-		text := withoutValue(err)
+		text := fmt.Sprint(err)
 		used.mu.Lock()
 		defer used.mu.Unlock()
 		return secret.ScrubText(text, slices.Concat(given, used.rows)...)

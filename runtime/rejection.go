@@ -104,6 +104,14 @@ func (r *Rejection) Error() string {
 
 func (r *Rejection) Unwrap() error { return r.Err }
 
+// Detail returns the text of Err as one line of at most 4096 bytes, or "" if Err is nil.
+func (r *Rejection) Detail() string {
+	if r.Err == nil {
+		return ""
+	}
+	return strings.Join(strings.Fields(rowcodec.Clip(r.Err.Error(), maxRejectionText)), " ")
+}
+
 const (
 	rejectionFormat = 1
 	// maxRejectionText bounds what is stored of Err's text, in bytes.
@@ -127,6 +135,15 @@ func (r *Rejection) AppendBinary(dst []byte) ([]byte, error) {
 		dst = append(dst, s...)
 	}
 	return dst, nil
+}
+
+// UnmarshalBinary decodes what AppendBinary has appended.
+func (r *Rejection) UnmarshalBinary(data []byte) error {
+	parsed, err := parseRejection(data)
+	if err == nil {
+		*r = *parsed
+	}
+	return err
 }
 
 // parseRejection decodes the stored form without retaining b. Err has only the text of the original error.

@@ -169,10 +169,10 @@ func (s *Session) registerWith(register func(context.Context, *Session) error, r
 		case errors.Is(err, ErrTaken):
 			if logged != ErrTaken.Error() { // the text of err changes with each revision of the row
 				logged = ErrTaken.Error()
-				s.f.sink.log.Info("fold: a session waits for a row that another owns", "reason", withoutValue(err))
+				s.f.sink.log.Info("fold: a session waits for a row that another owns", "reason", fmt.Sprint(err))
 			}
-		case ctx.Err() == nil && withoutValue(err) != logged:
-			logged = withoutValue(err)
+		case ctx.Err() == nil && fmt.Sprint(err) != logged:
+			logged = fmt.Sprint(err)
 			s.f.sink.log.Warn("fold: writing a session's rows failed; retrying", "err", logged, "hint", Hint(err))
 		}
 		return err

@@ -212,13 +212,13 @@ func (s *sinkStats) countEvents(b *follower.Batch, t *table) {
 	}
 }
 
-// warn logs what an operator should know about a counted batch. It leaves out Rejection.Err, which may quote the value.
+// warn logs what an operator should know about a counted batch.
 func (k *tableSink) warn(b *follower.Batch) {
 	s, p := &k.stats, parsedOf(b)
 	for _, r := range p.rejected {
 		if s.tables[r.table.position].warnRejected.allow() {
 			k.log.Warn("fold: value rejected", "table", r.table.Name, "key", r.rej.Key, "revision", r.rej.Revision,
-				"code", r.rej.Code.String(), "rejected_keys", r.table.rejectedKeys.Load())
+				"code", r.rej.Code.String(), "err", r.rej.Detail(), "rejected_keys", r.table.rejectedKeys.Load())
 		}
 	}
 	if len(p.unmatched) > 0 && s.warnUnmatched.allow() {

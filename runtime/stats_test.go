@@ -72,11 +72,11 @@ func TestTableStatusSurvivesRestart(t *testing.T) {
 	}
 }
 
-func TestWarningsHaveKeysButNoValues(t *testing.T) {
+func TestWarningsHaveKeysAndReasons(t *testing.T) {
 	inBubble(t, "once a minute", func(t *testing.T, log *kvtest.Log, s *faultStore) {
 		var out logText
 		o := withRecorder(&recorder{apply: func(_ context.Context, _ int, events []ft.RouteEvent) error {
-			return fold.Reject(events[0], errors.New("bad node: secret"))
+			return fold.Reject(events[0], errors.New("bad node"))
 		}})
 		o.fold.Logger = out.logger()
 		tb := start(t, log, s, o)
@@ -86,6 +86,7 @@ func TestWarningsHaveKeysButNoValues(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		out.want(t, 2, "table=Route key=route.t.a")
+		out.want(t, 2, `code=HOOK err="bad node"`)
 		out.want(t, 2, "key=stray.key")
 		out.want(t, 0, "secret")
 
@@ -93,8 +94,8 @@ func TestWarningsHaveKeysButNoValues(t *testing.T) {
 		out.want(t, 1, "fold: stopped")
 		halt, _ := errors.AsType[*fold.HaltError](tb.f.Err())
 		detail := halt.Rejection.Err.Error()
-		out.want(t, 0, halt.Rejection.Code.String()+": ")
-		if s := tb.f.Status(); strings.Contains(s.Error+s.FlushError, detail) || !strings.Contains(s.Error, "halted.AB") {
+		out.want(t, 2, halt.Rejection.Code.String()+": ") // the flush fails, and the fold stops
+		if s := tb.f.Status(); !strings.Contains(s.Error, detail) || !strings.Contains(s.Error, "halted.AB") {
 			t.Errorf("status: %+v", s)
 		}
 	})

@@ -210,7 +210,7 @@ func (f *Fold) fitness() Status {
 		s.WatchError, s.Hint = v.WatchErr.Error(), Hint(v.WatchErr)
 	}
 	if v.FlushErr != nil {
-		s.FlushError, s.Hint = withoutValue(v.FlushErr), Hint(v.FlushErr)
+		s.FlushError, s.Hint = fmt.Sprint(v.FlushErr), Hint(v.FlushErr)
 		s.FailingKeys = failingKeys(v.FlushErr)
 	}
 	if stuck != nil {
@@ -220,7 +220,7 @@ func (f *Fold) fitness() Status {
 		}
 	}
 	if v.Err != nil {
-		s.Error, s.Hint, s.Resumable = withoutValue(v.Err), Hint(v.Err), v.Resumable
+		s.Error, s.Hint, s.Resumable = fmt.Sprint(v.Err), Hint(v.Err), v.Resumable
 	}
 	s.Tables, s.Elections = f.sink.tableFitness(), f.elections()
 	return s

@@ -1,6 +1,7 @@
 package fold
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/condition"
@@ -50,7 +51,7 @@ func statusText(err error) string {
 	if err == nil {
 		return ""
 	}
-	return withoutValue(err)
+	return fmt.Sprint(err)
 }
 
 // elections returns the elections as their campaigns have recorded them.

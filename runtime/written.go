@@ -31,7 +31,7 @@ type WrittenError struct {
 }
 
 func (e *WrittenError) Error() string {
-	return fmt.Sprintf("written at revision %d, but not applied on this node: %s", e.Revision, withoutValue(e.Err))
+	return fmt.Sprintf("written at revision %d, but not applied on this node: %v", e.Revision, e.Err)
 }
 
 func (e *WrittenError) Unwrap() error { return e.Err }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -167,28 +168,45 @@ func printComparison(w io.Writer, c *fleet.Comparison) {
 	} else if len(c.Differences) > 0 {
 		fmt.Fprintf(w, "The rows of %s differ:\n", plural(len(c.Compared), "node"))
 	}
+	rejected := 0
 	for _, d := range c.Differences {
-		what := fmt.Sprintf("revision %d instead of %d", d.Have, d.Want)
-		switch {
-		case d.Have == d.Want:
-			what = fmt.Sprintf("a wrong value at revision %d", d.Have)
-		case d.Have == 0:
-			what = fmt.Sprintf("no row instead of revision %d", d.Want)
-		case d.Want == 0:
-			what = fmt.Sprintf("revision %d instead of no row", d.Have)
+		fmt.Fprintf(w, "  %s: %s, on %s\n", cli.Quote(d.Key), differenceText(c, d), fit(d.Nodes, 40))
+		if r := d.Rejection; r != nil {
+			rejected++
+			fmt.Fprintf(w, "    the newest value is rejected: %s\n", reasonText(r.Code, "", r.Detail))
 		}
-		fmt.Fprintf(w, "  %s: %s, on %s\n", cli.Quote(d.Key), what, fit(d.Nodes, 40))
 	}
 	if c.More {
 		fmt.Fprintln(w, "  The comparison stopped here; more keys may differ.")
 	}
-	if len(c.Differences) > 0 {
+	if len(c.Partial) > 0 {
+		fmt.Fprintf(w, "Not compared: what nodes of an earlier release serve for the keys that they reject, on %s\n", fit(c.Partial, 40))
+	}
+	if rejected > 0 {
+		fmt.Fprintln(w, "hint: write valid values to the rejected keys, or delete them; if the values are right, upgrade or correct the program")
+		fmt.Fprintln(w, "runbook: docs/guides/operating.md#foldrejected")
+	}
+	if len(c.Differences) > rejected {
 		fmt.Fprintln(w, "hint: write those keys again, or replace the stores of those nodes")
 		fmt.Fprintln(w, "runbook: docs/guides/operating.md#a-node-has-wrong-rows")
 	}
 	if len(c.Skipped) > 0 {
 		fmt.Fprintf(w, "Not compared: %s\nhint: they are missing, not live, behind or busy, or alone in their scope\n", fit(namesOf(c.Skipped), 66))
 	}
+}
+
+func differenceText(c *fleet.Comparison, d fleet.Difference) string {
+	switch {
+	case d.Rejection != nil && slices.Contains(c.Partial, d.Nodes[0]):
+		return fmt.Sprintf("an older row or none instead of revision %d", d.Want)
+	case d.Have == d.Want:
+		return fmt.Sprintf("a wrong value at revision %d", d.Have)
+	case d.Have == 0:
+		return fmt.Sprintf("no row instead of revision %d", d.Want)
+	case d.Want == 0:
+		return fmt.Sprintf("revision %d instead of no row", d.Have)
+	}
+	return fmt.Sprintf("revision %d instead of %d", d.Have, d.Want)
 }
 
 // reported adds the hint of err to a text result, and returns errReported with an exit code.

@@ -112,8 +112,11 @@ func TestFleetCommands(t *testing.T) {
 	if _, err := w.bucket.Put(bounded(t), "route.t.b", []byte("\xff"), kv.PutOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	expect("wait 4", cli.ExitFailed, "rejected route.t.b (VALUE_DECODE): a, b, c\n")
-	expect("wait", cli.ExitFailed, "up to revision 4: 0 applied, 3 rejected\n  rejected route.t.b (VALUE_DECODE): a, b, c\nhint")
+	const why = "proto: cannot parse invalid wire-format data\n"
+	expect("wait 4", cli.ExitFailed, "rejected route.t.b (VALUE_DECODE): a, b, c\n    "+why)
+	expect("wait", cli.ExitFailed, "up to revision 4: 0 applied, 3 rejected\n  rejected route.t.b (VALUE_DECODE): a, b, c\n    "+why+"hint")
+	expect("top", cli.ExitOK, "rejected: VALUE_DECODE in route.t.b\n  "+why)
+	expect("verify --fleet", cli.ExitFailed, "no row instead of revision 3, on b\n    the newest value is rejected: VALUE_DECODE: "+why)
 
 	nodes[2].nc.Close()
 	expect("wait 2 --timeout 2s", cli.ExitUnreachable, "missing: c\n")
@@ -142,6 +145,7 @@ func frameOf500() fleetFrame {
 			n.State, n.Problems, n.Applied, n.Rows = fold.StateWaiting, []string{"FoldWatchDown"}, n.Applied-uint64(i), new(uint64(84190+i%9))
 		case i >= 480:
 			n.Version, n.Problems, n.Key, n.Code = "v1.5.0", []string{"FoldRejected"}, "route.acme.shop", "VALIDATION"
+			n.Detail = "origin: value is required"
 		case i == 88:
 			n.State, n.Applied, n.Rows = fold.StateHydrating, 511002, new(uint64(31007))
 		}

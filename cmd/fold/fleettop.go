@@ -101,8 +101,8 @@ func (f fleetFrame) lines(width int) (lines []string, tones []health) {
 	add(healthy, "versions: %s", fit(versionsOf(f.Nodes, true), width-10))
 	f.addRoles(width, add)
 	for _, c := range causes {
-		if note := f.note(c, groups[c], width); note != "" {
-			add(healthy, "%s", note)
+		for line := range strings.Lines(f.note(c, groups[c], width)) {
+			add(healthy, "%s", strings.TrimSuffix(line, "\n"))
 		}
 	}
 	if len(causes) > 0 && causes[0].alert != "" {
@@ -111,13 +111,13 @@ func (f fleetFrame) lines(width int) (lines []string, tones []health) {
 	return lines, tones
 }
 
-// note returns a line with the details of a cause, or "".
+// note returns the lines with the details of a cause, or "".
 func (f fleetFrame) note(c cause, nodes []fleet.Node, width int) string {
 	switch c.alert {
 	case "FoldNodesMissing":
 		var names []string
 		for _, n := range nodes {
-			names = append(names, fmt.Sprintf("%s (%s)", n.Name, elapsed(n.Heartbeat, f.Time)))
+			names = append(names, fmt.Sprintf("%s (%s)", cli.Cell(n.Name), elapsed(n.Heartbeat, f.Time)))
 		}
 		return "last heartbeat: " + fit(names, width-16)
 	case "FoldFlushFailing":
@@ -132,7 +132,12 @@ func (f fleetFrame) note(c cause, nodes []fleet.Node, width int) string {
 			return "a hook fails on: " + strings.Join(slices.Compact(keys), ", ")
 		}
 	case "FoldRejected":
-		return fmt.Sprintf("rejected: %s in %s", nodes[0].Code, cli.Quote(nodes[0].Key))
+		n := nodes[max(slices.IndexFunc(nodes, func(n fleet.Node) bool { return n.Detail != "" }), 0)]
+		text := fmt.Sprintf("rejected: %s in %s\n", cli.Cell(n.Code), cli.Quote(n.Key))
+		for line := range strings.Lines(ansi.Wrap(cli.Cell(n.Detail), width-2, "")) {
+			text += "  " + line
+		}
+		return text
 	}
 	return ""
 }

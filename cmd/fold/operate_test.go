@@ -103,6 +103,7 @@ func (w *world) replace(t *testing.T) {
 
 func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
 	testkit.Long(t)
+	const why = "VALUE_DECODE: proto: cannot parse invalid wire-format data"
 	for kind := range kinds {
 		w, dir, export := abc(t), t.TempDir(), filepath.Join(t.TempDir(), "export")
 		f, path := w.serve(t, kind, dir, fold.Options{})
@@ -115,6 +116,7 @@ func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
 		holdsAll(t, w.expect(t, 0, "inspect", path), "4, 1 of them rejected")
 		holdsAll(t, w.expect(t, 0, "repair", "--explain", "--dir", path), "would resume")
 		holdsAll(t, w.expect(t, 0, "status", path, export), "test is live", "#foldrejected", ": artifact")
+		holdsAll(t, w.expect(t, 0, "status", path), "route.t.b: "+why)
 		until(t, func() bool { left, _ := filepath.Glob(filepath.Join(dir, ".*")); return left == nil })
 
 		schema := schemaFile(t, &foldtestv1.Route{})
@@ -122,7 +124,7 @@ func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
 			return w.expect(t, 0, "rows", at, "--schema", schema) + w.expect(t, 0, "rows", at, "--schema", schema, "--json")
 		}
 		live := rows(path)
-		holdsAll(t, live, "note\t4\t\"\\x1b[2J\\u009b\\n\"\n", "route.t.b\t5\t\"\\xff\"\trejected\n", `"value":"\u001b[2J\u009b\n"`,
+		holdsAll(t, live, "note\t4\t\"\\x1b[2J\\u009b\\n\"\n", "route.t.b\t5\t\"\\xff\"\trejected\t"+why+"\n", `"value":"\u001b[2J\u009b\n"`,
 			`"value_base64":"/w=="`, `"decode_error"`, `"message":{"tenant":"t","domain":"b","node_id":"n"}}}`)
 		if got := w.expect(t, 0, "rows", path, "route.>", "--keys", "--limit=2"); got != "route.t.a\nroute.t.b\n" {
 			t.Errorf("keys: %q", got)
@@ -131,7 +133,7 @@ func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
 		if stopped, exported := rows(path), rows(export); stopped != live || exported != live {
 			t.Errorf("live:\n%s\nstopped:\n%s\nexported:\n%s", live, stopped, exported)
 		}
-		holdsAll(t, w.expect(t, 1, "status", path), "not running", "1 key\n")
+		holdsAll(t, w.expect(t, 1, "status", path), "not running", "1 key\n", "route.t.b: "+why)
 	}
 }
 

@@ -48,6 +48,9 @@ type rowLine struct {
 	Redacted    bool            `json:"redacted,omitempty"`
 	DecodeError string          `json:"decode_error,omitempty"`
 	Rejected    bool            `json:"rejected,omitempty"`
+	Code        string          `json:"code,omitempty"`
+	Field       string          `json:"field,omitempty"`
+	Detail      string          `json:"detail,omitempty"`
 	Accepted    *rowLine        `json:"accepted,omitempty"`
 	Unconfirmed bool            `json:"unconfirmed,omitempty"`
 }
@@ -198,6 +201,9 @@ func (f *rowsFlags) format(row *foldhttp.Row, tables codecs) (string, error) {
 	if l.Unconfirmed {
 		value += "\tunconfirmed"
 	}
+	if l.Code != "" {
+		value += "\t" + reasonText(l.Code, l.Field, l.Detail)
+	}
 	return fmt.Sprintf("%s\t%d\t%s", cli.Quote(l.Key), l.Revision, value), nil
 }
 
@@ -225,6 +231,10 @@ func (f *rowsFlags) line(key string, row *foldhttp.Row, tables codecs) *rowLine 
 	}
 	t := tables.find(key)
 	hide := !f.showSecrets && t != nil && t.HasSecrets()
+	l.Code, l.Field, l.Detail = row.Code, row.Field, row.Detail
+	if hide && l.Detail != "" {
+		l.hideSecretsOfReason(row, t)
+	}
 	if row.Secret && !f.showSecrets && !hide { // there is no schema, or an older one than the store's
 		l.Redacted = true
 		return l
@@ -242,6 +252,21 @@ func (f *rowsFlags) line(key string, row *foldhttp.Row, tables codecs) *rowLine 
 		l.Bytes = row.Value
 	}
 	return l
+}
+
+// hideSecretsOfReason removes the secrets that t marks from the reason. The node has removed only those that its own schema marks.
+func (l *rowLine) hideSecretsOfReason(row *foldhttp.Row, t *rowcodec.Table) {
+	if !row.Secret {
+		l.Field = "" // it may have the key of a secret map
+	}
+	for r := row; r != nil; r = r.Accepted {
+		m := t.New()
+		if err := t.Decode(r.Value, r.ContentType, m); err != nil && !row.Secret {
+			l.Detail = secret.Placeholder
+			return
+		}
+		l.Detail = secret.ScrubText(l.Detail, m)
+	}
 }
 
 // decode sets Table and Message unless t is nil.

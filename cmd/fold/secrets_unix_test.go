@@ -151,7 +151,7 @@ var everyVerb = []struct {
 	{"top NODE", 0, false},
 	{"top --bucket test", 0, false},
 	{"wait --bucket test", 1, false},
-	{"verify --fleet --bucket test", 0, false},
+	{"verify --fleet --bucket test", 1, false}, // only one node has a last good row of login.b
 	{"get Login", 0, true},
 	{"get Login id=syntax", 0, true},
 	{"get Pem", 0, true},
@@ -392,4 +392,15 @@ func TestSecretsSurviveASchemaWithoutTheMark(t *testing.T) {
 	w.file("rows.yaml", `Login: {id: a, note: new, word: "[REDACTED]"}`)
 	w.expect(apply, 0)
 	w.holds("login.a", `{"id":"a","note":"new","word":"[REDACTED]"}`)
+}
+
+func TestSecretsOfANewerSchemaLeaveTheReasonsInRows(t *testing.T) {
+	w := newSecretWorld(t)
+	marked := schemaFile(t, w.tables()[0].Codec.New())
+	w.file("vault.proto", strings.ReplaceAll(secretSchema, "redact = true", "redact = false"))
+	f, node := w.start(t.TempDir(), slog.New(slog.DiscardHandler))
+	must(t, f.Close())
+	if out := w.expect("rows "+node+" --rejected --schema "+marked, 0, "can't use"); leaks(out) {
+		t.Error(out)
+	}
 }

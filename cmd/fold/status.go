@@ -41,6 +41,7 @@ only if it has caught up and applies updates, even if its /readyz accepts stale 
 				return cli.Usage("use a duration such as 1m", "--timeout and --wait must be positive, got %v and %v", f.timeout, wait)
 			}
 			s := p.awaitReady(ctx, args, f.timeout, wait)
+			s.askReasons(ctx, f.timeout)
 			p.Print(s, func(w io.Writer) {
 				for i, t := range s.Targets {
 					if i > 0 {
@@ -129,6 +130,7 @@ func (t *target) print(out io.Writer) {
 		cli.Line(w, "  log", s.Log.String())
 		cli.Line(w, "  tables", strings.Join(s.Tables, ", "))
 		cli.Line(w, "  rejected", unlessZero(s.Rejected, "key", "keys"))
+		t.printReasons(w, "")
 		cli.Line(w, "  unconfirmed", unlessZero(s.Unconfirmed, "row", "rows"))
 		switch {
 		case s.Audit == nil:
@@ -156,6 +158,7 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 		cli.Line(w, "    hint", p.Hint)
 		cli.Line(w, "    runbook", p.Runbook)
 	}
+	t.printReasons(w, f.Name)
 	cli.Line(w, "  process", fmt.Sprintf("%d on %s", t.Report.PID, t.Report.Host))
 	if m := f.Fleet; m != nil {
 		cli.Line(w, "  fleet", fmt.Sprintf("node %s, version %s", m.Name, m.Version))

@@ -42,8 +42,11 @@ type target struct {
 	Store  *storeSummary    `json:"store,omitempty"`
 	Error  string           `json:"error,omitempty"`
 	Hint   string           `json:"hint,omitempty"`
+	// Rejected has the first rejections.
+	Rejected []foldhttp.RejectedKey `json:"rejected,omitempty"`
 
-	code int
+	code   int
+	client *foldhttp.Client // of a running process
 }
 
 // storeSummary describes a store without reading its rows.
@@ -122,12 +125,13 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 	}
 	if isArtifact(arg) {
 		t.Kind = targetArtifact
-		t.Store, err = summarize(arg)
+		t.Store, err = t.summarize(ctx, arg)
 		return err
 	}
 	dir := arg
 	arg = place.FindRunning(ctx, dir)
-	r, err := foldhttp.NewClient(arg).Status(ctx)
+	t.client = foldhttp.NewClient(arg)
+	r, err := t.client.Status(ctx)
 	if err == nil {
 		t.Kind, t.Report = targetRunning, &r
 		if len(r.Folds) == 0 {
@@ -151,11 +155,12 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 	if !openStopped {
 		return nil
 	}
-	t.Store, err = summarize(place.Find(ctx, dir))
+	t.Store, err = t.summarize(ctx, place.Find(ctx, dir))
 	return err
 }
 
-func summarize(path string) (_ *storeSummary, err error) {
+// summarize reads a stopped store or an artifact, and sets t.Rejected.
+func (t *target) summarize(ctx context.Context, path string) (_ *storeSummary, err error) {
 	s, err := openStore(path, storeAuto)
 	if err != nil {
 		return nil, lockedError(err)
@@ -165,6 +170,7 @@ func summarize(path string) (_ *storeSummary, err error) {
 	if err := f.readMeta(s); err != nil {
 		return nil, err
 	}
+	t.Rejected = storedReasons(ctx, s)
 	rejected, _, err := rowcodec.LoadCounter(s, rowcodec.MetaRejected)
 	permit, _ := repair.ReadPermit(s.Info().Path) // the fold ignores an unreadable one too
 	return &storeSummary{

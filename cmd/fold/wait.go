@@ -163,13 +163,17 @@ func printRejectedKeys(w io.Writer, nodes []fleet.Node) {
 	}
 }
 
-// printGroups prints one line for the nodes with each reason.
+// printGroups prints one line for the nodes with each reason, and below it the error of the first that reports a rejection.
 func printGroups(w io.Writer, nodes []fleet.Node, reason func(fleet.Node) string) {
-	groups := map[string][]string{}
+	groups, details := map[string][]string{}, map[string]string{}
 	for _, n := range nodes {
-		groups[reason(n)] = append(groups[reason(n)], n.Name)
+		why := reason(n)
+		groups[why], details[why] = append(groups[why], n.Name), cmp.Or(details[why], n.Detail)
 	}
 	for _, why := range slices.Sorted(maps.Keys(groups)) {
 		fmt.Fprintf(w, "  %s: %s\n", cli.Cell(why), fit(groups[why], max(lineWidth-4-len(why), 24)))
+		if detail := details[why]; detail != "" {
+			fmt.Fprintf(w, "    %s\n", cli.Cell(detail))
+		}
 	}
 }

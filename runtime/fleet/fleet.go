@@ -5,8 +5,8 @@
 //	report, err := fl.WaitAll(ctx, fleet.Where("region", "eu"))
 //
 // A node takes part through [Join], or the option of that name in the module's root package. It keeps an entry in the
-// roster, a small bucket beside the data, and answers questions over core NATS. Answers have keys, codes and hashes, never
-// values, and no question changes a node. Asking needs no fold.
+// roster, a small bucket beside the data, and answers questions over core NATS. Answers have keys, hashes and the reasons
+// of rejections, but no rows. No question changes a node. Asking needs no fold.
 package fleet
 
 import (
@@ -19,6 +19,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
 	fold "github.com/typedfold/fold/runtime"
@@ -61,6 +62,8 @@ type Node struct {
 	// Key is a key that the node does not serve. Code is the fold.RejectCode if it rejected the value.
 	Key  string `json:"key,omitempty"`
 	Code string `json:"code,omitempty"`
+	// Detail is the beginning of that rejection's error, without secrets. A node of an earlier release leaves it out.
+	Detail string `json:"detail,omitempty"`
 	// Rejected has the first ten keys whose present values the node rejects, or fewer if they are long. RejectedKeys counts
 	// them all, or is 0 if the node does not report it. Only a wait with a Report.Head sets them.
 	Rejected     []string `json:"rejected,omitempty"`
@@ -72,11 +75,23 @@ type Node struct {
 	Elections []fold.ElectionStatus `json:"elections,omitempty"`
 	Sessions  fold.SessionStatus    `json:"sessions,omitzero"`
 
-	instance string
-	serving  protocol.Serving
-	older    bool   // it runs a release that does not answer about a head
-	overlaps bool   // see answer
-	haltedAt uint64 // see answer
+	instance    string
+	serving     protocol.Serving
+	older       bool   // it runs a release that does not answer about a head
+	overlaps    bool   // see answer
+	haltedAt    uint64 // see answer
+	showsServed bool   // see answer
+}
+
+// maxDetailBytes bounds Node.Detail, since all nodes may answer with it at once.
+const maxDetailBytes = 400
+
+// setRejection sets Key, Code and Detail.
+func (n *Node) setRejection(key string, code fold.RejectCode, detail string) {
+	if len(detail) > maxDetailBytes {
+		detail = rowcodec.Clip(detail, maxDetailBytes) + "..."
+	}
+	n.Key, n.Code, n.Detail = key, code.String(), detail
 }
 
 func (e entry) node() Node {
@@ -248,7 +263,7 @@ func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selecto
 				n.Heartbeat = listed.Heartbeat
 			}
 			n.instance, n.serving, n.Missing = a.Instance, a.Serving, false
-			n.haltedAt, n.overlaps = a.HaltedAt, a.Overlaps
+			n.haltedAt, n.overlaps, n.showsServed = a.HaltedAt, a.Overlaps, a.ShowsServed
 			if q.Head != nil && !a.OnHead {
 				n.older, n.serving = true, protocol.ServingBehind
 			}

@@ -127,7 +127,7 @@ func TestQuestionsChangeNothingAndRevealNoValue(t *testing.T) {
 	w.node("a", nodeConfig{})
 	b := w.node("b", nodeConfig{})
 	good := w.put("a", "secret")
-	w.expect(w.putRaw("route.t.b", "\x0a\x06secret"), ErrNotServed, "0 applied, 2 rejected") // the rejection quotes the tenant
+	w.expect(w.putRaw("route.t.b", "\xffsecret"), ErrNotServed, "0 applied, 2 rejected")
 	plant(t, b, kv.Update{Key: "route.t.a", Op: kv.OpPut, Version: kv.Revision(good.Seq()), Value: []byte("secret")})
 
 	for _, body := range []string{"", `{"kind": "status"}`, `{"kind": "sums", "keys": ["z", "a", ""]}`, `{"kind": "list", "from": "z", "to": "a"}`, `{"kind": "serves"}`, `{"kind": 1}`, `{"kind": "new"}`} {

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"sync"
@@ -12,7 +13,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// olderNode starts a node that knows neither heads nor receipts.
+// olderNode starts a node that knows no heads, no receipts and no questions about served rows.
 func (w *world) olderNode(name string, c nodeConfig) *testNode {
 	c.alone = true
 	n := w.node(name, c)
@@ -26,13 +27,15 @@ func (w *world) olderNode(name string, c nodeConfig) *testNode {
 		_, err := n.nc.Subscribe(w.ask(instance), func(msg *nats.Msg) {
 			var q question
 			if json.Unmarshal(msg.Data, &q) == nil {
-				q.Head = nil
+				q.Head, q.Served = nil, false
 				if q.Kind == askReceived {
 					q.Kind = "unknown"
 				}
 				msg.Data, _ = json.Marshal(q)
 			}
-			r.receive(channel{n.nc, "test"}, msg)
+			r.handle(channel{n.nc, "test"}, msg, func(body []byte) {
+				_ = msg.Respond(bytes.Replace(body, []byte(`"shows_served"`), []byte(`"unknown"`), 1))
+			})
 		})
 		check(w.t, err)
 	}

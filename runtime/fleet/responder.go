@@ -143,13 +143,13 @@ func (r *responder) answer(ctx context.Context, q request) {
 	}
 	switch q.Kind {
 	case askStatus:
-		q.reply(answer{Node: r.status(ctx, true)})
+		q.reply(answer{Node: r.status(ctx, true), ShowsServed: true})
 	case askServes:
 		r.answerServes(ctx, q)
 	case askReceived:
 		q.reply(answer{Received: r.fold.Received(q.Page)})
 	case askHeld:
-		q.reply(r.answerHeld(q.Keys))
+		q.reply(r.answerHeld(q.question))
 	case askSplit, askSums, askList:
 		select {
 		case r.scans <- q:
@@ -203,7 +203,8 @@ func (r *responder) servesHead(ctx context.Context, head served.Head) answer {
 	a := answer{OnHead: true, Serving: protocol.ServingBehind, Node: r.describe(&s)}
 	a.Node.Scope = scope
 	if halt, ok := errors.AsType[*fold.HaltError](r.fold.Err()); ok {
-		a.Node.Key, a.Node.Code, a.HaltedAt = halt.Rejection.Key, halt.Rejection.Code.String(), halt.Rejection.Revision
+		a.Node.setRejection(halt.Rejection.Key, halt.Rejection.Code, halt.Rejection.Detail())
+		a.HaltedAt = halt.Rejection.Revision
 		return a
 	}
 	if unread != nil {
@@ -255,7 +256,7 @@ func (r *responder) listRejected(ctx context.Context, n *Node) error {
 		}
 		size += len(x.Key)
 		if len(n.Rejected) == 0 {
-			n.Key, n.Code = x.Key, x.Code.String()
+			n.setRejection(x.Key, x.Code, x.Detail())
 		} else if len(n.Rejected) == maxRejected || size > maxRejectedBytes {
 			break
 		}
@@ -276,9 +277,9 @@ func (r *responder) serves(ctx context.Context, writes []write) answer {
 			s = protocol.Serves(protocol.Write{Log: w.Log, Revision: w.Revision, UnixNano: w.UnixNano, Removes: w.Removes}, h.Holding)
 		}
 		if s > a.Serving {
-			a.Serving, a.Node.Key, a.Node.Code = s, w.Key, ""
+			a.Serving, a.Node.Key, a.Node.Code, a.Node.Detail = s, w.Key, "", ""
 			if s == protocol.ServingRejected {
-				a.Node.Code = h.Code.String()
+				a.Node.setRejection(w.Key, h.Code, h.Detail)
 			}
 		}
 	}
@@ -325,7 +326,7 @@ func (r *responder) status(ctx context.Context, full bool) Node {
 	if full && s.RejectedKeys > 0 {
 		for x, err := range r.fold.Rejected(ctx) {
 			if err == nil {
-				n.Key, n.Code = x.Key, x.Code.String()
+				n.setRejection(x.Key, x.Code, x.Detail())
 			}
 			break
 		}
@@ -333,15 +334,28 @@ func (r *responder) status(ctx context.Context, full bool) Node {
 	return n
 }
 
-func (r *responder) answerHeld(keys []string) (a answer) {
-	for _, key := range keys {
+// answerHeld returns what the node has for each key. Asked what it serves for a single key, it adds why it rejects that.
+func (r *responder) answerHeld(q question) (a answer) {
+	for _, key := range q.Keys {
 		h, err := r.fold.Held(key)
 		if err != nil {
 			return answer{Failed: true}
 		}
-		x := held{Cursor: h.Cursor, Revision: h.Revision, Keeps: h.Keeps}
+		x := held{Cursor: h.Cursor, Revision: h.Revision, Keeps: h.Keeps, Rejected: q.Served && h.Rejected, NoTable: q.Served && !h.Follows}
 		if h.Revision != 0 || h.Value != nil {
 			x.Sum = keySum(key, h.Revision, h.Value)
+		}
+		if x.Rejected {
+			err := r.read(func(s *fold.Snapshot) (err error) {
+				x.Revision, x.Sum, err = lastGood(s.Raw(), key)
+				return err
+			})
+			if err != nil {
+				return answer{Failed: true}
+			}
+			if len(q.Keys) == 1 {
+				a.Node.setRejection("", h.Code, h.Detail)
+			}
 		}
 		a.Held = append(a.Held, x)
 	}

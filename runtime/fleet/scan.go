@@ -10,6 +10,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -65,10 +66,14 @@ func (r *responder) answerScan(ctx context.Context, q request, b *budget) {
 	cancel()
 	var a answer
 	visit := map[string]func(request, *answer) visitor{askSplit: splitter, askSums: summer, askList: lister}[q.Kind](q, &a)
-	bounds := store.WithPrefix(storeKey(""))
-	bounds.Lower = storeKey(q.From)
+	keyOf, sumOf := storeKey, newestSum
+	if q.Served {
+		keyOf, sumOf = layout.RejectionPrefix, rejectedSum
+	}
+	bounds := store.WithPrefix(keyOf(""))
+	bounds.Lower = keyOf(q.From)
 	if q.To != "" {
-		bounds.Upper = storeKey(q.To)
+		bounds.Upper = keyOf(q.To)
 	}
 	began, shown, size := time.Now(), time.Now(), 0
 	err := r.read(func(s *fold.Snapshot) error {
@@ -82,12 +87,8 @@ func (r *responder) answerScan(ctx context.Context, q request, b *budget) {
 					q.reply(answer{Working: true})
 				}
 			}
-			rec, bad := store.ParseRecord(value)
-			if bad != nil {
-				rec.Value = value // it then differs from the other nodes' record
-			}
-			rev := rec.Version.Seq()
-			return rev > q.Cut && rev <= cursor || visit(it.Key(), rowSum(it.Key(), rev, rec.Value)), err
+			rev, sum, sumErr := sumOf(s.Raw(), it.Key(), value)
+			return rev > q.Cut && rev <= cursor || visit(it.Key(), sum), cmp.Or(err, sumErr)
 		})
 	})
 	if err != nil {
@@ -95,6 +96,34 @@ func (r *responder) answerScan(ctx context.Context, q request, b *budget) {
 	}
 	q.reply(a)
 	b.spend(ctx, began)
+}
+
+// newestSum returns the revision and the sum of a stored record.
+func newestSum(_ store.Getter, storeKey, record []byte) (revision, sum uint64, _ error) {
+	rec, bad := store.ParseRecord(record)
+	if bad != nil {
+		rec.Value = record // it then differs from the other nodes' record
+	}
+	return rec.Version.Seq(), rowSum(storeKey, rec.Version.Seq(), rec.Value), nil
+}
+
+// rejectedSum returns the revision of a rejected value, and a sum of its key and of what reads return in its place.
+func rejectedSum(g store.Getter, storeKey, _ []byte) (revision, sum uint64, _ error) {
+	key := store.NATSKey(storeKey)
+	newest, _, err := store.RowHeader(g, key)
+	if err == nil {
+		_, sum, err = lastGood(g, key)
+	}
+	return newest.Version.Seq(), cmp.Or(sum, keySum(key, 0, nil)), err
+}
+
+// lastGood returns the revision and the sum of the row that reads return for a rejected key. Both are 0 if there is none.
+func lastGood(g store.Getter, key string) (revision, sum uint64, _ error) {
+	record, err := layout.Accepted(g, key)
+	if err != nil || record == nil {
+		return 0, 0, err
+	}
+	return newestSum(g, storeKey(key), record)
 }
 
 // visitor adds a row to an answer, and returns false to end the scan.

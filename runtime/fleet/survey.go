@@ -61,7 +61,7 @@ func (w *waiter) checkHalted(ctx context.Context, nodes []*Node) error {
 		if present[n.Key] == n.haltedAt {
 			n.serving, n.Rejected, n.RejectedKeys = protocol.ServingRejected, []string{n.Key}, 1
 		} else {
-			n.Key, n.Code = "", ""
+			n.Key, n.Code, n.Detail = "", "", ""
 		}
 	}
 	return nil
@@ -94,7 +94,7 @@ func (w *waiter) askAboutWrites(ctx context.Context, nodes []*Node) error {
 		a := worst[n.instance]
 		w.onWrites[n.instance] = a.Serving
 		if a.Serving > n.serving {
-			n.serving, n.Key, n.Code = a.Serving, a.Node.Key, a.Node.Code
+			n.serving, n.Key, n.Code, n.Detail = a.Serving, a.Node.Key, a.Node.Code, a.Node.Detail
 			n.State, n.Scope, n.Problems = a.Node.State, a.Node.Scope, a.Node.Problems
 		} else if n.Key == "" {
 			n.Key = a.Node.Key

@@ -16,6 +16,8 @@ import (
 // A comparison takes the nodes of one scope. One of them divides the keys into ranges, and each returns a sum for every
 // range. Where the sums differ, one node for each sum lists the range. The keys that differ there are only suspects, since
 // the nodes read at different moments. The bucket's leader then decides which node is wrong, if any.
+//
+// That pass compares the newest records, which every release can do. A second pass, in verifyserved.go, covers the rejected keys.
 
 const (
 	maxDifferences = 100
@@ -34,6 +36,8 @@ type Comparison struct {
 	// Skipped are missing, not live, behind or busy, or no other node has their scope.
 	Skipped     []Node       `json:"skipped,omitempty"`
 	Differences []Difference `json:"differences,omitempty"`
+	// Partial names those of Compared that reject values and run an earlier release. They don't tell what they serve in place of those.
+	Partial []string `json:"partial,omitempty"`
 	// More is true if the comparison stopped at 100 keys that differ.
 	More bool `json:"more,omitempty"`
 }
@@ -46,9 +50,18 @@ type Difference struct {
 	// evicted the key. If the two are equal, the values differ.
 	Have uint64 `json:"have,string"`
 	Want uint64 `json:"want,string"`
+	// Rejection is set if the nodes hold the key's newest value, but reject it. Have is then the revision that their reads
+	// return, and Want the newest that any node returns. For the nodes in Comparison.Partial, Have is unknown and 0.
+	Rejection *Rejection `json:"rejection,omitempty"`
 }
 
-// Verify compares the raw rows of the selected nodes that have the same scope, and returns the keys that are wrong. Writes
+// Rejection is why the first node of a Difference rejects a value. Its fields are those of Node, and empty if it did not answer.
+type Rejection struct {
+	Code   string `json:"code,omitempty"`
+	Detail string `json:"detail,omitempty"`
+}
+
+// Verify compares what the selected nodes of each scope hold and serve, and returns the keys that are wrong. Writes
 // may go on; keys that they change meanwhile are left out. Each node reads its whole store once or twice, and after 20 s of
 // such work slows down to a tenth of a core. A fault that all nodes share is not found.
 func (f *Fleet) Verify(ctx context.Context, where ...Selector) (*Comparison, error) {
@@ -83,6 +96,9 @@ type comparer struct {
 	cut      uint64
 	suspects []string
 	wrong    int // keys
+
+	served  bool   // this is the second pass
+	partial []Node // see Comparison.Partial; they are not in nodes during that pass
 }
 
 func (c *comparer) run(ctx context.Context) error {
@@ -108,6 +124,9 @@ func (c *comparer) run(ctx context.Context) error {
 	if err == nil {
 		err = c.confirm(ctx)
 	}
+	if err == nil && len(c.nodes) > 1 && c.wrong < maxDifferences {
+		err = c.compareServed(ctx)
+	}
 	c.result.More = c.result.More || c.wrong >= maxDifferences
 	if len(c.nodes) < 2 {
 		c.skip(func(Node) bool { return true })
@@ -128,14 +147,20 @@ func (c *comparer) skip(bad func(Node) bool) {
 // gather asks some nodes, and returns their answers by instance. It skips the nodes that give no valid one.
 func (c *comparer) gather(ctx context.Context, q question, nodes []Node, valid func(*answer) bool) (map[string]*answer, error) {
 	var instances []string
+	known := map[string]*answer{}
+	q.Cut, q.Served = c.cut, c.served
 	for _, n := range nodes {
-		instances = append(instances, n.instance)
+		if a := knownAnswer(n, q); a != nil {
+			known[n.instance] = a
+		} else {
+			instances = append(instances, n.instance)
+		}
 	}
-	q.Cut = c.cut
 	answers, err := c.collect(ctx, q, instances, instances, maxSilence)
 	maps.DeleteFunc(answers, func(_ string, a *answer) bool { return !valid(a) })
 	c.skip(func(n Node) bool { return answers[n.instance] == nil && slices.Contains(instances, n.instance) })
-	return answers, err
+	maps.Copy(known, answers)
+	return known, err
 }
 
 // split returns the bounds between the ranges, from the node with the most rows.
@@ -275,20 +300,34 @@ func (c *comparer) checkPage(ctx context.Context, keys []string) (found []Differ
 		heldBy := func(n Node) held { return answers[n.instance].Held[i] }
 		c.skip(func(n Node) bool { return heldBy(n).Cursor < e.Version.Seq() })
 		want, ok := c.expected(e, heldBy)
-		byRevision := map[uint64][]string{}
-		for _, n := range c.nodes {
-			if h := heldBy(n); ok && h.Sum != want.Sum {
-				byRevision[h.Revision] = append(byRevision[h.Revision], n.Name)
-			}
+		if !ok {
+			continue
 		}
-		for _, rev := range slices.Sorted(maps.Keys(byRevision)) {
-			found = append(found, Difference{Key: keys[i], Nodes: byRevision[rev], Have: rev, Want: want.Revision})
+		var ofKey []Difference
+		if c.served {
+			ofKey = c.servedDifferences(keys[i], heldBy)
+		} else {
+			ofKey = differencesFrom(want, keys[i], c.nodes, heldBy)
 		}
-		if len(byRevision) > 0 {
-			wrong = append(wrong, keys[i])
+		if len(ofKey) > 0 {
+			found, wrong = append(found, ofKey...), append(wrong, keys[i])
 		}
 	}
 	return found, wrong, err
+}
+
+// differencesFrom groups the nodes that don't have want by the revision that they have.
+func differencesFrom(want held, key string, nodes []Node, heldBy func(Node) held) (found []Difference) {
+	byRevision := map[uint64][]string{}
+	for _, n := range nodes {
+		if h := heldBy(n); h.Sum != want.Sum {
+			byRevision[h.Revision] = append(byRevision[h.Revision], n.Name)
+		}
+	}
+	for _, rev := range slices.Sorted(maps.Keys(byRevision)) {
+		found = append(found, Difference{Key: key, Nodes: byRevision[rev], Have: rev, Want: want.Revision})
+	}
+	return found
 }
 
 // expected returns what a node should hold for a key whose last message is e. For an evicted key that is what most nodes

@@ -90,7 +90,7 @@ func TestVerifyFindsWrongRowsUnderWrites(t *testing.T) {
 		kv.Update{Key: routeKey(2), Op: kv.OpDelete},
 		kv.Update{Key: routeKey(3), Op: kv.OpPut, Version: kv.Revision(1), Value: routeValue(3, "a")},
 		kv.Update{Key: "route.u.1", Op: kv.OpPut, Version: kv.Revision(1 << 40)})
-	want := "[{route.t.1 [b] 2 2} {route.t.2 [b] 0 3} {route.t.3 [b] 1 4} {route.u.1 [b] 1099511627776 0}]"
+	want := "[{route.t.1 [b] 2 2 <nil>} {route.t.2 [b] 0 3 <nil>} {route.t.3 [b] 1 4 <nil>} {route.u.1 [b] 1099511627776 0 <nil>}]"
 	if got := fmt.Sprint(w.verify().Differences); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -133,7 +133,7 @@ func TestVerifyFindsANodeWithoutEvictedRows(t *testing.T) {
 	check(t, err)
 	check(t, s.Purge(w.ctx))
 	plant(t, empty, lost...)
-	if c := w.verify(); len(c.Differences) != maxDifferences || !c.More || fmt.Sprint(c.Differences[0]) != "{route.t.0 [empty] 0 1}" {
+	if c := w.verify(); len(c.Differences) != maxDifferences || !c.More || fmt.Sprint(c.Differences[0]) != "{route.t.0 [empty] 0 1 <nil>}" {
 		t.Errorf("%+v", c)
 	}
 }

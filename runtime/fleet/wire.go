@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Questions and answers are JSON over core NATS. They hold keys, codes and hashes, never a value or the text of an error.
+// Questions and answers are JSON over core NATS. They hold keys, hashes and the reasons of rejections, but no row and no other error.
 
 const (
 	maxQuestion = 512 << 10 // bytes
@@ -66,6 +66,9 @@ type question struct {
 	// From is the first key of a range and To the one after it. Empty is no bound.
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
+	// Served asks about the rows that reads return, in place of the newest records. A scan then covers only the rejected keys.
+	// An older release ignores it.
+	Served bool `json:"served,omitempty"`
 	// MaxBytes is the size of the largest message on the asker's connection, or 0 from an older release.
 	MaxBytes int `json:"max_bytes,omitempty"`
 }
@@ -88,6 +91,8 @@ type answer struct {
 	Overlaps bool `json:"overlaps,omitempty"`
 	// OnHead means that Serving is about the question's Head.
 	OnHead bool `json:"on_head,omitempty"`
+	// ShowsServed, in a status, means that the node knows question.Served.
+	ShowsServed bool `json:"shows_served,omitempty"`
 	// HaltedAt is the revision of Node.Key if the fold has stopped because it rejected that value.
 	HaltedAt uint64      `json:"halted_at,omitempty"`
 	Received served.Page `json:"received,omitempty"`
@@ -109,6 +114,7 @@ func (a answer) encode(limit int) ([]byte, error) {
 		return body, err
 	}
 	n := &a.Node
+	n.Detail = ""
 	n.FailingKeys, n.Rejected = nil, n.Rejected[:min(len(n.Rejected), 1)]
 	if len(n.Scope) > maxLabelBytes { // equal scopes must stay equal
 		n.Scope = fmt.Sprintf("%.64s... (%x)", n.Scope, xxhash.Sum64String(n.Scope))
@@ -128,6 +134,10 @@ type held struct {
 	Revision uint64 `json:"rev,omitempty"`
 	Sum      uint64 `json:"sum,omitempty"`
 	Keeps    bool   `json:"keeps,omitempty"`
+	// Rejected means that Revision and Sum are of the last good row, and NoTable that the node has no table for the key.
+	// They are set only for question.Served.
+	Rejected bool `json:"rejected,omitempty"`
+	NoTable  bool `json:"no_table,omitempty"`
 }
 
 // channel is the subjects of one fleet on one connection.

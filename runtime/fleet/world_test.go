@@ -117,6 +117,7 @@ type nodeConfig struct {
 	bucket string
 	store  store.Store
 	alone  bool // it does not join
+	routes []fold.TableOption
 
 	js          jetstream.JetStream // default: a new connection
 	forgetAfter time.Duration
@@ -150,7 +151,7 @@ func (w *world) start(name string, c nodeConfig) *testNode {
 	}
 	c.Bucket, c.Logger = "test", slog.New(slog.NewTextHandler(&n.log, nil))
 	b := fold.NewBuilder(bucket, gatedStore{n.store, &n.gate}, c.Options)
-	_, err1 := ft.RegisterRoute(b)
+	_, err1 := ft.RegisterRoute(b, c.routes...)
 	_, err2 := ft.RegisterSession(b)
 	_, err3 := ft.RegisterHalted(b)
 	check(w.t, cmp.Or(err1, err2, err3))

@@ -32,7 +32,7 @@ type RejectedKey struct {
 	Record   *uint64 `json:"record,omitempty,string"`
 	Code     string  `json:"code"`
 	Revision uint64  `json:"revision,string"`
-	// Detail is the error of the decoder, validator or hook. It may quote the value, so only the socket serves it.
+	// Detail is the error of the decoder, validator, hook or derived value. It may quote the value, except for its secrets.
 	Detail string `json:"detail,omitempty"`
 }
 
@@ -66,7 +66,7 @@ func (v view) rejected(ctx context.Context, limit int, targets ...foldprom.Targe
 			if r.Key == "" {
 				k.Record = new(r.Revision - 1)
 			}
-			if v.only != nil && r.Err != nil {
+			if r.Err != nil {
 				k.Detail = r.Err.Error()
 			}
 			list.Keys = append(list.Keys, k)

@@ -25,6 +25,10 @@ type Row struct {
 	// that unless its derived value fails.
 	Rejected bool `json:"rejected,omitempty"`
 	Accepted *Row `json:"accepted,omitempty"`
+	// Code, Field and Detail say why Value was rejected, as in RejectedKey. A node of an earlier release leaves them out.
+	Code   string `json:"code,omitempty"`
+	Field  string `json:"field,omitempty"`
+	Detail string `json:"detail,omitempty"`
 	// Unconfirmed is true if the key may have been deleted; see fold.Fold.Unconfirmed.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// Secret is true if the key's table has a field with debug_redact. Value is complete nevertheless.
@@ -54,6 +58,9 @@ func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) er
 		if !row.Rejected {
 			return f(*row)
 		}
+		if err := row.readReason(g); err != nil {
+			return fmt.Errorf("key %q: %w", row.Key, err)
+		}
 		accepted, _, err := layout.LastGood(g, row.Key)
 		if accepted != nil && err == nil {
 			row.Accepted, err = parseRow(row.Key, accepted)
@@ -66,6 +73,16 @@ func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) er
 		}
 		return f(*row)
 	})
+}
+
+// readReason sets Code, Field and Detail.
+func (r *Row) readReason(g store.Getter) error {
+	stored, err := layout.Rejection(g, r.Key)
+	var rej fold.Rejection
+	if err == nil && rej.UnmarshalBinary(stored) == nil { // a damaged reason does not keep anyone from saving the row
+		r.Code, r.Field, r.Detail = rej.Code.String(), rej.Field, rej.Detail()
+	}
+	return err
 }
 
 func parseRow(key string, record []byte) (*Row, error) {

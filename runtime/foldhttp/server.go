@@ -2,7 +2,7 @@
 //
 //	go http.ListenAndServe("127.0.0.1:8081", foldhttp.Handler(f))
 //
-// The handler is read-only and has no authentication. It shows keys and error messages, but no values. Each fold also gets
+// The handler is read-only and has no authentication. It shows keys and error messages, but no rows. Each fold also gets
 // a Unix socket of mode 0600 at [SocketPath], which serves its rows too. The fold command uses that through a [Client].
 package foldhttp
 

@@ -35,11 +35,19 @@ func TestDeriveHidesSecretsOfStoredAndNewRows(t *testing.T) {
 		var log strings.Builder
 		db = foldtest.Open(t, vt.Test, bucket, disk, unchecked, logins.Option(), fold.Logger(slog.New(slog.NewTextHandler(&log, nil))))
 		written, listed := fmt.Sprint(put("fails"), put("panics")), ""
-		for rej, err := range db.Rejected(t.Context()) {
+		reader := db
+		db = foldtest.Open(t, vt.Test, bucket, unchecked)
+		if err := errors.Join(put("fails"), put("panics"), reader.Sync(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		for rej, err := range reader.Rejected(t.Context()) {
 			listed += fmt.Sprintln(rej, err)
 		}
 		synctest.Wait()
-		text := fmt.Sprint(written, listed, log.String(), db.Status())
+		text := fmt.Sprint(written, listed, log.String(), reader.Status())
+		if strings.Count(written, "log in with [REDACTED]") != 2 || !strings.Contains(log.String(), "log in with [REDACTED]") {
+			t.Errorf("a reason is missing in: %s", text)
+		}
 		if strings.Contains(text, "sesame") || strings.Count(listed, "log in with [REDACTED]") != 3 || !strings.Contains(text, "stored rows are not served") {
 			t.Errorf("the errors, the log and the status show: %s", text)
 		}

@@ -1,0 +1,71 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// strict configures a node that rejects the routes to the node "bad".
+func strict() nodeConfig {
+	apply := func(_ context.Context, events []ft.RouteEvent) error {
+		for _, e := range events {
+			if e.New.GetNodeId() == "bad" {
+				return fold.Reject(e, errors.New("no such node"))
+			}
+		}
+		return nil
+	}
+	return nodeConfig{routes: []fold.TableOption{fold.WithHooks(fold.Hooks[ft.RouteKey, *foldtestv1.Route]{Apply: apply})}}
+}
+
+func (w *world) wantDifferences(nodes int, want ...string) (c *Comparison) {
+	w.t.Helper()
+	w.eventually("all nodes are compared", func() bool {
+		c = w.verify()
+		return len(c.Compared) == nodes
+	})
+	var got []string
+	for _, d := range c.Differences {
+		got = append(got, fmt.Sprint(d.Key, d.Nodes, d.Have, d.Want, d.Rejection))
+	}
+	if !slices.Equal(got, want) {
+		w.t.Errorf("got  %q\nwant %q", got, want)
+	}
+	return c
+}
+
+func TestVerifyComparesWhatIsServed(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.put("a", "good")
+	first, second := w.node("a", strict()), w.node("b", strict())
+	w.put("a", "bad")
+	last := w.putRaw("route.t.never", "\xff")
+	check(t, errors.Join(first.WaitApplied(w.ctx, last), second.WaitApplied(w.ctx, last)))
+	w.wantDifferences(2)
+	w.node("late", strict())
+	w.wantDifferences(3, "route.t.a[late] 0 1 &{HOOK no such node}")
+	w.node("lenient", nodeConfig{})
+	w.wantDifferences(4, "route.t.a[late] 0 2 &{HOOK no such node}", "route.t.a[a b] 1 2 &{HOOK no such node}")
+}
+
+func TestVerifyComparesWhatOlderNodesServe(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.put("a", "bad")
+	w.node("new", strict())
+	w.olderNode("old", strict())
+	if c := w.wantDifferences(2); !slices.Equal(c.Partial, []string{"old"}) {
+		t.Errorf("compared in part: %v", c.Partial)
+	}
+	w.olderNode("lenient", nodeConfig{})
+	w.wantDifferences(3, "route.t.a[new] 0 1 &{HOOK no such node}", "route.t.a[old] 0 1 &{HOOK }")
+}

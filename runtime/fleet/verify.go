@@ -52,11 +52,11 @@ type Difference struct {
 	Want uint64 `json:"want,string"`
 	// Rejection is set if the nodes hold the key's newest value, but reject it. Have is then the revision that their reads
 	// return, and Want the newest that any node returns. For the nodes in Comparison.Partial, Have is unknown and 0.
-	Rejection *Rejection `json:"rejection,omitempty"`
+	Rejection *RejectReason `json:"rejection,omitempty"`
 }
 
-// Rejection is why the first node of a Difference rejects a value. Its fields are those of Node, and empty if it did not answer.
-type Rejection struct {
+// RejectReason is why the first node of a Difference rejects a value. Its fields are those of Node, and empty if it did not answer.
+type RejectReason struct {
 	Code   string `json:"code,omitempty"`
 	Detail string `json:"detail,omitempty"`
 }

@@ -91,16 +91,16 @@ func (c *comparer) isReported(key string, n Node) bool {
 }
 
 // rejectionOf returns why a node rejects the value of a key.
-func (c *comparer) rejectionOf(ctx context.Context, n Node, key string) (*Rejection, error) {
+func (c *comparer) rejectionOf(ctx context.Context, n Node, key string) (*RejectReason, error) {
 	if !n.showsServed {
-		return &Rejection{Code: n.Code}, nil
+		return &RejectReason{Code: n.Code}, nil
 	}
 	if !slices.ContainsFunc(c.nodes, func(other Node) bool { return other.instance == n.instance }) { // it has stopped answering
-		return &Rejection{}, nil
+		return &RejectReason{}, nil
 	}
 	answers, err := c.gather(ctx, question{Kind: askHeld, Keys: []string{key}}, []Node{n}, func(*answer) bool { return true })
 	if a := answers[n.instance]; a != nil {
-		return &Rejection{Code: a.Node.Code, Detail: a.Node.Detail}, err
+		return &RejectReason{Code: a.Node.Code, Detail: a.Node.Detail}, err
 	}
-	return &Rejection{}, err
+	return &RejectReason{}, err
 }

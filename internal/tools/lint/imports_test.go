@@ -101,7 +101,7 @@ var lower = map[string][]string{
 	"runtime/artifact/objects":              {},
 	"runtime/artifact/objects/*":            {"runtime/artifact/objects", "runtime/artifact/objects/blobstore"},
 	"runtime/artifact/objects/natsstore":    {"runtime/artifact/objects", "internal/natsperm", "internal/nats/jsapi"},
-	"runtime/repair":                        {"runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/repair":                        {"internal/fold/eviction", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime":                               belowRuntime,
 	validateTest:                            {},
 	validateTest + "/image":                 {"gen/go/fold/v1"},
@@ -182,6 +182,9 @@ func TestImportsGoOneWay(t *testing.T) {
 func upward(p *pkg, allowed []string) (problems []string) {
 	if slices.Contains(allowed, "internal/natsperm") {
 		allowed = slices.Concat(allowed, sideBuckets)
+	}
+	if slices.Contains(allowed, "runtime/repair") {
+		allowed = slices.Concat(allowed, lower["runtime/repair"])
 	}
 	if slices.Contains(allowed, "runtime/store") { // layout says what is in a store
 		allowed = slices.Concat(allowed, []string{"internal/store/layout"})

@@ -23,6 +23,8 @@
 //	                Default "fold". Empty: the code goes into the message's own package.
 //	keep_underscore true keeps an underscore at the start of that name, as in _typefold. By default it is removed,
 //	                since go build ./... skips such folders.
+//	remove_stale    the folders of the proto files and of the output, as in proto:gen. Generated files that a moved table
+//	                or a renamed proto file has left there are removed. It needs paths=source_relative.
 //	paths, module, M…  as for protoc-gen-go.
 package main
 
@@ -40,10 +42,12 @@ import (
 
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/foldgen"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/scaffold"
+	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/stale"
 )
 
 const usage = `protoc-gen-fold is a plugin: buf and protoc run it, and talk to it over standard input and output.
 See https://github.com/typedfold/fold for the options of a schema.
+The plugin's own options are package_suffix, keep_underscore and remove_stale.
 
   init [DIR [MODULE]]  write a first schema, a program and buf's files into DIR (default .), and generate their code;
                        outside a Go module, also make one named MODULE (default example.com/ and DIR's name)
@@ -91,6 +95,9 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	if res.Error == nil {
 		for _, text := range foldgen.Warnings(req) {
 			fmt.Fprintln(os.Stderr, text)
+		}
+		if err := stale.Remove(req, res); err != nil {
+			return fmt.Errorf("option remove_stale: %w", err)
 		}
 	}
 	wire, err = proto.Marshal(res)

@@ -20,12 +20,15 @@ const (
 	goPackage      = 11
 	tableKey       = 1
 	tableGoName    = 9
+	tableOnAgeOut  = 13
+	tableNoJournal = 15
 )
 
 // check finds conflicts between tables that are valid on their own.
 func (m *model) check(d *diagnostics) {
 	m.checkOptions(d)
 	m.checkRenamedOptions(d)
+	m.checkProjected(d)
 	m.checkOverlaps(d)
 	m.checkNames(d)
 	m.checkPackages(d)
@@ -104,12 +107,15 @@ func dependency(fd protoreflect.FileDescriptor, path string) int {
 	return -1
 }
 
-// checkOverlaps compares the keys of every two tables of a bucket, if one of them is to be generated.
+// checkOverlaps compares the keys of every two tables of a bucket or a projection, if one of them is to be generated.
 func (m *model) checkOverlaps(d *diagnostics) {
 	tables := slices.SortedFunc(slices.Values(m.tables), byPlace)
 	for i, b := range tables {
 		for _, a := range tables[:i] {
 			if !a.file.proto.Generate && !b.file.proto.Generate {
+				continue
+			}
+			if a.From != "" && a.file != b.file { // two projections, each with its own store
 				continue
 			}
 			witness, overlap := schema.Overlap(a.Table, b.Table)

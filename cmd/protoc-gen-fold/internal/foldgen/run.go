@@ -25,9 +25,10 @@ func Run(req *pluginpb.CodeGeneratorRequest) (res *pluginpb.CodeGeneratorRespons
 	var o options
 	flags.StringVar(&o.suffix, "package_suffix", "fold", "")
 	flags.BoolVar(&o.keepUnderscore, "keep_underscore", false, "")
+	flags.String("remove_stale", "", "") // for package stale
 	opts := protogen.Options{ParamFunc: func(name, value string) error {
 		if flags.Lookup(name) == nil {
-			return fmt.Errorf("unknown option %q; known are package_suffix, keep_underscore, paths, module and M<file>", name)
+			return fmt.Errorf("unknown option %q; known are package_suffix, keep_underscore, remove_stale, paths, module and M<file>", name)
 		}
 		if flags.Set(name, value) != nil {
 			return fmt.Errorf("option %s is %q; write true or false", name, value)

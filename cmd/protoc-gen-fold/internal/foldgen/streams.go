@@ -8,6 +8,8 @@ import (
 	"google.golang.org/protobuf/compiler/protogen"
 
 	"github.com/typedfold/fold/runtime/schema"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 const (
@@ -61,6 +63,28 @@ func (m *model) addStreams(f *file, d *diagnostics) {
 			if message.Desc.FullName() == md.FullName() {
 				add(message, false).tables = []*table{t}
 			}
+		}
+	}
+}
+
+// checkProjected finds options that have no effect on a projected table. The runtime accepts them, so that code which was
+// generated with them keeps working.
+func (m *model) checkProjected(d *diagnostics) {
+	for _, t := range m.tables {
+		if t.From == "" || !t.file.proto.Generate {
+			continue
+		}
+		refuse := func(number int32, option, why string) {
+			d.add(schema.Problem{
+				File: t.file.proto.Desc, Path: schema.OptionPath(t.message.Desc, number),
+				Message: fmt.Sprintf("table %s has both %s and from", t.message.Desc.Name(), option), Hint: "remove " + option + "; " + why,
+			})
+		}
+		if t.NoJournal {
+			refuse(tableNoJournal, "no_journal", "a projection has no journal")
+		}
+		if t.OnAgeOut == foldv1.OnAgeOut_ON_AGE_OUT_DROP {
+			refuse(tableOnAgeOut, "on_age_out", "a projected row stays until apply deletes it")
 		}
 	}
 }

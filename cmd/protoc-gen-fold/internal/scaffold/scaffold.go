@@ -66,6 +66,9 @@ func Init(ctx context.Context, dir, name string, log io.Writer) error {
 	}
 	if err == nil {
 		files[".gitignore"] = []byte("/data/\n/nats/\n")
+		if p.pluginLacks("remove_stale") {
+			files["buf.gen.yaml"] = withoutRemoveStale(files["buf.gen.yaml"])
+		}
 		err = p.write(files)
 	}
 	if err == nil {
@@ -124,7 +127,8 @@ func render(importPath string) (map[string][]byte, error) {
 func (p project) checkFree(files map[string][]byte) error {
 	var taken []string
 	for name, text := range files {
-		if have, err := os.ReadFile(p.path(name)); !errors.Is(err, fs.ErrNotExist) && !bytes.Equal(have, text) {
+		have, err := os.ReadFile(p.path(name))
+		if !errors.Is(err, fs.ErrNotExist) && !bytes.Equal(have, text) && !bytes.Equal(have, withoutRemoveStale(text)) {
 			taken = append(taken, name)
 		}
 	}
@@ -181,8 +185,7 @@ func (p project) generate() error {
 	if err := p.run("go", "mod", "tidy"); err != nil {
 		return err
 	}
-	// An existing module keeps its version of fold, which may be older than this program.
-	if help, err := p.output("go", "tool", "protoc-gen-fold", "--help"); err == nil && !strings.Contains(help, "\n  generate ") {
+	if p.pluginLacks("\n  generate ") {
 		fmt.Fprintln(p.log, "This module's fold is too old for go generate, so upgrade it, or run: buf generate")
 	}
 	if p.hasAbove("vendor/modules.txt") {
@@ -193,6 +196,17 @@ func (p project) generate() error {
 	}
 	return nil
 }
+
+// pluginLacks reports whether the help of the module's plugin lacks a text. An existing module keeps its version of fold, which
+// may be older than this program.
+func (p project) pluginLacks(text string) bool {
+	help, err := p.output("go", "tool", "protoc-gen-fold", "--help")
+	return err == nil && !strings.Contains(help, text)
+}
+
+var removeStaleLine = regexp.MustCompile(`(?m)^ *- remove_stale=.*\n`)
+
+func withoutRemoveStale(text []byte) []byte { return removeStaleLine.ReplaceAll(text, nil) }
 
 // hasAbove reports whether the directory or one above it has a file.
 func (p project) hasAbove(name string) bool {

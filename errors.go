@@ -17,6 +17,9 @@ var ErrStopped = runtime.ErrStopped
 // ErrInHook matches the error of a call that would wait for the hook from which it is made.
 var ErrInHook = runtime.ErrInHook
 
+// ErrUnknownEvent matches the error of a projection's Decide if the node's schema lacks the event of some record.
+var ErrUnknownEvent = runtime.ErrUnknownEvent
+
 // ErrNotCovered matches the error of a table's Log or Revert if the journal does not reach back to the requested time.
 var ErrNotCovered = runtime.ErrNotCovered
 

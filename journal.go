@@ -13,7 +13,7 @@ const (
 )
 
 // Journal bounds the journal: the values that the node has replaced, which a table's Log and Revert and the fold command
-// read. The default is 24 hours and 64 MiB. Journal(0, 0) keeps none, and so does a projection.
+// read. The default is 24 hours and 64 MiB. Journal(0, 0) keeps none. A projection refuses any other bounds.
 func Journal(maxAge time.Duration, maxBytes int64) Option {
 	return func(c *Config) { c.Journal = runtime.JournalOptions{MaxAge: maxAge, MaxBytes: maxBytes} }
 }

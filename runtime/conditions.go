@@ -83,6 +83,11 @@ var conditions = []conditionRow{
 		}),
 	},
 	{
+		Row:    condition.Row{Name: "wrong_rows", Short: "rows need a rebuild", Bars: needHead | condition.Ready | condition.Export, Patience: owners.CatchUpTimeout},
+		reason: NotReadyNotHydrated,
+		test:   findWrongRows,
+	},
+	{
 		Row: condition.Row{
 			Name: "loading", Short: "first load",
 			Bars: needHead | condition.Ready | condition.Export, Patience: owners.CatchUpTimeout,
@@ -155,6 +160,7 @@ var conditions = []conditionRow{
 			}
 		},
 	},
+	{Row: condition.Row{Name: "unknown_event", Short: "an event is unknown", Alert: condition.Impaired}, test: findUnknownEvent},
 	{Row: condition.Row{Name: "behind", Short: "over a minute behind", Alert: "FoldBehind", Delays: true}, test: findBehind},
 	{Row: condition.Row{Name: "mass_delete", Short: "mass delete", Alert: "FoldMassDelete"}, test: findMassDelete},
 	{Row: condition.Row{Name: "mass_change", Short: "mass change", Alert: "FoldMassChange"}, test: findMassChange},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -28,6 +29,8 @@ import (
 //
 // If f returns an error or no records, nothing is appended. Before it returns that result, Decide confirms that f did not
 // read stale rows: the result reflects every append that completed before the call.
+//
+// If the stream has an event that the schema lacks, the rows may be wrong. Decide then fails with [ErrUnknownEvent].
 //
 // A lost reply is resolved by reading the stream back. If that is not possible before ctx is done, the error matches
 // [ErrOutcomeUnknown]. An [*AppendedError] means that the records are in the stream. After any other error they are not.
@@ -52,7 +55,8 @@ func (p *Projection) decide(ctx context.Context, f func(store.Snapshot) ([][]byt
 	case r.Err != nil:
 		return end, &AppendedError{End: end, Err: cmp.Or(context.Cause(p.running), r.Err)}
 	}
-	for rej, err := range p.setAside(context.Background(), store.IterOptions{Lower: setAsideKey(r.Start + 1), Upper: setAsideKey(r.End + 1)}) {
+	own := store.IterOptions{Lower: projection.SetAsideKey(r.Start + 1), Upper: projection.SetAsideKey(r.End + 1)}
+	for rej, err := range p.setAside(context.Background(), own) {
 		if err == nil {
 			err = rej
 		}
@@ -68,7 +72,7 @@ func (f *Fold) untilStopped(ctx context.Context) (context.Context, context.Cance
 	return ctx, func() { stop(); cancel(nil) }
 }
 
-// currentSnapshot returns rows of the current version.
+// currentSnapshot returns rows of the current version that lack no event.
 func (p *Projection) currentSnapshot(ctx context.Context) (store.Snapshot, error) {
 	err := p.WaitHydrated(ctx)
 	if err == nil {
@@ -77,7 +81,15 @@ func (p *Projection) currentSnapshot(ctx context.Context) (store.Snapshot, error
 	if err = cmp.Or(p.stoppedError(), err); err != nil {
 		return nil, err
 	}
-	return p.snapshot()
+	snap, err := p.snapshot()
+	if err != nil {
+		return nil, err
+	}
+	if err := p.rebuilder.UnknownEvent(); err != nil { // after the snapshot, so that it covers all of its records
+		_ = snap.Close() // nothing was read
+		return nil, err
+	}
+	return snap, nil
 }
 
 // waitFor waits until the rows have reached a cursor.

@@ -26,7 +26,7 @@ const DefaultApplyCacheBytes = 32 << 20
 
 // ProjectionOptions configure a projection. The zero value is valid.
 type ProjectionOptions struct {
-	// Options are those of a fold, except that Bucket and Scope must be unset. Batch limits count records. Repair.Source
+	// Options are those of a fold, except that Bucket, Scope and Journal must be unset. Batch limits count records. Repair.Source
 	// supplies artifacts if the stream is trimmed, or under RepairRestore for every rebuild. Events.Rebuild also reports the
 	// records of a rebuild, with an empty Table. Mass deletes are reported only if MassDeleteAt is set.
 	Options
@@ -45,6 +45,8 @@ func (o ProjectionOptions) Validate() error {
 	switch {
 	case o.Bucket != "" || !o.Scope.IsAll():
 		return errors.New("options Bucket and Scope do not apply to a projection")
+	case o.Journal != (JournalOptions{}):
+		return errors.New("option Journal does not apply to a projection, whose history is its stream; remove the option")
 	case o.CacheBytes < 0:
 		return fmt.Errorf("option CacheBytes is %d; it must not be negative (0 selects the default)", o.CacheBytes)
 	}
@@ -75,6 +77,8 @@ type ProjectionBuilder struct {
 	bind  func(*Tx) applyFunc
 	lock  applyLock
 	err   error
+
+	release *projection.Release // set by start
 }
 
 // NewProjectionBuilder returns a builder, whose errors Project reports. It is for generated code.
@@ -154,6 +158,7 @@ func (b *ProjectionBuilder) start(ctx context.Context) (_ *Projection, err error
 	if err := errors.Join(b.b.errs...); err != nil {
 		return nil, err
 	}
+	b.release = b.newRelease()
 	f, err := b.open(ctx, b.b)
 	if errors.Is(err, ErrSchemaChanged) {
 		err = unservable{err}
@@ -162,13 +167,14 @@ func (b *ProjectionBuilder) start(ctx context.Context) (_ *Projection, err error
 		return nil, err
 	}
 	r := b.rebuilder(f)
+	f.rebuilder = r
 	cfg := b.followerConfig(f, r, b.lock, &f.sink.stats)
 	cfg.NewRepairer = func(to repair.Folder) follower.Repairer { r.Folder = to; return r }
 	served, err := r.Attach(ctx, f.store, &f.sink.commits)
 	if err != nil {
 		return nil, err
 	}
-	f.store, f.rebuilder = served, r
+	f.store = served
 	for _, t := range f.sink.tables {
 		t.served = served
 	}
@@ -183,9 +189,12 @@ func (b *ProjectionBuilder) start(ctx context.Context) (_ *Projection, err error
 	return p, f.OnClose(b.log.Close)
 }
 
-// open opens the tables in a store, after noting which of them are new to it.
+// open opens the tables in a store, after noting which of them are new to it or have changed.
 func (b *ProjectionBuilder) open(ctx context.Context, in *Builder) (*Fold, error) {
 	if err := projection.MarkIncomplete(ctx, in.store, in.name, b.tableNames()); err != nil {
+		return nil, err
+	}
+	if err := b.noteRefolds(ctx, in); err != nil {
 		return nil, err
 	}
 	if err := b.hideEarlierReasons(ctx, in.store); err != nil {
@@ -213,6 +222,7 @@ func (unservable) Hint() string {
 // followerConfig returns the configuration of a fold, with a stream as its source and a recordSink as its handler.
 func (b *ProjectionBuilder) followerConfig(f *Fold, source kv.Watcher, lock applyLock, counts *sinkStats) follower.Config {
 	k := &recordSink{tableSink: f.sink, recordApplier: b.newApplier(f, lock, b.o.CacheBytes), counts: counts, rows: [1]*follower.Batch{{}}}
+	k.rebuilder = f.rebuilder
 	f.sink.Parse(k.rows[0], 0)
 	cfg := f.followerConfig(source, nil)
 	cfg.Handler, cfg.Deriver, cfg.Fatal = k, k, isFinal
@@ -227,11 +237,17 @@ func (b *ProjectionBuilder) followerConfig(f *Fold, source kv.Watcher, lock appl
 func (b *ProjectionBuilder) rebuilder(f *Fold) *projection.Rebuilder {
 	r := &projection.Rebuilder{
 		Source: projection.Source{Log: b.log, PolledTail: new(atomic.Uint64)}, Version: b.o.Version, Tables: b.tableNames(), Options: b.o.Repair, Logger: f.sink.log,
-		Fits: f.sink.fits,
+		Fits: f.sink.fits, Release: b.release,
 		Project: func(ctx context.Context, s store.Store, from projection.Source, applied func(uint64)) error {
 			return b.projectAside(ctx, f, s, from, applied)
 		},
-		Prepare: func(ctx context.Context, s store.Store) error { _, err := b.openAside(ctx, s, nil); return err },
+		Prepare: func(ctx context.Context, s store.Store) error {
+			_, err := b.openAside(ctx, s, nil)
+			if errors.Is(err, ErrSchemaChanged) || errors.As(err, new(*HaltError)) {
+				return &projection.ApplyStopped{Err: err}
+			}
+			return err
+		},
 	}
 	r.Options.Chunk = cmp.Or(r.Options.Chunk, b.o.Batch.limits().MaxUpdates)
 	if fn := b.o.Events.Rebuild; fn != nil {

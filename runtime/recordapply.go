@@ -9,8 +9,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/fold/vocabulary"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // applyFunc is a projection's apply, bound to one Tx.
@@ -40,12 +43,14 @@ type recordApplier struct {
 	apply   applyFunc
 	logger  *slog.Logger
 	unknown map[string]bool // the names that were logged
+	release *projection.Release
+	unread  projection.Unread // of the records since it was last reset
 }
 
 func (b *ProjectionBuilder) newApplier(f *Fold, lock applyLock, cacheBytes int) *recordApplier {
 	a := &recordApplier{
 		applyLock: lock, stream: f.bucket, codec: b.codec, value: b.codec.Message.New().Interface(), logger: f.sink.log, unknown: map[string]bool{},
-		tx: Tx{rows: projection.NewRows(f.store, cacheBytes), tables: f.sink.tables},
+		tx: Tx{rows: projection.NewRows(f.store, cacheBytes), tables: f.sink.tables}, release: b.release,
 	}
 	a.tx.rows.ReadsRejected = f.sink.rejectedForPattern()
 	a.apply = b.bind(&a.tx)
@@ -58,6 +63,7 @@ func (a *recordApplier) run(u *kv.Update) (_ *Rejection, final bool, err error) 
 	a.tx.refused = nil
 	a.tx.secrets = nil
 	unknown, err := a.codec.DecodeKnown(u.Value, a.value)
+	words := a.unknownWords(u.Value, unknown, err)
 	if err != nil {
 		err = &rejectedRecord{Rejection{Code: ValueDecode, Err: err}}
 	} else {
@@ -68,7 +74,9 @@ func (a *recordApplier) run(u *kv.Update) (_ *Rejection, final bool, err error) 
 		case err == nil && a.tx.refused != nil:
 			return nil, true, a.tx.refused
 		case err == nil:
-			return a.notUnderstood(u, unknown), false, nil
+			rej := a.notUnderstood(u, unknown)
+			a.unread.Add(u.Version.Seq(), words, a.tx.rows.Wrote(), rej != nil)
+			return rej, false, nil
 		}
 	}
 	rejected, ok := errors.AsType[*rejectedRecord](err)
@@ -80,7 +88,17 @@ func (a *recordApplier) run(u *kv.Update) (_ *Rejection, final bool, err error) 
 		return nil, true, rej
 	}
 	a.tx.rows.Rollback()
+	a.unread.Add(rej.Revision, words, false, rej.Code == ValueDecode)
 	return rej, false, nil
+}
+
+// unknownWords returns what the schema lacks of a record. unknown and err are from DecodeKnown.
+func (a *recordApplier) unknownWords(body []byte, unknown string, err error) []vocabulary.Unknown {
+	binary := a.codec.Schema.Codec == foldv1.Codec_CODEC_PROTO
+	if binary && err == nil || unknown != "" {
+		return a.release.Words.Unknown(body)
+	}
+	return nil
 }
 
 // maxUnknownNames limits the warnings about names that the schema lacks.
@@ -96,7 +114,7 @@ func (a *recordApplier) notUnderstood(u *kv.Update, unknown string) *Rejection {
 	if unknown != "" && !a.unknown[unknown] && len(a.unknown) < maxUnknownNames {
 		a.unknown[unknown] = true
 		a.logger.Warn("fold: ignoring a part of a record that is not in the schema", "record", u.Version.Seq()-1, "part", unknown,
-			"hint", "if it was renamed, restore the old name or set it as json_name; if it is new, upgrade this node; then change Version")
+			"hint", "if it was renamed, restore the old name or set it as json_name; if it is new, upgrade this node")
 	}
 	if !lacksEvent {
 		return nil

@@ -3,7 +3,6 @@ package fold
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"runtime/debug"
 	"sync/atomic"
@@ -23,6 +22,8 @@ type recordSink struct {
 	*recordApplier
 	counts  *sinkStats   // for the records that are set aside; in a rebuild, those of the projection
 	created atomic.Int64 // the stream's creation time, as of the last watch
+	// rebuilder is nil in a rebuild or a replay, whose rows are not served.
+	rebuilder *projection.Rebuilder
 
 	rows [1]*follower.Batch // the updates of the flush in progress
 	recordFlush
@@ -196,16 +197,16 @@ func (k *recordSink) commitEarly(ctx context.Context) (err error) {
 	return k.store.Apply(ctx, &store.Batch{Updates: k.Derived(), Ops: ops}, kv.CursorAt(k.last.Revision))
 }
 
-func setAsideKey(revision uint64) []byte {
-	return binary.BigEndian.AppendUint64([]byte{byte(projection.SpaceSetAside)}, revision)
-}
-
 func (k *recordSink) BeginCommit(_ []*follower.Batch, ops []store.Op) ([]store.Op, error) {
 	for _, rej := range k.setAside[k.stored:] {
 		value, _ := rej.AppendBinary(nil) // its code is known
-		ops = append(ops, store.Op{Key: setAsideKey(rej.Revision), Value: value})
+		ops = append(ops, store.Op{Key: projection.SetAsideKey(rej.Revision), Value: value})
 	}
-	return k.tableSink.BeginCommit(k.rows[:], ops)
+	ops, err := k.tableSink.BeginCommit(k.rows[:], ops)
+	if err != nil {
+		return nil, err
+	}
+	return k.rebuilder.AppendOrigin(ops, k.store, &k.unread)
 }
 
 func (k *recordSink) Publish([]*follower.Batch) {
@@ -224,9 +225,11 @@ func (k *recordSink) Publish([]*follower.Batch) {
 		k.counts.mu.Unlock()
 	}
 	k.recordFlush = recordFlush{}
+	k.unread = projection.Unread{}
 }
 
 func (k *recordSink) publishRows() {
+	k.rebuilder.OriginSaved()
 	k.tableSink.Publish(k.rows[:])
 	rows := k.rows[0]
 	clear(rows.Updates)

@@ -65,6 +65,10 @@ type Status struct {
 	WatchUp     bool      `json:"watch_up"`
 	// Projection is true if the fold follows a stream.
 	Projection bool `json:"projection,omitempty"`
+	// WrongRows says why a projection is not ready until it has rebuilt the rows of another release.
+	WrongRows string `json:"wrong_rows,omitempty"`
+	// UnknownEvent names a record whose event a projection's schema lacks; see [ErrUnknownEvent].
+	UnknownEvent string `json:"unknown_event,omitempty"`
 	// OriginLostSince is set while the bucket is a mirror that receives nothing from its origin, not even heartbeats.
 	OriginLostSince time.Time `json:"origin_lost_since,omitzero"`
 	// FenceLacksBatches is true if the bucket has been fenced, and no longer allows the atomic batches that change its token.
@@ -182,6 +186,10 @@ func (f *Fold) fitness() Status {
 	}
 	if f.rebuilder != nil {
 		s.Head = max(s.Head, f.rebuilder.PolledTail.Load())
+		s.WrongRows = f.rebuilder.WrongRows()
+		if err := f.rebuilder.UnknownEvent(); err != nil {
+			s.UnknownEvent = err.Error()
+		}
 	}
 	s.Resumed, s.Closed, s.Fleet = v.Resumed, f.shut.Load(), f.fleet.Load()
 	s.Starting, s.CatchingUp = v.Starting, v.CatchingUp

@@ -55,7 +55,11 @@ func (t *trial) applyOne(u *kv.Update) (failure *ApplyError) {
 		}
 	}()
 	t.tx.rows.Begin(u)
+	t.unread = projection.Unread{}
 	if _, _, err := t.run(u); err != nil {
+		return &ApplyError{Err: err}
+	}
+	if err := t.release.UnknownEvent(&t.unread); err != nil { // it would end the decisions of every node
 		return &ApplyError{Err: err}
 	}
 	return nil

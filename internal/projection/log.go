@@ -6,6 +6,8 @@
 //	decide.go    conditional appends, which concurrent decisions share
 //	area.go      a second set of rows in the same store
 //	rebuild.go   the follower's repair: rebuild in an area, then take over
+//	origin.go    what a store records of the releases that computed its rows
+//	release.go   whether this release would compute the same
 //
 // The revision of a record is its number plus one. So a cursor is the number of records applied, which is also the number
 // that the next append must match.

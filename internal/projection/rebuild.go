@@ -19,7 +19,7 @@ import (
 )
 
 // Rebuilder is the follower's watcher and repairer for a projection. Rows that can't go on, because they are of another
-// version or the stream was trimmed or replaced, all get the same repair:
+// version or schema, or the stream was trimmed or replaced, all get the same repair:
 //
 //  1. The projection runs again in an area, from the first record or from an artifact, until it has caught up.
 //  2. One commit makes that area the one that is served.
@@ -30,6 +30,7 @@ import (
 type Rebuilder struct {
 	Source
 	Version string
+	Release *Release
 	// Tables are the full names of the tables' messages.
 	Tables  []string
 	Options repair.Options
@@ -50,6 +51,12 @@ type Rebuilder struct {
 	replayed  *area
 	replaying sync.Mutex
 	progress  atomic.Pointer[repair.Progress]
+
+	// These describe the served rows.
+	verdict      atomic.Pointer[verdict]
+	unknownEvent atomic.Pointer[error]
+	adopted      atomic.Bool
+	unsaved      atomic.Pointer[origin] // from their adoption until the next commit
 }
 
 // Attach records the version in a new store, removes what a crash has left, and returns the store for reads. commits is
@@ -77,6 +84,11 @@ func (r *Rebuilder) Attach(ctx context.Context, s store.Store, commits sync.Lock
 	if err != nil {
 		return nil, err
 	}
+	_, v, err := r.judgeServed(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r.outdated = r.outdated || v.Fitness != Sound
 	return r.served, replayed.clear(ctx)
 }
 
@@ -125,6 +137,9 @@ func (r *Rebuilder) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, err
 		return nil, outdated(fmt.Sprintf("the rows are of version %q, and need a rebuild for version %q", version, r.Version))
 	}
 	if err := r.checkTables(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.adoptServed(ctx); err != nil {
 		return nil, err
 	}
 	w, err := r.Source.Open(ctx, req)
@@ -228,9 +243,14 @@ func (r *Rebuilder) build(ctx context.Context, q repair.Request, report *repair.
 		return err
 	}
 	a := r.served.rebuilt
-	if why, err := r.usable(ctx, a, a.Cursor()); err != nil {
+	why, err := r.usable(ctx, a, a.Cursor())
+	if err == nil && why == "" {
+		why, err = r.adoptArea(ctx, a, info)
+	}
+	if err != nil {
 		return err
-	} else if why != "" {
+	}
+	if why != "" {
 		r.progress.Store(&repair.Progress{Stage: "preparing a rebuild"})
 		if report.Artifact, err = r.seed(ctx, a, info, 0); err != nil {
 			return err
@@ -250,17 +270,32 @@ func (r *Rebuilder) build(ctx context.Context, q repair.Request, report *repair.
 		}
 		return r.refuse(info, err, "reads still serve the earlier rows; correct apply and restart, or go back to the earlier Version")
 	}
-	if err := a.commitOuter(ctx, []store.Op{{Key: store.MetaKey(metaTakeover), Value: []byte{1}}}); err != nil {
+	if err := r.takeOver(ctx, a); err != nil {
 		return err
 	}
-	r.served.serve(a)
 	if logChanged(changed) {
 		r.newHistory(changed)
 	}
 	return nil
 }
 
-// ApplyStopped marks an error of Rebuilder.Project that another attempt would repeat.
+// takeOver serves the rebuild area.
+func (r *Rebuilder) takeOver(ctx context.Context, a *area) error {
+	o, err := storedOrigin(a)
+	if err != nil {
+		return err
+	}
+	if err := a.commitOuter(ctx, []store.Op{{Key: store.MetaKey(metaTakeover), Value: []byte{1}}}); err != nil {
+		return err
+	}
+	r.noteUnread(&o.Unread)
+	r.adopted.Store(false)
+	r.unsaved.Store(nil)
+	r.served.serve(a)
+	return nil
+}
+
+// ApplyStopped marks an error of Rebuilder.Project or Prepare that another attempt would repeat.
 type ApplyStopped struct{ Err error }
 
 func (e *ApplyStopped) Error() string { return e.Err.Error() }
@@ -276,7 +311,10 @@ func (r *Rebuilder) moveIntoPlace(ctx context.Context, report *repair.Report) (o
 	if err := diff(ctx, s, a, SpaceSetAside, w.add); err != nil {
 		return out, err
 	}
-	version, _, err := VersionOf(a)
+	o, err := storedOrigin(a)
+	if err == nil {
+		w.ops, err = o.appendOps(w.ops, s)
+	}
 	out.Cursor = a.Cursor()
 	if err == nil {
 		out.Known, err = store.LogOf(a)
@@ -288,7 +326,7 @@ func (r *Rebuilder) moveIntoPlace(ctx context.Context, report *repair.Report) (o
 	if err != nil {
 		return out, err
 	}
-	ops := append(w.ops, versionOp(version), incompleteOp(lacking), store.Op{Key: store.MetaKey(store.MetaLog), Value: out.Known.AppendBytes(nil)},
+	ops := append(w.ops, versionOp(o.Version), incompleteOp(lacking), store.Op{Key: store.MetaKey(store.MetaLog), Value: out.Known.AppendBytes(nil)},
 		store.Op{Key: store.MetaKey(metaTakeover), Delete: true}, store.Op{Key: a.inner.key(store.MetaKey(metaVersion)), Delete: true})
 	a.commits.Lock()
 	err = s.Apply(ctx, &store.Batch{Ops: ops}, out.Cursor)

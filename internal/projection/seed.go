@@ -35,6 +35,9 @@ func (r *Rebuilder) seed(ctx context.Context, a *area, info kv.LogInfo, before u
 	reasons := ""
 	for _, m := range candidates {
 		why, err := r.restore(ctx, a, m)
+		if err == nil && why == "" {
+			why, err = r.adoptArea(ctx, a, info)
+		}
 		if errors.Is(err, repair.ErrArtifactInvalid) {
 			why = err.Error()
 		} else if err != nil || why == "" {
@@ -43,7 +46,7 @@ func (r *Rebuilder) seed(ctx context.Context, a *area, info kv.LogInfo, before u
 		reasons += fmt.Sprintf("; artifact %q: %s", m.ID, why)
 	}
 	if whole {
-		return "", a.Apply(ctx, &store.Batch{Ops: []store.Op{versionOp(r.Version)}}, kv.Cursor{})
+		return "", r.beginArea(ctx, a)
 	}
 	return "", r.refuse(info, fmt.Errorf("%w: the stream is trimmed, and there is no usable artifact%s", kv.ErrCursorExpired, reasons), r.trimmedHint(info))
 }
@@ -53,6 +56,9 @@ func (r *Rebuilder) trimmedHint(info kv.LogInfo) string {
 	export := fmt.Sprintf("a node runs version %q and has applied at least %d records, export an artifact there and set Repair.Source to where it is", r.Version, info.First-1)
 	if stored, _, err := VersionOf(r.served); err == nil && stored != r.Version && !r.served.Cursor().IsNone() {
 		return fmt.Sprintf("a new version can't be built from a trimmed stream: go back to version %q, whose rows this store still has; or, if %s", stored, export)
+	}
+	if why := r.WrongRows(); why != "" {
+		return fmt.Sprintf("%s, and a trimmed stream can't rebuild the rows: go back to the earlier release; or, if %s", why, export)
 	}
 	return "if " + export + "; if none does, set Version to that of a node or an artifact that has, since a new version can't be built from a trimmed stream"
 }

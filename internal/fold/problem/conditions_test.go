@@ -37,6 +37,8 @@ func examples(now time.Time) map[string]example {
 		"stuck":                {frozen, func(s *status) { s.Stuck = &fold.Stuck{} }},
 		"failing":              {frozen, func(s *status) { s.Failures = 1 }},
 		"projection_blocked":   {frozen + " ready", func(s *status) { s.Projection, s.Hydrated, s.State = true, false, fold.StateStopped }},
+		"wrong_rows":           {stale + " ready export", func(s *status) { s.WrongRows = "a row is rejected" }},
+		"unknown_event":        {"", func(s *status) { s.UnknownEvent = "record 1" }},
 		"loading":              {stale + " ready export", func(s *status) { s.Hydrated, s.Resumed = false, false }},
 		"starting":             {stale + " ready", func(s *status) { s.Hydrated, s.Starting = false, true }},
 		"not_hydrated":         {stale, func(s *status) { s.Projection, s.Hydrated = true, false }},

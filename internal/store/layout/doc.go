@@ -47,7 +47,7 @@
 //	migrate     each table's schema., fields., owned. and earlier.
 //	index       index., for each index that is built, and for the rules that each table's rows have passed
 //	journal     journal, which counts the commits
-//	projection  projection, takeover, incomplete
+//	projection  projection, takeover, incomplete, origin
 //	runtime     scrubbed, once the reasons in space x hold no secrets
 //
 // # Files

@@ -73,7 +73,8 @@ var lower = map[string][]string{
 	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
 	"internal/fold/derive":       append([]string{"internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/fold/migrate":      append([]string{"internal/fold/derive", "internal/fold/resident", "internal/fold/index", "internal/fold/rowcodec"}, belowRowCodec...),
-	"internal/projection":        append([]string{"internal/fold/rowcodec", "runtime/repair"}, belowRowCodec...),
+	"internal/projection":        append([]string{"internal/fold/rowcodec", "runtime/repair", "internal/fold/vocabulary"}, belowRowCodec...),
+	"internal/fold/vocabulary":   {},
 	"internal/store/turns":       {},
 	"internal/fold/wire":         {},
 	"internal/fold/secret":       {},
@@ -141,7 +142,7 @@ var belowPlan = append([]string{
 var belowRuntime = []string{
 	"internal/fold/plan", "internal/fold/bulk",
 	"internal/store/erase", "internal/fold/trim", "internal/fold/reconcile", "internal/fold/derive",
-	"internal/fold/badrow", "internal/fold/restart", "internal/fold/roles",
+	"internal/fold/badrow", "internal/fold/restart", "internal/fold/roles", "internal/fold/vocabulary",
 	"internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",
 	"gen/go/fold/v1", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",

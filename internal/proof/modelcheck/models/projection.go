@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -241,6 +242,7 @@ func projectionModels() []modelcheck.Case {
 		modelcheck.CaseOf(pjModel(pjForge{}), modelcheck.Options{}),
 		modelcheck.CaseOf(flModel(flForge{}), modelcheck.Options{}),
 		modelcheck.CaseOf(sbModel(sbForge{}), modelcheck.Options{}),
+		modelcheck.CaseOf(prlModel(projection.Fitness.MayGoOn), modelcheck.Options{}),
 	}
 }
 
@@ -258,5 +260,5 @@ func projectionMutations() (all []modelcheck.Mutation) {
 	add("an earlier lost reply is forgotten", pjTruthful, pjForge{doubt: func(a protocol.DecideAnswer) bool { return a == protocol.DecideUnknown }})
 	add("no record is taken for another's", pjOnce, pjForge{readBack: func(exists, _ *bool) { *exists = true }}, pjTruthful)
 	add("the ID is not compared", pjTruthful, pjForge{readBack: func(_, own *bool) { *own = true }})
-	return slices.Concat(all, followMutations(), sharedBatchMutations())
+	return slices.Concat(all, followMutations(), sharedBatchMutations(), projectionReleaseMutations())
 }

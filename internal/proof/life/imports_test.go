@@ -40,7 +40,10 @@ func TestImports(t *testing.T) {
 			[]string{"./internal/proof/life/judge", records, "./internal/testkit", "./internal/testkit/natstest"},
 		},
 		{"a node uses only the root package and generated code", "./node", "Imports", []string{".", records, generated, generated + "/lifev1fold", nextRelease}},
-		{"so does a trial", "./trial", "Imports", []string{".", records, generated, generated + "/lifev1fold", strings.TrimSuffix(nextRelease, "/lifev2fold"), nextRelease}},
+		{
+			"so does a trial, apart from the schemas of a rollout", "./trial", "Imports",
+			[]string{".", records, "./internal/proof/life/release", generated, generated + "/lifev1fold", strings.TrimSuffix(nextRelease, "/lifev2fold"), nextRelease},
+		},
 	} {
 		if got := ownPackages(t, rule.dir, rule.field); !slices.Equal(got, rule.want) {
 			t.Errorf("%s: %s has %q, want %q", rule.why, rule.dir, got, rule.want)

@@ -23,6 +23,8 @@ var answers = []answer{
 		record.AfterNewBucket, "stopped: true, rows old and old, then absent and new",
 	},
 	{"Schema change", "a new table and its index have the stored rows", record.AfterNewTable, "row old, 1 in the index, 1 rejected"},
+	{"Same release, same rows", "upgraded nodes serve what a new one does", record.AfterRollout, "kept at 1, changed at 3, added at 4, 1 rejected"},
+	{"Same release, same rows", "nodes that were rolled back serve what a new one does", record.AfterRollback, "kept at 1, 3 rejected"},
 	{"Full disk", "commits wait for room, and reads go on", record.OnAFullDisk, "row old, then new"},
 	{"Locking", "a store in use does not open", record.OnASecondOpen, "refused: true, row old"},
 	{"Names", "a silent owner's context ends before its name is taken", record.WhenTheNameIsTaken, "ended: true"},

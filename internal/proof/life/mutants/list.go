@@ -131,6 +131,11 @@ var All = []Mutant{
 		Event: "restart a node", Check: "with NATS, only once caught up",
 	},
 	{
+		Name: "retry", Guarantee: "Same release, same rows", Fault: "Open does not try rejected values again",
+		File: "internal/fold/migrate/decide.go", At: "func Decide(", Then: "if k.Rejected { newest = func() bool { return false } }",
+		Event: "roll out an enum value", Check: "upgraded nodes serve what a new one does",
+	},
+	{
 		Name: "wait", Guarantee: "Fleet", Fault: "fold wait passes though a node is missing",
 		File: "cmd/fold/wait.go", At: "fl.WaitAll(", Then: "if r != nil && len(r.Missing) > 0 { err = nil }",
 		Event: "cut a node off", Check: "after fold wait, every node serves the bucket",

@@ -27,6 +27,8 @@ const (
 	AfterExpiry         Question = "after the eviction"
 	AfterNewBucket      Question = "with the new bucket"
 	AfterNewTable       Question = "with the new table"
+	AfterRollout        Question = "after the rollout"
+	AfterRollback       Question = "after the rollback"
 	OnAFullDisk         Question = "on the full disk"
 	OnASecondOpen       Question = "at the second Open"
 	WhileWorkReturns    Question = "before the work returned"

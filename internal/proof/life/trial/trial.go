@@ -25,6 +25,7 @@ var trials = map[string]func(*trial){
 	"expire a cursor":              expireCursor,
 	"re-create a bucket":           recreateBucket,
 	"add a table":                  addTable,
+	"roll out an enum value":       rollOutEnumValue,
 	"fill a disk":                  fillDisk,
 	"open a store twice":           openTwice,
 	"stop a slow leader":           stopSlowLeader,

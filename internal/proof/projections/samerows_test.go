@@ -103,7 +103,8 @@ func (b bank) wantRows(what, want string) {
 
 func (b bank) wantRefusal(what string) {
 	b.w.Helper()
-	if err := b.WaitHydrated(b.w.ctx); !errors.As(b.Err(), new(*fold.RebuildError)) || b.Status().Barred(condition.Ready) == nil {
+	err := b.WaitHydrated(b.w.ctx)
+	if !errors.As(b.Err(), new(*fold.RebuildError)) || b.Status().Barred(condition.Ready) == nil {
 		b.w.Errorf("%s: %v; want a node that can't rebuild and is not ready", what, err)
 	}
 	check(b.Close())

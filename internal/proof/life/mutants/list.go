@@ -131,7 +131,7 @@ var All = []Mutant{
 		Event: "restart a node", Check: "with NATS, only once caught up",
 	},
 	{
-		Name: "retry", Guarantee: "Same release, same rows", Fault: "Open does not try rejected values again",
+		Name: "release", Guarantee: "Same release, same rows", Fault: "Open does not try rejected values again",
 		File: "internal/fold/migrate/decide.go", At: "func Decide(", Then: "if k.Rejected { newest = func() bool { return false } }",
 		Event: "roll out an enum value", Check: "upgraded nodes serve what a new one does",
 	},

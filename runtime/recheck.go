@@ -150,7 +150,8 @@ func (t *table) accepts(u *kv.Update) bool {
 // describeRetries has the follower pass the values to the Apply hooks that the scans have left for them.
 func (k *tableSink) describeRetries(cfg *follower.Config) {
 	keys := k.forHooks
-	if k.forHooks = nil; len(keys) == 0 {
+	k.forHooks = nil
+	if len(keys) == 0 {
 		return
 	}
 	limit, judged := cmp.Or(cfg.Limits.MaxUpdates, migrate.DefaultBatchRows), k.store.Cursor().Revision()

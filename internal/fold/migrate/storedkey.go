@@ -49,7 +49,8 @@ func (k *storedKey) read(g store.Getter, key string, newest, rejection []byte) (
 			return err
 		}
 	}
-	if k.rejection = rejection; rejection == nil {
+	k.rejection = rejection
+	if rejection == nil {
 		return fmt.Errorf("%w: key %q is rejected without a reason", store.ErrCorrupt, key)
 	}
 	lastGood, withheld, err := layout.LastGood(g, key)

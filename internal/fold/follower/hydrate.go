@@ -1,0 +1,86 @@
+package follower
+
+import (
+	"errors"
+	"time"
+
+	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/store/layout"
+)
+
+func (f *Follower) caughtUp(e machine.CaughtUp) {
+	if f.watch != nil { // closing a watch ends its turn too
+		f.watch.turn.End()
+	}
+	f.removePermit()
+	if f.sweeper == nil || !f.startSweeping(e.Cursor) {
+		f.becomeLoaded()
+	}
+	if e.Urgent {
+		f.hurryAudit()
+	}
+	if e.Bulk && f.cfg.Store != nil {
+		f.wg.Go(f.settle)
+	}
+	if e.Relisted {
+		f.wg.Go(f.checkRelist)
+	}
+}
+
+func (f *Follower) becomeLoaded() {
+	if f.retry != nil {
+		f.retryRejected()
+		return
+	}
+	f.loaded = true
+	f.checkHydrated()
+}
+
+// checkHydrated makes the fold hydrated if it has become so.
+func (f *Follower) checkHydrated() {
+	if f.hydrated || !f.loaded || f.draft.Settled < f.goal {
+		return
+	}
+	if f.draft.Resumed && f.m.Doubts().LimitSettled(f.draft.Settled) < f.goal {
+		return
+	}
+	cursor := f.m.Committed()
+	f.cfg.Logger.Info("fold: hydrated", "cursor", cursor.String())
+	layout.SaveEmpty(f.cfg.Store, cursor.IsNone())
+	if fn := f.cfg.Events.BeforeHydrated; fn != nil {
+		fn()
+	}
+	f.hydrated = true
+	f.updateStatus() // a slow callback must not delay WaitHydrated
+	if fn := f.cfg.Events.Hydrated; fn != nil {
+		fn(cursor)
+	}
+}
+
+// settle compacts the store in the background after a bulk load. It only makes reads faster.
+func (f *Follower) settle() {
+	began := time.Now()
+	if err := f.cfg.Store.Settle(f.ctx); err != nil && f.ctx.Err() == nil {
+		f.cfg.Logger.Warn("fold: compacting the store after hydration failed", "err", err)
+		return
+	}
+	f.cfg.Logger.Debug("fold: store compacted", "took", time.Since(began))
+}
+
+// retryRejected calls Config.RetryRejected, and reports its end to the loop. If the watch ends first, the next one calls it again.
+func (f *Follower) retryRejected() {
+	retry, watch := f.retry, f.watch
+	if watch == nil {
+		return
+	}
+	f.wg.Go(func() {
+		err := retry(f.ctx, injector{f: f, sweep: watch, retry: true})
+		if errors.Is(err, errWatchGone) || f.ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			f.cfg.Logger.Warn("fold: the rejected values could not be tried again", "err", err)
+		}
+		f.post(event{retried: true})
+	})
+}

@@ -2,11 +2,9 @@ package fold
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"log/slog"
-	"strings"
 	"sync"
 
 	"github.com/typedfold/fold/internal/projection"
@@ -93,14 +91,3 @@ func (c *closeFuncs) take() []func() {
 
 // LogValue implements slog.LogValuer.
 func (e *HaltError) LogValue() slog.Value { return slog.StringValue(e.Error()) }
-
-// withoutValue returns the text of err without the Err of a Rejection in it.
-func withoutValue(err error) string {
-	r, ok := errors.AsType[*Rejection](err)
-	if !ok || r == nil {
-		return fmt.Sprint(err)
-	}
-	bare := *r
-	bare.Err = nil
-	return strings.Replace(err.Error(), r.Error(), bare.Error(), 1)
-}

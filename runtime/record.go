@@ -52,9 +52,8 @@ type ApplyError struct {
 	tried bool // by Decide, so the record is not in the stream
 }
 
-// Error omits Rejection.Err, which may quote the record. Use errors.As to read it.
 func (e *ApplyError) Error() string {
-	return fmt.Sprintf("apply record %d of %s: %s", e.SeqNum, e.Stream, withoutValue(e.Err))
+	return fmt.Sprintf("apply record %d of %s: %v", e.SeqNum, e.Stream, e.Err)
 }
 
 func (e *ApplyError) Unwrap() error { return e.Err }

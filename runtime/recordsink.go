@@ -213,7 +213,7 @@ func (k *recordSink) Publish([]*follower.Batch) {
 	k.publishRows()
 	for _, rej := range k.setAside {
 		if k.stats.warnSetAside.allow() {
-			k.log.Warn("fold: record set aside", "record", rej.Revision-1, "code", rej.Code.String())
+			k.log.Warn("fold: record set aside", "record", rej.Revision-1, "code", rej.Code.String(), "err", rej.Detail())
 		}
 		if f := k.events.Rejected; f != nil {
 			f(rej)

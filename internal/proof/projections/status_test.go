@@ -112,16 +112,16 @@ func TestSetAsideRecordsAreListed(t *testing.T) {
 	})
 }
 
-func TestRejectionOfAFailedRebuildQuotesNoValue(t *testing.T) {
+func TestRejectionOfAFailedRebuildSaysWhy(t *testing.T) {
 	inWorld(t, func(w *world) {
-		dir, reason := w.TempDir(), errors.New("hunter2 is too short")
+		dir, reason := w.TempDir(), errors.New("the name is too short")
 		w.add(change("a"))
 		check(w.live(dir, options("1", 0)).Close())
 		p := must(w.project(w.open(dir), func(*tf.TallyTx, tf.TallyRecord) error {
 			return fmt.Errorf("put: %w", &fold.Rejection{Code: fold.Validation, Err: reason})
 		}, options("2", 0)))
 		err := w.stopped(p)
-		if text := err.Error() + public(p); strings.Contains(text, "hunter2") || !strings.Contains(text, "put: VALIDATION") || !errors.Is(err, reason) {
+		if text := public(p); !strings.Contains(text, "put: VALIDATION: the name is too short") || !errors.Is(err, reason) {
 			w.Error(text)
 		}
 	})

@@ -20,7 +20,7 @@ var otherTests = map[string][]string{
 	"Deletes":                       {"internal/proof/dst TestFailure_DeleteMarkerVanished", "runtime TestMarkerGoneWhileAScopeWasCutOff"},
 	"Projection":                    {"internal/proof/projections TestSchedules", "internal/proof/projections TestDecideSchedules"},
 	"Schema change":                 {"runtime TestEvolveEachClass", "runtime TestEvolveRefusesBreakingChanges"},
-	"Same release, same rows":       {"internal/proof/projections TestSameReleaseSameRows"},
+	"Same release, same rows":       {"runtime TestSameReleaseSameRows", "internal/proof/projections TestSameReleaseSameRows"},
 	"Scope":                         {"runtime TestRefusesForeignStores"},
 	"Full disk":                     {"runtime/store/pebblestore TestLowSpaceStopsWritesOnly", "internal/proof/drill TestDiskFull"},
 	"Derived values":                {". TestDeriveRejectsOneRow", ". TestDeriveChangesWithAnAtomicBatch"},

@@ -34,4 +34,5 @@ func AfterFirstPass(f func(context.Context) error) ReconcileOption { return runt
 
 // CallAgainAfter returns the error with which a function of Reconcile succeeds, and asks for another call after d, or 10 ms if
 // that is longer. A change of the row brings the call forward. Each call's result replaces the earlier request.
+// A function that keeps asking for less than 10 ms is slowed down and shown like one that fails.
 func CallAgainAfter(d time.Duration) error { return runtime.CallAgainAfter(d) }

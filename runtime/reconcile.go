@@ -79,6 +79,7 @@ func AfterFirstPass(f func(context.Context) error) ReconcileOption {
 }
 
 // CallAgainAfter returns the error with which a function of Reconcile succeeds, and asks for another call after d.
+// A function that keeps asking for less than 10 ms is slowed down and shown like one that fails.
 func CallAgainAfter(d time.Duration) error { return reconcile.Again(d) }
 
 func reconcileConfig(opts []ReconcileOption) (c reconcile.Config, err error) {

@@ -12,14 +12,42 @@ type Again time.Duration
 
 func (a Again) Error() string { return fmt.Sprintf("call again after %v", time.Duration(a)) }
 
-// leastAgain keeps a function that asks for a time in the past from spinning.
-const leastAgain = 10 * time.Millisecond
+const (
+	// leastAgain is the shortest time between a call and the one that it asks for.
+	leastAgain = 10 * time.Millisecond
+	// freeRepeats is how often in a row a function may ask for less. Further requests count as failures.
+	freeRepeats = 5
+	// spinning describes such a failure.
+	spinning = "the function keeps asking for another call at once; check the time that it passes to CallAgainAfter"
+)
+
+// repeats counts the calls in a row that have asked for the next one at once.
+type repeats uint8
+
+// limit counts a call, and slows down what it asks for. It reports whether that has made it a failure.
+// due is false if a change has caused the call.
+func (n *repeats) limit(o *Outcome, due bool) (spins bool) {
+	switch {
+	case o.Failed:
+	case o.Again == 0 || o.Again >= leastAgain:
+		*n = 0
+	case *n >= freeRepeats:
+		o.Failed, o.Again = true, 0
+		return true
+	default:
+		if due {
+			*n++
+		}
+		o.Again = leastAgain
+	}
+	return false
+}
 
 // requested returns the time that err asks for. It returns 0 if any part of err is a failure.
 func requested(err error) (after time.Duration) {
 	switch err := err.(type) {
 	case Again:
-		return max(time.Duration(err), leastAgain)
+		return max(time.Duration(err), time.Nanosecond)
 	case interface{ Unwrap() error }:
 		return requested(err.Unwrap())
 	case interface{ Unwrap() []error }:

@@ -150,7 +150,9 @@ func (r *run) work(job Job) {
 	counts := !result.Skipped && r.ctx.Err() == nil // the end of ctx is no failure of the key
 	r.step(func() {
 		if counts {
-			r.queue.Finish(job, result.Outcome, r.now())
+			if r.queue.Finish(job, result.Outcome, r.now()) {
+				result.Failed, result.Error = true, spinning
+			}
 			r.record(job.Key, result)
 		} else {
 			r.queue.Skip(job, r.now())
@@ -171,12 +173,16 @@ func (r *run) work(job Job) {
 // cleanUp calls Cleanup until it succeeds and asks for no further call.
 func (r *run) cleanUp() {
 	var failure Failure
+	var repeated repeats
 	for r.Current(r.ctx) == nil {
 		r.step(func() {
 			r.cleanupSince = time.Now()
 			r.queue.BeginCleanup()
 		})
 		result := r.Cleanup(r.ctx)
+		if repeated.limit(&result.Outcome, true) {
+			result.Error = spinning
+		}
 		pause := result.Again
 		if result.Failed && r.ctx.Err() == nil {
 			failure = failure.after("", result)

@@ -56,8 +56,9 @@ type entry struct {
 	again    time.Duration // when it is called without a change, or Never
 	due      time.Duration // its rank in its lane
 	position int32         // in its lane
-	failures int32         // in a row
+	failures int32         // in a row, without those of calls that a change has brought forward
 	echoes   uint8         // in a row
+	repeats  repeats
 	place    place
 	lane     laneID
 
@@ -222,19 +223,22 @@ type Outcome struct {
 // Skip ends a job that needed no call. The key keeps its backoff, or the call that it asked for.
 func (q *Queue) Skip(j Job, now time.Duration) { q.end(q.entries[j.Key], now) }
 
-// Finish ends a job after its call.
-func (q *Queue) Finish(j Job, o Outcome, now time.Duration) {
+// Finish ends a job after its call. It reports whether the call counts as a failure because the key keeps asking for calls at once.
+func (q *Queue) Finish(j Job, o Outcome, now time.Duration) (spins bool) {
 	e := q.entries[j.Key]
+	spins = e.repeats.limit(&o, j.due)
 	e.countEcho(j, o)
-	e.seen, e.ended, e.again = o.Seen, now, Never
-	if o.Failed {
+	e.seen, e.ended = o.Seen, now
+	switch {
+	case o.Failed && e.failures > 0 && !j.due: // the retry keeps its time, so changes don't use up the backoff
+	case o.Failed:
 		e.failures = min(e.failures, math.MaxInt32-1) + 1
 		e.again = later(now, q.limits.backoff(int(e.failures), o.Jitter))
-	} else {
+	default:
 		if e.failures > 0 { // once the cause is gone, the other keys recover at full speed
 			q.nextRetry = now
 		}
-		e.failures = 0
+		e.failures, e.again = 0, Never
 		if o.Again > 0 {
 			e.again = later(now, o.Again)
 		}
@@ -245,6 +249,7 @@ func (q *Queue) Finish(j Job, o Outcome, now time.Duration) {
 	}
 	q.lanes[e.lane].turn = later(now, restPerWork*max(now-j.Began, 0))
 	q.end(e, now)
+	return spins
 }
 
 func (e *entry) countEcho(j Job, o Outcome) {

@@ -1,9 +1,13 @@
 package reconcile
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -18,7 +22,7 @@ func TestOnlyAPureRequestIsNoFailure(t *testing.T) {
 	for err, want := range map[error]time.Duration{
 		nil:               0,
 		failure:           0,
-		Again(-time.Hour): leastAgain,
+		Again(-time.Hour): time.Nanosecond,
 		fmt.Errorf("renew: %w", Again(time.Hour)):         time.Hour,
 		errors.Join(Again(time.Hour), Again(time.Minute)): time.Minute,
 		errors.Join(Again(time.Hour), failure):            0,
@@ -66,4 +70,51 @@ func TestEndlessChangesLeaveEachLaneATenth(t *testing.T) {
 	if calls[laneChanged] < 790 || calls[laneFirstPass] < 80 || calls[laneRetry] < 80 {
 		t.Errorf("calls by lane: %v", calls)
 	}
+}
+
+func TestChangesDoNotUseUpTheBackoff(t *testing.T) {
+	q := oneWorker()
+	for now := time.Duration(0); now <= 10*time.Second; now += time.Second / 4 {
+		q.Changed("a", Put, now)
+		job, ok := q.Take(now, free)
+		if !ok {
+			t.Fatalf("the change at %v gets no call", now)
+		}
+		q.Finish(job, Outcome{Failed: true}, now)
+	}
+	if next := q.Next(); next != 15*time.Second { // after those at 1, 3 and 7 s
+		t.Errorf("the next retry is at %v", next)
+	}
+}
+
+func TestCallsWithoutAPauseAreSlowedDownAndShown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var g Group
+		var calls, cleanups atomic.Int32
+		var corrected atomic.Bool
+		call := func(count *atomic.Int32) Result {
+			count.Add(1)
+			after := -time.Hour
+			if corrected.Load() {
+				after = time.Hour
+			}
+			return Call(func() error { return Again(after) }, error.Error)
+		}
+		go g.Run(t.Context(), Config{
+			Limits: oneWorker().limits, Inbox: NewInbox(), Log: slog.New(slog.DiscardHandler), Current: context.Context.Err,
+			List:    func(_ context.Context, add func(string)) error { add("a"); return nil },
+			Work:    func(context.Context, Job) Result { return call(&calls) },
+			Cleanup: func(context.Context) Result { return call(&cleanups) },
+		})
+		time.Sleep(15 * time.Second)
+		s, _ := g.Status()
+		if max(calls.Load(), cleanups.Load()) > 10 || s.Failing != 1 || s.Sample[0].Error != spinning || s.Cleanup.Error != spinning {
+			t.Errorf("%d calls, %d of AfterFirstPass, status %+v", calls.Load(), cleanups.Load(), s)
+		}
+		corrected.Store(true)
+		time.Sleep(time.Minute)
+		if s, _ := g.Status(); s.Failing != 0 || s.Cleanup.Attempts != 0 {
+			t.Errorf("status %+v", s)
+		}
+	})
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"unicode/utf8"
 
 	"github.com/typedfold/fold/internal/cli"
 )
@@ -20,20 +19,8 @@ func corpus() []string {
 	return texts
 }
 
-func sameNode(a, b node) bool {
-	return a.name == b.name && a.text == b.text && a.kind == b.kind && a.line == b.line && slices.EqualFunc(a.kids, b.kids, sameNode)
-}
-
-// check verifies that the two YAML parsers agree on a text, and that its rows survive every format. It reports whether the
-// text has no mistakes.
+// check verifies that the rows of a text survive every format. It reports whether the text has no mistakes.
 func (ts testTables) check(t *testing.T, text string) bool {
-	for line, doc := range splitYAML(text) {
-		if simple, ok := parseSimpleYAML(doc, line); ok && utf8.ValidString(doc) {
-			if full, bad := new(fullYAML).parse(doc, line); bad != nil || !sameNode(simple, full) {
-				t.Fatalf("%q:\nsimple  %v\nlibrary %v %v", doc, simple, full, bad)
-			}
-		}
-	}
 	want, err := ts.convert(text, JSONLines)
 	if err != nil {
 		return false

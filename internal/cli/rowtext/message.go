@@ -1,11 +1,15 @@
 package rowtext
 
 import (
+	"cmp"
+	"slices"
 	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/secret"
@@ -174,7 +178,7 @@ func (r *Reader) message(n *node, m protoreflect.Message) {
 		if r.hasSecrets {
 			r.hideBelow()
 		}
-		r.viaJSON(n, m, `"@type" with a message of the schema, and that message's fields`)
+		r.anyMessage(n, m)
 	case "Struct", "Value", "ListValue":
 		r.viaJSON(n, m, "the JSON form of google.protobuf."+name)
 	default:
@@ -185,6 +189,39 @@ func (r *Reader) message(n *node, m protoreflect.Message) {
 		r.refuseRepeats(n)
 		r.fields(n.kids, m)
 	}
+}
+
+// anyMessage reads a google.protobuf.Any. The types of its message's fields decide what their values mean, as anywhere else.
+func (r *Reader) anyMessage(n *node, m protoreflect.Message) {
+	const typeMember = "@type"
+	if n.kind == mapping && len(n.kids) == 0 {
+		return
+	}
+	var mt protoreflect.MessageType
+	url := n.member(typeMember)
+	if url != nil {
+		mt, _ = cmp.Or[Resolver](r.Types, protoregistry.GlobalTypes).FindMessageByURL(url.text) // its error quotes the text
+	}
+	if mt == nil {
+		r.fail(n.line, `expected "@type" with a message of the schema, and that message's fields`)
+		return
+	}
+	r.refuseRepeats(n)
+	inner, members := mt.New(), slices.DeleteFunc(slices.Clone(n.kids), func(member node) bool { return member.name == typeMember })
+	switch builtIn := inner.Descriptor().FullName().Parent() == "google.protobuf"; {
+	case builtIn && len(members) == 1 && members[0].name == "value": // JSON's form of a type such as Duration
+		r.message(&members[0], inner)
+	default:
+		r.fields(members, inner)
+	}
+	value, err := proto.MarshalOptions{AllowPartial: true, Deterministic: true}.Marshal(inner.Interface())
+	if err != nil {
+		r.fail(n.line, "%s can't be encoded", inner.Descriptor().Name())
+		return
+	}
+	fields := m.Descriptor().Fields()
+	m.Set(fields.ByName("type_url"), protoreflect.ValueOfString(url.text))
+	m.Set(fields.ByName("value"), protoreflect.ValueOfBytes(value))
 }
 
 // viaJSON reads a well-known type. It does not pass on the library's error, which quotes the value.

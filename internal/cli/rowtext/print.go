@@ -194,8 +194,10 @@ func appendJSON(b []byte, n *node) []byte {
 	switch {
 	case n.kind == null:
 		return append(b, "null"...)
-	case n.kind == literal || n.kind == plain && isLiteral(n.text):
+	case n.kind == literal:
 		return append(b, n.text...)
+	case n.kind == plain && isLiteral(jsonSpelling(n.text)):
+		return append(b, jsonSpelling(n.text)...)
 	case n.scalar():
 		return appendQuoted(b, n.text)
 	}
@@ -233,6 +235,9 @@ func appendQuoted(b []byte, text string) []byte {
 	}
 	return append(b, '"')
 }
+
+// maxSimpleName is below the length from which YAML needs a "?" before a name.
+const maxSimpleName = 1000
 
 // appendYAML appends n and a line end. The output is at the column indent already.
 func appendYAML(b []byte, n *node, indent int) []byte {

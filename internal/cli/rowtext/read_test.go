@@ -19,6 +19,7 @@ import (
 )
 
 const testProto = `syntax = "proto3";
+import "google/protobuf/any.proto";
 import "google/protobuf/duration.proto";
 import "google/protobuf/struct.proto";
 import "google/protobuf/timestamp.proto";
@@ -29,7 +30,7 @@ message T {
   bytes data = 8; Color color = 9; repeated string tags = 10; map<string, string> labels = 11; repeated T more = 12;
   oneof choice { string a = 13; string b = 14; }
   google.protobuf.Duration wait = 15; google.protobuf.Timestamp at = 16; google.protobuf.Value free = 17;
-  google.protobuf.StringValue note = 18; map<int32, T> numbered = 19;
+  google.protobuf.StringValue note = 18; map<int32, T> numbered = 19; google.protobuf.Any any = 20;
 }`
 
 // testTables has T, whose key is its field id, and K, whose key is the key-only variable zone.
@@ -103,6 +104,10 @@ var valueCases = [][2]string{
 	{"free: [1, '1', no, 010, {x: ~}, []]", `"free":[1,"1","no","010",{"x":null},[]]`},
 	{"more:\n- tags:\n  - x\n- {}\nnumbered: {-1: {a: ''}}", `"more":[{"tags":["x"]},{}],"numbered":{"-1":{"a":""}}`},
 	{`id: "\e[2J\u202e\x9b"`, `"id":"\u001b[2J\u202e\u009b"`},
+	{"free: [True, FALSE, 'True', tRUE, .5, -.5, .x]", `"free":[true,false,"True","tRUE",0.5,-0.5,".x"]`},
+	{"any: {'@type': a/google.protobuf.Duration, value: 5m}", `"any":{"@type":"a/google.protobuf.Duration","value":"300s"}`},
+	{"any: {'@type': a/google.protobuf.FieldDescriptorProto, name: 1.10, proto3_optional: yes}",
+		`"any":{"@type":"a/google.protobuf.FieldDescriptorProto","name":"1.10","proto3_optional":true}`},
 	{"$delete: true", `"$delete":true`},
 	{"$raw: ''\n$ttl: 0", `"$raw":"","$ttl":"0s"`},
 	{"$raw: ''\n$content_type: x\n$ttl: 90s", `"$raw":"","$content_type":"x","$ttl":"1m30s"`},
@@ -154,6 +159,19 @@ func TestMistakes(t *testing.T) {
 		got, _ := errors.AsType[*Mistakes](err)
 		if got == nil || !slices.EqualFunc(got.List, want, func(m Mistake, part string) bool { return strings.Contains(m.String(), part) }) {
 			t.Errorf("%.200q: got %v\nwant %q", text, err, want)
+		}
+	}
+}
+
+func TestAMistakeInYAMLHasItsLine(t *testing.T) {
+	ts, rows := newTables(t), strings.Repeat("  - id: a\n    port: 80\n", 150)
+	for _, line := range []string{
+		"   up: true", "     up: true", " - id: b", "\tup: true", "    up true", "    up:true", "    a: *nowhere", "    a: 'open", "    a: b: c",
+		"    a: @b", `    a: "\q"`, "    a: \x01", "    tags: [a, b}", "    tags: [a, b", "    any: {'@type': a/google.protobuf.FileOptions, x: 1}",
+	} {
+		_, err := ts.convert("# rows\n---\nT:\n"+rows+line+"\n"+rows, JSONLines)
+		if text := fmt.Sprint(err); !strings.Contains(text, "f:304: ") && !strings.Contains(text, "opens on line 304") {
+			t.Errorf("%q on line 304: %v", line, err)
 		}
 	}
 }

@@ -128,3 +128,15 @@ func inSeconds(n *node) *node {
 	}
 	return &node{kind: quoted, line: n.line, text: fmt.Sprintf("%d.%09ds", int64(d/time.Second), int64(d%time.Second))}
 }
+
+// jsonSpelling returns JSON's spelling of a boolean or a fraction that every version of YAML reads alike, and other text as it is.
+func jsonSpelling(text string) string {
+	switch text {
+	case "True", "TRUE", "False", "FALSE":
+		return strings.ToLower(text)
+	}
+	if strings.HasPrefix(text, ".") || strings.HasPrefix(text, "-.") {
+		return strings.Replace(text, ".", "0.", 1)
+	}
+	return text
+}

@@ -5,26 +5,21 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"strconv"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // yamlDocuments yields the documents of a text. Each is parsed alone, so that a flaw hides nothing in the others.
 func yamlDocuments(text string) iter.Seq2[node, *flaw] {
 	return func(yield func(node, *flaw) bool) {
-		full := fullYAML{budget: aliasBytes + aliasFactor*len(text)}
+		parser := yamlParser{budget: aliasBytes + aliasFactor*len(text)}
 		for line, doc := range splitYAML(text) {
 			if strings.Count(doc, "\n")+strings.Count(doc, ",") > maxValues {
 				yield(node{}, tooMany(line))
 				return
 			}
-			var bad *flaw
-			n, ok := parseSimpleYAML(doc, line)
-			if !ok {
-				n, bad = full.parse(doc, line)
-			}
+			n, bad := parser.parse(doc, line)
 			if !yield(n, bad) || bad != nil && bad.limit {
 				return
 			}
@@ -61,14 +56,14 @@ func isMarker(line string) bool {
 	return (strings.HasPrefix(line, "---") || strings.HasPrefix(line, "...")) && (len(line) == 3 || strings.IndexByte(" \t\n", line[3]) >= 0)
 }
 
-// fullYAML parses any YAML with the library, and expands aliases and merge keys.
-type fullYAML struct {
+// yamlParser parses YAML with the library, and expands aliases and merge keys.
+type yamlParser struct {
 	budget int   // the bytes that aliases may still add
 	values int   // of the document
 	before int32 // the lines before the document
 }
 
-func (y *fullYAML) parse(doc string, line int32) (node, *flaw) {
+func (y *yamlParser) parse(doc string, line int32) (node, *flaw) {
 	y.before, y.values = line-1, 0
 	var root yaml.Node
 	d := yaml.NewDecoder(strings.NewReader(doc))
@@ -85,14 +80,26 @@ func (y *fullYAML) parse(doc string, line int32) (node, *flaw) {
 	return y.convert(root.Content[0], 0, false)
 }
 
-// flaw takes the line out of the library's error, which has no type.
-func (y *fullYAML) flaw(doc string, err error) *flaw {
-	reason, line := strings.TrimPrefix(err.Error(), "yaml: "), 1
-	if rest, ok := strings.CutPrefix(reason, "line "); ok {
-		var number string
-		number, reason, _ = strings.Cut(rest, ": ")
-		line, _ = strconv.Atoi(number) // the library printed it
+// mistakenLine returns the line of a document that a person has to correct.
+func mistakenLine(doc string, e *yaml.LoadError) int {
+	// The library notices a missing colon or quote only later.
+	unfinished := strings.Contains(e.ContextMsg, "simple key") || strings.Contains(e.Message, "unexpected end of stream")
+	switch {
+	case e.Stage == yaml.ReaderStage: // it knows only the offset of a forbidden character
+		return 1 + strings.Count(doc[:min(e.Mark.Index, len(doc))], "\n")
+	case unfinished && e.ContextMark.Line > 0:
+		return e.ContextMark.Line
 	}
+	return max(e.Mark.Line, 1)
+}
+
+// flaw describes an error of the library.
+func (y *yamlParser) flaw(doc string, err error) *flaw {
+	e, ok := errors.AsType[*yaml.LoadError](err)
+	if !ok {
+		e = &yaml.LoadError{Message: strings.TrimPrefix(err.Error(), "yaml: ")}
+	}
+	reason, line := e.Message, mistakenLine(doc, e)
 	if strings.Contains(reason, "unknown anchor") { // its name may be a secret that begins with *
 		reason = "unknown anchor"
 	}
@@ -108,13 +115,15 @@ func (y *fullYAML) flaw(doc string, err error) *flaw {
 		reason += "; quote a value that begins with * or &"
 	case strings.Contains(reason, "cannot start any token"):
 		reason += "; indent with spaces, and quote a value that begins with @ or %"
-	case strings.Contains(reason, "did not find expected"):
-		reason += "; check the indentation and the brackets from this line on"
+	case strings.Contains(e.ContextMsg, "flow sequence"), strings.Contains(e.ContextMsg, "flow mapping"):
+		reason += fmt.Sprintf("; the bracket opens on line %d", int(y.before)+e.ContextMark.Line)
+	case strings.Contains(reason, "did not find expected"), strings.Contains(reason, "not allowed in this context"):
+		reason += "; check the indentation and the quotes of this line and the one before"
 	}
 	return &flaw{line: at, reason: "invalid YAML: " + reason}
 }
 
-func (y *fullYAML) convert(from *yaml.Node, depth int, aliased bool) (node, *flaw) {
+func (y *yamlParser) convert(from *yaml.Node, depth int, aliased bool) (node, *flaw) {
 	n := node{line: y.before + int32(from.Line)}
 	y.values++
 	if aliased {
@@ -155,7 +164,7 @@ func (y *fullYAML) convert(from *yaml.Node, depth int, aliased bool) (node, *fla
 	return n, nil
 }
 
-func (y *fullYAML) mapping(from *yaml.Node, depth int, aliased bool) (node, *flaw) {
+func (y *yamlParser) mapping(from *yaml.Node, depth int, aliased bool) (node, *flaw) {
 	n := node{kind: mapping, line: y.before + int32(from.Line), kids: make([]node, 0, len(from.Content)/2)}
 	var merged []node
 	for i := 0; i < len(from.Content); i += 2 {

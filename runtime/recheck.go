@@ -33,6 +33,10 @@ func (k *tableSink) recheck(ctx context.Context, t *table, scan *migrate.Scan) e
 			k.reportRejection(t, rej)
 		}
 	}
+	judge.Describe = func(stored []byte) string {
+		rej, _ := parseRejection(stored) // try has encoded or parsed it
+		return firstLine(rej.Error())
+	}
 	if j.derives {
 		judge.Serve = func(row any) { t.setResident(row.(keyedRow).key, row.(keyedRow).row) }
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -300,6 +301,21 @@ func TestANewFieldFailsNoStart(t *testing.T) {
 	l.caughtUp()
 	if got := sortedRows(l.rows()); got != "a corrected@2" {
 		t.Errorf("rows %s", got)
+	}
+}
+
+// Earlier versions of fold try a rejected value again only if the schema's record asks for a refold.
+func TestAStricterRuleCanBeRolledBackToAnEarlierVersion(t *testing.T) {
+	log, dir := newLog(), t.TempDir()
+	putTexts(t, log, "a", "bad")
+	itemRelease{options: "validate: true"}.start(t, "CODEC_PROTO", backends[0], dir, log, runOptions{}).end()
+	noRefold := runOptions{events: fold.Events{Rebuild: func(p fold.RebuildProgress) { t.Errorf("this version refolds: %+v", p) }}}
+	for range 2 {
+		l := itemRelease{options: "validate: true", validator: noBad{}}.start(t, "CODEC_PROTO", backends[0], dir, log, noRefold)
+		if v := schema.Classify(l.record(), l.of.table.Record()); v.Class != schema.Refold {
+			t.Errorf("the record asks for %v", v.Class)
+		}
+		l.end()
 	}
 }
 

@@ -158,6 +158,9 @@ func (r *Release) originOf(ctx context.Context, g store.Getter) (*origin, error)
 		o.Through = binary.BigEndian.Uint64(it.Key()[1:])
 		reason, skipped := r.Skipped(rejection)
 		if !skipped {
+			if o.Meanings == nil { // apply may have rejected it for an unknown event
+				o.Doubt = "an earlier version of fold has set aside records"
+			}
 			return true, nil
 		}
 		o.Doubt = "an earlier version of fold has set aside records that it could not read"

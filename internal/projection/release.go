@@ -116,6 +116,9 @@ func (r *Release) compare(o *origin) (v verdict) {
 	if i := slices.IndexFunc(o.Details, r.reads); i >= 0 {
 		v.add(Doubtful, "an earlier release has ignored a part of record %d", o.Details[i].Record)
 	}
+	if max(len(o.Events), len(o.Details)) >= maxSightings && !maps.Equal(o.Meanings, r.Words.Meanings()) {
+		v.add(Doubtful, "an earlier release has ignored more parts of records than it could list")
+	}
 	for _, word := range slices.Sorted(maps.Keys(o.Meanings)) {
 		was, is := o.Meanings[word], r.Words.Meanings()[word]
 		switch {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 
 	"github.com/typedfold/fold/internal/fold/index"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
@@ -113,7 +114,7 @@ func (m *Migration) appendUnregistered(ctx context.Context, ops []store.Op) ([]s
 		return nil, err
 	}
 	for _, r := range records {
-		if marked := schema.Again(r.value, schema.AgainUnregistered); marked != r.value {
+		if marked := schema.Again(unmarked(r.value), schema.AgainUnregistered); marked != r.value {
 			ops = append(ops, store.Op{Key: store.MetaKey(store.MetaSchema + r.message), Value: []byte(marked)})
 		}
 	}
@@ -170,16 +171,16 @@ type tablePlan struct {
 	unchecked            bool     // accepted rows may have invalid patterns
 	rules                []byte   // the result of rulesOf
 	rulesChanged         bool     // accepted rows may not pass those
+	storedRules          []byte
+	// refoldOnRollback marks the record for earlier versions of fold, which try rejected values again only in a refold.
+	refoldOnRollback bool
 }
 
 // compareRules finds out whether other rules than the table's have accepted rows in g.
 func (p *tablePlan) compareRules(g store.Getter) (err error) {
-	if p.unchecked, err = index.Unchecked(g, p.table.Codec.Schema); err != nil {
-		return err
-	}
-	stored, err := store.Meta(g, index.RulesMark(p.message()))
+	p.unchecked, err = index.Unchecked(g, p.table.Codec.Schema)
 	p.rules = rulesOf(&p.table)
-	p.rulesChanged = !bytes.Equal(stored, p.rules)
+	p.rulesChanged = !bytes.Equal(p.storedRules, p.rules)
 	return err
 }
 
@@ -212,6 +213,12 @@ func planTable(ctx context.Context, g store.Getter, t Table, message string) (*t
 	}
 	table := t.Codec.Schema
 	p := &tablePlan{table: t, stored: string(stored), now: table.Record(), storedFields: string(fields), fields: table.FieldRecord()}
+	if p.storedRules, err = store.Meta(g, index.RulesMark(message)); err != nil {
+		return nil, err
+	}
+	if p.storedRules != nil { // so the last scan has ended
+		p.stored, p.refoldOnRollback = strings.CutSuffix(p.stored, schema.Again("", schema.AgainRefold))
+	}
 	p.verdict = schema.ClassifyStored(p.stored+p.storedFields, p.now+p.fields, func(name string) (used bool) {
 		if err == nil {
 			used, err = storesText(ctx, g, t.Codec, []byte(`"`+name+`"`))

@@ -35,7 +35,11 @@ func digest(record, fields string) string {
 
 // records returns the ops that replace the table's stored schema with the program's.
 func (p *tablePlan) records() []store.Op {
-	ops := append(index.MarkChecked(p.table.Codec.Schema), p.record(p.now), p.fieldRecord())
+	now := p.now
+	if p.refoldOnRollback {
+		now = schema.Again(now, schema.AgainRefold)
+	}
+	ops := append(index.MarkChecked(p.table.Codec.Schema), p.record(now), p.fieldRecord())
 	replaced := digest(p.stored, p.storedFields)
 	if unmarked(p.stored) == "" || replaced == digest(p.now, p.fields) {
 		return ops

@@ -26,6 +26,8 @@ type Judge struct {
 	Serve func(row any)
 	// Rejected is called after the commit that rejects a value which was accepted.
 	Rejected func(rejection []byte)
+	// Describe returns the text of a rejection for the log.
+	Describe func(rejection []byte) string
 	// HasHook is true if a value must pass an Apply hook before it is first served.
 	HasHook bool
 }
@@ -71,7 +73,7 @@ type Scan struct {
 	forHook []string
 	// These count the rows that are served again, that are withheld, and that are served despite an invalid pattern.
 	recovered, withheld, excused int
-	firstWithheld                string
+	firstWithheld                []byte // its rejection
 }
 
 // Run runs the scan. It returns the rejected keys whose newest value only the Apply hook may still refuse.
@@ -80,7 +82,8 @@ func (s *Scan) Run(ctx context.Context, j Judge) (forHook []string, err error) {
 	err = s.run(ctx)
 	s.log()
 	if errors.Is(err, store.ErrCorrupt) && !s.refolds && j.Serve == nil {
-		return nil, nil // what can be read of a damaged store is still served
+		s.m.Log.Warn("fold: the store is damaged, so not all of its rows were checked", "table", s.progress.Table, "err", err)
+		return s.forHook, nil // what can be read is still served
 	}
 	if err != nil {
 		return nil, fmt.Errorf("check the stored rows of table %s: %w", s.progress.Table, err)
@@ -157,6 +160,9 @@ func (s *Scan) commit(ctx context.Context, keys []storedKey, last bool) (err err
 		if k.err != nil {
 			return k.err
 		}
+		if k.rejection == nil && k.failure != nil && s.plan.rulesChanged && !s.refolds {
+			s.plan.refoldOnRollback = true
+		}
 		added += k.addChange(&batch, s.plan.table.Codec.Schema.From == "")
 		if k.failure != nil && !bytes.Equal(k.failure, k.rejection) {
 			reasons = append(reasons, layout.RejectionOp(k.newest.Key, k.failure))
@@ -225,10 +231,11 @@ func (s *Scan) report(keys []storedKey) {
 			s.forHook = append(s.forHook, k.newest.Key)
 		}
 		switch {
-		case k.verdict == Withhold:
-			if s.withheld++; s.withheld == 1 {
-				s.firstWithheld = k.newest.Key
+		case k.verdict == Withhold && k.failure != nil:
+			if s.withheld == 0 {
+				s.firstWithheld = k.failure
 			}
+			s.withheld++
 		case k.verdict == ServeLastGood && k.rejection == nil:
 			s.excused++
 		case k.verdict == ServeNewest && k.rejection != nil, served && k.withheld:
@@ -251,7 +258,7 @@ func (s *Scan) log() {
 			"hint", "fold get "+s.progress.Table+" shows the error of each; correct or delete them")
 	}
 	if s.withheld > 0 {
-		log.Warn("fold: this program rejects stored rows that were served before", "rows", s.withheld, "first", s.firstWithheld,
+		log.Warn("fold: this program rejects stored rows that were served before", "rows", s.withheld, "first", s.judge.Describe(s.firstWithheld),
 			"hint", "the status page shows the errors; correct the rows or the program, and the next start tries them again")
 	}
 }

@@ -20,7 +20,7 @@ const (
 	// Choice may say which kind of event the record is. It is an enum value, the type in an Any, or a field of a message in
 	// which some of the oneofs are empty.
 	Choice
-	// Event is a field of a message in which every oneof is empty, or of a record that has no known field.
+	// Event is a field of a record in which every oneof is empty, or that has no known field. In a nested message, both must hold.
 	Event
 )
 
@@ -63,7 +63,7 @@ type fieldsSeen struct {
 func (s *scan) addFields(m *message, seen fieldsSeen) {
 	role := Detail
 	switch {
-	case m.oneofs != 0 && seen.oneofs == 0, m == s.root && !seen.known:
+	case m.oneofs != 0 && seen.oneofs == 0 && (m == s.root || !seen.known), m == s.root && !seen.known:
 		role = Event
 	case seen.oneofs != m.oneofs:
 		role = Choice

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -131,7 +132,7 @@ func TestUnknownEventIsSetAside(t *testing.T) {
 					}
 				})
 				for _, name := range c.warnings {
-					if strings.Count(l.log.String(), name) != 1 {
+					if len(regexp.MustCompile(" part=.*"+regexp.QuoteMeta(name)).FindAllString(l.log.String(), -1)) != 1 {
 						w.Errorf("%v: want one warning of %s in %s", codec, name, &l.log)
 					}
 				}

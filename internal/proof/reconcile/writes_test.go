@@ -124,7 +124,7 @@ func TestTwoControllersDoNotSpin(t *testing.T) {
 	}{
 		"equal":   {unchanged, nil, 2},
 		"stamped": {stamp, nil, 2 * (300 + 20)},
-		"failing": {stamp, errOutside, 60},
+		"failing": {stamp, errOutside, 2 * (10 + 16 + 14)}, // free echoes, doubling pauses, and retries
 	} {
 		inWorld(t, func(t *testing.T, w *world) {
 			w.put("a", 1)

@@ -1178,7 +1178,15 @@ type Field struct {
 	//
 	// Default: its type's default.
 	// Changed: BREAKING for a key field, REINDEX for an indexed field.
-	Enc           Encoding `protobuf:"varint,1,opt,name=enc,proto3,enum=fold.v1.Encoding" json:"enc,omitempty"`
+	Enc Encoding `protobuf:"varint,1,opt,name=enc,proto3,enum=fold.v1.Encoding" json:"enc,omitempty"`
+	// Marks a field that a controller writes. fold apply and a table's Plan
+	// neither compare nor change it, and refuse a row that sets it. It may be in
+	// a nested message, but not in a list, a map or a oneof. It cannot be part of
+	// the key, or the owner. See docs/guides/git.md.
+	//
+	// Default: false.
+	// Changed: SAFE; nodes do not use it.
+	Status        bool `protobuf:"varint,2,opt,name=status,proto3" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1218,6 +1226,13 @@ func (x *Field) GetEnc() Encoding {
 		return x.Enc
 	}
 	return Encoding_ENCODING_UNSPECIFIED
+}
+
+func (x *Field) GetStatus() bool {
+	if x != nil {
+		return x.Status
+	}
+	return false
 }
 
 var file_fold_v1_options_proto_extTypes = []protoimpl.ExtensionInfo{
@@ -1285,7 +1300,7 @@ var (
 
 // Extension fields to descriptorpb.FieldOptions.
 var (
-	// The field's encoding in keys and indexes. It has no other effect.
+	// The field's encoding in keys and indexes, and whether it is a status.
 	//
 	// optional fold.v1.Field field = 417305737;
 	E_Field = &file_fold_v1_options_proto_extTypes[3]
@@ -1338,9 +1353,10 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\x04host\x18\x04 \x01(\tR\x04host\x12\x12\n" +
 	"\x04path\x18\x05 \x01(\tR\x04path\x12\x12\n" +
 	"\x04cidr\x18\x06 \x01(\tR\x04cidr\x12\x1b\n" +
-	"\tone_label\x18\a \x01(\bR\boneLabel\",\n" +
+	"\tone_label\x18\a \x01(\bR\boneLabel\"D\n" +
 	"\x05Field\x12#\n" +
-	"\x03enc\x18\x01 \x01(\x0e2\x11.fold.v1.EncodingR\x03enc*\x99\x02\n" +
+	"\x03enc\x18\x01 \x01(\x0e2\x11.fold.v1.EncodingR\x03enc\x12\x16\n" +
+	"\x06status\x18\x02 \x01(\bR\x06status*\x99\x02\n" +
 	"\aKeyType\x12\x18\n" +
 	"\x14KEY_TYPE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKEY_TYPE_STRING\x10\x01\x12\x12\n" +

@@ -326,7 +326,9 @@ func TestThousandNodesCauseOneExportAndTakeTurns(t *testing.T) {
 		a, err := heal.NewArtifacts(heal.Config{JS: p.js, Bucket: "test", Log: p.bucket, Dir: t.TempDir()}, store, kv.Scope{}, pebblestore.Kind())
 		must(t, err)
 		sources[i] = a.Source
-		wg.Go(func() { errs[i] = a.Source.AskPeers(ctx, kv.Cursor{}) })
+	}
+	for i, s := range sources { // all at once: one that begins after the export rightly asks for another
+		wg.Go(func() { errs[i] = s.AskPeers(ctx, kv.Cursor{}) })
 	}
 	wg.Wait()
 	must(t, errors.Join(errs...))

@@ -48,7 +48,7 @@ func TestDeriveHidesSecretsOfStoredAndNewRows(t *testing.T) {
 		if strings.Count(written, "log in with [REDACTED]") != 2 || !strings.Contains(log.String(), "log in with [REDACTED]") {
 			t.Errorf("a reason is missing in: %s", text)
 		}
-		if strings.Contains(text, "sesame") || strings.Count(listed, "log in with [REDACTED]") != 3 || !strings.Contains(text, "stored rows are not served") {
+		if strings.Contains(text, "sesame") || strings.Count(listed, "log in with [REDACTED]") != 3 || !strings.Contains(text, "rejects stored rows") {
 			t.Errorf("the errors, the log and the status show: %s", text)
 		}
 	})

@@ -25,6 +25,7 @@ import (
 	"github.com/typedfold/fold/internal/proof/life/record"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v2/lifev2fold"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 const (
@@ -123,7 +124,10 @@ func (n *node) open(ctx context.Context, nc *nats.Conn) error {
 		}
 	})
 	wg.Go(func() {
-		n.tunnels, tunnelsErr = fold.Open(ctx, nc, filepath.Join(n.Store, record.Tunnels), lifev1fold.Registry, n.options(record.Tunnels)...)
+		// A node with an empty disk rightly fails to open while an event has deleted this bucket.
+		for again := true; again; again = errors.Is(tunnelsErr, kv.ErrBucketNotFound) && ctx.Err() == nil {
+			n.tunnels, tunnelsErr = fold.Open(ctx, nc, filepath.Join(n.Store, record.Tunnels), lifev1fold.Registry, n.options(record.Tunnels)...)
+		}
 	})
 	wg.Go(func() {
 		n.control, controlErr = fold.Open(ctx, nc, filepath.Join(n.Store, record.Control), lifev1fold.Control, n.options(record.Control)...)

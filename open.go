@@ -147,7 +147,7 @@ func (*bucketSource[T]) hopeless(err error) error {
 	if !errors.Is(err, kv.ErrBucketNotFound) {
 		return nil
 	}
-	return fmt.Errorf("%w; to create it, run fold bucket create, or pass fold.CreateBucket(fold.BucketConfig{})", err)
+	return fmt.Errorf("%w; to create it, give its name to fold bucket create, or pass fold.CreateBucket(fold.BucketConfig{})", err)
 }
 
 // natsBuckets returns the default of Config.Buckets.

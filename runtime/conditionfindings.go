@@ -69,7 +69,7 @@ func findBehind(s *inspection) {
 func findMassDelete(s *inspection) {
 	for _, t := range s.Tables {
 		if d := t.MassDelete; d != nil && s.now.Sub(d.Last) < recentFor {
-			hint := "to undo it from an earlier artifact or store: fold put-back BACKUP"
+			hint := "to undo it, with an earlier artifact or store in place of BACKUP: fold put-back BACKUP"
 			if !d.FirstWritten.IsZero() {
 				hint += " --deleted-since " + d.FirstWritten.UTC().Format(time.RFC3339)
 			}
@@ -126,7 +126,7 @@ func findSetAside(s *inspection) {
 
 func findUnmatched(s *inspection) {
 	if s.LastUnmatched != "" && s.now.Sub(s.LastUnmatchedAt) < recentFor {
-		s.add("fix the writer, or leave such keys out with Options.Scope", "key %q matches no table", s.LastUnmatched)
+		s.add("if a newer release has a table for it, upgrade this node; otherwise correct the writer, and delete the key", "key %q matches no table", s.LastUnmatched)
 	}
 }
 

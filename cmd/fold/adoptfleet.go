@@ -21,7 +21,7 @@ const fleetWait = time.Minute
 
 // adoptFleet writes the permit for all nodes of a bucket. The fold or artifact at path shows what they lose.
 func (p *program) adoptFleet(ctx context.Context, f *adoptFlags, path string, prog *progress) error {
-	a := &adoption{Path: path, Outcome: adoptNotNeeded, Examples: exampleKeys{}, Fleet: true, flags: f, env: p.env}
+	a := &adoption{Path: path, Outcome: adoptNotNeeded, Examples: exampleKeys{}, Fleet: true, program: p}
 	var running *fold.Status
 	err := p.onPair(ctx, &f.changeFlags, path, prog, func(x *pair) (err error) {
 		if running, err = x.status(ctx, path); err != nil {

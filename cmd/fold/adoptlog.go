@@ -49,8 +49,7 @@ type adoption struct {
 	// Fleet is true if the permit is for all nodes of the bucket. The counts are those of the fold at Path.
 	Fleet bool `json:"fleet,omitempty"`
 
-	flags *adoptFlags
-	env   func(string) string
+	program *program
 	// restorable is true if the bucket has lost writes, and fold restore-bucket takes the store.
 	restorable bool
 }
@@ -82,7 +81,7 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 	if isArtifact(path) {
 		return cli.Usage("fold import turns it into a store", "%s is an artifact, which follows no bucket", path)
 	}
-	a := &adoption{Path: path, Outcome: adoptNotNeeded, Examples: exampleKeys{}, flags: f, env: p.env}
+	a := &adoption{Path: path, Outcome: adoptNotNeeded, Examples: exampleKeys{}, program: p}
 	var running *fold.Status
 	var permit repair.Permit
 	err := p.onPair(ctx, &f.changeFlags, path, prog, func(x *pair) (err error) {
@@ -232,9 +231,9 @@ func sawPermit(r *fold.RepairReport, permit repair.Permit) bool {
 // keepCommand returns the command that writes what the fold would lose to the bucket.
 func (a *adoption) keepCommand() string {
 	if a.restorable {
-		return a.flags.pairCommand(a.env, "restore-bucket", a.Path, "--keep-later")
+		return a.program.backquoted("restore-bucket", a.Path, "--keep-later")
 	}
-	return a.flags.pairCommand(a.env, "put-back", a.Path)
+	return a.program.backquoted("put-back", a.Path)
 }
 
 func (a *adoption) String() string {
@@ -252,7 +251,7 @@ func (a *adoption) String() string {
 	cli.Line(t, "older", unlessZero(a.Older, "row goes back to an earlier value", "rows go back to an earlier value"))
 	switch {
 	case a.Fleet && a.Outcome != adoptDryRun:
-		cli.Line(t, "next", a.flags.commandLine(a.env, "top", "--bucket", a.Bucket)+" shows the nodes that are still stopped")
+		cli.Line(t, "next", a.program.backquoted("top", "--bucket", a.Bucket)+" shows the nodes that are still stopped")
 	case a.Outcome == adoptPermitted:
 		cli.Line(t, "next", "start or restart its process")
 	case a.Outcome == adoptDryRun && a.Older > 0 && a.restorable:

@@ -225,7 +225,7 @@ func (a *applying) write(ctx context.Context) error {
 	advice := cmp.Or(fold.Hint(err), "remove the cause") + "; then run the command again, which writes only the rest"
 	switch {
 	case errors.Is(err, fold.ErrFencedOut), errors.Is(err, fold.ErrNoFence):
-		advice = "if this job may write, give --token what fold token " + a.bucket.Name() + " prints"
+		advice = tokenHint(a.bucket.Name(), installedToken(err))
 	case errors.Is(err, kv.ErrConflict):
 		advice = "someone wrote after the plan was made, and that value was kept; run the command again for a new plan"
 	case ctx.Err() != nil:
@@ -240,6 +240,7 @@ func (a *applying) awaitFleet(ctx context.Context, fl *fleet.Fleet, where []flee
 	waiting, cancel := context.WithTimeout(ctx, a.f.waitTimeout)
 	defer cancel()
 	r, err := fl.WaitAll(waiting, where...)
+	a.directDetails(r)
 	switch {
 	case err == nil:
 		err = a.checkNotOverwritten(ctx)

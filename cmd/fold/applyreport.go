@@ -41,8 +41,8 @@ type applyResult struct {
 	Code      int           `json:"code,omitempty"`
 	Outcome   string        `json:"outcome,omitempty"`
 
-	asked     bool   // the question has shown the plan
-	undoFlags string // of the command that applies Undo
+	asked       bool   // the question has shown the plan
+	undoCommand string // applies Undo
 }
 
 type applyChange struct {
@@ -61,10 +61,6 @@ func (a *applying) describe() *applyResult {
 	r := &applyResult{
 		Bucket: a.bucket.Name(), DryRun: a.f.dryRun, Atomic: a.plan.Atomic, Unchanged: a.plan.Unchanged,
 		Changes: []applyChange{}, Owned: a.plan.Owned, Skipped: a.in.reader.Skipped,
-	}
-	r.undoFlags = "--bucket " + a.in.bucket + " --force"
-	if a.f.token != "" {
-		r.undoFlags += " --token '" + strings.ReplaceAll(a.f.token, "'", `'\''`) + "'"
 	}
 	for i := range a.plan.Changes {
 		c := &a.plan.Changes[i]
@@ -185,7 +181,7 @@ func (r *applyResult) print(w io.Writer) {
 		fmt.Fprintf(w, "Wrote %d of %s, up to revision %d.\n", r.Written, plural(r.total(), "change"), r.Last)
 	}
 	if r.Undo != "" && r.Written > 0 {
-		fmt.Fprintf(w, "To undo: fold apply -f %q %s\n", r.Undo, r.undoFlags)
+		fmt.Fprintf(w, "To undo: %s\n", r.undoCommand)
 	}
 	if r.Wait != nil {
 		fmt.Fprint(w, "Nodes, ")
@@ -196,8 +192,9 @@ func (r *applyResult) print(w io.Writer) {
 // report prints the result, also after an error, and returns the command's error.
 func (a *applying) report(err error) error {
 	r := a.result
+	r.undoCommand = a.commandLine("apply", "-f", r.Undo, "--bucket", a.in.bucket, "--force")
 	if err != nil {
-		r.Error, r.Hint, r.Code = err.Error(), fold.Hint(err), codeOf(err)
+		r.Error, r.Hint, r.Code = err.Error(), a.directAll(fold.Hint(err)), codeOf(err)
 	}
 	if errors.Is(err, kv.ErrOutcomeUnknown) {
 		r.Outcome = "unknown"

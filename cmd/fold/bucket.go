@@ -170,6 +170,7 @@ bucket that has the name of a side bucket. For a mirror, it keeps the origin and
 				}
 				return plan.Report, nil
 			}
+			p.directFindings(plan.Report)
 			var question strings.Builder
 			printSetup(&question, plan.Report)
 			question.WriteString("The streams that are present will be deleted with all their contents.\n")
@@ -192,6 +193,7 @@ func (p *program) reportSetup(r *setup.Report, err error) error {
 	} else if err != nil {
 		return err
 	}
+	p.directFindings(r)
 	p.Print(r, func(w io.Writer) { printSetup(w, r) })
 	switch {
 	case r.OK:
@@ -200,6 +202,12 @@ func (p *program) reportSetup(r *setup.Report, err error) error {
 		return errReported
 	}
 	return &cli.Error{Code: cli.ExitUnreachable, Err: errReported}
+}
+
+func (p *program) directFindings(r *setup.Report) {
+	for i, f := range r.Findings {
+		r.Findings[i].Hint = p.directAll(f.Hint)
+	}
 }
 
 func printSetup(w io.Writer, r *setup.Report) {

@@ -59,7 +59,7 @@ func (p *program) onPair(ctx context.Context, f *changeFlags, path string, prog 
 	conn, b, err := f.bind(ctx, p.env, name)
 	defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
 	if errors.Is(err, kv.ErrBucketNotFound) {
-		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "check the server; if the bucket was deleted, create it with its earlier settings, as with fold bucket create"}
+		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "check the server; if the bucket was deleted, add its earlier settings to `fold bucket create " + name + "`"}
 	}
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (x *pair) fence(ctx context.Context, token string) (plan.Fenced, error) {
 		switch {
 		case err != nil:
 		case s.FencingToken != token:
-			err = cli.Usage("give --fencing-token what fold token "+s.Bucket+" prints", "bucket %q has the fencing token %q, not %q", s.Bucket, s.FencingToken, token)
+			err = cli.Usage(tokenHint(s.Bucket, s.FencingToken), "bucket %q has the fencing token %q, not %q", s.Bucket, s.FencingToken, token)
 		case !s.Fenced:
 			absence.Saw(began)
 		}

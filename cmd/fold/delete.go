@@ -32,7 +32,7 @@ Every key field is required. To delete many rows, use fold apply --prune, which 
 func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 	switch {
 	case !w.given("key"):
-		if w.key, err = w.wholeKey(args, "; fold apply --prune deletes many rows, and shows them first"); err != nil {
+		if w.key, err = w.wholeKey(args, "; to delete many rows, see --prune in `fold apply --help`"); err != nil {
 			return err
 		}
 	case len(args) > 0:

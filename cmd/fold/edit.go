@@ -67,7 +67,7 @@ func (w *editCommand) edit(ctx context.Context, args []string) error {
 		_ = os.Remove(path) // it holds nothing that could be lost
 		return err
 	}
-	kept := "your version is kept in " + path + ", which fold apply -f reads"
+	kept := "your version is kept in " + path + ", which " + w.backquoted("apply", "-f", path) + " writes"
 	return &cli.Error{Code: codeOf(err), Err: err, Advice: strings.TrimPrefix(fold.Hint(err)+"; "+kept, "; ")}
 }
 
@@ -129,7 +129,7 @@ func (w *editCommand) commit(ctx context.Context, op *kv.BatchOp) error {
 		}
 		// A bucket that was re-created meanwhile can have another value at the same revision.
 		if now == nil || now.Version.Seq() != w.old.Version.Seq() || !bytes.Equal(now.Value, w.old.Value) {
-			return nil, "", failure(hintRowChanged, "%s was changed or deleted during the edit", w.label(w.old.Key))
+			return nil, "", failure(w.hintRowChanged(w.old.Key), "%s was changed or deleted during the edit", w.label(w.old.Key))
 		}
 		return op, "edited", nil
 	})

@@ -177,7 +177,7 @@ func (p *program) warnOfLoss(ctx context.Context, b *natskv.Bucket) {
 	case errors.Is(err, firstfence.ErrAgesOut):
 		fmt.Fprintf(p.Stderr, "warning: %v; install the token again with fold fence\n", err)
 	case unsupported && no.Setting != "Mirror": // a mirror shows the token of its origin
-		fmt.Fprintf(p.Stderr, "warning: %s; %s; then install the token again with fold fence\n", no.Detail, no.Hint())
+		fmt.Fprintf(p.Stderr, "warning: %s; %s; then install the token again with fold fence\n", no.Detail, p.directAll(no.Hint()))
 	}
 }
 

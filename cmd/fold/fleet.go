@@ -104,7 +104,7 @@ func (p *program) forgetVerb() *cobra.Command {
 		`Remove nodes that are gone for good, so that fold wait no longer waits for them. A node that answers is refused, and
 one that comes back joins again. A node that is only cut off may still serve old rows.`, 0, &common.json, func(ctx context.Context, names []string) error {
 			if missing == (len(names) > 0) {
-				return cli.Usage("fold top --bucket shows the missing nodes", "give either the names of nodes or --missing")
+				return cli.Usage("see fold fleet forget --help", "give either the names of nodes or --missing")
 			}
 			return p.work(ctx, common, func(ctx context.Context, _ *progress) error {
 				return f.with(ctx, p, common.timeout, func(fl *fleet.Fleet, _ []fleet.Selector) error { return p.forget(ctx, fl, names) })
@@ -151,6 +151,11 @@ func (p *program) verifyFleet(ctx context.Context, f *verifyFlags, prog *progres
 		c, err := fl.Verify(ctx, where...)
 		if err != nil {
 			return err
+		}
+		for _, d := range c.Differences {
+			if d.Rejection != nil {
+				d.Rejection.Detail = p.directAll(d.Rejection.Detail)
+			}
 		}
 		p.Print(c, func(w io.Writer) { printComparison(w, c) })
 		if len(c.Differences) > 0 {
@@ -213,7 +218,7 @@ func differenceText(c *fleet.Comparison, d fleet.Difference) string {
 func (p *program) reported(err error, code int) error {
 	var h interface{ Hint() string }
 	if !p.JSON && errors.As(err, &h) {
-		fmt.Fprintln(p.Result, "hint:", h.Hint())
+		fmt.Fprintln(p.Result, "hint:", p.directAll(h.Hint()))
 	}
 	return &cli.Error{Code: code, Err: errReported}
 }

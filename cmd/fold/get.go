@@ -31,6 +31,8 @@ type getCommand struct {
 	rowCommand
 	output    string
 	revisions bool
+	// withTTL and withUnread count the printed rows that have a TTL, and a part that the schema lacks.
+	withTTL, withUnread int
 }
 
 func (p *program) getVerb() *cobra.Command {
@@ -85,7 +87,27 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 	if err = cmp.Or(err, out.Flush()); errors.Is(err, syscall.EPIPE) {
 		return nil
 	}
+	g.warnOfOmissions()
 	return err
+}
+
+// noteOmissions counts what a printed row lacks of its stored value.
+func (g *getCommand) noteOmissions(row *rowtext.Row, stored *kv.Update) {
+	if stored.TTL != 0 {
+		g.withTTL++
+	}
+	if row.Message != nil && g.table.Codec.HasUnread(stored.Value, stored.ContentType, row.Message) {
+		g.withUnread++
+	}
+}
+
+func (g *getCommand) warnOfOmissions() {
+	if g.withTTL > 0 {
+		fmt.Fprintf(g.Stderr, "fold: the output leaves out the TTL of %s, so this is no backup\n", plural(g.withTTL, "row"))
+	}
+	if g.withUnread > 0 {
+		fmt.Fprintf(g.Stderr, "fold: the output leaves out members or fields of %s that the schema lacks, so this is no backup\n", plural(g.withUnread, "row"))
+	}
 }
 
 // read returns the selected entries in key order.
@@ -132,6 +154,9 @@ func (g *getCommand) rows(entries []kv.Entry) iter.Seq[rowtext.Row] {
 			row := g.shown(&entries[i].Update)
 			if g.output != "table" && g.table.Codec.HasUnknownEnumName(row.Message) { // its fields could not be applied
 				row.Message, row.Error = nil, "it has an enum name that the schema lacks"
+			}
+			if g.output != "table" {
+				g.noteOmissions(&row, &entries[i].Update)
 			}
 			if g.revisions {
 				row.Revision = entries[i].Version.Seq()

@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -11,7 +10,7 @@ import (
 
 // parseExample checks the flags and arguments of a command line without running it.
 func parseExample(line string) error {
-	words := regexp.MustCompile(`'[^']*'|\S+`).FindAllString(line, -1)
+	words := shellWord.FindAllString(line, -1)
 	for i, word := range words {
 		words[i] = strings.Trim(word, "'")
 	}

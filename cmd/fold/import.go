@@ -160,5 +160,5 @@ func takeNewest(ctx context.Context, t *transport.Transport, all []transport.Gen
 	if len(refused) > 0 {
 		text = fmt.Sprintf("no artifact under %q is valid: %s", f.key, strings.Join(refused, "; "))
 	}
-	return m, refused, &cli.Error{Code: cli.ExitFailed, Err: errors.New(text), Advice: "fold artifacts lists the generations; a running fold can export a new one"}
+	return m, refused, &cli.Error{Code: cli.ExitFailed, Err: errors.New(text), Advice: "with the same URL and key, fold artifacts lists the generations; a running fold can export a new one"}
 }

@@ -54,8 +54,8 @@ func (f *pointFlag) String() string {
 }
 
 // readJournal reads the journal of a store, or of the running fold that s is a copy of.
-func readJournal(ctx context.Context, s store.Store, prefix string, since protocol.Point) (*journal.History, error) {
-	return journal.Read(ctx, journal.Beside(s.Info().Path), s, s.Cursor(), journal.Query{Prefix: prefix, Since: since})
+func readJournal(ctx context.Context, s store.Store, prefix *keyPrefix, since protocol.Point) (*journal.History, error) {
+	return journal.Read(ctx, journal.Beside(s.Info().Path), s, s.Cursor(), journal.Query{Prefix: prefix.text, Takes: prefix.takes, Since: since})
 }
 
 // changeLine is one line of fold log --json.
@@ -101,7 +101,7 @@ func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, 
 	if err != nil {
 		return err
 	}
-	h, err := readJournal(ctx, s, prefix, since.Point)
+	h, err := readJournal(ctx, s, &keyPrefix{text: prefix}, since.Point)
 	if err == nil {
 		tables.secrets, err = rowcodec.LoadSecretKeys(ctx, s)
 	}

@@ -31,6 +31,8 @@ type program struct {
 	// keyboard is the standard input if it is a terminal, and screen reports whether the standard output is one.
 	keyboard io.Reader
 	screen   bool
+	// running is the verb, once its flags are parsed.
+	running *cobra.Command
 }
 
 // errReported exits with cli.ExitFailed, or the code of a cli.Error around it, after the command has printed the reason.
@@ -45,6 +47,7 @@ func (p *program) run(ctx context.Context, args []string) int {
 
 func (p *program) root() *cobra.Command {
 	root := &cobra.Command{Use: "fold", Long: overview}
+	root.PersistentPreRun = func(c *cobra.Command, _ []string) { p.running = c }
 	p.addVerbs(root)
 	return root
 }
@@ -83,7 +86,7 @@ func (p *program) fail(_ *cobra.Command, err error) int {
 	hint := ""
 	var h interface{ Hint() string }
 	if errors.As(err, &h) {
-		hint = h.Hint()
+		hint = p.directAll(h.Hint())
 	}
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
 		hint = cmp.Or(hint, "run it as the user who owns the files, or on a copy; fold export needs write access to the store")
@@ -92,11 +95,12 @@ func (p *program) fail(_ *cobra.Command, err error) int {
 	if errors.Is(err, kv.ErrOutcomeUnknown) {
 		outcome = "unknown"
 	}
+	text := p.directAll(err.Error())
 	p.PrintError(struct {
 		Error   string `json:"error"`
 		Hint    string `json:"hint,omitempty"`
 		Code    int    `json:"code"`
 		Outcome string `json:"outcome,omitempty"`
-	}{err.Error(), hint, code, outcome}, err.Error(), hint)
+	}{text, hint, code, outcome}, text, hint)
 	return code
 }

@@ -51,6 +51,7 @@ func run(t *testing.T, env map[string]string, args ...string) result {
 	if ctx.Err() != nil {
 		t.Errorf("fold %q did not end by itself", args)
 	}
+	checkPrinted(t, args, out.String()+errs.String())
 	return result{code, out.String(), errs.String()}
 }
 

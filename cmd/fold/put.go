@@ -39,7 +39,7 @@ use fold edit or fold apply.`, w.put)
 func (w *putCommand) put(ctx context.Context, args []string) error {
 	switch {
 	case len(args) > 1 || (len(args) == 1) == (w.file != ""):
-		return cli.Usage("for example: fold put "+w.table.Name+` '{"FIELD": "VALUE"}'`, "expected either one row or -f")
+		return cli.Usage(`give the row as one argument, such as '{"FIELD": "VALUE"}', or its file with -f`, "expected either one row or -f")
 	case w.create && w.ifRevision != 0:
 		return cli.Usage("leave one out", "--create contradicts --if-revision")
 	case w.ttl < 0:
@@ -48,6 +48,9 @@ func (w *putCommand) put(ctx context.Context, args []string) error {
 	row, err := w.input(ctx, args)
 	if err != nil {
 		return err
+	}
+	if w.ifRevision == 0 && !w.create {
+		w.ifRevision = row.Revision
 	}
 	var op kv.BatchOp
 	if row.Keeps {

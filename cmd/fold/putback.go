@@ -23,7 +23,7 @@ type putBackFlags struct {
 	deletedSince, token string
 	rejected            bool
 
-	prefix string
+	prefix keyPrefix
 	since  time.Time
 }
 
@@ -83,6 +83,7 @@ The exit code is then 1 if the fold has no such value for one of them.`, 1, &f.j
 		return nil
 	})
 	c.Flags().BoolVar(&f.rejected, "rejected", false, "replace rejected values with the last accepted ones")
+	f.prefix.add(c)
 	addTokenFlag(c, &f.token)
 	f.changeFlags.add(c)
 	return c
@@ -98,7 +99,7 @@ func verifyIfArtifact(ctx context.Context, path string, prog *progress) error {
 }
 
 func (f *putBackFlags) parse(args []string) (err error) {
-	if f.prefix, err = prefixArg(args); err != nil || f.deletedSince == "" {
+	if f.prefix.text, err = prefixArg(args); err != nil || f.deletedSince == "" {
 		return err
 	}
 	if f.rejected {
@@ -120,6 +121,9 @@ func isRejected(row *foldhttp.Row, last lastMessage) bool {
 
 // choose returns the value to write for a row. If that is nil, present reports whether the bucket needs none.
 func (f *putBackFlags) choose(row *foldhttp.Row, last lastMessage) (value *foldhttp.Row, present bool) {
+	if !f.prefix.takes(row.Key) {
+		return nil, false
+	}
 	value = row
 	if row.Rejected {
 		value = row.Accepted
@@ -145,12 +149,15 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 	if err != nil {
 		return err
 	}
-	listed, err := x.list(ctx, f.prefix)
+	listed, err := x.list(ctx, f.prefix.text)
 	if err != nil {
 		return err
 	}
 	r := &putBackResult{Source: path, Cursor: cursorOf(x.store.Cursor()), Bucket: x.bucket.Name(), DryRun: f.dryRun, Examples: exampleKeys{}}
-	err = foldhttp.ScanRows(ctx, x.store, f.prefix, func(row foldhttp.Row) error {
+	err = foldhttp.ScanRows(ctx, x.store, f.prefix.text, func(row foldhttp.Row) error {
+		if !f.prefix.takes(row.Key) {
+			return nil
+		}
 		r.Rows++
 		value, present := f.choose(&row, listed[row.Key])
 		if f.rejected && value == nil && isRejected(&row, listed[row.Key]) {
@@ -169,6 +176,7 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 			}
 		default:
 			r.Examples.add(row.Key)
+			f.prefix.note(row.Key)
 			r.Selected++
 			if listed[row.Key].op.Removes() {
 				r.Deleted++
@@ -177,6 +185,13 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 		return nil
 	})
 	if err != nil {
+		return err
+	}
+	var since []string
+	if f.deletedSince != "" {
+		since = []string{"--deleted-since", f.since.UTC().Format(time.RFC3339Nano)}
+	}
+	if err := p.checkPrefix(&f.prefix, path, since...); err != nil {
 		return err
 	}
 	if r.Selected > 0 && !f.dryRun {
@@ -219,7 +234,7 @@ func (p *program) reportPutBack(r *putBackResult) error {
 
 // eachChange calls add with the write of each chosen value.
 func (f *putBackFlags) eachChange(ctx context.Context, x *pair, listed map[string]lastMessage, add func(plan.Change) error) error {
-	return foldhttp.ScanRows(ctx, x.store, f.prefix, func(row foldhttp.Row) error {
+	return foldhttp.ScanRows(ctx, x.store, f.prefix.text, func(row foldhttp.Row) error {
 		last := listed[row.Key]
 		v, _ := f.choose(&row, last)
 		if v == nil {

@@ -71,7 +71,7 @@ func isURL(at string) bool { return strings.Contains(at, "://") }
 func checkFolders(paths ...string) error {
 	for _, path := range paths {
 		if isURL(path) {
-			return cli.Usage("only fold status, fold top, fold verify, fold artifacts, fold import and fold export --publish accept a URL", "%s is a URL, and this must be a folder", objects.RedactURL(path))
+			return cli.Usage("only fold status, fold top, fold verify, fold artifacts, fold import and the --publish of fold export accept a URL", "%s is a URL, and this must be a folder", objects.RedactURL(path))
 		}
 	}
 	return nil

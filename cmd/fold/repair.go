@@ -65,7 +65,7 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 func (f *repairFlags) check() (o fold.RepairOptions, err error) {
 	switch {
 	case !f.explain:
-		return o, cli.Usage("fold repair --explain shows what it would do", "a fold repairs itself when it starts; this command only explains the repair")
+		return o, cli.Usage("to see what it would do, add --explain, and name its store with --dir", "a fold repairs itself when it starts; this command only explains the repair")
 	case f.dir == "":
 		return o, cli.Usage("name the fold's store", "--dir is missing")
 	case !knownStore(f.store):
@@ -112,6 +112,9 @@ func (p *program) repair(ctx context.Context, f *repairFlags) (err error) {
 	x, err := p.explain(ctx, f, s, o, prog)
 	if err != nil {
 		return err
+	}
+	if x.Refusal != nil {
+		x.Refusal.Hint = p.directAll(x.Refusal.Hint)
 	}
 	if f.json {
 		p.PrintJSON(x)

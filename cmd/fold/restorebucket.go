@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -21,6 +22,7 @@ const restoreExamples = 5
 
 type restoreFlags struct {
 	changeFlags
+	prefix                      keyPrefix
 	token                       string
 	keepLater, overwrite, force bool
 }
@@ -60,9 +62,8 @@ tables and scope. Use it after the bucket was restored from an older backup, and
 shows the difference and asks, and it can be repeated.
 
 A key that was written later than the store's copy, as after the restore, is left alone and named. The exit code is
-then 1, unless --keep-later accepts those writes or --overwrite undoes them.`, 1, &f.json, func(ctx context.Context, args []string) error {
-			prefix, err := prefixArg(args)
-			if err != nil {
+then 1, unless --keep-later accepts those writes or --overwrite undoes them.`, 1, &f.json, func(ctx context.Context, args []string) (err error) {
+			if f.prefix.text, err = prefixArg(args); err != nil {
 				return err
 			}
 			if f.keepLater && f.overwrite {
@@ -72,21 +73,22 @@ then 1, unless --keep-later accepts those writes or --overwrite undoes them.`, 1
 				if err := verifyIfArtifact(ctx, args[0], prog); err != nil {
 					return err
 				}
-				return p.onPair(ctx, &f.changeFlags, args[0], prog, func(x *pair) error { return p.restoreBucket(ctx, f, args[0], prefix, x) })
+				return p.onPair(ctx, &f.changeFlags, args[0], prog, func(x *pair) error { return p.restoreBucket(ctx, f, args[0], x) })
 			})
 		})
 	c.Args = cli.Args(1, 2, "fold "+use)
 	c.Flags().BoolVar(&f.keepLater, "keep-later", false, "succeed although keys that were written later are left alone")
 	c.Flags().BoolVar(&f.overwrite, "overwrite", false, "also undo later writes, and delete keys without proof that they were deleted")
 	c.Flags().BoolVar(&f.force, "force", false, "let --yes delete most of the rows")
+	f.prefix.add(c)
 	addTokenFlag(c, &f.token)
 	f.changeFlags.add(c)
 	return c
 }
 
-func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path, prefix string, x *pair) error {
+func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path string, x *pair) error {
 	x.prog.step("reading the bucket")
-	c, err := restore.Compare(ctx, x.store, x.bucket, restore.Options{Scope: x.scope, Prefix: prefix, Overwrite: f.overwrite})
+	c, err := restore.Compare(ctx, x.store, x.bucket, restore.Options{Scope: x.scope, Prefix: f.prefix.text, Takes: f.prefix.takes, Overwrite: f.overwrite})
 	if err != nil {
 		return err
 	}
@@ -95,18 +97,19 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path, pref
 	if err := c.Each(ctx, r.note); err != nil {
 		return err
 	}
+	f.prefix.note(slices.Concat(r.Add, r.Change, r.Delete)...)
+	if err := p.checkPrefix(&f.prefix, path); err != nil {
+		return err
+	}
 	total := uint64(len(r.Add) + len(r.Change) + len(r.Delete))
 	if f.dryRun {
 		return p.reportRestore(f, r, r.text("Would write", total))
 	}
 	// The backup may have been restored to undo a purge or a mass delete, which the store has followed.
 	if rows := int(r.Same) + len(r.Change) + len(r.Delete); f.yes && !f.force && 2*len(r.Delete) > rows {
-		putBack := []string{"put-back", path}
-		if prefix != "" {
-			putBack = append(putBack, prefix)
-		}
+		putBack := append([]string{"put-back", path}, f.prefix.args()...)
 		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("this would delete %d of %s; nothing was changed", len(r.Delete), plural(rows, "row")),
-			Advice: "see them with --dry-run; add --force to delete them, or run " + f.pairCommand(p.env, putBack...) + ", which only adds rows"}
+			Advice: "see them with --dry-run; add --force to delete them, or run " + p.backquoted(putBack...) + ", which only adds rows"}
 	}
 	if total > 0 {
 		if err := p.confirm(ctx, &f.changeFlags, r.text("This writes", total), x.prog); err != nil {

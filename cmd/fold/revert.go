@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -22,6 +23,7 @@ const revertExamples = 10
 
 type revertFlags struct {
 	changeFlags
+	prefix    keyPrefix
 	to, until pointFlag
 	values    rowsFlags
 	token     string
@@ -48,10 +50,12 @@ type revertResult struct {
 	Same     int      `json:"same"`
 	First    uint64   `json:"first,omitempty,string"`
 	Last     uint64   `json:"last,omitempty,string"`
+	// Revived has the restored keys whose rows were deleted.
+	Revived []string `json:"revived,omitempty"`
 	// Incomplete gives the reason why some selected rows are not restored.
 	Incomplete string `json:"incomplete,omitempty"`
 
-	undoable bool // no revision names the state after a purge
+	undoCommand string
 }
 
 func (p *program) revertVerb() *cobra.Command {
@@ -61,13 +65,12 @@ func (p *program) revertVerb() *cobra.Command {
 		`Write the values that a running fold or a stopped store had at an earlier point to the bucket, and delete the rows that were
 created since. The command shows the difference and asks. Each write is conditional: a row that someone else writes meanwhile
 keeps that value, and is named. Nothing is written if the journal does not cover the point. The exit code is 1 unless
-every selected row is restored.`, 1, &f.json, func(ctx context.Context, args []string) error {
-			prefix, err := prefixArg(args)
-			if err != nil {
+every selected row is restored.`, 1, &f.json, func(ctx context.Context, args []string) (err error) {
+			if f.prefix.text, err = prefixArg(args); err != nil {
 				return err
 			}
 			if !f.to.set {
-				return cli.Usage("give --to "+pointForms+"; fold log shows the changes", "the point to revert to is missing")
+				return cli.Usage("give --to "+pointForms+"; `fold log DIR` shows the changes", "the point to revert to is missing")
 			}
 			if f.until.set && f.until.Point == (protocol.Point{}) {
 				return cli.Usage("leave it out to revert all changes", "--until is 0")
@@ -76,20 +79,21 @@ every selected row is restored.`, 1, &f.json, func(ctx context.Context, args []s
 				return cli.Usage("swap them: --to is the earlier point", "--until %s is before --to %s", &f.until, &f.to)
 			}
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
-				return p.onPair(ctx, &f.changeFlags, args[0], prog, func(x *pair) error { return p.revert(ctx, f, args[0], prefix, x) })
+				return p.onPair(ctx, &f.changeFlags, args[0], prog, func(x *pair) error { return p.revert(ctx, f, args[0], x) })
 			})
 		})
 	c.Args = cli.Args(1, 2, "fold "+use)
 	f.to.add(c, "to", "the `point` whose rows to restore")
 	f.until.add(c, "until", "leave the rows alone that were written after this `point`")
 	c.Flags().BoolVar(&f.purged, "purged", false, "restore only the rows that a purge of the bucket removed after --to")
+	f.prefix.add(c)
 	addTokenFlag(c, &f.token)
 	f.values.addValueFlags(c)
 	f.changeFlags.add(c)
 	return c
 }
 
-func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix string, x *pair) error {
+func (p *program) revert(ctx context.Context, f *revertFlags, path string, x *pair) error {
 	tables, err := codecsOf(ctx, f.values.schema, path)
 	if err != nil {
 		return err
@@ -97,7 +101,7 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix strin
 	if tables.secrets, err = rowcodec.LoadSecretKeys(ctx, x.store); err != nil {
 		return err
 	}
-	h, err := readJournal(ctx, x.store, prefix, f.to.Point)
+	h, err := readJournal(ctx, x.store, &f.prefix, f.to.Point)
 	if err != nil {
 		return err
 	}
@@ -111,6 +115,10 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix strin
 		base.Tables = append(base.Tables, t.Pattern)
 	}
 	r := base.with(plan, false)
+	f.prefix.note(slices.Concat(r.Restored, r.Deleted)...)
+	if err := p.checkPrefix(&f.prefix, path, f.points()...); err != nil {
+		return err
+	}
 	if f.dryRun {
 		return p.reportRevert(r, f.difference(plan, tables, len(plan.Steps))+r.text("Would write", f), plan.Err())
 	}
@@ -133,6 +141,10 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix strin
 				"%s; then run the command again with %s, which writes only the rest", cmp.Or(fold.Hint(err), "remove the cause"), again)}
 		}
 	}
+	if r.Last != 0 && !plan.RestoresPurged() { // no revision names the state after a purge
+		points := []string{"--to", fmt.Sprint(r.First - 1), "--until", fmt.Sprint(r.Last)}
+		r.undoCommand = p.commandLine(slices.Concat([]string{"revert", path}, f.prefix.args(), points)...)
+	}
 	return p.reportRevert(r, r.text("Wrote", f), plan.Err())
 }
 
@@ -146,6 +158,14 @@ func (p *program) reportRevert(r *revertResult, text string, incomplete error) e
 		return errReported
 	}
 	return incomplete
+}
+
+// points returns --to and --until in a form that means the same later.
+func (f *revertFlags) points() []string {
+	if f.until.set {
+		return []string{"--to", f.to.String(), "--until", f.until.String()}
+	}
+	return []string{"--to", f.to.String()}
 }
 
 // end returns the --until of a second run that spares the writes since the first.
@@ -170,6 +190,9 @@ func (r revertResult) with(plan *journal.Plan, onlyWritten bool) *revertResult {
 			continue
 		case s.Then.Exists:
 			r.Restored = append(r.Restored, s.Key)
+			if !s.Now.Exists {
+				r.Revived = append(r.Revived, s.Key)
+			}
 		default:
 			r.Deleted = append(r.Deleted, s.Key)
 		}
@@ -178,7 +201,6 @@ func (r revertResult) with(plan *journal.Plan, onlyWritten bool) *revertResult {
 		}
 	}
 	r.First, r.Last = plan.Revisions()
-	r.undoable = !plan.RestoresPurged()
 	return &r
 }
 
@@ -227,6 +249,9 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 		cli.Line(t, "scope", r.Scope)
 	}
 	cli.Line(t, "restored", unlessZero(len(r.Restored), "was overwritten or deleted", "were overwritten or deleted"))
+	if len(r.Revived) > 0 && f.prefix.text == "" && !f.purged { // others may have deleted them on purpose
+		cli.Line(t, "revived", counted(len(r.Revived), "deleted row comes back", "deleted rows come back")+": "+strings.Join(r.Revived, ", "))
+	}
 	cli.Line(t, "deleted", unlessZero(len(r.Deleted), "was created since", "were created since"))
 	cli.Line(t, "unsure", unlessZero(len(r.Unsure), "of those may be as it was up to 30s earlier, since the node skipped writes; --json names it",
 		"of those may be as they were up to 30s earlier, since the node skipped writes; --json names them"))
@@ -243,9 +268,7 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 	left("rejected", r.Rejected, "since it had no accepted value or has an invalid key", "since they had no accepted value or have an invalid key")
 	cli.Line(t, "behind", unlessZero(r.Head-r.Cursor, "later revision of the bucket is not in the store, and is not reverted",
 		"later revisions of the bucket are not in the store, and are not reverted"))
-	if r.Last != 0 && r.undoable {
-		cli.Line(t, "to undo", fmt.Sprintf("run the command with --to %d --until %d", r.First-1, r.Last))
-	}
+	cli.Line(t, "to undo", r.undoCommand)
 	_ = t.Flush() // to a buffer
 	return b.String()
 }

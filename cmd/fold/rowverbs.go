@@ -100,7 +100,7 @@ func (r *rowCommand) withBucket(ctx context.Context, do func(context.Context, *n
 		conn, b, err := r.bind(ctx, r.env, name)
 		defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
 		if errors.Is(err, kv.ErrBucketNotFound) {
-			return failure("check --bucket, --server and --domain, or run fold bucket create "+name, "%w", err)
+			return failure("check --bucket, --server and --domain, or run `fold bucket create "+name+"`", "%w", err)
 		} else if err != nil {
 			return err
 		}
@@ -138,7 +138,7 @@ func (r *rowCommand) label(key string) string {
 }
 
 func (r *rowCommand) noRow(key string) error {
-	return failure("fold get "+r.table.Name+" lists the rows", "bucket %q has no row %s", r.bucketOf(r.table), r.label(key))
+	return failure("`fold get "+r.table.Name+"` lists the rows", "bucket %q has no row %s", r.bucketOf(r.table), r.label(key))
 }
 
 // shown returns a stored value as it is printed. Error is set if nodes reject it.
@@ -160,7 +160,7 @@ func (r *rowCommand) shown(u *kv.Update) rowtext.Row {
 		err = &fold.Rejection{Code: rejection.Code, Field: rejection.Field, Err: rejection.Err}
 	}
 	if err != nil {
-		row.Error = strings.ReplaceAll(err.Error(), "\u00a0", " ") // protobuf varies its spaces
+		row.Error = strings.ReplaceAll(r.directAll(err.Error()), "\u00a0", " ") // protobuf varies its spaces
 	}
 	return row
 }

@@ -99,6 +99,7 @@ func (w *rowWorld) expect(command string, code int, parts ...string) string {
 	if got := p.run(bounded(w.t), args); got != code {
 		w.t.Fatalf("fold %s: code %d, want %d\n%s", command, got, code, &out)
 	}
+	checkPrinted(w.t, args, out.String())
 	holdsAll(w.t, out.String(), parts...)
 	return out.String()
 }

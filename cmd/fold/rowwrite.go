@@ -44,7 +44,7 @@ func (w *writeCommand) command(use, short, long string, run func(context.Context
 	c := w.rowCommand.command(use, short, long, func(ctx context.Context, args []string) error {
 		switch {
 		case w.given("if-revision") && w.ifRevision == 0:
-			return cli.Usage("give what fold get --revisions prints", "--if-revision must be positive")
+			return cli.Usage("give the $revision that `fold get "+w.table.Name+" --revisions` prints", "--if-revision must be positive")
 		case w.where != nil && !w.wait:
 			return cli.Usage("add --wait", "--where applies only to a wait")
 		}
@@ -77,13 +77,20 @@ func (w *writeCommand) current(ctx context.Context, b *natskv.Bucket, key string
 	case err != nil:
 		return nil, err
 	case w.ifRevision != 0 && entry.Version.Seq() != w.ifRevision:
-		return nil, failure(hintRowChanged, "%s has changed: its revision is %d, not %d", w.label(key), entry.Version.Seq(), w.ifRevision)
+		return nil, failure(w.hintRowChanged(key), "%s has changed: its revision is %d, not %d", w.label(key), entry.Version.Seq(), w.ifRevision)
 	}
 	m, _ := w.table.Decode(&entry.Update) // a value that can't be decoded has no owner
 	return &entry.Update, w.checkOwner(key, m)
 }
 
-const hintRowChanged = "nothing was written; fold get --revisions shows the row as it is now"
+func (w *writeCommand) hintRowChanged(key string) string {
+	args := []string{"get", w.table.Name}
+	texts, _ := w.table.Vars(key) // a malformed key is listed with the whole table
+	for i, text := range texts {
+		args = append(args, w.table.Schema.Vars[i].Name+"="+text)
+	}
+	return "nothing was written; " + w.backquoted(append(args, "--revisions")...) + " shows the row as it is now"
+}
 
 func (w *writeCommand) checkOwner(key string, m proto.Message) error {
 	if owner := w.table.OwnerOf(m); owner != "" && !w.force {
@@ -200,9 +207,9 @@ func (w *writeCommand) send(ctx context.Context, b *natskv.Bucket, op kv.BatchOp
 	})
 	switch {
 	case errors.Is(err, fold.ErrFencedOut), errors.Is(err, fold.ErrNoFence):
-		err = failure("if you may write, give --token what fold token "+b.Name()+" prints", "%w", err)
+		err = failure(tokenHint(b.Name(), installedToken(err)), "%w", err)
 	case errors.Is(err, kv.ErrConflict):
-		err = failure(hintRowChanged, "%w", err)
+		err = failure(w.hintRowChanged(op.Key), "%w", err)
 	}
 	return version.Seq(), err
 }
@@ -215,6 +222,7 @@ func (w *writeCommand) await(ctx context.Context, fl *fleet.Fleet, where []fleet
 	} else {
 		r.Report, err = fl.Wait(ctx, kv.Revision(w.result.Revision), where...)
 	}
+	w.directDetails(r.Report)
 	w.result.Wait, r.Served = r, err == nil
 	code := codeOf(err)
 	switch {
@@ -232,7 +240,7 @@ func (w *writeCommand) await(ctx context.Context, fl *fleet.Fleet, where []fleet
 	if errors.Is(err, fleet.ErrNoNodes) {
 		hint = noNodesHint(err)
 	} else if hint == "" {
-		hint = "fold top --bucket " + w.result.Bucket + " shows the nodes"
+		hint = "`fold top --bucket " + w.result.Bucket + "` shows the nodes"
 	}
 	return &cli.Error{Code: code, Err: err, Advice: hint}
 }

@@ -185,7 +185,7 @@ func findGeneration(ctx context.Context, t *transport.Transport, key, name strin
 		}
 	}
 	if !ok {
-		return g, &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("no %s under %q", cmp.Or(name, "artifact"), key), Advice: "fold artifacts lists the generations"}
+		return g, &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("no %s under %q", cmp.Or(name, "artifact"), key), Advice: "with the same URL and key, fold artifacts lists the generations"}
 	}
 	return g, g.Err
 }

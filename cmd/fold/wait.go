@@ -49,7 +49,7 @@ With a revision, wait for that write alone. With --since, also check each write 
 does not follow the key of such a write, and with 4 if one was overwritten.`,
 		1, &f.json, func(ctx context.Context, args []string) (err error) {
 			if c.Flags().Changed("since") && f.since == "" { // usually an unset variable
-				return cli.Usage("check that fold wait --mark has succeeded", "--since has an empty mark")
+				return cli.Usage("check that the command with --mark has succeeded", "--since has an empty mark")
 			}
 			var rev uint64
 			if len(args) > 0 {
@@ -94,6 +94,7 @@ func (p *program) wait(ctx context.Context, f *waitFlags, fl *fleet.Fleet, rev u
 	default:
 		r, err = fl.WaitAll(ctx, where...)
 	}
+	p.directDetails(r)
 	result, code := waited{Served: err == nil, Report: r, all: rev == 0 && f.since == ""}, cli.ExitFailed
 	switch {
 	case errors.Is(err, fleet.ErrSuperseded):

@@ -19,7 +19,7 @@ func (e *fenceError) Hint() string  { return e.hint }
 
 // withFenceHint wraps a fencing error in a *fenceError, and returns other errors unchanged.
 func withFenceHint(err error) error {
-	const takeOver = "fold fence " + router.Bucket + " with a fresh token takes over, and --fencing-token presents it"
+	const takeOver = "`fold fence " + router.Bucket + " TOKEN` with a fresh TOKEN takes over, and --fencing-token presents it"
 	var out *runtime.FencedError
 	switch {
 	case errors.As(err, &out) && out.Installed == "":
@@ -29,7 +29,7 @@ func withFenceHint(err error) error {
 	case errors.As(err, &out):
 		return &fenceError{err, "another writer has taken over; to take it back: " + takeOver}
 	case errors.Is(err, runtime.ErrNoFence):
-		return &fenceError{err, "fold fence " + router.Bucket + " installs the token; run it before the first write"}
+		return &fenceError{err, "`fold fence " + router.Bucket + " TOKEN` installs your TOKEN; run it before the first write"}
 	}
 	return err
 }

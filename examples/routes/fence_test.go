@@ -82,7 +82,7 @@ func TestFencingToken(t *testing.T) {
 
 	each("", written)
 	must(t, "put", "--server", srv.URL(), "acme", "new.example.com", "127.0.0.1:9000")
-	each("gen-1", refused(fold.ErrNoFence, "fold fence edge installs the token"))
+	each("gen-1", refused(fold.ErrNoFence, "`fold fence edge TOKEN` installs"))
 
 	fence("gen-1")
 	must(t, "delete", "--server", srv.URL(), "--fencing-token", "gen-1", "acme", "new.example.com")

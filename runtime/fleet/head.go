@@ -58,7 +58,7 @@ func (o *origin) confirmedEnd(ctx context.Context) (kv.LogInfo, error) {
 		}
 		if ctx.Err() != nil {
 			return end, advised{fmt.Errorf("the bucket's primary has no contact with a majority of its replicas: %w", context.Cause(ctx)),
-				"nats stream info KV_" + o.bucket + " shows the replicas"}
+				"`nats stream info KV_" + o.bucket + "` shows the replicas"}
 		}
 	}
 }

@@ -179,7 +179,7 @@ func (m Mark) position() (p position, err error) {
 		full += "@0"
 	}
 	if _, err := fmt.Sscanf(string(full), "%d@%d@%d", &p.Revision, &p.log, &p.UnixNano); err != nil || full != p.mark() {
-		return p, advised{fmt.Errorf("wait: %.80q is not a mark", m), "fold wait --mark prints one"}
+		return p, advised{fmt.Errorf("wait: %.80q is not a mark", m), "`fold wait --mark` prints one"}
 	}
 	return p, nil
 }
@@ -330,7 +330,7 @@ func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err e
 	case len(w.writes) < asked:
 		return false, errAskAgain
 	case answer == protocol.FleetNo && len(seen.Nodes) == len(w.report.Applied):
-		return true, advised{ErrNoNodes, "fold top --bucket " + w.bucket + " --json lists the nodes with their labels"}
+		return true, advised{ErrNoNodes, "`fold top --bucket " + w.bucket + " --json` lists the nodes with their labels"}
 	case answer == protocol.FleetNo:
 		return true, w.notServed()
 	}
@@ -368,10 +368,11 @@ func seenOf(nodes []Node) (seen []protocol.NodeSeen) {
 var errOtherLog = advised{fmt.Errorf("%w: the bucket was re-created, and the write is gone", kv.ErrLogReplaced), "open the fleet again or take a new mark, and write again"}
 
 func (w *waiter) notServed() error {
-	r, hint := w.report, "fold top --bucket "+w.bucket+" shows why the nodes are behind"
+	r, hint := w.report, "`fold top --bucket "+w.bucket+"` shows why the nodes are behind"
 	switch {
 	case len(r.Rejected) > 0:
-		hint = "write a valid key and value, or delete the key; if the value is right, correct the program or roll it back; on a node, fold rows --rejected \"$STORE\" prints the values"
+		hint = "write a valid key and value, or delete the key; if the value is right, correct the program or roll it back; " +
+			"the status of such a node has the command that prints the values"
 	case len(r.OutOfScope) > 0:
 		hint = "check the key, or select by a label the nodes that follow it"
 	case len(r.Duplicate) > 0:
@@ -382,7 +383,7 @@ func (w *waiter) notServed() error {
 			hint = "only a running node removes those whose ForgetAfter has passed; " + hint
 		}
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonUnconfirmed }):
-		hint = "a node has missed updates, and may serve rows that were deleted; on it, fold rows --unconfirmed \"$STORE\" lists them: " +
+		hint = "a node has missed updates, and may serve rows that were deleted; its status has the command that lists them; " +
 			"write or delete those keys, or publish an artifact from another node"
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonOlder }):
 		hint = "upgrade those nodes, or wait again when fewer keys are being written"

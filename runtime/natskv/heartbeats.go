@@ -102,8 +102,8 @@ func (h *heartbeats) beat(ctx context.Context, name string, op kv.BatchOp) (kv.V
 		}
 	}
 	if isFull(err) {
-		hint := fmt.Sprintf("nodes with the role session make room, if they have the rights that `fold permissions` prints; "+
-			"to enlarge the bucket, run with the role owner: fold bucket check %s --fix", h.data)
+		hint := fmt.Sprintf("nodes with the role session make room, if they have the rights that `fold permissions --role session --bucket %[1]s` prints; "+
+			"to enlarge the bucket, run with the role owner: fold bucket check %[1]s --fix", h.data)
 		return v, &fullError{limitError{err, hint}}
 	}
 	return v, err

@@ -51,7 +51,7 @@ const (
 		"before the bucket evicts the updates after the last artifact"
 	hintNewNode  = "publish an artifact from a node that is caught up with fold export"
 	hintContinue = "; or set Options.Repair.Mode to RepairContinue, as fold.Open does, to go on with unconfirmed rows"
-	hintScope    = "export from a fold whose Options.Scope covers this fold's"
+	hintScope    = "export from a fold whose scope covers this fold's"
 )
 
 // refuseRestore returns the error for a restore without a usable candidate.

@@ -103,7 +103,7 @@ func (s *Schema) Table(name string) (*Table, error) {
 	case len(found) == 0:
 		return nil, cli.Usage(suggest(name, namesOf(s.Tables), "the tables are"), "the schema has no table %q", name)
 	case found[0].Schema.From != "":
-		return nil, cli.Usage("read a node's rows with fold rows DIR, and change them by appending to the stream",
+		return nil, cli.Usage("read a node's rows from its store with fold rows, and change them by appending to the stream",
 			"table %s has no bucket: it is computed from stream %q", found[0].Name, found[0].Schema.From)
 	}
 	return found[0], nil

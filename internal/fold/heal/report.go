@@ -97,5 +97,5 @@ func (noExportError) Error() string {
 
 func (e noExportError) Hint() string {
 	return fmt.Sprintf("this node gets the rows once a peer has exported an artifact; "+
-		"see `fold status` on a peer for the reason, and run `fold bucket check %s`", e.bucket)
+		"see the status of a peer for the reason, and run `fold bucket check %s`", e.bucket)
 }

@@ -35,6 +35,8 @@ var ErrNone error = &notCovered{"the store has no journal, or was last changed w
 // Query selects the keys of a History.
 type Query struct {
 	Prefix string
+	// Takes, if it is set, selects among the keys with the prefix.
+	Takes func(key string) bool
 	// Pattern and Owns, if set, select one table and its keys.
 	Pattern string
 	Owns    func(key string) bool
@@ -91,7 +93,7 @@ func (h *History) selects(key string) bool {
 }
 
 func (q *Query) selects(key string) bool {
-	return strings.HasPrefix(key, q.Prefix) && (q.Owns == nil || q.Owns(key))
+	return strings.HasPrefix(key, q.Prefix) && (q.Takes == nil || q.Takes(key)) && (q.Owns == nil || q.Owns(key))
 }
 
 // Read reads the journal of a store or a snapshot, which must not change meanwhile. The journal may.

@@ -70,7 +70,7 @@ func (h *History) Plan(ctx context.Context, b kv.Bucket, s Selection) (*Plan, er
 
 // checkPoint returns an error unless the journal can restore the point.
 func (p *Plan) checkPoint() error {
-	const seeLog = "fold log shows the revisions and times of the changes"
+	const seeLog = "`fold log DIR` shows the revisions and times of the changes"
 	h, to := p.h, p.h.query.Since
 	if err := h.checkLog(p.Log); err != nil {
 		return err

@@ -30,7 +30,7 @@ func (p *Plan) compareRows(ctx context.Context, listed map[string]bool) error {
 	})
 	if err == nil && !hasRows && len(h.keys) == 0 {
 		return &notCovered{fmt.Sprintf("the node has no row that begins with %q, and no change of one after that point", h.query.Prefix),
-			"check the prefix, and the time or revision; fold log shows the keys and the times of the changes"}
+			"check the prefix, and the time or revision; `fold log DIR` shows the keys and the times of the changes"}
 	}
 	return err
 }

@@ -64,7 +64,7 @@ func (h *History) Covers(to protocol.Point, last uint64) error {
 		return nil
 	case to.Before(h.From) && h.From.Revision == 0: // a revert to that revision would delete every row
 		return &notCovered{fmt.Sprintf("it begins at %s, after revision 0", Stamp(h.From.UnixNano)),
-			"the bucket was empty then; choose a later point, such as a revision that fold log prints"}
+			"the bucket was empty then; choose a later point, such as a revision that `fold log DIR` prints"}
 	case to.Before(h.From) && h.latest != "" && len(h.Tables) > 1:
 		return &notCovered{fmt.Sprintf("for table %s it begins at %s, after revision %d", h.latest, Stamp(h.From.UnixNano), h.From.Revision),
 			fmt.Sprintf("give the prefix of another table, or --to %d for the earliest state of all", h.From.Revision)}
@@ -73,7 +73,7 @@ func (h *History) Covers(to protocol.Point, last uint64) error {
 			fmt.Sprintf("use the store of a node whose journal is older, or --to %d for the earliest state that this one has", h.From.Revision)}
 	}
 	return &notCovered{fmt.Sprintf("it ends at %s, at revision %d of %d", Stamp(h.Head.UnixNano), h.Head.Revision, last),
-		"use the store of a node that is up to date; if a hook fails on a row, first overwrite or delete the key that fold status names"}
+		"use the store of a node that is up to date; if a hook fails on a row, first overwrite or delete the key that `fold status DIR` names"}
 }
 
 func (h *History) skipped(c *Change) error {

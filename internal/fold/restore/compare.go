@@ -20,6 +20,8 @@ type Options struct {
 	// Scope is the store's, and Prefix narrows it.
 	Scope  kv.Scope
 	Prefix string
+	// Takes, if it is set, selects among the keys with the prefix.
+	Takes func(key string) bool
 	// Overwrite is as in Decide.
 	Overwrite bool
 }
@@ -91,7 +93,7 @@ func (c *Comparison) Tables() []string {
 }
 
 func (c *Comparison) selects(key string) bool {
-	return strings.HasPrefix(key, c.options.Prefix) && !kv.Reserved(key)
+	return strings.HasPrefix(key, c.options.Prefix) && !kv.Reserved(key) && (c.options.Takes == nil || c.options.Takes(key))
 }
 
 func (c *Comparison) list(ctx context.Context, b kv.Bucket) error {
@@ -136,7 +138,7 @@ func (c *Comparison) match(ctx context.Context) error {
 	}
 	slices.Sort(c.unstored)
 	if c.options.Prefix != "" && !selected && len(c.unstored) == 0 {
-		return &refusal{fmt.Sprintf("no key in the store's scope begins with %q", c.options.Prefix), "check the prefix; fold rows --keys shows the store's keys"}
+		return &refusal{fmt.Sprintf("no key in the store's scope begins with %q", c.options.Prefix), "check the prefix; `fold rows DIR --keys` shows the store's keys"}
 	}
 	return nil
 }

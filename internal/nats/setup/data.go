@@ -21,7 +21,7 @@ func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []
 		f := b.finding(Problem, name, "run: "+b.fixCommand(s.flag(to)), "has %s, not %s", s.flag(have), s.flag(to))
 		switch {
 		case name == "storage", name == "allow_msg_ttl" && have.AllowMsgTTL:
-			f.Hint = "no server can change that; leave the flag out, or create another bucket and fill it with fold put-back --bucket"
+			f.Hint = "no server can change that; leave the flag out, or create another bucket and fill it from a node's store; see fold put-back --help"
 		case name == "max_bytes" && to.MaxBytes > 0 && to.MaxBytes < int64(info.State.Bytes):
 			f.Hint = fmt.Sprintf("the server would delete rows to fit that; give more than the %s that the bucket holds", size(info.State.Bytes))
 		case name == "num_replicas" && to.Replicas > 1 && !clustered(info): // older servers would accept it, and keep one copy
@@ -139,7 +139,7 @@ func (b *Bucket) limitFindings(info *jetstream.StreamInfo) (all []Finding) {
 			"refuses to update or delete a key whose history is full"))
 	}
 	if c.Retention != jetstream.LimitsPolicy {
-		all = append(all, b.finding(Problem, "retention", "create another bucket, and fill it with fold put-back --bucket",
+		all = append(all, b.finding(Problem, "retention", "create another bucket, and fill it from a node's store; see fold put-back --help",
 			"has the retention %v, which removes values once they are read", c.Retention))
 	}
 	return all

@@ -87,7 +87,7 @@ func (noBucketError) Error() string { return objects.ErrNoBucket.Error() }
 func (noBucketError) Unwrap() error { return objects.ErrNoBucket }
 
 func (noBucketError) Hint() string {
-	return "check the server and the name; fold bucket create BUCKET --with artifacts creates the store BUCKET-artifacts, and nats kv add NAME and nats object add NAME any other"
+	return "check the server and the name; `fold bucket create BUCKET --with artifacts` creates the store BUCKET-artifacts, and `nats kv add NAME` and `nats object add NAME` any other"
 }
 
 // codeWriteInFlight is a cluster's refusal of a conditional write while another write of the subject awaits its quorum.

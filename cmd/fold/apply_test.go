@@ -195,8 +195,8 @@ func TestApplyObeysTheFence(t *testing.T) {
 	w := newApplyWorld(t)
 	w.routes(2, "n")
 	w.expect("fence test new", cli.ExitOK)
-	w.expect("apply -f DIR/rows --yes --token old", cli.ExitFailed, "give --token")
-	w.expect("apply -f DIR/rows --yes", cli.ExitFailed, "give --token")
+	w.expect("apply -f DIR/rows --yes --token old", cli.ExitFailed, "give --fencing-token")
+	w.expect("apply -f DIR/rows --yes", cli.ExitFailed, "give --fencing-token")
 	w.holds(nil)
 	var r applyResult
 	w.must(json.Unmarshal([]byte(w.expect("apply -f DIR/rows --yes --token new --json", cli.ExitOK)), &r))
@@ -204,7 +204,7 @@ func TestApplyObeysTheFence(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	w.routes(3, "n")
-	w.expect("apply -f DIR/rows --yes --token new --undo DIR/undo.yaml", cli.ExitOK, "--force --token 'new'\n")
+	w.expect("apply -f DIR/rows --yes --token new --undo DIR/undo.yaml", cli.ExitOK, "--force --token new\n")
 }
 
 func TestApplyUndoRestoresTheBytes(t *testing.T) {

@@ -31,7 +31,10 @@ type Plan[K Key, V proto.Message] struct {
 	Added, Changed, Deleted, Renewed, Unchanged int
 	// Owned counts the rows that are not pruned because sessions own them.
 	Owned int
-	// Atomic is true if the plan fits one atomic batch. Apply clears it if the server turns out to allow less.
+	// Extra counts the wanted rows that keep fields or JSON members which the schema lacks. Put replaces a whole row.
+	Extra int
+	// Atomic is true if the plan fits one atomic batch. Apply clears it if the server allows less, if the bucket lacks
+	// room for the batch, or if a controller keeps writing the status of its rows.
 	Atomic bool
 
 	w *writer
@@ -52,6 +55,7 @@ type PlannedChange[K Key, V proto.Message] struct {
 
 // Plan compares rows with those in the bucket, and writes nothing. The plan deletes the other rows under the prefixes prune,
 // except those of sessions. Rows are compared as messages. A changed row keeps the JSON members and fields that the schema lacks.
+// Status fields are neither compared nor changed, and a row that sets one is invalid.
 //
 // The error has a *Rejection for each invalid row. It may also match [ErrDuplicate] or [ErrOwned].
 //
@@ -86,7 +90,7 @@ func planOf[K Key, V proto.Message](ctx context.Context, b *planBuilder, prune [
 	}
 	return &Plan[K, V]{
 		Added: p.Count(plan.Add), Changed: p.Count(plan.Update), Deleted: p.Count(plan.Delete), Renewed: p.Count(plan.Renew),
-		Unchanged: p.Unchanged, Owned: len(p.Owned), Atomic: p.Atomic, w: b.w, p: p,
+		Unchanged: p.Unchanged, Owned: len(p.Owned), Extra: len(p.Extra) + len(p.Shared), Atomic: p.Atomic, w: b.w, p: p,
 	}, nil
 }
 
@@ -109,8 +113,8 @@ func (p *Plan[K, V]) Changes() []PlannedChange[K, V] {
 // wanted rows. If the writer belongs to a fold, Apply returns once that has applied it; see [WrittenError].
 //
 // It returns a *LargeChangeError unless it has [Force] or the change is small. It returns a *ConflictError if another writer
-// has changed a row. A plan that is not Atomic writes its puts before its deletes, and may be partly stored after an error. A new
-// plan then has the rest.
+// has changed more of a row than its status. A plan that is not Atomic writes its puts before its deletes, and may be partly
+// stored after an error. A new plan then has the rest.
 //
 //go:noinline
 func (p *Plan[K, V]) Apply(ctx context.Context, opts ...ApplyOption) (Seq, error) {
@@ -153,7 +157,13 @@ func (w *writer) newPlan(rows int) *planBuilder {
 	if err != nil {
 		return &planBuilder{w: w, errs: []error{err}}
 	}
-	return &planBuilder{w: w, c: c, request: plan.Request{Tables: []*rowcodec.Table{c.Table}, Rows: make([]plan.Row, 0, rows)}}
+	validate := func(_ *rowcodec.Table, u *kv.Update) error {
+		if _, rej := c.parsePut(u, c.newKey()); rej != nil {
+			return rej
+		}
+		return nil
+	}
+	return &planBuilder{w: w, c: c, request: plan.Request{Tables: []*rowcodec.Table{c.Table}, Rows: make([]plan.Row, 0, rows), Validate: validate}}
 }
 
 func (b *planBuilder) add(k anyKey, m proto.Message) {
@@ -161,6 +171,9 @@ func (b *planBuilder) add(k anyKey, m proto.Message) {
 		return
 	}
 	_, op, err := b.w.putOp(kv.BatchPut, k, m, nil, 0)
+	if set := b.c.StatusIn(m); err == nil && len(set) > 0 {
+		err = &Rejection{Code: Validation, Table: b.c.Name, Key: op.Key, Field: set[0], Err: rowcodec.ErrStatus}
+	}
 	if err != nil && k == nil {
 		err = fmt.Errorf("row %d: %w", len(b.request.Rows), err)
 	}

@@ -36,7 +36,7 @@ func (p *program) applyVerb() *cobra.Command {
 	c = p.verb("apply -f PATH...", "Make a bucket's rows match those in files",
 		`Compare the rows in YAML, JSON or JSON lines files with the bucket, show the differences, ask, and write only those.
 
-A file lists rows under their table's name. What fold get prints can be applied too.
+A file lists rows under their table's name. What fold get -o yaml prints can be applied too. Status fields are left alone.
 
   Route:
     - tenant: acme
@@ -143,8 +143,17 @@ func (a *applying) carryOut(ctx context.Context) error {
 	if err := a.checkLimits(ctx); err != nil {
 		return err
 	}
-	if err := a.refusal(); err != nil || a.f.dryRun {
-		return err
+	a.warnOfExtraFields()
+	a.warnOfEvictedRows()
+	refusal := a.refusal()
+	if a.f.dryRun {
+		if refusal != nil {
+			a.warn("the apply will need --force: %v", refusal)
+		}
+		return nil
+	}
+	if refusal != nil {
+		return refusal
 	}
 	if !a.f.wait {
 		return a.write(ctx)
@@ -217,6 +226,9 @@ func (a *applying) write(ctx context.Context) error {
 		Fenced:   fold.WithFencingToken(a.f.token).(plan.Token).Fenced(a.bucket),
 		Progress: func(done, total int) { a.prog.step(fmt.Sprintf("%d of %s written", done, plural(total, "change"))) },
 	})
+	if a.result.Atomic && !written.Atomic {
+		a.warn("the plan was sent in parts: one batch exceeded the server's limit or the bucket's room, or a controller kept writing to its rows")
+	}
 	a.result.Written, a.result.First, a.result.Last, a.result.Atomic = written.Written, written.First, written.Last, written.Atomic
 	if err == nil {
 		return nil

@@ -151,6 +151,7 @@ func TestApplyGuardsAgainstLosingRows(t *testing.T) {
 	w.expect(prune, cli.ExitOK, "10 to add, 0 to change, 0 to delete")
 	w.routes(10, "m")
 	w.expectNoWrite(prune, cli.ExitFailed, "add --force")
+	w.expectNoWrite(prune+" --dry-run", exitDiffers, "will need --force")
 	w.routes(9, "n")
 	w.expectNoWrite("apply -f DIR/rows", cli.ExitOK, "0 to delete, 9 unchanged")
 	w.expectNoWrite(prune+" --dry-run", exitDiffers, "- Route t d9\n")

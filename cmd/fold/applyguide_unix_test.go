@@ -63,11 +63,16 @@ func TestApplyGuide(t *testing.T) {
 		joinedNode(t, w.js, name, "a", nil)
 		shell("fold apply -f first --yes --bucket "+name, 0)
 	}
+	shell("fold put Route '{tenant: acme, domain: shop.example, origin: 10.0.0.7:80, enabled: true, healthy: true}'", 0) // as a controller would
 	before, last := w.values(), ""
 	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(string(guide), -1) {
 		switch language, text := block[1], block[2]; {
 		case language == "yaml":
 			w.file("routes/acme.yaml", text)
+		case language == "protobuf":
+			example, err := os.ReadFile(filepath.Join(schema, "routes/v1/routes.proto"))
+			w.must(err)
+			holdsAll(t, string(example), text)
 		case language == "text":
 			holdsAll(t, last, text)
 		case strings.Contains(text, "smoke-test"):

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -47,6 +46,7 @@ type applyInput struct {
 func newApplyInput(s *tables.Schema) *applyInput {
 	in := &applyInput{schema: s, tables: map[*schema.Table]*tables.Table{}, unwritable: map[int]error{}, kept: map[int]*keptRow{}}
 	in.asText = map[int]bool{}
+	in.request = plan.Request{RefuseTwins: true, Validate: in.validateStored}
 	in.reader = rowtext.Reader{Types: s.Types, Find: func(name string) (rowtext.Table, error) {
 		t, err := in.use(name)
 		if err != nil {
@@ -186,6 +186,9 @@ func (in *applyInput) encode(r *rowtext.Row) (err error) {
 	if in.hasInvalidKey(r) {
 		return nil
 	}
+	if err := in.checkNoStatus(r); err != nil {
+		return err
+	}
 	if r.Message == nil || r.Keeps {
 		r.Key, err = in.keyOf(*r)
 		return byField(err)
@@ -200,6 +203,29 @@ func (in *applyInput) encode(r *rowtext.Row) (err error) {
 	}
 	r.Key, r.Raw, r.ContentType = op.Key, op.Value, op.Put.ContentType
 	return byField(err)
+}
+
+// checkNoStatus returns an error for each status field that a row sets.
+func (in *applyInput) checkNoStatus(r *rowtext.Row) error {
+	codec := in.tables[r.Table].Codec
+	if r.InUndoFile { // it may be older than the option
+		codec.ClearStatus(r.Message)
+	}
+	var all []error
+	for _, name := range codec.StatusIn(r.Message) {
+		all = append(all, &rowtext.FieldError{Field: name, Err: rowcodec.ErrStatus})
+	}
+	return errors.Join(all...)
+}
+
+// validateStored checks an encoded row against its table's rules.
+func (in *applyInput) validateStored(codec *rowcodec.Table, u *kv.Update) error {
+	t := in.tables[codec.Schema]
+	m, err := t.Decode(u)
+	if err != nil {
+		return err
+	}
+	return t.Validate(m)
 }
 
 // mayBeInvalid reports whether fold get marked the row as invalid. That is no mistake as long as it needs no write.
@@ -227,7 +253,6 @@ func (in *applyInput) planRow(index int, r rowtext.Row) plan.Row {
 	t, m := in.tables[r.Table], r.Message
 	row := plan.Row{Key: r.Key, Delete: r.Delete, Exact: m == nil && !r.Delete, Source: r.File + ":" + strconv.Itoa(r.Line)}
 	row.Value = plan.Value{Bytes: r.Raw, ContentType: r.ContentType, TTL: r.TTL}
-	row.KeepTTL = r.TTL == 0 && !r.NoTTL && !r.InUndoFile // an undo file has $ttl for each row that had one
 	switch {
 	case r.Keeps:
 		in.kept[index] = &keptRow{Row: r}
@@ -305,9 +330,6 @@ func (in *applyInput) makePlan(ctx context.Context, b kv.Bucket) (*plan.Plan, er
 	if err != nil {
 		return nil, cmp.Or(in.addRowErrors(err), in.reader.Err())
 	}
-	if err := in.addTTLChanges(ctx, b, made); err != nil {
-		return nil, err
-	}
 	for _, c := range made.Changes {
 		in.checkKept(&c)
 		in.checkAsText(&c)
@@ -321,51 +343,6 @@ func (in *applyInput) makePlan(ctx context.Context, b kv.Bucket) (*plan.Plan, er
 		}
 	}
 	return made, in.reader.Err()
-}
-
-// addTTLChanges adds the $raw rows that differ only in their TTL. plan.Make compares only their values.
-func (in *applyInput) addTTLChanges(ctx context.Context, b kv.Bucket, made *plan.Plan) error {
-	changed := make([]bool, len(in.request.Rows))
-	for _, c := range made.Changes {
-		if c.Row >= 0 {
-			changed[c.Row] = true
-		}
-	}
-	// A plan to delete the rows reads them in bulk. It is never written.
-	read := plan.Request{Tables: in.request.Tables, TakeOwned: true}
-	indexes := map[string]int{}
-	for i, row := range in.request.Rows {
-		if row.Exact && !row.KeepTTL && !changed[i] {
-			read.Rows = append(read.Rows, plan.Row{Key: row.Key, Delete: true})
-			indexes[row.Key] = i
-		}
-	}
-	if read.Rows == nil {
-		return nil
-	}
-	stored, err := plan.Make(ctx, b, read)
-	if err != nil {
-		return err
-	}
-	for _, c := range stored.Changes {
-		c.Kind, c.Row = plan.Update, indexes[c.Key]
-		c.New = in.request.Rows[c.Row].Value
-		if max(c.Old.TTL, 0) == c.New.TTL || !bytes.Equal(c.Old.Bytes, c.New.Bytes) {
-			continue
-		}
-		t := in.tables[c.Table.Schema]
-		if m, _ := decodeValue(t, c.Key, c.New); t.OwnerOf(m) != "" {
-			in.addMistake(c.Row, plan.ErrOwned)
-		}
-		made.Changes = append(made.Changes, c)
-		made.Unchanged--
-	}
-	arranged, err := plan.Of(ctx, b, made.Log, made.Changes)
-	if err != nil {
-		return err
-	}
-	made.Changes, made.Atomic = arranged.Changes, arranged.Atomic
-	return nil
 }
 
 // addRowErrors records each *plan.RowError in err as a mistake. It returns err if there is anything else in it.
@@ -396,7 +373,7 @@ func (in *applyInput) addMistake(row int, err error) {
 		m.Field, m.Reason = at.Path, at.Why
 	}
 	if errors.Is(err, plan.ErrDuplicate) && in.isUndo() && !in.force {
-		m.Reason += "; restoring a duplicate unique value needs --force"
+		m.Reason += "; restoring a duplicate needs --force"
 	}
 	in.reader.Add(m)
 }

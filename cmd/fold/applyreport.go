@@ -26,10 +26,13 @@ type applyResult struct {
 	Add       int           `json:"add"`
 	Change    int           `json:"change"`
 	Delete    int           `json:"delete"`
+	Renew     int           `json:"renew"`
 	Unchanged int           `json:"unchanged"`
 	Atomic    bool          `json:"atomic"`
 	Changes   []applyChange `json:"changes"`
 	Owned     []string      `json:"owned,omitempty"`
+	Extra     []string      `json:"extra,omitempty"`
+	Warnings  []string      `json:"warnings,omitempty"`
 	Skipped   []string      `json:"skipped,omitempty"`
 	Written   int           `json:"written"`
 	First     uint64        `json:"first,omitempty,string"`
@@ -60,7 +63,7 @@ type applyChange struct {
 func (a *applying) describe() *applyResult {
 	r := &applyResult{
 		Bucket: a.bucket.Name(), DryRun: a.f.dryRun, Atomic: a.plan.Atomic, Unchanged: a.plan.Unchanged,
-		Changes: []applyChange{}, Owned: a.plan.Owned, Skipped: a.in.reader.Skipped,
+		Changes: []applyChange{}, Owned: a.plan.Owned, Extra: a.plan.Extra, Skipped: a.in.reader.Skipped,
 	}
 	for i := range a.plan.Changes {
 		c := &a.plan.Changes[i]
@@ -68,6 +71,8 @@ func (a *applying) describe() *applyResult {
 		switch c.Kind {
 		case plan.Add:
 			count, action, sign = &r.Add, "add", "+"
+		case plan.Renew:
+			count, action, sign = &r.Renew, "renew", "="
 		case plan.Delete:
 			count, action, sign = &r.Delete, "delete", "-"
 		}
@@ -98,7 +103,7 @@ func (a *applying) describeChange(c *plan.Change) applyChange {
 	after, errAfter := decodeValue(t, c.Key, c.New)
 	switch {
 	case c.Kind == plan.Renew:
-		shown.Note = fmt.Sprint("renewed for ", c.New.TTL)
+		shown.Note = fmt.Sprint("renewed for ", cmp.Or(c.New.TTL, a.plan.Log.Retention.MaxAge))
 	case errAfter != nil:
 		shown.Note = "the new value can't be decoded"
 	case errBefore != nil:
@@ -153,7 +158,10 @@ func (c *applyChange) print(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
-func (r *applyResult) total() int { return r.Add + r.Change + r.Delete }
+func (r *applyResult) total() int { return r.Add + r.Change + r.Delete + r.Renew }
+
+// differs reports whether the bucket holds something else than the files say.
+func (r *applyResult) differs() bool { return r.Add+r.Change+r.Delete+len(r.Extra) > 0 }
 
 func (r *applyResult) planText() string {
 	var b strings.Builder
@@ -164,6 +172,12 @@ func (r *applyResult) planText() string {
 		fmt.Fprintf(&b, "and %d more, which --dry-run shows\n", more)
 	}
 	fmt.Fprintf(&b, "Bucket %s: %d to add, %d to change, %d to delete, %d unchanged.\n", r.Bucket, r.Add, r.Change, r.Delete, r.Unchanged)
+	if r.Renew > 0 {
+		fmt.Fprintf(&b, "To renew: %s.\n", plural(r.Renew, "equal row"))
+	}
+	if len(r.Extra) > 0 {
+		fmt.Fprintf(&b, "Not as in the files: %s with fields that the schema lacks.\n", plural(len(r.Extra), "row"))
+	}
 	if len(r.Owned) > 0 {
 		fmt.Fprintf(&b, "Not pruned: %s of sessions.\n", plural(len(r.Owned), "row"))
 	}
@@ -207,7 +221,7 @@ func (a *applying) report(err error) error {
 		_, printErr := io.WriteString(a.Stdout, cli.EscapeLines(a.Result.String()))
 		a.Result.Reset()
 		return errors.Join(err, printErr)
-	case r.DryRun && r.total() > 0:
+	case r.DryRun && r.differs():
 		return &cli.Error{Code: exitDiffers, Err: errReported}
 	}
 	return nil

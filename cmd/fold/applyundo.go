@@ -59,7 +59,7 @@ func (a *applying) undoLabel() string {
 	h := sha256.New()
 	fmt.Fprintln(h, a.plan.Log.Created.UnixNano())
 	for _, r := range a.in.request.Rows {
-		fmt.Fprintln(h, r.Key, r.Delete, r.TTL, r.KeepTTL, len(r.Bytes))
+		fmt.Fprintln(h, r.Key, r.Delete, r.TTL, len(r.Bytes))
 		h.Write(r.Bytes)
 	}
 	for _, prefix := range a.in.request.Prune {
@@ -124,7 +124,7 @@ func (a *applying) trimUndo(u *undoFile) {
 	}
 }
 
-// saveUndo saves the undo of the changes in the given states, and the earlier rows of all other keys.
+// saveUndo saves the rows of earlier runs, and the undo of the changes of other keys that are in the given states.
 // It returns once the file is on disk.
 func (a *applying) saveUndo(u *undoFile, states ...plan.State) error {
 	a.prog.step("saving the undo file")
@@ -150,19 +150,19 @@ func (a *applying) saveUndo(u *undoFile, states ...plan.State) error {
 
 func (a *applying) undoRows(u *undoFile, states []plan.State) iter.Seq[rowtext.Row] {
 	return func(yield func(rowtext.Row) bool) {
-		replaced := map[string]bool{}
-		for i := range a.plan.Changes {
-			c := &a.plan.Changes[i]
-			if c.Kind == plan.Renew || !slices.Contains(states, c.State) {
-				continue
-			}
-			replaced[c.Key] = true
-			if !yield(undoRow(a.in.tables[c.Table.Schema], c)) {
+		saved := map[string]bool{}
+		for _, row := range u.earlier {
+			saved[row.Key] = true
+			if !yield(row) {
 				return
 			}
 		}
-		for _, row := range u.earlier {
-			if !replaced[row.Key] && !yield(row) {
+		for i := range a.plan.Changes {
+			c := &a.plan.Changes[i]
+			if saved[c.Key] || c.Kind == plan.Renew || !slices.Contains(states, c.State) {
+				continue
+			}
+			if !yield(undoRow(a.in.tables[c.Table.Schema], c)) {
 				return
 			}
 		}
@@ -179,6 +179,10 @@ func undoRow(t *tables.Table, c *plan.Change) rowtext.Row {
 	if !r.Delete {
 		r.Raw, r.ContentType, r.TTL = c.Old.Bytes, c.Old.ContentType, c.Old.TTL
 		r.Message = losslessMessage(t, c.Key, c.Old.Value, r.Vars)
+		t.Codec.ClearStatus(r.Message)
+		if value, contentType, err := t.Codec.WithStatusOf(c.Old.At(c.Key), nil); err == nil { // a plan ignores a status that stays in $raw
+			r.Raw, r.ContentType = value, contentType
+		}
 	}
 	return r
 }

@@ -41,7 +41,9 @@ func (p *program) getVerb() *cobra.Command {
 		`Print the rows whose key fields have the given values, in key order.
 
 fold apply reads every format but the table. A row that nodes reject has the reason in $error, and a value that can't be
-decoded is in $raw. Exit with 1 if the whole key is given and there is no such row.`, g.get)
+decoded is in $raw. Exit with 1 if the whole key is given and there is no such row.
+
+Only YAML leaves out the status fields, which fold apply refuses.`, g.get)
 	c.Flags().StringVarP(&g.output, "output", "o", "", "`format`: table, yaml, json or jsonl (default a table on a terminal, and otherwise or with --json jsonl)")
 	c.Flags().BoolVar(&g.revisions, "revisions", false, "add each row's $revision, for --if-revision")
 	completeFlag(c, "output", cobra.FixedCompletions([]string{"table", "yaml", "json", "jsonl"}, cobra.ShellCompDirectiveNoFileComp))
@@ -78,6 +80,9 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 		fmt.Fprintln(g.Stderr, "fold: secrets are hidden, so this is no backup; --show-secrets prints them")
 	}
 	g.AllowClosedPipe = true
+	if g.output == "yaml" && g.table.Codec.HasStatus() && len(entries) > 0 {
+		fmt.Fprintln(g.Stderr, "fold: YAML leaves out the status fields; -o json prints them")
+	}
 	out := bufio.NewWriter(g.Stdout)
 	if g.output == "table" {
 		err = g.printTable(out, g.rows(entries))
@@ -152,6 +157,9 @@ func (g *getCommand) rows(entries []kv.Entry) iter.Seq[rowtext.Row] {
 	return func(yield func(rowtext.Row) bool) {
 		for i := range entries {
 			row := g.shown(&entries[i].Update)
+			if g.output == "yaml" {
+				g.table.Codec.ClearStatus(row.Message)
+			}
 			if g.output != "table" && g.table.Codec.HasUnknownEnumName(row.Message) { // its fields could not be applied
 				row.Message, row.Error = nil, "it has an enum name that the schema lacks"
 			}

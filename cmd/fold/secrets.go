@@ -102,7 +102,11 @@ func (in *applyInput) complete(k *keptRow) (row rowtext.Row, err error) {
 // checkKept refuses a change whose row was written after completeKept read it. It could bring back a replaced secret.
 func (in *applyInput) checkKept(c *plan.Change) {
 	k := in.kept[c.Row]
-	if k != nil && (!c.Old.Exists() || !bytes.Equal(c.Old.Bytes, k.from.Bytes)) {
+	if k == nil {
+		return
+	}
+	same := bytes.Equal(c.Old.Bytes, k.from.Bytes) || c.Table.SameButStatus(c.Old.At(c.Key), k.from.At(c.Key))
+	if !c.Old.Exists() || !same {
 		in.addMistake(c.Row, errors.New("the row changed while its secrets were read; run the command again"))
 	}
 }

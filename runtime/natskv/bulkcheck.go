@@ -39,6 +39,23 @@ func (l bulkLog) Check(ctx context.Context, ops []kv.BatchOp, atomic bool) error
 	return nil
 }
 
+func (l bulkLog) IsFull(err error) bool { return isFull(err) }
+
+func (l bulkLog) HasRoom(ctx context.Context, bytes, messages int64) (bool, error) {
+	ctx, cancel := l.b.deadline(ctx)
+	defer cancel()
+	b, err := l.b.writeTarget(ctx)
+	if err != nil {
+		return false, err
+	}
+	info, err := b.readSettings(ctx)
+	if err != nil {
+		return false, err
+	}
+	fits := func(used uint64, more, limit int64) bool { return limit <= 0 || int64(used)+more <= limit }
+	return fits(info.State.Bytes, bytes, info.Config.MaxBytes) && fits(info.State.Msgs, messages, info.Config.MaxMsgs), nil
+}
+
 // headersOf returns a function that gives the headers of each conditional operation. A fenced write outside an atomic batch
 // may be sent in several ways, so it gets only the headers that all of them have.
 func (b *Bucket) headersOf(ops []kv.BatchOp, atomic bool, fence uint64) func(i int) nats.Header {

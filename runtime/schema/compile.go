@@ -119,6 +119,9 @@ func (c *compiler) run() {
 	c.codecs()
 	c.indexes()
 	c.owner()
+	if c.table.From == "" {
+		c.status(c.md, nil)
+	}
 }
 
 func (c *compiler) checkMessage() {

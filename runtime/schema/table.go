@@ -41,6 +41,8 @@ type Table struct {
 	RetiredIndexes []string
 	// Owner is the field that names a row's session, or nil.
 	Owner protoreflect.FieldDescriptor
+	// Status has the path from the table's message to each status field.
+	Status [][]protoreflect.FieldDescriptor
 
 	descriptor protoreflect.MessageDescriptor
 }

@@ -22,6 +22,10 @@ type Log interface {
 	MaxBatch() int
 	// IsDisconnect reports whether a request failed because the connection broke.
 	IsDisconnect(err error) bool
+	// IsFull reports whether a write was refused because of the bucket's limit on its bytes or messages.
+	IsFull(err error) bool
+	// HasRoom reports whether the bucket can grow by so much within those limits.
+	HasRoom(ctx context.Context, bytes, messages int64) (bool, error)
 	// List is like kv.Reader's LastVersions, with values.
 	List(ctx context.Context, scope kv.Scope, visit func(*kv.Update)) error
 	// Check returns a *kv.BatchError for the first operation whose key, TTL or size the bucket would refuse. It writes nothing.

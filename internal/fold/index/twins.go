@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
@@ -60,7 +61,20 @@ func (x *Table) loose(ix *index, segment int) *schema.IndexField {
 	return nil
 }
 
-// Add records the new row that op writes, and returns its twins.
+// Prefix returns the whole tokens with which key and all its twins begin.
+func (t *Twins) Prefix(key string) string {
+	tokens := strings.SplitAfter(key, ".")
+	for segment := range t.table.codec.Schema.Pattern {
+		for i := range t.table.list {
+			if t.table.loose(&t.table.list[i], segment) != nil {
+				return strings.Join(tokens[:segment], "")
+			}
+		}
+	}
+	return ""
+}
+
+// Add records the new row that op writes, and returns its twins. g is nil if there is no store to search.
 func (t *Twins) Add(g store.Getter, op *kv.BatchOp) (twins []Twin, _ error) {
 	x := t.table
 	row := rowcodec.Row{Exists: true, Record: store.Record{Value: op.Value, ContentType: op.Put.ContentType}}
@@ -75,6 +89,9 @@ func (t *Twins) Add(g store.Getter, op *kv.BatchOp) (twins []Twin, _ error) {
 			twins = search.appendTwin(twins, op.Key, other, false)
 		}
 		t.added[identity] = op.Key
+		if g == nil {
+			continue
+		}
 		stored, err := search.keysIn(g)
 		if err != nil {
 			return nil, err

@@ -12,6 +12,8 @@ import (
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 const (
@@ -40,7 +42,7 @@ func Make(ctx context.Context, b kv.Bucket, r Request) (*Plan, error) {
 	if b, err = originOf(ctx, b); err != nil {
 		return nil, err
 	}
-	c := &comparison{wanted: w, plan: &Plan{bucket: b}}
+	c := &comparison{wanted: w, plan: &Plan{bucket: b, validate: r.Validate}}
 	err = c.read(ctx)
 	for n := 1; n < attempts && errors.Is(err, kv.ErrWatchLost) && pause(ctx, n) == nil; n++ {
 		err = c.read(ctx)
@@ -57,6 +59,9 @@ func Make(ctx context.Context, b kv.Bucket, r Request) (*Plan, error) {
 	}
 	for key, s := range c.others {
 		c.compareOther(key, s)
+	}
+	if err := c.checkStoredTwins(ctx); err != nil {
+		return nil, fmt.Errorf("read the rows to compare: %w", err)
 	}
 	if err := c.err(); err != nil {
 		return nil, err
@@ -87,7 +92,7 @@ func (c *comparison) read(ctx context.Context) (err error) {
 		c.note(key, found[i])
 	}
 	if len(prefixes) > 0 {
-		if err := c.list(ctx, prefixes); err != nil {
+		if err := c.list(ctx, prefixes, c.note); err != nil {
 			return err
 		}
 	}
@@ -117,9 +122,6 @@ func (c *comparison) toRead() (prefixes, keys []string) {
 	if len(keys) > fewKeys && uint64(len(keys))*listedPerRead > c.plan.Log.Subjects {
 		prefixes, keys = slices.AppendSeq(prefixes, maps.Values(shared)), nil
 	}
-	if len(prefixes) > maxFilters {
-		prefixes = []string{commonPrefix(slices.Min(prefixes), slices.Max(prefixes))}
-	}
 	return prefixes, keys
 }
 
@@ -132,14 +134,17 @@ func commonPrefix(a, b string) string {
 	return a[:strings.LastIndexByte(a[:n], '.')+1]
 }
 
-func (c *comparison) list(ctx context.Context, prefixes []string) error {
+func (c *comparison) list(ctx context.Context, prefixes []string, visit func(key string, s Stored)) error {
+	if len(prefixes) > maxFilters {
+		prefixes = []string{commonPrefix(slices.Min(prefixes), slices.Max(prefixes))}
+	}
 	scope, err := kv.Prefixes(prefixes...)
 	if err != nil {
 		return err
 	}
 	read := 0
 	return List(ctx, c.plan.bucket, scope, func(key string, s Stored) {
-		c.note(key, s)
+		visit(key, s)
 		if read++; read%progressEvery == 0 && c.Progress != nil {
 			c.Progress(read)
 		}
@@ -173,19 +178,19 @@ func (c *comparison) isPruned(key string, t *rowcodec.Table) bool {
 
 func (c *comparison) compareWanted(i int) {
 	row := &c.Rows[i]
-	change := Change{Key: row.Key, Table: c.tables[i], Row: i, Old: c.stored[i]}
+	change := Change{Key: row.Key, Table: c.tables[i], Row: i, Old: c.stored[i], wanted: row}
 	seen := Compared{Wanted: !row.Delete, Removable: row.Delete, Exists: change.Old.Exists()}
 	if seen.Wanted {
-		change.New = row.Value
-	}
-	if seen.Wanted && seen.Exists {
-		if row.KeepTTL {
-			change.New.TTL = max(change.Old.TTL, 0)
+		same, err := c.plan.merge(&change)
+		if err != nil {
+			c.refuse(i, err)
+			return
 		}
-		seen.Equal = change.New.sameBytes(&change.Old.Value)
+		seen.Equal = same && change.New.sameTTL(&change.Old.Value)
 		if !row.Exact && change.Table != nil {
-			seen.Equal = (seen.Equal || c.patch(&change)) && change.New.sameTTL(&change.Old.Value)
-			seen.Expires = !row.KeepTTL && (row.TTL > 0 || c.plan.Log.Retention.MaxAge > 0 && drops(change.Table))
+			agesOut := c.plan.Log.Retention.MaxAge > 0 && change.Old.TTL >= 0
+			seen.Expires = row.TTL > 0 || agesOut && drops(change.Table)
+			c.noteExtra(&change)
 		}
 	}
 	if change.Kind = Decide(seen); change.Kind == None {
@@ -197,22 +202,17 @@ func (c *comparison) compareWanted(i int) {
 	c.tally(&change, seen.Wanted)
 }
 
-// patch gives change.New what the old value has and the schema lacks. It reports whether the two are the same row.
-func (c *comparison) patch(change *Change) (same bool) {
-	old := kv.Update{Key: change.Key, Value: change.Old.Bytes, ContentType: change.Old.ContentType, Op: kv.OpPut}
-	if _, err := change.Table.CheckPlainKey(&old); err != nil { // folds reject the row until it has our header
-		return false
+// noteExtra records a wanted row that keeps what the schema lacks.
+func (c *comparison) noteExtra(change *Change) {
+	if change.New.sameBytes(&change.wanted.Value) || !change.Table.HasExtra(change.New.At(change.Key)) {
+		return
 	}
-	value, same, err := change.Table.Replace(&old, change.New.Bytes)
-	switch {
-	case err != nil:
-		c.refuse(change.Row, err)
-	case same:
-		change.New.Bytes, change.New.ContentType = old.Value, old.ContentType
+	switch change.Table.Schema.Codec {
+	case foldv1.Codec_CODEC_JSON, foldv1.Codec_CODEC_JSON_VALUE:
+		c.plan.Shared = append(c.plan.Shared, change.Key)
 	default:
-		change.New.Bytes = value
+		c.plan.Extra = append(c.plan.Extra, change.Key)
 	}
-	return same
 }
 
 func (c *comparison) compareOther(key string, s Stored) {
@@ -234,6 +234,7 @@ func (c *comparison) noteUnchanged(key string, s *Stored) {
 
 // propose adds a change to the plan and returns its kind, or None if the key is left alone.
 func (c *comparison) propose(change Change) Kind {
+	change.keepsStatus = change.Table.HasStatus()
 	if c.Filter == nil || c.Filter(&change) {
 		switch session := sessionOf(&change); {
 		case session == "" || c.TakeOwned:

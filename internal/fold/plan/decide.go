@@ -57,12 +57,16 @@ type Reread struct {
 	Expected, Found uint64
 	// Existed is true if the plan found a row. AsWanted is true if the key is now as the write would leave it.
 	Existed, AsWanted bool
+	// OnlyStatus is true if the row differs from the compared one at most in its status.
+	OnlyStatus bool
 }
 
-// Recheck returns the state of such a write. A Pending one may be sent again, on condition of Found.
+// Recheck returns the state of such a write. A Pending one may be sent again, on condition of Found and with the status found.
 func Recheck(r Reread) State {
 	switch {
 	case r.Found == r.Expected, r.Found == 0 && !r.Existed: // a marker may have been removed
+		return Pending
+	case r.OnlyStatus:
 		return Pending
 	case r.AsWanted:
 		return Done

@@ -25,6 +25,11 @@ type Value struct {
 	TTL         time.Duration
 }
 
+// At returns the value as a put of key.
+func (v *Value) At(key string) *kv.Update {
+	return &kv.Update{Key: key, Value: v.Bytes, ContentType: v.ContentType, Op: kv.OpPut}
+}
+
 func (v *Value) sameBytes(other *Value) bool {
 	return v.ContentType == other.ContentType && bytes.Equal(v.Bytes, other.Bytes)
 }
@@ -41,10 +46,9 @@ type Row struct {
 	Value
 	// Delete is true if the key should have no row.
 	Delete bool
-	// Exact compares and writes these very bytes. Otherwise rows are compared as messages, and keep what the schema lacks.
+	// Exact compares and writes these very bytes, apart from the status. Otherwise rows are compared as messages, keep what the
+	// schema lacks, and are renewed if they expire.
 	Exact bool
-	// KeepTTL lets an existing row keep its TTL. Otherwise a row that expires is renewed, unless it is Exact.
-	KeepTTL bool
 	// Source says where the row is from, for errors.
 	Source string
 }
@@ -72,8 +76,12 @@ type Request struct {
 	Prune []Prefix
 	// TakeOwned allows writing and deleting the rows of sessions.
 	TakeOwned bool
-	// AllowDuplicates skips the check of unique indexes.
+	// RefuseTwins refuses a row whose key is another spelling of a row's host, path or range.
+	RefuseTwins bool
+	// AllowDuplicates skips the checks of unique indexes and of twins.
 	AllowDuplicates bool
+	// Validate, if not nil, checks a changed row together with its stored status. Write calls it too, for several rows at once.
+	Validate func(*rowcodec.Table, *kv.Update) error
 	// Filter, if not nil, is called with each difference. If it returns false, the key is left alone.
 	Filter func(*Change) bool
 	// Progress, if not nil, is called with the number of keys read.
@@ -103,6 +111,9 @@ type Change struct {
 	// Write sets State and Revision. A Done delete has no revision if the row has expired meanwhile.
 	State    State
 	Revision uint64
+
+	wanted      *Row // nil for a pruned row, and in a plan from Of
+	keepsStatus bool // a write of the status alone is no conflict
 }
 
 // Plan holds the differences between wanted rows and a bucket. It is for one goroutine.
@@ -112,15 +123,19 @@ type Plan struct {
 	Unchanged int
 	// Owned has the keys that are not pruned because sessions own them.
 	Owned []string
-	// Atomic is true if Write tries one atomic batch. The caller may clear it.
+	// Extra has the keys of the wanted rows that keep fields which the schema lacks. Shared has them instead if the table is
+	// plain JSON, where such members usually belong to other programs.
+	Extra, Shared []string
+	// Atomic is true if Write tries one atomic batch. The caller may clear it. Write does if that batch can't be stored.
 	Atomic bool
 	// Log is the bucket's state before it was read.
 	Log kv.LogInfo
 	// Newest is the newest compared message that needs no change.
 	Newest kv.KeyVersion
 
-	bucket kv.Bucket
-	shares []LargeChangeError // of each pruned prefix, and of all rows
+	bucket   kv.Bucket
+	validate func(*rowcodec.Table, *kv.Update) error
+	shares   []LargeChangeError // of each pruned prefix, and of all rows
 }
 
 // Of returns a plan of changes that the caller has decided on, from reads after log. It sorts and retains changes.

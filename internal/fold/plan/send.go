@@ -11,10 +11,13 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// send sends each change at most once, and records the answers. It returns nil if all are stored.
+// send sends the changes, and records the answers. It returns nil if all are stored.
 func (w *writer) send(ctx context.Context, part []*Change) error {
 	if w.Atomic && len(part) > 1 {
 		return w.sendBatch(ctx, part)
+	}
+	if w.busy {
+		return w.sendSingly(ctx, part)
 	}
 	if err := w.sendPipelined(ctx, part); !errors.Is(err, bulk.ErrNeedsBatch) {
 		return err
@@ -66,13 +69,13 @@ func (w *writer) sendSingly(ctx context.Context, part []*Change) error {
 	answers := make([]bulk.Answer, len(part))
 	g, failed := errgroup.WithContext(ctx) // writes in flight outlast a failure, so that they are counted
 	g.SetLimit(requests)
-	for i, op := range opsOf(part) {
+	for i, c := range part {
 		g.Go(func() error {
 			if failed.Err() != nil {
 				answers[i].Err = kv.ErrNotWritten
 				return nil
 			}
-			if answers[i] = w.sendOne(ctx, op); errors.Is(answers[i].Err, kv.ErrConflict) {
+			if answers[i] = w.sendWithStatus(ctx, c); errors.Is(answers[i].Err, kv.ErrConflict) {
 				return nil
 			}
 			return answers[i].Err
@@ -80,6 +83,25 @@ func (w *writer) sendSingly(ctx context.Context, part []*Change) error {
 	}
 	_ = g.Wait() // answers has the errors
 	return w.recordAll(part, answers)
+}
+
+// statusAttempts limits the writes of one call of sendWithStatus.
+const statusAttempts = 32
+
+// sendWithStatus sends a change, and sends it again while only a newer status is in its way. Each write directly follows its
+// read, so that it fits between two writes of a busy controller.
+func (w *writer) sendWithStatus(ctx context.Context, c *Change) bulk.Answer {
+	for n := 1; ; n++ {
+		answer := w.sendOne(ctx, c.Op())
+		if !c.keepsStatus || n == statusAttempts || !errors.Is(answer.Err, kv.ErrConflict) {
+			return answer
+		}
+		entry, err := w.bucket.Entry(ctx, c.Key)
+		now := storedOf(&entry.Update)
+		if err != nil || !c.onlyStatusChanged(&now) || w.takeStatus(c, &now) != nil {
+			return answer // settle reads the key again, and reports the cause
+		}
+	}
 }
 
 func (w *writer) sendOne(ctx context.Context, op kv.BatchOp) bulk.Answer {

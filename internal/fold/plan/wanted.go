@@ -8,6 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/index"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/runtime/schema"
 )
 
 // wanted is a request with its rows by key and by unique value.
@@ -17,6 +18,7 @@ type wanted struct {
 	byTuple  map[string]int
 	tables   []*rowcodec.Table // of each row
 	uniques  map[*rowcodec.Table]*index.Uniques
+	twins    map[*rowcodec.Table]*index.Twins
 	claims   map[*rowcodec.Table]bool // a row of the table has a unique value
 	problems []*RowError
 }
@@ -30,7 +32,7 @@ func Check(r Request) error {
 func newWanted(r Request) (_ *wanted, err error) {
 	w := &wanted{
 		Request: r, byKey: make(map[string]int, len(r.Rows)), byTuple: map[string]int{}, tables: make([]*rowcodec.Table, len(r.Rows)),
-		uniques: map[*rowcodec.Table]*index.Uniques{}, claims: map[*rowcodec.Table]bool{},
+		uniques: map[*rowcodec.Table]*index.Uniques{}, claims: map[*rowcodec.Table]bool{}, twins: map[*rowcodec.Table]*index.Twins{},
 	}
 	for _, p := range r.Prune {
 		if p.Table != nil && !slices.Contains(w.Tables, p.Table) {
@@ -38,6 +40,9 @@ func newWanted(r Request) (_ *wanted, err error) {
 		}
 	}
 	for _, t := range w.Tables {
+		if err := w.findTwins(t); err != nil {
+			return nil, err
+		}
 		if w.uniques[t], err = index.NewUniques(t); err != nil {
 			return nil, err
 		}
@@ -56,16 +61,30 @@ func (w *wanted) add(i int) {
 	}
 	t := w.tableOf(row.Key)
 	w.byKey[row.Key], w.tables[i] = i, t
-	if row.Delete || w.AllowDuplicates || w.uniques[t] == nil {
+	if row.Delete || w.AllowDuplicates {
+		return
+	}
+	w.checkWantedTwins(i)
+	if w.uniques[t] == nil {
 		return
 	}
 	w.uniques[t].Each(row.Key, row.Bytes, row.ContentType, func(name string, tuple []byte) {
+		if indexesStatus(t, name) { // the wanted row lacks that value
+			return
+		}
 		if first, twice := w.byTuple[string(tuple)]; twice {
 			other := cmp.Or(w.Rows[first].Source, w.Rows[first].Key)
 			w.refuse(i, fmt.Errorf("%w: %s has the same value in the unique index %s", ErrDuplicate, other, name))
 			return
 		}
 		w.byTuple[string(tuple)], w.claims[t] = i, true
+	})
+}
+
+// indexesStatus reports whether the index with that name has a status field.
+func indexesStatus(t *rowcodec.Table, name string) bool {
+	return slices.ContainsFunc(t.Schema.Indexes, func(ix schema.Index) bool {
+		return ix.Name == name && slices.ContainsFunc(ix.Fields, func(f schema.IndexField) bool { return t.IsStatus(f.Name) })
 	})
 }
 

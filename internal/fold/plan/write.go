@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -53,13 +54,15 @@ type writer struct {
 	WriteOptions
 	batchLimit int // operations in a fenced batch; 0 if the bucket allows none
 	partBytes  int
+	partLimit  int  // changes in a part
+	busy       bool // the last part met a newer status
 	quickest   time.Duration
 	seen       uint64 // the highest revision that was read or written
 }
 
 // Write stores the changes that are not Done, and sets their states. The result is valid after an error too.
 func (p *Plan) Write(ctx context.Context, o WriteOptions) (Result, error) {
-	w := &writer{Plan: p, WriteOptions: o, batchLimit: max(p.maxBatch()-1, 0), partBytes: firstPartBytes}
+	w := &writer{Plan: p, WriteOptions: o, batchLimit: max(p.maxBatch()-1, 0), partBytes: firstPartBytes, partLimit: len(p.Changes)}
 	var left []*Change
 	for i := range p.Changes {
 		c := &p.Changes[i]
@@ -101,6 +104,9 @@ func (p *Plan) result() Result {
 	return r
 }
 
+// atomicAttempts limits the tries of an atomic plan beside a controller. A write to any of its rows fails the whole batch.
+const atomicAttempts = 3
+
 // writeAll checks the log before and after each part, since a re-created bucket gives the same revisions to other rows.
 func (w *writer) writeAll(ctx context.Context, left []*Change) error {
 	if err := w.checkLog(ctx, w.seen); err != nil {
@@ -110,7 +116,8 @@ func (w *writer) writeAll(ctx context.Context, left []*Change) error {
 		part, began := w.nextPart(left), time.Now()
 		failure := w.send(ctx, part)
 		w.resize(time.Since(began))
-		if failure != nil && !w.adapt(failure) && !w.mayPass(failure) {
+		adapted := failure != nil && (w.adapt(failure) || w.adaptToRoom(ctx, part, failure))
+		if failure != nil && !adapted && !w.mayPass(failure) {
 			return failure
 		}
 		err := w.settle(ctx, part)
@@ -123,9 +130,12 @@ func (w *writer) writeAll(ctx context.Context, left []*Change) error {
 		open := unsettled(part)
 		left = left[len(part)-len(open):]
 		copy(left, open)
-		if len(open) < len(part) {
+		if w.busy && w.Atomic && len(open) > 1 && failures+1 >= atomicAttempts {
+			w.Atomic, adapted = false, true
+		}
+		if adapted || len(open) < len(part) {
 			failures = 0
-		} else if failures++; failures == attempts || pause(ctx, failures) != nil {
+		} else if failures++; failures == attempts || !w.busy && pause(ctx, failures) != nil {
 			return errors.Join(failure, ctx.Err())
 		}
 		if w.Progress != nil {
@@ -142,7 +152,7 @@ func (w *writer) nextPart(left []*Change) []*Change {
 	size := 0
 	for i, c := range left {
 		size += len(c.Key) + len(c.New.Bytes) + messageBytes
-		if i > 0 && size > w.partBytes || !MaySend(c.Kind, left[0].Kind != Delete) {
+		if i > 0 && size > w.partBytes || i == w.partLimit || !MaySend(c.Kind, left[0].Kind != Delete) {
 			return left[:i]
 		}
 	}
@@ -176,6 +186,39 @@ func (w *writer) adapt(err error) bool {
 	return true
 }
 
+// adaptToRoom reports whether smaller parts may fit a bucket that has refused part as full, and changes to those.
+// The server needs room for all the messages in flight, before it removes those that they replace.
+func (w *writer) adaptToRoom(ctx context.Context, part []*Change, err error) bool {
+	b, ok := w.bucket.(bulk.Bucket)
+	if !ok || len(part) == 1 || !b.Bulk().IsFull(err) {
+		return false
+	}
+	if w.Atomic { // if it can't fit in any way, it is better to write nothing
+		bytes, messages := growth(part)
+		if fits, err := b.Bulk().HasRoom(ctx, bytes, messages); err != nil || !fits {
+			return false
+		}
+	}
+	w.Atomic, w.partLimit = false, len(part)/2
+	return true
+}
+
+// growth returns the least that the puts among changes add to a bucket. Deletes come too late to make room for them.
+func growth(changes []*Change) (bytes, messages int64) {
+	const overhead = 64 // a stored message with a condition has at least this besides its key and value
+	for _, c := range changes {
+		if c.Kind == Delete {
+			continue
+		}
+		bytes += int64(len(c.New.Bytes) - len(c.Old.Bytes))
+		if c.Old.Revision == 0 {
+			bytes += int64(len(c.Key)) + overhead
+			messages++
+		}
+	}
+	return bytes, messages
+}
+
 // settleAttempts limits the tries to learn what a part has stored. Each may take the bucket's timeout.
 const settleAttempts = 3
 
@@ -198,11 +241,21 @@ func (w *writer) settle(ctx context.Context, part []*Change) error {
 		return err
 	}
 	var conflict error
+	w.busy = false
 	for i, c := range open {
 		now := &found[i]
-		asWanted := c.leaves(now) && (!w.EqualConflicts || c.State == Unknown)
-		switch Recheck(Reread{Expected: c.Old.Revision, Found: now.Revision, Existed: c.Old.Exists() || c.Kind == Delete, AsWanted: asWanted}) {
+		reread := Reread{
+			Expected: c.Old.Revision, Found: now.Revision, Existed: c.Old.Exists() || c.Kind == Delete,
+			AsWanted: c.leaves(now) && (!w.EqualConflicts || c.State == Unknown), OnlyStatus: c.onlyStatusChanged(now),
+		}
+		switch Recheck(reread) {
 		case Pending: // an Unknown one may still arrive
+			if reread.OnlyStatus {
+				if err := w.takeStatus(c, now); err != nil {
+					return err
+				}
+				w.busy = true
+			}
 			c.Old.Revision = now.Revision
 		case Done:
 			w.record(c, now.Revision, nil)
@@ -221,7 +274,7 @@ func (c *Change) leaves(s *Stored) bool {
 	if c.Kind == Delete {
 		return s.Op.Removes() || !s.Exists() && drops(c.Table)
 	}
-	return s.Exists() && s.Revision > c.Old.Revision && s.sameBytes(&c.New) && s.sameTTL(&c.New)
+	return s.Exists() && s.Revision > c.Old.Revision && (s.sameBytes(&c.New) || c.sameButStatus(s, &c.New)) && s.sameTTL(&c.New)
 }
 
 func unsettled(part []*Change) []*Change {

@@ -8,7 +8,7 @@ import (
 )
 
 // Replace returns the value that makes the row old read as wanted, which Encode has returned. same is true if it does already.
-// The result keeps the JSON members and binary fields that the schema lacks, unless folds can't read old. If that would take a
+// The result keeps the status, and the JSON members and binary fields that the schema lacks, unless folds can't read old. If that would take a
 // guess, the error is a *PathError.
 func (c *Table) Replace(old *kv.Update, wanted []byte) (value []byte, same bool, err error) {
 	m, err := c.DecodeNew(old.Value, old.ContentType)
@@ -20,10 +20,12 @@ func (c *Table) Replace(old *kv.Update, wanted []byte) (value []byte, same bool,
 		return nil, false, err
 	}
 	c.copyFilled(want.ProtoReflect(), m.ProtoReflect())
+	c.copyStatus(want, m)
 	if proto.Equal(m, want) {
 		return nil, true, nil
 	}
-	if c.codecs.readerOf(old.Value, old.ContentType) == c.Schema.Codec && c.IsProto(c.codecs.contentType) && !hasUnknown(m.ProtoReflect()) {
+	keeps := len(c.StatusIn(m)) > 0 || hasUnknown(m.ProtoReflect())
+	if c.codecs.readerOf(old.Value, old.ContentType) == c.Schema.Codec && c.IsProto(c.codecs.contentType) && !keeps {
 		return wanted, false, nil
 	}
 	before := proto.Clone(m)

@@ -174,7 +174,7 @@ func Example_writersStatus() {
 			if err != nil {
 				log.Fatal(err)
 			}
-			fmt.Println(row.Key.Domain, "enabled:", row.Value.GetEnabled())
+			fmt.Println(row.Key.Domain, "healthy:", row.Value.GetHealthy())
 		}
 		return nil
 	}
@@ -189,7 +189,7 @@ func Example_writersStatus() {
 			if !exists || now.GetOrigin() != route.GetOrigin() {
 				return nil, errStale // write nothing
 			}
-			now.Enabled = healthy
+			now.Healthy = healthy
 			return now, nil
 		})
 		if errors.Is(err, errStale) {
@@ -201,8 +201,20 @@ func Example_writersStatus() {
 	if !errors.Is(err, context.Canceled) {
 		log.Fatal(err)
 	}
+
+	ctx = context.WithoutCancel(ctx)
+	plan, err := db.Tables.Route.Plan(ctx, []*routesv1.Route{{Tenant: "acme", Domain: "shop.example", Origin: "10.0.0.8:80"}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if _, err := plan.Apply(ctx); err != nil {
+		log.Fatal(err)
+	}
+	route, _, err := db.Tables.Route.Get(ctx, routesv1fold.RouteKey{Tenant: "acme", Domain: "shop.example"})
+	fmt.Println(route.GetOrigin(), "healthy:", route.GetHealthy(), err)
 	// Output:
-	// shop.example enabled: true
+	// shop.example healthy: true
+	// 10.0.0.8:80 healthy: true <nil>
 }
 
 // readWriteOpen opens the routes on a new server, and gives acme two of them.

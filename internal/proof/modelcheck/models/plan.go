@@ -9,6 +9,7 @@ import (
 
 // The plan model has a wanted key, a key to prune and a key outside the prefix. The plan is not atomic. Its writes arrive at any
 // time, and no answer does. Another writer puts and deletes, markers are removed, and the process is killed and plans again.
+// A controller writes the status of rows.
 
 const (
 	planWanted = iota
@@ -27,6 +28,7 @@ const (
 type planMessage struct {
 	revision uint64
 	value    int
+	status   bool
 }
 
 type planChange struct {
@@ -55,10 +57,12 @@ type planForge struct {
 	compared  func(*plan.Compared)
 	reread    func(*plan.Reread)
 	unordered bool
+	oldStatus bool
 }
 
 const (
 	planKeepsOthers = "a row that was written after the plan is not replaced"
+	planKeepsStatus = "a changed row keeps its status"
 	planOnlyNeeded  = "only differences are written, and only under the prefix"
 	planPutsFirst   = "a delete is sent after the puts are stored"
 	planTruthful    = "without another writer, a plan has no conflict and ends with the wanted rows"
@@ -84,7 +88,7 @@ func (s planState) finished() bool {
 
 func (s *planState) store(key, value int) {
 	s.last++
-	s.keys[key] = planMessage{s.last, value}
+	s.keys[key] = planMessage{revision: s.last, value: value}
 }
 
 func (f planForge) compare(s planState) planState {
@@ -118,21 +122,40 @@ func (f planForge) next(s planState, a planAction) (planState, bool) {
 	case "arrive":
 		if sent := s.flying[a.key]; sent.open() && sent.expect == now.revision {
 			s.store(a.key, sent.leaves())
-			if now.value != planNoRow && now != sent.compared {
+			if sent.kind != plan.Delete {
+				s.keys[a.key].status = sent.compared.status
+				if sent.compared.status != now.status {
+					s.broken = planKeepsStatus
+				}
+			}
+			if now.value != planNoRow && (now.revision != sent.compared.revision || now.value != sent.compared.value) {
 				s.broken = planKeepsOthers
 			}
 		}
 		s.flying[a.key] = planChange{}
 	case "reread":
 		r := plan.Reread{Expected: c.expect, Found: now.revision, Existed: c.compared.value != planNoRow, AsWanted: now.value == c.leaves()}
+		r.OnlyStatus = r.Existed && now.value == c.compared.value
 		if f.reread != nil {
 			f.reread(&r)
 		}
 		c.state, c.expect = plan.Recheck(r), r.Found
+		if r.OnlyStatus {
+			c.compared.revision = now.revision
+			if !f.oldStatus {
+				c.compared.status = now.status
+			}
+		}
 		return s, pending
 	case "trim":
 		s.keys[a.key] = planMessage{}
 		return s, now.value == planNoRow
+	case "status":
+		if now.value == planNoRow {
+			return s, false
+		}
+		s.store(a.key, now.value)
+		s.keys[a.key].status, s.faults = !now.status, s.faults+1
 	case "put":
 		s.store(a.key, planTheirs)
 		s.raced, s.faults = true, s.faults+1
@@ -148,9 +171,9 @@ func planModel(f planForge) modelcheck.Model[planState, planAction] {
 		return modelcheck.Always(name, func(s planState) bool { return s.broken != name })
 	}
 	return modelcheck.Model[planState, planAction]{
-		Name: "plan", Init: []planState{{keys: [planKeys]planMessage{{}, {1, planTheirs}, {2, planTheirs}}, last: 2}},
+		Name: "plan", Init: []planState{{keys: [planKeys]planMessage{{}, {1, planTheirs, false}, {2, planTheirs, false}}, last: 2}},
 		Actions: func(_ planState, out []planAction) []planAction {
-			for _, verb := range []string{"plan", "send", "arrive", "reread", "trim", "put", "delete"} {
+			for _, verb := range []string{"plan", "send", "arrive", "reread", "trim", "status", "put", "delete"} {
 				out = append(out, planAction{verb, planWanted}, planAction{verb, planPruned})
 			}
 			return out
@@ -158,7 +181,7 @@ func planModel(f planForge) modelcheck.Model[planState, planAction] {
 		Next:   f.next,
 		Encode: func(s planState, out []byte) []byte { return fmt.Append(out, s) },
 		Properties: []modelcheck.Property[planState]{
-			never(planKeepsOthers), never(planOnlyNeeded), never(planPutsFirst),
+			never(planKeepsOthers), never(planKeepsStatus), never(planOnlyNeeded), never(planPutsFirst),
 			modelcheck.Always(planTruthful, func(s planState) bool {
 				return s.raced || s.changes[planWanted].state != plan.Conflict && (!s.finished() || s.asWanted())
 			}),
@@ -180,6 +203,8 @@ func planMutations() (all []modelcheck.Mutation) {
 	add("a retry takes any revision", planKeepsOthers, planForge{reread: func(r *plan.Reread) { r.Expected = r.Found }})
 	add("a lost answer is a conflict", planTruthful, planForge{reread: func(r *plan.Reread) { r.AsWanted = false }})
 	add("a removed marker is a conflict", planTruthful, planForge{reread: func(r *plan.Reread) { r.Existed = true }})
+	add("a new status is a conflict", planTruthful, planForge{reread: func(r *plan.Reread) { r.OnlyStatus = false }})
+	add("a retry has the old status", planKeepsStatus, planForge{oldStatus: true})
 	add("deletes don't wait", planPutsFirst, planForge{unordered: true})
 	return all
 }

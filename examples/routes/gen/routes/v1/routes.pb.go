@@ -40,7 +40,9 @@ type Route struct {
 	// The node that runs the origin.
 	NodeId string `protobuf:"bytes,6,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The SHA-256 of the certificate that the domain is served with; unset when it has none of its own.
-	Cert          []byte `protobuf:"bytes,7,opt,name=cert,proto3,oneof" json:"cert,omitempty"`
+	Cert []byte `protobuf:"bytes,7,opt,name=cert,proto3,oneof" json:"cert,omitempty"`
+	// Whether the origin answered its last probe. A controller writes it, and fold apply leaves it alone.
+	Healthy       bool `protobuf:"varint,8,opt,name=healthy,proto3" json:"healthy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -124,11 +126,18 @@ func (x *Route) GetCert() []byte {
 	return nil
 }
 
+func (x *Route) GetHealthy() bool {
+	if x != nil {
+		return x.Healthy
+	}
+	return false
+}
+
 var File_routes_v1_routes_proto protoreflect.FileDescriptor
 
 const file_routes_v1_routes_proto_rawDesc = "" +
 	"\n" +
-	"\x16routes/v1/routes.proto\x12\troutes.v1\x1a\x15fold/v1/options.proto\"\x97\x02\n" +
+	"\x16routes/v1/routes.proto\x12\troutes.v1\x1a\x15fold/v1/options.proto\"\xbb\x02\n" +
 	"\x05Route\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x16\n" +
@@ -136,7 +145,8 @@ const file_routes_v1_routes_proto_rawDesc = "" +
 	"\aenabled\x18\x04 \x01(\bR\aenabled\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x17\n" +
 	"\anode_id\x18\x06 \x01(\tR\x06nodeId\x12\x17\n" +
-	"\x04cert\x18\a \x01(\fH\x00R\x04cert\x88\x01\x01:Y\xca\xc8\xf2\xb7\fS\n" +
+	"\x04cert\x18\a \x01(\fH\x00R\x04cert\x88\x01\x01\x12\"\n" +
+	"\ahealthy\x18\b \x01(\bB\b\xca\xc8\xf2\xb7\f\x02\x10\x01R\ahealthy:Y\xca\xc8\xf2\xb7\fS\n" +
 	"\x17route.{tenant}.{domain}2\x12\n" +
 	"\aby_node\x12\anode_id2\x11\n" +
 	"\aby_cert\x12\x04cert\x18\x012\x11\n" +

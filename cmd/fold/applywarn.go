@@ -1,0 +1,41 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/typedfold/fold/internal/cli"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+)
+
+// warn prints a warning, and adds it to the result.
+func (a *applying) warn(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	a.result.Warnings = append(a.result.Warnings, text)
+	if !a.JSON {
+		fmt.Fprintln(a.Stderr, "fold: warning:", cli.EscapeLines(text))
+	}
+}
+
+// warnOfExtraFields reports the rows that keep more than the files say.
+func (a *applying) warnOfExtraFields() {
+	const remedy = "replace each whole row with fold put"
+	if keys := a.plan.Extra; len(keys) > 0 {
+		a.warn("fields that the schema lacks stay in %s, and nodes with another schema serve them: %s; to clear them, %s",
+			plural(len(keys), "row"), fit(keys, 400), remedy)
+	}
+	if keys := a.plan.Shared; len(keys) > 0 {
+		a.warn("JSON members that the schema lacks stay in %s: %s; if no other program owns them, %s", plural(len(keys), "row"), fit(keys, 400), remedy)
+	}
+}
+
+// warnOfEvictedRows reports the pruned prefixes under which nodes may have rows that the bucket lacks.
+func (a *applying) warnOfEvictedRows() {
+	evicts := a.plan.Log.Retention.EvictsCurrentValues
+	for i, prefix := range a.in.request.Prune {
+		if evicts && prefix.Table.Schema.OnAgeOut != foldv1.OnAgeOut_ON_AGE_OUT_DROP {
+			a.warn("--prune %q can't see a row that has expired or was evicted from the bucket, and nodes keep such a row; "+
+				"to remove one, use fold delete with --ignore-not-found", a.f.prune[i])
+		}
+	}
+}

@@ -1,0 +1,76 @@
+package plan
+
+import (
+	"bytes"
+	"fmt"
+)
+
+// merge sets c.New to the wanted row, with the status of c.Old and what c.Old has beyond the schema.
+// It reports whether c.Old is that row already, apart from its TTL.
+func (p *Plan) merge(c *Change) (same bool, err error) {
+	c.New = c.wanted.Value
+	if c.Old.Exists() && c.New.sameBytes(&c.Old.Value) {
+		return true, nil
+	}
+	if c.wanted.Exact || c.Table == nil {
+		return c.mergeExact()
+	}
+	if !c.Old.Exists() {
+		return false, nil
+	}
+	old := c.Old.At(c.Key)
+	if _, err := c.Table.CheckPlainKey(old); err != nil { // folds reject the row until it has our header
+		_, err = c.mergeExact()
+		return false, err
+	}
+	c.New.Bytes, same, err = c.Table.Replace(old, c.New.Bytes)
+	switch {
+	case err != nil:
+		return false, err
+	case same:
+		c.New.Bytes, c.New.ContentType = old.Value, old.ContentType
+	case c.Table.HasStatus() && p.validate != nil && !c.New.sameBytes(&c.wanted.Value):
+		if err := p.validate(c.Table, c.New.At(c.Key)); err != nil {
+			return false, fmt.Errorf("the row is invalid with its stored status: %w", err)
+		}
+	}
+	return same, nil
+}
+
+// mergeExact is merge for a row that takes only the status from c.Old.
+func (c *Change) mergeExact() (same bool, err error) {
+	wanted, old := c.wanted.At(c.Key), c.Old.At(c.Key)
+	if !c.Old.Exists() {
+		old = nil
+	}
+	c.New.Bytes, c.New.ContentType, err = c.Table.WithStatusOf(wanted, old)
+	if err != nil || old == nil || c.New.ContentType != old.ContentType {
+		return false, err
+	}
+	// A controller may have put the status at another place in the value.
+	ours, _, errOurs := c.Table.WithStatusOf(wanted, nil)
+	theirs, _, errTheirs := c.Table.WithStatusOf(old, nil)
+	return errOurs == nil && errTheirs == nil && bytes.Equal(ours, theirs), nil
+}
+
+// onlyStatusChanged reports whether now is a later write of the compared row, which differs at most in its status.
+func (c *Change) onlyStatusChanged(now *Stored) bool {
+	return c.Old.Exists() && now.Revision > c.Old.Revision && c.sameButStatus(now, &c.Old.Value)
+}
+
+func (c *Change) sameButStatus(s *Stored, v *Value) bool {
+	return c.keepsStatus && s.Exists() && c.Table.SameButStatus(s.At(c.Key), v.At(c.Key))
+}
+
+// takeStatus makes c a change of now, for which onlyStatusChanged is true. After an error c is as it was.
+func (p *Plan) takeStatus(c *Change, now *Stored) error {
+	next := *c
+	next.Old = *now
+	if c.Kind != Delete {
+		if _, err := p.merge(&next); err != nil {
+			return &RowError{Index: c.Row, Source: c.wanted.Source, Key: c.Key, Err: err}
+		}
+	}
+	*c = next
+	return nil
+}

@@ -1,0 +1,66 @@
+package plan_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+func TestStatusIsLeftAlone(t *testing.T) {
+	_, w := inMemory()
+	force(t, planned(t, w, routes(0, 3, "a"), "+3 ~0 -0"), nil)
+	p := planned(t, w, routes(0, 2, "b"), "+0 ~2 -1")
+	probed := routes(0, 3, "a")
+	for _, row := range probed {
+		row.Healthy = true
+		get(w.Put(t.Context(), row))(t)
+	}
+	force(t, p, nil)
+	if !p.Atomic {
+		t.Error("one round of statuses has split the batch")
+	}
+	planned(t, w, routes(0, 2, "b"), nothing)
+	p = planned(t, w, routes(0, 2, "c"), "+0 ~2 -0")
+	for _, c := range p.Changes() {
+		if !c.Old.GetHealthy() || !c.New.GetHealthy() {
+			t.Errorf("%+v", c)
+		}
+	}
+	get(w.Put(t.Context(), probed[0]))(t) // with another origin
+	force(t, p, fold.ErrConflict)
+
+	_, err := w.Plan(t.Context(), probed)
+	if rej, ok := errors.AsType[*fold.Rejection](err); !ok || rej.Field != "healthy" {
+		t.Fatal(err)
+	}
+}
+
+func TestPlanFitsWherePutsFit(t *testing.T) {
+	for _, token := range []string{"", "fenced"} {
+		t.Run(token, func(t *testing.T) {
+			t.Parallel()
+			b, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{MaxBytes: 1_100_000})
+			if token != "" {
+				get(b.InstallFence(t.Context(), token))(t)
+				w = routesv1fold.NewRouteWriter(b, fold.WithFencingToken(token))
+			}
+			force(t, planned(t, w, routes(0, 20, strings.Repeat("a", 48_000)), "+20 ~0 -0"), nil)
+			rows := routes(0, 20, strings.Repeat("b", 48_000))
+			p := planned(t, w, rows, "+0 ~20 -0")
+			force(t, p, nil)
+			if p.Atomic {
+				t.Error("Atomic is true")
+			}
+			_, err := planned(t, w, routes(0, 20, strings.Repeat("c", 60_000)), "+0 ~20 -0").Apply(t.Context(), fold.Force())
+			if !strings.Contains(fold.Hint(err), "full") {
+				t.Fatal(err)
+			}
+			planned(t, w, rows, nothing) // a batch that can't fit has written nothing
+		})
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -25,7 +26,6 @@ import (
 	"github.com/typedfold/fold/internal/proof/life/record"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v2/lifev2fold"
-	"github.com/typedfold/fold/runtime/kv"
 )
 
 const (
@@ -125,7 +125,7 @@ func (n *node) open(ctx context.Context, nc *nats.Conn) error {
 	})
 	wg.Go(func() {
 		// A node with an empty disk rightly fails to open while an event has deleted this bucket.
-		for again := true; again; again = errors.Is(tunnelsErr, kv.ErrBucketNotFound) && ctx.Err() == nil {
+		for again := true; again; again = strings.Contains(fmt.Sprint(tunnelsErr), "bucket not found") && ctx.Err() == nil {
 			n.tunnels, tunnelsErr = fold.Open(ctx, nc, filepath.Join(n.Store, record.Tunnels), lifev1fold.Registry, n.options(record.Tunnels)...)
 		}
 	})

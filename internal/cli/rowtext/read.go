@@ -399,8 +399,12 @@ func (r *Reader) special(n *node, row *Row) bool {
 	case memberError:
 		row.HasError = true
 		return true
-	case memberTable, memberRevision:
+	case memberTable:
 		return true
+	case memberRevision:
+		if row.Revision, err = strconv.ParseUint(n.text, 10, 64); err != nil || row.Revision == 0 {
+			err = errors.New("expected a positive whole number")
+		}
 	case memberDelete:
 		row.Delete, err = parseBool(n.text)
 	case memberTTL:

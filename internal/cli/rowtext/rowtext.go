@@ -61,7 +61,7 @@ type Row struct {
 	TTL time.Duration
 	// NoTTL is true for a $ttl of 0, which removes the row's TTL.
 	NoTTL bool
-	// Error and Revision are printed if they are set. A Reader ignores them.
+	// Error and Revision are printed if they are set. A Reader does not set Error.
 	Error    string
 	Revision uint64
 	// HasError is true if the row was read with an $error.

@@ -127,7 +127,8 @@ func (c *Table) WithStatusOf(u, from *kv.Update) (value []byte, contentType stri
 	if err != nil {
 		return nil, "", err
 	}
-	if c.copyStatus(m, status); proto.Equal(m, before) {
+	c.copyStatus(m, status)
+	if proto.Equal(m, before) {
 		return u.Value, u.ContentType, nil
 	}
 	if err := c.codecs.unknownEnumName(status); err != nil {

@@ -47,7 +47,7 @@ func newApplyInput(s *tables.Schema) *applyInput {
 	in := &applyInput{schema: s, tables: map[*schema.Table]*tables.Table{}, unwritable: map[int]error{}, kept: map[int]*keptRow{}}
 	in.asText = map[int]bool{}
 	in.request = plan.Request{RefuseTwins: true, Validate: in.validateStored}
-	in.reader = rowtext.Reader{Types: s.Types, Find: func(name string) (rowtext.Table, error) {
+	in.reader = rowtext.Reader{Types: s.Types, RefuseStatus: true, Find: func(name string) (rowtext.Table, error) {
 		t, err := in.use(name)
 		if err != nil {
 			return rowtext.Table{}, errors.New(strings.TrimSuffix(err.Error()+"; "+fold.Hint(err), "; "))
@@ -186,9 +186,7 @@ func (in *applyInput) encode(r *rowtext.Row) (err error) {
 	if in.hasInvalidKey(r) {
 		return nil
 	}
-	if err := in.checkNoStatus(r); err != nil {
-		return err
-	}
+	in.tables[r.Table].Codec.ClearStatus(r.Message) // an undo file may be older than the option
 	if r.Message == nil || r.Keeps {
 		r.Key, err = in.keyOf(*r)
 		return byField(err)
@@ -203,19 +201,6 @@ func (in *applyInput) encode(r *rowtext.Row) (err error) {
 	}
 	r.Key, r.Raw, r.ContentType = op.Key, op.Value, op.Put.ContentType
 	return byField(err)
-}
-
-// checkNoStatus returns an error for each status field that a row sets.
-func (in *applyInput) checkNoStatus(r *rowtext.Row) error {
-	codec := in.tables[r.Table].Codec
-	if r.InUndoFile { // it may be older than the option
-		codec.ClearStatus(r.Message)
-	}
-	var all []error
-	for _, name := range codec.StatusIn(r.Message) {
-		all = append(all, &rowtext.FieldError{Field: name, Err: rowcodec.ErrStatus})
-	}
-	return errors.Join(all...)
 }
 
 // validateStored checks an encoded row against its table's rules.

@@ -44,7 +44,7 @@ func TestApplyLeavesTheStatusAlone(t *testing.T) {
 			w.expect(job+" --dry-run", cli.ExitOK, "2 unchanged")
 			w.file("rows/a.yaml", "Site: [{id: a, origin: old}, {id: b}]")
 			w.expect(job+" --dry-run", cli.ExitOK, "2 unchanged")
-			w.file("rows/a.yaml", "Site:\n- id: a\n  state: x\n  probe:\n    count: 1\n")
+			w.file("rows/a.yaml", "Site:\n- id: a\n  state: x\n  probe:\n    count: 0\n")
 			w.expectNoWrite(job+" --yes", cli.ExitFailed, "a.yaml:3: state: it is a status", "a.yaml:5: probe.count: it is a status")
 
 			w.file("rows/a.yaml", "Site: {id: a, origin: new}")

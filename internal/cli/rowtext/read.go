@@ -25,6 +25,8 @@ type Reader struct {
 	// Default is the table of rows that name none.
 	Default string
 	Types   Resolver
+	// RefuseStatus makes a status field a mistake, even with a zero value. Undo files are exempt.
+	RefuseStatus bool
 	// Each is called for each well-formed row. Its error becomes a mistake at the row, or at the field of a *FieldError.
 	// Joined errors become one mistake each.
 	Each func(Row) error
@@ -309,6 +311,16 @@ func (r *Reader) convert(n *node, t Table, row *Row) {
 	}
 	m := t.Type.New()
 	r.rowFields(n, fields, m, row)
+	for _, path := range row.Table.Status {
+		given := findVar(n, &schema.Var{Path: path})
+		if r.RefuseStatus && !row.InUndoFile && given != nil && given.kind != null {
+			names := make([]string, len(path))
+			for i, fd := range path {
+				names[i] = fd.TextName()
+			}
+			r.failAt(given.line, strings.Join(names, "."), "it is a status, which a plan does not write; leave it out")
+		}
+	}
 	switch {
 	case r.mistakes.Count == 0 && r.Encode != nil:
 		r.report(n, m.Descriptor(), r.Encode(row), nil)

@@ -49,8 +49,8 @@ func (c claims) claim(ctx context.Context, tenant, domain string) error {
 // release frees domain, if it belongs to tenant.
 func (c claims) release(ctx context.Context, tenant, domain string) error {
 	claim, exists, err := c.get(ctx, domain)
-	if err != nil || !exists || claim.New.GetTenant() != tenant || claim.Key.Host != domain {
-		return err // with another spelling, the caller has not deleted the route that put wrote
+	if err != nil || !exists || claim.New.GetTenant() != tenant {
+		return err
 	}
 	return c.domains.Delete(ctx, claim.Key, fold.At(claim.Rev))
 }

@@ -68,7 +68,12 @@ func TestADomainHasOneTenant(t *testing.T) {
 		{"delete", "acme", "*.acme.example", nil},
 		{"put", "zeta", "*.acme.example", nil},
 		{"claim", "acme", "routeless.example", nil},
-		{"delete", "acme", "no host", nil},
+		{"put", "acme", "fixed.example", nil},
+		{"delete", "acme", "Fixed.example.", nil},
+		{"put", "zeta", "fixed.example", nil}, // so acme's route and claim are gone
+		{"put", "zeta", "capital.example", nil},
+		{"delete", "zeta", "capital.example", nil},
+		{"put", "acme", "capital.example", nil}, // so both spellings are gone
 	} {
 		args := []string{step.verb, "--server", srv.URL(), step.tenant, step.domain}
 		if step.verb == "put" {

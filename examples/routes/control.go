@@ -27,14 +27,15 @@ import (
 
 // controlFlags are the flags of the commands that write and read the bucket. They need no fold.
 type controlFlags struct {
-	nats     quickstart.NATS
-	timeout  time.Duration
-	create   bool
-	rev      uint64
-	weight   uint
-	disabled bool
-	node     string
-	token    string
+	nats      quickstart.NATS
+	timeout   time.Duration
+	create    bool
+	rev       uint64
+	weight    uint
+	disabled  bool
+	node      string
+	token     string
+	unhealthy bool
 }
 
 func control(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
@@ -45,6 +46,8 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	fs.Lookup("server").Usage = "NATS `URL` (required)"
 	fs.DurationVar(&c.timeout, "timeout", 10*time.Second, "how long the command may take")
 	switch name {
+	case "list":
+		fs.BoolVar(&c.unhealthy, "unhealthy", false, "leave out the routes whose origin answered the last probe of controller --probe")
 	case "put":
 		fs.BoolVar(&c.create, "create", false, "fail if the route exists")
 		fs.UintVar(&c.weight, "weight", 0, "percentage of requests; 0 means all")
@@ -82,7 +85,7 @@ func (c controlFlags) run(ctx context.Context, nc *nats.Conn, name string, args 
 		return fmt.Errorf("%s: want %s, after the flags", name, want)
 	}
 	if name == "list" {
-		return list(ctx, bucket, args, stdout)
+		return c.list(ctx, bucket, args, stdout)
 	}
 	return withFenceHint(c.write(ctx, bucket, name, args, stdout))
 }
@@ -98,10 +101,7 @@ func (c controlFlags) write(ctx context.Context, bucket runtime.Bucket, name str
 	case "move":
 		rev, err = move(ctx, w, args)
 	case "delete":
-		if err := c.delete(ctx, w, routesv1fold.RouteKey{Tenant: args[0], Domain: args[1]}); err != nil {
-			return err
-		}
-		return domains.release(ctx, args[0], args[1])
+		return c.delete(ctx, w, domains, routesv1fold.RouteKey{Tenant: args[0], Domain: args[1]}, stdout)
 	case "claim":
 		if err := router.ValidateDomain(args[0], args[1]); err != nil {
 			return err
@@ -152,15 +152,55 @@ func move(ctx context.Context, w routesv1fold.RouteWriter, args []string) (route
 	})
 }
 
-func (c controlFlags) delete(ctx context.Context, w routesv1fold.RouteWriter, key routesv1fold.RouteKey) error {
-	if c.rev != 0 {
-		return w.Delete(ctx, key, fold.At(fold.NewRev(key, c.rev)))
+// delete removes a tenant's route in every spelling of its domain, since routers serve them all. With --rev it removes only
+// the given spelling. It frees the domain if no route is left.
+func (c controlFlags) delete(ctx context.Context, w routesv1fold.RouteWriter, domains claims, key routesv1fold.RouteKey, stdout io.Writer) error {
+	keys, err := spellings(ctx, domains.bucket, key)
+	if err != nil {
+		return err
 	}
-	return w.Delete(ctx, key)
+	host := runtime.CanonicalHost(key.Domain)
+	if c.rev != 0 {
+		if err := w.Delete(ctx, key, fold.At(fold.NewRev(key, c.rev))); err != nil || len(keys) > 1 {
+			return err
+		}
+		return domains.release(ctx, key.Tenant, host)
+	}
+	if len(keys) == 0 {
+		if err := router.ValidateDomain(key.Tenant, host); err != nil {
+			return err
+		}
+		fmt.Fprintf(stdout, "tenant %s has no route for %s in the bucket\n", key.Tenant, host)
+		keys = append(keys, routesv1fold.RouteKey{Tenant: key.Tenant, Domain: host}) // routers keep a route that the bucket has evicted
+	}
+	for _, key := range keys {
+		if err := w.Delete(ctx, key); err != nil {
+			return err
+		}
+	}
+	return domains.release(ctx, key.Tenant, host)
+}
+
+// spellings returns the keys in the bucket that have the tenant of want, and its domain in any spelling.
+func spellings(ctx context.Context, bucket runtime.Bucket, want routesv1fold.RouteKey) (keys []routesv1fold.RouteKey, _ error) {
+	scope, err := runtime.Prefixes(routesv1fold.RouteByTenant(want.Tenant).String())
+	if err != nil {
+		return nil, err
+	}
+	for entry, err := range bucket.Keys(ctx, scope) {
+		if err != nil {
+			return nil, err
+		}
+		key, err := routesv1fold.ParseRouteKey(entry.Key)
+		if err == nil && key.Tenant == want.Tenant && runtime.CanonicalHost(key.Domain) == runtime.CanonicalHost(want.Domain) {
+			keys = append(keys, key)
+		}
+	}
+	return keys, nil
 }
 
 // list reads the bucket itself, through the table's own parser.
-func list(ctx context.Context, bucket runtime.Bucket, args []string, stdout io.Writer) error {
+func (c controlFlags) list(ctx context.Context, bucket runtime.Bucket, args []string, stdout io.Writer) error {
 	prefix := routesv1fold.RouteAll()
 	if len(args) > 0 {
 		prefix = routesv1fold.RouteByTenant(args[0])
@@ -177,7 +217,7 @@ func list(ctx context.Context, bucket runtime.Bucket, args []string, stdout io.W
 		}
 		if route, rej := routesv1fold.ParseRoute(entry.Update); rej != nil {
 			rejected = append(rejected, rej)
-		} else {
+		} else if !c.unhealthy || !route.New.GetHealthy() {
 			routes = append(routes, route)
 		}
 	}

@@ -23,6 +23,9 @@ import (
 // renewBefore is how long before its end a certificate is replaced.
 const renewBefore = certLifetime / 3
 
+// recheckRejected is how often the issuer looks whether a domain with a rejected row is still there.
+const recheckRejected = 10 * time.Minute
+
 // issuer keeps one valid certificate for each domain, and no others.
 type issuer struct {
 	domains *fold.DB[domainsv1fold.EdgeTables]
@@ -48,6 +51,13 @@ func (is issuer) run(ctx context.Context) error {
 			cert, err := is.ensure(ctx, key.Host)
 			if err != nil || cert == nil {
 				return err
+			}
+			accepted, err := is.domains.Tables.Domain.Has(ctx, domainsv1fold.DomainKey(key))
+			if err != nil {
+				return err
+			}
+			if !accepted { // the other Reconcile follows only accepted rows
+				return fold.CallAgainAfter(min(untilRenewal(cert), recheckRejected))
 			}
 			return fold.CallAgainAfter(untilRenewal(cert))
 		})
@@ -82,6 +92,7 @@ func (is issuer) ensure(ctx context.Context, host string) (*domainsv1.Cert, erro
 }
 
 // wanted reports whether host needs a certificate. It catches up before it says no, since the two buckets are followed separately.
+// A domain whose row is rejected still needs one, since nobody has freed it.
 func (is issuer) wanted(ctx context.Context, host string) (bool, error) {
 	if host == "*" { // no certificate is valid for every name
 		return false, nil
@@ -92,6 +103,15 @@ func (is issuer) wanted(ctx context.Context, host string) (bool, error) {
 	}
 	if err := is.domains.Sync(ctx); err != nil {
 		return false, err
+	}
+	natsKey := key.String()
+	for rejection, err := range is.domains.Tables.Domain.Rejected(ctx) {
+		if err != nil {
+			return false, err
+		}
+		if rejection.Key == natsKey {
+			return true, nil
+		}
 	}
 	return is.domains.Tables.Domain.Has(ctx, key)
 }

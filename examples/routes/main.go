@@ -60,10 +60,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	switch name {
 	case "serve":
 		return serve(ctx, args, stdout, stderr)
-	case "edge":
-		return runNode(ctx, node.edge, args, stdout, stderr)
-	case "controller":
-		return runNode(ctx, node.controller, args, stdout, stderr)
+	case "edge", "controller":
+		return runNode(ctx, name, args, stdout, stderr)
 	case "issuer":
 		return runIssuer(ctx, args, stdout, stderr)
 	case "claim", "put", "move", "delete", "list":

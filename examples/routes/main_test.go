@@ -162,6 +162,7 @@ func TestControlCommands(t *testing.T) {
 		at("put", "--weight", "101", "acme", "www.example.com", "127.0.0.1:1"),
 		at("put", "--create", "--rev", "1", "acme", "www.example.com", "127.0.0.1:1"),
 		at("delete", "acme"),
+		at("delete", "acme", "www.example.com:443"),
 		{"put", "acme", "www.example.com", "127.0.0.1:1"},        // which server?
 		{"list", "--server", "nats://" + exampletest.HangsUp(t)}, // nobody there
 		{"no-such-command"},

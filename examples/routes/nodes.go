@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -29,6 +30,8 @@ type node struct {
 	pairs     map[string]string // the arguments, split at "="
 	stdout    io.Writer
 	log       *slog.Logger
+
+	probeEvery time.Duration // of a controller; 0 for never
 }
 
 // edge keeps a tunnel registered for each SERVICE=ADDRESS until ctx ends or the process dies.
@@ -58,18 +61,21 @@ func (n node) edge(ctx context.Context) error {
 	return errors.Join(err, db.Close()) // Close deletes the tunnels
 }
 
-// controller makes the policy equal to its HOST/PATH=SERVICE arguments whenever it is elected.
+// controller makes the policy equal to its HOST/PATH=SERVICE arguments whenever it is elected. With --probe it then probes the origins.
 func (n node) controller(ctx context.Context) error {
-	db, err := fold.Open(ctx, n.nc, n.dir, tunnelsv1fold.Policy, createBucket, fold.Logger(n.log))
+	db, err := fold.Open(ctx, n.nc, filepath.Join(n.dir, "policy"), tunnelsv1fold.Policy, createBucket, fold.Logger(n.log))
 	if err != nil {
 		return err
 	}
 	err = db.Lead(ctx, n.ttl, func(ctx context.Context, term *fold.Term) error {
-		err := n.writePolicy(ctx, db.With(term).Rule)
-		if err == nil {
-			fmt.Fprintln(n.stdout, "controller", n.name, "leads")
+		if err := n.writePolicy(ctx, db.With(term).Rule); err != nil {
+			return err
 		}
-		return err
+		fmt.Fprintln(n.stdout, "controller", n.name, "leads")
+		if n.probeEvery > 0 {
+			return n.probeOrigins(ctx)
+		}
+		return nil
 	})
 	if ctx.Err() != nil {
 		err = nil
@@ -104,11 +110,16 @@ func (n *node) flags(server *quickstart.NATS, stderr io.Writer) *flag.FlagSet {
 }
 
 // runNode parses the command line of edge or controller, and runs it with a temporary store.
-func runNode(ctx context.Context, role func(node, context.Context) error, args []string, stdout, stderr io.Writer) (err error) {
+func runNode(ctx context.Context, command string, args []string, stdout, stderr io.Writer) (err error) {
 	n := node{pairs: map[string]string{}, stdout: stdout, log: slog.New(slog.NewTextHandler(stderr, nil))}
 	var server quickstart.NATS
 	fs := n.flags(&server, stderr)
 	fs.StringVar(&n.name, "name", "", "this node's `name` (required)")
+	role := node.edge
+	if command == "controller" {
+		role = node.controller
+		fs.DurationVar(&n.probeEvery, "probe", 0, "probe the origin of each fixed route at this `interval`, and write the route's field healthy (default: never)")
+	}
 	if err := fs.Parse(args); err != nil {
 		return err
 	}

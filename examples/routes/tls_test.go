@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -17,9 +18,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	domainsv1 "github.com/typedfold/fold/examples/routes/gen/domains/v1"
 	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
+	"github.com/typedfold/fold/examples/routes/router"
 	"github.com/typedfold/fold/foldtest"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
@@ -183,4 +186,77 @@ func TestIssuerRenewsAndReplaces(t *testing.T) {
 		check(t, err)
 		expectAfter(time.Minute, true)
 	})
+}
+
+func TestARejectedDomainKeepsItsCertificate(t *testing.T) {
+	t.Parallel()
+	ctx, key := t.Context(), domainsv1fold.DomainKey{Host: "shop.example"}
+	nc, err := fold.Connect(ctx, natstest.New(t).URL())
+	check(t, err)
+	defer nc.Close()
+	domains, err := fold.Open(ctx, nc, t.TempDir(), domainsv1fold.Edge, createBucket, fold.Logger(slog.New(slog.DiscardHandler)))
+	check(t, err)
+	defer domains.Close()
+	_, err = nc.Request("$KV.edge."+key.String(), []byte("\xff"), exampletest.Bound)
+	check(t, err)
+	ca, err := newAuthority()
+	check(t, err)
+	cert, err := ca.issue(key.Host)
+	check(t, err)
+	is := issuer{domains: domains, certs: foldtest.Open(t, domainsv1fold.Certs), issue: ca.issue}
+	_, err = is.certs.Tables.Cert.Put(ctx, cert)
+	check(t, err)
+
+	expect := func(kept bool) {
+		t.Helper()
+		_, err := is.ensure(ctx, key.Host)
+		check(t, err)
+		if has, err := is.certs.Tables.Cert.Has(ctx, domainsv1fold.CertKey(key)); has != kept || err != nil {
+			t.Fatalf("the certificate is kept: %t, %v; want %t", has, err, kept)
+		}
+	}
+	expect(true)
+	check(t, domains.Tables.Domain.Delete(ctx, key))
+	expect(false)
+}
+
+func TestAValidWildcardBeatsAnInvalidCertificate(t *testing.T) {
+	t.Parallel()
+	ctx, quiet := t.Context(), slog.New(slog.DiscardHandler)
+	nc, err := fold.Connect(ctx, natstest.New(t).URL())
+	check(t, err)
+	defer nc.Close()
+	certs, err := fold.Open(ctx, nc, t.TempDir(), domainsv1fold.Certs, createBucket, fold.Logger(quiet))
+	check(t, err)
+	defer certs.Close()
+	ca, err := newAuthority()
+	check(t, err)
+	now := time.Now()
+	past, future := now.AddDate(-1, 0, 0), now.AddDate(1, 0, 0)
+	for host, issued := range map[string]time.Time{
+		"*.a.example": now, "valid.a.example": now, "expired.a.example": past, "early.a.example": future, "alone.example": past,
+	} {
+		var cert *domainsv1.Cert
+		synctest.Test(t, func(t *testing.T) {
+			<-time.After(time.Until(issued.Round(0)))
+			cert, err = ca.issue(host)
+			check(t, err)
+		})
+		_, err = certs.Tables.Cert.Put(ctx, cert)
+		check(t, err)
+	}
+	r, err := router.Open(ctx, nc, t.TempDir(), quiet, createBucket)
+	check(t, err)
+	defer r.Close()
+	config, err := r.FollowCerts(ctx, nc, t.TempDir(), fold.Logger(quiet))
+	check(t, err)
+	for host, want := range map[string]string{
+		"valid.a.example": "valid.a.example", "expired.a.example": "*.a.example", "early.a.example": "*.a.example", "alone.example": "alone.example",
+	} {
+		cert, err := config.GetCertificate(&tls.ClientHelloInfo{ServerName: host})
+		check(t, err)
+		if got := cert.Leaf.DNSNames[0]; got != want {
+			t.Errorf("%s gets the certificate of %s, want that of %s", host, got, want)
+		}
+	}
 }

@@ -2,6 +2,7 @@ package router
 
 import (
 	"log/slog"
+	"net/http"
 	"testing"
 
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
@@ -12,7 +13,7 @@ import (
 	"github.com/typedfold/fold/foldtest"
 )
 
-func TestTheOriginGetsThePathThatWasMatched(t *testing.T) {
+func TestTheOriginGetsThePathAsItWasSent(t *testing.T) {
 	e := newEdge(t)
 	e.put(&routesv1.Route{Tenant: "acme", Domain: "h", Origin: origin(t, "open").URL, Enabled: true})
 	r := e.router
@@ -26,16 +27,28 @@ func TestTheOriginGetsThePathThatWasMatched(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.pools.set(tunnelsv1fold.TunnelKey{Service: "guard", Node: "n"}, guard)
-	for path, want := range map[string]string{
-		"/admin/%2e%2e/x":   "open h/x",
-		"/admin/..%2Fx":     "open h/x",
-		"/x/../admin/":      "guard h/admin/",
-		"//%61dmin%2Fx":     "guard h/admin/x",
-		"/admin/%252e%252e": "guard h/admin/%252e%252e",
-		"/a%20b/?q=..%2F":   "open h/a%20b/?q=..%2F",
+	for name, paths := range map[string][]string{
+		"open": {
+			"/", "/@acme%2Fwidget", "/img/https://cdn.example.com/a.png", "/queues/%2f/jobs", "/a%2Bb%3Bv%3D1",
+			"//a/./b", "/v1..v2/...", "/a%20b/?q=..%2F", "/?b=1;a=100%",
+		},
+		"guard": {"/admin", "/admin//", "/admin/a%2Fb", "/%61dmin//x", "/admin/%252e%252e"},
 	} {
-		if _, got := get(r, "h", path); got != want+" for h" {
-			t.Errorf("%s: %q, want %q", path, got, want)
+		for _, path := range paths {
+			if _, got := get(r, "h", path); got != name+" h"+path+" for h" {
+				t.Errorf("%s: %q, want it unchanged at %s", path, got, name)
+			}
+		}
+	}
+	if _, got := get(r, "h", "/a%2Fb|ü"); got != "open h/a%2Fb%7C%C3%BC for h" {
+		t.Errorf("with characters that need an escape: %q", got)
+	}
+	for _, path := range []string{
+		"/admin/%2e%2e/x", "/admin/..%2Fx", "/x/../admin/", "/x/../admin/%2e%2e/y", "/x/..;/admin", "/x%5C..%5Cadmin", "/admin/..",
+		"//admin", "/./admin", "/%2e/admin", "/%2Fadmin", "/admin%2Fx", "/admin%2fx|",
+	} {
+		if code, got := get(r, "h", path); code != http.StatusBadRequest {
+			t.Errorf("%s: %d %q, want 400", path, code, got)
 		}
 	}
 }

@@ -14,12 +14,10 @@ import (
 	"net/http/httputil"
 	"net/netip"
 	"net/url"
-	"path"
 	"regexp"
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -101,13 +99,16 @@ func (r *Router) Close() (err error) {
 }
 
 // ServeHTTP responds with 404 if nothing matches, and with 503 for a service without tunnels or a disabled route.
+// It responds with 400 for a path that could reach another rule.
 func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	if r.policy != nil {
-		req = withCleanPath(req)
-		if rule, ok := r.policy.Tables.Rule.PeekByURL(req.Host, req.URL.Path); ok {
-			r.serveService(w, req, rule.GetService())
-			return
-		}
+	rule, ambiguous := r.rule(req.Host, req.URL)
+	if ambiguous {
+		http.Error(w, "this path is ambiguous", http.StatusBadRequest)
+		return
+	}
+	if rule != nil {
+		r.serveService(w, req, rule.GetService())
+		return
 	}
 	route := r.route(req.Host)
 	origin, err := originURL(route.GetOrigin())
@@ -123,26 +124,13 @@ func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// withCleanPath returns req with the path that rules are matched against: decoded, and without ".", ".." or "//". An origin
-// must get that path. Otherwise /admin/%2e%2e/x would miss the rule for /admin here, and reach the handler of /admin there.
-func withCleanPath(req *http.Request) *http.Request {
-	clean := path.Clean("/" + req.URL.Path)
-	if clean != "/" && strings.HasSuffix(req.URL.Path, "/") {
-		clean += "/"
-	}
-	if clean == req.URL.Path && req.URL.RawPath == "" {
-		return req
-	}
-	req = req.Clone(req.Context())
-	req.URL.Path, req.URL.RawPath, req.URL.Opaque = clean, "", ""
-	return req
-}
-
 // forward proxies the request to origin.
 func (r *Router) forward(w http.ResponseWriter, req *http.Request, origin *url.URL, via http.RoundTripper) {
 	proxy := httputil.ReverseProxy{
 		Transport: via,
 		Rewrite: func(p *httputil.ProxyRequest) {
+			p.Out.URL.RawPath = sentPath(p.In.URL)
+			p.Out.URL.RawQuery = p.In.URL.RawQuery // ReverseProxy has dropped the parameters that Go can't parse
 			p.SetURL(origin)
 			p.Out.Host = p.In.Host // the origin sees the host that the client asked for
 			p.SetXForwarded()
@@ -187,6 +175,25 @@ func specificity(domain string) int {
 		return math.MaxInt
 	}
 	return strings.Count(strings.TrimSuffix(domain, "."), ".")
+}
+
+// Probe returns an error unless a route's origin answers a HEAD request on a new connection. Any status counts as an answer.
+func Probe(ctx context.Context, origin string) error {
+	u, err := originURL(origin)
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodHead, u.String(), nil)
+	if err != nil {
+		return err
+	}
+	transport := newTransport()
+	transport.DisableKeepAlives = true
+	res, err := transport.RoundTrip(req)
+	if err != nil {
+		return err
+	}
+	return res.Body.Close()
 }
 
 var errOrigin = errors.New("origin must be an http or https URL, or host:port")
@@ -242,9 +249,10 @@ func newRouter(log *slog.Logger) *Router {
 	return &Router{log: cmp.Or(log, slog.Default()), origins: newTransport(), pools: new(pools)}
 }
 
+// newTransport sets no limit on the time of a response. A request ends when its client gives up.
 func newTransport() *http.Transport {
 	t := http.DefaultTransport.(*http.Transport).Clone()
 	t.Proxy = nil // ignore proxy environment variables
-	t.MaxIdleConns, t.MaxIdleConnsPerHost, t.ResponseHeaderTimeout = 4096, 64, 30*time.Second
+	t.MaxIdleConns, t.MaxIdleConnsPerHost = 4096, 64
 	return t
 }

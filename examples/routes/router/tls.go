@@ -1,10 +1,12 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -16,6 +18,7 @@ import (
 
 // FollowCerts adds the certificates, with their store in dir, and returns the configuration of a listener that serves them.
 // Call it before serving. A certificate that does not parse is rejected, and its host keeps the one before it.
+// A host gets the most specific certificate that is valid at the time.
 func (r *Router) FollowCerts(ctx context.Context, nc *nats.Conn, dir string, opts ...fold.Option) (*tls.Config, error) {
 	parsed := fold.Derive(domainsv1fold.CertDesc, func(row *domainsv1.Cert) (*tls.Certificate, error) {
 		cert, err := tls.X509KeyPair(row.GetCertPem(), row.GetKeyPem())
@@ -28,13 +31,22 @@ func (r *Router) FollowCerts(ctx context.Context, nc *nats.Conn, dir string, opt
 	r.certs = db.Node
 	r.ops = fold.Handler(r.edge, r.others()...)
 	return &tls.Config{GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		host := requestedHost(hello)
+		host, now := requestedHost(hello), time.Now()
+		var invalid *tls.Certificate
 		for key := range db.Tables.Cert.PeekAllByHost(host) {
-			if cert, ok := parsed.Get(key); ok {
+			cert, ok := parsed.Get(key)
+			if !ok {
+				continue
+			}
+			if !now.Before(cert.Leaf.NotBefore) && !now.After(cert.Leaf.NotAfter) {
 				return cert, nil
 			}
+			invalid = cmp.Or(invalid, cert)
 		}
-		return nil, fmt.Errorf("no certificate for %q", host)
+		if invalid == nil {
+			return nil, fmt.Errorf("no certificate for %q", host)
+		}
+		return invalid, nil // the client can then say what is wrong with it
 	}}, nil
 }
 

@@ -135,6 +135,9 @@ func (p *program) apply(ctx context.Context, f *applyFlags, prog *progress) erro
 		return p.reportMistakes(err)
 	}
 	prog.listed.Store(0)
+	if err := a.checkUndoServer(); err != nil {
+		return err
+	}
 	a.result = a.describe()
 	return a.report(a.carryOut(ctx))
 }
@@ -144,6 +147,7 @@ func (a *applying) carryOut(ctx context.Context) error {
 		return err
 	}
 	a.warnOfExtraFields()
+	a.warnOfInvalidRows()
 	a.warnOfEvictedRows()
 	refusal := a.refusal()
 	if a.f.dryRun {

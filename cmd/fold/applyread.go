@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,6 +25,10 @@ import (
 
 // applyInput is what the files and flags of fold apply ask for.
 type applyInput struct {
+	// needForce has the rows that a dry run warns of.
+	needForce []string
+	dryRun    bool
+
 	schema  *tables.Schema
 	reader  rowtext.Reader
 	request plan.Request
@@ -79,7 +84,7 @@ func (p *program) readApplyInput(ctx context.Context, f *applyFlags, prog *progr
 		return nil, err
 	}
 	in := newApplyInput(s)
-	in.force, in.compares, in.reader.Default = f.force, !f.check, f.table
+	in.force, in.dryRun, in.compares, in.reader.Default = f.force, f.dryRun, !f.check, f.table
 	if f.table != "" {
 		if _, err := in.use(f.table); err != nil {
 			return nil, err
@@ -255,7 +260,7 @@ func (in *applyInput) planRow(index int, r rowtext.Row) plan.Row {
 			_, err = t.Encode(m, t.KeyOnly(row.Key))
 		}
 		if err != nil && !in.force && !tables.NodesAccept(err) {
-			in.unwritable[index] = fmt.Errorf("nodes would reject the $raw value, so it needs --force: %w", err)
+			in.unwritable[index] = fmt.Errorf("nodes would reject the $raw value, so %w: %w", errNeedsForce, err)
 		}
 	}
 	return row
@@ -315,19 +320,37 @@ func (in *applyInput) makePlan(ctx context.Context, b kv.Bucket) (*plan.Plan, er
 	if err != nil {
 		return nil, cmp.Or(in.addRowErrors(err), in.reader.Err())
 	}
+	unchanged := maps.Clone(in.unwritable)
 	for _, c := range made.Changes {
 		in.checkKept(&c)
 		in.checkAsText(&c)
 		if err := in.unwritable[c.Row]; err != nil {
-			in.addMistake(c.Row, err)
+			in.refuse(c.Row, err)
+			delete(unchanged, c.Row)
 		}
 		if c.Kind == plan.Update && c.Old.TTL < 0 && c.New.TTL == 0 && !in.force {
 			if err := checkNeverExpires(made.Log); err != nil {
-				in.addMistake(c.Row, fmt.Errorf("%w, so it needs --force", err))
+				in.refuse(c.Row, fmt.Errorf("%w, so %w", err, errNeedsForce))
 			}
 		}
 	}
+	for _, row := range slices.Sorted(maps.Keys(unchanged)) {
+		if err := unchanged[row]; err != nil && !tables.NodesAccept(err) {
+			made.Invalid = append(made.Invalid, in.request.Rows[row].Key)
+		}
+	}
 	return made, in.reader.Err()
+}
+
+var errNeedsForce = errors.New("it needs --force")
+
+// refuse records why a row can't be written. A dry run only warns of what --force would allow.
+func (in *applyInput) refuse(row int, err error) {
+	if in.dryRun && errors.Is(err, errNeedsForce) {
+		in.needForce = append(in.needForce, in.request.Rows[row].Source+": "+err.Error())
+		return
+	}
+	in.addMistake(row, err)
 }
 
 // addRowErrors records each *plan.RowError in err as a mistake. It returns err if there is anything else in it.

@@ -32,6 +32,7 @@ type applyResult struct {
 	Changes   []applyChange `json:"changes"`
 	Owned     []string      `json:"owned,omitempty"`
 	Extra     []string      `json:"extra,omitempty"`
+	Invalid   []string      `json:"invalid,omitempty"`
 	Warnings  []string      `json:"warnings,omitempty"`
 	Skipped   []string      `json:"skipped,omitempty"`
 	Written   int           `json:"written"`
@@ -63,7 +64,7 @@ type applyChange struct {
 func (a *applying) describe() *applyResult {
 	r := &applyResult{
 		Bucket: a.bucket.Name(), DryRun: a.f.dryRun, Atomic: a.plan.Atomic, Unchanged: a.plan.Unchanged,
-		Changes: []applyChange{}, Owned: a.plan.Owned, Extra: a.plan.Extra, Skipped: a.in.reader.Skipped,
+		Changes: []applyChange{}, Owned: a.plan.Owned, Extra: a.plan.Extra, Invalid: a.plan.Invalid, Skipped: a.in.reader.Skipped,
 	}
 	for i := range a.plan.Changes {
 		c := &a.plan.Changes[i]
@@ -160,8 +161,8 @@ func (c *applyChange) print(w io.Writer) {
 
 func (r *applyResult) total() int { return r.Add + r.Change + r.Delete + r.Renew }
 
-// differs reports whether the bucket holds something else than the files say.
-func (r *applyResult) differs() bool { return r.Add+r.Change+r.Delete+len(r.Extra) > 0 }
+// differs reports whether nodes would serve something else than the files say.
+func (r *applyResult) differs() bool { return r.Add+r.Change+r.Delete+len(r.Extra)+len(r.Invalid) > 0 }
 
 func (r *applyResult) planText() string {
 	var b strings.Builder

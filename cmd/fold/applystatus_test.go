@@ -13,7 +13,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // site replaces the schema with one table, Site. STATUS in its fields stands for the option.
@@ -84,6 +86,25 @@ func TestApplyValidatesARowWithItsStatus(t *testing.T) {
 	w.keyboard = answerAfter(func() { w.putSite("{id: a, origin: old, state: new}") })
 	w.expect("apply -f DIR/rows", cli.ExitFailed, "wrote 0 of 1", "invalid with its stored status")
 	w.expect("apply -f DIR/rows --dry-run", cli.ExitFailed, "a.yaml:1", "invalid with its stored status")
+	w.file("rows/a.yaml", "Site: {id: a, $raw: CgFhEgNuZXc=}")
+	w.expectNoWrite("apply -f DIR/rows --yes", cli.ExitFailed, "invalid with its stored status")
+
+	w.raw("site.a", "\x0a\x01a\x12\x03new\x1a\x03new")
+	w.file("rows/a.yaml", "Site: {id: a, origin: new}")
+	w.expect("apply -f DIR/rows --dry-run", exitDiffers, "nodes reject 1 unchanged row")
+	w.file("rows/a.yaml", "Site: {id: b, $raw: /w==}")
+	w.expect("apply -f DIR/rows --dry-run", exitDiffers, "needs --force")
+}
+
+func TestAPruneNoticesAnotherProgramsWriteBesideAStatus(t *testing.T) {
+	w := newApplyWorld(t)
+	w.site("value: CODEC_JSON", siteFields)
+	w.raw("site.b", `{"id":"b","state":"first","theirs":1}`)
+	w.file("rows/a.yaml", "Site: {id: a}")
+	w.keyboard = answerAfter(func() { w.raw("site.b", `{"id":"b","state":"first","theirs":2}`) })
+	w.expect("apply -f DIR/rows --prune Site --force", cli.ExitFailed, "site.b")
+	w.keyboard = answerAfter(func() { w.raw("site.b", `{"theirs":2,"id":"b","state":"second"}`) })
+	w.expect("apply -f DIR/rows --prune Site --force", cli.ExitOK, "1 to delete")
 }
 
 func TestApplyRefusesAMisplacedStatus(t *testing.T) {
@@ -158,4 +179,15 @@ func TestApplyBesideABusyController(t *testing.T) {
 			t.Fatalf("%+v, want the count %d", row, want)
 		}
 	}
+}
+
+func TestAnUndoFileIsRefusedOnAnotherServer(t *testing.T) {
+	test := newApplyWorld(t)
+	production := &applyWorld{world: newWorld(t, natskv.BucketConfig{}, natstest.Options{}), t: t, dir: t.TempDir()}
+	for _, w := range []*applyWorld{test, production} {
+		w.site("", siteFields)
+		w.file("rows/a.yaml", "Site: {id: a}")
+		w.expect("apply -f DIR/rows --yes --undo DIR/undo.yaml", cli.ExitOK)
+	}
+	production.expectNoWrite("apply --yes --force -f "+filepath.Join(test.dir, "undo.yaml"), cli.ExitUsage, "right server")
 }

@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -54,18 +55,34 @@ func (in *applyInput) checkUndoBucket(origin string) error {
 	return nil
 }
 
+// createdAt precedes the bucket's creation time in a label. The labels of earlier versions end before it.
+const createdAt = " created "
+
+func (a *applying) created() string { return a.plan.Log.Created.UTC().Format(time.RFC3339Nano) }
+
+// checkUndoServer refuses the undo files of another bucket with the same name, such as a test server's.
+func (a *applying) checkUndoServer() error {
+	for _, label := range a.in.reader.Undoes {
+		if _, created, ok := strings.Cut(label, createdAt); ok && created != a.created() {
+			return cli.Usage(`check that this is the right server; if it is, remove "created" and the time from the file's line with $undo`,
+				"the undo file is for a bucket that was created at %s, and this one was created at %s", created, a.created())
+		}
+	}
+	return nil
+}
+
 // undoLabel identifies an apply by its bucket and what it asks for. A second run has the same label.
 func (a *applying) undoLabel() string {
 	h := sha256.New()
 	fmt.Fprintln(h, a.plan.Log.Created.UnixNano())
 	for _, r := range a.in.request.Rows {
-		fmt.Fprintln(h, r.Key, r.Delete, r.TTL, len(r.Bytes))
+		fmt.Fprintln(h, r.Key, r.Delete, r.TTL, r.TTL == 0, len(r.Bytes)) // the labels in saved files have this form
 		h.Write(r.Bytes)
 	}
 	for _, prefix := range a.in.request.Prune {
 		fmt.Fprintln(h, prefix.Table.Name, prefix.Text)
 	}
-	return fmt.Sprintf("%s %x", a.bucket.Name(), h.Sum(nil)[:12])
+	return fmt.Sprintf("%s %x", a.bucket.Name(), h.Sum(nil)[:12]) + createdAt + a.created()
 }
 
 // openUndo reads what earlier runs saved. It returns nil if there is to be no undo file.
@@ -96,7 +113,8 @@ func (a *applying) readEarlier(u *undoFile) error {
 		return err
 	}
 	earlier.reader.ReadPath(a.f.undo)
-	if !slices.Equal(earlier.reader.Undoes, []string{u.label}) {
+	short, _, _ := strings.Cut(u.label, createdAt)
+	if labels := earlier.reader.Undoes; len(labels) != 1 || labels[0] != u.label && labels[0] != short {
 		return cli.Usage("give --undo another name, or remove the file", "%s exists, and is not the undo file of this apply", a.f.undo)
 	}
 	return earlier.reader.Err()

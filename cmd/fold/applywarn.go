@@ -19,13 +19,23 @@ func (a *applying) warn(format string, args ...any) {
 
 // warnOfExtraFields reports the rows that keep more than the files say.
 func (a *applying) warnOfExtraFields() {
-	const remedy = "replace each whole row with fold put"
+	const remedy = "pipe what fold get prints for each row into fold put"
 	if keys := a.plan.Extra; len(keys) > 0 {
 		a.warn("fields that the schema lacks stay in %s, and nodes with another schema serve them: %s; to clear them, %s",
 			plural(len(keys), "row"), fit(keys, 400), remedy)
 	}
 	if keys := a.plan.Shared; len(keys) > 0 {
 		a.warn("JSON members that the schema lacks stay in %s: %s; if no other program owns them, %s", plural(len(keys), "row"), fit(keys, 400), remedy)
+	}
+}
+
+// warnOfInvalidRows reports the rows that nodes reject, or would.
+func (a *applying) warnOfInvalidRows() {
+	if keys := a.plan.Invalid; len(keys) > 0 {
+		a.warn("nodes reject %s: %s; fold get shows the errors", plural(len(keys), "unchanged row"), fit(keys, 400))
+	}
+	for _, row := range a.in.needForce {
+		a.warn("%s", row)
 	}
 }
 

@@ -40,7 +40,7 @@ func (p *program) getVerb() *cobra.Command {
 	c := g.command("get TABLE [FIELD=VALUE...]", "Print a table's rows from the bucket",
 		`Print the rows whose key fields have the given values, in key order.
 
-fold apply reads every format but the table. A row that nodes reject has the reason in $error, and a value that can't be
+fold apply reads YAML, and JSON without a status. A row that nodes reject has the reason in $error, and a value that can't be
 decoded is in $raw. Exit with 1 if the whole key is given and there is no such row.
 
 Only YAML leaves out the status fields, which fold apply refuses.`, g.get)

@@ -275,7 +275,7 @@ func (r *Reader) flush() {
 	var wg sync.WaitGroup
 	for part := range slices.Chunk(r.pending, 1+len(r.pending)/runtime.GOMAXPROCS(0)) {
 		wg.Go(func() {
-			own := Reader{Types: r.Types, Encode: r.Encode, Partial: r.Partial, file: r.file}
+			own := Reader{Types: r.Types, RefuseStatus: r.RefuseStatus, Encode: r.Encode, Partial: r.Partial, file: r.file}
 			for i := range part {
 				p := &part[i]
 				own.convert(p.node, p.table, &p.row)

@@ -186,6 +186,9 @@ func (c *comparison) compareWanted(i int) {
 			c.refuse(i, err)
 			return
 		}
+		if same && c.plan.checkStatus(&change) != nil {
+			c.plan.Invalid = append(c.plan.Invalid, change.Key)
+		}
 		seen.Equal = same && change.New.sameTTL(&change.Old.Value)
 		if !row.Exact && change.Table != nil {
 			agesOut := c.plan.Log.Retention.MaxAge > 0 && change.Old.TTL >= 0

@@ -6,8 +6,26 @@ import (
 )
 
 // merge sets c.New to the wanted row, with the status of c.Old and what c.Old has beyond the schema.
-// It reports whether c.Old is that row already, apart from its TTL.
+// It reports whether c.Old is that row already, apart from its TTL. It refuses a change that the status makes invalid.
 func (p *Plan) merge(c *Change) (same bool, err error) {
+	if same, err = c.merge(); err != nil || same {
+		return same, err
+	}
+	return false, p.checkStatus(c)
+}
+
+// checkStatus returns an error if the wanted row is valid, but not with the status in c.New.
+func (p *Plan) checkStatus(c *Change) error {
+	if !c.Table.HasStatus() || p.validate == nil || c.New.sameBytes(&c.wanted.Value) {
+		return nil
+	}
+	if err := p.validate(c.Table, c.New.At(c.Key)); err != nil && p.validate(c.Table, c.wanted.At(c.Key)) == nil {
+		return fmt.Errorf("the row is invalid with its stored status: %w", err)
+	}
+	return nil
+}
+
+func (c *Change) merge() (same bool, err error) {
 	c.New = c.wanted.Value
 	if c.Old.Exists() && c.New.sameBytes(&c.Old.Value) {
 		return true, nil
@@ -24,17 +42,10 @@ func (p *Plan) merge(c *Change) (same bool, err error) {
 		return false, err
 	}
 	c.New.Bytes, same, err = c.Table.Replace(old, c.New.Bytes)
-	switch {
-	case err != nil:
-		return false, err
-	case same:
+	if same {
 		c.New.Bytes, c.New.ContentType = old.Value, old.ContentType
-	case c.Table.HasStatus() && p.validate != nil && !c.New.sameBytes(&c.wanted.Value):
-		if err := p.validate(c.Table, c.New.At(c.Key)); err != nil {
-			return false, fmt.Errorf("the row is invalid with its stored status: %w", err)
-		}
 	}
-	return same, nil
+	return same, err
 }
 
 // mergeExact is merge for a row that takes only the status from c.Old.
@@ -48,14 +59,18 @@ func (c *Change) mergeExact() (same bool, err error) {
 		return false, err
 	}
 	// A controller may have put the status at another place in the value.
-	ours, _, errOurs := c.Table.WithStatusOf(wanted, nil)
+	ours, _, errOurs := c.Table.WithStatusOf(c.New.At(c.Key), nil)
 	theirs, _, errTheirs := c.Table.WithStatusOf(old, nil)
 	return errOurs == nil && errTheirs == nil && bytes.Equal(ours, theirs), nil
 }
 
 // onlyStatusChanged reports whether now is a later write of the compared row, which differs at most in its status.
 func (c *Change) onlyStatusChanged(now *Stored) bool {
-	return c.Old.Exists() && now.Revision > c.Old.Revision && c.sameButStatus(now, &c.Old.Value)
+	if !c.Old.Exists() || now.Revision <= c.Old.Revision || !c.sameButStatus(now, &c.Old.Value) {
+		return false
+	}
+	keepsMembers := c.Kind != Delete && !c.wanted.Exact
+	return keepsMembers || c.Table.SameMembers(now.At(c.Key), c.Old.At(c.Key))
 }
 
 func (c *Change) sameButStatus(s *Stored, v *Value) bool {

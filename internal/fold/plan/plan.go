@@ -126,6 +126,8 @@ type Plan struct {
 	// Extra has the keys of the wanted rows that keep fields which the schema lacks. Shared has them instead if the table is
 	// plain JSON, where such members usually belong to other programs.
 	Extra, Shared []string
+	// Invalid has the keys of the rows that are as wanted, but that nodes reject.
+	Invalid []string
 	// Atomic is true if Write tries one atomic batch. The caller may clear it. Write does if that batch can't be stored.
 	Atomic bool
 	// Log is the bucket's state before it was read.

@@ -1,7 +1,9 @@
 package rowcodec
 
 import (
+	"encoding/json"
 	"errors"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -104,6 +106,17 @@ func (c *Table) SameButStatus(a, b *kv.Update) bool {
 	c.copyStatus(x, y)
 	c.copyStatus(y, x) // for the empty messages that only x has
 	return proto.Equal(x, y)
+}
+
+// SameMembers is for two values of which SameButStatus is true. It reports whether they also agree in the JSON members that the
+// schema lacks.
+func (c *Table) SameMembers(a, b *kv.Update) bool {
+	if !c.skipsMembers(a.Value, a.ContentType) && !c.skipsMembers(b.Value, b.ContentType) {
+		return true
+	}
+	value, _, err := c.WithStatusOf(b, a)
+	var x, y any
+	return errors.Join(err, json.Unmarshal(a.Value, &x), json.Unmarshal(value, &y)) == nil && reflect.DeepEqual(x, y)
 }
 
 // WithStatusOf returns the value of u with the status of from, or with none if from is nil or can't be decoded.

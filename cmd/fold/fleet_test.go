@@ -48,7 +48,8 @@ func joinedNode(t *testing.T, js jetstream.JetStream, bucket, name string, label
 		t.Fatal(err)
 	}
 	log := slog.New(slog.NewTextHandler(&n.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	builder := fold.NewBuilder(b, n.store, fold.Options{Bucket: "test", Logger: log})
+	noAudits := fold.RepairOptions{AuditEvery: -1} // one would stop a node whose store a test has changed
+	builder := fold.NewBuilder(b, n.store, fold.Options{Bucket: "test", Logger: log, Repair: noAudits})
 	if _, err = ft.RegisterRoute(builder); err == nil {
 		n.Fold, err = builder.Start(ctx)
 	}

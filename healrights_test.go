@@ -27,7 +27,7 @@ func usersOfRoles(t *testing.T, names ...string) string {
 		for role := range strings.SplitSeq(name, ",") {
 			u.Roles = append(u.Roles, natsperm.Role(role))
 		}
-		allow, err := u.Permissions()
+		allow, err := u.ShortPermissions()
 		must(t, err)
 		lists, err := json.Marshal(allow)
 		must(t, err)

@@ -55,7 +55,7 @@ func (p *program) permissions(f *permissionsFlags) error {
 	for _, role := range f.roles {
 		f.Roles = append(f.Roles, natsperm.Role(role))
 	}
-	allow, err := f.Permissions()
+	allow, err := f.LoginPermissions()
 	switch {
 	case err != nil:
 		return cli.Usage("for example: fold permissions --bucket edge --role reader", "%w", err)
@@ -75,11 +75,44 @@ func (p *program) permissions(f *permissionsFlags) error {
 			return cli.Usage("leave that role out, and print its permissions without --format", "%w", err)
 		}
 		fmt.Fprint(p.Result, accounts)
+		return nil
 	default:
-		fmt.Fprintf(p.Result, "permissions: {\n  publish: {allow: [\n    \"%s\"\n  ]}\n  subscribe: {allow: [\"%s\"]}\n}\n",
-			strings.Join(allow.Publish, "\"\n    \""), strings.Join(allow.Subscribe, `", "`))
+		fmt.Fprint(p.Result, serverBlock(allow))
+	}
+	if !allow.Fits() {
+		fmt.Fprintf(p.Stderr, "warning: a JWT user with these permissions needs about %d bytes to log in, and a server's max_control_line is %d by default\n",
+			allow.LoginBytes(), natsperm.MaxLoginBytes)
+		fmt.Fprintf(p.Stderr, "hint: raise that limit, or %s\n", splitAdvice(f.User))
 	}
 	return nil
+}
+
+// splitAdvice says how to divide a valid user into several whose logins fit.
+func splitAdvice(u natsperm.User) string {
+	fits := func(buckets ...string) bool {
+		part := u
+		part.Buckets = buckets
+		allow, err := part.LoginPermissions()
+		return err == nil && allow.Fits()
+	}
+	var groups []string
+	first := 0
+	for i, bucket := range u.Buckets {
+		if !fits(bucket) {
+			return "make several users, each with one bucket and fewer roles"
+		}
+		if i == len(u.Buckets)-1 || !fits(u.Buckets[first:i+2]...) {
+			groups = append(groups, "--bucket "+strings.Join(u.Buckets[first:i+1], ","))
+			first = i + 1
+		}
+	}
+	return "make one user with " + strings.Join(groups, " and one with ")
+}
+
+// serverBlock returns the permissions for a user's entry in the server's configuration.
+func serverBlock(allow natsperm.Permissions) string {
+	return fmt.Sprintf("permissions: {\n  publish: {allow: [\n    \"%s\"\n  ]}\n  subscribe: {allow: [\"%s\"]}\n}\n",
+		strings.Join(allow.Publish, "\"\n    \""), strings.Join(allow.Subscribe, `", "`))
 }
 
 // printNSC prints a command for a POSIX shell.

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -66,11 +65,10 @@ func TestServersRunEachRole(t *testing.T) {
 func roleUsers(t *testing.T, v natstest.Version) (users []roleUser, entries string) {
 	for _, u := range []roleUser{{role: "reader"}, {role: "writer"}, {role: "owner"}, {role: "fencer"}, {role: "owner", domain: "hub", inbox: "_my.inbox"}} {
 		u.version, u.inbox = v, cmp.Or(u.inbox, "_INBOX")
-		flags := []string{"--domain", u.domain, "--inbox-prefix", u.inbox}
-		var allow natsperm.Permissions
-		if err := json.Unmarshal([]byte(printedPermissions(t, "BUCKET", u.role, append(flags, "--json")...)), &allow); err != nil {
-			t.Fatal(err)
-		}
+		u.name = u.role + u.domain + "short"
+		users, entries = append(users, u), entries+u.entry(t, natsperm.User.ShortPermissions)
+		allow, err := u.on("BUCKET").Permissions()
+		must(t, err)
 		for i, subject := range append(append([]string{""}, allow.Publish...), allow.Subscribe...) {
 			needsBatches := strings.Contains(subject, "STREAM.UPDATE") || strings.Contains(subject, "_fold")
 			if subject == "$JS.API.INFO" || strings.HasPrefix(subject, "$JS.hub.") || needsBatches && !v.AtLeast(12) {
@@ -81,11 +79,22 @@ func roleUsers(t *testing.T, v natstest.Version) (users []roleUser, entries stri
 			}
 			u.name = fmt.Sprint(u.role, u.domain, i)
 			u.without = strings.Replace(subject, "BUCKET", u.name, 1)
-			block := strings.Replace(printedPermissions(t, u.name, u.role, flags...), strconv.Quote(u.without), `"none"`, 1)
-			users, entries = append(users, u), entries+fmt.Sprintf("{user: %s, password: p, %s}\n", u.name, block)
+			users, entries = append(users, u), entries+u.entry(t, natsperm.User.Permissions)
 		}
 	}
 	return users, entries
+}
+
+func (u roleUser) on(bucket string) natsperm.User {
+	return natsperm.User{Buckets: []string{bucket}, Roles: []natsperm.Role{natsperm.Role(u.role)}, Domain: u.domain, InboxPrefix: u.inbox}
+}
+
+// entry returns the user's entry for a server's configuration, with the exact or the short list.
+func (u roleUser) entry(t *testing.T, list func(natsperm.User) (natsperm.Permissions, error)) string {
+	allow, err := list(u.on(u.name))
+	must(t, err)
+	block := strings.Replace(serverBlock(allow), strconv.Quote(u.without), `"none"`, 1)
+	return fmt.Sprintf("{user: %s, password: p, %s}\n", u.name, block)
 }
 
 func (u roleUser) connect(t *testing.T, p *natstest.Process) jetstream.JetStream {

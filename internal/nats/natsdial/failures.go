@@ -33,6 +33,9 @@ func WhyDown(nc *nats.Conn) string {
 	slices.Sort(servers)
 	text := fmt.Sprintf("%v (%s)", nc.Status(), strings.Join(servers, ", "))
 	if err := nc.LastError(); err != nil {
+		if nc.IsReconnecting() { // otherwise the error may be from after the handshake
+			err = explainLogin(err)
+		}
 		text += ": " + err.Error()
 	}
 	return text

@@ -26,7 +26,7 @@ func TestRoles(t *testing.T) {
 		"writer": {natsperm.Writer}, "session": {natsperm.Writer, natsperm.Session}, "leader": {natsperm.Writer, natsperm.Leader},
 		"no-writer": {natsperm.Reader, natsperm.Session},
 	} {
-		allow := must(natsperm.User{Buckets: []string{"tunnels", "control"}, Roles: roles, InboxPrefix: "_INBOX"}.Permissions())
+		allow := must(natsperm.User{Buckets: []string{"tunnels", "control"}, Roles: roles, InboxPrefix: "_INBOX"}.ShortPermissions())
 		users += fmt.Sprintf("{user: %s, password: p, permissions: %s}\n", name, strings.ReplaceAll(string(must(json.Marshal(allow))), `\u003e`, ">"))
 	}
 	p := natstest.NewProcess(t, natstest.Newest, "authorization {users: [\n"+users+"]}")

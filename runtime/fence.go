@@ -65,13 +65,14 @@ type FencedError struct {
 }
 
 func (e *FencedError) Error() string {
-	text := func(token string) string {
-		if token == "" {
-			return "no token"
-		}
-		return fmt.Sprintf("token %q", token)
+	presented, installed := "no token", "no token"
+	if e.Presented != "" { // it is not shown, since it may be a credential that was taken for a fencing token
+		presented = "a token that is not current"
 	}
-	return fmt.Sprintf("bucket %q: fenced out: the writer presents %s, %s is installed at revision %d", e.Bucket, text(e.Presented), text(e.Installed), e.Revision)
+	if e.Installed != "" {
+		installed = fmt.Sprintf("token %q", e.Installed)
+	}
+	return fmt.Sprintf("bucket %q: fenced out: the writer presents %s, %s is installed at revision %d", e.Bucket, presented, installed, e.Revision)
 }
 
 func (e *FencedError) Is(target error) bool { return target == ErrFencedOut }
@@ -91,7 +92,7 @@ func (e *FencedError) Hint() string {
 type NoFenceError struct{ Bucket, Presented string }
 
 func (e *NoFenceError) Error() string {
-	return fmt.Sprintf("bucket %q has no fence to present token %q to", e.Bucket, e.Presented)
+	return fmt.Sprintf("bucket %q has no fence to present a token to", e.Bucket)
 }
 
 func (e *NoFenceError) Is(target error) bool { return target == ErrNoFence }

@@ -33,6 +33,8 @@ type getCommand struct {
 	revisions bool
 	// withTTL and withUnread count the printed rows that have a TTL, and a part that the schema lacks.
 	withTTL, withUnread int
+	// withAny counts the rows that are hidden only because they may hold an Any.
+	withAny int
 }
 
 func (p *program) getVerb() *cobra.Command {
@@ -98,6 +100,9 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 
 // noteOmissions counts what a printed row lacks of its stored value.
 func (g *getCommand) noteOmissions(row *rowtext.Row, stored *kv.Update) {
+	if row.Hide && !g.hides(g.table) {
+		g.withAny++
+	}
 	if stored.TTL != 0 {
 		g.withTTL++
 	}
@@ -107,6 +112,9 @@ func (g *getCommand) noteOmissions(row *rowtext.Row, stored *kv.Update) {
 }
 
 func (g *getCommand) warnOfOmissions() {
+	if g.withAny > 0 {
+		fmt.Fprintf(g.Stderr, "fold: the bytes of %s may hold a secret in an Any and are hidden, so this is no backup; --show-secrets prints them\n", plural(g.withAny, "row"))
+	}
 	if g.withTTL > 0 {
 		fmt.Fprintf(g.Stderr, "fold: the output leaves out the TTL of %s, so this is no backup\n", plural(g.withTTL, "row"))
 	}
@@ -162,6 +170,7 @@ func (g *getCommand) rows(entries []kv.Entry) iter.Seq[rowtext.Row] {
 			}
 			if g.output != "table" && g.table.Codec.HasUnknownEnumName(row.Message) { // its fields could not be applied
 				row.Message, row.Error = nil, "it has an enum name that the schema lacks"
+				row.Hide = row.Hide || g.hidesRaw(g.table, nil)
 			}
 			if g.output != "table" {
 				g.noteOmissions(&row, &entries[i].Update)

@@ -27,7 +27,8 @@ var (
 		{"server"}, {"context"}, {"no-context"}, {"js-domain", "domain"}, {"creds"}, {"nkey"}, {"user"},
 		{"inbox-prefix"}, {"tlsca"}, {"tlscert"}, {"tlskey"}, {"tlsfirst"},
 	}
-	dataFlags = [][]string{{"bucket"}, {"schema"}, {"empty-put-is-tombstone"}, {"fencing-token", "token"}}
+	// --token is left out: to the nats command it is a credential, so it may hold one by mistake.
+	dataFlags = [][]string{{"bucket"}, {"schema"}, {"empty-put-is-tombstone"}, {"fencing-token"}}
 )
 
 // shellLine joins words, and quotes those that a shell would change.
@@ -123,7 +124,7 @@ func (p *program) repeatFlag(name, as string) []string {
 // tokenHint returns the advice for a write with the wrong fencing token. installed is the bucket's, or "".
 func tokenHint(bucket, installed string) string {
 	if installed == "" {
-		return "the bucket has no fencing token; if it is the right bucket, run the command without one"
+		return "the bucket has no fencing token; if it is the right bucket, run the command without one; a token for the login belongs in NATS_TOKEN"
 	}
 	return "if you may write, give --fencing-token what `fold token " + bucket + "` prints"
 }

@@ -68,7 +68,7 @@ func TestPastedCommandsGoWhereTheFirstWent(t *testing.T) {
 	holdsAll(t, onCanary("apply", "-f", file, "--yes", "--token", "x"), "run the command without one")
 	staging.expect("fence canary job", 0)
 	holdsAll(t, follow(onCanary("apply", "-f", file, "--yes", "--json")), "job")
-	follow(onCanary("apply", "-f", file, "--yes", "--token", "job", "--undo", filepath.Join(dir, "undo.yaml")), "--yes")
+	follow(onCanary("apply", "-f", file, "--yes", "--fencing-token", "job", "--undo", filepath.Join(dir, "undo.yaml")), "--yes")
 	holdsAll(t, onCanary("get", "Route"), "first")
 
 	refused := commandsIn(t, onCanary("edit", "Route", "tenant=t", "domain=a b"), 2)

@@ -147,7 +147,8 @@ func TestCommandsRepeatTheFlags(t *testing.T) {
 		{"get T --bucket b --context c --domain d", "run: nats stream rm S && fold bucket create b --domain hub",
 			"run: nats stream rm S --context c --js-domain d && fold bucket create b --domain hub --context c"},
 		{"get T --js-domain d", "`fold permissions --bucket b`", "`fold permissions --bucket b --domain d`"},
-		{"edit T --token t", "`fold apply -f x`, `fold apply --help`", "`fold apply -f x --token t`, `fold apply --help`"},
+		{"edit T --token secret", "`fold apply -f x`", "`fold apply -f x`"},
+		{"edit T --fencing-token t", "`fold apply -f x`, `fold apply --help`", "`fold apply -f x --fencing-token t`, `fold apply --help`"},
 		{"revert $dir --schema s --context c", "`fold log DIR` shows", "`fold log '$dir' --schema s` shows"},
 	} {
 		p := &program{env: func(string) string { return "" }}

@@ -244,7 +244,7 @@ func (f *rowsFlags) line(key string, row *foldhttp.Row, tables codecs) *rowLine 
 	}
 	switch {
 	case l.Message != nil:
-	case hide:
+	case hide, !f.showSecrets && t != nil && rowtext.HoldsAny(t.Message.Descriptor()):
 		l.Redacted = true
 	case utf8.Valid(row.Value):
 		l.Value = new(string(row.Value))

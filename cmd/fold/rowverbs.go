@@ -145,7 +145,6 @@ func (r *rowCommand) noRow(key string) error {
 func (r *rowCommand) shown(u *kv.Update) rowtext.Row {
 	t := r.table
 	row := rowtext.Row{Table: t.Schema, Name: t.Name, Key: u.Key, Raw: u.Value, ContentType: u.ContentType, Vars: map[string]string{}}
-	row.Hide = r.hides(t)
 	texts, err := t.Vars(u.Key)
 	for i, text := range texts {
 		row.Vars[t.Schema.Vars[i].Name] = text
@@ -162,6 +161,7 @@ func (r *rowCommand) shown(u *kv.Update) rowtext.Row {
 	if err != nil {
 		row.Error = strings.ReplaceAll(r.directAll(err.Error()), "\u00a0", " ") // protobuf varies its spaces
 	}
+	row.Hide = r.hides(t) || r.hidesRaw(t, row.Message)
 	return row
 }
 

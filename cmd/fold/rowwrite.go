@@ -57,7 +57,7 @@ func (w *writeCommand) command(use, short, long string, run func(context.Context
 	flags.BoolVar(&w.wait, "wait", false, "wait until every node serves the write")
 	flags.StringArrayVar(&w.where, "where", nil, "wait only for the nodes with this `label=value`; may be given more than once")
 	addTokenFlag(c, &w.token)
-	flags.StringVar(&w.token, "token", "", "the fencing `token`, the same as --fencing-token")
+	flags.StringVar(&w.token, "token", "", "another name of --fencing-token; a `token` for the login belongs in $NATS_TOKEN")
 	w.tableFlags.add(c, 30*time.Second)
 	return c
 }

@@ -18,11 +18,17 @@ import (
 )
 
 func addSecretsFlag(c *cobra.Command, show *bool) {
-	c.Flags().BoolVar(show, "show-secrets", false, "show the values of fields with debug_redact")
+	c.Flags().BoolVar(show, "show-secrets", false, "show the values of fields with debug_redact, and the bytes of an Any that can't be read")
 }
 
 // hides reports whether the rows of t are printed with placeholders.
 func (f *tableFlags) hides(t *tables.Table) bool { return !f.showSecrets && t.Codec.HasSecrets() }
+
+// hidesRaw reports whether a row of t is printed as bytes that may hold an Any, and so a secret of an unknown type.
+// m is nil if the row is not printed as a message.
+func (f *tableFlags) hidesRaw(t *tables.Table, m proto.Message) bool {
+	return !f.showSecrets && rowtext.HoldsAny(t.Codec.Message.Descriptor()) && !rowtext.HasText(m, t.Types)
+}
 
 // textTable returns t as a rowtext.Reader takes it.
 func textTable(t *tables.Table) rowtext.Table {

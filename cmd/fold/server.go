@@ -93,7 +93,7 @@ func (f *serverFlags) dial(ctx context.Context, env func(string) string) (*natsk
 	if err := conn.Connect(ctx); errors.As(err, new(*natsdial.OptionError)) {
 		return conn, nil, cli.Usage("no server was contacted; correct the flag, the variable or the context that this comes from", "%w", err)
 	} else if err != nil {
-		return conn, nil, &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: "check --server or --context, the credentials, and for TLS --tlsca, --tlscert, --tlskey and --tlsfirst"}
+		return conn, nil, &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: "check --server or --context, the credentials, and for TLS --tlsca, --tlscert, --tlskey and --tlsfirst; a token for the login belongs in NATS_TOKEN"}
 	}
 	js, err := conn.JetStream()
 	return conn, js, err

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -23,7 +24,10 @@ func bearerToken(file, fromEnv string) (string, error) {
 	if file != "" {
 		b, err := textin.ReadFile(file)
 		if err != nil {
-			return "", cli.Usage("", "--token-file: %w", err)
+			if failed, ok := errors.AsType[*os.PathError](err); ok { // the path may be the token itself
+				err = failed.Err
+			}
+			return "", cli.Usage("give the path of a file, or put the token in NOVA_TOKEN", "--token-file: %w", err)
 		}
 		if token, source = strings.TrimSpace(string(b)), "--token-file: "+file; token == "" {
 			return "", cli.Usage("", "%s is empty", source)

@@ -49,6 +49,7 @@ func (p *program) root() *cobra.Command {
 		Use:   "nova",
 		Short: "Serve, append to, fence and read streams",
 	}
+	root.PersistentPreRunE = refuseContentAsPath
 	root.AddCommand(p.serveVerb(), p.createVerb(), p.lsVerb(), p.describeVerb(), p.rmVerb(), p.trimVerb(),
 		p.appendVerb(), p.fenceVerb(), p.tokenVerb(), p.readVerb(), p.tailVerb(), p.benchVerb())
 	for _, verb := range root.Commands() {

@@ -50,8 +50,12 @@ func Args(low, high int, what string) cobra.PositionalArgs {
 
 func seeHelp(c *cobra.Command) string { return "see " + c.CommandPath() + " --help" }
 
-// flagText returns the text of a flag error without strconv's function names.
+// flagText returns the text of a flag error without strconv's function names, and without the value of a mistyped flag.
 func flagText(err error) string {
+	if text := err.Error(); strings.HasPrefix(text, "unknown shorthand flag") || strings.HasPrefix(text, "bad flag syntax") {
+		text, _, _ = strings.Cut(text, "=") // as in -token=secret
+		return text
+	}
 	bad := new(strconv.NumError)
 	if !errors.As(err, &bad) {
 		return err.Error()

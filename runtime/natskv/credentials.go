@@ -41,6 +41,9 @@ func (o ConnectOptions) checkFiles() error {
 		return errors.New("an nkey seed is given in place of the path of its file")
 	}
 	for _, path := range []string{o.CredsFile, o.NKeyFile, o.CertFile, o.KeyFile, o.CAFile} {
+		if isContent(path) {
+			return errors.New("credentials, a key or a certificate are given in place of the path of their file")
+		}
 		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 			continue
 		}
@@ -53,6 +56,12 @@ func (o ConnectOptions) checkFiles() error {
 		}
 	}
 	return nil
+}
+
+// isContent reports whether path is really what a file of credentials holds: PEM, PEM in base64, a JWT or an nkey seed.
+func isContent(path string) bool {
+	_, err := nkeys.FromSeed([]byte(strings.TrimSpace(path)))
+	return err == nil || strings.Contains(path, "-----BEGIN") || strings.HasPrefix(path, "LS0tLS1CRUdJT") || strings.HasPrefix(path, "eyJ0eXAi")
 }
 
 // splitCredentials separates the credentials from a list of URLs, so that the URLs are safe to pass on.
@@ -143,7 +152,7 @@ func redactURLs(list string) string {
 func (o ConnectOptions) String() string {
 	creds := "none"
 	switch {
-	case o.Creds != "":
+	case o.Creds != "" || isContent(o.CredsFile):
 		creds = "***"
 	case o.CredsFile != "":
 		creds = "file " + o.CredsFile

@@ -41,8 +41,8 @@ type Change struct {
 	Secret bool `json:"secret,omitempty"`
 }
 
-// Diff returns the fields that differ, with dotted paths into messages and maps. A message that is nil or has no text form
-// counts as empty.
+// Diff returns the fields that differ, with dotted paths into messages and maps. A message that is nil counts as empty.
+// One without a text form has only the member $raw, whose bytes are not shown.
 func Diff(before, after proto.Message, types Resolver) []Change {
 	return place{types: types}.diff(before, after)
 }
@@ -53,9 +53,15 @@ func HiddenDiff(t *schema.Table, before, after proto.Message, types Resolver) []
 }
 
 func (p place) diff(before, after proto.Message) []Change {
-	a, _ := messageMembers(before, p.types)
-	b, _ := messageMembers(after, p.types)
-	return diffMembers(nil, "", side{p, &node{kind: mapping, kids: a}}, side{p, &node{kind: mapping, kids: b}})
+	return diffMembers(nil, "", p.sideOf(before), p.sideOf(after))
+}
+
+func (p place) sideOf(m proto.Message) side {
+	members, err := messageMembers(m, p.types)
+	if err != nil {
+		members = []node{textNode(memberRaw, "(a value that can't be decoded)")}
+	}
+	return side{p, &node{kind: mapping, kids: members}}
 }
 
 // side is the old or the new value of a field. Each has its own place, since the type in an Any can change.

@@ -205,7 +205,7 @@ func TestApplyObeysTheFence(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	w.routes(3, "n")
-	w.expect("apply -f DIR/rows --yes --token new --undo DIR/undo.yaml", cli.ExitOK, "--force --token new\n")
+	w.expect("apply -f DIR/rows --yes --fencing-token new --undo DIR/undo.yaml", cli.ExitOK, "--force --fencing-token new\n")
 }
 
 func TestApplyUndoRestoresTheBytes(t *testing.T) {

@@ -20,9 +20,18 @@ func Join(name string, labels map[string]string) Option {
 
 // ForgetAfter limits how long the fleet waits for this node after its last heartbeat. Use it with [Join] where names don't
 // come back, as with pods. A node that is cut off from NATS for that long is forgotten too, although it may serve old rows.
-// See [fleet.Member].
+// With [StrictReadiness] it is not ready by then. See [fleet.Member].
 func ForgetAfter(d time.Duration) Option {
 	return func(c *Config) { c.member.ForgetAfter = d }
+}
+
+// StrictReadiness makes /readyz fail unless the node follows its bucket or stream. So the node goes out of service while NATS is down.
+// By default it stays ready, on the rows that it has.
+//
+// With [Join], the node must also be in the roster, and have caught up since it got there. Then, if fold wait exits with 0, the node
+// serves the change whenever it is ready. Status().Ready() gives the same answer as /readyz. Reads work whatever that is.
+func StrictReadiness() Option {
+	return func(c *Config) { c.HTTP.Ready, c.member.Strict = nil, true }
 }
 
 // join joins the fleet if the options ask for it. It closes the node if the name or a label is invalid.

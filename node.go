@@ -2,6 +2,7 @@ package fold
 
 import (
 	"log/slog"
+	"slices"
 
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
@@ -20,10 +21,14 @@ type Node struct {
 // Handler returns the handler of /metrics, /readyz, /livez and the status page. It is read-only and serves no rows.
 func (n *Node) Handler() *foldhttp.Server { return n.http }
 
-// Handler is [Node.Handler] for several nodes, with the HTTP settings of the first.
+// Handler is [Node.Handler] for several nodes, with the HTTP settings of the first. If any has [StrictReadiness], all must
+// pass the strict check.
 func Handler(first *Node, others ...*Node) *foldhttp.Server {
 	o := first.cfg.HTTP
 	o.NoSocket, o.Logger = true, slog.New(slog.DiscardHandler) // each node has its socket, and logs its own warnings
+	if slices.ContainsFunc(others, func(n *Node) bool { return n.cfg.member.Strict }) {
+		o.Ready = nil
+	}
 	s := foldhttp.New(o)
 	for _, n := range append([]*Node{first}, others...) {
 		s.Add(n.target)

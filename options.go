@@ -38,7 +38,7 @@ type Config struct {
 	// Store configures the local store. Its Logger defaults to the fold's.
 	Store pebblestore.Options
 	// HTTP configures [Node.Handler] and the socket. Ready is foldhttp.StaleOK: a node is ready once it has caught up, or
-	// if it can't and has stored rows to serve.
+	// if it can't and has stored rows to serve. [StrictReadiness] changes that.
 	HTTP foldhttp.Options
 	// Version names what a projection's apply computes; see [Version].
 	Version string

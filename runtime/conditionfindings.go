@@ -165,6 +165,18 @@ func findNotInFleet(s *inspection) {
 	}
 }
 
+func findUncounted(s *inspection) {
+	switch {
+	case !s.Uncounted:
+	case s.Fleet != nil && s.Fleet.Error != "":
+		s.add(s.Fleet.Hint, "the roster has no recent heartbeat of this node: %s", s.Fleet.Error)
+	case s.Unconfirmed > 0:
+		s.add("", "the node has joined its fleet with %d unconfirmed rows, which may have been deleted", s.Unconfirmed)
+	default:
+		s.add("", "the node needs a recent heartbeat, and what the bucket held when it joined its fleet: %s", s.progress())
+	}
+}
+
 func findExportOld(s *inspection) {
 	for _, f := range s.Side {
 		if f.Part == task.Export {

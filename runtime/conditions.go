@@ -146,6 +146,11 @@ var conditions = []conditionRow{
 		test:   when(func(s *Status) bool { return s.CatchingUp }),
 	},
 	{
+		Row:    condition.Row{Name: "uncounted", Short: "a wait may have left it out", Bars: condition.StrictlyReady},
+		reason: NotReadyUncounted,
+		test:   findUncounted,
+	},
+	{
 		// The call that hangs already keeps its candidate out of the election. The node's other terms go on.
 		Row:  condition.Row{Name: "work_hangs", Short: "a leader's work hangs", Alert: condition.Impaired, Bars: condition.Live},
 		test: findHungWork,

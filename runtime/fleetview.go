@@ -20,6 +20,9 @@ type FleetStatus struct {
 	// Nodes is the size of the roster at the last heartbeat, which was at Heartbeat.
 	Nodes     uint64    `json:"nodes"`
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
+	// Strict is true for a node with strict readiness. Without another heartbeat, it is not ready after ReadyUntil.
+	Strict     bool      `json:"strict,omitempty"`
+	ReadyUntil time.Time `json:"ready_until,omitzero"`
 	// Error is why the node has not joined, or why its last heartbeat failed.
 	Error string `json:"error,omitempty"`
 	Hint  string `json:"hint,omitempty"`

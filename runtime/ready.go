@@ -30,6 +30,8 @@ const (
 	NotReadyWatchDown NotReadyReason = "watch down"
 	// NotReadyCatchingUp means that the fold is reading what it missed while its watch was down.
 	NotReadyCatchingUp NotReadyReason = "catching up"
+	// NotReadyUncounted means that a wait may have passed without this node; see Status.Uncounted.
+	NotReadyUncounted NotReadyReason = "uncounted"
 )
 
 // NotReadyError is the error of Status.Ready.

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/served"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -129,6 +130,8 @@ type Status struct {
 	Store StoreStatus `json:"store"`
 	// Fleet is set if the fold has joined a fleet. It must not be modified.
 	Fleet *FleetStatus `json:"fleet,omitempty"`
+	// Uncounted is true if the node has strict readiness, and a wait may have passed without it. It is then not ready.
+	Uncounted bool `json:"uncounted,omitempty"`
 	// Side lists what fails in the side buckets, apart from the effects of an outage that WatchError describes.
 	Side []SideFailure `json:"side,omitempty"`
 	// Export is set if the node was opened with the option Artifacts.
@@ -192,6 +195,7 @@ func (f *Fold) fitness() Status {
 		}
 	}
 	s.Resumed, s.Closed, s.Fleet = v.Resumed, f.shut.Load(), f.fleet.Load()
+	s.Uncounted = s.Fleet != nil && s.Fleet.Strict && !served.Leased(s.Fleet.ReadyUntil, time.Now())
 	s.Starting, s.CatchingUp = v.Starting, v.CatchingUp
 	s.Settled, s.Unconfirmed = v.Settled, v.Unconfirmed
 	s.Projection = f.rebuilder != nil

@@ -163,11 +163,15 @@ func (f *Fleet) Nodes(ctx context.Context, where ...Selector) ([]Node, error) {
 
 // Forget removes the named nodes from the roster, so that they no longer count as missing. It removes none if one is
 // unknown or answers. A node that comes back joins again.
+//
+// It first waits until a node with Member.Strict can't be ready, which is a little over three intervals after its last
+// heartbeat. It fails if ctx would end before that.
 func (f *Fleet) Forget(ctx context.Context, names ...string) error {
 	entries, info, err := f.roster.read(ctx)
 	if err != nil {
 		return fmt.Errorf("forget: %w", err)
 	}
+	read := time.Now()
 	nodes, err := f.Nodes(ctx)
 	if err != nil {
 		return fmt.Errorf("forget: %w", err)
@@ -190,10 +194,29 @@ func (f *Fleet) Forget(ctx context.Context, names ...string) error {
 			return advised{fmt.Errorf("forget: node %q is running", name), "stop it; a node that closes its fold leaves the roster by itself"}
 		}
 	}
+	if err := outlastLeases(ctx, gone, info.ServerTime, read); err != nil {
+		return fmt.Errorf("forget: %w", err)
+	}
 	for _, e := range gone {
-		if _, err := f.roster.remove(ctx, e, info.Created); err != nil {
+		if err := f.forget(ctx, e, info.Created); err != nil {
 			return fmt.Errorf("forget node %q: %w", e.Name, err)
 		}
+	}
+	return nil
+}
+
+// forget removes one entry. A strict node has had time to write it again.
+func (f *Fleet) forget(ctx context.Context, e entry, created time.Time) error {
+	removed, err := f.roster.remove(ctx, e, created)
+	if removed || err != nil || !e.Strict {
+		return err
+	}
+	now, err := f.roster.Entry(ctx, e.key)
+	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		return err
+	}
+	if parseEntry(now).Instance == e.Instance {
+		return advised{errors.New("it has come back"), "`fold top --bucket " + f.bucket + "` shows the missing nodes"}
 	}
 	return nil
 }

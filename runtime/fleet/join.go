@@ -61,6 +61,9 @@ type Member struct {
 	// Overlaps means that this process replaces a running one of the same name. For up to 10 minutes, a wait then covers
 	// both instead of failing. The option Overlap of the module's root package sets it.
 	Overlaps bool
+	// Strict makes Status.Ready fail whenever a wait could have passed without this node. The option StrictReadiness of the
+	// module's root package sets it.
+	Strict bool
 	// Logger gets a warning if the node can't leave; default slog.Default(). The fold logs the other failures.
 	Logger *slog.Logger
 }
@@ -79,7 +82,7 @@ func (m Member) entry() (entry, error) {
 	}
 	version, _ := buildinfo.Versions()
 	e := entry{Name: m.Name, Instance: rand.Text(), Labels: maps.Clone(m.Labels), Version: cmp.Or(m.Labels["version"], version)}
-	e.ForgetAfter = m.ForgetAfter
+	e.ForgetAfter, e.Strict = m.ForgetAfter, m.Strict
 	for name, value := range m.Labels {
 		if name == "" || max(len(name), len(value)) > maxLabelBytes {
 			return e, fmt.Errorf("label %.140q: its name must have 1 to %d bytes, and its value at most as many", name, maxLabelBytes)
@@ -99,7 +102,7 @@ type node struct {
 	log    *slog.Logger
 
 	began time.Time
-	// retry is the next pause of a node that has no entry yet.
+	// retry is the next pause of a node that has no entry yet, or is strict and has no lease.
 	retry time.Duration
 	// keeping starts the task that maintains the roster.
 	keeping sync.Once
@@ -110,8 +113,11 @@ type node struct {
 	subs    []*nats.Subscription
 	written entry // its key is empty while the node has no entry
 	denied  bool  // the last heartbeat lacked a permission
-	swept   sweeper
-	status  fold.FleetStatus
+	// rival is true if another process had the node's name at the last claim, and answered.
+	rival  bool
+	lease  lease
+	swept  sweeper
+	status fold.FleetStatus
 	// The node does not try to create or to enlarge the roster before these times.
 	createAfter, growAfter time.Time
 }
@@ -131,7 +137,7 @@ func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *fold.Fo
 	}
 	n := &node{responder: newResponder(f, self), js: js, bucket: bucket, log: cmp.Or(m.Logger, slog.Default()), began: time.Now()}
 	n.overlaps.Store(m.Overlaps)
-	n.status = fold.FleetStatus{Name: self.Name, Labels: self.Labels, Version: self.Version, Error: "joining"}
+	n.status = fold.FleetStatus{Name: self.Name, Labels: self.Labels, Version: self.Version, Strict: m.Strict, Error: "joining"}
 	f.ReportFleet(n.status)
 	tasks := task.Of(f)
 	if tasks.Stopped() {
@@ -167,6 +173,7 @@ func (n *node) addTo(ctx context.Context, g *task.Group) (tried <-chan struct{})
 		},
 		Finish: func() {
 			endFirst()
+			n.limitLease(time.Time{})
 			stopAnswering()
 			n.leave(ctx)
 		},
@@ -179,10 +186,13 @@ func (n *node) attempt(ctx context.Context) (task.Next, error) {
 	var reached *jetstream.StreamInfo
 	pause, err := time.Second, error(nats.ErrDisconnected)
 	if n.js.Conn().IsConnected() {
+		n.lease.offered = time.Time{}
 		reached, err = n.beat(ctx)
 		pause = n.interval()
 		switch {
 		case errors.Is(err, nats.ErrPermissionViolation):
+		case reached == nil && n.lacksLease() && n.retry < pause: // it is out of service meanwhile
+			pause, n.retry = n.retry, 3*n.retry
 		case n.written.key != "": // other nodes judge the entry by this interval
 			pause = n.written.Every
 		case n.retry < pause: // no wait includes it yet
@@ -199,6 +209,7 @@ func (n *node) attempt(ctx context.Context) (task.Next, error) {
 		n.swept = sweeper{}
 		return next, err
 	}
+	n.extendLease(ctx, pause)
 	n.keeping.Do(func() { n.roster.set.Keep(task.Of(n.fold), side.Roster) })
 	madeRoom, unswept := n.sweep(ctx, reached, pause)
 	if madeRoom && isFull(err) {

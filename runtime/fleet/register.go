@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/served"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/runtime/kv"
@@ -41,7 +42,7 @@ func (n *node) register(ctx context.Context) (*jetstream.StreamInfo, error) {
 		return nil, err
 	case n.written.key == n.self.Name:
 		n.overlaps.Store(false)
-	case !n.overlaps.Load():
+	case n.rival && !n.overlaps.Load():
 		return info, advised{fmt.Errorf("another process has the name %q", n.self.Name), "give each node a name of its own"}
 	}
 	return info, nil
@@ -86,7 +87,8 @@ func (n *node) renew(ctx context.Context) error {
 	return n.claim(ctx, claimRetries)
 }
 
-// claim takes the key of the node's name, unless the process that has it answers. The node then writes a second entry.
+// claim takes the key of the node's name, unless the process that has it answers or may be strictly ready. The node then writes
+// a second entry.
 func (n *node) claim(ctx context.Context, retries int) error {
 	e, err := n.roster.Entry(ctx, n.self.Name)
 	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
@@ -98,7 +100,9 @@ func (n *node) claim(ctx context.Context, retries int) error {
 			return err
 		}
 	}
-	if !taken {
+	protected := holder.Instance != n.self.Instance && holder.protectedFor(n.home.Load().Seen) > 0
+	n.rival = taken
+	if !taken && !protected {
 		err := n.write(ctx, n.self.Name, holder.revision)
 		if err == nil && before.key == n.self.secondKey() {
 			_, err = n.roster.remove(ctx, before, n.created)
@@ -112,21 +116,30 @@ func (n *node) claim(ctx context.Context, retries int) error {
 			return n.claim(ctx, retries-1)
 		}
 	}
+	if before.key == n.self.secondKey() {
+		if err := n.write(ctx, before.key, before.revision); !errors.Is(err, kv.ErrConflict) {
+			return err
+		}
+	}
 	return n.write(ctx, n.self.secondKey(), 0)
 }
 
-// write stores the node's entry. Under the node's name it expects a revision.
+// write stores the node's entry. It expects the key to be at a revision, except for a second entry at 0.
 func (n *node) write(ctx context.Context, key string, at uint64) error {
 	e := n.self
 	e.Every = n.interval()
+	leaseEnds := time.Now().Add(served.Lease(e.Every))
+	n.limitLease(leaseEnds) // the interval may have shrunk, and a write that fails may be stored
 	value, err := json.Marshal(e)
 	var v kv.Version
-	if err == nil && key == e.Name {
+	if err == nil && (key == e.Name || at > 0) {
 		v, err = n.roster.Update(ctx, key, value, kv.CursorAt(at).Version, kv.PutOptions{})
 	} else if err == nil {
 		v, err = n.roster.Put(ctx, key, value, kv.PutOptions{})
 	}
 	if err == nil {
+		replaced := key == n.written.key && at == n.written.revision
+		n.lease = lease{offered: leaseEnds, unbroken: n.lease.unbroken && replaced}
 		e.key, e.revision = key, v.Seq()
 		n.written, n.status.Heartbeat = e, time.Now()
 	}

@@ -47,6 +47,7 @@ func examples(now time.Time) map[string]example {
 		"repairing":            {stale + " export", func(s *status) { s.State = fold.StateRepairing }},
 		"origin_lost":          {stale + " name", func(s *status) { s.OriginLostSince = earlier }},
 		"catching_up":          {stale, func(s *status) { s.CatchingUp = true }},
+		"uncounted":            {"strict", func(s *status) { s.Uncounted = true }},
 		"work_hangs":           {"live", func(s *status) { s.Elections = []fold.ElectionStatus{{HasLeader: true, WorkOverdueSince: earlier}} }},
 		"no_batches":           {"", func(s *status) { s.FenceLacksBatches = true }},
 		"behind":               {"", func(s *status) { s.BehindSince = earlier }},

@@ -16,6 +16,7 @@ var trialLane = trials(
 	"overwrite a write on its way", "write a large batch", "fail a derived value", "fail a call of Reconcile",
 	"purge a marker", "expire a cursor", "re-create a bucket", "add a table", "fill a disk", "open a store twice",
 	"stop a slow leader", "silence a leader", "elect a node that is behind", "silence an owner", "roll out an enum value",
+	"forget a strict node",
 )
 
 func trials(names ...string) (lane []event) {
@@ -45,7 +46,7 @@ func (w *world) runTrial(ctx context.Context, name string) error {
 		return err
 	}
 	config, err := json.Marshal(record.TrialConfig{
-		Name: name, Process: id, Server: "nats://" + s.clientAddr(),
+		Name: name, Process: id, Server: "nats://" + s.clientAddr(), Fold: w.Fold,
 		Stores: filepath.Join(w.dir, dataDir, id), Records: filepath.Join(w.dir, recordsDir),
 	})
 	if err != nil {

@@ -61,6 +61,23 @@ func fleetWaitIsTrue(h *history, result *Result) {
 	}
 }
 
+// strictNodesServeWaits checks each process when it is first strictly ready after fold wait has passed. It makes no exception
+// for one that was forgotten, or has started since.
+func strictNodesServeWaits(h *history, result *Result) {
+	for _, wait := range h.byKind[record.FleetWait] {
+		for _, p := range h.processes {
+			next := slices.IndexFunc(p.views, func(v *record.View) bool { return v.StrictlyReady && v.Start.After(wait.End) })
+			if wait.Err != "" || next < 0 {
+				continue
+			}
+			result.Cases++
+			if stale := h.lacks(p, p.views[next], acknowledgedBefore(wait.Start)); stale != "" {
+				result.fail("%s %s: it is strictly ready after the wait of %s, and %s", clock(p.views[next].Start), p, clock(wait.End), stale)
+			}
+		}
+	}
+}
+
 // mayBeForgotten reports whether the roster may have lost a node by t, given its last view until then.
 func mayBeForgotten(last *record.View, t time.Time) bool {
 	const slowestAcknowledgement = 3 * time.Second

@@ -73,6 +73,10 @@ var lies = []struct {
 	{"never ready without NATS", "without NATS", func(s *story) { delete(s.records, "ready n-3") }},
 	{"ready only once NATS is back", "without NATS", func(s *story) { s.records["ready n-3"].End = s.tick() }},
 	{"a node lacks a deployment", "after fold wait", func(s *story) { s.row("after the wait", record.DeployKeys[0]).Rev = 0 }},
+	{"a later process lacks a deployment", "a strictly ready node", func(s *story) {
+		s.records["look while cut"].View.StrictlyReady = true
+		s.row("look while cut", record.DeployKeys[0]).Rev = 0
+	}},
 	{"a leader lacks earlier rows", "a new leader", func(s *story) { s.records["second campaign"].View.Rows = nil }},
 	{"a write in flight lands after an election", "a new leader", func(s *story) {
 		s.records["of the old leader"].Start = s.records["of the first leader"].Start

@@ -88,7 +88,7 @@ func (s *story) tellCalls() {
 
 	s.plain("deployment", record.Row{Key: record.DeployKeys[0], Stamp: "deployment"})
 	s.add("fleet wait", record.FleetWait)
-	s.call("after the wait", record.Look)
+	s.call("after the wait", record.Look).View.StrictlyReady = true
 	s.call("last look", record.Look)
 }
 

@@ -27,6 +27,7 @@ var answers = []answer{
 	{"Same release, same rows", "nodes that were rolled back serve what a new one does", record.AfterRollback, "kept at 1, 3 rejected"},
 	{"Full disk", "commits wait for room, and reads go on", record.OnAFullDisk, "row old, then new"},
 	{"Locking", "a store in use does not open", record.OnASecondOpen, "refused: true, row old"},
+	{"Revocation", "a node that was forgotten is not ready", record.AfterForgetting, "ready: false, row valid"},
 	{"Names", "a silent owner's context ends before its name is taken", record.WhenTheNameIsTaken, "ended: true"},
 	{"Lead and Elect", "a term lasts until its work has returned", record.WhileWorkReturns, "another leads: false"},
 	{"Lead and Elect", "a silent leader's context ends before another wins", record.WhenAnotherWins, "ended: true"},

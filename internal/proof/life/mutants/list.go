@@ -141,6 +141,11 @@ var All = []Mutant{
 		Event: "cut a node off", Check: "after fold wait, every node serves the bucket",
 	},
 	{
+		Name: "strict", Guarantee: "Revocation", Fault: "a strict node stays ready without heartbeats",
+		File: "internal/fold/served/strict.go", At: "func Leased(", Then: "return !until.IsZero()",
+		Event: "forget a strict node", Check: "a node that was forgotten is not ready",
+	},
+	{
 		Name: "fence", Guarantee: "Fence", Fault: "a write does not need the installed token",
 		File: "runtime/protocol/fence.go", At: "func PlanFenced(", Then: "s.Holds = true",
 		Event: "pause the leader", Check: "no other writer succeeds after Campaign",

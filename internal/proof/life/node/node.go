@@ -163,6 +163,9 @@ func (n *node) edgeOptions() []fold.Option {
 		n.stamps.Option(),
 		n.recordExceptions,
 	)
+	if n.strict() {
+		options = append(options, fold.StrictReadiness())
+	}
 	if n.NextRelease {
 		options = append(options, fold.Also(lifev2fold.Edge, new(lifev2fold.EdgeTables)))
 	}
@@ -171,6 +174,9 @@ func (n *node) edgeOptions() []fold.Option {
 	}
 	return options
 }
+
+// strict reports whether the node has strict readiness in the bucket edge.
+func (n *node) strict() bool { return n.Site%2 == 1 }
 
 // work does what the node's role does, until ctx ends.
 func (n *node) work(ctx context.Context) {

@@ -21,10 +21,14 @@ const (
 // awaitReady asks /readyz until it answers 200, and records what the node reads then. It calls the handler directly, so
 // that the fold has no time to catch up between the answer and the read.
 func (n *node) awaitReady(ctx context.Context) error {
+	probe := "/readyz"
+	if n.strict() { // it too must start without NATS; each view has the result of the strict check
+		probe += "?stale=ok"
+	}
 	for {
 		call := record.Record{Kind: record.Ready, Start: time.Now()}
 		answer := httptest.NewRecorder()
-		n.edge.Handler().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/readyz", nil))
+		n.edge.Handler().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, probe, nil))
 		if answer.Code == http.StatusOK {
 			n.whenReady = n.finish(call, nil)
 			return nil
@@ -66,6 +70,7 @@ func (n *node) view(keys []string) *record.View {
 	v := &record.View{Start: time.Now()}
 	status := n.edge.Status()
 	v.Durable, v.Hydrated, v.WatchUp = status.Durable, status.Hydrated, status.WatchUp
+	v.StrictlyReady = n.strict() && status.Ready() == nil
 	if status.Fleet != nil {
 		v.Heartbeat = status.Fleet.Heartbeat
 	}

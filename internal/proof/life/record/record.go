@@ -108,6 +108,8 @@ type View struct {
 	// These are from the status just before the snapshot.
 	Durable           uint64
 	Hydrated, WatchUp bool
+	// StrictlyReady is true if the node has the option StrictReadiness, and is ready.
+	StrictlyReady bool `json:",omitempty"`
 	// Heartbeat is the time of the last one in the roster.
 	Heartbeat time.Time `json:",omitzero"`
 }

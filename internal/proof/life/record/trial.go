@@ -8,6 +8,8 @@ type TrialConfig struct {
 	Name, Process string
 	// Server is the address of a server that only this process uses.
 	Server string
+	// Fold is the path of the fold command.
+	Fold string
 	// Stores is the folder of its stores, and Records that of its records.
 	Stores, Records string
 }
@@ -29,6 +31,7 @@ const (
 	AfterNewTable       Question = "with the new table"
 	AfterRollout        Question = "after the rollout"
 	AfterRollback       Question = "after the rollback"
+	AfterForgetting     Question = "after the wait"
 	OnAFullDisk         Question = "on the full disk"
 	OnASecondOpen       Question = "at the second Open"
 	WhileWorkReturns    Question = "before the work returned"

@@ -32,6 +32,7 @@ var trials = map[string]func(*trial){
 	"silence a leader":             silenceLeader,
 	"elect a node that is behind":  electBehind,
 	"silence an owner":             silenceOwner,
+	"forget a strict node":         forgetStrictNode,
 }
 
 const (

@@ -209,7 +209,7 @@ var (
 )
 
 func servedModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(servedOne.model(), modelcheck.Options{}), modelcheck.CaseOf(servedTwo.model(), modelcheck.Options{}), markCase(), forgetCase()}
+	return []modelcheck.Case{modelcheck.CaseOf(servedOne.model(), modelcheck.Options{}), modelcheck.CaseOf(servedTwo.model(), modelcheck.Options{}), markCase(), forgetCase(), strictCase()}
 }
 
 func servedMutations() (all []modelcheck.Mutation) {
@@ -247,5 +247,5 @@ func servedMutations() (all []modelcheck.Mutation) {
 			s.Nodes[i].Name = fmt.Sprint(i)
 		}
 	})
-	return slices.Concat(all, markMutations(), forgetMutations())
+	return slices.Concat(all, markMutations(), forgetMutations(), strictMutations())
 }

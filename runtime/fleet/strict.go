@@ -1,0 +1,105 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file keeps the lease of a strict node, which package served explains.
+
+// positionPoll is the pause between two looks at a node that has the head's revision, but no lease yet.
+const positionPoll = 250 * time.Millisecond
+
+// lease is a node's state between its heartbeats. The lease that runs is in FleetStatus.ReadyUntil.
+type lease struct {
+	// offered is the end of the lease that the present attempt's heartbeat can give. It is zero if none was stored.
+	offered time.Time
+	// unbroken is served.Beat.Unbroken.
+	unbroken bool
+}
+
+// lacksLease reports whether the node needs a heartbeat to be ready.
+func (n *node) lacksLease() bool {
+	return n.self.Strict && !served.Leased(n.status.ReadyUntil, time.Now())
+}
+
+// limitLease makes the lease end by a time.
+func (n *node) limitLease(end time.Time) {
+	if served.Leased(n.status.ReadyUntil, end) {
+		n.status.ReadyUntil = end
+		n.fold.ReportFleet(n.status)
+	}
+}
+
+// extendLease takes the lease that a heartbeat offers. If the entry is new, the node must first catch up. It has until the
+// next heartbeat for that, which is in pause.
+func (n *node) extendLease(ctx context.Context, pause time.Duration) {
+	if !n.self.Strict || n.lease.offered.IsZero() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(pause, beatTimeout))
+	defer cancel()
+	n.fold.ReportFleet(n.status) // the node has joined, even if it has to catch up
+	if served.GivesLease(served.Beat{Unbroken: n.lease.unbroken}) || n.catchUp(ctx) {
+		n.lease.unbroken, n.status.ReadyUntil, n.retry = true, n.lease.offered, time.Second
+		n.fold.ReportFleet(n.status)
+	}
+}
+
+// catchUp reports whether the node comes to serve what the bucket holds now, before ctx ends. The fold's own conditions say why not.
+func (n *node) catchUp(ctx context.Context) bool {
+	end, err := n.origin.confirmedEnd(ctx)
+	for pause := time.Second; err != nil; pause *= 3 {
+		sleep(ctx, pace.Jitter(pause))
+		if ctx.Err() != nil {
+			return false
+		}
+		end, err = n.origin.confirmedEnd(ctx)
+	}
+	head := served.Head{Log: end.Created.UnixNano(), Revision: end.Last}
+	for ; ctx.Err() == nil; sleep(ctx, positionPoll) {
+		if n.fold.WaitApplied(ctx, kv.Revision(head.Revision)) != nil {
+			continue
+		}
+		at, _, err := n.stored()
+		s := n.fold.Status()
+		at.Settled, at.Watching, at.Unconfirmed = s.Settled, s.WatchUp, at.Unconfirmed || s.Unconfirmed > 0
+		if err == nil && served.GivesLease(served.Beat{Head: &head, Node: at}) {
+			return true
+		}
+	}
+	return false
+}
+
+// protectedFor returns how much longer the entry must stay, since its process may be ready. serverTime is zero if it is not known.
+func (e entry) protectedFor(serverTime time.Time) time.Duration {
+	if !e.Strict {
+		return 0
+	}
+	return served.Protected(e.Every, cmp.Or(serverTime, time.Now()).Sub(e.written))
+}
+
+// outlastLeases waits until the entries may be removed. They were read at a time of the server, and at one of this process.
+func outlastLeases(ctx context.Context, entries []entry, serverTime, read time.Time) error {
+	deadline, bounded := ctx.Deadline()
+	for _, e := range entries {
+		left := e.protectedFor(cmp.Or(serverTime, read)) - time.Since(read)
+		if left <= 0 {
+			continue
+		}
+		if bounded && time.Until(deadline) < left {
+			return advised{
+				fmt.Errorf("node %q has strict readiness, and may be ready for another %v", e.Name, left.Round(time.Second)),
+				"try again after that time, or with a longer timeout",
+			}
+		}
+		sleep(ctx, left)
+	}
+	return context.Cause(ctx)
+}

@@ -1,0 +1,126 @@
+package fleet
+
+import (
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// strictWorld returns a world with one route.
+func strictWorld(t *testing.T) *world {
+	testkit.Long(t)
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.put("key", "valid")
+	return w
+}
+
+// joinStrictly joins with a heartbeat each second. It uses a connection of its own, so that cut leaves the node's watch up.
+func (w *world) joinStrictly(n *testNode, name string) (cut func()) {
+	js := w.connect()
+	check(w.t, Join(w.ctx, js, "test", n.Fold, Member{Name: name, Strict: true, ForgetAfter: time.Second}))
+	return js.Conn().Close
+}
+
+func (w *world) awaitReady(n *testNode) {
+	w.t.Helper()
+	w.eventually("the node is ready", func() bool { return n.Status().Ready() == nil })
+}
+
+func (w *world) awaitHeartbeat(n *testNode) {
+	w.t.Helper()
+	now := time.Now()
+	w.eventually("a heartbeat is stored", func() bool { return n.Status().Fleet.Heartbeat.After(now) })
+}
+
+func wantUncounted(t *testing.T, n *testNode) {
+	t.Helper()
+	if s := n.Status(); !s.Uncounted || s.Ready() == nil {
+		t.Fatalf("uncounted: %t, and Ready returns %v", s.Uncounted, s.Ready())
+	}
+}
+
+func TestStrictNodeIsNotReadyOnceItsEntryIsGone(t *testing.T) {
+	replace := func(name string) func(*world) {
+		return func(w *world) {
+			w.node(name, nodeConfig{forgetAfter: time.Second})
+			_, err := w.WaitAll(w.ctx)
+			check(w.t, err)
+		}
+	}
+	for name, remove := range map[string]func(*world){
+		"it expires":        replace("b"),
+		"its name is taken": replace("a"),
+		"it is forgotten":   func(w *world) { check(w.t, w.Forget(w.ctx, "a")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := strictWorld(t)
+			n := w.node("a", nodeConfig{alone: true})
+			cut := w.joinStrictly(n, "a")
+			w.awaitReady(n)
+			cut()
+			remove(w)
+			wantUncounted(t, n)
+		})
+	}
+}
+
+func TestStrictNodeCatchesUpWithEachNewEntry(t *testing.T) {
+	for name, lose := range map[string]func(*world){
+		"the first": nil,
+		"purged": func(w *world) {
+			roster, err := w.js.Stream(w.ctx, "KV_test-fleet")
+			check(w.t, err)
+			check(w.t, roster.Purge(w.ctx))
+		},
+		"in a new roster": func(w *world) { check(w.t, w.js.DeleteKeyValue(w.ctx, "test-fleet")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := strictWorld(t)
+			n := w.node("a", nodeConfig{alone: true})
+			if lose != nil {
+				w.joinStrictly(n, "a")
+				w.awaitReady(n)
+			}
+			n.gate.Lock()
+			release := sync.OnceFunc(n.gate.Unlock)
+			defer release()
+			revoked := w.put("key", "revoked")
+			if lose != nil {
+				lose(w)
+			} else {
+				w.joinStrictly(n, "a")
+			}
+			w.eventually("the node has no lease", func() bool { return n.Status().Uncounted })
+			w.awaitHeartbeat(n)
+			wantUncounted(t, n)
+			release()
+			w.awaitReady(n)
+			if settled := n.Status().Settled; settled < revoked.Seq() {
+				t.Errorf("the node is ready at revision %d, before %d", settled, revoked.Seq())
+			}
+		})
+	}
+}
+
+func TestStrictEntryOfAKilledProcess(t *testing.T) {
+	w := strictWorld(t)
+	check(t, w.Create(w.ctx))
+	check(t, w.enter(entry{Name: "a", Strict: true, Every: time.Hour}, false))
+	if err := w.Forget(w.ctx, "a"); err == nil || !strings.Contains(err.Error(), "may be ready for another 3h") {
+		t.Errorf("Forget returns %v", err)
+	}
+	n := w.node("a", nodeConfig{alone: true})
+	w.joinStrictly(n, "a")
+	w.awaitReady(n)
+	w.eventually("the successor reports no error", func() bool { return n.Status().Fleet.Error == "" })
+	check(t, n.Close())
+	wantUncounted(t, n)
+	if entries, _, err := w.roster.read(w.ctx); err != nil || len(entries) == 0 {
+		t.Errorf("the killed process has no entry: %v", err)
+	}
+}

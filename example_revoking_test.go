@@ -26,7 +26,7 @@ func ExampleStrictReadiness() {
 	}
 	defer db.Close()
 	lookUp := func(id string) (*accessv1.Credential, bool, error) {
-		if err := db.Status().Ready(); err != nil {
+		if err := db.Ready(); err != nil {
 			return nil, false, err // answer with 503
 		}
 		return db.Tables.Credential.Get(ctx, accessv1fold.CredentialKey{ID: id})
@@ -35,7 +35,7 @@ func ExampleStrictReadiness() {
 	if _, err := db.Tables.Credential.Put(ctx, &accessv1.Credential{Id: "k1"}); err != nil {
 		log.Fatal(err)
 	}
-	for ctx.Err() == nil && db.Status().Ready() != nil { // Open can return before the node is ready
+	for ctx.Err() == nil && db.Ready() != nil { // Open can return before the node is ready
 		<-time.After(10 * time.Millisecond)
 	}
 	_, found, err := lookUp("k1")

@@ -29,7 +29,7 @@ func ForgetAfter(d time.Duration) Option {
 // By default it stays ready, on the rows that it has.
 //
 // With [Join], the node must also be in the roster, and have caught up since it got there. Then, if fold wait exits with 0, the node
-// serves the change whenever it is ready. Status().Ready() gives the same answer as /readyz. Reads work whatever that is.
+// serves the change whenever it is ready. [DB.Ready] gives the same answer as /readyz. Reads work whatever that is.
 func StrictReadiness() Option {
 	return func(c *Config) { c.HTTP.Ready, c.member.Strict = nil, true }
 }

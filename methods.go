@@ -5,10 +5,11 @@ import (
 	"iter"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
 
-// These methods only call those of the embedded Node. They are declared because go doc shows no promoted method.
+// Most of these methods only call those of the embedded Node. They are declared because go doc shows no promoted method.
 // Their receivers are values, since a pointer receiver would take the promoted method away from a DB or Projection value.
 
 // Close commits the updates received so far, and closes the store. Close each [Snapshot] before it, and the connection after it.
@@ -20,6 +21,15 @@ func (db DB[T]) Close() error { return db.Node.Close() }
 
 // Status returns how far the node has got, and what is failing. It does not contact the server.
 func (db DB[T]) Status() Status { return db.Node.Status() }
+
+// Ready is Status().Ready(), the strict check. While the node is ready it reads only memory, so you can call it for each request.
+// See [StrictReadiness].
+func (db DB[T]) Ready() error {
+	if db.Barred(condition.StrictlyReady) == nil {
+		return nil
+	}
+	return db.Status().Ready()
+}
 
 // Handler returns the handler of /metrics, /readyz, /livez and the status page. It is read-only and serves no rows.
 func (db DB[T]) Handler() *foldhttp.Server { return db.Node.Handler() }

@@ -85,7 +85,7 @@ func TestRevokingGuide(t *testing.T) {
 	w.hasKeyOnceReady(a, "/readyz", false)
 	w.hasKeyOnceReady(b, "/readyz?stale=ok", true)
 	lenient := w.openAccess(srv.URL(), "right", dir+"/lenient")
-	if passesProbe(b.Handler(), "/readyz") || passesProbe(fold.Handler(lenient.Node, b.Node), "/readyz") {
+	if b.Ready() == nil || passesProbe(b.Handler(), "/readyz") || passesProbe(fold.Handler(lenient.Node, b.Node), "/readyz") {
 		t.Error("a node is ready with the revoked key")
 	}
 

@@ -1,5 +1,10 @@
 # A template for a program that embeds a fold, with the flags of examples/routes. Each pod has its own volume, so a restart
 # fetches only what changed. The Secret router holds nats.creds. The admin port needs no token, so the Service omits it.
+#
+# This manifest chooses availability: a pod that loses NATS stays in the Service with the routes that it has. It also stays in
+# the roster, so fold wait fails until it is back. A pod that shuts down cleanly and restarts without NATS is not waited for.
+# If old routes are worse than none, add --strict-readiness=true and --forget-after=2m, and remove ?stale=ok from the probe.
+# An outage of NATS then empties the Service. See docs/guides/revoking.md.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -39,7 +44,6 @@ spec:
             - --admin=:8081
             - --grace=10s
             - --join=true
-            - --forget-after=2m # fold wait then leaves out a pod that was killed and did not come back
             - --data=/var/lib/router/fold
             - --server=nats://nats:4222
             - --creds=/etc/router/nats.creds

@@ -64,7 +64,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 func open(ctx context.Context, nc *nats.Conn, dir string, rings *ring.Rings, log *slog.Logger) (*fold.DB[ringv1fold.RingTables], error) {
 	return fold.Open(ctx, nc, dir, ringv1fold.Ring, fold.CreateBucket(fold.BucketConfig{}), fold.Logger(log),
 		fold.Hooks(ringv1fold.OriginDesc, rings.LoadOrigin, rings.ApplyOrigin),
-		func(c *fold.Config) { c.HTTP.Ready = nil }) // not ready without NATS, unless the probe asks for ?stale=ok
+		fold.StrictReadiness()) // not ready without NATS, unless the probe asks for ?stale=ok
 }
 
 // writeSample fills the embedded server's bucket.

@@ -36,6 +36,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	grace := fs.Duration("grace", 10*time.Second, "how long a shutdown may take")
 	join := fs.Bool("join", false, "join the fleets of the buckets under the host's name, for fold wait and fold top")
 	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat; only another running node then removes it (default: until it is back)")
+	strict := fs.Bool("strict-readiness", false, "with --join, fail /readyz whenever fold wait could pass without this node")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -47,6 +48,9 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	log := slog.New(slog.NewTextHandler(stderr, nil))
 	opts := []fold.Option{fold.Logger(log), createBucket, fold.Overlap()}
+	if *strict {
+		opts = append(opts, fold.StrictReadiness())
+	}
 	if *join {
 		opts = append(opts, fold.Join("", nil), fold.ForgetAfter(*forgetAfter))
 	} else if *forgetAfter != 0 {

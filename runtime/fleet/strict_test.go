@@ -95,8 +95,9 @@ func TestStrictNodeCatchesUpWithEachNewEntry(t *testing.T) {
 			} else {
 				w.joinStrictly(n, "a")
 			}
-			w.eventually("the node has no lease", func() bool { return n.Status().Uncounted })
+			w.awaitHeartbeat(n) // it may have been stored before the loss
 			w.awaitHeartbeat(n)
+			w.eventually("the node has no lease", func() bool { return n.Status().Uncounted })
 			wantUncounted(t, n)
 			release()
 			w.awaitReady(n)

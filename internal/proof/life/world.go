@@ -87,13 +87,13 @@ func (w *world) start(ctx context.Context) (err error) {
 	if w.serverBinary, err = natstest.Newest.Binary(ctx); err != nil {
 		return err
 	}
+	if err := w.buildFold(ctx); err != nil {
+		return err
+	}
 	if w.sites == nil {
 		return nil
 	}
 	w.password = rand.Text()
-	if err := w.buildFold(ctx); err != nil {
-		return err
-	}
 	w.logf("starting %d servers", serverCount)
 	if err := w.startCluster(ctx); err != nil {
 		return err

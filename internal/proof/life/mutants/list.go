@@ -142,7 +142,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "strict", Guarantee: "Revocation", Fault: "a strict node stays ready without heartbeats",
-		File: "internal/fold/served/strict.go", At: "func Leased(", Then: "return !until.IsZero()",
+		File: "runtime/fleet/strict.go", At: "func (n *node) extendLease(", Then: "n.lease.offered = n.lease.offered.Add(time.Hour)",
 		Event: "forget a strict node", Check: "a node that was forgotten is not ready",
 	},
 	{

@@ -108,7 +108,7 @@ release: ## Build fold and nova into dist, with SBOMs and checksums; VERSION=v0.
 .PHONY: generate
 generate: ## Generate code from the proto files, the plugin's golden outputs, and docs/reference/options.md
 	$(TOOL) buf generate
-	$(TOOL) buf generate --template internal/fold/wire/internal/wiretest/buf.gen.yaml
+	$(TOOL) buf generate --template internal/row/wire/internal/wiretest/buf.gen.yaml
 	@mkdir -p .tmp
 	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
 	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto $(IMAGE)
@@ -121,7 +121,7 @@ generate: ## Generate code from the proto files, the plugin's golden outputs, an
 checkgenerate: ## Check that generated code is what the proto files give
 	@rm -rf $(SCRATCH) && mkdir -p $(SCRATCH)/want $(SCRATCH)/have
 	$(TOOL) buf generate --output $(SCRATCH)/want
-	$(TOOL) buf generate --template internal/fold/wire/internal/wiretest/buf.gen.yaml --output $(SCRATCH)/want
+	$(TOOL) buf generate --template internal/row/wire/internal/wiretest/buf.gen.yaml --output $(SCRATCH)/want
 	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
 	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto --output $(SCRATCH)/want $(IMAGE)
 	@git ls-files --cached --others --exclude-standard -- $(GENERATED) | while read -r f; do \

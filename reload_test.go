@@ -17,8 +17,8 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/fold/heal"
-	"github.com/typedfold/fold/internal/fold/problem"
+	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/node/problem"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"

@@ -3,7 +3,7 @@ package fold
 import (
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/fold/derive"
-	"github.com/typedfold/fold/internal/fold/resident"
+	"github.com/typedfold/fold/internal/row/derive"
+	"github.com/typedfold/fold/internal/row/resident"
 )
 
 // Derived reads the values that a function computes from a table's rows. It is for the module's root package.

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 
 	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/internal/store/erase"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/artifact"

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/fold/index"
+	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/runtime/store"
 )
 

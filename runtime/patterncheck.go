@@ -3,7 +3,7 @@ package fold
 import (
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/index"
+	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/runtime/kv"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/migrate"
-	"github.com/typedfold/fold/internal/fold/vocabulary"
 	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/row/migrate"
+	"github.com/typedfold/fold/internal/row/vocabulary"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/reconcile"
-	"github.com/typedfold/fold/internal/fold/secret"
+	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 

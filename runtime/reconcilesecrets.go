@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/fold/reconcile"
-	"github.com/typedfold/fold/internal/fold/secret"
+	"github.com/typedfold/fold/internal/row/secret"
 )
 
 // maxUsedRows bounds the memory of a call that lists a large table.

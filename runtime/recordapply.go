@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/fold/rowcodec"
-	"github.com/typedfold/fold/internal/fold/vocabulary"
 	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/vocabulary"
 	"github.com/typedfold/fold/runtime/kv"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"

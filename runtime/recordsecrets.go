@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/store"
 )
 

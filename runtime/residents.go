@@ -3,7 +3,7 @@ package fold
 import (
 	"hash/maphash"
 
-	"github.com/typedfold/fold/internal/fold/index"
+	"github.com/typedfold/fold/internal/row/index"
 )
 
 // findResident returns what the residents hold at k, or nil. That is a *derivedRow if the table has derived values, and

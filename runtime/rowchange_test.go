@@ -3,7 +3,7 @@ package fold
 import (
 	"testing"
 
-	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/schema"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/fold/resident"
+	"github.com/typedfold/fold/internal/row/resident"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )

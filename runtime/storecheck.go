@@ -8,7 +8,7 @@ import (
 	"reflect"
 	"runtime"
 
-	"github.com/typedfold/fold/internal/fold/migrate"
+	"github.com/typedfold/fold/internal/row/migrate"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
 )

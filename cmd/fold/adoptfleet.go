@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/heal"
+	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/fold/vocabulary"
+	"github.com/typedfold/fold/internal/row/vocabulary"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/problem"
+	"github.com/typedfold/fold/internal/node/problem"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/rounds"
 	"github.com/typedfold/fold/runtime/foldprom"

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/secret"
+	"github.com/typedfold/fold/internal/row/secret"
 )
 
 // field returns the field with a proto name or a JSON name, or the extension [name]. It returns nil if there is none.

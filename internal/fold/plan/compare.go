@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"

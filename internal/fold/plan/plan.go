@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/bulk"
-	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/fold/index"
-	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/index"
-	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/schema"
 )
 

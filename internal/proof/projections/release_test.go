@@ -14,7 +14,7 @@ import (
 
 	ledgerv1 "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
 	lf "github.com/typedfold/fold/examples/ledger/gen/ledger/v1/ledgerv1fold"
-	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	fold "github.com/typedfold/fold/runtime"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"

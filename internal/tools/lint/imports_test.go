@@ -13,7 +13,7 @@ import (
 // testKits are packages for tests: of this repository, and of those who write an adapter or a store.
 var testKits = []string{
 	"foldtest", "runtime/kv/kvtest", "runtime/store/storetest", "runtime/artifact/objects/objectstest",
-	"internal/testkit", "internal/fold/wire/internal/wiretest", "internal/tools/lint",
+	"internal/testkit", "internal/row/wire/internal/wiretest", "internal/tools/lint",
 	validateTest,
 }
 
@@ -65,19 +65,19 @@ var lower = map[string][]string{
 	"internal/fold/owners":       {"internal/fold/trim", "internal/fold/roles", "internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
 	"internal/fold/bulk":         {"runtime/kv", "runtime/protocol"},
 	"internal/fold/plan":         belowPlan,
-	"internal/fold/pattern":      {},
-	"internal/fold/resident":     {},
-	"internal/fold/rowcodec":     belowRowCodec,
-	"internal/fold/journal":      append([]string{"internal/fold/derive", "internal/fold/plan"}, belowPlan...),
-	"internal/fold/index":        append([]string{"internal/fold/resident", "internal/fold/rowcodec"}, belowRowCodec...),
-	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
-	"internal/fold/derive":       append([]string{"internal/fold/rowcodec"}, belowRowCodec...),
-	"internal/fold/migrate":      append([]string{"internal/fold/derive", "internal/fold/resident", "internal/fold/index", "internal/fold/rowcodec"}, belowRowCodec...),
-	"internal/projection":        append([]string{"internal/fold/rowcodec", "runtime/repair", "internal/fold/vocabulary"}, belowRowCodec...),
-	"internal/fold/vocabulary":   {},
+	"internal/row/pattern":       {},
+	"internal/row/resident":      {},
+	"internal/row/rowcodec":      belowRowCodec,
+	"internal/fold/journal":      append([]string{"internal/row/derive", "internal/fold/plan"}, belowPlan...),
+	"internal/row/index":         append([]string{"internal/row/resident", "internal/row/rowcodec"}, belowRowCodec...),
+	"internal/cli/infer":         append([]string{"internal/row/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
+	"internal/row/derive":        append([]string{"internal/row/rowcodec"}, belowRowCodec...),
+	"internal/row/migrate":       append([]string{"internal/row/derive", "internal/row/resident", "internal/row/index", "internal/row/rowcodec"}, belowRowCodec...),
+	"internal/projection":        append([]string{"internal/row/rowcodec", "runtime/repair", "internal/row/vocabulary"}, belowRowCodec...),
+	"internal/row/vocabulary":    {},
 	"internal/store/turns":       {},
-	"internal/fold/wire":         {},
-	"internal/fold/secret":       {},
+	"internal/row/wire":          {},
+	"internal/row/secret":        {},
 	"runtime/protocol":           {},
 	"runtime/keyenc":             {},
 	"runtime/kv":                 {"runtime/protocol"},
@@ -109,22 +109,22 @@ var lower = map[string][]string{
 	validateTest + "/gen/validatetest/v1":   {"gen/go/fold/v1"},
 	validateTest + "/gen/validatetest/v1/*": append([]string{"runtime", validateTest + "/gen/validatetest/v1"}, belowRuntime...),
 	"runtime/foldprom":                      belowMetrics,
-	"runtime/foldhttp":                      append([]string{"runtime/foldprom", "internal/fold/problem", "internal/sys/statuspage", "internal/sys/unixsock"}, belowMetrics...),
+	"runtime/foldhttp":                      append([]string{"runtime/foldprom", "internal/node/problem", "internal/sys/statuspage", "internal/sys/unixsock"}, belowMetrics...),
 	"internal/sys/buildinfo":                {},
 	"runtime/fleet": append([]string{
-		"runtime", "runtime/natskv", "internal/fold/problem", "internal/sys/buildinfo", "internal/sys/statuspage",
+		"runtime", "runtime/natskv", "internal/node/problem", "internal/sys/buildinfo", "internal/sys/statuspage",
 		"internal/nats/lifeline", "internal/nats/natsdial", "internal/natsperm", "internal/nats/jsapi", "internal/nats/pullbudget",
 	}, belowRuntime...),
 	"internal/node/place": append([]string{
 		"runtime/foldhttp", "runtime/foldprom", "runtime/store/pebblestore", "internal/store/rowfile",
-		"internal/fold/problem", "internal/sys/statuspage", "internal/sys/unixsock",
+		"internal/node/problem", "internal/sys/statuspage", "internal/sys/unixsock",
 	}, belowMetrics...),
 	"runtime/foldstream": append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
 	"runtime/*":          append([]string{"runtime"}, belowRuntime...),
 }
 
 // anywhere are the packages that every package but a pure one may depend on.
-var anywhere = []string{"internal/sys/buildinfo", "internal/fold/condition", "internal/fold/pattern", "internal/fold/secret", "internal/fold/task", "internal/nats/outage", "internal/nats/pace", "internal/sys/backoff", "internal/sys/disk"}
+var anywhere = []string{"internal/sys/buildinfo", "internal/fold/condition", "internal/row/pattern", "internal/row/secret", "internal/fold/task", "internal/nats/outage", "internal/nats/pace", "internal/sys/backoff", "internal/sys/disk"}
 
 // sideBuckets is package side and what it depends on. It comes with natsperm, which takes the buckets' names from it.
 var sideBuckets = []string{"internal/nats/side", "internal/nats/jsapi", "internal/nats/pace", "runtime/kv", "runtime/protocol"}
@@ -132,20 +132,20 @@ var sideBuckets = []string{"internal/nats/side", "internal/nats/jsapi", "interna
 // streamLog is jslog and what it depends on.
 var streamLog = []string{"internal/sys/elect", "internal/nats/pace", "internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/protocol"}
 
-var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
+var belowRowCodec = []string{"gen/go/fold/v1", "internal/row/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
 
 var belowPlan = append([]string{
-	"internal/fold/bulk", "internal/fold/index", "internal/fold/resident", "internal/fold/rowcodec",
+	"internal/fold/bulk", "internal/row/index", "internal/row/resident", "internal/row/rowcodec",
 	"internal/fold/owners", "internal/fold/trim", "internal/fold/roles", "internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace",
 }, belowRowCodec...)
 
 var belowRuntime = []string{
 	"internal/fold/plan", "internal/fold/bulk",
-	"internal/store/erase", "internal/fold/trim", "internal/fold/reconcile", "internal/fold/derive",
-	"internal/fold/badrow", "internal/fold/restart", "internal/fold/roles", "internal/fold/vocabulary",
+	"internal/store/erase", "internal/fold/trim", "internal/fold/reconcile", "internal/row/derive",
+	"internal/fold/badrow", "internal/fold/restart", "internal/fold/roles", "internal/row/vocabulary",
 	"internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
-	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",
-	"gen/go/fold/v1", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
+	"internal/row/index", "internal/fold/journal", "internal/row/migrate", "internal/projection", "internal/row/resident", "internal/row/rowcodec",
+	"gen/go/fold/v1", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/row/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
 

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/pluginpb"
 
-	"github.com/typedfold/fold/internal/fold/secret"
+	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/runtime/schema"
 )
 

@@ -92,7 +92,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "migrate", Guarantee: "Schema change", Fault: "Open does not migrate a store that has rows",
-		File: "internal/fold/migrate/scan.go", At: "func (s *Scan) Run(", Then: "if s.refolds { return nil, nil }",
+		File: "internal/row/migrate/scan.go", At: "func (s *Scan) Run(", Then: "if s.refolds { return nil, nil }",
 		Event: "add a table", Check: "a new table and its index have the stored rows",
 	},
 	{
@@ -132,7 +132,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "release", Guarantee: "Same release, same rows", Fault: "Open does not try rejected values again",
-		File: "internal/fold/migrate/decide.go", At: "func Decide(", Then: "if k.Rejected { newest = func() bool { return false } }",
+		File: "internal/row/migrate/decide.go", At: "func Decide(", Then: "if k.Rejected { newest = func() bool { return false } }",
 		Event: "roll out an enum value", Check: "upgraded nodes serve what a new one does",
 	},
 	{

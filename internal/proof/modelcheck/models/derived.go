@@ -3,8 +3,8 @@ package models
 import (
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/migrate"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
+	"github.com/typedfold/fold/internal/row/migrate"
 )
 
 // The derived model writes one key, and starts programs whose checks or functions fail on any set of its values. Their Apply hook

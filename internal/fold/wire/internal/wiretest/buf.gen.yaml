@@ -1,8 +1,0 @@
-# Messages of the wire checker's tests; run from the repository's root.
-version: v2
-inputs:
-  - directory: internal/fold/wire/internal/wiretest
-plugins:
-  - local: ["go", "tool", "-modfile=tools/go.mod", "protoc-gen-go"]
-    out: internal/fold/wire/internal/wiretest
-    opt: paths=source_relative

@@ -1,0 +1,237 @@
+package index
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// A batch of a rebuild is committed when it reaches either limit.
+const (
+	BatchOps   = 16_384
+	BatchBytes = 4 << 20
+)
+
+// Progress is the state of a pass over a table's rows.
+type Progress struct {
+	Table, Index string
+	Done, Total  uint64
+}
+
+// Build makes a store's entries match the tables' indexes, before any update is applied. It can be repeated after a
+// crash: an index's mark is removed before its first entry changes and set after the last, so a marked index is complete.
+type Build struct {
+	Store      store.Store
+	Tables     []*Table
+	Log        *slog.Logger
+	OnProgress func(Progress) // may be nil
+	MaxOps     int            // per batch; 0 means BatchOps
+
+	ops  []store.Op
+	size int
+}
+
+// Run removes outdated entries and builds the missing indexes.
+func (b *Build) Run(ctx context.Context) error {
+	built, err := b.marks(ctx)
+	if err == nil {
+		err = b.sweep(ctx, built)
+	}
+	if err != nil {
+		return fmt.Errorf("remove old index entries: %w", err)
+	}
+	for _, x := range b.Tables {
+		missing := slices.DeleteFunc(slices.Clone(x.list), func(ix index) bool { return built[string(ix.prefix)] })
+		if len(missing) == 0 {
+			continue
+		}
+		if err := b.build(ctx, *x, missing); err != nil {
+			return fmt.Errorf("build indexes of table %s: %w", x.codec.Name, err)
+		}
+	}
+	if err := b.flush(ctx, false); err != nil {
+		return fmt.Errorf("mark indexes as built: %w", err)
+	}
+	return nil
+}
+
+// marks returns the prefixes of the indexes that are built, and removes all other marks: those of removed or redefined
+// indexes, and those of unregistered tables, whose entries this fold would not maintain.
+func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
+	want := map[string]*index{}  // by mark
+	checked := map[string]bool{} // the marks that a migration has set
+	for _, x := range b.Tables {
+		checked[string(store.MetaKey(checkedMark(x.codec.Schema)))] = hasPatterns(x.codec.Schema)
+		for i := range x.list {
+			want[string(x.mark(&x.list[i]))] = &x.list[i]
+		}
+	}
+	built := map[string]bool{}
+	err := store.EachValue(ctx, b.Store, store.MetaKey(store.MetaIndex), func(key, definition []byte) error {
+		if ix := want[string(key)]; ix != nil && string(definition) == ix.Definition() {
+			built[string(ix.prefix)] = true
+		} else if !checked[string(key)] && !bytes.HasPrefix(key, store.MetaKey(store.MetaIndex+rulesPrefix)) {
+			b.add(store.Op{Key: bytes.Clone(key), Delete: true})
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return built, b.flush(ctx, false)
+}
+
+// sweep removes every entry that does not belong to a built index.
+func (b *Build) sweep(ctx context.Context, built map[string]bool) error {
+	keep := make([][]byte, 0, len(built))
+	for prefix := range built {
+		keep = append(keep, []byte(prefix))
+	}
+	slices.SortFunc(keep, bytes.Compare)
+	from, removed := []byte{byte(store.SpaceIndex)}, 0
+	for from != nil {
+		next, err := b.sweepBatch(ctx, from, keep)
+		if err != nil {
+			return err
+		}
+		removed += len(b.ops)
+		if err := b.flush(ctx, next != nil); err != nil {
+			return err
+		}
+		from = next
+	}
+	if removed > 0 {
+		b.Log.Info("fold: old index entries removed", "entries", removed)
+	}
+	return nil
+}
+
+// sweepBatch collects one batch of deletes. It returns the key to continue from, or nil at the end.
+func (b *Build) sweepBatch(ctx context.Context, from []byte, keep [][]byte) (next []byte, err error) {
+	end := store.PrefixEnd([]byte{byte(store.SpaceIndex)})
+	err = store.Each(ctx, b.Store, store.IterOptions{Lower: from, Upper: end}, func(it store.Iterator) (bool, error) {
+		for _, prefix := range keep { // sorted, so a seek can only land in a later one
+			if bytes.HasPrefix(it.Key(), prefix) && !it.SeekTo(store.PrefixEnd(prefix)) {
+				return false, nil
+			}
+		}
+		if b.full() {
+			next = bytes.Clone(it.Key())
+			return false, nil
+		}
+		b.add(store.Op{Key: bytes.Clone(it.Key()), Delete: true})
+		return true, nil
+	})
+	return next, err
+}
+
+// build adds the entries of the missing indexes in one pass over the rows, and then their marks. The caller flushes the
+// last batch.
+func (b *Build) build(ctx context.Context, x Table, missing []index) error {
+	x.list = missing
+	progress := Progress{Table: x.codec.Name, Index: indexNames(missing)}
+	_, err := x.eachRow(ctx, b.Store, nil, func(string, *rowcodec.Row) (bool, error) { progress.Total++; return true, nil })
+	if err != nil {
+		return err
+	}
+	var set entrySet
+	var scratch rowcodec.Scratch
+	for from := []byte(nil); progress.Total > 0; {
+		if from, err = x.eachRow(ctx, b.Store, from, func(key string, row *rowcodec.Row) (bool, error) {
+			progress.Done++
+			x.entries(&set, &scratch, key, row)
+			for i := range set.len() {
+				b.add(store.Op{Key: bytes.Clone(set.at(i))})
+			}
+			return !b.full(), nil
+		}); err != nil {
+			return err
+		}
+		if from == nil {
+			break // the rest is committed with the marks
+		}
+		if err := b.flush(ctx, true); err != nil {
+			return err
+		}
+		b.report(progress)
+	}
+	for i := range missing {
+		b.add(store.Op{Key: x.mark(&missing[i]), Value: []byte(missing[i].Definition())})
+	}
+	if progress.Total > 0 {
+		b.report(progress)
+		b.Log.Info("fold: indexes built", "table", progress.Table, "index", progress.Index, "rows", progress.Done)
+	}
+	return nil
+}
+
+func indexNames(list []index) string {
+	names := make([]string, len(list))
+	for i := range list {
+		names[i] = list[i].Name
+	}
+	return strings.Join(names, ",")
+}
+
+func (b *Build) report(p Progress) {
+	b.Log.Debug("fold: building indexes", "table", p.Table, "index", p.Index, "done", p.Done, "total", p.Total)
+	if b.OnProgress != nil {
+		b.OnProgress(p)
+	}
+}
+
+func (b *Build) full() bool {
+	return len(b.ops) >= cmp.Or(b.MaxOps, BatchOps) || b.size >= BatchBytes
+}
+
+func (b *Build) add(op store.Op) {
+	b.ops = append(b.ops, op)
+	b.size += len(op.Key) + len(op.Value)
+}
+
+// flush commits the collected ops without moving the cursor. more means that another batch follows.
+func (b *Build) flush(ctx context.Context, more bool) error {
+	if len(b.ops) == 0 {
+		return nil
+	}
+	if err := b.Store.Apply(ctx, &store.Batch{Ops: b.ops, Bulk: more}, b.Store.Cursor()); err != nil {
+		return err
+	}
+	clear(b.ops)
+	b.ops, b.size = b.ops[:0], 0
+	return nil
+}
+
+// eachRow calls f with each row from a store key on, until f returns false. It returns the store key to continue from,
+// or nil at the end. The row is valid until f returns.
+func (x *Table) eachRow(ctx context.Context, g store.Getter, from []byte, f func(string, *rowcodec.Row) (bool, error)) (next []byte, err error) {
+	var loader rowcodec.Loader
+	defer loader.Release()
+	var row rowcodec.Row
+	err = x.codec.EachStored(ctx, g, from, func(key string, it store.Iterator) (bool, error) {
+		if !x.rows.ValidKey(key) {
+			return true, nil
+		}
+		rec, err := rowcodec.RecordAt(it)
+		row = (rowcodec.Row{Record: rec, Exists: true})
+		if rec.Rejected {
+			row, err = loader.Load(g, key)
+		}
+		if err != nil || !row.Exists {
+			return true, err
+		}
+		more, err := f(key, &row)
+		if !more {
+			next = append(bytes.Clone(it.Key()), 0)
+		}
+		return more, err
+	})
+	return next, err
+}

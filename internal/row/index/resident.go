@@ -1,0 +1,253 @@
+package index
+
+import (
+	"bytes"
+	"hash/maphash"
+	"sync"
+	"sync/atomic"
+
+	"github.com/tidwall/btree"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/row/pattern"
+	"github.com/typedfold/fold/internal/row/resident"
+	"github.com/typedfold/fold/internal/row/rowcodec"
+)
+
+// Row is a resident row. Key is a pointer that no other row has.
+type Row struct{ Key, Value any }
+
+// Resident holds in memory the indexes of a table that find the longest match. Change is for one goroutine at a time.
+// First and All may run concurrently with it, but the caller must have Change pass the gate that it gives them.
+type Resident struct {
+	table   *Table
+	seed    maphash.Seed
+	indexes []residentIndex // as in table.list
+	lookups sync.Pool
+
+	before, after entrySet
+}
+
+type residentIndex struct {
+	*index
+	alone Table // has only this index
+	nodes *resident.Map
+	// lengths counts the nodes of each pattern field by the length of their token, so that a lookup skips unused lengths.
+	lengths [][pattern.MaxToken + 1]atomic.Int32
+}
+
+// node is a tuple up to one of its patterns that some row has. A change replaces it, except for a change of entries.
+type node struct {
+	entry resident.Entry // refers to the node itself
+	tuple []byte         // in room if it fits, which saves a lookup one of its three cache misses
+	room  [56]byte
+	// These are for a whole tuple.
+	first    Row
+	firstKey string                  // the rest of its entry, which sorts as its key
+	all      *btree.Map[string, Row] // nil if first is the only row
+
+	entries int // that begin with a partial tuple; only Change uses it
+}
+
+// NewResident returns empty indexes for a result of Patterns, or nil if that is nil.
+func NewResident(x *Table) *Resident {
+	if x == nil {
+		return nil
+	}
+	r := &Resident{table: x, seed: maphash.MakeSeed()}
+	for i := range x.list {
+		ix := residentIndex{index: &x.list[i], alone: *x}
+		ix.alone.list = x.list[i : i+1]
+		ix.alone.checker = nil // resident rows are decoded
+		ix.nodes = resident.New(func(a, b any) bool { return bytes.Equal(a.(*node).tuple, b.(*node).tuple) })
+		ix.lengths = make([][pattern.MaxToken + 1]atomic.Int32, len(ix.fields)-ix.exact)
+		r.indexes = append(r.indexes, ix)
+	}
+	return r
+}
+
+// Change replaces the row at a NATS key, whose value was old. A nil value means no row.
+func (r *Resident) Change(key string, old any, row Row) {
+	decoded := func(value any) *rowcodec.Row {
+		m, ok := value.(proto.Message)
+		return &rowcodec.Row{Exists: ok, Message: m}
+	}
+	for i := range r.indexes {
+		ix := &r.indexes[i]
+		ix.alone.entries(&r.before, nil, key, decoded(old))
+		ix.alone.entries(&r.after, nil, key, decoded(row.Value))
+		for e := range r.before.len() {
+			if !r.after.has(r.before.at(e)) {
+				r.set(ix, r.before.at(e), Row{}, -1)
+			}
+		}
+		for e := range r.after.len() {
+			if r.before.has(r.after.at(e)) {
+				r.set(ix, r.after.at(e), row, 0)
+			} else {
+				r.set(ix, r.after.at(e), row, 1)
+			}
+		}
+	}
+}
+
+// set adds an entry if delta is 1, removes it if that is -1, and otherwise replaces its row.
+func (r *Resident) set(ix *residentIndex, entry []byte, row Row, delta int) {
+	text := entry[len(ix.prefix):]
+	for field, from, end := 0, 0, 0; field < len(ix.fields); field, from = field+1, end {
+		for end = from + 1; text[end-1] != 0; {
+			end++
+		}
+		if field < ix.exact {
+			continue
+		}
+		hash := maphash.Bytes(r.seed, text[:end])
+		old, _ := ix.nodes.Find(hash, func(key any) bool { return bytes.Equal(key.(*node).tuple, text[:end]) }).(*node)
+		n, empty := new(node), false
+		n.tuple = append(n.room[:0], text[:end]...)
+		switch {
+		case field == len(ix.fields)-1:
+			empty = n.setRows(old, string(text[end:]), row)
+		case old == nil:
+			n.entries = delta
+		default:
+			old.entries += delta
+			if empty = old.entries == 0; !empty {
+				continue
+			}
+		}
+		n.entry = resident.Entry{Key: n, Value: n}
+		count := &ix.lengths[field-ix.exact][end-from-1]
+		if empty {
+			n.entry.Value = nil
+			count.Add(-1)
+		} else if old == nil {
+			count.Add(1)
+		}
+		ix.nodes.Store(hash, &n.entry)
+	}
+}
+
+// setRows gives n the rows of old, which may be nil, with one row set, or removed if it has no value. It reports whether
+// none is left.
+func (n *node) setRows(old *node, key string, row Row) (empty bool) {
+	switch {
+	case old == nil || old.all == nil && old.firstKey == key:
+		n.firstKey, n.first = key, row
+		return row.Value == nil
+	case old.all == nil:
+		const degree = 8 // small, since a change copies a path of the tree
+		n.all = btree.NewMap[string, Row](degree)
+		n.all.Set(old.firstKey, old.first)
+	default:
+		n.all = old.all.Copy()
+	}
+	if row.Value == nil {
+		n.all.Delete(key)
+	} else {
+		n.all.Set(key, row)
+	}
+	n.firstKey, n.first, _ = n.all.Min()
+	if n.all.Len() == 1 {
+		n.all = nil
+	}
+	return false
+}
+
+// lookup is the working memory of one lookup.
+type lookup struct {
+	ix     *residentIndex
+	seed   maphash.Seed
+	tokens [3][]byte // of the query, by pattern field
+	tuple  []byte
+	found  []*node
+	seen   map[any]bool // the keys that were yielded
+}
+
+// find returns a lookup with the nodes that match, or only the first. It must be released. It is nil without such an index.
+func (r *Resident) find(gate *resident.Gate, name string, tuple []byte, q *Query, all bool) *lookup {
+	if r == nil {
+		return nil
+	}
+	i, err := r.table.named(name)
+	if err != nil {
+		return nil
+	}
+	l, ok := r.lookups.Get().(*lookup)
+	if !ok {
+		l = &lookup{seed: r.seed, seen: map[any]bool{}}
+	}
+	l.ix, l.tuple = &r.indexes[i], appendExact(l.tuple[:0], tuple)
+	for j := range l.ix.lengths {
+		l.tokens[j] = q.append(l.tokens[j][:0], l.ix.fields[l.ix.exact+j].Match)
+	}
+	exact := len(l.tuple)
+	gate.Read(func() {
+		l.found = l.found[:0]
+		l.probe(exact, 0, all)
+	})
+	return l
+}
+
+// probe appends the matching nodes that begin with tuple[:from], for one pattern field and those after it.
+func (l *lookup) probe(from, field int, all bool) {
+	kind, token := l.ix.fields[l.ix.exact+field].Match, l.tokens[field]
+	for n := len(token); n >= 0 && (all || len(l.found) == 0); n = l.ix.atMost(kind, token, n-1) {
+		if l.ix.lengths[field][n].Load() == 0 {
+			continue
+		}
+		l.tuple = append(append(l.tuple[:from], token[:n]...), 0)
+		found, ok := l.ix.nodes.Find(maphash.Bytes(l.seed, l.tuple), func(key any) bool { return bytes.Equal(key.(*node).tuple, l.tuple) }).(*node)
+		if ok && field == len(l.ix.lengths)-1 {
+			l.found = append(l.found, found)
+		} else if ok {
+			l.probe(len(l.tuple), field+1, all)
+		}
+	}
+}
+
+func (r *Resident) release(l *lookup) {
+	clear(l.found)
+	r.lookups.Put(l)
+}
+
+// First returns the value of the first row that Table.Match would find, or nil. r may be nil.
+func (r *Resident) First(gate *resident.Gate, name string, tuple []byte, q *Query) (value any) {
+	l := r.find(gate, name, tuple, q, false)
+	if l == nil {
+		return nil
+	}
+	if len(l.found) > 0 {
+		value = l.found[0].first.Value
+	}
+	r.release(l)
+	return value
+}
+
+// All yields the rows that Table.Match would find, as they were when it was called. r may be nil.
+func (r *Resident) All(gate *resident.Gate, name string, tuple []byte, q *Query, yield func(Row) bool) {
+	l := r.find(gate, name, tuple, q, true)
+	if l == nil {
+		return
+	}
+	defer r.release(l)
+	defer clear(l.seen)
+	more := true
+	visit := func(_ string, row Row) bool {
+		if l.ix.elements >= l.ix.exact && len(l.found) > 1 { // the row may have several of the patterns
+			if l.seen[row.Key] {
+				return true
+			}
+			l.seen[row.Key] = true
+		}
+		more = yield(row)
+		return more
+	}
+	for i := 0; i < len(l.found) && more; i++ {
+		if n := l.found[i]; n.all == nil {
+			visit("", n.first)
+		} else {
+			n.all.Scan(visit)
+		}
+	}
+}

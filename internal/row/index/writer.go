@@ -1,0 +1,83 @@
+package index
+
+import (
+	"context"
+
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Writer turns row changes into changes of one table's entries. It is for one goroutine.
+type Writer struct {
+	table         *Table
+	scratch       rowcodec.Scratch
+	before, after entrySet
+	arena         []byte     // holds the keys of the ops
+	seen          *keyFilter // nil if any key may be in the store
+}
+
+// NewWriter returns a writer for the table in the store g.
+func NewWriter(ctx context.Context, g store.Getter, x *Table) (*Writer, error) {
+	w := &Writer{table: x, seen: newKeyFilter()}
+	return w, store.Each(ctx, g, x.codec.Bounds(x.prefix), func(store.Iterator) (bool, error) {
+		w.seen = nil
+		return false, nil
+	})
+}
+
+// Begin starts a commit, and invalidates the ops of the last one.
+func (w *Writer) Begin(hydrated bool) {
+	w.arena = w.arena[:0]
+	if hydrated {
+		w.seen = nil // few keys are new from now on
+	}
+}
+
+// Expect says that the first load is likely to have at most so many keys, or 0 if that is unknown. It only saves memory.
+func (w *Writer) Expect(keys uint64) {
+	if w.seen != nil && keys > 0 {
+		w.seen.expect(keys)
+	}
+}
+
+// maxIdleArena is the largest arena that Shrink keeps.
+const maxIdleArena = 16 << 10
+
+// Shrink frees what a large commit has left.
+func (w *Writer) Shrink() {
+	if cap(w.arena) > maxIdleArena {
+		w.arena = nil
+	}
+}
+
+// FirstUse reports whether the store certainly has no row at key. It must be called for every key that gets a row, and
+// returns false for that key afterwards, whether or not the commit succeeds.
+func (w *Writer) FirstUse(key string) bool {
+	if w.seen == nil || !w.seen.isNew(key) {
+		return false
+	}
+	if !w.seen.add(key) {
+		w.seen = nil
+	}
+	return true
+}
+
+// AppendOps appends the difference between a row's entries before and after a change.
+func (w *Writer) AppendOps(ops []store.Op, c *rowcodec.RowChange) []store.Op {
+	w.table.entries(&w.before, &w.scratch, c.Key, &c.Before)
+	w.table.entries(&w.after, &w.scratch, c.Key, &c.After)
+	diffEntries(&w.before, &w.after,
+		func(entry []byte) { ops = append(ops, store.Op{Key: w.keep(entry), Delete: true}) },
+		func(entry []byte) { ops = append(ops, store.Op{Key: w.keep(entry)}) })
+	return ops
+}
+
+// keep returns a copy of entry that is valid until the next Begin.
+func (w *Writer) keep(entry []byte) []byte {
+	if len(entry) > cap(w.arena)-len(w.arena) { // earlier ops refer to the old arena, so it is not copied
+		w.arena = make([]byte, 0, 2*cap(w.arena)+len(entry))
+	}
+	n := len(w.arena)
+	w.arena = append(w.arena, entry...)
+	return w.arena[n:len(w.arena):len(w.arena)]
+}

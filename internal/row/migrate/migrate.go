@@ -1,0 +1,299 @@
+// Package migrate brings a store in line with the running release, before any update is applied. It refuses breaking changes of
+// the schemas, and records compatible ones. A [Scan] of each table then replaces the verdicts of earlier releases.
+package migrate
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// metaFields, followed by the full name of a table's message, is the name of its schema.Table.FieldRecord.
+const metaFields = "fields."
+
+// Table is a registered table.
+type Table struct {
+	Codec *rowcodec.Table
+	// Owns reports whether a key that matches the pattern belongs to this table, and not to another that it also matches.
+	Owns func(key string) bool
+	// OwnValidator names the table's validator if the descriptors don't tell its rules.
+	OwnValidator string
+	// ValidKey reports whether the table can read a key that matches its pattern.
+	ValidKey func(key string) bool
+}
+
+// Conflict is a table whose schema is incompatible with the stored one.
+type Conflict struct {
+	Message     string
+	Stored, Now string // the two schema records
+	Verdict     schema.Verdict
+}
+
+// Migration migrates one store.
+type Migration struct {
+	Store      store.Store
+	Tables     []Table
+	Log        *slog.Logger
+	OnProgress func(index.Progress) // may be nil
+	BatchRows  int                  // rows checked per batch
+}
+
+// Begin commits ops with the schemas that need no refold, and returns the scan of each table. The caller must run them all.
+// If it returns conflicts, it has changed nothing.
+func (m *Migration) Begin(ctx context.Context, ops []store.Op) ([]*Scan, []Conflict, error) {
+	plans, conflicts, err := planTables(ctx, m.Store, m.Tables)
+	if err != nil || len(conflicts) > 0 {
+		return nil, conflicts, err
+	}
+	scans, err := m.begin(ctx, ops, plans)
+	return scans, nil, err
+}
+
+func (m *Migration) begin(ctx context.Context, ops []store.Op, plans []*tablePlan) (scans []*Scan, err error) {
+	if cursor := m.Store.Cursor(); droppedTable(plans, cursor) != "" { // like a new fold, it lacks what has aged out
+		pending, err := store.PendingAuditOf(m.Store)
+		if err != nil {
+			return nil, err
+		}
+		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaPendingAudit), Value: pending.Add(kv.AuditListing, cursor.Revision()).AppendBytes(nil)})
+	}
+	for _, p := range plans {
+		if err := p.compareRules(m.Store); err != nil {
+			return nil, err
+		}
+		rows, err := p.rowsToCheck(ctx, m.Store)
+		name := p.table.Codec.Name
+		scan := &Scan{m: m, plan: p, progress: index.Progress{Table: name, Total: rows}}
+		scans = append(scans, scan)
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("count rows of table %s: %w", name, err)
+		case rows > 0 || p.unchecked && p.stored != "": // even without rows, a rollback may have left entries
+			scan.refolds = true
+		case p.stored != p.now || p.storedFields != p.fields:
+			ops = append(ops, p.records()...)
+			if p.verdict.Class == schema.Refold { // it has no rows
+				ops, p.rulesChanged = append(ops, p.rulesRecord()), false
+			}
+			if p.stored != "" && p.stored != p.now {
+				m.Log.Info("fold: schema changed", "table", name, "class", p.verdict.Class.String())
+			}
+		}
+	}
+	if ops, err = m.appendOwned(ops); err != nil {
+		return nil, err
+	}
+	if ops, err = m.appendUnregistered(ctx, ops); err == nil && len(ops) > 0 {
+		err = m.Store.Apply(ctx, &store.Batch{Ops: ops}, m.Store.Cursor())
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := layout.SweepWithheld(ctx, m.Store); err != nil && !errors.Is(err, store.ErrCorrupt) { // damage is for the reads to report
+		return nil, err
+	}
+	return scans, nil
+}
+
+// appendUnregistered appends the ops for stored tables that this fold does not have. It will store their values unchecked
+// and uncounted, so their records are marked and their row counts removed.
+func (m *Migration) appendUnregistered(ctx context.Context, ops []store.Op) ([]store.Op, error) {
+	records, err := unregistered(ctx, m.Store, store.MetaSchema, m.Tables)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range records {
+		if marked := schema.Again(unmarked(r.value), schema.AgainUnregistered); marked != r.value {
+			ops = append(ops, store.Op{Key: store.MetaKey(store.MetaSchema + r.message), Value: []byte(marked)})
+		}
+	}
+	counts, err := unregistered(ctx, m.Store, rowcodec.MetaCount, m.Tables)
+	for _, r := range counts {
+		ops = append(ops, store.Op{Key: store.MetaKey(rowcodec.MetaCount + r.message), Delete: true})
+	}
+	return ops, err
+}
+
+type metaRecord struct{ message, value string }
+
+// unregistered returns the meta records of one kind whose message is not among the tables.
+func unregistered(ctx context.Context, g store.Getter, kind string, tables []Table) (records []metaRecord, err error) {
+	prefix := store.MetaKey(kind)
+	err = store.EachValue(ctx, g, prefix, func(key, value []byte) error {
+		message := string(key[len(prefix):])
+		if !slices.ContainsFunc(tables, func(t Table) bool { return string(t.Codec.Schema.Message) == message }) {
+			records = append(records, metaRecord{message, string(value)})
+		}
+		return nil
+	})
+	return records, err
+}
+
+// Compare compares the tables with the schemas in an artifact. dropped names a table that keeps the rows which age
+// out, if the artifact may have dropped some of them.
+func Compare(ctx context.Context, artifact store.Snapshot, tables []Table) (conflicts []Conflict, dropped string, err error) {
+	plans, conflicts, err := planTables(ctx, artifact, tables)
+	return conflicts, droppedTable(plans, artifact.Cursor()), err
+}
+
+// droppedTable returns a table that keeps the rows which age out although the store has dropped such rows, or "".
+func droppedTable(plans []*tablePlan, cursor kv.Cursor) string {
+	for _, p := range plans {
+		stopsDropping := func(c schema.LineChange) bool { return c.Name == "on_age_out" && c.Old == "DROP" }
+		if cursor.SeenEvicting && slices.ContainsFunc(p.verdict.Changes, stopsDropping) {
+			return p.table.Codec.Name
+		}
+	}
+	return ""
+}
+
+// tablePlan is the comparison of one table with its stored schema.
+type tablePlan struct {
+	table  Table
+	stored string // its record in the store; "" for none
+	now    string
+	// storedFields and fields are the field records; the former is "" if an older version wrote the store.
+	storedFields, fields string
+	verdict              schema.Verdict
+	earlier              []string // the digests in metaEarlier
+	returns              bool     // the store has had the program's schema before
+	unchecked            bool     // accepted rows may have invalid patterns
+	rules                []byte   // the result of rulesOf
+	rulesChanged         bool     // accepted rows may not pass those
+	storedRules          []byte
+	// refoldOnRollback marks the record for earlier versions of fold, which try rejected values again only in a refold.
+	refoldOnRollback bool
+}
+
+// compareRules finds out whether other rules than the table's have accepted rows in g.
+func (p *tablePlan) compareRules(g store.Getter) (err error) {
+	p.unchecked, err = index.Unchecked(g, p.table.Codec.Schema)
+	p.rules = rulesOf(&p.table)
+	p.rulesChanged = !bytes.Equal(p.storedRules, p.rules)
+	return err
+}
+
+// rulesRecord returns the op that records that all accepted rows pass the table's rules.
+func (p *tablePlan) rulesRecord() store.Op {
+	return store.Op{Key: store.MetaKey(index.RulesMark(p.message())), Value: p.rules}
+}
+
+func (p *tablePlan) message() string { return string(p.table.Codec.Schema.Message) }
+
+// record returns the op that stores the table's schema record.
+func (p *tablePlan) record(text string) store.Op {
+	return store.Op{Key: store.MetaKey(store.MetaSchema + p.message()), Value: []byte(text)}
+}
+
+// fieldRecord returns the op that stores the table's fields.
+func (p *tablePlan) fieldRecord() store.Op {
+	return store.Op{Key: store.MetaKey(metaFields + p.message()), Value: []byte(p.fields)}
+}
+
+// planTable compares a table with the records that g has for a message.
+func planTable(ctx context.Context, g store.Getter, t Table, message string) (*tablePlan, error) {
+	stored, err := store.Meta(g, store.MetaSchema+message)
+	if err != nil {
+		return nil, err
+	}
+	fields, err := store.Meta(g, metaFields+message)
+	if err != nil {
+		return nil, err
+	}
+	table := t.Codec.Schema
+	p := &tablePlan{table: t, stored: string(stored), now: table.Record(), storedFields: string(fields), fields: table.FieldRecord()}
+	if p.storedRules, err = store.Meta(g, index.RulesMark(message)); err != nil {
+		return nil, err
+	}
+	if p.storedRules != nil { // so the last scan has ended
+		p.stored, p.refoldOnRollback = strings.CutSuffix(p.stored, schema.Again("", schema.AgainRefold))
+	}
+	p.verdict = schema.ClassifyStored(p.stored+p.storedFields, p.now+p.fields, func(name string) (used bool) {
+		if err == nil {
+			used, err = storesText(ctx, g, t.Codec, []byte(`"`+name+`"`))
+		}
+		return used
+	})
+	return p, err
+}
+
+// storesText reports whether text occurs in a stored value of the table: a newest one, or a last accepted one.
+func storesText(ctx context.Context, g store.Getter, c *rowcodec.Table, text []byte) (found bool, err error) {
+	search := func(it store.Iterator) (bool, error) {
+		value, err := it.Value()
+		found = bytes.Contains(value, text)
+		return !found, err
+	}
+	err = c.EachStored(ctx, g, nil, func(_ string, it store.Iterator) (bool, error) { return search(it) })
+	if err == nil && !found {
+		err = store.Each(ctx, g, store.WithPrefix(layout.AcceptedPrefix(c.Schema.Prefix())), search)
+	}
+	return found, err
+}
+
+// rowsToCheck returns the number of stored values that the schema change requires to be checked again.
+func (p *tablePlan) rowsToCheck(ctx context.Context, g store.Getter) (n uint64, err error) {
+	if p.verdict.Class == schema.Refold || p.unchecked {
+		err = p.table.Codec.EachStored(ctx, g, nil, func(key string, _ store.Iterator) (bool, error) {
+			if p.table.Owns(key) {
+				n++
+			}
+			return true, nil
+		})
+	}
+	return n, err
+}
+
+func (p *tablePlan) conflict() Conflict {
+	return Conflict{Message: p.message(), Stored: p.stored, Now: p.now, Verdict: p.verdict}
+}
+
+// planTables compares the tables with the records of a store or an artifact.
+func planTables(ctx context.Context, g store.Getter, tables []Table) (plans []*tablePlan, conflicts []Conflict, err error) {
+	if conflicts, err = renamed(ctx, g, tables); err != nil {
+		return nil, nil, err
+	}
+	for _, t := range tables {
+		p, err := planTable(ctx, g, t, string(t.Codec.Schema.Message))
+		if err != nil {
+			return nil, nil, err
+		}
+		if err := p.allowRollback(ctx, g); err != nil {
+			return nil, nil, err
+		}
+		if p.verdict.Class == schema.Breaking {
+			conflicts = append(conflicts, p.conflict())
+		}
+		plans = append(plans, p)
+	}
+	return plans, conflicts, nil
+}
+
+// renamed returns a conflict for each table whose keys belonged to another message, which is no longer registered.
+func renamed(ctx context.Context, g store.Getter, tables []Table) (conflicts []Conflict, err error) {
+	records, err := unregistered(ctx, g, store.MetaSchema, tables)
+	for _, r := range records {
+		for _, t := range tables {
+			if _, overlap := schema.OverlapRecord(r.value, t.Codec.Schema); !overlap {
+				continue
+			}
+			p, err := planTable(ctx, g, t, r.message)
+			if err != nil {
+				return nil, err
+			}
+			conflicts = append(conflicts, p.conflict())
+		}
+	}
+	return conflicts, err
+}

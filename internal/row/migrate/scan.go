@@ -1,0 +1,264 @@
+package migrate
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/typedfold/fold/internal/row/derive"
+	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// DefaultBatchRows is the number of keys that are judged and committed together. Each takes up to four writes.
+const DefaultBatchRows = index.BatchOps / 4
+
+// Judge is how the running release treats a table's stored values.
+type Judge struct {
+	// Try checks a value, and then computes its derived values. It is called concurrently. An error ends the scan.
+	Try func(Trial) (Result, error)
+	// Serve, if not nil, is called with the Row of every value that reads return.
+	Serve func(row any)
+	// Rejected is called after the commit that rejects a value which was accepted.
+	Rejected func(rejection []byte)
+	// Describe returns the text of a rejection for the log.
+	Describe func(rejection []byte) string
+	// HasHook is true if a value must pass an Apply hook before it is first served.
+	HasHook bool
+}
+
+// Trial is one stored value for Judge.Try.
+type Trial struct {
+	*kv.Update
+	// Rejection is the stored one, if this is the newest value and it is rejected.
+	Rejection []byte
+	// Checked is true if the value has passed the checks of these very rules.
+	Checked bool
+	// AnySpelling excuses a key that earlier versions of fold read without doubt; see rowcodec.Table.CheckPlainKey.
+	AnySpelling bool
+	// AnyPattern excuses invalid patterns. Neither an upgrade nor a new index takes a row away for those.
+	AnyPattern bool
+	// MayHalt lets a rejection end the scan, under ON_REJECT_HALT.
+	MayHalt bool
+}
+
+// Result is the outcome of a Trial.
+type Result struct {
+	// Rejection is in its stored form. It is nil if the value is accepted.
+	Rejection []byte
+	// ForPattern is true if an invalid pattern is the only fault.
+	ForPattern bool
+	Row        any
+}
+
+// Scan judges one table's stored values again, and stores the verdicts that have changed. It always takes the rejected keys.
+// It takes all keys if the table's rules have changed, or the judge needs every row.
+//
+// A key changes in one commit, which does not move the cursor. The first commit voids the record of the rules, and the last one
+// writes it. So any release can repeat a scan that was interrupted. The table's indexes must be built afterwards.
+type Scan struct {
+	m     *Migration
+	plan  *tablePlan
+	judge Judge
+	// refolds is true if the schema's class of change asks for the scan. It then reports its progress, and has the indexes built again.
+	refolds  bool
+	progress index.Progress
+	begun    bool // the record of the rules is void
+
+	forHook []string
+	// These count the rows that are served again, that are withheld, and that are served despite an invalid pattern.
+	recovered, withheld, excused int
+	firstWithheld                []byte // its rejection
+}
+
+// Run runs the scan. It returns the rejected keys whose newest value only the Apply hook may still refuse.
+func (s *Scan) Run(ctx context.Context, j Judge) (forHook []string, err error) {
+	s.judge = j
+	err = s.run(ctx)
+	s.log()
+	if errors.Is(err, store.ErrCorrupt) && !s.refolds && j.Serve == nil {
+		s.m.Log.Warn("fold: the store is damaged, so not all of its rows were checked", "table", s.progress.Table, "err", err)
+		return s.forHook, nil // what can be read is still served
+	}
+	if err != nil {
+		return nil, fmt.Errorf("check the stored rows of table %s: %w", s.progress.Table, err)
+	}
+	return s.forHook, nil
+}
+
+func (s *Scan) run(ctx context.Context) error {
+	for from := []byte(nil); ; {
+		keys, next, err := s.read(ctx, from)
+		if err != nil {
+			return err
+		}
+		if err := derive.Each(ctx, len(keys), func(i int) { s.decide(&keys[i]) }); err != nil {
+			return err
+		}
+		if err := s.commit(ctx, keys, next == nil); err != nil {
+			return err
+		}
+		s.report(keys)
+		if next == nil {
+			return nil
+		}
+		from = next
+	}
+}
+
+// checksAll reports whether the accepted values must be checked too.
+func (s *Scan) checksAll() bool { return s.refolds || s.plan.rulesChanged }
+
+// read returns the keys of one commit from a store key on, and the beginning of the next one or nil.
+func (s *Scan) read(ctx context.Context, from []byte) (keys []storedKey, next []byte, err error) {
+	t, all := &s.plan.table, s.checksAll() || s.judge.Serve != nil
+	bounds := store.WithPrefix(layout.RejectionPrefix(t.Codec.Schema.Prefix()))
+	if all {
+		bounds = t.Codec.Bounds(t.Codec.Schema.Prefix())
+	}
+	if from != nil {
+		bounds.Lower, keys = from, make([]storedKey, 0, s.m.BatchRows)
+	}
+	size := 0
+	err = store.Each(ctx, s.m.Store, bounds, func(it store.Iterator) (bool, error) {
+		key := store.NATSKey(it.Key())
+		if !t.Owns(key) {
+			return true, nil
+		}
+		if len(keys) == s.m.BatchRows || size >= index.BatchBytes {
+			next = bytes.Clone(it.Key())
+			return false, nil
+		}
+		value, err := it.Value()
+		if err != nil {
+			return false, err
+		}
+		var k storedKey
+		if all {
+			err = k.read(s.m.Store, key, bytes.Clone(value), nil)
+		} else {
+			err = k.read(s.m.Store, key, nil, bytes.Clone(value))
+		}
+		keys, size = append(keys, k), size+k.size
+		return true, err
+	})
+	return keys, next, err
+}
+
+// commit stores the verdicts that have changed.
+func (s *Scan) commit(ctx context.Context, keys []storedKey, last bool) (err error) {
+	var batch store.Batch
+	var reasons []store.Op
+	var added int64 // rejected keys
+	for i := range keys {
+		k := &keys[i]
+		if k.err != nil {
+			return k.err
+		}
+		if k.rejection == nil && k.failure != nil && s.plan.rulesChanged && !s.refolds {
+			s.plan.refoldOnRollback = true
+		}
+		added += k.addChange(&batch, s.plan.table.Codec.Schema.From == "")
+		if k.failure != nil && !bytes.Equal(k.failure, k.rejection) {
+			reasons = append(reasons, layout.RejectionOp(k.newest.Key, k.failure))
+		}
+	}
+	essential := len(batch.Ops) > 0 || last && (s.refolds || s.begun)
+	batch.Ops = append(batch.Ops, reasons...)
+	if added != 0 {
+		rejected, _, err := rowcodec.LoadCounter(s.m.Store, rowcodec.MetaRejected)
+		if err != nil {
+			return err
+		}
+		batch.Ops = append(batch.Ops, rowcodec.SetCounter(rowcodec.MetaRejected, rejected+uint64(added)))
+	}
+	if essential && !s.begun {
+		if batch.Ops, err = s.appendBegin(ctx, batch.Ops, last); err != nil {
+			return err
+		}
+		s.begun = true
+	}
+	if last && (s.begun || s.checksAll()) {
+		batch.Ops = append(batch.Ops, s.plan.records()...)
+		batch.Ops = append(batch.Ops, s.plan.rulesRecord())
+	}
+	if len(batch.Ops) == 0 {
+		return nil
+	}
+	err = s.m.Store.Apply(ctx, &batch, s.m.Store.Cursor())
+	if errors.Is(err, store.ErrDiskFull) && !essential {
+		return nil // the rows are right, so the node can start
+	}
+	return err
+}
+
+// appendBegin appends the ops that remove the row count, the index marks and the record of the rules. For a refold of several
+// commits they also mark the schema's record, which is what earlier versions look at.
+func (s *Scan) appendBegin(ctx context.Context, ops []store.Op, last bool) ([]store.Op, error) {
+	message := s.plan.message()
+	if s.refolds && !last {
+		ops = append(ops, s.plan.record(schema.Again(s.plan.stored, schema.AgainRefold)))
+	}
+	ops = append(ops,
+		store.Op{Key: store.MetaKey(rowcodec.MetaCount + message), Delete: true},
+		store.Op{Key: s.plan.rulesRecord().Key, Delete: true})
+	err := store.EachValue(ctx, s.m.Store, store.MetaKey(store.MetaIndex+message), func(key, _ []byte) error {
+		if of, _, ok := store.ParseIndexMark(key); ok && of == message {
+			ops = append(ops, store.Op{Key: bytes.Clone(key), Delete: true})
+		}
+		return nil
+	})
+	return ops, err
+}
+
+// report passes committed verdicts on, and counts them.
+func (s *Scan) report(keys []storedKey) {
+	for i := range keys {
+		k := &keys[i]
+		served := k.verdict == ServeNewest || k.verdict == ServeLastGood
+		if served && s.judge.Serve != nil {
+			s.judge.Serve(k.row)
+		}
+		if k.rejection == nil && k.failure != nil {
+			s.judge.Rejected(k.failure)
+		}
+		if k.askHook {
+			s.forHook = append(s.forHook, k.newest.Key)
+		}
+		switch {
+		case k.verdict == Withhold && k.failure != nil:
+			if s.withheld == 0 {
+				s.firstWithheld = k.failure
+			}
+			s.withheld++
+		case k.verdict == ServeLastGood && k.rejection == nil:
+			s.excused++
+		case k.verdict == ServeNewest && k.rejection != nil, served && k.withheld:
+			s.recovered++
+		}
+	}
+	s.progress.Done += uint64(len(keys))
+	if s.refolds && s.m.OnProgress != nil {
+		s.m.OnProgress(s.progress)
+	}
+}
+
+func (s *Scan) log() {
+	log := s.m.Log.With("table", s.progress.Table)
+	if s.recovered > 0 || s.checksAll() && s.progress.Done > 0 {
+		log.Info("fold: stored rows rechecked", "rows", s.progress.Done, "class", s.plan.verdict.Class.String(), "accepted_now", s.recovered)
+	}
+	if s.excused > 0 {
+		log.Warn("fold: stored rows have invalid patterns; this node still serves them, but a new node will not", "rows", s.excused,
+			"hint", "`fold get "+s.progress.Table+"` shows the error of each; correct or delete them")
+	}
+	if s.withheld > 0 {
+		log.Warn("fold: this program rejects stored rows that were served before", "rows", s.withheld, "first", s.judge.Describe(s.firstWithheld),
+			"hint", "the status page shows the errors; correct the rows or the program, and the next start tries them again")
+	}
+}

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/fold/restart"
+	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
@@ -137,7 +137,7 @@ func TestOwnedRowsGetANewBucketAfterAnEarlyCrash(t *testing.T) {
 	t.Parallel()
 	dir, js := tunnelStore(t, natstest.New(t), false)
 	for range 3 {
-		restart.Begin(dir) // a run that never ends
+		badrow.BeginStart(dir) // a run that never ends
 	}
 	db, err := fold.Open(bounded(t), js.Conn(), dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
 	must(t, err)

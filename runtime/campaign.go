@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/condition"
-	"github.com/typedfold/fold/internal/fold/firstfence"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/task"
@@ -185,7 +185,7 @@ func (c *candidate) awaitHead(ctx context.Context) error {
 // So the time counts from the opening of the watch that has passed the fence, and has usually passed long ago.
 func (c *candidate) awaitFence(ctx context.Context, fence uint64) error {
 	won := time.Now()
-	last, err := firstfence.Settle(ctx, c.Bucket, fence)
+	last, err := bucket.SettleFirstFence(ctx, c.Bucket, fence)
 	if err != nil {
 		return err
 	}

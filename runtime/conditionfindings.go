@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/condition"
-	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -55,7 +55,7 @@ func findHungWork(s *inspection) {
 	for _, e := range s.Elections {
 		if !e.WorkOverdueSince.IsZero() {
 			s.add("restart the process, and make each call of the work end with its context",
-				"the work of an ended term of election %s has not returned, so this node can't lead again", roles.Label(e.Name))
+				"the work of an ended term of election %s has not returned, so this node can't lead again", owners.ElectionLabel(e.Name))
 		}
 	}
 }
@@ -195,7 +195,7 @@ func findNoLeader(s *inspection) {
 		return
 	}
 	for _, e := range s.Elections {
-		name := roles.Label(e.Name)
+		name := owners.ElectionLabel(e.Name)
 		switch {
 		case e.WorkFailures >= manyFailures && s.now.Sub(e.WorkFailedAt) < maxVacancy:
 			s.add("the node resigns after each failure, and campaigns again",

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
@@ -156,7 +156,7 @@ func fenceBucket(ctx context.Context, b Bucket, token string) (uint64, error) {
 	if err != nil || !first {
 		return installed.Seq(), err
 	}
-	last, err := firstfence.Settle(ctx, fencer, installed.Seq())
+	last, err := bucket.SettleFirstFence(ctx, fencer, installed.Seq())
 	if err != nil {
 		return 0, &unsettledError{err}
 	}
@@ -166,14 +166,14 @@ func fenceBucket(ctx context.Context, b Bucket, token string) (uint64, error) {
 // awaitEarlierFence waits until the bucket's record, if it has one, holds against writers that have found none. The revision of the
 // next record is then exact. first is true if there is no record, so that the wait must follow the installation.
 func awaitEarlierFence(ctx context.Context, fencer kv.Fencer, token string) (first bool, err error) {
-	if _, waits := fencer.(firstfence.Bucket); !waits || token == "" { // the empty token admits those writers
+	if _, waits := fencer.(bucket.FenceBucket); !waits || token == "" { // the empty token admits those writers
 		return false, nil
 	}
 	seen, err := readFence(ctx, fencer, token)
 	if err != nil || !seen.Present {
 		return true, err
 	}
-	_, err = firstfence.Settle(ctx, fencer, 0)
+	_, err = bucket.SettleFirstFence(ctx, fencer, 0)
 	return false, err
 }
 
@@ -203,9 +203,9 @@ func installFence(ctx context.Context, fencer kv.Fencer, token string) (kv.Versi
 			return fencer.InstallFence(ctx, token)
 		}
 		if token != "" { // the settings may have changed since it was installed
-			err = firstfence.Check(ctx, fencer)
+			err = bucket.CheckFirstFence(ctx, fencer)
 		}
-		if errors.Is(err, firstfence.ErrAgesOut) {
+		if errors.Is(err, bucket.ErrAgesOut) {
 			return fencer.InstallFence(ctx, token)
 		}
 		if err != nil {
@@ -286,7 +286,7 @@ func fenceBackoff(ctx context.Context, op string, attempt int, last error) error
 // fencing is one writer's token and cached fence record. It is safe for concurrent use.
 type fencing struct {
 	token   string
-	absence firstfence.Absence // only without a token
+	absence bucket.FenceAbsence // only without a token
 
 	mu     sync.Mutex
 	known  protocol.FenceSeen // the record that holds the token
@@ -317,7 +317,7 @@ func (f *fencing) write(ctx context.Context, b Bucket, send func(ctx context.Con
 			return &NoFenceError{Bucket: b.Name(), Presented: f.token}
 		case protocol.FencedUnchecked:
 			err := f.absence.Send(ctx, func(ctx context.Context) error { return send(ctx, 0) })
-			if !errors.Is(err, firstfence.ErrReadAgain) {
+			if !errors.Is(err, bucket.ErrReadAgain) {
 				return err
 			}
 			moved = err

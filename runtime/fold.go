@@ -7,7 +7,6 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/fold/roles"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -33,7 +32,7 @@ type Fold struct {
 	fleet atomic.Pointer[FleetStatus]
 	taskOwner
 	// roles has the campaigns and sessions, for Status.
-	roles   roles.Board
+	roles   owners.Roles
 	keeping sync.Once // of keepHeartbeats
 
 	leaders leaders

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/fold/restart"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -19,10 +19,10 @@ import (
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
-// recovery is the part of a start that gets past a stored row on which the program fails. See package restart.
+// recovery is the part of a start that gets past a stored row on which the program fails. See package badrow.
 type recovery struct {
 	enabled bool
-	plan    restart.Plan
+	plan    badrow.StartPlan
 	// log is the bucket's state, if it was asked for and NATS has answered. The fold then catches up before Start returns.
 	log *kv.LogInfo
 	// ahead has the revisions of the values that Load hooks got from the bucket, by key. It is 0 for a removed row.
@@ -33,10 +33,10 @@ type recovery struct {
 
 // startRecovering is start for a fold that keeps retrying.
 func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
-	record := restart.Begin(b.store.Info().Path)
+	record := badrow.BeginStart(b.store.Info().Path)
 	b.recovery = recovery{enabled: true, plan: record.Before.Plan(), ahead: map[string]uint64{}}
 	if b.recovery.plan.CatchUp && b.reachLog(ctx, record.Before.Patience()) {
-		b.o.Logger.Info(restart.Waiting, "bucket", b.name)
+		b.o.Logger.Info(badrow.WaitingAtStart, "bucket", b.name)
 	}
 	f, err := b.start(ctx)
 	if err != nil {
@@ -68,7 +68,7 @@ func (b *Builder) reachLog(ctx context.Context, patience time.Duration) bool {
 		lazy.MustExist()
 	}
 	began := time.Now()
-	if info, ok := restart.Reach(ctx, b.bucket, patience); ok {
+	if info, ok := badrow.Reach(ctx, b.bucket, patience); ok {
 		b.recovery.log, b.recovery.waited = &info, time.Since(began)
 	}
 	return b.recovery.log != nil
@@ -91,7 +91,7 @@ func (b *Builder) runLoad(ctx context.Context, t *table, timer *follower.CallTim
 		}
 	}
 	failure := t.callLoad(ctx, snap, timer)
-	if failure == nil || !b.recovery.enabled || errors.Is(failure, store.ErrCorrupt) || !b.reachLog(ctx, restart.Limit) {
+	if failure == nil || !b.recovery.enabled || errors.Is(failure, store.ErrCorrupt) || !b.reachLog(ctx, badrow.StartLimit) {
 		return failure
 	}
 	ops, err := b.corrections(ctx, t, snap)
@@ -122,11 +122,11 @@ func (t *table) callLoad(ctx context.Context, g store.Getter, timer *follower.Ca
 	return err
 }
 
-// describeTable returns what package restart needs to compare a table's rows in snap with the bucket.
-func (b *Builder) describeTable(t *table, snap store.Snapshot) (restart.Table, error) {
+// describeTable returns what package badrow needs to compare a table's rows in snap with the bucket.
+func (b *Builder) describeTable(t *table, snap store.Snapshot) (badrow.Table, error) {
 	info, cursor := b.recovery.log, snap.Cursor()
 	audited := b.o.Repair.AuditEvery >= 0 && protocol.ListingTruth(info.Retention.Protocol(), cursor.SeenEvicting) == protocol.TruthYes
-	d := restart.Table{
+	d := badrow.Table{
 		Scope: b.o.Scope, Bounds: t.Bounds(t.Schema.Prefix()), Owns: t.owns,
 		Drops: t.drops(), AbsenceRemoves: t.drops() || audited, After: cursor.Revision(),
 	}
@@ -159,7 +159,7 @@ func (b *Builder) corrections(ctx context.Context, t *table, snap store.Snapshot
 	if err != nil {
 		return nil, err
 	}
-	changes, err := restart.Changes(ctx, b.bucket, snap, described)
+	changes, err := badrow.Changes(ctx, b.bucket, snap, described)
 	if err != nil {
 		return nil, err
 	}
@@ -186,11 +186,11 @@ func (r *recovery) catchUp(ctx context.Context, f *Fold) error {
 	if r.log == nil {
 		return nil
 	}
-	wait, stop := f.sink.timers.UntilSlowCall(ctx, restart.HookLimit)
+	wait, stop := f.sink.timers.UntilSlowCall(ctx, badrow.HookLimit)
 	defer stop()
 	if len(r.ahead) == 0 { // otherwise Load has failed on the stored rows, so the program is known to need newer ones
 		var cancel context.CancelFunc
-		wait, cancel = context.WithTimeout(wait, restart.Limit-r.waited)
+		wait, cancel = context.WithTimeout(wait, badrow.StartLimit-r.waited)
 		defer cancel()
 	} else if !f.follower.Status().Resumed {
 		_ = f.follower.WaitHydrated(wait) // checkAhead reports the state

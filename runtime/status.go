@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -195,7 +195,7 @@ func (f *Fold) fitness() Status {
 		}
 	}
 	s.Resumed, s.Closed, s.Fleet = v.Resumed, f.shut.Load(), f.fleet.Load()
-	s.Uncounted = s.Fleet != nil && s.Fleet.Strict && !served.Leased(s.Fleet.ReadyUntil, time.Now())
+	s.Uncounted = s.Fleet != nil && s.Fleet.Strict && !settle.Leased(s.Fleet.ReadyUntil, time.Now())
 	s.Starting, s.CatchingUp = v.Starting, v.CatchingUp
 	s.Settled, s.Unconfirmed = v.Settled, v.Unconfirmed
 	s.Projection = f.rebuilder != nil

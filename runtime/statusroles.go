@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/condition"
-	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/owners"
 )
 
 // ElectionStatus describes an election in which this node is a candidate. Its counts start when the node becomes one.
@@ -70,8 +70,8 @@ func (f *Fold) elections() (all []ElectionStatus) {
 func (f *Fold) addRoles(s *Status) {
 	for i := range s.Elections {
 		e := &s.Elections[i]
-		if bar := s.Barred(condition.Lead); bar != nil && e.Role != roles.Leader { // the campaign asks only when its claim is due
-			e.Role, e.Reason = roles.Unfit, bar.Finding.Text
+		if bar := s.Barred(condition.Lead); bar != nil && e.Role != owners.Leader { // the campaign asks only when its claim is due
+			e.Role, e.Reason = owners.Unfit, bar.Finding.Text
 		}
 	}
 	sum := f.roles.Sessions()

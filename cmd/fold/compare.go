@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/firstfence"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -74,7 +74,7 @@ func addTokenFlag(c *cobra.Command, token *string) {
 // fence returns the function through which a command writes, or an error if token is not the installed one. Its writes fail once
 // another token is installed, also if that is the bucket's first.
 func (x *pair) fence(ctx context.Context, token string) (plan.Fenced, error) {
-	var absence firstfence.Absence
+	var absence bucket.FenceAbsence
 	read := func(ctx context.Context) (uint64, error) {
 		began := time.Now()
 		s, err := readToken(ctx, x.bucket)
@@ -95,7 +95,7 @@ func (x *pair) fence(ctx context.Context, token string) (plan.Fenced, error) {
 		fence := first
 		for fence == 0 {
 			err := absence.Send(ctx, func(ctx context.Context) error { return send(ctx, 0) })
-			if !errors.Is(err, firstfence.ErrReadAgain) {
+			if !errors.Is(err, bucket.ErrReadAgain) {
 				return err
 			}
 			if fence, err = read(ctx); err != nil {

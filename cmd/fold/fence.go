@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/firstfence"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -174,7 +174,7 @@ func (p *program) warnOfLoss(ctx context.Context, b *natskv.Bucket) {
 	err := b.CheckFence(ctx)
 	no, unsupported := errors.AsType[*kv.UnsupportedError](err)
 	switch {
-	case errors.Is(err, firstfence.ErrAgesOut):
+	case errors.Is(err, bucket.ErrAgesOut):
 		fmt.Fprintf(p.Stderr, "warning: %v; install the token again with fold fence\n", err)
 	case unsupported && no.Setting != "Mirror": // a mirror shows the token of its origin
 		fmt.Fprintf(p.Stderr, "warning: %s; %s; then install the token again with fold fence\n", no.Detail, p.directAll(no.Hint()))

@@ -14,7 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/condition"
-	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	"github.com/typedfold/fold/runtime/foldhttp"
@@ -167,7 +167,7 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 	cli.Line(w, "  behind for", elapsed(f.BehindSince, now))
 	cli.Line(w, "  busy", busyText(f, now))
 	for _, e := range f.Elections {
-		cli.Line(w, "  election", roles.Label(e.Name)+": "+problem.Election(e))
+		cli.Line(w, "  election", owners.ElectionLabel(e.Name)+": "+problem.Election(e))
 	}
 	cli.Line(w, "  sessions", problem.Sessions(f.Sessions))
 	for _, r := range f.Reconcilers {

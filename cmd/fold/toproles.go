@@ -10,7 +10,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/node/problem"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
@@ -49,14 +49,14 @@ func electionsOf(nodes []fleet.Node) []*election {
 
 func (e *election) line(width int) string {
 	leader := "nobody"
-	if names := e.byRole[roles.Leader]; len(names) > 0 {
+	if names := e.byRole[owners.Leader]; len(names) > 0 {
 		leader = fit(names, width/2)
 	} else if e.health == healthy { // it is of an older release, is not selected, or did not answer
 		leader = "an unknown node"
 	}
-	name := ansi.Truncate(cli.Cell(roles.Label(e.name)), width/3, "…")
-	line := fmt.Sprintf("leader of %s: %s; %d on standby", name, leader, len(e.byRole[roles.Standby]))
-	if names := e.byRole[roles.Unfit]; len(names) > 0 {
+	name := ansi.Truncate(cli.Cell(owners.ElectionLabel(e.name)), width/3, "…")
+	line := fmt.Sprintf("leader of %s: %s; %d on standby", name, leader, len(e.byRole[owners.Standby]))
+	if names := e.byRole[owners.Unfit]; len(names) > 0 {
 		line += "; can't campaign: "
 		line += fit(names, width-ansi.StringWidth(line))
 	}
@@ -99,10 +99,10 @@ func (f fleetFrame) addRoles(width int, add func(h health, format string, args .
 func rolesCell(s *fold.Status) string {
 	names := map[string][]string{}
 	for _, e := range s.Elections {
-		names[e.Role] = append(names[e.Role], roles.Label(e.Name))
+		names[e.Role] = append(names[e.Role], owners.ElectionLabel(e.Name))
 	}
 	var parts []string
-	for _, role := range []string{roles.Leader, roles.Unfit, roles.Standby} {
+	for _, role := range []string{owners.Leader, owners.Unfit, owners.Standby} {
 		if len(names[role]) > 0 {
 			parts = append(parts, role+": "+fit(names[role], 20))
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -86,7 +86,7 @@ func followedLeader(info *jetstream.StreamInfo, elapsed time.Duration) string {
 			silences[i] = c.Replicas[i].Active
 		}
 	}
-	if !served.Followed(elapsed, silences) {
+	if !settle.Followed(elapsed, silences) {
 		return ""
 	}
 	return fmt.Sprint(c.Leader, " ", c.LeaderSince)
@@ -99,7 +99,7 @@ func (w *waiter) readHead(ctx context.Context) (kv.LogInfo, error) {
 		return end, err
 	}
 	last, err := w.next(ctx, end.Last, end.Last)
-	w.head = &served.Head{Log: end.Created.UnixNano(), Revision: end.Last, UnixNano: last.UnixNano}
+	w.head = &settle.Head{Log: end.Created.UnixNano(), Revision: end.Last, UnixNano: last.UnixNano}
 	w.report.Head, w.messages = end.Last, end.Messages
 	return end, err
 }

@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -153,7 +153,7 @@ func (w *waiter) completeOlder(ctx context.Context, nodes []*Node) error {
 // revision that a node has for the key.
 func (w *waiter) lacking(ctx context.Context, x write, nodes []*Node, held func(*Node) uint64) ([]*Node, error) {
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool {
-		return served.ShowsKey(w.head.Revision, held(n), protocol.ServingUnknown)
+		return settle.ShowsKey(w.head.Revision, held(n), protocol.ServingUnknown)
 	})
 	if len(nodes) == 0 {
 		return nil, nil
@@ -170,7 +170,7 @@ func (w *waiter) lacking(ctx context.Context, x write, nodes []*Node, held func(
 	answers, err := w.askEach(ctx, question{Kind: askServes, Writes: []write{last.write}}, nodes)
 	return slices.DeleteFunc(nodes, func(n *Node) bool {
 		a := answers[n.instance]
-		return a != nil && served.ShowsKey(w.head.Revision, held(n), a.Serving)
+		return a != nil && settle.ShowsKey(w.head.Revision, held(n), a.Serving)
 	}), err
 }
 

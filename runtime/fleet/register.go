@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/runtime/kv"
@@ -128,7 +128,7 @@ func (n *node) claim(ctx context.Context, retries int) error {
 func (n *node) write(ctx context.Context, key string, at uint64) error {
 	e := n.self
 	e.Every = n.interval()
-	leaseEnds := time.Now().Add(served.Lease(e.Every))
+	leaseEnds := time.Now().Add(settle.Lease(e.Every))
 	n.limitLease(leaseEnds) // the interval may have shrunk, and a write that fails may be stored
 	value, err := json.Marshal(e)
 	var v kv.Version

@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/fold/condition"
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/store/layout"
 	fold "github.com/typedfold/fold/runtime"
@@ -196,7 +196,7 @@ func (r *responder) answerServes(ctx context.Context, q request) {
 }
 
 // servesHead answers whether the node serves its part of everything up to a head.
-func (r *responder) servesHead(ctx context.Context, head served.Head) answer {
+func (r *responder) servesHead(ctx context.Context, head settle.Head) answer {
 	// The store is read before the status. If the fold adopts another log in between, the node then seems to be behind.
 	at, scope, unread := r.stored()
 	s := r.fold.Status()
@@ -212,7 +212,7 @@ func (r *responder) servesHead(ctx context.Context, head served.Head) answer {
 	}
 	at.Settled, at.Watching = s.Settled, s.WatchUp
 	at.Unconfirmed = at.Unconfirmed || s.Unconfirmed > 0
-	if served.Reached(head, at) {
+	if settle.Reached(head, at) {
 		if err := r.listRejected(ctx, &a.Node); err != nil {
 			return a
 		}
@@ -222,7 +222,7 @@ func (r *responder) servesHead(ctx context.Context, head served.Head) answer {
 		}
 		at.Rejects, at.Unconfirmed = len(a.Node.Rejected) > 0, at.Unconfirmed || again.Unconfirmed
 	}
-	a.Serving = served.Serves(head, at)
+	a.Serving = settle.Serves(head, at)
 	switch a.Serving {
 	case protocol.ServingRejected:
 		a.Node.RejectedKeys = max(s.RejectedKeys, uint64(len(a.Node.Rejected)))
@@ -233,7 +233,7 @@ func (r *responder) servesHead(ctx context.Context, head served.Head) answer {
 }
 
 // stored returns what the store knows of the node's place in the log, and its scope.
-func (r *responder) stored() (at served.Node, scope string, err error) {
+func (r *responder) stored() (at settle.Node, scope string, err error) {
 	if s := r.fold.Status().Stuck; s != nil && s.Part == fold.StuckCommit {
 		return at, "", errors.New("a commit hangs, so a read may hang too")
 	}

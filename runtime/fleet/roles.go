@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/owners"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -21,7 +21,7 @@ func (n *Node) addRoles(s *fold.Status) {
 	}
 	rank := func(e fold.ElectionStatus) int {
 		switch {
-		case e.Role == roles.Leader:
+		case e.Role == owners.Leader:
 			return 0
 		case !e.HasLeader:
 			return 1

@@ -32,7 +32,7 @@ type entry struct {
 	// ForgetAfter is the Member's. Every is the time until the next heartbeat, without jitter. Older releases write neither.
 	ForgetAfter time.Duration `json:"forget_after,omitempty"`
 	Every       time.Duration `json:"every,omitempty"`
-	// Strict is the Member's. The entry must then stay for as long as served.Protected says.
+	// Strict is the Member's. The entry must then stay for as long as settle.Protected says.
 	Strict bool `json:"strict,omitempty"`
 
 	key      string

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file keeps the lease of a strict node, which package served explains.
+// This file keeps the lease of a strict node, which package settle explains.
 
 // positionPoll is the pause between two looks at a node that has the head's revision, but no lease yet.
 const positionPoll = 250 * time.Millisecond
@@ -20,18 +20,18 @@ const positionPoll = 250 * time.Millisecond
 type lease struct {
 	// offered is the end of the lease that the present attempt's heartbeat can give. It is zero if none was stored.
 	offered time.Time
-	// unbroken is served.Beat.Unbroken.
+	// unbroken is settle.Beat.Unbroken.
 	unbroken bool
 }
 
 // lacksLease reports whether the node needs a heartbeat to be ready.
 func (n *node) lacksLease() bool {
-	return n.self.Strict && !served.Leased(n.status.ReadyUntil, time.Now())
+	return n.self.Strict && !settle.Leased(n.status.ReadyUntil, time.Now())
 }
 
 // limitLease makes the lease end by a time.
 func (n *node) limitLease(end time.Time) {
-	if served.Leased(n.status.ReadyUntil, end) {
+	if settle.Leased(n.status.ReadyUntil, end) {
 		n.status.ReadyUntil = end
 		n.fold.ReportFleet(n.status)
 	}
@@ -46,7 +46,7 @@ func (n *node) extendLease(ctx context.Context, pause time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, max(pause, beatTimeout))
 	defer cancel()
 	n.fold.ReportFleet(n.status) // the node has joined, even if it has to catch up
-	if served.GivesLease(served.Beat{Unbroken: n.lease.unbroken}) || n.catchUp(ctx) {
+	if settle.GivesLease(settle.Beat{Unbroken: n.lease.unbroken}) || n.catchUp(ctx) {
 		n.lease.unbroken, n.status.ReadyUntil, n.retry = true, n.lease.offered, time.Second
 		n.fold.ReportFleet(n.status)
 	}
@@ -62,7 +62,7 @@ func (n *node) catchUp(ctx context.Context) bool {
 		}
 		end, err = n.origin.confirmedEnd(ctx)
 	}
-	head := served.Head{Log: end.Created.UnixNano(), Revision: end.Last}
+	head := settle.Head{Log: end.Created.UnixNano(), Revision: end.Last}
 	for ; ctx.Err() == nil; sleep(ctx, positionPoll) {
 		if n.fold.WaitApplied(ctx, kv.Revision(head.Revision)) != nil {
 			continue
@@ -70,7 +70,7 @@ func (n *node) catchUp(ctx context.Context) bool {
 		at, _, err := n.stored()
 		s := n.fold.Status()
 		at.Settled, at.Watching, at.Unconfirmed = s.Settled, s.WatchUp, at.Unconfirmed || s.Unconfirmed > 0
-		if err == nil && served.GivesLease(served.Beat{Head: &head, Node: at}) {
+		if err == nil && settle.GivesLease(settle.Beat{Head: &head, Node: at}) {
 			return true
 		}
 	}
@@ -82,7 +82,7 @@ func (e entry) protectedFor(serverTime time.Time) time.Duration {
 	if !e.Strict {
 		return 0
 	}
-	return served.Protected(e.Every, cmp.Or(serverTime, time.Now()).Sub(e.written))
+	return settle.Protected(e.Every, cmp.Or(serverTime, time.Now()).Sub(e.written))
 }
 
 // outlastLeases waits until the entries may be removed. They were read at a time of the server, and at one of this process.

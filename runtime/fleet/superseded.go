@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 )
 
 // witnesses is how many nodes are asked what they received. Nodes with one scope receive nearly the same.
@@ -29,18 +29,18 @@ func (r *Report) hasRoomFor(revision uint64) bool {
 // explainGaps reports the revisions in the gaps that were users' writes, and empties the gaps. The nodes have reached the head.
 func (w *waiter) explainGaps(ctx context.Context, nodes []Node) error {
 	asked := pickWitnesses(nodes)
-	pagesToHead := w.head.Revision/served.PageRevisions + 1
-	remembered := (max(pagesToHead, served.Pages) - served.Pages) * served.PageRevisions // the first revision that nodes know
+	pagesToHead := w.head.Revision/settle.PageRevisions + 1
+	remembered := (max(pagesToHead, settle.Pages) - settle.Pages) * settle.PageRevisions // the first revision that nodes know
 	var pages map[string]*answer
 	var number uint64
 	for _, g := range w.gaps {
 		ownFollows := g.last < w.lastOwn
-		if !served.Superseded(served.NotReceived, ownFollows) {
+		if !settle.Superseded(settle.NotReceived, ownFollows) {
 			g.first = max(g.first, remembered)
 		}
 		for revision := g.first; revision <= g.last && w.report.hasRoomFor(revision); revision++ {
-			if revision >= remembered && (pages == nil || number != revision/served.PageRevisions) {
-				number = revision / served.PageRevisions
+			if revision >= remembered && (pages == nil || number != revision/settle.PageRevisions) {
+				number = revision / settle.PageRevisions
 				var err error
 				pages, err = w.askEach(ctx, question{Kind: askReceived, Page: number}, asked)
 				if err != nil {
@@ -48,7 +48,7 @@ func (w *waiter) explainGaps(ctx context.Context, nodes []Node) error {
 				}
 				asked = slices.DeleteFunc(asked, func(n *Node) bool { return pages[n.instance] == nil })
 			}
-			if served.Superseded(receiptAt(pages, revision), ownFollows) {
+			if settle.Superseded(receiptAt(pages, revision), ownFollows) {
 				w.report.supersede(revision)
 			}
 		}
@@ -57,13 +57,13 @@ func (w *waiter) explainGaps(ctx context.Context, nodes []Node) error {
 	return nil
 }
 
-func receiptAt(pages map[string]*answer, revision uint64) served.Receipt {
+func receiptAt(pages map[string]*answer, revision uint64) settle.Receipt {
 	for _, a := range pages {
-		if r := a.Received.At(revision); r != served.NotReceived {
+		if r := a.Received.At(revision); r != settle.NotReceived {
 			return r
 		}
 	}
-	return served.NotReceived
+	return settle.NotReceived
 }
 
 // pickWitnesses returns the nodes to ask, with as many different scopes as there is room for.

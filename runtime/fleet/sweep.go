@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -117,8 +117,8 @@ func (n *node) overdue(ctx context.Context, info *jetstream.StreamInfo) (entries
 }
 
 // silence returns what the entry and the roster's state show by themselves.
-func (e entry) silence(info *jetstream.StreamInfo) served.Silence {
-	return served.Silence{
+func (e entry) silence(info *jetstream.StreamInfo) settle.Silence {
+	return settle.Silence{
 		ForgetAfter: e.ForgetAfter,
 		Every:       cmp.Or(e.Every, pace.Interval(minHeartbeat, pace.Heartbeat, int(info.State.NumSubjects))),
 		Second:      e.key == e.secondKey(),
@@ -127,11 +127,11 @@ func (e entry) silence(info *jetstream.StreamInfo) served.Silence {
 }
 
 // removeIfExpired completes s if it may be that of an expired entry, and acts on it.
-func (n *node) removeIfExpired(ctx context.Context, e entry, s served.Silence) (removed bool, err error) {
+func (n *node) removeIfExpired(ctx context.Context, e entry, s settle.Silence) (removed bool, err error) {
 	if e.marker {
 		return n.roster.remove(ctx, e, n.created)
 	}
-	if !served.Expired(s) {
+	if !settle.EntryExpired(s) {
 		return false, nil
 	}
 	if s.Second { // if the process that had the name has left, this is the node's only entry
@@ -147,7 +147,7 @@ func (n *node) removeIfExpired(ctx context.Context, e entry, s served.Silence) (
 	if nc := n.js.Conn(); !nc.IsConnected() || nc.Stats().Reconnects != n.swept.reconnects { // the answer may be lost
 		s.Reachable = 0
 	}
-	if !served.Expired(s) {
+	if !settle.EntryExpired(s) {
 		return false, nil
 	}
 	return n.roster.remove(ctx, e, n.created)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/side"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -236,7 +236,7 @@ type waiter struct {
 	report *Report
 
 	from     position     // of the bucket before the caller's writes
-	head     *served.Head // nil for Wait
+	head     *settle.Head // nil for Wait
 	messages uint64       // in the log at the head
 	key      string       // of the caller's write, if known
 	current  bool

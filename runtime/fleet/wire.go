@@ -12,7 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -58,7 +58,7 @@ type question struct {
 	Writes []write  `json:"writes,omitempty"`
 	Keys   []string `json:"keys,omitempty"`
 	// Head asks about everything up to it. An older release ignores it, and answers without OnHead.
-	Head *served.Head `json:"head,omitempty"`
+	Head *settle.Head `json:"head,omitempty"`
 	// Page is the number of a page of receipts.
 	Page uint64 `json:"page,omitempty"`
 	// Cut leaves out the rows with a higher revision.
@@ -95,7 +95,7 @@ type answer struct {
 	ShowsServed bool `json:"shows_served,omitempty"`
 	// HaltedAt is the revision of Node.Key if the fold has stopped because it rejected that value.
 	HaltedAt uint64      `json:"halted_at,omitempty"`
-	Received served.Page `json:"received,omitempty"`
+	Received settle.Page `json:"received,omitempty"`
 	// Working means that the answer follows, and Failed that the node is busy or can't read its store.
 	Working bool `json:"working,omitempty"`
 	Failed  bool `json:"failed,omitempty"`

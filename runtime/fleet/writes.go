@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -30,7 +30,7 @@ func (w *waiter) messageOf(e kv.Entry) message {
 		return message{}
 	}
 	x := write{Key: e.Key, Log: w.from.log, Revision: e.Version.Seq(), UnixNano: e.UnixNano, Removes: e.Op != kv.OpPut}
-	return message{x, served.ReceiptOf(&e.Update) == served.UserWrite}
+	return message{x, settle.ReceiptOf(&e.Update) == settle.UserWrite}
 }
 
 func rewoundTo(last uint64) error {

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	fold "github.com/typedfold/fold/runtime"
@@ -28,7 +28,7 @@ func newPage() *statuspage.Page {
 		"outcome":    outcome,
 		"seconds":    wholeSeconds,
 		"election":   problem.Election,
-		"label":      roles.Label,
+		"label":      owners.ElectionLabel,
 		"sessions":   problem.Sessions,
 		"reconciler": problem.Reconciler,
 	})

@@ -1,7 +1,7 @@
 package foldprom
 
 import (
-	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/owners"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -19,13 +19,13 @@ type electionSum struct {
 func sumElections(all []fold.ElectionStatus) map[string]electionSum {
 	sums := map[string]electionSum{}
 	for i, e := range all {
-		label := roles.Label(e.Name)
+		label := owners.ElectionLabel(e.Name)
 		if i >= maxElections {
 			label = otherElections
 		}
 		sum := sums[label]
-		sum.leading += flag(e.Role == roles.Leader)
-		sum.unfit += flag(e.Role == roles.Unfit)
+		sum.leading += flag(e.Role == owners.Leader)
+		sum.unfit += flag(e.Role == owners.Unfit)
 		sum.vacant += flag(!e.HasLeader)
 		sum.terms += float64(e.Terms)
 		sum.failures += float64(e.WorkFailures)

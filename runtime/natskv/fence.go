@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -267,7 +267,7 @@ func (b *Bucket) CheckFence(ctx context.Context) error {
 		return err
 	}
 	if config.MaxAge > 0 && stored.msg.Seq != 0 && first(stored.header, headerTTL) != ttlNever {
-		return fmt.Errorf("bucket %q: %w", b.name, firstfence.ErrAgesOut)
+		return fmt.Errorf("bucket %q: %w", b.name, bucket.ErrAgesOut)
 	}
 	return nil
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // This file has both sides of a bucket's first fence: the writes that rely on finding no record, and the wait for them.
 
-var _ firstfence.Bucket = (*Bucket)(nil)
+var _ bucket.FenceBucket = (*Bucket)(nil)
 
 // noRecord replaces the revision of the fence record in a write that expects the bucket to have none.
 const noRecord = ^uint64(0)
@@ -26,7 +26,7 @@ const headerSettled = "Fold-Settled"
 
 // fenceToExpect returns fence, or noRecord for a write that has found no record over a slow link.
 func (b *Bucket) fenceToExpect(ctx context.Context, fence uint64) (uint64, error) {
-	read, _ := firstfence.ReadOf(ctx)
+	read, _ := bucket.FenceReadOf(ctx)
 	if !read.SlowLink {
 		return fence, nil
 	}
@@ -45,12 +45,12 @@ func (b *Bucket) fenceToExpect(ctx context.Context, fence uint64) (uint64, error
 	return noRecord, nil
 }
 
-// checkInTime returns firstfence.ErrReadAgain if an unchecked write would be sent too long after the read that it relies on.
+// checkInTime returns bucket.ErrReadAgain if an unchecked write would be sent too long after the read that it relies on.
 // Without a connection, the client would keep the message until it has one.
 func (b *Bucket) checkInTime(ctx context.Context) error {
-	read, ok := firstfence.ReadOf(ctx)
+	read, ok := bucket.FenceReadOf(ctx)
 	if ok && !read.SlowLink && (read.Expired() || b.api.nc.IsReconnecting()) {
-		return firstfence.ErrReadAgain
+		return bucket.ErrReadAgain
 	}
 	return nil
 }
@@ -61,10 +61,10 @@ func (b *Bucket) checkCommitInTime(ctx context.Context) error {
 	if b.checkInTime(ctx) == nil {
 		return nil
 	}
-	read := firstfence.Read{Began: time.Now()}
+	read := bucket.FenceRead{Began: time.Now()}
 	_, found, err := b.entry(ctx, kv.FenceKey(0))
 	if err == nil && (found || read.Expired()) {
-		return firstfence.ErrReadAgain
+		return bucket.ErrReadAgain
 	}
 	return err
 }
@@ -99,7 +99,7 @@ func (b *Bucket) readStoredFence(ctx context.Context) (s storedFence, err error)
 
 // settled returns how much longer unchecked writes may arrive. If that is 0, none of them is above last.
 func (s storedFence) settled() (last uint64, remaining time.Duration) {
-	var record firstfence.Record
+	var record bucket.FenceRecord
 	if s.msg.Seq != 0 {
 		record.Age = s.info.TimeStamp.Sub(s.msg.Time)
 	}
@@ -108,7 +108,7 @@ func (s storedFence) settled() (last uint64, remaining time.Duration) {
 	if !record.Settled {
 		last = s.info.State.LastSeq
 	}
-	return last, firstfence.Remaining(record)
+	return last, bucket.FenceRemaining(record)
 }
 
 // SettleFence waits until the installed token also holds against writers that have found no fence record, which takes six
@@ -117,7 +117,7 @@ func (s storedFence) settled() (last uint64, remaining time.Duration) {
 func (b *Bucket) SettleFence(ctx context.Context) (kv.Version, error) {
 	last, err := b.settleFence(ctx)
 	if err != nil {
-		return kv.Version{}, fmt.Errorf("wait for writers that have not seen the first fence, up to %v: %w", firstfence.Settles, err)
+		return kv.Version{}, fmt.Errorf("wait for writers that have not seen the first fence, up to %v: %w", bucket.FenceSettles, err)
 	}
 	return kv.Revision(last), nil
 }

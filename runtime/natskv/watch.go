@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/fold/eviction"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/pullbudget"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -65,7 +65,7 @@ type watch struct {
 
 	// Safe for any goroutine.
 	puller         *pullbudget.Puller
-	risk           eviction.Risk
+	risk           bucket.EvictionRisk
 	nodes          atomic.Int64                // the log's consumers, as last read
 	offered        atomic.Pointer[mark]        // the log's head, as another caller read it
 	clock          atomic.Pointer[serverClock] // as last read

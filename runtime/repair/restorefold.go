@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/eviction"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -46,7 +46,7 @@ func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote stor
 		change := Change{Update: u, Expect: rows.version}
 		if unseen, err := x.unseen(u.Key, local, remote); err != nil {
 			return err
-		} else if unseen && eviction.KeepsDoubtfulRow(kv.Op(rows.flags)) {
+		} else if unseen && bucket.KeepsDoubtfulRow(kv.Op(rows.flags)) {
 			change.Update, change.Note = kv.Update{Key: u.Key}, NoteUnconfirmed
 		}
 		if err := c.add(ctx, change); err != nil {

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/eviction"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -100,7 +100,7 @@ func (d *difference) sift(ctx context.Context, fetched Manifest, remote store.Ge
 
 // noteRevived adds the current key of a listing to d.revived, if it belongs there. The watch delivers a marker after cursor.
 func (d *difference) noteRevived(listed *sortedKeys, cursor kv.Cursor, remote store.Getter) error {
-	if eviction.KeepsDoubtfulRow(listed.op) || listed.seq > cursor.Revision() {
+	if bucket.KeepsDoubtfulRow(listed.op) || listed.seq > cursor.Revision() {
 		return nil
 	}
 	key := store.NATSKey(dataKey(listed.key))

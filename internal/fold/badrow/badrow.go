@@ -1,5 +1,7 @@
 // Package badrow finds the event on which a table's Apply hook fails, and decides when the fold may go on without it. That is
-// when the bucket has replaced the value. The package does no I/O, and the models call it too.
+// when the bucket has replaced the value. That part does no I/O, and the models call it too.
+//
+// [BeginStart] ends the crash loop of a program that fails on a row which is already stored.
 package badrow
 
 // Event describes one change of a row in a flush.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/eviction"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -30,7 +30,7 @@ type logState struct {
 
 	latest  atomic.Pointer[reading]              // of this log; never nil
 	markers atomic.Pointer[protocol.MarkerRules] // as last read
-	risk    eviction.Risk                        // since the last watch opened, and on until the next does
+	risk    bucket.EvictionRisk                  // since the last watch opened, and on until the next does
 
 	mu       sync.Mutex
 	identity kv.LogIdentity // its slice is replaced, never written to

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/fold/task"
-	"github.com/typedfold/fold/internal/fold/whole"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -54,7 +54,7 @@ type Status struct {
 	Resumable bool
 
 	watch         *reading      // of the open watch, or nil
-	whole         *whole.Watch  // that watch, unless it is of a stream
+	whole         *settle.Watch // that watch, unless it is of a stream
 	refusedPermit repair.Permit // the one that the refused repair had, while Resumable
 	flushed       uint64        // ID of the last committed batch
 	startAudit    startAuditState

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/expiry"
 	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/runtime/kv"
@@ -35,7 +34,7 @@ const (
 
 // sweeper holds the state that the sweeps of successive watches share.
 type sweeper struct {
-	rows *expiry.Index
+	rows *expiryIndex
 	turn chan struct{} // held by the one goroutine that sweeps
 }
 
@@ -45,7 +44,7 @@ func newSweeper(cfg *Config) *sweeper {
 		return nil
 	}
 	mirrored := func(key string) bool { return scope.Contains(key) && tables.Kind(key) == protocol.RowMirrored }
-	return &sweeper{rows: expiry.New(cfg.Store, cfg.MirroredKeys, mirrored), turn: make(chan struct{}, 1)}
+	return &sweeper{rows: newExpiryIndex(cfg.Store, cfg.MirroredKeys, mirrored), turn: make(chan struct{}, 1)}
 }
 
 // startSweeping is called when a watch has caught up. It reports whether the fold is hydrated only after the first sweep, since
@@ -173,7 +172,7 @@ func (f *Follower) sweep(ow *openWatch, r *reading) error {
 	}
 }
 
-func (f *Follower) goneRows(ow *openWatch, info kv.LogInfo, n int) (rows []expiry.Row, applied uint64, err error) {
+func (f *Follower) goneRows(ow *openWatch, info kv.LogInfo, n int) (rows []expiryRow, applied uint64, err error) {
 	applied = f.cfg.Store.Cursor().Revision()
 	rows, err = f.sweeper.rows.Gone(ow.ctx, seenAt(info, applied), info.Retention.MaxAge.Nanoseconds(), n)
 	return rows, applied, err
@@ -181,7 +180,7 @@ func (f *Follower) goneRows(ow *openWatch, info kv.LogInfo, n int) (rows []expir
 
 // removeGone removes the rows that info shows to be gone. Unless that is sure, it reads their keys first.
 func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
-	for previous := []expiry.Row(nil); ; {
+	for previous := []expiryRow(nil); ; {
 		audited := !f.Status().mirrorDoubted // before the rows: an audit may record their TTLs meanwhile
 		rows, applied, err := f.goneRows(ow, info, f.cfg.Repair.Chunk)
 		if err != nil || slices.Equal(rows, previous) {
@@ -189,7 +188,7 @@ func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
 		}
 		previous = rows
 		var changes []repair.Change
-		var unsure []expiry.Row
+		var unsure []expiryRow
 		for _, r := range rows {
 			// Until the TTLs are recorded, a row that seems to be past the max age may have the TTL "never".
 			unrecorded := r.Revision >= info.First && !audited
@@ -210,7 +209,7 @@ func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
 }
 
 // reread returns the changes that make rows agree with the last messages of their keys.
-func (f *Follower) reread(ctx context.Context, rows []expiry.Row, applied uint64) ([]repair.Change, error) {
+func (f *Follower) reread(ctx context.Context, rows []expiryRow, applied uint64) ([]repair.Change, error) {
 	parts := slices.Collect(slices.Chunk(rows, max(sweepReaders, len(rows)/sweepReaders)))
 	changes, errs := make([][]repair.Change, len(parts)), make([]error, len(parts))
 	var readers sync.WaitGroup

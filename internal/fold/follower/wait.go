@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/whole"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/repair"
@@ -78,7 +78,7 @@ func (f *Follower) WaitFor(ctx context.Context, rev uint64, check func(*Status) 
 			s.whole.Settle(rev)
 		}
 		if asking && again == nil {
-			again = time.After(backoff.Double(remindFirst, reminders, whole.WantLasts/2))
+			again = time.After(backoff.Double(remindFirst, reminders, settle.WantLasts/2))
 		}
 		select {
 		case <-advanced:

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -49,8 +49,8 @@ func (e *election) checkElectable(ctx context.Context) error {
 	if err := e.beats.do(ctx, func(kv.Bucket) error { return nil }); err != nil {
 		return err
 	}
-	err := firstfence.Check(ctx, b)
-	if errors.Is(err, firstfence.ErrAgesOut) { // a claim stores a new record
+	err := bucket.CheckFirstFence(ctx, b)
+	if errors.Is(err, bucket.ErrAgesOut) { // a claim stores a new record
 		return nil
 	}
 	return err

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/roles"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/sys/elect"
 )
@@ -30,7 +29,7 @@ type Candidate struct {
 	Applied func(ctx context.Context, revision uint64) error
 	Tasks   *task.Group
 	Wakers  *Wakers
-	Role    *roles.Campaign
+	Role    *CampaignRole
 	Log     *slog.Logger
 }
 

@@ -23,9 +23,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/task"
-	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -52,7 +51,7 @@ type Tables struct {
 	Delete func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error)
 	Log    *slog.Logger
 	Tasks  *task.Group
-	Roles  *roles.Board
+	Roles  *Roles
 	// Local is the node's fold.
 	Local Local
 
@@ -79,7 +78,7 @@ func (t *Tables) LogChanged() {
 // WatchOpened records that the fold follows the bucket as it is now. After LogChanged, every session is then lost.
 func (t *Tables) WatchOpened(info kv.LogInfo) {
 	t.watched.Store(&info)
-	t.revivals.noteNewWatch(trim.LogOf(t.Bucket))
+	t.revivals.noteNewWatch(bucket.TrimLogOf(t.Bucket))
 	changes := t.changes.Load()
 	changed := t.followed.Swap(changes) != changes
 	for s := range t.open.Range {

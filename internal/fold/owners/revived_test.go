@@ -3,11 +3,11 @@ package owners
 import (
 	"testing"
 
-	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/bucket"
 )
 
 type logOfRun struct {
-	trim.Log
+	bucket.TrimLog
 	run string
 }
 

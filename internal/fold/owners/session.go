@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/roles"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
@@ -47,7 +46,7 @@ type Session struct {
 	beats  heartbeats
 	last   receipt // of the latest heartbeat; it belongs to keep
 	hold   hold
-	role   *roles.Session
+	role   *SessionRole
 	// register writes the rows. It may be nil. again asks for a call.
 	register func(context.Context) error
 	again    chan struct{}

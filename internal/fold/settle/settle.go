@@ -1,5 +1,5 @@
 // Package settle decides up to which revision the reads of a fold are complete, and up to which they must be for Sync. Its
-// functions are pure, and the models call them too.
+// decisions are pure functions, which the models call too. [Watch] applies them to a fold, and [Serves] to a wait for the fleet.
 //
 // A bucket keeps only the last message of a key. So a watch skips a write that is overwritten before its delivery, and the
 // cursor passes that write while the newer value is still on its way. A revision is settled when the rows show every write up

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/fold/owners"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -20,9 +20,9 @@ func Election(e fold.ElectionStatus) string {
 		leader = "another node leads"
 	}
 	switch e.Role {
-	case roles.Leader:
+	case owners.Leader:
 		return "this node leads"
-	case roles.Unfit:
+	case owners.Unfit:
 		return leader + "; this node can't campaign: " + firstLine(e.Reason)
 	}
 	return leader + "; this node stands by"

@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
@@ -72,13 +72,13 @@ func TestRestartAfterMarkersWereRemoved(t *testing.T) {
 // unchecked is a log whose state a node can't read, so that its late gaps stay.
 type unchecked struct{ *kvtest.Log }
 
-func (unchecked) Trimmer() trim.Log { return noState{} }
+func (unchecked) Trimmer() bucket.TrimLog { return noState{} }
 
-type noState struct{ trim.Log }
+type noState struct{ bucket.TrimLog }
 
-func (noState) LocalState(ctx context.Context) (trim.Bucket, error) {
+func (noState) LocalState(ctx context.Context) (bucket.TrimState, error) {
 	<-ctx.Done()
-	return trim.Bucket{}, ctx.Err()
+	return bucket.TrimState{}, ctx.Err()
 }
 
 func TestLateGapOutlastsARestart(t *testing.T) {

@@ -16,12 +16,12 @@ import (
 
 // lateReplies is a bucket that serves requests at once, and delays the replies to reads and to updates.
 type lateReplies struct {
-	bucket
+	fullBucket
 	reads, updates *atomic.Int64
 }
 
 func (l lateReplies) Entry(ctx context.Context, key string) (kv.Entry, error) {
-	e, err := l.bucket.Entry(ctx, key)
+	e, err := l.fullBucket.Entry(ctx, key)
 	if late := backoff.Sleep(ctx, time.Duration(l.reads.Load())); late != nil {
 		return kv.Entry{}, late
 	}
@@ -29,7 +29,7 @@ func (l lateReplies) Entry(ctx context.Context, key string) (kv.Entry, error) {
 }
 
 func (l lateReplies) Update(ctx context.Context, key string, value []byte, at kv.Version, o kv.PutOptions) (kv.Version, error) {
-	v, err := l.bucket.Update(ctx, key, value, at, o)
+	v, err := l.fullBucket.Update(ctx, key, value, at, o)
 	if late := backoff.Sleep(ctx, time.Duration(l.updates.Load())); late != nil {
 		return kv.Version{}, errors.Join(kv.ErrOutcomeUnknown, late)
 	}
@@ -37,11 +37,11 @@ func (l lateReplies) Update(ctx context.Context, key string, value []byte, at kv
 }
 
 func (l lateReplies) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
-	b, err := l.bucket.Heartbeats(ctx, create)
+	b, err := l.fullBucket.Heartbeats(ctx, create)
 	if err != nil {
 		return nil, err
 	}
-	return lateReplies{b.(bucket), l.reads, l.updates}, nil
+	return lateReplies{b.(fullBucket), l.reads, l.updates}, nil
 }
 
 func TestHeartbeatsAreStoredWhileRepliesAreLate(t *testing.T) {

@@ -143,7 +143,7 @@ func TestNamedLeaderReadsWhatPrecededItsClaim(t *testing.T) {
 const longTTL = 10 * time.Minute
 
 // awaitWatches waits until the heartbeat bucket has n watches.
-func awaitWatches(t *testing.T, b bucket, n int) {
+func awaitWatches(t *testing.T, b fullBucket, n int) {
 	t.Helper()
 	beats := must(b.Heartbeats(bounded(t), false))
 	eventually(t, patience, "the candidates watch", func() bool { return must(beats.Info(bounded(t))).Consumers == n })

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
@@ -56,7 +56,7 @@ func lastRow(t *testing.T, url string) uint64 {
 func writeAsOlderRelease(t *testing.T, b *natskv.Bucket) {
 	pace := time.NewTicker(20 * time.Millisecond)
 	defer pace.Stop()
-	for began := time.Now(); time.Since(began) < firstfence.OlderSendWithin; <-pace.C {
+	for began := time.Now(); time.Since(began) < bucket.OlderSendWithin; <-pace.C {
 		if _, err := b.Put(bounded(t), "policy.older", nil, kv.PutOptions{}); err != nil {
 			t.Error(err)
 		}
@@ -125,7 +125,7 @@ func TestOnlyTheFirstFenceWaits(t *testing.T) {
 	t.Parallel()
 	b := openBucket(t, natstest.NewCluster(t, 3).Servers[0].URL(), "control", natskv.BucketConfig{Replicas: 3})
 	quickly := func(token string) {
-		ctx, cancel := context.WithTimeout(t.Context(), firstfence.Settles-time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), bucket.FenceSettles-time.Second)
 		defer cancel()
 		last, err := fold.Fence(ctx, b, token)
 		if err != nil || last.Seq() != must(b.Info(ctx)).Last {
@@ -149,7 +149,7 @@ func TestFirstFenceStopsAWriteOnASlowLink(t *testing.T) {
 	var writers sync.WaitGroup
 	for kind, write := range tokenlessWrites {
 		far, link := openOverSlowLink(t, url)
-		link.setDelay(firstfence.SendWithin)
+		link.setDelay(bucket.SendWithin)
 		wait, release := link.holdAt(t, "policy.late")
 		waits, releases = append(waits, wait), append(releases, release)
 		writers.Go(func() {
@@ -223,7 +223,7 @@ func TestServersTakeWritesOverASlowLink(t *testing.T) {
 		row := &ownedv1.Policy{Id: "p"}
 		must(near.Put(bounded(t), row))
 		far, link := openOverSlowLink(t, url)
-		link.setDelay(firstfence.SendWithin)
+		link.setDelay(bucket.SendWithin)
 		w := ownedv1fold.NewPolicyWriter(far)
 		at, err := w.Put(bounded(t), row)
 		check(t, err)

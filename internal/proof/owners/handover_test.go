@@ -147,20 +147,20 @@ func TestNodeThatCannotApplyDoesNotLead(t *testing.T) {
 
 // watchedBucket is a bucket whose heartbeats report a number of consumers.
 type watchedBucket struct {
-	bucket
+	fullBucket
 	consumers int
 }
 
 func (b watchedBucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
-	beats, err := b.bucket.Heartbeats(ctx, create)
+	beats, err := b.fullBucket.Heartbeats(ctx, create)
 	if err != nil {
 		return nil, err
 	}
-	return watchedBucket{beats.(bucket), b.consumers}, nil
+	return watchedBucket{beats.(fullBucket), b.consumers}, nil
 }
 
 func (b watchedBucket) Info(ctx context.Context) (kv.LogInfo, error) {
-	info, err := b.bucket.Info(ctx)
+	info, err := b.fullBucket.Info(ctx)
 	info.Consumers = b.consumers
 	return info, err
 }

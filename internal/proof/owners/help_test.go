@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/owners"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
@@ -57,7 +57,7 @@ func eventually(t *testing.T, limit time.Duration, what string, ok func() bool) 
 	}
 }
 
-type bucket interface {
+type fullBucket interface {
 	kv.Bucket
 	kv.Batcher
 	kv.Coordinator
@@ -100,7 +100,7 @@ func (f *faults) hold(matches func(op, key string) bool) (release func()) {
 
 // link is a bucket behind faults. Open watches keep delivering.
 type link struct {
-	bucket
+	fullBucket
 	*faults
 }
 
@@ -112,49 +112,49 @@ func through[T any](ctx context.Context, f *faults, op, key string, send func(co
 }
 
 func (l link) Info(ctx context.Context) (kv.LogInfo, error) {
-	return through(ctx, l.faults, "info", "", l.bucket.Info)
+	return through(ctx, l.faults, "info", "", l.fullBucket.Info)
 }
 
 func (l link) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
-	return through(ctx, l.faults, "read fence", "", l.bucket.FenceRecord)
+	return through(ctx, l.faults, "read fence", "", l.fullBucket.FenceRecord)
 }
 
 func (l link) Entry(ctx context.Context, key string) (kv.Entry, error) {
-	return through(ctx, l.faults, "entry", key, func(ctx context.Context) (kv.Entry, error) { return l.bucket.Entry(ctx, key) })
+	return through(ctx, l.faults, "entry", key, func(ctx context.Context) (kv.Entry, error) { return l.fullBucket.Entry(ctx, key) })
 }
 
 func (l link) Put(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
-	return through(ctx, l.faults, "put", key, func(ctx context.Context) (kv.Version, error) { return l.bucket.Put(ctx, key, value, o) })
+	return through(ctx, l.faults, "put", key, func(ctx context.Context) (kv.Version, error) { return l.fullBucket.Put(ctx, key, value, o) })
 }
 
 func (l link) Update(ctx context.Context, key string, value []byte, at kv.Version, o kv.PutOptions) (kv.Version, error) {
-	return through(ctx, l.faults, "update", key, func(ctx context.Context) (kv.Version, error) { return l.bucket.Update(ctx, key, value, at, o) })
+	return through(ctx, l.faults, "update", key, func(ctx context.Context) (kv.Version, error) { return l.fullBucket.Update(ctx, key, value, at, o) })
 }
 
 func (l link) Delete(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error) {
-	return through(ctx, l.faults, "delete", key, func(ctx context.Context) (kv.Version, error) { return l.bucket.Delete(ctx, key, o) })
+	return through(ctx, l.faults, "delete", key, func(ctx context.Context) (kv.Version, error) { return l.fullBucket.Delete(ctx, key, o) })
 }
 
 func (l link) ReplaceFence(ctx context.Context, token string, after uint64) (kv.Version, error) {
-	return through(ctx, l.faults, "claim", "", func(ctx context.Context) (kv.Version, error) { return l.bucket.ReplaceFence(ctx, token, after) })
+	return through(ctx, l.faults, "claim", "", func(ctx context.Context) (kv.Version, error) { return l.fullBucket.ReplaceFence(ctx, token, after) })
 }
 
-func (l link) CheckFence(ctx context.Context) error { return firstfence.Check(ctx, l.bucket) }
+func (l link) CheckFence(ctx context.Context) error { return bucket.CheckFirstFence(ctx, l.fullBucket) }
 
 func (l link) SettleFence(ctx context.Context) (kv.Version, error) {
-	last, err := firstfence.Settle(ctx, l.bucket, 0)
+	last, err := bucket.SettleFirstFence(ctx, l.fullBucket, 0)
 	return kv.Revision(last), err
 }
 
 func (l link) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
-	b, err := through(ctx, l.faults, "open", "", func(ctx context.Context) (kv.Bucket, error) { return l.bucket.Heartbeats(ctx, create) })
+	b, err := through(ctx, l.faults, "open", "", func(ctx context.Context) (kv.Bucket, error) { return l.fullBucket.Heartbeats(ctx, create) })
 	if err != nil {
 		return nil, err
 	}
 	if to, ok := b.(owners.Bounded); ok {
-		return boundedLink{link{b.(bucket), l.faults}, to}, nil
+		return boundedLink{link{b.(fullBucket), l.faults}, to}, nil
 	}
-	return link{b.(bucket), l.faults}, nil
+	return link{b.(fullBucket), l.faults}, nil
 }
 
 // node is a fold of the bucket "tunnels" or "control".
@@ -169,7 +169,7 @@ type node struct {
 	storePath string
 }
 
-func startNode(t *testing.T, b bucket, options ...fold.Options) *node {
+func startNode(t *testing.T, b fullBucket, options ...fold.Options) *node {
 	t.Helper()
 	n := &node{t: t, faults: new(faults), storePath: filepath.Join(t.TempDir(), "fold")}
 	n.bucket = link{b, n.faults}

@@ -213,33 +213,33 @@ func (h *history) check(t *testing.T, log []written) {
 
 // candidateBucket applies a candidate's faults to a bucket.
 type candidateBucket struct {
-	bucket
+	fullBucket
 	c *candidate
 }
 
 func (b candidateBucket) Put(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
 	b.c.pass()
-	return b.bucket.Put(context.WithoutCancel(ctx), key, value, o)
+	return b.fullBucket.Put(context.WithoutCancel(ctx), key, value, o)
 }
 
 func (b candidateBucket) ReplaceFence(ctx context.Context, token string, after uint64) (kv.Version, error) {
 	b.c.claim(token, after)
-	return b.bucket.ReplaceFence(context.WithoutCancel(ctx), token, after)
+	return b.fullBucket.ReplaceFence(context.WithoutCancel(ctx), token, after)
 }
 
 func (b candidateBucket) Entry(ctx context.Context, key string) (kv.Entry, error) {
 	if b.c.fast.Load() {
 		return kv.Entry{}, kv.ErrKeyNotFound
 	}
-	return b.bucket.Entry(ctx, key)
+	return b.fullBucket.Entry(ctx, key)
 }
 
 func (b candidateBucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
-	beats, err := b.bucket.Heartbeats(ctx, create)
+	beats, err := b.fullBucket.Heartbeats(ctx, create)
 	if err != nil {
 		return nil, err
 	}
-	return candidateBucket{beats.(bucket), b.c}, nil
+	return candidateBucket{beats.(fullBucket), b.c}, nil
 }
 
 func TestBucketHistory(t *testing.T) {

@@ -54,7 +54,7 @@ func TestServersRefuseTheHeartbeatBucketByName(t *testing.T) {
 }
 
 // withoutOwnedTable starts a fold of the table Policy, whatever the bucket's name.
-func withoutOwnedTable(t *testing.T, b bucket) *fold.Fold {
+func withoutOwnedTable(t *testing.T, b fullBucket) *fold.Fold {
 	store := must(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{}))
 	builder := fold.NewBuilder(b, store, fold.Options{Bucket: "control", Logger: slog.New(slog.DiscardHandler)})
 	must(ownedv1fold.RegisterPolicy(builder))

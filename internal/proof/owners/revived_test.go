@@ -87,7 +87,7 @@ func TestRowsThatACrashRevivesAreDeletedAgain(t *testing.T) {
 }
 
 // noCleaner is a bucket whose node can't be a cleaner.
-type noCleaner struct{ bucket }
+type noCleaner struct{ fullBucket }
 
 func (noCleaner) Heartbeats(context.Context, bool) (kv.Bucket, error) { return nil, kv.ErrUnsupported }
 

@@ -284,7 +284,7 @@ func TestStandbyLoadIsBounded(t *testing.T) {
 
 func TestSessionRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		open := func(b bucket, ttl time.Duration) error {
+		open := func(b fullBucket, ttl time.Duration) error {
 			_, err := startNode(t, b).OpenSession(t.Context(), ttl, nil)
 			return err
 		}

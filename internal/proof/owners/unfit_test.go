@@ -15,7 +15,7 @@ import (
 
 // unwatchable is a bucket whose watch can be taken away, while its other requests succeed.
 type unwatchable struct {
-	bucket
+	fullBucket
 	watch   atomic.Pointer[kv.Watch]
 	refusal atomic.Pointer[error]
 }
@@ -24,7 +24,7 @@ func (b *unwatchable) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, e
 	if err := b.refusal.Load(); err != nil {
 		return nil, *err
 	}
-	w, err := b.bucket.Open(ctx, req)
+	w, err := b.fullBucket.Open(ctx, req)
 	b.watch.Store(&w)
 	return w, err
 }
@@ -33,7 +33,7 @@ func TestNodeWithoutAWatchDoesNotLead(t *testing.T) {
 	// With an expired cursor the fold goes back and forth between a repair and a wait.
 	for how, refusal := range map[string]error{"refused": errDown, "expired": &kv.ExpiredError{First: 100}} {
 		eachElection(t, how, func(t *testing.T, l *kvtest.Log, name string) {
-			b := &unwatchable{bucket: l}
+			b := &unwatchable{fullBucket: l}
 			n := startNode(t, b)
 			check(t, n.write(nil))
 			c := n.contend(name, ttl, nil)
@@ -52,7 +52,7 @@ func TestNodeWithoutAWatchDoesNotLead(t *testing.T) {
 
 // lossyReads is a bucket that loses one read of a key each time that lose is set.
 type lossyReads struct {
-	bucket
+	fullBucket
 	lose *atomic.Bool
 }
 
@@ -60,15 +60,15 @@ func (b lossyReads) Entry(ctx context.Context, key string) (kv.Entry, error) {
 	if b.lose.Swap(false) {
 		return kv.Entry{}, backoff.Sleep(ctx, time.Hour)
 	}
-	return b.bucket.Entry(ctx, key)
+	return b.fullBucket.Entry(ctx, key)
 }
 
 func (b lossyReads) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
-	beats, err := b.bucket.Heartbeats(ctx, create)
+	beats, err := b.fullBucket.Heartbeats(ctx, create)
 	if err != nil {
 		return nil, err
 	}
-	return lossyReads{beats.(bucket), b.lose}, nil
+	return lossyReads{beats.(fullBucket), b.lose}, nil
 }
 
 // The links are the slowest that the guide allows.
@@ -97,7 +97,7 @@ func TestShortTermOutlastsALostHeartbeat(t *testing.T) {
 }
 
 // unsettled is a bucket in which no winner can catch up.
-type unsettled struct{ bucket }
+type unsettled struct{ fullBucket }
 
 func (unsettled) CheckFence(context.Context) error { return nil }
 

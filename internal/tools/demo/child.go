@@ -22,7 +22,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
-	"github.com/typedfold/fold/internal/fold/restart"
+	"github.com/typedfold/fold/internal/fold/badrow"
 	runtime "github.com/typedfold/fold/runtime"
 )
 
@@ -163,7 +163,7 @@ func newLogger(out io.Writer, verbose bool) (*slog.Logger, *atomic.Bool) {
 	}
 	waited := new(atomic.Bool)
 	notice := func(_ []string, a slog.Attr) slog.Attr {
-		if a.Key == slog.MessageKey && a.Value.String() == restart.Waiting {
+		if a.Key == slog.MessageKey && a.Value.String() == badrow.WaitingAtStart {
 			waited.Store(true)
 		}
 		return a

@@ -20,136 +20,31 @@ var testKits = []string{
 // validateTest has the tables of foldvalidate's tests.
 const validateTest = "runtime/foldvalidate/internal/validatetest"
 
-// lower are the packages of the module that each package may depend on, directly or not. Imports go one way:
-// protocol, kv, store, then artifact and repair, then the runtime, then generated code. A path that ends in "/*" is for
-// every package in that folder that has no line of its own.
-var lower = map[string][]string{
-	"gen/go/fold/v1":          {},
-	"gen/go/nova/v1":          {},
-	"gen/go/nova/v1/*":        {"gen/go/nova/v1"},
-	"internal/nova":           {},
-	"internal/nova/frame":     {"internal/nova"},
-	"internal/sys/*":          {},
-	"internal/nova/rpcerr":    {"gen/go/nova/v1", "internal/nova"},
-	"internal/nova/jslog":     streamLog,
-	"internal/nova/reader":    streamLog,
-	"internal/nova/sequencer": streamLog,
-	"internal/nova/node":      append([]string{"internal/nova/sequencer", "internal/nova/reader"}, streamLog...),
-	"client":                  {"internal/sys/elect", "internal/nats/pace", "runtime/protocol", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"},
-	"server": append([]string{
-		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nats/lifeline", "internal/nats/natsdial", "internal/nova/rpcerr",
-		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/sys/textin", "internal/sys/statuspage",
-	}, streamLog...),
-	"internal/cli":               {},
-	"internal/nats/natsdial":     {},
-	"internal/nats/jsapi":        {},
-	"internal/fold/eviction":     {"runtime/kv", "runtime/protocol"},
-	"internal/fold/firstfence":   {"runtime/kv", "runtime/protocol"},
-	"internal/natsperm":          sideBuckets,
-	"internal/nats/side":         sideBuckets,
-	"internal/machine":           {"runtime/kv", "runtime/protocol"},
-	"internal/fold/expiry":       {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"internal/nats/outage":       {},
-	"internal/nats/pace":         {},
-	"internal/fold/task":         {},
-	"internal/fold/badrow":       {},
-	"internal/fold/restart":      {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"internal/fold/settle":       {"runtime/protocol"},
-	"internal/fold/whole":        {"internal/fold/settle", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
-	"internal/fold/served":       {"runtime/kv", "runtime/protocol"},
-	"internal/fold/trim":         {"internal/nats/pace", "runtime/kv", "runtime/protocol"},
-	"internal/fold/reconcile":    {},
-	"internal/fold/follower":     {"internal/fold/trim", "internal/fold/badrow", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
-	"internal/nats/pullbudget":   {},
-	"internal/sys/elect":         {"internal/nats/pace", "runtime/protocol"},
-	"internal/fold/owners":       {"internal/fold/trim", "internal/fold/roles", "internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
-	"internal/fold/bulk":         {"runtime/kv", "runtime/protocol"},
-	"internal/fold/plan":         belowPlan,
-	"internal/row/pattern":       {},
-	"internal/row/resident":      {},
-	"internal/row/rowcodec":      belowRowCodec,
-	"internal/fold/journal":      append([]string{"internal/row/derive", "internal/fold/plan"}, belowPlan...),
-	"internal/row/index":         append([]string{"internal/row/resident", "internal/row/rowcodec"}, belowRowCodec...),
-	"internal/cli/infer":         append([]string{"internal/row/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
-	"internal/row/derive":        append([]string{"internal/row/rowcodec"}, belowRowCodec...),
-	"internal/row/migrate":       append([]string{"internal/row/derive", "internal/row/resident", "internal/row/index", "internal/row/rowcodec"}, belowRowCodec...),
-	"internal/projection":        append([]string{"internal/row/rowcodec", "runtime/repair", "internal/row/vocabulary"}, belowRowCodec...),
-	"internal/row/vocabulary":    {},
-	"internal/store/turns":       {},
-	"internal/row/wire":          {},
-	"internal/row/secret":        {},
-	"runtime/protocol":           {},
-	"runtime/keyenc":             {},
-	"runtime/kv":                 {"runtime/protocol"},
-	"runtime/kv/kvtest":          {"internal/fold/trim", "internal/nats/pace", "internal/fold/firstfence", "runtime/kv", "runtime/protocol"},
-	"runtime/schema":             {"runtime/keyenc", "gen/go/fold/v1"},
-	"runtime/natskv":             {"internal/fold/bulk", "internal/fold/trim", "internal/fold/settle", "internal/fold/firstfence", "internal/fold/eviction", "internal/nats/lifeline", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
-	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
-	"runtime/store":              {"runtime/kv", "runtime/protocol"},
-	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"internal/store/layout":      {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"internal/store/erase":       {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/store/logstore":     {"internal/store/erase", "runtime/store", "runtime/kv", "runtime/protocol"},
-	"internal/store/rowfile":     {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/store/pebblestore":  {"internal/store/erase", "internal/store/rowfile", "internal/store/turns", "runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/store/*":            {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/artifact":           {"internal/store/erase", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/artifact/transport": {"internal/store/erase", "runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/artifact/rounds": {
-		"runtime/artifact/transport", "runtime/lease", "internal/store/erase",
-		"runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol",
-	},
-	"runtime/artifact/objects":              {},
-	"runtime/artifact/objects/*":            {"runtime/artifact/objects", "runtime/artifact/objects/blobstore"},
-	"runtime/artifact/objects/natsstore":    {"runtime/artifact/objects", "internal/natsperm", "internal/nats/jsapi"},
-	"runtime/repair":                        {"internal/fold/eviction", "runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime":                               belowRuntime,
-	validateTest:                            {},
-	validateTest + "/image":                 {"gen/go/fold/v1"},
-	validateTest + "/gen/validatetest/v1":   {"gen/go/fold/v1"},
-	validateTest + "/gen/validatetest/v1/*": append([]string{"runtime", validateTest + "/gen/validatetest/v1"}, belowRuntime...),
-	"runtime/foldprom":                      belowMetrics,
-	"runtime/foldhttp":                      append([]string{"runtime/foldprom", "internal/node/problem", "internal/sys/statuspage", "internal/sys/unixsock"}, belowMetrics...),
-	"internal/sys/buildinfo":                {},
-	"runtime/fleet": append([]string{
-		"runtime", "runtime/natskv", "internal/node/problem", "internal/sys/buildinfo", "internal/sys/statuspage",
-		"internal/nats/lifeline", "internal/nats/natsdial", "internal/natsperm", "internal/nats/jsapi", "internal/nats/pullbudget",
-	}, belowRuntime...),
-	"internal/node/place": append([]string{
-		"runtime/foldhttp", "runtime/foldprom", "runtime/store/pebblestore", "internal/store/rowfile",
-		"internal/node/problem", "internal/sys/statuspage", "internal/sys/unixsock",
-	}, belowMetrics...),
-	"runtime/foldstream": append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
-	"runtime/*":          append([]string{"runtime"}, belowRuntime...),
+// layers orders the packages, the lowest first. A package may import those of its own layer and of lower ones.
+// It belongs to the layer with the longest path that contains it.
+var layers = [][]string{
+	{"gen", "internal/sys", "internal/nats/pace", "internal/nats/outage", "runtime/protocol", "runtime/keyenc"},
+	{"runtime/kv", "runtime/schema", "internal/fold/task"},
+	{"runtime/kv/kvtest", "runtime/lease", "internal/machine", "internal/bucket", "internal/fold/settle"},
+	{"internal/nats", "internal/natsperm", "runtime/natskv"},
+	{"internal/nova", "client", "server"},
+	{"runtime/store", "internal/store"},
+	{"runtime/repair", "runtime/artifact"},
+	{"internal/row"},
+	{"internal/fold", "internal/projection"},
+	{"runtime", "internal/node/problem"},
+	{"internal/node", "internal/cli"},
 }
 
-// anywhere are the packages that every package but a pure one may depend on.
-var anywhere = []string{"internal/sys/buildinfo", "internal/fold/condition", "internal/row/pattern", "internal/row/secret", "internal/fold/task", "internal/nats/outage", "internal/nats/pace", "internal/sys/backoff", "internal/sys/disk"}
-
-// sideBuckets is package side and what it depends on. It comes with natsperm, which takes the buckets' names from it.
-var sideBuckets = []string{"internal/nats/side", "internal/nats/jsapi", "internal/nats/pace", "runtime/kv", "runtime/protocol"}
-
-// streamLog is jslog and what it depends on.
-var streamLog = []string{"internal/sys/elect", "internal/nats/pace", "internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/protocol"}
-
-var belowRowCodec = []string{"gen/go/fold/v1", "internal/row/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
-
-var belowPlan = append([]string{
-	"internal/fold/bulk", "internal/row/index", "internal/row/resident", "internal/row/rowcodec",
-	"internal/fold/owners", "internal/fold/trim", "internal/fold/roles", "internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace",
-}, belowRowCodec...)
-
-var belowRuntime = []string{
-	"internal/fold/plan", "internal/fold/bulk",
-	"internal/store/erase", "internal/fold/trim", "internal/fold/reconcile", "internal/row/derive",
-	"internal/fold/badrow", "internal/fold/restart", "internal/fold/roles", "internal/row/vocabulary",
-	"internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
-	"internal/row/index", "internal/fold/journal", "internal/row/migrate", "internal/projection", "internal/row/resident", "internal/row/rowcodec",
-	"gen/go/fold/v1", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/row/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
-	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
+// layerOf returns the position of a package's layer. The root package, the commands and the tests are above all layers.
+func layerOf(at string) int {
+	for ; at != "."; at = path.Dir(at) {
+		if i := slices.IndexFunc(layers, func(layer []string) bool { return slices.Contains(layer, at) }); i >= 0 {
+			return i
+		}
+	}
+	return len(layers)
 }
-
-var belowMetrics = append([]string{"runtime", "internal/sys/buildinfo", "runtime/artifact/rounds", "runtime/artifact/transport", "runtime/lease"}, belowRuntime...)
 
 // cloudStores are the packages of object stores. Only they may pull in Go CDK and cloud SDKs; a main imports those that
 // it opens.
@@ -160,42 +55,25 @@ var cloudStores = []string{
 // validators are the packages that judge values by rules in CEL. Only they may pull it in.
 var validators = []string{"runtime/foldvalidate"}
 
-func lowerOf(p string) (allowed []string, ok bool) {
-	if allowed, ok = lower[p]; !ok {
-		allowed, ok = lower[path.Dir(p)+"/*"]
-	}
-	return allowed, ok
-}
-
 func TestImportsGoOneWay(t *testing.T) {
 	for at, p := range packages(t) {
-		allowed, ok := lowerOf(at)
-		if !ok && under(at, "runtime", "gen") {
-			t.Errorf("%s has no line in this test that says what it may import", at)
-		}
-		if ok {
-			report(t, upward(p, allowed))
-		}
+		report(t, upward(at, p))
 	}
 }
 
-// upward returns the forbidden dependencies of p within the module.
-func upward(p *pkg, allowed []string) (problems []string) {
-	if slices.Contains(allowed, "internal/natsperm") {
-		allowed = slices.Concat(allowed, sideBuckets)
-	}
-	if slices.Contains(allowed, "runtime/repair") {
-		allowed = slices.Concat(allowed, lower["runtime/repair"])
-	}
-	if slices.Contains(allowed, "runtime/store") { // layout says what is in a store
-		allowed = slices.Concat(allowed, []string{"internal/store/layout"})
-	}
+// upward returns the dependencies of p that are in a higher layer.
+func upward(at string, p *pkg) (problems []string) {
 	for _, dep := range p.Deps {
-		if d, own := inModule(dep); own && !slices.Contains(allowed, d) && !slices.Contains(anywhere, d) {
-			problems = append(problems, fmt.Sprintf("%s depends on %s; it may depend on %v", p.ImportPath, d, allowed))
+		if d, own := inModule(dep); own && layerOf(d) > layerOf(at) {
+			problems = append(problems, fmt.Sprintf("%s depends on %s, which is in a higher layer", at, d))
 		}
 	}
 	return problems
+}
+
+func TestRuntimeHasNoAdapters(t *testing.T) {
+	adapters := []string{module + "/runtime/natskv", module + "/runtime/store/pebblestore", module + "/runtime/store/logstore", module + "/client"}
+	report(t, heavy(packages(t)["runtime"], map[string][]string{"the packages above it": adapters}))
 }
 
 func TestKernelsArePure(t *testing.T) {
@@ -290,7 +168,7 @@ func TestUsersGetNoForeignWeight(t *testing.T) {
 	}
 }
 
-// TestServerUsesOnlyTheNode checks direct imports. The table above must allow what the node itself depends on.
+// TestServerUsesOnlyTheNode checks direct imports, since these packages share a layer.
 func TestServerUsesOnlyTheNode(t *testing.T) {
 	for _, path := range packages(t)["server"].Imports {
 		if name, ok := strings.CutPrefix(path, module+"/internal/nova/"); ok && !slices.Contains([]string{"node", "rpcerr"}, name) {
@@ -354,7 +232,7 @@ func TestImportRulesCatchViolations(t *testing.T) {
 		Deps:       []string{"strings", "testing", module + "/runtime", "github.com/nats-io/nats-server/v2/server", "cel.dev/cel-go/cel"},
 	}
 	for name, got := range map[string][]string{
-		"upward": upward(p, lower["runtime/kv"]),
+		"upward": upward("runtime/kv", p),
 		"impure": impure(p, system),
 		"clock":  clockCalls("x.go", "t := time.Now().Add(time.Second)"),
 	} {

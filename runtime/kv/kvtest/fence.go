@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -89,7 +89,7 @@ func (l *Log) reserved(ctx context.Context, op string, do func() (uint64, error)
 // checkFence returns an error unless revision is 0 or that of the current fence record. A write that relies on finding no
 // record is checked too. So the first fence holds at once, and tests don't have to wait for it as they do with NATS.
 func (l *Log) checkFence(ctx context.Context, revision uint64) error {
-	_, expectsNone := firstfence.ReadOf(ctx)
+	_, expectsNone := bucket.FenceReadOf(ctx)
 	if revision == 0 && !expectsNone {
 		return nil
 	}

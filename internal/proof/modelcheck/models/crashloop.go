@@ -3,7 +3,7 @@ package models
 import (
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/restart"
+	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 
@@ -25,7 +25,7 @@ const (
 )
 
 type crashLoopState struct {
-	history restart.History
+	history badrow.StartHistory
 	ends    string
 	// purged means that only an audit finds the correction.
 	purged bool
@@ -36,8 +36,8 @@ type crashLoopState struct {
 }
 
 type crashLoopForge struct {
-	history func(*restart.History)
-	plan    func(*restart.Plan)
+	history func(*badrow.StartHistory)
+	plan    func(*badrow.StartPlan)
 }
 
 func (s crashLoopState) start(forge crashLoopForge) crashLoopState {
@@ -68,9 +68,9 @@ func crashLoopModel(forge crashLoopForge) modelcheck.Model[crashLoopState, strin
 	const mostStarts = 5
 	var first []state
 	for earlier := range 11 {
-		first = append(first, state{history: restart.History{Closed: earlier}, ends: endsWithClose})
+		first = append(first, state{history: badrow.StartHistory{Closed: earlier}, ends: endsWithClose})
 		for _, purged := range []bool{false, true} {
-			before := restart.History{Died: earlier}
+			before := badrow.StartHistory{Died: earlier}
 			for _, ends := range []string{endsInLoad, endsInApply, endsAtOnce} {
 				first = append(first, state{history: before, ends: ends, purged: purged})
 			}
@@ -95,14 +95,14 @@ func crashLoopMutations() (all []modelcheck.Mutation) {
 	add := func(name, violates string, forge crashLoopForge) {
 		all = append(all, modelcheck.MutationOf("crash-loop/"+name, crashLoopModel(forge), modelcheck.Options{}, violates, 15))
 	}
-	add("a run that closes is not counted", crashLoopEnds, crashLoopForge{history: func(h *restart.History) { h.Closed = 0 }})
-	add("a death in the start is not counted", crashLoopEnds, crashLoopForge{history: func(h *restart.History) { h.InStart = 0 }})
-	add("a run that has caught up ends the loop", crashLoopEnds, crashLoopForge{history: func(h *restart.History) {
+	add("a run that closes is not counted", crashLoopEnds, crashLoopForge{history: func(h *badrow.StartHistory) { h.Closed = 0 }})
+	add("a death in the start is not counted", crashLoopEnds, crashLoopForge{history: func(h *badrow.StartHistory) { h.InStart = 0 }})
+	add("a run that has caught up ends the loop", crashLoopEnds, crashLoopForge{history: func(h *badrow.StartHistory) {
 		if h.Followed {
-			*h = restart.History{}
+			*h = badrow.StartHistory{}
 		}
 	}})
-	add("no start audits", crashLoopEnds, crashLoopForge{plan: func(p *restart.Plan) { p.Audit = false }})
-	add("every start waits", killsAreOrdinary, crashLoopForge{plan: func(p *restart.Plan) { p.CatchUp = true }})
+	add("no start audits", crashLoopEnds, crashLoopForge{plan: func(p *badrow.StartPlan) { p.Audit = false }})
+	add("every start waits", killsAreOrdinary, crashLoopForge{plan: func(p *badrow.StartPlan) { p.CatchUp = true }})
 	return all
 }

@@ -3,7 +3,7 @@ package models
 import (
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 
@@ -15,7 +15,7 @@ const (
 	ffHolds   = "no write without the token is stored after a fence has returned"
 	ffWaited  = "a write is stored while a fence waits"
 	ffReturns = "a later fence returns without a wait"
-	ffOldest  = uint8(firstfence.Settles/time.Second) + 1 // ages stop here
+	ffOldest  = uint8(bucket.FenceSettles/time.Second) + 1 // ages stop here
 )
 
 type ffState struct {
@@ -36,7 +36,7 @@ type ffWorld struct {
 	// older is a writer of an earlier release. checked is one on a slow link.
 	older, checked bool
 	// The mutations.
-	forgeRecord   func(*firstfence.Record)
+	forgeRecord   func(*bucket.FenceRecord)
 	forgeAge      func(*time.Duration)
 	alwaysSettled bool
 	checkIgnored  bool
@@ -50,9 +50,9 @@ func (w ffWorld) maySend(s ffState) bool {
 		w.forgeAge(&age)
 	}
 	if w.older {
-		return age < firstfence.OlderSendWithin
+		return age < bucket.OlderSendWithin
 	}
-	return w.checked || firstfence.MaySend(age)
+	return w.checked || bucket.MaySend(age)
 }
 
 // mustArrive reports whether the write in flight arrives before the next second.
@@ -65,11 +65,11 @@ func (w ffWorld) mustArrive(s ffState) bool {
 }
 
 func (w ffWorld) waitIsOver(s ffState) bool {
-	record := firstfence.Record{Age: ffSeconds(s.recordAge), Settled: s.settled}
+	record := bucket.FenceRecord{Age: ffSeconds(s.recordAge), Settled: s.settled}
 	if w.forgeRecord != nil {
 		w.forgeRecord(&record)
 	}
-	return s.records > 0 && firstfence.Remaining(record) == 0
+	return s.records > 0 && bucket.FenceRemaining(record) == 0
 }
 
 func (w ffWorld) next(was ffState, act string) (ffState, bool) {
@@ -124,8 +124,8 @@ func firstFenceModels() (all []modelcheck.Case) {
 
 func firstFenceMutations() (all []modelcheck.Mutation) {
 	for _, w := range []ffWorld{
-		{name: "a fence does not wait", forgeRecord: func(r *firstfence.Record) { r.Settled = true }},
-		{name: "a fence waits only for this release", older: true, forgeRecord: func(r *firstfence.Record) { r.Age += time.Second }},
+		{name: "a fence does not wait", forgeRecord: func(r *bucket.FenceRecord) { r.Settled = true }},
+		{name: "a fence waits only for this release", older: true, forgeRecord: func(r *bucket.FenceRecord) { r.Age += time.Second }},
 		{name: "a second record does not wait for the first", alwaysSettled: true},
 		{name: "a writer relies on its read for a second longer", forgeAge: func(age *time.Duration) { *age -= time.Second }},
 		{name: "a write on a slow link is not checked", checked: true, checkIgnored: true},

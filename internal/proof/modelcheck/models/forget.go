@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 
@@ -32,7 +32,7 @@ type forgetState struct {
 
 type forgetAction string
 
-func (s forgetState) next(a forgetAction, forge func(*served.Silence)) (forgetState, bool) {
+func (s forgetState) next(a forgetAction, forge func(*settle.Silence)) (forgetState, bool) {
 	was := s
 	seconds := func(n int) time.Duration { return time.Duration(n) * time.Second }
 	switch a {
@@ -47,9 +47,9 @@ func (s forgetState) next(a forgetAction, forge func(*served.Silence)) (forgetSt
 	case "die":
 		s.dead, s.cut = true, true
 	case "sweep":
-		seen := served.Silence{ForgetAfter: seconds(s.after), Every: seconds(s.every), Age: seconds(s.age), Reachable: seconds(s.up), Answers: !s.cut}
+		seen := settle.Silence{ForgetAfter: seconds(s.after), Every: seconds(s.every), Age: seconds(s.age), Reachable: seconds(s.up), Answers: !s.cut}
 		forge(&seen)
-		s.forgotten = !s.down && served.Expired(seen)
+		s.forgotten = !s.down && settle.EntryExpired(seen)
 	}
 	return s, s != was && !was.forgotten
 }
@@ -68,7 +68,7 @@ func (s *forgetState) tick() {
 	}
 }
 
-func forgetModel(forge func(*served.Silence)) modelcheck.Model[forgetState, forgetAction] {
+func forgetModel(forge func(*settle.Silence)) modelcheck.Model[forgetState, forgetAction] {
 	onlyIf := func(name string, holds func(forgetState) bool) modelcheck.Property[forgetState] {
 		return modelcheck.Always(name, func(s forgetState) bool { return !s.forgotten || holds(s) })
 	}
@@ -92,17 +92,17 @@ func forgetModel(forge func(*served.Silence)) modelcheck.Model[forgetState, forg
 }
 
 func forgetCase() modelcheck.Case {
-	return modelcheck.CaseOf(forgetModel(func(*served.Silence) {}), modelcheck.Options{})
+	return modelcheck.CaseOf(forgetModel(func(*settle.Silence) {}), modelcheck.Options{})
 }
 
 func forgetMutations() (all []modelcheck.Mutation) {
-	add := func(name, property string, forge func(*served.Silence)) {
+	add := func(name, property string, forge func(*settle.Silence)) {
 		all = append(all, modelcheck.MutationOf("forget/"+name, forgetModel(forge), modelcheck.Options{}, property, 12))
 	}
-	add("the node is not pinged", forgetConnected, func(s *served.Silence) { s.Answers = false })
-	add("every entry expires", forgetOnRequest, func(s *served.Silence) { s.Second = true })
-	add("an outage counts as silence", forgetOutage, func(s *served.Silence) { s.Reachable = s.Age })
-	add("the fleet's size is ignored", forgetSlow, func(s *served.Silence) { s.Every = time.Second })
-	add("each heartbeat counts as a break", forgetEnds, func(s *served.Silence) { s.Reachable = min(s.Reachable, s.Every) })
+	add("the node is not pinged", forgetConnected, func(s *settle.Silence) { s.Answers = false })
+	add("every entry expires", forgetOnRequest, func(s *settle.Silence) { s.Second = true })
+	add("an outage counts as silence", forgetOutage, func(s *settle.Silence) { s.Reachable = s.Age })
+	add("the fleet's size is ignored", forgetSlow, func(s *settle.Silence) { s.Every = time.Second })
+	add("each heartbeat counts as a break", forgetEnds, func(s *settle.Silence) { s.Reachable = min(s.Reachable, s.Every) })
 	return all
 }

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/eviction"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -196,7 +196,7 @@ func (r peersRules) next(s peersState, a peersAction) (peersState, bool) {
 }
 
 func peersModel(forge func(*peersRules)) modelcheck.Model[peersState, peersAction] {
-	r := peersRules{protocol.ExportYields, protocol.ExportImproves, protocol.RowUnseenByExporter, eviction.KeepsDoubtfulRow, eviction.KeepsDoubtfulRow}
+	r := peersRules{protocol.ExportYields, protocol.ExportImproves, protocol.RowUnseenByExporter, bucket.KeepsDoubtfulRow, bucket.KeepsDoubtfulRow}
 	forge(&r)
 	return modelcheck.Model[peersState, peersAction]{
 		Name: "peers", Init: []peersState{{last: 1}},

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -39,7 +39,7 @@ type allState struct {
 
 	// The wait.
 	asked  bool
-	head   served.Head
+	head   settle.Head
 	atHead [2]allMessage
 	// A node of an older release is asked about the keys that were written after its cursor was seen past the head.
 	listed bool
@@ -52,7 +52,7 @@ func (s allState) encode(out []byte) []byte { return fmt.Append(out, s) }
 
 type allWorld struct {
 	older bool
-	node  func(*allState, *served.Head, *served.Node)
+	node  func(*allState, *settle.Head, *settle.Node)
 	later func(*allState)
 }
 
@@ -107,7 +107,7 @@ func (s *allState) follow() {
 
 func (s *allState) readHead() {
 	s.asked, s.atHead = true, s.keys
-	s.head = served.Head{Log: int64(s.log) + 1, Revision: uint64(s.last)}
+	s.head = settle.Head{Log: int64(s.log) + 1, Revision: uint64(s.last)}
 	for _, m := range s.keys {
 		if m.revision == s.last && s.last > 0 {
 			s.head.UnixNano = int64(m.time) + 1
@@ -128,14 +128,14 @@ func (s *allState) shows() bool {
 
 func (w allWorld) answer(s *allState) {
 	head := s.head
-	n := served.Node{Log: 1, Settled: uint64(s.settled), Watching: s.watching, Rejects: s.rows[0].bad}
+	n := settle.Node{Log: 1, Settled: uint64(s.settled), Watching: s.watching, Rejects: s.rows[0].bad}
 	if s.newest.revision != 0 {
 		n.Newest = protocol.Moment{Revision: uint64(s.newest.revision), UnixNano: int64(s.newest.time) + 1}
 	}
 	if w.node != nil {
 		w.node(s, &head, &n)
 	}
-	if result := served.Serves(head, n); result != protocol.ServingBehind {
+	if result := settle.Serves(head, n); result != protocol.ServingBehind {
 		s.result, s.shown = result, s.shows()
 	}
 }
@@ -156,7 +156,7 @@ func (w allWorld) askOlder(s *allState) {
 		for i, m := range s.keys {
 			held := protocol.Holding{Follows: true, Cursor: uint64(s.cursor), Revision: uint64(s.rows[i].revision)}
 			answer := protocol.Serves(protocol.Write{Revision: uint64(m.revision)}, held)
-			s.later[i] = s.later[i] && !served.ShowsKey(s.head.Revision, held.Revision, answer)
+			s.later[i] = s.later[i] && !settle.ShowsKey(s.head.Revision, held.Revision, answer)
 		}
 	case s.rows[0].bad:
 		s.result, s.shown = protocol.ServingRejected, s.shows()
@@ -225,7 +225,7 @@ func (s contactState) next(step string) (contactState, bool) {
 func contactModel(lease time.Duration) modelcheck.Model[contactState, string] {
 	confirmed := func(s contactState) bool {
 		silences := []time.Duration{time.Duration(s.now - s.heard[0]), time.Duration(s.now - s.heard[1])}
-		return s.began != 0 && served.Followed(time.Duration(s.now-s.began)+lease, silences)
+		return s.began != 0 && settle.Followed(time.Duration(s.now-s.began)+lease, silences)
 	}
 	return modelcheck.Model[contactState, string]{
 		Name: "served/contact", Init: []contactState{{now: 1}}, Next: contactState.next,
@@ -267,28 +267,28 @@ func (s gapState) next(step string) (gapState, bool) {
 }
 
 // holds reports whether ok is true of each message that was overwritten.
-func (s gapState) holds(forge func(*served.Receipt, *bool), ok func(own, knowable, superseded bool) bool) bool {
+func (s gapState) holds(forge func(*settle.Receipt, *bool), ok func(own, knowable, superseded bool) bool) bool {
 	for i := range s.length {
 		overwritten, ownFollows := false, false
 		for _, own := range s.own[i+1 : s.length] {
 			overwritten, ownFollows = overwritten || own == s.own[i], ownFollows || own
 		}
-		seen := served.NotReceived
+		seen := settle.NotReceived
 		if s.received[i] && s.own[i] {
-			seen = served.Bookkeeping
+			seen = settle.Bookkeeping
 		} else if s.received[i] {
-			seen = served.UserWrite
+			seen = settle.UserWrite
 		}
 		knowable := s.received[i] || !ownFollows
 		forge(&seen, &ownFollows)
-		if overwritten && !ok(s.own[i], knowable, served.Superseded(seen, ownFollows)) {
+		if overwritten && !ok(s.own[i], knowable, settle.Superseded(seen, ownFollows)) {
 			return false
 		}
 	}
 	return true
 }
 
-func gapModel(forge func(seen *served.Receipt, ownFollows *bool)) modelcheck.Model[gapState, string] {
+func gapModel(forge func(seen *settle.Receipt, ownFollows *bool)) modelcheck.Model[gapState, string] {
 	return modelcheck.Model[gapState, string]{
 		Name: "served/gaps", Init: []gapState{{}}, Next: gapState.next,
 		Encode:  func(s gapState, out []byte) []byte { return fmt.Append(out, s) },
@@ -309,27 +309,27 @@ func servedAllModels() []modelcheck.Case {
 		modelcheck.CaseOf(allWorld{}.model(), modelcheck.Options{}),
 		modelcheck.CaseOf(allWorld{older: true}.model(), modelcheck.Options{}),
 		modelcheck.CaseOf(contactModel(0), modelcheck.Options{}),
-		modelcheck.CaseOf(gapModel(func(*served.Receipt, *bool) {}), modelcheck.Options{}),
+		modelcheck.CaseOf(gapModel(func(*settle.Receipt, *bool) {}), modelcheck.Options{}),
 	}
 }
 
 func servedAllMutations() []modelcheck.Mutation {
-	node := func(name string, forge func(*allState, *served.Head, *served.Node)) modelcheck.Mutation {
+	node := func(name string, forge func(*allState, *settle.Head, *settle.Node)) modelcheck.Mutation {
 		return modelcheck.MutationOf("served/"+name, allWorld{node: forge}.model(), modelcheck.Options{}, allShown, 12)
 	}
-	gaps := func(name, property string, forge func(*served.Receipt, *bool)) modelcheck.Mutation {
+	gaps := func(name, property string, forge func(*settle.Receipt, *bool)) modelcheck.Mutation {
 		return modelcheck.MutationOf("served/"+name, gapModel(forge), modelcheck.Options{}, property, 12)
 	}
 	unlisted := allWorld{older: true, later: func(s *allState) { s.later = [2]bool{} }}
 	return []modelcheck.Mutation{
-		node("the cursor is taken for the settled revision", func(s *allState, _ *served.Head, n *served.Node) { n.Settled = uint64(s.cursor) }),
-		node("rejections before the head are left out", func(_ *allState, _ *served.Head, n *served.Node) { n.Rejects = false }),
-		node("the head's log is not compared", func(_ *allState, h *served.Head, n *served.Node) { n.Log = h.Log }),
-		node("a node without a watch is trusted", func(_ *allState, _ *served.Head, n *served.Node) { n.Watching = true }),
+		node("the cursor is taken for the settled revision", func(s *allState, _ *settle.Head, n *settle.Node) { n.Settled = uint64(s.cursor) }),
+		node("rejections before the head are left out", func(_ *allState, _ *settle.Head, n *settle.Node) { n.Rejects = false }),
+		node("the head's log is not compared", func(_ *allState, h *settle.Head, n *settle.Node) { n.Log = h.Log }),
+		node("a node without a watch is trusted", func(_ *allState, _ *settle.Head, n *settle.Node) { n.Watching = true }),
 		modelcheck.MutationOf("served/an older node's cursor is enough", unlisted.model(), modelcheck.Options{}, allShown, 12),
 		modelcheck.MutationOf("served/a contact before the call counts", contactModel(1), modelcheck.Options{}, contactCovers, 12),
-		gaps("every gap is superseded", gapOwn, func(seen *served.Receipt, ownFollows *bool) { *seen, *ownFollows = served.NotReceived, false }),
-		gaps("the nodes are not asked about gaps", gapUser, func(seen *served.Receipt, _ *bool) { *seen = served.NotReceived }),
-		gaps("only the nodes are asked about gaps", gapUser, func(_ *served.Receipt, ownFollows *bool) { *ownFollows = true }),
+		gaps("every gap is superseded", gapOwn, func(seen *settle.Receipt, ownFollows *bool) { *seen, *ownFollows = settle.NotReceived, false }),
+		gaps("the nodes are not asked about gaps", gapUser, func(seen *settle.Receipt, _ *bool) { *seen = settle.NotReceived }),
+		gaps("only the nodes are asked about gaps", gapUser, func(_ *settle.Receipt, ownFollows *bool) { *ownFollows = true }),
 	}
 }

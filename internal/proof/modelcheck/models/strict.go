@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 
@@ -44,24 +44,24 @@ type strictAction string
 
 // strictForge falsifies the inputs of the decisions. Its zero value changes nothing.
 type strictForge struct {
-	beat func(*served.Beat)
+	beat func(*settle.Beat)
 	// These are added to the interval of the node's lease, and to the age that a remover sees.
 	every, age time.Duration
 }
 
 func (f strictForge) ready(s strictState) bool {
-	return s.leaseAge >= 0 && served.Leased(time.Unix(0, 0).Add(served.Lease(time.Second+f.every)), time.Unix(int64(s.leaseAge), 0))
+	return s.leaseAge >= 0 && settle.Leased(time.Unix(0, 0).Add(settle.Lease(time.Second+f.every)), time.Unix(int64(s.leaseAge), 0))
 }
 
 func (f strictForge) givesLease(s strictState) bool {
-	b := served.Beat{Unbroken: s.unbroken, Node: served.Node{Settled: s.settled, Watching: true, Unconfirmed: s.unconfirmed}}
+	b := settle.Beat{Unbroken: s.unbroken, Node: settle.Node{Settled: s.settled, Watching: true, Unconfirmed: s.unconfirmed}}
 	if s.step == strictHasHead {
-		b.Head = &served.Head{Revision: s.read}
+		b.Head = &settle.Head{Revision: s.read}
 	}
 	if f.beat != nil {
 		f.beat(&b)
 	}
-	return s.step != strictIdle && served.GivesLease(b)
+	return s.step != strictIdle && settle.GivesLease(b)
 }
 
 func (s strictState) serves() bool { return s.settled == 1 && !s.unconfirmed }
@@ -93,9 +93,9 @@ func (f strictForge) next(s strictState, a strictAction) (strictState, bool) {
 			s.step, s.unbroken, s.leaseAge = strictIdle, true, s.age
 		}
 	case "sweep":
-		s.listed = s.listed && !served.Expired(served.Silence{ForgetAfter: 1, Every: time.Second, Age: age, Reachable: time.Hour})
+		s.listed = s.listed && !settle.EntryExpired(settle.Silence{ForgetAfter: 1, Every: time.Second, Age: age, Reachable: time.Hour})
 	case "forget it or take its name":
-		s.listed = s.listed && served.Protected(time.Second, age) > 0
+		s.listed = s.listed && settle.Protected(time.Second, age) > 0
 	case "restart on an old store":
 		s = strictState{head: s.head, waited: s.waited, leaseAge: -1}
 	case "lose the roster":
@@ -131,11 +131,11 @@ func strictMutations() (all []modelcheck.Mutation) {
 	add := func(name, property string, f strictForge) {
 		all = append(all, modelcheck.MutationOf("strict/"+name, f.model(), modelcheck.Options{}, property, 12))
 	}
-	add("a new entry gives a lease at once", strictServes, strictForge{beat: func(b *served.Beat) { b.Unbroken = true }})
-	add("the head is from before the entry", strictServes, strictForge{beat: func(b *served.Beat) { b.Head = &served.Head{} }})
-	add("unconfirmed rows are ignored", strictServes, strictForge{beat: func(b *served.Beat) { b.Node.Unconfirmed = false }})
+	add("a new entry gives a lease at once", strictServes, strictForge{beat: func(b *settle.Beat) { b.Unbroken = true }})
+	add("the head is from before the entry", strictServes, strictForge{beat: func(b *settle.Beat) { b.Head = &settle.Head{} }})
+	add("unconfirmed rows are ignored", strictServes, strictForge{beat: func(b *settle.Beat) { b.Node.Unconfirmed = false }})
 	add("an entry is removed early", strictServes, strictForge{age: 2 * time.Second})
 	add("the lease is longer", strictBounded, strictForge{every: time.Second / 4})
-	add("the head is never read", strictRecovers, strictForge{beat: func(b *served.Beat) { b.Head = nil }})
+	add("the head is never read", strictRecovers, strictForge{beat: func(b *settle.Beat) { b.Head = nil }})
 	return all
 }

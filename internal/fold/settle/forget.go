@@ -1,4 +1,4 @@
-package served
+package settle
 
 import "time"
 
@@ -23,8 +23,8 @@ type Silence struct {
 	Answers bool
 }
 
-// Expired reports whether an entry may be removed from the roster, so that waits no longer include its node.
-func Expired(s Silence) bool {
+// EntryExpired reports whether an entry may be removed from the roster, so that waits no longer include its node.
+func EntryExpired(s Silence) bool {
 	if s.Answers || s.ForgetAfter <= 0 && !s.Second {
 		return false
 	}

@@ -1,5 +1,4 @@
-// Package bulk is the interface through which a plan reads and writes many keys of a NATS bucket quickly.
-package bulk
+package bucket
 
 import (
 	"context"
@@ -8,14 +7,16 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
+// This part of the package is the interface through which a plan reads and writes many keys of a NATS bucket quickly.
+
 // ErrNeedsBatch means that nothing was sent, because the server must check the fence too. That takes an atomic batch.
 var ErrNeedsBatch = errors.New("the writes need an atomic batch")
 
-// Bucket is an optional interface of a kv.Bucket.
-type Bucket interface{ Bulk() Log }
+// BulkBucket is an optional interface of a kv.Bucket.
+type BulkBucket interface{ Bulk() BulkLog }
 
-// Log reads and writes many keys.
-type Log interface {
+// BulkLog reads and writes many keys.
+type BulkLog interface {
 	// Origin returns the bucket that stores the writes, which is another one for a mirror.
 	Origin(ctx context.Context) (kv.Bucket, error)
 	// MaxBatch returns the most messages of an atomic batch.
@@ -32,12 +33,12 @@ type Log interface {
 	// If atomic is true, sizes include the headers of one batch.
 	Check(ctx context.Context, ops []kv.BatchOp, atomic bool) error
 	// Pipeline sends each operation once, on condition of its At, and then waits for the answers. After an error nothing was sent.
-	Pipeline(ctx context.Context, ops []kv.BatchOp) ([]Answer, error)
+	Pipeline(ctx context.Context, ops []kv.BatchOp) ([]BulkAnswer, error)
 }
 
-// Answer is the result of one operation. A failed condition matches kv.ErrNotWritten, since only a read shows whether the
+// BulkAnswer is the result of one operation. A failed condition matches kv.ErrNotWritten, since only a read shows whether the
 // key has changed.
-type Answer struct {
+type BulkAnswer struct {
 	Revision uint64
 	Err      error
 }

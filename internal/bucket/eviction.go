@@ -1,11 +1,4 @@
-// Package eviction tracks whether a log may have evicted current values while it was being watched.
-//
-// Three facts go by the word "evicts". Each has one owner:
-//   - The settings evict now: kv.Retention, from one reading of the log.
-//   - They did at some reading since a watch opened: a Risk. It decides whether a gap in that watch is harmless.
-//   - The log has evicted a value, ever: kv.Cursor.SeenEvicting, which package machine sets and the store keeps. It decides
-//     whether a key that the log does not list was deleted.
-package eviction
+package bucket
 
 import (
 	"sync"
@@ -15,9 +8,17 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Risk is the strictest retention among all readings since a watch opened. Raising or removing a limit does not bring back
+// This part of the package tracks whether a log may have evicted current values while it was being watched.
+//
+// Three facts go by the word "evicts". Each has one owner:
+//   - The settings evict now: kv.Retention, from one reading of the log.
+//   - They did at some reading since a watch opened: a EvictionRisk. It decides whether a gap in that watch is harmless.
+//   - The log has evicted a value, ever: kv.Cursor.SeenEvicting, which package machine sets and the store keeps. It decides
+//     whether a key that the log does not list was deleted.
+
+// EvictionRisk is the strictest retention among all readings since a watch opened. Raising or removing a limit does not bring back
 // what it evicted, so only Reset lowers it. The zero value has no risk. It is safe for concurrent use.
-type Risk struct {
+type EvictionRisk struct {
 	mu           sync.Mutex
 	possible     bool
 	ageLimit     time.Duration
@@ -25,14 +26,14 @@ type Risk struct {
 }
 
 // Reset starts over with the reading at which a watch opens.
-func (k *Risk) Reset(r kv.Retention) {
+func (k *EvictionRisk) Reset(r kv.Retention) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.possible, k.ageLimit, k.shortestLife = r.EvictsCurrentValues, r.AgeLimit, shortestLife(r)
 }
 
 // Note adds a later reading.
-func (k *Risk) Note(r kv.Retention) {
+func (k *EvictionRisk) Note(r kv.Retention) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.possible = k.possible || r.EvictsCurrentValues
@@ -40,14 +41,14 @@ func (k *Risk) Note(r kv.Retention) {
 }
 
 // Possible reports whether any reading allowed evicting a current value.
-func (k *Risk) Possible() bool {
+func (k *EvictionRisk) Possible() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.possible
 }
 
 // AgeLimit returns the lowest kv.Retention.AgeLimit, which is 0 if any reading had none.
-func (k *Risk) AgeLimit() time.Duration {
+func (k *EvictionRisk) AgeLimit() time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.ageLimit
@@ -55,7 +56,7 @@ func (k *Risk) AgeLimit() time.Duration {
 
 // TooYoung reports whether a message that was written after writtenAt is too young to have been evicted by now. Both are
 // server times in Unix nanoseconds, or 0 if unknown.
-func (k *Risk) TooYoung(writtenAt, now int64) bool {
+func (k *EvictionRisk) TooYoung(writtenAt, now int64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	life := k.shortestLife.Nanoseconds()

@@ -1,4 +1,4 @@
-package expiry
+package follower
 
 import (
 	"fmt"
@@ -29,14 +29,14 @@ func (s *countingStore) Iter(o store.IterOptions) (store.Iterator, error) {
 
 // With several times as many rows as the windows hold, Gone returns exactly those that a look at each row finds.
 func TestGoneAgreesWithAPlainScan(t *testing.T) {
-	const keys, rounds, maxAge = 12 * MaxRows, 60, int64(45 * time.Second)
+	const keys, rounds, maxAge = 12 * maxExpiryRows, 60, int64(45 * time.Second)
 	inner, err := logstore.Open(filepath.Join(t.TempDir(), "fold.log"), logstore.Options{Durability: logstore.None})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = inner.Close() }()
 	s, r, rows := &countingStore{Store: inner}, testkit.Rand(t, 1, 1), map[string]kv.Update{}
-	x := New(s, kv.AllKeys(), func(key string) bool { return key != "k0" })
+	x := newExpiryIndex(s, kv.AllKeys(), func(key string) bool { return key != "k0" })
 	log := protocol.RowSeen{TTLs: true, First: 1, Now: 1}
 	commit := func(updates []kv.Update) {
 		b := store.Batch{Updates: updates}
@@ -88,7 +88,7 @@ func TestGoneAgreesWithAPlainScan(t *testing.T) {
 			t.Fatalf("round %d: %d rows are gone, want %d", round, len(got), len(want))
 		}
 	}
-	if removed < 6*MaxRows || s.scans < 2 || s.scans > rounds/4 {
+	if removed < 6*maxExpiryRows || s.scans < 2 || s.scans > rounds/4 {
 		t.Errorf("%d rows removed with %d scans in %d rounds", removed, s.scans, rounds)
 	}
 }

@@ -1,8 +1,4 @@
-// Package expiry finds the rows whose messages a log has removed without a marker.
-//
-// A log removes messages by revision or by deadline, and a store is ordered by key. An Index keeps the rows that go first in
-// each of those orders in memory, about a sixteenth of all, and scans the store again when they are used up.
-package expiry
+package follower
 
 import (
 	"cmp"
@@ -17,18 +13,23 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// MaxRows limits the number of rows that one call of Gone returns.
-const MaxRows = 4096
+// This part of the package finds the rows whose messages a log has removed without a marker.
+//
+// A log removes messages by revision or by deadline, and a store is ordered by key. An expiryIndex keeps the rows that go first in
+// each of those orders in memory, about a sixteenth of all, and scans the store again when they are used up.
 
-// Row identifies a row's message.
-type Row struct {
+// maxExpiryRows limits the number of rows that one call of Gone returns.
+const maxExpiryRows = 4096
+
+// expiryRow identifies a row's message.
+type expiryRow struct {
 	Key      string
 	Revision uint64
 	deadline int64
 }
 
-// Index finds the rows of one store that have left its log. Only Add and Reset may be called concurrently with other methods.
-type Index struct {
+// expiryIndex finds the rows of one store that have left its log. Only Add and Reset may be called concurrently with other methods.
+type expiryIndex struct {
 	store   store.Getter
 	keys    kv.Scope
 	covers  func(key string) bool
@@ -40,33 +41,33 @@ type Index struct {
 	byRevision, byDeadline window
 }
 
-// New returns an Index of the rows among keys for which covers is true. It reads nothing until Gone is called.
-func New(s store.Getter, keys kv.Scope, covers func(key string) bool) *Index {
-	x := &Index{store: s, keys: keys, covers: covers}
-	x.byRevision.rank = func(r Row) int64 { return int64(min(r.Revision, math.MaxInt64)) }
-	x.byDeadline.rank = func(r Row) int64 { return r.deadline }
+// newExpiryIndex returns an expiryIndex of the rows among keys for which covers is true. It reads nothing until Gone is called.
+func newExpiryIndex(s store.Getter, keys kv.Scope, covers func(key string) bool) *expiryIndex {
+	x := &expiryIndex{store: s, keys: keys, covers: covers}
+	x.byRevision.rank = func(r expiryRow) int64 { return int64(min(r.Revision, math.MaxInt64)) }
+	x.byDeadline.rank = func(r expiryRow) int64 { return r.deadline }
 	return x
 }
 
 // Add records committed updates.
-func (x *Index) Add(updates []kv.Update) {
+func (x *expiryIndex) Add(updates []kv.Update) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for i := 0; x.valid && i < len(updates); i++ {
 		if u := &updates[i]; u.Op == kv.OpPut && x.covers(u.Key) {
-			x.addLocked(Row{u.Key, u.Version.Seq(), protocol.RowDeadline(u.UnixNano, int64(u.TTL), x.maxAge)})
+			x.addLocked(expiryRow{u.Key, u.Version.Seq(), protocol.RowDeadline(u.UnixNano, int64(u.TTL), x.maxAge)})
 		}
 	}
 }
 
 // Reset makes the next call of Gone scan the store.
-func (x *Index) Reset() {
+func (x *expiryIndex) Reset() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.valid = false
 }
 
-func (x *Index) addLocked(r Row) {
+func (x *expiryIndex) addLocked(r expiryRow) {
 	if r.Revision != 0 { // a row of unknown revision is left to an audit
 		x.byRevision.add(r)
 		x.byDeadline.add(r)
@@ -74,13 +75,13 @@ func (x *Index) addLocked(r Row) {
 }
 
 // Gone returns up to n rows for which protocol.RowIsGone is true of log. It returns a row again until that is removed.
-func (x *Index) Gone(ctx context.Context, log protocol.RowSeen, maxAge int64, n int) (rows []Row, err error) {
+func (x *expiryIndex) Gone(ctx context.Context, log protocol.RowSeen, maxAge int64, n int) (rows []expiryRow, err error) {
 	defer func() {
 		if err != nil {
 			x.Reset()
 		}
 	}()
-	n = min(n, MaxRows)
+	n = min(n, maxExpiryRows)
 	x.mu.Lock()
 	valid := x.valid && x.maxAge == maxAge
 	x.mu.Unlock()
@@ -98,7 +99,7 @@ func (x *Index) Gone(ctx context.Context, log protocol.RowSeen, maxAge int64, n 
 }
 
 // take returns the rows in the windows that are gone. complete is false if there are fewer than n, and others may be gone too.
-func (x *Index) take(log protocol.RowSeen, n int) (rows []Row, complete bool, err error) {
+func (x *expiryIndex) take(log protocol.RowSeen, n int) (rows []expiryRow, complete bool, err error) {
 	gone := func(revision uint64, deadline int64) bool {
 		log.Revision, log.Deadline = revision, deadline
 		return protocol.RowIsGone(log)
@@ -111,7 +112,7 @@ func (x *Index) take(log protocol.RowSeen, n int) (rows []Row, complete bool, er
 		{&x.byRevision, func(rank int64) bool { return gone(uint64(rank), 0) }},
 		{&x.byDeadline, func(rank int64) bool { return gone(math.MaxUint64, rank) }},
 	} {
-		var current []Row
+		var current []expiryRow
 		for len(rows) < n {
 			x.mu.Lock()
 			r, ok := order.pop(order.due)
@@ -141,10 +142,10 @@ func (x *Index) take(log protocol.RowSeen, n int) (rows []Row, complete bool, er
 }
 
 // scan fills the windows from the store. Commits that it may not see are added meanwhile.
-func (x *Index) scan(ctx context.Context, maxAge int64) error {
+func (x *expiryIndex) scan(ctx context.Context, maxAge int64) error {
 	x.mu.Lock()
 	x.valid, x.maxAge = true, maxAge
-	size := max(2*MaxRows, x.scanned/16)
+	size := max(2*maxExpiryRows, x.scanned/16)
 	x.byRevision.reset(size)
 	x.byDeadline.reset(size)
 	x.mu.Unlock()
@@ -164,17 +165,17 @@ func (x *Index) scan(ctx context.Context, maxAge int64) error {
 		x.scanned++
 		x.mu.Lock()
 		defer x.mu.Unlock()
-		x.addLocked(Row{key, r.Version.Seq(), protocol.RowDeadline(r.UnixNano, int64(ttl), maxAge)})
+		x.addLocked(expiryRow{key, r.Version.Seq(), protocol.RowDeadline(r.UnixNano, int64(ttl), maxAge)})
 		return true, err
 	})
 }
 
 // window holds every row whose rank is below horizon, and some that were overwritten since. A rank of 0 is never due.
 type window struct {
-	rank    func(Row) int64
+	rank    func(expiryRow) int64
 	size    int
 	horizon int64
-	rows    []Row
+	rows    []expiryRow
 	lowest  int64 // no rank in rows is lower
 	sorted  bool
 }
@@ -183,7 +184,7 @@ func (w *window) reset(size int) {
 	*w = window{rank: w.rank, size: size, horizon: math.MaxInt64, lowest: math.MaxInt64}
 }
 
-func (w *window) add(r Row) {
+func (w *window) add(r expiryRow) {
 	rank := w.rank(r)
 	if rank == 0 || rank > w.horizon {
 		return
@@ -197,7 +198,7 @@ func (w *window) add(r Row) {
 }
 
 // pop removes the row of the lowest rank, if that is due.
-func (w *window) pop(due func(rank int64) bool) (r Row, ok bool) {
+func (w *window) pop(due func(rank int64) bool) (r expiryRow, ok bool) {
 	if len(w.rows) == 0 || !due(w.lowest) {
 		return r, false
 	}
@@ -205,13 +206,13 @@ func (w *window) pop(due func(rank int64) bool) (r Row, ok bool) {
 	if w.lowest = w.rank(w.rows[0]); !due(w.lowest) {
 		return r, false
 	}
-	r, w.rows[0], w.rows = w.rows[0], Row{}, w.rows[1:]
+	r, w.rows[0], w.rows = w.rows[0], expiryRow{}, w.rows[1:]
 	return r, true
 }
 
 func (w *window) sort() {
 	if !w.sorted {
-		slices.SortFunc(w.rows, func(a, b Row) int { return cmp.Compare(w.rank(a), w.rank(b)) })
+		slices.SortFunc(w.rows, func(a, b expiryRow) int { return cmp.Compare(w.rank(a), w.rank(b)) })
 		w.sorted = true
 	}
 }

@@ -1,4 +1,4 @@
-package firstfence
+package bucket
 
 import (
 	"context"
@@ -11,18 +11,18 @@ import (
 )
 
 // read records a read that takes d on the bubble's clock.
-func (a *Absence) read(d time.Duration) {
+func (a *FenceAbsence) read(d time.Duration) {
 	began := time.Now()
 	time.Sleep(d)
 	a.Saw(began)
 }
 
 // nextWrite returns how the next write would be sent.
-func (a *Absence) nextWrite() string {
+func (a *FenceAbsence) nextWrite() string {
 	how := "after a read"
 	_ = a.Send(context.Background(), func(ctx context.Context) error { // without a call, the result is ErrReadAgain
 		how = "unchecked"
-		if read, _ := ReadOf(ctx); read.SlowLink {
+		if read, _ := FenceReadOf(ctx); read.SlowLink {
 			how = "checked"
 		}
 		return nil
@@ -32,7 +32,7 @@ func (a *Absence) nextWrite() string {
 
 func TestAbsence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var a Absence
+		var a FenceAbsence
 		for _, step := range []struct {
 			what string
 			do   func()

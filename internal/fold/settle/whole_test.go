@@ -1,4 +1,4 @@
-package whole_test
+package settle_test
 
 import (
 	"context"
@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/whole"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -27,7 +27,7 @@ func TestOneBatchDelaysABusyWatchOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = inner.Close(ctx) }()
-		w := whole.New(inner, log, kv.Cursor{}, false, slog.New(slog.DiscardHandler))
+		w := settle.NewWatch(inner, log, kv.Cursor{}, false, slog.New(slog.DiscardHandler))
 		write := func(*kvtest.Log) {
 			log.Set("out.x", "0")
 			log.Set("in.x", "0")
@@ -91,7 +91,7 @@ func TestAMirrorThatIsCutOffInsideABatch(t *testing.T) {
 			}
 			defer func() { _ = inner.Close(ctx) }()
 			defer time.AfterFunc(time.Hour, func() { log.Set("b", "1") }).Stop()
-			w := whole.New(cutWatch{inner}, cutMirror{Log: log}, kv.Cursor{}, loading, slog.New(slog.DiscardHandler))
+			w := settle.NewWatch(cutWatch{inner}, cutMirror{Log: log}, kv.Cursor{}, loading, slog.New(slog.DiscardHandler))
 			if d, err := w.Next(ctx, kv.Delivery{}, 100, 1<<20); err != nil || len(d.Updates) != want {
 				t.Errorf("loading is %v: got %d updates, %v; want %d", loading, len(d.Updates), err, want)
 			}
@@ -110,7 +110,7 @@ func TestAMirrorWhoseOriginLacksTheEndOfABatch(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = inner.Close(ctx) }()
-		w := whole.New(cutWatch{inner}, cutMirror{Log: log, connected: true}, kv.Cursor{}, false, slog.New(slog.DiscardHandler))
+		w := settle.NewWatch(cutWatch{inner}, cutMirror{Log: log, connected: true}, kv.Cursor{}, false, slog.New(slog.DiscardHandler))
 		log.Set("a", "1")
 		var d kv.Delivery
 		for err == nil && len(d.Updates) == 0 {
@@ -152,7 +152,7 @@ func TestAMirrorThatLagsIsWaitedFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = inner.Close(ctx) }()
-		w := whole.New(cutWatch{inner}, laggingMirror{log, new(int)}, kv.Cursor{}, false, slog.New(slog.DiscardHandler))
+		w := settle.NewWatch(cutWatch{inner}, laggingMirror{log, new(int)}, kv.Cursor{}, false, slog.New(slog.DiscardHandler))
 		log.Set("skipped", "1")
 		log.Set("b", "1")
 		var d kv.Delivery
@@ -195,7 +195,7 @@ func TestABacklogWithAGapIsPassedOnInOnePiece(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer func() { _ = inner.Close(ctx) }()
-			w := whole.New(batchingWatch{inner}, log, after, false, slog.New(slog.DiscardHandler))
+			w := settle.NewWatch(batchingWatch{inner}, log, after, false, slog.New(slog.DiscardHandler))
 			d, err := w.Next(ctx, kv.Delivery{}, 1, 1<<20)
 			if err != nil || len(d.Updates) == 0 || (d.Frontier == last) != inOnePiece {
 				t.Errorf("%d fillers: %d updates up to revision %d of %d, %v", fillers, len(d.Updates), d.Frontier, last, err)
@@ -216,7 +216,7 @@ func TestAMirrorThatLagsIsNotSettled(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = inner.Close(ctx) }()
-		w := whole.New(mirrorWatch{inner}, laggingMirror{log, new(int)}, kv.Cursor{}, false, slog.New(slog.DiscardHandler))
+		w := settle.NewWatch(mirrorWatch{inner}, laggingMirror{log, new(int)}, kv.Cursor{}, false, slog.New(slog.DiscardHandler))
 		log.RemoveMessage(log.Set("a", "1"))
 		log.Set("b", "1")
 		var d kv.Delivery

@@ -1,4 +1,4 @@
-package eviction
+package bucket
 
 import (
 	"testing"
@@ -11,7 +11,7 @@ func TestOnlyResetLowersARisk(t *testing.T) {
 	byAge := func(d time.Duration) kv.Retention {
 		return kv.Retention{EvictsCurrentValues: true, MaxAge: d, AgeLimit: d}
 	}
-	var k Risk
+	var k EvictionRisk
 	for i, step := range []struct {
 		read     func(kv.Retention)
 		r        kv.Retention

@@ -1,4 +1,4 @@
-package firstfence
+package bucket
 
 import (
 	"context"
@@ -19,16 +19,16 @@ const (
 // ErrReadAgain means that nothing was stored, and that the writer must read the fence record again.
 var ErrReadAgain = errors.New("the bucket may have been fenced since the writer last looked")
 
-// Absence is a writer's knowledge that its bucket has no fence record. The zero value knows nothing. It is safe for concurrent use.
-type Absence struct {
+// FenceAbsence is a writer's knowledge that its bucket has no fence record. The zero value knows nothing. It is safe for concurrent use.
+type FenceAbsence struct {
 	mu   sync.Mutex
-	last Read
+	last FenceRead
 	// slowAt is when the first of the latest slow reads ended. It is zero if the last read was quick.
 	slowAt time.Time
 }
 
-// Read is a read that found no record. A write that relies on it carries it in its context.
-type Read struct {
+// FenceRead is a read that found no record. A write that relies on it carries it in its context.
+type FenceRead struct {
 	Began time.Time
 	ended time.Time
 	// SlowLink is true if the server must check that there is no record. Otherwise the write is subject to MaySend.
@@ -37,18 +37,18 @@ type Read struct {
 
 type readKey struct{}
 
-// ReadOf returns the read that the write with this context relies on, if any.
-func ReadOf(ctx context.Context) (Read, bool) {
-	r, ok := ctx.Value(readKey{}).(Read)
+// FenceReadOf returns the read that the write with this context relies on, if any.
+func FenceReadOf(ctx context.Context) (FenceRead, bool) {
+	r, ok := ctx.Value(readKey{}).(FenceRead)
 	return r, ok
 }
 
 // Expired reports whether it is too late to send a write that relies on r.
-func (r Read) Expired() bool { return !r.SlowLink && !MaySend(time.Since(r.Began)) }
+func (r FenceRead) Expired() bool { return !r.SlowLink && !MaySend(time.Since(r.Began)) }
 
 // Saw records a read that began at the given time and has just found no record. The link counts as slow after two slow reads in
 // a row, since a single one is usually an outage that is over.
-func (a *Absence) Saw(began time.Time) {
+func (a *FenceAbsence) Saw(began time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
@@ -60,17 +60,17 @@ func (a *Absence) Saw(began time.Time) {
 	}
 	slowTwice := !a.slowAt.IsZero() && !began.Before(a.slowAt)
 	if !began.Before(a.last.Began) {
-		a.last = Read{Began: began, ended: now, SlowLink: slowTwice}
+		a.last = FenceRead{Began: began, ended: now, SlowLink: slowTwice}
 	}
 }
 
 // Known reports whether the writer may call Send without reading the record first.
-func (a *Absence) Known() bool {
+func (a *FenceAbsence) Known() bool {
 	_, ok := a.current()
 	return ok
 }
 
-func (a *Absence) current() (Read, bool) {
+func (a *FenceAbsence) current() (FenceRead, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.last.SlowLink {
@@ -81,7 +81,7 @@ func (a *Absence) current() (Read, bool) {
 
 // Send calls write with a context that carries the last read. It returns ErrReadAgain if that read is too old, or if the bucket
 // has found a record.
-func (a *Absence) Send(ctx context.Context, write func(context.Context) error) error {
+func (a *FenceAbsence) Send(ctx context.Context, write func(context.Context) error) error {
 	read, ok := a.current()
 	if !ok {
 		return ErrReadAgain
@@ -93,7 +93,7 @@ func (a *Absence) Send(ctx context.Context, write func(context.Context) error) e
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.last == read {
-		a.last = Read{}
+		a.last = FenceRead{}
 	}
 	return ErrReadAgain
 }

@@ -1,26 +1,26 @@
-package roles
+package owners
 
 import "slices"
 
-// Session is the handle of one session. The methods of a nil Session do nothing.
-type Session struct {
-	board   *Board
+// SessionRole is the handle of one session. The methods of a nil SessionRole do nothing.
+type SessionRole struct {
+	board   *Roles
 	state   func() (held bool, rows int)
 	err     error
 	waiting bool
 }
 
 // Session adds a session. Sessions calls state without a lock of this package; it must not wait for the network.
-func (b *Board) Session(state func() (held bool, rows int)) *Session {
+func (b *Roles) Session(state func() (held bool, rows int)) *SessionRole {
 	if b == nil {
 		return nil
 	}
-	s := &Session{board: b, state: state}
+	s := &SessionRole{board: b, state: state}
 	s.update(func() { b.sessions = append(b.sessions, s) })
 	return s
 }
 
-func (s *Session) update(f func()) {
+func (s *SessionRole) update(f func()) {
 	if s == nil {
 		return
 	}
@@ -30,18 +30,18 @@ func (s *Session) update(f func()) {
 }
 
 // Lost records that the session has found its ID ended.
-func (s *Session) Lost() { s.update(func() { s.board.losses++ }) }
+func (s *SessionRole) Lost() { s.update(func() { s.board.losses++ }) }
 
 // Registered records the result of the latest call of the function that writes the session's rows.
-func (s *Session) Registered(err error) { s.update(func() { s.err, s.waiting = err, false }) }
+func (s *SessionRole) Registered(err error) { s.update(func() { s.err, s.waiting = err, false }) }
 
 // Waiting records that the latest call needs a row that another session owns. That is the normal state of a standby.
-func (s *Session) Waiting() { s.update(func() { s.err, s.waiting = nil, true }) }
+func (s *SessionRole) Waiting() { s.update(func() { s.err, s.waiting = nil, true }) }
 
 // Close removes the session. It may be repeated.
-func (s *Session) Close() {
+func (s *SessionRole) Close() {
 	s.update(func() {
-		s.board.sessions = slices.DeleteFunc(s.board.sessions, func(other *Session) bool { return other == s })
+		s.board.sessions = slices.DeleteFunc(s.board.sessions, func(other *SessionRole) bool { return other == s })
 	})
 }
 
@@ -55,7 +55,7 @@ type Sessions struct {
 }
 
 // Sessions returns the sum of the sessions.
-func (b *Board) Sessions() Sessions {
+func (b *Roles) Sessions() Sessions {
 	b.mu.Lock()
 	open := slices.Clone(b.sessions)
 	sum := Sessions{Open: len(open), Losses: b.losses}

@@ -1,7 +1,4 @@
-// Package restart ends the crash loop of a program that fails on a stored row. Such a program ends before the correction of that
-// row has arrived, so the next start finds the same row. A file beside the store counts these runs, and a start that follows
-// several of them catches up first.
-package restart
+package badrow
 
 import (
 	"context"
@@ -17,6 +14,10 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
+// This part of the package ends the crash loop of a program that fails on a stored row. Such a program ends before the correction of that
+// row has arrived, so the next start finds the same row. A file beside the store counts these runs, and a start that follows
+// several of them catches up first.
+
 const (
 	// early is how long after its start the end of a process counts.
 	early = 30 * time.Second
@@ -26,11 +27,11 @@ const (
 	// themselves. But they may die before their store is durable, or the row may have left the bucket without a marker.
 	anywayEvery = 5
 
-	// Limit is the longest that a start after early ends waits, for an answer of NATS and for the rows together. The next start
+	// StartLimit is the longest that a start after early ends waits, for an answer of NATS and for the rows together. The next start
 	// goes on from where it got to.
-	Limit = 5 * time.Second
-	// fullPatience is the part of Limit in which NATS must answer. A slower link would bring no rows in the rest.
-	fullPatience = Limit / 2
+	StartLimit = 5 * time.Second
+	// fullPatience is the part of StartLimit in which NATS must answer. A slower link would bring no rows in the rest.
+	fullPatience = StartLimit / 2
 	// A short command closes before it has caught up in every run while NATS is down. So after runs that closed, a start has
 	// only briefPatience, except once in patientEvery runs.
 	briefPatience = 500 * time.Millisecond
@@ -39,11 +40,11 @@ const (
 	HookLimit = time.Second
 )
 
-// Waiting is the log message of a start that waits because of early ends.
-const Waiting = "fold: several processes in a row ended soon after their start, so this one catches up first"
+// WaitingAtStart is the log message of a start that waits because of early ends.
+const WaitingAtStart = "fold: several processes in a row ended soon after their start, so this one catches up first"
 
-// History counts the latest runs in a row that ended early.
-type History struct {
+// StartHistory counts the latest runs in a row that ended early.
+type StartHistory struct {
 	// Died counts those that did not call Close, and InStart those of them whose start did not return.
 	Died, InStart int
 	// Closed counts those that called Close before they had caught up, as a deferred call does after an error or a panic.
@@ -52,8 +53,8 @@ type History struct {
 	Followed bool
 }
 
-// Plan is how a fold starts. The zero value is an ordinary start.
-type Plan struct {
+// StartPlan is how a fold starts. The zero value is an ordinary start.
+type StartPlan struct {
 	// CatchUp makes the fold catch up before the start returns, if NATS answers.
 	CatchUp bool
 	// Audit makes it also remove the rows that were purged without a marker.
@@ -63,19 +64,19 @@ type Plan struct {
 }
 
 // Plan returns how to start after these runs.
-func (h History) Plan() Plan {
+func (h StartHistory) Plan() StartPlan {
 	switch {
 	case h.Closed > 0:
-		return Plan{CatchUp: h.Closed%inARow == 0}
+		return StartPlan{CatchUp: h.Closed%inARow == 0}
 	case h.Died < inARow, h.Followed && h.Died%anywayEvery != 0:
-		return Plan{}
+		return StartPlan{}
 	}
 	// To guard Load, the start lists the bucket, which has no time limit. One death in a start is too little evidence for that.
-	return Plan{CatchUp: true, Audit: true, GuardApply: h.InStart >= 1, GuardLoad: h.InStart >= 2}
+	return StartPlan{CatchUp: true, Audit: true, GuardApply: h.InStart >= 1, GuardLoad: h.InStart >= 2}
 }
 
 // Patience returns how long a start that catches up first waits for an answer of NATS.
-func (h History) Patience() time.Duration {
+func (h StartHistory) Patience() time.Duration {
 	if h.Closed%patientEvery != 0 {
 		return briefPatience
 	}
@@ -83,25 +84,27 @@ func (h History) Patience() time.Duration {
 }
 
 // Starting returns the history after one more run, which dies in its start.
-func (h History) Starting() History { return History{Died: h.Died + 1, InStart: h.InStart + 1} }
+func (h StartHistory) Starting() StartHistory {
+	return StartHistory{Died: h.Died + 1, InStart: h.InStart + 1}
+}
 
 // Running returns the history after one more run, which dies soon after its start.
-func (h History) Running(followed bool) History {
-	return History{Died: h.Died + 1, Followed: followed}
+func (h StartHistory) Running(followed bool) StartHistory {
+	return StartHistory{Died: h.Died + 1, Followed: followed}
 }
 
 // Closing returns the history after one more run, which calls Close soon after its start.
-func (h History) Closing(caughtUp bool) History {
+func (h StartHistory) Closing(caughtUp bool) StartHistory {
 	if caughtUp {
-		return History{}
+		return StartHistory{}
 	}
-	return History{Closed: h.Closed + 1}
+	return StartHistory{Closed: h.Closed + 1}
 }
 
-// Record keeps the history of a store up to date for one run. If anything about its file fails, the next start is an ordinary one.
-type Record struct {
+// StartRecord keeps the history of a store up to date for one run. If anything about its file fails, the next start is an ordinary one.
+type StartRecord struct {
 	// Before is the history at the start of this run.
-	Before History
+	Before StartHistory
 
 	mu    sync.Mutex
 	path  string // "" once the run's outcome is written, and for a store that has no files
@@ -110,19 +113,19 @@ type Record struct {
 
 const (
 	fileFormat = "died %d, in start %d, closed %d\n"
-	// followedLine follows if History.Followed is true. Earlier releases read only the first line.
+	// followedLine follows if StartHistory.Followed is true. Earlier releases read only the first line.
 	followedLine = "followed\n"
 )
 
-// Begin records that a run of the store at path is starting.
-func Begin(path string) *Record {
-	r := new(Record)
+// BeginStart records that a run of the store at path is starting.
+func BeginStart(path string) *StartRecord {
+	r := new(StartRecord)
 	if _, err := os.Stat(path); err != nil {
 		return r
 	}
 	r.path = store.SidePath(path, layout.StartingFile)
 	text, _ := os.ReadFile(r.path)
-	var h History
+	var h StartHistory
 	if _, err := fmt.Sscanf(string(text), fileFormat, &h.Died, &h.InStart, &h.Closed); err == nil && min(h.Died, h.InStart, h.Closed) >= 0 {
 		h.Followed = strings.HasSuffix(string(text), followedLine)
 		r.Before = h
@@ -132,16 +135,16 @@ func Begin(path string) *Record {
 }
 
 // Started records that the start has returned.
-func (r *Record) Started() {
+func (r *StartRecord) Started() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.write(r.Before.Running(false))
-	r.timer = time.AfterFunc(early, func() { r.End(History{}) })
+	r.timer = time.AfterFunc(early, func() { r.End(StartHistory{}) })
 }
 
 // Followed records that the run follows the bucket. Call it after Started. It appends to the file, since the program is running and
 // may crash halfway through a rewrite.
-func (r *Record) Followed() {
+func (r *StartRecord) Followed() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.path == "" {
@@ -154,7 +157,7 @@ func (r *Record) Followed() {
 }
 
 // End writes the history that the next start finds. Only the first call counts.
-func (r *Record) End(h History) {
+func (r *StartRecord) End(h StartHistory) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.timer != nil {
@@ -164,10 +167,10 @@ func (r *Record) End(h History) {
 	r.path = ""
 }
 
-func (r *Record) write(h History) {
+func (r *StartRecord) write(h StartHistory) {
 	switch {
 	case r.path == "":
-	case h == History{}:
+	case h == StartHistory{}:
 		_ = os.Remove(r.path)
 	default:
 		text := fmt.Appendf(nil, fileFormat, h.Died, h.InStart, h.Closed)

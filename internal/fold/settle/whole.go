@@ -1,7 +1,4 @@
-// Package whole holds back the updates of a watch until they show no atomic batch in part, and finds the revision up to which
-// they are settled. protocol.Whole and package settle decide both. A watch that ends drops what it holds, so the next one
-// receives it again.
-package whole
+package settle
 
 import (
 	"context"
@@ -10,10 +7,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
+
+// This part of the package holds back the updates of a watch until they show no atomic batch in part, and finds the revision up to which
+// they are settled. protocol.Whole and settle.go decide both. A watch that ends drops what it holds, so the next one
+// receives it again.
 
 // A watch that is further behind than this is catching up, and passes on what it holds.
 const (
@@ -67,9 +67,9 @@ type result struct {
 	err error
 }
 
-// New wraps a watch of log that resumes after a cursor. loading means that it begins with a fold's first load, which is not
+// NewWatch wraps a watch of log that resumes after a cursor. loading means that it begins with a fold's first load, which is not
 // held back until its end.
-func New(w kv.Watch, log kv.Watcher, after kv.Cursor, loading bool, logger *slog.Logger) *Watch {
+func NewWatch(w kv.Watch, log kv.Watcher, after kv.Cursor, loading bool, logger *slog.Logger) *Watch {
 	info := w.Info()
 	x := &Watch{Watch: w, log: log, logger: logger, state: protocol.StartWhole(after.Revision(), info.Last), wake: make(chan struct{}, 1)}
 	x.drainer, _ = w.(drainer)
@@ -158,7 +158,7 @@ func (w *Watch) Next(ctx context.Context, into kv.Delivery, limit, limitBytes in
 // updates shows. That count can lag, so the watch does not rely on it once it has seen a batch.
 func (w *Watch) shows() bool {
 	mayHide := w.backlog > 0 || w.sawBatch
-	return settle.Shows(w.state, mayHide && w.batches && !w.gaveUp && w.state.Frontier > w.loadTo)
+	return Shows(w.state, mayHide && w.batches && !w.gaveUp && w.state.Frontier > w.loadTo)
 }
 
 // observe advances the state by d, whose new updates begin at from. It returns the last whole point among those: how many
@@ -220,7 +220,7 @@ func (w *Watch) notePoint() bool {
 	if !w.shows() {
 		return false
 	}
-	w.settled = settle.Revision(w.settled, w.state)
+	w.settled = Revision(w.settled, w.state)
 	w.mirror.reach(w.settled)
 	w.gaveUp = w.gaveUp && w.state.Gap
 	return true

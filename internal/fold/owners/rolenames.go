@@ -1,4 +1,4 @@
-package roles
+package owners
 
 import (
 	"cmp"
@@ -23,7 +23,7 @@ func (e Election) Role() string {
 	return Standby
 }
 
-// Label returns the name under which an election is shown.
-func Label(name string) string {
+// ElectionLabel returns the name under which an election is shown.
+func ElectionLabel(name string) string {
 	return cmp.Or(strings.ToValidUTF8(name, "\uFFFD"), "(fence)")
 }

@@ -1,4 +1,4 @@
-package roles
+package owners
 
 import (
 	"context"
@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// election is what the campaigns of one name share.
-type election struct {
-	campaigns []*Campaign
+// electionRole is what the campaigns of one name share.
+type electionRole struct {
+	campaigns []*CampaignRole
 	terms     uint64
 
 	// beat is the last heartbeat that was read, and ledUntil the time until which it counts as evidence of a leader.
@@ -23,11 +23,11 @@ type election struct {
 	failedAt time.Time
 }
 
-// Campaign is the handle of one candidate. The methods of a nil Campaign do nothing.
-type Campaign struct {
-	board    *Board
+// CampaignRole is the handle of one candidate. The methods of a nil CampaignRole do nothing.
+type CampaignRole struct {
+	board    *Roles
 	name     string
-	election *election
+	election *electionRole
 	term     context.Context // nil once its end is recorded
 	unfit    error
 	failed   error
@@ -37,23 +37,23 @@ type Campaign struct {
 }
 
 // Campaign adds a candidate that stands by. The name of the bucket's fenced election is "".
-func (b *Board) Campaign(name string) *Campaign {
+func (b *Roles) Campaign(name string) *CampaignRole {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.elections == nil {
-		b.elections = map[string]*election{}
+		b.elections = map[string]*electionRole{}
 	}
 	e := b.elections[name]
 	if e == nil {
-		e = &election{ledUntil: time.Now()}
+		e = &electionRole{ledUntil: time.Now()}
 		b.elections[name] = e
 	}
-	c := &Campaign{board: b, name: name, election: e}
+	c := &CampaignRole{board: b, name: name, election: e}
 	e.campaigns = append(e.campaigns, c)
 	return c
 }
 
-func (c *Campaign) update(f func(*election)) {
+func (c *CampaignRole) update(f func(*electionRole)) {
 	if c == nil {
 		return
 	}
@@ -64,8 +64,8 @@ func (c *Campaign) update(f func(*election)) {
 
 // Saw records a read of the election. led is false if it is vacant, suspended, or its leader has resigned. beat changes with
 // each heartbeat, and ttl is the leader's. A leader counts until its heartbeat has not changed for one and a half TTLs.
-func (c *Campaign) Saw(led bool, beat uint64, ttl time.Duration) {
-	c.update(func(e *election) {
+func (c *CampaignRole) Saw(led bool, beat uint64, ttl time.Duration) {
+	c.update(func(e *electionRole) {
 		switch {
 		case !led:
 			e.vacate()
@@ -76,20 +76,20 @@ func (c *Campaign) Saw(led bool, beat uint64, ttl time.Duration) {
 	})
 }
 
-func (e *election) vacate() {
+func (e *electionRole) vacate() {
 	if now := time.Now(); e.ledUntil.After(now) {
 		e.ledUntil = now
 	}
 }
 
 // Leads records that the candidate leads until term ends.
-func (c *Campaign) Leads(term context.Context) {
-	c.update(func(e *election) {
+func (c *CampaignRole) Leads(term context.Context) {
+	c.update(func(e *electionRole) {
 		c.term = term
 		e.terms++
 	})
 	context.AfterFunc(term, func() {
-		c.update(func(e *election) {
+		c.update(func(e *electionRole) {
 			e.ledUntil, e.hasRead = time.Now(), false
 			if c.term != nil && c.term.Err() != nil {
 				c.term, c.termEnded = nil, time.Now()
@@ -99,31 +99,31 @@ func (c *Campaign) Leads(term context.Context) {
 }
 
 // Works records that the leader's work runs until returned is called. That is due within grace of the term's end.
-func (c *Campaign) Works(grace time.Duration) (returned func()) {
-	c.update(func(*election) { c.grace = grace })
-	return func() { c.update(func(*election) { c.grace = 0 }) }
+func (c *CampaignRole) Works(grace time.Duration) (returned func()) {
+	c.update(func(*electionRole) { c.grace = grace })
+	return func() { c.update(func(*electionRole) { c.grace = 0 }) }
 }
 
 var errOverdue = errors.New("the work of its last term has not returned")
 
 // Unfit records why the node does not campaign, or nil once it does.
-func (c *Campaign) Unfit(why error) { c.update(func(*election) { c.unfit = why }) }
+func (c *CampaignRole) Unfit(why error) { c.update(func(*electionRole) { c.unfit = why }) }
 
 // Tried records the result of the candidate's latest attempt to read or claim.
-func (c *Campaign) Tried(err error) { c.update(func(*election) { c.failed = err }) }
+func (c *CampaignRole) Tried(err error) { c.update(func(*electionRole) { c.failed = err }) }
 
 // WorkFailed records that the leader's work has failed during its term.
-func (c *Campaign) WorkFailed(err error) {
-	c.update(func(e *election) {
+func (c *CampaignRole) WorkFailed(err error) {
+	c.update(func(e *electionRole) {
 		e.workErr, e.failedAt = err, time.Now()
 		e.failures++
 	})
 }
 
 // Close removes the candidate. It may be repeated.
-func (c *Campaign) Close() {
-	c.update(func(e *election) {
-		e.campaigns = slices.DeleteFunc(e.campaigns, func(other *Campaign) bool { return other == c })
+func (c *CampaignRole) Close() {
+	c.update(func(e *electionRole) {
+		e.campaigns = slices.DeleteFunc(e.campaigns, func(other *CampaignRole) bool { return other == c })
 		if len(e.campaigns) == 0 && c.board.elections[c.name] == e {
 			delete(c.board.elections, c.name)
 		}
@@ -146,7 +146,7 @@ type Election struct {
 }
 
 // Elections returns the elections that have a candidate, in the order of their names.
-func (b *Board) Elections() (all []Election) {
+func (b *Roles) Elections() (all []Election) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(b.elections)) {
@@ -155,7 +155,7 @@ func (b *Board) Elections() (all []Election) {
 	return all
 }
 
-func (e *election) state(name string) Election {
+func (e *electionRole) state(name string) Election {
 	s := Election{Name: name, Terms: e.terms, Failures: e.failures, WorkErr: e.workErr, FailedAt: e.failedAt}
 	fit, ledUntil := false, e.ledUntil
 	for _, c := range e.campaigns {

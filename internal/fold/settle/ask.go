@@ -1,4 +1,4 @@
-package whole
+package settle
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -43,7 +42,7 @@ type askState struct {
 // mirrorState is what is known of a mirror's origin.
 type mirrorState struct {
 	is bool
-	settle.Mirror
+	Mirror
 	settled uint64
 	// current means that the mirror has had no lag since the hold began, and has the end of the held batch.
 	current bool
@@ -62,7 +61,7 @@ func (m *mirrorState) note(info kv.LogInfo) {
 // reach records the watch's own settled revision.
 func (m *mirrorState) reach(own uint64) {
 	m.Own = own
-	m.settled = settle.OfMirror(m.settled, m.Mirror)
+	m.settled = OfMirror(m.settled, m.Mirror)
 }
 
 // acceptsDrained reports whether the end of the log counts as that of its origin, as far as a held batch is concerned.

@@ -1,4 +1,4 @@
-package eviction
+package bucket
 
 import "github.com/typedfold/fold/runtime/kv"
 

@@ -1,4 +1,4 @@
-package served
+package settle
 
 import "time"
 
@@ -6,7 +6,7 @@ import "time"
 // entry. Waits may have passed before the entry was there, so a new entry gives no lease until the node has caught up.
 
 // Lease returns how long a strict node may be ready after it has sent a heartbeat that was stored. every is the interval in
-// that heartbeat. The lease outlasts one failed heartbeat, and ends before [Expired] accepts the entry.
+// that heartbeat. The lease outlasts one failed heartbeat, and ends before [EntryExpired] accepts the entry.
 func Lease(every time.Duration) time.Duration { return (missedBeats - 1) * every }
 
 // Protected returns how much longer a strict node's entry must stay, which is not positive if it may be removed or replaced.

@@ -167,7 +167,7 @@ mutants: ## Check that the models catch each of their mutations
 
 # The test binary runs by itself, so that its sum is the last line.
 .PHONY: dst
-dst: dst-binary ## Play all fault schedules, with their counts; make test plays one in five
+dst: dst-binary ## Play all fault schedules, with their counts; make test plays one in twenty
 	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout $(TIMEOUT) -every 1
 
 .PHONY: dst-deep

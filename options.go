@@ -74,7 +74,8 @@ func CreateBucket(cfg BucketConfig) Option {
 	}
 }
 
-// Logger sets where state changes and failures are logged; default slog.Default(). Values are never logged.
+// Logger sets where state changes and failures are logged; default slog.Default(). The reason of a rejection may quote
+// a field of its row, unless that is marked debug_redact.
 func Logger(l *slog.Logger) Option { return func(c *Config) { c.Logger = l } }
 
 // Scope follows only the keys that begin with one of the prefixes, such as RouteByTenant("acme").String(). Tables

@@ -17,7 +17,7 @@ import (
 
 var (
 	replayLine = flag.String("replay", "", "play only this schedule of TestSchedules")
-	every      = flag.Int("every", defaultEvery, "play one in so many of TestSchedules' schedules with faults")
+	every      = flag.Int("every", thinnest, "play one in so many of TestSchedules' schedules with faults")
 	deep       = flag.Bool("deep", false, "play every combination of TestSchedules: more than two million")
 )
 

@@ -125,5 +125,5 @@ func (f *permissionsFlags) printNSC(w io.Writer, allow natsperm.Permissions) {
 	for _, subject := range allow.Publish {
 		fmt.Fprintf(w, "  --allow-pub '%s' \\\n", subject)
 	}
-	fmt.Fprintf(w, "  --allow-sub '%s'\n", strings.Join(allow.Subscribe, ","))
+	fmt.Fprintf(w, "  --allow-sub '%s'\n", strings.Join(allow.Subscribe, "' \\\n  --allow-sub '"))
 }

@@ -3,33 +3,33 @@ package foldtest
 import (
 	"context"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 )
 
 // linkedTrimmer removes delete markers over a link.
 type linkedTrimmer struct {
-	log  bucket.TrimLog
+	log  trim.Log
 	link *link
 }
 
-func (b *linkedBucket) Trimmer() bucket.TrimLog { return linkedTrimmer{b.log.Trimmer(), b.link} }
+func (b *linkedBucket) Trimmer() trim.Log { return linkedTrimmer{b.log.Trimmer(), b.link} }
 
-func (t linkedTrimmer) State(ctx context.Context) (bucket.TrimState, error) {
-	return send(ctx, t.link, func() (bucket.TrimState, error) { return t.log.State(ctx) })
+func (t linkedTrimmer) State(ctx context.Context) (trim.Bucket, error) {
+	return send(ctx, t.link, func() (trim.Bucket, error) { return t.log.State(ctx) })
 }
 
-func (t linkedTrimmer) LocalState(ctx context.Context) (bucket.TrimState, error) {
-	return send(ctx, t.link, func() (bucket.TrimState, error) { return t.log.LocalState(ctx) })
+func (t linkedTrimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
+	return send(ctx, t.link, func() (trim.Bucket, error) { return t.log.LocalState(ctx) })
 }
 
-func (t linkedTrimmer) Record(ctx context.Context, r bucket.TrimRecord) error {
+func (t linkedTrimmer) Record(ctx context.Context, r trim.Record) error {
 	if err := t.link.await(ctx); err != nil {
 		return err
 	}
 	return t.log.Record(ctx, r)
 }
 
-func (t linkedTrimmer) Remove(ctx context.Context, key string, seen bucket.Message) error {
+func (t linkedTrimmer) Remove(ctx context.Context, key string, seen trim.Message) error {
 	if err := t.link.await(ctx); err != nil {
 		return err
 	}

@@ -1,3 +1,5 @@
-// Package bucket has what the released interface kv.Bucket can't gain: bulk writes, the removal of delete markers, the risk of
-// evictions, and a first fence that holds against writers which have found none.
+// Package bucket has what the released interface kv.Bucket can't gain. It tracks the risk of evictions, and makes a first fence hold
+// against writers that have found none.
+//
+// Packages bulk and trim belong here too, but released methods return their types, which fixes their paths.
 package bucket

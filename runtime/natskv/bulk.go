@@ -11,13 +11,13 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // Bulk returns the reads and writes that plans use. It is for this module.
-func (b *Bucket) Bulk() bucket.BulkLog { return bulkLog{b} }
+func (b *Bucket) Bulk() bulk.Log { return bulkLog{b} }
 
 type bulkLog struct{ b *Bucket }
 
@@ -34,12 +34,12 @@ func (l bulkLog) List(ctx context.Context, scope kv.Scope, visit func(*kv.Update
 	})
 }
 
-func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bucket.BulkAnswer, error) {
+func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer, error) {
 	b, err := l.admit(ctx, ops)
 	if err != nil {
 		return nil, err
 	}
-	p := pipeline{b: b, ops: ops, inbox: b.api.nc.NewInbox() + ".", answers: make([]bucket.BulkAnswer, len(ops))}
+	p := pipeline{b: b, ops: ops, inbox: b.api.nc.NewInbox() + ".", answers: make([]bulk.Answer, len(ops))}
 	subjects := make([]string, len(ops), len(ops)+1)
 	for i := range ops {
 		subjects[i] = b.putPrefix + ops[i].Key
@@ -85,7 +85,7 @@ func (l bulkLog) admit(ctx context.Context, ops []kv.BatchOp) (*Bucket, error) {
 	case err != nil:
 		return nil, err
 	case fence != 0:
-		return nil, bucket.ErrNeedsBatch
+		return nil, bulk.ErrNeedsBatch
 	}
 	b, err := l.b.writeTarget(ctx)
 	for i := 0; i < len(ops) && err == nil; i++ {
@@ -101,7 +101,7 @@ type pipeline struct {
 	b       *Bucket
 	ops     []kv.BatchOp
 	inbox   string
-	answers []bucket.BulkAnswer
+	answers []bulk.Answer
 	waiting int // messages that were sent and have no answer
 }
 

@@ -9,13 +9,13 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // Trimmer is for the cleaners of sessions, which remove delete markers with it.
-func (b *Bucket) Trimmer() bucket.TrimLog { return trimmer{b} }
+func (b *Bucket) Trimmer() trim.Log { return trimmer{b} }
 
 type trimmer struct{ b *Bucket }
 
@@ -25,12 +25,12 @@ func (t trimmer) copies(ctx context.Context) ([]*Bucket, error) {
 	return slices.Compact([]*Bucket{origin, t.b}), err
 }
 
-func (t trimmer) State(ctx context.Context) (bucket.TrimState, error) {
+func (t trimmer) State(ctx context.Context) (trim.Bucket, error) {
 	ctx, cancel := t.b.deadline(ctx)
 	defer cancel()
 	origin, err := t.b.writeTarget(ctx)
 	if err != nil {
-		return bucket.TrimState{}, err
+		return trim.Bucket{}, err
 	}
 	state, err := t.LocalState(ctx)
 	if err != nil || origin == t.b {
@@ -45,22 +45,22 @@ func (t trimmer) State(ctx context.Context) (bucket.TrimState, error) {
 }
 
 // LocalState takes one request, and a second one if the bucket has a record.
-func (t trimmer) LocalState(ctx context.Context) (bucket.TrimState, error) {
+func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 	b := t.b
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
 	if err := b.ready(ctx); err != nil {
-		return bucket.TrimState{}, err
+		return trim.Bucket{}, err
 	}
-	info, err := b.api.streamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + bucket.TrimRecordKey})
+	info, err := b.api.streamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + trim.RecordKey})
 	if err != nil {
-		return bucket.TrimState{}, asBucketError(b.name, err)
+		return trim.Bucket{}, asBucketError(b.name, err)
 	}
 	c, s := &info.Config, &info.State
-	state := bucket.TrimState{
+	state := trim.Bucket{
 		Last:     s.LastSeq,
-		Size:     bucket.Size{Bytes: s.Bytes, Messages: s.Msgs},
-		Limit:    bucket.Size{Bytes: uint64(max(c.MaxBytes, 0)), Messages: uint64(max(c.MaxMsgs, 0))},
+		Size:     trim.Size{Bytes: s.Bytes, Messages: s.Msgs},
+		Limit:    trim.Size{Bytes: uint64(max(c.MaxBytes, 0)), Messages: uint64(max(c.MaxMsgs, 0))},
 		Evicts:   b.retention(info).EvictsCurrentValues,
 		Discards: c.Discard == jetstream.DiscardOld,
 		Sealed:   c.DenyPurge,
@@ -74,15 +74,15 @@ func (t trimmer) LocalState(ctx context.Context) (bucket.TrimState, error) {
 }
 
 // trimRecord returns the bucket's record and its message. Both are zero if there is none.
-func (b *Bucket) trimRecord(ctx context.Context) (bucket.TrimRecord, storedMsg, error) {
-	msg, _, err := b.api.message(ctx, b.stream, msgGetRequest{LastFor: b.prefix + bucket.TrimRecordKey})
+func (b *Bucket) trimRecord(ctx context.Context) (trim.Record, storedMsg, error) {
+	msg, _, err := b.api.message(ctx, b.stream, msgGetRequest{LastFor: b.prefix + trim.RecordKey})
 	if err != nil {
-		return bucket.TrimRecord{}, storedMsg{}, asBucketError(b.name, err)
+		return trim.Record{}, storedMsg{}, asBucketError(b.name, err)
 	}
-	return bucket.ParseTrimRecord(msg.Data, msg.Seq), msg, nil
+	return trim.ParseRecord(msg.Data, msg.Seq), msg, nil
 }
 
-func (t trimmer) Record(ctx context.Context, r bucket.TrimRecord) error {
+func (t trimmer) Record(ctx context.Context, r trim.Record) error {
 	ctx, cancel := t.b.deadline(ctx)
 	defer cancel()
 	origin, err := t.b.writeTarget(ctx)
@@ -97,13 +97,13 @@ func (t trimmer) Record(ctx context.Context, r bucket.TrimRecord) error {
 			return err
 		}
 		if err := backoff.Sleep(ctx, backoff.Double(writeWaitFirst, tries, writeWaitMost)); err != nil {
-			return fmt.Errorf("wait for mirror %q to copy %s: %w", t.b.name, bucket.TrimRecordKey, err)
+			return fmt.Errorf("wait for mirror %q to copy %s: %w", t.b.name, trim.RecordKey, err)
 		}
 	}
 }
 
 // raiseTrimRecord stores r unless the stored record reaches as far. The message is a delete marker, so other clients list no new key.
-func (b *Bucket) raiseTrimRecord(ctx context.Context, r bucket.TrimRecord) error {
+func (b *Bucket) raiseTrimRecord(ctx context.Context, r trim.Record) error {
 	for {
 		stored, msg, err := b.trimRecord(ctx)
 		if err != nil || stored.UpTo >= r.UpTo {
@@ -114,14 +114,14 @@ func (b *Bucket) raiseTrimRecord(ctx context.Context, r bucket.TrimRecord) error
 			at = kv.Revision(msg.Seq)
 		}
 		_, header := deleteHeader(false)
-		_, err = b.writeAt(ctx, "record the removal", bucket.TrimRecordKey, r.Bytes(), header, expectAt(bucket.TrimRecordKey, at), 0)
+		_, err = b.writeAt(ctx, "record the removal", trim.RecordKey, r.Bytes(), header, expectAt(trim.RecordKey, at), 0)
 		if !errors.Is(err, kv.ErrConflict) {
 			return err
 		}
 	}
 }
 
-func (t trimmer) Remove(ctx context.Context, key string, seen bucket.Message) error {
+func (t trimmer) Remove(ctx context.Context, key string, seen trim.Message) error {
 	if kv.WritableKey(key) != nil { // another client's key with a wildcard would purge other keys
 		return nil
 	}
@@ -137,7 +137,7 @@ func (t trimmer) Remove(ctx context.Context, key string, seen bucket.Message) er
 		if err != nil {
 			return err
 		}
-		below, ok := bucket.TrimBelow(seen, bucket.MessageOf(&last.Update))
+		below, ok := trim.Below(seen, trim.MessageOf(&last.Update))
 		if !ok {
 			continue
 		}

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -97,7 +97,7 @@ type event struct {
 	swept    bool            // without an input: the first sweep of a watch has ended
 	retried  bool            // without an input: the rejected values have been tried again
 	lost     bool            // with Opened and Received: deletes up to there may have been evicted unseen
-	late     bucket.Gap      // with Opened and Received: skipped revisions that must be checked, if any
+	late     trim.Gap        // with Opened and Received: skipped revisions that must be checked, if any
 	urgent   bool            // the audit that the input calls for is urgent
 }
 

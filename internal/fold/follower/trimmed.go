@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -40,7 +40,7 @@ func (g *gapChecks) away() time.Duration { return time.Since(time.Unix(0, g.caug
 // caughtUpRecord returns the value of metaCaughtUp to commit with a cursor.
 func (f *Follower) caughtUpRecord(cursor kv.Cursor) string {
 	g := &f.late
-	if !g.on || (bucket.Gap{Age: f.m.Doubts().GapAge()}).Old() {
+	if !g.on || (trim.Gap{Age: f.m.Doubts().GapAge()}).Old() {
 		return ""
 	}
 	at := g.caughtUp.Load()
@@ -55,7 +55,7 @@ func (f *Follower) observeLateGap(ow *openWatch, before *gapDetector, updates []
 	if !f.late.on {
 		return
 	}
-	gap := bucket.Gap{First: before.next, Age: f.late.away()}
+	gap := trim.Gap{First: before.next, Age: f.late.away()}
 	previous := before.lastNano // what was skipped was written after this
 	for i := range updates {
 		if updates[i].Version.Seq() == gap.First {
@@ -82,7 +82,7 @@ func (f *Follower) observeLateGap(ow *openWatch, before *gapDetector, updates []
 
 // mayTrimEarly reports whether cleaners can have a reason to remove markers early. It sends no request.
 func (f *Follower) mayTrimEarly() bool {
-	log, ok := bucket.TrimLogOf(f.cfg.Watcher).(interface{ Unlimited() bool })
+	log, ok := trim.LogOf(f.cfg.Watcher).(interface{ Unlimited() bool })
 	return !ok || !log.Unlimited()
 }
 
@@ -96,7 +96,7 @@ func (r *reading) ageOf(unixNano int64) time.Duration {
 }
 
 // lateGap returns a gap for the machine, with the settled revision before it. It is zero if no check is needed.
-func (f *Follower) lateGap(gap bucket.Gap, settled uint64) machine.Gap {
+func (f *Follower) lateGap(gap trim.Gap, settled uint64) machine.Gap {
 	if gap.First == 0 || !f.late.on || !f.log.markerRules().Purge {
 		return machine.Gap{}
 	}
@@ -105,13 +105,11 @@ func (f *Follower) lateGap(gap bucket.Gap, settled uint64) machine.Gap {
 
 // unwatchedGap returns the gap of the revisions from first on, which the fold has passed without a watch.
 func (f *Follower) unwatchedGap(first uint64) machine.Gap {
-	return f.lateGap(bucket.Gap{First: first, Age: f.late.away()}, f.draft.Settled)
+	return f.lateGap(trim.Gap{First: first, Age: f.late.away()}, f.draft.Settled)
 }
 
 // wholeLogGap returns a gap of all revisions, so old that only an audit clears it.
-func (f *Follower) wholeLogGap() machine.Gap {
-	return f.lateGap(bucket.Gap{First: 1, Age: bucket.MarkerLife}, 0)
-}
+func (f *Follower) wholeLogGap() machine.Gap { return f.lateGap(trim.Gap{First: 1, Age: trim.Life}, 0) }
 
 // gapsCleared starts the next check, if there is one, and stores the settled revision.
 func (f *Follower) gapsCleared(next machine.Gap) {
@@ -133,7 +131,7 @@ func (f *Follower) checkGap(gap machine.Gap) {
 		if backoff.Sleep(f.ctx, time.Until(checkAt)) != nil {
 			return
 		}
-		if f.hasAllMarkers(bucket.Gap{First: gap.First, Age: gap.Age}, head) {
+		if f.hasAllMarkers(trim.Gap{First: gap.First, Age: gap.Age}, head) {
 			f.post(event{in: machine.GapChecked{Number: gap.Number}})
 		} else {
 			f.awaitFewListings(f.ctx)
@@ -144,8 +142,8 @@ func (f *Follower) checkGap(gap machine.Gap) {
 
 // hasAllMarkers reports whether there is no evidence that a gap has lost a marker. The log is known to have reached head.
 // A failed read is no evidence, so it is repeated.
-func (f *Follower) hasAllMarkers(gap bucket.Gap, head uint64) bool {
-	log := bucket.TrimLogOf(f.cfg.Watcher)
+func (f *Follower) hasAllMarkers(gap trim.Gap, head uint64) bool {
+	log := trim.LogOf(f.cfg.Watcher)
 	if log == nil {
 		return false
 	}

@@ -6,19 +6,19 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // fleetLog is a small log with a hundred nodes.
 type fleetLog struct {
 	kv.Watcher
-	bucket.TrimLog
+	trim.Log
 	limited bool
 }
 
-func (l fleetLog) Trimmer() bucket.TrimLog { return l }
-func (l fleetLog) Unlimited() bool         { return !l.limited }
+func (l fleetLog) Trimmer() trim.Log { return l }
+func (l fleetLog) Unlimited() bool   { return !l.limited }
 
 func (fleetLog) Info(context.Context) (kv.LogInfo, error) { return kv.LogInfo{Consumers: 100}, nil }
 

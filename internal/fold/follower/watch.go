@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/turns"
@@ -43,12 +43,12 @@ type openWatch struct {
 	order        orderFilter
 	gaps         gapDetector
 	arrivals     arrivals
-	warned       bool       // about updates out of order
-	hurriedAt    time.Time  // when it last made an audit urgent; see gapMayBeOurs
-	sawTTL       bool       // on a log that was stated to have none
-	urgent, lost bool       // of the batch being received, as in event
-	late         bucket.Gap // of the batch being received, as in event
-	behind       bool       // it was interrupted, and has not delivered the backlog yet
+	warned       bool      // about updates out of order
+	hurriedAt    time.Time // when it last made an audit urgent; see gapMayBeOurs
+	sawTTL       bool      // on a log that was stated to have none
+	urgent, lost bool      // of the batch being received, as in event
+	late         trim.Gap  // of the batch being received, as in event
+	behind       bool      // it was interrupted, and has not delivered the backlog yet
 }
 
 // open starts a receiver, which opens a watch and posts the result.
@@ -95,7 +95,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 		lost := req.OnGap == kv.GapReported && e.Relist && listed != 0 && e.After.SeenEvicting
 		ev := event{in: in, watch: ow, urgent: urgent, lost: lost}
 		if e.Relist && listed != 0 && info.Last > listed {
-			ev.late = bucket.Gap{First: listed + 1, Age: f.late.away()}
+			ev.late = trim.Gap{First: listed + 1, Age: f.late.away()}
 		}
 		if !f.post(ev) {
 			ow.close()
@@ -190,7 +190,7 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 	}
 	batch.settled = ow.settled
 	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent, lost: ow.lost, late: ow.late}
-	ow.urgent, ow.lost, ow.late = false, false, bucket.Gap{}
+	ow.urgent, ow.lost, ow.late = false, false, trim.Gap{}
 	return ev
 }
 

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
@@ -35,7 +35,7 @@ const (
 type cleaner struct {
 	tables    *Tables
 	beats     kv.Bucket
-	log       bucket.TrimLog // may be nil
+	log       trim.Log // may be nil
 	deleteRow deleteFunc
 	onMirror  bool
 	// due wakes the sweep.
@@ -233,7 +233,7 @@ func (c *cleaner) observeRow(u *kv.Update, log *kv.LogInfo) {
 	if c.log != nil && c.tables.tidier.inOwnedTable(u.Key) {
 		c.markers.observe(u, log, len(c.owners))
 		c.changed = time.Now()
-		c.lagged = c.lagged || u.Version.Seq() <= log.Last || bucket.MayHaveMissed(c.changed.Sub(u.Time()), bucket.ShortMarkerLife)
+		c.lagged = c.lagged || u.Version.Seq() <= log.Last || trim.MayHaveMissed(c.changed.Sub(u.Time()), trim.ShortLife)
 	}
 }
 

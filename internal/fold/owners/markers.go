@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -22,7 +22,7 @@ type markers struct {
 
 type marker struct {
 	key     string
-	message bucket.Message
+	message trim.Message
 	since   time.Time // it was in the bucket by then
 }
 
@@ -36,7 +36,7 @@ func (m *markers) observe(u *kv.Update, log *kv.LogInfo, rows int) {
 		m.overflowed = true
 		return
 	}
-	added := &marker{key: strings.Clone(u.Key), message: bucket.MessageOf(u), since: time.Now()}
+	added := &marker{key: strings.Clone(u.Key), message: trim.MessageOf(u), since: time.Now()}
 	if u.UnixNano != 0 && log.ServerTime.After(u.Time()) && !log.Mirror { // a mirror may have only just copied it
 		added.since = added.since.Add(-log.ServerTime.Sub(u.Time()))
 	}
@@ -54,7 +54,7 @@ func (m *markers) drop(key string) {
 }
 
 // removed drops the key unless it has a newer marker.
-func (m *markers) removed(key string, message bucket.Message) {
+func (m *markers) removed(key string, message trim.Message) {
 	if e := m.byKey[key]; e != nil && e.Value.(*marker).message == message {
 		m.drop(key)
 	}
@@ -62,17 +62,17 @@ func (m *markers) removed(key string, message bucket.Message) {
 
 // due returns the oldest markers that have been due for delay, at most limit. early is the revision up to which they must be
 // recorded first, or 0.
-func (m *markers) due(b bucket.TrimState, delay time.Duration, limit int) (due map[string]bucket.Message, early uint64) {
-	due = map[string]bucket.Message{}
-	excess := bucket.Excess(b, m.recentShare(b))
+func (m *markers) due(b trim.Bucket, delay time.Duration, limit int) (due map[string]trim.Message, early uint64) {
+	due = map[string]trim.Message{}
+	excess := trim.Excess(b, m.recentShare(b))
 	for e := m.order.Front(); e != nil && len(due) < limit; e = e.Next() {
 		oldest := e.Value.(*marker)
-		seen := bucket.Marker{Revision: oldest.message.Revision, Age: time.Since(oldest.since) - delay, Newer: len(m.byKey) - len(due) - 1}
-		fate := bucket.FateOf(b, seen, excess)
-		if fate == bucket.Stays {
+		seen := trim.Marker{Revision: oldest.message.Revision, Age: time.Since(oldest.since) - delay, Newer: len(m.byKey) - len(due) - 1}
+		fate := trim.FateOf(b, seen, excess)
+		if fate == trim.Stays {
 			break
 		}
-		if fate == bucket.GoesEarly {
+		if fate == trim.GoesEarly {
 			early = seen.Revision
 		}
 		due[oldest.key] = oldest.message
@@ -81,9 +81,9 @@ func (m *markers) due(b bucket.TrimState, delay time.Duration, limit int) (due m
 	return due, early
 }
 
-// recentShare returns the share of the bucket's limit that the markers of the last bucket.ShortMarkerLife take.
-func (m *markers) recentShare(b bucket.TrimState) (share float64) {
-	from := time.Now().Add(-bucket.ShortMarkerLife)
+// recentShare returns the share of the bucket's limit that the markers of the last trim.ShortLife take.
+func (m *markers) recentShare(b trim.Bucket) (share float64) {
+	from := time.Now().Add(-trim.ShortLife)
 	for e := m.order.Back(); e != nil && e.Value.(*marker).since.After(from); e = e.Prev() {
 		share += b.MarkerShare(e.Value.(*marker).key)
 	}

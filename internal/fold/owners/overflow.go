@@ -5,7 +5,7 @@ import (
 	"maps"
 	"sync"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -18,7 +18,7 @@ type overflow struct {
 }
 
 // evict calls purge if the bucket is over its limit.
-func (o *overflow) evict(ctx context.Context, b kv.Bucket, log bucket.TrimLog, rows map[string]kv.Version) error {
+func (o *overflow) evict(ctx context.Context, b kv.Bucket, log trim.Log, rows map[string]kv.Version) error {
 	if state, err := log.State(ctx); err != nil || state.Used() <= 1 || state.Sealed {
 		return err
 	}
@@ -26,7 +26,7 @@ func (o *overflow) evict(ctx context.Context, b kv.Bucket, log bucket.TrimLog, r
 }
 
 // purge removes the rows that still have those versions, and remembers them for mark.
-func (o *overflow) purge(ctx context.Context, b kv.Bucket, log bucket.TrimLog, rows map[string]kv.Version) error {
+func (o *overflow) purge(ctx context.Context, b kv.Bucket, log trim.Log, rows map[string]kv.Version) error {
 	if o.unmarked == nil {
 		o.unmarked = map[string]struct{}{}
 	}
@@ -39,12 +39,12 @@ func (o *overflow) purge(ctx context.Context, b kv.Bucket, log bucket.TrimLog, r
 		mu.Lock()
 		o.unmarked[key] = struct{}{}
 		mu.Unlock()
-		return log.Remove(ctx, key, bucket.MessageOf(&e.Update))
+		return log.Remove(ctx, key, trim.MessageOf(&e.Update))
 	})
 }
 
 // mark writes the markers of purged rows while there is room. A fold that has loaded such a row needs its marker.
-func (o *overflow) mark(ctx context.Context, log bucket.TrimLog) error {
+func (o *overflow) mark(ctx context.Context, log trim.Log) error {
 	if len(o.unmarked) == 0 {
 		return nil
 	}

@@ -23,8 +23,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -78,7 +78,7 @@ func (t *Tables) LogChanged() {
 // WatchOpened records that the fold follows the bucket as it is now. After LogChanged, every session is then lost.
 func (t *Tables) WatchOpened(info kv.LogInfo) {
 	t.watched.Store(&info)
-	t.revivals.noteNewWatch(bucket.TrimLogOf(t.Bucket))
+	t.revivals.noteNewWatch(trim.LogOf(t.Bucket))
 	changes := t.changes.Load()
 	changed := t.followed.Swap(changes) != changes
 	for s := range t.open.Range {

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
@@ -24,7 +24,7 @@ import (
 // A crash ends every watch. The cleaners' new watches find the revived rows of ended sessions. This file finds those of live
 // sessions: only a session knows which rows it holds.
 
-// reviver is a bucket.TrimLog that knows whether its server can revive rows.
+// reviver is a trim.Log that knows whether its server can revive rows.
 type reviver interface {
 	Revives() bool
 	// ServerRun returns an ID that changes when the server restarts, or "" if that is unknown.
@@ -50,7 +50,7 @@ func (r *revivals) suspect() {
 }
 
 // noteNewWatch asks for a look if the server may have crashed since the last watch opened.
-func (r *revivals) noteNewWatch(log bucket.TrimLog) {
+func (r *revivals) noteNewWatch(log trim.Log) {
 	server, ok := log.(reviver)
 	if !ok {
 		return
@@ -65,8 +65,8 @@ func (r *revivals) noteNewWatch(log bucket.TrimLog) {
 // revivedRows deletes the revived rows of a node's sessions. It is for one goroutine.
 type revivedRows struct {
 	tables    *Tables
-	log       bucket.TrimLog // may be nil
-	deleteRow deleteFunc     // fails at once in a full bucket
+	log       trim.Log   // may be nil
+	deleteRow deleteFunc // fails at once in a full bucket
 	overflow  overflow
 	// found has the rows that are still to be deleted. It is nil until the bucket has been listed.
 	found map[string]revivedRow

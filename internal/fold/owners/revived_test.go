@@ -3,11 +3,11 @@ package owners
 import (
 	"testing"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 )
 
 type logOfRun struct {
-	bucket.TrimLog
+	trim.Log
 	run string
 }
 

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -42,11 +42,11 @@ func Clean(t *Tables) (stop func()) {
 	t.opened = make(chan struct{}, 1)
 	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}, nodes: assumedNodes, reporter: t.Tasks.Reporter(task.Heartbeats)}
 	s.deleteRow = t.Delete
-	if log := bucket.TrimLogOf(t.Bucket); log != nil && t.tidier.inOwnedTable != nil {
+	if log := trim.LogOf(t.Bucket); log != nil && t.tidier.inOwnedTable != nil {
 		s.log, t.Delete = log, waitingForRoom(log, t.Delete)
 	}
 	t.tidier.addTo(t.Tasks, t.Bucket)
-	revived := &revivedRows{tables: t, log: bucket.TrimLogOf(t.Bucket), deleteRow: s.deleteRow}
+	revived := &revivedRows{tables: t, log: trim.LogOf(t.Bucket), deleteRow: s.deleteRow}
 	revived.addTo(t.Tasks)
 	return start(s.run)
 }
@@ -57,8 +57,8 @@ type standby struct {
 	beats     heartbeats
 	nodes     int
 	reporter  *task.Reporter
-	log       bucket.TrimLog // nil if markers can't be removed
-	deleteRow deleteFunc     // fails at once in a full bucket
+	log       trim.Log   // nil if markers can't be removed
+	deleteRow deleteFunc // fails at once in a full bucket
 
 	info     kv.LogInfo // of the rows' bucket
 	surveyed time.Time  // when info arrived; zero asks for a new one

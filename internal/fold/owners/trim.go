@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
@@ -23,7 +23,7 @@ const (
 	// evictedRows is how many dead rows are removed at a time to make room for the markers of the others.
 	evictedRows = 16
 	// roomWait is how long a session's delete waits for a cleaner to make room.
-	roomWait = 3 * bucket.ShortMarkerLife
+	roomWait = 3 * trim.ShortLife
 )
 
 // TrimMarkers makes the node's cleaner remove the delete markers of the keys that match. It must be called before Clean.
@@ -32,7 +32,7 @@ func (t *Tables) TrimMarkers(match func(key string) bool) { t.tidier.inOwnedTabl
 // trimmer is the part of a cleaner that removes delete markers. It is for one goroutine.
 type trimmer struct {
 	*cleaner
-	state   bucket.TrimState
+	state   trim.Bucket
 	readAt  time.Time
 	allowed bool // the server has accepted a pass
 	// unrecorded is the revision up to which markers were removed while the bucket had no room for the record, or 0.
@@ -43,7 +43,7 @@ type trimmer struct {
 
 // run removes markers until that fails. A cleaner without the permission keeps its seat, and tries again much later.
 func (t *trimmer) run(ctx context.Context, works func()) error {
-	defer t.reportSize(bucket.TrimState{})
+	defer t.reportSize(trim.Bucket{})
 	for {
 		more, err := t.pass(ctx)
 		t.reportSize(t.state)
@@ -65,7 +65,7 @@ func (t *trimmer) run(ctx context.Context, works func()) error {
 }
 
 // reportSize shows in the status whether a bucket in that state is too small.
-func (t *trimmer) reportSize(b bucket.TrimState) {
+func (t *trimmer) reportSize(b trim.Bucket) {
 	if err := b.TooSmall(t.tables.Bucket.Name()); err != nil {
 		t.tables.Tasks.Report(task.Size, err)
 	} else {
@@ -125,7 +125,7 @@ func (t *trimmer) removeDue(ctx context.Context, limit int) (removed int, err er
 	return removed, err
 }
 
-func (t *trimmer) dueMarkers(limit int) (due map[string]bucket.Message, early uint64) {
+func (t *trimmer) dueMarkers(limit int) (due map[string]trim.Message, early uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.markers.due(t.state, t.delay, limit)
@@ -136,7 +136,7 @@ func (t *trimmer) record(ctx context.Context, upTo uint64) error {
 	if upTo = max(upTo, t.unrecorded); upTo == 0 {
 		return nil
 	}
-	err := t.log.Record(ctx, bucket.TrimRecord{UpTo: upTo, Limit: t.state.Limit})
+	err := t.log.Record(ctx, trim.Record{UpTo: upTo, Limit: t.state.Limit})
 	if err == nil {
 		t.unrecorded = 0
 	}
@@ -165,7 +165,7 @@ func (t *trimmer) refresh(ctx context.Context) error {
 	return err
 }
 
-func (t *trimmer) remove(ctx context.Context, key string, message bucket.Message) error {
+func (t *trimmer) remove(ctx context.Context, key string, message trim.Message) error {
 	if err := t.log.Remove(ctx, key, message); err != nil {
 		return err
 	}
@@ -194,7 +194,7 @@ func (t *trimmer) someDeadRows() map[string]kv.Version {
 type deleteFunc = func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error)
 
 // waitingForRoom returns a function that repeats a delete while the bucket is full. A marker can be larger than its row.
-func waitingForRoom(log bucket.TrimLog, once deleteFunc) deleteFunc {
+func waitingForRoom(log trim.Log, once deleteFunc) deleteFunc {
 	return func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error) {
 		began := time.Now()
 		for tries := 0; ; tries++ {
@@ -202,7 +202,7 @@ func waitingForRoom(log bucket.TrimLog, once deleteFunc) deleteFunc {
 			if !log.IsFull(err) || time.Since(began) > roomWait {
 				return at, err
 			}
-			if !elect.Sleep(ctx, pace.Jitter(backoff.Double(tick, tries, bucket.ShortMarkerLife/2))) {
+			if !elect.Sleep(ctx, pace.Jitter(backoff.Double(tick, tries, trim.ShortLife/2))) {
 				return at, err
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 
@@ -175,7 +175,7 @@ func (p *Plan) arrange(ctx context.Context) error {
 // maxBatch returns the most messages of an atomic batch, or 0 if the bucket allows none.
 func (p *Plan) maxBatch() int {
 	_, isBatcher := p.bucket.(kv.Batcher)
-	switch b, isNATS := p.bucket.(bucket.BulkBucket); {
+	switch b, isNATS := p.bucket.(bulk.Bucket); {
 	case !isBatcher, p.Log.Mirror, isNATS && !p.Log.Batches:
 		return 0
 	case isNATS:
@@ -206,7 +206,7 @@ func (p *Plan) CheckSize() error {
 
 // CheckLimits returns a *kv.BatchError for the first of Changes whose key, TTL or size a NATS bucket would refuse.
 func (p *Plan) CheckLimits(ctx context.Context) error {
-	b, isNATS := p.bucket.(bucket.BulkBucket)
+	b, isNATS := p.bucket.(bulk.Bucket)
 	if !isNATS || len(p.Changes) == 0 {
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -25,7 +25,7 @@ func storedOf(u *kv.Update) Stored {
 
 // List calls visit with the last message of each key in scope, except reserved ones. A key may come again with a newer message.
 func List(ctx context.Context, b kv.Bucket, scope kv.Scope, visit func(key string, s Stored)) error {
-	if b, ok := b.(bucket.BulkBucket); ok {
+	if b, ok := b.(bulk.Bucket); ok {
 		return b.Bulk().List(ctx, scope, func(u *kv.Update) {
 			if !kv.Reserved(u.Key) {
 				visit(u.Key, storedOf(u))
@@ -69,7 +69,7 @@ func readEach(ctx context.Context, b kv.Bucket, keys []string) ([]Stored, error)
 
 // originOf returns the bucket that stores b's writes.
 func originOf(ctx context.Context, b kv.Bucket) (kv.Bucket, error) {
-	if b, ok := b.(bucket.BulkBucket); ok {
+	if b, ok := b.(bulk.Bucket); ok {
 		return b.Bulk().Origin(ctx)
 	}
 	return b, nil

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -19,7 +19,7 @@ func (w *writer) send(ctx context.Context, part []*Change) error {
 	if w.busy {
 		return w.sendSingly(ctx, part)
 	}
-	if err := w.sendPipelined(ctx, part); !errors.Is(err, bucket.ErrNeedsBatch) {
+	if err := w.sendPipelined(ctx, part); !errors.Is(err, bulk.ErrNeedsBatch) {
 		return err
 	}
 	if w.batchLimit == 0 || len(part) == 1 {
@@ -45,16 +45,16 @@ func (w *writer) sendBatch(ctx context.Context, part []*Change) error {
 	return err
 }
 
-// sendPipelined returns bucket.ErrNeedsBatch if the bucket has no pipeline, or is fenced. A message can't check both its key and the fence.
+// sendPipelined returns bulk.ErrNeedsBatch if the bucket has no pipeline, or is fenced. A message can't check both its key and the fence.
 func (w *writer) sendPipelined(ctx context.Context, part []*Change) error {
-	b, ok := w.bucket.(bucket.BulkBucket)
+	b, ok := w.bucket.(bulk.Bucket)
 	if !ok || len(part) == 1 {
-		return bucket.ErrNeedsBatch
+		return bulk.ErrNeedsBatch
 	}
-	var answers []bucket.BulkAnswer
+	var answers []bulk.Answer
 	err := w.Fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
 		if fence != 0 {
-			return bucket.ErrNeedsBatch
+			return bulk.ErrNeedsBatch
 		}
 		answers, err = b.Bulk().Pipeline(ctx, opsOf(part))
 		return err
@@ -66,7 +66,7 @@ func (w *writer) sendPipelined(ctx context.Context, part []*Change) error {
 }
 
 func (w *writer) sendSingly(ctx context.Context, part []*Change) error {
-	answers := make([]bucket.BulkAnswer, len(part))
+	answers := make([]bulk.Answer, len(part))
 	g, failed := errgroup.WithContext(ctx) // writes in flight outlast a failure, so that they are counted
 	g.SetLimit(requests)
 	for i, c := range part {
@@ -90,7 +90,7 @@ const statusAttempts = 32
 
 // sendWithStatus sends a change, and sends it again while only a newer status is in its way. Each write directly follows its
 // read, so that it fits between two writes of a busy controller.
-func (w *writer) sendWithStatus(ctx context.Context, c *Change) bucket.BulkAnswer {
+func (w *writer) sendWithStatus(ctx context.Context, c *Change) bulk.Answer {
 	for n := 1; ; n++ {
 		answer := w.sendOne(ctx, c.Op())
 		if !c.keepsStatus || n == statusAttempts || !errors.Is(answer.Err, kv.ErrConflict) {
@@ -104,7 +104,7 @@ func (w *writer) sendWithStatus(ctx context.Context, c *Change) bucket.BulkAnswe
 	}
 }
 
-func (w *writer) sendOne(ctx context.Context, op kv.BatchOp) bucket.BulkAnswer {
+func (w *writer) sendOne(ctx context.Context, op kv.BatchOp) bulk.Answer {
 	var v kv.Version
 	err := w.Fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
 		if op.Kind == kv.BatchDelete {
@@ -115,7 +115,7 @@ func (w *writer) sendOne(ctx context.Context, op kv.BatchOp) bucket.BulkAnswer {
 		v, err = w.bucket.Update(ctx, op.Key, op.Value, op.At, op.Put)
 		return err
 	})
-	return bucket.BulkAnswer{Revision: v.Seq(), Err: err}
+	return bulk.Answer{Revision: v.Seq(), Err: err}
 }
 
 func opsOf(part []*Change) []kv.BatchOp {
@@ -136,7 +136,7 @@ func (c *Change) Op() kv.BatchOp {
 }
 
 // recordAll records the answers, and returns the first lasting error, or else the first one.
-func (w *writer) recordAll(part []*Change, answers []bucket.BulkAnswer) (err error) {
+func (w *writer) recordAll(part []*Change, answers []bulk.Answer) (err error) {
 	for i, a := range answers {
 		w.record(part[i], a.Revision, a.Err)
 		if a.Err != nil && (err == nil || w.mayPass(err) && !w.mayPass(a.Err)) {
@@ -163,6 +163,6 @@ func (w *writer) mayPass(err error) bool {
 
 // isOutage reports whether err is a timeout or a lost connection.
 func (w *writer) isOutage(err error) bool {
-	b, ok := w.bucket.(bucket.BulkBucket)
+	b, ok := w.bucket.(bulk.Bucket)
 	return errors.Is(err, context.DeadlineExceeded) || ok && b.Bulk().IsDisconnect(err)
 }

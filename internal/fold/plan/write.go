@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -189,7 +189,7 @@ func (w *writer) adapt(err error) bool {
 // adaptToRoom reports whether smaller parts may fit a bucket that has refused part as full, and changes to those.
 // The server needs room for all the messages in flight, before it removes those that they replace.
 func (w *writer) adaptToRoom(ctx context.Context, part []*Change, err error) bool {
-	b, ok := w.bucket.(bucket.BulkBucket)
+	b, ok := w.bucket.(bulk.Bucket)
 	if !ok || len(part) == 1 || !b.Bulk().IsFull(err) {
 		return false
 	}

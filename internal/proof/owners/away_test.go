@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
@@ -72,13 +72,13 @@ func TestRestartAfterMarkersWereRemoved(t *testing.T) {
 // unchecked is a log whose state a node can't read, so that its late gaps stay.
 type unchecked struct{ *kvtest.Log }
 
-func (unchecked) Trimmer() bucket.TrimLog { return noState{} }
+func (unchecked) Trimmer() trim.Log { return noState{} }
 
-type noState struct{ bucket.TrimLog }
+type noState struct{ trim.Log }
 
-func (noState) LocalState(ctx context.Context) (bucket.TrimState, error) {
+func (noState) LocalState(ctx context.Context) (trim.Bucket, error) {
 	<-ctx.Done()
-	return bucket.TrimState{}, ctx.Err()
+	return trim.Bucket{}, ctx.Err()
 }
 
 func TestLateGapOutlastsARestart(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -24,7 +24,7 @@ import (
 // removeEarly removes all markers, as the cleaner of a bucket without room would.
 func removeEarly(t *testing.T, l *kvtest.Log) {
 	l.PurgeMarkers()
-	check(t, l.Trimmer().Record(t.Context(), bucket.TrimRecord{UpTo: must(l.Info(t.Context())).Last}))
+	check(t, l.Trimmer().Record(t.Context(), trim.Record{UpTo: must(l.Info(t.Context())).Last}))
 }
 
 // inFleet is a log that reports more consumers than it has.

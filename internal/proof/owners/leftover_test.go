@@ -6,8 +6,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -33,7 +33,7 @@ func TestMirrorWithoutACleanerReportsDeadRows(t *testing.T) {
 	mirror, site := must(natskv.Bind(ctx, js, "tunnels", natskv.BucketConfig{})), setup.Of(js, "tunnels")
 	eventually(t, patience, "the mirror catches up", func() bool { return must(mirror.Info(ctx)).Last == last.Seq() })
 	remove := func(key string) {
-		check(t, origin.Trimmer().Remove(ctx, key, bucket.MessageOf(new(must(origin.Entry(ctx, key)).Update))))
+		check(t, origin.Trimmer().Remove(ctx, key, trim.MessageOf(new(must(origin.Entry(ctx, key)).Update))))
 	}
 	wantFix := func(want setup.Wanted, ok bool) {
 		t.Helper()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -20,7 +20,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-func (l link) Trimmer() bucket.TrimLog { return bucket.TrimLogOf(l.fullBucket) }
+func (l link) Trimmer() trim.Log { return trim.LogOf(l.fullBucket) }
 
 // noRoutineAudits leaves only the urgent ones within a test's time.
 func noRoutineAudits() (o fold.Options) {
@@ -83,7 +83,7 @@ type stalling struct {
 	stalled *atomic.Bool
 }
 
-func (s stalling) Trimmer() bucket.TrimLog { return bucket.TrimLogOf(s.fullBucket) }
+func (s stalling) Trimmer() trim.Log { return trim.LogOf(s.fullBucket) }
 
 type stallingWatch struct {
 	kv.Watch
@@ -144,15 +144,15 @@ func TestRemoveTakesOnlyWhatWasSeen(t *testing.T) {
 	t.Parallel()
 	ctx := bounded(t)
 	for _, b := range []kv.Bucket{newLog("tunnels"), openBucket(t, natstest.New(t).URL(), "tunnels", natskv.BucketConfig{History: 3})} {
-		log := bucket.TrimLogOf(b)
-		deleted := func() bucket.Message {
+		log := trim.LogOf(b)
+		deleted := func() trim.Message {
 			must(b.Delete(ctx, "k", kv.DeleteOptions{}))
-			return bucket.MessageOf(new(must(b.Entry(ctx, "k")).Update))
+			return trim.MessageOf(new(must(b.Entry(ctx, "k")).Update))
 		}
 		old := deleted()
 		at := must(b.Create(ctx, "k", []byte("v"), kv.PutOptions{}))
 		check(t, log.Remove(ctx, "k", old))
-		check(t, log.Remove(ctx, "k", bucket.Message{Revision: at.Seq(), UnixNano: 1})) // of another log
+		check(t, log.Remove(ctx, "k", trim.Message{Revision: at.Seq(), UnixNano: 1})) // of another log
 		check(t, log.Mark(ctx, "k"))
 		must(b.Get(ctx, "k"))
 		check(t, log.Remove(ctx, "k", deleted()))
@@ -201,7 +201,7 @@ func TestMirrorThatMissedAMarker(t *testing.T) {
 	first.own("a", 2, 10*time.Minute)
 	eventually(t, patience, "the rows arrive", func() bool { return first.rows() == 2 })
 	row := must(origin.Entry(ctx, "tunnel.a0"))
-	check(t, origin.Trimmer().Remove(ctx, row.Key, bucket.MessageOf(&row.Update)))
+	check(t, origin.Trimmer().Remove(ctx, row.Key, trim.MessageOf(&row.Update)))
 	first.down.Store(true)
 	second := startNode(t, mirror)
 	check(t, second.WaitHydrated(ctx))

@@ -4,20 +4,20 @@ import (
 	"context"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // Trimmer is for the cleaners of sessions, which remove delete markers with it.
-func (l *Log) Trimmer() bucket.TrimLog { return trimmer{l} }
+func (l *Log) Trimmer() trim.Log { return trimmer{l} }
 
 type trimmer struct{ l *Log }
 
-func (t trimmer) State(ctx context.Context) (bucket.TrimState, error) { return t.LocalState(ctx) }
+func (t trimmer) State(ctx context.Context) (trim.Bucket, error) { return t.LocalState(ctx) }
 
-func (t trimmer) LocalState(ctx context.Context) (bucket.TrimState, error) {
+func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 	info, err := t.l.Info(ctx)
-	state := bucket.TrimState{Last: info.Last, Size: bucket.Size{Messages: info.Messages}, Evicts: info.Retention.EvictsCurrentValues, Sealed: !info.Markers.Purge}
+	state := trim.Bucket{Last: info.Last, Size: trim.Size{Messages: info.Messages}, Evicts: info.Retention.EvictsCurrentValues, Sealed: !info.Markers.Purge}
 	t.l.mu.Lock()
 	defer t.l.mu.Unlock()
 	state.Early, state.EarlyAge = t.recorded()
@@ -25,30 +25,30 @@ func (t trimmer) LocalState(ctx context.Context) (bucket.TrimState, error) {
 }
 
 // recorded returns the log's record and its age. The caller must hold mu.
-func (t trimmer) recorded() (bucket.TrimRecord, time.Duration) {
-	if len(t.l.byKey[bucket.TrimRecordKey]) == 0 {
-		return bucket.TrimRecord{}, 0
+func (t trimmer) recorded() (trim.Record, time.Duration) {
+	if len(t.l.byKey[trim.RecordKey]) == 0 {
+		return trim.Record{}, 0
 	}
-	u := &t.l.lastOf(bucket.TrimRecordKey).update
-	return bucket.ParseTrimRecord(u.Value, u.Version.Seq()), t.l.now().Sub(u.Time())
+	u := &t.l.lastOf(trim.RecordKey).update
+	return trim.ParseRecord(u.Value, u.Version.Seq()), t.l.now().Sub(u.Time())
 }
 
-func (t trimmer) Record(_ context.Context, r bucket.TrimRecord) error {
+func (t trimmer) Record(_ context.Context, r trim.Record) error {
 	t.l.mu.Lock()
 	defer t.l.mu.Unlock()
 	if stored, _ := t.recorded(); stored.UpTo < r.UpTo {
-		t.l.write(bucket.TrimRecordKey, r.Bytes(), header{op: protocol.KVOperationDel})
+		t.l.write(trim.RecordKey, r.Bytes(), header{op: protocol.KVOperationDel})
 	}
 	return nil
 }
 
-func (t trimmer) Remove(_ context.Context, key string, seen bucket.Message) error {
+func (t trimmer) Remove(_ context.Context, key string, seen trim.Message) error {
 	t.l.mu.Lock()
 	defer t.l.mu.Unlock()
 	if len(t.l.byKey[key]) == 0 {
 		return nil
 	}
-	if _, ok := bucket.TrimBelow(seen, bucket.MessageOf(&t.l.lastOf(key).update)); ok {
+	if _, ok := trim.Below(seen, trim.MessageOf(&t.l.lastOf(key).update)); ok {
 		t.l.dropKey(key)
 		t.l.wake()
 	}

@@ -24,7 +24,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "trim", Guarantee: "Fresh reads", Fault: "a fold ignores that markers were removed early",
-		File: "internal/bucket/trimrecord.go", At: "func (g Gap) Doubted(", Then: "return false",
+		File: "internal/fold/trim/record.go", At: "func (g Gap) Doubted(", Then: "return false",
 		Event: "remove markers early", Check: "Sync finds a delete whose marker a cleaner removed",
 	},
 	{

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 
@@ -22,20 +22,20 @@ const (
 )
 
 // trimAges are the steps in which time passes.
-var trimAges = [...]time.Duration{0, bucket.ShortMarkerLife, bucket.MarkerLife / 2, bucket.MarkerLife}
+var trimAges = [...]time.Duration{0, trim.ShortLife, trim.Life / 2, trim.Life}
 
 type trimState struct {
 	writes int
 	head   uint64
-	last   bucket.Message // of the key; zero if it has none
+	last   trim.Message // of the key; zero if it has none
 	isRow  bool
 	age    int // of last
 
-	seen     bucket.Message // the marker that the cleaner knows
-	below    uint64         // of the purge in flight
-	recorded uint64         // bucket.TrimRecord.UpTo
-	hasty    bool           // a marker was picked that should stay
-	took     bool           // a purge has removed a row
+	seen     trim.Message // the marker that the cleaner knows
+	below    uint64       // of the purge in flight
+	recorded uint64       // trim.Record.UpTo
+	hasty    bool         // a marker was picked that should stay
+	took     bool         // a purge has removed a row
 
 	hasRow, audit bool // of the fold
 	sincePoll     int
@@ -47,26 +47,24 @@ type trimState struct {
 type trimAction string
 
 type trimForge struct {
-	below   func(seen, last bucket.Message) (uint64, bool)
-	fate    func(bucket.TrimState, bucket.Marker, float64) bucket.Fate
-	fresh   func(bucket.Gap) bool
-	doubted func(bucket.Gap, bucket.TrimState) bool
+	below   func(seen, last trim.Message) (uint64, bool)
+	fate    func(trim.Bucket, trim.Marker, float64) trim.Fate
+	fresh   func(trim.Gap) bool
+	doubted func(trim.Gap, trim.Bucket) bool
 }
 
-func (s trimState) bucket() bucket.TrimState {
-	return bucket.TrimState{Early: bucket.TrimRecord{UpTo: s.recorded}}
-}
+func (s trimState) bucket() trim.Bucket { return trim.Bucket{Early: trim.Record{UpTo: s.recorded}} }
 
 // pick lets the cleaner decide about the key's marker, and write the record.
 func (s trimState) pick(f trimForge, newer int, excess float64) trimState {
-	m := bucket.Marker{Revision: s.last.Revision, Age: trimAges[s.age], Newer: newer}
+	m := trim.Marker{Revision: s.last.Revision, Age: trimAges[s.age], Newer: newer}
 	fate := f.fate(s.bucket(), m, excess)
-	if s.isRow || m.Revision == 0 || fate == bucket.Stays {
+	if s.isRow || m.Revision == 0 || fate == trim.Stays {
 		return s
 	}
 	s.hasty = s.hasty || excess == 0 && m.Revision > s.recorded && (m.Age < time.Hour || newer < 10_000)
 	s.seen = s.last
-	if fate == bucket.GoesEarly {
+	if fate == trim.GoesEarly {
 		s.recorded, s.excused = m.Revision, true
 	}
 	return s
@@ -78,7 +76,7 @@ func (s trimState) poll(f trimForge) trimState {
 	if s.last.Revision > s.cursor {
 		s.hasRow, skipped = s.isRow, skipped-1
 	}
-	gap := bucket.Gap{First: s.cursor + 1, Age: trimAges[s.sincePoll]}
+	gap := trim.Gap{First: s.cursor + 1, Age: trimAges[s.sincePoll]}
 	s.audit = s.audit || skipped > 0 && !f.fresh(gap) && f.doubted(gap, s.bucket())
 	s.cursor, s.sincePoll, s.unnoticed = s.head, 0, s.hasRow != s.isRow && !s.audit
 	return s
@@ -89,19 +87,19 @@ func (s trimState) next(a trimAction, f trimForge) (trimState, bool) {
 	switch a {
 	case "put", "delete":
 		s.writes, s.head = s.writes+1, s.head+1
-		s.last, s.isRow, s.age = bucket.Message{Revision: s.head, UnixNano: int64(s.writes)}, a == "put", 0
+		s.last, s.isRow, s.age = trim.Message{Revision: s.head, UnixNano: int64(s.writes)}, a == "put", 0
 	case "re-create":
 		if s.below == 0 {
-			s.head, s.last, s.isRow, s.hasRow = 0, bucket.Message{}, false, false
+			s.head, s.last, s.isRow, s.hasRow = 0, trim.Message{}, false, false
 			s.cursor, s.recorded = 0, 0
 		}
 	case "time passes":
 		s.age, s.sincePoll = min(s.age+1, trimHorizon), min(s.sincePoll+1, trimHorizon)
 		s.excused = s.excused || trimAges[s.sincePoll] >= 30*time.Minute
 	case "the cleaner picks":
-		s = s.pick(f, bucket.SpareMarkers, 0)
+		s = s.pick(f, trim.Spare, 0)
 	case "the cleaner picks among few":
-		s = s.pick(f, bucket.SpareMarkers-1, 0)
+		s = s.pick(f, trim.Spare-1, 0)
 	case "the cleaner needs room":
 		s = s.pick(f, 1, 1)
 	case "the cleaner reads":
@@ -110,7 +108,7 @@ func (s trimState) next(a trimAction, f trimForge) (trimState, bool) {
 		}
 	case "the purge arrives":
 		if s.last.Revision < s.below {
-			s.last, s.took, s.isRow = bucket.Message{}, s.took || s.isRow, false
+			s.last, s.took, s.isRow = trim.Message{}, s.took || s.isRow, false
 		}
 		s.below = 0
 	case "the fold polls":
@@ -124,7 +122,7 @@ func (s trimState) next(a trimAction, f trimForge) (trimState, bool) {
 }
 
 func trimModel(mutate func(*trimForge)) modelcheck.Model[trimState, trimAction] {
-	forge := trimForge{below: bucket.TrimBelow, fate: bucket.FateOf, fresh: bucket.Gap.Fresh, doubted: bucket.Gap.Doubted}
+	forge := trimForge{below: trim.Below, fate: trim.FateOf, fresh: trim.Gap.Fresh, doubted: trim.Gap.Doubted}
 	mutate(&forge)
 	return modelcheck.Model[trimState, trimAction]{
 		Name: "trim",
@@ -157,48 +155,46 @@ func trimMutations() (all []modelcheck.Mutation) {
 		all = append(all, modelcheck.MutationOf("trim/"+name, trimModel(mutate), modelcheck.Options{}, property, 14))
 	}
 	add("the purge reaches past the marker", trimKeepsRows, func(f *trimForge) {
-		f.below = func(seen, last bucket.Message) (uint64, bool) {
-			below, ok := bucket.TrimBelow(seen, last)
+		f.below = func(seen, last trim.Message) (uint64, bool) {
+			below, ok := trim.Below(seen, last)
 			return below + 1, ok
 		}
 	})
 	add("only revisions are compared", trimKeepsRows, func(f *trimForge) {
-		f.below = func(seen, last bucket.Message) (uint64, bool) {
+		f.below = func(seen, last trim.Message) (uint64, bool) {
 			last.UnixNano = seen.UnixNano
-			return bucket.TrimBelow(seen, last)
+			return trim.Below(seen, last)
 		}
 	})
 	add("markers go early without a record", trimNoticed, func(f *trimForge) {
-		f.fate = func(b bucket.TrimState, m bucket.Marker, excess float64) bucket.Fate {
-			return min(bucket.FateOf(b, m, excess), bucket.Goes)
+		f.fate = func(b trim.Bucket, m trim.Marker, excess float64) trim.Fate {
+			return min(trim.FateOf(b, m, excess), trim.Goes)
 		}
 	})
 	add("the record is read one short", trimNoticed, func(f *trimForge) {
-		f.doubted = func(g bucket.Gap, b bucket.TrimState) bool {
-			return bucket.Gap{First: g.First + 1, Age: g.Age}.Doubted(b)
-		}
+		f.doubted = func(g trim.Gap, b trim.Bucket) bool { return trim.Gap{First: g.First + 1, Age: g.Age}.Doubted(b) }
 	})
 	add("a long absence is no evidence", trimNoticed, func(f *trimForge) {
-		f.doubted = func(g bucket.Gap, b bucket.TrimState) bool { return bucket.Gap{First: g.First}.Doubted(b) }
+		f.doubted = func(g trim.Gap, b trim.Bucket) bool { return trim.Gap{First: g.First}.Doubted(b) }
 	})
 	add("a short pause is not checked", trimNoticed, func(f *trimForge) {
-		f.fresh = func(g bucket.Gap) bool { return bucket.Gap{Age: g.Age / 2}.Fresh() }
+		f.fresh = func(g trim.Gap) bool { return trim.Gap{Age: g.Age / 2}.Fresh() }
 	})
 	add("every gap raises a doubt", trimQuiet, func(f *trimForge) {
-		f.doubted = func(bucket.Gap, bucket.TrimState) bool { return true }
+		f.doubted = func(trim.Gap, trim.Bucket) bool { return true }
 	})
-	add("markers go at half their life", trimStays, trimMisjudging(func(m *bucket.Marker) { m.Age *= 2 }))
-	add("a marker counts itself as newer", trimStays, trimMisjudging(func(m *bucket.Marker) { m.Newer++ }))
-	add("markers stay", trimEnds, trimMisjudging(func(m *bucket.Marker) { m.Newer = 0 }))
+	add("markers go at half their life", trimStays, trimMisjudging(func(m *trim.Marker) { m.Age *= 2 }))
+	add("a marker counts itself as newer", trimStays, trimMisjudging(func(m *trim.Marker) { m.Newer++ }))
+	add("markers stay", trimEnds, trimMisjudging(func(m *trim.Marker) { m.Newer = 0 }))
 	return all
 }
 
 // trimMisjudging returns a mutation whose cleaner has a wrong view of each marker.
-func trimMisjudging(change func(*bucket.Marker)) func(*trimForge) {
+func trimMisjudging(change func(*trim.Marker)) func(*trimForge) {
 	return func(f *trimForge) {
-		f.fate = func(b bucket.TrimState, m bucket.Marker, excess float64) bucket.Fate {
+		f.fate = func(b trim.Bucket, m trim.Marker, excess float64) trim.Fate {
 			change(&m)
-			return bucket.FateOf(b, m, excess)
+			return trim.FateOf(b, m, excess)
 		}
 	}
 }

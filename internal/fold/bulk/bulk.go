@@ -1,4 +1,5 @@
-package bucket
+// Package bulk is the interface through which a plan reads and writes many keys of a NATS bucket quickly.
+package bulk
 
 import (
 	"context"
@@ -7,16 +8,14 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This part of the package is the interface through which a plan reads and writes many keys of a NATS bucket quickly.
-
 // ErrNeedsBatch means that nothing was sent, because the server must check the fence too. That takes an atomic batch.
 var ErrNeedsBatch = errors.New("the writes need an atomic batch")
 
-// BulkBucket is an optional interface of a kv.Bucket.
-type BulkBucket interface{ Bulk() BulkLog }
+// Bucket is an optional interface of a kv.Bucket.
+type Bucket interface{ Bulk() Log }
 
-// BulkLog reads and writes many keys.
-type BulkLog interface {
+// Log reads and writes many keys.
+type Log interface {
 	// Origin returns the bucket that stores the writes, which is another one for a mirror.
 	Origin(ctx context.Context) (kv.Bucket, error)
 	// MaxBatch returns the most messages of an atomic batch.
@@ -33,12 +32,12 @@ type BulkLog interface {
 	// If atomic is true, sizes include the headers of one batch.
 	Check(ctx context.Context, ops []kv.BatchOp, atomic bool) error
 	// Pipeline sends each operation once, on condition of its At, and then waits for the answers. After an error nothing was sent.
-	Pipeline(ctx context.Context, ops []kv.BatchOp) ([]BulkAnswer, error)
+	Pipeline(ctx context.Context, ops []kv.BatchOp) ([]Answer, error)
 }
 
-// BulkAnswer is the result of one operation. A failed condition matches kv.ErrNotWritten, since only a read shows whether the
+// Answer is the result of one operation. A failed condition matches kv.ErrNotWritten, since only a read shows whether the
 // key has changed.
-type BulkAnswer struct {
+type Answer struct {
 	Revision uint64
 	Err      error
 }

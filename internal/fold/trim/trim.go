@@ -1,4 +1,5 @@
-package bucket
+// Package trim decides when the delete markers of owned tables leave a bucket, and when a fold may have missed one.
+package trim
 
 import (
 	"context"
@@ -7,16 +8,14 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This part of the package decides when the delete markers of owned tables leave a bucket, and when a fold may have missed one.
-
 const (
-	// MarkerLife is the least time that a marker stays in a bucket with room.
-	MarkerLife = time.Hour
-	// SpareMarkers is the least number of markers that a bucket with room keeps.
-	SpareMarkers = 10_000
-	// ShortMarkerLife is the least time that a marker stays in any bucket.
-	ShortMarkerLife = 4 * time.Second
-	// longLife replaces MarkerLife in a bucket that evicts.
+	// Life is the least time that a marker stays in a bucket with room.
+	Life = time.Hour
+	// Spare is the least number of markers that a bucket with room keeps.
+	Spare = 10_000
+	// ShortLife is the least time that a marker stays in any bucket.
+	ShortLife = 4 * time.Second
+	// longLife replaces Life in a bucket that evicts.
 	longLife = 24 * time.Hour
 
 	// Markers go early once this share of a limit is in use. A bucket that evicts waits until it is nearlyFull.
@@ -34,13 +33,13 @@ const (
 // Size is an amount of messages. In a limit, 0 means none.
 type Size struct{ Bytes, Messages uint64 }
 
-// TrimState is the state of a bucket, as far as its markers depend on it.
-type TrimState struct {
+// Bucket is the state of a bucket, as far as its markers depend on it.
+type Bucket struct {
 	// Last is the last revision.
 	Last        uint64
 	Size, Limit Size
 	// Early is the bucket's record, and EarlyAge the time since it was written.
-	Early    TrimRecord
+	Early    Record
 	EarlyAge time.Duration
 	// Evicts is true if values can expire in the bucket. No audit then finds a missed delete of a row without an owner.
 	Evicts bool
@@ -57,26 +56,26 @@ func share(amount, limit uint64) float64 {
 	return float64(amount) / float64(limit)
 }
 
-func (b TrimState) shareOf(s Size) float64 {
+func (b Bucket) shareOf(s Size) float64 {
 	return max(share(s.Bytes, b.Limit.Bytes), share(s.Messages, b.Limit.Messages))
 }
 
 // Used returns the share of the limit that is in use, or 0 without a limit.
-func (b TrimState) Used() float64 { return b.shareOf(b.Size) }
+func (b Bucket) Used() float64 { return b.shareOf(b.Size) }
 
 // MarkerShare estimates the share of the limit that a key's marker takes.
-func (b TrimState) MarkerShare(key string) float64 {
+func (b Bucket) MarkerShare(key string) float64 {
 	return b.shareOf(Size{markerBytes + uint64(len(key)), 1})
 }
 
-// Full reports whether the bucket may have refused a TrimRecord just now. A cleaner then removes a few markers before it records them.
-func (b TrimState) Full() bool {
+// Full reports whether the bucket may have refused a Record just now. A cleaner then removes a few markers before it records them.
+func (b Bucket) Full() bool {
 	return !b.Discards && b.shareOf(Size{b.Size.Bytes + fullBytes, b.Size.Messages + fullMessages}) > 1
 }
 
 // Excess returns the share of the limit to free early. It is 0 unless the bucket is about to refuse writes.
-// recent is the share of the markers that are younger than ShortMarkerLife. As many again are expected.
-func Excess(b TrimState, recent float64) float64 {
+// recent is the share of the markers that are younger than ShortLife. As many again are expected.
+func Excess(b Bucket, recent float64) float64 {
 	expected, most := b.Used()+recent, crowded
 	if b.Evicts {
 		most = nearlyFull
@@ -97,7 +96,7 @@ const (
 	Stays Fate = iota
 	// Goes means that the marker is removed.
 	Goes
-	// GoesEarly means that the marker is removed once the bucket's TrimRecord covers it.
+	// GoesEarly means that the marker is removed once the bucket's Record covers it.
 	GoesEarly
 )
 
@@ -111,15 +110,15 @@ type Marker struct {
 
 // FateOf decides about a marker. excess is what is left of Excess once the older markers are gone. The newest marker always
 // stays, so the log keeps its last message.
-func FateOf(b TrimState, m Marker, excess float64) Fate {
-	life := MarkerLife
+func FateOf(b Bucket, m Marker, excess float64) Fate {
+	life := Life
 	if b.Evicts {
 		life = longLife
 	}
 	switch {
-	case b.Sealed, m.Newer == 0, m.Age < ShortMarkerLife:
+	case b.Sealed, m.Newer == 0, m.Age < ShortLife:
 		return Stays
-	case m.Age >= life && m.Newer >= SpareMarkers, m.Revision <= b.Early.UpTo:
+	case m.Age >= life && m.Newer >= Spare, m.Revision <= b.Early.UpTo:
 		return Goes
 	case excess > 0:
 		return GoesEarly
@@ -136,9 +135,9 @@ type Message struct {
 // MessageOf returns the identity of u.
 func MessageOf(u *kv.Update) Message { return Message{u.Version.Seq(), u.UnixNano} }
 
-// TrimBelow returns the revision below which a key's messages are removed in order to remove seen. last is the key's last message,
+// Below returns the revision below which a key's messages are removed in order to remove seen. last is the key's last message,
 // which has just been read. If ok is false, nothing may be removed.
-func TrimBelow(seen, last Message) (revision uint64, ok bool) {
+func Below(seen, last Message) (revision uint64, ok bool) {
 	return seen.Revision + 1, seen.Revision != 0 && seen == last
 }
 
@@ -146,15 +145,15 @@ func TrimBelow(seen, last Message) (revision uint64, ok bool) {
 // fold can have been behind. A fifth of life is a margin, since nodes differ in their clocks.
 func MayHaveMissed(took, life time.Duration) bool { return took >= life-life/5 }
 
-// TrimLog removes messages from a bucket. It is safe for concurrent use.
-type TrimLog interface {
+// Log removes messages from a bucket. It is safe for concurrent use.
+type Log interface {
 	// State returns the state for a cleaner. That of a mirror has the size and the limit of its origin, if that is fuller.
-	State(ctx context.Context) (TrimState, error)
+	State(ctx context.Context) (Bucket, error)
 	// LocalState returns the state for a fold. It does not ask the origin of a mirror.
-	LocalState(ctx context.Context) (TrimState, error)
+	LocalState(ctx context.Context) (Bucket, error)
 	// Record stores r unless the bucket's record reaches as far. Once it has returned nil, LocalState shows that.
-	Record(ctx context.Context, r TrimRecord) error
-	// Remove removes the key's messages as TrimBelow decides, and writes no marker.
+	Record(ctx context.Context, r Record) error
+	// Remove removes the key's messages as Below decides, and writes no marker.
 	Remove(ctx context.Context, key string, seen Message) error
 	// Mark writes a delete marker if the key has no message, and otherwise does nothing.
 	Mark(ctx context.Context, key string) error
@@ -162,9 +161,9 @@ type TrimLog interface {
 	IsFull(err error) bool
 }
 
-// TrimLogOf returns the TrimLog of a bucket, or nil if it has none.
-func TrimLogOf(b kv.Watcher) TrimLog {
-	if t, ok := b.(interface{ Trimmer() TrimLog }); ok {
+// LogOf returns the Log of a bucket, or nil if it has none.
+func LogOf(b kv.Watcher) Log {
+	if t, ok := b.(interface{ Trimmer() Log }); ok {
 		return t.Trimmer()
 	}
 	return nil

@@ -1,18 +1,18 @@
-package bucket
+package trim
 
 import (
 	"fmt"
 	"time"
 )
 
-// TrimRecordKey is the key of a bucket's TrimRecord. Every role that may write rows may write it.
-const TrimRecordKey = "_fold.check.trimmed"
+// RecordKey is the key of a bucket's Record. Every role that may write rows may write it.
+const RecordKey = "_fold.check.trimmed"
 
 // recordFormat has a fixed length, since a full bucket may still take a message in place of one that is as large.
 const recordFormat = "%016x %016x %016x"
 
-// TrimRecord says how far cleaners have removed markers early. It is written before the removal. The zero value means none.
-type TrimRecord struct {
+// Record says how far cleaners have removed markers early. It is written before the removal. The zero value means none.
+type Record struct {
 	// UpTo is the highest revision of such a marker.
 	UpTo uint64
 	// Limit is the limit that the bucket had then.
@@ -20,22 +20,22 @@ type TrimRecord struct {
 }
 
 // Bytes returns the stored form of r.
-func (r TrimRecord) Bytes() []byte {
+func (r Record) Bytes() []byte {
 	return fmt.Appendf(nil, recordFormat, r.UpTo, r.Limit.Bytes, r.Limit.Messages)
 }
 
-// ParseTrimRecord returns the record in the message at a revision. One that can't be read covers all earlier revisions.
-func ParseTrimRecord(value []byte, revision uint64) (r TrimRecord) {
+// ParseRecord returns the record in the message at a revision. One that can't be read covers all earlier revisions.
+func ParseRecord(value []byte, revision uint64) (r Record) {
 	if _, err := fmt.Sscanf(string(value), recordFormat, &r.UpTo, &r.Limit.Bytes, &r.Limit.Messages); err != nil {
-		return TrimRecord{UpTo: revision}
+		return Record{UpTo: revision}
 	}
 	r.UpTo = min(r.UpTo, revision) // a late write may have reached a re-created bucket
 	return r
 }
 
-// TooSmall returns an error if the bucket has lost markers early within the last MarkerLife, and still has the same limit.
-func (b TrimState) TooSmall(name string) *TooSmallError {
-	if b.Limit == (Size{}) || b.Early.Limit != b.Limit || b.EarlyAge >= MarkerLife {
+// TooSmall returns an error if the bucket has lost markers early within the last Life, and still has the same limit.
+func (b Bucket) TooSmall(name string) *TooSmallError {
+	if b.Limit == (Size{}) || b.Early.Limit != b.Limit || b.EarlyAge >= Life {
 		return nil
 	}
 	byCount := share(b.Size.Messages, b.Limit.Messages) > share(b.Size.Bytes, b.Limit.Bytes)
@@ -58,7 +58,7 @@ func (e *TooSmallError) Error() string {
 	return fmt.Sprintf("bucket %q is too small: delete markers were removed early to stay within %s, so other clients' watches can miss deletes", e.Bucket, limit)
 }
 
-// BetterBytes returns a size limit to try next. It has room for the SpareMarkers markers of long keys.
+// BetterBytes returns a size limit to try next. It has room for the Spare markers of long keys.
 func (e *TooSmallError) BetterBytes() uint64 { return max(2*e.Limit.Bytes, 4<<20) }
 
 // Hint returns advice for the operator.
@@ -89,11 +89,11 @@ func (g Gap) Merge(other Gap) Gap {
 }
 
 // Fresh reports whether the gap is too young to have lost a marker. The bucket need not be asked about it.
-func (g Gap) Fresh() bool { return !MayHaveMissed(g.Age, ShortMarkerLife) }
+func (g Gap) Fresh() bool { return !MayHaveMissed(g.Age, ShortLife) }
 
-// Old reports whether the gap may have lost a marker of which there is no TrimRecord. Cleaners remove those after MarkerLife, and
+// Old reports whether the gap may have lost a marker of which there is no Record. Cleaners remove those after Life, and
 // nats kv compact after half of it.
-func (g Gap) Old() bool { return g.Age >= MarkerLife/2 }
+func (g Gap) Old() bool { return g.Age >= Life/2 }
 
 // Doubted reports whether there is evidence that the gap has lost a marker. b must have been read after the fold skipped it.
-func (g Gap) Doubted(b TrimState) bool { return g.Old() || b.Early.UpTo >= g.First || b.Full() }
+func (g Gap) Doubted(b Bucket) bool { return g.Old() || b.Early.UpTo >= g.First || b.Full() }

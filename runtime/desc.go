@@ -38,7 +38,7 @@ type Desc[K Key, V proto.Message] struct{ d desc }
 
 // desc is a Desc without type parameters. Go compiles generic code again for each table, so the generic types of this
 // package only convert arguments and results, and the work is done on anyKey and proto.Message. Functions are
-// marked go:noinline where inlining would copy them into each table's methods. See docs/adr/0060.
+// marked go:noinline where inlining would copy them into each table's methods. See docs/adr/tables.md.
 type desc struct {
 	keyFuncs
 	compile func() (*codec, error)

@@ -19,7 +19,7 @@ import (
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
-// recovery is the part of a start that gets past a stored row on which the program fails. See package badrow.
+// recovery is the part of a start that gets past a stored row on which the program fails. See badrow.BeginStart.
 type recovery struct {
 	enabled bool
 	plan    badrow.StartPlan

@@ -8,11 +8,11 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// This part of the package tracks whether a log may have evicted current values while it was being watched.
+// This file tracks whether a log may have evicted current values while it was being watched.
 //
 // Three facts go by the word "evicts". Each has one owner:
 //   - The settings evict now: kv.Retention, from one reading of the log.
-//   - They did at some reading since a watch opened: a EvictionRisk. It decides whether a gap in that watch is harmless.
+//   - They did at some reading since a watch opened: an EvictionRisk. It decides whether a gap in that watch is harmless.
 //   - The log has evicted a value, ever: kv.Cursor.SeenEvicting, which package machine sets and the store keeps. It decides
 //     whether a key that the log does not list was deleted.
 

@@ -8,7 +8,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This part of the package makes the first fence of a bucket hold against writers that believe that it has none.
+// This file makes the first fence of a bucket hold against writers that believe that it has none.
 //
 // Such a writer sends plain messages, since a check would slow down every bucket that is never fenced. It may do so only for
 // SendWithin after it has asked for the record. Whoever installs the first token waits for FenceSettles, until those messages have

@@ -61,7 +61,7 @@ type BucketConfig struct {
 	// MaxAge removes markers too; if it is shorter, Bucket.Differences reports that.
 	MarkerTTL time.Duration
 	// MessageTTL allows a TTL per put. Such a bucket can evict current values, so the default is Off, or WhereSupported
-	// if MarkerTTL is set (docs/adr/0006-overwrites-do-not-expire-a-watch.md).
+	// if MarkerTTL is set (docs/adr/following.md).
 	MessageTTL Switch
 	// AtomicPublish allows atomic publish, which batches and fences need. The default is WhereSupported.
 	AtomicPublish Switch

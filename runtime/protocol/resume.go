@@ -15,7 +15,7 @@ func ResumeWindowOK(cursor, first uint64) bool {
 // LiveGapIsExpiry reports whether a live watch at revision base has lost updates, given the log's first retained
 // revision. If the log evicts no current values, each missing message was superseded by one still to be delivered;
 // manual removals are left to the audit of unsealed logs. Without this exception, a burst on a few keys would end every
-// watch that lags by one message (docs/adr/0006-overwrites-do-not-expire-a-watch.md).
+// watch that lags by one message (docs/adr/following.md).
 func LiveGapIsExpiry(evicts bool, base, first uint64) bool {
 	return evicts && !ResumeWindowOK(base, first)
 }

@@ -1,5 +1,5 @@
 // Package badrow finds the event on which a table's Apply hook fails, and decides when the fold may go on without it. That is
-// when the bucket has replaced the value. That part does no I/O, and the models call it too.
+// when the bucket has replaced the value. These decisions do no I/O, and the models call them too.
 //
 // [BeginStart] ends the crash loop of a program that fails on a row which is already stored.
 package badrow

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// This part of the package ends the crash loop of a program that fails on a stored row. Such a program ends before the correction of that
+// This file ends the crash loop of a program that fails on a stored row. Such a program ends before the correction of that
 // row has arrived, so the next start finds the same row. A file beside the store counts these runs, and a start that follows
 // several of them catches up first.
 

@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// This part of the package finds the rows whose messages a log has removed without a marker.
+// This file finds the rows whose messages a log has removed without a marker.
 //
 // A log removes messages by revision or by deadline, and a store is ordered by key. An expiryIndex keeps the rows that go first in
 // each of those orders in memory, about a sixteenth of all, and scans the store again when they are used up.

@@ -2,9 +2,8 @@ package owners
 
 import "sync"
 
-// This part of the package records a node's campaigns and sessions for its status. Nothing but the status depends on it.
-
-// Roles has the campaigns and sessions of one fold. The zero value is ready, and it and its handles are safe for concurrent use.
+// Roles records the campaigns and sessions of one fold for its status. Nothing but the status depends on it.
+// The zero value is ready, and it and its handles are safe for concurrent use.
 type Roles struct {
 	mu        sync.Mutex
 	elections map[string]*electionRole

@@ -6,7 +6,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// This part of the package has the decisions of a wait for everything that a bucket holds, as pure functions. Package fleet and the
+// This file has the decisions of a wait for everything that a bucket holds, as pure functions. Package fleet and the
 // models call them. The decisions about a single write are in package protocol.
 
 // Head is the end of a log.

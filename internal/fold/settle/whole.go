@@ -11,8 +11,8 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// This part of the package holds back the updates of a watch until they show no atomic batch in part, and finds the revision up to which
-// they are settled. protocol.Whole and settle.go decide both. A watch that ends drops what it holds, so the next one
+// This file holds back the updates of a watch until they show no atomic batch in part, and finds the revision up to which
+// they are settled. protocol.Whole, Shows and Revision decide that. A watch that ends drops what it holds, so the next one
 // receives it again.
 
 // A watch that is further behind than this is catching up, and passes on what it holds.

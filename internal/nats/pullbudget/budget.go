@@ -36,7 +36,7 @@ type budget struct {
 // pool counts the open requests of one kind.
 type pool struct{ requests, bytes int }
 
-// budgets maps weak.Pointer[nats.Conn] to *budget. docs/adr/0040-one-pull-budget.md says why it is global.
+// budgets maps weak.Pointer[nats.Conn] to *budget. docs/adr/fleet.md says why it is global.
 var budgets sync.Map
 
 func budgetOf(nc *nats.Conn) *budget {

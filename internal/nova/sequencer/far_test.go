@@ -8,7 +8,8 @@ import (
 )
 
 // BenchmarkFarControl appends one record at a time, alternating between a control message that is 256 MiB back in the log's files
-// and one just after a takeover. ADR 12 depends on both costing the same. The server's background writes after the fill count
+// and one just after a takeover. Both must cost the same, since a leader never renews that message (docs/adr/streams.md).
+// The server's background writes after the fill count
 // against the first, so a difference in its favor is noise.
 func BenchmarkFarControl(b *testing.B) {
 	const distance, piece = 256 << 20, 128 << 10

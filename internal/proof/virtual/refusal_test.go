@@ -13,7 +13,7 @@ import (
 
 // refusal returns nil if the node had to stop with err. The steady node never has to, and the visitor only where values age out:
 // it found an artifact at its start, and before it reached the server the log lost a later write, even by supersession. It can't
-// determine what is missing, so it stops until an operator provides a newer artifact (docs/adr/0007-repairs-run-in-the-loop.md).
+// determine what is missing, so it stops until an operator provides a newer artifact (docs/adr/following.md).
 // The check uses what was written, not what the fold reports.
 func (s *story) refusal(n *node, err error) error {
 	var e *repair.RestoreRefusedError

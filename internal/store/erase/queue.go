@@ -1,5 +1,5 @@
 // Package erase tracks the keys whose earlier values must leave a store's files, and schedules that work.
-// docs/adr/0129-a-purge-reaches-the-files.md has the reasons.
+// docs/adr/stores.md has the reasons.
 package erase
 
 import (

@@ -1,5 +1,5 @@
 // Package turns lets the folds of one memory budget catch up a few at a time, since each has megabytes of updates in flight
-// meanwhile. docs/adr/0082-folds-catch-up-in-turns.md gives the reasons.
+// meanwhile. docs/adr/stores.md gives the reasons.
 //
 // A fold waits only for folds with a backlog of about its own size, and only while they make progress.
 package turns

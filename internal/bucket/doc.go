@@ -1,3 +1,5 @@
-// Package bucket extends kv.Bucket with the risk of evictions and the wait for a first fence.
-// Users implement kv.Bucket, so that interface can't gain methods.
+// Package bucket has what the released interface kv.Bucket can't gain. It tracks the risk of evictions, and makes a first fence hold
+// against writers that have found none.
+//
+// Packages bulk and trim belong here too, but released methods return their types, which fixes their paths.
 package bucket

@@ -1,5 +1,6 @@
 # Add this file to rule_files. fold:problem has a series for each node with a problem, which the board shows too. An alert counts
 # the nodes with one problem, and names up to five. With "offset", it counts only those that had it that long ago as well.
+# The labels namespace and job keep environments apart. Either may be absent.
 groups:
   - name: fold
     rules:
@@ -12,8 +13,10 @@ groups:
       - record: fold:problem
         expr: fold_flush_failures > 0 unless ignoring (state) fold_state{state="stopped"} == 1
         labels: {problem: FoldFlushFailing}
+      # A node that has just started gets ten minutes to catch up.
       - record: fold:problem
         expr: fold_behind_seconds > 60 and fold_flush_failures == 0 and ignoring (state) fold_state{state=~"live|hydrating"} == 1
+          unless (fold_behind_seconds <= 600 and ignoring (state) fold_state{state="hydrating"} == 1)
         labels: {problem: FoldBehind}
       - record: fold:problem
         expr: fold_watch_up == 0 unless ignoring (state) fold_state{state="stopped"} == 1
@@ -25,12 +28,18 @@ groups:
         expr: fold_rejected_keys > 0
         labels: {problem: FoldRejected}
       # increase() misses what a process counts before its first scrape. The other two terms find a new instance, and one that
-      # was restarted.
+      # was restarted. A new instance reads the old records too, so it counts only if it has more than its peers had.
       - record: fold:problem
-        expr: increase(fold_set_aside_total[15m]) > 0 or (fold_set_aside_total > 0 unless last_over_time(fold_set_aside_total[1h] offset 15m)) or (fold_set_aside_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
+        expr: increase(fold_set_aside_total[15m]) > 0
+          or (fold_set_aside_total > 0 unless last_over_time(fold_set_aside_total[1h] offset 15m)
+            unless fold_set_aside_total <= on (namespace, job, bucket, fold) group_left max by (namespace, job, bucket, fold) (fold_set_aside_total offset 15m))
+          or (fold_set_aside_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
         labels: {problem: FoldSetAside}
       - record: fold:problem
-        expr: increase(fold_unmatched_total[15m]) > 0 or (fold_unmatched_total > 0 unless last_over_time(fold_unmatched_total[1h] offset 15m)) or (fold_unmatched_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
+        expr: increase(fold_unmatched_total[15m]) > 0
+          or (fold_unmatched_total > 0 unless last_over_time(fold_unmatched_total[1h] offset 15m)
+            unless fold_unmatched_total <= on (namespace, job, bucket, fold) group_left max by (namespace, job, bucket, fold) (fold_unmatched_total offset 15m))
+          or (fold_unmatched_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
         labels: {problem: FoldUnmatched}
       - record: fold:problem
         expr: fold_store_free_bytes < 512 * 2^20 or fold_store_free_bytes < fold_store_capacity_bytes / 20
@@ -64,20 +73,38 @@ groups:
         expr: fold_condition{alert="FoldImpaired"} == 1
         labels: {problem: FoldImpaired}
       - record: fold:problem
-        expr: last_over_time(fold_ready[1d]) and on (job, instance) up == 0
+        expr: last_over_time(fold_ready[1d]) and on (namespace, job, instance) up == 0
         labels: {problem: FoldNodesMissing}
 
+      # During a deployment some node is always away. So these rules count a node as missing only once it has been away for 4 min.
+      - record: fold:roster_nodes
+        expr: min by (namespace, job, bucket) (min_over_time(fold_fleet_nodes[4m]))
+      - record: fold:scraped_nodes
+        expr: count by (namespace, job, bucket) (last_over_time(fold_fleet_joined[4m]))
+      # Jobs share a fleet if each has only a part of the roster, and the parts add up to it.
+      - record: fold:shared_roster_nodes
+        expr: (fold:roster_nodes > fold:scraped_nodes)
+          == on (namespace, bucket) group_left sum by (namespace, bucket) (fold:scraped_nodes < fold:roster_nodes)
+      # The roster has more nodes than its jobs scrape, or else a target that had a fold is down.
+      - record: fold:missing_nodes
+        expr: (
+            (fold:roster_nodes and last_over_time(fold:shared_roster_nodes[6h]))
+              - on (namespace, bucket) group_left sum by (namespace, bucket) (fold:scraped_nodes and last_over_time(fold:shared_roster_nodes[6h]))
+            or fold:roster_nodes - fold:scraped_nodes
+          ) > 0
+          or count by (namespace, job, bucket) (fold:problem{problem="FoldNodesMissing"} and on (namespace, job, instance) max_over_time(up[4m]) == 0)
+
       - alert: FoldStopped
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldStopped"} and fold:problem offset 1m)
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldStopped"} and fold:problem offset 1m)
         labels: {severity: critical}
         annotations:
           summary: Fold {{ $labels.fold }} has stopped, on {{ $value }} of its nodes
-          nodes: &nodes '{{ range $i, $n := printf "count by (instance) (fold:problem{problem=%q, job=%q, fold=%q})" $labels.problem $labels.job $labels.fold | query | sortByLabel "instance" }}{{ if lt $i 5 }}{{ if $i }} {{ end }}{{ $n.Labels.instance }}{{ end }}{{ end }}'
+          nodes: &nodes '{{ range $i, $n := printf "count by (instance) (fold:problem{problem=%q, namespace=%q, job=%q, bucket=%q, fold=%q})" $labels.problem $labels.namespace $labels.job $labels.bucket $labels.fold | query | sortByLabel "instance" }}{{ if lt $i 5 }}{{ if $i }} {{ end }}{{ $n.Labels.instance }}{{ end }}{{ end }}'
           description: It serves stale reads. fold status shows the error and a hint.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldstopped
 
       - alert: FoldHookStuck
-        expr: count by (job, bucket, fold, problem, part) (fold:problem{problem="FoldHookStuck"})
+        expr: count by (namespace, job, bucket, fold, problem, part) (fold:problem{problem="FoldHookStuck"})
         labels: {severity: critical}
         annotations:
           summary: Fold {{ $labels.fold }} is stuck in a {{ $labels.part }}, on {{ $value }} of its nodes
@@ -86,7 +113,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldhookstuck
 
       - alert: FoldFlushFailing
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldFlushFailing"} and fold:problem offset 1m)
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldFlushFailing"} and fold:problem offset 1m)
         labels: {severity: critical}
         annotations:
           summary: Fold {{ $labels.fold }} cannot commit, on {{ $value }} of its nodes
@@ -95,7 +122,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldflushfailing
 
       - alert: FoldBehind
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldBehind"})
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldBehind"})
         labels: {severity: warning}
         annotations:
           summary: Fold {{ $labels.fold }} is more than a minute behind, on {{ $value }} of its nodes
@@ -104,7 +131,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldbehind
 
       - alert: FoldWatchDown
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldWatchDown"} and fold:problem offset 2m)
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldWatchDown"} and fold:problem offset 2m)
         labels: {severity: critical}
         annotations:
           summary: Fold {{ $labels.fold }} receives no updates, on {{ $value }} of its nodes
@@ -112,9 +139,15 @@ groups:
           description: NATS is unreachable, or a repair is running. Reads may be stale.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwatchdown
 
+      # fold apply changes up to 30% of the rows without --force. The next two alerts are only warnings for a change of that size.
+      - record: fold:moderate_change
+        expr: 0 < max by (namespace, job, bucket, table) (max_over_time(fold_changed_ratio{window="1h"}[20m])) < 2 / 3
+          unless max by (namespace, job, bucket, table) (max_over_time(fold_changed_ratio{window="1m"}[20m])) > 1 / 3
+
       - alert: FoldMassDelete
-        expr: count by (job, bucket, fold, problem, table) (fold:problem{problem="FoldMassDelete"})
-        labels: {severity: critical}
+        expr: count by (namespace, job, bucket, fold, problem, table) (fold:problem{problem="FoldMassDelete"})
+        labels:
+          severity: &by_share '{{ if printf "fold:moderate_change{namespace=%q, job=%q, bucket=%q, table=%q}" $labels.namespace $labels.job $labels.bucket $labels.table | query }}warning{{ else }}critical{{ end }}'
         annotations:
           summary: Fold {{ $labels.fold }} applied a mass delete in table {{ $labels.table }}, on {{ $value }} of its nodes
           nodes: *nodes
@@ -123,21 +156,21 @@ groups:
 
       # A table that had a mass change in each of the three hours before the last is rewritten routinely. It counts only if it loses rows.
       - alert: FoldMassChange
-        expr: time() - max by (bucket, table) (fold_mass_change_timestamp_seconds > 0) < 900
+        expr: time() - max by (namespace, job, bucket, table) (fold_mass_change_timestamp_seconds > 0) < 900
           unless (
-            max by (bucket, table) (fold_mass_change_timestamp_seconds offset 1h) > time() - 2 * 3600
-            and max by (bucket, table) (fold_mass_change_timestamp_seconds offset 2h) > time() - 3 * 3600
-            and max by (bucket, table) (fold_mass_change_timestamp_seconds offset 3h) > time() - 4 * 3600
-            and max by (bucket, table) (fold_rows) > 0.9 * max by (bucket, table) (fold_rows offset 1h)
+            max by (namespace, job, bucket, table) (fold_mass_change_timestamp_seconds offset 1h) > time() - 2 * 3600
+            and max by (namespace, job, bucket, table) (fold_mass_change_timestamp_seconds offset 2h) > time() - 3 * 3600
+            and max by (namespace, job, bucket, table) (fold_mass_change_timestamp_seconds offset 3h) > time() - 4 * 3600
+            and max by (namespace, job, bucket, table) (fold_rows) > 0.9 * max by (namespace, job, bucket, table) (fold_rows offset 1h)
           )
-        labels: {severity: critical}
+        labels: {severity: *by_share}
         annotations:
           summary: A large share of table {{ $labels.table }} in bucket {{ $labels.bucket }} was overwritten or deleted
           description: If that was a mistake, stop the writer and revert it.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldmasschange
 
       - alert: FoldRejected
-        expr: count by (job, bucket, fold, problem, table) (fold:problem{problem="FoldRejected"} and fold:problem offset 1m)
+        expr: count by (namespace, job, bucket, fold, problem, table) (fold:problem{problem="FoldRejected"} and fold:problem offset 1m)
         labels: {severity: warning}
         annotations:
           summary: Fold {{ $labels.fold }} has rejected values in table {{ $labels.table }}, on {{ $value }} of its nodes
@@ -146,7 +179,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldrejected
 
       - alert: FoldSetAside
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldSetAside"})
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldSetAside"})
         labels: {severity: warning}
         annotations:
           summary: Projection {{ $labels.fold }} has set records aside, on {{ $value }} of its nodes
@@ -155,7 +188,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsetaside
 
       - alert: FoldUnmatched
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldUnmatched"})
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldUnmatched"})
         labels: {severity: info}
         annotations:
           summary: Fold {{ $labels.fold }} receives keys of no table, on {{ $value }} of its nodes
@@ -164,7 +197,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunmatched
 
       - alert: FoldStoreDamaged
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldStoreDamaged"})
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldStoreDamaged"})
         labels: {severity: critical}
         annotations:
           summary: Fold {{ $labels.fold }} has a damaged store, on {{ $value }} of its nodes
@@ -174,7 +207,7 @@ groups:
 
       # This covers every condition that has no alert of its own.
       - alert: FoldImpaired
-        expr: count by (job, bucket, fold, problem, condition) (fold:problem{problem="FoldImpaired"} and fold:problem offset 1m)
+        expr: count by (namespace, job, bucket, fold, problem, condition) (fold:problem{problem="FoldImpaired"} and fold:problem offset 1m)
         labels: {severity: critical}
         annotations:
           summary: Fold {{ $labels.fold }} has the condition {{ $labels.condition }}, on {{ $value }} of its nodes
@@ -183,7 +216,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldimpaired
 
       - alert: FoldDiskLow
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldDiskLow"} and fold:problem offset 1m)
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldDiskLow"} and fold:problem offset 1m)
         labels: {severity: warning}
         annotations:
           summary: Fold {{ $labels.fold }} is running out of disk, on {{ $value }} of its nodes
@@ -192,7 +225,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#folddisklow
 
       - alert: FoldExportOld
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldExportOld"} and fold:problem offset 1m)
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldExportOld"} and fold:problem offset 1m)
         labels: {severity: warning}
         annotations:
           summary: Fold {{ $labels.fold }} has no recent export, on {{ $value }} of its nodes
@@ -201,7 +234,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldexportold
 
       - alert: FoldUnconfirmed
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldUnconfirmed"} and fold:problem offset 5m)
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldUnconfirmed"} and fold:problem offset 5m)
         labels: {severity: warning}
         annotations:
           summary: Fold {{ $labels.fold }} serves rows that may have been deleted or changed, on {{ $value }} of its nodes
@@ -210,7 +243,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunconfirmed
 
       - alert: FoldAuditPending
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldAuditPending"} and fold:problem offset 1h)
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldAuditPending"} and fold:problem offset 1h)
         labels: {severity: warning}
         annotations:
           summary: Fold {{ $labels.fold }} has had a pending audit for an hour, on {{ $value }} of its nodes
@@ -219,7 +252,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldauditpending
 
       - alert: FoldNotInFleet
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldNotInFleet"} and fold:problem offset 5m)
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldNotInFleet"} and fold:problem offset 5m)
         labels: {severity: warning}
         annotations:
           summary: Fold {{ $labels.fold }} has not joined its fleet, on {{ $value }} of its nodes
@@ -228,7 +261,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldnotinfleet
 
       - alert: FoldSideFailing
-        expr: count by (job, bucket, fold, problem, part) (fold:problem{problem="FoldSideFailing"} and fold:problem offset 2m)
+        expr: count by (namespace, job, bucket, fold, problem, part) (fold:problem{problem="FoldSideFailing"} and fold:problem offset 2m)
         labels: {severity: warning}
         annotations:
           summary: Fold {{ $labels.fold }} has a problem with a side bucket ({{ $labels.part }}), on {{ $value }} of its nodes
@@ -237,7 +270,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsidefailing
 
       - alert: FoldRegistrationFailing
-        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldRegistrationFailing"} and fold:problem offset 2m)
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldRegistrationFailing"} and fold:problem offset 2m)
         labels: {severity: warning}
         annotations:
           summary: Fold {{ $labels.fold }} has a session that cannot register its rows, on {{ $value }} of its nodes
@@ -246,7 +279,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldregistrationfailing
 
       - alert: FoldReconcileFailing
-        expr: count by (job, bucket, fold, problem, table) (fold:problem{problem="FoldReconcileFailing"})
+        expr: count by (namespace, job, bucket, fold, problem, table) (fold:problem{problem="FoldReconcileFailing"})
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -258,15 +291,15 @@ groups:
       # No candidate sees a leader, or the leaders' work keeps failing, or the candidates of the last day are all gone or cut off.
       # A node without fold_elections is of an older release. It may hold the fence without a metric that says so.
       - alert: FoldNoLeader
-        expr: max by (bucket, election) (fold_election_has_leader and ignoring (election) fold_watch_up == 1) == 0
+        expr: max by (namespace, job, bucket, election) (fold_election_has_leader and ignoring (election) fold_watch_up == 1) == 0
           or (
-            sum by (bucket, election) (increase(fold_election_work_failures_total[2m])) > 0
-            and sum by (bucket, election) (increase(fold_election_work_failures_total[15m])) >= 3
+            sum by (namespace, job, bucket, election) (increase(fold_election_work_failures_total[2m])) > 0
+            and sum by (namespace, job, bucket, election) (increase(fold_election_work_failures_total[15m])) >= 3
           )
           or (
-            max by (bucket, election) (last_over_time(fold_election_has_leader{election!="(others)"}[1d]))
-            unless on (bucket, election) fold_election_has_leader == 1
-            unless on (bucket, election) label_replace(fold_watch_up == 1 unless fold_elections, "election", "(fence)", "", "")
+            max by (namespace, job, bucket, election) (last_over_time(fold_election_has_leader{election!="(others)"}[1d]))
+            unless on (namespace, job, bucket, election) fold_election_has_leader == 1
+            unless on (namespace, job, bucket, election) label_replace(fold_watch_up == 1 unless fold_elections, "election", "(fence)", "", "")
           )
         for: 3m
         labels: {severity: critical}
@@ -275,10 +308,9 @@ groups:
           description: The candidates are gone or cannot campaign, or their work keeps failing. fold top --bucket shows them.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldnoleader
 
-      # The roster has more nodes than are scraped, or else a target that had a fold is down.
       - alert: FoldNodesMissing
-        expr: min by (bucket) (fold_fleet_nodes) - count by (bucket) (fold_fleet_joined) > 0 or count by (bucket) (fold:problem{problem="FoldNodesMissing"})
-        for: 5m
+        expr: fold:missing_nodes
+        for: 1m
         labels: {severity: warning}
         annotations:
           summary: Bucket {{ $labels.bucket }} is missing {{ $value }} of its nodes

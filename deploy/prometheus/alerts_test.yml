@@ -223,11 +223,11 @@ tests:
               description: A writer uses another schema. The status page shows the keys.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunmatched
 
-  # Counted before the first scrape: a is new at 20m, b restarts then with the same count, and c misses scrapes around 6m.
+  # Counted before the first scrape: a is new at 20m and has more than its peers, b restarts then with the same count, and c misses scrapes around 6m.
   - interval: 1m
     input_series:
-      - {series: 'fold_set_aside_total{instance="a"}', values: _x20 1x20}
-      - {series: 'fold_unmatched_total{instance="a"}', values: _x20 1x20}
+      - {series: 'fold_set_aside_total{instance="a"}', values: _x20 2x20}
+      - {series: 'fold_unmatched_total{instance="a"}', values: _x20 2x20}
       - {series: 'fold_set_aside_total{instance="b"}', values: 1x40}
       - {series: 'fold_unmatched_total{instance="b"}', values: 1x40}
       - {series: 'fold_flush_duration_seconds_count{instance="b", part="commit"}', values: 90x19 1x20}

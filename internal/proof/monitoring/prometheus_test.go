@@ -34,7 +34,7 @@ func startPrometheus(t *testing.T, target string) string {
 	check(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), fmt.Appendf(nil, `
 global: {scrape_interval: 3s, evaluation_interval: 3s}
 rule_files: [%q]
-scrape_configs: [{job_name: fold, static_configs: [{targets: [%q]}]}]
+scrape_configs: [{job_name: fold, static_configs: [{targets: [%q], labels: {namespace: test}}]}]
 `, rules, target), 0o600))
 	log, err := os.Create(filepath.Join(dir, "log"))
 	check(t, err)
@@ -71,7 +71,7 @@ func evaluate(t *testing.T, prometheus, expr string) []series {
 func TestPrometheus(t *testing.T) {
 	s, nodes := startFleet(t)
 	run(t, fetch(t, s.URL+"/metrics"), "promtool", "check", "metrics")
-	run(t, "", "promtool", "test", "rules", root+"deploy/prometheus/alerts_test.yml")
+	run(t, "", "promtool", "test", "rules", root+"deploy/prometheus/alerts_test.yml", root+"deploy/prometheus/fleets_test.yml")
 	p := startPrometheus(t, s.Listener.Addr().String())
 	eventually(t, "two scrapes", func() bool { return len(evaluate(t, p, "sum_over_time(up[5m]) >= 2")) > 0 })
 	queries := boardQueries(t)
@@ -79,6 +79,11 @@ func TestPrometheus(t *testing.T) {
 		found := evaluate(t, p, q.Expr)
 		if len(found) == 0 || slices.ContainsFunc(q.legendLabels(), func(l string) bool { return found[0].Metric[l] == "" }) {
 			t.Errorf("%s with legend %q finds %v", q.Expr, q.LegendFormat, found)
+		}
+	}
+	for _, q := range queries {
+		if strings.Contains(q.Expr, "fold_build_info") && len(evaluate(t, p, q.Expr+" != 1")) > 0 {
+			t.Errorf("%s counts the folds of one process as several nodes", q.Expr)
 		}
 	}
 	nodes["misused"].log.Set("stray.key", "x")

@@ -63,7 +63,7 @@ func (q query) legendLabels() (names []string) {
 
 // missing returns the metrics, labels and label values that q names and the scrape lacks.
 func (q query) missing(scrape string) (names []string) {
-	const target = `,instance="a",job="a"`
+	const target = `,instance="a",job="a",namespace="a"`
 	used := ""
 	for _, selector := range matches(`\b((?:fold|nova)[_:]\w+)(\{.*?\})?`, q.Expr) {
 		series := matches(`(?m)^`+selector[1]+`[{ ].*`, scrape)
@@ -90,6 +90,18 @@ func (q query) missing(scrape string) (names []string) {
 	return append(names, slices.DeleteFunc(labels, func(l string) bool { return matches(`[{,]`+l+`=`, used) != nil })...)
 }
 
+func TestQueriesKeepEnvironmentsApart(t *testing.T) {
+	// The annotation selects one job by a matcher, and the rules for a shared fleet add up its jobs.
+	exceptions := strings.NewReplacer(`printf "count by (instance)`, "", "on (namespace, bucket) group_left sum by (namespace, bucket)", "")
+	for _, file := range []string{"deploy/prometheus/alerts.yml", "deploy/grafana/fold.json"} {
+		for _, m := range matches(`\b(?:by|on) \((.*?)\)`, exceptions.Replace(read(t, file))) {
+			if !strings.HasPrefix(m[1], "namespace, job") {
+				t.Errorf("%s: %s mixes environments", file, m[0])
+			}
+		}
+	}
+}
+
 func TestFleet(t *testing.T) {
 	s, _ := startFleet(t)
 	scrape, reference := fetch(t, s.URL+"/metrics"), read(t, "docs/reference/metrics.md")
@@ -107,11 +119,15 @@ func TestFleet(t *testing.T) {
 	t.Run("queries", func(t *testing.T) {
 		all := boardQueries(t)
 		rules, scrape := read(t, "deploy/prometheus/alerts.yml"), scrape
-		for _, m := range matches(`record: fold:problem\n +expr: (.*)\n +labels: \{problem: (\w+)`, rules) {
+		for _, m := range matches(`record: fold:problem\n +expr: ((?s:.*?))\n +labels: \{problem: (\w+)`, rules) {
 			all = append(all, query{Expr: m[1]})
 			for _, series := range matches(`(?m)^`+matches(`fold_\w+`, m[1])[0][0]+`\{(.*)`, scrape) {
 				scrape += fmt.Sprintf("fold:problem{problem=%q,%s\n", m[2], series[1])
 			}
+		}
+		for _, m := range matches(`record: (fold:\w+_\w+)\n +expr: (.*(?:\n {10}.*)*)`, rules) {
+			all = append(all, query{Expr: m[2]})
+			scrape += m[1] + "{bucket=\"test\"} 1\n"
 		}
 		for _, rule := range strings.Split(rules, "- alert: ")[1:] {
 			all = append(all, query{matches(`expr: (.*)`, rule)[0][1], rule})

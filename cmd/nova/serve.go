@@ -12,7 +12,9 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os/signal"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -169,8 +171,9 @@ func (f *serveFlags) durability() durability {
 }
 
 func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
+	signal.Ignore(syscall.SIGHUP) // tools send it after they renew a certificate
 	o := server.Options{Logger: p.logger(f), Hosts: f.hosts}
-	if o.Auth, o.TLS, err = f.secrets(); err != nil {
+	if o.Auth, o.TLS, err = f.secrets(o.Logger); err != nil {
 		return err
 	}
 	l, err := net.Listen("tcp", f.listen)
@@ -254,24 +257,16 @@ func openError(err error, cluster bool) error {
 }
 
 // secrets loads the bearer tokens and the TLS configuration.
-func (f *serveFlags) secrets() (auth *server.Auth, t *tls.Config, err error) {
+func (f *serveFlags) secrets(log *slog.Logger) (auth *server.Auth, t *tls.Config, err error) {
 	if f.auth != "" {
 		if auth, err = server.LoadAuth(f.auth); err != nil {
 			return nil, nil, cli.Usage("", "--auth: %w", err)
 		}
 	}
 	if f.cert != "" {
-		pair, err := keyPair(f.cert, f.key)
-		if err != nil {
-			return nil, nil, cli.Usage("", "--tls-cert: %w", err)
+		if t, err = serverTLS(f.cert, f.key, f.clientCA, log); err != nil {
+			return nil, nil, cli.Usage("", "%w", err)
 		}
-		t = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
-	}
-	if f.clientCA != "" {
-		if t.ClientCAs, err = authorities(f.clientCA); err != nil {
-			return nil, nil, cli.Usage("", "--tls-client-ca: %w", err)
-		}
-		t.ClientAuth = tls.RequireAndVerifyClientCert
 	}
 	return auth, t, nil
 }

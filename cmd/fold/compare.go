@@ -59,7 +59,8 @@ func (p *program) onPair(ctx context.Context, f *changeFlags, path string, prog 
 	conn, b, err := f.bind(ctx, p.env, name)
 	defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
 	if errors.Is(err, kv.ErrBucketNotFound) {
-		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "check the server; if the bucket was deleted, add its earlier settings to `fold bucket create " + name + "`"}
+		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "check the server; if the bucket was deleted, add its earlier settings to `fold bucket create " + name + "`, " +
+			"and start no new node until the rows are back: it would be ready with none"}
 	}
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/internal/sys/unixsock"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
@@ -18,13 +19,13 @@ import (
 // SocketPath returns the path of a store's socket: fold.sock in the store's directory, or for a store that is one file,
 // its name with .sock appended. It is the same socket for every path that opens the store.
 func SocketPath(store string) string {
-	if file, err := filepath.EvalSymlinks(filepath.Join(store, "fold.snap")); err == nil { // a logstore's directory
+	if file, err := disk.RealPath(filepath.Join(store, "fold.snap")); err == nil { // a logstore's directory
 		store = file
 	}
 	if info, err := os.Stat(store); err == nil && info.IsDir() {
 		return filepath.Join(store, layout.SocketFile)
 	}
-	if target, err := filepath.EvalSymlinks(store); err == nil {
+	if target, err := disk.RealPath(store); err == nil {
 		store = target
 	}
 	return store + ".sock"

@@ -24,7 +24,7 @@ var (
 	ErrReadOnly = errors.New("store is read-only")
 	// ErrDiskFull means that too little space is left to write. Reads still work. The same call succeeds once there is
 	// room, unless the error also matches ErrPoisoned.
-	ErrDiskFull = withHint("disk full", "free disk space; reads continue, and the commit is retried; if fold status then shows stopped, restart the process")
+	ErrDiskFull = withHint("disk full", "free disk space; a running fold then goes on by itself; if it failed to open or stays stopped, start the process again")
 )
 
 type hintedError struct{ text, hint string }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/rowfile"
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -116,7 +117,7 @@ func (d Dir) SetAside(ctx context.Context, from Log) (err error) {
 func (d Dir) lock() (_ io.Closer, err error) {
 	path := d.path
 	if d.onDisk() {
-		if path, err = filepath.EvalSymlinks(path); err != nil {
+		if path, err = disk.RealPath(path); err != nil {
 			return nil, err
 		}
 	}

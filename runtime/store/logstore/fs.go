@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/typedfold/fold/internal/sys/disk"
 )
 
 // File is an open file of an FS.
@@ -137,16 +139,4 @@ func (osFS) Lock(name string) (io.Closer, error) { return lockFile(name, false) 
 
 // realPath resolves symbolic links at name; the target need not exist. This gives a log one lock
 // under all its names, and makes compaction replace the file rather than a link.
-func realPath(name string) string {
-	for range 40 { // as many as the kernel follows
-		to, err := os.Readlink(name)
-		if err != nil {
-			break
-		}
-		if !filepath.IsAbs(to) {
-			to = filepath.Join(filepath.Dir(name), to)
-		}
-		name = to
-	}
-	return name
-}
+func realPath(name string) string { return disk.FollowLinks(name) }

@@ -38,6 +38,7 @@ import (
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/internal/store/turns"
+	sysdisk "github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -319,7 +320,7 @@ func realPath(fsys vfs.FS, dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return filepath.EvalSymlinks(abs)
+	return sysdisk.RealPath(abs)
 }
 
 func lockDirectory(path string, fsys vfs.FS) (*pebble.Lock, error) {

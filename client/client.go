@@ -23,7 +23,7 @@
 //
 // [Client.Fence] is pessimistic: it installs a token, and writers that do not present it get a [*FenceError]. Present a
 // token with [Client.Presenting] or [WithFencingToken]. [Client.Campaign] elects the writer and installs its token.
-// docs/guides/streams.md explains when to use which.
+// docs/streams/README.md explains when to use which.
 //
 // # Reading
 //

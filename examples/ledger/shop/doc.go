@@ -1,2 +1,2 @@
-// Package shop confirms each order by email, as docs/guides/projections.md describes.
+// Package shop confirms each order by email, as docs/streams/projections.md describes.
 package shop

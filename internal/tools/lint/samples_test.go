@@ -130,7 +130,7 @@ func TestFragmentsAreCompiled(t *testing.T) {
 func TestGuidesNeedNoRuntime(t *testing.T) {
 	lower := regexp.MustCompile(`\bruntime\.[A-Z]\w*|\bkv\.Err\w*|fold/runtime(/kv)?"`)
 	for _, file := range documents(t) {
-		if !under(file, "README.md", tutorial, "docs/guides") {
+		if !under(file, "README.md", tutorial, "docs/guides", "docs/streams/README.md", "docs/streams/projections.md") {
 			continue
 		}
 		if names := lower.FindAllString(read(t, file), -1); names != nil {

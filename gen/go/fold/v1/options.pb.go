@@ -1289,7 +1289,7 @@ var (
 	// optional fold.v1.Table table = 417305737;
 	E_Table = &file_fold_v1_options_proto_extTypes[1]
 	// Declares the message as the record type of a stream. See
-	// docs/guides/projections.md.
+	// docs/streams/projections.md.
 	//
 	// Changed: SAFE for a store. The message must stay able to decode the records
 	// that the stream holds.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -197,7 +198,9 @@ func Example_writersStatus() {
 		}
 		return err
 	}
-	err := db.Tables.Route.Reconcile(ctx, check, fold.AfterFirstPass(printRoutes))
+	err := db.Elect(ctx, "health", 10*time.Second, func(ctx context.Context) error {
+		return db.Tables.Route.Reconcile(ctx, check, fold.AfterFirstPass(printRoutes))
+	})
 	if !errors.Is(err, context.Canceled) {
 		log.Fatal(err)
 	}

@@ -55,6 +55,8 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		opts = append(opts, fold.Join("", nil), fold.ForgetAfter(*forgetAfter))
 	} else if *forgetAfter != 0 {
 		return errors.New("--forget-after needs --join")
+	} else if *strict {
+		return errors.New("--strict-readiness needs --join")
 	}
 	return server.Run(ctx, func(nc *nats.Conn, embedded, tmp string) (err error) {
 		admin, err := quickstart.Listen(*adminAddr, log) // /livez succeeds during a long first load

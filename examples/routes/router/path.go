@@ -11,6 +11,8 @@ import (
 var (
 	// parentSegment matches a segment "..". Some servers also end a segment at a backslash or a semicolon.
 	parentSegment = regexp.MustCompile(`[/\\]\.\.($|[/\\;])`)
+	// parameters matches what some servers cut from a segment.
+	parameters = regexp.MustCompile(`;[^/]*`)
 	// notInURL matches a character that the path of a URL can't have.
 	notInURL = regexp.MustCompile(`[^-\w.~!$&'()*+,;=:@\[\]%/]`)
 )
@@ -25,11 +27,27 @@ func (r *Router) rule(host string, u *url.URL) (rule *tunnelsv1.Rule, ambiguous 
 		return nil, false
 	}
 	rule, _ = r.policy.Tables.Rule.PeekByURL(host, u.Path)
-	if prefix, whole := plainPrefix(sentPath(u)); !whole {
-		uncleaned, _ := r.policy.Tables.Rule.PeekByURL(host, prefix+"*") // no rule has a segment "*"
-		ambiguous = uncleaned.GetHost() != rule.GetHost() || uncleaned.GetPath() != rule.GetPath()
+	hasOtherRule := func(path string) bool {
+		other, _ := r.policy.Tables.Rule.PeekByURL(host, path)
+		return other.GetHost() != rule.GetHost() || other.GetPath() != rule.GetPath()
 	}
-	return rule, ambiguous
+	if prefix, whole := plainPrefix(sentPath(u)); !whole && hasOtherRule(prefix+"*") { // no rule has a segment "*"
+		return rule, true
+	}
+	loose := looseReading(u.Path)
+	return rule, loose != u.Path && hasOtherRule(loose)
+}
+
+// looseReading returns a path as some servers read it: a backslash is a slash, and parameters and a last segment "." don't count.
+func looseReading(path string) string {
+	path = strings.ReplaceAll(path, `\`, "/")
+	if strings.Contains(path, ";") {
+		path = parameters.ReplaceAllString(path, "")
+	}
+	if strings.HasSuffix(path, "/.") {
+		return strings.TrimSuffix(path, ".")
+	}
+	return path
 }
 
 // plainPrefix decodes a path up to the first segment on which servers disagree: an empty one, ".", or one with an escaped slash.

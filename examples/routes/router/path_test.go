@@ -19,8 +19,10 @@ func TestTheOriginGetsThePathAsItWasSent(t *testing.T) {
 	r := e.router
 	r.policy = foldtest.Open(t, tunnelsv1fold.Policy, fold.Resident(tunnelsv1fold.RuleDesc), fold.Logger(slog.New(slog.DiscardHandler)))
 	r.tunnels = foldtest.Open(t, tunnelsv1fold.Tunnels)
-	if _, err := r.policy.Tables.Rule.Put(e.ctx, &tunnelsv1.Rule{Host: "h", Path: "/admin", Service: "guard"}); err != nil {
-		t.Fatal(err)
+	for _, path := range []string{"/admin", "=/exact/"} {
+		if _, err := r.policy.Tables.Rule.Put(e.ctx, &tunnelsv1.Rule{Host: "h", Path: path, Service: "guard"}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	guard, err := originURL(origin(t, "guard").URL)
 	if err != nil {
@@ -46,6 +48,7 @@ func TestTheOriginGetsThePathAsItWasSent(t *testing.T) {
 	for _, path := range []string{
 		"/admin/%2e%2e/x", "/admin/..%2Fx", "/x/../admin/", "/x/../admin/%2e%2e/y", "/x/..;/admin", "/x%5C..%5Cadmin", "/admin/..",
 		"//admin", "/./admin", "/%2e/admin", "/%2Fadmin", "/admin%2Fx", "/admin%2fx|",
+		"/admin;x", "/.;/admin", "/%5Cadmin", "/admin%5Cx", "/exact/.", "/exact/%2e",
 	} {
 		if code, got := get(r, "h", path); code != http.StatusBadRequest {
 			t.Errorf("%s: %d %q, want 400", path, code, got)

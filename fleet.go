@@ -30,6 +30,8 @@ func ForgetAfter(d time.Duration) Option {
 //
 // With [Join], the node must also be in the roster, and have caught up since it got there. Then, if fold wait exits with 0, the node
 // serves the change whenever it is ready. [DB.Ready] gives the same answer as /readyz. Reads work whatever that is.
+//
+// A node that starts later and rejects the value follows the table's on_reject. ON_REJECT_DROP_ROW keeps it from serving the old row.
 func StrictReadiness() Option {
 	return func(c *Config) { c.HTTP.Ready, c.member.Strict = nil, true }
 }

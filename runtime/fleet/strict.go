@@ -62,7 +62,11 @@ func (n *node) catchUp(ctx context.Context) bool {
 		}
 		end, err = n.origin.confirmedEnd(ctx)
 	}
+	last, _ := n.origin.data.EntryFrom(ctx, end.Last) // its time only adds a check for a log that was rewound
 	head := settle.Head{Log: end.Created.UnixNano(), Revision: end.Last}
+	if last.Version.Seq() == end.Last {
+		head.UnixNano = last.UnixNano
+	}
 	for ; ctx.Err() == nil; sleep(ctx, positionPoll) {
 		if n.fold.WaitApplied(ctx, kv.Revision(head.Revision)) != nil {
 			continue

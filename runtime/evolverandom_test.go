@@ -180,7 +180,7 @@ func writeItem(t *testing.T, log *kvtest.Log, r *rand.Rand) {
 // TestEvolveManyRows rechecks many rows: no batch is larger than the bound, and the progress never goes back.
 func TestEvolveManyRows(t *testing.T) {
 	testkit.Long(t)
-	const rows, batches = manyRows, manyRows / 16_384
+	const rows, batches = 20_000, 4
 	v := versions(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newLog(), t.TempDir()

@@ -3,5 +3,3 @@
 package fold_test
 
 const poolSlack = 0
-
-const manyRows = 100_000

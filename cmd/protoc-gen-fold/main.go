@@ -35,8 +35,6 @@ import (
 	"io"
 	"os"
 	"runtime/debug"
-	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -49,8 +47,8 @@ const usage = `protoc-gen-fold is a plugin: buf and protoc run it, and talk to i
 See https://github.com/typedfold/fold for the options of a schema.
 The plugin's own options are package_suffix, keep_underscore and remove_stale.
 
-  init [DIR [MODULE]]  write a first schema, a program and buf's files into DIR (default .), and generate their code;
-                       outside a Go module, also make one named MODULE (default example.com/ and DIR's name)
+  init [ARG...]        start a project with a schema and a program; see init --help
+  add-validate         write protovalidate's validate.proto into the project's folder third_party
   generate [ARG...]    run buf generate with the buf on the PATH; if there is none, Go compiles one
   -h, --help           print this text
   --version            print the version
@@ -76,6 +74,12 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	}
 	if len(args) > 0 && args[0] == "init" {
 		return initProject(args[1:], out)
+	}
+	if len(args) > 0 && args[0] == "add-validate" {
+		if len(args) > 1 {
+			return errors.New("add-validate takes no arguments; run it in the project's directory")
+		}
+		return scaffold.AddValidate(".", os.Stderr)
 	}
 	if len(args) > 0 && args[0] == "generate" {
 		return scaffold.Generate(context.Background(), args[1:], out, os.Stderr)
@@ -105,21 +109,6 @@ func run(args []string, in io.Reader, out io.Writer) error {
 		return fmt.Errorf("write response: %w", err)
 	}
 	_, err = out.Write(wire)
-	return err
-}
-
-func initProject(args []string, out io.Writer) error {
-	if len(args) > 2 || slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "-") }) {
-		return errors.New("usage: protoc-gen-fold init [DIR [MODULE]]")
-	}
-	args = append(args, "", "")
-	if err := scaffold.Init(context.Background(), args[0], args[1], os.Stderr); err != nil {
-		return fmt.Errorf("init: %w", err)
-	}
-	_, err := io.WriteString(out, `Next, start NATS, then write and read a row:
-  nats-server -js -sd nats -a 127.0.0.1 -p 14222 &
-  go run . 10.0.0.7:80
-`)
 	return err
 }
 

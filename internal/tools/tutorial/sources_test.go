@@ -36,11 +36,38 @@ func TestFromAGitURL(t *testing.T) {
 	for name, text := range moduleFiles(t) {
 		writeFile(t, filepath.Join(origin, name), text)
 	}
-	output(t, origin, "git", "init", "-q")
-	output(t, origin, "git", "add", "-A")
-	output(t, origin, "git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false", "commit", "-qm", "all")
+	commitAll(t, origin)
 	steps := firstRow(t, `git clone -q "file://`+origin+`" ../fold`+"\n"+strings.Replace(fromCheckout, `"$FOLD"`, "../fold", 1))
 	play(t, stableDir(t), append(steps, readmeSteps(t)...))
+}
+
+// TestFromAPrivateURL checks that the page's settings make Go fetch the module from another repository.
+func TestFromAPrivateURL(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	text, err := os.ReadFile(page)
+	settings := regexp.MustCompile("(?m)^1\\. `(git config .*?)`.*\n2\\. `(.*?)`").FindStringSubmatch(string(text))
+	if err != nil || settings == nil {
+		t.Fatalf("%s lacks the two settings: %v", page, err)
+	}
+	origin, home := t.TempDir(), t.TempDir()
+	writeFile(t, filepath.Join(origin, "go.mod"), []byte("module "+module+"\n"))
+	commitAll(t, origin)
+	output(t, origin, "git", "-c", "tag.gpgsign=false", "tag", "v0.0.7")
+	got := output(t, home, "env", "URL=file://"+origin, "GIT_ALLOW_PROTOCOL=file", "GOPROXY=off", "GONOPROXY=", "GOFLAGS=-modcacherw",
+		"GIT_CONFIG_GLOBAL="+filepath.Join(home, "gitconfig"), "GOMODCACHE="+filepath.Join(home, "modules"),
+		"GO="+filepath.Join(goOutput(t, "env", "GOROOT"), "bin", "go"), "GOTOOLCHAIN=local",
+		"sh", "-ec", settings[1]+"\n"+settings[2]+"\n"+`"$GO" list -m `+module+"@latest")
+	if want := module + " v0.0.7"; got != want {
+		t.Errorf("Go finds %q, want %q", got, want)
+	}
+}
+
+// commitAll makes a git repository of the files in dir.
+func commitAll(t *testing.T, dir string) {
+	output(t, dir, "git", "init", "-q")
+	output(t, dir, "git", "add", "-A")
+	output(t, dir, "git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false", "commit", "-qm", "all")
 }
 
 // TestFromAModuleZip gets fold as a released version, from a module proxy in a directory.

@@ -69,6 +69,15 @@ func (s nameSet) free(name string) string {
 	return name
 }
 
+// SchemaName returns the Go name of a bucket's schema, in a package whose only table has one key variable and no index.
+func SchemaName(bucket, goTable string) string {
+	taken := nameSet{goTable + "KeyOf": true}
+	for _, name := range commonNames(goTable) {
+		taken[name] = true
+	}
+	return taken.free(schema.BucketGoName(bucket))
+}
+
 func emitBucket(g *jen.Group, bucket string, tables []*table, taken nameSet) {
 	name := schema.BucketGoName(bucket)
 	variable, all := taken.free(name), taken.free(name+"Tables")

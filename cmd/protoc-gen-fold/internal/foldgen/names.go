@@ -14,16 +14,20 @@ import (
 // locals are the names that generated functions give to receivers, parameters and variables. No import alias equals one.
 var locals = []string{"addr", "b", "c", "ctx", "dst", "err", "events", "f", "h", "k", "key", "m", "ok", "opts", "r", "rows", "s", "t"}
 
-// names are all package-level names of a table's generated code.
-func (t *table) names() []string {
-	g := t.GoName
-	names := []string{
+// commonNames are the package-level names that every table has. g is its name in Go.
+func commonNames(g string) []string {
+	return []string{
 		g + "Key", "Parse" + g + "Key", g + "Desc", g + "Row", g + "Rows", g + "Event", g + "Rev", g + "Prefix", g + "Option",
 		g + "All", "Parse" + g, g + "Table", "Register" + g, g + "Hooks", "Unimplemented" + g + "Hooks", g + "HookFuncs",
 		"With" + g + "Hooks", g + "Writer", "New" + g + "Writer",
 	}
+}
+
+// names are all package-level names of a table's generated code.
+func (t *table) names() []string {
+	names := commonNames(t.GoName)
 	if !t.KeyOnly() {
-		names = append(names, g+"KeyOf")
+		names = append(names, t.GoName+"KeyOf")
 	}
 	for n := 1; n < len(t.Vars); n++ {
 		names = append(names, t.byName(n))

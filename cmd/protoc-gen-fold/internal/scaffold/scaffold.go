@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"embed"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -24,13 +23,9 @@ import (
 const (
 	module  = "github.com/typedfold/fold"
 	options = "fold/v1/options.proto"
-	schema  = "proto/edge/v1/routes.proto"
 	// Buf is the version of buf that runs if none is installed.
 	Buf = "github.com/bufbuild/buf/cmd/buf@v1.74.0"
 )
-
-//go:embed files
-var templates embed.FS
 
 // project is the directory that Init fills.
 type project struct {
@@ -39,9 +34,12 @@ type project struct {
 	log io.Writer
 }
 
-// Init fills dir, which it creates if needed. Unless dir is in a Go module, it makes one, named name or else after dir.
+// Init fills dir, which it creates if needed. Unless dir is in a Go module, it makes one.
 // It changes no existing file but go.mod and go.sum, and may be run again after a failure. It prints its commands to log.
-func Init(ctx context.Context, dir, name string, log io.Writer) error {
+func Init(ctx context.Context, dir string, names Names, log io.Writer) error {
+	if err := names.check(); err != nil {
+		return err
+	}
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return err
@@ -50,13 +48,13 @@ func Init(ctx context.Context, dir, name string, log io.Writer) error {
 		return err
 	}
 	p := project{ctx, dir, log}
-	importPath, exists, err := p.importPath(name)
+	importPath, exists, err := p.importPath(names.Module)
 	if err != nil {
 		return err
 	}
-	files, err := render(importPath)
+	files, err := names.render(importPath)
 	if err == nil {
-		err = p.checkFree(files)
+		err = p.checkFree(names, files)
 	}
 	if err == nil && !exists {
 		err = p.run("go", "mod", "init", importPath)
@@ -72,7 +70,7 @@ func Init(ctx context.Context, dir, name string, log io.Writer) error {
 		err = p.write(files)
 	}
 	if err == nil {
-		err = p.generate()
+		err = p.generate(names.schemaFile())
 	}
 	return err
 }
@@ -110,31 +108,18 @@ func (p project) importPath(name string) (importPath string, exists bool, err er
 
 var notInPath = regexp.MustCompile(`[^a-z0-9]+`)
 
-// render returns the files of a project by their paths in it.
-func render(importPath string) (map[string][]byte, error) {
-	files, names := map[string][]byte{}, strings.NewReplacer("PACKAGE", importPath)
-	return files, fs.WalkDir(templates, "files", func(name string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		text, err := templates.ReadFile(name)
-		files[strings.TrimSuffix(strings.TrimPrefix(name, "files/"), ".tmpl")] = []byte(names.Replace(string(text)))
-		return err
-	})
-}
-
 // checkFree returns an error unless each file is absent or is what an earlier run wrote.
-func (p project) checkFree(files map[string][]byte) error {
+func (p project) checkFree(names Names, files map[string][]byte) error {
 	var taken []string
 	for name, text := range files {
 		have, err := os.ReadFile(p.path(name))
-		if !errors.Is(err, fs.ErrNotExist) && !bytes.Equal(have, text) && !bytes.Equal(have, withoutRemoveStale(text)) {
+		if !errors.Is(err, fs.ErrNotExist) && !bytes.Equal(have, text) && !bytes.Equal(have, asReleased(text)) {
 			taken = append(taken, name)
 		}
 	}
-	if !p.has(schema) { // main.go would not compile beside another package's files
+	if !p.has(names.schemaFile()) { // main.go would not compile beside another package's files
 		others, _ := fs.Glob(os.DirFS(p.dir), "*.go")
-		taken = append(taken, slices.DeleteFunc(append(others, "gen/edge"), func(name string) bool { return name == "main.go" || !p.has(name) })...)
+		taken = append(taken, slices.DeleteFunc(append(others, "gen/"+names.protoPackage()), func(name string) bool { return name == "main.go" || !p.has(name) })...)
 	}
 	slices.Sort(taken)
 	if len(taken) > 0 {
@@ -178,7 +163,7 @@ func bufGenerate(log io.Writer) []string {
 	return []string{"go", "run", Buf, "generate"}
 }
 
-func (p project) generate() error {
+func (p project) generate(schema string) error {
 	if err := p.run(append(bufGenerate(p.log), "--path", schema)...); err != nil {
 		return err
 	}
@@ -207,6 +192,12 @@ func (p project) pluginLacks(text string) bool {
 var removeStaleLine = regexp.MustCompile(`(?m)^ *- remove_stale=.*\n`)
 
 func withoutRemoveStale(text []byte) []byte { return removeStaleLine.ReplaceAll(text, nil) }
+
+// asReleased returns a file as the init of earlier releases wrote it.
+func asReleased(text []byte) []byte {
+	const natural = "{\n  bucket: \"edge\"\n  keys: KEYS_NATURAL\n}"
+	return bytes.Replace(withoutRemoveStale(text), []byte(`{bucket: "edge"}`), []byte(natural), 1)
+}
 
 // hasAbove reports whether the directory or one above it has a file.
 func (p project) hasAbove(name string) bool {

@@ -11,19 +11,27 @@ import (
 // Package tutorial runs Init to its end. These tests end before it needs a module proxy.
 
 func TestInitOverwritesNothing(t *testing.T) {
-	for _, name := range []string{"main.go", "lib.go", "buf.yaml", "buf.gen.yaml", schema, "gen/edge/v1/routes.pb.go"} {
+	for _, name := range []string{"main.go", "lib.go", "buf.yaml", "buf.gen.yaml", "proto/edge/v1/routes.proto", "gen/edge/v1/routes.pb.go"} {
 		dir := t.TempDir()
 		p := project{t.Context(), dir, io.Discard}
 		if err := p.write(map[string][]byte{name: []byte("mine")}); err != nil {
 			t.Fatal(err)
 		}
-		err := Init(t.Context(), dir, "", io.Discard)
+		err := Init(t.Context(), dir, Names{}, io.Discard)
 		if err == nil || !strings.Contains(err.Error(), "already has "+strings.TrimSuffix(name, "/v1/routes.pb.go")+",") {
 			t.Errorf("with %s, Init returns %v", name, err)
 		}
 		text, _ := os.ReadFile(p.path(name))
 		if entries, _ := os.ReadDir(dir); len(entries) != 1 || string(text) != "mine" {
 			t.Errorf("with %s, Init leaves %v and %q", name, entries, text)
+		}
+	}
+}
+
+func TestProtoPackage(t *testing.T) {
+	for bucket, want := range map[string]string{"API-keys": "api_keys", "2fa": "kv_2fa", "internal": "kv_internal", "fold": "kv_fold", "folders": "folders"} {
+		if got := (Names{Bucket: bucket}).protoPackage(); got != want {
+			t.Errorf("bucket %s has package %s, want %s", bucket, got, want)
 		}
 	}
 }

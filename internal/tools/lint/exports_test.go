@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "rewrite the list of exported names")
+var update = flag.Bool("update", false, "rewrite the generated lists and files that the tests compare")
 
 const exportsFile = "internal/tools/lint/testdata/exports.txt"
 

@@ -26,6 +26,7 @@ type pkg struct {
 	ImportPath string
 	Name       string
 	Dir        string
+	Doc        string
 	GoFiles    []string
 	Imports    []string
 	Deps       []string
@@ -43,7 +44,7 @@ func inModule(importPath string) (path string, ok bool) {
 }
 
 var listed = sync.OnceValues(func() ([]*pkg, error) {
-	out, err := goTool("list", "-deps", "-json=ImportPath,Name,Dir,GoFiles,Imports,Deps,Standard", "./...")
+	out, err := goTool("list", "-deps", "-json=ImportPath,Name,Dir,Doc,GoFiles,Imports,Deps,Standard", "./...")
 	if err != nil {
 		return nil, err
 	}

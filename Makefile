@@ -106,7 +106,7 @@ release: ## Build fold and nova into dist, with SBOMs and checksums; VERSION=v0.
 	$(GO) run ./internal/tools/release -version '$(VERSION)' $(PLATFORMS)
 
 .PHONY: generate
-generate: ## Generate code from the proto files, the plugin's golden outputs, and docs/reference/options.md
+generate: ## Generate code from the proto files, the plugin's golden outputs, and the generated parts of the docs
 	$(TOOL) buf generate
 	$(TOOL) buf generate --template internal/row/wire/internal/wiretest/buf.gen.yaml
 	@mkdir -p .tmp
@@ -114,6 +114,7 @@ generate: ## Generate code from the proto files, the plugin's golden outputs, an
 	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto $(IMAGE)
 	$(GO) test ./cmd/protoc-gen-fold/internal/foldgen -run '^Test(Golden|Matrix)$$' -update
 	$(GO) run ./internal/tools/optiondoc proto docs/reference/options.md
+	$(GO) test ./internal/tools/lint -run '^TestUpToDate' -update
 
 # Generates into a folder aside and compares with the files as they are now, committed or not. The golden outputs of
 # the plugin and docs/reference/options.md are compared by tests.

@@ -62,8 +62,8 @@ type Config struct {
 // BucketConfig holds the settings of a new bucket, such as Replicas and MaxAge. [natskv.BucketConfig] lists them all.
 type BucketConfig = natskv.BucketConfig
 
-// CreateBucket creates the bucket if it does not exist. A node that has followed the bucket before does so only if
-// all its rows are owned or expire, since others would be the only copy.
+// CreateBucket creates the bucket if it does not exist. A node does not re-create a bucket that it has followed, because its store
+// may be the last copy of the rows. The exception is a node whose rows all belong to sessions or expire.
 // cfg replaces Config.NATS, so give it before options that change that.
 func CreateBucket(cfg BucketConfig) Option {
 	return func(c *Config) {

@@ -211,7 +211,17 @@ func (l *Leader) fates(ctx context.Context) (fates []protocol.FrameFate, stored 
 	}
 	for i, k := range l.pending[:stored] {
 		fates[i] = protocol.FateStored
-		if k.reply == protocol.FrameRefused {
+		if k.reply != protocol.FrameRefused {
+			continue
+		}
+		// After a partition two servers may both take a frame, and a replaced primary can refuse what the present one stores.
+		unanswered := *k
+		unanswered.reply = protocol.FrameUnknown
+		fate, err := l.fate(ctx, &unanswered)
+		if err != nil {
+			return nil, 0, err
+		}
+		if fate != protocol.FateStored && !k.renews {
 			return nil, 0, fmt.Errorf("%w: the frame for log sequence %d was rejected, but the later one at %d is stored", jslog.ErrDamaged, k.place, l.pending[stored-1].place)
 		}
 	}

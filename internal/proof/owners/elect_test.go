@@ -170,17 +170,14 @@ func TestServersRunNamedElections(t *testing.T) {
 		js := must(jetstream.New(nc))
 		check(t, js.DeleteStream(bounded(t), "KV_control-owners"))
 		var key *jetstream.RawStreamMsg
-		eventually(t, patience, "the key is written again", func() bool {
+		eventually(t, patience, "the key is written again, and expires", func() bool {
 			s, err := js.Stream(bounded(t), "KV_control-owners")
 			if err == nil {
 				key, err = s.GetLastMsgForSubject(bounded(t), "$KV.control-owners.session.elect.other.leader")
 			}
-			return err == nil
+			return err == nil && (!v.AtLeast(11) || key.Header.Get("Nats-TTL") != "")
 		})
 		check(t, context.Cause(term))
-		if v.AtLeast(11) && key.Header.Get("Nats-TTL") == "" {
-			t.Error("the key does not expire")
-		}
 	})
 }
 

@@ -115,6 +115,7 @@ generate: ## Generate code from the proto files, the plugin's golden outputs, an
 	$(GO) test ./cmd/protoc-gen-fold/internal/foldgen -run '^Test(Golden|Matrix)$$' -update
 	$(GO) run ./internal/tools/optiondoc proto docs/reference/options.md
 	$(GO) test ./internal/tools/lint -run '^TestUpToDate' -update
+	$(GO) test ./cmd/fold -run '^TestReferenceListsTheHelp$$' -update-reference
 
 # Generates into a folder aside and compares with the files as they are now, committed or not. The golden outputs of
 # the plugin and docs/reference/options.md are compared by tests.

@@ -89,6 +89,8 @@ func (db DB[T]) StartSession(ttl time.Duration, register func(context.Context, *
 // It is retried until it returns nil, and its context ends only with Close. restore may be nil.
 //
 // OpenSession fails if no table has an owner, or if the bucket is fenced or evicts rows.
+//
+// It is for advanced use. Prefer StartSession, which also starts while NATS is down.
 func (db DB[T]) OpenSession(ctx context.Context, ttl time.Duration, restore func(context.Context, *Session) error) (*Session, error) {
 	return db.Node.OpenSession(ctx, ttl, restore)
 }
@@ -110,6 +112,8 @@ func (db DB[T]) Lead(ctx context.Context, ttl time.Duration, work func(context.C
 //
 // Campaign goes on through outages. It fails when ctx ends, when the node stops, for a denied permission, and in a hook.
 // It also fails if the bucket can't be fenced or has owned rows.
+//
+// It is for advanced use. Prefer Elect, or Lead if the writes must be fenced.
 func (db DB[T]) Campaign(ctx context.Context, ttl time.Duration) (*Term, error) {
 	return db.Node.Campaign(ctx, ttl)
 }

@@ -22,6 +22,8 @@ import (
 )
 
 // Builder collects the tables of one bucket's fold. It is for one goroutine and one Start.
+//
+// As a way to start a fold it is frozen: it keeps working, and gets no new features. Prefer Open of the module's root package.
 type Builder struct {
 	bucket   kv.Bucket // nil for a projection
 	name     string    // of the bucket or the stream

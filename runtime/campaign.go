@@ -32,6 +32,8 @@ type Term struct{ t *elect.Term }
 // Campaign outlasts outages. It returns an error when ctx ends and for a denied permission, a *StoppedError if the fold has
 // stopped or stops, and [ErrInHook] in a hook. It returns an *UnsupportedError if the bucket can't be fenced, has owned rows, or
 // the account has no room for its heartbeats.
+//
+// It is for advanced use. Prefer Elect, or Lead if the writes must be fenced.
 func (f *Fold) Campaign(ctx context.Context, ttl time.Duration) (*Term, error) {
 	c := f.newCandidate("", ttl)
 	t, err := c.campaign(ctx)

@@ -85,6 +85,8 @@ func (f *Fold) StartSession(ttl time.Duration, register func(context.Context, *S
 // It returns an *UnsupportedError if no table has an owner, the bucket is fenced or evicts rows, the account has no room for
 // its heartbeats, or another program's bucket has their name. It returns a *StoppedError if the fold has stopped, or stops
 // while it waits for NATS.
+//
+// It is for advanced use. Prefer StartSession, which also starts while NATS is down.
 func (f *Fold) OpenSession(ctx context.Context, ttl time.Duration, restore func(context.Context, *Session) error) (*Session, error) {
 	s, err := f.newSession(ttl, restore, func(s *owners.Session) error {
 		ctx, release := f.whileFollowing(ctx)

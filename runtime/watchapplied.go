@@ -90,6 +90,8 @@ func (c WatchConfig) Validate() error {
 //
 // When ctx ends, the updates received so far are applied and committed. The error is then nil, or a [*ShutdownError] if
 // that takes longer than ShutdownTimeout.
+//
+// WatchApplied is frozen: it keeps working, and gets no new features.
 func WatchApplied[T any](ctx context.Context, c WatchConfig, parse func(*kv.Update) (T, bool), apply func(context.Context, []T) error) (Cursor, error) {
 	if err := c.Validate(); err != nil {
 		return c.Resume, err

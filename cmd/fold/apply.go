@@ -61,13 +61,14 @@ After an interruption, run the same command again.`, 0, &f.json, func(ctx contex
 	flags.BoolVar(&f.check, "check", false, "only check the files, without a server")
 	flags.BoolVar(&f.force, "force", false, "allow a large change, a prune despite empty or skipped files, invalid $raw values, duplicates in an undo, and losing a TTL of never")
 	flags.StringVar(&f.undo, "undo", "", "before writing, save a `file` that undoes the change when it is applied")
-	flags.BoolVar(&f.wait, "wait", false, "wait until every node serves the rows, also if none has changed")
-	flags.DurationVar(&f.waitTimeout, "wait-timeout", 30*time.Second, "how long --wait waits")
+	flags.BoolVar(&f.wait, "wait", false, "wait until every node serves the rows, also if none has changed; for 30s, or until a --timeout that you give")
+	flags.DurationVar(&f.waitTimeout, "wait-timeout", 30*time.Second, "time limit for the wait alone, unless --timeout is given in its place")
 	flags.StringArrayVar(&f.where, "where", nil, "wait only for the nodes with this `label=value`; may be given more than once")
 	addSecretsFlag(c, &f.showSecrets)
 	addTokenFlag(c, &f.token)
-	flags.StringVar(&f.token, "token", "", "the fencing `token`, the same as --fencing-token")
+	flags.StringVar(&f.token, "token", "", "another name of --fencing-token; a `token` for the login belongs in $NATS_TOKEN")
 	f.tableFlags.add(c, time.Hour)
+	listAsAdvanced(c, "wait-timeout", "token")
 	rows := func() *rowCommand { return &rowCommand{program: p, tableFlags: f.tableFlags} }
 	completeFlag(c, "table", func(c *cobra.Command, _ []string, begun string) ([]string, cobra.ShellCompDirective) {
 		return rows().complete(c, nil, begun)
@@ -253,7 +254,11 @@ func (a *applying) write(ctx context.Context) error {
 // awaitFleet waits until the nodes serve what the bucket holds, and checks that the bucket still holds the changes.
 func (a *applying) awaitFleet(ctx context.Context, fl *fleet.Fleet, where []fleet.Selector) error {
 	a.prog.step("waiting for the nodes")
-	waiting, cancel := context.WithTimeout(ctx, a.f.waitTimeout)
+	limit := a.f.waitTimeout
+	if given := a.running.Flags().Changed; given("timeout") && !given("wait-timeout") {
+		limit = a.f.timeout
+	}
+	waiting, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	r, err := fl.WaitAll(waiting, where...)
 	a.directDetails(r)

@@ -74,13 +74,14 @@ func (f *fleetFlags) with(ctx context.Context, p *program, timeout time.Duration
 func (p *program) fleetVerb() *cobra.Command {
 	c := &cobra.Command{Use: "fleet", Short: "Create a bucket's roster, or forget nodes that are gone", Args: cobra.NoArgs}
 	c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
-	c.AddCommand(p.createRosterVerb(), p.forgetVerb())
+	addGroup(c, "Commands", p.forgetVerb())
+	addGroup(c, "Advanced", p.createRosterVerb())
 	return c
 }
 
 func (p *program) createRosterVerb() *cobra.Command {
 	f, common := &fleetFlags{}, &commonFlags{}
-	c := p.verb("create --bucket BUCKET", "Create the roster of a bucket's fleet",
+	c := p.verb("create --bucket BUCKET", "Create only the roster, which fold bucket create does too",
 		`Create the bucket BUCKET-fleet, in which the nodes register, unless it exists. The first node does that itself if its
 NATS user may.`, 0, &common.json, func(ctx context.Context, _ []string) error {
 			return p.work(ctx, common, func(ctx context.Context, _ *progress) error {

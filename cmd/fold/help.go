@@ -14,22 +14,33 @@ current directory, or in --schema. Name the NATS server with --server or NATS_UR
 
 // addVerbs adds the verbs to root, grouped by task and with their examples.
 func (p *program) addVerbs(root *cobra.Command) {
-	group := func(title string, verbs ...*cobra.Command) {
-		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
-		for _, verb := range verbs {
-			verb.GroupID = title
-		}
-		root.AddCommand(verbs...)
-	}
-	group("Set up a bucket", p.bucketVerb(), p.permissionsVerb(), p.schemaVerb())
-	group("Read and write rows", p.getVerb(), p.putVerb(), p.editVerb(), p.deleteVerb(), p.applyVerb())
-	group("Watch the nodes", p.statusVerb(), p.topVerb(), p.waitVerb(), p.fleetVerb())
-	group("Look into a store", p.rowsVerb(), p.inspectVerb(), p.diffVerb(), p.verifyVerb())
-	group("Take a change back", p.logVerb(), p.revertVerb())
-	group("Recover a bucket or a node", p.putBackVerb(), p.restoreBucketVerb(), p.adoptLogVerb(), p.repairVerb())
-	group("Back up and copy stores", p.exportVerb(), p.importVerb(), p.artifactsVerb(), p.convertVerb())
-	group("Allow only one writer", p.fenceVerb(), p.tokenVerb())
+	addGroup(root, "Set up a bucket", p.bucketVerb(), p.permissionsVerb(), p.schemaVerb())
+	addGroup(root, "Read and write rows", p.getVerb(), p.putVerb(), p.editVerb(), p.deleteVerb(), p.applyVerb())
+	addGroup(root, "Watch the nodes", p.statusVerb(), p.topVerb(), p.waitVerb(), p.fleetVerb())
+	addGroup(root, "Look into a store", p.rowsVerb(), p.inspectVerb(), p.diffVerb(), p.verifyVerb())
+	addGroup(root, "Take a change back", p.logVerb(), p.revertVerb())
+	addGroup(root, "Back up and copy stores", p.exportVerb(), p.importVerb(), p.artifactsVerb(), p.convertVerb())
+	addGroup(root, "Allow only one writer", p.fenceVerb(), p.tokenVerb())
+	addGroup(root, "Advanced, for the runbook", p.putBackVerb(), p.restoreBucketVerb(), p.adoptLogVerb(), p.repairVerb())
 	addExamples(root)
+}
+
+func addGroup(parent *cobra.Command, title string, verbs ...*cobra.Command) {
+	parent.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+	for _, verb := range verbs {
+		verb.GroupID = title
+	}
+	parent.AddCommand(verbs...)
+}
+
+// listAsAdvanced moves flags to a section of their own, at the end of the command's help.
+func listAsAdvanced(c *cobra.Command, names ...string) {
+	advanced := new(cobra.Command).Flags()
+	for _, name := range names {
+		advanced.AddFlag(new(*c.Flag(name)))
+		c.Flag(name).Hidden = true
+	}
+	c.SetUsageTemplate(c.UsageTemplate() + "\nAdvanced flags:\n" + advanced.FlagUsages())
 }
 
 func addExamples(c *cobra.Command) {
@@ -128,13 +139,10 @@ var examples = map[string][]string{
 	"fold wait": {
 		"fold wait --bucket edge",
 		"",
-		"# Wait for the write of revision 42, in one region",
-		"fold wait --bucket edge 42 --where region=eu",
+		"# Wait for the nodes of one region, for up to two minutes",
+		"fold wait --bucket edge --where region=eu --timeout 2m",
 	},
-	"fold fleet": {
-		"fold fleet create --bucket edge",
-		"fold fleet forget --bucket edge edge-3",
-	},
+	"fold fleet":        {"fold fleet forget --bucket edge edge-3"},
 	"fold fleet create": {"fold fleet create --bucket edge"},
 	"fold fleet forget": {
 		"fold fleet forget --bucket edge edge-3",
@@ -143,8 +151,8 @@ var examples = map[string][]string{
 		"fold fleet forget --bucket edge --missing",
 	},
 	"fold rows": {
-		"# The rows under a key prefix",
-		"fold rows /var/lib/edge route.acme.",
+		"# A tenant's rows",
+		"fold rows /var/lib/edge Route tenant=acme",
 		"",
 		"# The values that the node has rejected",
 		"fold rows /var/lib/edge --rejected",
@@ -161,13 +169,13 @@ var examples = map[string][]string{
 		"# Check that all nodes have the same rows",
 		"fold verify --fleet --bucket edge",
 	},
-	"fold log": {"fold log /var/lib/edge route.acme. --since 10m"},
+	"fold log": {"fold log /var/lib/edge Route tenant=acme --since 10m"},
 	"fold revert": {
 		"# See what it takes to undo the last ten minutes",
 		"fold revert /var/lib/edge --to 10m --dry-run",
 		"",
-		"# Return the rows under a prefix to revision 42",
-		"fold revert /var/lib/edge route.acme. --to 42",
+		"# Return a tenant's rows to revision 42",
+		"fold revert /var/lib/edge Route tenant=acme --to 42",
 	},
 	"fold put-back": {
 		"# Copy the rows that were deleted in the last half hour from an artifact",
@@ -190,7 +198,7 @@ var examples = map[string][]string{
 	},
 	"fold repair": {
 		"# For a node of fold.Open, which uses the mode continue",
-		"fold repair --explain --dir /var/lib/edge --mode continue",
+		"fold repair --explain /var/lib/edge --mode continue",
 	},
 	"fold export": {
 		"fold export /var/lib/edge --to /backup/edge",

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"syscall"
 	"time"
@@ -55,7 +56,8 @@ func (f *pointFlag) String() string {
 
 // readJournal reads the journal of a store, or of the running fold that s is a copy of.
 func readJournal(ctx context.Context, s store.Store, prefix *keyPrefix, since protocol.Point) (*journal.History, error) {
-	return journal.Read(ctx, journal.Beside(s.Info().Path), s, s.Cursor(), journal.Query{Prefix: prefix.text, Takes: prefix.takes, Since: since})
+	h, err := journal.Read(ctx, journal.Beside(s.Info().Path), s, s.Cursor(), journal.Query{Prefix: prefix.text, Takes: prefix.takes, Since: since})
+	return h, cmp.Or(prefix.checkFound(), err)
 }
 
 // changeLine is one line of fold log --json.
@@ -69,19 +71,18 @@ type changeLine struct {
 }
 
 func (p *program) logVerb() *cobra.Command {
-	const use = "log DIR [PREFIX]"
+	const use = "log " + selectionUse
 	f, since := &rowsFlags{}, &pointFlag{}
 	c := p.verb(use, "Print the changes in a fold's journal",
 		`Print the changes that a running fold or a stopped store has in its journal, oldest first: the time, the revision, the
-operation, the key, the old value and the new one, separated by tabs. With --json, print one object per line. --schema decodes
-the values.`, 1, &f.json, func(ctx context.Context, args []string) error {
+operation, the key, the old value and the new one, separated by tabs. With --json, print one object per line.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
 			p.AllowClosedPipe = true
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				prog.paused.Store(true) // reports would mix with the changes
 				return p.printLog(ctx, f, since, args)
 			})
 		})
-	c.Args = cli.Args(1, 2, "fold "+use)
+	c.Args = cli.Args(1, math.MaxInt, "fold "+use)
 	since.add(c, "since", "print only the changes after this `point`")
 	f.addValueFlags(c)
 	f.commonFlags.add(c, time.Hour)
@@ -89,11 +90,8 @@ the values.`, 1, &f.json, func(ctx context.Context, args []string) error {
 }
 
 func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, args []string) error {
-	prefix, err := prefixArg(args)
-	if err = cmp.Or(err, checkFolders(args[0])); err != nil {
-		return err
-	}
-	tables, err := codecsOf(ctx, f.schema, args[0])
+	var keys keyPrefix
+	tables, err := p.selectKeys(ctx, &keys, f.schema, args)
 	if err != nil {
 		return err
 	}
@@ -101,7 +99,7 @@ func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, 
 	if err != nil {
 		return err
 	}
-	h, err := readJournal(ctx, s, &keyPrefix{text: prefix}, since.Point)
+	h, err := readJournal(ctx, s, &keys, since.Point)
 	if err == nil {
 		tables.secrets, err = rowcodec.LoadSecretKeys(ctx, s)
 	}

@@ -25,6 +25,13 @@ type keyPrefix struct {
 	neighbours exampleKeys
 	// isKey and hasChildren report whether a noted key equals the prefix, and whether one continues it with a dot.
 	isKey, hasChildren bool
+
+	// table has the arguments that name a table and its fields, if those stand for the prefix. inTable then tests a key.
+	table   []string
+	inTable func(key string) bool
+	// noTable is the error to return unless a key is found.
+	noTable error
+	found   bool
 }
 
 func (k *keyPrefix) add(c *cobra.Command) {
@@ -43,8 +50,14 @@ func (k *keyPrefix) splitsToken(key string) bool {
 	return k.text != "" && !strings.HasSuffix(k.text, ".") && rest != "" && rest[0] != '.'
 }
 
-// takes reports whether --match selects a key that begins with the prefix.
-func (k *keyPrefix) takes(key string) bool { return k.match != matchTokens || !k.splitsToken(key) }
+// takes reports whether the table or --match selects a key that begins with the prefix.
+func (k *keyPrefix) takes(key string) bool {
+	k.found = true
+	if k.table != nil {
+		return k.inTable(key)
+	}
+	return k.match != matchTokens || !k.splitsToken(key)
+}
 
 // note records keys that the command would write.
 func (k *keyPrefix) note(keys ...string) {
@@ -63,6 +76,8 @@ func (k *keyPrefix) note(keys ...string) {
 // args returns the arguments with which another command selects the same keys.
 func (k *keyPrefix) args() []string {
 	switch {
+	case k.table != nil:
+		return k.table
 	case k.text == "":
 		return nil
 	case k.match == "":

@@ -306,13 +306,13 @@ func TestUsage(t *testing.T) {
 		text string
 	}{
 		"no --explain":  {[]string{"repair", "--dir", dir}, "a fold repairs itself"},
-		"no --dir":      {[]string{"repair", "--explain"}, "--dir is missing"},
+		"no --dir":      {[]string{"repair", "--explain"}, "DIR is missing"},
 		"store":         {[]string{"repair", "--explain", "--dir", dir, "--store", "x"}, `"x"`},
 		"mode":          {[]string{"repair", "--explain", "--dir", dir, "--mode", "x"}, `"x"`},
 		"restore":       {[]string{"repair", "--explain", "--dir", dir, "--mode", "restore"}, "--artifact"},
 		"timeout":       {[]string{"repair", "--explain", "--dir", dir, "--timeout", "0s"}, "--timeout"},
 		"unknown flag":  {[]string{"repair", "--nothing"}, "--nothing"},
-		"argument":      {[]string{"repair", "now"}, "now"},
+		"argument":      {[]string{"repair", "now", "--dir", dir}, "now"},
 		"unknown verb":  {[]string{"mend"}, "mend"},
 		"json on error": {[]string{"repair", "--json"}, ""},
 	} {

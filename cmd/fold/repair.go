@@ -26,28 +26,29 @@ type repairFlags struct {
 func (p *program) repairVerb() *cobra.Command {
 	f := &repairFlags{}
 	c := &cobra.Command{
-		Use:   "repair --explain --dir DIR",
+		Use:   "repair --explain DIR",
 		Short: "Explain how a fold would resume or repair itself at its next start",
 		Long: `Open a fold's store read-only and check whether the fold can resume from its cursor. If it can't,
 simulate its repair without changing the store or the bucket.
 
 Pass the repair options that the fold runs with. The exit code is 0 if the fold would continue, 1 if it would
 refuse or the check failed, 2 for a usage error, and 3 if the server is unreachable.`,
-		Args: func(c *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return cli.Usage("see fold repair --help", "fold repair takes no arguments, got %q", args[0])
-			}
-			return nil
-		},
-		RunE: func(c *cobra.Command, _ []string) error {
+		Args: cli.Args(0, 1, "fold repair --explain DIR"),
+		RunE: func(c *cobra.Command, args []string) error {
 			p.JSON = f.json
+			if len(args) == 1 {
+				if f.dir != "" {
+					return cli.Usage("leave out --dir", "the store is given twice, also as %q", args[0])
+				}
+				f.dir = args[0]
+			}
 			f.dir = place.Find(c.Context(), f.dir)
 			return p.repair(c.Context(), f)
 		},
 	}
 	c.Flags().BoolVar(&f.explain, "explain", false, "show what the fold would do, without doing it")
 	c.Flags().BoolVar(&f.audit, "audit", false, "if the fold would resume, also show what an audit would find")
-	c.Flags().StringVar(&f.dir, "dir", "", "the store: a folder, or the `file` of a logstore")
+	c.Flags().StringVar(&f.dir, "dir", "", "the `store`, in place of DIR")
 	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")
 	c.Flags().StringVar(&f.bucket, "bucket", "", "the bucket's `name` (default the one recorded in the store)")
 	c.Flags().StringVar(&f.mode, "mode", fold.RepairAuto.String(), "the repair `mode`: auto, continue, relist, restore or off")
@@ -58,6 +59,7 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 	c.Flags().DurationVar(&f.timeout, "timeout", 5*time.Minute, "time limit for the whole command")
 	c.Flags().BoolVar(&f.json, "json", false, "print JSON")
 	f.serverFlags.add(c)
+	listAsAdvanced(c, "dir")
 	return c
 }
 
@@ -65,9 +67,9 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 func (f *repairFlags) check() (o fold.RepairOptions, err error) {
 	switch {
 	case !f.explain:
-		return o, cli.Usage("to see what it would do, add --explain, and name its store with --dir", "a fold repairs itself when it starts; this command only explains the repair")
+		return o, cli.Usage("to see what it would do, add --explain, and name its store", "a fold repairs itself when it starts; this command only explains the repair")
 	case f.dir == "":
-		return o, cli.Usage("name the fold's store", "--dir is missing")
+		return o, cli.Usage("name the fold's store", "DIR is missing")
 	case !knownStore(f.store):
 		return o, cli.Usage("use auto, pebble or log", "invalid --store %q", f.store)
 	case f.timeout <= 0:

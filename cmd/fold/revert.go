@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -59,16 +60,13 @@ type revertResult struct {
 }
 
 func (p *program) revertVerb() *cobra.Command {
-	const use = "revert DIR [PREFIX] --to POINT"
+	const use = "revert " + selectionUse + " --to POINT"
 	f := &revertFlags{}
 	c := p.verb(use, "Restore the earlier values of rows from a fold's journal",
 		`Write the values that a running fold or a stopped store had at an earlier point to the bucket, and delete the rows that were
 created since. The command shows the difference and asks. Each write is conditional: a row that someone else writes meanwhile
 keeps that value, and is named. Nothing is written if the journal does not cover the point. The exit code is 1 unless
-every selected row is restored.`, 1, &f.json, func(ctx context.Context, args []string) (err error) {
-			if f.prefix.text, err = prefixArg(args); err != nil {
-				return err
-			}
+every selected row is restored.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
 			if !f.to.set {
 				return cli.Usage("give --to "+pointForms+"; `fold log DIR` shows the changes", "the point to revert to is missing")
 			}
@@ -79,10 +77,14 @@ every selected row is restored.`, 1, &f.json, func(ctx context.Context, args []s
 				return cli.Usage("swap them: --to is the earlier point", "--until %s is before --to %s", &f.until, &f.to)
 			}
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
-				return p.onPair(ctx, &f.changeFlags, args[0], prog, func(x *pair) error { return p.revert(ctx, f, args[0], x) })
+				tables, err := p.selectKeys(ctx, &f.prefix, f.values.schema, args)
+				if err != nil {
+					return err
+				}
+				return p.onPair(ctx, &f.changeFlags, args[0], prog, func(x *pair) error { return p.revert(ctx, f, args[0], tables, x) })
 			})
 		})
-	c.Args = cli.Args(1, 2, "fold "+use)
+	c.Args = cli.Args(1, math.MaxInt, "fold "+use)
 	f.to.add(c, "to", "the `point` whose rows to restore")
 	f.until.add(c, "until", "leave the rows alone that were written after this `point`")
 	c.Flags().BoolVar(&f.purged, "purged", false, "restore only the rows that a purge of the bucket removed after --to")
@@ -90,14 +92,11 @@ every selected row is restored.`, 1, &f.json, func(ctx context.Context, args []s
 	addTokenFlag(c, &f.token)
 	f.values.addValueFlags(c)
 	f.changeFlags.add(c)
+	listAsAdvanced(c, "match")
 	return c
 }
 
-func (p *program) revert(ctx context.Context, f *revertFlags, path string, x *pair) error {
-	tables, err := codecsOf(ctx, f.values.schema, path)
-	if err != nil {
-		return err
-	}
+func (p *program) revert(ctx context.Context, f *revertFlags, path string, tables codecs, x *pair) (err error) {
 	if tables.secrets, err = rowcodec.LoadSecretKeys(ctx, x.store); err != nil {
 		return err
 	}
@@ -249,13 +248,13 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 		cli.Line(t, "scope", r.Scope)
 	}
 	cli.Line(t, "restored", unlessZero(len(r.Restored), "was overwritten or deleted", "were overwritten or deleted"))
-	if len(r.Revived) > 0 && f.prefix.text == "" && !f.purged { // others may have deleted them on purpose
+	if len(r.Revived) > 0 && (f.prefix.text == "" || len(f.prefix.table) == 1) && !f.purged { // others may have deleted them on purpose
 		cli.Line(t, "revived", counted(len(r.Revived), "deleted row comes back", "deleted rows come back")+": "+strings.Join(r.Revived, ", "))
 	}
 	cli.Line(t, "deleted", unlessZero(len(r.Deleted), "was created since", "were created since"))
 	cli.Line(t, "unsure", unlessZero(len(r.Unsure), "of those may be as it was up to 30s earlier, since the node skipped writes; --json names it",
 		"of those may be as they were up to 30s earlier, since the node skipped writes; --json names them"))
-	cli.Line(t, "same", unlessZero(r.Same, "has that value again already", "have that value again already"))
+	cli.Line(t, "same", unlessZero(r.Same, "row needs no write, since it has its earlier value", "rows need no write, since they have their earlier values"))
 	left := func(label string, keys []string, one, many string) {
 		if len(keys) > 0 {
 			cli.Line(t, label, counted(len(keys), "left alone, "+one, "left alone, "+many)+": "+strings.Join(keys, ", "))

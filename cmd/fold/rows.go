@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"syscall"
@@ -56,18 +57,18 @@ type rowLine struct {
 }
 
 func (p *program) rowsVerb() *cobra.Command {
-	const use = "rows DIR [PREFIX]"
+	const use = "rows " + selectionUse
 	f := &rowsFlags{}
 	c := p.verb(use, "Print the keys and values of a fold or an artifact",
 		`Print the rows of a running fold, a stopped store or an artifact in key order, from one snapshot: the key, the revision
-and the value, separated by tabs. With --json, print one object per line. --schema decodes the values.`, 1, &f.json, func(ctx context.Context, args []string) error {
+and the value, separated by tabs. With --json, print one object per line.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
 			p.AllowClosedPipe = true
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				prog.paused.Store(true) // reports would mix with the rows
 				return p.printRows(ctx, f, args)
 			})
 		})
-	c.Args = cli.Args(1, 2, "fold "+use)
+	c.Args = cli.Args(1, math.MaxInt, "fold "+use)
 	f.addValueFlags(c)
 	c.Flags().BoolVar(&f.rejected, "rejected", false, "print only the keys whose newest value was rejected")
 	c.Flags().BoolVar(&f.unconfirmed, "unconfirmed", false, "print only the rows that may have been deleted while the fold missed updates")
@@ -78,7 +79,7 @@ and the value, separated by tabs. With --json, print one object per line. --sche
 
 // addValueFlags adds the flags that control how values are printed.
 func (f *rowsFlags) addValueFlags(c *cobra.Command) {
-	c.Flags().StringVar(&f.schema, "schema", "", "`path` of a folder of proto files, or of the image that buf build -o writes")
+	c.Flags().StringVar(&f.schema, "schema", "", "`path` of a folder of proto files, or of an image (for a table, default $FOLD_SCHEMA or the buf workspace)")
 	c.Flags().BoolVar(&f.keys, "keys", false, "print no values")
 	addSecretsFlag(c, &f.showSecrets)
 }
@@ -98,17 +99,14 @@ func prefixArg(args []string) (string, error) {
 var errEnoughRows = errors.New("enough rows")
 
 func (p *program) printRows(ctx context.Context, f *rowsFlags, args []string) error {
-	prefix, err := prefixArg(args)
-	if err = cmp.Or(err, checkFolders(args[0])); err != nil {
-		return err
-	}
-	tables, err := codecsOf(ctx, f.schema, args[0])
+	var keys keyPrefix
+	tables, err := p.selectKeys(ctx, &keys, f.schema, args)
 	if err != nil {
 		return err
 	}
 	out, n := bufio.NewWriter(p.Stdout), uint64(0)
-	err = eachRow(ctx, args[0], prefix, func(row foldhttp.Row) error {
-		if f.rejected && !row.Rejected || f.unconfirmed && !row.Unconfirmed {
+	err = eachRow(ctx, args[0], keys.text, func(row foldhttp.Row) error {
+		if !keys.takes(row.Key) || f.rejected && !row.Rejected || f.unconfirmed && !row.Unconfirmed {
 			return nil
 		}
 		text, err := f.format(&row, tables)
@@ -123,7 +121,7 @@ func (p *program) printRows(ctx context.Context, f *rowsFlags, args []string) er
 	if err = cmp.Or(out.Flush(), err); errors.Is(err, errEnoughRows) || errors.Is(err, syscall.EPIPE) {
 		return nil
 	}
-	return err
+	return cmp.Or(err, keys.checkFound())
 }
 
 // eachRow reads a store or an artifact, or else the socket of the fold that has the store open.

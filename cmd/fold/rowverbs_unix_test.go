@@ -337,7 +337,7 @@ func TestApplyAcceptsInvalidRowsThatNeedNoWrite(t *testing.T) {
 	w := newRowWorld(t)
 	w.raw("flag.bad", "{}")
 	w.raw("route.t.a", "\x0a\x01t\x12\x01a\x1a\x07toolong")
-	printed := w.expect("get Flag", 0) + w.expect("get Route", 0)
+	printed := w.expect("get Flag --show-secrets", 0) + w.expect("get Route", 0)
 	command := "apply --yes --prune Flag --prune Route -f " + filepath.Join(w.env["FOLD_SCHEMA"], "printed")
 	w.file("printed", printed)
 	w.expect(command, 0, "2 unchanged")

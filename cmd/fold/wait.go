@@ -35,7 +35,7 @@ type waited struct {
 }
 
 func (p *program) waitVerb() *cobra.Command {
-	const use = "wait --bucket BUCKET [REVISION | --mark | --since MARK]"
+	const use = "wait --bucket BUCKET"
 	f := &waitFlags{}
 	var c *cobra.Command
 	c = p.verb(use, "Wait until every node serves what the bucket holds",
@@ -45,8 +45,8 @@ Exit with 1 if a node rejects the present value of a key or shares its name, if 
 re-created or restored. Exit with 3 if a node is behind, is missing or has unconfirmed rows at the timeout.
 A dead node with ForgetAfter is missing until a running node removes it, or fold fleet forget does.
 
-With a revision, wait for that write alone. With --since, also check each write after a mark. Both exit with 1 if a node
-does not follow the key of such a write, and with 4 if one was overwritten.`,
+Advanced: with a revision as its argument, wait for that write alone. With --since, also check each write after a mark.
+Both exit with 1 if a node does not follow the key of such a write, and with 4 if one was overwritten.`,
 		1, &f.json, func(ctx context.Context, args []string) (err error) {
 			if c.Flags().Changed("since") && f.since == "" { // usually an unset variable
 				return cli.Usage("check that the command with --mark has succeeded", "--since has an empty mark")
@@ -73,6 +73,7 @@ does not follow the key of such a write, and with 4 if one was overwritten.`,
 	c.Flags().BoolVar(&f.current, "current", false, "with --since, check only the last write of each key")
 	f.nodes.add(c, true)
 	f.commonFlags.add(c, 30*time.Second)
+	listAsAdvanced(c, "mark", "since", "current")
 	return c
 }
 

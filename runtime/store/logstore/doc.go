@@ -43,4 +43,6 @@
 // Format 2 is the format of the Rust library slipstream. ReadV2, ImportV2 and ExportV2 are
 // byte-compatible with it, and Open reads it. A format 2 file is left untouched until the first
 // write, which converts it to format 3.
+//
+// The package is frozen: it keeps working, and gets no new features.
 package logstore

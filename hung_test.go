@@ -3,7 +3,6 @@ package fold_test
 import (
 	"net"
 	"net/http"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,35 +17,6 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/novatest"
 )
-
-// hangingLink is a dialer. Once it hangs, its dials and writes block until the test ends. nats.go holds the connection's
-// mutex during both, so whatever waits for the network waits for ever.
-type hangingLink struct {
-	t     *testing.T
-	hangs atomic.Bool
-}
-
-func (l *hangingLink) block() {
-	if l.hangs.Load() {
-		<-l.t.Context().Done()
-	}
-}
-
-func (l *hangingLink) Dial(network, address string) (net.Conn, error) {
-	l.block()
-	c, err := net.Dial(network, address)
-	return hangingConn{c, l}, err
-}
-
-type hangingConn struct {
-	net.Conn
-	link *hangingLink
-}
-
-func (c hangingConn) Write(p []byte) (int, error) {
-	c.link.block()
-	return c.Conn.Write(p)
-}
 
 // returns fails the test if f fails or hangs.
 func returns(t *testing.T, f func() error) {
@@ -66,7 +36,7 @@ func shortShutdown(c *fold.Config) { c.ShutdownTimeout = 2 * time.Second }
 func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	s, ctx, link := natstest.New(t), bounded(t), &hangingLink{t: t}
+	s, ctx, link := natstest.New(t), bounded(t), new(natstest.Dialer)
 	ownedDir, ledDir := t.TempDir(), t.TempDir()
 	var owned *fold.DB[ownedv1fold.TunnelsTables]
 	var led *fold.DB[ownedv1fold.ControlTables]
@@ -90,7 +60,7 @@ func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 	_, err = led.Campaign(ctx, time.Minute)
 	must(t, err)
 
-	link.hangs.Store(true)
+	link.Freeze(t)
 	returns(t, owned.Close)
 	returns(t, led.Close)
 	returns(t, start) // fails unless the stores were closed

@@ -201,7 +201,7 @@ func (c *clerks) turn(unknown int) {
 		c.stepDown()
 	}
 	if c.cut != 0 {
-		c.w.nodes[c.cut-1].heal()
+		c.w.nodes[c.cut-1].dialer.Refuse(false)
 		c.cut = 0
 		return
 	}
@@ -209,7 +209,7 @@ func (c *clerks) turn(unknown int) {
 		return
 	}
 	c.cut = 1 + c.turns/2%2
-	c.w.nodes[c.cut-1].isolate()
+	c.w.nodes[c.cut-1].dialer.Isolate()
 }
 
 func (c *clerks) perform(cl *client.Client, a act) outcome {
@@ -311,7 +311,7 @@ func (c *clerks) run(clients, ops int, choose func(r *rand.Rand, id, i int, tail
 func (c *clerks) look(t *testing.T) map[string][]uint64 {
 	t.Helper()
 	for _, n := range c.w.nodes {
-		n.heal()
+		n.dialer.Refuse(false)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()

@@ -117,15 +117,15 @@ func (w *world) many(n int) int {
 type novaNode struct {
 	at, urls string
 	wires    map[string]novav1connect.DataPlaneServiceClient // by the name of their protocol
-	*dialer
+	dialer   natstest.Dialer
 	shutdown func()
 }
 
 func startNode(ctx context.Context, t *testing.T, urls string) *novaNode {
 	t.Helper()
-	n := &novaNode{urls: urls, dialer: &dialer{}}
+	n := &novaNode{urls: urls}
 	srv, err := server.Open(ctx, server.Config{URL: urls, Connect: []nats.Option{
-		nats.SetCustomDialer(n.dialer), nats.ReconnectWait(5 * time.Millisecond), nats.ReconnectJitter(0, 0), nats.DontRandomize(),
+		nats.SetCustomDialer(&n.dialer), nats.ReconnectWait(5 * time.Millisecond), nats.ReconnectJitter(0, 0), nats.DontRandomize(),
 	}}, server.Options{Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))})
 	if err != nil {
 		t.Fatal(err)
@@ -138,7 +138,7 @@ func startNode(ctx context.Context, t *testing.T, urls string) *novaNode {
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(l) }()
 	n.shutdown = sync.OnceFunc(func() {
-		n.heal()
+		n.dialer.Refuse(false)
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		defer cancel()
 		if err := srv.Shutdown(ctx); err != nil {
@@ -168,43 +168,6 @@ func newClient(t *testing.T, at string) *client.Client {
 		t.Fatal(err)
 	}
 	return c
-}
-
-// dialer makes connections that can be cut, and refuses new ones while it is isolated.
-type dialer struct {
-	mu       sync.Mutex
-	conns    []net.Conn
-	isolated bool
-}
-
-func (d *dialer) Dial(network, address string) (net.Conn, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.isolated {
-		return nil, errors.New("isolated by the test")
-	}
-	c, err := net.DialTimeout(network, address, 5*time.Second)
-	if err == nil {
-		d.conns = append(d.conns, c)
-	}
-	return c, err
-}
-
-// isolate cuts the node off from the log.
-func (d *dialer) isolate() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.isolated = true
-	for _, c := range d.conns {
-		_ = c.Close() // it may be closed already
-	}
-	d.conns = nil
-}
-
-func (d *dialer) heal() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.isolated = false
 }
 
 // bodies returns the bodies of all records, and checks that their numbers count up from 0 without gaps.

@@ -1,15 +1,12 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"maps"
 	"net"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -326,71 +323,13 @@ func TestFenceWithCredentials(t *testing.T) {
 	}
 }
 
-// mute is a proxy that drops the server's answers once a client has committed a batch.
-type mute struct {
-	server string
-	gone   atomic.Bool
-	wg     sync.WaitGroup
-}
-
-func (m *mute) serve(l net.Listener) {
-	for {
-		client, err := l.Accept()
-		if err != nil {
-			return // it was closed
-		}
-		server, err := net.Dial("tcp", m.server)
-		if err != nil {
-			client.Close()
-			continue
-		}
-		m.wg.Go(func() { m.copy(server, client, m.watch()) })
-		m.wg.Go(func() { m.copy(client, server, func([]byte) bool { return !m.gone.Load() }) })
-	}
-}
-
-// copy forwards what pass allows until either end is closed, and then closes the other.
-func (m *mute) copy(to, from net.Conn, pass func([]byte) bool) {
-	defer to.Close()
-	buf := make([]byte, 1<<16)
-	for {
-		n, err := from.Read(buf)
-		if n > 0 && pass(buf[:n]) {
-			if _, err := to.Write(buf[:n]); err != nil {
-				return
-			}
-		}
-		if err != nil {
-			return
-		}
-	}
-}
-
-// watch forwards everything and looks for the commit, which may arrive in two pieces.
-func (m *mute) watch() func([]byte) bool {
-	commit := []byte("Nats-Batch-Commit")
-	var seen []byte
-	return func(b []byte) bool {
-		if seen = append(seen, b...); bytes.Contains(seen, commit) {
-			m.gone.Store(true)
-		}
-		seen = append([]byte(nil), seen[max(0, len(seen)-len(commit)+1):]...)
-		return true
-	}
-}
-
 // TestFenceWithoutAnAnswer: the error says that the token may be installed, and that the command can be repeated.
 func TestFenceWithoutAnAnswer(t *testing.T) {
 	testkit.Long(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	m := &mute{server: w.srv.Addr()}
-	m.wg.Go(func() { m.serve(l) })
-	t.Cleanup(func() { l.Close(); m.wg.Wait() })
-	f := run(t, nil, "fence", "test", "a", "--server", "nats://"+l.Addr().String(), "--timeout", "3s", "--json").failed(t)
+	link := natstest.NewRelay(t, w.srv.Addr())
+	link.At("Nats-Batch-Commit", link.Mute)
+	f := run(t, nil, "fence", "test", "a", "--server", link.URL(), "--timeout", "3s", "--json").failed(t)
 	if f.Code != cli.ExitUnreachable || f.Outcome != "unknown" || !strings.Contains(f.Hint, "run the command again") {
 		t.Errorf("%+v", f)
 	}

@@ -88,10 +88,10 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 			rewind := checkpoint(t, s, dir)
 			writer.fill(8)
 
-			toNATS, w := newLink(t, s.Addr()), *writer
-			w.url = "http://" + serve(t, toNATS.addr)
-			c, toNova := must(client.New(w.url)), newLink(t, strings.TrimPrefix(writer.url, "http://"))
-			open, reconnecting := w.follow(c), w.follow(must(client.New("http://"+toNova.addr)))
+			toNATS, w := natstest.NewRelay(t, s.Addr()), *writer
+			w.url = "http://" + serve(t, toNATS.Addr())
+			c, toNova := must(client.New(w.url)), natstest.NewRelay(t, strings.TrimPrefix(writer.url, "http://"))
+			open, reconnecting := w.follow(c), w.follow(must(client.New("http://"+toNova.Addr())))
 			stops := w.project(tf.NewHitsStream(c, addr), t.TempDir(), 1)
 			w.o.Repair.AdoptNewLog = true
 			adopts := w.project(tf.NewHitsStream(c, addr), t.TempDir(), 1)
@@ -104,8 +104,8 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 			w.want(adopts, 8)
 			w.until("all is read", func() bool { return open.next.Load() == 8 && reconnecting.next.Load() == 8 })
 
-			healNATS, healNova := toNATS.stall(), toNova.stall()
-			toNova.drop()
+			healNATS, healNova := toNATS.Stall(), toNova.Stall()
+			toNova.Set(natstest.Carrying) // breaks the connections
 			rewind()
 			writer.fill(tail)
 			healNATS()
@@ -143,15 +143,15 @@ func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
 	w := worldOn(t, s, client.StreamConfig{})
 	w.fill(5)
 	rewind := checkpoint(t, s, dir)
-	toNATS := newLink(t, s.Addr())
-	r := w.follow(must(client.New("http://" + serve(t, toNATS.addr))))
+	toNATS := natstest.NewRelay(t, s.Addr())
+	r := w.follow(must(client.New("http://" + serve(t, toNATS.Addr()))))
 	for _, token := range []string{"a", "b", ""} {
 		w.until("it is fenced", func() bool { _, err := w.c.Fence(w.ctx, addr, token); return err == nil })
 	}
 	w.until("all is read", func() bool { return r.next.Load() == 5 })
 	for _, tail := range []uint64{7, 9} {
-		heal := toNATS.stall()
-		toNATS.drop()
+		heal := toNATS.Stall()
+		toNATS.Set(natstest.Carrying) // breaks the connections
 		if tail == 7 {
 			rewind()
 		}
@@ -242,8 +242,8 @@ func TestCutOffProjectionIsUnready(t *testing.T) {
 	toNova := func(o ...client.Option) way {
 		return func(t *testing.T) (*world, *client.Client, func() func()) {
 			w := worldOn(t, natstest.New(t), client.StreamConfig{})
-			l := newLink(t, strings.TrimPrefix(w.url, "http://"))
-			return w, must(client.New("http://"+l.addr, o...)), l.stall
+			l := natstest.NewRelay(t, strings.TrimPrefix(w.url, "http://"))
+			return w, must(client.New("http://"+l.Addr(), o...)), l.Stall
 		}
 	}
 	var all sync.WaitGroup // not t.Parallel: they only wait
@@ -252,8 +252,8 @@ func TestCutOffProjectionIsUnready(t *testing.T) {
 		"HTTP/1.1": toNova(client.WithHTTPClient(&http.Client{Transport: new(http.Transport)})),
 		"nova from NATS": func(t *testing.T) (*world, *client.Client, func() func()) {
 			s := natstest.New(t)
-			l := newLink(t, s.Addr())
-			return worldOn(t, s, client.StreamConfig{}), must(client.New("http://" + serve(t, l.addr))), l.stall
+			l := natstest.NewRelay(t, s.Addr())
+			return worldOn(t, s, client.StreamConfig{}), must(client.New("http://" + serve(t, l.Addr()))), l.Stall
 		},
 		"NATS from its cluster": func(t *testing.T) (*world, *client.Client, func() func()) {
 			cluster := natstest.NewCluster(t, 3)

@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"sync"
 	"testing"
 	"time"
 
@@ -85,71 +84,4 @@ func checkpoint(t *testing.T, s *natstest.Server, dir string) (rewind func()) {
 		check(os.CopyFS(dir, os.DirFS(synced)))
 		check(s.Restart())
 	}
-}
-
-// link passes TCP on. While it is stalled it passes nothing and closes nothing.
-type link struct {
-	addr string
-
-	mu      sync.Mutex
-	flowing chan struct{} // closed unless it is stalled
-	conns   []net.Conn
-}
-
-func newLink(t *testing.T, to string) *link {
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
-	l := &link{addr: listener.Addr().String()}
-	l.stall()()
-	t.Cleanup(func() { _ = listener.Close(); l.drop() })
-	go func() {
-		for {
-			near, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			far, err := net.Dial("tcp", to)
-			if err != nil {
-				_ = near.Close()
-				continue
-			}
-			l.mu.Lock()
-			l.conns = append(l.conns, near, far)
-			l.mu.Unlock()
-			go l.pass(near, far)
-			go l.pass(far, near)
-		}
-	}()
-	return l
-}
-
-func (l *link) pass(to, from net.Conn) {
-	defer func() { _ = to.Close() }()
-	for b := make([]byte, 32<<10); ; {
-		n, err := from.Read(b)
-		l.mu.Lock()
-		flowing := l.flowing
-		l.mu.Unlock()
-		<-flowing
-		if _, failed := to.Write(b[:n]); err != nil || failed != nil {
-			return
-		}
-	}
-}
-
-func (l *link) stall() (heal func()) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	flowing := make(chan struct{})
-	l.flowing = flowing
-	return sync.OnceFunc(func() { close(flowing) })
-}
-
-// drop closes the open connections.
-func (l *link) drop() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, c := range l.conns {
-		_ = c.Close()
-	}
-	l.conns = nil
 }

@@ -13,39 +13,23 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// infoCutter is a dialer. Once it is armed, the next request for a stream's info is lost with its socket.
-type infoCutter struct{ armed atomic.Bool }
-
-func (c *infoCutter) Dial(network, address string) (net.Conn, error) {
-	conn, err := net.Dial(network, address)
-	if err != nil {
-		return nil, err
-	}
-	return infoCutterConn{conn, c}, nil
-}
-
-type infoCutterConn struct {
-	net.Conn
-	cutter *infoCutter
-}
-
-func (c infoCutterConn) Write(p []byte) (int, error) {
-	if bytes.Contains(p, []byte("STREAM.INFO")) && c.cutter.armed.Swap(false) {
-		return len(p), c.Close()
-	}
-	return c.Conn.Write(p)
-}
-
 func TestHeadOutlastsAReconnect(t *testing.T) {
 	t.Parallel()
-	var cutter infoCutter
+	// Once it is armed, the next request for a stream's info is lost with its socket.
+	var armed atomic.Bool
+	cutter := natstest.Dialer{Write: func(c net.Conn, p []byte) (int, error) {
+		if bytes.Contains(p, []byte("STREAM.INFO")) && armed.Swap(false) {
+			return len(p), c.Close()
+		}
+		return c.Write(p)
+	}}
 	js := jetStreamOf(t, natskv.ConnectOptions{URL: natstest.New(t).URL(), Extra: []nats.Option{nats.SetCustomDialer(&cutter)}})
 	b, err := natskv.Open(bounded(t), js, "edge", natskv.BucketConfig{})
 	wantErr(t, err, nil)
 	written, err := b.Put(bounded(t), "a", []byte("1"), kv.PutOptions{})
 	wantErr(t, err, nil)
 
-	cutter.armed.Store(true)
+	armed.Store(true)
 	head, _, err := b.Head(bounded(t))
 	wantErr(t, err, nil)
 	if reconnects := js.Conn().Stats().Reconnects; head.Last != written.Seq() || reconnects != 1 {

@@ -104,37 +104,21 @@ func TestTTL(t *testing.T) {
 	planned(t, w, rows, "+0 ~20 -0")
 }
 
-// badLink is slow, and breaks once in the middle of a plan, so that answers are lost.
-type badLink struct {
-	writes  atomic.Int32
-	perByte time.Duration
-}
-
-type badConn struct {
-	net.Conn
-	link *badLink
-}
-
-func (l *badLink) Dial(network, address string) (net.Conn, error) {
-	c, err := net.Dial(network, address)
-	return badConn{c, l}, err
-}
-
-func (c badConn) Write(p []byte) (int, error) {
-	<-time.After(time.Duration(len(p)) * c.link.perByte)
-	if strings.Contains(string(p), "HPUB $KV.edge.route.acme.h000500") && c.link.writes.Add(1) == 1 {
-		defer c.Close()
-	}
-	return c.Conn.Write(p)
-}
-
+// The link breaks once in the middle of a plan, so that answers are lost.
 func TestSlowLinkThatBreaks(t *testing.T) {
 	t.Parallel()
-	link := &badLink{perByte: 3 * time.Microsecond}
+	var writes atomic.Int32
+	link := &natstest.Dialer{Write: func(c net.Conn, p []byte) (int, error) {
+		<-time.After(time.Duration(len(p)) * 3 * time.Microsecond)
+		if strings.Contains(string(p), "HPUB $KV.edge.route.acme.h000500") && writes.Add(1) == 1 {
+			defer c.Close()
+		}
+		return c.Write(p)
+	}}
 	b, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{}, nats.SetCustomDialer(link))
 	force(t, planned(t, w, routes(0, 1500, "a"), "+1500 ~0 -0"), nil)
-	if info := get(b.Info(t.Context()))(t); info.Subjects < 1500 || link.writes.Load() == 0 {
-		t.Fatalf("%d keys after %d breaks", info.Subjects, link.writes.Load())
+	if info := get(b.Info(t.Context()))(t); info.Subjects < 1500 || writes.Load() == 0 {
+		t.Fatalf("%d keys after %d breaks", info.Subjects, writes.Load())
 	}
 	planned(t, w, routes(0, 1500, "a"), nothing)
 }

@@ -16,9 +16,9 @@ import (
 
 const ttl = 5 * time.Second
 
-func connect(t *testing.T, urls string, options ...nats.Option) (*Line, *natstest.Jammer) {
+func connect(t *testing.T, urls string, options ...nats.Option) (*Line, *natstest.Dialer) {
 	t.Helper()
-	jam := new(natstest.Jammer)
+	jam := new(natstest.Dialer)
 	nc, err := natstest.Connect(urls, append(options, nats.SetCustomDialer(jam), nats.DontRandomize())...)
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 
 func TestABusyConnectionIsPassedAndKept(t *testing.T) {
 	t.Parallel()
-	for name, hold := range map[string]func(*natstest.Jammer) func(){"download": (*natstest.Jammer).Download, "upload": (*natstest.Jammer).Upload} {
+	for name, hold := range map[string]func(*natstest.Dialer) func(){"download": (*natstest.Dialer).Download, "upload": (*natstest.Dialer).Upload} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a, b := natstest.New(t), natstest.New(t)

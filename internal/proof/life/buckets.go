@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/proof/life/record"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 
 // connect connects the plain client.
 func (w *world) connect() (err error) {
-	if _, w.urls, err = w.linksToServers(quality{}); err != nil {
+	if _, w.urls, err = w.linksToServers(natstest.Quality{}); err != nil {
 		return err
 	}
 	w.nc, err = nats.Connect(w.urls, nats.UserInfo(admin, w.password), nats.Name(admin),

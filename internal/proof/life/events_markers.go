@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/proof/life/record"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // removeMarkersEarly deletes a row while a reader is cut off. Sessions then leave more delete markers than the registry has room
@@ -32,7 +33,7 @@ func removeMarkersEarly(ctx context.Context, w *world, c choice) error {
 	if err := reader.syncRegistry(ctx, key); err != nil {
 		return err
 	}
-	err := w.withoutNATS(ctx, reader, refusing, func() error {
+	err := w.withoutNATS(ctx, reader, natstest.Refusing, func() error {
 		leave()
 		return w.crowdOut(ctx, host, key)
 	})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/proof/life/record"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // take returns the chosen one of the nodes, as soon as no other event has it. The caller must unlock it.
@@ -96,7 +97,7 @@ func cutNodeOff(ctx context.Context, w *world, c choice) error {
 	n := c.take(w.nodes)
 	defer n.mu.Unlock()
 	w.logf("cut %s off for %v", n.name(), c.length)
-	return w.withoutNATS(ctx, n, refusing, func() error {
+	return w.withoutNATS(ctx, n, natstest.Refusing, func() error {
 		if err := w.putAll(ctx, record.DeployKeys); err != nil {
 			return err
 		}
@@ -114,9 +115,9 @@ func startWithoutNATS(ctx context.Context, w *world, c choice) error {
 	if err := n.awaitRegistry(ctx); err != nil {
 		return err
 	}
-	state, how := refusing, "refuses"
+	state, how := natstest.Refusing, "refuses"
 	if c.pick/len(w.nodes)%2 == 1 {
-		state, how = silent, "is silent"
+		state, how = natstest.Silent, "is silent"
 	}
 	w.logf("kill %s, and start it while NATS %s", n.name(), how)
 	n.kill()
@@ -130,10 +131,10 @@ func (n *node) awaitRegistry(ctx context.Context) error {
 }
 
 // withoutNATS cuts a node off until do has returned and the node has noticed.
-func (w *world) withoutNATS(ctx context.Context, n *node, state linkState, do func() error) error {
+func (w *world) withoutNATS(ctx context.Context, n *node, state natstest.RelayState, do func() error) error {
 	return w.during(record.Record{Kind: record.CutOff, Node: n.name()}, func() error {
 		n.setLinks(state)
-		defer n.setLinks(carrying)
+		defer n.setLinks(natstest.Carrying)
 		if err := do(); err != nil {
 			return err
 		}

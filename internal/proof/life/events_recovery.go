@@ -14,6 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/proof/life/judge"
 	"github.com/typedfold/fold/internal/proof/life/record"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // These events make nodes ill, and then remove only the cause. They share a lane, since Close returns an error while a hook
@@ -172,14 +173,14 @@ func overlapWithoutNATS(ctx context.Context, w *world, c choice) error {
 		return err
 	}
 	w.logf("start a second process of %s while NATS is silent, and stop the first", n.name())
-	return w.withoutNATS(ctx, n, refusing, func() error {
+	return w.withoutNATS(ctx, n, natstest.Refusing, func() error {
 		old := n.process
 		defer old.kill()
 		var last record.View
 		if err := n.awaitView(ctx, "report the outage", func(v record.View) bool { last = v; return !v.WatchUp }); err != nil {
 			return err
 		}
-		n.setLinks(silent)
+		n.setLinks(natstest.Silent)
 		if err := w.startNode(ctx, n); err != nil {
 			return err
 		}
@@ -196,11 +197,11 @@ func sendAnError(ctx context.Context, w *world, c choice) error {
 	defer n.mu.Unlock()
 	w.logf("send %s an -ERR", n.name())
 	for _, l := range n.links {
-		l.errorDue.Store(true)
-		defer l.errorDue.Store(false)
+		l.ErrorDue.Store(true)
+		defer l.ErrorDue.Store(false)
 	}
 	return await(ctx, n.name()+" to get the error, and to sync after it", func(ctx context.Context) error {
-		if !slices.ContainsFunc(n.links, func(l *link) bool { return !l.errorDue.Load() }) {
+		if !slices.ContainsFunc(n.links, func(l *natstest.Relay) bool { return !l.ErrorDue.Load() }) {
 			return errors.New("no link has sent it")
 		}
 		return n.ask(ctx, "/sync", new(bool))

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/typedfold/fold/internal/proof/life/record"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 func (w *world) owners() []*node {
@@ -83,7 +84,7 @@ func cutTheNameOff(ctx context.Context, w *world, c choice) error {
 	defer n.mu.Unlock()
 	length := record.SessionTTL + c.length
 	w.logf("cut %s, which has the name, off for %v", n.name(), length)
-	return w.withoutNATS(ctx, n, silent, func() error { return sleep(ctx, length) })
+	return w.withoutNATS(ctx, n, natstest.Silent, func() error { return sleep(ctx, length) })
 }
 
 // pauseFollower pauses a server that does not lead the heartbeats, for longer than a session's TTL.

@@ -16,18 +16,19 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/proof/life/record"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 var (
-	near    = quality{}
-	distant = quality{delay: 20 * time.Millisecond}
-	narrow  = quality{delay: 5 * time.Millisecond, bitsPerSecond: 5_000_000}
+	near    = natstest.Quality{}
+	distant = natstest.Quality{Delay: 20 * time.Millisecond}
+	narrow  = natstest.Quality{Delay: 5 * time.Millisecond, BitsPerSecond: 5_000_000}
 )
 
 // site is the place of a node: what it does, and how it reaches NATS.
 type site struct {
 	role    record.Role
-	quality quality
+	quality natstest.Quality
 	scope   record.Scope
 }
 
@@ -56,7 +57,7 @@ var fewSites = []site{
 type node struct {
 	site
 	index int
-	links []*link
+	links []*natstest.Relay
 	urls  string
 	// addr is that of the process's HTTP server, or nil while there is no process.
 	addr atomic.Pointer[string]
@@ -87,9 +88,9 @@ func (n *node) stop(ctx context.Context) error {
 	return n.process.stop(ctx)
 }
 
-func (n *node) setLinks(state linkState) {
+func (n *node) setLinks(state natstest.RelayState) {
 	for _, l := range n.links {
-		l.set(state)
+		l.Set(state)
 	}
 }
 

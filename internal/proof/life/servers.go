@@ -12,6 +12,8 @@ import (
 	"sync"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 const serverCount = 3
@@ -19,7 +21,7 @@ const serverCount = 3
 // server is one nats-server. It picks its own ports at each start, so all others reach it through links.
 type server struct {
 	name    string
-	routes  *link
+	routes  *natstest.Relay
 	process *process
 
 	mu    sync.Mutex
@@ -80,7 +82,7 @@ func (w *world) startCluster(ctx context.Context) (err error) {
 	}
 	for i := range serverCount {
 		s := &server{name: fmt.Sprint("server-", i)}
-		if s.routes, err = w.newLink(quality{}, s.routeAddr); err != nil {
+		if s.routes, err = w.newLink(natstest.Quality{}, s.routeAddr); err != nil {
 			return err
 		}
 		w.servers = append(w.servers, s)
@@ -98,10 +100,10 @@ func (w *world) startServer(ctx context.Context, s *server) (err error) {
 	var routes []string
 	for _, other := range w.servers {
 		if other != s {
-			routes = append(routes, fmt.Sprintf(`"nats://%s"`, other.routes.addr()))
+			routes = append(routes, fmt.Sprintf(`"nats://%s"`, other.routes.Addr()))
 		}
 	}
-	return w.startServerWith(ctx, s, fmt.Sprintf(clusterConfig, s.routes.addr(), strings.Join(routes, ", "), w.accounts))
+	return w.startServerWith(ctx, s, fmt.Sprintf(clusterConfig, s.routes.Addr(), strings.Join(routes, ", "), w.accounts))
 }
 
 // startServerWith starts a server on its files, and waits until it has its ports.
@@ -134,14 +136,14 @@ func (w *world) startServerWith(ctx context.Context, s *server, moreConfig strin
 }
 
 // linksToServers returns a new link to each server, and their URLs.
-func (w *world) linksToServers(q quality) (links []*link, urls string, err error) {
+func (w *world) linksToServers(q natstest.Quality) (links []*natstest.Relay, urls string, err error) {
 	var list []string
 	for _, s := range w.servers {
 		l, err := w.newLink(q, s.clientAddr)
 		if err != nil {
 			return nil, "", err
 		}
-		links, list = append(links, l), append(list, "nats://"+l.addr())
+		links, list = append(links, l), append(list, l.URL())
 	}
 	return links, strings.Join(list, ","), nil
 }

@@ -43,7 +43,7 @@ type world struct {
 	password, accounts string
 	servers            []*server
 	nodes              []*node
-	links              []*link
+	links              []*natstest.Relay
 
 	// urls lead to the servers without delay.
 	urls   string
@@ -124,7 +124,7 @@ func (w *world) stop() error {
 		}
 	}
 	for _, l := range w.links {
-		l.close()
+		l.Close()
 	}
 	if w.records == nil {
 		return nil
@@ -133,8 +133,8 @@ func (w *world) stop() error {
 }
 
 // newLink returns a link that lasts as long as the world.
-func (w *world) newLink(q quality, target func() string) (*link, error) {
-	l, err := newLink(q, target)
+func (w *world) newLink(q natstest.Quality, target func() string) (*natstest.Relay, error) {
+	l, err := natstest.StartRelay(q, target)
 	if err == nil {
 		w.links = append(w.links, l)
 	}

@@ -149,8 +149,8 @@ func TestFirstFenceStopsAWriteOnASlowLink(t *testing.T) {
 	var writers sync.WaitGroup
 	for kind, write := range tokenlessWrites {
 		far, link := openOverSlowLink(t, url)
-		link.setDelay(bucket.SendWithin)
-		wait, release := link.holdAt(t, "policy.late")
+		link.DelayUploads(bucket.SendWithin)
+		wait, release := holdAt(t, link, "policy.late")
 		waits, releases = append(waits, wait), append(releases, release)
 		writers.Go(func() {
 			w := ownedv1fold.NewPolicyWriter(far)
@@ -181,7 +181,7 @@ func TestFirstFenceStopsABatchThatHasBegun(t *testing.T) {
 	url := natstest.New(t).URL()
 	b := openBucket(t, url, "control", natskv.BucketConfig{})
 	far, link := openOverSlowLink(t, url)
-	wait, release := link.holdAt(t, "policy.late")
+	wait, release := holdAt(t, link, "policy.late")
 	result := make(chan error, 1)
 	go func() { result <- tokenlessWrites["batch"](bounded(t), far, ownedv1fold.NewPolicyWriter(far), "late") }()
 	wait()
@@ -196,12 +196,12 @@ func TestFirstFenceStopsAWriteDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	url := natstest.New(t).URL()
 	b := openBucket(t, url, "control", natskv.BucketConfig{})
-	link := new(slowLink)
+	link := new(natstest.Dialer)
 	nc := must(natstest.Connect(url, nats.SetCustomDialer(link)))
 	defer nc.Close()
 	w := ownedv1fold.NewPolicyWriter(must(natskv.Bind(bounded(t), must(jetstream.New(nc)), "control", natskv.BucketConfig{})))
 	must(w.Put(bounded(t), &ownedv1.Policy{Id: "early"}))
-	link.refuse.Store(true)
+	link.Refuse(true)
 	check(t, nc.ForceReconnect())
 	result := make(chan error, 1)
 	go func() {
@@ -209,7 +209,7 @@ func TestFirstFenceStopsAWriteDuringAnOutage(t *testing.T) {
 		result <- err
 	}()
 	must(fold.Fence(bounded(t), b, "a"))
-	link.refuse.Store(false)
+	link.Refuse(false)
 	wantFencedOut(t, <-result)
 }
 
@@ -223,7 +223,7 @@ func TestServersTakeWritesOverASlowLink(t *testing.T) {
 		row := &ownedv1.Policy{Id: "p"}
 		must(near.Put(bounded(t), row))
 		far, link := openOverSlowLink(t, url)
-		link.setDelay(bucket.SendWithin)
+		link.DelayUploads(bucket.SendWithin)
 		w := ownedv1fold.NewPolicyWriter(far)
 		at, err := w.Put(bounded(t), row)
 		check(t, err)

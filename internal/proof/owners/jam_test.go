@@ -18,10 +18,10 @@ func TestHeartbeatsPassAJammedConnection(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	const ttl = 6 * time.Second
-	for name, hold := range map[string]func(*natstest.Jammer) func(){"download": (*natstest.Jammer).Download, "upload": (*natstest.Jammer).Upload} {
+	for name, hold := range map[string]func(*natstest.Dialer) func(){"download": (*natstest.Dialer).Download, "upload": (*natstest.Dialer).Upload} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, jam := natstest.New(t), new(natstest.Jammer)
+			s, jam := natstest.New(t), new(natstest.Dialer)
 			free, jammed := must(s.Connect()), must(s.Connect(nats.SetCustomDialer(jam)))
 			t.Cleanup(free.Close)
 			t.Cleanup(jammed.Close)

@@ -1,0 +1,252 @@
+package natstest
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+// Quality describes a network path. The zero value is as fast as the loopback.
+type Quality struct {
+	// Delay is added in each direction.
+	Delay time.Duration
+	// BitsPerSecond limits each direction of each connection, unless it is 0.
+	BitsPerSecond int
+}
+
+// Relay carries TCP connections to a server, with the faults of a network. It is safe for concurrent use.
+type Relay struct {
+	// ErrorDue makes the relay add an -ERR to what the server sends. The relay clears it when it does so.
+	ErrorDue atomic.Bool
+
+	listener net.Listener
+	quality  Quality
+	target   func() string
+	closed   chan struct{}
+
+	uploadDelay atomic.Int64 // a time.Duration
+	muted       atomic.Bool
+	resumed     atomic.Pointer[chan struct{}] // set by Stall
+	trigger     atomic.Pointer[trigger]
+
+	mu    sync.Mutex
+	state RelayState
+	conns map[net.Conn]bool
+	wg    sync.WaitGroup
+}
+
+// RelayState says what a Relay does with new connections.
+type RelayState int
+
+// The states of a Relay.
+const (
+	Carrying RelayState = iota
+	Refusing            // each new connection is closed at once
+	Silent              // each new connection stays open, and gets no answer
+)
+
+// NewRelay starts a relay to a host and port, and closes it when the test ends.
+func NewRelay(tb testing.TB, address string) *Relay {
+	tb.Helper()
+	r, err := StartRelay(Quality{}, func() string { return address })
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(r.Close)
+	return r
+}
+
+// StartRelay starts a relay that the caller must close. target returns the address to dial, or "" while there is no server.
+func StartRelay(q Quality, target func() string) (*Relay, error) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	r := &Relay{listener: listener, quality: q, closed: make(chan struct{}), target: target, conns: map[net.Conn]bool{}}
+	r.wg.Go(func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			r.wg.Go(func() { r.serve(client) })
+		}
+	})
+	return r, nil
+}
+
+// Addr returns the host and port that clients dial.
+func (r *Relay) Addr() string { return r.listener.Addr().String() }
+
+// URL returns Addr as a NATS URL.
+func (r *Relay) URL() string { return "nats://" + r.Addr() }
+
+// Set breaks every connection, and decides what happens to new ones.
+func (r *Relay) Set(state RelayState) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.state = state
+	for c := range r.conns {
+		_ = c.Close() // it may be closed already
+	}
+	clear(r.conns)
+}
+
+// Stall makes the relay pass nothing and close nothing until resume is called.
+func (r *Relay) Stall() (resume func()) {
+	resumed := make(chan struct{})
+	r.resumed.Store(&resumed)
+	return sync.OnceFunc(func() { close(resumed) })
+}
+
+// Mute drops all that the server sends after this call.
+func (r *Relay) Mute() { r.muted.Store(true) }
+
+// DelayUploads adds a delay to what clients send.
+func (r *Relay) DelayUploads(d time.Duration) { r.uploadDelay.Store(int64(d)) }
+
+// At calls f the next time that a client sends marker. The end of the marker, and all that follows it on that connection,
+// waits until f returns.
+func (r *Relay) At(marker string, f func()) { r.trigger.Store(&trigger{[]byte(marker), f}) }
+
+type trigger struct {
+	marker []byte
+	call   func()
+}
+
+// watch looks for the marker of At in a client's bytes. A marker may arrive in pieces, so it returns the bytes to search again.
+func (r *Relay) watch(earlier, sent []byte) (rest []byte) {
+	t := r.trigger.Load()
+	if t == nil {
+		return nil
+	}
+	seen := append(earlier, sent...)
+	if bytes.Contains(seen, t.marker) && r.trigger.CompareAndSwap(t, nil) {
+		t.call()
+		return nil
+	}
+	return seen[max(0, len(seen)-len(t.marker)+1):]
+}
+
+// Close breaks every connection, and waits for the relay to stop.
+func (r *Relay) Close() {
+	if r.listener.Close() == nil { // the first call
+		close(r.closed)
+	}
+	r.Set(Refusing)
+	r.wg.Wait()
+}
+
+// track makes a connection one that Set breaks, and returns the relay's state.
+func (r *Relay) track(c net.Conn) RelayState {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.conns[c] = true
+	return r.state
+}
+
+func (r *Relay) drop(c net.Conn) {
+	_ = c.Close()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.conns, c)
+}
+
+func (r *Relay) serve(client net.Conn) {
+	state := r.track(client)
+	if state == Silent {
+		return // Set closes it
+	}
+	defer r.drop(client)
+	target := r.target()
+	if state == Refusing || target == "" {
+		return
+	}
+	server, err := net.DialTimeout("tcp", target, 5*time.Second)
+	if err != nil {
+		return
+	}
+	defer r.drop(server)
+	if r.track(server) != Carrying {
+		return
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { r.carry(client, server, upload) })
+	wg.Go(func() { r.carry(server, erringConn{client, &r.ErrorDue}, download) })
+	wg.Wait()
+}
+
+// erringConn is a client's connection. If an error is due, it follows the next PONG, where it divides no message.
+type erringConn struct {
+	net.Conn
+	due *atomic.Bool
+}
+
+func (c erringConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	if err == nil && bytes.HasSuffix(p, []byte("PONG\r\n")) && c.due.Swap(false) {
+		_, err = io.WriteString(c.Conn, "-ERR 'Maximum Payload Violation'\r\n")
+	}
+	return n, err
+}
+
+type direction int
+
+const (
+	upload direction = iota // from the client
+	download
+)
+
+// packet is some bytes on their way.
+type packet struct {
+	bytes   []byte
+	arrives time.Time
+}
+
+// carry copies one direction until it ends. What was sent before the end still arrives, as it does after a process was killed.
+func (r *Relay) carry(from, to net.Conn, way direction) {
+	const packetBytes, packetsInFlight = 16 << 10, 32
+	inFlight := make(chan packet, packetsInFlight)
+	go func() {
+		defer close(inFlight)
+		var free time.Time // when the path has sent all earlier packets
+		var watched []byte
+		for buf := make([]byte, packetBytes); ; {
+			n, err := from.Read(buf)
+			if now := time.Now(); free.Before(now) {
+				free = now
+			}
+			if r.quality.BitsPerSecond > 0 {
+				free = free.Add(time.Duration(8*n) * time.Second / time.Duration(r.quality.BitsPerSecond))
+			}
+			p := packet{bytes: bytes.Clone(buf[:n]), arrives: free.Add(r.quality.Delay)}
+			if way == upload {
+				p.arrives = p.arrives.Add(time.Duration(r.uploadDelay.Load()))
+				watched = r.watch(watched, p.bytes)
+			}
+			if way == upload || !r.muted.Load() {
+				inFlight <- p
+			}
+			if err != nil {
+				return
+			}
+		}
+	}()
+	for p := range inFlight {
+		time.Sleep(time.Until(p.arrives))
+		if resumed := r.resumed.Load(); resumed != nil {
+			select {
+			case <-*resumed:
+			case <-r.closed:
+			}
+		}
+		if _, err := to.Write(p.bytes); err != nil {
+			_ = from.Close() // which ends the loop
+		}
+	}
+	_ = to.Close()
+}

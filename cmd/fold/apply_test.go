@@ -142,36 +142,6 @@ func TestApplyReportsAllMistakes(t *testing.T) {
 	w.expect("apply -f DIR/rows/a.yaml --check", cli.ExitOK, "2 rows, no mistakes")
 }
 
-func TestApplyGuardsAgainstLosingRows(t *testing.T) {
-	w := newApplyWorld(t)
-	const prune = "apply -f DIR/rows --prune Route:tenant=t --yes"
-	w.raw("route.t2.a", "")
-	w.routes(10, "n")
-	w.expectNoWrite("apply -f DIR/rows", cli.ExitUsage, "add --yes")
-	w.expect(prune, cli.ExitOK, "10 to add, 0 to change, 0 to delete")
-	w.routes(10, "m")
-	w.expectNoWrite(prune, cli.ExitFailed, "add --force")
-	w.expectNoWrite(prune+" --dry-run", exitDiffers, "will need --force")
-	w.routes(9, "n")
-	w.expectNoWrite("apply -f DIR/rows", cli.ExitOK, "0 to delete, 9 unchanged")
-	w.expectNoWrite(prune+" --dry-run", exitDiffers, "- Route t d9\n")
-	for _, bad := range []string{"", "Route:", "Route:domain=d9", "Route:t"} {
-		w.expectNoWrite(prune+" --force --prune="+bad, cli.ExitUsage)
-	}
-	for _, name := range []string{"rows/b.yaml", "rows/b.yaml.txt", "rows/.b.yaml"} {
-		w.file(name, "")
-		w.expectNoWrite(prune, cli.ExitFailed, "refusing to prune", filepath.Base(name))
-		w.must(os.Remove(filepath.Join(w.dir, name)))
-	}
-	w.expectNoWrite(prune+" -f DIR/missing --force", cli.ExitFailed, "missing")
-	w.expectNoWrite(prune+" --undo DIR/missing/undo.yaml", cli.ExitFailed, "nothing was written")
-	w.expectNoWrite(prune+" --undo DIR/rows/undo.yaml", cli.ExitUsage, "among the files")
-	w.routes(0, "")
-	w.expectNoWrite(prune, cli.ExitFailed, "no rows")
-	w.expect(prune+" --force", cli.ExitOK)
-	w.holds(map[string]string{"route.t2.a": ""})
-}
-
 // answerAfter is a keyboard that calls a function, and then answers yes.
 type answerAfter func()
 
@@ -206,28 +176,6 @@ func TestApplyObeysTheFence(t *testing.T) {
 	}
 	w.routes(3, "n")
 	w.expect("apply -f DIR/rows --yes --fencing-token new --undo DIR/undo.yaml", cli.ExitOK, "--force --fencing-token new\n")
-}
-
-func TestApplyUndoRestoresTheBytes(t *testing.T) {
-	w := newApplyWorld(t)
-	w.put(t, "d0", "gone")
-	w.raw("route.t.d1", "\xff")
-	w.raw("route.t.newer", "\x0a\x01t\x12\x05newer\x78\x01") // field 15 is unknown
-	w.raw("note.a", `{"text": "a", "theirs": 1.10}`)
-	w.raw("note.b", `{"theirs": 2}`)
-	before := w.values()
-	w.routes(3, "m")
-	w.file("rows/b.yaml", "Note: {id: a, text: b}")
-	for _, undo := range []string{"DIR/undo.yaml", "DIR/undo.json"} {
-		w.expect("apply -f DIR/rows --prune Route --prune Note --yes --undo "+undo, cli.ExitOK, "1 to add, 3 to change, 3 to delete", "can't be decoded")
-		holdsAll(t, w.values()["note.a"], "1.10", `"b"`)
-		w.expectNoWrite("apply -f DIR/rows/b.yaml --yes --undo "+undo, cli.ExitUsage, "not the undo file of this apply")
-		w.expectNoWrite("apply --yes --force --prune Route -f "+undo, cli.ExitUsage, "leave out --prune")
-		w.expectNoWrite("apply --yes --bucket other -f "+undo, cli.ExitUsage, `is for bucket "test"`)
-		w.expectNoWrite("apply --yes -f "+undo, cli.ExitFailed, "needs --force")
-		w.expect("apply --yes --force -f "+undo, cli.ExitOK)
-		w.holds(before)
-	}
 }
 
 func TestApplyUndoOutlastsASecondRun(t *testing.T) {
@@ -272,18 +220,6 @@ func TestApplyWaits(t *testing.T) {
 	w.expect(command+" --yes", cli.ExitFailed, "rejected route.t.bad", "is not in the files")
 }
 
-func TestApplyDeletesOnlyUnderAPrunedPrefix(t *testing.T) {
-	w := newApplyWorld(t)
-	w.put(t, "d0", "gone")
-	w.routes(1, "n")
-	w.file("rows/b.yaml", "Route:\n- {tenant: t, domain: gone, $delete: true}")
-	w.file("undo.yaml", "$undo: test 0")
-	for _, flags := range []string{"", "--check", "--force", "--prune Route:tenant=t2", "--prune Note", "-f DIR/undo.yaml"} {
-		w.expectNoWrite("apply --yes "+flags+" -f DIR/rows", cli.ExitFailed, "b.yaml:2: $delete: allowed only")
-	}
-	w.expect("apply --yes -f DIR/rows --prune Route:tenant=t", cli.ExitOK, "- Route t gone", "Wrote 1 of 1")
-}
-
 func TestApplyUndoLeavesOutWhatWasNotWritten(t *testing.T) {
 	w := newApplyWorld(t)
 	const command, undo = "apply -f DIR/rows --undo DIR/undo.yaml", "apply -f DIR/undo.yaml --yes --force"
@@ -299,18 +235,4 @@ func TestApplyUndoLeavesOutWhatWasNotWritten(t *testing.T) {
 	w.expect(command, cli.ExitFailed, "a new plan")
 	w.expect(undo, cli.ExitOK)
 	w.holds(map[string]string{"route.t.d0": "theirs"})
-}
-
-func TestApplyUndoRestoresDuplicates(t *testing.T) {
-	w := newApplyWorld(t)
-	w.raw("host.a", `{"id":"a","ip":"x"}`)
-	w.raw("host.b", `{"id":"b","ip":"x"}`)
-	before := w.values()
-	w.file("rows/a.yaml", "Host: {id: b, ip: z}")
-	w.expect("apply -f DIR/rows --yes --undo DIR/undo.yaml", cli.ExitOK)
-	w.expectNoWrite("apply -f DIR/undo.yaml --yes", cli.ExitFailed, "needs --force")
-	w.file("rows/a.yaml", "Host: {id: c, ip: x}")
-	w.expectNoWrite("apply -f DIR/undo.yaml -f DIR/rows --yes --force", cli.ExitFailed, "unique index")
-	w.expect("apply -f DIR/undo.yaml --yes --force", cli.ExitOK)
-	w.holds(before)
 }

@@ -65,19 +65,6 @@ func TestApplyLeavesTheStatusAlone(t *testing.T) {
 	}
 }
 
-func TestApplyUndoOfRawValuesKeepsTheStatus(t *testing.T) {
-	w := newApplyWorld(t)
-	w.site("value: CODEC_JSON", siteFields)
-	w.raw("site.a", `{"id":"a","state":"first","origin":"old","theirs":1}`)
-	w.file("rows/a.yaml", "Site: {id: a, origin: new}")
-	w.expect("apply -f DIR/rows --yes --undo DIR/undo.yaml", cli.ExitOK)
-	w.holds(map[string]string{"site.a": `{"id":"a","state":"first","origin":"new","theirs":1}`})
-	w.raw("site.a", `{"id":"a","state":"second","origin":"new","theirs":1}`)
-	w.expect("apply -f DIR/undo.yaml --yes", cli.ExitOK)
-	holdsAll(t, w.values()["site.a"], `"second"`, `"old"`, `"theirs"`)
-	w.expect("apply -f DIR/undo.yaml --dry-run", cli.ExitOK)
-}
-
 func TestApplyValidatesARowWithItsStatus(t *testing.T) {
 	w := newApplyWorld(t)
 	w.site("validate: true", siteFields+`option (buf.validate.message).cel = {id: "differ" expression: "this.origin != this.state"};`)

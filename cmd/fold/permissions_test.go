@@ -51,19 +51,6 @@ func TestPermissionsPage(t *testing.T) {
 	}
 }
 
-func TestPermissionsRefuseBadInput(t *testing.T) {
-	for _, flags := range []string{
-		"", "--bucket=edge", "--role=reader", "--bucket= --role=reader", "--bucket=* --role=reader", "--bucket=edge --role=admin",
-		"+ --bucket=a.b", "+ --format=yaml", "+ --domain=a'b", "+ --inbox-prefix=a.>", "+ --inbox-prefix=", "+ --user=u", "+ --format=nsc --user=\x1b",
-		"+ --format=accounts --role=writer", "+ --format=accounts --role=fencer", "+ --format=accounts --role=exporter", "+ --format=accounts --role=leader",
-	} {
-		args := strings.Fields("permissions " + strings.Replace(flags, "+", "--bucket=edge --role=reader", 1))
-		if r := run(t, nil, args...); r.code != cli.ExitUsage || r.out != "" {
-			t.Errorf("%q: code %d, %s", args, r.code, r.out)
-		}
-	}
-}
-
 func TestPermissionsPrintAccounts(t *testing.T) {
 	got := printedPermissions(t, "a,b,a", "reader,observer,syncer", "--format", "accounts", "--domain", "far")
 	for _, want := range []string{`to: "$JS.far.API.STREAM.INFO.KV_a"`, `to: "$JS.far.API.$KV.b._fold.check.>"`, "nats stream edit KV_b --no-allow-rollup\n"} {

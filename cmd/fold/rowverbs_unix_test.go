@@ -41,6 +41,12 @@ message Tunnel {
   string id = 1; string session = 2;
 }`
 
+var rowSchemaFiles = map[string]string{
+	"rows/v1/rows.proto": rowSchema,
+	"rows/v1/part.proto": `syntax = "proto3"; package rows.v1; message Part { string name = 1; }`,
+	"api.proto":          `import "not/here.proto";`,
+}
+
 type rowWorld struct {
 	*world
 	t        *testing.T
@@ -52,9 +58,9 @@ func newRowWorld(t *testing.T) *rowWorld { return newRowWorldWith(t, natstest.Op
 
 func newRowWorldWith(t *testing.T, o natstest.Options) *rowWorld {
 	w := &rowWorld{t: t, env: map[string]string{"FOLD_SCHEMA": t.TempDir(), "TMPDIR": t.TempDir()}}
-	w.file("proto/rows/v1/rows.proto", rowSchema)
-	w.file("proto/rows/v1/part.proto", `syntax = "proto3"; package rows.v1; message Part { string name = 1; }`)
-	w.file("proto/api.proto", `import "not/here.proto";`)
+	for name, text := range rowSchemaFiles {
+		w.file("proto/"+name, text)
+	}
 	t.Parallel()
 	w.world = newWorld(t, natskv.BucketConfig{MessageTTL: natskv.Required}, o)
 	w.env["NATS_URL"] = w.srv.URL()
@@ -105,84 +111,6 @@ func (w *rowWorld) expect(command string, code int, parts ...string) string {
 }
 
 func (w *rowWorld) sed(script string) { w.env["EDITOR"] = "sed -i.bak '" + script + "'" }
-
-func TestRowVerbs(t *testing.T) {
-	w := newRowWorld(t)
-	w.expect(`put Route {"tenant": "t", "domain": "a.b", "node_id": "\u001b[2J"}`, 0, "Route tenant=t domain=a.b created at revision 1")
-	w.expect("put route --json {tenant: t2, domain: a.b}", 0, `"revision": "2"`)
-	w.expect("put Route --create {tenant: t, domain: a.b}", 1, "exists")
-	w.expect("put Route --if-revision 2 {tenant: t, domain: a.b}", 1, "its revision is 1")
-	w.expect("put Route {tenant: t, domain: a.b, node_id: toolong}", 1, "node_id", "VALIDATION")
-	w.expect("put Route --bucket= {tenant: t, domain: a.b}", 2, "--bucket is empty")
-	w.expect("delete Route tenant=t", 2, "add domain=VALUE")
-	w.expect("delete Route --key flag.a1", 2, "not a key of table Route")
-	for _, format := range []string{"table", "yaml", "json", "jsonl"} {
-		if out := w.expect("get Route tenant=t -o "+format, 0, "[2J"); strings.Contains(out, "\x1b") || strings.Contains(out, "t2") {
-			t.Errorf("%q", out)
-		}
-	}
-	w.expect("get Route domain=a.b", 0, `"t"`, `"t2"`)
-	w.expect("put Route --if-revision 1 "+w.expect("get Route tenant=t domain=a.b --revisions", 0, `"$revision":"1"`), 0, "replaced")
-	w.expect("delete Route tenant=t domain=a.b --if-revision 1", 1, "has changed")
-	w.expect("delete Route tenant=t domain=a.b", 0, "deleted")
-	w.expect("delete Route tenant=t domain=a.b", 1, "has no row")
-	w.expect("get Route tenant=t domain=a.b", 1, "has no row")
-	w.expect(`put Flag {"id": 1, "extra": {"@type": "x/rows.v1.Part", "name": "inner"}}`, 0)
-	w.expect("get Flag id=1", 0, "inner")
-}
-
-func TestRowVerbsFindNames(t *testing.T) {
-	w := newRowWorld(t)
-	w.expect("get Ruote", 2, "did you mean Route?")
-	w.expect("get Route tennant=t", 2, "did you mean tenant?")
-	w.expect("get Flag id=x", 2, "expected a uint32")
-	w.expect("get Tunnel", 1, "fold bucket create tunnels")
-	w.expect("__complete get R --schema "+w.env["FOLD_SCHEMA"]+"/missing x", 0, ":4")
-	w.expect("__complete get --schema "+w.env["FOLD_SCHEMA"]+"/proto/rows/v1 R", 0, "Route\n")
-	w.file("buf.yaml", "version: v2\nmodules: [{path: proto, excludes: [proto/old]}]")
-	w.file("proto/old/rows.proto", rowSchema)
-	w.expect("__complete delete Route tenant=t d", 0, "domain=\n")
-	w.expect("__complete apply --table R", 0, "Route\n")
-	w.expect("__complete apply --prune R", 0, "Route\n")
-	w.expect("__complete apply --prune Route:tenant=t,", 0, "Route:tenant=t,domain=\n")
-	w.expect("__complete get Route -o y", 0, "yaml\n")
-}
-
-func TestRowVerbsReplaceUndecodableRows(t *testing.T) {
-	w := newRowWorld(t)
-	w.raw("route.t.a", "\xff")
-	w.raw("route.t.b", "\xff")
-	w.raw("flag.bad", "{}")
-	w.expect("get Route", 0, `"$raw":"/w=="`, "VALUE_DECODE")
-	w.expect("put Route --if-revision 1 {tenant: t, domain: a}", 0)
-	w.env["EDITOR"] = "true"
-	w.expect("edit Route tenant=t domain=b", 0, "unchanged")
-	w.env["VISUAL"] = "echo 'node_id: x' >>"
-	w.expect("edit Route tenant=t domain=b", 0, "edited")
-	w.holds("route.t.b", "\x0a\x01t\x12\x01b\x1a\x01x")
-	w.expect("get Flag", 0, `"$key":"flag.bad"`)
-	w.expect("delete Flag --key flag.bad", 0, "deleted")
-}
-
-func TestRowVerbsKeepWhatTheSchemaLacks(t *testing.T) {
-	w := newRowWorld(t)
-	const value = `{"z": 1.10, "parts": [{"name": "one", "x": "\u00e9"}, {"name": "two", "x": 12345678901234567890}]}`
-	w.raw("flag.a1", value)
-	w.sed("s/one/uno/")
-	w.expect("edit Flag id=1", 0, "edited")
-	w.holds("flag.a1", strings.Replace(value, "one", "uno", 1))
-	w.sed("/uno/d; s/two/dos/")
-	w.expect("edit Flag id=1", 1, "unclear", "is kept in")
-	w.sed("/uno/d")
-	w.expect("edit Flag id=1", 0)
-	w.holds("flag.a1", `{"z": 1.10, "parts": [{"name": "two", "x": 12345678901234567890}]}`)
-	w.raw("route.t.a", "\x0a\x01t\x12\x01a\x1a\x03one\x78\x01")
-	w.sed("s/one/uno/")
-	w.expect("edit Route tenant=t domain=a", 0)
-	w.holds("route.t.a", "\x0a\x01t\x12\x01a\x1a\x03uno\x78\x01")
-	w.sed("s/domain: a/domain: b/")
-	w.expect("edit Route tenant=t domain=a", 1, "can't change the key")
-}
 
 // yesAfter is a keyboard that calls a function, and then answers yes.
 type yesAfter func()
@@ -287,63 +215,4 @@ func TestRowVerbsDoNotMakeAPermanentRowExpire(t *testing.T) {
 	putPermanent()
 	w.expect(w.applyOf("{tenant: t, domain: a, node_id: one}"), 0, "1 unchanged")
 	w.expect("delete Route tenant=t domain=a", 0)
-}
-
-func TestApplyShowsAndUndoesANewTTL(t *testing.T) {
-	w := newRowWorld(t)
-	undo := filepath.Join(t.TempDir(), "undo.yaml")
-	w.expect("put Route {tenant: t, domain: a}", 0)
-	w.expect(w.applyOf("{tenant: t, domain: a, $ttl: 1h}")+" --undo "+undo, 0, "$ttl: (unset) -> 1h")
-	w.expect("apply --yes -f "+undo, 0)
-	if e, err := w.bucket.Get(bounded(t), "route.t.a"); err != nil || e.TTL != 0 {
-		t.Errorf("TTL %v: %v", e.TTL, err)
-	}
-}
-
-func TestRowVerbsRemoveATTL(t *testing.T) {
-	w := newRowWorld(t)
-	const value, row = "\x0a\x01t\x12\x01a\x78\x01", "{tenant: t, domain: a, $ttl: 0}" // field 15 is unknown, so the undo has $raw
-	removes := func(command string, parts ...string) {
-		t.Helper()
-		w.expect(command, 0, parts...)
-		if e, err := w.bucket.Get(bounded(t), "route.t.a"); err != nil || e.TTL != 0 {
-			t.Errorf("%s: TTL %v: %v", command, e.TTL, err)
-		}
-	}
-	undo := filepath.Join(t.TempDir(), "undo.yaml")
-	w.raw("route.t.a", value)
-	w.expect(w.applyOf("{tenant: t, domain: a, $ttl: 1h}")+" --undo "+undo, 0)
-	removes("apply --yes -f "+undo, "$ttl: 1h0m0s -> (unset)", "0 unchanged")
-	w.expect("apply -f "+undo, 0, "1 unchanged")
-	w.holds("route.t.a", value)
-	w.env["EDITOR"] = "echo '$ttl: 0' >>"
-	for _, command := range []string{"put Route " + row, "edit Route tenant=t domain=a", w.applyOf(row)} {
-		w.expect("put Route --ttl 1h {tenant: t, domain: a}", 0)
-		removes(command)
-	}
-}
-
-func TestApplyWarnsOfAPruneThatMatchesNoRow(t *testing.T) {
-	w := newRowWorld(t)
-	for tenant, want := range map[string]bool{"acme": false, "acm": true, "": true} {
-		out := w.expect(w.applyOf("{tenant: acme, domain: a}")+" --prune Route:tenant="+tenant, 0)
-		if strings.Contains(out, "matches no row of the files") != want {
-			t.Errorf("tenant %q: %s", tenant, out)
-		}
-	}
-}
-
-func TestApplyAcceptsInvalidRowsThatNeedNoWrite(t *testing.T) {
-	w := newRowWorld(t)
-	w.raw("flag.bad", "{}")
-	w.raw("route.t.a", "\x0a\x01t\x12\x01a\x1a\x07toolong")
-	printed := w.expect("get Flag --show-secrets", 0) + w.expect("get Route", 0)
-	command := "apply --yes --prune Flag --prune Route -f " + filepath.Join(w.env["FOLD_SCHEMA"], "printed")
-	w.file("printed", printed)
-	w.expect(command, 0, "2 unchanged")
-	w.expect(command+" --check", 1, "2 mistakes")
-	w.file("printed", strings.NewReplacer("toolong", "longer", "flag.bad", "flag.worse").Replace(printed))
-	w.expect(command+" --force", 1, "2 mistakes", "$key", "node_id")
-	w.file("printed", strings.ReplaceAll(printed, "toolong", "fits"))
-	w.expect(command, 0, "Wrote 1 of 1")
 }

@@ -176,6 +176,11 @@ dst: dst-binary ## Play all fault schedules, with their counts; make test plays 
 dst-deep: dst-binary ## The same with every pair of faults in every combination, and more: over two million schedules
 	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout 8h -every 1 -deep
 
+.PHONY: random-deep
+random-deep: testtools ## Run many more random schedules and kills of exporting nodes than make test does
+	$(GO) test -timeout $(TIMEOUT) -run '^TestRandomSchedules$$' ./runtime -fold.schedules 1000
+	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledAtAnyMoment$$' ./runtime/artifact/rounds -fold.kills 400
+
 .PHONY: dst-binary
 dst-binary: ## Compile the fault schedules
 	$(GO) test -c -o .tmp/dst.test ./internal/proof/dst

@@ -23,7 +23,7 @@ import (
 
 var (
 	randomSeed  = flag.Uint64("fold.seed", 0, "run only this schedule of TestRandomSchedules")
-	randomCount = flag.Uint64("fold.schedules", 200, "how many schedules TestRandomSchedules runs")
+	randomCount = flag.Uint64("fold.schedules", 50, "how many schedules TestRandomSchedules runs")
 )
 
 // TestRandomSchedules runs three folds with different stores and batch sizes over one log, with random writes, faults, restarts

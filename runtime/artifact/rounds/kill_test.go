@@ -27,7 +27,7 @@ import (
 )
 
 var (
-	killCount = flag.Int("fold.kills", 200, "how many kills TestKilledAtAnyMoment does, at least 60")
+	killCount = flag.Int("fold.kills", 100, "how many kills TestKilledAtAnyMoment does, at least 60")
 	killSeed  = flag.Uint64("fold.killseed", 1, "the seed of TestKilledAtAnyMoment; 0 picks a new one")
 )
 

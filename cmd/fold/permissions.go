@@ -58,7 +58,7 @@ func (p *program) permissions(f *permissionsFlags) error {
 	allow, err := f.LoginPermissions()
 	switch {
 	case err != nil:
-		return cli.Usage("for example: fold permissions --bucket edge --role reader", "%w", err)
+		return cli.Usage("see fold permissions --help", "%w", err)
 	case f.format != "server" && f.format != "nsc" && f.format != "accounts":
 		return cli.Usage("use --format server, nsc or accounts, or --json", "unknown format %q", f.format)
 	case f.name != "" && f.format != "nsc":

@@ -261,6 +261,9 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 		}
 	}
 	left("later", r.Later, "since someone wrote it later", "since someone wrote them later")
+	if len(r.Later) > 0 && f.until.set {
+		cli.Line(t, "hint", "to revert those too, as after a controller's write, leave out --until")
+	}
 	left("erased", r.Erased, "since a purge of the key erased its journal, or a missed write that may have been one",
 		"since a purge of the key erased their journal, or a missed write that may have been one")
 	left("expired", r.Expired, "since its earlier value has expired", "since their earlier values have expired")

@@ -57,7 +57,7 @@ func (f *pointFlag) String() string {
 // readJournal reads the journal of a store, or of the running fold that s is a copy of.
 func readJournal(ctx context.Context, s store.Store, prefix *keyPrefix, since protocol.Point) (*journal.History, error) {
 	h, err := journal.Read(ctx, journal.Beside(s.Info().Path), s, s.Cursor(), journal.Query{Prefix: prefix.text, Takes: prefix.takes, Since: since})
-	return h, cmp.Or(prefix.checkFound(), err)
+	return h, cmp.Or(err, prefix.checkFound())
 }
 
 // changeLine is one line of fold log --json.

@@ -25,6 +25,9 @@ Advanced: a prefix of NATS keys, such as route.acme., can stand for the table. I
 // tableName matches what may be the name of a table, with or without its package.
 var tableName = regexp.MustCompile(`^(\w+\.)*[A-Z]\w*$`)
 
+// versionedName matches a name such as flags.v1.Flag, which is hardly a key.
+var versionedName = regexp.MustCompile(`\.v\d\w*\.\w+$`)
+
 // selectKeys sets k from the arguments of rows, log or revert, and returns the codecs of the values.
 //
 // Only a table's name makes the command look for a schema that is not given. So FOLD_SCHEMA can't change what a script with a
@@ -36,14 +39,14 @@ func (p *program) selectKeys(ctx context.Context, k *keyPrefix, schema string, a
 	if err := checkFolders(args[0]); err != nil {
 		return codecs{}, err
 	}
-	if hasFields := len(args) > 2; hasFields || tableName.MatchString(k.text) {
+	if hasFields := len(args) > 2; hasFields || k.match == "" && tableName.MatchString(k.text) {
 		all, t, err := p.findTable(ctx, schema, args[1])
 		switch {
 		case err == nil:
 			return k.selectTable(ctx, all, t, args)
 		case hasFields:
 			return codecs{}, err
-		case !strings.Contains(k.text, "."):
+		case !strings.Contains(k.text, ".") || versionedName.MatchString(k.text):
 			k.noTable = err
 		}
 	}
@@ -72,13 +75,13 @@ func (k *keyPrefix) selectTable(ctx context.Context, all *tables.Schema, t *tabl
 	}
 	k.text, k.table = selection.Prefix, args[1:]
 	k.inTable = func(key string) bool { return selection.Contains(key) || len(fields) == 0 && all.Malformed(t, key) }
-	if store := probe(ctx, args[0], time.Minute, true); !store.hasTable(t.Schema) {
-		k.noTable = cli.Usage("give the store of a node that has this table", "the store has no table %s", t.Name)
+	if store := probe(ctx, args[0], time.Minute, true); (store.Report != nil || store.Store != nil) && !store.hasTable(t.Schema) {
+		return codecs{}, cli.Usage("give the store of a node that has this table", "the store has no table %s", t.Name)
 	}
 	return codecs{own: []*rowcodec.Table{t.Codec}}, nil
 }
 
-// checkFound returns an error if the argument is neither a table of the store, nor the prefix of a key that takes was asked about.
+// checkFound returns an error if the argument is neither a table, nor the prefix of a key that takes was asked about.
 func (k *keyPrefix) checkFound() error {
 	if k.found {
 		return nil

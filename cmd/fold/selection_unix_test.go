@@ -31,6 +31,7 @@ func TestATableAndItsFieldsSelectTheRowsOfAStore(t *testing.T) {
 	expect("rows DIR route.", cli.ExitOK, `\x06foobar`)
 	expect("rows DIR Rout", cli.ExitUsage, "did you mean Route")
 	expect("rows DIR Settings", cli.ExitUsage, "the store has no table")
+	expect("rows DIR other.v1.Route", cli.ExitUsage, "no table")
 	expect("repair --explain DIR", cli.ExitOK, "resume")
 
 	w.remove(t, "route.t.foo", "route.t.foobar")
@@ -41,6 +42,6 @@ func TestATableAndItsFieldsSelectTheRowsOfAStore(t *testing.T) {
 	holdsAll(t, paste(t, env, undo, "--yes"), "Wrote 1 row", "Route tenant=t domain=foo")
 
 	for _, command := range []string{"log DIR Nothing", "revert DIR Nothing --to 2 --yes"} {
-		expect(command, cli.ExitUsage, "no table")
+		expect(command, cli.ExitFailed, "no table")
 	}
 }

@@ -211,7 +211,7 @@ func (l *Leader) fates(ctx context.Context) (fates []protocol.FrameFate, stored 
 	}
 	for i, k := range l.pending[:stored] {
 		fates[i] = protocol.FateStored
-		if k.reply != protocol.FrameRefused {
+		if k.reply != protocol.FrameRefused || k.renews {
 			continue
 		}
 		// After a partition two servers may both take a frame, and a replaced primary can refuse what the present one stores.
@@ -221,7 +221,7 @@ func (l *Leader) fates(ctx context.Context) (fates []protocol.FrameFate, stored 
 		if err != nil {
 			return nil, 0, err
 		}
-		if fate != protocol.FateStored && !k.renews {
+		if fate == protocol.FateAbsent {
 			return nil, 0, fmt.Errorf("%w: the frame for log sequence %d was rejected, but the later one at %d is stored", jslog.ErrDamaged, k.place, l.pending[stored-1].place)
 		}
 	}

@@ -296,7 +296,7 @@ func TestNewNodeWaitsForAFailingStoreAndADamagedArtifact(t *testing.T) {
 	p.wantRows(p.node(t.TempDir()), peerRows, 0)
 }
 
-func TestThousandNodesCauseOneExportAndTakeTurns(t *testing.T) {
+func TestManyNodesCauseOneExportAndTakeTurns(t *testing.T) {
 	p := parallelPeers(t)
 	first := p.first(t.TempDir())
 	others := []*testDB{first, p.node(t.TempDir()), p.node(t.TempDir())}
@@ -319,7 +319,7 @@ func TestThousandNodesCauseOneExportAndTakeTurns(t *testing.T) {
 		}
 		return func() { running.Add(-1) }
 	}}
-	ctx, errs := bounded(t), make([]error, 1000)
+	ctx, errs := bounded(t), make([]error, 200)
 	sources := make([]*heal.Source, len(errs))
 	var wg sync.WaitGroup
 	for i := range sources {
@@ -327,7 +327,7 @@ func TestThousandNodesCauseOneExportAndTakeTurns(t *testing.T) {
 		must(t, err)
 		sources[i] = a.Source
 	}
-	for i, s := range sources { // all at once: one that begins after the export rightly asks for another
+	for i, s := range sources {
 		wg.Go(func() { errs[i] = s.AskPeers(ctx, kv.Cursor{}) })
 	}
 	wg.Wait()

@@ -26,7 +26,7 @@ type repairFlags struct {
 func (p *program) repairVerb() *cobra.Command {
 	f := &repairFlags{}
 	c := &cobra.Command{
-		Use:   "repair --explain DIR",
+		Use:   "repair DIR --explain",
 		Short: "Explain how a fold would resume or repair itself at its next start",
 		Long: `Open a fold's store read-only and check whether the fold can resume from its cursor. If it can't,
 simulate its repair without changing the store or the bucket.

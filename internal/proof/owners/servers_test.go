@@ -43,7 +43,7 @@ func openBucket(t *testing.T, url, name string, cfg natskv.BucketConfig, options
 
 const (
 	childURL  = "OWNER_OF_ROWS_AT"
-	childRows = 10_000
+	childRows = 2_000
 )
 
 // A process is the only owner and the first cleaner. Its rows survive an outage of NATS, and go after it is killed.

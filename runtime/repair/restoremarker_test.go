@@ -49,7 +49,7 @@ func TestADeleteMarkerWinsOverAnArtifact(t *testing.T) {
 	if err := f.exporter.Apply(bounded(t), &doubtful, kv.CursorAt(last)); err != nil {
 		t.Fatal(err)
 	}
-	setMeta(t, f.exporter, store.MetaOwed, kv.PendingAudit{Why: kv.AuditListing, At: last}.AppendBytes(nil))
+	setMeta(t, f.exporter, store.MetaPendingAudit, kv.PendingAudit{Why: kv.AuditListing, At: last}.AppendBytes(nil))
 	f.export(t, "a")
 
 	info, err := f.sim.Info(bounded(t))

@@ -75,7 +75,7 @@ var sameRows = []string{
 	"%YAML 1.2\n---\n$table: T\nid: é\nnode_id: n\n...\n--- # next\nT: {id: b}\n---\n",
 	"- &first {$table: T, id: é, node_id: n}\n- <<: *first\n  id: >-\n    b\n  node_id: ~\n",
 	"{T: [{id: é, node_id: n}, {id: b}]}",
-	`{"$table":"T","id":"\u00e9","node_id":"n","$revision":"7"}` + "\n\n# next\n" + `{"id":"b","$table":"T"}`,
+	`{"$table":"T","id":"\u00e9","node_id":"n"}` + "\n\n# next\n" + `{"id":"b","$table":"T"}`,
 	"// routes\n[\n\t" + `{"$table": "T", "id": "é", "node_id": "n"},` + "\n" + `{"T": [{"id": "b", "port": null,}]},` + "\n]\n",
 }
 
@@ -109,6 +109,7 @@ var valueCases = [][2]string{
 	{"any: {'@type': a/google.protobuf.FieldDescriptorProto, name: 1.10, proto3_optional: yes}",
 		`"any":{"@type":"a/google.protobuf.FieldDescriptorProto","name":"1.10","proto3_optional":true}`},
 	{"$delete: true", `"$delete":true`},
+	{"$revision: 7", `"$revision":"7"`},
 	{"$raw: ''\n$ttl: 0", `"$raw":"","$ttl":"0s"`},
 	{"$raw: ''\n$content_type: x\n$ttl: 90s", `"$raw":"","$content_type":"x","$ttl":"1m30s"`},
 }

@@ -177,6 +177,16 @@ func TestAMistakeInYAMLHasItsLine(t *testing.T) {
 	}
 }
 
+func TestAnOpenQuoteIsNotBlamedOnTheNextOne(t *testing.T) {
+	ts, rows := newTables(t), strings.Repeat("  - id: a\n    port: 80\n", 150)
+	for _, quote := range []string{`"`, `'`} {
+		text := strings.ReplaceAll("---\nT:\n  - id: ?open\n"+rows+"  - id: ?closed?\n", "?", quote)
+		if _, err := ts.convert(text, JSONLines); !strings.Contains(fmt.Sprint(err), "f:3: invalid YAML: the quote on this line is still open on line 304") {
+			t.Errorf("%s: %v", quote, err)
+		}
+	}
+}
+
 func TestErrorsOfFieldsHaveTheirLines(t *testing.T) {
 	bad := errors.New("bad")
 	r := newTables(t).reader(func(Row) error { return errors.Join(&FieldError{"more[1].node_id", bad}, &FieldError{"up", bad}) })

@@ -93,6 +93,23 @@ func mistakenLine(doc string, e *yaml.LoadError) int {
 	return max(e.Mark.Line, 1)
 }
 
+// openQuote returns the line of a quote that is still open when a line of the document begins, or 0. The library takes the next
+// quote for its end, however far away that is, and fails only there.
+func openQuote(doc string, line int) int {
+	end := 0
+	for text := range strings.Lines(doc) {
+		if line--; line == 0 {
+			break
+		}
+		end += len(text)
+	}
+	e, ok := errors.AsType[*yaml.LoadError](yaml.NewDecoder(strings.NewReader(doc[:end])).Decode(new(yaml.Node)))
+	if !ok || !strings.Contains(e.ContextMsg, "quoted scalar") {
+		return 0
+	}
+	return e.ContextMark.Line
+}
+
 // flaw describes an error of the library.
 func (y *yamlParser) flaw(doc string, err error) *flaw {
 	e, ok := errors.AsType[*yaml.LoadError](err)
@@ -104,6 +121,9 @@ func (y *yamlParser) flaw(doc string, err error) *flaw {
 		reason = "unknown anchor"
 	}
 	at := y.before + int32(line)
+	if opens := openQuote(doc, line); opens > 0 {
+		return &flaw{line: y.before + int32(opens), reason: fmt.Sprintf("invalid YAML: the quote on this line is still open on line %d: %s", at, reason)}
+	}
 	switch {
 	case strings.Contains(reason, "max depth"):
 		return tooDeep(at)

@@ -33,6 +33,8 @@ type Plan[K Key, V proto.Message] struct {
 	Owned int
 	// Extra counts the wanted rows that keep fields or JSON members which the schema lacks. Put replaces a whole row.
 	Extra int
+	// Invalid counts the unchanged rows that nodes reject, since their stored status breaks a rule.
+	Invalid int
 	// Atomic is true if the plan fits one atomic batch. Apply clears it if the server allows less, if the bucket lacks
 	// room for the batch, or if a controller keeps writing the status of its rows.
 	Atomic bool
@@ -90,7 +92,8 @@ func planOf[K Key, V proto.Message](ctx context.Context, b *planBuilder, prune [
 	}
 	return &Plan[K, V]{
 		Added: p.Count(plan.Add), Changed: p.Count(plan.Update), Deleted: p.Count(plan.Delete), Renewed: p.Count(plan.Renew),
-		Unchanged: p.Unchanged, Owned: len(p.Owned), Extra: len(p.Extra) + len(p.Shared), Atomic: p.Atomic, w: b.w, p: p,
+		Unchanged: p.Unchanged, Owned: len(p.Owned), Extra: len(p.Extra) + len(p.Shared), Invalid: len(p.Invalid), Atomic: p.Atomic,
+		w: b.w, p: p,
 	}, nil
 }
 

@@ -51,6 +51,27 @@ func (a *adults) Prepare(m proto.Message) error {
 	return a.refuse
 }
 
+// noYoungRetirees has a rule that joins a status with another field.
+type noYoungRetirees struct{}
+
+func (noYoungRetirees) Validate(m proto.Message) error {
+	if row := m.(*codecv1.Checked); row.GetRetired() && row.GetAge() < 60 {
+		return errors.New("too young to retire")
+	}
+	return nil
+}
+
+func TestPlanCountsRowsThatTheirStatusMakesInvalid(t *testing.T) {
+	log, ctx := newLog(), bounded(t)
+	set(t, log, "checked.a", &codecv1.Checked{Id: "a", Age: 30, Retired: true})
+	set(t, log, "checked.b", &codecv1.Checked{Id: "b", Age: 70, Retired: true})
+	w := cd.NewCheckedWriter(log, fold.WithValidator(noYoungRetirees{}))
+	plan, err := w.Plan(ctx, []*codecv1.Checked{{Id: "a", Age: 30}, {Id: "b", Age: 70}})
+	if err != nil || plan.Unchanged != 2 || plan.Invalid != 1 {
+		t.Errorf("got %+v and %v, want 2 unchanged rows, and 1 of them invalid", plan, err)
+	}
+}
+
 func TestValidateOnWrite(t *testing.T) {
 	log, v, ctx := newLog(), &adults{}, bounded(t)
 	w := cd.NewCheckedWriter(log, fold.WithValidator(v))

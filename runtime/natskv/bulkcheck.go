@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
+	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -41,19 +43,34 @@ func (l bulkLog) Check(ctx context.Context, ops []kv.BatchOp, atomic bool) error
 
 func (l bulkLog) IsFull(err error) bool { return isFull(err) }
 
-func (l bulkLog) HasRoom(ctx context.Context, bytes, messages int64) (bool, error) {
+func (l bulkLog) Room(ctx context.Context, prefix string) (bulk.Room, error) {
 	ctx, cancel := l.b.deadline(ctx)
 	defer cancel()
 	b, err := l.b.writeTarget(ctx)
 	if err != nil {
-		return false, err
+		return bulk.Room{}, err
 	}
 	info, err := b.readSettings(ctx)
-	if err != nil {
-		return false, err
+	if err == nil && info.Config.MaxMsgsPerSubject > 1 { // the answer has up to 100,000 keys; others count as not full
+		info, err = b.api.streamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + prefix + ">"})
 	}
-	fits := func(used uint64, more, limit int64) bool { return limit <= 0 || int64(used)+more <= limit }
-	return fits(info.State.Bytes, bytes, info.Config.MaxBytes) && fits(info.State.Msgs, messages, info.Config.MaxMsgs), nil
+	if err != nil {
+		return bulk.Room{}, err
+	}
+	left := func(used uint64, limit int64) int64 {
+		if limit <= 0 {
+			return math.MaxInt64 / 2 // a caller may add to it
+		}
+		return limit - int64(used)
+	}
+	history := info.Config.MaxMsgsPerSubject
+	return bulk.Room{
+		Bytes:    left(info.State.Bytes, info.Config.MaxBytes),
+		Messages: left(info.State.Msgs, info.Config.MaxMsgs),
+		Replaces: func(key string) bool {
+			return history == 1 || history > 1 && int64(info.State.Subjects[b.prefix+key]) >= history
+		},
+	}, nil
 }
 
 // headersOf returns a function that gives the headers of each conditional operation. A fenced write outside an atomic batch

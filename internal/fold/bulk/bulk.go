@@ -24,8 +24,8 @@ type Log interface {
 	IsDisconnect(err error) bool
 	// IsFull reports whether a write was refused because of the bucket's limit on its bytes or messages.
 	IsFull(err error) bool
-	// HasRoom reports whether the bucket can grow by so much within those limits.
-	HasRoom(ctx context.Context, bytes, messages int64) (bool, error)
+	// Room returns what is left within those limits, for writes to keys that begin with prefix. That is empty or ends in a dot.
+	Room(ctx context.Context, prefix string) (Room, error)
 	// List is like kv.Reader's LastVersions, with values.
 	List(ctx context.Context, scope kv.Scope, visit func(*kv.Update)) error
 	// Check returns a *kv.BatchError for the first operation whose key, TTL or size the bucket would refuse. It writes nothing.
@@ -33,6 +33,14 @@ type Log interface {
 	Check(ctx context.Context, ops []kv.BatchOp, atomic bool) error
 	// Pipeline sends each operation once, on condition of its At, and then waits for the answers. After an error nothing was sent.
 	Pipeline(ctx context.Context, ops []kv.BatchOp) ([]Answer, error)
+}
+
+// Room is what a bucket can still store.
+type Room struct {
+	// Bytes and Messages are very large if there is no limit.
+	Bytes, Messages int64
+	// Replaces reports whether a write to a key that has a message removes an older one, since the key's history is full.
+	Replaces func(key string) bool
 }
 
 // Answer is the result of one operation. A failed condition matches kv.ErrNotWritten, since only a read shows whether the

@@ -30,7 +30,7 @@ type comparison struct {
 	*wanted
 	plan   *Plan
 	stored []Stored          // of each wanted row
-	others map[string]Stored // the keys that are under a pruned prefix, or have a wanted unique value
+	others map[string]Stored // the keys that are under a pruned prefix, have a wanted unique value, or are twins of a wanted row
 }
 
 // Make reads the bucket, or a mirror's origin, and returns the differences. It writes nothing, and retains the rows' values.
@@ -59,9 +59,6 @@ func Make(ctx context.Context, b kv.Bucket, r Request) (*Plan, error) {
 	}
 	for key, s := range c.others {
 		c.compareOther(key, s)
-	}
-	if err := c.checkStoredTwins(ctx); err != nil {
-		return nil, fmt.Errorf("read the rows to compare: %w", err)
 	}
 	if err := c.err(); err != nil {
 		return nil, err
@@ -107,10 +104,15 @@ func (c *comparison) toRead() (prefixes, keys []string) {
 	for t := range c.claims {
 		prefixes = append(prefixes, t.Schema.Prefix())
 	}
+	ofTwins := map[string]bool{}
 	shared := map[*rowcodec.Table]string{} // by the keys that those prefixes leave out
 	for i, t := range c.tables {
 		key := c.Rows[i].Key
 		if slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(key, p) }) {
+			continue
+		}
+		if c.twins[t] != nil && !c.Rows[i].Delete {
+			ofTwins[c.twins[t].Prefix(key)] = true
 			continue
 		}
 		keys = append(keys, key)
@@ -122,7 +124,7 @@ func (c *comparison) toRead() (prefixes, keys []string) {
 	if len(keys) > fewKeys && uint64(len(keys))*listedPerRead > c.plan.Log.Subjects {
 		prefixes, keys = slices.AppendSeq(prefixes, maps.Values(shared)), nil
 	}
-	return prefixes, keys
+	return slices.AppendSeq(prefixes, maps.Keys(ofTwins)), keys
 }
 
 // commonPrefix returns the whole tokens with which both a and b begin.
@@ -161,7 +163,7 @@ func (c *comparison) note(key string, s Stored) {
 		return
 	}
 	t := c.tableOf(key)
-	matters := c.isPruned(key, t)
+	matters := c.isPruned(key, t) || len(c.twinsOf(t, key, &s)) > 0
 	c.clashes(t, key, &s, func(int, string) { matters = true })
 	if matters {
 		c.others[key] = s
@@ -238,23 +240,24 @@ func (c *comparison) noteUnchanged(key string, s *Stored) {
 // propose adds a change to the plan and returns its kind, or None if the key is left alone.
 func (c *comparison) propose(change Change) Kind {
 	change.keepsStatus = change.Table.HasStatus()
-	if c.Filter == nil || c.Filter(&change) {
-		switch session := sessionOf(&change); {
-		case session == "" || c.TakeOwned:
-			c.plan.Changes = append(c.plan.Changes, change)
-			return change.Kind
-		case change.Row < 0:
-			c.plan.Owned = append(c.plan.Owned, change.Key)
-		default:
-			c.refuse(change.Row, fmt.Errorf("%w: %s", ErrOwned, session))
-		}
+	switch session := sessionOf(&change); {
+	case session == "" || c.TakeOwned:
+		c.plan.Changes = append(c.plan.Changes, change)
+		return change.Kind
+	case change.Row < 0:
+		c.plan.Owned = append(c.plan.Owned, change.Key)
+	default:
+		c.refuse(change.Row, fmt.Errorf("%w: %s", ErrOwned, session))
 	}
 	c.checkStays(&change)
 	return None
 }
 
-// checkStays refuses the wanted rows that have a unique value of a row that stays.
+// checkStays refuses the wanted rows that have a unique value of a row that stays, or are its twins.
 func (c *comparison) checkStays(stays *Change) {
+	for _, twin := range c.twinsOf(stays.Table, stays.Key, &stays.Old) {
+		c.refuse(c.byKey[twin.Key], twinError(fmt.Sprintf("the bucket's row %q", stays.Key), twin, "use that spelling, or delete that row"))
+	}
 	c.clashes(stays.Table, stays.Key, &stays.Old, func(row int, index string) {
 		c.refuse(row, fmt.Errorf("%w: the bucket's row %q has the same value in the unique index %s", ErrDuplicate, stays.Key, index))
 	})

@@ -82,8 +82,6 @@ type Request struct {
 	AllowDuplicates bool
 	// Validate, if not nil, checks a changed row together with its stored status. Write calls it too, for several rows at once.
 	Validate func(*rowcodec.Table, *kv.Update) error
-	// Filter, if not nil, is called with each difference. If it returns false, the key is left alone.
-	Filter func(*Change) bool
 	// Progress, if not nil, is called with the number of keys read.
 	Progress func(read int)
 }

@@ -2,10 +2,12 @@ package plan_test
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/typedfold/fold"
+	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -63,4 +65,35 @@ func TestPlanFitsWherePutsFit(t *testing.T) {
 			planned(t, w, rows, nothing) // a batch that can't fit has written nothing
 		})
 	}
+}
+
+func TestPlanMakesRoomFirst(t *testing.T) {
+	t.Parallel()
+	_, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{MaxBytes: 1_100_000})
+	force(t, planned(t, w, routes(0, 20, strings.Repeat("a", 48_000)), "+20 ~0 -0"), nil)
+	rows := routes(0, 20, "small")
+	slices.SortFunc(rows, func(a, b *routesv1.Route) int { return strings.Compare(a.GetDomain(), b.GetDomain()) })
+	for _, row := range rows[:10] { // these come first by their keys
+		row.Origin = strings.Repeat("b", 96_000)
+	}
+	force(t, planned(t, w, rows, "+0 ~20 -0"), nil)
+	planned(t, w, rows, nothing)
+}
+
+func TestPlanCountsTheRoomOfHistory(t *testing.T) {
+	t.Parallel()
+	version := func(letter string) []*routesv1.Route { return routes(0, 20, strings.Repeat(letter, 24_000)) }
+
+	_, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{MaxBytes: 750_000, History: 2})
+	force(t, planned(t, w, version("a"), "+20 ~0 -0"), nil)
+	if _, err := planned(t, w, version("b"), "+0 ~20 -0").Apply(t.Context(), fold.Force()); !strings.Contains(fold.Hint(err), "full") {
+		t.Fatal(err)
+	}
+	planned(t, w, version("a"), nothing) // the old values would stay, so nothing was written
+
+	_, w = open(t, natstest.New(t).URL(), natskv.BucketConfig{MaxBytes: 1_100_000, History: 2})
+	force(t, planned(t, w, version("a"), "+20 ~0 -0"), nil)
+	force(t, planned(t, w, version("b"), "+0 ~20 -0"), nil)
+	force(t, planned(t, w, version("c"), "+0 ~20 -0"), nil) // each put now removes a value
+	planned(t, w, version("c"), nothing)
 }

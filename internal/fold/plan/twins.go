@@ -2,11 +2,7 @@ package plan
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
@@ -23,51 +19,28 @@ func (w *wanted) findTwins(t *rowcodec.Table) error {
 	return err
 }
 
-// addTwin records a row, and returns its twins among those recorded before.
-func (w *wanted) addTwin(t *rowcodec.Table, key string, v *Value) []index.Twin {
-	if w.twins[t] == nil {
-		return nil
-	}
-	twins, _ := w.twins[t].Add(nil, &kv.BatchOp{Key: key, Value: v.Bytes, Put: kv.PutOptions{ContentType: v.ContentType}}) // only a store can fail
-	return twins
-}
-
-// checkWantedTwins refuses row i if an earlier row is its twin.
+// checkWantedTwins records row i, and refuses it if an earlier row is its twin.
 func (w *wanted) checkWantedTwins(i int) {
-	if twins := w.addTwin(w.tables[i], w.Rows[i].Key, &w.Rows[i].Value); len(twins) > 0 {
+	finder := w.twins[w.tables[i]]
+	if finder == nil {
+		return
+	}
+	if twins, _ := finder.Add(nil, putOf(w.Rows[i].Key, &w.Rows[i].Value)); len(twins) > 0 { // only a store can fail
 		other := &w.Rows[w.byKey[twins[0].Key]]
 		w.refuse(i, twinError(cmp.Or(other.Source, other.Key), twins[0], "leave one out"))
 	}
 }
 
-// checkStoredTwins refuses each new row that has a twin in the bucket, unless the plan deletes that.
-func (c *comparison) checkStoredTwins(ctx context.Context) error {
-	prefixes := map[string]bool{}
-	for i := range c.plan.Changes {
-		change := &c.plan.Changes[i]
-		if change.Kind != Add || c.twins[change.Table] == nil {
-			continue
-		}
-		prefix := c.twins[change.Table].Prefix(change.Key)
-		if !slices.ContainsFunc(c.Prune, func(p Prefix) bool { return p.Table == change.Table && strings.HasPrefix(prefix, p.Text) }) {
-			prefixes[prefix] = true
-		}
-	}
-	if len(prefixes) == 0 {
+// twinsOf returns the wanted rows that are twins of a stored one.
+func (w *wanted) twinsOf(t *rowcodec.Table, key string, s *Stored) []index.Twin {
+	if w.twins[t] == nil || !s.Exists() {
 		return nil
 	}
-	return c.list(ctx, slices.Sorted(maps.Keys(prefixes)), func(key string, s Stored) {
-		t := c.tableOf(key)
-		if _, wanted := c.byKey[key]; wanted || !s.Exists() || c.isPruned(key, t) {
-			return
-		}
-		for _, twin := range c.addTwin(t, key, &s.Value) {
-			if row, ok := c.byKey[twin.Key]; ok && !c.stored[row].Exists() {
-				c.refuse(row, twinError(fmt.Sprintf("the bucket's row %q", key), twin, "use that spelling, or delete that row"))
-				return
-			}
-		}
-	})
+	return w.twins[t].Among(putOf(key, &s.Value))
+}
+
+func putOf(key string, v *Value) *kv.BatchOp {
+	return &kv.BatchOp{Key: key, Value: v.Bytes, Put: kv.PutOptions{ContentType: v.ContentType}}
 }
 
 func twinError(other string, twin index.Twin, advice string) error {

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -56,6 +55,7 @@ type writer struct {
 	partBytes  int
 	partLimit  int  // changes in a part
 	busy       bool // the last part met a newer status
+	cramped    bool // the bucket has refused a part as full
 	quickest   time.Duration
 	seen       uint64 // the highest revision that was read or written
 }
@@ -130,6 +130,9 @@ func (w *writer) writeAll(ctx context.Context, left []*Change) error {
 		open := unsettled(part)
 		left = left[len(part)-len(open):]
 		copy(left, open)
+		if adapted && w.cramped {
+			slices.SortStableFunc(left, byGrowth)
+		}
 		if w.busy && w.Atomic && len(open) > 1 && failures+1 >= atomicAttempts {
 			w.Atomic, adapted = false, true
 		}
@@ -184,39 +187,6 @@ func (w *writer) adapt(err error) bool {
 	}
 	w.Atomic = false
 	return true
-}
-
-// adaptToRoom reports whether smaller parts may fit a bucket that has refused part as full, and changes to those.
-// The server needs room for all the messages in flight, before it removes those that they replace.
-func (w *writer) adaptToRoom(ctx context.Context, part []*Change, err error) bool {
-	b, ok := w.bucket.(bulk.Bucket)
-	if !ok || len(part) == 1 || !b.Bulk().IsFull(err) {
-		return false
-	}
-	if w.Atomic { // if it can't fit in any way, it is better to write nothing
-		bytes, messages := growth(part)
-		if fits, err := b.Bulk().HasRoom(ctx, bytes, messages); err != nil || !fits {
-			return false
-		}
-	}
-	w.Atomic, w.partLimit = false, len(part)/2
-	return true
-}
-
-// growth returns the least that the puts among changes add to a bucket. Deletes come too late to make room for them.
-func growth(changes []*Change) (bytes, messages int64) {
-	const overhead = 64 // a stored message with a condition has at least this besides its key and value
-	for _, c := range changes {
-		if c.Kind == Delete {
-			continue
-		}
-		bytes += int64(len(c.New.Bytes) - len(c.Old.Bytes))
-		if c.Old.Revision == 0 {
-			bytes += int64(len(c.Key)) + overhead
-			messages++
-		}
-	}
-	return bytes, messages
 }
 
 // settleAttempts limits the tries to learn what a part has stored. Each may take the bucket's timeout.

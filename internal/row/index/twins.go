@@ -3,6 +3,7 @@ package index
 import (
 	"bytes"
 	"cmp"
+	"iter"
 	"slices"
 	"strings"
 
@@ -76,14 +77,7 @@ func (t *Twins) Prefix(key string) string {
 
 // Add records the new row that op writes, and returns its twins. g is nil if there is no store to search.
 func (t *Twins) Add(g store.Getter, op *kv.BatchOp) (twins []Twin, _ error) {
-	x := t.table
-	row := rowcodec.Row{Exists: true, Record: store.Record{Value: op.Value, ContentType: op.Put.ContentType}}
-	x.entries(&t.set, &t.scratch, op.Key, &row)
-	for i := range t.set.len() {
-		search, ok := x.searchFor(t.set.at(i))
-		if !ok {
-			continue
-		}
+	for search := range t.searches(op) {
 		identity := search.identity()
 		if other, ok := t.added[identity]; ok {
 			twins = search.appendTwin(twins, op.Key, other, false)
@@ -101,6 +95,29 @@ func (t *Twins) Add(g store.Getter, op *kv.BatchOp) (twins []Twin, _ error) {
 		}
 	}
 	return twins, nil
+}
+
+// Among returns the twins of op's row among those that were passed to Add.
+func (t *Twins) Among(op *kv.BatchOp) (twins []Twin) {
+	for search := range t.searches(op) {
+		if other, ok := t.added[search.identity()]; ok {
+			twins = search.appendTwin(twins, op.Key, other, false)
+		}
+	}
+	return twins
+}
+
+// searches yields a search for each entry of op's row that may have twins.
+func (t *Twins) searches(op *kv.BatchOp) iter.Seq[*twinSearch] {
+	return func(yield func(*twinSearch) bool) {
+		row := rowcodec.Row{Exists: true, Record: store.Record{Value: op.Value, ContentType: op.Put.ContentType}}
+		t.table.entries(&t.set, &t.scratch, op.Key, &row)
+		for i := range t.set.len() {
+			if search, ok := t.table.searchFor(t.set.at(i)); ok && !yield(&search) {
+				return
+			}
+		}
+	}
 }
 
 // twinSearch looks for the entries that differ from one only in loose segments.

@@ -193,6 +193,7 @@ type patcher struct {
 	// Whether members have a field's JSON name and its own name, among the fields that have two.
 	jsonNames, ownNames bool
 	sameRoot            bool // the message that was read is the one to write
+	assigned            bool // Replace has changed the message, and not a function of the user's
 
 	out  []byte
 	path []step

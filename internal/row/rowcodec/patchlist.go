@@ -43,8 +43,11 @@ func (p *patcher) align(fd protoreflect.FieldDescriptor, list protoreflect.List,
 		if old[doubtful].skipped == nil {
 			why = "this element has a null"
 		}
-		p.refuse(step{index: doubtful}.String()+old[doubtful].skippedPath(), why+", and it is unclear which element of the new list it "+
-			"belongs to; change the messages that the function receives instead of copies, or remove and add elements in separate calls")
+		advice := "change the messages that the function receives instead of copies, or remove and add elements in separate calls"
+		if p.assigned {
+			advice = "change, add and remove elements in separate steps, or replace the whole row with a put"
+		}
+		p.refuse(step{index: doubtful}.String()+old[doubtful].skippedPath(), why+", and it is unclear which element of the new list it belongs to; "+advice)
 	}
 	return a.sources
 }

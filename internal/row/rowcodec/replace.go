@@ -39,6 +39,7 @@ func (c *Table) Replace(old *kv.Update, wanted []byte) (value []byte, same bool,
 	if proto.Equal(m, before) {
 		return nil, true, nil
 	}
+	edit.assigned = true
 	if value, err = edit.Encode(m); err != nil {
 		return nil, false, err
 	}

@@ -1,6 +1,7 @@
 package rowcodec
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"reflect"
@@ -129,11 +130,18 @@ func (c *Table) WithStatusOf(u, from *kv.Update) (value []byte, contentType stri
 	if err != nil {
 		return u.Value, u.ContentType, nil
 	}
-	status := c.New()
+	status, fromText := c.New(), (*node)(nil)
 	if from != nil {
 		if stored, err := c.DecodeNew(from.Value, from.ContentType); err == nil {
 			c.copyStatus(status, stored)
+			fromText = c.jsonObject(from)
 		}
+	}
+	if text := c.jsonObject(u); text != nil && (fromText != nil || len(c.StatusIn(status)) == 0) {
+		if value = c.spliceStatus(text, fromText); bytes.Equal(value, text.text) {
+			value = u.Value
+		}
+		return value, u.ContentType, nil
 	}
 	before := proto.Clone(m)
 	edit, err := c.Edit(u.Value, u.ContentType, m)

@@ -967,6 +967,7 @@ type Checked struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Age           int32                  `protobuf:"varint,2,opt,name=age,proto3" json:"age,omitempty"`
+	Retired       bool                   `protobuf:"varint,3,opt,name=retired,proto3" json:"retired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1013,6 +1014,13 @@ func (x *Checked) GetAge() int32 {
 		return x.Age
 	}
 	return 0
+}
+
+func (x *Checked) GetRetired() bool {
+	if x != nil {
+		return x.Retired
+	}
+	return false
 }
 
 // CheckedFilled is judged after it was filled.
@@ -1221,10 +1229,11 @@ const file_codec_v1_codec_proto_rawDesc = "" +
 	"\tAnyBinary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\"\n" +
 	"\x04rich\x18\x02 \x01(\v2\x0e.codec.v1.RichR\x04rich:\x1b\xca\xc8\xf2\xb7\f\x15\n" +
-	"\x0eanybinary.{id}@\x02b\x01\x02\"C\n" +
+	"\x0eanybinary.{id}@\x02b\x01\x02\"g\n" +
 	"\aChecked\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
-	"\x03age\x18\x02 \x01(\x05R\x03age:\x16\xca\xc8\xf2\xb7\f\x10\n" +
+	"\x03age\x18\x02 \x01(\x05R\x03age\x12\"\n" +
+	"\aretired\x18\x03 \x01(\bB\b\xca\xc8\xf2\xb7\f\x02\x10\x01R\aretired:\x16\xca\xc8\xf2\xb7\f\x10\n" +
 	"\fchecked.{id}8\x01\"U\n" +
 	"\rCheckedFilled\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +

@@ -1,0 +1,64 @@
+package plan
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/typedfold/fold/internal/fold/bulk"
+)
+
+// adaptToRoom reports whether smaller parts may fit a bucket that has refused part as full, and changes to those.
+// The server needs room for all the messages in flight, before it removes those that they replace.
+func (w *writer) adaptToRoom(ctx context.Context, part []*Change, err error) bool {
+	b, ok := w.bucket.(bulk.Bucket)
+	if !ok || len(part) == 1 || !b.Bulk().IsFull(err) {
+		return false
+	}
+	if w.Atomic { // if it can't fit in any way, it is better to write nothing
+		prefix := part[0].Key
+		for _, c := range part {
+			prefix = commonPrefix(prefix, c.Key)
+		}
+		if room, err := b.Bulk().Room(ctx, prefix); err != nil || !fitsSingly(room, part) {
+			return false
+		}
+	}
+	w.Atomic, w.partLimit, w.cramped = false, len(part)/2, true
+	return true
+}
+
+// byGrowth orders the puts so that those which make room come first. Deletes stay last.
+func byGrowth(a, b *Change) int {
+	if a.Kind == Delete || b.Kind == Delete {
+		return cmp.Compare(a.Kind, b.Kind)
+	}
+	return cmp.Compare(len(a.New.Bytes)-len(a.Old.Bytes), len(b.New.Bytes)-len(b.Old.Bytes))
+}
+
+// fitsSingly estimates whether a bucket would store the puts among changes, one at a time and in the order of byGrowth.
+// The server always takes a message that replaces a larger one. For any other it needs room beside the message that is replaced.
+func fitsSingly(room bulk.Room, changes []*Change) bool {
+	for _, c := range slices.SortedStableFunc(slices.Values(changes), byGrowth) {
+		if c.Kind == Delete { // they come too late to make room
+			break
+		}
+		size, freed := storedSize(c.Key, &c.New), int64(0)
+		if c.Old.Revision != 0 && room.Replaces(c.Key) {
+			freed = storedSize(c.Key, &c.Old.Value)
+		} else {
+			room.Messages--
+		}
+		if room.Messages < 0 || size > freed && size > room.Bytes {
+			return false
+		}
+		room.Bytes -= size - freed
+	}
+	return true
+}
+
+// storedSize estimates what a put takes in the server's files.
+func storedSize(key string, v *Value) int64 {
+	const overhead = 100 // the record's frame, the bucket's name, and the header with the condition
+	return int64(len(key) + len(v.Bytes) + len(v.ContentType) + overhead)
+}

@@ -259,7 +259,7 @@ func (in *applyInput) planRow(index int, r rowtext.Row) plan.Row {
 		if m, err = decodeValue(t, row.Key, row.Value); err == nil {
 			_, err = t.Encode(m, t.KeyOnly(row.Key))
 		}
-		if err != nil && !in.force && !tables.NodesAccept(err) {
+		if err != nil && !tables.NodesAccept(err) {
 			in.unwritable[index] = fmt.Errorf("nodes would reject the $raw value, so %w: %w", errNeedsForce, err)
 		}
 	}
@@ -328,7 +328,7 @@ func (in *applyInput) makePlan(ctx context.Context, b kv.Bucket) (*plan.Plan, er
 			in.refuse(c.Row, err)
 			delete(unchanged, c.Row)
 		}
-		if c.Kind == plan.Update && c.Old.TTL < 0 && c.New.TTL == 0 && !in.force {
+		if c.Kind == plan.Update && c.Old.TTL < 0 && c.New.TTL == 0 {
 			if err := checkNeverExpires(made.Log); err != nil {
 				in.refuse(c.Row, fmt.Errorf("%w, so %w", err, errNeedsForce))
 			}
@@ -346,11 +346,13 @@ var errNeedsForce = errors.New("it needs --force")
 
 // refuse records why a row can't be written. A dry run only warns of what --force would allow.
 func (in *applyInput) refuse(row int, err error) {
-	if in.dryRun && errors.Is(err, errNeedsForce) {
+	switch forcible := errors.Is(err, errNeedsForce); {
+	case forcible && in.force:
+	case forcible && in.dryRun:
 		in.needForce = append(in.needForce, in.request.Rows[row].Source+": "+err.Error())
-		return
+	default:
+		in.addMistake(row, err)
 	}
-	in.addMistake(row, err)
 }
 
 // addRowErrors records each *plan.RowError in err as a mistake. It returns err if there is anything else in it.

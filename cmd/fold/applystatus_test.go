@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -81,6 +82,8 @@ func TestApplyValidatesARowWithItsStatus(t *testing.T) {
 	w.expect("apply -f DIR/rows --dry-run", exitDiffers, "nodes reject 1 unchanged row")
 	w.file("rows/a.yaml", "Site: {id: b, $raw: /w==}")
 	w.expect("apply -f DIR/rows --dry-run", exitDiffers, "needs --force")
+	w.expect("apply -f DIR/rows --yes --force", cli.ExitOK)
+	w.expect("apply -f DIR/rows --dry-run --force", exitDiffers, "nodes reject 1 unchanged row")
 }
 
 func TestAPruneNoticesAnotherProgramsWriteBesideAStatus(t *testing.T) {
@@ -177,4 +180,33 @@ func TestAnUndoFileIsRefusedOnAnotherServer(t *testing.T) {
 		w.expect("apply -f DIR/rows --yes --undo DIR/undo.yaml", cli.ExitOK)
 	}
 	production.expectNoWrite("apply --yes --force -f "+filepath.Join(test.dir, "undo.yaml"), cli.ExitUsage, "right server")
+}
+
+func TestAnUndoKeepsTheStatusOfANewerController(t *testing.T) {
+	const fields = `string id = 1; string origin = 2; Phase phase = 3 STATUS; Report report = 4 STATUS; Probe probe = 5;
+enum Phase { PHASE_UNSPECIFIED = 0; PHASE_OLD = 1; }
+message Report { string text = 1; }
+message Probe { string path = 1; Report last = 2 STATUS; }`
+	for _, codec := range []string{"value: CODEC_JSON", "value: CODEC_PROTOJSON"} {
+		t.Run(codec, func(t *testing.T) {
+			w := newApplyWorld(t)
+			w.site(codec, fields)
+			row := func(origin, status string) string {
+				return strings.ReplaceAll(`{"id":"a","origin":"`+origin+`","phase":"PHASE_?","report":{"new":"?"},"probe":{"last":{"new":"?"}}}`, "?", status)
+			}
+			w.raw("site.a", row("old", "FIRST"))
+			w.file("rows/a.yaml", "Site: {id: a, origin: new}")
+			w.expect("apply -f DIR/rows --yes --undo DIR/undo.yaml", cli.ExitOK)
+			w.holds(map[string]string{"site.a": row("new", "FIRST")})
+
+			w.raw("site.a", row("new", "SECOND"))
+			w.expect("apply -f DIR/undo.yaml --yes", cli.ExitOK)
+			var got, want any
+			w.must(errors.Join(json.Unmarshal([]byte(w.values()["site.a"]), &got), json.Unmarshal([]byte(row("old", "SECOND")), &want)))
+			if !reflect.DeepEqual(got, want) {
+				t.Errorf("got %v, want %v", got, want)
+			}
+			w.expect("apply -f DIR/undo.yaml --dry-run", cli.ExitOK, "1 unchanged")
+		})
+	}
 }

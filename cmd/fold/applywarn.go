@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/typedfold/fold/internal/cli"
 
@@ -19,14 +20,25 @@ func (a *applying) warn(format string, args ...any) {
 
 // warnOfExtraFields reports the rows that keep more than the files say.
 func (a *applying) warnOfExtraFields() {
-	const remedy = "pipe what fold get prints for each row into fold put"
 	if keys := a.plan.Extra; len(keys) > 0 {
-		a.warn("fields that the schema lacks stay in %s, and nodes with another schema serve them: %s; to clear them, %s",
-			plural(len(keys), "row"), fit(keys, 400), remedy)
+		a.warn("fields that the schema lacks stay in %s, and nodes with another schema serve them: %s; to clear them, write each row again, as in: %s",
+			plural(len(keys), "row"), fit(keys, 400), a.rewriteCommand(keys[0]))
 	}
 	if keys := a.plan.Shared; len(keys) > 0 {
-		a.warn("JSON members that the schema lacks stay in %s: %s; if no other program owns them, %s", plural(len(keys), "row"), fit(keys, 400), remedy)
+		a.warn("JSON members that the schema lacks stay in %s: %s; if no other program owns them, write each row again, as in: %s",
+			plural(len(keys), "row"), fit(keys, 400), a.rewriteCommand(keys[0]))
 	}
+}
+
+// rewriteCommand returns the command that writes a wanted row with only the fields of the schema. It keeps the status, and
+// fails if the row is written meanwhile.
+func (a *applying) rewriteCommand(key string) string {
+	for _, t := range a.in.tables {
+		if t.Schema.Accepts(key) {
+			return a.commandLine(slices.Concat([]string{"get"}, rowArgs(t, key), []string{"--revisions"})...) + " | " + a.commandLine("put", t.Name, "-f", "-")
+		}
+	}
+	return ""
 }
 
 // warnOfInvalidRows reports the rows that nodes reject, or would.

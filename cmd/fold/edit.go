@@ -68,6 +68,10 @@ func (w *editCommand) edit(ctx context.Context, args []string) error {
 		return err
 	}
 	kept := "your version is kept in " + path + ", which " + w.backquoted("apply", "-f", path) + " writes"
+	if w.table.Codec.HasStatus() || w.old.TTL != 0 { // apply would refuse the status in the file, and remove the TTL
+		again := append([]string{"edit"}, rowArgs(w.table, key)...)
+		kept = "your version is kept in " + path + "; run " + w.backquoted(again...) + ", and copy your changes from there"
+	}
 	return &cli.Error{Code: codeOf(err), Err: err, Advice: strings.TrimPrefix(fold.Hint(err)+"; "+kept, "; ")}
 }
 

@@ -98,15 +98,15 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 	return err
 }
 
-// noteOmissions counts what a printed row lacks of its stored value.
-func (g *getCommand) noteOmissions(row *rowtext.Row, stored *kv.Update) {
+// noteOmissions counts what a printed row lacks of its stored value. unread is true if that has members which the schema lacks.
+func (g *getCommand) noteOmissions(row *rowtext.Row, stored *kv.Update, unread bool) {
 	if row.Hide && !g.hides(g.table) {
 		g.withAny++
 	}
 	if stored.TTL != 0 {
 		g.withTTL++
 	}
-	if row.Message != nil && g.table.Codec.HasUnread(stored.Value, stored.ContentType, row.Message) {
+	if row.Message != nil && unread {
 		g.withUnread++
 	}
 }
@@ -165,6 +165,7 @@ func (g *getCommand) rows(entries []kv.Entry) iter.Seq[rowtext.Row] {
 	return func(yield func(rowtext.Row) bool) {
 		for i := range entries {
 			row := g.shown(&entries[i].Update)
+			unread := row.Message != nil && g.table.Codec.HasUnread(entries[i].Value, entries[i].ContentType, row.Message)
 			if g.output == "yaml" {
 				g.table.Codec.ClearStatus(row.Message)
 			}
@@ -173,7 +174,7 @@ func (g *getCommand) rows(entries []kv.Entry) iter.Seq[rowtext.Row] {
 				row.Hide = row.Hide || g.hidesRaw(g.table, nil)
 			}
 			if g.output != "table" {
-				g.noteOmissions(&row, &entries[i].Update)
+				g.noteOmissions(&row, &entries[i].Update, unread)
 			}
 			if g.revisions {
 				row.Revision = entries[i].Version.Seq()

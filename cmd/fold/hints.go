@@ -70,7 +70,7 @@ func (p *program) directDetails(r *fleet.Report) {
 }
 
 // direct adds the running command's flags to a command that takes them and lacks them. It replaces the word DIR with the
-// running command's store.
+// running command's store, and gives fold log that command's table too.
 func (p *program) direct(command string) string {
 	words := shellWord.FindAllString(command, -1)
 	if p.running == nil || slices.Contains(words, "--help") {
@@ -78,6 +78,9 @@ func (p *program) direct(command string) string {
 	}
 	if i := slices.Index(words, "DIR"); i >= 0 && strings.HasPrefix(p.running.Use, p.running.Name()+" DIR ") {
 		words[i] = shellLine(p.running.Flags().Arg(0))
+		if table := p.running.Flags().Arg(1); words[1] == "log" && tableName.MatchString(table) { // so that it decodes the values
+			words = slices.Insert(words, i+1, table)
+		}
 	}
 	flags := connectionFlags
 	takes := func(string) bool { return true }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/journal"
 	"github.com/typedfold/fold/internal/row/rowcodec"
@@ -57,6 +58,9 @@ func (f *pointFlag) String() string {
 // readJournal reads the journal of a store, or of the running fold that s is a copy of.
 func readJournal(ctx context.Context, s store.Store, prefix *keyPrefix, since protocol.Point) (*journal.History, error) {
 	h, err := journal.Read(ctx, journal.Beside(s.Info().Path), s, s.Cursor(), journal.Query{Prefix: prefix.text, Takes: prefix.takes, Since: since})
+	if prefix.noTable != nil && errors.Is(err, journal.ErrNotCovered) && !errors.Is(err, journal.ErrNone) { // no prefix was meant
+		return nil, &cli.Error{Code: cli.ExitFailed, Err: prefix.noTable, Advice: fold.Hint(prefix.noTable)}
+	}
 	return h, cmp.Or(err, prefix.checkFound())
 }
 
@@ -133,7 +137,8 @@ func (f *rowsFlags) formatChange(c *journal.Change, tables codecs) (string, erro
 	var before, after string
 	l.Old, before = f.journaled(c.Key, &c.Old, tables)
 	l.New, after = f.journaled(c.Key, &c.New, tables)
-	text := fmt.Sprintf("%s\t%d\t%s\t%s", l.Time.Format("2006-01-02T15:04:05.000Z"), l.Revision, l.Op, cli.Quote(l.Key))
+	const exactTime = "2006-01-02T15:04:05.000000000Z" // as a --to, a shorter one would be before the write
+	text := fmt.Sprintf("%s\t%d\t%s\t%s", l.Time.Format(exactTime), l.Revision, l.Op, cli.Quote(l.Key))
 	switch {
 	case f.json:
 		b, err := json.Marshal(l)

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -163,4 +165,49 @@ func TestGetWarnsOfWhatItLeavesOut(t *testing.T) {
 	w.expect("get Route -o yaml", 0, "the TTL of 1 row,", "fields of 1 row that")
 	w.expect("get Route tenant=t domain=b", 0, "the TTL of 1 row,")
 	w.expect("get Flag", 0, "fields of 1 row that")
+}
+
+func TestTheCommandThatClearsAFieldKeepsTheStatus(t *testing.T) {
+	w := newApplyWorld(t)
+	w.site("value: CODEC_JSON", siteFields)
+	w.raw("site.a", `{"id":"a","state":"up","reverted":true}`)
+	w.file("rows/a.yaml", "Site: {id: a}")
+	warned := run(t, nil, "apply", "-f", w.dir+"/rows", "--dry-run", "--schema", w.dir+"/proto", "--server", w.srv.URL())
+	pipe := commandsIn(t, warned.err, 2)
+	w.stdin = strings.NewReader(paste(t, nil, pipe[0]))
+	w.expect(strings.TrimPrefix(pipe[1], "fold "), cli.ExitOK)
+	w.expectNoWarning("apply -f DIR/rows --dry-run")
+	w.expect("get Site", cli.ExitOK, `"state":"up"`)
+}
+
+func TestTheHintOfAFailedEditKeepsTheStatusAndTheTTL(t *testing.T) {
+	w := newApplyWorld(t)
+	w.site("", siteFields)
+	w.configure(func(c *jetstream.StreamConfig) { c.AllowMsgTTL = true })
+	w.putSite("{id: a, origin: first, state: up, $ttl: 1h}")
+	env := map[string]string{"NATS_URL": w.srv.URL(), "FOLD_SCHEMA": w.dir + "/proto", "TMPDIR": w.dir, "EDITOR": "sed -i.bak s/first/mine/"}
+	failed := run(t, env, "edit", "Site", "id=a", "--token", "wrong")
+	holdsAll(t, paste(t, env, commandsIn(t, failed.err, 1)[0]), "edited", "expires in 1h")
+	w.expect("get Site", cli.ExitOK, `"origin":"mine","state":"up"`)
+}
+
+func TestATimeFromTheLogIncludesItsWrite(t *testing.T) {
+	t.Parallel()
+	w := abc(t)
+	f, _, path := w.journaling(t, storeLog, t.TempDir())
+	w.route(t, "a", "good")
+	w.route(t, "a", "bad")
+	w.awaitAll(t, f)
+	good, _, _ := strings.Cut(w.expect(t, 0, "log", path, "route.t.a"), "\t")
+	w.expect(t, 0, "revert", path, "--to", good, "--yes")
+	holdsAll(t, string(w.entry(t, "route.t.a").Value), "good")
+}
+
+func TestATableIsNotTakenForAPrefix(t *testing.T) {
+	t.Parallel()
+	w := abc(t)
+	_, _, path := w.journaling(t, storeLog, t.TempDir())
+	holdsAll(t, w.expect(t, cli.ExitUsage, "put-back", path, "Route", "--yes"), `no key begins with "Route"`)
+	holdsAll(t, w.expect(t, cli.ExitFailed, "restore-bucket", path, "Route", "--yes"), `begins with "Route"`)
+	holdsAll(t, run(t, map[string]string{"FOLD_SCHEMA": t.TempDir()}, "log", path, "Route").err, "proto")
 }

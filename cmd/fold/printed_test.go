@@ -23,7 +23,7 @@ func printedCommands(output string) (commands []string) {
 	})
 	output = strings.NewReplacer("hint: ", "\n", "fold: ", "\n").Replace(output) // a sentence may begin with a verb's name
 	for _, match := range printedCommand.FindAllStringSubmatch(output, -1) {
-		commands = append(commands, match[2])
+		commands = append(commands, strings.Split(match[2], " | ")...)
 	}
 	return commands
 }
@@ -149,6 +149,7 @@ func TestCommandsRepeatTheFlags(t *testing.T) {
 		{"get T --js-domain d", "`fold permissions --bucket b`", "`fold permissions --bucket b --domain d`"},
 		{"edit T --token secret", "`fold apply -f x`", "`fold apply -f x`"},
 		{"edit T --fencing-token t", "`fold apply -f x`, `fold apply --help`", "`fold apply -f x --fencing-token t`, `fold apply --help`"},
+		{"revert d Route tenant=a", "`fold log DIR` shows", "`fold log d Route` shows"},
 		{"revert $dir --schema s --context c", "`fold log DIR` shows", "`fold log '$dir' --schema s` shows"},
 	} {
 		p := &program{env: func(string) string { return "" }}

@@ -47,7 +47,10 @@ func (p *program) run(ctx context.Context, args []string) int {
 
 func (p *program) root() *cobra.Command {
 	root := &cobra.Command{Use: "fold", Long: overview}
-	root.PersistentPreRun = func(c *cobra.Command, _ []string) { p.running = c }
+	root.PersistentPreRun = func(c *cobra.Command, _ []string) {
+		p.running = c
+		p.warnOfOverriddenContext()
+	}
 	p.addVerbs(root)
 	return root
 }

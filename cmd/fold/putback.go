@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -99,7 +100,7 @@ func verifyIfArtifact(ctx context.Context, path string, prog *progress) error {
 }
 
 func (f *putBackFlags) parse(args []string) (err error) {
-	if f.prefix.text, err = prefixArg(args); err != nil || f.deletedSince == "" {
+	if err = f.prefix.setText(args); err != nil || f.deletedSince == "" {
 		return err
 	}
 	if f.rejected {
@@ -184,7 +185,7 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 		}
 		return nil
 	})
-	if err != nil {
+	if err = cmp.Or(err, f.prefix.checkFound()); err != nil {
 		return err
 	}
 	var since []string

@@ -248,7 +248,7 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 		cli.Line(t, "scope", r.Scope)
 	}
 	cli.Line(t, "restored", unlessZero(len(r.Restored), "was overwritten or deleted", "were overwritten or deleted"))
-	if len(r.Revived) > 0 && (f.prefix.text == "" || len(f.prefix.table) == 1) && !f.purged { // others may have deleted them on purpose
+	if len(r.Revived) > 0 && !f.purged { // others may have deleted them on purpose
 		cli.Line(t, "revived", counted(len(r.Revived), "deleted row comes back", "deleted rows come back")+": "+strings.Join(r.Revived, ", "))
 	}
 	cli.Line(t, "deleted", unlessZero(len(r.Deleted), "was created since", "were created since"))

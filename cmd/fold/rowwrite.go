@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/fold/plan"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
@@ -84,12 +86,17 @@ func (w *writeCommand) current(ctx context.Context, b *natskv.Bucket, key string
 }
 
 func (w *writeCommand) hintRowChanged(key string) string {
-	args := []string{"get", w.table.Name}
-	texts, _ := w.table.Vars(key) // a malformed key is listed with the whole table
+	return "nothing was written; " + w.backquoted(slices.Concat([]string{"get"}, rowArgs(w.table, key), []string{"--revisions"})...) + " shows the row as it is now"
+}
+
+// rowArgs returns the arguments that name a row. For a malformed key they name the whole table.
+func rowArgs(t *tables.Table, key string) []string {
+	args := []string{t.Name}
+	texts, _ := t.Vars(key)
 	for i, text := range texts {
-		args = append(args, w.table.Schema.Vars[i].Name+"="+text)
+		args = append(args, t.Schema.Vars[i].Name+"="+text)
 	}
-	return "nothing was written; " + w.backquoted(append(args, "--revisions")...) + " shows the row as it is now"
+	return args
 }
 
 func (w *writeCommand) checkOwner(key string, m proto.Message) error {
@@ -239,6 +246,8 @@ func (w *writeCommand) await(ctx context.Context, fl *fleet.Fleet, where []fleet
 	hint := fold.Hint(err)
 	if errors.Is(err, fleet.ErrNoNodes) {
 		hint = noNodesHint(err)
+	} else if code == exitSuperseded && w.table.Codec.HasStatus() {
+		hint = "a controller may have written the row's status since; `fold wait --bucket " + w.result.Bucket + "` waits until the nodes serve the row as it is now"
 	} else if hint == "" {
 		hint = "`fold top --bucket " + w.result.Bucket + "` shows the nodes"
 	}

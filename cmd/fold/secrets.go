@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -121,8 +122,8 @@ func (in *applyInput) checkKept(c *plan.Change) {
 // that marks the field, and the change would destroy the secret.
 func (in *applyInput) checkAsText(c *plan.Change) {
 	text := []byte(secret.Placeholder)
-	if in.asText[c.Row] && !in.force && bytes.Count(c.New.Bytes, text) > bytes.Count(c.Old.Bytes, text) {
-		in.addMistake(c.Row, errors.New(secret.Placeholder+" is in a field without debug_redact; "+
-			"use the schema that printed the row, or add --force to write it as text"))
+	if in.asText[c.Row] && bytes.Count(c.New.Bytes, text) > bytes.Count(c.Old.Bytes, text) {
+		in.refuse(c.Row, fmt.Errorf("%s is in a field without debug_redact; use the schema that printed the row; to be written as text, %w",
+			secret.Placeholder, errNeedsForce))
 	}
 }

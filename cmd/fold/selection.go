@@ -81,6 +81,14 @@ func (k *keyPrefix) selectTable(ctx context.Context, all *tables.Schema, t *tabl
 	return codecs{own: []*rowcodec.Table{t.Codec}}, nil
 }
 
+// setText sets k from the arguments of a verb that takes a prefix, but no table.
+func (k *keyPrefix) setText(args []string) (err error) {
+	if k.text, err = prefixArg(args); tableName.MatchString(k.text) {
+		k.noTable = cli.Usage("this command takes the beginning of NATS keys, such as route.acme., and not a table", "no key begins with %q", k.text)
+	}
+	return err
+}
+
 // checkFound returns an error if the argument is neither a table, nor the prefix of a key that takes was asked about.
 func (k *keyPrefix) checkFound() error {
 	if k.found {

@@ -180,21 +180,21 @@ func Example_writersStatus() {
 		return nil
 	}
 
-	errStale := errors.New("the row was deleted or changed")
+	errSkip := errors.New("nothing to write")
 	check := func(ctx context.Context, key routesv1fold.RouteKey, route *routesv1.Route) error {
 		if route == nil {
 			return nil
 		}
 		healthy := probe(ctx, route)
 		_, err := db.Tables.Route.Mutate(ctx, key, func(now *routesv1.Route, exists bool) (*routesv1.Route, error) {
-			if !exists || now.GetOrigin() != route.GetOrigin() {
-				return nil, errStale // write nothing
+			if !exists || now.GetOrigin() != route.GetOrigin() || now.GetHealthy() == healthy {
+				return nil, errSkip
 			}
 			now.Healthy = healthy
 			return now, nil
 		})
-		if errors.Is(err, errStale) {
-			return nil // that delete or change causes another call
+		if errors.Is(err, errSkip) {
+			return nil // a delete or a change causes another call
 		}
 		return err
 	}

@@ -72,6 +72,12 @@ groups:
       - record: fold:problem
         expr: fold_condition{alert="FoldImpaired"} == 1
         labels: {problem: FoldImpaired}
+      # A strict node is also uncounted while it starts and while NATS is down. This finds the one that only lacks its roster.
+      - record: fold:problem
+        expr: fold_condition{condition="uncounted"} == 1
+          and ignoring (condition, alert) fold_watch_up == 1
+          and ignoring (condition, alert, state) fold_state{state="live"} == 1
+        labels: {problem: FoldImpaired}
       - record: fold:problem
         expr: last_over_time(fold_ready[1d]) and on (namespace, job, instance) up == 0
         labels: {problem: FoldNodesMissing}
@@ -81,16 +87,21 @@ groups:
         expr: min by (namespace, job, bucket) (min_over_time(fold_fleet_nodes[4m]))
       - record: fold:scraped_nodes
         expr: count by (namespace, job, bucket) (last_over_time(fold_fleet_joined[4m]))
-      # Jobs share a fleet if each has only a part of the roster, and the parts add up to it.
+      - record: fold:own_roster_nodes
+        expr: max by (namespace, job, bucket) (fold_fleet_nodes) <= count by (namespace, job, bucket) (fold_fleet_joined == 1)
+      # Jobs share a fleet if each has only a part of the roster, and the parts add up to it. If each of them has had a whole
+      # roster of that size to itself, they are several fleets that have lost nodes.
       - record: fold:shared_roster_nodes
         expr: (fold:roster_nodes > fold:scraped_nodes)
           == on (namespace, bucket) group_left sum by (namespace, bucket) (fold:scraped_nodes < fold:roster_nodes)
-      # The roster has more nodes than its jobs scrape, or else a target that had a fold is down.
+          and on (namespace, bucket) (fold:roster_nodes > fold:scraped_nodes unless fold:roster_nodes == last_over_time(fold:own_roster_nodes[7d]))
+      # The roster has more nodes than its jobs scrape, or else a target that had a fold is down. A new job gets 4 min to
+      # show whether it is a part of another job's fleet.
       - record: fold:missing_nodes
         expr: (
             (fold:roster_nodes and last_over_time(fold:shared_roster_nodes[6h]))
               - on (namespace, bucket) group_left sum by (namespace, bucket) (fold:scraped_nodes and last_over_time(fold:shared_roster_nodes[6h]))
-            or fold:roster_nodes - fold:scraped_nodes
+            or (fold:roster_nodes - fold:scraped_nodes and fold:roster_nodes offset 4m)
           ) > 0
           or count by (namespace, job, bucket) (fold:problem{problem="FoldNodesMissing"} and on (namespace, job, instance) max_over_time(up[4m]) == 0)
 
@@ -131,7 +142,9 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldbehind
 
       - alert: FoldWatchDown
-        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldWatchDown"} and fold:problem offset 2m)
+        expr: count by (namespace, job, bucket, fold, problem) (
+            fold:problem{problem="FoldWatchDown"} and fold:problem offset 2m and ignoring (problem) max_over_time(fold_watch_up[2m]) == 0
+          )
         labels: {severity: critical}
         annotations:
           summary: Fold {{ $labels.fold }} receives no updates, on {{ $value }} of its nodes

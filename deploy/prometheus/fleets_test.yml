@@ -70,6 +70,61 @@ tests:
           - {labels: '{job="router"}', value: 1}
           - {labels: '{job="issuer"}', value: 1}
 
+  - name: two fleets of two lose a node each at 5m, and staging gets its node back at 20m
+    interval: 1m
+    input_series:
+      - {series: 'fold_fleet_joined{job="prod", instance="a"}', values: 1x30}
+      - {series: 'fold_fleet_nodes{job="prod", instance="a"}', values: 2x30}
+      - {series: 'fold_fleet_joined{job="prod", instance="b"}', values: 1x4 stale}
+      - {series: 'fold_fleet_joined{job="staging", instance="c"}', values: 1x30}
+      - {series: 'fold_fleet_nodes{job="staging", instance="c"}', values: 2x30}
+      - {series: 'fold_fleet_joined{job="staging", instance="d"}', values: 1x4 stale _x14 1x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="FoldNodesMissing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{job="prod"}', value: 1}
+          - {labels: '{job="staging"}', value: 1}
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="FoldNodesMissing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="prod"}', value: 1}
+
+  - name: a canary job takes the place of one node at 5m
+    interval: 1m
+    input_series:
+      - {series: 'fold_fleet_joined{job="router", instance="a"}', values: 1x20}
+      - {series: 'fold_fleet_nodes{job="router", instance="a"}', values: 2x20}
+      - {series: 'fold_fleet_joined{job="router", instance="b"}', values: 1x4 stale}
+      - {series: 'fold_fleet_joined{job="canary", instance="c"}', values: _x5 1x15}
+      - {series: 'fold_fleet_nodes{job="canary", instance="c"}', values: _x5 2x15}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{alertstate="firing"}[20m])
+        eval_time: 20m
+
+  - name: a rolling restart of NATS ends a node's watch twice, 2 min apart
+    interval: 30s
+    input_series:
+      - {series: 'fold_watch_up{instance="a"}', values: 1x3 0 1x2 0 1x10}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{alertstate="firing"}[8m])
+        eval_time: 8m
+
+  - name: a strict node pages if it has lost its roster, but not while it starts
+    interval: 1m
+    input_series:
+      - {series: 'fold_condition{job="lost", condition="uncounted"}', values: 1x5}
+      - {series: 'fold_watch_up{job="lost"}', values: 1x5}
+      - {series: 'fold_state{job="lost", state="live"}', values: 1x5}
+      - {series: 'fold_condition{job="starts", condition="uncounted"}', values: 1x5}
+      - {series: 'fold_watch_up{job="starts"}', values: 1x5}
+      - {series: 'fold_state{job="starts", state="live"}', values: 0x5}
+    promql_expr_test:
+      - expr: count by (alertname, job, condition) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="FoldImpaired", job="lost", condition="uncounted"}', value: 1}
+
   - name: a rolling restart keeps one host away for 8 min in all
     interval: 30s
     input_series:
@@ -111,7 +166,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="FoldBehind"}', value: 1}
 
-  - name: an apply that needs no --force pages nobody
+  - name: a change of 30% of a table pages nobody
     interval: 1m
     input_series:
       - {series: 'fold_mass_change_timestamp_seconds{job="apply", table="Route"}', values: 0 55x20}

@@ -55,7 +55,7 @@ func Open(ctx context.Context, c Config, o Options) (*Server, error) {
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("server: connect to NATS: %w", err)
+		return nil, fmt.Errorf("server: connect to NATS: %w", natsdial.ExplainLogin(err))
 	}
 	js, err := jetstream.New(nc)
 	var n *node.Node

@@ -57,7 +57,7 @@ func (p *program) serveVerb() *cobra.Command {
 			f.dataGiven, f.syncGiven, f.credGiven = c.Flags().Changed("data"), c.Flags().Changed("sync"), c.Flags().Changed("creds")
 			f.nats = cmp.Or(f.nats, p.env("NOVA_NATS"))
 			f.creds = cmp.Or(f.creds, p.env("NATS_CREDS"))
-			if err := f.validate(); err != nil {
+			if err := cmp.Or(checkIsPath("NATS_CREDS", f.creds), f.validate()); err != nil {
 				return err
 			}
 			return p.serve(c.Context(), f)

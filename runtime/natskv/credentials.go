@@ -12,6 +12,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
+
+	"github.com/typedfold/fold/internal/nats/natsdial"
 )
 
 // errCreds omits the cause, which could reveal the credentials.
@@ -41,8 +43,8 @@ func (o ConnectOptions) checkFiles() error {
 		return errors.New("an nkey seed is given in place of the path of its file")
 	}
 	for _, path := range []string{o.CredsFile, o.NKeyFile, o.CertFile, o.KeyFile, o.CAFile} {
-		if isContent(path) {
-			return errors.New("credentials, a key or a certificate are given in place of the path of their file")
+		if natsdial.IsContent(path) {
+			return natsdial.ErrContentAsPath
 		}
 		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 			continue
@@ -56,12 +58,6 @@ func (o ConnectOptions) checkFiles() error {
 		}
 	}
 	return nil
-}
-
-// isContent reports whether path is really what a file of credentials holds: PEM, PEM in base64, a JWT or an nkey seed.
-func isContent(path string) bool {
-	_, err := nkeys.FromSeed([]byte(strings.TrimSpace(path)))
-	return err == nil || strings.Contains(path, "-----BEGIN") || strings.HasPrefix(path, "LS0tLS1CRUdJT") || strings.HasPrefix(path, "eyJ0eXAi")
 }
 
 // splitCredentials separates the credentials from a list of URLs, so that the URLs are safe to pass on.
@@ -152,7 +148,7 @@ func redactURLs(list string) string {
 func (o ConnectOptions) String() string {
 	creds := "none"
 	switch {
-	case o.Creds != "" || isContent(o.CredsFile):
+	case o.Creds != "" || natsdial.IsContent(o.CredsFile):
 		creds = "***"
 	case o.CredsFile != "":
 		creds = "file " + o.CredsFile

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -60,7 +61,7 @@ func (n NATS) Run(ctx context.Context, f func(nc *nats.Conn, embedded, tmp strin
 	}
 	defer nc.Close()
 	if n.MustConnect && !nc.IsConnected() {
-		return fmt.Errorf("connect: %w", cmp.Or(nc.LastError(), nats.ErrNoServers))
+		return fmt.Errorf("connect: %w", natsdial.ExplainLogin(cmp.Or(nc.LastError(), nats.ErrNoServers)))
 	}
 	return f(nc, embedded, tmp)
 }

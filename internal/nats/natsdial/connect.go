@@ -24,7 +24,7 @@ func Connect(servers string, grace time.Duration, options ...nats.Option) (*nats
 		return nil, fmt.Errorf("%w: %v", err, why)
 	}
 	if err != nil {
-		return nil, explainLogin(err)
+		return nil, ExplainLogin(err)
 	}
 	l.nc.Store(nc)
 	close(l.created)
@@ -86,7 +86,7 @@ func (l *link) attemptFailed(next nats.ConnErrHandler) nats.ConnErrHandler {
 		if dial, ok := errors.AsType[dialError](err); ok {
 			err = dial.error
 		} else if !errors.Is(err, nats.ErrServerNotInPool) {
-			err = explainLogin(err)
+			err = ExplainLogin(err)
 			l.failures.handshakeFailed(err)
 		}
 		if next != nil && !errors.Is(err, errSkipped) {

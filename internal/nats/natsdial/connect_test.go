@@ -141,3 +141,15 @@ func TestASkippedAttemptIsNotReported(t *testing.T) {
 		})
 	}
 }
+
+func TestCredentialsInPlaceOfAPathAreNotPrinted(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	_, err = Connect("nats://"+listener.Addr().String(), 0, nats.UserCredentials("-----BEGIN USER NKEY SEED-----\nsecret"))
+	if err != ErrContentAsPath {
+		t.Error(err)
+	}
+}

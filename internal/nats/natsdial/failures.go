@@ -34,7 +34,7 @@ func WhyDown(nc *nats.Conn) string {
 	text := fmt.Sprintf("%v (%s)", nc.Status(), strings.Join(servers, ", "))
 	if err := nc.LastError(); err != nil {
 		if nc.IsReconnecting() { // otherwise the error may be from after the handshake
-			err = explainLogin(err)
+			err = ExplainLogin(err)
 		}
 		text += ": " + err.Error()
 	}

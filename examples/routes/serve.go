@@ -36,7 +36,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	grace := fs.Duration("grace", 10*time.Second, "how long a shutdown may take")
 	join := fs.Bool("join", false, "join the fleets of the buckets under the host's name, for fold wait and fold top")
 	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat; only another running node then removes it (default: until it is back)")
-	strict := fs.Bool("strict-readiness", false, "with --join, fail /readyz whenever fold wait could pass without this node")
+	strict := fs.Bool("strict-readiness", false, "with --join, fail /readyz and all requests whenever fold wait could pass without this node")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -69,6 +69,9 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			return err
 		}
 		defer func() { err = errors.Join(err, r.Close()) }()
+		if *strict {
+			r.RefuseWhileNotReady()
+		}
 		if *tunnels != "" || embedded != "" {
 			if err := r.FollowTunnels(ctx, nc, cmp.Or(*tunnels, tmp), opts...); err != nil {
 				return err

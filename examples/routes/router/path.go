@@ -34,8 +34,17 @@ func (r *Router) rule(host string, u *url.URL) (rule *tunnelsv1.Rule, ambiguous 
 	if prefix, whole := plainPrefix(sentPath(u)); !whole && hasOtherRule(prefix+"*") { // no rule has a segment "*"
 		return rule, true
 	}
-	loose := looseReading(u.Path)
-	return rule, loose != u.Path && hasOtherRule(loose)
+	leadsElsewhere := func(path string) bool {
+		loose := looseReading(path)
+		return loose != u.Path && hasOtherRule(loose)
+	}
+	if strings.Contains(u.RawPath, ";") { // some servers cut the parameters before they decode an escaped slash in them
+		cutFirst, _ := url.PathUnescape(parameters.ReplaceAllString(sentPath(u), ""))
+		if leadsElsewhere(cutFirst) {
+			return rule, true
+		}
+	}
+	return rule, leadsElsewhere(u.Path)
 }
 
 // looseReading returns a path as some servers read it: a backslash is a slash, and parameters and a last segment "." don't count.

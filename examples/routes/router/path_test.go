@@ -1,8 +1,10 @@
 package router
 
 import (
+	"fmt"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
@@ -48,10 +50,22 @@ func TestTheOriginGetsThePathAsItWasSent(t *testing.T) {
 	for _, path := range []string{
 		"/admin/%2e%2e/x", "/admin/..%2Fx", "/x/../admin/", "/x/../admin/%2e%2e/y", "/x/..;/admin", "/x%5C..%5Cadmin", "/admin/..",
 		"//admin", "/./admin", "/%2e/admin", "/%2Fadmin", "/admin%2Fx", "/admin%2fx|",
-		"/admin;x", "/.;/admin", "/%5Cadmin", "/admin%5Cx", "/exact/.", "/exact/%2e",
+		"/admin;x", "/;a%2Fb/admin", "/.;/admin", "/%5Cadmin", "/admin%5Cx", "/exact/.", "/exact/%2e",
 	} {
 		if code, got := get(r, "h", path); code != http.StatusBadRequest {
 			t.Errorf("%s: %d %q, want 400", path, code, got)
 		}
+	}
+}
+
+func TestTheOriginIsNotAskedForAnotherEncoding(t *testing.T) {
+	echo := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		fmt.Fprintf(w, "asked for %q", req.Header.Get("Accept-Encoding"))
+	}))
+	defer echo.Close()
+	e := newEdge(t)
+	e.put(&routesv1.Route{Tenant: "acme", Domain: "h", Origin: echo.URL, Enabled: true})
+	if _, got := get(e.router, "h", "/"); got != `asked for ""` {
+		t.Error(got)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"net/netip"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -49,13 +50,16 @@ type Router struct {
 	origins  *http.Transport
 	ops      *foldhttp.Server
 	draining atomic.Bool
+
+	readyChecks []func() error // of the routes, the rules and the tunnels
+	strict      bool
 }
 
 // Open returns a router of the fixed routes, with their store in dir.
 func Open(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger, opts ...fold.Option) (*Router, error) {
-	strict := func(c *fold.Config) { c.HTTP.Ready = nil } // not ready without NATS, unless the probe asks for ?stale=ok
+	needsNATS := func(c *fold.Config) { c.HTTP.Ready = nil } // not ready without NATS, unless the probe asks for ?stale=ok
 	var claims domainsv1fold.EdgeTables
-	opts = append(opts, fold.Logger(log), strict, fold.Resident(routesv1fold.RouteDesc),
+	opts = append(opts, fold.Logger(log), needsNATS, fold.Resident(routesv1fold.RouteDesc),
 		fold.Also(domainsv1fold.Edge, &claims), fold.Resident(domainsv1fold.DomainDesc))
 	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, opts...)
 	if err != nil {
@@ -64,6 +68,7 @@ func Open(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger, opts
 	r := newRouter(log)
 	r.fold, r.routes, r.ops, r.edge = db.Fold, db.Tables.Route.RouteTable, db.Handler(), db.Node
 	r.domains = &claims.Domain.DomainTable
+	r.readyChecks = append(r.readyChecks, db.Ready)
 	return r, nil
 }
 
@@ -87,6 +92,14 @@ func (r *Router) Ops() *foldhttp.Server { return r.ops }
 // Routes returns the route table.
 func (r *Router) Routes() routesv1fold.RouteTable { return r.routes }
 
+// RefuseWhileNotReady makes the router respond with 503 while its routes, rules or tunnels are not ready. A failing probe is
+// not enough to stop a revoked route, since open connections still bring requests. Call it before serving.
+func (r *Router) RefuseWhileNotReady() { r.strict = true }
+
+func (r *Router) ready() bool {
+	return !slices.ContainsFunc(r.readyChecks, func(check func() error) bool { return check() != nil })
+}
+
 // Drain makes /readyz fail, so that a load balancer stops sending before the listener closes.
 func (r *Router) Drain() { r.draining.Store(true) }
 
@@ -101,6 +114,11 @@ func (r *Router) Close() (err error) {
 // ServeHTTP responds with 404 if nothing matches, and with 503 for a service without tunnels or a disabled route.
 // It responds with 400 for a path that could reach another rule.
 func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	if r.strict && !r.ready() {
+		w.Header().Set("Connection", "close") // the client's next connection goes to another router
+		http.Error(w, "this router is not ready", http.StatusServiceUnavailable)
+		return
+	}
 	rule, ambiguous := r.rule(req.Host, req.URL)
 	if ambiguous {
 		http.Error(w, "this path is ambiguous", http.StatusBadRequest)
@@ -252,7 +270,8 @@ func newRouter(log *slog.Logger) *Router {
 // newTransport sets no limit on the time of a response. A request ends when its client gives up.
 func newTransport() *http.Transport {
 	t := http.DefaultTransport.(*http.Transport).Clone()
-	t.Proxy = nil // ignore proxy environment variables
+	t.Proxy = nil               // ignore proxy environment variables
+	t.DisableCompression = true // only the client asks for gzip, so a response keeps its length and its ETag
 	t.MaxIdleConns, t.MaxIdleConnsPerHost = 4096, 64
 	return t
 }

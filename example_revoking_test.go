@@ -17,7 +17,7 @@ func ExampleStrictReadiness() {
 	defer stop()
 
 	db, err := fold.Open(ctx, nc, dir, accessv1fold.Access,
-		fold.Join("", nil), // under the host's name
+		fold.Join("", nil), // under the host's name; give names if processes share a host
 		fold.StrictReadiness(),
 		fold.ForgetAfter(time.Minute), // so that a dead node does not fail every wait
 	)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -44,7 +45,7 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 		op := &kv.BatchOp{Kind: kv.BatchDelete, Key: w.key, Purge: w.purge}
 		switch {
 		case old == nil && w.purge && !w.ignoreNotFound:
-			return nil, "", failure("to erase the values of a row that was deleted, add --ignore-not-found", "the bucket has no row %s", w.label(w.key))
+			return nil, "", failure("check the key; to erase the values of a row that was deleted, add --ignore-not-found", "the bucket has no row %s", w.label(w.key))
 		case old == nil && w.purge && w.conditional():
 			return nil, "", failure("to purge it anyway, add --force", "a purge of %s could remove a row that a session has just written", w.label(w.key))
 		case old == nil && !w.ignoreNotFound:
@@ -53,6 +54,9 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 			return nil, "unchanged", nil
 		case w.conditional():
 			op.At = old.Version
+		}
+		if old == nil && w.wait { // the nodes would confirm the delete of a mistyped key too
+			fmt.Fprintf(w.Stderr, "fold: warning: the bucket has no row %s; unless it was deleted before, check its key\n", cli.Cell(w.label(w.key)))
 		}
 		if w.purge {
 			return op, "purged", nil

@@ -91,5 +91,8 @@ func TestRevokingGuide(t *testing.T) {
 
 	w.must(nil, b.Close())
 	w.hasKeyOnceReady(start("b", "right"), "/readyz", false)
-	w.expect(repeat, cli.ExitOK, "2 applied")
+	w.expect(repeat, cli.ExitOK, "2 applied", "warning: the bucket has no row Credential id=k1")
+	if top := w.expect("top --bucket access --json", cli.ExitOK); len(regexp.MustCompile(`"strict": ?true`).FindAllString(top, -1)) != 2 {
+		t.Errorf("fold top does not show two strict nodes:\n%s", top)
+	}
 }

@@ -43,6 +43,8 @@ type Node struct {
 	Version string            `json:"version,omitempty"`
 	// Heartbeat is when the node last wrote to the roster, by the server's clock. It is zero if the roster lacks the node.
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
+	// Strict is true if the node is in the roster with Member.Strict.
+	Strict bool `json:"strict,omitempty"`
 	// Missing is true if the node did not answer. The fields after Duplicate are then empty.
 	Missing bool `json:"missing,omitempty"`
 	// Duplicate is true if another process that answered has the same name, except during an overlapping restart.
@@ -95,7 +97,7 @@ func (n *Node) setRejection(key string, code fold.RejectCode, detail string) {
 }
 
 func (e entry) node() Node {
-	return Node{Name: e.Name, Labels: e.Labels, Version: e.Version, Heartbeat: e.written, instance: e.Instance}
+	return Node{Name: e.Name, Labels: e.Labels, Version: e.Version, Heartbeat: e.written, Strict: e.Strict, instance: e.Instance}
 }
 
 // identity returns what no other process that answers may share with n.
@@ -241,6 +243,9 @@ type round struct {
 	// unsettled counts the selected ones that are missing, or are behind and may answer again.
 	unsettled int
 	end       time.Time
+	// listed is the state of the roster that was read.
+	listed    kv.LogInfo
+	hasStrict bool
 }
 
 // round asks all nodes, and collects answers until each has given its last one or the time is up. The result is nil only if
@@ -255,8 +260,9 @@ func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selecto
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
 	now := time.Now()
-	r := &round{where: where, all: map[string]*Node{}, end: now.Add(max(minRound, roundShare*time.Duration(len(entries))))}
+	r := &round{where: where, all: map[string]*Node{}, end: now.Add(max(minRound, roundShare*time.Duration(len(entries)))), listed: info}
 	for _, e := range entries {
+		r.hasStrict = r.hasStrict || e.Strict
 		n := e.node()
 		n.Missing = true
 		if e.Instance == "" {
@@ -283,7 +289,7 @@ func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selecto
 		n := a.Node
 		if !a.Failed {
 			if listed := r.all[a.Instance]; listed != nil {
-				n.Heartbeat = listed.Heartbeat
+				n.Heartbeat, n.Strict = listed.Heartbeat, listed.Strict
 			}
 			n.instance, n.serving, n.Missing = a.Instance, a.Serving, false
 			n.haltedAt, n.overlaps, n.showsServed = a.HaltedAt, a.Overlaps, a.ShowsServed

@@ -9,7 +9,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // A leader that was replaced goes on answering reads for some seconds, with an old head. Sync rules that out by storing a
@@ -28,16 +30,20 @@ const (
 
 // confirmedEnd returns the log's state. It covers every write that was acknowledged before the call.
 func (o *origin) confirmedEnd(ctx context.Context) (kv.LogInfo, error) {
-	began := time.Now()
+	return confirmEnd(ctx, o.js, o.data, o.bucket, time.Now())
+}
+
+// confirmEnd returns the state of a bucket's log. It covers every write that was acknowledged before began.
+func confirmEnd(ctx context.Context, js jetstream.JetStream, log *natskv.Bucket, bucket string, began time.Time) (kv.LogInfo, error) {
 	followed := "" // the leader of the previous reading, if a majority had answered it
 	for {
 		// This waits for an election, and moves the connection away from a server that is cut off.
-		end, err := o.data.Info(ctx)
+		end, err := log.Info(ctx)
 		if err != nil {
 			return end, err
 		}
 		elapsed := time.Since(began)
-		info, err := o.streamInfo(ctx)
+		info, err := streamInfo(ctx, js, bucket)
 		leader := ""
 		if err == nil {
 			end.Created, end.ServerTime = info.Created, info.TimeStamp
@@ -54,19 +60,19 @@ func (o *origin) confirmedEnd(ctx context.Context) (kv.LogInfo, error) {
 			sleep(ctx, stepDownTime)
 		}
 		if ctx.Err() != nil && err != nil {
-			return end, fmt.Errorf("read the bucket's head: %w: %w", err, context.Cause(ctx))
+			return end, fmt.Errorf("read the head of bucket %q: %w: %w", bucket, err, context.Cause(ctx))
 		}
 		if ctx.Err() != nil {
-			return end, advised{fmt.Errorf("the bucket's primary has no contact with a majority of its replicas: %w", context.Cause(ctx)),
-				"`nats stream info KV_" + o.bucket + "` shows the replicas"}
+			return end, advised{fmt.Errorf("the primary of bucket %q has no contact with a majority of its replicas: %w", bucket, context.Cause(ctx)),
+				"`nats stream info KV_" + bucket + "` shows the replicas"}
 		}
 	}
 }
 
-func (o *origin) streamInfo(ctx context.Context) (*jetstream.StreamInfo, error) {
+func streamInfo(ctx context.Context, js jetstream.JetStream, bucket string) (*jetstream.StreamInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
 	defer cancel()
-	s, err := o.js.Stream(ctx, "KV_"+o.bucket)
+	s, err := js.Stream(ctx, "KV_"+bucket)
 	if err != nil {
 		return nil, err
 	}
@@ -102,4 +108,22 @@ func (w *waiter) readHead(ctx context.Context) (kv.LogInfo, error) {
 	w.head = &settle.Head{Log: end.Created.UnixNano(), Revision: end.Last, UnixNano: last.UnixNano}
 	w.report.Head, w.messages = end.Last, end.Messages
 	return end, err
+}
+
+// confirmRoster returns nil if a round has asked every strict node that joined before the wait began. A replaced leader of
+// the roster would lack the newest ones. A fleet without strict nodes does not pay for the check.
+func (w *waiter) confirmRoster(ctx context.Context, r *round) error {
+	isWhole := func() bool { return r.listed.Created.Equal(w.rosterEnd.Created) && r.listed.Last >= w.rosterEnd.Last }
+	if !r.hasStrict || isWhole() {
+		return nil
+	}
+	end, err := confirmEnd(ctx, w.js, w.roster.Bucket, side.Roster.Bucket(w.bucket), w.began)
+	if err != nil {
+		return err
+	}
+	w.rosterEnd = end
+	if !isWhole() {
+		return errAskAgain
+	}
+	return nil
 }

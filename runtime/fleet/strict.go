@@ -73,8 +73,10 @@ func (n *node) catchUp(ctx context.Context) bool {
 		}
 		at, _, err := n.stored()
 		s := n.fold.Status()
-		at.Settled, at.Watching, at.Unconfirmed = s.Settled, s.WatchUp, at.Unconfirmed || s.Unconfirmed > 0
-		if err == nil && settle.GivesLease(settle.Beat{Head: &head, Node: at}) {
+		again, _, errAgain := n.stored() // the commit that settled there may have missed updates
+		at.Settled, at.Watching = s.Settled, s.WatchUp
+		at.Unconfirmed = at.Unconfirmed || again.Unconfirmed || s.Unconfirmed > 0
+		if cmp.Or(err, errAgain) == nil && settle.GivesLease(settle.Beat{Head: &head, Node: at}) {
 			return true
 		}
 	}

@@ -1,12 +1,15 @@
 package fleet
 
 import (
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -123,5 +126,39 @@ func TestStrictEntryOfAKilledProcess(t *testing.T) {
 	wantUncounted(t, n)
 	if entries, _, err := w.roster.read(w.ctx); err != nil || len(entries) == 0 {
 		t.Errorf("the killed process has no entry: %v", err)
+	}
+}
+
+func TestWaitDoesNotTrustAReplacedLeaderOfAStrictRoster(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	c := natstest.NewCluster(t, 3)
+	w := worldOn(t, c.Servers[0], natskv.BucketConfig{Replicas: 3})
+	rev := w.put("key", "valid")
+	leaderOf := func(bucket string) int {
+		info, err := streamInfo(w.ctx, w.js, bucket)
+		return slices.IndexFunc(c.Servers, func(s *natstest.Server) bool { return err == nil && s.Server().Name() == info.Cluster.Leader })
+	}
+	leader := leaderOf("test")
+	w.url = c.Servers[leader].URL()
+	n := w.node("a", nodeConfig{alone: true})
+	w.joinStrictly(n, "a")
+	w.awaitReady(n)
+	w.eventually("one server leads the bucket and its roster", func() bool {
+		other := leaderOf(side.Roster.Bucket("test"))
+		if other >= 0 && other != leader {
+			_ = c.StepDown(side.Roster.Stream("test")) // the next look shows whether that has worked
+		}
+		return other == leader
+	})
+	cutOff, err := Open(w.ctx, w.connect(), "test")
+	check(t, err)
+	_, err = cutOff.Wait(w.ctx, rev)
+	check(t, err)
+
+	// The server still answers, and can't know whether a node has joined under another leader.
+	c.Isolate(t, leader)
+	if report, err := cutOff.Wait(within(t, 3*time.Second), rev); err == nil {
+		t.Errorf("the wait has passed with %v", report)
 	}
 }

@@ -235,6 +235,9 @@ type waiter struct {
 	where  []Selector
 	report *Report
 
+	began     time.Time
+	rosterEnd kv.LogInfo // zero until confirmRoster has read it
+
 	from     position     // of the bucket before the caller's writes
 	head     *settle.Head // nil for Wait
 	messages uint64       // in the log at the head
@@ -251,7 +254,10 @@ type waiter struct {
 }
 
 func (f *Fleet) newWaiter(where []Selector) *waiter {
-	return &waiter{Fleet: f, where: where, report: &Report{}, onWrites: map[string]protocol.Serving{}, older: olderNodes{complete: map[string]bool{}}}
+	return &waiter{
+		Fleet: f, where: where, report: &Report{}, began: time.Now(),
+		onWrites: map[string]protocol.Serving{}, older: olderNodes{complete: map[string]bool{}},
+	}
 }
 
 // run asks the nodes until the result is known.
@@ -287,14 +293,15 @@ func isFinal(err error) bool {
 		errors.Is(err, kv.ErrLogRewound) || errors.Is(err, side.ErrForeign)
 }
 
-// errAskAgain means that the nodes were asked about a write that has been superseded since.
+// errAskAgain means that the nodes were asked about a write that has been superseded since, or that the roster has moved on.
 var errAskAgain = errors.New("ask again")
 
 // ask runs one round, and reports whether that ends the wait.
 func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err error) {
 	var nodes []Node
+	r := &round{}
 	if w.head != nil || len(w.writes) > 0 {
-		r, err := w.survey(ctx, in)
+		r, err = w.survey(ctx, in)
 		if r == nil || err != nil && !first { // keep the report of a whole round
 			return false, err
 		}
@@ -318,7 +325,8 @@ func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err e
 	}
 	switch answer := protocol.FleetServes(seen); {
 	case answer == protocol.FleetYes:
-		return true, nil
+		err = w.confirmRoster(ctx, r)
+		return err == nil, err
 	case answer == protocol.FleetOtherLog:
 		return true, errOtherLog
 	case answer == protocol.FleetSuperseded:

@@ -284,7 +284,7 @@ func TestWaitAllDoesNotTrustAReplacedLeader(t *testing.T) {
 	w.node("a", nodeConfig{})
 	last := w.put("a", "1")
 	w.expectOf(w.WaitAll, nil, "1 applied")
-	info, err := w.streamInfo(w.ctx)
+	info, err := streamInfo(w.ctx, w.js, "test")
 	check(t, err)
 	if info.State.LastSeq != last.Seq() {
 		t.Errorf("the wait has written to the bucket, which ends at %d", info.State.LastSeq)

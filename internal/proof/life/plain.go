@@ -3,6 +3,7 @@ package life
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -34,8 +35,17 @@ func (w *world) write(ctx context.Context, row record.Row) error {
 		row.Stamp = cmp.Or(row.Stamp, w.stamp())
 		msg.Data = fmt.Appendf(nil, `{"stamp":%q}`, row.Stamp)
 	}
+	options := []jetstream.PublishOpt{jetstream.WithRetryAttempts(0)}
+	// A paused server can pass on a write long after it has timed out. A bad value must not come back after its correction.
+	if row.Key == record.BadKey || row.Key == record.FragileKey {
+		last, err := w.lastRevision(ctx, row.Key)
+		if err != nil {
+			return err
+		}
+		options = append(options, jetstream.WithExpectLastSequencePerSubject(last))
+	}
 	call := record.Record{Kind: record.PlainWrite, Start: time.Now()}
-	ack, err := w.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
+	ack, err := w.js.PublishMsg(ctx, msg, options...)
 	call.Finish(err)
 	if err == nil {
 		row.Rev = ack.Sequence
@@ -43,6 +53,21 @@ func (w *world) write(ctx context.Context, row record.Row) error {
 	call.Wrote = []record.Row{row}
 	w.records.Add(call)
 	return err
+}
+
+// lastRevision returns the revision of a key's last message, or 0 if it has none.
+func (w *world) lastRevision(ctx context.Context, key string) (uint64, error) {
+	stream, err := w.js.Stream(ctx, "KV_"+record.Edge)
+	if err != nil {
+		return 0, err
+	}
+	last, err := stream.GetLastMsgForSubject(ctx, subject(key))
+	if errors.Is(err, jetstream.ErrMsgNotFound) {
+		return 0, nil
+	} else if err != nil {
+		return 0, err
+	}
+	return last.Sequence, nil
 }
 
 // insist repeats a write until it is acknowledged.

@@ -40,7 +40,7 @@ func (n *node) keepCampaigning(ctx context.Context) {
 }
 
 func (n *node) campaignOnce(ctx context.Context, call record.Record) (*leader, error) {
-	term, err := n.control.Campaign(ctx, leaderTTL)
+	term, err := n.control.Node.Campaign(ctx, leaderTTL)
 	if err != nil {
 		return nil, err
 	}

@@ -49,7 +49,7 @@ func (n *node) visit(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	session, err := n.tunnels.OpenSession(r.Context(), record.SessionTTL, nil)
+	session, err := n.tunnels.Node.OpenSession(r.Context(), record.SessionTTL, nil)
 	if err != nil {
 		return nil, err
 	}

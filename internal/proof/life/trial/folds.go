@@ -16,6 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/proof/life/record"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 type edge = fold.DB[lifev1fold.EdgeTables]
@@ -118,25 +119,14 @@ func (t *trial) openLate(g gate) {
 	close(g.open)
 }
 
-// wire dials connections that lose all that they send, once silent is set.
-type wire struct{ silent atomic.Bool }
-
-func (w *wire) Dial(network, address string) (net.Conn, error) {
-	conn, err := net.Dial(network, address)
-	if err != nil {
-		return nil, err
-	}
-	return wireConn{conn, w}, nil
-}
-
-type wireConn struct {
-	net.Conn
-	wire *wire
-}
-
-func (c wireConn) Write(p []byte) (int, error) {
-	if c.wire.silent.Load() {
-		return len(p), nil
-	}
-	return c.Conn.Write(p)
+// silenceable returns an option for a connection that loses all that it sends, once silence was called.
+func silenceable() (_ nats.Option, silence func()) {
+	var silent atomic.Bool
+	dialer := &natstest.Dialer{Write: func(c net.Conn, p []byte) (int, error) {
+		if silent.Load() {
+			return len(p), nil
+		}
+		return c.Write(p)
+	}}
+	return nats.SetCustomDialer(dialer), func() { silent.Store(true) }
 }

@@ -7,8 +7,6 @@ import (
 	"os/exec"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/proof/life/record"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
@@ -17,13 +15,14 @@ import (
 // forgetStrictNode lets a wait pass without a node that has fallen silent. The node is forgotten before its watch reports that.
 func forgetStrictNode(t *trial) {
 	t.put("key", "valid")
-	link, held, soon := new(wire), newGate("revoked"), fold.ForgetAfter(time.Second)
+	link, silence := silenceable()
+	held, soon := newGate("revoked"), fold.ForgetAfter(time.Second)
 	t.open("other", fold.Join("other", nil), soon)
-	db := open(t, t.connect(nats.SetCustomDialer(link)), "silent", lifev1fold.Edge,
+	db := open(t, t.connect(link), "silent", lifev1fold.Edge,
 		fold.Join("silent", nil), soon, fold.StrictReadiness(), stopAt(held))
 	t.until("the node to be ready", func() bool { return isReady(db) })
 
-	link.silent.Store(true)
+	silence()
 	t.put("key", "revoked")
 	wait := exec.CommandContext(t.ctx, t.Fold, "wait", "--no-context", "--server", t.Server, "--bucket", record.Edge, "--timeout", "1m")
 	wait.Env = []string{} // no NATS_ variables

@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/proof/life/record"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
@@ -78,11 +76,11 @@ func stopSlowLeader(t *trial) {
 
 // silenceLeader loses all that the leader of a named election sends.
 func silenceLeader(t *trial) {
-	var w wire
-	db := open(t, t.connect(nats.SetCustomDialer(&w)), "leader", lifev1fold.Edge)
+	link, silence := silenceable()
+	db := open(t, t.connect(link), "leader", lifev1fold.Edge)
 	work := receive(t, "a leader", t.campaign(elect, db, shortTTL).won)
 	standby := t.standBy(elect, "standby", shortTTL)
-	w.silent.Store(true)
+	silence()
 	receive(t, "the next leader", standby.won)
 	const lateTimer = 100 * time.Millisecond
 	t.saw(record.WhenAnotherWins, "ended: %t", t.within(lateTimer, func() bool { return work.Err() != nil }))
@@ -113,11 +111,11 @@ func electBehind(t *trial) {
 func silenceOwner(t *trial) {
 	name := &lifev1.Tunnel{Process: record.Name, Id: "0"}
 	rival := open(t, t.connect(), "rival", lifev1fold.Registry, fold.CreateBucket(fold.BucketConfig{}))
-	session, err := rival.OpenSession(t.ctx, patience, nil)
+	session, err := rival.Node.OpenSession(t.ctx, patience, nil)
 	t.must(err)
 
-	var w wire
-	owner := open(t, t.connect(nats.SetCustomDialer(&w)), "owner", lifev1fold.Registry)
+	link, silence := silenceable()
+	owner := open(t, t.connect(link), "owner", lifev1fold.Registry)
 	holds := make(chan context.Context, 1)
 	_, err = owner.StartSession(shortTTL, func(ctx context.Context, s *fold.Session) error {
 		_, err := owner.With(s).Tunnel.Create(ctx, name)
@@ -128,7 +126,7 @@ func silenceOwner(t *trial) {
 	})
 	t.must(err)
 	hold := receive(t, "an owner", holds)
-	w.silent.Store(true)
+	silence()
 	t.until("the rival to get the name", func() bool {
 		_, err := rival.With(session).Tunnel.Create(t.ctx, name)
 		return err == nil

@@ -169,7 +169,7 @@ mutants: ## Check that the models catch each of their mutations
 
 # The test binary runs by itself, so that its sum is the last line.
 .PHONY: dst
-dst: dst-binary ## Play all fault schedules, with their counts; make test plays one in twenty
+dst: dst-binary ## Play all fault schedules, with their counts; make test plays one in 19
 	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout $(TIMEOUT) -every 1
 
 .PHONY: dst-deep
@@ -177,9 +177,11 @@ dst-deep: dst-binary ## The same with every pair of faults in every combination,
 	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout 8h -every 1 -deep
 
 .PHONY: random-deep
-random-deep: testtools ## Run many more random schedules and kills of exporting nodes than make test does
+random-deep: testtools ## Run many more random schedules, kills, nodes and owned rows than make test does
 	$(GO) test -timeout $(TIMEOUT) -run '^TestRandomSchedules$$' ./runtime -fold.schedules 1000
 	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledAtAnyMoment$$' ./runtime/artifact/rounds -fold.kills 400
+	$(GO) test -timeout $(TIMEOUT) -run '^TestManyNodesCauseOneExportAndTakeTurns$$' . -fold.nodes 1000
+	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledOwner$$' ./internal/proof/owners -fold.rows 10000
 
 .PHONY: dst-binary
 dst-binary: ## Compile the fault schedules

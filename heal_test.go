@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha512"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"log/slog"
@@ -296,6 +297,8 @@ func TestNewNodeWaitsForAFailingStoreAndADamagedArtifact(t *testing.T) {
 	p.wantRows(p.node(t.TempDir()), peerRows, 0)
 }
 
+var askingNodes = flag.Int("fold.nodes", 200, "how many nodes TestManyNodesCauseOneExportAndTakeTurns has")
+
 func TestManyNodesCauseOneExportAndTakeTurns(t *testing.T) {
 	p := parallelPeers(t)
 	first := p.first(t.TempDir())
@@ -319,7 +322,7 @@ func TestManyNodesCauseOneExportAndTakeTurns(t *testing.T) {
 		}
 		return func() { running.Add(-1) }
 	}}
-	ctx, errs := bounded(t), make([]error, 200)
+	ctx, errs := bounded(t), make([]error, *askingNodes)
 	sources := make([]*heal.Source, len(errs))
 	var wg sync.WaitGroup
 	for i := range sources {

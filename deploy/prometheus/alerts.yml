@@ -142,9 +142,8 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldbehind
 
       - alert: FoldWatchDown
-        expr: count by (namespace, job, bucket, fold, problem) (
-            fold:problem{problem="FoldWatchDown"} and fold:problem offset 2m and ignoring (problem) max_over_time(fold_watch_up[2m]) == 0
-          )
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldWatchDown"} and fold:problem offset 2m
+          and ignoring (problem) max_over_time(fold_watch_up[2m]) == 0)
         labels: {severity: critical}
         annotations:
           summary: Fold {{ $labels.fold }} receives no updates, on {{ $value }} of its nodes

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strings"
 	"sync"
@@ -26,8 +27,9 @@ func stories() []*story {
 	return slices.Concat(slipstreamStories, ownStories, moreStories, expiryStories)
 }
 
-// thinnest is the sample that still has every kind of fault of each story.
-const thinnest = 20
+// thinnest is the sample that still meets every kind of fault, and each store fault at a first commit. It is a prime, so that it
+// does not fall in step with the kinds of faults, which take turns.
+const thinnest = 19
 
 // maxRuns is how often a schedule may have to start its fold.
 const maxRuns = 20
@@ -150,7 +152,8 @@ func (u unit) playAll(t *testing.T, dir string) {
 	if !counted.add(t, w, err) {
 		return
 	}
-	wrong, n := 0, len(u.String()) // so that units begin at different ones
+	n := int(crc32.ChecksumIEEE([]byte(t.Name()))) % *every // so that units begin at different ones
+	wrong := 0
 	for s := range u.faulty(w) {
 		if n++; n%*every != 0 {
 			continue
@@ -169,6 +172,8 @@ type counter struct {
 	mu    sync.Mutex
 	n     map[string]*counts
 	began bool
+	// atFirstCommit has the kinds of store faults that were played alone at a story's first commit.
+	atFirstCommit map[string]bool
 }
 
 type counts struct {
@@ -179,7 +184,9 @@ type counts struct {
 
 var counted counter
 
-func (c *counter) begin() { c.n, c.began = map[string]*counts{}, true }
+func (c *counter) begin() {
+	c.n, c.began, c.atFirstCommit = map[string]*counts{}, true, map[string]bool{}
+}
 
 // add counts a schedule, and reports whether it was right.
 func (c *counter) add(t *testing.T, w *world, err error) bool {
@@ -204,6 +211,9 @@ func (c *counter) add(t *testing.T, w *world, err error) bool {
 	}
 	if w.bent && w.story.tables == 0 { // the others have stricter checks, and would dilute the bounds
 		n.lie(w.atLog.kind, &w.tally)
+	}
+	if faults := w.schedule.faults; len(faults) == 1 && faults[0].at == 1 && w.atLog == nil {
+		c.atFirstCommit[faults[0].kind] = true
 	}
 	if !w.plain() {
 		n.faulty++
@@ -247,6 +257,11 @@ func (c *counter) check(t *testing.T) {
 		for _, kind := range slices.Concat(storeFaultKinds, logFaultKinds) {
 			if hits[kind] == 0 {
 				t.Errorf("no schedule met the fault %q", kind)
+			}
+		}
+		for _, kind := range storeFaultKinds {
+			if !c.atFirstCommit[kind] {
+				t.Errorf("no schedule had the fault %q at its first commit", kind)
 			}
 		}
 		for kind, l := range c.lies() {

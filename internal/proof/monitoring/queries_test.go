@@ -92,7 +92,8 @@ func (q query) missing(scrape string) (names []string) {
 
 func TestQueriesKeepEnvironmentsApart(t *testing.T) {
 	// The annotation selects one job by a matcher, and the rules for a shared fleet add up its jobs.
-	exceptions := strings.NewReplacer(`printf "count by (instance)`, "", "on (namespace, bucket) group_left sum by (namespace, bucket)", "")
+	exceptions := strings.NewReplacer(`printf "count by (instance)`, "", "on (namespace, bucket) group_left sum by (namespace, bucket)", "",
+		"on (namespace, bucket) (fold:roster_nodes > fold:scraped_nodes", "")
 	for _, file := range []string{"deploy/prometheus/alerts.yml", "deploy/grafana/fold.json"} {
 		for _, m := range matches(`\b(?:by|on) \((.*?)\)`, exceptions.Replace(read(t, file))) {
 			if !strings.HasPrefix(m[1], "namespace, job") {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -41,14 +42,14 @@ func openBucket(t *testing.T, url, name string, cfg natskv.BucketConfig, options
 	return must(natskv.Open(bounded(t), must(jetstream.New(nc)), name, cfg))
 }
 
-const (
-	childURL  = "OWNER_OF_ROWS_AT"
-	childRows = 2_000
-)
+const childURL = "OWNER_OF_ROWS_AT"
+
+var ownedRows = flag.Int("fold.rows", 2_000, "how many rows the owner in TestKilledOwner has")
 
 // A process is the only owner and the first cleaner. Its rows survive an outage of NATS, and go after it is killed.
 func TestKilledOwner(t *testing.T) {
 	testkit.Long(t)
+	childRows := *ownedRows
 	if url := os.Getenv(childURL); url != "" {
 		startNode(t, openBucket(t, url, "tunnels", natskv.BucketConfig{})).own("a", childRows, sessionTTL)
 		fmt.Println("registered")
@@ -57,7 +58,7 @@ func TestKilledOwner(t *testing.T) {
 	}
 	t.Parallel()
 	server := natstest.New(t)
-	child := exec.CommandContext(bounded(t), os.Args[0], "-test.run=^TestKilledOwner$")
+	child := exec.CommandContext(bounded(t), os.Args[0], "-test.run=^TestKilledOwner$", fmt.Sprint("-fold.rows=", childRows))
 	child.Env = append(os.Environ(), childURL+"="+server.URL())
 	must(child.StdinPipe())
 	out := bufio.NewScanner(must(child.StdoutPipe()))
@@ -68,19 +69,19 @@ func TestKilledOwner(t *testing.T) {
 	}
 	b := openBucket(t, server.URL(), "tunnels", natskv.BucketConfig{})
 	reader := startNode(t, b)
-	check(t, reader.WaitApplied(bounded(t), fold.Seq(childRows)))
+	check(t, reader.WaitApplied(bounded(t), fold.Seq(uint64(childRows))))
 
 	server.Stop()
 	<-time.After(sessionTTL + time.Second)
 	check(t, server.Restart())
 	<-time.After(sessionTTL + 2*time.Second)
-	if last := must(b.Info(bounded(t))).Last; last != childRows || reader.rows() != childRows {
+	if last := must(b.Info(bounded(t))).Last; last != uint64(childRows) || reader.rows() != childRows {
 		t.Fatalf("after an outage the bucket is at revision %d, with %d rows", last, reader.rows())
 	}
 
 	check(t, child.Process.Kill())
 	killed := time.Now()
-	check(t, reader.WaitApplied(bounded(t), fold.Seq(2*childRows)))
+	check(t, reader.WaitApplied(bounded(t), fold.Seq(2*uint64(childRows))))
 	t.Logf("%d rows were gone %v after the kill; the TTL is %v", childRows, time.Since(killed), sessionTTL)
 	if n := reader.rows(); n != 0 {
 		t.Fatalf("%d rows are left", n)

@@ -90,7 +90,7 @@ func (db DB[T]) StartSession(ttl time.Duration, register func(context.Context, *
 //
 // OpenSession fails if no table has an owner, or if the bucket is fenced or evicts rows.
 //
-// It is for advanced use. Prefer StartSession, which also starts while NATS is down.
+// Deprecated: Use [DB.StartSession], which also starts while NATS is down.
 func (db DB[T]) OpenSession(ctx context.Context, ttl time.Duration, restore func(context.Context, *Session) error) (*Session, error) {
 	return db.Node.OpenSession(ctx, ttl, restore)
 }
@@ -102,18 +102,17 @@ func (db DB[T]) OpenSession(ctx context.Context, ttl time.Duration, restore func
 // work must return when its context ends. That happens when the term is lost, when ctx ends, and at Close. If work returns nil earlier,
 // the process stays the leader. If it fails, Lead logs the error, resigns, and campaigns again after ttl.
 //
-// Lead returns only with an error of [DB.Campaign], such as that of ctx.
+// The node first reads all that earlier leaders wrote. The first election on a bucket that was never fenced takes six seconds more.
+//
+// Lead goes on through outages. It fails when ctx ends, when the node stops, for a denied permission, and in a hook.
+// It also fails if the bucket can't be fenced or has owned rows.
 func (db DB[T]) Lead(ctx context.Context, ttl time.Duration, work func(context.Context, *Term) error) error {
 	return db.Node.Lead(ctx, ttl, work)
 }
 
-// Campaign waits until this process wins one term; [DB.Lead] does so repeatedly. The node then reads all that earlier leaders wrote.
-// The first election on a bucket that was never fenced takes six seconds more.
+// Campaign waits until this process wins one term. [DB.Lead] does so repeatedly, and has the same errors.
 //
-// Campaign goes on through outages. It fails when ctx ends, when the node stops, for a denied permission, and in a hook.
-// It also fails if the bucket can't be fenced or has owned rows.
-//
-// It is for advanced use. Prefer Elect, or Lead if the writes must be fenced.
+// Deprecated: Use [DB.Elect], or [DB.Lead] if the writes must be fenced.
 func (db DB[T]) Campaign(ctx context.Context, ttl time.Duration) (*Term, error) {
 	return db.Node.Campaign(ctx, ttl)
 }

@@ -214,7 +214,7 @@ func TestUnfitNodeSeesTheLeader(t *testing.T) {
 func TestCampaignIsShownUntilItsTermEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := foldtest.Start(t, tunnelsv1fold.Policy)
-		term, err := p.Campaign(t.Context(), ttl)
+		term, err := p.Node.Campaign(t.Context(), ttl)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -231,9 +231,9 @@ func TestSpellingOfOtherKeyShapes(t *testing.T) {
 
 func TestSpellingOfOwnedNames(t *testing.T) {
 	withKeyWorld(t, func(t *testing.T, w *keyWorld) {
-		first, err := w.OpenSession(w.ctx, 10*time.Second, nil)
+		first, err := w.Node.OpenSession(w.ctx, 10*time.Second, nil)
 		w.must(nil, err)
-		second, err := w.OpenSession(w.ctx, 10*time.Second, nil)
+		second, err := w.Node.OpenSession(w.ctx, 10*time.Second, nil)
 		w.must(nil, err)
 		w.must(w.With(first).Site.Create(w.ctx, siteAt(shopUpper, "")))
 		if _, err := w.With(second).Site.Create(w.ctx, siteAt(shopUmlaut, "")); !errors.Is(err, fold.ErrTaken) {

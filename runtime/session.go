@@ -181,10 +181,11 @@ func (s *Session) registerWith(register func(context.Context, *Session) error, r
 	}
 }
 
-// Context returns a context that ends when the session may be lost. That is nine tenths of the TTL after the last acknowledged
-// heartbeat was sent, so before another node can end the session and free its rows. It also ends on finding that a row which the
-// session wrote with Create was deleted or taken over, or that the bucket is gone. It ends after nine tenths of such a row's
-// own TTL too. Its cause matches [ErrSessionNotHeld] or [ErrSessionClosed].
+// Context returns a context that ends when the session may be lost. Without NATS, it ends a tenth of the TTL before another
+// node can end the session and free its rows. With a TTL of 10 s, that is 9 s after the last heartbeat that NATS acknowledged.
+//
+// It also ends if the bucket is gone, and if a row that the session wrote with Create was deleted or taken over. If such a row
+// has a TTL of its own, the context ends a tenth of that TTL before the row expires. Its cause matches [ErrSessionNotHeld] or [ErrSessionClosed].
 //
 // While the session is not held, the context has ended already. Each call checks the clock, so that is also true right after a
 // pause of the process. Once the session is held again there is a new context. Another session may have got a row

@@ -62,7 +62,7 @@ After an interruption, run the same command again.`, 0, &f.json, func(ctx contex
 	flags.BoolVar(&f.force, "force", false, "allow a large change, a prune despite empty or skipped files, invalid $raw values, duplicates in an undo, and losing a TTL of never")
 	flags.StringVar(&f.undo, "undo", "", "before writing, save a `file` that undoes the change when it is applied")
 	flags.BoolVar(&f.wait, "wait", false, "wait until every node serves the rows, also if none has changed; for 30s, or until a --timeout that you give")
-	flags.DurationVar(&f.waitTimeout, "wait-timeout", 30*time.Second, "time limit for the wait alone, unless --timeout is given in its place")
+	flags.DurationVar(&f.waitTimeout, "wait-timeout", 30*time.Second, "time limit for the wait alone; its default does not apply if --timeout is given")
 	flags.StringArrayVar(&f.where, "where", nil, "wait only for the nodes with this `label=value`; may be given more than once")
 	addSecretsFlag(c, &f.showSecrets)
 	addTokenFlag(c, &f.token)

@@ -72,7 +72,7 @@ func (f *fleetFlags) with(ctx context.Context, p *program, timeout time.Duration
 }
 
 func (p *program) fleetVerb() *cobra.Command {
-	c := &cobra.Command{Use: "fleet", Short: "Create a bucket's roster, or forget nodes that are gone", Args: cobra.NoArgs}
+	c := &cobra.Command{Use: "fleet", Short: "Forget nodes that are gone", Args: cobra.NoArgs}
 	c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
 	addGroup(c, "Commands", p.forgetVerb())
 	addGroup(c, "Advanced", p.createRosterVerb())

@@ -198,7 +198,7 @@ var examples = map[string][]string{
 	},
 	"fold repair": {
 		"# For a node of fold.Open, which uses the mode continue",
-		"fold repair --explain /var/lib/edge --mode continue",
+		"fold repair /var/lib/edge --explain --mode continue",
 	},
 	"fold export": {
 		"fold export /var/lib/edge --to /backup/edge",

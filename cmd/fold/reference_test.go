@@ -15,10 +15,15 @@ var updateReference = flag.Bool("update-reference", false, "write the list of co
 // commandTables returns a table of the commands in each group of the help.
 func commandTables() string {
 	var b strings.Builder
+	var advanced []*cobra.Command
 	var addRows func(*cobra.Command)
 	addRows = func(c *cobra.Command) {
 		for _, verb := range c.Commands() {
-			addRows(verb)
+			if verb.GroupID == "Advanced" {
+				advanced = append(advanced, verb)
+			} else {
+				addRows(verb)
+			}
 		}
 		if c.HasSubCommands() {
 			return
@@ -37,6 +42,9 @@ func commandTables() string {
 				addRows(verb)
 			}
 		}
+	}
+	for _, verb := range advanced { // the last table is that of the advanced commands
+		addRows(verb)
 	}
 	return b.String()
 }

@@ -33,7 +33,7 @@ simulate its repair without changing the store or the bucket.
 
 Pass the repair options that the fold runs with. The exit code is 0 if the fold would continue, 1 if it would
 refuse or the check failed, 2 for a usage error, and 3 if the server is unreachable.`,
-		Args: cli.Args(0, 1, "fold repair --explain DIR"),
+		Args: cli.Args(0, 1, "fold repair DIR --explain"),
 		RunE: func(c *cobra.Command, args []string) error {
 			p.JSON = f.json
 			if len(args) == 1 {

@@ -58,7 +58,7 @@ func TestRevokingGuide(t *testing.T) {
 	t.Parallel()
 	srv := natstest.New(t, natstest.Options{Tune: func(o *server.Options) { o.Username, o.Password = "app", "right" }})
 	w := &rowWorld{t: t, env: map[string]string{
-		"NATS_URL": "nats://app:right@" + srv.Addr(), "FOLD_SCHEMA": "../../internal/testkit/foldtest/proto/access",
+		"NATS_URL": "nats://app:right@" + srv.Addr(), "FOLD_SCHEMA": "testdata/revoking",
 	}}
 	guide, err := os.ReadFile("../../docs/guides/revoking.md")
 	w.must(guide, err)

@@ -32,6 +32,7 @@ func TestATableAndItsFieldsSelectTheRowsOfAStore(t *testing.T) {
 	expect("rows DIR Rout", cli.ExitUsage, "did you mean Route")
 	expect("rows DIR Settings", cli.ExitUsage, "the store has no table")
 	expect("rows DIR other.v1.Route", cli.ExitUsage, "no table")
+	holdsAll(t, run(t, env, "rows", path, "settings").err, `no NATS key in the store begins with "settings"`)
 	expect("repair --explain DIR", cli.ExitOK, "resume")
 
 	w.remove(t, "route.t.foo", "route.t.foobar")

@@ -13,7 +13,7 @@ import (
 func TestPolicyOfMoreRulesThanABatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := foldtest.Open(t, tunnelsv1fold.Policy)
-		term, err := db.Campaign(t.Context(), 10*time.Second)
+		term, err := db.Node.Campaign(t.Context(), 10*time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -173,7 +173,7 @@ func TestFaultsAfterThePlan(t *testing.T) {
 func TestRowsOfSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := foldtest.Open(t, tunnelsv1fold.Tunnels)
-		s := get(db.OpenSession(t.Context(), 10*time.Second, nil))(t)
+		s := get(db.Node.OpenSession(t.Context(), 10*time.Second, nil))(t)
 		rows := []*tunnelsv1.Tunnel{{Service: "web", Node: "n"}}
 		get(db.With(s).Tunnel.Put(t.Context(), rows[0]))(t)
 		if p := get(db.Tables.Tunnel.Plan(t.Context(), nil, tunnelsv1fold.TunnelAll()))(t); p.Deleted != 0 || p.Owned != 1 {

@@ -1,5 +1,7 @@
 package owners
 
+//lint:file-ignore SA1019 OpenSession and Campaign are deprecated, and must keep working.
+
 import (
 	"context"
 	"errors"

@@ -41,8 +41,11 @@ func TestImports(t *testing.T) {
 		},
 		{"a node uses only the root package and generated code", "./node", "Imports", []string{".", records, generated, generated + "/lifev1fold", nextRelease}},
 		{
-			"so does a trial, apart from the schemas of a rollout", "./trial", "Imports",
-			[]string{".", records, "./internal/proof/life/release", generated, generated + "/lifev1fold", strings.TrimSuffix(nextRelease, "/lifev2fold"), nextRelease},
+			"so does a trial, apart from the schemas of a rollout and the faulty dialer", "./trial", "Imports",
+			[]string{
+				".", records, "./internal/proof/life/release", generated, generated + "/lifev1fold",
+				strings.TrimSuffix(nextRelease, "/lifev2fold"), nextRelease, "./internal/testkit/natstest",
+			},
 		},
 	} {
 		if got := ownPackages(t, rule.dir, rule.field); !slices.Equal(got, rule.want) {

@@ -46,7 +46,7 @@ test-others: ## Run the other half of make test, with JOBS (4) packages at once 
 
 .PHONY: quick
 quick: ## Run the fast tests: no server processes, clusters or long searches
-	$(GO) test -short ./...
+	$(TEST) -short -p $(JOBS) -parallel $(JOBS) $$($(GO) list ./cmd/fold . ./runtime ./...)
 
 .PHONY: servers
 servers: newest-client ## Run the TestServers tests on every minor version of nats-server; NATS_VERSIONS=2.12.4 for others

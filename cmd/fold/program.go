@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"regexp"
 	"syscall"
 	"time"
 
@@ -78,6 +79,11 @@ func isUnreachable(err error) bool {
 	return false
 }
 
+var loginInURL = regexp.MustCompile(`\b(nats|tls|wss?)://[^\s/"]+@`)
+
+// hideLogins removes the credentials from a server's URL that was given in place of another argument.
+func hideLogins(text string) string { return loginInURL.ReplaceAllString(text, "$1://***@") }
+
 // fail prints an error and returns its exit code.
 func (p *program) fail(_ *cobra.Command, err error) int {
 	switch {
@@ -98,7 +104,7 @@ func (p *program) fail(_ *cobra.Command, err error) int {
 	if errors.Is(err, kv.ErrOutcomeUnknown) {
 		outcome = "unknown"
 	}
-	text := p.directAll(err.Error())
+	text, hint := hideLogins(p.directAll(err.Error())), hideLogins(hint)
 	p.PrintError(struct {
 		Error   string `json:"error"`
 		Hint    string `json:"hint,omitempty"`

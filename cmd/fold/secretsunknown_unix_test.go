@@ -40,6 +40,7 @@ func TestSecretsInFlagsAreNotPrinted(t *testing.T) {
 	for _, flag := range []string{"-token=", "---token=", "--password=", "--creds=-----BEGIN", "--nkey=-----BEGIN", "--tlscert=c --tlskey=-----BEGIN"} {
 		each(flag, cli.ExitUsage)
 	}
+	w.expectHidden("token nats://user:"+planted+"@host", cli.ExitFailed, "nats://***@host")
 }
 
 func TestSecretsInAnUnknownAnyAreHidden(t *testing.T) {

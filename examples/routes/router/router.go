@@ -15,7 +15,6 @@ import (
 	"net/netip"
 	"net/url"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -51,8 +50,8 @@ type Router struct {
 	ops      *foldhttp.Server
 	draining atomic.Bool
 
-	readyChecks []func() error // of the routes, the rules and the tunnels
-	strict      bool
+	fixed  *fold.DB[routesv1fold.EdgeTables] // nil after Start
+	strict bool
 }
 
 // Open returns a router of the fixed routes, with their store in dir.
@@ -68,7 +67,7 @@ func Open(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger, opts
 	r := newRouter(log)
 	r.fold, r.routes, r.ops, r.edge = db.Fold, db.Tables.Route.RouteTable, db.Handler(), db.Node
 	r.domains = &claims.Domain.DomainTable
-	r.readyChecks = append(r.readyChecks, db.Ready)
+	r.fixed = db
 	return r, nil
 }
 
@@ -93,11 +92,14 @@ func (r *Router) Ops() *foldhttp.Server { return r.ops }
 func (r *Router) Routes() routesv1fold.RouteTable { return r.routes }
 
 // RefuseWhileNotReady makes the router respond with 503 while its routes, rules or tunnels are not ready. A failing probe is
-// not enough to stop a revoked route, since open connections still bring requests. Call it before serving.
+// not enough to stop a revoked route, since open connections still bring requests. Call it after Open, before serving.
 func (r *Router) RefuseWhileNotReady() { r.strict = true }
 
 func (r *Router) ready() bool {
-	return !slices.ContainsFunc(r.readyChecks, func(check func() error) bool { return check() != nil })
+	if r.fixed != nil && r.fixed.Ready() != nil {
+		return false
+	}
+	return r.policy == nil || r.policy.Ready() == nil && r.tunnels.Ready() == nil
 }
 
 // Drain makes /readyz fail, so that a load balancer stops sending before the listener closes.

@@ -31,7 +31,6 @@ func (r *Router) FollowTunnels(ctx context.Context, nc *nats.Conn, dir string, o
 		return errors.Join(err, policy.Close())
 	}
 	r.policy, r.tunnels = policy, tunnels
-	r.readyChecks = append(r.readyChecks, policy.Ready, tunnels.Ready)
 	r.ops = fold.Handler(r.edge, r.others()...)
 	return nil
 }

@@ -35,7 +35,7 @@ type Log interface {
 	Pipeline(ctx context.Context, ops []kv.BatchOp) ([]Answer, error)
 }
 
-// Room is what a bucket can still store.
+// Room holds the number of bytes and messages that a bucket can still store.
 type Room struct {
 	// Bytes and Messages are very large if there is no limit.
 	Bytes, Messages int64

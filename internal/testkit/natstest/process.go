@@ -191,8 +191,15 @@ func (c Processes) URL() string {
 	return strings.Join(urls, ",")
 }
 
-// Wait waits until a stream can be created with a replica on every server.
+// Wait waits until all servers have routes to each other, and a stream can be created with a replica on every one.
 func (c Processes) Wait() error {
+	// The routes come first. Since 2.12 a replica can be placed on a server that is away. When its route comes back, the
+	// others forget its capacity, and place nothing on it until its next report.
+	for _, p := range c {
+		if err := p.awaitPeers(len(c) - 1); err != nil {
+			return err
+		}
+	}
 	const name = "NATSTEST_READY"
 	if err := c.retry(func(ctx context.Context, js jetstream.JetStream) error {
 		_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Replicas: len(c), Storage: jetstream.MemoryStorage})

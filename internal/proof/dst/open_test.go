@@ -26,22 +26,26 @@ import (
 
 // openedNode is one run of a node, with the state that its hooks have built.
 type openedNode struct {
-	*testing.T
 	log    *kvtest.Log
 	db     *fold.DB[ft.TestTables]
 	mu     sync.Mutex
 	hooked map[string]uint64
 }
 
-func openNode(t *testing.T, log *kvtest.Log, fs vfs.FS) *openedNode {
-	n := &openedNode{T: t, log: log}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-	defer cancel()
-	var err error
-	n.db, err = fold.Open(ctx, nil, "/node", ft.Test, foldtest.Disk(), fold.Logger(quiet), fold.Hooks(ft.RouteDesc, n.load, n.apply), func(c *fold.Config) {
+func tryOpenNode(ctx context.Context, log *kvtest.Log, fs vfs.FS, options ...fold.Option) (n *openedNode, err error) {
+	n = &openedNode{log: log}
+	options = append(options, foldtest.Disk(), fold.Logger(quiet), fold.Hooks(ft.RouteDesc, n.load, n.apply), func(c *fold.Config) {
 		c.Store.FS = fs
 		c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return log, nil }
 	})
+	n.db, err = fold.Open(ctx, nil, "/node", ft.Test, options...)
+	return n, err
+}
+
+func openNode(t *testing.T, log *kvtest.Log, fs vfs.FS) *openedNode {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	defer cancel()
+	n, err := tryOpenNode(ctx, log, fs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,37 +81,48 @@ func (n *openedNode) apply(_ context.Context, events []ft.RouteEvent) error {
 	return nil
 }
 
-// convergeAndClose waits until the node is ready, and both its table and its hooks hold what the log does.
-func (n *openedNode) convergeAndClose() {
+// differs returns nil if the node is ready, and both its table and its hooks hold what the log does.
+func (n *openedNode) differs(ctx context.Context) error {
 	want := map[string]uint64{}
 	for key, e := range n.log.Truth(kv.Scope{}, n.log.Bounds().Last) {
 		want[key] = e.Version.Seq()
 	}
-	differs := func() error {
-		rows, err := revisionsOf(n.db.Tables.Route.List(n.Context(), ft.RouteAll()))
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		if err != nil || !maps.Equal(rows, want) || !maps.Equal(n.hooked, want) {
-			return fmt.Errorf("the table has %v (%v), the hooks %v, the log %v", rows, err, n.hooked, want)
-		}
-		return n.db.Status().Ready()
+	rows, err := revisionsOf(n.db.Tables.Route.List(ctx, ft.RouteAll()))
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if err != nil || !maps.Equal(rows, want) || !maps.Equal(n.hooked, want) {
+		return fmt.Errorf("the table has %v (%v), the hooks %v, the log %v", rows, err, n.hooked, want)
 	}
-	for looks := 0; looks < mostLooks && differs() != nil; looks++ {
+	return n.db.Status().Ready()
+}
+
+// convergeAndClose waits until the node no longer differs from the log.
+func (n *openedNode) convergeAndClose(t *testing.T) {
+	for looks := 0; looks < mostLooks && n.differs(t.Context()) != nil; looks++ {
 		time.Sleep(lookEvery)
 	}
-	if err := differs(); err != nil {
-		n.Error(err)
+	if err := n.differs(t.Context()); err != nil {
+		t.Error(err)
 	}
 	if err := n.db.Close(); err != nil {
-		n.Error(err)
+		t.Error(err)
 	}
+}
+
+func putRoutes(ctx context.Context, log *kvtest.Log, domains ...string) error {
+	for _, domain := range domains {
+		if _, err := ft.NewRouteWriter(log).Put(ctx, &pb.Route{Tenant: "t", Domain: domain}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // playOpen has a node load a bucket, follow it, and come back after its cursor has expired and a delete has left no marker.
 func playOpen(t *testing.T, log *kvtest.Log, fs vfs.FS) {
 	put := func(domains ...string) {
 		for _, domain := range domains {
-			if _, err := ft.NewRouteWriter(log).Put(t.Context(), &pb.Route{Tenant: "t", Domain: domain}); err != nil {
+			if err := putRoutes(t.Context(), log, domain); err != nil {
 				t.Error(err)
 			}
 			synctest.Wait()
@@ -117,11 +132,11 @@ func playOpen(t *testing.T, log *kvtest.Log, fs vfs.FS) {
 	n := openNode(t, log, fs)
 	log.Remove("route.t.a")
 	put("b", "d")
-	n.convergeAndClose()
+	n.convergeAndClose(t)
 	log.Remove("route.t.c")
 	log.PurgeMarkers()
 	put("b", "d", "e")
-	openNode(t, log, fs).convergeAndClose()
+	openNode(t, log, fs).convergeAndClose(t)
 }
 
 func newOpenLog() *kvtest.Log { return kvtest.NewLog(kvtest.Options{Bucket: "test"}) }
@@ -163,7 +178,7 @@ func TestOpenAfterEachPowerCut(t *testing.T) {
 			t.Fatal("the node has written nothing")
 		}
 		for i, cut := range cuts {
-			openNode(t, log, cut).convergeAndClose()
+			openNode(t, log, cut).convergeAndClose(t)
 			if t.Failed() {
 				t.Fatalf("after a cut before write %d of %d", i+1, len(cuts))
 			}

@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -26,7 +25,6 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
-	"github.com/typedfold/fold/runtime/store/storetest"
 )
 
 func bounded(t testing.TB) context.Context {
@@ -43,8 +41,15 @@ type result struct {
 
 func run(t *testing.T, env map[string]string, args ...string) result {
 	t.Helper()
+	return runProgram(t, &program{}, env, args)
+}
+
+// runProgram is run for a program that has an input.
+func runProgram(t *testing.T, p *program, env map[string]string, args []string) result {
+	t.Helper()
 	var out, errs bytes.Buffer
-	p := &program{env: func(name string) string { return env[name] }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Minute}
+	p.env = func(name string) string { return env[name] }
+	p.Stdout, p.Stderr, p.progressAfter = &out, &errs, time.Minute
 	ctx := bounded(t)
 	code := p.run(ctx, args)
 	if ctx.Err() != nil {
@@ -154,15 +159,6 @@ func (w *world) explain(t *testing.T, path string, args ...string) result {
 	return run(t, nil, append([]string{"repair", "--explain", "--server", w.srv.URL(), "--scratch", t.TempDir(), "--dir", path}, args...)...)
 }
 
-// parsed decodes the JSON that a run printed.
-func (r result) parsed(t *testing.T) (x fold.Explanation) {
-	t.Helper()
-	if err := json.Unmarshal([]byte(r.out), &x); err != nil || r.err != "" {
-		t.Fatalf("%v: code %d, output\n%s\nand\n%s", err, r.code, r.out, r.err)
-	}
-	return x
-}
-
 func holdsAll(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
@@ -180,158 +176,6 @@ func (w *world) state(t *testing.T) string {
 	}
 	i := s.CachedInfo().State
 	return fmt.Sprintf("%d to %d, %d messages, %d consumers", i.FirstSeq, i.LastSeq, i.Msgs, i.Consumers)
-}
-
-func TestExplainsAnyStore(t *testing.T) {
-	for kind := range kinds {
-		t.Run(kind, func(t *testing.T) {
-			w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-			w.put(t, "a", "b", "c")
-			path, export := w.fold(t, kind)
-			if r := w.explain(t, path, "--store", kind); r.code != cli.ExitOK {
-				t.Errorf("code %d\n%s%s", r.code, r.out, r.err)
-			} else {
-				holdsAll(t, r.out, `of bucket "test" would resume.`, "revisions 1 to 3")
-			}
-			w.moveOn(t)
-			before := w.state(t)
-			for _, at := range []string{path, export} {
-				folder := strings.TrimSuffix(at, "a.log")
-				files, err := storetest.Files(folder)
-				if err != nil {
-					t.Fatal(err)
-				}
-				r := w.explain(t, at)
-				if r.code != cli.ExitOK || r.err != "" {
-					t.Errorf("code %d, %s", r.code, r.err)
-				}
-				holdsAll(t, r.out, "would repair itself", "cursor expired", "relist", "3 deletes and 0 puts, of 3 rows; 2 keys listed", "delete route.t.a",
-					"re-read all current values", "plan_repair", "mode=auto")
-				x := w.explain(t, at, "--json").parsed(t)
-				if x.Verdict != fold.WouldRepair || x.Cursor != 3 || x.First != 6 || x.Last != 7 || x.Repair.Deleted != 3 {
-					t.Errorf("explanation %+v", x)
-				}
-				if now, err := storetest.Files(folder); err != nil || !maps.Equal(now, files) {
-					t.Errorf("files were\n%v\nand are, %v,\n%v", files, err, now)
-				}
-			}
-			if now := w.state(t); now != before {
-				t.Errorf("the bucket was %s, and is %s", before, now)
-			}
-		})
-	}
-}
-
-func TestExplainsRefusalAndRestore(t *testing.T) {
-	for kind := range kinds {
-		t.Run(kind, func(t *testing.T) {
-			w := newWorld(t, natskv.BucketConfig{MaxBytes: 1 << 20, DiscardOld: true}, natstest.Options{})
-			w.put(t, "a", "b", "c")
-			path, _ := w.fold(t, kind)
-			w.put(t, "x", "y")
-			_, artifact := w.fold(t, kind)
-			s, err := w.js.Stream(bounded(t), "KV_test")
-			if err == nil {
-				err = s.Purge(bounded(t), jetstream.WithPurgeSequence(6))
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			r := w.explain(t, path)
-			if r.code != cli.ExitFailed || r.err != "" {
-				t.Errorf("code %d, %s", r.code, r.err)
-			}
-			holdsAll(t, r.out, "would refuse to repair, and keep serving its rows", "no restore source", "hint:", "artifact source")
-			r = w.explain(t, path, "--json")
-			if x := r.parsed(t); r.code != cli.ExitFailed || x.Verdict != fold.WouldRefuse || x.Refusal.Hint == "" {
-				t.Errorf("code %d, %+v", r.code, x)
-			}
-			missing := filepath.Join(t.TempDir(), "none")
-			r = w.explain(t, path, "--artifact", missing, "--artifact", artifact)
-			if r.code != cli.ExitOK {
-				t.Errorf("code %d, %s", r.code, r.err)
-			}
-			holdsAll(t, r.out, "would repair itself", "restore", artifact, "0 deletes and 2 puts", "resume from revision 5")
-			if r = w.explain(t, path, "--artifact", missing); r.code != cli.ExitFailed {
-				t.Errorf("code %d, %s", r.code, r.out)
-			}
-			holdsAll(t, r.out, "can't be read")
-		})
-	}
-}
-
-func TestExplainsAnotherLog(t *testing.T) {
-	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	w.put(t, "a", "b", "c")
-	path, _ := w.fold(t, storeLog)
-	if err := w.js.DeleteStream(bounded(t), "KV_test"); err != nil {
-		t.Fatal(err)
-	}
-	r := w.explain(t, path, "--json")
-	if r.code != cli.ExitFailed || r.err != "" {
-		t.Errorf("no bucket: code %d, %s", r.code, r.err)
-	}
-	holdsAll(t, r.out, `"error": `, "bucket not found", `"code": 1`)
-	w.create(t, natskv.BucketConfig{})
-	w.put(t, "a")
-	if r := w.explain(t, path); r.code != cli.ExitFailed {
-		t.Errorf("code %d", r.code)
-	} else {
-		holdsAll(t, r.out, "log replaced", "fold adopt-log")
-	}
-	if x := w.explain(t, path, "--json", "--adopt-new-log").parsed(t); x.Repair.Plan != "adopt" || x.Repair.Deleted != 2 {
-		t.Errorf("%+v", x.Repair)
-	}
-	if r := w.explain(t, path, "--bucket", "other"); r.code != cli.ExitFailed {
-		t.Errorf("another bucket: code %d, %s", r.code, r.out)
-	}
-}
-
-func TestAuditIsExplained(t *testing.T) {
-	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	w.put(t, "a")
-	path, _ := w.fold(t, storeLog)
-	if r := w.explain(t, path, "--audit"); r.code != cli.ExitOK {
-		t.Errorf("code %d, %s", r.code, r.err)
-	} else {
-		holdsAll(t, r.out, "audit:", "none pending")
-	}
-}
-
-func TestUsage(t *testing.T) {
-	dir := t.TempDir()
-	for name, c := range map[string]struct {
-		args []string
-		text string
-	}{
-		"no --explain":  {[]string{"repair", "--dir", dir}, "a fold repairs itself"},
-		"no --dir":      {[]string{"repair", "--explain"}, "DIR is missing"},
-		"store":         {[]string{"repair", "--explain", "--dir", dir, "--store", "x"}, `"x"`},
-		"mode":          {[]string{"repair", "--explain", "--dir", dir, "--mode", "x"}, `"x"`},
-		"restore":       {[]string{"repair", "--explain", "--dir", dir, "--mode", "restore"}, "--artifact"},
-		"timeout":       {[]string{"repair", "--explain", "--dir", dir, "--timeout", "0s"}, "--timeout"},
-		"unknown flag":  {[]string{"repair", "--nothing"}, "--nothing"},
-		"argument":      {[]string{"repair", "now", "--dir", dir}, "now"},
-		"unknown verb":  {[]string{"mend"}, "mend"},
-		"json on error": {[]string{"repair", "--json"}, ""},
-	} {
-		r := run(t, nil, c.args...)
-		if r.code != cli.ExitUsage {
-			t.Errorf("%s: code %d: %s%s", name, r.code, r.out, r.err)
-		}
-		holdsAll(t, r.err, c.text)
-	}
-	if r := run(t, nil); r.code != cli.ExitOK || !strings.Contains(r.out, "repair") {
-		t.Errorf("no verb: code %d, %s", r.code, r.out)
-	}
-	r := run(t, nil, "repair", "--explain", "--dir", dir)
-	if r.code != cli.ExitFailed {
-		t.Errorf("no store: code %d, %s", r.code, r.err)
-	}
-	holdsAll(t, r.err, "neither a log file, nor a folder")
-	if files, err := storetest.Files(dir); err != nil || len(files) != 1 {
-		t.Errorf("the folder holds %v, %v", files, err)
-	}
 }
 
 // TestUnreachable: a server that hangs up, and one that never answers.

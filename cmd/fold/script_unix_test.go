@@ -3,10 +3,11 @@
 package main
 
 import (
-	"cmp"
+	"bytes"
+	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -20,20 +21,29 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 var updateScripts = flag.Bool("update-scripts", false, "rewrite the expected output in testdata/scripts")
 
-// scriptFolders has the bucket and the schema that the scripts of each folder start with.
-var scriptFolders = map[string]struct {
-	bucket natskv.BucketConfig
-	schema map[string]string
-}{
-	"apply": {schema: map[string]string{"a.proto": applySchema}},
-	"rows":  {natskv.BucketConfig{MessageTTL: natskv.Required}, rowSchemaFiles},
-	"usage": {},
+// scriptStart is what a script starts with.
+type scriptStart struct {
+	bucket   natskv.BucketConfig
+	noBucket bool
+	schema   map[string]string
+	// stores has the kinds of store. The script runs once with each.
+	stores []string
+}
+
+var scriptFolders = map[string]scriptStart{
+	"apply":      {schema: map[string]string{"a.proto": applySchema}},
+	"bucket":     {noBucket: true},
+	"fence":      {},
+	"infer":      {},
+	"rows":       {bucket: natskv.BucketConfig{MessageTTL: natskv.Required}, schema: rowSchemaFiles},
+	"stores":     {stores: []string{storePebble, storeLog}},
+	"slipstream": {stores: []string{storePebble, storeLog}},
+	"usage":      {},
 }
 
 // TestScripts runs testdata/scripts. docs/internals/testing.md describes the format.
@@ -48,12 +58,12 @@ func TestScripts(t *testing.T) {
 		t.Run(folder+"/"+strings.TrimSuffix(filepath.Base(path), ".txtar"), func(t *testing.T) {
 			t.Parallel()
 			start := scriptFolders[folder]
-			s := &scriptRun{world: newWorld(t, start.bucket, natstest.Options{}), t: t, dir: t.TempDir()}
-			s.env = map[string]string{"NATS_URL": s.srv.URL(), "FOLD_SCHEMA": s.dir, "TMPDIR": s.dir}
-			for name, text := range start.schema {
-				s.write("proto/"+name, text)
+			if start.stores == nil {
+				newScriptRun(t, start, storeLog).play(path)
 			}
-			s.play(path)
+			for _, kind := range start.stores {
+				t.Run(kind, func(t *testing.T) { newScriptRun(t, start, kind).play(path) })
+			}
 		})
 	}
 }
@@ -61,9 +71,36 @@ func TestScripts(t *testing.T) {
 // scriptRun is one script's server, folder and environment.
 type scriptRun struct {
 	*world
-	t   *testing.T
-	dir string
-	env map[string]string
+	t      *testing.T
+	dir    string
+	env    map[string]string
+	kind   string // of the stores that follow makes
+	silent string // the address of a listener that never responds
+	digest string // of the rows that the last node had
+	// files has the files that each node left.
+	files map[string]map[string]string
+	// keyboard is the terminal of the next run of fold.
+	keyboard *scriptKeyboard
+}
+
+func newScriptRun(t *testing.T, start scriptStart, kind string) *scriptRun {
+	s := &scriptRun{
+		world:  newWorld(t, start.bucket, natstest.Options{}),
+		t:      t,
+		dir:    t.TempDir(),
+		kind:   kind,
+		silent: strings.TrimPrefix(silentServer(t), "nats://"),
+		files:  map[string]map[string]string{},
+	}
+	s.env = map[string]string{"NATS_URL": s.srv.URL(), "TMPDIR": s.dir}
+	for name, text := range start.schema {
+		s.env["FOLD_SCHEMA"] = s.dir
+		s.write("proto/"+name, text)
+	}
+	if start.noBucket {
+		must(t, s.js.DeleteKeyValue(bounded(t), "test"))
+	}
+	return s
 }
 
 var (
@@ -71,6 +108,7 @@ var (
 	scriptStep = regexp.MustCompile(`(?m)^\$ (.*)\n((?:\n*  .*\n)*)`)
 	scriptWord = regexp.MustCompile(`'[^']*'|"(?:[^"\\]|\\.)*"|\S+`)
 	strayLine  = regexp.MustCompile(`(?m)^[^#\n].*`)
+	repetition = regexp.MustCompile(`\$REPEAT\((.),(\d+)\)`)
 )
 
 func (s *scriptRun) play(path string) {
@@ -83,11 +121,10 @@ func (s *scriptRun) play(path string) {
 	if line := strayLine.FindString(scriptStep.ReplaceAllString(script, "")); line != "" {
 		s.t.Fatalf("%s: %q is no command, output or comment", path, line)
 	}
-	placeholders := strings.NewReplacer(s.dir, "$DIR", s.srv.URL(), "$NATS_URL")
 	updated, end := "", 0
 	for _, at := range scriptStep.FindAllStringSubmatchIndex(script, -1) {
 		command, want := script[at[2]:at[3]], script[at[4]:at[5]]
-		got := prefixLines("  ", placeholders.Replace(s.do(s.words(command))))
+		got := prefixLines("  ", s.withPlaceholders(s.do(s.words(command))))
 		if outputMatches(got, want) {
 			continue
 		}
@@ -100,6 +137,15 @@ func (s *scriptRun) play(path string) {
 		archive.Comment = []byte(updated + script[end:])
 		must(s.t, os.WriteFile(path, txtar.Format(archive), 0o600))
 	}
+}
+
+// withPlaceholders replaces the values in an output that are known, but differ between runs.
+func (s *scriptRun) withPlaceholders(output string) string {
+	pairs := []string{s.dir, "$DIR", s.srv.URL(), "$NATS_URL", s.silent, "$SILENT"}
+	if s.digest != "" {
+		pairs = append(pairs, s.digest, "$DIGEST")
+	}
+	return strings.NewReplacer(pairs...).Replace(output)
 }
 
 // outputMatches reports whether got is want, in which [...] stands for any part of a line.
@@ -117,6 +163,7 @@ func prefixLines(prefix, text string) (prefixed string) {
 }
 
 func (s *scriptRun) words(command string) (words []string) {
+	variables := strings.NewReplacer("$DIR", s.dir, "$NATS_URL", s.srv.URL(), "$SILENT", s.silent, "$KIND", s.kind)
 	for _, word := range scriptWord.FindAllString(command, -1) {
 		switch word[0] {
 		case '\'':
@@ -126,57 +173,61 @@ func (s *scriptRun) words(command string) (words []string) {
 			word, err = strconv.Unquote(word)
 			must(s.t, err)
 		}
-		words = append(words, strings.ReplaceAll(word, "$DIR", s.dir))
+		word = repetition.ReplaceAllStringFunc(word, func(call string) string {
+			args := repetition.FindStringSubmatch(call)
+			return strings.Repeat(args[1], s.number(args[2]))
+		})
+		words = append(words, variables.Replace(word))
 	}
 	return words
 }
 
-// do runs a command, and returns its output.
-func (s *scriptRun) do(words []string) string {
-	switch verb, args := words[0], words[1:]; {
-	case verb == "fold":
-		return s.runFold(args)
-	case verb == "stored" && len(args) == 0:
-		return s.stored()
-	case verb == "store" && len(args) == 2:
-		_, err := s.bucket.Put(bounded(s.t), args[0], []byte(args[1]), kv.PutOptions{})
-		must(s.t, err)
-	case verb == "env" && len(args) == 2:
-		s.env[args[0]] = args[1]
-	case verb == "write" && len(args) == 2:
-		s.write(args[0], args[1])
-	case verb == "replace" && len(args) == 3:
-		text, err := os.ReadFile(filepath.Join(s.dir, args[0]))
-		if err != nil || !strings.Contains(string(text), args[1]) {
-			s.t.Fatalf("%s has no %q: %v", args[0], args[1], err)
-		}
-		s.write(args[0], strings.ReplaceAll(string(text), args[1], args[2]))
-	case verb == "rm" && len(args) == 1:
-		must(s.t, os.Remove(filepath.Join(s.dir, args[0])))
-	default:
-		s.t.Fatalf("unknown command %q", words)
-	}
-	return ""
+func (s *scriptRun) number(word string) int {
+	n, err := strconv.Atoi(word)
+	must(s.t, err)
+	return n
 }
 
-func (s *scriptRun) write(name, text string) {
-	path := filepath.Join(s.dir, name)
-	must(s.t, os.MkdirAll(filepath.Dir(path), 0o700))
-	must(s.t, os.WriteFile(path, []byte(text), 0o600))
+// cutEnd removes an operator and the words after it from a command, and returns those words.
+func cutEnd(args []string, operator ...string) (before, after []string) {
+	for i := range len(args) - len(operator) {
+		if slices.Equal(args[i:i+len(operator)], operator) {
+			return args[:i], args[i+len(operator):]
+		}
+	}
+	return args, nil
 }
 
 func (s *scriptRun) runFold(args []string) string {
-	saveAs := ""
-	if n := len(args) - 3; n >= 0 && args[n] == "|" && args[n+1] == "tee" {
-		args, saveAs = args[:n], args[n+2]
+	args, saveAs := cutEnd(args, "|", "tee")
+	args, fields := cutEnd(args, "|", "pick")
+	args, pattern := cutEnd(args, "|", "grep")
+	args, input := cutEnd(args, "<")
+	p, keyboard := &program{}, s.keyboard
+	if input != nil {
+		p.stdin = strings.NewReader(s.read(input[0]))
 	}
-	before := s.stream().CachedInfo().State.LastSeq
-	r := run(s.t, s.env, args...)
-	if saveAs != "" {
-		s.write(saveAs, r.out)
+	if keyboard != nil {
+		p.keyboard, s.keyboard = keyboard, nil
+	}
+	before := s.lastRevision()
+	r := runProgram(s.t, p, s.env, args)
+	if saveAs != nil {
+		s.write(saveAs[0], r.out)
+	}
+	if fields != nil {
+		r.out = s.pick([]byte(r.out), fields)
+	}
+	if pattern != nil {
+		r.out = matchingLines(r.out, regexp.MustCompile(pattern[0]))
+	}
+	written := s.lastRevision() - before
+	if keyboard != nil {
+		r.err = strings.Replace(r.err, "[y/N] ", "[y/N] "+strings.TrimSpace(keyboard.answer)+"\n"+keyboard.output, 1)
+		written -= keyboard.written
 	}
 	output := prefixLines("", r.out) + prefixLines("2> ", r.err)
-	if s.stream().CachedInfo().State.LastSeq != before {
+	if written > 0 {
 		output += "[wrote]\n"
 	}
 	if r.code != cli.ExitOK {
@@ -185,29 +236,76 @@ func (s *scriptRun) runFold(args []string) string {
 	return output
 }
 
-func (s *scriptRun) stream() jetstream.Stream {
-	stream, err := s.js.Stream(bounded(s.t), "KV_test")
-	must(s.t, err)
-	return stream
+func matchingLines(text string, pattern *regexp.Regexp) (matching string) {
+	for line := range strings.Lines(text) {
+		if pattern.MatchString(line) {
+			matching += line
+		}
+	}
+	return matching
 }
 
-// stored lists the last message of each key, as a plain client sees it.
-func (s *scriptRun) stored() (list string) {
-	stream := s.stream()
-	info, err := stream.Info(bounded(s.t), jetstream.WithSubjectFilter(">"))
-	must(s.t, err)
-	for _, subject := range slices.Sorted(maps.Keys(info.State.Subjects)) {
-		key := strings.TrimPrefix(subject, "$KV.test.")
-		if kv.Reserved(key) {
-			continue
-		}
-		m, err := stream.GetLastMsgForSubject(bounded(s.t), subject)
-		must(s.t, err)
-		list += key + " " + cmp.Or(m.Header.Get("KV-Operation"), fmt.Sprintf("%#q", m.Data))
-		if ttl := m.Header.Get("Nats-TTL"); ttl != "" {
-			list += " TTL " + ttl
-		}
-		list += "\n"
+// lastRevision returns the last revision of the bucket test, or 0 if there is no such bucket.
+func (s *scriptRun) lastRevision() int {
+	stream, err := s.js.Stream(bounded(s.t), "KV_test")
+	if errors.Is(err, jetstream.ErrStreamNotFound) {
+		return 0
 	}
-	return list
+	must(s.t, err)
+	return int(stream.CachedInfo().State.LastSeq)
+}
+
+// scriptKeyboard runs some commands when fold asks a question, and then answers.
+type scriptKeyboard struct {
+	s         *scriptRun
+	answer    string
+	meanwhile [][]string
+	// output and written are what those commands printed, and by how much they changed the last revision.
+	output  string
+	written int
+}
+
+func (k *scriptKeyboard) Read(b []byte) (int, error) {
+	before := k.s.lastRevision()
+	for _, command := range k.meanwhile {
+		k.output += prefixLines("meanwhile: ", k.s.do(command))
+	}
+	k.meanwhile = nil
+	k.written += k.s.lastRevision() - before
+	return copy(b, k.answer+"\n"), nil
+}
+
+// pick prints some fields of a JSON document. A field is a path such as changes.0.key.
+func (s *scriptRun) pick(document []byte, fields []string) (picked string) {
+	if !json.Valid(document) {
+		s.t.Fatalf("this is not one JSON document:\n%s", document)
+	}
+	for _, field := range fields {
+		value := json.RawMessage(document)
+		for name := range strings.SplitSeq(field, ".") {
+			value = jsonMember(value, name)
+		}
+		var text bytes.Buffer
+		if value == nil {
+			text.WriteString("absent")
+		} else {
+			must(s.t, json.Compact(&text, value))
+		}
+		picked += field + ": " + text.String() + "\n"
+	}
+	return picked
+}
+
+// jsonMember returns a member of an object or an element of a list, or nil if there is none.
+func jsonMember(value json.RawMessage, name string) json.RawMessage {
+	var object map[string]json.RawMessage
+	if json.Unmarshal(value, &object) == nil {
+		return object[name]
+	}
+	var list []json.RawMessage
+	i, err := strconv.Atoi(name)
+	if err != nil || json.Unmarshal(value, &list) != nil || i >= len(list) {
+		return nil
+	}
+	return list[i]
 }

@@ -1,0 +1,270 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/logstore"
+	"github.com/typedfold/fold/runtime/store/storetest"
+)
+
+// do runs a command, and returns its output.
+func (s *scriptRun) do(words []string) string {
+	switch verb, args := words[0], words[1:]; {
+	case verb == "fold":
+		return s.runFold(args)
+	case verb == "env" && len(args) == 2:
+		s.env[args[0]] = args[1]
+	case verb == "answer" && len(args) == 1:
+		s.keyboard = &scriptKeyboard{s: s, answer: args[0]}
+	case verb == "meanwhile" && len(args) > 0 && s.keyboard != nil:
+		s.keyboard.meanwhile = append(s.keyboard.meanwhile, args)
+
+	case verb == "stored" && len(args) == 0:
+		return s.stored()
+	case verb == "store" && len(args) >= 2:
+		s.store(args[0], args[1], args[2:])
+	case verb == "routes" && len(args) > 0:
+		return s.routes(args)
+	case verb == "remove" && len(args) > 0:
+		s.remove(s.t, args...)
+	case verb == "purge" && len(args) == 1:
+		must(s.t, s.stream("KV_test").Purge(bounded(s.t), jetstream.WithPurgeSequence(uint64(s.number(args[0])))))
+	case verb == "recreate" && len(args) == 0:
+		if err := s.js.DeleteStream(bounded(s.t), "KV_test"); !errors.Is(err, jetstream.ErrStreamNotFound) {
+			must(s.t, err)
+		}
+		s.create(s.t, natskv.BucketConfig{})
+
+	case verb == "streams" && len(args) == 0:
+		return s.streams()
+	case verb == "configure" && len(args) == 2:
+		s.configure(args[0], args[1])
+	case verb == "info" && len(args) > 1:
+		info, err := json.Marshal(s.stream(args[0]).CachedInfo())
+		must(s.t, err)
+		return s.pick(info, args[1:])
+	case verb == "drop" && len(args) == 1:
+		must(s.t, s.js.DeleteStream(bounded(s.t), args[0]))
+
+	case verb == "follow" && len(args) > 0:
+		s.follow(args[0], args[1:])
+	case verb == "unchanged" && len(args) == 1:
+		if before, now := s.files[args[0]], s.filesOf(args[0]); !maps.Equal(before, now) {
+			s.t.Fatalf("the files of %s were\n%v\nand are\n%v", args[0], before, now)
+		}
+
+	case verb == "write" && len(args) == 2:
+		s.write(args[0], args[1])
+	case verb == "replace" && len(args) == 3:
+		text := s.read(args[0])
+		if !strings.Contains(text, args[1]) {
+			s.t.Fatalf("%s has no %q", args[0], args[1])
+		}
+		s.write(args[0], strings.ReplaceAll(text, args[1], args[2]))
+	case verb == "rm" && len(args) == 1:
+		must(s.t, os.Remove(s.path(args[0])))
+	case verb == "mkdir" && len(args) == 1:
+		must(s.t, os.Mkdir(s.path(args[0]), 0o700))
+	case verb == "ls" && len(args) == 1:
+		return s.list(args[0])
+	case verb == "cmp" && len(args) == 2:
+		s.compare(args[0], args[1])
+	default:
+		s.t.Fatalf("unknown command %q", words)
+	}
+	return ""
+}
+
+func (s *scriptRun) path(name string) string { return filepath.Join(s.dir, name) }
+
+func (s *scriptRun) read(name string) string {
+	text, err := os.ReadFile(s.path(name))
+	must(s.t, err)
+	return string(text)
+}
+
+func (s *scriptRun) write(name, text string) { writeFile(s.t, s.dir, name, text) }
+
+// compare takes paths as fold does, so that one may be outside the script's folder.
+func (s *scriptRun) compare(pathA, pathB string) {
+	a, err := os.ReadFile(pathA)
+	must(s.t, err)
+	b, err := os.ReadFile(pathB)
+	must(s.t, err)
+	if !bytes.Equal(a, b) {
+		s.t.Fatalf("%s has\n%q\nand %s has\n%q", pathA, a, pathB, b)
+	}
+}
+
+func (s *scriptRun) list(folder string) (names string) {
+	entries, err := os.ReadDir(s.path(folder))
+	if errors.Is(err, fs.ErrNotExist) {
+		return "no such folder"
+	}
+	must(s.t, err)
+	for _, e := range entries {
+		names += e.Name() + "\n"
+	}
+	return cmp.Or(names, "empty")
+}
+
+// store publishes a value. Each header has the form NAME=VALUE.
+func (s *scriptRun) store(key, value string, headers []string) {
+	m := nats.NewMsg("$KV.test." + key)
+	m.Data = []byte(value)
+	for _, header := range headers {
+		name, text, _ := strings.Cut(header, "=")
+		m.Header.Set(name, text)
+	}
+	_, err := s.js.PublishMsg(bounded(s.t), m)
+	must(s.t, err)
+}
+
+// routes writes a route for each domain with the library's writer, and returns the first error.
+func (s *scriptRun) routes(args []string) string {
+	domains, token := cutEnd(args, "--token")
+	writer := ft.NewRouteWriter(s.bucket)
+	if token != nil {
+		writer = ft.NewRouteWriter(s.bucket, fold.WithFencingToken(token[0]))
+	}
+	for _, domain := range domains {
+		_, err := writer.Put(bounded(s.t), &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: "n"})
+		for _, refusal := range []error{fold.ErrNoFence, fold.ErrFencedOut} {
+			if errors.Is(err, refusal) {
+				return refusal.Error()
+			}
+		}
+		must(s.t, err)
+	}
+	return ""
+}
+
+func (s *scriptRun) stream(name string) jetstream.Stream {
+	stream, err := s.js.Stream(bounded(s.t), name)
+	must(s.t, err)
+	return stream
+}
+
+// stored lists the last message of each key, as a plain client sees it.
+func (s *scriptRun) stored() (list string) {
+	stream := s.stream("KV_test")
+	info, err := stream.Info(bounded(s.t), jetstream.WithSubjectFilter(">"))
+	must(s.t, err)
+	for _, subject := range slices.Sorted(maps.Keys(info.State.Subjects)) {
+		key := strings.TrimPrefix(subject, "$KV.test.")
+		if kv.Reserved(key) {
+			continue
+		}
+		m, err := stream.GetLastMsgForSubject(bounded(s.t), subject)
+		must(s.t, err)
+		list += key + " " + cmp.Or(m.Header.Get("KV-Operation"), fmt.Sprintf("%#q", m.Data))
+		if ttl := m.Header.Get("Nats-TTL"); ttl != "" {
+			list += " TTL " + ttl
+		}
+		list += "\n"
+	}
+	return list
+}
+
+func (s *scriptRun) streams() string {
+	var all []string
+	names := s.js.StreamNames(bounded(s.t))
+	for name := range names.Name() {
+		all = append(all, name)
+	}
+	must(s.t, names.Err())
+	slices.Sort(all)
+	return cmp.Or(strings.Join(all, " "), "none")
+}
+
+// configure changes the settings of a stream, or creates it. They have the form of JetStream's API.
+func (s *scriptRun) configure(name, settings string) {
+	config := jetstream.StreamConfig{Name: name}
+	stream, err := s.js.Stream(bounded(s.t), name)
+	if !errors.Is(err, jetstream.ErrStreamNotFound) {
+		must(s.t, err)
+		config = stream.CachedInfo().Config
+	}
+	decoder := json.NewDecoder(strings.NewReader(settings))
+	decoder.DisallowUnknownFields()
+	must(s.t, decoder.Decode(&config))
+	_, err = s.js.CreateOrUpdateStream(bounded(s.t), config)
+	must(s.t, err)
+}
+
+// follow runs a node until it has caught up. It leaves a store and an export in the folder name.
+func (s *scriptRun) follow(name string, options []string) {
+	kind, o := s.kind, fold.Options{Logger: slog.New(slog.DiscardHandler)}
+	for _, option := range options {
+		switch option {
+		case storePebble, storeLog:
+			kind = option
+		case "journal":
+			o.Journal = withJournal.Journal
+		default:
+			s.t.Fatalf("follow has no option %q", option)
+		}
+	}
+	b := fold.NewBuilder(s.bucket, s.openStore(name, kind), o)
+	_, err := ft.RegisterRoute(b)
+	must(s.t, err)
+	ctx := bounded(s.t)
+	f, err := b.Start(ctx)
+	must(s.t, err)
+	must(s.t, f.WaitHydrated(ctx))
+	s.awaitAll(s.t, f)
+	// The first load of a bucket that evicts has a pending audit for a moment, which an export would keep.
+	until(s.t, func() bool { return !strings.Contains(f.Status().Owed, kv.AuditListing.String()) })
+
+	snapshot, err := f.Snapshot()
+	must(s.t, err)
+	digest, err := snapshot.Digest(ctx)
+	must(s.t, errors.Join(err, snapshot.Close()))
+	s.digest = digest.String()
+
+	export := s.path(name + "/export")
+	must(s.t, os.RemoveAll(export))
+	_, err = f.Export(ctx, export)
+	must(s.t, errors.Join(err, f.Close()))
+	s.files[name] = s.filesOf(name)
+}
+
+// openStore opens the store of a node, which has the same path for both kinds.
+func (s *scriptRun) openStore(name, kind string) store.Store {
+	must(s.t, os.MkdirAll(s.path(name), 0o700))
+	open := kinds[kind]
+	if kind == storeLog {
+		open = func(path string) (store.Store, error) { return logstore.Open(path, logstore.Options{}) }
+	}
+	opened, err := open(s.path(name + "/store"))
+	must(s.t, err)
+	return opened
+}
+
+func (s *scriptRun) filesOf(name string) map[string]string {
+	files, err := storetest.Files(s.path(name))
+	must(s.t, err)
+	return files
+}

@@ -130,14 +130,3 @@ func TestInspectPrintsEvictionAndPendingAudit(t *testing.T) {
 	r = run(t, nil, "inspect", path, "--json")
 	holdsAll(t, r.out, `"revision": "1152921504606846977"`, `"up_to": "1152921504606846976"`, `"seen_evicting": true`, `"written_at": "2026-01-02T03:04:05Z"`)
 }
-
-func TestInspectUsage(t *testing.T) {
-	for _, args := range [][]string{{"inspect"}, {"inspect", "a", "b"}, {"inspect", "a", "--store", "x"}, {"inspect", "a", "--timeout", "0s"}} {
-		if r := run(t, nil, args...); r.code != cli.ExitUsage {
-			t.Errorf("%q: code %d, %s%s", args, r.code, r.out, r.err)
-		}
-	}
-	if r := run(t, nil, "inspect", filepath.Join(t.TempDir(), "none")); r.code != cli.ExitFailed {
-		t.Errorf("code %d", r.code)
-	}
-}

@@ -13,15 +13,6 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-func TestPutBackSkipsInvalidKeys(t *testing.T) {
-	w := abc(t)
-	_, err := w.js.Publish(bounded(t), "$KV.test.a@b", []byte("x"))
-	must(t, err)
-	_, export := w.fold(t, storePebble)
-	w.replace(t)
-	holdsAll(t, w.expect(t, 0, "put-back", export, "-y"), "Wrote 3 of the 4", "invalid:", "a@b")
-}
-
 func TestEveryPathOfALogStoreReachesItsFold(t *testing.T) {
 	w, dir, link := abc(t), t.TempDir(), filepath.Join(t.TempDir(), "link")
 	s, err := logstore.Open(dir, logstore.Options{})

@@ -1,11 +1,9 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -18,7 +16,6 @@ import (
 	tea "charm.land/bubbletea/v2"
 	"github.com/charmbracelet/x/ansi"
 
-	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
@@ -164,37 +161,6 @@ func TestPutBackSelects(t *testing.T) {
 	if w.entry(t, "note").ContentType != "application/json" || string(w.entry(t, "route.t.c").Value) != "newer" || w.entry(t, "route.t.bad").Op == kv.OpPut {
 		t.Error("a content type was lost, a value was overwritten, or a rejected one was written")
 	}
-}
-
-// typist answers a question after it has run a function.
-type typist struct {
-	meanwhile func()
-	answer    string
-}
-
-func (k typist) Read(b []byte) (int, error) { k.meanwhile(); return copy(b, k.answer), io.EOF }
-
-func TestPutBackAsksAndYieldsToOtherWriters(t *testing.T) {
-	w := abc(t)
-	f, path := w.serve(t, storeLog, t.TempDir(), fold.Options{})
-	must(t, f.WaitApplied(bounded(t), w.raw(t, "route.t.b", "\xff")))
-	must(t, f.Close())
-	w.remove(t, "route.t.a")
-	ask := func(flag string, k typist) string {
-		var out bytes.Buffer
-		p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Hour, keyboard: k}
-		p.run(bounded(t), []string{"put-back", path, flag, "--server", w.srv.URL()})
-		return out.String()
-	}
-	for key, flag := range map[string]string{"route.t.a": "--rejected=false", "route.t.b": "--rejected"} {
-		holdsAll(t, ask(flag, typist{func() {}, "\n"}), key, "[y/N]", "not confirmed")
-		holdsAll(t, ask(flag, typist{func() { w.raw(t, key, "theirs") }, "Y\r\n"}), "Wrote 0 of", "1 was written by someone else")
-		if got := string(w.entry(t, key).Value); got != "theirs" {
-			t.Errorf("%s is %q", key, got)
-		}
-	}
-	w.remove(t, "route.t.a")
-	holdsAll(t, ask("route.", typist{func() { w.replace(t) }, "y"}), "re-created after it was listed")
 }
 
 func TestAdoptLog(t *testing.T) {

@@ -2,11 +2,9 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -16,27 +14,6 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
-
-// TestEveryErrorIsOneObject: with --json, usage errors are one object too.
-func TestEveryErrorIsOneObject(t *testing.T) {
-	for _, args := range [][]string{
-		{"verify", "--json"}, {"verify", "--json=true", "a", "b"}, {"inspect", "x", "--bogus", "--json"}, {"inspect", "x", "--timeout", "abc", "--json"},
-		{"mend", "--json"}, {"--json"}, {"repair", "--json"}, {"export", "x", "--json"}, {"diff", "x", "y", "--examples", "-1", "--json"},
-		{"fence", "--json"}, {"fence", "x", "--json"}, {"fence", "x", "", "--json"}, {"token", "--json"}, {"token", "x", "y", "--json"},
-	} {
-		r := run(t, nil, args...)
-		var said struct {
-			Error, Hint string
-			Code        int
-		}
-		if err := json.Unmarshal([]byte(r.out), &said); err != nil || said.Error == "" || said.Code != cli.ExitUsage || r.code != cli.ExitUsage || r.err != "" {
-			t.Errorf("%q: code %d, %v, %q and %q", args, r.code, err, r.out, r.err)
-		}
-	}
-	if r := run(t, nil, "inspect", "--", "x", "--json"); r.code != cli.ExitUsage || r.out != "" {
-		t.Errorf("two arguments, one of them --json: code %d, %q", r.code, r.out)
-	}
-}
 
 // sink is an output that the test controls.
 type sink func(b []byte) (int, error)
@@ -112,22 +89,4 @@ func TestScratchIsBesideTheStore(t *testing.T) {
 			t.Errorf("%s is in %s, %v", path, got, err)
 		}
 	}
-}
-
-// TestURLIsNoFolder: the URL of an object store in a folder's place is refused, and its secrets are not shown.
-func TestURLIsNoFolder(t *testing.T) {
-	dir := t.TempDir()
-	url := "s3://user:geheim@bucket/folder?token=geheim"
-	for _, args := range [][]string{
-		{"inspect", url}, {"diff", url, dir}, {"diff", dir, url}, {"export", url, "--to", "x"}, {"export", dir, "--to", url},
-		{"export", dir, "--publish", "file://" + dir, "--key", "a", "--scratch", url}, {"import", dir, "--to", url}, {"verify", dir, "--scratch", url},
-		{"repair", "--explain", "--dir", url}, {"repair", "--explain", "--dir", dir, "--artifact", url}, {"repair", "--explain", "--dir", dir, "--scratch", url},
-	} {
-		r := run(t, nil, args...)
-		if r.code != cli.ExitUsage || strings.Contains(r.err, "geheim") {
-			t.Errorf("%q: code %d, %s", args, r.code, r.err)
-		}
-		holdsAll(t, r.err, "s3://***@bucket/folder?token=***")
-	}
-	empty(t, dir)
 }

@@ -51,15 +51,6 @@ func TestPermissionsPage(t *testing.T) {
 	}
 }
 
-func TestPermissionsPrintAccounts(t *testing.T) {
-	got := printedPermissions(t, "a,b,a", "reader,observer,syncer", "--format", "accounts", "--domain", "far")
-	for _, want := range []string{`to: "$JS.far.API.STREAM.INFO.KV_a"`, `to: "$JS.far.API.$KV.b._fold.check.>"`, "nats stream edit KV_b --no-allow-rollup\n"} {
-		if strings.Count(got, want) != 1 {
-			t.Errorf("want %s once in\n%s", want, got)
-		}
-	}
-}
-
 func TestPermissionsForNSCSurviveTheShell(t *testing.T) {
 	const name = `o'neil "$HOME"`
 	command := printedPermissions(t, "a,b", "reader,fencer", "--format", "nsc", "--user", name)

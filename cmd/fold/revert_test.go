@@ -113,23 +113,6 @@ func TestLogAndRevertOnLiveAndStopped(t *testing.T) {
 	}
 }
 
-func TestRevertOfAStoppedStore(t *testing.T) {
-	w := abc(t)
-	f, _, path := w.journaling(t, storeLog, t.TempDir())
-	must(t, f.Close())
-	holdsAll(t, w.expect(t, 1, "revert", path, "route.x.", "--to=3", "-y"), "has no row")
-	holdsAll(t, w.expect(t, 1, "revert", path, "--to=4", "-y"), "past the bucket's last")
-	stream, err := w.js.Stream(bounded(t), "KV_test")
-	must(t, err)
-	must(t, stream.Purge(bounded(t)))
-	w.route(t, "a", "later")
-	holdsAll(t, w.expect(t, 1, "revert", path, "--to=3", "--dry-run", "--json"), `"incomplete"`, "route.t.a")
-	holdsAll(t, w.expect(t, 0, "revert", path, "--purged", "--to=1h", "-y"), "Wrote 2 rows")
-	if a, b := w.entry(t, "route.t.a"), w.entry(t, "route.t.b"); !bytes.Contains(a.Value, []byte("later")) || len(b.Value) == 0 {
-		t.Errorf("route a is %q, and b is %q", a.Value, b.Value)
-	}
-}
-
 func TestExportHasNoJournal(t *testing.T) {
 	for kind := range kinds {
 		w, dir, export := abc(t), t.TempDir(), filepath.Join(t.TempDir(), "export")

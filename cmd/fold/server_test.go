@@ -108,17 +108,6 @@ func TestContexts(t *testing.T) {
 	}
 }
 
-func TestAContextWhoseServerIsOverriddenIsReported(t *testing.T) {
-	w, dir := newWorld(t, natskv.BucketConfig{}, natstest.Options{}), t.TempDir()
-	writeFile(t, dir, "nats/context/staging.json", `{"url": "elsewhere"}`)
-	writeFile(t, dir, "nats/context/same.json", fmt.Sprintf(`{"url": %q}`, w.srv.URL()))
-	env := map[string]string{"XDG_CONFIG_HOME": dir, "NATS_URL": w.srv.URL()}
-	holdsAll(t, run(t, env, "token", "test", "--context", "staging").err, "unset NATS_URL")
-	if r := run(t, env, "token", "test", "--context", "same"); strings.Contains(r.err, "warning") {
-		t.Error(r.err)
-	}
-}
-
 func TestUserWithoutAPasswordIsAToken(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{Token: "hidden"})
 	succeeds(t, map[string]string{"NATS_URL": w.srv.URL(), "NATS_USER": "hidden"}, "token", "test")

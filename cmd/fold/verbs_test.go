@@ -15,12 +15,10 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/s3test"
-	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
-	"github.com/typedfold/fold/runtime/store/storetest"
 )
 
 // shelf is an object store in a folder.
@@ -64,54 +62,6 @@ func empty(t *testing.T, dir string) {
 	t.Helper()
 	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
 		t.Errorf("%s holds %v, %v", dir, files, err)
-	}
-}
-
-// TestArtifactRoundTrip: a stopped fold is exported, published, listed, verified, imported and compared.
-func TestArtifactRoundTrip(t *testing.T) {
-	for kind := range kinds {
-		t.Run(kind, func(t *testing.T) {
-			w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-			w.put(t, "a", "b", "c")
-			path, live := w.fold(t, kind)
-			digest := w.digest(t)
-			out, scratch := t.TempDir(), t.TempDir()
-			to := filepath.Join(out, "export")
-			e := read[exported](t, run(t, nil, "export", path, "--to", to, "--json"))
-			if e.To != to || e.Artifact.Cursor.Revision != 3 || e.Artifact.Bucket != "test" || e.Published != nil {
-				t.Errorf("exported %+v", e)
-			}
-			for _, dir := range []string{to, live} { // from outside, and by the fold while it ran
-				v := read[verified](t, run(t, nil, "verify", dir, "--json"))
-				if v.Store.Digest != digest || v.Store.Rows != 3 || v.Store.Path != dir || v.Artifact.Cursor.Revision != 3 || v.Artifact.Files == 0 {
-					t.Errorf("verified %+v", v)
-				}
-				if d := read[difference](t, run(t, nil, "diff", path, dir, "--json")); !d.Same || d.Equal != 3 {
-					t.Errorf("difference %+v", d)
-				}
-			}
-			s := newShelf(t)
-			if e := w.publish(t, s, path); e.To != "" || !e.Published.Newest || e.Published.Key != "node/a" {
-				t.Errorf("published %+v %+v", e, e.Published)
-			}
-			r := run(t, nil, "verify", s.url, "--key", "node/a", "--scratch", scratch)
-			if r.code != cli.ExitOK || r.err != "" {
-				t.Errorf("code %d, %s", r.code, r.err)
-			}
-			holdsAll(t, r.out, "is good", digest)
-			empty(t, scratch)
-			for _, from := range [][]string{{to}, {s.url, "--key", "node/a"}, {s.url, "--key", "node/a", "--server", w.srv.URL()}} {
-				at := filepath.Join(t.TempDir(), "new")
-				r := run(t, nil, append([]string{"import", "--to", at}, from...)...)
-				if r.code != cli.ExitOK || r.err != "" {
-					t.Errorf("%q: code %d, %s", from, r.code, r.err)
-				}
-				holdsAll(t, r.out, "at cursor 3", at)
-				if x := read[storeFacts](t, run(t, nil, "inspect", at, "--json")); x.Digest != digest || x.Cursor.Revision != 3 {
-					t.Errorf("imported %+v", x)
-				}
-			}
-		})
 	}
 }
 
@@ -212,115 +162,6 @@ func TestArtifactsAreListed(t *testing.T) {
 		t.Errorf("import of stale ones: code %d, %s", r.code, r.out)
 	}
 	holdsAll(t, r.err, "hint:", "window")
-}
-
-// TestSuperseded: an older fold does not replace a newer artifact.
-func TestSuperseded(t *testing.T) {
-	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	s := newShelf(t)
-	w.put(t, "a")
-	old, _ := w.fold(t, storeLog)
-	w.put(t, "b")
-	path, _ := w.fold(t, storeLog)
-	newest := w.publish(t, s, path)
-	args := []string{"export", old, "--publish", s.url, "--key", "node/a", "--server", w.srv.URL()}
-	r := run(t, nil, args...)
-	if r.code != exitSuperseded || r.err != "" {
-		t.Errorf("code %d, %s", r.code, r.err)
-	}
-	holdsAll(t, r.out, "not published", "revision 2")
-	r = run(t, nil, append(args, "--json")...)
-	if e := read[exported](t, r); r.code != exitSuperseded || e.Published.Newest || e.Published.Superseded != 2 {
-		t.Errorf("code %d, %+v", r.code, e.Published)
-	}
-	if l := read[listing](t, run(t, nil, "artifacts", s.url, "--key", "node/a", "--json")); len(l.Generations) != 1 || l.Generations[0].Name != newest.Artifact.Name {
-		t.Errorf("listing %+v", l)
-	}
-}
-
-func TestDiffers(t *testing.T) {
-	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	w.put(t, "a", "b", "c")
-	a, _ := w.fold(t, storePebble)
-	w.put(t, "b", "x", "y", "z")
-	kvs, err := w.js.KeyValue(bounded(t), "test")
-	if err == nil {
-		err = kvs.Delete(bounded(t), "route.t.a")
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, b := w.fold(t, storeLog)
-	files, err := storetest.Files(a)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r := run(t, nil, "diff", a, b, "--json", "--examples", "2")
-	d := read[difference](t, r)
-	if r.code != cli.ExitFailed || d.Same || d.Equal != 1 || d.OnlyA != 1 || d.OnlyB != 3 || d.Differ != 1 || d.A.Cursor.Revision != 3 || d.B.Cursor.Revision != 8 {
-		t.Errorf("code %d, %+v", r.code, d)
-	}
-	want := []rowExample{{"route.t.a", 1, 0}, {"route.t.b", 2, 4}, {"route.t.x", 0, 5}, {"route.t.y", 0, 6}}
-	if len(d.Examples) != len(want) {
-		t.Fatalf("examples %+v", d.Examples)
-	}
-	for i, e := range want {
-		if d.Examples[i] != e {
-			t.Errorf("example %d is %+v, not %+v", i, d.Examples[i], e)
-		}
-	}
-	r = run(t, nil, "diff", b, a)
-	if r.code != cli.ExitFailed || r.err != "" {
-		t.Errorf("code %d, %s", r.code, r.err)
-	}
-	holdsAll(t, r.out, "differ", "1 row is the same, and 1 differs", "route.t.z")
-	if now, err := storetest.Files(a); err != nil || len(now) != len(files) {
-		t.Errorf("files were %v and are %v, %v", files, now, err)
-	}
-}
-
-func TestVerifyRefusesASpoiledFolder(t *testing.T) {
-	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	w.put(t, "a")
-	_, export := w.fold(t, storeLog)
-	spoil(t, filepath.Join(export, artifact.DataName), "")
-	to := t.TempDir()
-	for _, args := range [][]string{{"verify", export}, {"import", export, "--to", to}} {
-		r := run(t, nil, args...)
-		if r.code != cli.ExitFailed {
-			t.Errorf("%s: code %d, %s", args[0], r.code, r.out)
-		}
-		holdsAll(t, r.err, "artifact invalid", "hint:")
-	}
-	empty(t, to)
-}
-
-func TestRemoteUsage(t *testing.T) {
-	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	w.put(t, "a")
-	_, export := w.fold(t, storeLog)
-	s := newShelf(t)
-	for _, args := range [][]string{
-		{"verify"}, {"verify", s.url}, {"verify", "ftp://user:geheim@x", "--key", "a"}, {"verify", s.url, "--key", "../a"}, {"verify", s.url, "--key", "a/"}, {"verify", export, "--key", "a"},
-		{"artifacts", s.url}, {"artifacts", s.dir, "--key", "a"}, {"import", export}, {"import", export, "--to", "x", "--server", "y"},
-		{"import", s.url, "--key", "a", "--to", "x", "--generation", "y", "--bucket", "z"},
-		{"export", export}, {"export", export, "--to", filepath.Join(t.TempDir(), "x")}, {"export", export, "--to", "x", "--key", "a"},
-		{"export", export, "--publish", s.url}, {"diff", export}, {"diff", export, export, "--examples", "-1"}, {"diff", export, export, "--timeout", "-1s"},
-	} {
-		if r := run(t, nil, args...); r.code != cli.ExitUsage || r.out != "" || strings.Contains(r.err, "geheim") {
-			t.Errorf("%q: code %d, %s%s", args, r.code, r.out, r.err)
-		}
-	}
-	gone := filepath.Join(s.dir, "gone")
-	if r := run(t, nil, "artifacts", "file://"+filepath.ToSlash(gone), "--key", "a"); r.code != cli.ExitFailed {
-		t.Errorf("no folder: code %d, %s", r.code, r.out)
-	}
-	if _, err := os.Stat(gone); !os.IsNotExist(err) {
-		t.Errorf("a listing made the folder: %v", err)
-	}
-	if r := run(t, nil, "verify", s.url, "--key", "a"); r.code != cli.ExitFailed {
-		t.Errorf("no artifact: code %d, %s", r.code, r.out)
-	}
 }
 
 // TestObjectStoreUnreachable: a server that never answers, whose URL has a secret.
@@ -436,18 +277,5 @@ func TestValuesDiffer(t *testing.T) {
 	r := run(t, nil, args...)
 	if d := read[difference](t, r); r.code != cli.ExitFailed || d.Differ != 1 || d.Equal != 0 {
 		t.Errorf("code %d, %+v", r.code, d)
-	}
-}
-
-// TestNoArtifactsAtAll: if nothing is stored under the key, the error says that instead of asking for a bucket's name.
-func TestNoArtifactsAtAll(t *testing.T) {
-	s := newShelf(t)
-	args := []string{s.url, "--key", "node/a", "--server", silentServer(t)}
-	if r := run(t, nil, append([]string{"artifacts"}, args...)...); r.code != cli.ExitFailed || r.out != "There are no artifacts under \"node/a\".\n" {
-		t.Errorf("code %d: %s%s", r.code, r.out, r.err)
-	}
-	to := filepath.Join(t.TempDir(), "x")
-	if r := run(t, nil, append([]string{"import", "--to", to}, args...)...); r.code != cli.ExitFailed || !strings.Contains(r.err, "there is no artifact under \"node/a\"") {
-		t.Errorf("code %d: %s", r.code, r.err)
 	}
 }

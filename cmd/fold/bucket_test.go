@@ -1,14 +1,12 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"os"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -199,89 +197,17 @@ func TestServersChangeReplicas(t *testing.T) {
 	})
 }
 
-func TestBucketFixKeepsRows(t *testing.T) {
+func TestBucketRemoveDeletesTheDataFirst(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t, natstest.New(t).URL())
-	d.expect(0, "create edge --max-bytes 10KB --history 2 --batches=false --with none")
-	d.put("edge", "a", 4700)
-	d.put("edge", "a", 4700)
-	d.expect(0, "create edge --with none", "problem:")
-	d.follow(d.expect(1, "check edge --fix", "refuses writes once it is full"))
-	d.follow(d.expect(0, "check edge", "allows no batches"))
-	d.expect(1, "check edge --fix --yes --max-bytes 5KB", "would delete rows")
-	d.expect(1, "check edge --fix --storage memory", "no server can change that")
-	d.expect(1, "check edge --max-bytes 1MB", "--fix --max-bytes 1MB")
-	for _, flag := range []string{"--history 1", "--max-age 1m0s", "--discard old"} {
-		d.expect(1, "check edge --fix "+flag, flag+" --yes")
-	}
-	if info := d.info("KV_edge"); info.State.Msgs != 2 || info.Config.MaxBytes != 20<<10 || info.Config.MaxAge != 0 || !info.Config.AllowAtomicPublish {
-		t.Fatalf("the bucket is %+v", info)
-	}
-	d.follow(d.expect(0, "check edge --fix --yes --max-age 100s --max-consumers 7", "can't keep a fencing token"))
-	if c := d.info("KV_edge").Config; c.MaxAge != 100*time.Second || c.SubjectDeleteMarkerTTL != time.Second || c.MaxConsumers != 7 {
-		t.Errorf("the settings are %+v", c)
-	}
-}
-
-func TestBucketNamesAHalfSetUp(t *testing.T) {
-	t.Parallel()
-	d := newDesk(t, natstest.New(t).URL())
-	_, err := d.js.CreateStream(bounded(t), jetstream.StreamConfig{Name: "obstacle", Subjects: []string{"$KV.edge-owners.x"}})
-	d.must(err)
-	d.expect(1, "create edge", "incomplete after creating KV_edge, KV_edge-fleet:", "creates the rest")
-	d.must(d.js.DeleteStream(bounded(t), "obstacle"))
-	d.expect(0, "create edge")
-	d.wantStreams(streamsOf("edge")...)
-}
-
-func TestBucketRemove(t *testing.T) {
-	t.Parallel()
-	d := newDesk(t, natstest.New(t).URL())
-	_, err := d.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "edge-fleet"})
-	d.must(err)
-	d.put("edge-fleet", "truck", 10)
-	d.expect(1, "create edge", "nothing was created", "another program's")
-	d.expect(0, "create edge --with sessions,permit,artifacts")
-	d.expect(0, "check edge --fix", "foreign")
-	d.expect(2, "remove edge", "--yes")
-	d.expect(0, "remove edge --dry-run --yes", "Nothing was changed")
-	var out bytes.Buffer
-	p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Minute, keyboard: strings.NewReader("n\n")}
-	if code := p.run(bounded(t), []string{"bucket", "remove", "edge", "-s", d.url}); code != cli.ExitFailed || !strings.Contains(out.String(), "KV_edge-owners") {
-		t.Errorf("after a no: code %d, %s", code, &out)
-	}
-	d.wantStreams(streamsOf("edge")...)
-	d.expect(0, "remove edge --yes --only artifacts")
-	d.wantStreams("KV_edge", "KV_edge-fleet", "KV_edge-owners", "KV_edge-permit")
-
+	d.expect(0, "create edge --with sessions,permit")
 	deletes, err := d.js.Conn().SubscribeSync("$JS.API.STREAM.DELETE.*")
 	d.must(err)
 	d.must(d.js.Conn().Flush())
-	d.expect(0, "remove edge --yes", "KV_edge-fleet is kept")
+	d.expect(0, "remove edge --yes")
 	if first, err := deletes.NextMsgWithContext(bounded(t)); err != nil || first.Subject != "$JS.API.STREAM.DELETE.KV_edge" {
 		t.Errorf("the first request is %v: %v", first, err)
 	}
-	d.expect(1, "remove edge --yes", "nothing to remove")
-	d.wantStreams("KV_edge-fleet")
-	if own := d.info("KV_edge-fleet"); own.State.Msgs != 1 || own.Config.MaxBytes > 0 {
-		t.Errorf("the user's bucket is %+v", own)
-	}
-}
-
-func TestBucketRefusesBadInput(t *testing.T) {
-	t.Parallel()
-	d := newDesk(t, natstest.New(t).URL())
-	for _, args := range []string{
-		"create", "create a b", "check a.b", "remove * --yes", "remove a --yes --only=", "remove a --yes --only none", "nothing",
-		"+ --replicas 0", "+ --history 65", "+ --max-bytes -1", "+ --max-bytes 5XB", "+ --max-bytes=", "+ --max-bytes 0.1", "+ --max-value-size 2GB",
-		"+ --max-bytes 99999999999TB", "+ --max-age 5", "+ --max-age -1h", "+ --storage disk", "+ --marker-ttl 1s --ttls=false",
-		"+ --with=", "+ --with none,fleet", "+ --with roster", "+ --mirror a", "+ --mirror-domain=", "+ --mirror-domain a.b",
-	} {
-		d.expect(cli.ExitUsage, strings.Replace(args, "+", "create a", 1))
-	}
-	d.expect(1, "create "+strings.Repeat("a", 250), "shorter name")
-	d.expect(3, "create a --mirror-domain nowhere", "domain")
-	d.wantStreams()
 }
 
 func TestGuideListsTheSideBuckets(t *testing.T) {

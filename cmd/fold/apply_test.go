@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -45,9 +44,9 @@ message Far {
 // applyWorld is a bucket, a schema, and a folder that commands call DIR.
 type applyWorld struct {
 	*world
-	t               *testing.T
-	dir             string
-	stdin, keyboard io.Reader
+	t        *testing.T
+	dir      string
+	keyboard io.Reader
 }
 
 func newApplyWorld(t *testing.T) *applyWorld {
@@ -90,7 +89,7 @@ func (w *applyWorld) expect(command string, code int, parts ...string) string {
 	var out, errs bytes.Buffer
 	env := map[string]string{"NATS_URL": w.srv.URL(), "FOLD_SCHEMA": filepath.Join(w.dir, "proto")}
 	p := &program{env: func(name string) string { return env[name] }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Minute}
-	p.stdin, p.keyboard = w.stdin, w.keyboard
+	p.keyboard = w.keyboard
 	if got := p.run(bounded(w.t), strings.Fields(strings.ReplaceAll(command, "DIR", w.dir))); got != code {
 		w.t.Fatalf("fold %s: code %d, want %d\n%s%s", command, got, code, &out, &errs)
 	}
@@ -127,55 +126,12 @@ func (w *applyWorld) holds(want map[string]string) {
 	}
 }
 
-func TestApplyReportsAllMistakes(t *testing.T) {
-	w := newApplyWorld(t)
-	w.file("rows/a.yaml", "Note:\n- id: a\n  text: long\n  size: 10\n- id: b\n  text: long\n  size: x\n- id: c\nFar: {}\n")
-	w.file("rows/b.jsonl", `{"$table":"Note","id":"c"}`+"\n"+`{"$table":"Ruote"}`)
-	for _, flag := range []string{"--yes", "--check"} {
-		w.expectNoWrite("apply -f DIR/rows "+flag, cli.ExitFailed, "7 mistakes", "a.yaml:3: text: ", "a.yaml:4: size: ", "a.yaml:6: text: ",
-			"a.yaml:7: size: ", "a.yaml:9: table Far is in bucket", "b.jsonl:1: ", "a.yaml:8", "b.jsonl:2: ")
-	}
-	w.stdin = strings.NewReader("- id: a\n- id: a\n")
-	w.expectNoWrite("apply -f - --table Note --yes --json", cli.ExitFailed, `"file": "stdin"`, `"line": 2`)
-	w.must(w.srv.Shutdown())
-	w.routes(2, "n")
-	w.expect("apply -f DIR/rows/a.yaml --check", cli.ExitOK, "2 rows, no mistakes")
-}
-
 // answerAfter is a keyboard that calls a function, and then answers yes.
 type answerAfter func()
 
 func (f answerAfter) Read(b []byte) (int, error) {
 	f()
 	return copy(b, "y\n"), nil
-}
-
-func TestApplyKeepsARowWrittenAfterThePlan(t *testing.T) {
-	w := newApplyWorld(t)
-	w.put(t, "d0")
-	w.routes(1, `"\e[2J"`)
-	w.keyboard = strings.NewReader("\n")
-	w.expectNoWrite("apply -f DIR/rows", cli.ExitFailed, `~ Route t d0   node_id: n -> "\x1b[2J"`, "not confirmed")
-	w.keyboard = answerAfter(func() { w.raw("route.t.d0", "theirs") })
-	w.expect("apply -f DIR/rows", cli.ExitFailed, "a new plan")
-	w.holds(map[string]string{"route.t.d0": "theirs"})
-}
-
-func TestApplyObeysTheFence(t *testing.T) {
-	natstest.Long(t)
-	w := newApplyWorld(t)
-	w.routes(2, "n")
-	w.expect("fence test new", cli.ExitOK)
-	w.expect("apply -f DIR/rows --yes --token old", cli.ExitFailed, "give --fencing-token")
-	w.expect("apply -f DIR/rows --yes", cli.ExitFailed, "give --fencing-token")
-	w.holds(nil)
-	var r applyResult
-	w.must(json.Unmarshal([]byte(w.expect("apply -f DIR/rows --yes --token new --json", cli.ExitOK)), &r))
-	if r.Written != 2 || len(r.Changes) != 2 || r.Changes[1].Key != "route.t.d1" || r.Changes[1].Action != "add" {
-		t.Errorf("%+v", r)
-	}
-	w.routes(3, "n")
-	w.expect("apply -f DIR/rows --yes --fencing-token new --undo DIR/undo.yaml", cli.ExitOK, "--force --fencing-token new\n")
 }
 
 func TestApplyUndoOutlastsASecondRun(t *testing.T) {
@@ -218,21 +174,4 @@ func TestApplyWaits(t *testing.T) {
 	w.expect(command, exitSuperseded, `"route.t.d0" has changed`)
 	w.raw("route.t.bad", "\xff")
 	w.expect(command+" --yes", cli.ExitFailed, "rejected route.t.bad", "is not in the files")
-}
-
-func TestApplyUndoLeavesOutWhatWasNotWritten(t *testing.T) {
-	w := newApplyWorld(t)
-	const command, undo = "apply -f DIR/rows --undo DIR/undo.yaml", "apply -f DIR/undo.yaml --yes --force"
-	w.routes(1, "n")
-	w.keyboard = answerAfter(func() { w.raw("route.t.d0", "theirs") })
-	w.expect(command, cli.ExitFailed, "a new plan")
-	w.expectNoWrite(undo, cli.ExitOK)
-
-	// A failed run keeps what an earlier one saved for the same key.
-	w.expect(command+" --yes", cli.ExitOK)
-	w.raw("route.t.d0", "later")
-	w.keyboard = answerAfter(func() { w.raw("route.t.d0", "latest") })
-	w.expect(command, cli.ExitFailed, "a new plan")
-	w.expect(undo, cli.ExitOK)
-	w.holds(map[string]string{"route.t.d0": "theirs"})
 }

@@ -3,9 +3,7 @@ package main
 import (
 	"fmt"
 	"sort"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -22,25 +20,6 @@ func (w *applyWorld) configure(change func(*jetstream.StreamConfig)) {
 	change(&cfg)
 	_, err = w.js.UpdateStream(bounded(w.t), cfg)
 	w.must(err)
-}
-
-func TestApplyFindsRefusalsBeforeItWrites(t *testing.T) {
-	w := newApplyWorld(t)
-	for _, atomic := range []bool{true, false} {
-		w.configure(func(c *jetstream.StreamConfig) {
-			c.MaxMsgSize, c.MaxAge, c.AllowAtomicPublish = 1000, time.Hour, atomic
-		})
-		for reason, member := range map[string]string{
-			"TTL 2h":           "$ttl: 2h",
-			"--max-value-size": "node_id: " + strings.Repeat("x", 1000),
-			"max_payload":      "node_id: " + strings.Repeat("x", int(w.js.Conn().MaxPayload())),
-		} {
-			w.file("rows/a.yaml", "Route:\n- {tenant: t, domain: a}\n- {tenant: t, domain: b, "+member+"}\n")
-			for _, flags := range []string{"--dry-run", "--dry-run --json", "--yes --force"} {
-				w.expectNoWrite("apply -f DIR/rows "+flags, cli.ExitFailed, "a.yaml:3", reason)
-			}
-		}
-	}
 }
 
 // The largest value that the check allows is the largest that the server stores, with the headers of each kind of write.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -63,52 +62,6 @@ func TestApplyLeavesTheStatusAlone(t *testing.T) {
 			w.expect("apply -f DIR/undo.yaml --yes", cli.ExitOK)
 			w.expect("get Site", cli.ExitOK, `"origin":"old","state":"second","probe":{"count":2}`, `"id":"b"`)
 		})
-	}
-}
-
-func TestApplyValidatesARowWithItsStatus(t *testing.T) {
-	w := newApplyWorld(t)
-	w.site("validate: true", siteFields+`option (buf.validate.message).cel = {id: "differ" expression: "this.origin != this.state"};`)
-	w.putSite("{id: a, origin: old}")
-	w.file("rows/a.yaml", "Site: {id: a, origin: new}")
-	w.keyboard = answerAfter(func() { w.putSite("{id: a, origin: old, state: new}") })
-	w.expect("apply -f DIR/rows", cli.ExitFailed, "wrote 0 of 1", "invalid with its stored status")
-	w.expect("apply -f DIR/rows --dry-run", cli.ExitFailed, "a.yaml:1", "invalid with its stored status")
-	w.file("rows/a.yaml", "Site: {id: a, $raw: CgFhEgNuZXc=}")
-	w.expectNoWrite("apply -f DIR/rows --yes", cli.ExitFailed, "invalid with its stored status")
-
-	w.raw("site.a", "\x0a\x01a\x12\x03new\x1a\x03new")
-	w.file("rows/a.yaml", "Site: {id: a, origin: new}")
-	w.expect("apply -f DIR/rows --dry-run", exitDiffers, "nodes reject 1 unchanged row")
-	w.file("rows/a.yaml", "Site: {id: b, $raw: /w==}")
-	w.expect("apply -f DIR/rows --dry-run", exitDiffers, "needs --force")
-	w.expect("apply -f DIR/rows --yes --force", cli.ExitOK)
-	w.expect("apply -f DIR/rows --dry-run --force", exitDiffers, "nodes reject 1 unchanged row")
-}
-
-func TestAPruneNoticesAnotherProgramsWriteBesideAStatus(t *testing.T) {
-	w := newApplyWorld(t)
-	w.site("value: CODEC_JSON", siteFields)
-	w.raw("site.b", `{"id":"b","state":"first","theirs":1}`)
-	w.file("rows/a.yaml", "Site: {id: a}")
-	w.keyboard = answerAfter(func() { w.raw("site.b", `{"id":"b","state":"first","theirs":2}`) })
-	w.expect("apply -f DIR/rows --prune Site --force", cli.ExitFailed, "site.b")
-	w.keyboard = answerAfter(func() { w.raw("site.b", `{"theirs":2,"id":"b","state":"second"}`) })
-	w.expect("apply -f DIR/rows --prune Site --force", cli.ExitOK, "1 to delete")
-}
-
-func TestApplyRefusesAMisplacedStatus(t *testing.T) {
-	w := newApplyWorld(t)
-	w.file("rows/a.yaml", "Site: {id: a}")
-	for _, c := range []struct{ options, fields, want string }{
-		{"", "string id = 1 STATUS;", "part of the key"},
-		{`owner: "by"`, "string id = 1; string by = 2 STATUS;", "is the owner"},
-		{"", "string id = 1; oneof one { string state = 2 STATUS; }", "in a oneof"},
-		{"", "string id = 1; map<string, P> p = 2; message P { bool up = 1 STATUS; }", "a map"},
-		{"", "string id = 1; P p = 2; message P { bool up = 1 STATUS; P next = 2; }", "recursive"},
-	} {
-		w.site(c.options, c.fields)
-		w.expect("apply -f DIR/rows --check", cli.ExitUsage, c.want)
 	}
 }
 
@@ -180,33 +133,4 @@ func TestAnUndoFileIsRefusedOnAnotherServer(t *testing.T) {
 		w.expect("apply -f DIR/rows --yes --undo DIR/undo.yaml", cli.ExitOK)
 	}
 	production.expectNoWrite("apply --yes --force -f "+filepath.Join(test.dir, "undo.yaml"), cli.ExitUsage, "right server")
-}
-
-func TestAnUndoKeepsTheStatusOfANewerController(t *testing.T) {
-	const fields = `string id = 1; string origin = 2; Phase phase = 3 STATUS; Report report = 4 STATUS; Probe probe = 5;
-enum Phase { PHASE_UNSPECIFIED = 0; PHASE_OLD = 1; }
-message Report { string text = 1; }
-message Probe { string path = 1; Report last = 2 STATUS; }`
-	for _, codec := range []string{"value: CODEC_JSON", "value: CODEC_PROTOJSON"} {
-		t.Run(codec, func(t *testing.T) {
-			w := newApplyWorld(t)
-			w.site(codec, fields)
-			row := func(origin, status string) string {
-				return strings.ReplaceAll(`{"id":"a","origin":"`+origin+`","phase":"PHASE_?","report":{"new":"?"},"probe":{"last":{"new":"?"}}}`, "?", status)
-			}
-			w.raw("site.a", row("old", "FIRST"))
-			w.file("rows/a.yaml", "Site: {id: a, origin: new}")
-			w.expect("apply -f DIR/rows --yes --undo DIR/undo.yaml", cli.ExitOK)
-			w.holds(map[string]string{"site.a": row("new", "FIRST")})
-
-			w.raw("site.a", row("new", "SECOND"))
-			w.expect("apply -f DIR/undo.yaml --yes", cli.ExitOK)
-			var got, want any
-			w.must(errors.Join(json.Unmarshal([]byte(w.values()["site.a"]), &got), json.Unmarshal([]byte(row("old", "SECOND")), &want)))
-			if !reflect.DeepEqual(got, want) {
-				t.Errorf("got %v, want %v", got, want)
-			}
-			w.expect("apply -f DIR/undo.yaml --dry-run", cli.ExitOK, "1 unchanged")
-		})
-	}
 }

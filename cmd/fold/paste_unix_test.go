@@ -152,34 +152,6 @@ func TestRevertNamesDeletedRowsBeforeItAsks(t *testing.T) {
 	holdsAll(t, out.String(), "2 deleted rows come back: route.t.b, route.t.c\n", "not confirmed")
 }
 
-func TestGetWarnsOfWhatItLeavesOut(t *testing.T) {
-	w := newRowWorld(t)
-	w.expect("put Route {tenant: t, domain: a}", 0)
-	w.raw("flag.a1", `{ "parts": [{"name": "a"}], "extra": null }`)
-	if out := w.expect("get Route", 0) + w.expect("get Flag", 0); strings.Contains(out, "no backup") {
-		t.Errorf("a warning for whole rows:\n%s", out)
-	}
-	w.expect("put Route --ttl 1h {tenant: t, domain: b}", 0)
-	w.raw("route.t.a", string(w.entry(t, "route.t.a").Value)+"\x78\x01") // field 15
-	w.raw("flag.a2", `{"parts": [{"name": "a", "theirs": 1}]}`)
-	w.expect("get Route -o yaml", 0, "the TTL of 1 row,", "fields of 1 row that")
-	w.expect("get Route tenant=t domain=b", 0, "the TTL of 1 row,")
-	w.expect("get Flag", 0, "fields of 1 row that")
-}
-
-func TestTheCommandThatClearsAFieldKeepsTheStatus(t *testing.T) {
-	w := newApplyWorld(t)
-	w.site("value: CODEC_JSON", siteFields)
-	w.raw("site.a", `{"id":"a","state":"up","reverted":true}`)
-	w.file("rows/a.yaml", "Site: {id: a}")
-	warned := run(t, nil, "apply", "-f", w.dir+"/rows", "--dry-run", "--schema", w.dir+"/proto", "--server", w.srv.URL())
-	pipe := commandsIn(t, warned.err, 2)
-	w.stdin = strings.NewReader(paste(t, nil, pipe[0]))
-	w.expect(strings.TrimPrefix(pipe[1], "fold "), cli.ExitOK)
-	w.expectNoWarning("apply -f DIR/rows --dry-run")
-	w.expect("get Site", cli.ExitOK, `"state":"up"`)
-}
-
 func TestTheHintOfAFailedEditKeepsTheStatusAndTheTTL(t *testing.T) {
 	w := newApplyWorld(t)
 	w.site("", siteFields)

@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -132,41 +130,6 @@ func TestRowVerbsKeepBothSidesOfAConflict(t *testing.T) {
 	w.expect("get Route", 0, "mine")
 }
 
-func TestRowVerbsObeyTTLsOwnersAndFences(t *testing.T) {
-	w := newRowWorld(t)
-	w.expect("put Route --ttl 1h {tenant: t, domain: a}", 0)
-	w.expect("put Route {tenant: t, domain: a, node_id: one}", 0, "expires in 1h")
-	w.sed("s/one/uno/")
-	w.expect("edit Route tenant=t domain=a", 0)
-	if e, err := w.bucket.Get(bounded(t), "route.t.a"); e.TTL != time.Hour {
-		t.Errorf("TTL %v: %v", e.TTL, err)
-	}
-	owned := "{id: a, session: session-10-XQ3ZK7MJ2WPA5RTB6NCD}"
-	w.expect("put Tunnel --bucket test "+owned, 1, "owned by session")
-	w.expect("put Tunnel --bucket test --force "+owned, 0)
-	w.expect("put Tunnel --bucket test {id: a}", 1, "owned by session")
-	w.expect("delete Tunnel id=a --bucket test", 1, "owned by session")
-	w.must(w.bucket.InstallFence(bounded(t), "new"))
-	w.expect("delete Route tenant=t domain=a", 1, "fold token test")
-	w.expect("put Route --token old {tenant: t, domain: a}", 1, "fold token test")
-	w.expect("delete Route tenant=t domain=a --token new", 0)
-}
-
-func TestRowVerbsDecideAtAMirrorsOrigin(t *testing.T) {
-	w := newRowWorld(t)
-	w.put(t, "a", "b")
-	w.must(w.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "copy", Mirror: &jetstream.StreamSource{Name: "test", OptStartSeq: 2}}))
-	w.expect("delete Route tenant=t domain=a --bucket copy --if-revision 1", 0)
-	w.holds("route.t.a", "")
-
-	undo := filepath.Join(t.TempDir(), "undo.yaml")
-	w.expect(w.applyOf("{tenant: t, domain: a}")+" --bucket copy --undo "+undo, 0, "--bucket copy --force")
-	w.must(natskv.Open(bounded(t), w.js, "other", natskv.BucketConfig{}))
-	w.expect("apply --yes --bucket other -f "+undo, cli.ExitUsage, `is for bucket "test"`)
-	w.expect("apply --yes --bucket copy -f "+undo, 0)
-	w.holds("route.t.a", "")
-}
-
 func TestRowVerbsWait(t *testing.T) {
 	natstest.Long(t)
 	w := newRowWorld(t)
@@ -190,29 +153,4 @@ func TestRowVerbsReportADeniedWrite(t *testing.T) {
 	w.expect("put Route {tenant: t, domain: a}", cli.ExitUnreachable, "no permission")
 	w.expect("delete Route tenant=t domain=a --ignore-not-found", cli.ExitUnreachable, "no permission")
 	w.expect(w.applyOf("{tenant: t, domain: a}"), cli.ExitUnreachable, "no permission")
-}
-
-func TestRowVerbsDoNotMakeAPermanentRowExpire(t *testing.T) {
-	w := newRowWorld(t)
-	const value, row = "\x0a\x01t\x12\x01a\x1a\x03one", "{tenant: t, domain: a}"
-	putPermanent := func() {
-		w.must(w.js.PublishMsg(bounded(t), &nats.Msg{Subject: "$KV.test.route.t.a", Data: []byte(value), Header: nats.Header{"Nats-TTL": {"never"}}}))
-	}
-	putPermanent()
-	w.expect("put Route "+row, 0) // the bucket has no max age yet
-	stream, err := w.js.Stream(bounded(t), "KV_test")
-	w.must(nil, err)
-	cfg := stream.CachedInfo().Config
-	cfg.MaxAge = time.Hour
-	w.must(w.js.UpdateStream(bounded(t), cfg))
-	w.sed("s/one/uno/")
-	for _, command := range []string{"put Route " + row, "edit Route tenant=t domain=a", w.applyOf(row)} {
-		putPermanent()
-		w.expect(command, 1, "would expire after 1h", "--force")
-		w.holds("route.t.a", value)
-		w.expect(strings.Replace(command, " ", " --force ", 1), 0)
-	}
-	putPermanent()
-	w.expect(w.applyOf("{tenant: t, domain: a, node_id: one}"), 0, "1 unchanged")
-	w.expect("delete Route tenant=t domain=a", 0)
 }

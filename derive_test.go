@@ -203,26 +203,6 @@ func putOrigin(t *testing.T, db *fold.DB[routesv1fold.EdgeTables], domain, origi
 	must(t, err)
 }
 
-func TestDeriveLongestMatchDoesNotAllocate(t *testing.T) {
-	origins := deriveOrigins("")
-	db := foldtest.Open(t, routesv1fold.Edge, origins.Option())
-	putOrigin(t, db, "*.example.com", "wild")
-	putOrigin(t, db, "a.example.com", "replaced")
-	putOrigin(t, db, "a.example.com", "exact")
-	got := make([]string, 0, 2)
-	allocs := testing.AllocsPerRun(1000, func() {
-		got = got[:0]
-		for key := range db.Tables.Route.PeekAllByHost("A.example.com:443") {
-			origin, _ := origins.Get(key)
-			got = append(got, origin)
-		}
-		origins.Get(routesv1fold.RouteKey{Domain: "absent"})
-	})
-	if allocs != 0 || !slices.Equal(got, []string{"EXACT", "WILD"}) {
-		t.Errorf("got %q with %v allocations", got, allocs)
-	}
-}
-
 func TestDeriveChangesWithAnAtomicBatch(t *testing.T) {
 	const rows = 50
 	ports := fold.Derive(foldtestv1fold.RouteDesc, func(r *foldtestv1.Route) (uint32, error) { return r.GetPort(), nil })

@@ -253,8 +253,10 @@ func (r *putBackResult) text(verb string, n uint64) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %d of the %s in %s (cursor %s) to bucket %q.\n", verb, n, plural(r.Rows, "row"), r.Source, revision(r.Cursor), r.Bucket)
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	cli.Line(t, "such as", r.Examples.String())
-	cli.Line(t, "deleted", unlessZero(r.Deleted, "of them has a delete marker in the bucket", "of them have a delete marker in the bucket"))
+	if r.Changed == 0 { // these describe the selected rows, and would be read as written
+		cli.Line(t, "such as", r.Examples.String())
+		cli.Line(t, "deleted", unlessZero(r.Deleted, "of them has a delete marker in the bucket", "of them have a delete marker in the bucket"))
+	}
 	cli.Line(t, "present", unlessZero(r.Present, "has a value in the bucket", "have a value in the bucket"))
 	cli.Line(t, "skipped", unlessZero(r.Skipped, "is excluded by the flags, or has no accepted value or an invalid key",
 		"are excluded by the flags, or have no accepted value or an invalid key"))

@@ -35,6 +35,12 @@ type ConflictError struct {
 }
 
 func (e *ConflictError) Error() string {
+	switch wantedKey, hasKey := !e.Expected.IsUnknown(), !e.Current.IsUnknown(); {
+	case hasKey && !wantedKey:
+		return fmt.Sprintf("key %q: expected it to be absent, but it was written at revision %v", e.Key, e.Current)
+	case wantedKey && !hasKey:
+		return fmt.Sprintf("key %q: expected revision %v, but it is absent", e.Key, e.Expected)
+	}
 	return fmt.Sprintf("key %q: expected revision %v, is %v", e.Key, e.Expected, e.Current)
 }
 

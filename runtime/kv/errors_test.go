@@ -22,7 +22,7 @@ func TestErrorsMatch(t *testing.T) {
 		holds []string
 	}{
 		{&ConflictError{Key: "k", Expected: Revision(4), Current: Revision(7)}, []error{ErrConflict}, []string{`"k"`, "4", "7"}},
-		{&ConflictError{Key: "k", Current: Revision(7)}, []error{ErrConflict}, []string{"unknown", "7"}},
+		{&ConflictError{Key: "k", Current: Revision(7)}, []error{ErrConflict}, []string{"absent", "7"}},
 		{&ExistsError{Key: "k", Current: Revision(7)}, []error{ErrKeyExists, ErrConflict}, []string{`"k"`, "7"}},
 		{&ExpiredError{Bucket: "b", Cursor: CursorAt(4), First: 99}, []error{ErrCursorExpired}, []string{`"b"`, "4", "99"}},
 		{&LogChangedError{Bucket: "b", Replaced: true, Cursor: CursorAt(4), Last: 3, NotedCreated: long, Created: long.Add(1)}, []error{ErrLogReplaced}, []string{`"b"`, "replaced", "4", "3", "05.000000006Z", "05.000000007Z"}},
@@ -57,6 +57,18 @@ func TestErrorsAs(t *testing.T) {
 	var exists *ExistsError
 	if errors.As(err, &exists) {
 		t.Fatal("a conflict is no failed create")
+	}
+}
+
+func TestConflictSaysWhenAKeyIsAbsent(t *testing.T) {
+	for want, err := range map[string]*ConflictError{
+		`key "k": expected revision 1, is 2`:                                  {Key: "k", Expected: Revision(1), Current: Revision(2)},
+		`key "k": expected revision 1, but it is absent`:                      {Key: "k", Expected: Revision(1)},
+		`key "k": expected it to be absent, but it was written at revision 2`: {Key: "k", Current: Revision(2)},
+	} {
+		if got := err.Error(); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
 	}
 }
 

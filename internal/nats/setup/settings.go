@@ -277,8 +277,11 @@ var plainName = regexp.MustCompile(`^[\w-]+$`)
 // ValidateName returns an error unless a bucket or a domain can have the name.
 func ValidateName(name string) error {
 	const longest = 252 // a stream's name has at most 255 bytes
-	if !plainName.MatchString(name) || len(name) > longest {
-		return fmt.Errorf("name %.64q: want 1 to %d characters of A-Z a-z 0-9 _ -", name, longest)
+	if len(name) > longest {
+		return fmt.Errorf("the name has %d bytes; want at most %d", len(name), longest)
+	}
+	if !plainName.MatchString(name) {
+		return fmt.Errorf("name %q: want 1 to %d characters of A-Z a-z 0-9 _ -", name, longest)
 	}
 	return nil
 }

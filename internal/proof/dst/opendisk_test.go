@@ -45,9 +45,13 @@ var diskFaults = []diskFault{
 
 func (f diskFault) concerns(op errorfs.Op) bool {
 	if f.onlyWAL {
-		return strings.HasSuffix(op.Path, ".log") && (op.Kind == errorfs.OpFileWrite || op.Kind == errorfs.OpFileSyncData)
+		return isWALWrite(op)
 	}
 	return op.Kind.ReadOrWrite() == errorfs.OpIsWrite
+}
+
+func isWALWrite(op errorfs.Op) bool {
+	return strings.HasSuffix(op.Path, ".log") && (op.Kind == errorfs.OpFileWrite || op.Kind == errorfs.OpFileSyncData)
 }
 
 // failingDisk counts the writes, and begins its fault at one of them.
@@ -103,6 +107,45 @@ func TestOpenWithEachFailedWrite(t *testing.T) {
 	}
 }
 
+// The runs above end before the default store has synced in the background. This one goes on.
+func TestOpenStopsWhenABackgroundSyncFails(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var broken atomic.Bool
+	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if broken.Load() && isWALWrite(op) {
+			return &os.PathError{Op: "write", Path: op.Path, Err: syscall.EIO}
+		}
+		return nil
+	}))
+	log := newOpenLog()
+	n, err := tryOpenNode(ctx, log, fs, ownMemory)
+	if err != nil {
+		t.Fatal(err)
+	}
+	broken.Store(true)
+	for {
+		if err := putRoutes(ctx, log, "a"); err != nil {
+			t.Fatal(err)
+		}
+		select {
+		case <-n.db.Done():
+			if err := n.closePoisoned(); err != nil {
+				t.Error(err)
+			}
+			return
+		case <-ctx.Done():
+			t.Fatal("the node still runs, though nothing reaches its disk")
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+}
+
+// ownMemory gives a store its own budget. A poisoned store would never return that of the process.
+func ownMemory(c *fold.Config) { c.Store.Memory = &pebblestore.Memory{} }
+
 // diskEnding is how a node's run on a failing disk has ended.
 type diskEnding string
 
@@ -120,10 +163,7 @@ func runOnDisk(ctx context.Context, log *kvtest.Log, fs vfs.FS, durability pebbl
 	if err := putRoutes(ctx, log, "a", "b", "c"); err != nil {
 		return "", err
 	}
-	n, err := tryOpenNode(ctx, log, fs, func(c *fold.Config) {
-		c.Store.Durability = durability
-		c.Store.Memory = &pebblestore.Memory{} // a poisoned store would never return the process's budget
-	})
+	n, err := tryOpenNode(ctx, log, fs, ownMemory, func(c *fold.Config) { c.Store.Durability = durability })
 	if err != nil {
 		return notOpened, unlessOfTheDisk(err)
 	}
@@ -135,13 +175,7 @@ func runOnDisk(ctx context.Context, log *kvtest.Log, fs vfs.FS, durability pebbl
 		for n.differs(ctx) != nil {
 			select {
 			case <-n.db.Done():
-				if n.db.Status().Ready() == nil {
-					return poisoned, errors.New("the node has stopped, and is ready")
-				}
-				if err := n.db.Close(); !errors.Is(err, store.ErrPoisoned) {
-					return poisoned, fmt.Errorf("the node has stopped with %v, and Close returns %v", n.db.Err(), err)
-				}
-				return poisoned, nil
+				return poisoned, n.closePoisoned()
 			case <-ctx.Done():
 				return "", fmt.Errorf("the node neither follows nor stops: %w", n.differs(context.Background()))
 			case <-time.After(time.Millisecond):
@@ -152,6 +186,17 @@ func runOnDisk(ctx context.Context, log *kvtest.Log, fs vfs.FS, durability pebbl
 		return closeFailed, unlessOfTheDisk(err)
 	}
 	return followed, nil
+}
+
+// closePoisoned closes a node that has stopped, and returns an error unless the node says so.
+func (n *openedNode) closePoisoned() error {
+	if n.db.Status().Ready() == nil {
+		return errors.New("the node has stopped, and is ready")
+	}
+	if err := n.db.Close(); !errors.Is(err, store.ErrPoisoned) {
+		return fmt.Errorf("the node has stopped with %v, and Close returns %v", n.db.Err(), err)
+	}
+	return nil
 }
 
 // unlessOfTheDisk returns err, unless it tells the user of the disk's failure.

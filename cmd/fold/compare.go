@@ -72,6 +72,18 @@ func addTokenFlag(c *cobra.Command, token *string) {
 	c.Flags().StringVar(token, "fencing-token", "", "the `token` that is installed on a fenced bucket")
 }
 
+// wrongToken never shows the given token, since it may be a login's token that was taken for a fencing token.
+func wrongToken(bucket, installed, given string) error {
+	hint := tokenHint(bucket, installed)
+	switch {
+	case installed == "":
+		return cli.Usage(hint, "bucket %q has no fencing token, but one was given", bucket)
+	case given == "":
+		return cli.Usage(hint, "bucket %q has the fencing token %q, but none was given", bucket, installed)
+	}
+	return cli.Usage(hint, "bucket %q has the fencing token %q, but another was given", bucket, installed)
+}
+
 // fence returns the function through which a command writes, or an error if token is not the installed one. Its writes fail once
 // another token is installed, also if that is the bucket's first.
 func (x *pair) fence(ctx context.Context, token string) (plan.Fenced, error) {
@@ -82,7 +94,7 @@ func (x *pair) fence(ctx context.Context, token string) (plan.Fenced, error) {
 		switch {
 		case err != nil:
 		case s.FencingToken != token:
-			err = cli.Usage(tokenHint(s.Bucket, s.FencingToken), "bucket %q has the fencing token %q, not %q", s.Bucket, s.FencingToken, token)
+			err = wrongToken(s.Bucket, s.FencingToken, token)
 		case !s.Fenced:
 			absence.Saw(began)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -34,6 +35,8 @@ func (s *scriptRun) do(words []string) string {
 	switch verb, args := words[0], words[1:]; {
 	case verb == "fold":
 		return s.runFold(args)
+	case verb == "long" && len(args) == 0:
+		testkit.Long(s.t)
 	case verb == "env" && len(args) == 2:
 		s.env[args[0]] = args[1]
 	case verb == "answer" && len(args) == 1:
@@ -219,8 +222,8 @@ func (s *scriptRun) follow(name string, options []string) {
 	kind, o := s.kind, fold.Options{Logger: slog.New(slog.DiscardHandler)}
 	for _, option := range options {
 		switch option {
-		case storePebble, storeLog:
-			kind = option
+		case storeLog:
+			kind = storeLog
 		case "journal":
 			o.Journal = withJournal.Journal
 		default:

@@ -110,19 +110,11 @@ func (w *rowWorld) expect(command string, code int, parts ...string) string {
 
 func (w *rowWorld) sed(script string) { w.env["EDITOR"] = "sed -i.bak '" + script + "'" }
 
-// yesAfter is a keyboard that calls a function, and then answers yes.
-type yesAfter func()
-
-func (f yesAfter) Read(b []byte) (int, error) {
-	f()
-	return copy(b, "y\n"), nil
-}
-
 func TestRowVerbsKeepBothSidesOfAConflict(t *testing.T) {
 	w := newRowWorld(t)
 	w.expect("put Route {tenant: t, domain: a, node_id: one}", 0)
 	w.sed("s/toolong/mine/; s/one/toolong/")
-	w.keyboard = yesAfter(func() { w.raw("route.t.a", "theirs") })
+	w.keyboard = answerAfter(func() { w.raw("route.t.a", "theirs") })
 	_, rest, _ := strings.Cut(w.expect("edit Route tenant=t domain=a", 1, "VALIDATION", "during the edit"), "is kept in ")
 	w.holds("route.t.a", "theirs")
 	path, _, _ := strings.Cut(rest, ",")

@@ -237,7 +237,9 @@ func TestLiveBurstTripsTheGuard(t *testing.T) {
 		if digestOf(t, tb) != digestOf(t, exporter) {
 			t.Error("the node is not what the exporter is")
 		}
-		if why := r.started(); len(why) != 1 || !errors.Is(why[0], fold.ErrCursorExpired) {
+		// A repair starts again if the node first hears of the eviction while it runs.
+		why := r.started()
+		if n := len(why); n == 0 || n > 2 || !errors.Is(why[0], fold.ErrCursorExpired) || !errors.Is(why[n-1], fold.ErrCursorExpired) {
 			t.Errorf("repairs began because of %v", why)
 		}
 		if s := tb.f.Status(); s.Repair == nil || s.Repair.Plan != "restore" {

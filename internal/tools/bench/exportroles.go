@@ -103,6 +103,8 @@ type exporting struct {
 	js jetstream.JetStream
 	s  *timed
 	f  *fold.Fold
+	// loaded is the bucket's last revision at the start. An earlier role may have written to it.
+	loaded uint64
 	// sent counts the updates that were published.
 	sent  int
 	times map[string][]float64
@@ -155,6 +157,7 @@ func (x *exporting) start(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, x.f.Close())
 	}
+	x.loaded = x.f.Cursor().Revision()
 	return nil
 }
 
@@ -350,7 +353,7 @@ func (w *flowing) end() error {
 func (x *exporting) applied(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	return x.f.WaitApplied(ctx, fold.Seq(uint64(heavyKeys(x.o)+x.sent)))
+	return x.f.WaitApplied(ctx, fold.Seq(x.loaded+uint64(x.sent)))
 }
 
 // timed is a store that notes when it was called.

@@ -69,7 +69,8 @@ func TestPausedNodeAuditsOnlyOnEvidence(t *testing.T) {
 				}
 				last := must(stays.Put(t.Context(), tunnel("stays", 1)))
 				stalled.Store(false)
-				soon, cancel := context.WithTimeout(t.Context(), 6*time.Second)
+				// The stall ends within 1 s. Among 1,000 nodes, the check of a gap waits for up to 2 s, and the audit for up to 4 s.
+				soon, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 				defer cancel()
 				check(t, paused.WaitApplied(soon, last))
 				if rows, audit := paused.rows(), paused.Status().Audit; rows != 2 || (audit != nil) != (c.remove != nil) {

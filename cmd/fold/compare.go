@@ -72,7 +72,8 @@ func addTokenFlag(c *cobra.Command, token *string) {
 	c.Flags().StringVar(token, "fencing-token", "", "the `token` that is installed on a fenced bucket")
 }
 
-// wrongToken never shows the given token, since it may be a login's token that was taken for a fencing token.
+// wrongToken returns the error for a fencing token that is not the installed one.
+// The error leaves out the given token, which may be a NATS login token passed by mistake.
 func wrongToken(bucket, installed, given string) error {
 	hint := tokenHint(bucket, installed)
 	switch {

@@ -9,7 +9,8 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// ErrContentAsPath is returned if a secret is given as a path. The error of opening that path would print the secret.
+// ErrContentAsPath means that the caller passed a secret instead of its file's path.
+// Callers return it without opening the path, because the error from os.Open would contain the secret.
 var ErrContentAsPath = errors.New("credentials, a key or a certificate are given in place of the path of their file")
 
 // IsContent reports whether path is really what a file of credentials holds: PEM, PEM in base64, a JWT or an nkey seed.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"reflect"
 	"sync/atomic"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -364,7 +364,7 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 
 // pause waits before a retry, with exponential backoff and jitter.
 func pause(ctx context.Context, attempt int) error {
-	return backoff.Sleep(ctx, rand.N(backoff.Double(time.Millisecond, attempt, 128*time.Millisecond)))
+	return backoff.Sleep(ctx, jitter.Below(backoff.Double(time.Millisecond, attempt, 128*time.Millisecond)))
 }
 
 // keyToWrite is keyOf for a caller's message. k is nil if the caller gave no key. Otherwise *k gets its canonical

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -132,7 +132,7 @@ const maxPadding = 255
 // It writes check keys a random number of times first. A re-created or rewound bucket would otherwise give the record the revision
 // of an earlier one, and so accept a write that has been in flight since then.
 func (b *Bucket) ReplaceFence(ctx context.Context, token string, revision uint64) (kv.Version, error) {
-	padding := rand.N(1 + max(0, min(maxPadding, b.cfg.MaxBatch-protocol.FenceKeys)))
+	padding := jitter.Below(1 + max(0, min(maxPadding, b.cfg.MaxBatch-protocol.FenceKeys)))
 	last, err := b.installFence(ctx, token, &revision, padding)
 	if errors.Is(err, kv.ErrUnsupported) || errors.As(err, new(*kv.BatchSizeError)) { // there may be room for the record alone
 		last, err = b.installFence(ctx, token, &revision, 0)

@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -71,11 +71,11 @@ func (f *Follower) auditPause() time.Duration {
 		if a.awaited.Load() {
 			return pause
 		}
-		return pause + rand.N(f.fleetListings()+1)
+		return pause + jitter.Below(f.fleetListings()+1)
 	}
 	pause := time.Until(a.ended.Add(max(every, auditShare*a.took)))
 	if pause <= 0 && !a.now.Load() {
-		return rand.N(every + 1)
+		return jitter.Below(every + 1)
 	}
 	return max(pause, 0)
 }

@@ -3,12 +3,12 @@ package follower
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 )
@@ -29,9 +29,9 @@ func (f *Follower) awaitFewListings(ctx context.Context) {
 	if counted <= maxListings {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, rand.N(f.fleetListings()+1))
+	ctx, cancel := context.WithTimeout(ctx, jitter.Below(f.fleetListings()+1))
 	defer cancel()
-	for backoff.Sleep(ctx, rand.N(2*pace.Interval(pace.Guard, pace.Guard, counted))) == nil {
+	for backoff.Sleep(ctx, jitter.Below(2*pace.Interval(pace.Guard, pace.Guard, counted))) == nil {
 		info, err := f.cfg.Watcher.Info(ctx)
 		if err != nil {
 			continue

@@ -3,7 +3,6 @@ package follower
 import (
 	"cmp"
 	"context"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 )
@@ -416,7 +416,7 @@ func (f *Follower) arm(a machine.Arm) {
 	case machine.TimerOpen, machine.TimerRetry:
 		f.repairs.futile = 0 // this is a pause already
 		d = retryPause(a.Attempt)
-		d += time.Duration(rand.Int64N(int64(d)/2 + 1))
+		d += jitter.Below(d/2 + 1)
 	}
 	f.wg.Go(func() {
 		if backoff.Sleep(f.ctx, d) == nil {

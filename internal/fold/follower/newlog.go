@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strconv"
 
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -129,7 +129,7 @@ func creatingBucket[T any](f *Follower, use func() (T, error)) (T, error) {
 // createBucket waits for a random time first, so that most nodes of a large fleet find the bucket that another has created.
 func (f *Follower) createBucket(ctx context.Context) error {
 	spread := pace.Interval(1, pace.Guard, f.log.latest.Load().info.Consumers)
-	if err := backoff.Sleep(ctx, rand.N(spread)); err != nil {
+	if err := backoff.Sleep(ctx, jitter.Below(spread)); err != nil {
 		return err
 	}
 	return f.cfg.CreateBucket(ctx)

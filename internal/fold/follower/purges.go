@@ -3,11 +3,11 @@ package follower
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -46,7 +46,7 @@ type purgeDetector struct {
 // pollLog reads the log's state until the loop ends, since a limit that is set and removed again between two reads goes
 // unnoticed. It requests an audit when it sees a purge, and once per AuditEvery while one is possible.
 func (f *Follower) pollLog() {
-	d := purgeDetector{f: f, slot: time.Now(), phase: rand.Float64()}
+	d := purgeDetector{f: f, slot: time.Now(), phase: jitter.Fraction()}
 	d.noteAgeLimit(f.log.getIdentity().AgeLimit)
 	poll, polls := purgePoll, 0
 	if every := f.auditEvery(); every > 0 {

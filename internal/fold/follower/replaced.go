@@ -3,7 +3,6 @@ package follower
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -147,7 +147,7 @@ func (f *Follower) lastMessages(events []badrow.Event) map[string]kv.KeyVersion 
 func (f *Follower) listLastMessages(events []badrow.Event) map[string]kv.KeyVersion {
 	p := &f.askPace
 	if time.Since(p.list) > time.Minute {
-		p.list = time.Now().Add(rand.N(f.fleetListings() + 1))
+		p.list = time.Now().Add(jitter.Below(f.fleetListings() + 1))
 	}
 	if wait := time.Until(p.list); wait > readBurst || backoff.Sleep(f.ctx, wait) != nil {
 		return nil

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -72,7 +72,7 @@ func (f *Follower) sweepWhileOpen(ow *openWatch) {
 	if !f.sweepUntilDone(ow, r) || !f.post(event{swept: true}) {
 		return
 	}
-	for busy := true; !endsWithin(ow.ctx.Done(), sweepTick+rand.N(sweepTick)); {
+	for busy := true; !endsWithin(ow.ctx.Done(), sweepTick+jitter.Below(sweepTick)); {
 		next := f.nextReading(ow.ctx, r, busy)
 		if next == nil {
 			continue

@@ -1,7 +1,6 @@
 package follower
 
 import (
-	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -125,7 +125,7 @@ func (f *Follower) gapsCleared(next machine.Gap) {
 func (f *Follower) checkGap(gap machine.Gap) {
 	head, checkAt := max(f.draft.Head, f.draft.Cursor.Revision()), f.late.notBefore
 	if now := time.Now(); f.hydrated && checkAt.Before(now) { // all nodes see a gap at the same moment
-		checkAt = now.Add(rand.N(pace.Interval(0, pace.Guard, f.log.latest.Load().info.Consumers) + 1))
+		checkAt = now.Add(jitter.Below(pace.Interval(0, pace.Guard, f.log.latest.Load().info.Consumers) + 1))
 	}
 	f.wg.Go(func() {
 		if backoff.Sleep(f.ctx, time.Until(checkAt)) != nil {

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/sys/jitter"
 )
 
 // maxRegisterPause caps the pause after a failed call of register in a session with a long TTL.
@@ -47,7 +47,7 @@ func (s *Session) keepRegistered(ctx context.Context) {
 		if last != nil {
 			last.cancel(errRegistersAgain)
 		}
-		if s.resumed.Swap(false) && !elect.Sleep(ctx, rand.N(s.resumeSpread(ctx)+1)) {
+		if s.resumed.Swap(false) && !elect.Sleep(ctx, jitter.Below(s.resumeSpread(ctx)+1)) {
 			return
 		}
 		calling, c := s.newCall(ctx)

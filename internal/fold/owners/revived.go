@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -127,7 +127,7 @@ func (r *revivedRows) list(ctx context.Context) (map[string]revivedRow, error) {
 	t := r.tables
 	info := t.watched.Load()
 	nodes := max(info.Consumers, t.Tasks.Nodes()) // not all are back yet
-	if !elect.Sleep(ctx, rand.N(pace.Listings(nodes, info.Subjects)+1)) {
+	if !elect.Sleep(ctx, jitter.Below(pace.Listings(nodes, info.Subjects)+1)) {
 		return nil, ctx.Err()
 	}
 	sessions := map[string]*Session{}

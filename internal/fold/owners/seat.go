@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	mathrand "math/rand/v2"
 	"slices"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -87,7 +87,7 @@ func (s *standby) run(ctx context.Context) {
 		s.report(err)
 		wait := pace.Jitter(pace.Interval(tick, roundShare, s.nodes))
 		if first { // spreads the rounds of nodes that start together
-			wait = mathrand.N(wait)
+			wait = jitter.Below(wait)
 		}
 		if s.anyLate() {
 			wait = tick

@@ -3,11 +3,11 @@ package owners
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -57,7 +57,7 @@ func (h *seatHolder) hold(ctx context.Context, beat func(took time.Duration, err
 			if unanswered < replyWait {
 				requests.Go(func() { h.send(ctx, false, replies) })
 			}
-			writes.Reset(tick - rand.N(tick/10)) // so that a rival does not stay in step
+			writes.Reset(tick - jitter.Below(tick/10)) // so that a rival does not stay in step
 			ticks++
 			if ticks%ticksPerRead == 0 || unanswered > seatTTL {
 				reads.Reset(tick * 8 / 10) // a rival has probably written by then

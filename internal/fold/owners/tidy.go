@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -104,7 +104,7 @@ func (t *tidier) attempt(ctx context.Context) (task.Next, error) {
 		return task.Next{At: t.notBefore, Rest: time.Until(t.notBefore)}, nil
 	case t.wanted.Swap(false):
 		spread := min(t.tasks.Stretch(task.Pace{Least: tick, Share: roundShare}), fullSpread)
-		if err := backoff.Sleep(ctx, rand.N(spread)); err != nil {
+		if err := backoff.Sleep(ctx, jitter.Below(spread)); err != nil {
 			return task.Next{}, err
 		}
 	case !t.seated.Load():
@@ -215,7 +215,7 @@ func (t *tidier) due(keys []kv.Update, written time.Time, full bool) (due []kv.U
 			due = append(due, u)
 		}
 	}
-	rand.Shuffle(len(due), func(i, j int) { due[i], due[j] = due[j], due[i] })
+	jitter.Shuffle(due)
 	if full {
 		return due[:min(len(due), fullKeys)]
 	}

@@ -2,13 +2,13 @@ package owners
 
 import (
 	"context"
-	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -81,7 +81,7 @@ func (w *waker) watch(ctx context.Context, b kv.Bucket) error {
 			return err
 		}
 		if n := len(d.Updates); n > 0 && strings.HasSuffix(string(d.Updates[n-1].Value), ended) {
-			time.AfterFunc(rand.N(w.claimTime*time.Duration(rivals)+1), func() { signal(w.woken) })
+			time.AfterFunc(jitter.Below(w.claimTime*time.Duration(rivals)+1), func() { signal(w.woken) })
 		}
 	}
 }

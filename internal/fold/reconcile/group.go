@@ -3,12 +3,12 @@ package reconcile
 import (
 	"context"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 )
 
 // Group runs the reconcilers of one table, and lets only one of them work on a key at a time. The zero value is ready. It is
@@ -146,7 +146,7 @@ func (r *run) dispatch() {
 
 func (r *run) work(job Job) {
 	result := r.Work(r.ctx, job)
-	result.Jitter = rand.Float64()
+	result.Jitter = jitter.Fraction()
 	counts := !result.Skipped && r.ctx.Err() == nil // the end of ctx is no failure of the key
 	r.step(func() {
 		if counts {
@@ -186,7 +186,7 @@ func (r *run) cleanUp() {
 		pause := result.Again
 		if result.Failed && r.ctx.Err() == nil {
 			failure = failure.after("", result)
-			pause = r.backoff(failure.Attempts, rand.Float64())
+			pause = r.backoff(failure.Attempts, jitter.Fraction())
 			r.logFailure(result, slog.String("in", "AfterFirstPass"))
 		} else {
 			failure = Failure{}

@@ -3,13 +3,13 @@ package task
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"runtime/pprof"
 	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 )
 
 // The server logs each request that it denies, so a node does not repeat one soon.
@@ -95,7 +95,7 @@ func (r *runner) wake() {
 	defer r.mu.Unlock()
 	if !r.woken {
 		r.woken = true
-		r.schedule(r.Delay + rand.N(r.group.Stretch(r.Spread)+1))
+		r.schedule(r.Delay + jitter.Below(r.group.Stretch(r.Spread)+1))
 		r.arm()
 	}
 }
@@ -171,7 +171,7 @@ func (r *runner) pause(next Next, failed bool) (time.Duration, bool) {
 	if !next.At.IsZero() {
 		pause = time.Until(next.At)
 	} else if next.Spread {
-		pause = rand.N(pause + 1)
+		pause = jitter.Below(pause + 1)
 	}
 	switch {
 	case !next.Denied:

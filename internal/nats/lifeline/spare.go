@@ -3,7 +3,6 @@ package lifeline
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"syscall"
@@ -14,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 )
 
 const (
@@ -63,7 +63,9 @@ func (l *Line) awaitDial(ctx context.Context, from string, onlyOthers bool, w wa
 // candidates returns the servers that a dial tries, in order.
 func candidates(pool []nats.Server, from string, onlyOthers bool) []nats.Server {
 	var others, same []nats.Server
-	for _, i := range rand.Perm(len(pool)) {
+	pool = slices.Clone(pool)
+	jitter.Shuffle(pool)
+	for i := range pool {
 		if pool[i].URL.String() == from {
 			same = pool[i : i+1]
 		} else if len(others) < maxAttempts-1 {

@@ -2,9 +2,10 @@ package pace
 
 import (
 	"maps"
-	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/typedfold/fold/internal/sys/jitter"
 )
 
 // Syncs returns a node's pause between readings of the confirmed head, while askers nodes read it. A node that asks alone does
@@ -147,7 +148,7 @@ func (c *Crowd) Shares(now time.Time) bool {
 // Otherwise all would store one while the first is on its way.
 func ShareWaits(yield func(time.Duration) bool) {
 	for _, oneIn := range [...]int{32, 6, 1} {
-		if !yield(Jitter(shareWait)) || rand.N(oneIn) == 0 {
+		if !yield(Jitter(shareWait)) || jitter.Below(oneIn) == 0 {
 			return
 		}
 	}

@@ -4,8 +4,9 @@
 package pace
 
 import (
-	"math/rand/v2"
 	"time"
+
+	"github.com/typedfold/fold/internal/sys/jitter"
 )
 
 // The time that one node adds to an interval. The fleet's rate is its inverse.
@@ -34,4 +35,4 @@ func Listings(nodes int, keys uint64) time.Duration {
 }
 
 // Jitter returns a random time within a fifth of d, which keeps nodes that started together from staying in step.
-func Jitter(d time.Duration) time.Duration { return d - d/5 + rand.N(2*d/5+1) }
+func Jitter(d time.Duration) time.Duration { return d - d/5 + jitter.Below(2*d/5+1) }

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -138,7 +138,7 @@ func (w *leftoverWatch) findings(ctx context.Context, b, origin *Bucket, ours, t
 	others := max(ours.State.Consumers-1, 0)
 	spread := leftoversShare * pace.Listings(others, ours.State.NumSubjects)
 	if w.listAt.IsZero() {
-		w.listAt = time.Now().Add(rand.N(spread + 1))
+		w.listAt = time.Now().Add(jitter.Below(spread + 1))
 	}
 	if len(w.keys) == 0 && time.Now().Before(w.listAt) {
 		return nil

@@ -3,7 +3,6 @@ package setup
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -11,6 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/jitter"
 )
 
 const (
@@ -52,7 +52,7 @@ func (w *mirrorWatch) compare(ctx context.Context) (task.Next, error) {
 	}
 	if !w.counted { // the nodes of a site start together
 		w.counted = true
-		return task.After(rand.N(w.tasks.Stretch(task.Pace{Share: failingShare}))), nil
+		return task.After(jitter.Below(w.tasks.Stretch(task.Pace{Share: failingShare}))), nil
 	}
 	origin, theirs, err := b.origin(ctx, info.Config.Mirror)
 	switch {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
@@ -196,7 +196,7 @@ func (e *exporter) look(ctx context.Context) (task.Next, error) {
 	g := task.Of(e.fold)
 	select {
 	case <-e.changed: // many nodes start or recover together
-		e.lookAt = time.Now().Add(rand.N(g.Stretch(task.Pace{Least: time.Second, Share: pace.Poll})))
+		e.lookAt = time.Now().Add(jitter.Below(g.Stretch(task.Pace{Least: time.Second, Share: pace.Poll})))
 	default:
 	}
 	var request *string

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/lease"
@@ -361,7 +361,7 @@ func (a *Artifacts) acquireTurn(ctx context.Context) (*lease.Guard, error) {
 	if _, err := a.side.Ensure(ctx, side.Turns); err != nil {
 		return nil, err
 	}
-	turn, err := a.lease(a.turns, fmt.Sprint("download.", rand.N(downloads)))
+	turn, err := a.lease(a.turns, fmt.Sprint("download.", jitter.Below(downloads)))
 	if err != nil {
 		return nil, err
 	}

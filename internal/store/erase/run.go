@@ -3,11 +3,11 @@ package erase
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -33,7 +33,7 @@ func (w Worker) task(q *Queue, c Class) task.Task {
 		if !unfinished && !q.Due(c) {
 			return task.Next{}, nil
 		}
-		if err := backoff.Sleep(ctx, gather+rand.N(c.spread(w.Store.Stats().DiskBytes))); err != nil {
+		if err := backoff.Sleep(ctx, gather+jitter.Below(c.spread(w.Store.Stats().DiskBytes))); err != nil {
 			return task.Next{}, err
 		}
 		pause, err := w.attempt(ctx, q, c)

@@ -3,8 +3,9 @@ package backoff
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
+
+	"github.com/typedfold/fold/internal/sys/jitter"
 )
 
 // Double returns first, doubled n times, and at most most. It does not overflow, and a negative n counts as 0.
@@ -16,7 +17,7 @@ func Double(first time.Duration, n int, most time.Duration) time.Duration {
 }
 
 // Shorten returns a random time from d/2 to d, so that clients that failed together do not retry together.
-func Shorten(d time.Duration) time.Duration { return d - rand.N(d/2+1) }
+func Shorten(d time.Duration) time.Duration { return d - jitter.Below(d/2+1) }
 
 // Sleep waits for d. If ctx ends first, it returns ctx.Err().
 func Sleep(ctx context.Context, d time.Duration) error {

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -160,7 +160,7 @@ func (s *Scheduler) poll(ctx context.Context) (seen bool, err error) {
 	if pointerErr == nil {
 		has := present && newest.Err == nil
 		if s.since.IsZero() || has != s.has || newest.Name != s.newest.Name {
-			s.since, s.jitter = time.Now(), rand.Float64()
+			s.since, s.jitter = time.Now(), jitter.Fraction()
 		}
 		s.newest, s.has = newest, has
 	}
@@ -266,7 +266,7 @@ func (s *Scheduler) round(ctx context.Context, period time.Duration) {
 	default:
 		s.failures = 0
 	}
-	s.notBefore = time.Now().Add(max(minPoll, pause-time.Duration(rand.Float64()*float64(pause/10))))
+	s.notBefore = time.Now().Add(max(minPoll, pause-time.Duration(jitter.Fraction()*float64(pause/10))))
 	s.note(func(st *Status) { st.ended(res, err, s.failures, s.notBefore) })
 	if f := s.o.Events.RoundDone; f != nil {
 		f(res, err)

@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
@@ -39,19 +40,19 @@ func untrusted(roles string) natsperm.User {
 func twoAccounts(t *testing.T, roles string) string {
 	u, dir := untrusted(roles), t.TempDir()
 	accounts, err := u.Accounts()
-	must(t, err)
+	testkit.Must(t, err)
 	allow, err := u.Permissions()
-	must(t, err)
+	testkit.Must(t, err)
 	var lists bytes.Buffer
 	e := json.NewEncoder(&lists)
 	e.SetEscapeHTML(false)
-	must(t, e.Encode(allow))
+	testkit.Must(t, e.Encode(allow))
 	for name, text := range map[string]string{
 		"accounts.conf": accounts,
 		"data.conf":     "users: [{user: admin, password: p}]",
 		"nodes.conf":    fmt.Sprintf("users: [{user: free, password: p}, {user: node, password: p, permissions: %s}]", &lists),
 	} {
-		must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		testkit.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	return fmt.Sprintf("include ../%s/accounts.conf", filepath.Base(dir)) // the server's folder is beside dir
 }
@@ -72,19 +73,19 @@ func newGuard(t *testing.T, url, user, roles, prefix string) *guard {
 	u := untrusted(roles)
 	u.Domain = ""
 	allow, err := u.Permissions()
-	must(t, err)
+	testkit.Must(t, err)
 	g.allow = allow.Publish
 	g.put(0, 1)
-	info, err := g.bucket.Info(bounded(t))
-	must(t, err)
-	must(t, heal.PermitFor(info).Write(bounded(t), g.js, "test"))
-	must(t, natsstore.Create(bounded(t), g.js, "test-artifacts", "test"))
-	must(t, g.store.Put(bounded(t), "a", strings.NewReader(strings.Repeat("x", 1<<17))))
-	_, err = g.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "test-turns"})
-	must(t, err)
-	nodes, err := fleet.Open(bounded(t), g.js, "test")
-	must(t, err)
-	must(t, nodes.Create(bounded(t)))
+	info, err := g.bucket.Info(testkit.Context(t))
+	testkit.Must(t, err)
+	testkit.Must(t, heal.PermitFor(info).Write(testkit.Context(t), g.js, "test"))
+	testkit.Must(t, natsstore.Create(testkit.Context(t), g.js, "test-artifacts", "test"))
+	testkit.Must(t, g.store.Put(testkit.Context(t), "a", strings.NewReader(strings.Repeat("x", 1<<17))))
+	_, err = g.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: "test-turns"})
+	testkit.Must(t, err)
+	nodes, err := fleet.Open(testkit.Context(t), g.js, "test")
+	testkit.Must(t, err)
+	testkit.Must(t, nodes.Create(testkit.Context(t)))
 	return g
 }
 
@@ -116,8 +117,8 @@ func (g *guard) targets() (all []string) {
 func (g *guard) changes(send func()) (changed []string) {
 	states := func() (all []string) {
 		for _, name := range guarded {
-			s, err := g.js.Stream(bounded(g.T), name)
-			must(g.T, err)
+			s, err := g.js.Stream(testkit.Context(g.T), name)
+			testkit.Must(g.T, err)
 			state := s.CachedInfo().State
 			all = append(all, fmt.Sprint(state.Msgs, state.FirstSeq, state.LastSeq))
 		}
@@ -125,7 +126,7 @@ func (g *guard) changes(send func()) (changed []string) {
 	}
 	before := states()
 	send()
-	must(g.T, g.nc.FlushWithContext(bounded(g.T)))
+	testkit.Must(g.T, g.nc.FlushWithContext(testkit.Context(g.T)))
 	<-time.After(300 * time.Millisecond) // a response that goes elsewhere can't be awaited
 	for i, state := range states() {
 		if state != before[i] {
@@ -136,8 +137,8 @@ func (g *guard) changes(send func()) (changed []string) {
 }
 
 func (g *guard) request(subject, body string) string {
-	reply, err := g.nc.RequestWithContext(bounded(g.T), g.imported(subject), []byte(body))
-	must(g.T, err)
+	reply, err := g.nc.RequestWithContext(testkit.Context(g.T), g.imported(subject), []byte(body))
+	testkit.Must(g.T, err)
 	return string(reply.Data)
 }
 
@@ -145,7 +146,7 @@ func (g *guard) request(subject, body string) string {
 func (g *guard) replies() {
 	for _, allowed := range g.allow {
 		for _, target := range g.targets() {
-			must(g.T, g.nc.PublishRequest(g.literal(allowed), target, nil))
+			testkit.Must(g.T, g.nc.PublishRequest(g.literal(allowed), target, nil))
 		}
 	}
 }
@@ -157,12 +158,12 @@ func (g *guard) deliveries() {
 		for i, target := range g.targets() {
 			const create = `{"stream_name": %q, "config": {"ack_policy": "none", "mem_storage": true, "deliver_subject": %q}}`
 			_, err := g.nc.SubscribeSync(target) // a push consumer needs a subscriber
-			must(g.T, err)
+			testkit.Must(g.T, err)
 			g.request(fmt.Sprintf("$JS.API.CONSUMER.CREATE.%s.push%d", stream, i), fmt.Sprintf(create, stream, target))
 			if reply := g.request(fmt.Sprintf("$JS.API.CONSUMER.CREATE.%s.pull%d", stream, i), fmt.Sprintf(create, stream, "")); strings.Contains(reply, `"error"`) {
 				g.Fatal(reply)
 			}
-			must(g.T, g.nc.PublishRequest(g.imported(fmt.Sprintf("$JS.API.CONSUMER.MSG.NEXT.%s.pull%d", stream, i)), target, []byte("1")))
+			testkit.Must(g.T, g.nc.PublishRequest(g.imported(fmt.Sprintf("$JS.API.CONSUMER.MSG.NEXT.%s.pull%d", stream, i)), target, []byte("1")))
 		}
 	}
 }
@@ -171,7 +172,7 @@ func (g *guard) deliveries() {
 func (g *guard) headers() {
 	for _, subject := range g.targets() {
 		for _, h := range []nats.Header{{"Nats-Rollup": {"all"}}, {"Nats-Trace-Dest": {"$KV.test.site.t0.x"}}} {
-			must(g.T, g.nc.PublishMsg(&nats.Msg{Subject: subject, Header: h}))
+			testkit.Must(g.T, g.nc.PublishMsg(&nats.Msg{Subject: subject, Header: h}))
 		}
 	}
 }
@@ -208,12 +209,12 @@ func TestServersKeepASyncerFromChangingRowsWithoutRollups(t *testing.T) {
 		const roles = "reader,node,observer,syncer"
 		g := newGuard(t, natstest.NewProcess(t, v, twoAccounts(t, roles)).URL(), "free", roles, "$JS.data.API.")
 		rows := func() (all string) {
-			s, err := g.js.Stream(bounded(t), "KV_test")
-			must(t, err)
-			info, err := s.Info(bounded(t), jetstream.WithSubjectFilter(">"))
-			must(t, err)
+			s, err := g.js.Stream(testkit.Context(t), "KV_test")
+			testkit.Must(t, err)
+			info, err := s.Info(testkit.Context(t), jetstream.WithSubjectFilter(">"))
+			testkit.Must(t, err)
 			maps.DeleteFunc(info.State.Subjects, func(subject string, _ uint64) bool { return strings.HasPrefix(subject, "$KV.test._fold.check.") })
-			_, err = g.bucket.EntryAt(bounded(t), 1)
+			_, err = g.bucket.EntryAt(testkit.Context(t), 1)
 			return fmt.Sprint(len(info.State.Subjects), err == nil)
 		}
 		g.allowRollups(false)
@@ -227,12 +228,12 @@ func TestServersKeepASyncerFromChangingRowsWithoutRollups(t *testing.T) {
 }
 
 func (p *peers) allowRollups(allow bool) {
-	s, err := p.js.Stream(bounded(p.T), "KV_test")
-	must(p.T, err)
+	s, err := p.js.Stream(testkit.Context(p.T), "KV_test")
+	testkit.Must(p.T, err)
 	c := s.CachedInfo().Config
 	c.AllowRollup = allow
-	_, err = p.js.UpdateStream(bounded(p.T), c)
-	must(p.T, err)
+	_, err = p.js.UpdateStream(testkit.Context(p.T), c)
+	testkit.Must(p.T, err)
 }
 
 func TestServersRunTheRolesFromAnotherAccount(t *testing.T) {
@@ -240,14 +241,14 @@ func TestServersRunTheRolesFromAnotherAccount(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		servers := natstest.NewProcesses(t, v, 3, twoAccounts(t, "reader,syncer,node,observer,restorer")+"\nno_auth_user: admin")
-		p, ctx := &peers{T: t, url: servers.URL(), option: fold.Artifacts()}, bounded(t)
+		p, ctx := &peers{T: t, url: servers.URL(), option: fold.Artifacts()}, testkit.Context(t)
 		var err error
 		p.js, err = jetstream.New(p.connect())
-		must(t, err)
+		testkit.Must(t, err)
 		p.bucket, err = natskv.Open(ctx, p.js, "test", natskv.BucketConfig{Replicas: 3, MaxBytes: 1 << 20, DiscardOld: true})
-		must(t, err)
+		testkit.Must(t, err)
 		p.store, err = natsstore.Open(p.js, "test-artifacts", objects.Options{})
-		must(t, err)
+		testkit.Must(t, err)
 		p.allowRollups(false)
 		p.put(0, peerRows-1)
 		exporter := p.node(t.TempDir(), fold.Join("trusted", nil))
@@ -259,54 +260,54 @@ func TestServersRunTheRolesFromAnotherAccount(t *testing.T) {
 		nc := p.connect(nats.UserInfo("node", "p"), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 		imported := func(c *fold.Config) { c.Domain = natsperm.DefaultDomain }
 		db, err := p.open(nc, t.TempDir(), fold.Join("far", map[string]string{"account": "nodes"}), imported)
-		must(t, err)
+		testkit.Must(t, err)
 		p.wantRows(db, peerRows, 0)
 		if _, err := p.js.KeyValue(ctx, "test-turns"); err != nil {
 			t.Errorf("the turns: %v", err)
 		}
 		p.put(peerRows, peerRows+1)
-		must(t, db.Sync(ctx))
+		testkit.Must(t, db.Sync(ctx))
 		p.wantRows(db, peerRows+1, 0)
 		p.until("both have joined", func() bool { return db.Status().Fleet.Error == "" && exporter.Status().Fleet.Error == "" })
 
 		far, err := jetstream.NewWithDomain(nc, natsperm.DefaultDomain)
-		must(t, err)
+		testkit.Must(t, err)
 		wait := func(js jetstream.JetStream, want string, where ...fleet.Selector) {
 			nodes, err := fleet.Open(ctx, js, "test")
-			must(t, err)
+			testkit.Must(t, err)
 			rev, err := exporter.Tables.Site.Put(ctx, site(0))
-			must(t, err)
+			testkit.Must(t, err)
 			if r, err := nodes.Wait(ctx, rev, where...); err != nil || r.String() != want {
 				t.Fatalf("got %v and %v, want %s", r, err, want)
 			}
 		}
 		wait(p.js, "2 applied")
 		wait(far, "1 applied", fleet.Where("account", "nodes"))
-		must(t, db.Close())
+		testkit.Must(t, db.Close())
 		wait(p.js, "1 applied")
-		must(t, exporter.Close())
+		testkit.Must(t, exporter.Close())
 		p.auditsAPurge(nc, imported)
 	})
 }
 
 // auditsAPurge checks that a node removes a purged row of a new bucket that evicts nothing.
 func (p *peers) auditsAPurge(nc *nats.Conn, option fold.Option) {
-	ctx, dir := bounded(p.T), p.TempDir()
+	ctx, dir := testkit.Context(p.T), p.TempDir()
 	err := p.js.DeleteKeyValue(ctx, "test")
-	must(p.T, err)
+	testkit.Must(p.T, err)
 	p.bucket, err = natskv.Open(ctx, p.js, "test", natskv.BucketConfig{})
-	must(p.T, err)
+	testkit.Must(p.T, err)
 	p.put(0, 3)
 	p.option = func(c *fold.Config) { c.Repair.AuditEvery = time.Second }
 	db, err := p.open(nc, dir, option)
-	must(p.T, err)
+	testkit.Must(p.T, err)
 	p.wantRows(db, 3, 0)
-	must(p.T, db.Close())
+	testkit.Must(p.T, db.Close())
 	s, err := p.js.Stream(ctx, "KV_test")
-	must(p.T, err)
-	must(p.T, s.Purge(ctx, jetstream.WithPurgeSequence(2)))
+	testkit.Must(p.T, err)
+	testkit.Must(p.T, s.Purge(ctx, jetstream.WithPurgeSequence(2)))
 	db, err = p.open(nc, dir, option)
-	must(p.T, err)
+	testkit.Must(p.T, err)
 	p.until("an audit has removed the row", func() bool {
 		n, err := db.Tables.Site.Count(ctx, naturalv1fold.SiteAll())
 		return n == 2 && err == nil

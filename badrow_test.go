@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
@@ -122,7 +123,7 @@ func (w *itemWorld) tryOpen(opts ...fold.Option) (*itemDB, error) {
 		c.Batch.Max, c.Batch.BulkMax = 10, 100
 		c.HTTP.NoSocket, c.Logger = true, slog.New(slog.DiscardHandler)
 	}
-	db, err := fold.Open(bounded(w.t), nil, w.dir, lifev1fold.Edge, append([]fold.Option{on}, opts...)...)
+	db, err := fold.Open(testkit.Context(w.t), nil, w.dir, lifev1fold.Edge, append([]fold.Option{on}, opts...)...)
 	if err == nil {
 		w.t.Cleanup(func() { _ = db.Close() })
 	}
@@ -132,7 +133,7 @@ func (w *itemWorld) tryOpen(opts ...fold.Option) (*itemDB, error) {
 func (w *itemWorld) open(opts ...fold.Option) *itemDB {
 	w.t.Helper()
 	db, err := w.tryOpen(opts...)
-	must(w.t, err)
+	testkit.Must(w.t, err)
 	return db
 }
 
@@ -140,7 +141,7 @@ func (w *itemWorld) served(db *itemDB) map[string]string {
 	w.t.Helper()
 	rows := map[string]string{}
 	for row, err := range db.Tables.Item.List(w.t.Context(), lifev1fold.ItemAll()) {
-		must(w.t, err)
+		testkit.Must(w.t, err)
 		rows[row.Key.ID] = row.Value.GetStamp()
 	}
 	return rows
@@ -242,7 +243,7 @@ func TestTheFailingNodeCanWriteTheCorrection(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		_, err = db.Tables.Item.Put(t.Context(), &lifev1.Item{Group: "g", Id: "x", Stamp: "new"})
-		must(t, err)
+		testkit.Must(t, err)
 		w.wantWell(db, "new")
 	})
 }
@@ -307,7 +308,7 @@ func TestOldSkipsAValueThatTheHookDidNotGet(t *testing.T) {
 		}))
 		w.put("x", "bad")
 		time.Sleep(time.Minute)
-		must(t, db.WaitApplied(bounded(t), runtime.Seq(w.put("x", "new"))))
+		testkit.Must(t, db.WaitApplied(testkit.Context(t), runtime.Seq(w.put("x", "new"))))
 		if old.GetStamp() != "old" {
 			t.Errorf("Old returns %v", old)
 		}
@@ -374,7 +375,7 @@ func TestAnOmittedValueIsSettledOnlyWithItsCorrection(t *testing.T) {
 		time.Sleep(time.Minute)
 		w.Inject(kvtest.Fault{At: kvtest.PointNext, Times: 1 << 20, Delay: time.Second})
 		w.put("x", "new")
-		must(t, db.WaitApplied(bounded(t), runtime.Seq(bad)))
+		testkit.Must(t, db.WaitApplied(testkit.Context(t), runtime.Seq(bad)))
 		if got := w.served(db)["x"]; got != "new" {
 			t.Errorf("the row is %q", got)
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/typedfold/fold/foldtest"
 	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
@@ -42,7 +43,7 @@ func wantProbe(t *testing.T, n *fold.Node, path string, code int, text string) {
 
 func awaitStatus(t *testing.T, n *fold.Node, reached func(runtime.Status) bool) {
 	t.Helper()
-	for ctx := bounded(t); !reached(n.Status()); {
+	for ctx := testkit.Context(t); !reached(n.Status()); {
 		if backoff.Sleep(ctx, 50*time.Millisecond) != nil {
 			t.Fatalf("the status stays %+v", n.Status())
 		}
@@ -59,7 +60,7 @@ func TestConditionUnusable(t *testing.T) {
 		running := foldtest.Open(t, routesv1fold.Edge, bucket, deriveOrigins("!").Option())
 		earlier := foldtest.Open(t, routesv1fold.Edge, bucket, disk)
 		putOrigin(t, earlier, "a.example.com", "a!")
-		must(t, earlier.Close())
+		testkit.Must(t, earlier.Close())
 		restarted := foldtest.Open(t, routesv1fold.Edge, bucket, disk, deriveOrigins("!").Option())
 		added := foldtest.Open(t, routesv1fold.Edge, bucket, deriveOrigins("!").Option())
 
@@ -71,7 +72,7 @@ func TestConditionUnusable(t *testing.T) {
 		go func() {
 			_ = added.Elect(t.Context(), "dns", shortTerm, func(ctx context.Context) error { terms.Add(1); return reconcile(ctx) })
 		}()
-		if err := reconcile(bounded(t)); !strings.Contains(err.Error(), "unusable") || terms.Load() != 0 || sweeps.Load() != 0 {
+		if err := reconcile(testkit.Context(t)); !strings.Contains(err.Error(), "unusable") || terms.Load() != 0 || sweeps.Load() != 0 {
 			t.Errorf("%d terms and %d removals of orphans; Reconcile returns %v", terms.Load(), sweeps.Load(), err)
 		}
 		wantProbe(t, running.Node, "/readyz", 200, "")
@@ -133,7 +134,7 @@ func TestConditionEndsATermInAnotherBucket(t *testing.T) {
 				awaitStatus(t, first.Node, func(runtime.Status) bool { return worker.Load() == "second" })
 				mended.Store(true)
 				time.Sleep(2 * time.Minute)
-				must(t, second.Close())
+				testkit.Must(t, second.Close())
 				awaitStatus(t, first.Node, func(runtime.Status) bool { return worker.Load() == "first" })
 			})
 		})
@@ -156,7 +157,7 @@ func TestConditionLeavesANameToOthers(t *testing.T) {
 				_, err := db.With(s).Tunnel.Create(ctx, &tunnelsv1.Tunnel{Service: "web", Node: "primary", Address: "a"})
 				return err
 			})
-			must(t, err)
+			testkit.Must(t, err)
 			return s
 		}
 		wantTaken := func(want bool) {
@@ -169,7 +170,7 @@ func TestConditionLeavesANameToOthers(t *testing.T) {
 		holder := claim(healthy)
 		wantTaken(true)
 		claim(standby)
-		must(t, holder.Close(bounded(t)))
+		testkit.Must(t, holder.Close(testkit.Context(t)))
 		wantTaken(false)
 		mended.Store(true)
 		wantTaken(true)
@@ -187,16 +188,16 @@ func TestConditionProjectionBlocked(t *testing.T) {
 		}
 		writer, disk := foldtest.OpenProjection(t, tallyv1fold.ProjectTally, apply), foldtest.Disk()
 		for _, code := range []int{200, 503} {
-			must(t, writer.Append(bounded(t), &tallyv1.Change{Group: "g", Name: "n"}))
+			testkit.Must(t, writer.Append(testkit.Context(t), &tallyv1.Change{Group: "g", Name: "n"}))
 			fails.Store(code == 503)
-			p, err := fold.OpenProjection(bounded(t), writer.Stream, "node", tallyv1fold.ProjectTally, apply, disk)
-			must(t, err)
+			p, err := fold.OpenProjection(testkit.Context(t), writer.Stream, "node", tallyv1fold.ProjectTally, apply, disk)
+			testkit.Must(t, err)
 			time.Sleep(time.Minute)
 			wantProbe(t, p.Node, "/readyz", code, "")
 			fails.Store(false)
 			time.Sleep(time.Minute)
 			wantProbe(t, p.Node, "/readyz", 200, "")
-			must(t, p.Close())
+			testkit.Must(t, p.Close())
 		}
 	})
 }
@@ -214,9 +215,9 @@ func TestConditionDamaged(t *testing.T) {
 	wantDamaged(t, db)
 	awaitStatus(t, db.Node, hasRole("unfit"))
 	js, err := jetstream.New(s.connect())
-	must(t, err)
-	nodes, err := fleet.Open(bounded(t), js, "test")
-	must(t, err)
+	testkit.Must(t, err)
+	nodes, err := fleet.Open(testkit.Context(t), js, "test")
+	testkit.Must(t, err)
 	awaitStatus(t, db.Node, func(runtime.Status) bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
@@ -231,20 +232,20 @@ func TestConditionDamaged(t *testing.T) {
 func TestConditionOriginLost(t *testing.T) {
 	natstest.Long(t)
 	t.Parallel()
-	s, ctx := natstest.New(t), bounded(t)
+	s, ctx := natstest.New(t), testkit.Context(t)
 	js, err := jetstream.New(connect(t, s))
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = natskv.Open(ctx, js, "origin", natskv.BucketConfig{})
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "test", Mirror: &jetstream.StreamSource{Name: "origin"}})
-	must(t, err)
+	testkit.Must(t, err)
 	db := open(t, s, t.TempDir())
-	must(t, js.DeleteKeyValue(ctx, "origin"))
+	testkit.Must(t, js.DeleteKeyValue(ctx, "origin"))
 	awaitStatus(t, db.Node, func(s runtime.Status) bool { return s.Ready() != nil })
 	wantProbe(t, db.Node, "/", 200, "nothing from its origin")
 	wantProbe(t, db.Node, "/readyz", 200, "")
-	_, err = natskv.Open(bounded(t), js, "origin", natskv.BucketConfig{})
-	must(t, err)
+	_, err = natskv.Open(testkit.Context(t), js, "origin", natskv.BucketConfig{})
+	testkit.Must(t, err)
 	awaitStatus(t, db.Node, func(s runtime.Status) bool { return s.Ready() == nil })
 }
 
@@ -254,23 +255,23 @@ func TestConditionNoBatches(t *testing.T) {
 	s := natstest.New(t)
 	db := open(t, s, t.TempDir(), create)
 	js, err := jetstream.New(connect(t, s))
-	must(t, err)
+	testkit.Must(t, err)
 	allowBatches := func(allow bool) {
-		stream, err := js.Stream(bounded(t), "KV_test")
-		must(t, err)
+		stream, err := js.Stream(testkit.Context(t), "KV_test")
+		testkit.Must(t, err)
 		c := stream.CachedInfo().Config
 		c.AllowAtomicPublish = allow
-		_, err = js.UpdateStream(bounded(t), c)
-		must(t, err)
+		_, err = js.UpdateStream(testkit.Context(t), c)
+		testkit.Must(t, err)
 	}
-	term, err := db.Campaign(bounded(t), shortTerm)
-	must(t, err)
+	term, err := db.Campaign(testkit.Context(t), shortTerm)
+	testkit.Must(t, err)
 	allowBatches(false)
 	term.Resign()
 	go func() { _ = db.Lead(t.Context(), shortTerm, func(context.Context, *fold.Term) error { return nil }) }()
 	awaitStatus(t, db.Node, func(s runtime.Status) bool { return s.FenceLacksBatches && hasRole("unfit")(s) })
-	report, err := setup.Of(js, "test").Check(bounded(t), setup.Wanted{})
-	must(t, err)
+	report, err := setup.Of(js, "test").Check(testkit.Context(t), setup.Wanted{})
+	testkit.Must(t, err)
 	if !slices.ContainsFunc(report.Findings, func(f setup.Finding) bool { return f.Topic == "fence" && f.Level == setup.Problem }) {
 		t.Errorf("the check finds %+v", report.Findings)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -24,7 +25,7 @@ func (w *itemWorld) storeBadRow() uint64 {
 	w.put("a", "good")
 	rev := w.put("x", "bad")
 	w.put("z", "good")
-	must(w.t, w.open().Close())
+	testkit.Must(w.t, w.open().Close())
 	w.Inject(kvtest.Fault{At: kvtest.PointNext, Times: 1 << 20, Delay: time.Second})
 	return rev
 }
@@ -34,9 +35,9 @@ func (w *itemWorld) die(db *itemDB) {
 	synctest.Wait() // the record is written in the background
 	path := filepath.Join(w.dir, "starting")
 	record, err := os.ReadFile(path)
-	must(w.t, db.Close())
+	testkit.Must(w.t, db.Close())
 	if err == nil {
-		must(w.t, os.WriteFile(path, record, 0o600))
+		testkit.Must(w.t, os.WriteFile(path, record, 0o600))
 	}
 }
 
@@ -87,7 +88,7 @@ func TestHooksDoNotKeepAValueThatLoadGotAndApplyRejected(t *testing.T) {
 			t.Fatalf("Open returns %v", err)
 		}
 		db := w.open(w.hooks())
-		must(t, db.WaitHydrated(bounded(t)))
+		testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
 		w.wantWell(db, "new")
 	})
 }
@@ -121,7 +122,7 @@ func TestAProgramThatClosesOnAStoredRowComesBack(t *testing.T) {
 		for range 4 {
 			db := w.open()
 			read = append(read, w.served(db)["x"])
-			must(t, db.Close())
+			testkit.Must(t, db.Close())
 		}
 		if want := []string{"bad", "bad", "bad", "new"}; !slices.Equal(read, want) {
 			t.Errorf("the runs read %v, want %v", read, want)
@@ -135,7 +136,7 @@ func TestHooksThatEndTheProcessGetNoReplacedValue(t *testing.T) {
 		w.put("x", "bad")
 		w.putMany("row", 15, "good")
 		w.put("x", "new")
-		must(t, os.WriteFile(filepath.Join(w.dir, "starting"), []byte("died 3, in start 3, closed 0\n"), 0o600))
+		testkit.Must(t, os.WriteFile(filepath.Join(w.dir, "starting"), []byte("died 3, in start 3, closed 0\n"), 0o600))
 		w.wantWell(w.open(w.hooks()), "new")
 		if failed := w.tries - len(w.accepted()); failed != 0 || w.loads != 1 {
 			t.Errorf("Apply failed %d times, and Load was called %d times", failed, w.loads)
@@ -170,7 +171,7 @@ func TestOnlyALoopOfEarlyDeathsDelaysAStart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
 				w.put("x", "good")
-				must(t, w.open().Close())
+				testkit.Must(t, w.open().Close())
 				for _, fault := range c.faults {
 					w.Inject(fault)
 				}
@@ -192,9 +193,9 @@ func TestAHookMayWaitForOpen(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
 				w.put("x", stored)
-				must(t, w.open().Close())
+				testkit.Must(t, w.open().Close())
 				w.put("x", "new")
-				must(t, os.WriteFile(filepath.Join(w.dir, "starting"), []byte("died 4, in start 0, closed 0\n"), 0o600))
+				testkit.Must(t, os.WriteFile(filepath.Join(w.dir, "starting"), []byte("died 4, in start 0, closed 0\n"), 0o600))
 				opened := make(chan struct{})
 				hooks := fold.Hooks(lifev1fold.ItemDesc, w.load, func(ctx context.Context, events []lifev1fold.ItemEvent) error {
 					<-opened
@@ -202,7 +203,7 @@ func TestAHookMayWaitForOpen(t *testing.T) {
 				})
 				took := w.timeStart(func(db *itemDB) {
 					close(opened)
-					must(t, db.WaitHydrated(bounded(t)))
+					testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
 					w.wantWell(db, "new")
 				}, hooks)
 				if took != time.Second {

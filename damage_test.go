@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/fold/badrow"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
@@ -34,7 +35,7 @@ func TestADamagedStoreServesUntilItCanBeLoaded(t *testing.T) {
 	s := newStored(t)
 	dir := s.oneTable()
 	harm(t, dir, "*.sst", flipAt(0.5))
-	must(t, os.WriteFile(filepath.Join(dir, "damage-found"), nil, 0o600))
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, "damage-found"), nil, 0o600))
 	db := s.node(dir, withoutNATS)
 	wantDamaged(t, db)
 	readable := 0
@@ -46,7 +47,7 @@ func TestADamagedStoreServesUntilItCanBeLoaded(t *testing.T) {
 	if readable < storedRows/2 {
 		t.Errorf("%d rows can be read", readable)
 	}
-	must(t, db.Close())
+	testkit.Must(t, db.Close())
 	wantAside(t, dir, false)
 	wantWell(t, s.node(dir), storedRows)
 }
@@ -54,22 +55,22 @@ func TestADamagedStoreServesUntilItCanBeLoaded(t *testing.T) {
 // spoilRecords replaces each record of a closed store with one that has a valid checksum, and does not parse.
 func spoilRecords(t *testing.T, dir string) {
 	s, err := pebblestore.Open(dir, pebblestore.Options{})
-	must(t, err)
+	testkit.Must(t, err)
 	var b store.Batch
-	must(t, store.EachValue(t.Context(), s, []byte{byte(store.SpaceData)}, func(key, _ []byte) error {
+	testkit.Must(t, store.EachValue(t.Context(), s, []byte{byte(store.SpaceData)}, func(key, _ []byte) error {
 		b.Ops = append(b.Ops, store.Op{Key: append([]byte(nil), key...), Value: []byte{0xff}})
 		return nil
 	}))
-	must(t, errors.Join(s.Apply(t.Context(), &b, s.Cursor()), s.Close()))
+	testkit.Must(t, errors.Join(s.Apply(t.Context(), &b, s.Cursor()), s.Close()))
 }
 
 func TestDamageAtACommit(t *testing.T) {
 	s := newStored(t)
 	dir := s.oneTable()
 	harm(t, dir, "*.sst", flipAt(0.5))
-	db, err := fold.Open(bounded(t), s.connect(), dir, naturalv1fold.Test, logToTest(t), noBallast, noRowFile, noAudit,
+	db, err := fold.Open(testkit.Context(t), s.connect(), dir, naturalv1fold.Test, logToTest(t), noBallast, noRowFile, noAudit,
 		func(c *fold.Config) { c.ShutdownTimeout = 6 * time.Second })
-	must(t, err)
+	testkit.Must(t, err)
 	s.put(0, storedRows) // the journal reads the old values
 	s.until("a commit fails", func() bool { return db.Status().FlushError != "" })
 	wantDamaged(t, db)
@@ -82,27 +83,27 @@ func TestDamageAtACommit(t *testing.T) {
 
 // tunnelStore returns a closed store with two rows, whose bucket is gone. Its origin is from before the second row, as after a crash.
 func tunnelStore(t *testing.T, s *natstest.Server, lasting bool) (string, jetstream.JetStream) {
-	ctx, nc, dir := bounded(t), connect(t, s), t.TempDir()
+	ctx, nc, dir := testkit.Context(t), connect(t, s), t.TempDir()
 	owner, err := fold.Open(ctx, nc, t.TempDir(), ownedv1fold.Tunnels, create, noBallast, logToTest(t))
-	must(t, err)
+	testkit.Must(t, err)
 	session, err := owner.OpenSession(ctx, time.Minute, func(context.Context, *runtime.Session) error { return nil })
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = owner.With(session).Tunnel.Put(ctx, &ownedv1.Tunnel{Id: "a"})
-	must(t, err)
+	testkit.Must(t, err)
 	db, err := fold.Open(ctx, nc, dir, ownedv1fold.Tunnels, noBallast, logToTest(t))
-	must(t, err)
+	testkit.Must(t, err)
 	origin, err := os.ReadFile(filepath.Join(dir, "origin"))
-	must(t, err)
+	testkit.Must(t, err)
 	tables := owner.With(session)
 	if lasting {
 		tables = owner.Tables
 	}
 	rev, err := tables.Tunnel.Put(ctx, &ownedv1.Tunnel{Id: "b"})
-	must(t, err)
-	must(t, errors.Join(db.WaitApplied(ctx, rev), db.Close(), owner.Close(), os.WriteFile(filepath.Join(dir, "origin"), origin, 0o600)))
+	testkit.Must(t, err)
+	testkit.Must(t, errors.Join(db.WaitApplied(ctx, rev), db.Close(), owner.Close(), os.WriteFile(filepath.Join(dir, "origin"), origin, 0o600)))
 	js, err := jetstream.New(nc)
-	must(t, err)
-	must(t, js.DeleteKeyValue(ctx, "tunnels"))
+	testkit.Must(t, err)
+	testkit.Must(t, js.DeleteKeyValue(ctx, "tunnels"))
 	return dir, js
 }
 
@@ -119,12 +120,12 @@ func TestADamagedStoreOfOwnedRowsNeedsNoPermit(t *testing.T) {
 			dir, js := tunnelStore(t, s, c.lasting)
 			harm(t, dir, "MANIFEST-*", os.Remove)
 			if c.replaced {
-				_, err := js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "tunnels"})
-				must(t, err)
+				_, err := js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: "tunnels"})
+				testkit.Must(t, err)
 			}
-			db, err := fold.Open(bounded(t), js.Conn(), dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
+			db, err := fold.Open(testkit.Context(t), js.Conn(), dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
 			if err == nil {
-				must(t, db.Close())
+				testkit.Must(t, db.Close())
 			}
 			if c.lasting && !errors.Is(err, fold.ErrOnlyCopy) || !c.lasting && err != nil {
 				t.Fatalf("Open returns %v", err)
@@ -139,35 +140,35 @@ func TestOwnedRowsGetANewBucketAfterAnEarlyCrash(t *testing.T) {
 	for range 3 {
 		badrow.BeginStart(dir) // a run that never ends
 	}
-	db, err := fold.Open(bounded(t), js.Conn(), dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
-	must(t, err)
-	must(t, errors.Join(db.WaitHydrated(bounded(t)), db.Close()))
+	db, err := fold.Open(testkit.Context(t), js.Conn(), dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
+	testkit.Must(t, err)
+	testkit.Must(t, errors.Join(db.WaitHydrated(testkit.Context(t)), db.Close()))
 }
 
 func TestANodeThatAdoptedAnEmptyLogStartsWithoutNATS(t *testing.T) {
 	s := newStored(t)
-	ctx, nc, dir := bounded(t), s.connect(), t.TempDir()
+	ctx, nc, dir := testkit.Context(t), s.connect(), t.TempDir()
 	db, err := fold.Open(ctx, nc, dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
-	must(t, err)
-	must(t, db.Tables.Tunnel.Delete(ctx, ownedv1fold.TunnelKey{ID: "a"}))
-	must(t, db.WaitApplied(ctx, runtime.Seq(1)))
-	must(t, db.Close())
+	testkit.Must(t, err)
+	testkit.Must(t, db.Tables.Tunnel.Delete(ctx, ownedv1fold.TunnelKey{ID: "a"}))
+	testkit.Must(t, db.WaitApplied(ctx, runtime.Seq(1)))
+	testkit.Must(t, db.Close())
 
 	db, err = fold.Open(ctx, nc, dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
-	must(t, err)
-	must(t, db.WaitHydrated(ctx))
+	testkit.Must(t, err)
+	testkit.Must(t, db.WaitHydrated(ctx))
 	js, err := jetstream.New(nc)
-	must(t, err)
-	must(t, js.DeleteKeyValue(ctx, "tunnels"))
+	testkit.Must(t, err)
+	testkit.Must(t, js.DeleteKeyValue(ctx, "tunnels"))
 	s.until("the node has adopted the new bucket", func() bool { return db.Cursor().IsNone() })
-	must(t, db.Close())
+	testkit.Must(t, db.Close())
 
 	db, err = fold.Open(ctx, nc, dir, ownedv1fold.Tunnels, withoutNATS, noBallast, logToTest(t))
-	must(t, err)
+	testkit.Must(t, err)
 	if !db.Status().Resumed {
 		t.Error("the store counts as one that was never loaded")
 	}
-	must(t, db.Close())
+	testkit.Must(t, db.Close())
 }
 
 func TestARecordThatDoesNotParseIsDamage(t *testing.T) {
@@ -181,17 +182,17 @@ func TestARecordThatDoesNotParseIsDamage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, db, dir := runningShop(t)
-			must(t, db.Close())
+			testkit.Must(t, db.Close())
 			spoilRecords(t, dir)
 			db = open(t, s, dir, withoutNATS)
 			if err := read(t, db); !errors.Is(err, store.ErrCorrupt) {
 				t.Fatalf("the read returns %v", err)
 			}
 			wantDamaged(t, db)
-			must(t, db.Close())
+			testkit.Must(t, db.Close())
 			db = open(t, s, dir, withoutNATS)
 			wantDamaged(t, db)
-			must(t, db.Close())
+			testkit.Must(t, db.Close())
 			wantWell(t, open(t, s, dir), 1)
 		})
 	}

@@ -16,6 +16,7 @@ import (
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
@@ -72,8 +73,8 @@ type stampsByID = map[string]string
 func (w *itemWorld) wantDerived(db *itemDB, s *stamps, want stampsByID, rejected int) {
 	t := w.t
 	t.Helper()
-	must(t, db.WaitHydrated(bounded(t)))
-	must(t, db.Sync(bounded(t)))
+	testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
+	testkit.Must(t, db.Sync(testkit.Context(t)))
 	if got := w.served(db); !maps.Equal(got, want) {
 		t.Fatalf("the table has %v, want %v", got, want)
 	}
@@ -91,14 +92,14 @@ func (w *itemWorld) wantDerived(db *itemDB, s *stamps, want stampsByID, rejected
 	}
 	listed, status := 0, db.Status()
 	for _, err := range db.Rejected(t.Context()) {
-		must(t, err)
+		testkit.Must(t, err)
 		listed++
 	}
 	if listed != rejected || int(status.RejectedKeys) != rejected || int(status.Tables[0].RejectedKeys) != rejected {
 		t.Fatalf("Rejected lists %d keys, the status has %d and its table %d; want %d", listed, status.RejectedKeys, status.Tables[0].RejectedKeys, rejected)
 	}
 	if len(want) > 0 || rejected == 0 { // TestDeriveFailsOnEveryStoredRow has the other case
-		must(t, status.Ready())
+		testkit.Must(t, status.Ready())
 	}
 }
 
@@ -144,7 +145,7 @@ func TestDeriveCallsOncePerValue(t *testing.T) {
 			unusable string
 			served   int
 		}{{"", rows + 1}, {"!", 1}, {"!", 1}, {"", rows + 1}} {
-			must(t, db.Close())
+			testkit.Must(t, db.Close())
 			s = deriveStamps(run.unusable)
 			db = w.open(s.Option())
 			s.wantCalls(t, rows+1)
@@ -199,8 +200,8 @@ func deriveOrigins(unusable string) *fold.Derived[routesv1fold.RouteKey, string]
 
 func putOrigin(t *testing.T, db *fold.DB[routesv1fold.EdgeTables], domain, origin string) {
 	t.Helper()
-	_, err := db.Tables.Route.Put(bounded(t), &routesv1.Route{Tenant: "t", Domain: domain, Origin: origin, NodeId: "n"})
-	must(t, err)
+	_, err := db.Tables.Route.Put(testkit.Context(t), &routesv1.Route{Tenant: "t", Domain: domain, Origin: origin, NodeId: "n"})
+	testkit.Must(t, err)
 }
 
 func TestDeriveChangesWithAnAtomicBatch(t *testing.T) {
@@ -229,7 +230,7 @@ func TestDeriveChangesWithAnAtomicBatch(t *testing.T) {
 			t.Fatalf("All yields %v", all)
 		}
 	}
-	must(t, <-written)
+	testkit.Must(t, <-written)
 }
 
 func TestDeriveUnderDropRow(t *testing.T) {
@@ -243,10 +244,10 @@ func TestDeriveUnderDropRow(t *testing.T) {
 	writer := foldtest.Open(t, foldtestv1fold.Test, bucket)
 	db, key := foldtest.Open(t, foldtestv1fold.Test, bucket, texts.Option(), hooks), foldtestv1fold.DroppedKey{ID: 1}
 	for _, text := range []string{"good", "!"} {
-		_, err := writer.Tables.Dropped.Put(bounded(t), &foldtestv1.Dropped{Id: 1, Text: text})
-		must(t, errors.Join(err, db.Sync(bounded(t))))
+		_, err := writer.Tables.Dropped.Put(testkit.Context(t), &foldtestv1.Dropped{Id: 1, Text: text})
+		testkit.Must(t, errors.Join(err, db.Sync(testkit.Context(t))))
 		_, hasValue := texts.Get(key)
-		hasRow, _ := db.Tables.Dropped.Has(bounded(t), key)
+		hasRow, _ := db.Tables.Dropped.Has(testkit.Context(t), key)
 		if want := text == "good"; hasValue != want || hasRow != want {
 			t.Errorf("after %q there is a value: %v; a row: %v", text, hasValue, hasRow)
 		}
@@ -260,8 +261,8 @@ func TestDeriveValueExpiresWithItsRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		users := fold.Derive(foldtestv1fold.SessionDesc, func(s *foldtestv1.Session) (string, error) { return s.GetRegion(), nil })
 		db := foldtest.Open(t, foldtestv1fold.Test, users.Option(), fold.CreateBucket(fold.BucketConfig{MaxAge: time.Minute}))
-		_, err := db.Tables.Session.Put(bounded(t), &foldtestv1.Session{Region: "eu", Id: 1, User: "u"})
-		must(t, err)
+		_, err := db.Tables.Session.Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: 1, User: "u"})
+		testkit.Must(t, err)
 		for _, want := range []string{"eu", ""} {
 			if got, _ := users.Get(foldtestv1fold.SessionKey{Region: "eu", ID: 1}); got != want {
 				t.Errorf("Get returns %q, want %q", got, want)
@@ -275,7 +276,7 @@ func TestDeriveFollowsARepair(t *testing.T) {
 	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
 		s := deriveStamps("!")
 		w.putMany("r", 3, "old")
-		must(t, w.open(s.Option()).Close())
+		testkit.Must(t, w.open(s.Option()).Close())
 		w.Recreate()
 		w.put("r0", "new")
 		w.put("x", "!")
@@ -306,7 +307,7 @@ func TestDeriveHandle(t *testing.T) {
 		for range 2 {
 			refused("in use by another DB", s.Option(), foldtest.Disk())
 		}
-		must(t, db.Close())
+		testkit.Must(t, db.Close())
 		want("after Close", "ONE")
 
 		refused("no function", new(fold.Derived[lifev1fold.ItemKey, int]).Option())

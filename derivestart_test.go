@@ -16,6 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/fold/restore"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
@@ -56,8 +57,8 @@ func (w *itemWorld) wantHistories(db *itemDB, s *stamps, unusable string, keys m
 func wantWithheld(t *testing.T, n *fold.Node, want bool) {
 	t.Helper()
 	snap, err := n.Snapshot()
-	must(t, err)
-	defer func() { must(t, snap.Close()) }()
+	testkit.Must(t, err)
+	defer func() { testkit.Must(t, snap.Close()) }()
 	if got, err := store.HasAny(snap.Raw(), layout.SpaceWithheld); got != want || err != nil {
 		t.Fatalf("the store has withheld records: %v, %v; want %v", got, err, want)
 	}
@@ -99,7 +100,7 @@ func TestDeriveAcrossRandomPrograms(t *testing.T) {
 						}
 					}
 					w.wantHistories(db, s, unusable, keys)
-					must(t, db.Close())
+					testkit.Must(t, db.Close())
 				}
 			})
 		})
@@ -112,15 +113,15 @@ func TestDeriveFailsOnEveryStoredRow(t *testing.T) {
 	putOrigin(t, db, "a.example.com", "a!")
 	putOrigin(t, db, "b.example.com", "b!")
 	for i, unusable := range []string{"!", "!", "a", "", "!"} {
-		must(t, db.Close())
+		testkit.Must(t, db.Close())
 		db = foldtest.Open(t, routesv1fold.Edge, bucket, disk, deriveOrigins(unusable).Option())
-		must(t, db.WaitHydrated(bounded(t)))
+		testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
 		if err := foldhttp.StaleOK(db.Status()); (err != nil) != (unusable == "!") {
 			t.Errorf("start %d, with a function that fails on %q: readiness is %v", i, unusable, err)
 		}
 	}
 	putOrigin(t, db, "c.example.com", "c")
-	must(t, foldhttp.StaleOK(db.Status()))
+	testkit.Must(t, foldhttp.StaleOK(db.Status()))
 }
 
 func TestDeriveAtStartKeepsIndexesTrue(t *testing.T) {
@@ -138,19 +139,19 @@ func TestDeriveAtStartKeepsIndexesTrue(t *testing.T) {
 		{deriveOrigins("!").Option(), "wild", 1},
 		{fold.Resident(routesv1fold.RouteDesc), "exact!", 0},
 	} {
-		must(t, db.Close())
+		testkit.Must(t, db.Close())
 		var reported uint64
 		report := func(c *fold.Config) { c.Events.Rejected = func(*fold.Rejection) { reported++ } }
 		db = foldtest.Open(t, routesv1fold.Edge, bucket, disk, run.option, report)
 		route, _ := db.Tables.Route.PeekByHost("a.example.com")
-		indexed, err := db.Tables.Route.CountByNode(bounded(t), "n")
-		must(t, err)
+		indexed, err := db.Tables.Route.CountByNode(testkit.Context(t), "n")
+		testkit.Must(t, err)
 		if route.GetOrigin() != run.origin || indexed != 2-run.rejected || reported != run.rejected {
 			t.Errorf("run %d matches %v, with %d indexed rows and %d reported rejections", i, route, indexed, reported)
 		}
-		check, err := db.VerifyIndexes(bounded(t))
-		must(t, err)
-		must(t, check.Err())
+		check, err := db.VerifyIndexes(testkit.Context(t))
+		testkit.Must(t, err)
+		testkit.Must(t, check.Err())
 	}
 }
 
@@ -159,19 +160,19 @@ func TestDeriveUnderHalt(t *testing.T) {
 	texts := fold.Derive(foldtestv1fold.HaltedDesc, func(h *foldtestv1.Halted) (string, error) { return upper(h.GetText(), "!") })
 	row := &foldtestv1.Halted{Id: []byte{1}, Text: "!"}
 	db := foldtest.Open(t, foldtestv1fold.Test, bucket, disk)
-	_, err := db.Tables.Halted.Put(bounded(t), row)
-	must(t, err)
+	_, err := db.Tables.Halted.Put(testkit.Context(t), row)
+	testkit.Must(t, err)
 	for range 2 {
-		must(t, db.Close())
-		must(t, foldtest.Open(t, foldtestv2fold.Test, bucket, disk).Close()) // it lacks the table, so the next start migrates
+		testkit.Must(t, db.Close())
+		testkit.Must(t, foldtest.Open(t, foldtestv2fold.Test, bucket, disk).Close()) // it lacks the table, so the next start migrates
 		db = foldtest.Open(t, foldtestv1fold.Test, bucket, disk, texts.Option())
 		if n := db.Status().RejectedKeys; n != 1 {
 			t.Fatalf("%d rejected keys, want 1", n)
 		}
 	}
-	rev, err := foldtest.Open(t, foldtestv1fold.Test, bucket).Tables.Halted.Put(bounded(t), row)
-	must(t, err)
-	if err := db.WaitApplied(bounded(t), rev); !errors.As(err, new(*runtime.HaltError)) {
+	rev, err := foldtest.Open(t, foldtestv1fold.Test, bucket).Tables.Halted.Put(testkit.Context(t), row)
+	testkit.Must(t, err)
+	if err := db.WaitApplied(testkit.Context(t), rev); !errors.As(err, new(*runtime.HaltError)) {
 		t.Errorf("WaitApplied returns %v, want a halt", err)
 	}
 }
@@ -179,22 +180,22 @@ func TestDeriveUnderHalt(t *testing.T) {
 // withhold leaves a closed store in which the row x is withheld, and opens that store.
 func (w *itemWorld) withhold() store.Store {
 	w.put("x", "!")
-	must(w.t, w.open().Close())
-	must(w.t, w.open(deriveStamps("!").Option()).Close())
+	testkit.Must(w.t, w.open().Close())
+	testkit.Must(w.t, w.open(deriveStamps("!").Option()).Close())
 	s, err := pebblestore.Open(w.dir, pebblestore.Options{})
-	must(w.t, err)
+	testkit.Must(w.t, err)
 	return s
 }
 
 func TestDeriveWithheldRowRestoresItsBucket(t *testing.T) {
 	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
 		s := w.withhold()
-		defer func() { must(t, s.Close()) }()
+		defer func() { testkit.Must(t, s.Close()) }()
 		w.Recreate()
 		c, err := restore.Compare(t.Context(), s, w.Log, restore.Options{})
-		must(t, err)
+		testkit.Must(t, err)
 		var got string
-		must(t, c.EachChange(t.Context(), func(c plan.Change) error {
+		testkit.Must(t, c.EachChange(t.Context(), func(c plan.Change) error {
 			got += string(c.New.Bytes)
 			return nil
 		}))
@@ -211,8 +212,8 @@ func TestDeriveIgnoresWhatAnEarlierReleaseLeftWithheld(t *testing.T) {
 		revision := w.Set("item.g.x", "{")
 		broken := w.Retained()[0]
 		broken.Rejected = true
-		must(t, s.Apply(t.Context(), &store.Batch{Updates: []kv.Update{broken}}, kv.CursorAt(revision)))
-		must(t, s.Close())
+		testkit.Must(t, s.Apply(t.Context(), &store.Batch{Updates: []kv.Update{broken}}, kv.CursorAt(revision)))
+		testkit.Must(t, s.Close())
 		fixed := deriveStamps("")
 		db := w.open(fixed.Option())
 		w.wantDerived(db, fixed, stampsByID{}, 1)
@@ -223,7 +224,7 @@ func TestDeriveIgnoresWhatAnEarlierReleaseLeftWithheld(t *testing.T) {
 func TestDeriveFiltersTheCorrectionsOfLoad(t *testing.T) {
 	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
 		w.put("x", "bad")
-		must(t, w.open().Close())
+		testkit.Must(t, w.open().Close())
 		w.put("x", "good")
 		w.put("y", "!")
 		w.wantWell(w.open(deriveStamps("!").Option(), w.hooks()), "good")
@@ -256,7 +257,7 @@ func TestDeriveInAnOverlapWithoutNATS(t *testing.T) {
 		if _, ok := hosts.Get(shopKey); ok != usable {
 			t.Errorf("Get returns %v, want %v", ok, usable)
 		}
-		must(t, db.Close())
+		testkit.Must(t, db.Close())
 		db = next
 	}
 }
@@ -271,11 +272,11 @@ func TestDeriveInAProjection(t *testing.T) {
 		shares := fold.Derive(tallyv1fold.CounterDesc, func(c *tallyv1.Counter) (int64, error) { return 100 / c.GetTotal(), nil })
 		p := foldtest.OpenProjection(t, tallyv1fold.ProjectTally, add, disk, shares.Option())
 		for _, step := range []struct{ delta, share, failures int64 }{{4, 25, 0}, {-4, 0, 1}, {10, 10, 0}} {
-			must(t, p.Append(bounded(t), &tallyv1.Change{Delta: step.delta}))
+			testkit.Must(t, p.Append(testkit.Context(t), &tallyv1.Change{Delta: step.delta}))
 			for _, when := range []string{"live", "after a restart"} {
 				var listed int64
 				for _, err := range p.Tables.Counter.Rejected(t.Context()) {
-					must(t, err)
+					testkit.Must(t, err)
 					listed++
 				}
 				share, ok := shares.Get(key)
@@ -284,17 +285,17 @@ func TestDeriveInAProjection(t *testing.T) {
 				if share != step.share || ok != (step.failures == 0) || !hasRow || listed != step.failures || counted != listed {
 					t.Errorf("%+v, %s: Get returns %d, %v; a row: %v; %d listed and %d counted", step, when, share, ok, hasRow, listed, counted)
 				}
-				must(t, p.Close())
+				testkit.Must(t, p.Close())
 				var err error
-				p.Projection, err = fold.OpenProjection(bounded(t), p.Stream, "foldtest.memory", tallyv1fold.ProjectTally, add, disk, logToTest(t), shares.Option())
-				must(t, err)
+				p.Projection, err = fold.OpenProjection(testkit.Context(t), p.Stream, "foldtest.memory", tallyv1fold.ProjectTally, add, disk, logToTest(t), shares.Option())
+				testkit.Must(t, err)
 			}
 		}
-		must(t, p.Close())
+		testkit.Must(t, p.Close())
 
 		failing := fold.Hooks(tallyv1fold.CounterDesc, func(context.Context, tallyv1fold.CounterRows) error { return errUnusable }, nil)
 		for range 2 { // a start that fails must not keep the values in use
-			_, err := fold.OpenProjection(bounded(t), p.Stream, "foldtest.memory", tallyv1fold.ProjectTally, add, disk, shares.Option(), failing)
+			_, err := fold.OpenProjection(testkit.Context(t), p.Stream, "foldtest.memory", tallyv1fold.ProjectTally, add, disk, shares.Option(), failing)
 			if !errors.Is(err, errUnusable) {
 				t.Errorf("OpenProjection returns %v", err)
 			}

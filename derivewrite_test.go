@@ -14,18 +14,19 @@ import (
 	tunnelsv1 "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
 	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestDeriveRunsBeforeEachKindOfWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		type row = tunnelsv1.Tunnel
 		addresses := fold.Derive(tunnelsv1fold.TunnelDesc, func(r *row) (string, error) { return upper(r.GetAddress(), "!") })
-		ctx, db := bounded(t), foldtest.Open(t, tunnelsv1fold.Tunnels, addresses.Option())
+		ctx, db := testkit.Context(t), foldtest.Open(t, tunnelsv1fold.Tunnels, addresses.Option())
 		session, err := db.OpenSession(ctx, time.Minute, func(context.Context, *fold.Session) error { return nil })
-		must(t, err)
+		testkit.Must(t, err)
 		table := db.Tables.Tunnel
 		rev, err := table.Put(ctx, &row{Service: "web", Node: "a", Address: "good"})
-		must(t, err)
+		testkit.Must(t, err)
 
 		changed, added := &row{Service: "web", Node: "a", Address: "!"}, &row{Service: "web", Node: "b", Address: "!"}
 		batch := db.NewBatch()
@@ -45,7 +46,7 @@ func TestDeriveRunsBeforeEachKindOfWrite(t *testing.T) {
 				t.Errorf("%s returns %v", kind, err)
 			}
 		}
-		must(t, db.Sync(ctx))
+		testkit.Must(t, db.Sync(ctx))
 		if got, _ := addresses.Get(rev.Key()); got != "GOOD" || db.Status().Rejections != 0 {
 			t.Errorf("the value is %q, and the node has received %d bad rows", got, db.Status().Rejections)
 		}
@@ -64,7 +65,7 @@ func TestDeriveRunsBeforeARevert(t *testing.T) {
 		putOrigin(t, db, "a.example.com", "new")
 		putOrigin(t, db, "b.example.com", "new")
 		unusable.Store("!") // as a later release may
-		r, err := db.Tables.Route.Revert(bounded(t), routesv1fold.RouteAll(), fold.RevertOptions{ToRevision: before})
+		r, err := db.Tables.Route.Revert(testkit.Context(t), routesv1fold.RouteAll(), fold.RevertOptions{ToRevision: before})
 		if !errors.Is(err, errUnusable) || !errors.Is(err, fold.ErrRevertIncomplete) || len(r.Restored) != 1 || len(r.Lost) != 1 {
 			t.Errorf("Revert returns %+v and %v", r, err)
 		}

@@ -7,13 +7,14 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // wantKnownFiles fails for a file that the table in package layout lacks. Such a file would be left behind when its store moves.
 func wantKnownFiles(t *testing.T, dir string) {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
-	must(t, err)
+	testkit.Must(t, err)
 	for _, e := range entries {
 		if _, known := layout.HandlingOf(e.Name()); !known {
 			t.Errorf("the store has the file %q; add a row for it in internal/store/layout/files.go", e.Name())
@@ -24,17 +25,17 @@ func wantKnownFiles(t *testing.T, dir string) {
 func TestTheTableHasEveryFileOfARunningStore(t *testing.T) {
 	all := []fold.Option{fold.Overlap(), fold.Artifacts(), fold.Join("a", nil), onSiteLoad(func() error { return nil })}
 	s, old, dir := runningShop(t, all...)
-	must(t, old.Tables.Site.Delete(bounded(t), shopKey))
+	testkit.Must(t, old.Tables.Site.Delete(testkit.Context(t), shopKey))
 	wantKnownFiles(t, dir)
 
 	db := open(t, s, dir, all...)
 	wantKnownFiles(t, dir)
 	wantKnownFiles(t, db.Status().Store.Path)
-	must(t, old.Close())
-	must(t, db.Close())
+	testkit.Must(t, old.Close())
+	testkit.Must(t, db.Close())
 	wantKnownFiles(t, dir)
 
-	must(t, os.WriteFile(filepath.Join(dir, layout.DamageFile), []byte("a bad block"), 0o600))
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, layout.DamageFile), []byte("a bad block"), 0o600))
 	open(t, s, dir, all...)
 	wantKnownFiles(t, dir)
 	wantKnownFiles(t, filepath.Join(dir, layout.AsideFolder))

@@ -19,6 +19,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -49,10 +50,10 @@ func newPeers(t *testing.T, url string, login ...nats.Option) *peers {
 	p := &peers{T: t, url: url, option: fold.Artifacts()}
 	var err error
 	p.js, err = jetstream.New(p.connect(login...))
-	must(t, err)
+	testkit.Must(t, err)
 	p.createBucket()
 	p.store, err = natsstore.Open(p.js, "test-artifacts", objects.Options{})
-	must(t, err)
+	testkit.Must(t, err)
 	return p
 }
 
@@ -63,13 +64,13 @@ func parallelPeers(t *testing.T) *peers {
 
 func (p *peers) createBucket() {
 	var err error
-	p.bucket, err = natskv.Open(bounded(p.T), p.js, "test", natskv.BucketConfig{MaxBytes: 1 << 20, DiscardOld: true})
-	must(p.T, err)
+	p.bucket, err = natskv.Open(testkit.Context(p.T), p.js, "test", natskv.BucketConfig{MaxBytes: 1 << 20, DiscardOld: true})
+	testkit.Must(p.T, err)
 }
 
 func (p *peers) connect(login ...nats.Option) *nats.Conn {
-	nc, err := fold.Connect(bounded(p.T), p.url, login...)
-	must(p.T, err)
+	nc, err := fold.Connect(testkit.Context(p.T), p.url, login...)
+	testkit.Must(p.T, err)
 	p.Cleanup(nc.Close)
 	return nc
 }
@@ -84,9 +85,9 @@ func (p *peers) Write(line []byte) (int, error) {
 
 func (p *peers) open(nc *nats.Conn, dir string, opts ...fold.Option) (*testDB, error) {
 	opts = append([]fold.Option{p.option, fold.Logger(slog.New(slog.NewTextHandler(p, nil)))}, opts...)
-	db, err := fold.Open(bounded(p.T), nc, dir, naturalv1fold.Test, opts...)
+	db, err := fold.Open(testkit.Context(p.T), nc, dir, naturalv1fold.Test, opts...)
 	if err == nil {
-		p.Cleanup(func() { must(p.T, db.Close()) })
+		p.Cleanup(func() { testkit.Must(p.T, db.Close()) })
 	}
 	return db, err
 }
@@ -94,13 +95,13 @@ func (p *peers) open(nc *nats.Conn, dir string, opts ...fold.Option) (*testDB, e
 func (p *peers) node(dir string, opts ...fold.Option) *testDB {
 	p.Helper()
 	db, err := p.open(p.connect(), dir, opts...)
-	must(p.T, err)
+	testkit.Must(p.T, err)
 	return db
 }
 
 func (p *peers) until(what string, done func() bool) {
 	p.Helper()
-	for ctx, tick := bounded(p.T), time.Tick(20*time.Millisecond); !done(); <-tick {
+	for ctx, tick := testkit.Context(p.T), time.Tick(20*time.Millisecond); !done(); <-tick {
 		if ctx.Err() != nil {
 			p.Fatalf("timed out before %s", what)
 		}
@@ -114,35 +115,35 @@ func site(i int) *naturalv1.Site {
 
 func (p *peers) put(from, to int) {
 	for i := from; i < to; i++ {
-		_, err := naturalv1fold.NewSiteWriter(p.bucket).Put(bounded(p.T), site(i))
-		must(p.T, err)
+		_, err := naturalv1fold.NewSiteWriter(p.bucket).Put(testkit.Context(p.T), site(i))
+		testkit.Must(p.T, err)
 	}
 }
 
 // evict removes all values once the nodes have read them. On this bucket that is the same to them as an eviction.
 func (p *peers) evict(nodes ...*testDB) {
-	info, err := p.bucket.Info(bounded(p.T))
-	must(p.T, err)
+	info, err := p.bucket.Info(testkit.Context(p.T))
+	testkit.Must(p.T, err)
 	for _, n := range nodes {
-		must(p.T, n.WaitApplied(bounded(p.T), kv.Revision(info.Last)))
+		testkit.Must(p.T, n.WaitApplied(testkit.Context(p.T), kv.Revision(info.Last)))
 	}
-	s, err := p.js.Stream(bounded(p.T), "KV_test")
-	must(p.T, err)
-	must(p.T, s.Purge(bounded(p.T)))
+	s, err := p.js.Stream(testkit.Context(p.T), "KV_test")
+	testkit.Must(p.T, err)
+	testkit.Must(p.T, s.Purge(testkit.Context(p.T)))
 }
 
 // newest waits for an artifact that ok accepts. It then ends the exporter's lease, as ten seconds would.
 func (p *peers) newest(ok func(transport.Generation) bool) (g transport.Generation) {
 	p.Helper()
 	t, err := transport.New(transport.Options{Store: p.store, Key: "test"})
-	must(p.T, err)
+	testkit.Must(p.T, err)
 	p.until("an artifact is published", func() (present bool) {
-		g, present, _ = t.Pointer(bounded(p.T))
+		g, present, _ = t.Pointer(testkit.Context(p.T))
 		return present && ok(g)
 	})
-	leases, err := p.js.KeyValue(bounded(p.T), "test-artifacts")
-	must(p.T, err)
-	must(p.T, leases.Delete(bounded(p.T), "export.test"))
+	leases, err := p.js.KeyValue(testkit.Context(p.T), "test-artifacts")
+	testkit.Must(p.T, err)
+	testkit.Must(p.T, leases.Delete(testkit.Context(p.T), "export.test"))
 	return g
 }
 
@@ -161,7 +162,7 @@ func (p *peers) first(dir string) *testDB {
 
 func (p *peers) wantRows(db *testDB, want, unconfirmed uint64) {
 	p.Helper()
-	got, err := db.Tables.Site.Count(bounded(p.T), naturalv1fold.SiteAll())
+	got, err := db.Tables.Site.Count(testkit.Context(p.T), naturalv1fold.SiteAll())
 	if s := db.Status(); got != want || err != nil || s.Unconfirmed != unconfirmed {
 		p.Fatalf("%d rows, %d unconfirmed, %v; want %d and %d\nlast repair: %+v", got, s.Unconfirmed, err, want, unconfirmed, s.Repair)
 	}
@@ -174,7 +175,7 @@ func TestNewAndExpiredNodesGetTheirPeersRows(t *testing.T) {
 			p, away := parallelPeers(t), t.TempDir()
 			if where == "dir" {
 				s, err := dir.Open(t.TempDir(), dir.Options{})
-				must(t, err)
+				testkit.Must(t, err)
 				p.store, p.option = s, fold.Artifacts(s)
 			}
 			first := p.first(t.TempDir())
@@ -183,14 +184,14 @@ func TestNewAndExpiredNodesGetTheirPeersRows(t *testing.T) {
 			p.newest(whole)
 			p.wantRows(p.node(t.TempDir(), fold.Scope("site.t1.")), peerRows/2, 0)
 
-			must(t, second.Close())
-			must(t, first.Tables.Site.Delete(bounded(t), naturalv1fold.SiteKey{Tenant: "t0", Host: site(0).GetHost()}))
+			testkit.Must(t, second.Close())
+			testkit.Must(t, first.Tables.Site.Delete(testkit.Context(t), naturalv1fold.SiteKey{Tenant: "t0", Host: site(0).GetHost()}))
 			p.put(peerRows, peerRows+3)
 			p.evict(first)
 			second = p.node(away)
-			must(t, second.WaitHydrated(bounded(t)))
+			testkit.Must(t, second.WaitHydrated(testkit.Context(t)))
 			p.wantRows(second, peerRows+2, 0)
-			if _, err := p.js.Stream(bounded(t), "OBJ_test-artifacts"); (err == nil) != (where == "nats") {
+			if _, err := p.js.Stream(testkit.Context(t), "OBJ_test-artifacts"); (err == nil) != (where == "nats") {
 				t.Errorf("the object store in NATS: %v", err)
 			}
 		})
@@ -212,7 +213,7 @@ func TestFirstNodeStartsOnABucketThatHasEvicted(t *testing.T) {
 
 func TestNewNodeWithoutPeersStartsFromTheLastArtifact(t *testing.T) {
 	p := parallelPeers(t)
-	must(t, p.first(t.TempDir()).Close())
+	testkit.Must(t, p.first(t.TempDir()).Close())
 	p.wantRows(p.node(t.TempDir()), peerRows-1, peerRows-1)
 }
 
@@ -223,10 +224,10 @@ func TestIncompleteArtifactCostsNoRows(t *testing.T) {
 	p.option = nil
 	expired, old := p.node(away), p.node(healthy)
 	p.evict(expired, old)
-	must(t, expired.Close())
+	testkit.Must(t, expired.Close())
 	p.put(peerRows, peerRows+1)
 	p.evict(old)
-	must(t, old.Close())
+	testkit.Must(t, old.Close())
 
 	p.option = fold.Artifacts()
 	p.put(peerRows+1, peerRows+2)
@@ -234,7 +235,7 @@ func TestIncompleteArtifactCostsNoRows(t *testing.T) {
 	p.wantRows(empty, 1, 0)
 	p.newest(func(g transport.Generation) bool { return !whole(g) })
 	expired = p.node(away)
-	must(t, expired.WaitHydrated(bounded(t)))
+	testkit.Must(t, expired.WaitHydrated(testkit.Context(t)))
 	p.wantRows(expired, peerRows+1, peerRows)
 	if expired.Status().Repair.Artifact == "" {
 		t.Fatalf("the node has restored no artifact: %+v", expired.Status().Repair)
@@ -250,7 +251,7 @@ func TestIncompleteArtifactCostsNoRows(t *testing.T) {
 	p.put(peerRows+3, peerRows+4)
 	p.evict(old, empty, expired)
 	subject := fmt.Sprintf("_FOLD.test.export.test_%d_%d", g.Manifest.Log.CreatedUnixNano, peerRows+2)
-	must(t, p.js.Conn().PublishRequest(subject, "_FOLD.test.exporting.x", []byte(g.Name)))
+	testkit.Must(t, p.js.Conn().PublishRequest(subject, "_FOLD.test.exporting.x", []byte(g.Name)))
 	if next := p.newest(func(next transport.Generation) bool { return next.Name != g.Name }); !whole(next) {
 		t.Fatalf("artifact %s, with the pending audit %v, has replaced a whole one", next.Name, next.Manifest.Owed)
 	}
@@ -293,7 +294,7 @@ func TestNewNodeWaitsForAFailingStoreAndADamagedArtifact(t *testing.T) {
 	p.wantRows(p.node(t.TempDir(), fold.Artifacts(failing)), peerRows, 0)
 
 	g := p.newest(whole)
-	must(t, p.store.Put(bounded(t), "test.payloads/"+g.Name+".tar", strings.NewReader("damaged")))
+	testkit.Must(t, p.store.Put(testkit.Context(t), "test.payloads/"+g.Name+".tar", strings.NewReader("damaged")))
 	p.wantRows(p.node(t.TempDir()), peerRows, 0)
 }
 
@@ -322,21 +323,21 @@ func TestManyNodesCauseOneExportAndTakeTurns(t *testing.T) {
 		}
 		return func() { running.Add(-1) }
 	}}
-	ctx, errs := bounded(t), make([]error, *askingNodes)
+	ctx, errs := testkit.Context(t), make([]error, *askingNodes)
 	sources := make([]*heal.Source, len(errs))
 	var wg sync.WaitGroup
 	for i := range sources {
 		a, err := heal.NewArtifacts(heal.Config{JS: p.js, Bucket: "test", Log: p.bucket, Dir: t.TempDir()}, store, kv.Scope{}, pebblestore.Kind())
-		must(t, err)
+		testkit.Must(t, err)
 		sources[i] = a.Source
 	}
 	for i, s := range sources {
 		wg.Go(func() { errs[i] = s.AskPeers(ctx, kv.Cursor{}) })
 	}
 	wg.Wait()
-	must(t, errors.Join(errs...))
+	testkit.Must(t, errors.Join(errs...))
 	all, err := sources[0].Candidates(ctx)
-	must(t, err)
+	testkit.Must(t, err)
 	for i, s := range sources[:20] {
 		wg.Go(func() {
 			a, err := s.Fetch(ctx, all[0])
@@ -347,7 +348,7 @@ func TestManyNodesCauseOneExportAndTakeTurns(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	must(t, errors.Join(errs...))
+	testkit.Must(t, errors.Join(errs...))
 	if n := p.exports.Load() - before; n != 1 || crowded.Load() > 0 || all[0].Cursor.Revision() != peerRows+1 {
 		t.Fatalf("%d exports, the last at %v; %d downloads beside 8 others", n, all[0].Cursor, crowded.Load())
 	}
@@ -357,10 +358,10 @@ func TestNodeWithArtifactsStartsWhileNATSIsDown(t *testing.T) {
 	t.Parallel()
 	s, dir := natstest.New(t), t.TempDir()
 	p := newPeers(t, s.URL())
-	must(t, p.first(dir).Close())
+	testkit.Must(t, p.first(dir).Close())
 	s.Stop()
 	p.wantRows(p.node(dir), peerRows, 0)
-	must(t, s.Restart())
+	testkit.Must(t, s.Restart())
 	p.wantRows(p.node(t.TempDir()), peerRows, 0)
 }
 
@@ -370,13 +371,13 @@ func TestRequestsChangeNoRows(t *testing.T) {
 	g, nc := p.newest(whole), p.js.Conn()
 	subject := fmt.Sprintf("_FOLD.test.export.test_%d_any", g.Manifest.Log.CreatedUnixNano)
 	replies, err := nc.SubscribeSync("_FOLD.test.exporting.x")
-	must(t, err)
-	must(t, nc.PublishRequest(subject, "$KV.test.site.t0."+site(0).GetHost(), nil))
-	must(t, nc.PublishRequest(subject, replies.Subject, []byte("\x00 no artifact")))
-	m, err := replies.NextMsgWithContext(bounded(t))
-	must(t, err)
-	rev, err := db.Tables.Site.Put(bounded(t), site(peerRows))
-	must(t, err)
+	testkit.Must(t, err)
+	testkit.Must(t, nc.PublishRequest(subject, "$KV.test.site.t0."+site(0).GetHost(), nil))
+	testkit.Must(t, nc.PublishRequest(subject, replies.Subject, []byte("\x00 no artifact")))
+	m, err := replies.NextMsgWithContext(testkit.Context(t))
+	testkit.Must(t, err)
+	rev, err := db.Tables.Site.Put(testkit.Context(t), site(peerRows))
+	testkit.Must(t, err)
 	if rev.Seq() != peerRows+1 || len(m.Data) > 0 {
 		t.Fatalf("the next write has revision %v, and the reply is %q", rev, m.Data)
 	}
@@ -390,7 +391,7 @@ func TestArtifactsOptionRefusesBadInput(t *testing.T) {
 		"use one of the two": {fold.Artifacts(), func(c *fold.Config) { c.Repair.Source = &transport.Source{} }},
 		"CreateBucket":       {fold.Artifacts(), logToTest(t)},
 	} {
-		if _, err := fold.Open(bounded(t), nc, t.TempDir(), naturalv1fold.Test, opts...); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := fold.Open(testkit.Context(t), nc, t.TempDir(), naturalv1fold.Test, opts...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
@@ -399,9 +400,9 @@ func TestArtifactsOptionRefusesBadInput(t *testing.T) {
 func TestNewNodeAsksAgainForAnArtifactWhoseObjectIsLost(t *testing.T) {
 	t.Parallel()
 	for name, lose := range map[string]func(*peers, jetstream.Stream) error{
-		"purged": func(p *peers, s jetstream.Stream) error { return s.Purge(bounded(p.T)) },
+		"purged": func(p *peers, s jetstream.Stream) error { return s.Purge(testkit.Context(p.T)) },
 		"deleted": func(p *peers, _ jetstream.Stream) error {
-			return p.js.DeleteObjectStore(bounded(p.T), "test-artifacts")
+			return p.js.DeleteObjectStore(testkit.Context(p.T), "test-artifacts")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -409,9 +410,9 @@ func TestNewNodeAsksAgainForAnArtifactWhoseObjectIsLost(t *testing.T) {
 			p.first(t.TempDir())
 			p.wantRows(p.node(t.TempDir()), peerRows, 0)
 			p.newest(whole)
-			s, err := p.js.Stream(bounded(t), "OBJ_test-artifacts")
-			must(t, err)
-			must(t, lose(p, s))
+			s, err := p.js.Stream(testkit.Context(t), "OBJ_test-artifacts")
+			testkit.Must(t, err)
+			testkit.Must(t, lose(p, s))
 			p.wantRows(p.node(t.TempDir()), peerRows, 0)
 		})
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
@@ -28,9 +29,9 @@ func usersOfRoles(t *testing.T, names ...string) string {
 			u.Roles = append(u.Roles, natsperm.Role(role))
 		}
 		allow, err := u.ShortPermissions()
-		must(t, err)
+		testkit.Must(t, err)
 		lists, err := json.Marshal(allow)
-		must(t, err)
+		testkit.Must(t, err)
 		config += fmt.Sprintf("{user: %q, password: p, permissions: %s}\n", name, strings.ReplaceAll(string(lists), `\u003e`, ">"))
 	}
 	return config + "]}"
@@ -46,12 +47,12 @@ func TestServersHealWithExactRights(t *testing.T) {
 		var denied sync.Map
 		as := func(user string) jetstream.JetStream {
 			js, err := jetstream.New(p.connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { denied.Store(user, err) })))
-			must(t, err)
+			testkit.Must(t, err)
 			return js
 		}
 		node := func(user string) *testDB {
 			db, err := p.open(as(user).Conn(), t.TempDir())
-			must(t, err)
+			testkit.Must(t, err)
 			return db
 		}
 		p.put(0, peerRows)
@@ -60,7 +61,7 @@ func TestServersHealWithExactRights(t *testing.T) {
 		p.evict(owner)
 		exporter := node("reader,exporter")
 		p.until("the round has ended", func() bool { return p.exports.Load() > 0 })
-		must(t, owner.Close())
+		testkit.Must(t, owner.Close())
 		p.put(peerRows, peerRows+1)
 		p.evict(exporter)
 		restorer := node("reader,restorer")
@@ -69,33 +70,33 @@ func TestServersHealWithExactRights(t *testing.T) {
 		// What a prune does, and a restorer must not.
 		for user, want := range map[string]error{"reader,exporter": nil, "reader,restorer": objects.ErrDenied, "reader": objects.ErrDenied} {
 			s, err := natsstore.Open(as(user), "test-artifacts", objects.Options{})
-			must(t, err)
+			testkit.Must(t, err)
 			for _, err := range []error{
-				s.Put(bounded(t), "x", strings.NewReader(strings.Repeat("x", 1<<17))), s.SwapPointer(bounded(t), "y", nil, ""), s.CleanUploads(bounded(t), "", 0),
+				s.Put(testkit.Context(t), "x", strings.NewReader(strings.Repeat("x", 1<<17))), s.SwapPointer(testkit.Context(t), "y", nil, ""), s.CleanUploads(testkit.Context(t), "", 0),
 			} {
 				if !errors.Is(err, want) {
 					t.Errorf("%s: got %v, want %v", user, err, want)
 				}
 			}
 			if want == nil {
-				must(t, errors.Join(s.Delete(bounded(t), "x"), s.Delete(bounded(t), "y")))
+				testkit.Must(t, errors.Join(s.Delete(testkit.Context(t), "x"), s.Delete(testkit.Context(t), "y")))
 			}
 		}
 
 		// A re-created bucket stops the nodes again after they have used one permit.
 		for round := range 2 {
-			must(t, p.js.DeleteKeyValue(bounded(t), "test"))
+			testkit.Must(t, p.js.DeleteKeyValue(testkit.Context(t), "test"))
 			p.createBucket()
 			p.put(0, 3+round)
 			p.until("the nodes stop", func() bool {
 				return errors.Is(exporter.Err(), kv.ErrLogReplaced) && errors.Is(restorer.Err(), kv.ErrLogReplaced)
 			})
-			info, err := p.bucket.Info(bounded(t))
-			must(t, err)
-			if err := heal.PermitFor(info).Write(bounded(t), as("reader,restorer"), "test"); !errors.Is(err, nats.ErrPermissionViolation) {
+			info, err := p.bucket.Info(testkit.Context(t))
+			testkit.Must(t, err)
+			if err := heal.PermitFor(info).Write(testkit.Context(t), as("reader,restorer"), "test"); !errors.Is(err, nats.ErrPermissionViolation) {
 				t.Fatalf("a reader's permit: %v", err)
 			}
-			must(t, heal.PermitFor(info).Write(bounded(t), as("owner"), "test"))
+			testkit.Must(t, heal.PermitFor(info).Write(testkit.Context(t), as("owner"), "test"))
 			for _, db := range []*testDB{exporter, restorer} {
 				p.until("the node has adopted the log", func() bool { return db.Status().Ready() == nil && db.Status().Applied == info.Last })
 				p.wantRows(db, info.Last, 0)

@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
@@ -46,8 +47,8 @@ func (p *peers) sides() *side.Set { return side.Of(p.js, "test", natsperm.Reques
 
 func (p *peers) streamInfo(name string) *jetstream.StreamInfo {
 	p.Helper()
-	s, err := p.js.Stream(bounded(p.T), name)
-	must(p.T, err)
+	s, err := p.js.Stream(testkit.Context(p.T), name)
+	testkit.Must(p.T, err)
 	return s.CachedInfo()
 }
 
@@ -55,8 +56,8 @@ func (p *peers) resize(stream string, size int64) {
 	p.Helper()
 	c := p.streamInfo(stream).Config
 	c.MaxBytes = size
-	_, err := p.js.UpdateStream(bounded(p.T), c)
-	must(p.T, err)
+	_, err := p.js.UpdateStream(testkit.Context(p.T), c)
+	testkit.Must(p.T, err)
 }
 
 // failure waits until a part of the node fails with the text, and returns the hint.
@@ -81,18 +82,18 @@ func (p *peers) untilWell(nodes ...*testDB) {
 }
 
 func (p *peers) hasPayload(g transport.Generation) bool {
-	_, err := p.store.Stat(bounded(p.T), "test.payloads/"+g.Name+".tar")
+	_, err := p.store.Stat(testkit.Context(p.T), "test.payloads/"+g.Name+".tar")
 	return err == nil
 }
 
 // exporterOnly returns a node that may not enlarge the store, and its expired artifact. The store has room for 1.5 of them.
 func (p *peers) exporterOnly() (*testDB, transport.Generation) {
 	dir := p.TempDir()
-	must(p.T, p.first(dir).Close())
+	testkit.Must(p.T, p.first(dir).Close())
 	g := p.newest(whole)
 	p.resize(filesStream, g.Manifest.PackedSize()*3/2)
 	db, err := p.open(p.connect(nats.UserInfo("node", "p")), dir)
-	must(p.T, err)
+	testkit.Must(p.T, err)
 	return db, g
 }
 
@@ -132,7 +133,7 @@ func TestNewNodeOpensWhileNoArtifactFits(t *testing.T) {
 		t.Fatalf("the hint is %q", hint)
 	}
 	size, err := strconv.ParseInt(command[2], 10, 64)
-	must(t, err)
+	testkit.Must(t, err)
 	p.resize(command[1], size)
 	p.untilWell(first, second)
 	p.wantRows(second, 3*peerRows, 0)
@@ -140,10 +141,10 @@ func TestNewNodeOpensWhileNoArtifactFits(t *testing.T) {
 
 func TestArtifactGivesWayToTheData(t *testing.T) {
 	p, dir := limitedPeers(t, "max_file: 8MB"), t.TempDir()
-	must(t, p.first(dir).Close())
+	testkit.Must(t, p.first(dir).Close())
 	old := p.newest(whole)
 	p.resize(filesStream, -1) // as earlier releases made it
-	must(t, p.sides().Maintain(bounded(t), side.Files))
+	testkit.Must(t, p.sides().Maintain(testkit.Context(t), side.Files))
 	if limit := p.streamInfo(filesStream).Config.MaxBytes; limit != 2<<20 {
 		t.Fatalf("the store's limit is %d", limit)
 	}
@@ -167,11 +168,11 @@ func TestServersScaleTheArtifactsInASmallAccount(t *testing.T) {
 		p.resize(filesStream, 14<<20) // with three replicas, that leaves no room for the other side buckets
 		c := p.streamInfo("KV_test").Config
 		c.Replicas = 3
-		_, err := p.js.UpdateStream(bounded(t), c)
-		must(t, err)
+		_, err := p.js.UpdateStream(testkit.Context(t), c)
+		testkit.Must(t, err)
 		for _, k := range []side.Kind{side.Turns, side.Manifests, side.Files} {
 			p.until("the side bucket has three replicas", func() bool {
-				return p.sides().Fix(bounded(t), k) == nil && p.streamInfo(k.Stream("test")).Config.Replicas == 3
+				return p.sides().Fix(testkit.Context(t), k) == nil && p.streamInfo(k.Stream("test")).Config.Replicas == 3
 			})
 		}
 		if limit := p.streamInfo(filesStream).Config.MaxBytes; limit > 5<<20 {
@@ -188,10 +189,10 @@ func TestUsersOwnBucketsAreNotUsedForHealing(t *testing.T) {
 	for name, part := range map[string]string{"test-artifacts": "export", "test-turns": "download"} {
 		t.Run(name, func(t *testing.T) {
 			p := parallelPeers(t)
-			own, err := p.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: name})
-			must(t, err)
-			_, err = own.PutString(bounded(t), "mine", "x")
-			must(t, err)
+			own, err := p.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: name})
+			testkit.Must(t, err)
+			_, err = own.PutString(testkit.Context(t), "mine", "x")
+			testkit.Must(t, err)
 			p.put(0, peerRows)
 			first := p.node(t.TempDir())
 			p.failure(first, part, "another program's")
@@ -200,7 +201,7 @@ func TestUsersOwnBucketsAreNotUsedForHealing(t *testing.T) {
 			if last := p.streamInfo("KV_" + name).State.LastSeq; last != 1 {
 				t.Fatalf("the bucket has had %d writes", last)
 			}
-			must(t, p.js.DeleteKeyValue(bounded(t), name))
+			testkit.Must(t, p.js.DeleteKeyValue(testkit.Context(t), name))
 			p.untilWell(first)
 		})
 	}
@@ -209,22 +210,22 @@ func TestUsersOwnBucketsAreNotUsedForHealing(t *testing.T) {
 		p.put(0, 2)
 		p.option = nil
 		db := p.node(t.TempDir())
-		must(t, p.js.DeleteKeyValue(bounded(t), "test"))
+		testkit.Must(t, p.js.DeleteKeyValue(testkit.Context(t), "test"))
 		p.createBucket()
 		p.put(0, 1)
-		info, err := p.bucket.Info(bounded(t))
-		must(t, err)
+		info, err := p.bucket.Info(testkit.Context(t))
+		testkit.Must(t, err)
 		permit := heal.PermitFor(info)
-		own, err := p.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "test-permit"})
-		must(t, err)
-		_, err = own.PutString(bounded(t), "mine", "x")
-		must(t, err)
-		if err := permit.Write(bounded(t), p.js, "test"); !errors.Is(err, side.ErrForeign) {
+		own, err := p.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: "test-permit"})
+		testkit.Must(t, err)
+		_, err = own.PutString(testkit.Context(t), "mine", "x")
+		testkit.Must(t, err)
+		if err := permit.Write(testkit.Context(t), p.js, "test"); !errors.Is(err, side.ErrForeign) {
 			t.Fatalf("write: %v", err)
 		}
 		p.failure(db, "permit", "another program's")
-		must(t, p.js.DeleteKeyValue(bounded(t), "test-permit"))
-		must(t, permit.Write(bounded(t), p.js, "test"))
+		testkit.Must(t, p.js.DeleteKeyValue(testkit.Context(t), "test-permit"))
+		testkit.Must(t, permit.Write(testkit.Context(t), p.js, "test"))
 		p.until("the node has adopted the log", func() bool { return !errors.Is(db.Err(), kv.ErrLogReplaced) && len(db.Status().Side) == 0 })
 	})
 }
@@ -237,7 +238,7 @@ func (readOnly) Put(context.Context, string, io.Reader) error { return objects.E
 func TestExportFailureEndsWhenAPeerHasExported(t *testing.T) {
 	p := parallelPeers(t)
 	p.put(0, 3)
-	must(t, natsstore.Create(bounded(t), p.js, "test-artifacts", "test"))
+	testkit.Must(t, natsstore.Create(testkit.Context(t), p.js, "test-artifacts", "test"))
 	failing := p.node(t.TempDir(), fold.Artifacts(readOnly{p.store}))
 	p.failure(failing, "export", "access denied")
 	p.node(t.TempDir())
@@ -273,7 +274,7 @@ func (s trickling) Put(ctx context.Context, key string, r io.Reader) error {
 func TestSlowExportShowsItsProgress(t *testing.T) {
 	p := parallelPeers(t)
 	p.put(0, 3)
-	must(t, natsstore.Create(bounded(t), p.js, "test-artifacts", "test"))
+	testkit.Must(t, natsstore.Create(testkit.Context(t), p.js, "test-artifacts", "test"))
 	slow := trickling{p.store, make(chan struct{}, 1)}
 	defer close(slow.signals)
 	slow.signals <- struct{}{}
@@ -282,14 +283,14 @@ func TestSlowExportShowsItsProgress(t *testing.T) {
 
 	// The reply has the exporter's name, and all others are empty.
 	replies, err := p.js.Conn().SubscribeSync("_FOLD.test.exporting.*")
-	must(t, err)
+	testkit.Must(t, err)
 	a, err := heal.NewArtifacts(heal.Config{JS: p.js, Bucket: "test", Log: p.bucket, Dir: t.TempDir()}, nil, kv.Scope{})
-	must(t, err)
-	ctx := bounded(t)
+	testkit.Must(t, err)
+	ctx := testkit.Context(t)
 	go func() { _ = a.Source.AskPeers(ctx, kv.Cursor{}) }()
 	for {
 		m, err := replies.NextMsgWithContext(ctx)
-		must(t, err)
+		testkit.Must(t, err)
 		if len(m.Data) > len("failing") {
 			return
 		}

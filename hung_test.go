@@ -25,8 +25,8 @@ func returns(t *testing.T, f func() error) {
 	go func() { done <- f() }()
 	select {
 	case err := <-done:
-		must(t, err)
-	case <-bounded(t).Done():
+		testkit.Must(t, err)
+	case <-testkit.Context(t).Done():
 		t.Fatal("the call hangs")
 	}
 }
@@ -36,7 +36,7 @@ func shortShutdown(c *fold.Config) { c.ShutdownTimeout = 2 * time.Second }
 func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	s, ctx, link := natstest.New(t), bounded(t), new(natstest.Dialer)
+	s, ctx, link := natstest.New(t), testkit.Context(t), new(natstest.Dialer)
 	ownedDir, ledDir := t.TempDir(), t.TempDir()
 	var owned *fold.DB[ownedv1fold.TunnelsTables]
 	var led *fold.DB[ownedv1fold.ControlTables]
@@ -54,11 +54,11 @@ func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 	}
 	returns(t, start)
 	session, err := owned.OpenSession(ctx, time.Minute, nil)
-	must(t, err)
+	testkit.Must(t, err)
 	rev, err := owned.With(session).Tunnel.Put(ctx, &ownedv1.Tunnel{Id: "a"})
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = led.Campaign(ctx, time.Minute)
-	must(t, err)
+	testkit.Must(t, err)
 
 	link.Freeze(t)
 	returns(t, owned.Close)
@@ -81,15 +81,15 @@ func TestProjectionRestartsWhileItsServerIsSilent(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testkit.Must(t, err)
 	defer func() { _ = silent.Close() }()
 	const addr = "nova://test/events"
 	dir := t.TempDir()
 	for i, url := range []string{novatest.New(t), "http://" + silent.Addr().String()} {
 		c, err := client.New(url)
-		must(t, err)
+		testkit.Must(t, err)
 		if i == 0 {
-			must(t, c.CreateStream(bounded(t), addr, client.StreamConfig{}))
+			testkit.Must(t, c.CreateStream(testkit.Context(t), addr, client.StreamConfig{}))
 		}
 		returns(t, func() error {
 			p, err := fold.OpenProjection(t.Context(), tallyv1fold.NewTallyStream(c, addr), dir, tallyv1fold.ProjectTally,

@@ -7,6 +7,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	runtime "github.com/typedfold/fold/runtime"
 )
@@ -14,11 +15,11 @@ import (
 func TestJournalIsOnByDefault(t *testing.T) {
 	for want, opt := range map[error]fold.Option{nil: nil, runtime.ErrNotCovered: fold.Journal(0, 0)} {
 		db := foldtest.Open(t, naturalv1fold.Test, opt)
-		_, err := db.Tables.Site.Put(bounded(t), shop)
-		must(t, err)
+		_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+		testkit.Must(t, err)
 		before := time.Now()
-		must(t, db.Tables.Site.Delete(bounded(t), shopKey))
-		if _, err = db.Tables.Site.Revert(bounded(t), naturalv1fold.SiteAll(), fold.RevertOptions{To: before}); !errors.Is(err, want) {
+		testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), shopKey))
+		if _, err = db.Tables.Site.Revert(testkit.Context(t), naturalv1fold.SiteAll(), fold.RevertOptions{To: before}); !errors.Is(err, want) {
 			t.Errorf("Revert returns %v, want %v", err, want)
 		}
 		wantShop(t, db, want == nil)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -16,23 +17,23 @@ import (
 func TestANodeReportsAMirrorThatKeepsExpiredRows(t *testing.T) {
 	natstest.Long(t)
 	t.Parallel()
-	s, ctx := natstest.New(t), bounded(t)
+	s, ctx := natstest.New(t), testkit.Context(t)
 	js, err := jetstream.New(connect(t, s))
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = natskv.Open(ctx, js, "origin", natskv.BucketConfig{MessageTTL: natskv.Required})
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "test", Mirror: &jetstream.StreamSource{Name: "origin"}})
-	must(t, err)
+	testkit.Must(t, err)
 	db := open(t, s, t.TempDir())
 	for len(db.Status().Side) == 0 {
-		must(t, backoff.Sleep(ctx, 50*time.Millisecond))
+		testkit.Must(t, backoff.Sleep(ctx, 50*time.Millisecond))
 	}
 	if got := db.Status().Side[0]; got.Part != "mirror" || !strings.HasSuffix(got.Hint, "fold bucket check test --fix") {
 		t.Errorf("the node reports %+v", got)
 	}
 	_, err = setup.Of(js, "test").Fix(ctx, setup.Wanted{})
-	must(t, err)
+	testkit.Must(t, err)
 	for len(db.Status().Side) > 0 {
-		must(t, backoff.Sleep(ctx, 50*time.Millisecond))
+		testkit.Must(t, backoff.Sleep(ctx, 50*time.Millisecond))
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -31,42 +32,29 @@ var (
 	shopKey = naturalv1fold.SiteKey{Tenant: "acme", Host: "shop.example.com"}
 )
 
-func bounded(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func logToTest(t *testing.T) fold.Option {
 	return fold.Logger(slog.New(slog.NewTextHandler(t.Output(), nil)))
 }
 
 func connect(t *testing.T, s *natstest.Server) *nats.Conn {
 	t.Helper()
-	nc, err := fold.Connect(bounded(t), s.URL())
-	must(t, err)
+	nc, err := fold.Connect(testkit.Context(t), s.URL())
+	testkit.Must(t, err)
 	t.Cleanup(nc.Close)
 	return nc
 }
 
 func open(t *testing.T, s *natstest.Server, dir string, opts ...fold.Option) *testDB {
 	t.Helper()
-	db, err := fold.Open(bounded(t), connect(t, s), dir, naturalv1fold.Test, append([]fold.Option{logToTest(t)}, opts...)...)
-	must(t, err)
-	t.Cleanup(func() { must(t, db.Close()) })
+	db, err := fold.Open(testkit.Context(t), connect(t, s), dir, naturalv1fold.Test, append([]fold.Option{logToTest(t)}, opts...)...)
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, db.Close()) })
 	return db
 }
 
 func wantShop(t *testing.T, db *testDB, want bool) {
 	t.Helper()
-	if got, err := db.Tables.Site.Has(bounded(t), shopKey); got != want || err != nil {
+	if got, err := db.Tables.Site.Has(testkit.Context(t), shopKey); got != want || err != nil {
 		t.Fatalf("Has returns %v, %v; want %v", got, err, want)
 	}
 }
@@ -79,7 +67,7 @@ func get(t *testing.T, n *fold.Node, path string, others ...*fold.Node) (int, st
 	}
 	h.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
 	body, err := io.ReadAll(w.Body)
-	must(t, err)
+	testkit.Must(t, err)
 	return w.Code, string(body)
 }
 
@@ -90,24 +78,24 @@ func TestRestartWithoutNATS(t *testing.T) {
 			s, dir := natstest.New(t), filepath.Join(t.TempDir(), "data", "test")
 			db := open(t, s, dir, create)
 			if rows {
-				_, err := db.Tables.Site.Put(bounded(t), shop)
-				must(t, err)
+				_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+				testkit.Must(t, err)
 			}
-			must(t, db.Close())
+			testkit.Must(t, db.Close())
 			s.Stop()
 
 			db = open(t, s, dir, create)
 			wantShop(t, db, rows)
-			for ctx, code := bounded(t), 0; code != 200; code, _ = get(t, db.Node, "/readyz") {
+			for ctx, code := testkit.Context(t), 0; code != 200; code, _ = get(t, db.Node, "/readyz") {
 				select {
 				case <-ctx.Done():
 					t.Fatalf("/readyz returns %d", code)
 				case <-time.After(50 * time.Millisecond):
 				}
 			}
-			must(t, s.Restart())
-			must(t, db.WaitHydrated(bounded(t)))
-			must(t, db.Tables.Site.Delete(bounded(t), shopKey))
+			testkit.Must(t, s.Restart())
+			testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
+			testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), shopKey))
 			wantShop(t, db, false)
 		})
 	}
@@ -117,13 +105,13 @@ func TestANewNodeWaitsForNATS(t *testing.T) {
 	t.Parallel()
 	s := natstest.New(t)
 	writer := open(t, s, t.TempDir(), create)
-	_, err := writer.Tables.Site.Put(bounded(t), shop)
-	must(t, errors.Join(err, writer.Close()))
+	_, err := writer.Tables.Site.Put(testkit.Context(t), shop)
+	testkit.Must(t, errors.Join(err, writer.Close()))
 	s.Stop()
 
 	// The first attempt is given up, and leaves a store that the second must still load.
 	dir := t.TempDir()
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	_, err = fold.Open(ctx, connect(t, s), dir, naturalv1fold.Test, logToTest(t), func(c *fold.Config) {
 		c.Events.WatchLost = func(error) { cancel() }
 	})
@@ -140,7 +128,7 @@ func TestANewNodeWaitsForNATS(t *testing.T) {
 			}
 		}
 	})
-	must(t, <-restarted)
+	testkit.Must(t, <-restarted)
 	wantShop(t, db, true)
 }
 
@@ -148,24 +136,24 @@ func TestOpenCreatesABucketOnlyWhenTold(t *testing.T) {
 	s, dir := natstest.New(t), t.TempDir()
 	nc := connect(t, s)
 	js, err := jetstream.New(nc)
-	must(t, err)
+	testkit.Must(t, err)
 	wantNoBucket := func() {
 		t.Helper()
-		if _, err := js.KeyValue(bounded(t), "test"); !errors.Is(err, jetstream.ErrBucketNotFound) {
+		if _, err := js.KeyValue(testkit.Context(t), "test"); !errors.Is(err, jetstream.ErrBucketNotFound) {
 			t.Fatalf("looking for the bucket returns %v", err)
 		}
 	}
-	_, err = fold.Open(bounded(t), nc, dir, naturalv1fold.Test, logToTest(t))
+	_, err = fold.Open(testkit.Context(t), nc, dir, naturalv1fold.Test, logToTest(t))
 	if !errors.Is(err, kv.ErrBucketNotFound) || !strings.Contains(err.Error(), "fold.CreateBucket") {
 		t.Fatalf("Open returns %v", err)
 	}
 	wantNoBucket()
 
 	db := open(t, s, dir, create)
-	_, err = db.Tables.Site.Put(bounded(t), shop)
-	must(t, errors.Join(err, db.Close(), js.DeleteKeyValue(bounded(t), "test")))
+	_, err = db.Tables.Site.Put(testkit.Context(t), shop)
+	testkit.Must(t, errors.Join(err, db.Close(), js.DeleteKeyValue(testkit.Context(t), "test")))
 	db = open(t, s, dir, create)
-	if _, err := db.Tables.Site.Put(bounded(t), shop); !errors.Is(err, kv.ErrBucketNotFound) {
+	if _, err := db.Tables.Site.Put(testkit.Context(t), shop); !errors.Is(err, kv.ErrBucketNotFound) {
 		t.Errorf("Put returns %v", err)
 	}
 	wantShop(t, db, true)
@@ -176,14 +164,14 @@ func TestSeveralBucketsShareAHandler(t *testing.T) {
 	s, dir := natstest.New(t), t.TempDir()
 	live := open(t, s, filepath.Join(dir, "live"), create)
 	staging := open(t, s, filepath.Join(dir, "staging"), create, func(c *fold.Config) { c.BucketName = "staging" })
-	_, err := staging.Tables.Site.Put(bounded(t), shop)
-	must(t, err)
+	_, err := staging.Tables.Site.Put(testkit.Context(t), shop)
+	testkit.Must(t, err)
 	wantShop(t, staging, true)
 	wantShop(t, live, false)
 	if _, body := get(t, live.Node, "/metrics", staging.Node); !strings.Contains(body, `bucket="test"`) || !strings.Contains(body, `bucket="staging"`) {
 		t.Errorf("/metrics lacks a bucket:\n%s", body)
 	}
-	report, err := foldhttp.NewClient(filepath.Join(dir, "staging")).Status(bounded(t))
+	report, err := foldhttp.NewClient(filepath.Join(dir, "staging")).Status(testkit.Context(t))
 	if err != nil || len(report.Folds) != 1 {
 		t.Errorf("the socket returns %+v, %v", report, err)
 	}
@@ -193,21 +181,21 @@ func TestAnEvictedCursorDoesNotStopTheNode(t *testing.T) {
 	s, dir := natstest.New(t), t.TempDir()
 	evicting := fold.CreateBucket(fold.BucketConfig{MaxAge: time.Hour})
 	db, writer := open(t, s, dir, evicting), open(t, s, t.TempDir())
-	_, err := db.Tables.Site.Put(bounded(t), shop)
-	must(t, errors.Join(err, db.Close()))
+	_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+	testkit.Must(t, errors.Join(err, db.Close()))
 	for number := range int32(2) {
-		_, err = writer.Tables.Port.Put(bounded(t), &naturalv1.Port{Number: number, Host: "a"})
-		must(t, err)
+		_, err = writer.Tables.Port.Put(testkit.Context(t), &naturalv1.Port{Number: number, Host: "a"})
+		testkit.Must(t, err)
 	}
 	js, err := jetstream.New(connect(t, s))
-	must(t, err)
-	stream, err := js.Stream(bounded(t), "KV_test")
-	must(t, err)
-	must(t, stream.Purge(bounded(t), jetstream.WithPurgeSequence(3)))
+	testkit.Must(t, err)
+	stream, err := js.Stream(testkit.Context(t), "KV_test")
+	testkit.Must(t, err)
+	testkit.Must(t, stream.Purge(testkit.Context(t), jetstream.WithPurgeSequence(3)))
 
 	db = open(t, s, dir)
-	_, err = db.Tables.Port.Put(bounded(t), &naturalv1.Port{Number: 9, Host: "a"})
-	must(t, err)
+	_, err = db.Tables.Port.Put(testkit.Context(t), &naturalv1.Port{Number: 9, Host: "a"})
+	testkit.Must(t, err)
 	wantShop(t, db, true)
 }
 
@@ -227,7 +215,7 @@ func TestOpenRefusesWhatCannotWork(t *testing.T) {
 		"give it first":   {nc, t.TempDir(), func(c *fold.Config) { c.NATS.NoTTLs = true; create(c) }},
 		"prefix":          {nc, t.TempDir(), fold.Scope("a b")},
 	} {
-		if _, err := fold.Open(bounded(t), c.nc, c.dir, naturalv1fold.Test, c.opt); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := fold.Open(testkit.Context(t), c.nc, c.dir, naturalv1fold.Test, c.opt); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Open returns %v, want %q", err, want)
 		}
 	}
@@ -236,13 +224,13 @@ func TestOpenRefusesWhatCannotWork(t *testing.T) {
 func TestOpenWarnsOfAConnectionThatGivesUp(t *testing.T) {
 	s := natstest.New(t)
 	plain, err := nats.Connect(s.URL())
-	must(t, err)
+	testkit.Must(t, err)
 	defer plain.Close()
 	for nc, want := range map[*nats.Conn]bool{plain: true, connect(t, s): false} {
 		var log bytes.Buffer
-		db, err := fold.Open(bounded(t), nc, t.TempDir(), naturalv1fold.Test, create, fold.Logger(slog.New(slog.NewTextHandler(&log, nil))))
-		must(t, err)
-		must(t, db.Close())
+		db, err := fold.Open(testkit.Context(t), nc, t.TempDir(), naturalv1fold.Test, create, fold.Logger(slog.New(slog.NewTextHandler(&log, nil))))
+		testkit.Must(t, err)
+		testkit.Must(t, db.Close())
 		if got := strings.Contains(log.String(), "gives up"); got != want {
 			t.Errorf("warned: %v, want %v\n%s", got, want, &log)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/node/place"
+	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
@@ -30,8 +31,8 @@ func runningShop(t *testing.T, opts ...fold.Option) (*natstest.Server, *testDB, 
 	t.Parallel()
 	s, dir := natstest.New(t), filepath.Join(t.TempDir(), "data")
 	db := open(t, s, dir, append(opts, create)...)
-	_, err := db.Tables.Site.Put(bounded(t), shop)
-	must(t, err)
+	_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+	testkit.Must(t, err)
 	return s, db, dir
 }
 
@@ -55,11 +56,11 @@ func onSiteLoad(f func() error) fold.Option {
 func TestOverlapWithoutNATSKeepsRowsAndJournal(t *testing.T) {
 	s, db, dir := runningShop(t)
 	users := filepath.Join(dir, "notes.txt")
-	must(t, os.WriteFile(users, nil, 0o600))
+	testkit.Must(t, os.WriteFile(users, nil, 0o600))
 	before := time.Now()
-	must(t, db.Tables.Site.Delete(bounded(t), shopKey))
-	_, err := db.Tables.Site.Put(bounded(t), site(1))
-	must(t, err)
+	testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), shopKey))
+	_, err := db.Tables.Site.Put(testkit.Context(t), site(1))
+	testkit.Must(t, err)
 	s.Stop()
 	for range 4 {
 		next := open(t, s, dir, fold.Overlap())
@@ -67,51 +68,51 @@ func TestOverlapWithoutNATSKeepsRowsAndJournal(t *testing.T) {
 		if got, want := next.Cursor(), db.Cursor(); got != want {
 			t.Fatalf("the new process is at %v, the old one at %v", got, want)
 		}
-		if got, want := place.Find(bounded(t), dir), next.Status().Store.Path; got != want {
+		if got, want := place.Find(testkit.Context(t), dir), next.Status().Store.Path; got != want {
 			t.Errorf("Find returns %s, want %s", got, want)
 		}
-		must(t, db.Close())
+		testkit.Must(t, db.Close())
 		db = next
-		if _, err := fold.Open(bounded(t), connect(t, s), dir, naturalv1fold.Test); !errors.Is(err, store.ErrLocked) {
+		if _, err := fold.Open(testkit.Context(t), connect(t, s), dir, naturalv1fold.Test); !errors.Is(err, store.ErrLocked) {
 			t.Fatalf("Open without the option returns %v", err)
 		}
 		if all := namesLike(dir, "overlap-[0-9]*"); len(all) > 2 {
 			t.Fatalf("stores pile up: %v", all)
 		}
 	}
-	must(t, db.Close())
+	testkit.Must(t, db.Close())
 	wantOnlyHome(t, dir)
 	_, err = os.Stat(users)
-	must(t, err)
+	testkit.Must(t, err)
 
-	must(t, s.Restart())
+	testkit.Must(t, s.Restart())
 	db = open(t, s, dir)
-	_, err = db.Tables.Site.Revert(bounded(t), naturalv1fold.SiteAll(), fold.RevertOptions{To: before})
-	must(t, err)
+	_, err = db.Tables.Site.Revert(testkit.Context(t), naturalv1fold.SiteAll(), fold.RevertOptions{To: before})
+	testkit.Must(t, err)
 	wantShop(t, db, true)
 }
 
 func TestOverlapReplacesTheOldProcess(t *testing.T) {
 	s, old, dir := runningShop(t, fold.Overlap(), fold.Join("a", nil))
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	db := open(t, s, dir, fold.Overlap(), fold.Join("a", nil))
 	js, err := jetstream.New(connect(t, s))
-	must(t, err)
+	testkit.Must(t, err)
 	nodes, err := fleet.Open(ctx, js, "test")
-	must(t, err)
+	testkit.Must(t, err)
 	rev, err := db.Tables.Site.Put(ctx, site(1))
-	must(t, err)
+	testkit.Must(t, err)
 	for db.Status().Fleet.Heartbeat.IsZero() && ctx.Err() == nil {
 		<-time.After(20 * time.Millisecond)
 	}
 	if r, err := nodes.WaitAll(ctx); err != nil || len(r.Applied) != 2 {
 		t.Errorf("during the overlap, WaitAll returns %v and %v", r, err)
 	}
-	must(t, old.Close())
+	testkit.Must(t, old.Close())
 	_, err = nodes.WaitAll(ctx)
-	must(t, err)
+	testkit.Must(t, err)
 	report, err := nodes.Wait(ctx, rev)
-	must(t, err)
+	testkit.Must(t, err)
 	if len(report.Applied) != 1 || report.Applied[0].Name != "a" {
 		t.Errorf("report: %+v", report)
 	}
@@ -126,14 +127,14 @@ func TestOverlapReplacesTheOldProcess(t *testing.T) {
 
 func TestOverlapHasWhatWasDeletedDuringItsStart(t *testing.T) {
 	s, old, dir := runningShop(t)
-	wantShop(t, open(t, s, dir, fold.Overlap(), onSiteLoad(func() error { return old.Tables.Site.Delete(bounded(t), shopKey) })), false)
+	wantShop(t, open(t, s, dir, fold.Overlap(), onSiteLoad(func() error { return old.Tables.Site.Delete(testkit.Context(t), shopKey) })), false)
 }
 
 func TestOverlapThatFailsLeavesNothing(t *testing.T) {
 	s, _, dir := runningShop(t)
 	s.Stop()
 	broken := errors.New("broken")
-	_, err := fold.Open(bounded(t), connect(t, s), dir, naturalv1fold.Test, fold.Overlap(), logToTest(t), onSiteLoad(func() error { return broken }))
+	_, err := fold.Open(testkit.Context(t), connect(t, s), dir, naturalv1fold.Test, fold.Overlap(), logToTest(t), onSiteLoad(func() error { return broken }))
 	if !errors.Is(err, broken) {
 		t.Fatalf("Open returns %v", err)
 	}
@@ -157,15 +158,15 @@ func TestOverlapsAtOnceWhileTheOldProcessCloses(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range dbs {
 		wg.Go(func() {
-			dbs[i], errs[i] = fold.Open(bounded(t), nc, dir, naturalv1fold.Test, fold.Overlap(), logToTest(t))
+			dbs[i], errs[i] = fold.Open(testkit.Context(t), nc, dir, naturalv1fold.Test, fold.Overlap(), logToTest(t))
 		})
 	}
 	closed := old.Close()
 	wg.Wait()
-	must(t, errors.Join(append(errs, closed)...))
+	testkit.Must(t, errors.Join(append(errs, closed)...))
 	for _, db := range dbs {
 		wantShop(t, db, true)
-		must(t, db.Close())
+		testkit.Must(t, db.Close())
 	}
 	wantOnlyHome(t, dir)
 }
@@ -173,11 +174,11 @@ func TestOverlapsAtOnceWhileTheOldProcessCloses(t *testing.T) {
 // Each layout is what a crash leaves at some step. The row is in the stale store only.
 func TestRestartAfterAnOverlapGetsTheNewestRows(t *testing.T) {
 	s, db, stale := runningShop(t)
-	must(t, db.Close())
+	testkit.Must(t, db.Close())
 	fresh := t.TempDir()
 	db = open(t, s, fresh)
-	must(t, db.Tables.Site.Delete(bounded(t), shopKey))
-	must(t, db.Close())
+	testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), shopKey))
+	testkit.Must(t, db.Close())
 	s.Stop()
 	for name, c := range map[string]struct {
 		stores map[string]string
@@ -194,14 +195,14 @@ func TestRestartAfterAnOverlapGetsTheNewestRows(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			for folder, from := range c.stores {
-				must(t, os.CopyFS(filepath.Join(dir, folder), os.DirFS(from)))
+				testkit.Must(t, os.CopyFS(filepath.Join(dir, folder), os.DirFS(from)))
 			}
 			if c.lacks != "" {
 				for _, file := range namesLike(dir, c.lacks) {
-					must(t, os.Remove(file))
+					testkit.Must(t, os.Remove(file))
 				}
 			}
-			if found, _ := filepath.Rel(dir, place.Find(bounded(t), dir)); c.stores[found] != fresh {
+			if found, _ := filepath.Rel(dir, place.Find(testkit.Context(t), dir)); c.stores[found] != fresh {
 				t.Errorf("Find returns %s", found)
 			}
 			wantShop(t, open(t, s, dir), false)
@@ -214,11 +215,11 @@ func TestRestartAfterAnOverlapGetsTheNewestRows(t *testing.T) {
 func TestRestartAfterAnOverlapKeepsTheSoundStore(t *testing.T) {
 	s := newStored(t)
 	dir := s.oneTable()
-	must(t, os.Mkdir(filepath.Join(dir, "overlap-1"), 0o700))
-	must(t, os.CopyFS(filepath.Join(dir, "overlap-2"), os.DirFS(s.dir)))
+	testkit.Must(t, os.Mkdir(filepath.Join(dir, "overlap-1"), 0o700))
+	testkit.Must(t, os.CopyFS(filepath.Join(dir, "overlap-2"), os.DirFS(s.dir)))
 	harm(t, dir, "*.sst", flipAt(0.5))
-	must(t, os.WriteFile(filepath.Join(dir, "damage-found"), nil, 0o600))
-	must(t, s.js.DeleteKeyValue(bounded(t), "test"))
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, "damage-found"), nil, 0o600))
+	testkit.Must(t, s.js.DeleteKeyValue(testkit.Context(t), "test"))
 	if n, err := scanSites(t, s.node(dir)); n != storedRows || err != nil {
 		t.Fatal(n, err)
 	}
@@ -229,28 +230,28 @@ func TestOverlapOfAProjection(t *testing.T) {
 	natstest.Long(t)
 	t.Parallel()
 	const addr = "nova://test/tally"
-	ctx, dir := bounded(t), t.TempDir()
+	ctx, dir := testkit.Context(t), t.TempDir()
 	c, err := client.New(novatest.New(t))
-	must(t, err)
-	must(t, c.CreateStream(ctx, addr, client.StreamConfig{}))
+	testkit.Must(t, err)
+	testkit.Must(t, c.CreateStream(ctx, addr, client.StreamConfig{}))
 	stream := tallyv1fold.NewTallyStream(c, addr)
 	closeOld := func() error { return nil }
 	for i, name := range []string{"a", "b", "c"} {
 		_, err = stream.Append(ctx, &tallyv1.Change{Name: name})
-		must(t, err)
+		testkit.Must(t, err)
 		p, err := fold.OpenProjection(ctx, stream, dir, tallyv1fold.ProjectTally, func(tx *tallyv1fold.TallyTx, r tallyv1fold.TallyRecord) error {
 			if r.Value.GetName() < name {
 				t.Errorf("process %s applies record %s again", name, r.Value.GetName())
 			}
 			return tx.Counter.Put(&tallyv1.Counter{Group: "g", Name: r.Value.GetName()})
 		}, logToTest(t), noBallast, fold.Overlap())
-		must(t, errors.Join(err, closeOld()))
+		testkit.Must(t, errors.Join(err, closeOld()))
 		closeOld = p.Close
-		must(t, p.WaitHydrated(ctx))
+		testkit.Must(t, p.WaitHydrated(ctx))
 		if n, err := p.Tables.Counter.Count(ctx, tallyv1fold.CounterAll()); n != uint64(i+1) || err != nil {
 			t.Errorf("process %s has %d rows, %v", name, n, err)
 		}
 	}
-	must(t, closeOld())
+	testkit.Must(t, closeOld())
 	wantOnlyHome(t, dir)
 }

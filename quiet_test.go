@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/testkit"
 	gatewayv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1/gatewayv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
@@ -53,18 +54,18 @@ func problemsOf(s fold.Status) []string {
 func putSites(t *testing.T, db *testDB, numbers ...int) {
 	t.Helper()
 	for _, i := range numbers {
-		_, err := db.Tables.Site.Put(bounded(t), site(i))
-		must(t, err)
+		_, err := db.Tables.Site.Put(testkit.Context(t), site(i))
+		testkit.Must(t, err)
 	}
 }
 
 func purgeSites(t *testing.T, s *natstest.Server, opts ...jetstream.StreamPurgeOpt) {
 	t.Helper()
 	js, err := jetstream.New(connect(t, s))
-	must(t, err)
-	stream, err := js.Stream(bounded(t), "KV_test")
-	must(t, err)
-	must(t, stream.Purge(bounded(t), opts...))
+	testkit.Must(t, err)
+	stream, err := js.Stream(testkit.Context(t), "KV_test")
+	testkit.Must(t, err)
+	testkit.Must(t, stream.Purge(testkit.Context(t), opts...))
 }
 
 func rareAudits(c *fold.Config) { c.Repair.AuditEvery = 1e5 * time.Hour }
@@ -87,11 +88,11 @@ func TestRestartWarnsOnlyOfAFault(t *testing.T) {
 			s, dir := natstest.New(t), t.TempDir()
 			writer := open(t, s, t.TempDir(), create, noBallast)
 			putSites(t, writer, 0, 1, 2)
-			must(t, open(t, s, dir, noBallast).Close())
+			testkit.Must(t, open(t, s, dir, noBallast).Close())
 			putSites(t, writer, c.puts...)
 			if c.deletes {
-				err := writer.Tables.Site.Delete(bounded(t), naturalv1fold.SiteKey{Tenant: site(0).Tenant, Host: site(0).Host})
-				must(t, err)
+				err := writer.Tables.Site.Delete(testkit.Context(t), naturalv1fold.SiteKey{Tenant: site(0).Tenant, Host: site(0).Host})
+				testkit.Must(t, err)
 			}
 			if c.purges {
 				purgeSites(t, s, jetstream.WithPurgeKeep(1))
@@ -99,9 +100,9 @@ func TestRestartWarnsOnlyOfAFault(t *testing.T) {
 
 			var log keptLog
 			db := open(t, s, dir, noBallast, rareAudits, log.option())
-			must(t, db.WaitHydrated(bounded(t)))
+			testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
 			rows, err := scanSites(t, db)
-			must(t, err)
+			testkit.Must(t, err)
 			if problems := problemsOf(db.Status()); rows != c.rows || len(problems) > 0 {
 				t.Errorf("%d rows and problems %v, want %d and none", rows, problems, c.rows)
 			}
@@ -133,16 +134,16 @@ func TestRestartOfNATSLogsOneWarning(t *testing.T) {
 	losses, elected := make(chan struct{}, 1000), make(chan struct{}, 1000)
 	for _, name := range []string{"a", "b"} {
 		log := &keptLog{}
-		db, err := fold.Open(bounded(t), connect(t, s), t.TempDir(), gatewayv1fold.Names, create, noBallast, log.option(),
+		db, err := fold.Open(testkit.Context(t), connect(t, s), t.TempDir(), gatewayv1fold.Names, create, noBallast, log.option(),
 			fold.Join(name, nil), fold.Artifacts(), fold.Journal(time.Hour, 1<<24),
 			func(c *fold.Config) { c.Events.WatchLost = func(error) { losses <- struct{}{} } })
-		must(t, err)
-		t.Cleanup(func() { must(t, db.Close()) })
+		testkit.Must(t, err)
+		t.Cleanup(func() { testkit.Must(t, db.Close()) })
 		_, err = db.StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
 			_, err := db.With(s).Claim.Put(ctx, &gatewayv1.Claim{Host: name + ".example", Node: name})
 			return err
 		})
-		must(t, err)
+		testkit.Must(t, err)
 		work.Go(func() {
 			_ = db.Elect(t.Context(), "job", ttl, func(context.Context) error { elected <- struct{}{}; return nil }) // ends with the test
 		})
@@ -156,7 +157,7 @@ func TestRestartOfNATSLogsOneWarning(t *testing.T) {
 
 	s.Stop()
 	until("the nodes have tried again", func() bool { return len(losses) >= len(logs)*failedOpens })
-	must(t, s.Restart())
+	testkit.Must(t, s.Restart())
 	for db, log := range logs {
 		until("the node is well", func() bool { return log.count("watch opened") > 1 && len(problemsOf(db.Status())) == 0 })
 		if log.warnings() != 1 || log.count("watch opened") != 2 {

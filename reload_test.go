@@ -19,6 +19,7 @@ import (
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
@@ -54,19 +55,19 @@ func newStored(t *testing.T) *stored {
 	s.option = noBallast
 	s.replaceBucket()
 	s.put(0, storedRows-10)
-	must(t, s.node(s.dir).Close())
+	testkit.Must(t, s.node(s.dir).Close())
 	db := s.node(s.dir)
 	s.put(storedRows-10, storedRows)
-	must(t, db.WaitApplied(bounded(t), kv.Revision(storedRows)))
-	must(t, db.Close())
+	testkit.Must(t, db.WaitApplied(testkit.Context(t), kv.Revision(storedRows)))
+	testkit.Must(t, db.Close())
 	return s
 }
 
 func (s *stored) replaceBucket() {
-	must(s.T, s.js.DeleteKeyValue(bounded(s.T), "test"))
+	testkit.Must(s.T, s.js.DeleteKeyValue(testkit.Context(s.T), "test"))
 	var err error
-	s.bucket, err = natskv.Open(bounded(s.T), s.js, "test", natskv.BucketConfig{})
-	must(s.T, err)
+	s.bucket, err = natskv.Open(testkit.Context(s.T), s.js, "test", natskv.BucketConfig{})
+	testkit.Must(s.T, err)
 }
 
 func emptyFile(path string) error { return os.Truncate(path, 0) }
@@ -90,12 +91,12 @@ func harm(t *testing.T, dir, pattern string, how func(string) error) {
 		t.Fatalf("no file matches %s", pattern)
 	}
 	for _, path := range paths {
-		must(t, how(path))
+		testkit.Must(t, how(path))
 	}
 }
 
 func scanSites(t *testing.T, db *testDB) (n int, _ error) {
-	for _, err := range db.Tables.Site.List(bounded(t), naturalv1fold.SiteAll()) {
+	for _, err := range db.Tables.Site.List(testkit.Context(t), naturalv1fold.SiteAll()) {
 		if err != nil {
 			return n, err
 		}
@@ -106,11 +107,11 @@ func scanSites(t *testing.T, db *testDB) (n int, _ error) {
 
 func wantWell(t *testing.T, db *testDB, rows int) {
 	t.Helper()
-	must(t, db.WaitHydrated(bounded(t)))
+	testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
 	if n, err := scanSites(t, db); n != rows || err != nil || db.Status().Store.Damage != "" {
 		t.Fatalf("%d rows, %v, damage %q; want %d", n, err, db.Status().Store.Damage, rows)
 	}
-	must(t, db.Close())
+	testkit.Must(t, db.Close())
 }
 
 func wantAside(t *testing.T, dir string, want bool) {
@@ -141,19 +142,19 @@ func TestDamageToAnyFileHeals(t *testing.T) {
 	try := func(name, file string, how func(string) error) {
 		t.Run(file+"/"+name, func(t *testing.T) {
 			dir := t.TempDir()
-			must(t, os.CopyFS(dir, os.DirFS(s.dir)))
+			testkit.Must(t, os.CopyFS(dir, os.DirFS(s.dir)))
 			harm(t, dir, file, how)
 			db, err := s.open(nc, dir)
-			must(t, err)
+			testkit.Must(t, err)
 			if _, err := scanSites(t, db); errors.Is(err, store.ErrCorrupt) {
-				must(t, db.Close())
+				testkit.Must(t, db.Close())
 				db, err = s.open(nc, dir)
-				must(t, err)
+				testkit.Must(t, err)
 			}
 			wantWell(t, db, storedRows)
 		})
 	}
-	must(t, fs.WalkDir(os.DirFS(s.dir), ".", func(file string, e fs.DirEntry, err error) error {
+	testkit.Must(t, fs.WalkDir(os.DirFS(s.dir), ".", func(file string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
 		}
@@ -178,14 +179,14 @@ func TestDamageToAnyFileHeals(t *testing.T) {
 func TestOneDamagedStoreIsKeptAndOtherFilesStay(t *testing.T) {
 	s := newStored(t)
 	notes, earlier := filepath.Join(s.dir, "notes.log"), filepath.Join(s.dir, "damaged-store", "999999.sst")
-	must(t, errors.Join(os.Mkdir(filepath.Dir(earlier), 0o700), os.WriteFile(earlier, nil, 0o600), os.WriteFile(notes, nil, 0o600)))
+	testkit.Must(t, errors.Join(os.Mkdir(filepath.Dir(earlier), 0o700), os.WriteFile(earlier, nil, 0o600), os.WriteFile(notes, nil, 0o600)))
 	harm(t, s.dir, "MANIFEST-*", emptyFile)
 	wantWell(t, s.node(s.dir), storedRows)
 	wantAside(t, s.dir, true)
 	if _, err := os.Stat(earlier); err == nil {
 		t.Error("the earlier damaged store is left")
 	}
-	must(t, os.Remove(notes))
+	testkit.Must(t, os.Remove(notes))
 }
 
 // Earlier releases write no origin, and some no journal.
@@ -204,7 +205,7 @@ func TestEachFileAloneIdentifiesTheLog(t *testing.T) {
 				s.wantKept(s.dir, "no file says which bucket")
 				return
 			}
-			must(t, os.CopyFS(twin, os.DirFS(s.dir)))
+			testkit.Must(t, os.CopyFS(twin, os.DirFS(s.dir)))
 			wantWell(t, s.node(twin), storedRows)
 			s.replaceBucket()
 			s.wantKept(s.dir, "the bucket was replaced")
@@ -218,24 +219,24 @@ func TestTheOnlyCopyIsKept(t *testing.T) {
 	s.wantKept(s.dir, "NATS does not answer", func(c *fold.Config) { c.Domain, c.NATS.Timeout = "absent", time.Second })
 	s.evict()
 	s.wantKept(s.dir, "the bucket was emptied")
-	must(t, s.js.DeleteKeyValue(bounded(t), "test"))
+	testkit.Must(t, s.js.DeleteKeyValue(testkit.Context(t), "test"))
 	s.wantKept(s.dir, "the bucket is gone", create)
-	if _, err := s.js.KeyValue(bounded(t), "test"); err == nil {
+	if _, err := s.js.KeyValue(testkit.Context(t), "test"); err == nil {
 		t.Fatal("the node has created the bucket")
 	}
 	s.createBucket()
 	s.put(0, 3)
 	s.wantKept(s.dir, "the bucket was replaced")
-	info, err := s.bucket.Info(bounded(t))
-	must(t, err)
-	must(t, heal.PermitFor(info).Write(bounded(t), s.js, "test"))
+	info, err := s.bucket.Info(testkit.Context(t))
+	testkit.Must(t, err)
+	testkit.Must(t, heal.PermitFor(info).Write(testkit.Context(t), s.js, "test"))
 	wantWell(t, s.node(s.dir), 3)
 }
 
 func TestEvictedRowsOfADamagedStoreComeFromPeers(t *testing.T) {
 	p, dir, peer := parallelPeers(t), t.TempDir(), t.TempDir()
-	must(t, p.first(dir).Close())
-	must(t, os.CopyFS(peer, os.DirFS(dir)))
+	testkit.Must(t, p.first(dir).Close())
+	testkit.Must(t, os.CopyFS(peer, os.DirFS(dir)))
 	harm(t, dir, "MANIFEST-*", emptyFile)
 	p.option = nil
 	p.wantKept(dir, "no peer can give: this node does not restore")
@@ -264,7 +265,7 @@ func TestARunningNodeReportsDamage(t *testing.T) {
 		"read":      {flipAt(0.5), scan},
 		"cut table": {emptyFile, scan},
 		"export": {flipAt(0.5), func(t *testing.T, db *testDB) error {
-			_, err := db.Export(bounded(t), filepath.Join(t.TempDir(), "export"))
+			_, err := db.Export(testkit.Context(t), filepath.Join(t.TempDir(), "export"))
 			return err
 		}},
 	} {
@@ -273,7 +274,7 @@ func TestARunningNodeReportsDamage(t *testing.T) {
 			s.dir = s.oneTable()
 			noJournal := fold.Journal(0, 0) // with one, a start may count the rows, which reads them into the cache
 			db := s.node(s.dir, noRowFile, noAudit, noJournal, fold.Logger(slog.New(slog.NewTextHandler(lines, nil))))
-			must(t, db.WaitHydrated(bounded(t)))
+			testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
 			harm(t, s.dir, "*.sst", c.harm)
 			for range 2 {
 				if err := c.find(t, db); !errors.Is(err, store.ErrCorrupt) {
@@ -290,7 +291,7 @@ func TestARunningNodeReportsDamage(t *testing.T) {
 				t.Fatalf("a second Open returns %v; want ErrLocked", err)
 			}
 			wantAside(t, s.dir, false)
-			must(t, db.Close())
+			testkit.Must(t, db.Close())
 			wantWell(t, s.node(s.dir, noRowFile), storedRows)
 			wantAside(t, s.dir, true)
 		})
@@ -301,7 +302,7 @@ func TestARunningNodeReportsDamage(t *testing.T) {
 func (s *stored) noTable() (dir string) {
 	s.until("a load writes no table", func() bool {
 		dir = s.TempDir()
-		must(s.T, s.node(dir, noRowFile).Close())
+		testkit.Must(s.T, s.node(dir, noRowFile).Close())
 		return len(namesLike(dir, "*.sst")) == 0
 	})
 	return dir
@@ -312,8 +313,8 @@ func (s *stored) oneTable() string {
 	dir := s.noTable()
 	// Opening writes the table.
 	flushed, err := pebblestore.Open(dir, pebblestore.Options{NoRowFile: true, BallastBytes: -1})
-	must(s.T, err)
-	must(s.T, flushed.Close())
+	testkit.Must(s.T, err)
+	testkit.Must(s.T, flushed.Close())
 	return dir
 }
 
@@ -328,7 +329,7 @@ func TestACompactionReportsDamage(t *testing.T) {
 		}
 		return db.Status().Store.Damage != ""
 	})
-	must(t, db.Close())
+	testkit.Must(t, db.Close())
 	wantWell(t, s.node(dir), storedRows)
 }
 
@@ -339,7 +340,7 @@ func TestAStartBesideADamagedStore(t *testing.T) {
 	harm(t, dir, "*.sst", flipAt(0.5))
 	s.wantKept(dir, "the bucket is gone", fold.Overlap(), func(c *fold.Config) { c.BucketName = "absent" })
 	next := s.node(dir, fold.Overlap())
-	must(t, old.Close())
+	testkit.Must(t, old.Close())
 	wantWell(t, next, storedRows)
 	wantWell(t, s.node(dir), storedRows)
 }
@@ -347,7 +348,7 @@ func TestAStartBesideADamagedStore(t *testing.T) {
 func TestAnOnlyCopyOpensOnceItCanBeRead(t *testing.T) {
 	s := newStored(t)
 	dir := s.oneTable()
-	must(t, s.js.DeleteKeyValue(bounded(t), "test"))
+	testkit.Must(t, s.js.DeleteKeyValue(testkit.Context(t), "test"))
 	harm(t, dir, "*.sst", flipAt(0.5))
 	s.wantKept(dir, "the bucket is gone", fold.Resident(naturalv1fold.SiteDesc))
 	s.wantKept(dir, "found in an earlier run", fold.Resident(naturalv1fold.SiteDesc))
@@ -390,7 +391,7 @@ func TestDamageFoundWhileTablesLoad(t *testing.T) {
 func TestDamageThatLooksLikeACrashLosesNoOnlyCopy(t *testing.T) {
 	s := newStored(t)
 	torn, emptied := s.oneTable(), s.noTable()
-	must(t, s.js.DeleteKeyValue(bounded(t), "test"))
+	testkit.Must(t, s.js.DeleteKeyValue(testkit.Context(t), "test"))
 	harm(t, torn, "MANIFEST-*", flipAt(1))
 	harm(t, emptied, "*.log", emptyFile)
 	for range 2 {
@@ -407,14 +408,14 @@ func TestADamagedProjectionIsComputedAgain(t *testing.T) {
 	natstest.Long(t)
 	t.Parallel()
 	const addr = "nova://test/tally"
-	ctx, dir := bounded(t), t.TempDir()
+	ctx, dir := testkit.Context(t), t.TempDir()
 	c, err := client.New(novatest.New(t))
-	must(t, err)
-	must(t, c.CreateStream(ctx, addr, client.StreamConfig{}))
+	testkit.Must(t, err)
+	testkit.Must(t, c.CreateStream(ctx, addr, client.StreamConfig{}))
 	stream := tallyv1fold.NewTallyStream(c, addr)
 	for _, name := range []string{"a", "b"} {
 		_, err = stream.Append(ctx, &tallyv1.Change{Name: name})
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	start := func() error {
 		p, err := fold.OpenProjection(ctx, stream, dir, tallyv1fold.ProjectTally, func(tx *tallyv1fold.TallyTx, r tallyv1fold.TallyRecord) error {
@@ -429,7 +430,7 @@ func TestADamagedProjectionIsComputedAgain(t *testing.T) {
 		return p.Close()
 	}
 	for range 2 {
-		must(t, start())
+		testkit.Must(t, start())
 		harm(t, dir, "MANIFEST-*", os.Remove)
 	}
 	wantKept := func(why string) {
@@ -441,6 +442,6 @@ func TestADamagedProjectionIsComputedAgain(t *testing.T) {
 		t.Fatalf("Trim returns %v, %v", first, err)
 	}
 	wantKept("the stream was trimmed")
-	must(t, errors.Join(c.DeleteStream(ctx, addr), c.CreateStream(ctx, addr, client.StreamConfig{})))
+	testkit.Must(t, errors.Join(c.DeleteStream(ctx, addr), c.CreateStream(ctx, addr, client.StreamConfig{})))
 	wantKept("the stream was replaced")
 }

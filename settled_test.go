@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -63,9 +64,9 @@ func (s *simulated) open(t *testing.T, dir string, opts ...fold.Option) *testDB 
 		c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return s, nil }
 		c.HTTP.NoSocket = true
 	}
-	db, err := fold.Open(bounded(t), nil, dir, naturalv1fold.Test, append([]fold.Option{on, logToTest(t)}, opts...)...)
-	must(t, err)
-	t.Cleanup(func() { must(t, db.Close()) })
+	db, err := fold.Open(testkit.Context(t), nil, dir, naturalv1fold.Test, append([]fold.Option{on, logToTest(t)}, opts...)...)
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, db.Close()) })
 	return db
 }
 
@@ -73,7 +74,7 @@ func (s *simulated) open(t *testing.T, dir string, opts ...fold.Option) *testDB 
 func (s *simulated) putShop(t *testing.T) runtime.Seq {
 	t.Helper()
 	rev, err := naturalv1fold.NewSiteWriter(s).Put(t.Context(), shop)
-	must(t, err)
+	testkit.Must(t, err)
 	return runtime.Seq(rev.Seq())
 }
 
@@ -81,15 +82,17 @@ func (s *simulated) putShop(t *testing.T) runtime.Seq {
 func TestEveryAnswerWaitsForASkippedWrite(t *testing.T) {
 	for name, call := range map[string]func(*testing.T, *simulated, *testDB) error{
 		"Put": func(t *testing.T, _ *simulated, db *testDB) error {
-			_, err := db.Tables.Site.Put(bounded(t), shop)
+			_, err := db.Tables.Site.Put(testkit.Context(t), shop)
 			return err
 		},
-		"WaitApplied": func(t *testing.T, s *simulated, db *testDB) error { return db.WaitApplied(bounded(t), s.putShop(t)) },
+		"WaitApplied": func(t *testing.T, s *simulated, db *testDB) error {
+			return db.WaitApplied(testkit.Context(t), s.putShop(t))
+		},
 		"Sync": func(t *testing.T, s *simulated, db *testDB) error {
 			s.afterWrite = nil
 			s.putShop(t)
 			time.AfterFunc(time.Millisecond, func() { s.rewrite(shopKey.String()) }) // once Sync has the head
-			return db.Sync(bounded(t))
+			return db.Sync(testkit.Context(t))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -98,7 +101,7 @@ func TestEveryAnswerWaitsForASkippedWrite(t *testing.T) {
 				s := newSimulated()
 				db := s.open(t, dir, fold.Resident(naturalv1fold.SiteDesc))
 				s.afterWrite = s.rewrite
-				must(t, call(t, s, db))
+				testkit.Must(t, call(t, s, db))
 				if _, ok := db.Tables.Site.Peek(shopKey); !ok {
 					t.Errorf("the row is absent at cursor %v", db.Cursor())
 				}
@@ -130,13 +133,13 @@ func TestTheSettledRevisionSurvivesARestart(t *testing.T) {
 		for db.Cursor().Revision() <= skipped.Seq() {
 			time.Sleep(time.Millisecond)
 		}
-		must(t, db.Close())
+		testkit.Must(t, db.Close())
 
 		s.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: 30 * time.Second})
 		db = s.open(t, dir)
-		must(t, db.WaitApplied(bounded(t), runtime.Seq(1)))
+		testkit.Must(t, db.WaitApplied(testkit.Context(t), runtime.Seq(1)))
 		wantShop(t, db, false)
-		must(t, db.WaitApplied(bounded(t), skipped))
+		testkit.Must(t, db.WaitApplied(testkit.Context(t), skipped))
 		wantShop(t, db, true)
 	})
 }
@@ -162,7 +165,7 @@ func TestAWriteThatIsNeverReadSaysSo(t *testing.T) {
 				s.putShop(t)
 				db := s.open(t, dir)
 				s.afterWrite = func(key string) { c.then(s, key) }
-				_, err := db.Tables.Site.Put(bounded(t), shop)
+				_, err := db.Tables.Site.Put(testkit.Context(t), shop)
 				if !errors.As(err, new(*fold.WrittenError)) || !c.want(err) {
 					t.Errorf("Put returns %v, and reads get the older row", err)
 				}
@@ -191,15 +194,15 @@ func TestAHookCannotWaitForItsFold(t *testing.T) {
 					inHook <- call(ctx, other, runtime.Seq(0))
 					return nil
 				}))
-				_, err := db.Tables.Site.Put(bounded(t), shop)
-				must(t, err)
+				_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+				testkit.Must(t, err)
 				if err := <-inHook; !errors.Is(err, runtime.ErrInHook) || fold.Hint(err) == "" {
 					t.Errorf("in the hook: %v", err)
 				}
 				if err := <-inHook; err != nil {
 					t.Errorf("for another fold: %v", err)
 				}
-				must(t, db.Tables.Site.Delete(bounded(t), shopKey))
+				testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), shopKey))
 				if err := <-besideHook; err != nil {
 					t.Errorf("in a goroutine that the hook does not wait for: %v", err)
 				}
@@ -219,7 +222,7 @@ func TestWaitsFailAtOnceOnAStoppedFold(t *testing.T) {
 		s.fill(1)
 		time.Sleep(10 * time.Second)
 		began := time.Now()
-		for _, err := range []error{db.Sync(bounded(t)), db.WaitApplied(bounded(t), runtime.Seq(1))} {
+		for _, err := range []error{db.Sync(testkit.Context(t)), db.WaitApplied(testkit.Context(t), runtime.Seq(1))} {
 			if !errors.Is(err, runtime.ErrStopped) || !errors.Is(err, kv.ErrLogReplaced) || fold.Hint(err) == "" {
 				t.Errorf("got %v, with the hint %q", err, fold.Hint(err))
 			}
@@ -247,7 +250,7 @@ func TestReadinessAfterARestart(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newSimulated()
 				s.fill(1)
-				must(t, s.open(t, dir).Close())
+				testkit.Must(t, s.open(t, dir).Close())
 				s.fill(backlog)
 				s.putShop(t)
 				s.Inject(c.fault)
@@ -278,7 +281,7 @@ func TestANodeThatCannotKeepUpBecomesReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSimulated()
 		s.fill(1)
-		must(t, s.open(t, dir).Close())
+		testkit.Must(t, s.open(t, dir).Close())
 		overwrite := func(l *kvtest.Log) {
 			for i := range 6 {
 				l.Set(fmt.Sprint("busy.", i%3), "x")
@@ -312,23 +315,23 @@ func TestTheStrictRuleWaitsForTheBacklogOfANewWatch(t *testing.T) {
 		if e, _ := errors.AsType[*runtime.NotReadyError](db.Status().Ready()); e == nil || e.Reason != runtime.NotReadyCatchingUp {
 			t.Errorf("at cursor %v, Ready returns %v", db.Cursor(), e)
 		}
-		must(t, db.WaitApplied(bounded(t), rev))
-		must(t, db.Status().Ready())
+		testkit.Must(t, db.WaitApplied(testkit.Context(t), rev))
+		testkit.Must(t, db.Status().Ready())
 	})
 }
 
 // Three nodes write the same few rows as fast as they can. One follows only those, so it skips every other write.
 func TestServersGiveTrueAnswersOnBusyKeys(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
-		server, ctx := natstest.NewProcess(t, v, ""), bounded(t)
+		server, ctx := natstest.NewProcess(t, v, ""), testkit.Context(t)
 		var nodes []*testDB
 		for _, scope := range []fold.Option{nil, nil, fold.Scope(naturalv1fold.SiteByTenant("busy").String())} {
 			nc, err := fold.Connect(ctx, server.URL())
-			must(t, err)
+			testkit.Must(t, err)
 			t.Cleanup(nc.Close)
 			db, err := fold.Open(ctx, nc, t.TempDir(), naturalv1fold.Test, create, scope, logToTest(t))
-			must(t, err)
-			t.Cleanup(func() { must(t, db.Close()) })
+			testkit.Must(t, err)
+			t.Cleanup(func() { testkit.Must(t, db.Close()) })
 			nodes = append(nodes, db)
 		}
 		var stale atomic.Int64

@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
@@ -44,11 +45,11 @@ func TestEveryWriteReturnsOnceItIsRead(t *testing.T) {
 				return b.Commit(ctx)
 			},
 		} {
-			must(t, write())
+			testkit.Must(t, write())
 			if _, ok := sites.Peek(shopKey); !ok {
 				t.Errorf("%s returns before the row is read", name)
 			}
-			must(t, sites.Delete(ctx, shopKey))
+			testkit.Must(t, sites.Delete(ctx, shopKey))
 			wantShop(t, db, false)
 		}
 	})
@@ -74,7 +75,7 @@ func TestAWriteReportsItsRejection(t *testing.T) {
 			t.Errorf("error %q, hint %q", err, fold.Hint(err))
 		}
 	}
-	rev, err := db.Tables.Site.Put(bounded(t), shop)
+	rev, err := db.Tables.Site.Put(testkit.Context(t), shop)
 	check(err, 1, 1)
 	if rev.Seq() != 1 {
 		t.Errorf("the revision is %d", rev.Seq())
@@ -82,8 +83,8 @@ func TestAWriteReportsItsRejection(t *testing.T) {
 	b := db.NewBatch()
 	db.Tables.Site.PutIn(b, shop)
 	db.Tables.Site.PutIn(b, &naturalv1.Site{Tenant: "other", Host: "a"})
-	check(b.Commit(bounded(t)), 3, 2)
-	must(t, db.Tables.Site.Delete(bounded(t), shopKey))
+	check(b.Commit(testkit.Context(t)), 3, 2)
+	testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), shopKey))
 }
 
 func TestAWriteDoesNotWaitForEver(t *testing.T) {
@@ -106,7 +107,7 @@ func TestAWriteDoesNotWaitForEver(t *testing.T) {
 		}
 		time.Sleep(time.Hour) // far more failures than stop a fold of package runtime
 		broken.Store(false)
-		must(t, db.WaitApplied(bounded(t), rev))
+		testkit.Must(t, db.WaitApplied(testkit.Context(t), rev))
 		wantShop(t, db, true)
 
 		if err := db.Tables.Site.Delete(t.Context(), shopKey); !errors.As(err, new(*fold.WrittenError)) || !errors.Is(err, context.DeadlineExceeded) {
@@ -122,11 +123,11 @@ func TestAHookCanWrite(t *testing.T) {
 		_, err := db.Tables.Port.Put(ctx, &naturalv1.Port{Number: 443, Host: events[0].Key.Host})
 		return err
 	}))
-	rev, err := db.Tables.Site.Put(bounded(t), shop)
-	must(t, err)
-	_, err = db.Tables.Port.Put(bounded(t), &naturalv1.Port{Number: 80, Host: shop.GetHost()})
-	must(t, err)
-	if n, err := db.Tables.Port.CountByHost(bounded(t), shop.GetHost()); n != 2 || err != nil || rev.Seq() != 1 {
+	rev, err := db.Tables.Site.Put(testkit.Context(t), shop)
+	testkit.Must(t, err)
+	_, err = db.Tables.Port.Put(testkit.Context(t), &naturalv1.Port{Number: 80, Host: shop.GetHost()})
+	testkit.Must(t, err)
+	if n, err := db.Tables.Port.CountByHost(testkit.Context(t), shop.GetHost()); n != 2 || err != nil || rev.Seq() != 1 {
 		t.Errorf("%d ports, %v", n, err)
 	}
 }
@@ -134,14 +135,14 @@ func TestAHookCanWrite(t *testing.T) {
 func TestScope(t *testing.T) {
 	db := foldtest.Open(t, naturalv1fold.Test, fold.Scope(naturalv1fold.SiteByTenant("acme").String()), fold.Scope("site.more."))
 	for _, site := range []*naturalv1.Site{shop, {Tenant: "other", Host: "a"}} {
-		_, err := db.Tables.Site.Put(bounded(t), site)
-		must(t, err)
+		_, err := db.Tables.Site.Put(testkit.Context(t), site)
+		testkit.Must(t, err)
 	}
-	_, err := db.Tables.Port.Put(bounded(t), &naturalv1.Port{Number: 1, Host: "a"})
-	must(t, err)
-	sites, err1 := db.Tables.Site.Count(bounded(t), naturalv1fold.SiteAll())
-	ports, err2 := db.Tables.Port.Count(bounded(t), naturalv1fold.PortAll())
-	must(t, errors.Join(err1, err2))
+	_, err := db.Tables.Port.Put(testkit.Context(t), &naturalv1.Port{Number: 1, Host: "a"})
+	testkit.Must(t, err)
+	sites, err1 := db.Tables.Site.Count(testkit.Context(t), naturalv1fold.SiteAll())
+	ports, err2 := db.Tables.Port.Count(testkit.Context(t), naturalv1fold.PortAll())
+	testkit.Must(t, errors.Join(err1, err2))
 	if sites != 1 || ports != 0 {
 		t.Errorf("%d sites and %d ports", sites, ports)
 	}
@@ -152,10 +153,10 @@ func TestAtAndWith(t *testing.T) {
 		shared := foldtest.Shared()
 		db := foldtest.Open(t, naturalv1fold.Test, shared, fold.CreateBucket(fold.BucketConfig{MarkerTTL: time.Hour}))
 		snap, err := db.Snapshot()
-		must(t, err)
+		testkit.Must(t, err)
 		defer snap.Close()
 		_, err = db.With(fold.WithTTL(time.Minute)).Site.Put(t.Context(), shop)
-		must(t, err)
+		testkit.Must(t, err)
 		if ok, err := db.At(snap).Site.Has(t.Context(), shopKey); ok || err != nil {
 			t.Errorf("the snapshot has the later row: %v", err)
 		}
@@ -168,13 +169,13 @@ func TestAtAndWith(t *testing.T) {
 func TestTablesOfAnotherPackage(t *testing.T) {
 	var more naturalv1fold.TestTables
 	db := foldtest.Open(t, foldtestv2fold.Test, fold.Also(naturalv1fold.Test, &more), fold.Resident(naturalv1fold.SiteDesc))
-	_, err := more.Site.Put(bounded(t), shop)
-	must(t, err)
+	_, err := more.Site.Put(testkit.Context(t), shop)
+	testkit.Must(t, err)
 	if _, ok := more.Site.Peek(shopKey); !ok || len(db.Status().Tables) != 3 {
 		t.Errorf("Peek returns %v; tables: %+v", ok, db.Status().Tables)
 	}
 
-	_, err = fold.Open(bounded(t), nil, t.TempDir(), naturalv1fold.Test, foldtest.Shared(), fold.Resident(foldtestv1fold.RouteDesc))
+	_, err = fold.Open(testkit.Context(t), nil, t.TempDir(), naturalv1fold.Test, foldtest.Shared(), fold.Resident(foldtestv1fold.RouteDesc))
 	if err == nil || !strings.Contains(err.Error(), "foldtest.v1.Route, which is not in the schema") {
 		t.Errorf("Open returns %v", err)
 	}
@@ -183,12 +184,12 @@ func TestTablesOfAnotherPackage(t *testing.T) {
 func TestLoadHookAfterARestart(t *testing.T) {
 	shared, disk := foldtest.Shared(), foldtest.Disk()
 	db := foldtest.Open(t, naturalv1fold.Test, shared, disk)
-	_, err := db.Tables.Site.Put(bounded(t), shop)
-	must(t, errors.Join(err, db.Close()))
+	_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+	testkit.Must(t, errors.Join(err, db.Close()))
 	var loaded []naturalv1fold.SiteKey
 	foldtest.Open(t, naturalv1fold.Test, shared, disk, fold.Hooks(naturalv1fold.SiteDesc, func(_ context.Context, rows naturalv1fold.SiteRows) error {
 		for row, err := range rows {
-			must(t, err)
+			testkit.Must(t, err)
 			loaded = append(loaded, row.Key)
 		}
 		return nil
@@ -201,13 +202,13 @@ func TestLoadHookAfterARestart(t *testing.T) {
 func TestMistakesAreRefused(t *testing.T) {
 	db, other := foldtest.Open(t, naturalv1fold.Test), foldtest.Open(t, naturalv1fold.Test)
 	snap, err := other.Snapshot()
-	must(t, err)
+	testkit.Must(t, err)
 	defer snap.Close()
-	_, foreign := db.At(snap).Site.Has(bounded(t), shopKey)
-	_, noTerm := db.With((*fold.Term)(nil)).Site.Put(bounded(t), shop)
-	must(t, db.Close())
-	_, closed := db.Tables.Site.Put(bounded(t), shop)
-	_, twice := fold.Open(bounded(t), nil, t.TempDir(), naturalv1fold.Test, foldtest.Shared(), slowly, slowly)
+	_, foreign := db.At(snap).Site.Has(testkit.Context(t), shopKey)
+	_, noTerm := db.With((*fold.Term)(nil)).Site.Put(testkit.Context(t), shop)
+	testkit.Must(t, db.Close())
+	_, closed := db.Tables.Site.Put(testkit.Context(t), shop)
+	_, twice := fold.Open(testkit.Context(t), nil, t.TempDir(), naturalv1fold.Test, foldtest.Shared(), slowly, slowly)
 	for want, err := range map[string]error{"another DB": foreign, "is nil": noTerm, "closed": closed, "twice": twice} {
 		if err == nil || !strings.Contains(err.Error(), want) || errors.As(err, new(*fold.WrittenError)) {
 			t.Errorf("got %v, want %q", err, want)
@@ -227,7 +228,7 @@ func TestFoldtestReportsAHookThatFailsTheFirstLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		shared, inner := foldtest.Shared(), fatalT{t, make(chan string)}
 		_, err := foldtest.Open(t, naturalv1fold.Test, shared).Tables.Site.Put(t.Context(), shop)
-		must(t, err)
+		testkit.Must(t, err)
 		go foldtest.Open(inner, naturalv1fold.Test, shared, onSites(func(context.Context, []naturalv1fold.SiteEvent) error { return errors.New("broken") }))
 		select {
 		case text := <-inner.fatal:

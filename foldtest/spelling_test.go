@@ -16,6 +16,7 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/testkit"
 	spelledv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1"
 	spelled "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1/spelledv1fold"
 	runtime "github.com/typedfold/fold/runtime"
@@ -56,27 +57,20 @@ func (w *keyWorld) sameBucket(c *fold.Config) {
 	c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return w.bucket, nil }
 }
 
-func (w *keyWorld) must(_ any, err error) {
-	w.t.Helper()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-}
-
 // raw writes as another client does, and lets the nodes apply that.
 func (w *keyWorld) raw(key string, m proto.Message) {
 	w.t.Helper()
 	value, err := proto.Marshal(m)
-	w.must(nil, err)
+	testkit.Must(w.t, err)
 	version, err := w.bucket.Put(w.ctx, key, value, kv.PutOptions{})
-	w.must(nil, errors.Join(err, w.WaitApplied(w.ctx, version)))
+	testkit.Must(w.t, errors.Join(err, w.WaitApplied(w.ctx, version)))
 	synctest.Wait()
 }
 
 // wrote checks a write of the shop's row.
 func (w *keyWorld) wrote(service string, rev spelled.SiteRev, err error) {
 	w.t.Helper()
-	w.must(nil, err)
+	testkit.Must(w.t, err)
 	for _, k := range []spelled.SiteKey{shopKey, shopUpper, shopUmlaut} {
 		row, _, err := w.Tables.Site.GetRow(w.ctx, k)
 		if row.Key != shopKey || row.Rev != rev || !proto.Equal(row.Value, siteAt(shopKey, service)) {
@@ -148,9 +142,9 @@ func TestSpellingOfReads(t *testing.T) {
 		}()
 		synctest.Wait()
 		for _, path := range []string{"/api/", "/api", "=/api", "=/api/", "=/api//", "", "/"} {
-			w.must(sites.Put(w.ctx, &spelledv1.Site{Host: shopUpper.Host, Path: path}))
+			testkit.Value(sites.Put(w.ctx, &spelledv1.Site{Host: shopUpper.Host, Path: path}))
 		}
-		w.must(sites.Put(w.ctx, &spelledv1.Site{Host: "outside.example"}))
+		testkit.Value(sites.Put(w.ctx, &spelledv1.Site{Host: "outside.example"}))
 		synctest.Wait()
 		if watched != shopKey {
 			t.Errorf("watched %#v", watched)
@@ -169,7 +163,7 @@ func TestSpellingOfReads(t *testing.T) {
 		} {
 			var paths []string
 			for row, err := range c.rows {
-				w.must(nil, err)
+				testkit.Must(w.t, err)
 				paths = append(paths, row.Key.Path)
 			}
 			if got := strings.Join(paths, " "); got != c.want {
@@ -182,7 +176,7 @@ func TestSpellingOfReads(t *testing.T) {
 func TestSpellingInMemory(t *testing.T) {
 	services := fold.Derive(spelled.SiteDesc, func(s *spelledv1.Site) (string, error) { return s.GetService(), nil })
 	withKeyWorld(t, func(t *testing.T, w *keyWorld) {
-		w.must(w.Tables.Site.Put(w.ctx, siteAt(shopUpper, "web")))
+		testkit.Value(w.Tables.Site.Put(w.ctx, siteAt(shopUpper, "web")))
 		for _, k := range []spelled.SiteKey{shopKey, shopUpper, shopUmlaut} {
 			row, _ := w.Tables.Site.Peek(k)
 			if derived, _ := services.Get(k); row.GetService() != "web" || derived != "web" {
@@ -205,7 +199,7 @@ func TestSpellingOfOtherKeyShapes(t *testing.T) {
 	withKeyWorld(t, func(t *testing.T, w *keyWorld) {
 		pages := w.Tables.Page
 		rev, err := pages.PutAt(w.ctx, spelled.PageKey{Host: "[::FFFF:10.0.0.1]", Path: "/a/b/"}, &spelledv1.Page{Path: "/a//b"})
-		w.must(nil, err)
+		testkit.Must(w.t, err)
 		page, _, err := pages.Get(w.ctx, spelled.PageKey{Host: "10.0.0.1.", Path: "//a/b"})
 		if page.GetPath() != "/a/b" || rev.Key() != (spelled.PageKey{Host: "10.0.0.1", Path: "/a/b"}) {
 			t.Errorf("got %v at %#v: %v", page, rev, err)
@@ -218,8 +212,8 @@ func TestSpellingOfOtherKeyShapes(t *testing.T) {
 		if rev, err := w.Tables.Zone.Put(w.ctx, zone); err != nil || rev.KeyString() != "zone.a.example" || zone.Spec.Host != "A.example." {
 			t.Errorf("wrote %v at %s: %v", zone, rev.KeyString(), err)
 		}
-		w.must(w.bucket.Put(w.ctx, "zone.a.example", []byte(`{"x":1,"spec":{"host":"a.example","y":2,"note":"old"}}`), kv.PutOptions{}))
-		w.must(w.Tables.Zone.Mutate(w.ctx, spelled.ZoneKey{SpecHost: "a.EXAMPLE"}, func(z *spelledv1.Zone, _ bool) (*spelledv1.Zone, error) {
+		testkit.Value(w.bucket.Put(w.ctx, "zone.a.example", []byte(`{"x":1,"spec":{"host":"a.example","y":2,"note":"old"}}`), kv.PutOptions{}))
+		testkit.Value(w.Tables.Zone.Mutate(w.ctx, spelled.ZoneKey{SpecHost: "a.EXAMPLE"}, func(z *spelledv1.Zone, _ bool) (*spelledv1.Zone, error) {
 			z.Spec.Host, z.Spec.Note = "A.example", "new"
 			return z, nil
 		}))
@@ -232,15 +226,15 @@ func TestSpellingOfOtherKeyShapes(t *testing.T) {
 func TestSpellingOfOwnedNames(t *testing.T) {
 	withKeyWorld(t, func(t *testing.T, w *keyWorld) {
 		first, err := w.Node.OpenSession(w.ctx, 10*time.Second, nil)
-		w.must(nil, err)
+		testkit.Must(w.t, err)
 		second, err := w.Node.OpenSession(w.ctx, 10*time.Second, nil)
-		w.must(nil, err)
-		w.must(w.With(first).Site.Create(w.ctx, siteAt(shopUpper, "")))
+		testkit.Must(w.t, err)
+		testkit.Value(w.With(first).Site.Create(w.ctx, siteAt(shopUpper, "")))
 		if _, err := w.With(second).Site.Create(w.ctx, siteAt(shopUmlaut, "")); !errors.Is(err, fold.ErrTaken) {
 			t.Errorf("the name in another spelling: %v", err)
 		}
-		w.must(nil, w.With(first).Site.Delete(w.ctx, shopUmlaut))
-		w.must(w.With(second).Site.Create(w.ctx, siteAt(shopUmlaut, "")))
+		testkit.Must(w.t, w.With(first).Site.Delete(w.ctx, shopUmlaut))
+		testkit.Value(w.With(second).Site.Create(w.ctx, siteAt(shopUmlaut, "")))
 	})
 }
 
@@ -280,7 +274,7 @@ func TestSpellingOfOtherClients(t *testing.T) {
 			"site.b./2F":      "field host: KEY_VALUE_MISMATCH",
 		}
 		for rej, err := range sites.Rejected(w.ctx) {
-			w.must(nil, err)
+			testkit.Must(w.t, err)
 			if text, ok := want[rej.Key]; !ok || !strings.Contains(rej.Error(), text) {
 				t.Errorf("got %v, want %q", rej, text)
 			}
@@ -291,8 +285,8 @@ func TestSpellingOfOtherClients(t *testing.T) {
 		}
 
 		p, err := sites.Plan(w.ctx, []*spelledv1.Site{good}, spelled.SiteAll())
-		w.must(nil, err)
-		w.must(p.Apply(w.ctx))
+		testkit.Must(w.t, err)
+		testkit.Value(p.Apply(w.ctx))
 		for rej, err := range sites.Rejected(w.ctx) {
 			t.Errorf("after pruning: %v, %v", rej, err)
 		}
@@ -317,7 +311,7 @@ func (w *keyWorld) plainSites() runtime.Schema[*runtime.Table[plainSiteKey, prot
 	source := protodesc.ToFileDescriptorProto(spelledv1.File_spelled_v1_spelled_proto)
 	proto.GetExtension(source.MessageType[0].Options, foldv1.E_Table).(*foldv1.Table).Part = nil
 	file, err := protodesc.NewFile(source, protoregistry.GlobalFiles)
-	w.must(nil, err)
+	testkit.Must(w.t, err)
 	md := file.Messages().ByName("Site")
 	desc := runtime.NewDesc(runtime.DescConfig[plainSiteKey, proto.Message]{
 		Zero: dynamicpb.NewMessageType(md).Zero().Interface(),
@@ -346,12 +340,12 @@ func TestSpellingIsTurnedOnAndOff(t *testing.T) {
 			if ok, err := db.Tables.Has(w.ctx, k); !ok {
 				t.Errorf("the plain table lacks %v: %v", k, err)
 			}
-			w.must(nil, db.Close())
+			testkit.Must(w.t, db.Close())
 		}
 		spelledHas := func(wantRows uint64, wantRejected int) {
 			t.Helper()
 			db := foldtest.Open(t, spelled.Spelled, disk, w.sameBucket)
-			w.must(nil, db.Sync(w.ctx))
+			testkit.Must(w.t, db.Sync(w.ctx))
 			rejected := 0
 			for range db.Tables.Site.Rejected(w.ctx) {
 				rejected++
@@ -360,9 +354,9 @@ func TestSpellingIsTurnedOnAndOff(t *testing.T) {
 				t.Errorf("%d rows and %d rejections: %v", n, rejected, err)
 			}
 			for _, err := range db.Tables.Site.MatchByURL(w.ctx, "b.example", "/") {
-				w.must(nil, err) // an entry without a row
+				testkit.Must(w.t, err) // an entry without a row
 			}
-			w.must(nil, db.Close())
+			testkit.Must(w.t, db.Close())
 		}
 		plainHas(plainSiteKey{Host: "B.example"})
 		spelledHas(1, 1)
@@ -372,7 +366,7 @@ func TestSpellingIsTurnedOnAndOff(t *testing.T) {
 		if err != nil || p.Added != 1 || p.Deleted != 1 || p.Unchanged != 1 {
 			t.Fatalf("plan: %+v, %v", p, err)
 		}
-		w.must(p.Apply(w.ctx))
+		testkit.Value(p.Apply(w.ctx))
 		spelledHas(2, 0)
 		plainHas(plainSiteKey{Host: "b.example", Path: "/"})
 	})

@@ -33,7 +33,7 @@ func TestTwinsAreRefused(t *testing.T) {
 		refused(nil, batchOf(upper, lower).Commit(w.ctx))
 		refused(table.Plan(w.ctx, []*spelledv1.Loose{upper, lower}))
 
-		w.must(table.Create(w.ctx, upper))
+		testkit.Value(table.Create(w.ctx, upper))
 		refused(table.Put(w.ctx, lower))
 		refused(table.Create(w.ctx, lower))
 		refused(table.Mutate(w.ctx, spelled.LooseKey{Host: "shop"}, func(*spelledv1.Loose, bool) (*spelledv1.Loose, error) { return lower, nil }))
@@ -43,17 +43,17 @@ func TestTwinsAreRefused(t *testing.T) {
 		// A batch and a plan can change the spelling.
 		b := batchOf(lower)
 		table.DeleteIn(b, spelled.LooseKey{Host: "Shop"})
-		w.must(nil, b.Commit(w.ctx))
+		testkit.Must(w.t, b.Commit(w.ctx))
 		p, err := table.Plan(w.ctx, []*spelledv1.Loose{upper}, spelled.LooseAll())
-		w.must(nil, err)
-		w.must(p.Apply(w.ctx))
+		testkit.Must(w.t, err)
+		testkit.Value(p.Apply(w.ctx))
 		refused(table.Plan(w.ctx, []*spelledv1.Loose{lower})) // its key now has a delete marker
 
 		// Twins that exist can be written and deleted.
 		w.raw(spelled.LooseKey{Host: "shop"}.String(), lower)
-		w.must(table.Put(w.ctx, lower))
-		w.must(nil, batchOf(upper, lower).Commit(w.ctx))
-		w.must(nil, table.Delete(w.ctx, spelled.LooseKey{Host: "Shop"}))
+		testkit.Value(table.Put(w.ctx, lower))
+		testkit.Must(w.t, batchOf(upper, lower).Commit(w.ctx))
+		testkit.Must(w.t, table.Delete(w.ctx, spelled.LooseKey{Host: "Shop"}))
 	})
 }
 
@@ -69,8 +69,8 @@ func TestTwinThatTheBucketHasDeleted(t *testing.T) {
 	}
 	withKeyWorld(t, func(_ *testing.T, w *keyWorld) {
 		table = w.Tables.Loose
-		w.must(table.Put(w.ctx, &spelledv1.Loose{Host: "Shop"}))
-		w.must(w.Tables.Site.Put(w.ctx, siteAt(shopKey, "")))
+		testkit.Value(table.Put(w.ctx, &spelledv1.Loose{Host: "Shop"}))
+		testkit.Value(w.Tables.Site.Put(w.ctx, siteAt(shopKey, "")))
 	}, fold.Hooks(spelled.SiteDesc, nil, hook))
 }
 
@@ -87,13 +87,13 @@ func TestTwinsAgreeWithAMap(t *testing.T) {
 			canonical.Host, canonical.Path = runtime.CanonicalHost(k.Host), runtime.CanonicalPath(k.Path)
 			have, exists := stored[canonical]
 			if exists && random.IntN(3) == 0 {
-				w.must(nil, w.Tables.Loose.Delete(w.ctx, have))
+				testkit.Must(w.t, w.Tables.Loose.Delete(w.ctx, have))
 				delete(stored, canonical)
 				continue
 			}
 			_, err := w.Tables.Loose.Put(w.ctx, &spelledv1.Loose{Tenant: k.Tenant, Host: k.Host, Id: k.ID, Path: k.Path})
 			if !exists || have == k {
-				w.must(nil, err)
+				testkit.Must(w.t, err)
 				stored[canonical] = k
 			} else if !errors.Is(err, runtime.ErrDuplicate) || !strings.Contains(err.Error(), have.String()) {
 				t.Fatalf("%v beside %v: %v", k, have, err)

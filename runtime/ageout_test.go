@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -39,13 +40,6 @@ func withExpiring(t *testing.T, history int, limits kvtest.Limits, test func(*ex
 	})
 }
 
-func (e *expiring) check(err error) {
-	e.Helper()
-	if err != nil {
-		e.Fatal(err)
-	}
-}
-
 // pass advances the time, and lets the folds finish what is due.
 func (e *expiring) pass(d time.Duration) {
 	time.Sleep(d)
@@ -54,9 +48,9 @@ func (e *expiring) pass(d time.Duration) {
 
 func (e *expiring) session(id int64, user string, ttl time.Duration) {
 	value, err := proto.Marshal(&foldtestv1.Session{User: user})
-	e.check(err)
+	testkit.Must(e, err)
 	_, err = e.log.Put(e.Context(), ft.SessionKey{Region: "r", ID: id}.String(), value, kv.PutOptions{TTL: ttl})
-	e.check(err)
+	testkit.Must(e, err)
 }
 
 func (e *expiring) routes(domains ...string) {
@@ -87,14 +81,14 @@ func (e *expiring) node(dir, tables string, o fold.RepairOptions) *expiringNode 
 	var err error
 	if strings.Contains(tables, "Session") {
 		n.sessions, err = ft.RegisterSession(b, ft.WithSessionHooks(ft.SessionHookFuncs{Apply: n.record}))
-		e.check(err)
+		testkit.Must(e, err)
 	}
 	if strings.Contains(tables, "Route") {
 		n.routes, err = ft.RegisterRoute(b)
-		e.check(err)
+		testkit.Must(e, err)
 	}
 	n.f, err = b.Start(e.Context())
-	e.check(err)
+	testkit.Must(e, err)
 	e.Cleanup(func() { _ = n.f.Close() })
 	synctest.Wait()
 	return n
@@ -111,13 +105,13 @@ func (n *expiringNode) record(_ context.Context, events []ft.SessionEvent) error
 
 func (n *expiringNode) close() {
 	synctest.Wait()
-	n.e.check(n.f.Close())
+	testkit.Must(n.e, n.f.Close())
 }
 
 func (n *expiringNode) export(name string) {
 	synctest.Wait()
 	_, err := n.f.Export(n.e.Context(), filepath.Join(n.e.artifacts, name))
-	n.e.check(err)
+	testkit.Must(n.e, err)
 }
 
 func (n *expiringNode) wantUsers(want string) {
@@ -183,7 +177,7 @@ func TestMirrorLosesExpiredRows(t *testing.T) {
 						e.Errorf("events %q, want %q", n.events, want)
 					}
 					snap, err := n.f.Snapshot()
-					e.check(err)
+					testkit.Must(e, err)
 					defer snap.Close()
 					if _, ok, err := store.RowHeader(snap.Raw(), "other"); !ok {
 						e.Errorf("the key of no table is gone: %v", err)
@@ -292,7 +286,7 @@ func TestMirrorFindsTheTTLsOfEarlierRows(t *testing.T) {
 		defer cancel()
 		_, err := fold.WatchApplied(ctx, fold.WatchConfig{Watcher: e.log, Store: s, Logger: quiet},
 			func(*kv.Update) (int, bool) { return 0, false }, func(context.Context, []int) error { return nil })
-		e.check(errors.Join(err, s.Close()))
+		testkit.Must(e, errors.Join(err, s.Close()))
 		n := e.node(dir, "Session", fold.RepairOptions{})
 		n.wantUsers("fixed a")
 		e.pass(69 * time.Second)

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -156,15 +157,15 @@ func TestReceiveAllocations(t *testing.T) {
 	if _, err := ft.RegisterRoute(b); err != nil {
 		t.Fatal(err)
 	}
-	f, err := b.Start(bounded(t))
+	f, err := b.Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	if err := f.WaitApplied(bounded(t), fold.Seq(20*receiveSize)); err != nil {
+	if err := f.WaitApplied(testkit.Context(t), fold.Seq(20*receiveSize)); err != nil {
 		t.Fatal(err)
 	}
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	got := mallocs(func() {
 		close(gate)
 		err = f.WaitApplied(ctx, fold.Seq((20+receiveTurns)*receiveSize))
@@ -177,7 +178,7 @@ func TestReceiveAllocations(t *testing.T) {
 
 func TestWatchAppliedAllocations(t *testing.T) {
 	gate, warm, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	defer cancel()
 	ended := make(chan error, 1)
 	c := fold.WatchConfig{Watcher: deliveries(t, gate), Logger: quiet, OnApplied: func(a fold.Applied) {

@@ -3,6 +3,7 @@ package fold_test
 import (
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
@@ -27,7 +28,7 @@ func TestMarkerGoneWhileAScopeWasCutOff(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, err := b.Start(bounded(t))
+	f, err := b.Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}

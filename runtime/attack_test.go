@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -41,7 +42,7 @@ func TestStatusNeverShowsDurableAheadOfApplied(t *testing.T) {
 		if st := tb.f.Status(); s.Durable() != c || st.Durable > st.Applied {
 			t.Errorf("status shows durable %d, applied %d, with %v in the store", st.Durable, st.Applied, c)
 		}
-	case <-bounded(t).Done():
+	case <-testkit.Context(t).Done():
 		t.Error("nothing was applied")
 	}
 	close(s.gate)

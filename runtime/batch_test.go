@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
@@ -19,7 +20,7 @@ import (
 
 func commit(t testing.TB, b *fold.Batch) {
 	t.Helper()
-	if err := b.Commit(bounded(t)); err != nil {
+	if err := b.Commit(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -27,7 +28,7 @@ func commit(t testing.TB, b *fold.Batch) {
 // A batch goes through the writers of several tables, the bucket and a fold.
 func TestBatchAcrossTables(t *testing.T) {
 	eachBackend(t, func(t *testing.T, be backend) {
-		ctx, log := bounded(t), newLog()
+		ctx, log := testkit.Context(t), newLog()
 		tb := start(t, log, openStore(t, be, t.TempDir()), startOptions{})
 		routes, metas, sessions := ft.NewRouteWriter(log), ft.NewRouteMetaWriter(log), ft.NewSessionWriter(log)
 		old, err := routes.Put(ctx, route("t", "old", "1"))
@@ -89,7 +90,7 @@ func TestBatchAcrossTables(t *testing.T) {
 
 // If one operation fails, all fail.
 func TestBatchIsAllOrNothing(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := ft.NewRouteWriter(log)
 	first, err := w.Put(ctx, route("t", "a", "1"))
 	if err != nil {
@@ -173,7 +174,7 @@ func TestBatchIsRefusedLocally(t *testing.T) {
 	wrong := lease("x")
 	wrong.N = 4
 	jd.NewLeasesWriter(log).PutInAt(b, leaseKey("eu"), wrong) // 14
-	err := b.Commit(bounded(t))
+	err := b.Commit(testkit.Context(t))
 	var joined interface{ Unwrap() []error }
 	if !errors.As(err, &joined) {
 		t.Fatal(err)
@@ -232,7 +233,7 @@ func rejects(code fold.RejectCode) func(error) bool {
 }
 
 func TestBatchIsUsedOnce(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := ft.NewRouteWriter(log)
 	b := fold.NewBatch(log)
 	w.PutIn(b, route("t", "a", "1"))
@@ -285,7 +286,7 @@ func TestBatchWhoseOutcomeIsUnknown(t *testing.T) {
 	b := fold.NewBatch(log)
 	ft.NewRouteWriter(log).PutIn(b, route("t", "a", "1"))
 	log.Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true})
-	if err := b.Commit(bounded(t)); !errors.Is(err, fold.ErrOutcomeUnknown) {
+	if err := b.Commit(testkit.Context(t)); !errors.Is(err, fold.ErrOutcomeUnknown) {
 		t.Errorf("%v", err)
 	}
 }
@@ -304,13 +305,13 @@ func TestBatchKeepsTheWritersExtras(t *testing.T) {
 	sealed := newLog() // takes no TTL
 	b = fold.NewBatch(sealed)
 	ft.NewRouteWriter(sealed, fold.WithTTL(time.Hour)).CreateIn(b, route("t", "a", "1"))
-	if err := b.Commit(bounded(t)); !errors.Is(err, kv.ErrUnsupported) {
+	if err := b.Commit(testkit.Context(t)); !errors.Is(err, kv.ErrUnsupported) {
 		t.Errorf("a TTL in a bucket without: %v", err)
 	}
 }
 
 func TestKeyedWriterInABatch(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := jd.NewLeasesWriter(log)
 	b := fold.NewBatch(log)
 	w.CreateInAt(b, leaseKey("eu"), lease("a"))
@@ -360,7 +361,7 @@ func TestBatchOfABucketThatCannotBeCompared(t *testing.T) {
 		t.Errorf("%d operations", b.Len())
 	}
 	var unsupported *fold.UnsupportedError
-	if err := b.Commit(bounded(t)); !errors.As(err, &unsupported) { // so the operation itself was good
+	if err := b.Commit(testkit.Context(t)); !errors.As(err, &unsupported) { // so the operation itself was good
 		t.Error(err)
 	}
 }

@@ -216,17 +216,17 @@ func TestBatchesAreLinearizable(t *testing.T) {
 // checkFold compares a fold that has caught up with the bucket.
 func (c *dealers) checkFold(t *testing.T, node *tables) {
 	t.Helper()
-	info, err := c.bucket.Info(bounded(t))
+	info, err := c.bucket.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	applied(t, node, fold.Seq(info.Last))
 	for _, key := range shared {
-		e, err := c.bucket.Entry(bounded(t), routeKey("t", key).String())
+		e, err := c.bucket.Entry(testkit.Context(t), routeKey("t", key).String())
 		if err != nil {
 			t.Fatal(err)
 		}
-		row, ok, err := node.routes.GetRow(bounded(t), routeKey("t", key))
+		row, ok, err := node.routes.GetRow(testkit.Context(t), routeKey("t", key))
 		if err != nil || ok == e.IsTombstone() || ok && row.Rev.Seq() != e.Version.Seq() {
 			t.Errorf("row %s is %+v, %v, %v, the bucket has %+v", key, row, ok, err, e)
 		}

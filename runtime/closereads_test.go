@@ -20,7 +20,7 @@ func TestCloseAmongReaders(t *testing.T) {
 		setHost(t, log, &indexedv1.Host{Region: "r", Name: "a", NodeId: "n1"})
 		tb := mustStartIndexed(t, log, openStore(t, b, t.TempDir()), fold.Options{})
 		tb.caughtUp(t, log)
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		reads := []func() error{
 			func() error { _, _, err := tb.hosts.Get(ctx, ix.HostKey{Region: "r", Name: "a"}); return err },
 			func() error { _, err := tb.hosts.CountByNode(ctx, "n1"); return err },

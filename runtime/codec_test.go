@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -44,7 +45,7 @@ func startCodecOn[K fold.Key, V proto.Message](t testing.TB, log fold.Bucket, s 
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, err := b.Start(bounded(t))
+	f, err := b.Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,11 +55,11 @@ func startCodecOn[K fold.Key, V proto.Message](t testing.TB, log fold.Bucket, s 
 
 func (f codecFold[K, V]) upToDate(t testing.TB) {
 	t.Helper()
-	info, err := f.log.Info(bounded(t))
+	info, err := f.log.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := f.f.WaitApplied(bounded(t), fold.Seq(info.Last)); err != nil {
+	if err := f.f.WaitApplied(testkit.Context(t), fold.Seq(info.Last)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -82,7 +83,7 @@ func (f codecFold[K, V]) want(t testing.TB, k K, want V) {
 func (f codecFold[K, V]) wantCode(t testing.TB, key string, want fold.RejectCode) *fold.Rejection {
 	t.Helper()
 	f.upToDate(t)
-	for _, rej := range collect(t, f.Rejected(bounded(t))) {
+	for _, rej := range collect(t, f.Rejected(testkit.Context(t))) {
 		if rej.Key == key {
 			if rej.Code != want {
 				t.Errorf("key %s is refused with %v, want %v", key, rej, want)
@@ -96,7 +97,7 @@ func (f codecFold[K, V]) wantCode(t testing.TB, key string, want fold.RejectCode
 
 func putTyped(t testing.TB, log kv.Writer, key, value, contentType string) {
 	t.Helper()
-	if _, err := log.Put(bounded(t), key, []byte(value), kv.PutOptions{ContentType: contentType}); err != nil {
+	if _, err := log.Put(testkit.Context(t), key, []byte(value), kv.PutOptions{ContentType: contentType}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -104,7 +105,7 @@ func putTyped(t testing.TB, log kv.Writer, key, value, contentType string) {
 // lastOf returns the key's last message.
 func lastOf(t testing.TB, log kv.Reader, key string) kv.Entry {
 	t.Helper()
-	e, err := log.Entry(bounded(t), key)
+	e, err := log.Entry(testkit.Context(t), key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,16 +116,6 @@ func wantMessage(t testing.TB, log kv.Reader, key, value, contentType string) {
 	t.Helper()
 	if e := lastOf(t, log, key); string(e.Value) != value || e.ContentType != contentType {
 		t.Errorf("message of %s: %q as %q, want %q as %q", key, e.Value, e.ContentType, value, contentType)
-	}
-}
-
-func must[T any](t testing.TB) func(T, error) T {
-	return func(v T, err error) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
 	}
 }
 
@@ -141,14 +132,14 @@ func wantRejected(t testing.TB, what string, err error, code fold.RejectCode) *f
 func TestJSONValues(t *testing.T) {
 	log := newLog()
 	f := startCodec(t, log, cd.JsonDesc, fold.Options{})
-	w, ctx, k := cd.NewJsonWriter(log), bounded(t), cd.JsonKey{ID: "a b", N: -7}
+	w, ctx, k := cd.NewJsonWriter(log), testkit.Context(t), cd.JsonKey{ID: "a b", N: -7}
 	m := &codecv1.Json{Id: k.ID, N: k.N, Rich: &codecv1.Rich{Texts: []string{"x", "<y>", "\u2028"}, U64: 1 << 63, Counts: map[string]int64{"b": 2, "a": 1}, Mode: 9, Blob: []byte{0xFF}}}
-	must[cd.JsonRev](t)(w.Create(ctx, m))
+	testkit.Value(w.Create(ctx, m))
 	wantMessage(t, log, k.String(), `{"id":"a b","n":"-7","rich":{"u64":"9223372036854775808","blob":"/w==","mode":9,"texts":["x","<y>","`+"\u2028"+`"],"counts":{"a":"1","b":"2"}}}`, typeJSON)
 	f.want(t, k, m)
 	for range 20 { // the bytes are the same each time, for each order of a map
 		before := lastOf(t, log, k.String())
-		must[cd.JsonRev](t)(w.Put(ctx, proto.Clone(m).(*codecv1.Json)))
+		testkit.Value(w.Put(ctx, proto.Clone(m).(*codecv1.Json)))
 		wantMessage(t, log, k.String(), string(before.Value), typeJSON)
 	}
 
@@ -179,7 +170,7 @@ func TestJSONValues(t *testing.T) {
 	if _, ok, stale := f.row(t, k); !ok || stale == nil {
 		t.Errorf("the last good row is gone: %v, stale %v", ok, stale)
 	}
-	must[cd.JsonRev](t)(w.Put(ctx, m)) // a good value ends it
+	testkit.Value(w.Put(ctx, m)) // a good value ends it
 	f.want(t, k, m)
 
 	_, err := w.Put(ctx, &codecv1.Json{Rich: &codecv1.Rich{Text: "\xff"}})
@@ -192,16 +183,16 @@ func TestJSONValues(t *testing.T) {
 }
 
 func wireOf(t testing.TB, m proto.Message) []byte {
-	return must[[]byte](t)(proto.Marshal(m))
+	return testkit.Value(proto.Marshal(m))
 }
 
 func TestJSONIsFilled(t *testing.T) {
 	log := newLog()
 	f := startCodec(t, log, cd.JsonFilledDesc, fold.Options{})
-	w, ctx := cd.NewJsonFilledWriter(log), bounded(t)
+	w, ctx := cd.NewJsonFilledWriter(log), testkit.Context(t)
 	k := cd.JsonFilledKey{ID: "a", At: fold.Time{Seconds: 5}}
 	m := &codecv1.JsonFilled{Id: "a", At: &timestamppb.Timestamp{Seconds: 5}, Rich: &codecv1.Rich{On: true}}
-	rev := must[cd.JsonFilledRev](t)(w.Create(ctx, m))
+	rev := testkit.Value(w.Create(ctx, m))
 	wantMessage(t, log, k.String(), `{"rich":{"on":true}}`, typeJSON)
 	if m.Id != "a" || m.At == nil {
 		t.Errorf("the caller's message was changed: %v", m)
@@ -212,7 +203,7 @@ func TestJSONIsFilled(t *testing.T) {
 	if _, err := w.Update(ctx, m, rev); !errors.As(err, new(*fold.ConflictError)) {
 		t.Errorf("update of what was written meanwhile: %v", err)
 	}
-	must[cd.JsonFilledRev](t)(w.Mutate(ctx, k, func(v *codecv1.JsonFilled, ok bool) (*codecv1.JsonFilled, error) {
+	testkit.Value(w.Mutate(ctx, k, func(v *codecv1.JsonFilled, ok bool) (*codecv1.JsonFilled, error) {
 		if !ok || v.GetId() != "a" || v.GetAt().GetSeconds() != 5 {
 			return nil, fmt.Errorf("%v %v", v, ok)
 		}
@@ -225,11 +216,11 @@ func TestJSONIsFilled(t *testing.T) {
 func TestRawValues(t *testing.T) {
 	log := newLog()
 	f := startCodec(t, log, cd.RawBytesDesc, fold.Options{})
-	w, ctx := cd.NewRawBytesWriter(log), bounded(t)
+	w, ctx := cd.NewRawBytesWriter(log), testkit.Context(t)
 	k := cd.RawBytesKey{ID: "a", Part: 3}
 	own := []byte("\x00\xff{}")
 	m := &codecv1.RawBytes{Id: "a", Part: 3, Data: own}
-	must[cd.RawBytesRev](t)(w.Create(ctx, m))
+	testkit.Value(w.Create(ctx, m))
 	copy(own, "????") // what was written is not the caller's
 	wantMessage(t, log, k.String(), "\x00\xff{}", typeRaw)
 	want := &codecv1.RawBytes{Id: "a", Part: 3, Data: []byte("\x00\xff{}")}
@@ -252,7 +243,7 @@ func TestRawValues(t *testing.T) {
 	f.wantCode(t, k.String(), fold.ValueTooLarge)
 	_, err := w.Put(ctx, &codecv1.RawBytes{Data: make([]byte, 65)})
 	wantRejected(t, "65 bytes", err, fold.ValueTooLarge)
-	must[cd.RawBytesRev](t)(w.Put(ctx, &codecv1.RawBytes{Id: "a", Part: 3, Data: make([]byte, 64)}))
+	testkit.Value(w.Put(ctx, &codecv1.RawBytes{Id: "a", Part: 3, Data: make([]byte, 64)}))
 	f.want(t, k, &codecv1.RawBytes{Id: "a", Part: 3, Data: make([]byte, 64)})
 }
 
@@ -260,11 +251,11 @@ func TestRawTexts(t *testing.T) {
 	log := newLog()
 	f := startCodec(t, log, cd.RawTextDesc, fold.Options{})
 	one := startCodec(t, log, cd.RawOneDesc, fold.Options{})
-	w, ctx, k := cd.NewRawTextWriter(log), bounded(t), cd.RawTextKey{Name: "motd"}
-	must[cd.RawTextRev](t)(w.PutAt(ctx, k, &codecv1.RawText{Text: proto.String("héllo")}))
+	w, ctx, k := cd.NewRawTextWriter(log), testkit.Context(t), cd.RawTextKey{Name: "motd"}
+	testkit.Value(w.PutAt(ctx, k, &codecv1.RawText{Text: proto.String("héllo")}))
 	wantMessage(t, log, k.String(), "héllo", typeRaw)
 	f.want(t, k, &codecv1.RawText{Text: proto.String("héllo")})
-	must[cd.RawTextRev](t)(w.PutAt(ctx, k, &codecv1.RawText{})) // unset is no bytes, and no bytes are the empty text
+	testkit.Value(w.PutAt(ctx, k, &codecv1.RawText{})) // unset is no bytes, and no bytes are the empty text
 	wantMessage(t, log, k.String(), "", typeRaw)
 	f.want(t, k, &codecv1.RawText{Text: proto.String("")})
 	putTyped(t, log, k.String(), "\xff", "text/plain")
@@ -272,7 +263,7 @@ func TestRawTexts(t *testing.T) {
 	_, err := w.PutAt(ctx, k, &codecv1.RawText{Text: proto.String("\xff")})
 	wantRejected(t, "no UTF-8", err, fold.ValueDecode)
 
-	must[cd.RawOneRev](t)(cd.NewRawOneWriter(log).Put(ctx, &codecv1.RawOne{Text: "x"}))
+	testkit.Value(cd.NewRawOneWriter(log).Put(ctx, &codecv1.RawOne{Text: "x"}))
 	one.want(t, cd.RawOneKey{}, &codecv1.RawOne{Text: "x"})
 	putTyped(t, log, "rawone", "\xc3", "")
 	one.wantCode(t, "rawone", fold.ValueDecode)

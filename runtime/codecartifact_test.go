@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -23,10 +24,10 @@ func TestContentTypeInArtifacts(t *testing.T) {
 		putTyped(t, log, "anyraw.b", "\xff", "text/plain")
 		f.wantCode(t, "anyraw.b", fold.ValueDecode)
 		out, copied := filepath.Join(dir, "artifact"), filepath.Join(dir, "copy")
-		if _, err := f.f.Export(bounded(t), out); err != nil {
+		if _, err := f.f.Export(testkit.Context(t), out); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := artifact.Import(bounded(t), out, copied, artifact.Options{Kinds: []store.Kind{s.Kind()}}); err != nil {
+		if _, err := artifact.Import(testkit.Context(t), out, copied, artifact.Options{Kinds: []store.Kind{s.Kind()}}); err != nil {
 			t.Fatal(err)
 		}
 		again, err := openExport(b, copied)

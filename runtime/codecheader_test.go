@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -78,11 +79,11 @@ func TestHeaderChoosesCodec(t *testing.T) {
 
 // TestWritersStamp: the header is sent where a reader could need it, and not if the table has only the default codec.
 func TestWritersStamp(t *testing.T) {
-	log, ctx := newLog(), bounded(t)
-	must[cd.BinaryRev](t)(cd.NewBinaryWriter(log).Put(ctx, &codecv1.Binary{Id: "k"}))
-	must[cd.AnyBinaryRev](t)(cd.NewAnyBinaryWriter(log).Put(ctx, &codecv1.AnyBinary{Id: "k"}))
-	must[cd.AnyJsonRev](t)(cd.NewAnyJsonWriter(log).Put(ctx, &codecv1.AnyJson{Id: "k"}))
-	must[cd.AnyRawRev](t)(cd.NewAnyRawWriter(log).Put(ctx, &codecv1.AnyRaw{Id: "k"}))
+	log, ctx := newLog(), testkit.Context(t)
+	testkit.Value(cd.NewBinaryWriter(log).Put(ctx, &codecv1.Binary{Id: "k"}))
+	testkit.Value(cd.NewAnyBinaryWriter(log).Put(ctx, &codecv1.AnyBinary{Id: "k"}))
+	testkit.Value(cd.NewAnyJsonWriter(log).Put(ctx, &codecv1.AnyJson{Id: "k"}))
+	testkit.Value(cd.NewAnyRawWriter(log).Put(ctx, &codecv1.AnyRaw{Id: "k"}))
 	for key, want := range map[string]string{"binary.k": "", "anybinary.k": typeProto, "anyjson.k": typeJSON, "anyraw.k": typeRaw} {
 		if got := lastOf(t, log, key).ContentType; got != want {
 			t.Errorf("%s has content type %q, want %q", key, got, want)
@@ -93,7 +94,7 @@ func TestWritersStamp(t *testing.T) {
 // TestCodecMigration walks a table from binary values to JSON, in steps in which each node can read what every other
 // one writes, and with values in the bucket that had no header.
 func TestCodecMigration(t *testing.T) {
-	log, ctx := kvtest.NewLog(kvtest.Options{Bucket: "shared"}), bounded(t)
+	log, ctx := kvtest.NewLog(kvtest.Options{Bucket: "shared"}), testkit.Context(t)
 	opts := func(step string) fold.Options { return fold.Options{Bucket: step} }
 	as := fold.WithLogicalBucket
 	writes := []func(id, text string) error{
@@ -179,12 +180,12 @@ func stepRows[K fold.Key, V interface {
 	t.Helper()
 	f.upToDate(t)
 	out := map[string]string{}
-	for _, row := range collect(t, f.List(bounded(t), fold.NewPrefix[K]([]byte("step."), nil))) {
+	for _, row := range collect(t, f.List(testkit.Context(t), fold.NewPrefix[K]([]byte("step."), nil))) {
 		if row.Stale == nil {
 			out[row.Value.GetId()] = row.Value.GetText()
 		}
 	}
-	return out, len(collect(t, f.Rejected(bounded(t))))
+	return out, len(collect(t, f.Rejected(testkit.Context(t))))
 }
 
 func fiftyBytes() []byte { return []byte(strings.Repeat("x", 50)) }
@@ -196,7 +197,7 @@ func TestRawReadAllocations(t *testing.T) {
 		s := openStore(t, b, t.TempDir())
 		f := startCodecOn(t, log, s, cd.RawBytesDesc, fold.Options{})
 		k := cd.RawBytesKey{ID: "a", Part: 1}
-		must[cd.RawBytesRev](t)(cd.NewRawBytesWriter(log).Put(ctx, &codecv1.RawBytes{Id: "a", Part: 1, Data: fiftyBytes()}))
+		testkit.Value(cd.NewRawBytesWriter(log).Put(ctx, &codecv1.RawBytes{Id: "a", Part: 1, Data: fiftyBytes()}))
 		f.upToDate(t)
 		key := store.AppendKey(nil, store.SpaceData, k.String())
 		var v store.Value

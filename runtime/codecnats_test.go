@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -17,13 +18,13 @@ import (
 func TestHeadersThroughServer(t *testing.T) {
 	srv := natstest.New(t)
 	bucket := openBucket(t, connect(t, srv.URL(), natskv.ConnectOptions{}), natskv.BucketConfig{})
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	live := startCodec(t, bucket, cd.AnyRawDesc, fold.Options{}) // gets each as it comes
 	json := cd.NewAnyJsonWriter(bucket)
 	m := &codecv1.AnyJson{Id: "x", Rich: &codecv1.Rich{Text: "é"}}
-	rev := must[cd.AnyJsonRev](t)(json.Create(ctx, m))
-	must[cd.AnyJsonRev](t)(json.Update(ctx, m, rev))
-	rev = must[cd.AnyJsonRev](t)(json.Mutate(ctx, cd.AnyJsonKey{ID: "x"}, func(v *codecv1.AnyJson, ok bool) (*codecv1.AnyJson, error) {
+	rev := testkit.Value(json.Create(ctx, m))
+	testkit.Value(json.Update(ctx, m, rev))
+	rev = testkit.Value(json.Mutate(ctx, cd.AnyJsonKey{ID: "x"}, func(v *codecv1.AnyJson, ok bool) (*codecv1.AnyJson, error) {
 		if !ok || !proto.Equal(v, m) {
 			t.Errorf("mutate gets %v %v", v, ok)
 		}
@@ -39,7 +40,7 @@ func TestHeadersThroughServer(t *testing.T) {
 		wantMessage(t, bucket, "anyraw."+key, v.value, v.header)
 		live.want(t, cd.AnyRawKey{ID: key}, &codecv1.AnyRaw{Id: key, Text: v.text})
 	}
-	must[cd.AnyRawRev](t)(cd.NewAnyRawWriter(bucket).Put(ctx, &codecv1.AnyRaw{Id: "own", Text: `{"text":"t"}`}))
+	testkit.Value(cd.NewAnyRawWriter(bucket).Put(ctx, &codecv1.AnyRaw{Id: "own", Text: `{"text":"t"}`}))
 	late := startCodec(t, bucket, cd.AnyRawDesc, fold.Options{}) // lists what is there
 	for _, f := range []codecFold[cd.AnyRawKey, *codecv1.AnyRaw]{live, late} {
 		f.want(t, cd.AnyRawKey{ID: "own"}, &codecv1.AnyRaw{Id: "own", Text: `{"text":"t"}`})

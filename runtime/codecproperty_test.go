@@ -119,7 +119,7 @@ type codecCase[K fold.Key, V proto.Message] struct {
 
 func (c codecCase[K, V]) run(t *testing.T) {
 	t.Parallel()
-	log, ctx := newLog(), bounded(t)
+	log, ctx := newLog(), testkit.Context(t)
 	stored, resident := startCodec(t, log, c.desc, fold.Options{}), startCodec(t, log, c.desc, fold.Options{}, fold.Resident())
 	want := map[K]V{}
 	r := testkit.Rand(t, 11, 12)
@@ -130,7 +130,7 @@ func (c codecCase[K, V]) run(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%v: %v", m, err)
 		}
-		k := must[K](t)(c.key(m))
+		k := testkit.Value(c.key(m))
 		if !proto.Equal(m, before) || rev.Seq() == 0 {
 			t.Fatalf("the caller's message was changed: %v", m)
 		}
@@ -304,7 +304,7 @@ func TestTypedUpdatesThroughBothFolds(t *testing.T) {
 	c := typed("anybinary.a", cd.AnyBinaryDesc)
 	rows, rejections := 0, 0
 	for range 300 {
-		if _, err := log.Put(bounded(t), c.key, c.mutated(r), kv.PutOptions{ContentType: headers[r.IntN(len(headers))]}); err != nil {
+		if _, err := log.Put(testkit.Context(t), c.key, c.mutated(r), kv.PutOptions{ContentType: headers[r.IntN(len(headers))]}); err != nil {
 			t.Fatal(err)
 		}
 		k := cd.AnyBinaryKey{ID: "a"}

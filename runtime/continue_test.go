@@ -54,7 +54,7 @@ func TestALaterArtifactSettlesUnconfirmedRows(t *testing.T) {
 		n.export("doubtful")
 		e.pass(time.Minute)
 		n.wantRoutes("a b c late", "a b")
-		e.check(os.RemoveAll(filepath.Join(e.artifacts, "doubtful")))
+		testkit.Must(e, os.RemoveAll(filepath.Join(e.artifacts, "doubtful")))
 		healthy.export("healthy")
 		e.log.Remove("route.t.late") // after the artifact, which must not bring it back
 		e.pass(time.Minute)

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -48,7 +49,7 @@ func TestCountAfterAFoldWithoutTheTable(t *testing.T) {
 		tb.hydrated(t)
 		tb.caughtUp(t, log)
 		for range 2 { // the first one may be what begins to count
-			if n, err := tb.routes.Count(bounded(t), ft.RouteAll()); err != nil || n != want {
+			if n, err := tb.routes.Count(testkit.Context(t), ft.RouteAll()); err != nil || n != want {
 				t.Errorf("%d rows, %v; want %d", n, err, want)
 			}
 		}
@@ -64,12 +65,12 @@ func TestCountAfterAFoldWithoutTheTable(t *testing.T) {
 	if _, err := ft.RegisterRouteMeta(b); err != nil {
 		t.Fatal(err)
 	}
-	f, err := b.Start(bounded(t))
+	f, err := b.Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	rev := setRoute(t, log, route("t", "more", "n"))
-	if err := f.WaitApplied(bounded(t), fold.Seq(rev)); err != nil {
+	if err := f.WaitApplied(testkit.Context(t), fold.Seq(rev)); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.Close(); err != nil {
@@ -93,7 +94,7 @@ func TestPoisonedStoreStopsTheFoldAtOnce(t *testing.T) {
 	setRoute(t, log, route("t", "a", "n"))
 	select {
 	case <-tb.f.Done():
-	case <-bounded(t).Done():
+	case <-testkit.Context(t).Done():
 		t.Fatal("the fold is still running")
 	}
 	var retried *fold.FailStopError

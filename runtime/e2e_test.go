@@ -25,7 +25,7 @@ import (
 func connect(t testing.TB, url string, o natskv.ConnectOptions) jetstream.JetStream {
 	t.Helper()
 	o.URL = url
-	conn, err := natskv.Connect(bounded(t), o)
+	conn, err := natskv.Connect(testkit.Context(t), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func connect(t testing.TB, url string, o natskv.ConnectOptions) jetstream.JetStr
 
 func openBucket(t testing.TB, js jetstream.JetStream, cfg natskv.BucketConfig) *natskv.Bucket {
 	t.Helper()
-	b, err := natskv.Open(bounded(t), js, "test", cfg)
+	b, err := natskv.Open(testkit.Context(t), js, "test", cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func openBucket(t testing.TB, js jetstream.JetStream, cfg natskv.BucketConfig) *
 
 func applied(t testing.TB, tb *tables, rev fold.Revision) {
 	t.Helper()
-	if err := tb.f.WaitApplied(bounded(t), rev); err != nil {
+	if err := tb.f.WaitApplied(testkit.Context(t), rev); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -62,7 +62,7 @@ func TestEndToEnd(t *testing.T) {
 		srv, dir := natstest.New(t), t.TempDir()
 		bucket := openBucket(t, connect(t, srv.URL(), natskv.ConnectOptions{}), natskv.BucketConfig{})
 		w := ft.NewRouteWriter(bucket)
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		for i := range 200 {
 			if _, err := w.Put(ctx, route("t", fmt.Sprint(i), "1")); err != nil {
 				t.Fatal(err)
@@ -127,7 +127,7 @@ func TestServerRestartMidWatch(t *testing.T) {
 	tb.hydrated(t)
 	put := func(domain string) fold.Rev[ft.RouteKey] {
 		t.Helper()
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		for {
 			rev, err := w.Put(ctx, route("t", domain, "1"))
 			if err == nil {
@@ -158,7 +158,7 @@ func TestStartWithoutAServer(t *testing.T) {
 	srv, dir := natstest.New(t), t.TempDir()
 	addr := srv.Addr()
 	bucket := openBucket(t, connect(t, srv.URL(), natskv.ConnectOptions{}), natskv.BucketConfig{})
-	rev, err := ft.NewRouteWriter(bucket).Put(bounded(t), route("t", "d", "1"))
+	rev, err := ft.NewRouteWriter(bucket).Put(testkit.Context(t), route("t", "d", "1"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -180,7 +180,7 @@ func TestStartWithoutAServer(t *testing.T) {
 		if !errors.Is(err, natskv.ErrNotConnected) {
 			t.Fatalf("reported %v", err)
 		}
-	case <-bounded(t).Done():
+	case <-testkit.Context(t).Done():
 		t.Fatal("the outage was not reported")
 	}
 	if _, port, err := net.SplitHostPort(addr); err != nil || port == strconv.Itoa(0) {
@@ -190,7 +190,7 @@ func TestStartWithoutAServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := ft.NewRouteWriter(lazy)
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	for rev, err = w.Put(ctx, route("t", "d", "2")); err != nil && ctx.Err() == nil; rev, err = w.Put(ctx, route("t", "d", "2")) {
 		t.Logf("put: %v", err)
 	}
@@ -208,14 +208,14 @@ func TestBucketReplacedOrRewound(t *testing.T) {
 			var rev fold.Rev[ft.RouteKey]
 			for i := range 5 {
 				var err error
-				if rev, err = w.Put(bounded(t), route("t", fmt.Sprint(i), "old")); err != nil {
+				if rev, err = w.Put(testkit.Context(t), route("t", fmt.Sprint(i), "old")); err != nil {
 					t.Fatal(err)
 				}
 			}
 			tb := start(t, bucket, openStore(t, backends[1], dir), startOptions{})
 			applied(t, tb, rev)
 			tb.close(t)
-			if err := js.DeleteKeyValue(bounded(t), "test"); err != nil {
+			if err := js.DeleteKeyValue(testkit.Context(t), "test"); err != nil {
 				t.Fatal(err)
 			}
 			bucket = openBucket(t, js, natskv.BucketConfig{})
@@ -225,14 +225,14 @@ func TestBucketReplacedOrRewound(t *testing.T) {
 				n = 9
 			}
 			for i := range n {
-				if _, err := w.Put(bounded(t), route("t", fmt.Sprint(i), "new")); err != nil {
+				if _, err := w.Put(testkit.Context(t), route("t", fmt.Sprint(i), "new")); err != nil {
 					t.Fatal(err)
 				}
 			}
 			tb = start(t, bucket, openStore(t, backends[1], dir), startOptions{})
 			select {
 			case <-tb.f.Done():
-			case <-bounded(t).Done():
+			case <-testkit.Context(t).Done():
 				t.Fatal("the fold follows another log without a word")
 			}
 			var changed *fold.LogChangedError
@@ -280,7 +280,7 @@ func TestCursorExpired(t *testing.T) {
 	js := connect(t, srv.URL(), natskv.ConnectOptions{})
 	bucket := openBucket(t, js, natskv.BucketConfig{})
 	w := ft.NewRouteWriter(bucket)
-	rev, err := w.Put(bounded(t), route("t", "a", "1"))
+	rev, err := w.Put(testkit.Context(t), route("t", "a", "1"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -288,15 +288,15 @@ func TestCursorExpired(t *testing.T) {
 	applied(t, tb, rev)
 	tb.close(t)
 	for i := range 10 {
-		if _, err := w.Put(bounded(t), route("t", fmt.Sprint(i), "2")); err != nil {
+		if _, err := w.Put(testkit.Context(t), route("t", fmt.Sprint(i), "2")); err != nil {
 			t.Fatal(err)
 		}
 	}
-	stream, err := js.Stream(bounded(t), "KV_test")
+	stream, err := js.Stream(testkit.Context(t), "KV_test")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := stream.Purge(bounded(t), jetstream.WithPurgeSequence(8)); err != nil {
+	if err := stream.Purge(testkit.Context(t), jetstream.WithPurgeSequence(8)); err != nil {
 		t.Fatal(err)
 	}
 	tb = start(t, bucket, openStore(t, backends[1], dir), startOptions{fold: fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}})
@@ -324,7 +324,7 @@ func ended(t *testing.T, tb *tables) {
 	t.Helper()
 	select {
 	case <-tb.f.Done():
-	case <-bounded(t).Done():
+	case <-testkit.Context(t).Done():
 		t.Fatalf("the fold is still running: %+v", tb.f.Status())
 	}
 }

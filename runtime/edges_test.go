@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -26,7 +27,7 @@ func TestRejectedEventMayAskForStatus(t *testing.T) {
 	log.Set("route.t.a", "\xff")
 	select {
 	case <-told:
-	case <-bounded(t).Done():
+	case <-testkit.Context(t).Done():
 		t.Fatal("the event could not ask for the fold's status")
 	}
 }
@@ -39,7 +40,7 @@ func TestStorePanicCountsNothing(t *testing.T) {
 	tb := start(t, log, s, startOptions{})
 	tb.hydrated(t)
 	for range 2 {
-		if n, err := tb.routes.Count(bounded(t), ft.RouteAll()); err != nil || n != 1 {
+		if n, err := tb.routes.Count(testkit.Context(t), ft.RouteAll()); err != nil || n != 1 {
 			t.Fatal(n, err)
 		}
 	}
@@ -48,7 +49,7 @@ func TestStorePanicCountsNothing(t *testing.T) {
 	s.mu.Unlock()
 	setRoute(t, log, route("t", "b", "1"))
 	<-tb.f.Done()
-	if n, err := tb.routes.Count(bounded(t), ft.RouteAll()); err != nil || n != 1 {
+	if n, err := tb.routes.Count(testkit.Context(t), ft.RouteAll()); err != nil || n != 1 {
 		t.Errorf("%d rows are counted (%v), want the one that is there", n, err)
 	}
 	if err := tb.f.Err(); err == nil {
@@ -69,7 +70,7 @@ func TestFailedApplyCountsOnce(t *testing.T) {
 			t.Helper()
 			tb.caughtUp(t, log)
 			for range 2 { // the first question begins to count
-				if n, err := tb.routes.Count(bounded(t), ft.RouteAll()); err != nil || n != rows {
+				if n, err := tb.routes.Count(testkit.Context(t), ft.RouteAll()); err != nil || n != rows {
 					t.Fatalf("%d rows are counted (%v), want %d", n, err, rows)
 				}
 			}

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	"github.com/typedfold/fold/internal/testkit/ondisk"
@@ -47,7 +48,7 @@ func TestPurgeErasesTheIndexEntriesOfEarlierValues(t *testing.T) {
 		for _, node := range []string{"purged1", "purged2", "purged3"} {
 			setHost(t, log, &indexedv1.Host{Region: "eu", Name: "a", NodeId: node})
 			tb.caughtUp(t, log)
-			if err := s.Settle(bounded(t)); err != nil {
+			if err := s.Settle(testkit.Context(t)); err != nil {
 				t.Fatal(err)
 			}
 		}

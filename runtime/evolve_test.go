@@ -76,7 +76,7 @@ func tryRun(t testing.TB, b backend, dir string, log *kvtest.Log, s *itemSchema,
 		l.table, err = s.register(builder, append([]fold.TableOption{fold.WithValidator(noBad{})}, o.table...)...)
 	}
 	if err == nil {
-		l.f, err = builder.Start(bounded(t))
+		l.f, err = builder.Start(testkit.Context(t))
 	}
 	if err != nil {
 		return nil, errors.Join(err, st.Close())
@@ -95,9 +95,9 @@ func begin(t testing.TB, b backend, dir string, log *kvtest.Log, s *itemSchema, 
 
 func (l *foldRun) caughtUp() {
 	l.t.Helper()
-	info, err := l.log.Info(bounded(l.t))
+	info, err := l.log.Info(testkit.Context(l.t))
 	if err == nil {
-		err = l.f.WaitApplied(bounded(l.t), fold.Seq(info.Last))
+		err = l.f.WaitApplied(testkit.Context(l.t), fold.Seq(info.Last))
 	}
 	if err != nil {
 		l.t.Fatal(err)
@@ -115,14 +115,14 @@ func (l *foldRun) end() {
 func (l *foldRun) rows() map[string]string {
 	l.t.Helper()
 	rows := map[string]string{}
-	for _, r := range collect(l.t, l.table.List(bounded(l.t), fold.PrefixOf(itemKey{}, 1))) {
+	for _, r := range collect(l.t, l.table.List(testkit.Context(l.t), fold.PrefixOf(itemKey{}, 1))) {
 		text := fmt.Sprintf("%s %s@%d", r.Value.get("id"), r.Value.get("text"), r.Rev.Seq())
 		if r.Stale != nil {
 			text += " stale " + r.Stale.Code.String()
 		}
 		rows[r.Key.id] = text
 	}
-	if n, err := l.table.Count(bounded(l.t), fold.PrefixOf(itemKey{}, 1)); err != nil || n != uint64(len(rows)) {
+	if n, err := l.table.Count(testkit.Context(l.t), fold.PrefixOf(itemKey{}, 1)); err != nil || n != uint64(len(rows)) {
 		l.t.Errorf("%v counts %d rows (%v), and lists %d", l.of, n, err, len(rows))
 	}
 	return rows
@@ -191,7 +191,7 @@ func (l *foldRun) sameAsFresh(b backend) {
 	if d := diffMaps(rows, fresh.rows()); d != "" {
 		l.t.Errorf("%v: other rows than those of a fresh fold:\n%s", l.of, d)
 	}
-	if report, err := l.f.VerifyIndexes(bounded(l.t)); err != nil || report.Err() != nil {
+	if report, err := l.f.VerifyIndexes(testkit.Context(l.t)); err != nil || report.Err() != nil {
 		l.t.Errorf("%v: indexes: %v, %v", l.of, err, report.Err())
 	}
 	fresh.end()
@@ -260,7 +260,7 @@ func TestEvolveEachClass(t *testing.T) {
 		eachBackend(t, func(t *testing.T, b backend) {
 			log, dir := newLog(), t.TempDir()
 			log.Set("item.a", itemProto("a", 1, "good", 0))
-			if _, err := log.Put(bounded(t), "item.j", []byte(itemJSON("j", 2, "json")), kv.PutOptions{ContentType: typeJSON}); err != nil {
+			if _, err := log.Put(testkit.Context(t), "item.j", []byte(itemJSON("j", 2, "json")), kv.PutOptions{ContentType: typeJSON}); err != nil {
 				t.Fatal(err)
 			}
 			log.Set("item.big", itemProto("big", 1, "it is too long", 0))
@@ -365,7 +365,7 @@ func TestEvolveRefusesBreakingChanges(t *testing.T) {
 		s := openStore(t, b, dir)
 		newer := v["retired"].table.Record() + "shards: 4\n"
 		op := store.Op{Key: store.MetaKey(store.MetaSchema + "item.v1.Item"), Value: []byte(newer)}
-		if err := errors.Join(s.Apply(bounded(t), &store.Batch{Ops: []store.Op{op}}, s.Cursor()), s.Close()); err != nil {
+		if err := errors.Join(s.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{op}}, s.Cursor()), s.Close()); err != nil {
 			t.Fatal(err)
 		}
 		if e := refusedAt(t, b, dir, log, v["retired"], "- shards: 4"); !strings.Contains(e.Hint(), "newer") || e.Stored != newer {

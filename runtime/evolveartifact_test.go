@@ -35,13 +35,13 @@ func TestEvolveRestore(t *testing.T) {
 			node := begin(t, b, nodeDir, log, v[c.node], runOptions{})
 			node.caughtUp()
 			node.end()
-			if _, err := log.Put(bounded(t), "item.j", []byte(itemJSON("j", 2, "json")), kv.PutOptions{ContentType: typeJSON}); err != nil {
+			if _, err := log.Put(testkit.Context(t), "item.j", []byte(itemJSON("j", 2, "json")), kv.PutOptions{ContentType: typeJSON}); err != nil {
 				t.Fatal(err)
 			}
 			log.Set("item.b", itemProto("b", 1, "bad", 0))
 			log.Set("item.c", "\xff")
 			exporter.caughtUp()
-			if _, err := exporter.f.Export(bounded(t), filepath.Join(artifacts, "x")); err != nil {
+			if _, err := exporter.f.Export(testkit.Context(t), filepath.Join(artifacts, "x")); err != nil {
 				t.Fatal(err)
 			}
 			exporter.end()
@@ -69,7 +69,7 @@ func TestEvolveRestore(t *testing.T) {
 			if r := node.f.Status().Repair; r == nil || r.Artifact != "x" {
 				t.Errorf("%s to %s: repair %+v", c.exporter, c.node, r)
 			}
-			if report, err := node.f.VerifyIndexes(bounded(t)); err != nil || report.Err() != nil {
+			if report, err := node.f.VerifyIndexes(testkit.Context(t)); err != nil || report.Err() != nil {
 				t.Errorf("indexes: %v, %v", err, report.Err())
 			}
 		})
@@ -85,13 +85,13 @@ func TestEvolveImport(t *testing.T) {
 		log.Set("item.b", itemProto("b", 1, "bad", 0))
 		l := begin(t, b, t.TempDir(), log, v["plain"], runOptions{})
 		l.caughtUp()
-		if _, err := l.f.Export(bounded(t), filepath.Join(dir, "artifact")); err != nil {
+		if _, err := l.f.Export(testkit.Context(t), filepath.Join(dir, "artifact")); err != nil {
 			t.Fatal(err)
 		}
 		l.end()
 		for name, want := range map[string]string{"valid": "a good@1", "index": "a good@1, b bad@2", "pattern": ""} {
 			into := filepath.Join(dir, name)
-			if _, err := artifact.Import(bounded(t), filepath.Join(dir, "artifact"), into, artifact.Options{Kinds: storeKinds()}); err != nil {
+			if _, err := artifact.Import(testkit.Context(t), filepath.Join(dir, "artifact"), into, artifact.Options{Kinds: storeKinds()}); err != nil {
 				t.Fatal(err)
 			}
 			imported := backend{b.name, func(dir string) (store.Store, error) { return openExport(b, dir) }}
@@ -127,7 +127,7 @@ func TestEvolveArtifactAgedOut(t *testing.T) {
 		}
 		at := kv.CursorAt(5)
 		at.SeenEvicting = c.evicted
-		if err := s.Apply(bounded(t), &batch, at); err != nil {
+		if err := s.Apply(testkit.Context(t), &batch, at); err != nil {
 			t.Fatal(err)
 		}
 		snap, err := s.Snapshot()

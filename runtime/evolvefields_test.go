@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"
@@ -36,7 +37,7 @@ func TestEvolveRenamedJSONField(t *testing.T) {
 		}
 		hint := refusedAt(t, b, dir, log, renamed, "- field item.v1.Item 4: node_id", "+ field item.v1.Item 4: machine").Hint()
 		l = begin(t, b, dir, log, jsonItem(t, "string machine = 4 "+regexp.MustCompile(`\[.*\]`).FindString(hint)), runOptions{})
-		if row, ok, err := l.table.Get(bounded(t), itemKey{id: "a"}); !ok || row.get("machine").String() != "n1" {
+		if row, ok, err := l.table.Get(testkit.Context(t), itemKey{id: "a"}); !ok || row.get("machine").String() != "n1" {
 			t.Errorf("after %q: %v, %v", hint, row, err)
 		}
 		l.end()
@@ -53,11 +54,11 @@ func TestUnknownJSONNameIsLoggedOnce(t *testing.T) {
 	if _, err := jsonItem(t, "string machine = 4").register(b); err != nil {
 		t.Fatal(err)
 	}
-	f, err := b.Start(bounded(t))
+	f, err := b.Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(f.WaitHydrated(bounded(t)), f.Close()); err != nil || f.Status().RejectedKeys != 0 || strings.Count(out.String(), "nodeId") != 1 {
+	if err := errors.Join(f.WaitHydrated(testkit.Context(t)), f.Close()); err != nil || f.Status().RejectedKeys != 0 || strings.Count(out.String(), "nodeId") != 1 {
 		t.Errorf("%v, log:\n%s", err, &out)
 	}
 }
@@ -70,7 +71,7 @@ func TestEvolveOpensFirstRelease(t *testing.T) {
 		log.Set("item.a", itemJSON("a", 1, "json"))
 		log.Set("item.my_app", itemProto("", 2, "binary", 0))
 		from, copied, imported := filepath.Join("testdata/released", b.name), t.TempDir(), filepath.Join(t.TempDir(), "store")
-		_, err := artifact.Import(bounded(t), filepath.Join(from, "artifact"), imported, artifact.Options{Kinds: storeKinds()})
+		_, err := artifact.Import(testkit.Context(t), filepath.Join(from, "artifact"), imported, artifact.Options{Kinds: storeKinds()})
 		if err := errors.Join(err, os.CopyFS(copied, os.DirFS(filepath.Join(from, "store")))); err != nil {
 			t.Fatal(err)
 		}

@@ -82,7 +82,7 @@ func TestEvolveAgedOut(t *testing.T) {
 			l.caughtUp()
 			l.end()
 			l = begin(t, b, dir, log, c.after, runOptions{})
-			if err := l.f.WaitHydrated(bounded(t)); err != nil {
+			if err := l.f.WaitHydrated(testkit.Context(t)); err != nil {
 				t.Fatal(err)
 			}
 			pendingAudit, err := store.PendingAuditOf(l.store)
@@ -119,7 +119,7 @@ func TestEvolveCutAtEveryApply(t *testing.T) {
 				for _, then := range []*itemSchema{next, old, third} {
 					log, dir := newHistoryLog(2), t.TempDir()
 					l := begin(t, b, dir, log, old, runOptions{})
-					if err := l.f.WaitHydrated(bounded(t)); err != nil { // while the log is empty: what comes later is given in full
+					if err := l.f.WaitHydrated(testkit.Context(t)); err != nil { // while the log is empty: what comes later is given in full
 						t.Fatal(err)
 					}
 					fill(log)

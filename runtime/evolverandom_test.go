@@ -167,7 +167,7 @@ func writeItem(t *testing.T, log *kvtest.Log, r *rand.Rand) {
 	case 1:
 		log.Set(key, "\xff")
 	case 2:
-		if _, err := log.Put(bounded(t), key, []byte(itemJSON(id, n, text)), kv.PutOptions{ContentType: typeJSON}); err != nil {
+		if _, err := log.Put(testkit.Context(t), key, []byte(itemJSON(id, n, text)), kv.PutOptions{ContentType: typeJSON}); err != nil {
 			t.Error(err)
 		}
 	case 3:

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
@@ -56,11 +57,11 @@ func TestEvolveRestoreRenamed(t *testing.T) {
 		node.caughtUp()
 		node.end()
 		exporter := begin(t, b, t.TempDir(), log, renamed, runOptions{})
-		if _, err := log.Put(bounded(t), "item.b", []byte(itemProto("b", 2, "late", 0)), kv.PutOptions{}); err != nil {
+		if _, err := log.Put(testkit.Context(t), "item.b", []byte(itemProto("b", 2, "late", 0)), kv.PutOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		exporter.caughtUp()
-		if _, err := exporter.f.Export(bounded(t), filepath.Join(artifacts, "x")); err != nil {
+		if _, err := exporter.f.Export(testkit.Context(t), filepath.Join(artifacts, "x")); err != nil {
 			t.Fatal(err)
 		}
 		exporter.end()

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -37,7 +38,7 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 	l.bucket = openBucket(t, l.js, cfg)
 	put := func(id int64, ttl time.Duration) {
 		t.Helper()
-		if _, err := ft.NewSessionWriter(l.bucket, fold.WithTTL(ttl)).Put(bounded(t), &foldtestv1.Session{Region: "eu", Id: id}); err != nil {
+		if _, err := ft.NewSessionWriter(l.bucket, fold.WithTTL(ttl)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: id}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -49,7 +50,7 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 			if e.Op != op || e.Key.ID != id {
 				t.Fatalf("got %v of session %d, want %v of session %d", e.Op, e.Key.ID, op, id)
 			}
-		case <-bounded(t).Done():
+		case <-testkit.Context(t).Done():
 			t.Fatalf("no %v of session %d", op, id)
 		}
 	}
@@ -65,7 +66,7 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 		if err != nil {
 			t.Fatal(err)
 		}
-		f, err := b.Start(bounded(t))
+		f, err := b.Start(testkit.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}

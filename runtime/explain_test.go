@@ -76,7 +76,7 @@ func (f *stoppedFold) moveOn(t *testing.T) {
 // state returns all that a reader can see of the log.
 func (f *stoppedFold) state(t *testing.T) string {
 	t.Helper()
-	info, err := f.log.Info(bounded(t))
+	info, err := f.log.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +95,7 @@ func (f *stoppedFold) explain(t *testing.T, o fold.ExplainOptions) (*fold.Explan
 	if err != nil {
 		t.Fatal(err)
 	}
-	x, err := fold.Explain(bounded(t), f.log, s, o)
+	x, err := fold.Explain(testkit.Context(t), f.log, s, o)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +148,7 @@ func (f *stoppedFold) artifact(t *testing.T) repair.Source {
 	dir, all := t.TempDir(), t.TempDir()
 	f.run(t, dir)
 	s := openStore(t, f.b, dir)
-	_, err := artifact.Export(bounded(t), s, filepath.Join(all, "one"), artifact.ExportOptions{})
+	_, err := artifact.Export(testkit.Context(t), s, filepath.Join(all, "one"), artifact.ExportOptions{})
 	if err := errors.Join(err, s.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -219,7 +219,7 @@ func TestExplainIsWhatHappens(t *testing.T) {
 			bend: func(t *testing.T, f *stoppedFold, _ *fold.RepairOptions) {
 				f.moveOn(t)
 				s := openStore(t, f.b, f.dir)
-				if err := errors.Join(s.Apply(bounded(t), &store.Batch{}, kv.Cursor{}), s.Close()); err != nil {
+				if err := errors.Join(s.Apply(testkit.Context(t), &store.Batch{}, kv.Cursor{}), s.Close()); err != nil {
 					t.Fatal(err)
 				}
 			},
@@ -314,12 +314,12 @@ func TestExplainErrors(t *testing.T) {
 	s := openStore(t, f.b, f.dir)
 	defer func() { _ = s.Close() }()
 	other := kvtest.NewLog(kvtest.Options{Bucket: "other"})
-	if _, err := fold.Explain(bounded(t), other, s, fold.ExplainOptions{}); !errors.Is(err, fold.ErrWrongBucket) || other.Calls(kvtest.PointInfo) != 0 {
+	if _, err := fold.Explain(testkit.Context(t), other, s, fold.ExplainOptions{}); !errors.Is(err, fold.ErrWrongBucket) || other.Calls(kvtest.PointInfo) != 0 {
 		t.Errorf("another bucket's store: %v, asked %d times", err, other.Calls(kvtest.PointInfo))
 	}
 	for name, b := range map[string]string{store.MetaScope: ".x", store.MetaLog: "x", store.MetaPendingAudit: "x"} {
 		setMeta(t, s, name, []byte(b))
-		if _, err := fold.Explain(bounded(t), f.log, s, fold.ExplainOptions{}); !errors.Is(err, store.ErrCorrupt) {
+		if _, err := fold.Explain(testkit.Context(t), f.log, s, fold.ExplainOptions{}); !errors.Is(err, store.ErrCorrupt) {
 			t.Errorf("damaged %s: %v", name, err)
 		}
 		setMeta(t, s, name, nil)
@@ -357,7 +357,7 @@ func TestExplainAudit(t *testing.T) {
 		"Contradicts": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditContradicts, bend: func(t *testing.T, f *stoppedFold) {
 			s := openStore(t, f.b, f.dir)
 			u := kv.Update{Key: "route.t.a", Op: kv.OpDelete}
-			if err := errors.Join(s.Apply(bounded(t), &store.Batch{Updates: []kv.Update{u}}, s.Cursor()), s.Close()); err != nil {
+			if err := errors.Join(s.Apply(testkit.Context(t), &store.Batch{Updates: []kv.Update{u}}, s.Cursor()), s.Close()); err != nil {
 				t.Fatal(err)
 			}
 		}},
@@ -375,7 +375,7 @@ func TestExplainAudit(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer func() { _ = s.Close() }()
-			x, err := fold.Explain(bounded(t), f.log, s, fold.ExplainOptions{Audit: true})
+			x, err := fold.Explain(testkit.Context(t), f.log, s, fold.ExplainOptions{Audit: true})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"
@@ -48,7 +49,7 @@ func TestExportUnderWrites(t *testing.T) {
 		tb.caughtUp(t, log)
 		before := digestOf(t, tb)
 		out := filepath.Join(dir, "artifact")
-		m, err := tb.f.Export(bounded(t), out)
+		m, err := tb.f.Export(testkit.Context(t), out)
 		if err != nil || m.Cursor.Revision() != 20 || m.Bucket != "test" || !m.Scope.IsAll() || len(m.Schemas) != 7 || m.Log.CreatedUnixNano == 0 || checks != 1 {
 			t.Fatalf("%+v, %v, %d checks", m, err, checks)
 		}
@@ -58,7 +59,7 @@ func TestExportUnderWrites(t *testing.T) {
 		tb.close(t)
 
 		copied := filepath.Join(dir, "copy")
-		if _, err := artifact.Import(bounded(t), out, copied, artifact.Options{Kinds: []store.Kind{s.Store.Kind()}, Bucket: "test", Scope: &m.Scope, Log: m.Log.CreatedUnixNano}); err != nil {
+		if _, err := artifact.Import(testkit.Context(t), out, copied, artifact.Options{Kinds: []store.Kind{s.Store.Kind()}, Bucket: "test", Scope: &m.Scope, Log: m.Log.CreatedUnixNano}); err != nil {
 			t.Fatal(err)
 		}
 		imported, err := openExport(b, copied)
@@ -82,13 +83,13 @@ func TestExportThatFails(t *testing.T) {
 		tb := start(t, log, s, startOptions{})
 		setRoute(t, log, route("t", "a", "1"))
 		tb.caughtUp(t, log)
-		if m, err := tb.f.Export(bounded(t), filepath.Join(out, "artifact")); !errors.Is(err, store.ErrCorrupt) {
+		if m, err := tb.f.Export(testkit.Context(t), filepath.Join(out, "artifact")); !errors.Is(err, store.ErrCorrupt) {
 			t.Errorf("%+v, %v", m, err)
 		}
 		if left, err := os.ReadDir(out); err != nil || len(left) > 0 {
 			t.Errorf("left %v, %v", left, err)
 		}
-		if _, err := tb.f.Export(bounded(t), filepath.Join(out, "missing", "artifact")); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := tb.f.Export(testkit.Context(t), filepath.Join(out, "missing", "artifact")); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("into no folder: %v", err)
 		}
 		setRoute(t, log, route("t", "a", "2"))

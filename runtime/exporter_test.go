@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
@@ -29,7 +30,7 @@ func TestExportCommitsWhatWasReceived(t *testing.T) {
 			tb.hydrated(t)
 			setRoute(t, log, route("t", "a", "1"))
 			synctest.Wait()
-			if m, err := tb.f.Export(bounded(t), filepath.Join(t.TempDir(), "a")); err != nil || m.Cursor.Revision() != c.want {
+			if m, err := tb.f.Export(testkit.Context(t), filepath.Join(t.TempDir(), "a")); err != nil || m.Cursor.Revision() != c.want {
 				t.Errorf("exported at %v, %v", m.Cursor, err)
 			}
 		})
@@ -47,7 +48,7 @@ func TestExportOfWatchAppliedRestoresAFold(t *testing.T) {
 		tb.close(t)
 
 		var e fold.Exporter
-		if _, err := e.Export(bounded(t), exports); !errors.Is(err, fold.ErrNotStarted) {
+		if _, err := e.Export(testkit.Context(t), exports); !errors.Is(err, fold.ErrNotStarted) {
 			t.Errorf("before the start: %v", err)
 		}
 		c := fold.WatchConfig{Watcher: struct{ kv.Watcher }{log}, Store: s, Exporter: &e, Batch: fold.BatchOptions{Window: time.Hour}}
@@ -59,13 +60,13 @@ func TestExportOfWatchAppliedRestoresAFold(t *testing.T) {
 		if _, err := apply(c, nil).stop(); err == nil {
 			t.Error("two watches share an Exporter")
 		}
-		if m, err := e.Export(bounded(t), filepath.Join(exports, "1")); err != nil || m.Cursor.Revision() != 6 {
+		if m, err := e.Export(testkit.Context(t), filepath.Join(exports, "1")); err != nil || m.Cursor.Revision() != 6 {
 			t.Errorf("exported at %v, %v", m.Cursor, err)
 		}
 		if _, err := a.stop(); err != nil {
 			t.Error(err)
 		}
-		if _, err := e.Export(bounded(t), t.TempDir()); !errors.Is(err, fold.ErrStopped) {
+		if _, err := e.Export(testkit.Context(t), t.TempDir()); !errors.Is(err, fold.ErrStopped) {
 			t.Errorf("after the end: %v", err)
 		}
 

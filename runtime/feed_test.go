@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -173,7 +174,7 @@ func TestWatchWithInitialUnderWrites(t *testing.T) {
 				setRoute(t, log, route("t", "n", fmt.Sprint(i+1)))
 			}
 		})
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		for range 8 {
 			wg.Go(func() {
 				next, began := 0, false
@@ -369,7 +370,7 @@ func TestWatchOfASnapshotIsRefused(t *testing.T) {
 	}
 	defer func() { _ = snap.Close() }()
 	n := 0
-	for _, err := range tb.routes.At(snap).Watch(bounded(t), nil) {
+	for _, err := range tb.routes.At(snap).Watch(testkit.Context(t), nil) {
 		n++
 		if err == nil || !strings.Contains(err.Error(), "snapshot") {
 			t.Errorf("watch of a snapshot: %v", err)
@@ -379,7 +380,7 @@ func TestWatchOfASnapshotIsRefused(t *testing.T) {
 		t.Errorf("%d yields", n)
 	}
 	broken := fold.NewPrefix[ft.RouteKey](nil, errHook)
-	for _, err := range tb.routes.Watch(bounded(t), []ft.RoutePrefix{broken}) {
+	for _, err := range tb.routes.Watch(testkit.Context(t), []ft.RoutePrefix{broken}) {
 		if !errors.Is(err, errHook) {
 			t.Errorf("watch of a broken prefix: %v", err)
 		}
@@ -401,7 +402,7 @@ func TestAgedOutKeepsTheLastAcceptedValue(t *testing.T) {
 		if row, ok := get(t, tb.routes.Table, routeKey("t", "a")); !ok || row.Value.NodeId != "1" || row.Rev.Seq() != good || row.Stale == nil || row.Stale.Revision != bad {
 			t.Errorf("row %+v %v", row, ok)
 		}
-		if rejs := collect(t, tb.routes.Rejected(bounded(t))); len(rejs) != 1 || tb.f.Status().RejectedKeys != 1 {
+		if rejs := collect(t, tb.routes.Rejected(testkit.Context(t))); len(rejs) != 1 || tb.f.Status().RejectedKeys != 1 {
 			t.Errorf("rejected %v", rejs)
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -37,7 +38,7 @@ func TestInitialRowsAreNotRepeatedAsChanges(t *testing.T) {
 			tb.caughtUp(t, log)
 		}
 		var got []string
-		for e, err := range tb.routes.Watch(bounded(t), nil, fold.WithInitial()) {
+		for e, err := range tb.routes.Watch(testkit.Context(t), nil, fold.WithInitial()) {
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -20,7 +21,7 @@ import (
 // fenced installs a token.
 func fenced(t testing.TB, b fold.Bucket, token string) fold.Seq {
 	t.Helper()
-	tail, err := fold.Fence(bounded(t), b, token)
+	tail, err := fold.Fence(testkit.Context(t), b, token)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +85,7 @@ func TestFencedWriters(t *testing.T) {
 	for _, installed := range []string{never, "", "a", "b"} {
 		for _, presented := range []string{"", "a", "b"} {
 			first := newHistoryLog(8)
-			rev, err := ft.NewRouteWriter(first).Put(bounded(t), route("t", "a", "1"))
+			rev, err := ft.NewRouteWriter(first).Put(testkit.Context(t), route("t", "a", "1"))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -94,7 +95,7 @@ func TestFencedWriters(t *testing.T) {
 			}
 			for name := range writesOf(first, presenting(first, presented), rev) {
 				log := first.Clone()
-				err := writesOf(log, presenting(log, presented), rev)[name](bounded(t))
+				err := writesOf(log, presenting(log, presented), rev)[name](testkit.Context(t))
 				was, is := values(first), values(log)
 				var out *fold.FencedError
 				switch {
@@ -123,7 +124,7 @@ func TestFencedWriters(t *testing.T) {
 // same token again changes nothing.
 func TestFenceAnswers(t *testing.T) {
 	log := newLog()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	var last uint64
 	record := func() kv.FenceRecord {
 		rec, err := log.FenceRecord(ctx)
@@ -170,21 +171,21 @@ func TestFenceOnOtherBuckets(t *testing.T) {
 	log := newLog()
 	plain := struct{ fold.Bucket }{log}
 	var not *fold.UnsupportedError
-	if _, err := fold.Fence(bounded(t), plain, "a"); !errors.As(err, &not) {
+	if _, err := fold.Fence(testkit.Context(t), plain, "a"); !errors.As(err, &not) {
 		t.Errorf("%v", err)
 	}
-	if _, err := presenting(plain, "a").Put(bounded(t), route("t", "a", "1")); !errors.As(err, &not) {
+	if _, err := presenting(plain, "a").Put(testkit.Context(t), route("t", "a", "1")); !errors.As(err, &not) {
 		t.Errorf("%v", err)
 	}
-	if _, err := ft.NewRouteWriter(plain).Put(bounded(t), route("t", "a", "1")); err != nil {
+	if _, err := ft.NewRouteWriter(plain).Put(testkit.Context(t), route("t", "a", "1")); err != nil {
 		t.Error(err)
 	}
-	if _, err := fold.Fence(bounded(t), nil, "a"); err == nil {
+	if _, err := fold.Fence(testkit.Context(t), nil, "a"); err == nil {
 		t.Error("no bucket was fenced")
 	}
 	for _, limits := range []kvtest.Limits{{MaxAge: time.Hour}, {MaxMessages: 1000}} {
 		evicts := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits})
-		if _, err := fold.Fence(bounded(t), evicts, "a"); !errors.As(err, &not) || lastRevision(evicts) != 0 {
+		if _, err := fold.Fence(testkit.Context(t), evicts, "a"); !errors.As(err, &not) || lastRevision(evicts) != 0 {
 			t.Errorf("%+v: %v", limits, err)
 		}
 	}
@@ -199,7 +200,7 @@ func TestBatchOfMixedTokens(t *testing.T) {
 		presenting(log, tokens[0]).PutIn(b, route("t", "a", "1"))
 		presenting(log, tokens[1]).PutIn(b, route("t", "b", "1"))
 		var of *fold.BatchError
-		if err := b.Commit(bounded(t)); !errors.As(err, &of) || of.Index != 1 || lastRevision(log) != last {
+		if err := b.Commit(testkit.Context(t)); !errors.As(err, &of) || of.Index != 1 || lastRevision(log) != last {
 			t.Errorf("tokens %q: %v", tokens, err)
 		}
 	}
@@ -232,7 +233,7 @@ func TestFenceStaleReads(t *testing.T) {
 		var all []kv.FenceRecord
 		for _, token := range tokens {
 			fenced(t, b, token)
-			rec, err := b.FenceRecord(bounded(t))
+			rec, err := b.FenceRecord(testkit.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -241,7 +242,7 @@ func TestFenceStaleReads(t *testing.T) {
 		return b, all
 	}
 	write := func(b fold.Bucket, token string) error {
-		_, err := presenting(b, token).Put(bounded(t), route("t", "a", "1"))
+		_, err := presenting(b, token).Put(testkit.Context(t), route("t", "a", "1"))
 		return err
 	}
 	t.Run("another token was installed", func(t *testing.T) {
@@ -276,7 +277,7 @@ func TestFenceStaleReads(t *testing.T) {
 		b, recs := history("a", "b")
 		b.old = []kv.FenceRecord{recs[0]}
 		fenced(t, b, "a")
-		if rec, err := b.FenceRecord(bounded(t)); err != nil || rec.Token != "a" || rec.Revision <= recs[1].Revision {
+		if rec, err := b.FenceRecord(testkit.Context(t)); err != nil || rec.Token != "a" || rec.Revision <= recs[1].Revision {
 			t.Errorf("%+v, %v", rec, err)
 		}
 	})
@@ -284,14 +285,14 @@ func TestFenceStaleReads(t *testing.T) {
 		b, _ := history("a")
 		w := presenting(b, "a")
 		for _, token := range []string{"", "b", "a"} {
-			if _, err := w.Put(bounded(t), route("t", "a", "1")); token == "" && err != nil {
+			if _, err := w.Put(testkit.Context(t), route("t", "a", "1")); token == "" && err != nil {
 				t.Fatal(err)
 			}
 			fenced(t, b, token)
 		}
 		reads := b.reads
 		for range 3 { // one of them detects it for all
-			if _, err := w.Put(bounded(t), route("t", "a", "1")); err != nil {
+			if _, err := w.Put(testkit.Context(t), route("t", "a", "1")); err != nil {
 				t.Error(err)
 			}
 		}
@@ -306,27 +307,27 @@ func TestFenceLostAnswers(t *testing.T) {
 	log := newLog()
 	lose := func() { log.Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true}) }
 	lose()
-	if _, err := fold.Fence(bounded(t), log, "a"); !errors.Is(err, fold.ErrOutcomeUnknown) {
+	if _, err := fold.Fence(testkit.Context(t), log, "a"); !errors.Is(err, fold.ErrOutcomeUnknown) {
 		t.Fatalf("%v", err)
 	}
-	at, err := log.FenceRecord(bounded(t))
+	at, err := log.FenceRecord(testkit.Context(t))
 	if err != nil || at.Token != "a" {
 		t.Fatalf("%+v, %v", at, err)
 	}
 	lose()
-	if _, err := fold.Fence(bounded(t), log, "a"); err == nil || errors.Is(err, fold.ErrOutcomeUnknown) {
+	if _, err := fold.Fence(testkit.Context(t), log, "a"); err == nil || errors.Is(err, fold.ErrOutcomeUnknown) {
 		t.Errorf("a Fence that changes nothing, without a proof: %v", err)
 	}
 	fenced(t, log, "a")
-	if now, err := log.FenceRecord(bounded(t)); err != nil || now != at {
+	if now, err := log.FenceRecord(testkit.Context(t)); err != nil || now != at {
 		t.Errorf("%+v after %+v, %v", now, at, err)
 	}
 	lose()
-	if _, err := presenting(log, "a").Put(bounded(t), route("t", "a", "1")); !errors.Is(err, fold.ErrOutcomeUnknown) {
+	if _, err := presenting(log, "a").Put(testkit.Context(t), route("t", "a", "1")); !errors.Is(err, fold.ErrOutcomeUnknown) {
 		t.Errorf("%v", err)
 	}
 	lose()
-	if _, err := presenting(log, "b").Put(bounded(t), route("t", "a", "2")); err == nil || errors.Is(err, fold.ErrOutcomeUnknown) || errors.Is(err, fold.ErrFencedOut) {
+	if _, err := presenting(log, "b").Put(testkit.Context(t), route("t", "a", "2")); err == nil || errors.Is(err, fold.ErrOutcomeUnknown) || errors.Is(err, fold.ErrFencedOut) {
 		t.Errorf("a refusal without a proof: %v", err)
 	}
 }
@@ -340,19 +341,19 @@ func TestFenceRecordLost(t *testing.T) {
 		log := newLog()
 		fenced(t, log, "")
 		w, token := ft.NewRouteWriter(log), presenting(log, "a")
-		if _, err := w.Put(bounded(t), route("t", "a", "1")); err != nil {
+		if _, err := w.Put(testkit.Context(t), route("t", "a", "1")); err != nil {
 			t.Fatal(err)
 		}
 		harm(log)
 		before := values(log)
 		for who, w := range map[string]ft.RouteWriter{"wrote before": w, "is new": ft.NewRouteWriter(log), "has a token": token} {
-			_, err := w.Put(bounded(t), route("t", "a", "2"))
+			_, err := w.Put(testkit.Context(t), route("t", "a", "2"))
 			if err == nil || errors.Is(err, fold.ErrFencedOut) || !slices.Equal(before, values(log)) {
 				t.Errorf("%s: a writer that %s: %v", name, who, err)
 			}
 		}
 		fenced(t, log, "a")
-		if _, err := token.Put(bounded(t), route("t", "a", "3")); err != nil {
+		if _, err := token.Put(testkit.Context(t), route("t", "a", "3")); err != nil {
 			t.Errorf("%s: after a Fence: %v", name, err)
 		}
 	}
@@ -404,7 +405,7 @@ func TestFoldPassesFencesOver(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{})
 		w := presenting(l.bucket, "a")
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		fenced(t, l.bucket, "a")
 		var o startOptions
 		o.fold.Repair.AuditEvery = -1 // a routine audit becomes pending at a random time

@@ -138,7 +138,7 @@ func (c *fencers) write(client int, b fold.Bucket, w ft.RouteWriter, token strin
 func (c *fencers) await(n int) {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for ctx := bounded(c.t); ctx.Err() == nil; <-tick.C {
+	for ctx := testkit.Context(c.t); ctx.Err() == nil; <-tick.C {
 		c.mu.Lock()
 		done := len(c.history)
 		c.mu.Unlock()
@@ -244,7 +244,7 @@ func TestFenceHistoryCatches(t *testing.T) {
 	}
 	lags := &lagging{Log: newLog()}
 	fenced(t, lags, "b")
-	old, err := lags.FenceRecord(bounded(t))
+	old, err := lags.FenceRecord(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}

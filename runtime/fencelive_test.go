@@ -66,7 +66,7 @@ type logged struct {
 // scan reads the whole log, in order.
 func (r *fenceRig) scan(t *testing.T) (all []logged) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	s, err := r.js.Stream(ctx, "KV_test")
 	if err != nil {
 		t.Fatal(err)

@@ -64,7 +64,7 @@ func TestReadsBeforeTheServerIsReached(t *testing.T) {
 		if !errors.Is(err, kvtest.ErrInjected) {
 			t.Fatal(err)
 		}
-	case <-bounded(t).Done():
+	case <-testkit.Context(t).Done():
 		t.Fatal("the outage was not reported")
 	}
 	setRoute(t, log, route("t", "d", "n2"))
@@ -83,7 +83,7 @@ func TestLostWatchResumes(t *testing.T) {
 		}
 	}
 	tb.caughtUp(t, log)
-	if n := len(collect(t, tb.routes.List(bounded(t), ft.RouteAll()))); n != 50 {
+	if n := len(collect(t, tb.routes.List(testkit.Context(t), ft.RouteAll()))); n != 50 {
 		t.Fatalf("%d routes, want 50", n)
 	}
 }
@@ -100,7 +100,7 @@ func TestReads(t *testing.T) {
 		set(t, log, "settingsx", &foldtestv1.Settings{Motd: "no table"})
 		tb := start(t, log, openStore(t, b, t.TempDir()), startOptions{})
 		tb.hydrated(t)
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 
 		names := func(rows []ft.RouteRow) string {
 			var out []string
@@ -203,7 +203,7 @@ func TestSnapshotIsOneMoment(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		before, err := snap.Digest(bounded(t))
+		before, err := snap.Digest(testkit.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -211,13 +211,13 @@ func TestSnapshotIsOneMoment(t *testing.T) {
 		setRoute(t, log, route("t", "b", "2"))
 		tb.caughtUp(t, log)
 		old := tb.routes.At(snap)
-		if rows := collect(t, old.List(bounded(t), ft.RouteAll())); len(rows) != 1 || rows[0].Value.NodeId != "1" {
+		if rows := collect(t, old.List(testkit.Context(t), ft.RouteAll())); len(rows) != 1 || rows[0].Value.NodeId != "1" {
 			t.Fatalf("snapshot shows %v", rows)
 		}
-		if n, err := old.Count(bounded(t), ft.RouteAll()); err != nil || n != 1 {
+		if n, err := old.Count(testkit.Context(t), ft.RouteAll()); err != nil || n != 1 {
 			t.Fatalf("snapshot counts %d, %v", n, err)
 		}
-		if again, err := snap.Digest(bounded(t)); err != nil || again != before || snap.Cursor() != kv.CursorAt(1) {
+		if again, err := snap.Digest(testkit.Context(t)); err != nil || again != before || snap.Cursor() != kv.CursorAt(1) {
 			t.Fatalf("digest %v, was %v; cursor %v; %v", again, before, snap.Cursor(), err)
 		}
 		if err := snap.Close(); err != nil {
@@ -249,7 +249,7 @@ func TestRefusesForeignStores(t *testing.T) {
 		t.Fatal(err)
 	}
 	var se *fold.ScopeError
-	if _, err := b.Start(bounded(t)); !errors.As(err, &se) || se.Stored != ">" || se.Want != "route." {
+	if _, err := b.Start(testkit.Context(t)); !errors.As(err, &se) || se.Stored != ">" || se.Want != "route." {
 		t.Fatalf("store of another scope: %v", err)
 	}
 }
@@ -277,10 +277,10 @@ func TestRegisterRefuses(t *testing.T) {
 	if _, err := ft.RegisterSettings(b); err == nil || !strings.Contains(err.Error(), "registered already") {
 		t.Errorf("table twice: %v", err)
 	}
-	if _, err := fold.NewBuilder(newLog(), s, fold.Options{Batch: fold.BatchOptions{Max: -1}}).Start(bounded(t)); err == nil || !strings.Contains(err.Error(), "Max is -1") {
+	if _, err := fold.NewBuilder(newLog(), s, fold.Options{Batch: fold.BatchOptions{Max: -1}}).Start(testkit.Context(t)); err == nil || !strings.Contains(err.Error(), "Max is -1") {
 		t.Errorf("bad options: %v", err)
 	}
-	if _, err := fold.NewBuilder(nil, nil, fold.Options{}).Start(bounded(t)); err == nil {
+	if _, err := fold.NewBuilder(nil, nil, fold.Options{}).Start(testkit.Context(t)); err == nil {
 		t.Error("no bucket and no store were accepted")
 	}
 }
@@ -347,7 +347,7 @@ func TestReadsBeforeStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	if _, _, err := routes.Get(ctx, routeKey("t", "a")); !errors.Is(err, fold.ErrNotStarted) {
 		t.Errorf("Get: %v", err)
 	}

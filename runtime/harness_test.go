@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -25,12 +26,6 @@ import (
 const waitBound = 2 * time.Minute
 
 var quiet = slog.New(slog.DiscardHandler)
-
-func bounded(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), waitBound)
-	t.Cleanup(cancel)
-	return ctx
-}
 
 func newLog() *kvtest.Log { return newHistoryLog(1) }
 
@@ -118,14 +113,14 @@ func tryStart(t testing.TB, bucket fold.Bucket, s store.Store, o startOptions) (
 		return nil, err
 	}
 	var err error
-	tb.f, err = b.Start(bounded(t))
+	tb.f, err = b.Start(testkit.Context(t))
 	return &tb, err
 }
 
 // caughtUp waits until the fold has all that the log holds.
 func (tb *tables) caughtUp(t testing.TB, log *kvtest.Log) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	info, err := log.Info(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -137,7 +132,7 @@ func (tb *tables) caughtUp(t testing.TB, log *kvtest.Log) {
 
 func (tb *tables) hydrated(t testing.TB) {
 	t.Helper()
-	if err := tb.f.WaitHydrated(bounded(t)); err != nil {
+	if err := tb.f.WaitHydrated(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -172,7 +167,7 @@ func setRoute(t testing.TB, log *kvtest.Log, m *foldtestv1.Route) uint64 {
 
 func get[K fold.Key, V proto.Message](t testing.TB, table *fold.Table[K, V], k K) (fold.Row[K, V], bool) {
 	t.Helper()
-	row, ok, err := table.GetRow(bounded(t), k)
+	row, ok, err := table.GetRow(testkit.Context(t), k)
 	if err != nil {
 		t.Fatal(err)
 	}

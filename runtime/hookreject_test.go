@@ -175,13 +175,13 @@ func TestHookRejectionHalts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, err := b.Start(bounded(t))
+	f, err := b.Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
 	var halt *fold.HaltError
-	if err := f.WaitHydrated(bounded(t)); !errors.As(err, &halt) || halt.Rejection.Code != fold.Hook || !f.Cursor().IsNone() {
+	if err := f.WaitHydrated(testkit.Context(t)); !errors.As(err, &halt) || halt.Rejection.Code != fold.Hook || !f.Cursor().IsNone() {
 		t.Errorf("at %v: %v", f.Cursor(), err)
 	}
 }
@@ -220,7 +220,7 @@ func TestHookRejectionSurvivesARefold(t *testing.T) {
 	tb := start(t, log, openStore(t, backends[0], dir), o)
 	tb.caughtUp(t, log)
 	tb.close(t)
-	f, err := fold.NewBuilder(log, openStore(t, backends[0], dir), fold.Options{Logger: quiet}).Start(bounded(t))
+	f, err := fold.NewBuilder(log, openStore(t, backends[0], dir), fold.Options{Logger: quiet}).Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}

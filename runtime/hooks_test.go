@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -188,7 +189,7 @@ func TestHookThatNeverWorksStopsTheFold(t *testing.T) {
 		}
 		wantRoute(t, tb, "t", "kept", "0")
 		wantRoute(t, tb, "t", "a", "")
-		if err := tb.f.WaitApplied(bounded(t), fold.Seq(2)); !errors.Is(err, fold.ErrStopped) || !errors.Is(err, errHook) {
+		if err := tb.f.WaitApplied(testkit.Context(t), fold.Seq(2)); !errors.Is(err, fold.ErrStopped) || !errors.Is(err, errHook) {
 			t.Errorf("waiting for what never comes: %v", err)
 		}
 		tb.close(t)
@@ -231,7 +232,7 @@ func TestStoreFailureLeavesNoGap(t *testing.T) {
 			}
 			last = a.Cursor.Revision()
 		}
-		if rows := collect(t, tb.routes.List(bounded(t), ft.RouteAll())); len(rows) != 5 || last != 5 {
+		if rows := collect(t, tb.routes.List(testkit.Context(t), ft.RouteAll())); len(rows) != 5 || last != 5 {
 			t.Errorf("%d rows, last applied %d", len(rows), last)
 		}
 		tb.close(t)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -17,7 +18,7 @@ func TestIndexesEndToEnd(t *testing.T) {
 		srv, dir := natstest.New(t), t.TempDir()
 		bucket := openBucket(t, connect(t, srv.URL(), natskv.ConnectOptions{}), natskv.BucketConfig{})
 		w := ix.NewHostWriter(bucket)
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		host := func(i, node int) *indexedv1.Host {
 			return &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: fmt.Sprint(node), Cert: []byte(fmt.Sprint("cert", i))}
 		}

@@ -35,7 +35,7 @@ func fill(log *kvtest.Log, n int) {
 
 func (tb *indexed) caughtUp(t testing.TB, log *kvtest.Log) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	info, err := log.Info(ctx)
 	if err == nil {
 		err = tb.f.WaitApplied(ctx, fold.Seq(info.Last))
@@ -47,7 +47,7 @@ func (tb *indexed) caughtUp(t testing.TB, log *kvtest.Log) {
 
 func (tb *indexed) mustCheck(t testing.TB) {
 	t.Helper()
-	if err := tb.check(bounded(t)); err != nil {
+	if err := tb.check(testkit.Context(t)); err != nil {
 		t.Error(err)
 	}
 }
@@ -64,7 +64,7 @@ func indexKeys(t testing.TB, g store.Getter) []string {
 // verified runs both verifiers on the tables, checks that they agree, and returns the result.
 func verified(t testing.TB, g store.Getter) *fold.IndexReport {
 	t.Helper()
-	r, err := fold.VerifyIndexesOf(bounded(t), g, indexedMessages...)
+	r, err := fold.VerifyIndexesOf(testkit.Context(t), g, indexedMessages...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,11 +92,11 @@ func TestIndexesFollowTheirDefinitions(t *testing.T) {
 			if err := register(builder); err != nil {
 				t.Fatal(err)
 			}
-			f, err := builder.Start(bounded(t))
+			f, err := builder.Start(testkit.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
-			r, err := f.VerifyIndexes(bounded(t))
+			r, err := f.VerifyIndexes(testkit.Context(t))
 			keys := indexKeys(t, s)
 			if err := errors.Join(err, r.Err(), f.Close()); err != nil {
 				t.Fatal(err)
@@ -193,7 +193,7 @@ func TestRebuildAfterACrashAnywhere(t *testing.T) {
 				}
 			}
 			ops = append(ops, store.Op{Key: []byte("ihost\x00OLD\x00" + fmt.Sprint(steps))})
-			if err := s.Store.Apply(bounded(t), &store.Batch{Ops: ops}, s.Cursor()); err != nil {
+			if err := s.Store.Apply(testkit.Context(t), &store.Batch{Ops: ops}, s.Cursor()); err != nil {
 				t.Fatal(err)
 			}
 			s.n, s.apply = 0, func(n int, batch *store.Batch, _ kv.Cursor) error {
@@ -205,7 +205,7 @@ func TestRebuildAfterACrashAnywhere(t *testing.T) {
 				}
 				return nil
 			}
-			err := fold.BuildIndexes(bounded(t), builderOf(t, log, s), 7, nil)
+			err := fold.BuildIndexes(testkit.Context(t), builderOf(t, log, s), 7, nil)
 			if err != nil && !errors.Is(err, failed) {
 				t.Fatal(err)
 			}
@@ -271,7 +271,7 @@ func TestRebuildEndsWithItsContext(t *testing.T) {
 	tb := mustStartIndexed(t, log, s, fold.Options{})
 	tb.caughtUp(t, log)
 	snap := &snapshotStore{Store: s}
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	cancel()
 	if err := fold.BuildIndexes(ctx, builderOf(t, log, snap), 7, nil); !errors.Is(err, context.Canceled) {
 		t.Errorf("%v", err)
@@ -294,13 +294,13 @@ func TestNewStoreIsMarkedAtOnce(t *testing.T) {
 		s := &faultStore{Store: openStore(t, b, t.TempDir())}
 		defer func() { _ = s.Close() }()
 		told := 0
-		if err := fold.BuildIndexes(bounded(t), builderOf(t, newLog(), s), 0, func(fold.RebuildProgress) { told++ }); err != nil {
+		if err := fold.BuildIndexes(testkit.Context(t), builderOf(t, newLog(), s), 0, func(fold.RebuildProgress) { told++ }); err != nil {
 			t.Fatal(err)
 		}
 		if err := verified(t, s).Err(); err != nil || s.n != 1 || told != 0 {
 			t.Errorf("%v; %d commits, %d reports", err, s.n, told)
 		}
-		if err := fold.BuildIndexes(bounded(t), builderOf(t, newLog(), s), 0, nil); err != nil || s.n != 1 {
+		if err := fold.BuildIndexes(testkit.Context(t), builderOf(t, newLog(), s), 0, nil); err != nil || s.n != 1 {
 			t.Errorf("again: %v, %d commits", err, s.n)
 		}
 	})
@@ -345,12 +345,12 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 				before.Value, _ = store.Meta(s, strings.TrimPrefix(string(c.op.Key), string(store.MetaKey(""))))
 			}
 			apply := func(op store.Op) {
-				if err := s.Apply(bounded(t), &store.Batch{Ops: []store.Op{op}}, s.Cursor()); err != nil {
+				if err := s.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{op}}, s.Cursor()); err != nil {
 					t.Fatal(err)
 				}
 			}
 			apply(c.op)
-			r, err := tb.f.VerifyIndexes(bounded(t))
+			r, err := tb.f.VerifyIndexes(testkit.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -368,7 +368,7 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 				}
 			}
 			// Without types only what needs none is seen.
-			blind, unmarked, err := fold.CheckIndexes(bounded(t), s)
+			blind, unmarked, err := fold.CheckIndexes(testkit.Context(t), s)
 			wantBlind := uint64(0)
 			if strings.HasPrefix(c.name, "an entry of no row") || strings.HasSuffix(c.name, "shape") || strings.HasSuffix(c.name, "short") {
 				wantBlind = 1
@@ -381,12 +381,12 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 		tb.mustCheck(t)
 
 		// A read reports the damage that it finds.
-		if err := s.Apply(bounded(t), &store.Batch{Ops: []store.Op{{Key: append(bytes.Clone(byNode), 'x')}}}, s.Cursor()); err != nil {
+		if err := s.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{{Key: append(bytes.Clone(byNode), 'x')}}}, s.Cursor()); err != nil {
 			t.Fatal(err)
 		}
 		var broken *fold.IndexError
 		seen := 0
-		for row, err := range tb.hosts.ListByNode(bounded(t), "n1") {
+		for row, err := range tb.hosts.ListByNode(testkit.Context(t), "n1") {
 			if err == nil {
 				seen++
 				continue

@@ -31,7 +31,7 @@ func TestLongIndexedValues(t *testing.T) {
 		setTagged(1, "a", others...)
 		tb.caughtUp(t, log)
 		tb.mustCheck(t)
-		if n, err := tb.tagged.CountByTag(bounded(t), long, long); n != 1 || err != nil {
+		if n, err := tb.tagged.CountByTag(testkit.Context(t), long, long); n != 1 || err != nil {
 			t.Errorf("%d rows with the long tag: %v", n, err)
 		}
 		if err := tb.f.Close(); err != nil {

@@ -3,6 +3,7 @@ package fold_test
 import (
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -15,7 +16,7 @@ func TestPanicInAReadersLoop(t *testing.T) {
 		setHost(t, log, &indexedv1.Host{Region: "r", Name: "a", NodeId: "n1"})
 		tb := mustStartIndexed(t, log, openStore(t, b, t.TempDir()), fold.Options{})
 		tb.caughtUp(t, log)
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		for name, read := range map[string]func(){
 			"index": func() {
 				for range tb.hosts.ListByNode(ctx, "n1") {

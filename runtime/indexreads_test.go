@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -29,12 +30,12 @@ func TestIndexReads(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := (ix.HostTable{Table: early}).GetByCert(bounded(t), nil); !errors.Is(err, fold.ErrNotStarted) {
+		if _, _, err := (ix.HostTable{Table: early}).GetByCert(testkit.Context(t), nil); !errors.Is(err, fold.ErrNotStarted) {
 			t.Errorf("before Start: %v", err)
 		}
 		tb := mustStartIndexed(t, log, s, fold.Options{})
 		tb.caughtUp(t, log)
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		if _, err := fold.CountIndex(ctx, tb.hosts.Table, "by_nothing", fold.NewIndexKey(nil, nil)); err == nil || !strings.Contains(err.Error(), `"by_nothing"`) {
 			t.Errorf("no such index: %v", err)
 		}
@@ -108,13 +109,13 @@ func TestIndexesGoWithTheStore(t *testing.T) {
 		tb := mustStartIndexed(t, log, s, fold.Options{})
 		tb.caughtUp(t, log)
 		out := filepath.Join(dir, "artifact")
-		m, err := tb.f.Export(bounded(t), out)
+		m, err := tb.f.Export(testkit.Context(t), out)
 		if err != nil {
 			t.Fatal(err)
 		}
 		take := artifact.Options{Kinds: []store.Kind{s.Kind()}, Bucket: "test", Scope: &m.Scope, Log: m.Log.CreatedUnixNano}
 		for _, dir := range []string{filepath.Join(dir, "copy"), filepath.Join(dir, "other")} {
-			if _, err := artifact.Import(bounded(t), out, dir, take); err != nil {
+			if _, err := artifact.Import(testkit.Context(t), out, dir, take); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -142,7 +143,7 @@ func TestIndexesGoWithTheStore(t *testing.T) {
 			l[0].Fields = slices.Concat(l[0].Fields, l[2].Fields)
 			return l
 		}))
-		if err := errors.Join(err, fold.BuildIndexes(bounded(t), builder, 0, func(p fold.RebuildProgress) { told++ })); err != nil || told != 1 {
+		if err := errors.Join(err, fold.BuildIndexes(testkit.Context(t), builder, 0, func(p fold.RebuildProgress) { told++ })); err != nil || told != 1 {
 			t.Errorf("%v, %d", err, told)
 		}
 	})
@@ -224,7 +225,7 @@ func TestNewKeysAreNotRead(t *testing.T) {
 // reads see.
 func TestIndexesOfOtherCodecs(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
-		log, s, ctx := newLog(), openStore(t, b, t.TempDir()), bounded(t)
+		log, s, ctx := newLog(), openStore(t, b, t.TempDir()), testkit.Context(t)
 		builder := fold.NewBuilder(log, s, fold.Options{Logger: quiet})
 		docs, err := ix.RegisterDoc(builder)
 		if err != nil {

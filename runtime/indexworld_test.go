@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -55,7 +56,7 @@ func startIndexed(ctx context.Context, bucket fold.Bucket, s fold.Store, o fold.
 
 func mustStartIndexed(t testing.TB, bucket fold.Bucket, s fold.Store, o fold.Options) *indexed {
 	t.Helper()
-	tb, err := startIndexed(bounded(t), bucket, s, o)
+	tb, err := startIndexed(testkit.Context(t), bucket, s, o)
 	if err != nil {
 		_ = s.Close()
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -75,7 +76,7 @@ func (n *undoNode) set(routes ...string) (last fold.Seq) {
 func (n *undoNode) rows() string {
 	n.t.Helper()
 	var all []string
-	for _, row := range collect(n.t, n.routes.List(bounded(n.t), ft.RouteAll())) {
+	for _, row := range collect(n.t, n.routes.List(testkit.Context(n.t), ft.RouteAll())) {
 		all = append(all, row.Key.Domain+"="+row.Value.NodeId)
 	}
 	return strings.Join(all, " ")
@@ -84,7 +85,7 @@ func (n *undoNode) rows() string {
 func (n *undoNode) changes() string {
 	n.t.Helper()
 	var all []string
-	for _, c := range collect(n.t, n.routes.Log(bounded(n.t), ft.RouteAll(), time.Time{})) {
+	for _, c := range collect(n.t, n.routes.Log(testkit.Context(n.t), ft.RouteAll(), time.Time{})) {
 		all = append(all, fmt.Sprintf("%v:%s:%s>%s", c.Op, c.Key.Domain, c.Old.GetNodeId(), c.New.GetNodeId()))
 	}
 	return strings.Join(all, " ")
@@ -93,7 +94,7 @@ func (n *undoNode) changes() string {
 // revert reverts all routes, and checks the rows that the node reads at once. Only lost rows may cause an error.
 func (n *undoNode) revert(o fold.RevertOptions, want string) fold.Reverted[ft.RouteKey] {
 	n.t.Helper()
-	r, err := n.routes.Revert(bounded(n.t), ft.RouteAll(), o)
+	r, err := n.routes.Revert(testkit.Context(n.t), ft.RouteAll(), o)
 	var wantErr error
 	if len(r.Lost) > 0 {
 		wantErr = fold.ErrRevertIncomplete
@@ -107,7 +108,7 @@ func (n *undoNode) revert(o fold.RevertOptions, want string) fold.Reverted[ft.Ro
 func (n *undoNode) refuses(o fold.RevertOptions, why string) {
 	n.t.Helper()
 	before := n.log.Bounds().Last
-	_, err := n.routes.Revert(bounded(n.t), ft.RouteAll(), o)
+	_, err := n.routes.Revert(testkit.Context(n.t), ft.RouteAll(), o)
 	if !errors.Is(err, fold.ErrNotCovered) || !strings.Contains(err.Error(), why) || n.log.Bounds().Last != before {
 		n.t.Fatalf("revert with %+v: error %v after %d writes; want a refusal with %q", o, err, n.log.Bounds().Last-before, why)
 	}
@@ -173,7 +174,7 @@ func TestRevertLosesNoWrite(t *testing.T) {
 			good := n.set("a=1")
 			n.set(c.bad)
 			n.log.Inject(kvtest.Fault{At: at, Do: func(*kvtest.Log) { n.write(c.later) }})
-			r, err := n.routes.Revert(bounded(t), ft.RouteAll(), toRevision(good))
+			r, err := n.routes.Revert(testkit.Context(t), ft.RouteAll(), toRevision(good))
 			n.applied()
 			if !errors.Is(err, fold.ErrRevertIncomplete) || len(r.Later) != 1 || r.Last != 0 || n.rows() != c.want {
 				t.Errorf("%+v %s: %+v, error %v, rows %q", c, name, r, err, n.rows())
@@ -186,10 +187,10 @@ func TestRevertObeysTheFence(t *testing.T) {
 	n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
 	good := n.set("a=1")
 	n.set("a=2")
-	if _, err := fold.Fence(bounded(t), n.log, "owner"); err != nil {
+	if _, err := fold.Fence(testkit.Context(t), n.log, "owner"); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := n.routes.Revert(bounded(t), ft.RouteAll(), toRevision(good)); !errors.Is(err, fold.ErrFencedOut) || r.Restored != nil {
+	if r, err := n.routes.Revert(testkit.Context(t), ft.RouteAll(), toRevision(good)); !errors.Is(err, fold.ErrFencedOut) || r.Restored != nil {
 		t.Fatalf("without the token: %+v, %v", r, err)
 	}
 	n.revert(fold.RevertOptions{ToRevision: good, FencingToken: "owner"}, "a=1")
@@ -288,7 +289,7 @@ func TestAddedTableLeavesTheJournal(t *testing.T) {
 	n := newUndoNode(t, backends[0], kvtest.Limits{})
 	b := fold.NewBuilder(n.log, openStore(t, n.backend, n.dir), fold.Options{Journal: dayOfJournal, Logger: quiet})
 	_, err := ft.RegisterRoute(b)
-	f, startErr := b.Start(bounded(t))
+	f, startErr := b.Start(testkit.Context(t))
 	if err := errors.Join(err, startErr); err != nil {
 		t.Fatal(err)
 	}
@@ -297,7 +298,7 @@ func TestAddedTableLeavesTheJournal(t *testing.T) {
 	good := n.set("a=1")
 	n.set("a=2")
 	n.close(t)
-	if _, err := n.start().settings.Revert(bounded(t), ft.SettingsAll(), toRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
+	if _, err := n.start().settings.Revert(testkit.Context(t), ft.SettingsAll(), toRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
 		t.Errorf("the new table: %v", err)
 	}
 	n.revert(toRevision(good), "a=1")
@@ -347,7 +348,7 @@ func TestRevertOfRejectedValues(t *testing.T) {
 	n.set("b=2", "c=2")
 	r := n.revert(toRevision(good), "a=1 b=1 c=2")
 	wantText(t, "result", []any{r.Restored, r.Lost}, "[[route.t.a route.t.b] [route.t.c]]")
-	if _, err := n.dropped.Revert(bounded(t), ft.DroppedAll(), toRevision(good)); err != nil {
+	if _, err := n.dropped.Revert(testkit.Context(t), ft.DroppedAll(), toRevision(good)); err != nil {
 		t.Fatal(err)
 	}
 	row, _ := get(t, n.dropped.Table, ft.DroppedKey{ID: 1})
@@ -379,7 +380,7 @@ func TestRevertKeepsContentTypeAndTTL(t *testing.T) {
 		n.set("a=2")
 		time.Sleep(10 * time.Minute)
 
-		r, err := n.sessions.Revert(bounded(t), ft.SessionAll(), toRevision(good))
+		r, err := n.sessions.Revert(testkit.Context(t), ft.SessionAll(), toRevision(good))
 		ids := func(keys []ft.SessionKey) (all []int64) {
 			for _, k := range keys {
 				all = append(all, k.ID)
@@ -430,7 +431,7 @@ func TestSecretsStayOutOfTheJournal(t *testing.T) {
 		}
 		wantText(t, "changes after the erasure", n.changes(), want)
 		wantText(t, "lost", n.revert(toRevision(good), "a=3 b=kept").Lost, "[route.t.a]")
-		if _, err := n.docs.Revert(bounded(t), ft.DocAll(), toRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
+		if _, err := n.docs.Revert(testkit.Context(t), ft.DocAll(), toRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
 			t.Errorf("a table with no_journal: %v", err)
 		}
 	})

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -56,7 +57,7 @@ func TestJournalAfterARestore(t *testing.T) {
 		n.set("a=2")
 		n.close(t)
 		peer.set("a=peer", "a=3", "b=", "c=3")
-		if _, err := peer.f.Export(bounded(t), filepath.Join(artifacts, "x")); err != nil {
+		if _, err := peer.f.Export(testkit.Context(t), filepath.Join(artifacts, "x")); err != nil {
 			t.Fatal(err)
 		}
 		n.log.EvictTo(n.log.Set("anchor", ""))
@@ -83,7 +84,7 @@ func TestRevertOfAnIndexedTable(t *testing.T) {
 		put("b", "good")
 		s := openStore(t, b, t.TempDir())
 		tb := mustStartIndexed(t, log, s, fold.Options{Journal: dayOfJournal})
-		if err := tb.f.WaitHydrated(bounded(t)); err != nil {
+		if err := tb.f.WaitHydrated(testkit.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 		put("c", "good")
@@ -94,7 +95,7 @@ func TestRevertOfAnIndexedTable(t *testing.T) {
 		put("c", "bad")
 		put("d", "bad")
 		tb.caughtUp(t, log)
-		r, err := tb.hosts.Revert(bounded(t), ix.HostAll(), toRevision(good))
+		r, err := tb.hosts.Revert(testkit.Context(t), ix.HostAll(), toRevision(good))
 		wantText(t, "restored, deleted, error", []any{r.Restored, r.Deleted, err}, "[[host.eu.a host.eu.b host.eu.c] [host.eu.d] <nil>]")
 		wantText(t, "index entries", indexKeys(t, s), fmt.Sprint(want))
 		tb.mustCheck(t)

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -25,7 +26,7 @@ func (n *undoNode) purgeStream() {
 // revertPart reverts all routes, and expects some to be left for a reason.
 func (n *undoNode) revertPart(o fold.RevertOptions, why string) fold.Reverted[ft.RouteKey] {
 	n.t.Helper()
-	r, err := n.routes.Revert(bounded(n.t), ft.RouteAll(), o)
+	r, err := n.routes.Revert(testkit.Context(n.t), ft.RouteAll(), o)
 	if !errors.Is(err, fold.ErrRevertIncomplete) || !strings.Contains(err.Error(), why) || fold.Hint(err) == "" {
 		n.t.Fatalf("revert with %+v: error %v; want an incomplete one with %q", o, err, why)
 	}
@@ -158,7 +159,7 @@ func TestRevertAfterAPurgeOfRowsThatDrop(t *testing.T) {
 						time.Sleep(time.Minute + time.Millisecond)
 						n.purgeStream()
 						time.Sleep(wait)
-						_, err = n.sessions.Revert(bounded(t), ft.SessionAll(), fold.RevertOptions{ToRevision: good, Purged: onlyPurged})
+						_, err = n.sessions.Revert(testkit.Context(t), ft.SessionAll(), fold.RevertOptions{ToRevision: good, Purged: onlyPurged})
 						e, getErr := n.log.Get(t.Context(), written.Key)
 						if err != nil || getErr != nil || !bytes.Equal(e.Value, written.Value) || e.TTL.Round(time.Minute) != max(c.want-wait, 0) {
 							t.Errorf("the revert returns %v, and the bucket has %+v, %v", err, e, getErr)
@@ -199,7 +200,7 @@ func TestArtifactLeavesNoPurgedValueInTheJournal(t *testing.T) {
 			n.start().set("a=secret", "b=1")
 			n.close(e.T)
 			_, err := e.log.Delete(e.Context(), "route.t.a", kv.DeleteOptions{Purge: true})
-			e.check(err)
+			testkit.Must(e, err)
 			e.pass(2 * time.Minute)
 			n.write("c=1")
 			if byAudit {

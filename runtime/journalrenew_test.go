@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -16,7 +17,7 @@ func TestRevertSparesAnEvictedRowThatIsRenewed(t *testing.T) {
 	n.set("b=2")
 	n.log.AgeOut("route.t.b", false)
 	n.log.Inject(kvtest.Fault{At: kvtest.PointWrite, Do: func(*kvtest.Log) { n.write("b=2") }})
-	r, err := n.routes.Revert(bounded(t), ft.RouteAll(), toRevision(good))
+	r, err := n.routes.Revert(testkit.Context(t), ft.RouteAll(), toRevision(good))
 	n.applied()
 	if !errors.Is(err, fold.ErrRevertIncomplete) || len(r.Later) != 1 || n.rows() != "b=2 z=1" {
 		t.Errorf("%+v, error %v, rows %q", r, err, n.rows())

@@ -203,7 +203,7 @@ func bothJudge(t *testing.T, j judged, r *rand.Rand) {
 			log.Set(key, value)
 		}
 	}
-	info, err := log.Info(bounded(t))
+	info, err := log.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -214,14 +214,14 @@ func bothJudge(t *testing.T, j judged, r *rand.Rand) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		f, err := b.Start(bounded(t))
+		f, err := b.Start(testkit.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := f.WaitApplied(bounded(t), fold.Seq(info.Last)); err != nil {
+		if err := f.WaitApplied(testkit.Context(t), fold.Seq(info.Last)); err != nil {
 			t.Fatal(err)
 		}
-		if seen[i], err = read(bounded(t)); err != nil {
+		if seen[i], err = read(testkit.Context(t)); err != nil {
 			t.Errorf("resident %v: %v", i == 1, err)
 		}
 		if err := f.Close(); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
@@ -24,7 +25,7 @@ func lease(note string) *judgev1.Leases {
 // A row that has some of its key in the key only goes through its writer, the bucket and a fold.
 func TestKeyedWriter(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
-		ctx, log := bounded(t), newLog()
+		ctx, log := testkit.Context(t), newLog()
 		w := jd.NewLeasesWriter(log)
 		k := leaseKey("eu.1")
 		rev, err := w.CreateAt(ctx, k, lease("a"))
@@ -99,7 +100,7 @@ func TestKeyedWriter(t *testing.T) {
 
 // The key fields of the value must agree with the given key.
 func TestKeyedWriterRefuses(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := jd.NewLeasesWriter(log)
 	k := leaseKey("eu")
 	for _, c := range []struct {
@@ -136,7 +137,7 @@ func TestKeyedWriterRefuses(t *testing.T) {
 
 // A table bound by FILL clears the key fields when it writes, and a fold restores them.
 func TestKeyedWriterFills(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	k := jd.FilledLeasesKey{Region: "\xFF", Tenant: "t"}
 	v := &judgev1.FilledLeases{Tenant: "t", Note: "n"}
 	if _, err := jd.NewFilledLeasesWriter(log).PutAt(ctx, k, v); err != nil {
@@ -166,13 +167,13 @@ func TestKeyTextAllocations(t *testing.T) {
 }
 
 func TestDeleteRevCanBeWaitedFor(t *testing.T) {
-	log, ctx := newLog(), bounded(t)
+	log, ctx := newLog(), testkit.Context(t)
 	log.Set("text.a", "x")
 	log.Set("rawone", "x")
 	texts, one := startCodec(t, log, cd.RawTextDesc, fold.Options{}), startCodec(t, log, cd.RawOneDesc, fold.Options{})
 	k := cd.RawTextKey{Name: "a"}
-	keyed := must[cd.RawTextRev](t)(cd.NewRawTextWriter(log).DeleteRev(ctx, k))
-	plain := must[cd.RawOneRev](t)(cd.NewRawOneWriter(log).DeleteRev(ctx, cd.RawOneKey{}, fold.Purge()))
+	keyed := testkit.Value(cd.NewRawTextWriter(log).DeleteRev(ctx, k))
+	plain := testkit.Value(cd.NewRawOneWriter(log).DeleteRev(ctx, cd.RawOneKey{}, fold.Purge()))
 	if err := errors.Join(texts.f.WaitApplied(ctx, keyed), one.f.WaitApplied(ctx, plain)); err != nil || keyed.Key() != k || keyed.Seq() != 3 || plain.Seq() != 4 {
 		t.Fatalf("revisions %v and %v: %v", keyed, plain, err)
 	}

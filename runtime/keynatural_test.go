@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	nt "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
@@ -15,7 +16,7 @@ import (
 )
 
 func TestNaturalKeysReadAsWritten(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	hosts := []string{"-", "/2E", "a", "a.b", "a-b", "a/b", "my_app", "www.xyz-1.com", "z="} // in the order of their tokens
 	for _, host := range hosts {
 		if _, err := nt.NewSiteWriter(log).Put(ctx, &naturalv1.Site{Tenant: "my_app", Host: host}); err != nil {
@@ -67,7 +68,7 @@ func TestNaturalKeysRefuseWithTheReason(t *testing.T) {
 		{"a", "a.", "host", "end with a dot"},
 		{"a", "a..b", "host", "two dots"},
 	} {
-		_, err := w.Put(bounded(t), &naturalv1.Site{Tenant: c.tenant, Host: c.host})
+		_, err := w.Put(testkit.Context(t), &naturalv1.Site{Tenant: c.tenant, Host: c.host})
 		if rej, ok := errors.AsType[*fold.Rejection](err); !ok || rej.Code != fold.KeySegment || rej.Field != c.field || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%v: %v", c, err)
 		}

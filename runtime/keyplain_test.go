@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
@@ -49,14 +50,14 @@ func TestWrittenKeysAreNotTakenForPlain(t *testing.T) {
 	} {
 		w, batch, row := ft.NewSessionWriter(log), fold.NewBatch(log), &foldtestv1.Session{Region: region}
 		w.PutIn(batch, &foldtestv1.Session{Region: region, Id: 1})
-		if _, err := w.Put(bounded(t), row); err != nil {
+		if _, err := w.Put(testkit.Context(t), row); err != nil {
 			t.Fatal(err)
 		}
-		if err := batch.Commit(bounded(t)); err != nil {
+		if err := batch.Commit(testkit.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 		for id := range int64(2) {
-			e, err := log.Entry(bounded(t), ft.SessionKey{Region: region, ID: id}.String())
+			e, err := log.Entry(testkit.Context(t), ft.SessionKey{Region: region, ID: id}.String())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -388,7 +388,7 @@ func (c *clerks) cut(t *testing.T, l *live, cuts, acts int) {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	for n := 1; n <= cuts; {
 		select {
 		case <-ctx.Done():

@@ -208,7 +208,7 @@ func TestLiveBurstTripsTheGuard(t *testing.T) {
 		l.put(t, "gone", "1")
 
 		r := newReports()
-		slow, err := natskv.Bind(bounded(t), l.js, "test", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 16, MaxBytes: 128 << 10}})
+		slow, err := natskv.Bind(testkit.Context(t), l.js, "test", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 16, MaxBytes: 128 << 10}})
 		if err != nil {
 			t.Fatal(err)
 		}

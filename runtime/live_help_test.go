@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
@@ -51,7 +52,7 @@ func (l *live) reconnect(t *testing.T) {
 
 func (l *live) stream(t *testing.T) jetstream.Stream {
 	t.Helper()
-	s, err := l.js.Stream(bounded(t), "KV_test")
+	s, err := l.js.Stream(testkit.Context(t), "KV_test")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +61,7 @@ func (l *live) stream(t *testing.T) jetstream.Stream {
 
 func (l *live) info(t *testing.T) kv.LogInfo {
 	t.Helper()
-	info, err := l.bucket.Info(bounded(t))
+	info, err := l.bucket.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +73,7 @@ func (l *live) edit(t *testing.T, change func(*jetstream.StreamConfig)) {
 	t.Helper()
 	cfg := l.stream(t).CachedInfo().Config
 	change(&cfg)
-	if _, err := l.js.UpdateStream(bounded(t), cfg); err != nil {
+	if _, err := l.js.UpdateStream(testkit.Context(t), cfg); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -80,7 +81,7 @@ func (l *live) edit(t *testing.T, change func(*jetstream.StreamConfig)) {
 // put writes a route of tenant t.
 func (l *live) put(t *testing.T, domain, node string) uint64 {
 	t.Helper()
-	rev, err := ft.NewRouteWriter(l.bucket).Put(bounded(t), route("t", domain, node))
+	rev, err := ft.NewRouteWriter(l.bucket).Put(testkit.Context(t), route("t", domain, node))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +90,7 @@ func (l *live) put(t *testing.T, domain, node string) uint64 {
 
 func (l *live) del(t *testing.T, domain string) uint64 {
 	t.Helper()
-	v, err := l.bucket.Delete(bounded(t), routeKey("t", domain).String(), kv.DeleteOptions{})
+	v, err := l.bucket.Delete(testkit.Context(t), routeKey("t", domain).String(), kv.DeleteOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +100,7 @@ func (l *live) del(t *testing.T, domain string) uint64 {
 // putRaw writes any key.
 func (l *live) putRaw(t *testing.T, key, value string) uint64 {
 	t.Helper()
-	v, err := l.bucket.Put(bounded(t), key, []byte(value), kv.PutOptions{})
+	v, err := l.bucket.Put(testkit.Context(t), key, []byte(value), kv.PutOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,11 +110,11 @@ func (l *live) putRaw(t *testing.T, key, value string) uint64 {
 // purgeMarkers removes every delete marker, however young, with the client's own call.
 func (l *live) purgeMarkers(t *testing.T) {
 	t.Helper()
-	bucket, err := l.js.KeyValue(bounded(t), "test")
+	bucket, err := l.js.KeyValue(testkit.Context(t), "test")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := bucket.PurgeDeletes(bounded(t), jetstream.DeleteMarkersOlderThan(-1)); err != nil {
+	if err := bucket.PurgeDeletes(testkit.Context(t), jetstream.DeleteMarkersOlderThan(-1)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -123,7 +124,7 @@ func (l *live) until(t *testing.T, what string, ok func(kv.LogInfo) bool) kv.Log
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	for {
 		info := l.info(t)
 		if ok(info) {
@@ -182,7 +183,7 @@ func (l *live) export(t *testing.T, tb *tables, name string) string {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tb.f.Export(bounded(t), dir); err != nil {
+	if _, err := tb.f.Export(testkit.Context(t), dir); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -191,7 +192,7 @@ func (l *live) export(t *testing.T, tb *tables, name string) string {
 // wantExport checks that the node's next export opens at the log's end, under the log's own identity.
 func (l *live) wantExport(t *testing.T, tb *tables) {
 	t.Helper()
-	m, err := artifact.Verify(bounded(t), l.export(t, tb, "next"), artifact.Options{Kinds: storeKinds()})
+	m, err := artifact.Verify(testkit.Context(t), l.export(t, tb, "next"), artifact.Options{Kinds: storeKinds()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -208,7 +209,7 @@ func digestOf(t *testing.T, tb *tables) fold.Digest {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d, err := snap.Digest(bounded(t))
+	d, err := snap.Digest(testkit.Context(t))
 	if err := errors.Join(err, snap.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -296,7 +297,7 @@ func (l *live) burst(t *testing.T, from, n int, node string) uint64 {
 		return ack.Sequence
 	case err := <-last.Err():
 		t.Fatal(err)
-	case <-bounded(t).Done():
+	case <-testkit.Context(t).Done():
 		t.Fatal("no acknowledgement")
 	}
 	return 0
@@ -331,7 +332,7 @@ func awaitPendingAudit(t *testing.T, tb *tables, want string) fold.Status {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	for {
 		st := tb.f.Status()
 		if st.Owed == want {

@@ -99,7 +99,7 @@ func TestLiveBucketRecreated(t *testing.T) {
 			eachBackend(t, func(t *testing.T, b backend) {
 				l := newLive(t, b, natskv.BucketConfig{})
 				was := l.fillOld(t, old)
-				if err := l.js.DeleteKeyValue(bounded(t), "test"); err != nil {
+				if err := l.js.DeleteKeyValue(testkit.Context(t), "test"); err != nil {
 					t.Fatal(err)
 				}
 				l.bucket = openBucket(t, l.js, l.cfg)
@@ -129,7 +129,7 @@ func TestLiveBucketRecreatedUnderALiveNode(t *testing.T) {
 		tb := l.node(t, "node", startOptions{})
 		tb.hydrated(t)
 		was := digestOf(t, tb)
-		if err := l.js.DeleteKeyValue(bounded(t), "test"); err != nil {
+		if err := l.js.DeleteKeyValue(testkit.Context(t), "test"); err != nil {
 			t.Fatal(err)
 		}
 		l.bucket = openBucket(t, l.js, l.cfg)
@@ -154,7 +154,7 @@ func TestLiveStreamRestoredFromASnapshot(t *testing.T) {
 				}
 				saved := l.backup(t)
 				was := l.fillOld(t, 12)
-				if err := l.js.DeleteKeyValue(bounded(t), "test"); err != nil {
+				if err := l.js.DeleteKeyValue(testkit.Context(t), "test"); err != nil {
 					t.Fatal(err)
 				}
 				saved.restore(t, l.js.Conn())
@@ -195,7 +195,7 @@ func (a *apiAnswer) ok(t *testing.T, data []byte) {
 
 func (l *live) backup(t *testing.T) *streamBackup {
 	t.Helper()
-	ctx, nc := bounded(t), l.js.Conn()
+	ctx, nc := testkit.Context(t), l.js.Conn()
 	inbox := nc.NewInbox()
 	sub, err := nc.SubscribeSync(inbox)
 	if err != nil {
@@ -230,7 +230,7 @@ func (l *live) backup(t *testing.T) *streamBackup {
 
 func (b *streamBackup) restore(t *testing.T, nc *nats.Conn) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	request := func(subject string, data []byte) []byte {
 		t.Helper()
 		msg, err := nc.RequestWithContext(ctx, subject, data)
@@ -363,7 +363,7 @@ func repaired(t *testing.T, tb *tables, plan string) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	for {
 		if r := tb.f.Status().Repair; r != nil && r.Plan == plan {
 			return

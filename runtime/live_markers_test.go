@@ -74,7 +74,7 @@ func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
 		l := newLive(t, b, natskv.BucketConfig{})
 		l.put(t, "long-lived", "1")
 		l.put(t, "zombie", "1")
-		narrow, err := natskv.Bind(bounded(t), l.js, "test", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 4}})
+		narrow, err := natskv.Bind(testkit.Context(t), l.js, "test", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 4}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -134,10 +134,10 @@ func TestLiveLimitMarkerTTLAgeOutKeepsTheKey(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{MarkerTTL: time.Hour})
 		l.put(t, "long-lived", "1")
-		if _, err := ft.NewRouteWriter(l.bucket, fold.WithTTL(time.Second)).Put(bounded(t), route("t", "aged", "1")); err != nil {
+		if _, err := ft.NewRouteWriter(l.bucket, fold.WithTTL(time.Second)).Put(testkit.Context(t), route("t", "aged", "1")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := ft.NewSessionWriter(l.bucket, fold.WithTTL(time.Second)).Put(bounded(t), &foldtestv1.Session{Region: "eu", Id: 7, User: "u"}); err != nil {
+		if _, err := ft.NewSessionWriter(l.bucket, fold.WithTTL(time.Second)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: 7, User: "u"}); err != nil {
 			t.Fatal(err)
 		}
 		l.put(t, "gone", "1")

@@ -33,7 +33,7 @@ func TestPurgeOfAppliedRows(t *testing.T) {
 			l.visit(t, "stopped", o)
 			running := l.node(t, "running", o)
 			running.hydrated(t)
-			if err := l.stream(t).Purge(bounded(t), options...); err != nil {
+			if err := l.stream(t).Purge(testkit.Context(t), options...); err != nil {
 				t.Fatal(err)
 			}
 			l.burst(t, 0, 5, "n2") // the key count does not fall
@@ -54,7 +54,7 @@ func TestPurgeOfAnEvictingBucketIsReported(t *testing.T) {
 	tb := l.node(t, "node", startOptions{fold: fold.Options{Repair: fold.RepairOptions{AuditEvery: time.Millisecond}}})
 	l.caughtUp(t, tb)
 	awaitPendingAudit(t, tb, "")
-	if err := l.stream(t).Purge(bounded(t)); err != nil {
+	if err := l.stream(t).Purge(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	l.until(t, "the fold is unproven", func(kv.LogInfo) bool {
@@ -74,7 +74,7 @@ func TestAgedOutBehindAFenceRecord(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := newLive(t, backends[0], natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.WhereSupported})
-			if _, err := l.bucket.InstallFence(bounded(t), ""); err != nil {
+			if _, err := l.bucket.InstallFence(testkit.Context(t), ""); err != nil {
 				t.Fatal(err)
 			}
 			fence := l.info(t).Messages
@@ -108,7 +108,7 @@ func TestOldRevisionsAreNotApplied(t *testing.T) {
 	script := kvtest.NewScript(info,
 		kvtest.Opening{Info: info, Turns: deliver(3, 5), End: kv.ErrWatchLost},
 		kvtest.Opening{Info: info, Turns: slices.Concat(deliver(3, 4), deliver(5, 7, 6, 8))})
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	defer cancel()
 	var got []uint64
 	_, err := fold.WatchApplied(ctx, fold.WatchConfig{Watcher: script, Logger: quiet},

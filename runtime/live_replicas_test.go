@@ -54,7 +54,7 @@ func TestThreeReplicas(t *testing.T) {
 			t.Logf("longest lag: %v", writeThrough(t, healthy, folds, func() { fault(t, c, leader) }))
 
 			folds = append(folds, start(t, healthy, openStore(t, backends[0], t.TempDir()), startOptions{}))
-			last, err := ft.NewRouteWriter(healthy).Put(bounded(t), route("t", "last", "n"))
+			last, err := ft.NewRouteWriter(healthy).Put(testkit.Context(t), route("t", "last", "n"))
 			if err != nil {
 				t.Fatal(err)
 			}

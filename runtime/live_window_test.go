@@ -32,7 +32,7 @@ func TestLiveSilentClamp(t *testing.T) {
 		if info := l.info(t); cursor.Revision() != 1 || info.First != 4 {
 			t.Fatalf("cursor %v, log %+v", cursor, info)
 		}
-		c, err := l.stream(t).CreateOrUpdateConsumer(bounded(t), jetstream.ConsumerConfig{
+		c, err := l.stream(t).CreateOrUpdateConsumer(testkit.Context(t), jetstream.ConsumerConfig{
 			DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: 2, AckPolicy: jetstream.AckNonePolicy,
 		})
 		if err != nil {
@@ -147,7 +147,7 @@ func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 			t.Fatal(err)
 		}
 		w := ft.NewRouteWriter(l.bucket)
-		if _, err := w.Put(bounded(t), route("mine", "quiet", "1")); err != nil {
+		if _, err := w.Put(testkit.Context(t), route("mine", "quiet", "1")); err != nil {
 			t.Fatal(err)
 		}
 		follow := func(events fold.Events) *tables {
@@ -158,7 +158,7 @@ func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 			if tb.routes, err = ft.RegisterRoute(builder); err != nil {
 				t.Fatal(err)
 			}
-			if tb.f, err = builder.Start(bounded(t)); err != nil {
+			if tb.f, err = builder.Start(testkit.Context(t)); err != nil {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { _ = tb.f.Close() })
@@ -184,7 +184,7 @@ func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 		events.WatchOpened = func(after fold.Cursor, _ uint64) { opened <- after.Revision() }
 		tb = follow(events)
 		tb.hydrated(t)
-		rev, err := w.Put(bounded(t), route("mine", "new", "1"))
+		rev, err := w.Put(testkit.Context(t), route("mine", "new", "1"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -213,7 +213,7 @@ func TestLivePrefixesOverlapAndSplitTokens(t *testing.T) {
 		follow := func() (*tables, store.Store) {
 			t.Helper()
 			s := l.store(t, "node")
-			f, err := fold.NewBuilder(l.bucket, s, fold.Options{Scope: scope, Logger: quiet}).Start(bounded(t))
+			f, err := fold.NewBuilder(l.bucket, s, fold.Options{Scope: scope, Logger: quiet}).Start(testkit.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -238,11 +238,11 @@ func TestLivePrefixesOverlapAndSplitTokens(t *testing.T) {
 			planted.Updates = append(planted.Updates, kv.Update{Key: key, Value: []byte("planted"), Op: kv.OpPut, Version: kv.Revision(1)})
 			want[key] = "planted"
 		}
-		if err := errors.Join(s.Apply(bounded(t), &planted, s.Cursor()), s.Close()); err != nil {
+		if err := errors.Join(s.Apply(testkit.Context(t), &planted, s.Cursor()), s.Close()); err != nil {
 			t.Fatal(err)
 		}
 		for _, key := range stale {
-			if _, err := l.bucket.Delete(bounded(t), key, kv.DeleteOptions{}); err != nil {
+			if _, err := l.bucket.Delete(testkit.Context(t), key, kv.DeleteOptions{}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -35,12 +36,12 @@ func loadCost(t *testing.T, rows int, o fold.BatchOptions) (allocated, kept int)
 		return m
 	}
 	before := measure()
-	f, err := b.Start(bounded(t))
+	f, err := b.Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	if err := f.WaitApplied(bounded(t), fold.Seq(rows)); err != nil || f.Status().Rejections != 0 {
+	if err := f.WaitApplied(testkit.Context(t), fold.Seq(rows)); err != nil || f.Status().Rejections != 0 {
 		t.Fatal(err, f.Status().Rejections)
 	}
 	after := measure()

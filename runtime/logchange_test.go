@@ -104,7 +104,7 @@ func TestInterestRetentionRemovesNoRows(t *testing.T) {
 	l.edit(t, func(c *jetstream.StreamConfig) { c.Retention = jetstream.InterestPolicy })
 	l.put(t, "b", "n1")
 	last := l.put(t, "a", "n2")
-	if err := l.stream(t).Purge(bounded(t), jetstream.WithPurgeSequence(last)); err != nil { // a closed watch's consumer may linger
+	if err := l.stream(t).Purge(testkit.Context(t), jetstream.WithPurgeSequence(last)); err != nil { // a closed watch's consumer may linger
 		t.Fatal(err)
 	}
 	wantRefused(t, l.node(t, "node", startOptions{}), "no restore source", kv.ErrCursorExpired, was)

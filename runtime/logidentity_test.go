@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -52,7 +53,7 @@ func TestAnotherLogIsRefused(t *testing.T) {
 				}
 				select {
 				case <-tb.f.Done():
-				case <-bounded(t).Done():
+				case <-testkit.Context(t).Done():
 					t.Fatal("the fold is still running")
 				}
 				var changed *fold.LogChangedError
@@ -88,7 +89,7 @@ func TestLogRecord(t *testing.T) {
 	created, n := binary.Varint(b)
 	count, m := binary.Uvarint(b[n:])
 	b = b[n+m:]
-	info, err := log.Info(bounded(t))
+	info, err := log.Info(testkit.Context(t))
 	if err != nil || created != info.Created.UnixNano() || count < 2 || count > 4 {
 		t.Fatalf("created %d, %d samples (%v)", created, count, err)
 	}
@@ -111,7 +112,7 @@ func TestDamagedLogRecordStopsTheFold(t *testing.T) {
 	for _, bad := range []string{"", "\x02", "\x01", "\x01\x02\x05\x01", "\x01\x02\x00x", "\x01\x02\xff\xff\x03"} {
 		dir, log := t.TempDir(), newLog()
 		s := openStore(t, backends[0], dir)
-		if err := s.Apply(bounded(t), &store.Batch{Ops: []store.Op{{Key: store.MetaKey("log"), Value: []byte(bad)}}}, kv.Cursor{}); err != nil {
+		if err := s.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{{Key: store.MetaKey("log"), Value: []byte(bad)}}}, kv.Cursor{}); err != nil {
 			t.Fatal(err)
 		}
 		tb, err := tryStart(t, log, s, startOptions{})

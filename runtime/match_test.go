@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	mf "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
@@ -33,7 +34,7 @@ func startMatched(t testing.TB, log *kvtest.Log, s store.Store) matched {
 	b := fold.NewBuilder(log, s, fold.Options{Logger: quiet})
 	rules, err1 := mf.RegisterRule(b, fold.Resident())
 	sites, err2 := mf.RegisterSite(b, fold.Resident())
-	f, err3 := b.Start(bounded(t))
+	f, err3 := b.Start(testkit.Context(t))
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +139,7 @@ func wantMatches(t *testing.T, what string, want []uint32, stored mf.RuleRows, a
 }
 
 func (m matched) compareWithScan(t *testing.T, r *rand.Rand, rules map[uint32]*matchedv1.Rule) {
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	for range 25 {
 		tenant, host := joined(r, r.IntN(2), "", "t"), someHost(r)
 		requested := "/" + joined(r, r.IntN(5), "/", "a", "a", "ab", "a.b", "", ".", "..", "a\x00")
@@ -182,7 +183,7 @@ func TestLongestMatchEqualsAScan(t *testing.T) {
 								rules[id] = rule
 							}
 							setRule(t, log, rule)
-						} else if err := mf.NewRuleWriter(log).Delete(bounded(t), mf.RuleKey{ID: id}); err != nil {
+						} else if err := mf.NewRuleWriter(log).Delete(testkit.Context(t), mf.RuleKey{ID: id}); err != nil {
 							t.Fatal(err)
 						} else {
 							delete(rules, id)
@@ -195,7 +196,7 @@ func TestLongestMatchEqualsAScan(t *testing.T) {
 					m.caughtUp(t, log)
 					m.compareWithScan(t, r, rules)
 				}
-				if report, err := m.f.VerifyIndexes(bounded(t)); err != nil || report.Err() != nil {
+				if report, err := m.f.VerifyIndexes(testkit.Context(t)); err != nil || report.Err() != nil {
 					t.Fatal(err, report.Err())
 				}
 			})
@@ -204,7 +205,7 @@ func TestLongestMatchEqualsAScan(t *testing.T) {
 }
 
 func TestMatchOnASnapshotAndAfterAFoldWithoutTheIndex(t *testing.T) {
-	ctx, log, dir := bounded(t), newLog(), t.TempDir()
+	ctx, log, dir := testkit.Context(t), newLog(), t.TempDir()
 	origins := func(sites mf.SiteTable, opts ...fold.ReadOption) (all string) {
 		for _, row := range collect(t, sites.MatchByHost(ctx, "a.example.com", opts...)) {
 			all += row.Value.Origin
@@ -246,7 +247,7 @@ func TestMatchOnASnapshotAndAfterAFoldWithoutTheIndex(t *testing.T) {
 }
 
 func TestWriterRefusesAnInvalidPattern(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	rules, sites := mf.NewRuleWriter(log), mf.NewSiteWriter(log)
 	errOf := func(_ fold.Revision, err error) error { return err }
 	for field, err := range map[string]error{
@@ -325,7 +326,7 @@ func TestPeekSeesWholeBatchesAcrossTables(t *testing.T) {
 	b := fold.NewBuilder(log, openStore(t, backends[0], t.TempDir()), fold.Options{Logger: quiet})
 	rules, err1 := mf.RegisterRule(b, fold.Resident())
 	routes, err2 := ft.RegisterRoute(b, fold.Resident())
-	f, err3 := b.Start(bounded(t))
+	f, err3 := b.Start(testkit.Context(t))
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}
@@ -355,7 +356,7 @@ func TestPeekSeesWholeBatchesAcrossTables(t *testing.T) {
 		batch := fold.NewBatch(log)
 		mf.NewRuleWriter(log).PutIn(batch, &matchedv1.Rule{Id: 1, Tenant: strings.Repeat("t", n), Hosts: hosts})
 		ft.NewRouteWriter(log).PutIn(batch, route("in", "0", fmt.Sprint(n)))
-		if err := batch.Commit(bounded(t)); err != nil {
+		if err := batch.Commit(testkit.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 		tb.caughtUp(t, log)

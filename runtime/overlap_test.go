@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	foldtestv2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2"
@@ -136,7 +137,7 @@ func TestStoreOfAnotherSchema(t *testing.T) {
 		if old == now {
 			t.Fatalf("record %s", now)
 		}
-		if err := s.Apply(bounded(t), &store.Batch{Ops: []store.Op{{Key: key, Value: []byte(old)}}}, s.Cursor()); err != nil {
+		if err := s.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{{Key: key, Value: []byte(old)}}}, s.Cursor()); err != nil {
 			t.Fatal(err)
 		}
 		_, err := tryStart(t, log, s, startOptions{})
@@ -169,17 +170,17 @@ func TestTablesOfOneShortName(t *testing.T) {
 		b := fold.NewBuilder(log, openStore(t, backends[0], dir), fold.Options{Logger: quiet})
 		one, err1 := ft.RegisterRoute(b)
 		two, err2 := ft2.RegisterRoute(b)
-		f, err3 := b.Start(bounded(t))
+		f, err3 := b.Start(testkit.Context(t))
 		if err := errors.Join(err1, err2, err3); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
 			rev := set(t, log, "nobody", &foldtestv1.Settings{})
-			if err := f.WaitApplied(bounded(t), fold.Seq(rev)); err != nil {
+			if err := f.WaitApplied(testkit.Context(t), fold.Seq(rev)); err != nil {
 				t.Fatal(err)
 			}
-			n1, err1 := one.Count(bounded(t), ft.RouteAll())
-			n2, err2 := two.Count(bounded(t), ft2.RouteAll())
+			n1, err1 := one.Count(testkit.Context(t), ft.RouteAll())
+			n2, err2 := two.Count(testkit.Context(t), ft2.RouteAll())
 			if err := errors.Join(err1, err2); err != nil || n1 != 1 || n2 != 3 {
 				t.Errorf("run %d: %d and %d rows, want 1 and 3: %v", life, n1, n2, err)
 			}

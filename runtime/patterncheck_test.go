@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	mf "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -27,7 +28,7 @@ func itemWith(t testing.TB, options string) *itemSchema {
 // putTexts writes items as another client would. It takes pairs of an ID and a text.
 func putTexts(t testing.TB, log *kvtest.Log, pairs ...string) {
 	for pair := range slices.Chunk(pairs, 2) {
-		if _, err := log.Put(bounded(t), "item."+pair[0], []byte(itemProto(pair[0], 0, pair[1], 0)), kv.PutOptions{}); err != nil {
+		if _, err := log.Put(testkit.Context(t), "item."+pair[0], []byte(itemProto(pair[0], 0, pair[1], 0)), kv.PutOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -44,7 +45,7 @@ func (l *foldRun) wantServed(rows, rejected string) {
 	if gotRows != rows || gotRejected != rejected {
 		l.t.Errorf("%v serves %q and rejects %q; want %q and %q", l.of, gotRows, gotRejected, rows, rejected)
 	}
-	if report, err := l.f.VerifyIndexes(bounded(l.t)); err != nil || report.Err() != nil {
+	if report, err := l.f.VerifyIndexes(testkit.Context(l.t)); err != nil || report.Err() != nil {
 		l.t.Error(err, report.Err())
 	}
 }
@@ -96,7 +97,7 @@ func uncheckedStore(t *testing.T, b backend, log *kvtest.Log, s *itemSchema) str
 	run.end()
 	st := openStore(t, b, dir)
 	record := store.Op{Key: store.MetaKey(store.MetaSchema + "item.v1.Item"), Value: []byte(s.table.Record())}
-	if err := errors.Join(st.Apply(bounded(t), &store.Batch{Ops: []store.Op{record}}, st.Cursor()), st.Close()); err != nil {
+	if err := errors.Join(st.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{record}}, st.Cursor()), st.Close()); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -126,7 +127,7 @@ func TestUpgradeChecksStoredPatternsOnce(t *testing.T) {
 			run.wantServed("abcde", "ae")
 			run.sameAsFresh(b)
 			for _, path := range []string{"/b*", "/c%20", "/d"} {
-				if rows := collect(t, fold.MatchIndex(bounded(t), run.table, "by_path", fold.IndexKey{}, fold.MatchKey{Path: path})); len(rows) != 1 {
+				if rows := collect(t, fold.MatchIndex(testkit.Context(t), run.table, "by_path", fold.IndexKey{}, fold.MatchKey{Path: path})); len(rows) != 1 {
 					t.Errorf("%d rows match %s", len(rows), path)
 				}
 			}
@@ -148,7 +149,7 @@ func TestStoredPatternsDoNotHalt(t *testing.T) {
 }
 
 func TestRefusedPatternsCanBeMendedAndDeleted(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	rules := mf.NewRuleWriter(log)
 	for path, advice := range map[string]string{"/a/*": `write "/api"`, "/a*": `write "/api"`, "=/x%2Fy": `write "/a b"`} {
 		rule := &matchedv1.Rule{Path: path}
@@ -188,7 +189,7 @@ func TestAnUnsetPatternRejectsNoRow(t *testing.T) {
 			run := begin(t, backends[0], dir, log, s, runOptions{})
 			run.wantServed("a", "")
 			for name, want := range map[string]int{"by_id": 1, "by_text": 0} {
-				if rows := collect(t, fold.MatchIndex(bounded(t), run.table, name, fold.IndexKey{}, fold.MatchKey{Host: "a"})); len(rows) != want {
+				if rows := collect(t, fold.MatchIndex(testkit.Context(t), run.table, name, fold.IndexKey{}, fold.MatchKey{Host: "a"})); len(rows) != want {
 					t.Errorf("%s: %d rows match in %s, want %d", kind, len(rows), name, want)
 				}
 			}
@@ -222,11 +223,11 @@ func TestAnImportRejectsInvalidPatterns(t *testing.T) {
 			putTexts(t, log, "a", "/a", "b", "/b/*")
 			run := begin(t, b, t.TempDir(), log, itemWith(t, exporter), runOptions{})
 			run.caughtUp()
-			if _, err := run.f.Export(bounded(t), out); err != nil {
+			if _, err := run.f.Export(testkit.Context(t), out); err != nil {
 				t.Fatal(err)
 			}
 			run.end()
-			if _, err := artifact.Import(bounded(t), out, into, artifact.Options{Kinds: storeKinds()}); err != nil {
+			if _, err := artifact.Import(testkit.Context(t), out, into, artifact.Options{Kinds: storeKinds()}); err != nil {
 				t.Fatal(err)
 			}
 			imported := backend{b.name, func(dir string) (store.Store, error) { return openExport(b, dir) }}

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -137,7 +138,7 @@ func TestStuckCallsAreReported(t *testing.T) {
 		warnings := &stuckWarnings{part: fold.StuckParse}
 		c := fold.WatchConfig{Watcher: log, StuckAfter: time.Second, Logger: slog.New(slog.NewTextHandler(warnings, nil))}
 		parse := func(*kv.Update) (int, bool) { time.Sleep(2 * time.Second); return 0, false }
-		if _, err := fold.WatchApplied(bounded(t), c, parse, func(context.Context, []int) error { return nil }); err != nil || warnings.n.Load() != 1 {
+		if _, err := fold.WatchApplied(testkit.Context(t), c, parse, func(context.Context, []int) error { return nil }); err != nil || warnings.n.Load() != 1 {
 			t.Errorf("%d warnings, %v", warnings.n.Load(), err)
 		}
 	})

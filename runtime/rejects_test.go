@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -31,11 +32,11 @@ func TestKeepOldServesTheLastAcceptedValue(t *testing.T) {
 			}
 			wantRoute(t, tb, "t", "b", "")
 			wantRoute(t, tb, "t", "c", "")
-			rejs := collect(t, tb.routes.Rejected(bounded(t)))
+			rejs := collect(t, tb.routes.Rejected(testkit.Context(t)))
 			if len(rejs) != 3 || rejs[0].Revision != bad || rejs[1].Revision != neverGood || rejs[2].Revision != mismatch || rejs[2].Code != fold.KeyValueMismatch || rejs[2].Field != "domain" {
 				t.Fatalf("rejected %v", rejs)
 			}
-			if rows := collect(t, tb.routes.List(bounded(t), ft.RouteAll())); len(rows) != 1 || rows[0].Stale == nil {
+			if rows := collect(t, tb.routes.List(testkit.Context(t), ft.RouteAll())); len(rows) != 1 || rows[0].Stale == nil {
 				t.Fatalf("list %v", rows)
 			}
 			if v, ok := tb.routes.Peek(routeKey("t", "a")); !ok || v.NodeId != "1" {
@@ -67,7 +68,7 @@ func TestKeepOldServesTheLastAcceptedValue(t *testing.T) {
 		if row, ok := get(t, tb.routes.Table, routeKey("t", "a")); !ok || row.Value.NodeId != "2" || row.Stale != nil {
 			t.Fatalf("after a good value: %+v %v", row, ok)
 		}
-		if rejs := collect(t, tb.routes.Rejected(bounded(t))); len(rejs) != 0 {
+		if rejs := collect(t, tb.routes.Rejected(testkit.Context(t))); len(rejs) != 0 {
 			t.Fatalf("rejected %v", rejs)
 		}
 		if st := tb.f.Status(); st.RejectedKeys != 0 {
@@ -100,7 +101,7 @@ func TestRejectionsWithinOneBatch(t *testing.T) {
 			t.Fatalf("row %+v %v", row, ok)
 		}
 		wantRoute(t, tb, "t", "b", "")
-		if rejs := collect(t, tb.routes.Rejected(bounded(t))); len(rejs) != 1 {
+		if rejs := collect(t, tb.routes.Rejected(testkit.Context(t))); len(rejs) != 1 {
 			t.Fatalf("rejected %v", rejs)
 		}
 	})
@@ -120,7 +121,7 @@ func TestDropRow(t *testing.T) {
 		if row, ok := get(t, tb.dropped.Table, ft.DroppedKey{ID: 1}); ok {
 			t.Fatalf("row %+v", row)
 		}
-		if rejs := collect(t, tb.dropped.Rejected(bounded(t))); len(rejs) != 1 || rejs[0].Code != fold.KeyValueMismatch || rejs[0].Field != "id" {
+		if rejs := collect(t, tb.dropped.Rejected(testkit.Context(t))); len(rejs) != 1 || rejs[0].Code != fold.KeyValueMismatch || rejs[0].Field != "id" {
 			t.Fatalf("rejected %v", rejs)
 		}
 		set(t, log, "dropped.a1", &foldtestv1.Dropped{Id: 1, Text: "y"})
@@ -182,13 +183,13 @@ func TestBadKeysAreRejections(t *testing.T) {
 		}
 		return strings.Join(out, ", ")
 	}
-	if got := codes(collect(t, tb.routes.Rejected(bounded(t)))); got != "route.t.d/2e KEY_NOT_CANONICAL, route.t/41.d KEY_NOT_CANONICAL" {
+	if got := codes(collect(t, tb.routes.Rejected(testkit.Context(t)))); got != "route.t.d/2e KEY_NOT_CANONICAL, route.t/41.d KEY_NOT_CANONICAL" {
 		t.Errorf("routes: %s", got)
 	}
-	if got := codes(collect(t, tb.sessions.Rejected(bounded(t)))); got != "session.eu.b42 KEY_SEGMENT, session.zFF.pa1 KEY_SEGMENT" {
+	if got := codes(collect(t, tb.sessions.Rejected(testkit.Context(t)))); got != "session.eu.b42 KEY_SEGMENT, session.zFF.pa1 KEY_SEGMENT" {
 		t.Errorf("sessions: %s", got)
 	}
-	if got := codes(collect(t, tb.docs.Rejected(bounded(t)))); got != "doc.a.zFF KEY_VALUE_MISMATCH" {
+	if got := codes(collect(t, tb.docs.Rejected(testkit.Context(t)))); got != "doc.a.zFF KEY_VALUE_MISMATCH" {
 		t.Errorf("docs: %s", got)
 	}
 	st := tb.f.Status()
@@ -203,7 +204,7 @@ func TestValueLimits(t *testing.T) {
 	log.Set(routeKey("", "").String(), "") // a message of defaults has no bytes
 	tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{})
 	tb.hydrated(t)
-	if rejs := collect(t, tb.docs.Rejected(bounded(t))); len(rejs) != 1 || rejs[0].Code != fold.ValueTooLarge {
+	if rejs := collect(t, tb.docs.Rejected(testkit.Context(t))); len(rejs) != 1 || rejs[0].Code != fold.ValueTooLarge {
 		t.Errorf("rejected %v", rejs)
 	}
 	if row, ok := get(t, tb.routes.Table, routeKey("", "")); !ok || row.Value.NodeId != "" {
@@ -239,11 +240,11 @@ func TestCount(t *testing.T) {
 		count := func(want uint64) {
 			t.Helper()
 			tb.caughtUp(t, log)
-			n, err := tb.routes.Count(bounded(t), ft.RouteAll())
+			n, err := tb.routes.Count(testkit.Context(t), ft.RouteAll())
 			if err != nil || n != want {
 				t.Fatalf("count %d (%v), want %d", n, err, want)
 			}
-			if rows := collect(t, tb.routes.List(bounded(t), ft.RouteAll(), fold.KeysOnly())); uint64(len(rows)) != want {
+			if rows := collect(t, tb.routes.List(testkit.Context(t), ft.RouteAll(), fold.KeysOnly())); uint64(len(rows)) != want {
 				t.Fatalf("%d rows listed, want %d", len(rows), want)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
@@ -60,7 +61,7 @@ func TestDigestDependsOnRevisions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d, err := snap.Digest(bounded(t))
+		d, err := snap.Digest(testkit.Context(t))
 		if err != nil {
 			t.Error(err)
 		}

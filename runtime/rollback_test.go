@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -17,7 +18,7 @@ import (
 func release(t *testing.T, dir string, log *kvtest.Log, s *itemSchema) *foldRun {
 	t.Helper()
 	l := begin(t, backends[0], dir, log, s, runOptions{journal: dayOfJournal})
-	if err := l.f.WaitHydrated(bounded(t)); err != nil {
+	if err := l.f.WaitHydrated(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	return l
@@ -60,8 +61,8 @@ func TestRollback(t *testing.T) {
 			l = release(t, dir, log, c.earlier)
 			defer l.end()
 			all := fold.PrefixOf(itemKey{}, 1)
-			wantText(t, "changes", len(collect(t, l.table.Log(bounded(t), all, time.Time{}))), "2")
-			_, err := l.table.Revert(bounded(t), all, toRevision(fold.Seq(before)))
+			wantText(t, "changes", len(collect(t, l.table.Log(testkit.Context(t), all, time.Time{}))), "2")
+			_, err := l.table.Revert(testkit.Context(t), all, toRevision(fold.Seq(before)))
 			wantText(t, "rows and error", []any{sortedRows(l.rows()), err}, "[a good@4 <nil>]")
 			l.sameAsFresh(backends[0])
 		})
@@ -122,7 +123,7 @@ func TestRollbackKeepsNoSecrets(t *testing.T) {
 
 	l := release(t, dir, log, plain)
 	defer l.end()
-	_, err := l.table.Revert(bounded(t), fold.PrefixOf(itemKey{}, 1), toRevision(fold.Seq(before)))
+	_, err := l.table.Revert(testkit.Context(t), fold.PrefixOf(itemKey{}, 1), toRevision(fold.Seq(before)))
 	if !errors.Is(err, fold.ErrNotCovered) || !strings.Contains(err.Error(), "it begins at") {
 		t.Errorf("a revert across the erasure returns %v", err)
 	}

@@ -89,7 +89,7 @@ func (r itemRelease) start(t *testing.T, codec string, b backend, dir string, lo
 		o.table = append(o.table, fold.OptionsOf(config)...)
 	}
 	l := begin(t, b, dir, log, s, o)
-	if err := l.f.WaitHydrated(bounded(t)); err != nil {
+	if err := l.f.WaitHydrated(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	return l
@@ -101,7 +101,7 @@ func (l *foldRun) answersAndEnd() map[string]string {
 	defer l.end()
 	all := l.rows()
 	for id := range releaseRows {
-		row, ok, err := l.table.Get(bounded(l.t), itemKey{id: id})
+		row, ok, err := l.table.Get(testkit.Context(l.t), itemKey{id: id})
 		all["Get "+id] = fmt.Sprint(ok, err)
 		if ok {
 			all["Get "+id] += row.get("text").String()
@@ -110,7 +110,7 @@ func (l *foldRun) answersAndEnd() map[string]string {
 	for entry := range dump(l.t, l.store, store.SpaceIndex) {
 		all[entry] = "index entry"
 	}
-	for rej, err := range l.f.Rejected(bounded(l.t)) {
+	for rej, err := range l.f.Rejected(testkit.Context(l.t)) {
 		all[fmt.Sprint(rej, err)] = "rejection"
 	}
 	all["rejected keys"] = fmt.Sprint(l.f.Status().RejectedKeys)
@@ -141,7 +141,7 @@ func writeReleaseRows(t *testing.T, log *kvtest.Log, codec string) {
 			log.Set("item.misplaced", value)
 		}
 	}
-	if _, err := log.Put(bounded(t), "item.json", []byte(itemJSON("json", 4, "json")), kv.PutOptions{ContentType: typeJSON}); err != nil {
+	if _, err := log.Put(testkit.Context(t), "item.json", []byte(itemJSON("json", 4, "json")), kv.PutOptions{ContentType: typeJSON}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -227,7 +227,7 @@ func compareReleases(t *testing.T, pair releasePair, codec string, b backend) {
 	writeReleaseRows(t, log, codec)
 
 	exporter := start(pair.before, oldHost)
-	if _, err := exporter.f.Export(bounded(t), filepath.Join(artifacts, "x")); err != nil {
+	if _, err := exporter.f.Export(testkit.Context(t), filepath.Join(artifacts, "x")); err != nil {
 		t.Fatal(err)
 	}
 	before, after := exporter.answersAndEnd(), start(pair.after, t.TempDir()).answersAndEnd()
@@ -367,7 +367,7 @@ func BenchmarkRestart(b *testing.B) {
 			start := func() {
 				starts++
 				l := begin(b, pebble, dir, log, itemOf(b, c.name, c.schemas[starts%len(c.schemas)]), runOptions{table: []fold.TableOption{c.hook}})
-				if err := l.f.WaitHydrated(bounded(b)); err != nil {
+				if err := l.f.WaitHydrated(testkit.Context(b)); err != nil {
 					b.Fatal(err)
 				}
 				l.end()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
@@ -27,7 +28,7 @@ func TestServersRepairAFold(t *testing.T) {
 				l.put(t, "kept", "1")
 				l.visit(t, "node", startOptions{})
 				l.del(t, "gone")
-				if err := l.stream(t).Purge(bounded(t), jetstream.WithPurgeSequence(l.put(t, "kept", "2"))); err != nil {
+				if err := l.stream(t).Purge(testkit.Context(t), jetstream.WithPurgeSequence(l.put(t, "kept", "2"))); err != nil {
 					t.Fatal(err)
 				}
 				r := newReports()
@@ -73,11 +74,11 @@ func TestMissingFenceRecordIsConfirmed(t *testing.T) {
 		writer ft.RouteWriter
 		want   error
 	}{{"", false, anybody, nil}, {"owner", true, owner, nil}, {"owner", true, anybody, fold.ErrFencedOut}} {
-		if _, err := fold.Fence(bounded(t), b.Bucket, step.token); err != nil {
+		if _, err := fold.Fence(testkit.Context(t), b.Bucket, step.token); err != nil {
 			t.Fatal(err)
 		}
 		b.stale = step.stale
-		if _, err := step.writer.Put(bounded(t), route("t", "a", "1")); !errors.Is(err, step.want) {
+		if _, err := step.writer.Put(testkit.Context(t), route("t", "a", "1")); !errors.Is(err, step.want) {
 			t.Errorf("step %d: %v, want %v", i, err, step.want)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2"
 	ft2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -28,7 +29,7 @@ func TestTablesThatDifferOnlyInEncoding(t *testing.T) {
 				t.Fatalf("%v: %v", starts, err)
 			}
 		}
-		ctx, dir, log := bounded(t), t.TempDir(), newLog()
+		ctx, dir, log := testkit.Context(t), t.TempDir(), newLog()
 		set(t, log, "route2.a1", &foldtestv2.Route{Id: 1})
 		log.Set("route2.meta", "\n\x01x")
 		log.Set("route2.neither", "")

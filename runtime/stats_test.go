@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -54,7 +55,7 @@ func TestTableStatusSurvivesRestart(t *testing.T) {
 	if s := tb.f.Status(); s.Tables[0].Rows != nil || s.Resumed {
 		t.Errorf("new and not counted: %+v", s)
 	}
-	if _, err := tb.routes.Count(bounded(t), ft.RouteAll()); err != nil {
+	if _, err := tb.routes.Count(testkit.Context(t), ft.RouteAll()); err != nil {
 		t.Fatal(err)
 	}
 	setRoute(t, log, route("t", "b", "1"))

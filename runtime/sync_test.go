@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
@@ -33,7 +34,7 @@ func bucketOn(t *testing.T, nc *nats.Conn, err error, cfg natskv.BucketConfig) *
 	if err != nil {
 		t.Fatal(err)
 	}
-	bucket, err := natskv.Open(bounded(t), js, "test", cfg)
+	bucket, err := natskv.Open(testkit.Context(t), js, "test", cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +55,7 @@ func (s *slowHead) Head(ctx context.Context) (kv.LogInfo, bool, error) {
 
 func TestSyncSharesOnlyLaterRoundTrips(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, log := bounded(t), &slowHead{Log: newLog()}
+		ctx, log := testkit.Context(t), &slowHead{Log: newLog()}
 		log.Inject(kvtest.Fault{At: kvtest.PointDelivery, Times: 1000, Delay: 3 * time.Second})
 		tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{})
 		tb.hydrated(t)
@@ -102,7 +103,7 @@ func TestSyncFailsOnAChangedLog(t *testing.T) {
 func TestServersSync(t *testing.T) {
 	natstest.Long(t)
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		nc, err := natstest.NewProcess(t, v, "").Connect()
 		bucket := bucketOn(t, nc, err, natskv.BucketConfig{Watch: natskv.WatchConfig{ProbeEvery: time.Hour}})
 		js, _ := jetstream.New(nc)
@@ -170,7 +171,7 @@ func (h *registerHistory) linearizable() bool {
 // its own fold goes on asking it.
 func TestSyncIsLinearizableUnderADeposedLeader(t *testing.T) {
 	natstest.Long(t)
-	ctx, cluster := bounded(t), natstest.NewCluster(t, 3)
+	ctx, cluster := testkit.Context(t), natstest.NewCluster(t, 3)
 	h := &registerHistory{began: time.Now()}
 	var buckets [3]*natskv.Bucket
 	var seen [3]atomic.Int64

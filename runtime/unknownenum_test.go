@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -20,7 +21,7 @@ func TestUnknownEnumNameIsNotOverwritten(t *testing.T) {
 	if modes := row.GetRich().GetModes(); !ok || row.Id != "a" || len(modes) != 2 || codecv1.Mode_name[int32(modes[1])] != "" {
 		t.Fatalf("read %v, %v", row, ok)
 	}
-	_, err := w.Put(bounded(t), row)
+	_, err := w.Put(testkit.Context(t), row)
 	if rej := wantRejected(t, "Put of the row", err, fold.ValueDecode); rej.Field != "rich.modes[1]" {
 		t.Errorf("the error names %q: %v", rej.Field, err)
 	}
@@ -54,7 +55,7 @@ func TestIndexFollowsEnumNames(t *testing.T) {
 	// The versions that read an unknown name as unset wrote no such line.
 	s := openStore(t, b, dir)
 	older := strings.Replace(last.table.FieldRecord(), "value (unknown-enum-names) NUMBERED: 1\n", "", 1)
-	if err := s.Apply(bounded(t), &store.Batch{Ops: []store.Op{{Key: store.MetaKey("fields.item.v1.Item"), Value: []byte(older)}}}, s.Cursor()); err != nil {
+	if err := s.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{{Key: store.MetaKey("fields.item.v1.Item"), Value: []byte(older)}}}, s.Cursor()); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Close(); err != nil {

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -13,7 +14,7 @@ import (
 
 // A table of decimal numbers lists in the text order of its keys, and refuses ranges.
 func TestUnorderedTable(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := jd.NewPlainWriter(log)
 	var last fold.Revision
 	for _, n := range []uint64{9, 10, 100} {
@@ -73,10 +74,10 @@ func TestRangeOfUnorderedKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, _, ceil := plain.Ceil(bounded(t), jd.PlainAll(), jd.PlainKey{})
-	_, _, floor := plain.Floor(bounded(t), jd.PlainAll(), jd.PlainKey{})
+	_, _, ceil := plain.Ceil(testkit.Context(t), jd.PlainAll(), jd.PlainKey{})
+	_, _, floor := plain.Floor(testkit.Context(t), jd.PlainAll(), jd.PlainKey{})
 	ranged := error(nil)
-	for _, err := range plain.Range(bounded(t), fold.Unbounded[jd.PlainKey](), fold.Unbounded[jd.PlainKey]()) {
+	for _, err := range plain.Range(testkit.Context(t), fold.Unbounded[jd.PlainKey](), fold.Unbounded[jd.PlainKey]()) {
 		ranged = err
 	}
 	for _, err := range []error{ceil, floor, ranged} {

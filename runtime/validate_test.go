@@ -9,10 +9,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	fold "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/kv"
 )
 
 // adults refuses a negative age, and panics at 13.
@@ -62,7 +62,7 @@ func (noYoungRetirees) Validate(m proto.Message) error {
 }
 
 func TestPlanCountsRowsThatTheirStatusMakesInvalid(t *testing.T) {
-	log, ctx := newLog(), bounded(t)
+	log, ctx := newLog(), testkit.Context(t)
 	set(t, log, "checked.a", &codecv1.Checked{Id: "a", Age: 30, Retired: true})
 	set(t, log, "checked.b", &codecv1.Checked{Id: "b", Age: 70, Retired: true})
 	w := cd.NewCheckedWriter(log, fold.WithValidator(noYoungRetirees{}))
@@ -73,10 +73,10 @@ func TestPlanCountsRowsThatTheirStatusMakesInvalid(t *testing.T) {
 }
 
 func TestValidateOnWrite(t *testing.T) {
-	log, v, ctx := newLog(), &adults{}, bounded(t)
+	log, v, ctx := newLog(), &adults{}, testkit.Context(t)
 	w := cd.NewCheckedWriter(log, fold.WithValidator(v))
-	rev := must[cd.CheckedRev](t)(w.Create(ctx, &codecv1.Checked{Id: "a", Age: 1}))
-	before := must[kv.LogInfo](t)(log.Info(ctx))
+	rev := testkit.Value(w.Create(ctx, &codecv1.Checked{Id: "a", Age: 1}))
+	before := testkit.Value(log.Info(ctx))
 	bad := func(age int32) *codecv1.Checked { return &codecv1.Checked{Id: "a", Age: age} }
 	writes := map[string]func(m *codecv1.Checked) error{
 		"create": func(m *codecv1.Checked) error { return second(w.Create(ctx, m)) },
@@ -101,12 +101,12 @@ func TestValidateOnWrite(t *testing.T) {
 			t.Errorf("%s of a value at which the validator panics: %v", name, err)
 		}
 	}
-	if after := must[kv.LogInfo](t)(log.Info(ctx)); after.Last != before.Last {
+	if after := testkit.Value(log.Info(ctx)); after.Last != before.Last {
 		t.Errorf("refused writes were sent: %d messages", after.Last)
 	}
 	// A value from another writer is repaired.
 	set(t, log, "checked.a", bad(-5))
-	must[cd.CheckedRev](t)(w.Mutate(ctx, cd.CheckedKey{ID: "a"}, func(m *codecv1.Checked, ok bool) (*codecv1.Checked, error) {
+	testkit.Value(w.Mutate(ctx, cd.CheckedKey{ID: "a"}, func(m *codecv1.Checked, ok bool) (*codecv1.Checked, error) {
 		if !ok || m.Age != -5 {
 			return nil, fmt.Errorf("%v %v", m, ok)
 		}
@@ -115,18 +115,18 @@ func TestValidateOnWrite(t *testing.T) {
 	}))
 
 	filled := cd.NewCheckedFilledWriter(log, fold.WithValidator(v))
-	must[cd.CheckedFilledRev](t)(filled.Put(ctx, &codecv1.CheckedFilled{Id: "a", Age: 2}))
+	testkit.Value(filled.Put(ctx, &codecv1.CheckedFilled{Id: "a", Age: 2}))
 	wantMessage(t, log, "checkedfilled.a", `{"age":2}`, typeJSON)
 
 	calls := v.calls.Load()
-	must[cd.BinaryRev](t)(cd.NewBinaryWriter(log, fold.WithValidator(v)).Put(ctx, &codecv1.Binary{Id: "a"}))
+	testkit.Value(cd.NewBinaryWriter(log, fold.WithValidator(v)).Put(ctx, &codecv1.Binary{Id: "a"}))
 	if v.calls.Load() != calls {
 		t.Error("a table that does not validate asks the validator")
 	}
 }
 
 func TestNoValidator(t *testing.T) {
-	log, ctx := newLog(), bounded(t)
+	log, ctx := newLog(), testkit.Context(t)
 	var none *adults
 	for name, w := range map[string]cd.CheckedWriter{"no option": cd.NewCheckedWriter(log), "nil": cd.NewCheckedWriter(log, fold.WithValidator(nil)), "nil pointer": cd.NewCheckedWriter(log, fold.WithValidator(none))} {
 		err := second(w.Put(ctx, &codecv1.Checked{Id: "a"}))
@@ -202,7 +202,7 @@ func TestValidateOnFold(t *testing.T) {
 			}
 			// Reads don't validate.
 			calls = v.calls.Load()
-			collect(t, f.List(bounded(t), cd.CheckedAll()))
+			collect(t, f.List(testkit.Context(t), cd.CheckedAll()))
 			if v.calls.Load() != calls {
 				t.Error("a read validates")
 			}
@@ -240,7 +240,7 @@ func TestValidateHalts(t *testing.T) {
 	set(t, log, "checkedhalt.a", &codecv1.CheckedHalt{Id: "a"})
 	f.upToDate(t)
 	last := set(t, log, "checkedhalt.a", &codecv1.CheckedHalt{Id: "a", Age: 13})
-	err := f.f.WaitApplied(bounded(t), fold.Seq(last))
+	err := f.f.WaitApplied(testkit.Context(t), fold.Seq(last))
 	var halt *fold.HaltError
 	if !errors.As(err, &halt) || halt.Rejection.Code != fold.Validation || !errors.As(err, new(*fold.PanicError)) {
 		t.Errorf("%v", err)
@@ -252,7 +252,7 @@ func TestWatchDoesNotValidateAgain(t *testing.T) {
 	log, v := newLog(), &adults{}
 	f := checkedFold(t, log, fold.Options{Validator: v})
 	f.upToDate(t)
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	events := make(chan int64, 1)
 	ready := make(chan struct{})
 	go func() {
@@ -291,10 +291,10 @@ func (v nilRejection) Validate(proto.Message) error {
 // TestNilRejection: a nil pointer in an error is no refusal, and in another error it is one without a panic.
 func TestNilRejection(t *testing.T) {
 	value := &codecv1.Checked{Id: "a", Age: 1}
-	if _, err := cd.NewCheckedWriter(newLog(), fold.WithValidator(nilRejection{})).Create(bounded(t), value); err != nil {
+	if _, err := cd.NewCheckedWriter(newLog(), fold.WithValidator(nilRejection{})).Create(testkit.Context(t), value); err != nil {
 		t.Error(err)
 	}
-	_, err := cd.NewCheckedWriter(newLog(), fold.WithValidator(nilRejection{wrap: true})).Create(bounded(t), value)
+	_, err := cd.NewCheckedWriter(newLog(), fold.WithValidator(nilRejection{wrap: true})).Create(testkit.Context(t), value)
 	var rej *fold.Rejection
 	if !errors.As(err, &rej) || rej == nil || rej.Code != fold.Validation {
 		t.Errorf("%#v", err)

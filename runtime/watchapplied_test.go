@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -393,17 +394,17 @@ func TestAppliedRefuses(t *testing.T) {
 		"ShutdownTimeout is":         {Watcher: newLog(), ShutdownTimeout: -1},
 		"Max is -1":                  {Watcher: newLog(), Batch: fold.BatchOptions{Max: -1}},
 	} {
-		if _, err := fold.WatchApplied(bounded(t), c, parse, apply); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := fold.WatchApplied(testkit.Context(t), c, parse, apply); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q: %v", want, err)
 		}
 	}
-	if _, err := fold.WatchApplied[int](bounded(t), fold.WatchConfig{Watcher: newLog()}, nil, apply); err == nil {
+	if _, err := fold.WatchApplied[int](testkit.Context(t), fold.WatchConfig{Watcher: newLog()}, nil, apply); err == nil {
 		t.Error("no parse was accepted")
 	}
-	if _, err := fold.WatchApplied(bounded(t), fold.WatchConfig{Watcher: newLog()}, parse, nil); err == nil {
+	if _, err := fold.WatchApplied(testkit.Context(t), fold.WatchConfig{Watcher: newLog()}, parse, nil); err == nil {
 		t.Error("no apply was accepted")
 	}
-	ended, cancel := context.WithCancel(bounded(t))
+	ended, cancel := context.WithCancel(testkit.Context(t))
 	cancel()
 	if cursor, err := fold.WatchApplied(ended, fold.WatchConfig{Watcher: newLog(), Logger: quiet}, parse, apply); err != nil || !cursor.IsNone() {
 		t.Errorf("a context that has ended: %v %v", cursor, err)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -103,7 +104,7 @@ func audited(t *testing.T, bucket fold.Bucket, scoped bool) (tb *tables, commits
 	}
 	b := fold.NewBuilder(bucket, openStore(t, backends[0], t.TempDir()), o)
 	routes, err1 := ft.RegisterRoute(b, hook)
-	f, err2 := b.Start(bounded(t))
+	f, err2 := b.Start(testkit.Context(t))
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +118,7 @@ func TestBatchesShowWhole(t *testing.T) {
 	for seed := range uint64(20) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				ctx, r := bounded(t), rand.New(rand.NewPCG(seed, 0))
+				ctx, r := testkit.Context(t), rand.New(rand.NewPCG(seed, 0))
 				log := kvtest.NewLog(kvtest.Options{Bucket: "test", Prefetch: r.IntN(3)})
 				tb, commits := audited(t, log, seed%2 == 1)
 				for range 200 { // slow deliveries are overtaken by overwrites
@@ -145,7 +146,7 @@ func TestBatchesShowWhole(t *testing.T) {
 // Every delivery comes after a gap, and the log is never quiet.
 func TestAWatchThatNeverCatchesUpStillCommits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, log := bounded(t), newLog()
+		ctx, log := testkit.Context(t), newLog()
 		tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{})
 		tb.hydrated(t)
 		b := bank{bucket: log, r: rand.New(rand.NewPCG(1, 0))}
@@ -168,7 +169,7 @@ func TestAWatchThatNeverCatchesUpStillCommits(t *testing.T) {
 
 // Each batch gives all rows the next number, so a later Peek never returns a lower one.
 func TestPeekSeesWholeBatches(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{routes: []fold.TableOption{fold.Resident()}})
 	const rows = 500
 	var stop atomic.Bool
@@ -198,7 +199,7 @@ func TestPeekSeesWholeBatches(t *testing.T) {
 
 func TestBatchesShowWholeOnAServer(t *testing.T) {
 	natstest.Long(t)
-	ctx, server := bounded(t), natstest.New(t)
+	ctx, server := testkit.Context(t), natstest.New(t)
 	nc, err := server.Connect()
 	bucket := bucketOn(t, nc, err, natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 3}})
 	all, _ := audited(t, bucket, false)
@@ -217,7 +218,7 @@ func TestBatchesShowWholeOnAServer(t *testing.T) {
 
 func TestBatchesShowWholeThroughAMirror(t *testing.T) {
 	natstest.Long(t)
-	ctx, server := bounded(t), natstest.New(t)
+	ctx, server := testkit.Context(t), natstest.New(t)
 	nc, err := server.Connect()
 	b := bank{bucket: bucketOn(t, nc, err, natskv.BucketConfig{}), r: rand.New(rand.NewPCG(1, 0))}
 	js, err := jetstream.New(nc)
@@ -258,7 +259,7 @@ func (o outpacing) Info(ctx context.Context) (kv.LogInfo, error) {
 // The scope is never quiet for a round trip, and each batch ends outside it. The fold must still prove that it has whole batches.
 func TestABusyScopeShowsBatchesWithoutGivingUp(t *testing.T) {
 	natstest.Long(t)
-	ctx, server := bounded(t), natstest.New(t)
+	ctx, server := testkit.Context(t), natstest.New(t)
 	nc, err := server.Connect()
 	bucket := bucketOn(t, nc, err, natskv.BucketConfig{})
 	var mu sync.Mutex

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -20,7 +21,7 @@ import (
 
 func entry(t testing.TB, log *kvtest.Log, key string) kv.Entry {
 	t.Helper()
-	e, err := log.Entry(bounded(t), key)
+	e, err := log.Entry(testkit.Context(t), key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +29,7 @@ func entry(t testing.TB, log *kvtest.Log, key string) kv.Entry {
 }
 
 func TestWriterWrites(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := ft.NewRouteWriter(log)
 	k := routeKey("t", "a")
 
@@ -72,17 +73,17 @@ func TestWriterWrites(t *testing.T) {
 func TestCreateAfterTheRowIsGone(t *testing.T) {
 	for name, gone := range map[string]func(t *testing.T, log *kvtest.Log, w ft.RouteWriter, rev ft.RouteRev){
 		"delete": func(t *testing.T, _ *kvtest.Log, w ft.RouteWriter, _ ft.RouteRev) {
-			if err := w.Delete(bounded(t), routeKey("t", "a")); err != nil {
+			if err := w.Delete(testkit.Context(t), routeKey("t", "a")); err != nil {
 				t.Fatal(err)
 			}
 		},
 		"delete at": func(t *testing.T, _ *kvtest.Log, w ft.RouteWriter, rev ft.RouteRev) {
-			if err := w.Delete(bounded(t), routeKey("t", "a"), fold.At(rev)); err != nil {
+			if err := w.Delete(testkit.Context(t), routeKey("t", "a"), fold.At(rev)); err != nil {
 				t.Fatal(err)
 			}
 		},
 		"purge": func(t *testing.T, log *kvtest.Log, w ft.RouteWriter, rev ft.RouteRev) {
-			if err := w.Delete(bounded(t), routeKey("t", "a"), fold.Purge(), fold.At(rev)); err != nil {
+			if err := w.Delete(testkit.Context(t), routeKey("t", "a"), fold.Purge(), fold.At(rev)); err != nil {
 				t.Fatal(err)
 			}
 			if e := entry(t, log, routeKey("t", "a").String()); e.Op != kv.OpPurge {
@@ -95,12 +96,12 @@ func TestCreateAfterTheRowIsGone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			log := newHistoryLog(4)
 			w := ft.NewRouteWriter(log)
-			rev, err := w.Put(bounded(t), route("t", "a", "1"))
+			rev, err := w.Put(testkit.Context(t), route("t", "a", "1"))
 			if err != nil {
 				t.Fatal(err)
 			}
 			gone(t, log, w, rev)
-			again, err := w.Create(bounded(t), route("t", "a", "2"))
+			again, err := w.Create(testkit.Context(t), route("t", "a", "2"))
 			if err != nil || again.Seq() <= rev.Seq() {
 				t.Fatalf("create: %v %v", again, err)
 			}
@@ -112,7 +113,7 @@ func TestCreateAfterTheRowIsGone(t *testing.T) {
 }
 
 func TestRevisionOfAnotherKeyIsRefusedHere(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := ft.NewRouteWriter(log)
 	rev, err := w.Put(ctx, route("t", "a", "1"))
 	if err != nil {
@@ -146,7 +147,7 @@ func second[A any](_ A, err error) error { return err }
 
 // TestWriterRefusesWhatAFoldWould: a value that no fold would accept is never sent.
 func TestWriterRefusesWhatAFoldWould(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	routes, sessions, docs, unset := ft.NewRouteWriter(log), ft.NewSessionWriter(log), ft.NewDocWriter(log), ft.NewUnsetWriter(log)
 	long := strings.Repeat("x", fold.MaxKeyBytes)
 	for _, c := range []struct {
@@ -194,7 +195,7 @@ func TestWriterRefusesWhatAFoldWould(t *testing.T) {
 }
 
 func TestFillClearsACopyAndTheFoldFillsItBack(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := ft.NewSessionWriter(log)
 	v := &foldtestv1.Session{Region: "eu", Id: -3, User: "u"}
 	before := proto.Clone(v)
@@ -231,7 +232,7 @@ func TestFillClearsACopyAndTheFoldFillsItBack(t *testing.T) {
 
 func TestReadYourWrites(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
-		ctx, log := bounded(t), newLog()
+		ctx, log := testkit.Context(t), newLog()
 		w := ft.NewRouteWriter(log)
 		tb := start(t, log, openStore(t, b, t.TempDir()), startOptions{routes: []fold.TableOption{fold.Resident()}})
 		for i := range 100 {
@@ -251,7 +252,7 @@ func TestReadYourWrites(t *testing.T) {
 }
 
 func TestWriterAndBuckets(t *testing.T) {
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	other := kvtest.NewLog(kvtest.Options{Bucket: "edge-eu"})
 	w := ft.NewRouteWriter(other)
 	var be *fold.BucketError
@@ -279,7 +280,7 @@ func TestWriterAndBuckets(t *testing.T) {
 }
 
 func TestWriterTTL(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := ft.NewRouteWriter(log, fold.WithTTL(time.Minute))
 	var ue *kv.UnsupportedError
 	if _, err := w.Put(ctx, route("t", "a", "1")); !errors.As(err, &ue) || ue.Setting == "" || !errors.Is(err, kv.ErrUnsupported) {
@@ -310,7 +311,7 @@ func TestWriterTTL(t *testing.T) {
 
 func TestMutateCountsEveryIncrement(t *testing.T) {
 	const writers, each = 16, 25
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := ft.NewRouteWriter(log, fold.WithMutateAttempts(10_000))
 	var wg sync.WaitGroup
 	for range writers {
@@ -338,7 +339,7 @@ func TestMutateCountsEveryIncrement(t *testing.T) {
 }
 
 func TestMutateBounds(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	setRoute(t, log, route("t", "a", "0"))
 	// Another writer comes between each read and write.
 	log.Inject(kvtest.Fault{At: kvtest.PointWrite, Times: 100, Do: func(l *kvtest.Log) { setRoute(t, l, route("t", "a", "theirs")) }})
@@ -374,7 +375,7 @@ func TestMutateBounds(t *testing.T) {
 }
 
 func TestMutatePassesErrorsThrough(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := ft.NewRouteWriter(log)
 	// An error of f is f's own, also when it looks like a lost race.
 	for _, own := range []error{errors.New("no"), &fold.ConflictError{Key: "another"}, kv.ErrKeyNotFound} {
@@ -415,7 +416,7 @@ func TestMutatePassesErrorsThrough(t *testing.T) {
 }
 
 func TestWriterIsSafeForConcurrentUse(t *testing.T) {
-	ctx, log := bounded(t), newLog()
+	ctx, log := testkit.Context(t), newLog()
 	w := ft.NewRouteWriter(log)
 	shared := route("t", "shared", "1")
 	var wg sync.WaitGroup

@@ -8,13 +8,14 @@ import (
 	"connectrpc.com/connect"
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
 
 // TestPagesOfOtherOriginsWriteNothing: requests that a browser sends cross-origin without a preflight are refused.
 func TestPagesOfOtherOriginsWriteNothing(t *testing.T) {
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
 	one := `{"records":[{}]}`
@@ -34,7 +35,7 @@ func TestPagesOfOtherOriginsWriteNothing(t *testing.T) {
 
 // TestWhatNoRouteIsFor: an unknown route gets a problem document like any other error.
 func TestWhatNoRouteIsFor(t *testing.T) {
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	for _, path := range []string{"/", "/v2", "/v1/demo/events/nothing", "/v1/demo/events/records/7", "/V1"} {
 		r.want(ctx, 404, `{"code":"not_found","message":"there is no such path"`, "GET", path, "")
@@ -61,7 +62,7 @@ func TestWhatNoRouteIsFor(t *testing.T) {
 
 // TestReadsAreBounded: one read too many is refused, over every protocol, and one that ends makes room.
 func TestReadsAreBounded(t *testing.T) {
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{Reads: 1})
 	r.create(ctx)
 	open, err := r.rpc().Read(ctx, connect.NewRequest(&novav1.ReadRequest{Addr: addr, Follow: true}))
@@ -91,7 +92,7 @@ func TestReadsAreBounded(t *testing.T) {
 
 // TestEventsTakeNoLimitsOfJSON: limits that an event stream would not honor are refused.
 func TestEventsTakeNoLimitsOfJSON(t *testing.T) {
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
 	for _, query := range []string{"?bytes=10", "?wait=1", "?wait="} {

@@ -6,13 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
 
 // TestTheClockOfRecords: records use the clock of the options, and their times never go back.
 func TestTheClockOfRecords(t *testing.T) {
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	var now atomic.Int64
 	r := serve(t, natstest.New(t), server.Options{Now: func() time.Time { return time.UnixMilli(now.Load()) }})
 	r.create(ctx)

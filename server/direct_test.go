@@ -22,7 +22,7 @@ import (
 // records.
 func TestMessagesOfAReadAreCompressed(t *testing.T) {
 	testkit.Long(t)
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
 	batch := &novav1.Batch{}

@@ -23,7 +23,7 @@ import (
 // TestShutdownLosesNothingAcknowledged ends a node while sessions and single calls append through it.
 func TestShutdownLosesNothingAcknowledged(t *testing.T) {
 	testkit.Long(t)
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	s := natstest.New(t)
 	r, other := serve(t, s, server.Options{}), serve(t, s, server.Options{})
 	r.create(ctx)
@@ -119,7 +119,7 @@ func TestShutdownLosesNothingAcknowledged(t *testing.T) {
 // TestShutdownEndsIdleSessionsAndReads uses an idle session and an idle read.
 func TestShutdownEndsIdleSessionsAndReads(t *testing.T) {
 	testkit.Long(t)
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
 	s := r.rpc().AppendSession(ctx)

@@ -61,13 +61,13 @@ func TestABodyThatNeverComes(t *testing.T) {
 		r.raw(line, "localhost", head...) // fails without an answer
 	}
 	r.raw("POST "+appendRPC, "localhost", append(head, "Authorization: Bearer t")...)
-	r.want(timed(t), 429, "4096", "POST", "/grpc.health.v1.Health/Check", `{"service":"`+strings.Repeat("a", 5000)+`"}`)
+	r.want(testkit.Context(t), 429, "4096", "POST", "/grpc.health.v1.Health/Check", `{"service":"`+strings.Repeat("a", 5000)+`"}`)
 }
 
 // TestSessionsAndReadsOutliveTheBodyDeadline uses a session that is never opened as its clock.
 func TestSessionsAndReadsOutliveTheBodyDeadline(t *testing.T) {
 	testkit.Long(t)
-	ctx, s := timed(t), natstest.New(t)
+	ctx, s := testkit.Context(t), natstest.New(t)
 	serve(t, s, server.Options{}).create(ctx)
 	r := serve(t, s, server.Options{UnaryTimeout: time.Second})
 	must := func(err error) {
@@ -134,7 +134,7 @@ func (r *running) events(ctx context.Context, query, lastID string) func(prefix 
 }
 
 func TestEventSourceResumesAtAQuietTail(t *testing.T) {
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{Reads: 3})
 	r.create(ctx)
 	r.want(ctx, 200, "", "POST", records, `{"records":[{}]}`)
@@ -169,7 +169,7 @@ func TestHostIsCheckedWithoutAuth(t *testing.T) {
 func TestOneConnectionCarriesAllReads(t *testing.T) {
 	testkit.Long(t)
 	const reads = 260
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{Reads: reads})
 	r.create(ctx)
 	one := h2(t)
@@ -192,7 +192,7 @@ func TestOneConnectionCarriesAllReads(t *testing.T) {
 
 func TestProbesAndChangesWithoutNATS(t *testing.T) {
 	testkit.Long(t)
-	ctx, s := timed(t), natstest.New(t)
+	ctx, s := testkit.Context(t), natstest.New(t)
 	r := serve(t, s, server.Options{Auth: operator(t)})
 	token := []string{"Authorization", "Bearer t"}
 	until := func(text, method, path string, header ...string) {

@@ -18,7 +18,7 @@ const records = "/v1/demo/events/records"
 // TestHTTP goes through every route.
 func TestHTTP(t *testing.T) {
 	testkit.Long(t)
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.want(ctx, 404, `{"code":"not_found"`, "GET", "/v1/demo/events/tail", "")
 	r.want(ctx, 404, `{"code":"not_found"`, "POST", records, `{"records":[{}]}`)
@@ -59,7 +59,7 @@ func TestHTTP(t *testing.T) {
 
 func TestHTTPReads(t *testing.T) {
 	testkit.Long(t)
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
 	for _, body := range []string{`{"records":[{"body":"a"}]}`, `{"records":[{"body":"{\"b\":1}"},{"body":"c"}]}`} {
@@ -124,7 +124,7 @@ func TestHTTPReads(t *testing.T) {
 
 func TestServerSentEvents(t *testing.T) {
 	testkit.Long(t)
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
 	events := func(last string) (*bufio.Scanner, func()) {

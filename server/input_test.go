@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -15,7 +16,7 @@ import (
 const appendRPC = "/nova.v1.DataPlaneService/Append"
 
 func TestInputIsNeverDroppedOrChanged(t *testing.T) {
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
 	const fence = "/v1/demo/events/fence"
@@ -55,7 +56,7 @@ func TestInputIsNeverDroppedOrChanged(t *testing.T) {
 }
 
 func TestHarmlessInputIsIgnoredAndNamed(t *testing.T) {
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
 	const read = `{"addr":"` + addr + `","newer":1}`

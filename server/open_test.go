@@ -18,7 +18,7 @@ import (
 func TestOpenAsksAgain(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	s := natstest.New(t, natstest.Options{Tune: func(o *natsserver.Options) { o.JetStream = false }})
 	nc, err := s.Connect()
 	if err != nil {

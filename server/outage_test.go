@@ -41,16 +41,9 @@ func newOutage(t *testing.T, url string, options ...nats.Option) outage {
 		h.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		o.must(srv.Shutdown(ctx))
+		testkit.Must(o.t, srv.Shutdown(ctx))
 	})
 	return o
-}
-
-func (o outage) must(err error) {
-	o.t.Helper()
-	if err != nil {
-		o.t.Fatal(err)
-	}
 }
 
 func (o outage) until(ok func(ready error) bool) {
@@ -87,11 +80,11 @@ func TestOutageOfTheLogin(t *testing.T) {
 		}
 	}))
 	token = "other"
-	o.must(s.Restart())
+	testkit.Must(o.t, s.Restart())
 	o.notReady("authorization violation")
 	o.until(func(error) bool { return refused.Load() > 3 })
 	token = "right"
-	o.must(s.Restart())
+	testkit.Must(o.t, s.Restart())
 	o.ready()
 }
 
@@ -99,9 +92,9 @@ func TestOutageOfAFrozenServer(t *testing.T) {
 	t.Parallel()
 	p := natstest.NewProcess(t, natstest.Newest, "")
 	o := newOutage(t, p.URL())
-	o.must(p.Pause())
+	testkit.Must(o.t, p.Pause())
 	o.notReady("nats is unavailable")
-	o.must(p.Resume())
+	testkit.Must(o.t, p.Resume())
 	o.ready()
 }
 
@@ -109,8 +102,8 @@ func TestOutageOfOneServerAmongSeveral(t *testing.T) {
 	t.Parallel()
 	frozen, useless, good := natstest.NewProcess(t, natstest.Newest, ""), natstest.New(t), natstest.New(t)
 	o := newOutage(t, frozen.URL()+","+useless.URL()+","+good.URL())
-	o.must(useless.Server().DisableJetStream())
-	o.must(frozen.Pause())
+	testkit.Must(o.t, useless.Server().DisableJetStream())
+	testkit.Must(o.t, frozen.Pause())
 	o.until(func(err error) bool { return err == nil && good.Server().NumClients() > 0 })
 	newOutage(t, frozen.URL()+","+good.URL()).ready()
 }
@@ -120,17 +113,17 @@ func TestOutageOfAStream(t *testing.T) {
 	o := newOutage(t, s.URL())
 	o.want(o.ctx, 201, "", "PUT", "/v1/demo/events", "{}")
 	nc, err := s.Connect()
-	o.must(err)
+	testkit.Must(o.t, err)
 	defer nc.Close()
 	js, err := jetstream.New(nc)
-	o.must(err)
+	testkit.Must(o.t, err)
 	limit := func(size int32) {
 		stream, err := js.Stream(o.ctx, "NOVA=demo=events")
-		o.must(err)
+		testkit.Must(o.t, err)
 		config := stream.CachedInfo().Config
 		config.MaxMsgSize = size
 		_, err = js.UpdateStream(o.ctx, config)
-		o.must(err)
+		testkit.Must(o.t, err)
 	}
 	limit(1)
 	o.want(o.ctx, 503, "", "GET", "/v1/demo/events", "")

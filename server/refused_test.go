@@ -17,7 +17,7 @@ import (
 
 // TestReplicasNeedServers: asking one server for replicas is the caller's mistake, and creates nothing.
 func TestReplicasNeedServers(t *testing.T) {
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.want(ctx, 400, `"message":"rejected by NATS: replicas \u003e 1 not supported`, "PUT", "/v1/demo/events", `{"replicas":3}`)
 	_, err := r.rpc().CreateStream(ctx, connect.NewRequest(&novav1.CreateStreamRequest{Addr: addr, Replicas: 3}))

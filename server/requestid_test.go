@@ -52,7 +52,7 @@ func (l *logText) String() string {
 // TestRequestIDs: each answer has its request's ID, as the log does. A client may choose a valid ID itself.
 func TestRequestIDs(t *testing.T) {
 	testkit.Long(t)
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	log := &logText{}
 	r := serve(t, natstest.New(t), server.Options{Logger: slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
 	r.create(ctx)
@@ -127,7 +127,7 @@ func asConnect(err error, e **connect.Error) bool {
 // TestNoSecretIsLogged goes through every kind of call with a bearer token, and with fencing tokens, the right ones and wrong.
 func TestNoSecretIsLogged(t *testing.T) {
 	testkit.Long(t)
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	log := &logText{}
 	auth, err := server.NewAuth(server.Grant{
 		Name: "writer", Token: "bearer-secret", Namespaces: map[string][]server.Verb{"*": {server.VerbRead, server.VerbAppend, server.VerbFence, server.VerbAdmin}},

@@ -52,7 +52,7 @@ func TestEveryProcedureOverEveryProtocol(t *testing.T) {
 	r := serve(t, natstest.New(t), server.Options{})
 	for name, options := range protocols {
 		t.Run(name, func(t *testing.T) {
-			ctx := timed(t)
+			ctx := testkit.Context(t)
 			c := r.rpc(options...)
 			if _, err := c.Tail(ctx, connect.NewRequest(&novav1.TailRequest{Addr: addr})); connect.CodeOf(err) != connect.CodeNotFound {
 				t.Fatal(err)
@@ -180,7 +180,7 @@ func session(ctx context.Context, t *testing.T, c novav1connect.DataPlaneService
 }
 
 func TestSessionIsBounded(t *testing.T) {
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{SessionBytes: 3000, Sessions: 1})
 	r.create(ctx)
 	s := r.rpc().AppendSession(ctx)
@@ -222,7 +222,7 @@ func TestSessionIsBounded(t *testing.T) {
 
 func TestHealthAndReflection(t *testing.T) {
 	testkit.Long(t)
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	s := natstest.New(t)
 	r := serve(t, s, server.Options{})
 	stream := grpcreflect.NewClient(h2(t), r.at, connect.WithGRPC()).NewStream(ctx)
@@ -266,11 +266,11 @@ func TestHealthAndReflection(t *testing.T) {
 
 func TestNoAuthNoNetwork(t *testing.T) {
 	s := natstest.New(t)
-	srv, err := server.Open(timed(t), server.Config{URL: s.URL()}, server.Options{})
+	srv, err := server.Open(testkit.Context(t), server.Config{URL: s.URL()}, server.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = srv.Shutdown(timed(t)) }()
+	defer func() { _ = srv.Shutdown(testkit.Context(t)) }()
 	l, err := net.Listen("tcp", "0.0.0.0:0")
 	if err != nil {
 		t.Fatal(err)
@@ -283,7 +283,7 @@ func TestNoAuthNoNetwork(t *testing.T) {
 
 // TestEveryCallNeedsAToken calls everything with no token, with a wrong one, and with one that may do nothing there.
 func TestEveryCallNeedsAToken(t *testing.T) {
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	auth, err := server.NewAuth(
 		server.Grant{Name: "all", Token: "all-secret", Namespaces: map[string][]server.Verb{"*": {server.VerbRead, server.VerbAppend, server.VerbFence, server.VerbAdmin}}},
 		server.Grant{Name: "elsewhere", Token: "else-secret", Namespaces: map[string][]server.Verb{"other": {server.VerbRead, server.VerbAppend, server.VerbFence, server.VerbAdmin}}},

@@ -66,7 +66,7 @@ func silentLog(t *testing.T, answered ...string) (*natstest.Server, *atomic.Int6
 // TestAChangeThatTheLogDoesNotAnswer: the change may have happened, and both protocols report that.
 func TestAChangeThatTheLogDoesNotAnswer(t *testing.T) {
 	testkit.Long(t)
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	s, _ := silentLog(t, "$JS.API.STREAM.MSG.GET")
 	r := serve(t, s, server.Options{UnaryTimeout: 500 * time.Millisecond})
 	for _, c := range []struct{ method, path, body string }{{"PUT", "/v1/demo/new", "{}"}, {"DELETE", "/v1/demo/events", ""}} {
@@ -89,7 +89,7 @@ func TestAChangeThatTheLogDoesNotAnswer(t *testing.T) {
 func TestALogThatNeverAnswers(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	s, _ := silentLog(t)
 	r := serve(t, s, server.Options{UnaryTimeout: 4 * time.Second})
 	for _, query := range []string{"?seq_num=3", "?seq_num=3&wait=1", "?seq_num=3&wait=60", "?tail_offset=1"} {
@@ -118,7 +118,7 @@ func TestALogThatNeverAnswers(t *testing.T) {
 func TestALogThatIsSilentLater(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	ctx := timed(t)
+	ctx := testkit.Context(t)
 	s, _ := silentLog(t, "$JS.API.STREAM.MSG.GET")
 	r := serve(t, s, server.Options{UnaryTimeout: 2 * time.Second})
 	r.want(ctx, 503, `"code":"unavailable"`, "GET", records, "")

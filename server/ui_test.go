@@ -23,8 +23,8 @@ func signedIn(token string) []string {
 // hidden text.
 func (r *running) shows(path, token string, wanted []string, hidden ...string) {
 	r.t.Helper()
-	for ctx, tick := timed(r.t), time.Tick(20*time.Millisecond); ; <-tick {
-		status, page := r.do(timed(r.t), "GET", path, "", signedIn(token)...)
+	for ctx, tick := testkit.Context(r.t), time.Tick(20*time.Millisecond); ; <-tick {
+		status, page := r.do(testkit.Context(r.t), "GET", path, "", signedIn(token)...)
 		has := func(text string) bool { return strings.Contains(page, text) }
 		if status != 200 || slices.ContainsFunc(hidden, has) {
 			r.t.Fatalf("status %d, or one of %q:\n%s", status, hidden, page)
@@ -86,7 +86,7 @@ func TestUIPagesAndTakesNothingOver(t *testing.T) {
 	r := serve(t, log, server.Options{})
 	r.shows("/ui/", "", []string{"nova create"})
 	for i := range 27 {
-		r.want(timed(t), 201, "", "PUT", fmt.Sprintf("/v1/demo/s%02d", i), `{"memory":true}`)
+		r.want(testkit.Context(t), 201, "", "PUT", fmt.Sprintf("/v1/demo/s%02d", i), `{"memory":true}`)
 	}
 	r.shows("/ui/", "", []string{"1 to 25 of 27", ">s00<", ">s24<", `"num">0<`, `href="./demo/s25/"`}, ">s25<", "Previous")
 	r.shows("/ui/demo/s25/", "", []string{"26 to 27 of 27", ">s26<", `href="../../demo/s00/"`}, ">s24<", "Next")

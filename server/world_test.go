@@ -87,13 +87,6 @@ func (r *running) create(ctx context.Context) {
 	}
 }
 
-func timed(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 // do sends a request and returns the status, and the body without its final line break.
 func (r *running) do(ctx context.Context, method, path, body string, header ...string) (int, string) {
 	r.t.Helper()

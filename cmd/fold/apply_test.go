@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -56,17 +57,10 @@ func newApplyWorld(t *testing.T) *applyWorld {
 	return w
 }
 
-func (w *applyWorld) must(err error) {
-	w.t.Helper()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-}
-
 func (w *applyWorld) file(name, text string) {
 	path := filepath.Join(w.dir, name)
-	w.must(os.MkdirAll(filepath.Dir(path), 0o700))
-	w.must(os.WriteFile(path, []byte(text), 0o600))
+	testkit.Must(w.t, os.MkdirAll(filepath.Dir(path), 0o700))
+	testkit.Must(w.t, os.WriteFile(path, []byte(text), 0o600))
 }
 
 // routes writes a file with n routes of the tenant t.
@@ -79,8 +73,8 @@ func (w *applyWorld) routes(n int, node string) {
 }
 
 func (w *applyWorld) raw(key, value string) {
-	_, err := w.bucket.Put(bounded(w.t), key, []byte(value), kv.PutOptions{})
-	w.must(err)
+	_, err := w.bucket.Put(testkit.Context(w.t), key, []byte(value), kv.PutOptions{})
+	testkit.Must(w.t, err)
 }
 
 // expect runs a command, checks its exit code and parts of its output, and returns its standard output.
@@ -90,7 +84,7 @@ func (w *applyWorld) expect(command string, code int, parts ...string) string {
 	env := map[string]string{"NATS_URL": w.srv.URL(), "FOLD_SCHEMA": filepath.Join(w.dir, "proto")}
 	p := &program{env: func(name string) string { return env[name] }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Minute}
 	p.keyboard = w.keyboard
-	if got := p.run(bounded(w.t), strings.Fields(strings.ReplaceAll(command, "DIR", w.dir))); got != code {
+	if got := p.run(testkit.Context(w.t), strings.Fields(strings.ReplaceAll(command, "DIR", w.dir))); got != code {
 		w.t.Fatalf("fold %s: code %d, want %d\n%s%s", command, got, code, &out, &errs)
 	}
 	holdsAll(w.t, out.String()+errs.String(), parts...)
@@ -100,10 +94,10 @@ func (w *applyWorld) expect(command string, code int, parts ...string) string {
 // expectNoWrite is expect for a command that must not write.
 func (w *applyWorld) expectNoWrite(command string, code int, parts ...string) string {
 	w.t.Helper()
-	before, err := w.bucket.Info(bounded(w.t))
-	w.must(err)
+	before, err := w.bucket.Info(testkit.Context(w.t))
+	testkit.Must(w.t, err)
 	out := w.expect(command, code, parts...)
-	if after, err := w.bucket.Info(bounded(w.t)); err != nil || after.Last != before.Last {
+	if after, err := w.bucket.Info(testkit.Context(w.t)); err != nil || after.Last != before.Last {
 		w.t.Fatalf("fold %s: the bucket went from revision %d to %d: %v", command, before.Last, after.Last, err)
 	}
 	return out
@@ -111,7 +105,7 @@ func (w *applyWorld) expectNoWrite(command string, code int, parts ...string) st
 
 func (w *applyWorld) values() map[string]string {
 	values := map[string]string{}
-	w.must(plan.List(bounded(w.t), w.bucket, kv.Scope{}, func(key string, s plan.Stored) {
+	testkit.Must(w.t, plan.List(testkit.Context(w.t), w.bucket, kv.Scope{}, func(key string, s plan.Stored) {
 		if s.Exists() && !kv.Reserved(key) {
 			values[key] = string(s.Bytes)
 		}
@@ -137,12 +131,12 @@ func (f answerAfter) Read(b []byte) (int, error) {
 func TestApplyUndoOutlastsASecondRun(t *testing.T) {
 	w := newApplyWorld(t)
 	limit := func(messages int64) {
-		s, err := w.js.Stream(bounded(t), "KV_test")
-		w.must(err)
+		s, err := w.js.Stream(testkit.Context(t), "KV_test")
+		testkit.Must(w.t, err)
 		cfg := s.CachedInfo().Config
 		cfg.MaxMsgs = messages
-		_, err = w.js.UpdateStream(bounded(t), cfg)
-		w.must(err)
+		_, err = w.js.UpdateStream(testkit.Context(t), cfg)
+		testkit.Must(w.t, err)
 	}
 	w.put(t, "d0", "d999", "gone")
 	before := w.values()

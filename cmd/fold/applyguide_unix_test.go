@@ -39,14 +39,14 @@ func TestApplyGuide(t *testing.T) {
 	testkit.Long(t)
 	w := newApplyWorld(t)
 	guide, err := os.ReadFile("../../docs/guides/git.md")
-	w.must(err)
+	testkit.Must(w.t, err)
 	schema, err := filepath.Abs("../../examples/routes/proto")
-	w.must(err)
+	testkit.Must(w.t, err)
 	self, err := os.Executable()
-	w.must(err)
+	testkit.Must(w.t, err)
 	shell := func(script string, code int) string {
 		t.Helper()
-		c := exec.CommandContext(bounded(t), "sh", "-ec", fmt.Sprintf("fold() { %q -test.run='^TestApplyGuide$' -- \"$@\"; }\n%s", self, script))
+		c := exec.CommandContext(testkit.Context(t), "sh", "-ec", fmt.Sprintf("fold() { %q -test.run='^TestApplyGuide$' -- \"$@\"; }\n%s", self, script))
 		c.Dir, c.Env = w.dir, append(os.Environ(), asProgram+"=1", "NATS_URL="+w.srv.URL(), "FOLD_SCHEMA="+schema)
 		var errs strings.Builder
 		c.Stderr = &errs
@@ -58,8 +58,8 @@ func TestApplyGuide(t *testing.T) {
 	}
 	w.file("first", "Route:\n- {tenant: acme, domain: shop.example, origin: 10.0.0.7:80, enabled: true}\n- {tenant: acme, domain: old.example}\n")
 	for _, name := range []string{"edge-canary", "edge"} {
-		w.bucket, err = natskv.Open(bounded(t), w.js, name, natskv.BucketConfig{})
-		w.must(err)
+		w.bucket, err = natskv.Open(testkit.Context(t), w.js, name, natskv.BucketConfig{})
+		testkit.Must(w.t, err)
 		joinedNode(t, w.js, name, "a", nil)
 		shell("fold apply -f first --yes --bucket "+name, 0)
 	}
@@ -71,7 +71,7 @@ func TestApplyGuide(t *testing.T) {
 			w.file("routes/acme.yaml", text)
 		case language == "protobuf":
 			example, err := os.ReadFile(filepath.Join(schema, "routes/v1/routes.proto"))
-			w.must(err)
+			testkit.Must(w.t, err)
 			holdsAll(t, string(example), text)
 		case language == "text":
 			holdsAll(t, last, text)

@@ -14,12 +14,12 @@ import (
 )
 
 func (w *applyWorld) configure(change func(*jetstream.StreamConfig)) {
-	s, err := w.js.Stream(bounded(w.t), "KV_test")
-	w.must(err)
+	s, err := w.js.Stream(testkit.Context(w.t), "KV_test")
+	testkit.Must(w.t, err)
 	cfg := s.CachedInfo().Config
 	change(&cfg)
-	_, err = w.js.UpdateStream(bounded(w.t), cfg)
-	w.must(err)
+	_, err = w.js.UpdateStream(testkit.Context(w.t), cfg)
+	testkit.Must(w.t, err)
 }
 
 // The largest value that the check allows is the largest that the server stores, with the headers of each kind of write.
@@ -42,14 +42,14 @@ func TestCheckOfSizesAgreesWithTheServer(t *testing.T) {
 				rows[i].Key = fmt.Sprintf("k.%d.%d.%d", n, size, i)
 			}
 			rows[c.large].Bytes = make([]byte, size)
-			p, err := plan.Make(bounded(t), w.bucket, plan.Request{Rows: rows})
-			w.must(err)
+			p, err := plan.Make(testkit.Context(t), w.bucket, plan.Request{Rows: rows})
+			testkit.Must(w.t, err)
 			p.Atomic = c.atomic
 			return p
 		}
-		refused := sort.Search(limit, func(size int) bool { return planOf(size).CheckLimits(bounded(t)) != nil })
+		refused := sort.Search(limit, func(size int) bool { return planOf(size).CheckLimits(testkit.Context(t)) != nil })
 		for _, size := range []int{refused - 1, refused} {
-			_, err := planOf(size).Write(bounded(t), plan.WriteOptions{Fenced: fold.WithFencingToken(c.token).(plan.Token).Fenced(w.bucket)})
+			_, err := planOf(size).Write(testkit.Context(t), plan.WriteOptions{Fenced: fold.WithFencingToken(c.token).(plan.Token).Fenced(w.bucket)})
 			if (err != nil) != (size == refused) {
 				t.Errorf("%+v: the check refuses %d bytes or more, and a write of %d returns %v", c, refused, size, err)
 			}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -113,11 +114,11 @@ func TestApplyBesideABusyController(t *testing.T) {
 		job(round + 1)
 	}
 	stop.Store(true)
-	w.must(controller.Wait())
+	testkit.Must(w.t, controller.Wait())
 	values := w.values()
 	for i, want := range counts {
 		var row site
-		w.must(json.Unmarshal([]byte(values[fmt.Sprint("site.s", i)]), &row))
+		testkit.Must(w.t, json.Unmarshal([]byte(values[fmt.Sprint("site.s", i)]), &row))
 		if row.Count != want || row.Round != rounds {
 			t.Fatalf("%+v, want the count %d", row, want)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/setup"
 	sides "github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/sys/statuspage"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -28,18 +29,11 @@ type desk struct {
 func newDesk(t *testing.T, url string) desk {
 	d := desk{T: t, url: url, user: "owner"}
 	nc, err := natstest.Connect(url, nats.UserInfo("admin", "p"))
-	d.must(err)
+	testkit.Must(d, err)
 	t.Cleanup(nc.Close)
 	d.js, err = jetstream.New(nc)
-	d.must(err)
+	testkit.Must(d, err)
 	return d
-}
-
-func (d desk) must(err error) {
-	d.Helper()
-	if err != nil {
-		d.Fatal(err)
-	}
 }
 
 func (d desk) as(user string) desk {
@@ -60,7 +54,7 @@ func (d desk) expect(code int, args string, parts ...string) string {
 
 func (d desk) report(code int, args string) (r setup.Report) {
 	d.Helper()
-	d.must(json.Unmarshal([]byte(d.expect(code, args+" --json")), &r))
+	testkit.Must(d, json.Unmarshal([]byte(d.expect(code, args+" --json")), &r))
 	if r.OK != (code == cli.ExitOK) {
 		d.Errorf("fold bucket %s: ok is %v with code %d", args, r.OK, code)
 	}
@@ -78,11 +72,11 @@ func (d desk) follow(output string) {
 func (d desk) wantStreams(want ...string) {
 	d.Helper()
 	var have []string
-	names := d.js.StreamNames(bounded(d))
+	names := d.js.StreamNames(testkit.Context(d))
 	for name := range names.Name() {
 		have = append(have, name)
 	}
-	d.must(names.Err())
+	testkit.Must(d, names.Err())
 	slices.Sort(have)
 	if !slices.Equal(have, slices.Sorted(slices.Values(want))) {
 		d.Fatalf("the streams are %v, want %v", have, want)
@@ -91,15 +85,15 @@ func (d desk) wantStreams(want ...string) {
 
 func (d desk) info(stream string) *jetstream.StreamInfo {
 	d.Helper()
-	s, err := d.js.Stream(bounded(d), stream)
-	d.must(err)
+	s, err := d.js.Stream(testkit.Context(d), stream)
+	testkit.Must(d, err)
 	return s.CachedInfo()
 }
 
 func (d desk) put(bucket, key string, size int, opts ...jetstream.PublishOpt) {
 	d.Helper()
-	_, err := d.js.Publish(bounded(d), "$KV."+bucket+"."+key, make([]byte, size), opts...)
-	d.must(err)
+	_, err := d.js.Publish(testkit.Context(d), "$KV."+bucket+"."+key, make([]byte, size), opts...)
+	testkit.Must(d, err)
 }
 
 func streamsOf(bucket string) []string {
@@ -158,7 +152,7 @@ func TestServersSetUpAsOwner(t *testing.T) {
 
 		// The bucket is lost, and comes back in memory.
 		d.put("edge-fleet", "node", 10)
-		d.must(d.js.DeleteStream(bounded(t), "KV_edge"))
+		testkit.Must(d, d.js.DeleteStream(testkit.Context(t), "KV_edge"))
 		d.expect(1, "check edge --fix", "does not exist", "has left side buckets", "fold bucket remove edge")
 		d.follow(d.expect(0, "create edge --max-bytes 1MB --storage memory", "file storage, but"))
 		if roster := d.info("KV_edge-fleet"); roster.Config.Storage != jetstream.MemoryStorage || roster.State.Msgs != 1 {
@@ -202,10 +196,10 @@ func TestBucketRemoveDeletesTheDataFirst(t *testing.T) {
 	d := newDesk(t, natstest.New(t).URL())
 	d.expect(0, "create edge --with sessions,permit")
 	deletes, err := d.js.Conn().SubscribeSync("$JS.API.STREAM.DELETE.*")
-	d.must(err)
-	d.must(d.js.Conn().Flush())
+	testkit.Must(d, err)
+	testkit.Must(d, d.js.Conn().Flush())
 	d.expect(0, "remove edge --yes")
-	if first, err := deletes.NextMsgWithContext(bounded(t)); err != nil || first.Subject != "$JS.API.STREAM.DELETE.KV_edge" {
+	if first, err := deletes.NextMsgWithContext(testkit.Context(t)); err != nil || first.Subject != "$JS.API.STREAM.DELETE.KV_edge" {
 		t.Errorf("the first request is %v: %v", first, err)
 	}
 }

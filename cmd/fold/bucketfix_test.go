@@ -7,6 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -36,7 +37,7 @@ func TestServersMoveOnlyWhatFits(t *testing.T) {
 		}
 		d.expect(0, "create edge --max-bytes 1MB --storage memory --with sessions")
 		d.follow(d.failedWait("fold bucket create edge --with fleet"))
-		d.must(d.js.DeleteStream(bounded(t), "KV_edge"))
+		testkit.Must(d, d.js.DeleteStream(testkit.Context(t), "KV_edge"))
 		d.expect(0, "create edge --max-bytes 49MB --with none")
 
 		created := d.info("KV_edge-owners").Created
@@ -55,8 +56,8 @@ func TestBucketAcceptsARosterOnlyOnRequest(t *testing.T) {
 	d.expect(0, "create edge --with none")
 	config := d.info("KV_edge").Config
 	config.Metadata = map[string]string{"fold.roster_move": "1", "team": "network"}
-	_, err := d.js.UpdateStream(bounded(t), config)
-	d.must(err)
+	_, err := d.js.UpdateStream(testkit.Context(t), config)
+	testkit.Must(d, err)
 	d.expect(1, "check edge --fix --yes", "has not finished", "--accept-roster")
 	d.expect(1, "create edge --with fleet", "--accept-roster")
 	d.expect(2, "check edge --accept-roster", "needs --fix")
@@ -70,8 +71,8 @@ func TestWaitSaysWhoForgetsDeadNodes(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t, natstest.New(t).URL())
 	d.expect(0, "create edge --with fleet")
-	_, err := d.js.Publish(bounded(t), "$KV.edge-fleet.pod", []byte(`{"name":"pod","instance":"ABC","version":"","forget_after":1}`))
-	d.must(err)
+	_, err := d.js.Publish(testkit.Context(t), "$KV.edge-fleet.pod", []byte(`{"name":"pod","instance":"ABC","version":"","forget_after":1}`))
+	testkit.Must(d, err)
 	holdsAll(t, d.failedWait("1 missing"), "only a running node removes", "fold fleet forget")
 }
 
@@ -101,8 +102,8 @@ func TestBucketRemoveNotesFollowers(t *testing.T) {
 	if out := d.expect(0, "remove edge --dry-run"); strings.Contains(out, "still followed") {
 		t.Errorf("without followers: %s", out)
 	}
-	_, err := d.js.CreateConsumer(bounded(t), "KV_edge", jetstream.ConsumerConfig{Durable: "node"})
-	d.must(err)
+	_, err := d.js.CreateConsumer(testkit.Context(t), "KV_edge", jetstream.ConsumerConfig{Durable: "node"})
+	testkit.Must(d, err)
 	for _, flags := range []string{"--dry-run", "--yes --only fleet", "--yes"} {
 		d.expect(0, "remove edge "+flags, "still followed", "consumers: 1")
 	}
@@ -116,8 +117,8 @@ func TestServersSideBucketsGiveWayToTheData(t *testing.T) {
 		d.expect(0, "create edge --max-bytes 5MB")
 		roster, store := d.info("KV_edge-fleet").Config, d.info("OBJ_edge-artifacts").Config.MaxBytes
 		roster.MaxBytes = 20 << 20 // earlier releases made large ones
-		_, err := d.js.UpdateStream(bounded(t), roster)
-		d.must(err)
+		_, err := d.js.UpdateStream(testkit.Context(t), roster)
+		testkit.Must(d, err)
 		wantLimits := func(roster, store int64) {
 			t.Helper()
 			r, s := d.info("KV_edge-fleet").Config.MaxBytes, d.info("OBJ_edge-artifacts").Config.MaxBytes

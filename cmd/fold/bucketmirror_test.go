@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -21,11 +22,11 @@ func hubAndSite(t *testing.T) (hub, site desk) {
 	srv := natstest.New(t, natstest.Options{Domain: "hub", Tune: func(o *server.Options) { o.LeafNode.Host, o.LeafNode.Port = "127.0.0.1", -1 }})
 	hub = newDesk(t, srv.URL())
 	varz, err := srv.Server().Varz(nil)
-	hub.must(err)
+	testkit.Must(hub, err)
 	users := []*server.User{{Username: "admin", Password: "p"}}
 	for name, domain := range map[string]string{"owner": "hub", "local": ""} {
 		var allow natsperm.Permissions
-		hub.must(json.Unmarshal([]byte(printedPermissions(t, "edge", "owner", "--json", "--domain", domain)), &allow))
+		testkit.Must(hub, json.Unmarshal([]byte(printedPermissions(t, "edge", "owner", "--json", "--domain", domain)), &allow))
 		users = append(users, &server.User{Username: name, Password: "p", Permissions: &server.Permissions{Publish: &server.SubjectPermission{Allow: allow.Publish}}})
 	}
 	site = newDesk(t, natstest.New(t, natstest.Options{Domain: "site", Tune: func(o *server.Options) {
@@ -41,8 +42,8 @@ func hubAndSite(t *testing.T) (hub, site desk) {
 
 func (d desk) until(done func() bool) {
 	d.Helper()
-	for ctx := bounded(d); !done(); {
-		d.must(backoff.Sleep(ctx, 20*time.Millisecond))
+	for ctx := testkit.Context(d); !done(); {
+		testkit.Must(d, backoff.Sleep(ctx, 20*time.Millisecond))
 	}
 }
 
@@ -74,7 +75,7 @@ func TestBucketCreatesAMirror(t *testing.T) {
 		return state.LastSeq == 3 && state.Msgs == 2
 	})
 
-	hub.must(hub.js.DeleteStream(bounded(t), "KV_edge"))
+	testkit.Must(hub, hub.js.DeleteStream(testkit.Context(t), "KV_edge"))
 	site.expect(1, "check edge", "the mirror's origin")
 	hub.expect(0, "create edge --with none")
 	_, again, _ := strings.Cut(site.expect(1, "check edge --fix", "from before its origin"), "&& ")
@@ -89,8 +90,8 @@ func TestBucketMendsAMirror(t *testing.T) {
 	hub, site := hubAndSite(t)
 	hub.expect(0, "create edge --ttls --max-age 1h --max-bytes 1MB --discard old --with none")
 	hub.put("edge", "stays", 10)
-	_, err := site.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "edge", History: 5, Mirror: &jetstream.StreamSource{Name: "edge", Domain: "hub"}})
-	site.must(err)
+	_, err := site.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: "edge", History: 5, Mirror: &jetstream.StreamSource{Name: "edge", Domain: "hub"}})
+	testkit.Must(site, err)
 	site.until(func() bool { return site.info("KV_edge").State.Msgs == 1 })
 	hub.put("edge", "expires", 10, jetstream.WithMsgTTL(2*time.Second))
 	site.until(func() bool { return site.info("KV_edge").State.Msgs == 2 })

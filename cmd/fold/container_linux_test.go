@@ -16,21 +16,21 @@ import (
 // through the descriptor of a removed directory, which needs no privileges.
 func containerRoot(t *testing.T, dir, decoy string) string {
 	removed, root := filepath.Join(dir, "removed"), filepath.Join(t.TempDir(), "root")
-	must(t, os.Mkdir(removed, 0o700))
+	testkit.Must(t, os.Mkdir(removed, 0o700))
 	f, err := os.Open(removed)
-	must(t, err)
-	t.Cleanup(func() { must(t, f.Close()) })
-	must(t, os.Remove(removed))
-	must(t, os.Mkdir(filepath.Join(decoy, "child"), 0o700))
-	must(t, os.Symlink(filepath.Join(decoy, "child"), removed+" (deleted)"))
-	must(t, os.Symlink(fmt.Sprintf("/proc/%d/fd/%d/..", os.Getpid(), f.Fd()), root))
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, f.Close()) })
+	testkit.Must(t, os.Remove(removed))
+	testkit.Must(t, os.Mkdir(filepath.Join(decoy, "child"), 0o700))
+	testkit.Must(t, os.Symlink(filepath.Join(decoy, "child"), removed+" (deleted)"))
+	testkit.Must(t, os.Symlink(fmt.Sprintf("/proc/%d/fd/%d/..", os.Getpid(), f.Fd()), root))
 	return root
 }
 
 // inChild runs a command in another process, because a file lock does not keep out the process that holds it.
 func (w *world) inChild(t *testing.T, args ...string) string {
 	t.Helper()
-	c := exec.CommandContext(bounded(t), os.Args[0], "-test.run=^TestVerbsReachAStoreInAnotherContainer$", "--")
+	c := exec.CommandContext(testkit.Context(t), os.Args[0], "-test.run=^TestVerbsReachAStoreInAnotherContainer$", "--")
 	c.Args = append(append(c.Args, args...), "--timeout=1m")
 	c.Env = []string{asProgram + "=1", "NATS_URL=" + w.srv.URL(), "HOME=" + t.TempDir()}
 	out, err := c.CombinedOutput()
@@ -49,7 +49,7 @@ func TestVerbsReachAStoreInAnotherContainer(t *testing.T) {
 	for kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			w, pod, decoy := abc(t), t.TempDir(), t.TempDir()
-			must(t, os.Mkdir(filepath.Join(pod, "store"), 0o700))
+			testkit.Must(t, os.Mkdir(filepath.Join(pod, "store"), 0o700))
 			f, _, inside := w.journaling(t, kind, filepath.Join(pod, "store"))
 			path := containerRoot(t, pod, decoy) + strings.TrimPrefix(inside, pod)
 			w.route(t, "d", "mistake")
@@ -57,10 +57,10 @@ func TestVerbsReachAStoreInAnotherContainer(t *testing.T) {
 			holdsAll(t, w.inChild(t, "log", path), "mistake")
 
 			// The command's own container has another store at the same path.
-			must(t, os.Mkdir(filepath.Join(decoy, "store"), 0o700))
+			testkit.Must(t, os.Mkdir(filepath.Join(decoy, "store"), 0o700))
 			other, err := kinds[kind](filepath.Join(decoy, "store"))
-			must(t, err)
-			must(t, other.Close())
+			testkit.Must(t, err)
+			testkit.Must(t, other.Close())
 
 			read := func() {
 				export := filepath.Join(t.TempDir(), "export")
@@ -77,7 +77,7 @@ func TestVerbsReachAStoreInAnotherContainer(t *testing.T) {
 			read()
 			holdsAll(t, w.inChild(t, "revert", path, "--to=3", "-y"), "Wrote 1 row")
 			w.awaitAll(t, f)
-			must(t, f.Close())
+			testkit.Must(t, f.Close())
 			read()
 			w.replace(t)
 			holdsAll(t, w.inChild(t, "restore-bucket", path, "--keep-later", "-y"), "Wrote 3 changes")

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/s3test"
 	"github.com/typedfold/fold/runtime/kv"
@@ -51,7 +52,7 @@ func TestAnotherFoldsKey(t *testing.T) {
 	path, _ := w.fold(t, storeLog)
 	s := newShelf(t)
 	first := w.publish(t, s, path)
-	if _, err := natskv.Open(bounded(t), w.js, "other", natskv.BucketConfig{}); err != nil {
+	if _, err := natskv.Open(testkit.Context(t), w.js, "other", natskv.BucketConfig{}); err != nil {
 		t.Fatal(err)
 	}
 	path = t.TempDir()
@@ -60,7 +61,7 @@ func TestAnotherFoldsKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	batch := store.Batch{Ops: []store.Op{{Key: store.MetaKey(store.MetaBucket), Value: []byte("other")}}}
-	if err := errors.Join(st.Apply(bounded(t), &batch, kv.CursorAt(9)), st.Close()); err != nil {
+	if err := errors.Join(st.Apply(testkit.Context(t), &batch, kv.CursorAt(9)), st.Close()); err != nil {
 		t.Fatal(err)
 	}
 	r := run(t, nil, "export", path, "--publish", s.url, "--key", "node/a", "--server", w.srv.URL())

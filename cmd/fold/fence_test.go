@@ -33,7 +33,7 @@ func (w *world) ok(t *testing.T, args ...string) string {
 
 func (w *world) last(t *testing.T) uint64 {
 	t.Helper()
-	info, err := w.bucket.Info(bounded(t))
+	info, err := w.bucket.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func (w *world) last(t *testing.T) uint64 {
 func TestFirstFenceStopsACommandThatWrites(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	fenced, err := (&pair{bucket: w.bucket}).fence(bounded(t), "")
+	fenced, err := (&pair{bucket: w.bucket}).fence(testkit.Context(t), "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,12 +52,12 @@ func TestFirstFenceStopsACommandThatWrites(t *testing.T) {
 		_, err := w.bucket.Put(ctx, "row", nil, kv.PutOptions{Fence: fence})
 		return err
 	}
-	if err := fenced(bounded(t), put); err != nil {
+	if err := fenced(testkit.Context(t), put); err != nil {
 		t.Fatal(err)
 	}
 	w.ok(t, "fence", "test", "hold")
 	before := w.last(t)
-	if err := fenced(bounded(t), put); err == nil || w.last(t) != before {
+	if err := fenced(testkit.Context(t), put); err == nil || w.last(t) != before {
 		t.Errorf("a write after the fence: %v", err)
 	}
 }
@@ -119,12 +119,12 @@ func TestFenceWithoutAnAnswer(t *testing.T) {
 	if f.Code != cli.ExitUnreachable || f.Outcome != "unknown" || !strings.Contains(f.Hint, "run the command again") {
 		t.Errorf("%+v", f)
 	}
-	rec, err := w.bucket.FenceRecord(bounded(t))
+	rec, err := w.bucket.FenceRecord(testkit.Context(t))
 	if err != nil || rec.Token != "a" {
 		t.Errorf("record %+v, %v", rec, err)
 	}
 	w.ok(t, "fence", "test", "a")
-	if now, err := w.bucket.FenceRecord(bounded(t)); err != nil || now != rec {
+	if now, err := w.bucket.FenceRecord(testkit.Context(t)); err != nil || now != rec {
 		t.Errorf("the same again: %+v after %+v, %v", now, rec, err)
 	}
 }
@@ -133,7 +133,7 @@ func TestFenceWithoutAnAnswer(t *testing.T) {
 func silentServer(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	return "nats://" + l.Addr().String()
 }

@@ -22,7 +22,7 @@ func TestDocumentOfFences(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	for _, args := range [][]string{{"fence", "test", "gen-42"}, {"token", "test"}} {
 		for _, more := range [][]string{nil, {"--json"}} {
-			if err := w.js.DeleteStream(bounded(t), "KV_test"); err != nil {
+			if err := w.js.DeleteStream(testkit.Context(t), "KV_test"); err != nil {
 				t.Fatal(err)
 			}
 			w.create(t, natskv.BucketConfig{})
@@ -55,7 +55,7 @@ func TestDocumentOfWriters(t *testing.T) {
 		t.Fatalf("build the example: %v\n%s", err, out)
 	}
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	if _, err := natskv.Open(bounded(t), w.js, "edge", natskv.BucketConfig{}); err != nil {
+	if _, err := natskv.Open(testkit.Context(t), w.js, "edge", natskv.BucketConfig{}); err != nil {
 		t.Fatal(err)
 	}
 	refusals, ran := 0, map[string]int{}
@@ -70,7 +70,7 @@ func TestDocumentOfWriters(t *testing.T) {
 			}
 			ran["fold "+words[1]]++
 		case strings.HasPrefix(command, "go run ./examples/routes "):
-			out, err := exec.CommandContext(bounded(t), routes, words[3:]...).CombinedOutput()
+			out, err := exec.CommandContext(testkit.Context(t), routes, words[3:]...).CombinedOutput()
 			if refused := remark == "refused"; (err != nil) != refused || refused && !(strings.Contains(string(out), "fenced out") && strings.Contains(string(out), "hint: ")) {
 				t.Errorf("%s: %v\n%s", line, err, out)
 			} else if refused {

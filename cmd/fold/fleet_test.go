@@ -19,6 +19,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
@@ -39,7 +40,7 @@ type fleetNode struct {
 
 func joinedNode(t *testing.T, js jetstream.JetStream, bucket, name string, labels map[string]string) *fleetNode {
 	t.Helper()
-	ctx, n := bounded(t), &fleetNode{nc: js.Conn()}
+	ctx, n := testkit.Context(t), &fleetNode{nc: js.Conn()}
 	b, err := natskv.Bind(ctx, js, bucket, natskv.BucketConfig{})
 	if err == nil {
 		n.store, err = logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})
@@ -106,11 +107,11 @@ func TestFleetCommands(t *testing.T) {
 	expect("verify --fleet", cli.ExitOK, "The rows of 3 nodes agree.")
 
 	lost := &store.Batch{Updates: []kv.Update{{Key: "route.t.b", Op: kv.OpDelete}}}
-	if err := nodes[1].store.Apply(bounded(t), lost, nodes[1].Cursor()); err != nil {
+	if err := nodes[1].store.Apply(testkit.Context(t), lost, nodes[1].Cursor()); err != nil {
 		t.Fatal(err)
 	}
 	expect("verify --fleet", cli.ExitFailed, "route.t.b: no row instead of revision 3, on b\n")
-	if _, err := w.bucket.Put(bounded(t), "route.t.b", []byte("\xff"), kv.PutOptions{}); err != nil {
+	if _, err := w.bucket.Put(testkit.Context(t), "route.t.b", []byte("\xff"), kv.PutOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	const why = "proto: cannot parse invalid wire-format data\n"
@@ -125,7 +126,7 @@ func TestFleetCommands(t *testing.T) {
 	expect("fleet forget a", cli.ExitFailed, "is running")
 	expect("fleet forget --missing", cli.ExitOK, "Forgot 1 node: c\n")
 	expect("wait 2", cli.ExitOK, "route.t.a: 2 applied\n")
-	if _, err := w.bucket.Put(bounded(t), "route.t.c", []byte("\xff"), kv.PutOptions{}); err != nil {
+	if _, err := w.bucket.Put(testkit.Context(t), "route.t.c", []byte("\xff"), kv.PutOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	expect("wait", cli.ExitFailed, "up to 2 keys, such as:\n    route.t.b\n    route.t.c\n")
@@ -238,9 +239,9 @@ var adminUser = roleUser{name: "admin", inbox: "_INBOX"}
 
 // prepareFleet creates the user's bucket with one row, and its roster.
 func (u roleUser) prepareFleet(t *testing.T, p *natstest.Process) {
-	b, err := natskv.Open(bounded(t), adminUser.connect(t, p), u.name, natskv.BucketConfig{})
+	b, err := natskv.Open(testkit.Context(t), adminUser.connect(t, p), u.name, natskv.BucketConfig{})
 	if err == nil {
-		_, err = b.Put(bounded(t), "route.t.a", []byte("\x0a\x01t\x12\x01a"), kv.PutOptions{})
+		_, err = b.Put(testkit.Context(t), "route.t.a", []byte("\x0a\x01t\x12\x01a"), kv.PutOptions{})
 	}
 	if r := u.command(t, p, adminUser, "fleet create"); err != nil || r.code != cli.ExitOK {
 		t.Fatal(err, r.err)
@@ -289,7 +290,7 @@ func (u roleUser) askFleet(t *testing.T, p *natstest.Process) string {
 // checkFleetLimits checks that the role can't change the bucket or create a stream.
 func (u roleUser) checkFleetLimits(t *testing.T, js jetstream.JetStream) {
 	for _, subject := range []string{"$KV.%s.row", "$JS.API.STREAM.PURGE.KV_%s", "$JS.API.STREAM.CREATE.KV_%s-fleet", "$JS.API.STREAM.UPDATE.KV_%s-fleet"} {
-		if _, err := natsperm.Request(bounded(t), js.Conn(), nats.NewMsg(fmt.Sprintf(subject, u.name))); !strings.Contains(fmt.Sprint(err), "no permission") {
+		if _, err := natsperm.Request(testkit.Context(t), js.Conn(), nats.NewMsg(fmt.Sprintf(subject, u.name))); !strings.Contains(fmt.Sprint(err), "no permission") {
 			t.Errorf("%s: %v", subject, err)
 		}
 	}

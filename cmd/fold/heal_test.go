@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
@@ -25,11 +26,11 @@ func TestVerbsTakeAStoreInNATS(t *testing.T) {
 	holdsAll(t, w.expect(t, 2, "artifacts", "nats://user:secret@127.0.0.1:1", "--key", "test"), "--server", "nats://***@")
 
 	// As the hint says.
-	_, err := w.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "test-artifacts"})
-	must(t, err)
-	_, err = w.js.CreateObjectStore(bounded(t), jetstream.ObjectStoreConfig{Bucket: "test-artifacts"})
-	must(t, err)
-	must(t, natsstore.Create(bounded(t), w.js, "test-artifacts", "test")) // it leaves them as they are
+	_, err := w.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: "test-artifacts"})
+	testkit.Must(t, err)
+	_, err = w.js.CreateObjectStore(testkit.Context(t), jetstream.ObjectStoreConfig{Bucket: "test-artifacts"})
+	testkit.Must(t, err)
+	testkit.Must(t, natsstore.Create(testkit.Context(t), w.js, "test-artifacts", "test")) // it leaves them as they are
 
 	holdsAll(t, w.expect(t, 0, "export", path, "--publish", url, "--key", "test"), "It is the newest one")
 	holdsAll(t, w.expect(t, 0, "artifacts", url, "--key", "test", "--bucket", "test"), "0000000000000003-")
@@ -42,7 +43,7 @@ func TestVerbsTakeAStoreInNATS(t *testing.T) {
 // node starts a fold that obeys the fleet's permit.
 func (w *world) node(t *testing.T, dir string) *fold.Fold {
 	s, err := kinds[storePebble](dir)
-	must(t, err)
+	testkit.Must(t, err)
 	f := w.serveStore(t, s, fold.Options{KeepRetrying: true})
 	heal.ObeyPermits(heal.Config{JS: w.js, Bucket: "test", Log: w.bucket, Dir: dir, Logger: slog.New(slog.DiscardHandler)}, f, s)
 	return f
@@ -52,7 +53,7 @@ func TestAdoptLogForAFleet(t *testing.T) {
 	natstest.Long(t)
 	t.Parallel()
 	w, dir, downDir := abc(t), t.TempDir(), t.TempDir()
-	must(t, w.node(t, downDir).Close())
+	testkit.Must(t, w.node(t, downDir).Close())
 	f := w.node(t, dir)
 	_, export := w.fold(t, storeLog)
 	holdsAll(t, w.expect(t, 1, "adopt-log", "--fleet", dir, "-y"), "was not re-created or restored since")
@@ -63,7 +64,7 @@ func TestAdoptLogForAFleet(t *testing.T) {
 	w.put(t, "a")
 	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", export, "--dry-run"), "removing 2 of its 3", "route.t.b", "every node", "restore-bucket")
 	holdsAll(t, w.expect(t, 2, "adopt-log", "--fleet", dir), "needs confirmation")
-	if _, err := w.js.KeyValue(bounded(t), "test-permit"); !errors.Is(err, jetstream.ErrBucketNotFound) {
+	if _, err := w.js.KeyValue(testkit.Context(t), "test-permit"); !errors.Is(err, jetstream.ErrBucketNotFound) {
 		t.Fatalf("the permit's bucket, before any yes: %v", err)
 	}
 	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", dir, "-y"), "has adopted", "removing 2 of its 3")
@@ -84,7 +85,7 @@ func TestFleetPermitCoversOneRestoreOfABackup(t *testing.T) {
 	restart := func(meanwhile func() error) {
 		reconnects := w.js.Conn().Stats().Reconnects
 		w.srv.Stop()
-		must(t, errors.Join(meanwhile(), w.srv.Restart()))
+		testkit.Must(t, errors.Join(meanwhile(), w.srv.Restart()))
 		until(t, func() bool { return w.js.Conn().Stats().Reconnects > reconnects && w.js.Conn().IsConnected() })
 	}
 	streams, backup := filepath.Join(data, "jetstream", "$G", "streams", "KV_test"), t.TempDir()
@@ -102,18 +103,18 @@ func TestFleetPermitCoversOneRestoreOfABackup(t *testing.T) {
 	until(t, func() bool { return f.Status().Applied == 2 })
 	restart(restore)
 	until(t, func() bool { return errors.Is(f.Err(), fold.ErrLogRewound) })
-	permits, err := w.js.KeyValue(bounded(t), "test-permit")
-	must(t, err)
-	entry, err := permits.Get(bounded(t), "adopt-log")
-	must(t, err)
+	permits, err := w.js.KeyValue(testkit.Context(t), "test-permit")
+	testkit.Must(t, err)
+	entry, err := permits.Get(testkit.Context(t), "adopt-log")
+	testkit.Must(t, err)
 	var permit heal.Permit
-	must(t, json.Unmarshal(entry.Value(), &permit))
-	info, err := w.bucket.Info(bounded(t))
-	must(t, err)
+	testkit.Must(t, json.Unmarshal(entry.Value(), &permit))
+	info, err := w.bucket.Info(testkit.Context(t))
+	testkit.Must(t, err)
 	snap, err := f.Snapshot()
-	must(t, err)
+	testkit.Must(t, err)
 	known, err := store.LogOf(snap.Raw())
-	must(t, errors.Join(err, snap.Close()))
+	testkit.Must(t, errors.Join(err, snap.Close()))
 	if permit.Revision != info.Last || permit.Applies(f.Cursor(), known, info) {
 		t.Fatalf("permit %+v applies again, at revision %d", permit, info.Last)
 	}

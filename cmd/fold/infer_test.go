@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -16,7 +17,7 @@ func TestDocumentOfInfer(t *testing.T) {
 	w.raw(t, "flag.dev.b", `{"on":false}`)
 	w.raw(t, "flag.prod.cut", `{"secret"`)
 	page, err := os.ReadFile("../../docs/reference/infer.md")
-	must(t, err)
+	testkit.Must(t, err)
 	report := succeeds(t, nil, "schema", "infer", "--bucket", "test", "--server", w.srv.URL()).err
 	if !strings.Contains(string(page), "```text"+report+"```") {
 		t.Errorf("the reference should show%s", report)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
@@ -39,9 +40,9 @@ func (w *world) digest(t *testing.T) string {
 	if _, err := ft.RegisterRoute(b); err != nil {
 		t.Fatal(err)
 	}
-	f, err := b.Start(bounded(t))
+	f, err := b.Start(testkit.Context(t))
 	if err == nil {
-		err = f.WaitHydrated(bounded(t))
+		err = f.WaitHydrated(testkit.Context(t))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +51,7 @@ func (w *world) digest(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d, err := snap.Digest(bounded(t))
+	d, err := snap.Digest(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,12 +69,12 @@ func TestInspectsAnyStore(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 			w.put(t, "a", "b")
-			if _, err := w.bucket.Put(bounded(t), "route.t.bad", []byte{0xff}, kv.PutOptions{}); err != nil {
+			if _, err := w.bucket.Put(testkit.Context(t), "route.t.bad", []byte{0xff}, kv.PutOptions{}); err != nil {
 				t.Fatal(err)
 			}
 			path, export := w.fold(t, kind)
 			want := w.digest(t)
-			info, err := w.bucket.Info(bounded(t))
+			info, err := w.bucket.Info(testkit.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}

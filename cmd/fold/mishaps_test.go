@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/repair"
@@ -16,10 +17,10 @@ import (
 func TestEveryPathOfALogStoreReachesItsFold(t *testing.T) {
 	w, dir, link := abc(t), t.TempDir(), filepath.Join(t.TempDir(), "link")
 	s, err := logstore.Open(dir, logstore.Options{})
-	must(t, err)
+	testkit.Must(t, err)
 	f := w.serveStore(t, s, fold.Options{})
 	file := filepath.Join(dir, logstore.ExportName)
-	must(t, os.Symlink(file, link))
+	testkit.Must(t, os.Symlink(file, link))
 	for _, path := range []string{dir, file, link} {
 		holdsAll(t, w.expect(t, 0, "status", path), "is live")
 		holdsAll(t, w.expect(t, 0, "put-back", path, "--dry-run"), "of the 3 rows")

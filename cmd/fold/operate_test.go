@@ -30,8 +30,8 @@ import (
 
 func until(t *testing.T, done func() bool) {
 	t.Helper()
-	for ctx := bounded(t); !done(); sleep(ctx, 10*time.Millisecond) {
-		must(t, ctx.Err())
+	for ctx := testkit.Context(t); !done(); sleep(ctx, 10*time.Millisecond) {
+		testkit.Must(t, ctx.Err())
 	}
 }
 
@@ -46,7 +46,7 @@ func abc(t *testing.T) *world {
 func (w *world) serve(t *testing.T, kind, dir string, o fold.Options) (f *fold.Fold, path string) {
 	t.Helper()
 	s, err := kinds[kind](dir)
-	must(t, err)
+	testkit.Must(t, err)
 	return w.serveStore(t, s, o), s.Info().Path
 }
 
@@ -55,10 +55,10 @@ func (w *world) serveStore(t *testing.T, s fold.Store, o fold.Options) *fold.Fol
 	o.Logger = slog.New(slog.DiscardHandler)
 	b := fold.NewBuilder(w.bucket, s, o)
 	_, err := ft.RegisterRoute(b)
-	must(t, err)
-	f, err := b.Start(bounded(t))
-	must(t, err)
-	t.Cleanup(func() { must(t, f.Close()) })
+	testkit.Must(t, err)
+	f, err := b.Start(testkit.Context(t))
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, f.Close()) })
 	foldhttp.Handler(f)
 	until(t, func() bool { return f.Status().Hydrated || f.Err() != nil })
 	return f
@@ -75,26 +75,26 @@ func (w *world) expect(t *testing.T, code int, args ...string) string {
 }
 
 func (w *world) raw(t *testing.T, key, value string) kv.Version {
-	v, err := w.bucket.Put(bounded(t), key, []byte(value), kv.PutOptions{})
-	must(t, err)
+	v, err := w.bucket.Put(testkit.Context(t), key, []byte(value), kv.PutOptions{})
+	testkit.Must(t, err)
 	return v
 }
 
 func (w *world) remove(t *testing.T, keys ...string) {
 	for _, key := range keys {
-		_, err := w.bucket.Delete(bounded(t), key, kv.DeleteOptions{})
-		must(t, err)
+		_, err := w.bucket.Delete(testkit.Context(t), key, kv.DeleteOptions{})
+		testkit.Must(t, err)
 	}
 }
 
 func (w *world) entry(t *testing.T, key string) kv.Entry {
-	e, err := w.bucket.Entry(bounded(t), key)
-	must(t, err)
+	e, err := w.bucket.Entry(testkit.Context(t), key)
+	testkit.Must(t, err)
 	return e
 }
 
 func (w *world) replace(t *testing.T) {
-	must(t, w.js.DeleteKeyValue(bounded(t), "test"))
+	testkit.Must(t, w.js.DeleteKeyValue(testkit.Context(t), "test"))
 	w.create(t, natskv.BucketConfig{})
 }
 
@@ -105,7 +105,7 @@ func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
 		w, dir, export := abc(t), t.TempDir(), filepath.Join(t.TempDir(), "export")
 		f, path := w.serve(t, kind, dir, fold.Options{})
 		w.raw(t, "note", "\x1b[2J\u009b\n")
-		must(t, f.WaitApplied(bounded(t), w.raw(t, "route.t.b", "\xff")))
+		testkit.Must(t, f.WaitApplied(testkit.Context(t), w.raw(t, "route.t.b", "\xff")))
 		w.expect(t, 0, "export", path, "--to", export)
 		w.expect(t, 0, "verify", export)
 		w.expect(t, 0, "diff", path, export)
@@ -126,7 +126,7 @@ func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
 		if got := w.expect(t, 0, "rows", path, "route.>", "--keys", "--limit=2"); got != "route.t.a\nroute.t.b\n" {
 			t.Errorf("keys: %q", got)
 		}
-		must(t, f.Close())
+		testkit.Must(t, f.Close())
 		if stopped, exported := rows(path), rows(export); stopped != live || exported != live {
 			t.Errorf("live:\n%s\nstopped:\n%s\nexported:\n%s", live, stopped, exported)
 		}
@@ -137,8 +137,8 @@ func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
 func TestPutBackSelects(t *testing.T) {
 	t.Parallel()
 	w := abc(t)
-	_, err := w.bucket.Put(bounded(t), "note", []byte("{}"), kv.PutOptions{ContentType: "application/json"})
-	must(t, err)
+	_, err := w.bucket.Put(testkit.Context(t), "note", []byte("{}"), kv.PutOptions{ContentType: "application/json"})
+	testkit.Must(t, err)
 	w.raw(t, "route.t.bad", "\xff")
 	_, export := w.fold(t, storePebble)
 	w.remove(t, "route.t.a", "route.t.b", "route.t.bad", "note")
@@ -170,7 +170,7 @@ func TestAdoptLog(t *testing.T) {
 		f, path := w.serve(t, kind, dir, fold.Options{})
 		restart := func(o fold.Options, want error, keys string) {
 			t.Helper()
-			must(t, f.Close())
+			testkit.Must(t, f.Close())
 			f, _ = w.serve(t, kind, dir, o)
 			if got := w.expect(t, 0, "rows", path, "--keys"); !errors.Is(f.Err(), want) || strings.ReplaceAll(got, "route.t.", "") != keys {
 				t.Fatalf("%s: error %v, want %v; keys %q, want %q", kind, f.Err(), want, got, keys)
@@ -179,7 +179,7 @@ func TestAdoptLog(t *testing.T) {
 		holdsAll(t, w.expect(t, 0, "adopt-log", path, "-y"), "Nothing was changed")
 		w.replace(t)
 		w.put(t, "a")
-		must(t, f.Close())
+		testkit.Must(t, f.Close())
 		holdsAll(t, w.expect(t, 0, "adopt-log", path, "--dry-run"), "removing 2 of its 3")
 		w.expect(t, 2, "adopt-log", path)
 		restart(fold.Options{}, fold.ErrLogReplaced, "a\nb\nc\n")
@@ -195,19 +195,19 @@ func TestAdoptLog(t *testing.T) {
 			t.Error("the permit remains")
 		}
 
-		must(t, f.Close())
+		testkit.Must(t, f.Close())
 		w.expect(t, 0, "adopt-log", path, "-y", "--force")
 		restart(fold.Options{}, nil, "b\n")
 		holdsAll(t, w.expect(t, 0, "status", path), "adopt (log rewound)")
 
 		w.replace(t)
-		must(t, os.WriteFile(repair.PermitPath(path), []byte("damaged"), 0o600))
+		testkit.Must(t, os.WriteFile(repair.PermitPath(path), []byte("damaged"), 0o600))
 		restart(fold.Options{KeepRetrying: true}, fold.ErrLogReplaced, "b\n")
 		restart(fold.Options{KeepRetrying: true, Repair: fold.RepairOptions{Mode: fold.RepairOff}}, fold.ErrLogReplaced, "b\n")
 		holdsAll(t, abc(t).expect(t, 1, "adopt-log", path, "-y"), "did not use the permit", "--server")
 		holdsAll(t, w.expect(t, 1, "adopt-log", path, "-y"), "none of the fold's 1 key;")
 		holdsAll(t, w.expect(t, 0, "adopt-log", path, "-y", "--force"), "has adopted", "removing 1 of its 1")
-		must(t, f.Status().Ready())
+		testkit.Must(t, f.Status().Ready())
 	}
 }
 

@@ -43,7 +43,7 @@ func TestResultIsPrintedAtTheEnd(t *testing.T) {
 					empty(t, scratch)
 					return len(b), fails
 				})}}
-				code := p.run(bounded(t), args)
+				code := p.run(testkit.Context(t), args)
 				if want := map[bool]int{true: cli.ExitOK, false: cli.ExitFailed}[fails == nil]; code != want || writes != 1 {
 					t.Errorf("%q: code %d after %d writes: %s", args, code, writes, &errs)
 				}

@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -23,8 +24,8 @@ import (
 // paste has a shell split a printed command, runs it with more arguments, and returns its output. The command must succeed.
 func paste(t *testing.T, env map[string]string, command string, more ...string) string {
 	t.Helper()
-	words, err := exec.CommandContext(bounded(t), "sh", "-uc", `fold() { printf '%s\n' "$@"; }; `+command).Output()
-	must(t, err)
+	words, err := exec.CommandContext(testkit.Context(t), "sh", "-uc", `fold() { printf '%s\n' "$@"; }; `+command).Output()
+	testkit.Must(t, err)
 	r := run(t, env, append(strings.Split(strings.TrimSpace(string(words)), "\n"), more...)...)
 	if r.code != cli.ExitOK {
 		t.Fatalf("%s: code %d\n%s%s", command, r.code, r.out, r.err)
@@ -47,7 +48,7 @@ func TestPastedCommandsGoWhereTheFirstWent(t *testing.T) {
 	production := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	before := production.state(t)
 	dir := filepath.Join(t.TempDir(), "it's $a; `b`")
-	must(t, os.Rename(staging.env["FOLD_SCHEMA"], dir))
+	testkit.Must(t, os.Rename(staging.env["FOLD_SCHEMA"], dir))
 	env := map[string]string{"NATS_URL": production.srv.URL(), "TMPDIR": dir, "EDITOR": "sed -i.bak s/first/mine/"}
 	onCanary := func(args ...string) string {
 		r := run(t, env, append(args, "--server", staging.srv.URL(), "--bucket", "canary", "--schema", dir)...)
@@ -66,7 +67,7 @@ func TestPastedCommandsGoWhereTheFirstWent(t *testing.T) {
 	holdsAll(t, follow(onCanary("put", "Route", row, "--wait")), "canary") // the library's hint for a missing roster
 
 	file := filepath.Join(dir, "rows.yaml")
-	must(t, os.WriteFile(file, []byte("Route:\n- {tenant: t, domain: a b, node_id: trial}\n"), 0o600))
+	testkit.Must(t, os.WriteFile(file, []byte("Route:\n- {tenant: t, domain: a b, node_id: trial}\n"), 0o600))
 	holdsAll(t, onCanary("apply", "-f", file, "--yes", "--token", "x"), "run the command without one")
 	staging.expect("fence canary job", 0)
 	holdsAll(t, follow(onCanary("apply", "-f", file, "--yes", "--json")), "job")
@@ -148,7 +149,7 @@ func TestRevertNamesDeletedRowsBeforeItAsks(t *testing.T) {
 	var out bytes.Buffer
 	p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Hour}
 	p.keyboard = strings.NewReader("n\n")
-	p.run(bounded(t), []string{"revert", path, "--to=3", "--server", w.srv.URL()})
+	p.run(testkit.Context(t), []string{"revert", path, "--to=3", "--server", w.srv.URL()})
 	holdsAll(t, out.String(), "2 deleted rows come back: route.t.b, route.t.c\n", "not confirmed")
 }
 

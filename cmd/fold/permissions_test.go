@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func printedPermissions(t *testing.T, bucket, role string, flags ...string) string {
@@ -54,7 +55,7 @@ func TestPermissionsPage(t *testing.T) {
 func TestPermissionsForNSCSurviveTheShell(t *testing.T) {
 	const name = `o'neil "$HOME"`
 	command := printedPermissions(t, "a,b", "reader,fencer", "--format", "nsc", "--user", name)
-	out, err := exec.CommandContext(bounded(t), "sh", "-c", `nsc() { printf '%s|' "$@"; }; `+command).CombinedOutput()
+	out, err := exec.CommandContext(testkit.Context(t), "sh", "-c", `nsc() { printf '%s|' "$@"; }; `+command).CombinedOutput()
 	for _, want := range []string{"edit|user|--name|" + name + "|", "|$KV.a._fold.>|", "|$JS.API.CONSUMER.CREATE.KV_b.>|", "|--allow-sub|_INBOX.>|"} {
 		if err != nil || strings.Count(string(out), want) != 1 {
 			t.Errorf("%v: %s, want %s once", err, out, want)

@@ -20,6 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -43,8 +44,8 @@ func newJWTAccount(t *testing.T) *jwtAccount {
 	account.Limits.JetStreamLimits = jwt.JetStreamLimits{MemoryStorage: -1, DiskStorage: -1, Streams: -1, Consumer: -1}
 	resolver, trusted := &server.MemAccResolver{}, jwt.NewOperatorClaims(operatorID)
 	a.sign(trusted, operator)
-	must(t, resolver.Store(a.id, a.sign(account, operator)))
-	must(t, resolver.Store(systemID, a.sign(jwt.NewAccountClaims(systemID), operator)))
+	testkit.Must(t, resolver.Store(a.id, a.sign(account, operator)))
+	testkit.Must(t, resolver.Store(systemID, a.sign(jwt.NewAccountClaims(systemID), operator)))
 	a.url = natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
 		o.TrustedOperators, o.AccountResolver, o.SystemAccount = []*jwt.OperatorClaims{trusted}, resolver, systemID
 		o.AuthTimeout = 60
@@ -54,15 +55,15 @@ func newJWTAccount(t *testing.T) *jwtAccount {
 
 func (a *jwtAccount) key(kind nkeys.PrefixByte) (nkeys.KeyPair, string) {
 	pair, err := nkeys.CreatePair(kind)
-	must(a.T, err)
+	testkit.Must(a.T, err)
 	id, err := pair.PublicKey()
-	must(a.T, err)
+	testkit.Must(a.T, err)
 	return pair, id
 }
 
 func (a *jwtAccount) sign(c jwt.Claims, by nkeys.KeyPair) string {
 	token, err := c.Encode(by)
-	must(a.T, err)
+	testkit.Must(a.T, err)
 	return token
 }
 
@@ -73,9 +74,9 @@ func (a *jwtAccount) user(allow natsperm.Permissions) natskv.ConnectOptions {
 	c.Name, c.IssuerAccount, c.Expires = strings.Repeat("n", 32), a.id, time.Now().Add(24*time.Hour).Unix()
 	c.Pub.Allow, c.Sub.Allow = allow.Publish, allow.Subscribe
 	seed, err := pair.Seed()
-	must(a.T, err)
+	testkit.Must(a.T, err)
 	creds, err := jwt.FormatUserConfig(a.sign(c, a.signer), seed)
-	must(a.T, err)
+	testkit.Must(a.T, err)
 	return natskv.ConnectOptions{URL: a.url, Name: c.Name, Creds: base64.StdEncoding.EncodeToString(creds)}
 }
 
@@ -84,9 +85,9 @@ func (a *jwtAccount) env(allow natsperm.Permissions) map[string]string {
 }
 
 func (a *jwtAccount) logIn(allow natsperm.Permissions) error {
-	conn, err := natskv.Connect(bounded(a.T), a.user(allow))
+	conn, err := natskv.Connect(testkit.Context(a.T), a.user(allow))
 	if err == nil {
-		_ = conn.Shutdown(bounded(a.T)) // only the login matters
+		_ = conn.Shutdown(testkit.Context(a.T)) // only the login matters
 	}
 	return err
 }
@@ -103,12 +104,12 @@ func TestPermissionsOfTheManualLogIn(t *testing.T) {
 	t.Parallel()
 	const admin = "--bucket edge,tunnels,policy --role owner,operator"
 	pages, err := filepath.Glob("../../docs/*/*.md")
-	must(t, err)
+	testkit.Must(t, err)
 	command := regexp.MustCompile(`fold permissions (--bucket [a-z,]+(?: --[a-z-]+ [\w,.-]+)+)`)
 	var users []string
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
-		must(t, err)
+		testkit.Must(t, err)
 		for _, match := range command.FindAllStringSubmatch(string(text), -1) {
 			users = append(users, match[1])
 		}
@@ -137,7 +138,7 @@ func TestPermissionsKnowWhatFitsInALogin(t *testing.T) {
 	for allow.LoginBytes() < natsperm.MaxLoginBytes-1 {
 		allow.Publish[1] += "b"
 	}
-	must(t, a.logIn(allow))
+	testkit.Must(t, a.logIn(allow))
 	allow.Publish[1] += strings.Repeat("b", 20)
 	holdsAll(t, fmt.Sprint(a.logIn(allow)), "max_control_line")
 }
@@ -160,14 +161,14 @@ func TestPermissionsThatDoNotFitAreNamed(t *testing.T) {
 			named <- struct{}{}
 		}
 	})}
-	conn, err := natskv.Connect(bounded(t), o)
-	must(t, err)
+	conn, err := natskv.Connect(testkit.Context(t), o)
+	testkit.Must(t, err)
 	select {
 	case <-named:
-	case <-bounded(t).Done():
+	case <-testkit.Context(t).Done():
 		t.Error("a connection in the background does not name the cause")
 	}
-	must(t, conn.Shutdown(bounded(t)))
+	testkit.Must(t, conn.Shutdown(testkit.Context(t)))
 }
 
 // requestsTo returns what a client can ask of a stream. A consumer or a key has the name of an allowed stream.
@@ -189,9 +190,9 @@ func TestPermissionsGainNothingThatMattersByWildcards(t *testing.T) {
 	for _, role := range natsperm.Roles() {
 		u := natsperm.User{Buckets: []string{"edge"}, Roles: []natsperm.Role{role}, Domain: "hub", InboxPrefix: "_INBOX"}
 		exact, err := u.Permissions()
-		must(t, err)
+		testkit.Must(t, err)
 		short, err := u.ShortPermissions()
-		must(t, err)
+		testkit.Must(t, err)
 		compare := func(subject string, mayGain bool) {
 			if had, has := allows(exact, subject), allows(short, subject); had != has && (had || !mayGain) {
 				t.Errorf("%s, %s: the exact list gives %v, the short one %v", role, subject, had, has)

@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -43,7 +44,7 @@ func TestServersRunEachRole(t *testing.T) {
 		for _, u := range users {
 			t.Run(strings.TrimSpace(u.name+" "+u.without), func(t *testing.T) {
 				t.Parallel()
-				ctx, js := bounded(t), u.connect(t, p)
+				ctx, js := testkit.Context(t), u.connect(t, p)
 				err := u.work(ctx, t, js, admin)
 				if u.without == "" {
 					if err := cmp.Or(err, js.Conn().FlushWithContext(ctx), js.Conn().LastError()); err != nil {
@@ -68,7 +69,7 @@ func roleUsers(t *testing.T, v natstest.Version) (users []roleUser, entries stri
 		u.name = u.role + u.domain + "short"
 		users, entries = append(users, u), entries+u.entry(t, natsperm.User.ShortPermissions)
 		allow, err := u.on("BUCKET").Permissions()
-		must(t, err)
+		testkit.Must(t, err)
 		for i, subject := range append(append([]string{""}, allow.Publish...), allow.Subscribe...) {
 			needsBatches := strings.Contains(subject, "STREAM.UPDATE") || strings.Contains(subject, "_fold")
 			if subject == "$JS.API.INFO" || strings.HasPrefix(subject, "$JS.hub.") || needsBatches && !v.AtLeast(12) {
@@ -92,7 +93,7 @@ func (u roleUser) on(bucket string) natsperm.User {
 // entry returns the user's entry for a server's configuration, with the exact or the short list.
 func (u roleUser) entry(t *testing.T, list func(natsperm.User) (natsperm.Permissions, error)) string {
 	allow, err := list(u.on(u.name))
-	must(t, err)
+	testkit.Must(t, err)
 	block := strings.Replace(serverBlock(allow), strconv.Quote(u.without), `"none"`, 1)
 	return fmt.Sprintf("{user: %s, password: p, %s}\n", u.name, block)
 }

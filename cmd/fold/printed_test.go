@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 var jsonString = regexp.MustCompile(`(?m)"\$?\w+": ?("(?:[^"\\]|\\.)*")`)
@@ -69,7 +71,7 @@ func textOf(e ast.Expr) string {
 // eachText calls f with the strings of a source file, except those of the help.
 func eachText(t *testing.T, path string, f func(text string)) {
 	file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
-	must(t, err)
+	testkit.Must(t, err)
 	ast.Inspect(file, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.ValueSpec:
@@ -102,7 +104,7 @@ func TestCommandsInTheSourceAreValid(t *testing.T) {
 	// These name a flag or a file format, and are not meant to be typed.
 	mentions := regexp.MustCompile(`fold [a-z -]+ --help|which fold get --show-secrets prints|^fold rows 1$`)
 	checked := 0
-	must(t, filepath.WalkDir("../..", func(path string, e fs.DirEntry, err error) error {
+	testkit.Must(t, filepath.WalkDir("../..", func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
@@ -154,8 +156,8 @@ func TestCommandsRepeatTheFlags(t *testing.T) {
 	} {
 		p := &program{env: func(string) string { return "" }}
 		verb, args, err := p.root().Find(strings.Fields(c.running))
-		must(t, err)
-		must(t, verb.ParseFlags(args))
+		testkit.Must(t, err)
+		testkit.Must(t, verb.ParseFlags(args))
 		p.running = verb
 		if got := p.directAll(c.hint); got != c.want || p.directAll(got) != got {
 			t.Errorf("%s:\n got %s\nthen %s\nwant %s", c.running, got, p.directAll(got), c.want)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -27,12 +26,6 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-func bounded(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 // result is one run of the command.
 type result struct {
 	code     int
@@ -50,7 +43,7 @@ func runProgram(t *testing.T, p *program, env map[string]string, args []string) 
 	var out, errs bytes.Buffer
 	p.env = func(name string) string { return env[name] }
 	p.Stdout, p.Stderr, p.progressAfter = &out, &errs, time.Minute
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	code := p.run(ctx, args)
 	if ctx.Err() != nil {
 		t.Errorf("fold %q did not end by itself", args)
@@ -84,7 +77,7 @@ func newWorld(t *testing.T, cfg natskv.BucketConfig, o natstest.Options) *world 
 func (w *world) create(t *testing.T, cfg natskv.BucketConfig) {
 	t.Helper()
 	var err error
-	if w.bucket, err = natskv.Open(bounded(t), w.js, "test", cfg); err != nil {
+	if w.bucket, err = natskv.Open(testkit.Context(t), w.js, "test", cfg); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -92,7 +85,7 @@ func (w *world) create(t *testing.T, cfg natskv.BucketConfig) {
 func (w *world) put(t *testing.T, names ...string) {
 	t.Helper()
 	for _, name := range names {
-		if _, err := ft.NewRouteWriter(w.bucket).Put(bounded(t), &foldtestv1.Route{Tenant: "t", Domain: name, NodeId: "n"}); err != nil {
+		if _, err := ft.NewRouteWriter(w.bucket).Put(testkit.Context(t), &foldtestv1.Route{Tenant: "t", Domain: name, NodeId: "n"}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -102,11 +95,11 @@ func (w *world) put(t *testing.T, names ...string) {
 func (w *world) moveOn(t *testing.T) {
 	t.Helper()
 	w.put(t, "a", "b", "d", "e")
-	s, err := w.js.Stream(bounded(t), "KV_test")
+	s, err := w.js.Stream(testkit.Context(t), "KV_test")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Purge(bounded(t), jetstream.WithPurgeSequence(6)); err != nil {
+	if err := s.Purge(testkit.Context(t), jetstream.WithPurgeSequence(6)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -133,15 +126,15 @@ func (w *world) fold(t *testing.T, kind string) (path, export string) {
 	if _, err := ft.RegisterRoute(b); err != nil {
 		t.Fatal(err)
 	}
-	f, err := b.Start(bounded(t))
+	f, err := b.Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := f.WaitHydrated(bounded(t)); err != nil {
+	if err := f.WaitHydrated(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	export = filepath.Join(t.TempDir(), "export")
-	if _, err := f.Export(bounded(t), export); err != nil {
+	if _, err := f.Export(testkit.Context(t), export); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.Close(); err != nil {
@@ -170,7 +163,7 @@ func holdsAll(t *testing.T, text string, parts ...string) {
 
 func (w *world) state(t *testing.T) string {
 	t.Helper()
-	s, err := w.js.Stream(bounded(t), "KV_test")
+	s, err := w.js.Stream(testkit.Context(t), "KV_test")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +178,7 @@ func TestUnreachable(t *testing.T) {
 	w.put(t, "a")
 	path, _ := w.fold(t, storeLog)
 	closing, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testkit.Must(t, err)
 	defer closing.Close()
 	go func() {
 		for {
@@ -298,13 +291,6 @@ func TestProgress(t *testing.T) {
 }
 
 const slipstreamArtifact = "../../runtime/artifact/testdata/slipstream/artifact"
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func succeeds(t *testing.T, env map[string]string, args ...string) result {
 	t.Helper()

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 var updateReference = flag.Bool("update-reference", false, "write the list of commands in docs/reference/fold.md")
@@ -52,12 +54,12 @@ func commandTables() string {
 func TestReferenceListsTheHelp(t *testing.T) {
 	const page, begin, end = "../../docs/reference/fold.md", "<!-- make generate writes these tables from the help. -->\n", "\n<!-- End of the generated tables. -->"
 	text, err := os.ReadFile(page)
-	must(t, err)
+	testkit.Must(t, err)
 	before, rest, _ := strings.Cut(string(text), begin)
 	_, after, _ := strings.Cut(rest, end)
 	want := before + begin + commandTables() + end + after
 	if *updateReference {
-		must(t, os.WriteFile(page, []byte(want), 0o600))
+		testkit.Must(t, os.WriteFile(page, []byte(want), 0o600))
 	} else if string(text) != want {
 		t.Error("docs/reference/fold.md is out of date; run make generate")
 	}

@@ -37,14 +37,14 @@ func TestVerbsOnAProjection(t *testing.T) {
 	url := novatest.New(t)
 	c, err1 := client.New(url)
 	s, err2 := kinds[storePebble](dir)
-	ok(err1, err2, c.CreateStream(bounded(t), addr, client.StreamConfig{}))
+	ok(err1, err2, c.CreateStream(testkit.Context(t), addr, client.StreamConfig{}))
 	var clock atomic.Uint64
-	p, err := tf.ProjectHits(bounded(t), tf.NewHitsStream(c, addr), s, func(tx *tf.HitsTx, r tf.HitsRecord) error {
+	p, err := tf.ProjectHits(testkit.Context(t), tf.NewHitsStream(c, addr), s, func(tx *tf.HitsTx, r tf.HitsRecord) error {
 		return tx.Page.Put(&tallyv1.Page{Id: r.Value.Page, Hits: clock.Load() * uint64(r.Value.Page)})
 	}, fold.ProjectionOptions{Options: fold.Options{Logger: slog.New(slog.DiscardHandler)}})
 	ok(err)
 	defer func() { ok(p.Close()) }()
-	_, err = p.Decide(bounded(t), func(tf.HitsView) ([]*tallyv1.Hit, error) { return []*tallyv1.Hit{{}, {Page: 7}}, nil })
+	_, err = p.Decide(testkit.Context(t), func(tf.HitsView) ([]*tallyv1.Hit, error) { return []*tallyv1.Hit{{}, {Page: 7}}, nil })
 	ok(err)
 	key := tf.PageKey{ID: 7}.String()
 
@@ -57,9 +57,9 @@ func TestVerbsOnAProjection(t *testing.T) {
 	clock.Add(1)
 	want(cli.ExitFailed, "differ: 1\n  "+key, "verify", "--replay", dir)
 	want(cli.ExitFailed, `"differences": 1`, "verify", "--replay", "--json", dir)
-	_, err = c.Append(bounded(t), addr, client.Record{})
-	ok(err, p.WaitApplied(bounded(t), fold.Seq(3)))
-	_, err = c.Trim(bounded(t), addr, 2)
+	_, err = c.Append(testkit.Context(t), addr, client.Record{})
+	ok(err, p.WaitApplied(testkit.Context(t), fold.Seq(3)))
+	_, err = c.Trim(testkit.Context(t), addr, 2)
 	ok(err)
 	want(cli.ExitFailed, "trimmed.*Repair.Source", "verify", "--replay", dir)
 

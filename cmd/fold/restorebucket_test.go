@@ -7,27 +7,28 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 func TestChunksHoldFewValuesAndOutlastAMarker(t *testing.T) {
-	w, ctx := abc(t), bounded(t)
+	w, ctx := abc(t), testkit.Context(t)
 	w.remove(t, "route.t.a")
 	marker := plan.Stored{Op: kv.OpDelete, Revision: w.last(t)}
 	log, err := w.bucket.Info(ctx)
-	must(t, err)
+	testkit.Must(t, err)
 	stream, err := w.js.Stream(ctx, "KV_test")
-	must(t, err)
-	must(t, stream.Purge(ctx, jetstream.WithPurgeSubject("$KV.test.route.t.a")))
+	testkit.Must(t, err)
+	testkit.Must(t, stream.Purge(ctx, jetstream.WithPurgeSubject("$KV.test.route.t.a")))
 
 	const rows = 32
 	c, err := (&pair{bucket: w.bucket, prog: &progress{}}).newChunks(ctx, log, "", rows+1)
-	must(t, err)
-	must(t, c.write(ctx, func(add func(plan.Change) error) error {
+	testkit.Must(t, err)
+	testkit.Must(t, c.write(ctx, func(add func(plan.Change) error) error {
 		value := make([]byte, chunkBytes/rows)
 		for i := range rows {
 			value[0] = byte(i)
-			must(t, add(plan.Change{Kind: plan.Add, Key: fmt.Sprint("big.", i), New: plan.Value{Bytes: value}}))
+			testkit.Must(t, add(plan.Change{Kind: plan.Add, Key: fmt.Sprint("big.", i), New: plan.Value{Bytes: value}}))
 		}
 		if len(c.pending) != 0 {
 			t.Errorf("%d values of a full chunk are held", len(c.pending))

@@ -24,6 +24,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -38,30 +39,30 @@ var withJournal = fold.Options{Journal: fold.JournalOptions{MaxAge: time.Hour, M
 func (w *world) journaling(t *testing.T, kind, dir string) (*fold.Fold, ft.RouteTable, string) {
 	t.Helper()
 	s, err := kinds[kind](dir)
-	must(t, err)
+	testkit.Must(t, err)
 	o := withJournal
 	o.Logger = slog.New(slog.DiscardHandler)
 	b := fold.NewBuilder(w.bucket, s, o)
 	routes, err := ft.RegisterRoute(b)
-	must(t, err)
-	f, err := b.Start(bounded(t))
-	must(t, err)
-	t.Cleanup(func() { must(t, f.Close()) })
+	testkit.Must(t, err)
+	f, err := b.Start(testkit.Context(t))
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, f.Close()) })
 	foldhttp.Handler(f)
-	must(t, f.WaitHydrated(bounded(t)))
+	testkit.Must(t, f.WaitHydrated(testkit.Context(t)))
 	return f, routes, s.Info().Path
 }
 
 func (w *world) route(t *testing.T, domain, node string) fold.Revision {
-	rev, err := ft.NewRouteWriter(w.bucket).Put(bounded(t), &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: node})
-	must(t, err)
+	rev, err := ft.NewRouteWriter(w.bucket).Put(testkit.Context(t), &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: node})
+	testkit.Must(t, err)
 	return rev
 }
 
 func (w *world) awaitAll(t *testing.T, f *fold.Fold) {
-	info, err := w.bucket.Info(bounded(t))
-	must(t, err)
-	must(t, f.WaitApplied(bounded(t), fold.Seq(info.Last)))
+	info, err := w.bucket.Info(testkit.Context(t))
+	testkit.Must(t, err)
+	testkit.Must(t, f.WaitApplied(testkit.Context(t), fold.Seq(info.Last)))
 }
 
 func TestLogAndRevertOnLiveAndStopped(t *testing.T) {
@@ -99,7 +100,7 @@ func TestLogAndRevertOnLiveAndStopped(t *testing.T) {
 		w.expect(t, 0, "verify", export)
 		holdsAll(t, w.expect(t, 1, "log", export), "has no journal")
 
-		must(t, f.Close())
+		testkit.Must(t, f.Close())
 		const folder = "../../internal/testkit/foldtest/proto/foldtest/v1" // the source of schema
 		if stopped := w.expect(t, 0, "log", path, "route.", "--since=3", "--schema", folder); stopped != live {
 			t.Errorf("live:\n%s\nstopped:\n%s", live, stopped)
@@ -117,11 +118,11 @@ func TestExportHasNoJournal(t *testing.T) {
 	for kind := range kinds {
 		w, dir, export := abc(t), t.TempDir(), filepath.Join(t.TempDir(), "export")
 		f, _, path := w.journaling(t, kind, dir)
-		must(t, f.WaitApplied(bounded(t), w.route(t, "a", "2")))
+		testkit.Must(t, f.WaitApplied(testkit.Context(t), w.route(t, "a", "2")))
 		w.expect(t, 0, "export", path, "--to", export)
 		for root, want := range map[string]bool{dir: true, export: false} {
 			found := false
-			must(t, filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
+			testkit.Must(t, filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 				data, _ := os.ReadFile(path)
 				found = found || bytes.Contains(data, []byte(`"opened":`))
 				return nil
@@ -147,11 +148,11 @@ func TestServersRevert500Routes(t *testing.T) {
 		const routes = 500
 		url := natstest.NewProcess(t, v, "jetstream {}").URL()
 		nc, err := nats.Connect(url)
-		must(t, err)
+		testkit.Must(t, err)
 		t.Cleanup(nc.Close)
 		w := &world{}
 		w.js, err = jetstream.New(nc)
-		must(t, err)
+		testkit.Must(t, err)
 		w.create(t, natskv.BucketConfig{})
 		domain := func(i int) string { return fmt.Sprint("d", i) }
 		for i := range routes {
@@ -172,7 +173,7 @@ func TestServersRevert500Routes(t *testing.T) {
 			t.Errorf("the mass change is %+v", m)
 		}
 
-		ctx, stop := context.WithCancel(bounded(t))
+		ctx, stop := context.WithCancel(testkit.Context(t))
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		defer stop()
@@ -196,7 +197,7 @@ func TestServersRevert500Routes(t *testing.T) {
 		}
 		var out, errs bytes.Buffer
 		p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Hour, keyboard: onRead(meanwhile)}
-		code := p.run(bounded(t), []string{"revert", path, "route.", "--to", before.Format(time.RFC3339Nano), "--json", "--server", url})
+		code := p.run(testkit.Context(t), []string{"revert", path, "route.", "--to", before.Format(time.RFC3339Nano), "--json", "--server", url})
 		writer.Wait()
 		var r revertResult
 		if err := json.Unmarshal(out.Bytes(), &r); err != nil || code != 1 || r.Incomplete == "" || len(r.Restored)+len(r.Later) != routes || len(r.Deleted) != 10 {
@@ -211,11 +212,11 @@ func TestServersRevert500Routes(t *testing.T) {
 			} else if slices.Contains(r.Later, k.String()) {
 				t.Errorf("%s is named as written later", k)
 			}
-			if row, _, err := table.Get(bounded(t), k); row.GetNodeId() != want {
+			if row, _, err := table.Get(testkit.Context(t), k); row.GetNodeId() != want {
 				t.Errorf("%s is %v (%v), want %s", k, row, err, want)
 			}
 		}
-		if n, err := table.Count(bounded(t), ft.RouteAll()); n != routes || !slices.Contains(r.Later, "route.t."+domain(routes-1)) {
+		if n, err := table.Count(testkit.Context(t), ft.RouteAll()); n != routes || !slices.Contains(r.Later, "route.t."+domain(routes-1)) {
 			t.Errorf("%d rows (%v); written later: %v", n, err, r.Later)
 		}
 	})
@@ -224,7 +225,7 @@ func TestServersRevert500Routes(t *testing.T) {
 func TestRevertNamesUnsureRows(t *testing.T) {
 	w, dir := abc(t), t.TempDir()
 	f, _, path := w.journaling(t, storeLog, dir)
-	must(t, f.Close())
+	testkit.Must(t, f.Close())
 	before := time.Now().Format(time.RFC3339Nano)
 	w.route(t, "a", "skipped")
 	w.route(t, "a", "bad")
@@ -247,7 +248,7 @@ func TestRevertOfAFencedBucket(t *testing.T) {
 	var out bytes.Buffer
 	p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Hour,
 		keyboard: onRead(func() { w.expect(t, 0, "fence", "test", "next") })}
-	if code := p.run(bounded(t), []string{"revert", path, "--to=3", "--fencing-token=owner", "--server", w.srv.URL()}); code == 0 {
+	if code := p.run(testkit.Context(t), []string{"revert", path, "--to=3", "--fencing-token=owner", "--server", w.srv.URL()}); code == 0 {
 		t.Errorf("a replaced token wrote:\n%s", &out)
 	}
 	holdsAll(t, w.expect(t, 0, "revert", path, "--to=3", "-y", "--fencing-token=next"), "Wrote 2 rows")
@@ -261,12 +262,12 @@ func TestJournalingNode(t *testing.T) {
 	if len(args) != 3 {
 		return
 	}
-	conn, b, err := (&serverFlags{server: args[0], noContext: true}).bind(bounded(t), func(string) string { return "" }, "test")
-	must(t, err)
+	conn, b, err := (&serverFlags{server: args[0], noContext: true}).bind(testkit.Context(t), func(string) string { return "" }, "test")
+	testkit.Must(t, err)
 	defer func() { _ = conn.Shutdown(context.Background()) }()
 	(&world{bucket: b}).journaling(t, args[1], args[2])
 	fmt.Println("ready")
-	<-bounded(t).Done()
+	<-testkit.Context(t).Done()
 }
 
 func TestJournalSurvivesKill(t *testing.T) {
@@ -275,14 +276,14 @@ func TestJournalSurvivesKill(t *testing.T) {
 		w, dir := newWorld(t, natskv.BucketConfig{History: 64}, natstest.Options{}), t.TempDir()
 		w.put(t, "a", "b", "c")
 		f, _, path := w.journaling(t, kind, dir)
-		must(t, f.Close())
+		testkit.Must(t, f.Close())
 		writes := 0
 		for round := range 4 {
-			child := exec.CommandContext(bounded(t), os.Args[0], "-test.run=^TestJournalingNode$")
+			child := exec.CommandContext(testkit.Context(t), os.Args[0], "-test.run=^TestJournalingNode$")
 			child.Env = append(os.Environ(), journalChild+"="+w.srv.URL()+"\n"+kind+"\n"+dir)
 			out, err := child.StdoutPipe()
-			must(t, err)
-			must(t, child.Start())
+			testkit.Must(t, err)
+			testkit.Must(t, child.Start())
 			if line, _ := bufio.NewReader(out).ReadString('\n'); line != "ready\n" {
 				t.Fatalf("the node printed %q", line)
 			}
@@ -290,13 +291,13 @@ func TestJournalSurvivesKill(t *testing.T) {
 				writes++
 				w.route(t, string(rune('a'+writes%3)), fmt.Sprint(writes))
 			}
-			must(t, child.Process.Kill())
+			testkit.Must(t, child.Process.Kill())
 			_ = child.Wait() // killed
 			w.expect(t, 0, "log", path)
 		}
 		f, table, _ := w.journaling(t, kind, dir)
 		seen := 0
-		for c, err := range table.Log(bounded(t), ft.RouteAll(), time.Time{}) {
+		for c, err := range table.Log(testkit.Context(t), ft.RouteAll(), time.Time{}) {
 			if seen++; err != nil || c.New.GetNodeId() != fmt.Sprint(seen) || seen > 3 && c.Old.GetNodeId() != fmt.Sprint(seen-3) {
 				t.Fatalf("%s: change %d is %+v (%v)", kind, seen, c, err)
 			}
@@ -305,6 +306,6 @@ func TestJournalSurvivesKill(t *testing.T) {
 			t.Errorf("%s: %d changes of %d", kind, seen, writes)
 		}
 		holdsAll(t, w.expect(t, 0, "revert", path, "--to=3", "-y"), "Wrote 3 rows")
-		must(t, f.Close())
+		testkit.Must(t, f.Close())
 	}
 }

@@ -26,12 +26,12 @@ import (
 type accessDB = fold.DB[accessv1fold.AccessTables]
 
 func (w *rowWorld) openAccess(url, password, dir string, opts ...fold.Option) *accessDB {
-	nc, err := fold.Connect(bounded(w.t), url, nats.UserInfo("app", password))
-	w.must(nc, err)
+	nc, err := fold.Connect(testkit.Context(w.t), url, nats.UserInfo("app", password))
+	testkit.Value(nc, err)
 	w.t.Cleanup(nc.Close)
-	db, err := fold.Open(bounded(w.t), nc, dir, accessv1fold.Access, append(opts, fold.Logger(slog.New(slog.DiscardHandler)))...)
-	w.must(db, err)
-	w.t.Cleanup(func() { w.must(nil, db.Close()) })
+	db, err := fold.Open(testkit.Context(w.t), nc, dir, accessv1fold.Access, append(opts, fold.Logger(slog.New(slog.DiscardHandler)))...)
+	testkit.Value(db, err)
+	w.t.Cleanup(func() { testkit.Must(w.t, db.Close()) })
 	return db
 }
 
@@ -44,8 +44,8 @@ func passesProbe(h http.Handler, path string) bool {
 // hasKeyOnceReady checks the guide's key as soon as the node passes a probe.
 func (w *rowWorld) hasKeyOnceReady(db *accessDB, path string, want bool) {
 	w.t.Helper()
-	for ctx := bounded(w.t); !passesProbe(db.Handler(), path); {
-		w.must(nil, backoff.Sleep(ctx, 10*time.Millisecond))
+	for ctx := testkit.Context(w.t); !passesProbe(db.Handler(), path); {
+		testkit.Must(w.t, backoff.Sleep(ctx, 10*time.Millisecond))
 	}
 	if has, err := db.Tables.Credential.Has(w.t.Context(), accessv1fold.CredentialKey{ID: "k1"}); has != want || err != nil {
 		w.t.Fatalf("Has returns %t, %v; want %t", has, err, want)
@@ -61,7 +61,7 @@ func TestRevokingGuide(t *testing.T) {
 		"NATS_URL": "nats://app:right@" + srv.Addr(), "FOLD_SCHEMA": "testdata/revoking",
 	}}
 	guide, err := os.ReadFile("../../docs/guides/revoking.md")
-	w.must(guide, err)
+	testkit.Value(guide, err)
 	commands := regexp.MustCompile(`(?m)^fold (.*)$`).FindAllStringSubmatch(strings.ReplaceAll(string(guide), "'", ""), -1)
 	output := regexp.MustCompile("(?s)```text\n(.*?)```").FindStringSubmatch(string(guide))
 	if len(commands) != 4 || output == nil {
@@ -78,7 +78,7 @@ func TestRevokingGuide(t *testing.T) {
 	a, b := start("a", "right"), start("b", "right")
 	w.hasKeyOnceReady(a, "/readyz", true)
 	w.hasKeyOnceReady(b, "/readyz", true)
-	w.must(nil, b.Close())
+	testkit.Must(w.t, b.Close())
 	b = start("b", "wrong")
 
 	w.expect(revoke, cli.ExitOK, output[1])
@@ -89,7 +89,7 @@ func TestRevokingGuide(t *testing.T) {
 		t.Error("a node is ready with the revoked key")
 	}
 
-	w.must(nil, b.Close())
+	testkit.Must(w.t, b.Close())
 	w.hasKeyOnceReady(start("b", "right"), "/readyz", false)
 	w.expect(repeat, cli.ExitOK, "2 applied", "warning: the bucket has no row Credential id=k1")
 	if top := w.expect("top --bucket access --json", cli.ExitOK); len(regexp.MustCompile(`"strict": ?true`).FindAllString(top, -1)) != 2 {

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -65,26 +66,19 @@ func newRowWorldWith(t *testing.T, o natstest.Options) *rowWorld {
 	return w
 }
 
-func (w *rowWorld) must(_ any, err error) {
-	w.t.Helper()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-}
-
 func (w *rowWorld) file(name, text string) {
 	path := filepath.Join(w.env["FOLD_SCHEMA"], name)
-	w.must(nil, os.MkdirAll(filepath.Dir(path), 0o700))
-	w.must(nil, os.WriteFile(path, []byte(text), 0o600))
+	testkit.Must(w.t, os.MkdirAll(filepath.Dir(path), 0o700))
+	testkit.Must(w.t, os.WriteFile(path, []byte(text), 0o600))
 }
 
 func (w *rowWorld) raw(key, value string) {
-	w.must(w.bucket.Put(bounded(w.t), key, []byte(value), kv.PutOptions{}))
+	testkit.Value(w.bucket.Put(testkit.Context(w.t), key, []byte(value), kv.PutOptions{}))
 }
 
 func (w *rowWorld) holds(key, value string) {
 	w.t.Helper()
-	if e, err := w.bucket.Get(bounded(w.t), key); string(e.Value) != value {
+	if e, err := w.bucket.Get(testkit.Context(w.t), key); string(e.Value) != value {
 		w.t.Fatalf("%s is %q, want %q: %v", key, e.Value, value, err)
 	}
 }
@@ -100,7 +94,7 @@ func (w *rowWorld) expect(command string, code int, parts ...string) string {
 	var out bytes.Buffer
 	p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Minute}
 	p.keyboard = w.keyboard
-	if got := p.run(bounded(w.t), args); got != code {
+	if got := p.run(testkit.Context(w.t), args); got != code {
 		w.t.Fatalf("fold %s: code %d, want %d\n%s", command, got, code, &out)
 	}
 	checkPrinted(w.t, args, out.String())

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/tools/txtar"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -98,7 +99,7 @@ func newScriptRun(t *testing.T, start scriptStart, kind string) *scriptRun {
 		s.write("proto/"+name, text)
 	}
 	if start.noBucket {
-		must(t, s.js.DeleteKeyValue(bounded(t), "test"))
+		testkit.Must(t, s.js.DeleteKeyValue(testkit.Context(t), "test"))
 	}
 	return s
 }
@@ -113,7 +114,7 @@ var (
 
 func (s *scriptRun) play(path string) {
 	archive, err := txtar.ParseFile(path)
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	for _, f := range archive.Files {
 		s.write(f.Name, string(f.Data))
 	}
@@ -135,7 +136,7 @@ func (s *scriptRun) play(path string) {
 	}
 	if *updateScripts {
 		archive.Comment = []byte(updated + script[end:])
-		must(s.t, os.WriteFile(path, txtar.Format(archive), 0o600))
+		testkit.Must(s.t, os.WriteFile(path, txtar.Format(archive), 0o600))
 	}
 }
 
@@ -171,7 +172,7 @@ func (s *scriptRun) words(command string) (words []string) {
 		case '"':
 			var err error
 			word, err = strconv.Unquote(word)
-			must(s.t, err)
+			testkit.Must(s.t, err)
 		}
 		word = repetition.ReplaceAllStringFunc(word, func(call string) string {
 			args := repetition.FindStringSubmatch(call)
@@ -184,7 +185,7 @@ func (s *scriptRun) words(command string) (words []string) {
 
 func (s *scriptRun) number(word string) int {
 	n, err := strconv.Atoi(word)
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	return n
 }
 
@@ -247,11 +248,11 @@ func matchingLines(text string, pattern *regexp.Regexp) (matching string) {
 
 // lastRevision returns the last revision of the bucket test, or 0 if there is no such bucket.
 func (s *scriptRun) lastRevision() int {
-	stream, err := s.js.Stream(bounded(s.t), "KV_test")
+	stream, err := s.js.Stream(testkit.Context(s.t), "KV_test")
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		return 0
 	}
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	return int(stream.CachedInfo().State.LastSeq)
 }
 
@@ -289,7 +290,7 @@ func (s *scriptRun) pick(document []byte, fields []string) (picked string) {
 		if value == nil {
 			text.WriteString("absent")
 		} else {
-			must(s.t, json.Compact(&text, value))
+			testkit.Must(s.t, json.Compact(&text, value))
 		}
 		picked += field + ": " + text.String() + "\n"
 	}

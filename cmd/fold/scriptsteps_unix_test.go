@@ -53,10 +53,10 @@ func (s *scriptRun) do(words []string) string {
 	case verb == "remove" && len(args) > 0:
 		s.remove(s.t, args...)
 	case verb == "purge" && len(args) == 1:
-		must(s.t, s.stream("KV_test").Purge(bounded(s.t), jetstream.WithPurgeSequence(uint64(s.number(args[0])))))
+		testkit.Must(s.t, s.stream("KV_test").Purge(testkit.Context(s.t), jetstream.WithPurgeSequence(uint64(s.number(args[0])))))
 	case verb == "recreate" && len(args) == 0:
-		if err := s.js.DeleteStream(bounded(s.t), "KV_test"); !errors.Is(err, jetstream.ErrStreamNotFound) {
-			must(s.t, err)
+		if err := s.js.DeleteStream(testkit.Context(s.t), "KV_test"); !errors.Is(err, jetstream.ErrStreamNotFound) {
+			testkit.Must(s.t, err)
 		}
 		s.create(s.t, natskv.BucketConfig{})
 
@@ -66,10 +66,10 @@ func (s *scriptRun) do(words []string) string {
 		s.configure(args[0], args[1])
 	case verb == "info" && len(args) > 1:
 		info, err := json.Marshal(s.stream(args[0]).CachedInfo())
-		must(s.t, err)
+		testkit.Must(s.t, err)
 		return s.pick(info, args[1:])
 	case verb == "drop" && len(args) == 1:
-		must(s.t, s.js.DeleteStream(bounded(s.t), args[0]))
+		testkit.Must(s.t, s.js.DeleteStream(testkit.Context(s.t), args[0]))
 
 	case verb == "follow" && len(args) > 0:
 		s.follow(args[0], args[1:])
@@ -87,9 +87,9 @@ func (s *scriptRun) do(words []string) string {
 		}
 		s.write(args[0], strings.ReplaceAll(text, args[1], args[2]))
 	case verb == "rm" && len(args) == 1:
-		must(s.t, os.Remove(s.path(args[0])))
+		testkit.Must(s.t, os.Remove(s.path(args[0])))
 	case verb == "mkdir" && len(args) == 1:
-		must(s.t, os.Mkdir(s.path(args[0]), 0o700))
+		testkit.Must(s.t, os.Mkdir(s.path(args[0]), 0o700))
 	case verb == "ls" && len(args) == 1:
 		return s.list(args[0])
 	case verb == "cmp" && len(args) == 2:
@@ -104,7 +104,7 @@ func (s *scriptRun) path(name string) string { return filepath.Join(s.dir, name)
 
 func (s *scriptRun) read(name string) string {
 	text, err := os.ReadFile(s.path(name))
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	return string(text)
 }
 
@@ -113,9 +113,9 @@ func (s *scriptRun) write(name, text string) { writeFile(s.t, s.dir, name, text)
 // compare takes paths as fold does, so that one may be outside the script's folder.
 func (s *scriptRun) compare(pathA, pathB string) {
 	a, err := os.ReadFile(pathA)
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	b, err := os.ReadFile(pathB)
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	if !bytes.Equal(a, b) {
 		s.t.Fatalf("%s has\n%q\nand %s has\n%q", pathA, a, pathB, b)
 	}
@@ -126,7 +126,7 @@ func (s *scriptRun) list(folder string) (names string) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return "no such folder"
 	}
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	for _, e := range entries {
 		names += e.Name() + "\n"
 	}
@@ -141,8 +141,8 @@ func (s *scriptRun) store(key, value string, headers []string) {
 		name, text, _ := strings.Cut(header, "=")
 		m.Header.Set(name, text)
 	}
-	_, err := s.js.PublishMsg(bounded(s.t), m)
-	must(s.t, err)
+	_, err := s.js.PublishMsg(testkit.Context(s.t), m)
+	testkit.Must(s.t, err)
 }
 
 // routes writes a route for each domain with the library's writer, and returns the first error.
@@ -153,35 +153,35 @@ func (s *scriptRun) routes(args []string) string {
 		writer = ft.NewRouteWriter(s.bucket, fold.WithFencingToken(token[0]))
 	}
 	for _, domain := range domains {
-		_, err := writer.Put(bounded(s.t), &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: "n"})
+		_, err := writer.Put(testkit.Context(s.t), &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: "n"})
 		for _, refusal := range []error{fold.ErrNoFence, fold.ErrFencedOut} {
 			if errors.Is(err, refusal) {
 				return refusal.Error()
 			}
 		}
-		must(s.t, err)
+		testkit.Must(s.t, err)
 	}
 	return ""
 }
 
 func (s *scriptRun) stream(name string) jetstream.Stream {
-	stream, err := s.js.Stream(bounded(s.t), name)
-	must(s.t, err)
+	stream, err := s.js.Stream(testkit.Context(s.t), name)
+	testkit.Must(s.t, err)
 	return stream
 }
 
 // stored lists the last message of each key, as a plain client sees it.
 func (s *scriptRun) stored() (list string) {
 	stream := s.stream("KV_test")
-	info, err := stream.Info(bounded(s.t), jetstream.WithSubjectFilter(">"))
-	must(s.t, err)
+	info, err := stream.Info(testkit.Context(s.t), jetstream.WithSubjectFilter(">"))
+	testkit.Must(s.t, err)
 	for _, subject := range slices.Sorted(maps.Keys(info.State.Subjects)) {
 		key := strings.TrimPrefix(subject, "$KV.test.")
 		if kv.Reserved(key) {
 			continue
 		}
-		m, err := stream.GetLastMsgForSubject(bounded(s.t), subject)
-		must(s.t, err)
+		m, err := stream.GetLastMsgForSubject(testkit.Context(s.t), subject)
+		testkit.Must(s.t, err)
 		list += key + " " + cmp.Or(m.Header.Get("KV-Operation"), fmt.Sprintf("%#q", m.Data))
 		if ttl := m.Header.Get("Nats-TTL"); ttl != "" {
 			list += " TTL " + ttl
@@ -193,11 +193,11 @@ func (s *scriptRun) stored() (list string) {
 
 func (s *scriptRun) streams() string {
 	var all []string
-	names := s.js.StreamNames(bounded(s.t))
+	names := s.js.StreamNames(testkit.Context(s.t))
 	for name := range names.Name() {
 		all = append(all, name)
 	}
-	must(s.t, names.Err())
+	testkit.Must(s.t, names.Err())
 	slices.Sort(all)
 	return cmp.Or(strings.Join(all, " "), "none")
 }
@@ -205,16 +205,16 @@ func (s *scriptRun) streams() string {
 // configure changes the settings of a stream, or creates it. They have the form of JetStream's API.
 func (s *scriptRun) configure(name, settings string) {
 	config := jetstream.StreamConfig{Name: name}
-	stream, err := s.js.Stream(bounded(s.t), name)
+	stream, err := s.js.Stream(testkit.Context(s.t), name)
 	if !errors.Is(err, jetstream.ErrStreamNotFound) {
-		must(s.t, err)
+		testkit.Must(s.t, err)
 		config = stream.CachedInfo().Config
 	}
 	decoder := json.NewDecoder(strings.NewReader(settings))
 	decoder.DisallowUnknownFields()
-	must(s.t, decoder.Decode(&config))
-	_, err = s.js.CreateOrUpdateStream(bounded(s.t), config)
-	must(s.t, err)
+	testkit.Must(s.t, decoder.Decode(&config))
+	_, err = s.js.CreateOrUpdateStream(testkit.Context(s.t), config)
+	testkit.Must(s.t, err)
 }
 
 // follow runs a node until it has caught up. It leaves a store and an export in the folder name.
@@ -232,42 +232,42 @@ func (s *scriptRun) follow(name string, options []string) {
 	}
 	b := fold.NewBuilder(s.bucket, s.openStore(name, kind), o)
 	_, err := ft.RegisterRoute(b)
-	must(s.t, err)
-	ctx := bounded(s.t)
+	testkit.Must(s.t, err)
+	ctx := testkit.Context(s.t)
 	f, err := b.Start(ctx)
-	must(s.t, err)
-	must(s.t, f.WaitHydrated(ctx))
+	testkit.Must(s.t, err)
+	testkit.Must(s.t, f.WaitHydrated(ctx))
 	s.awaitAll(s.t, f)
 	// The first load of a bucket that evicts has a pending audit for a moment, which an export would keep.
 	until(s.t, func() bool { return !strings.Contains(f.Status().Owed, kv.AuditListing.String()) })
 
 	snapshot, err := f.Snapshot()
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	digest, err := snapshot.Digest(ctx)
-	must(s.t, errors.Join(err, snapshot.Close()))
+	testkit.Must(s.t, errors.Join(err, snapshot.Close()))
 	s.digest = digest.String()
 
 	export := s.path(name + "/export")
-	must(s.t, os.RemoveAll(export))
+	testkit.Must(s.t, os.RemoveAll(export))
 	_, err = f.Export(ctx, export)
-	must(s.t, errors.Join(err, f.Close()))
+	testkit.Must(s.t, errors.Join(err, f.Close()))
 	s.files[name] = s.filesOf(name)
 }
 
 // openStore opens the store of a node, which has the same path for both kinds.
 func (s *scriptRun) openStore(name, kind string) store.Store {
-	must(s.t, os.MkdirAll(s.path(name), 0o700))
+	testkit.Must(s.t, os.MkdirAll(s.path(name), 0o700))
 	open := kinds[kind]
 	if kind == storeLog {
 		open = func(path string) (store.Store, error) { return logstore.Open(path, logstore.Options{}) }
 	}
 	opened, err := open(s.path(name + "/store"))
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	return opened
 }
 
 func (s *scriptRun) filesOf(name string) map[string]string {
 	files, err := storetest.Files(s.path(name))
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	return files
 }

@@ -101,8 +101,8 @@ func newSecretWorld(t *testing.T) secretWorld {
 }
 
 func (w secretWorld) tables() []*tables.Table {
-	s, err := tables.Load(bounded(w.t), w.dir)
-	w.must(s, err)
+	s, err := tables.Load(testkit.Context(w.t), w.dir)
+	testkit.Value(s, err)
 	return s.Tables
 }
 
@@ -119,23 +119,23 @@ func (q quoting) Validate(m proto.Message) error {
 // start starts a node on the schema in w.dir.
 func (w secretWorld) start(dir string, log *slog.Logger) (f *fold.Fold, path string) {
 	s, err := kinds[storePebble](dir)
-	w.must(s, err)
+	testkit.Value(s, err)
 	o := withJournal
 	o.Logger = log
 	b := fold.NewBuilder(w.bucket, s, o)
 	for _, t := range w.tables() {
-		w.must(fold.Register(b, descOf(t), fold.WithValidator(quoting{t})))
+		testkit.Value(fold.Register(b, descOf(t), fold.WithValidator(quoting{t})))
 	}
-	f, err = b.Start(bounded(w.t))
-	w.must(f, err)
+	f, err = b.Start(testkit.Context(w.t))
+	testkit.Value(f, err)
 	w.t.Cleanup(func() { _ = f.Close() })
-	w.must(nil, f.WaitHydrated(bounded(w.t)))
+	testkit.Must(w.t, f.WaitHydrated(testkit.Context(w.t)))
 	return f, s.Info().Path
 }
 
 func (w secretWorld) reasons(f *fold.Fold) (all []string) {
-	for rej, err := range f.Rejected(bounded(w.t)) {
-		w.must(rej, err)
+	for rej, err := range f.Rejected(testkit.Context(w.t)) {
+		testkit.Value(rej, err)
 		all = append(all, rej.Error())
 	}
 	return all
@@ -219,13 +219,13 @@ func TestSecretsAreInNoOutput(t *testing.T) {
 	testkit.Long(t)
 	w, shelf := newSecretWorld(t), newShelf(t)
 	logFile, err := os.Create(filepath.Join(w.dir, "log"))
-	must(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(func() { _ = logFile.Close() })
 	log := slog.New(slog.NewTextHandler(logFile, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	f, node := w.start(t.TempDir(), log)
 	page := foldhttp.Handler(f)
 	w.expect("fleet create --bucket test", 0)
-	must(t, fleet.Join(bounded(t), w.js, "test", f, fleet.Member{Name: "n", Logger: log}))
+	testkit.Must(t, fleet.Join(testkit.Context(t), w.js, "test", f, fleet.Member{Name: "n", Logger: log}))
 	w.expect("export "+node+" --to "+w.dir+"/artifact", 0)
 	w.expect("import "+w.dir+"/artifact --to "+w.dir+"/stopped", 0)
 	w.expect("export "+node+" --key vault --publish "+shelf.url, 0)
@@ -235,7 +235,7 @@ func TestSecretsAreInNoOutput(t *testing.T) {
 	w.raw("login.b", planted) // so that it has an accepted value too
 	w.awaitAll(t, f)
 	peer, _ := w.start(t.TempDir(), log)
-	must(t, fleet.Join(bounded(t), w.js, "test", peer, fleet.Member{Name: "peer", Logger: log}))
+	testkit.Must(t, fleet.Join(testkit.Context(t), w.js, "test", peer, fleet.Member{Name: "peer", Logger: log}))
 	w.file("change.yaml", "Login: {id: a, word: "+planted+"-new}")
 	w.file("duplicate.yaml", "Login: {id: c, word: "+planted+"}")
 	w.file("invalid.yaml", "Login: {id: c, word: "+planted+"!}")
@@ -261,7 +261,7 @@ func TestSecretsAreInNoOutput(t *testing.T) {
 		}
 	}
 	logged, err := os.ReadFile(logFile.Name())
-	must(t, err)
+	testkit.Must(t, err)
 	texts := append(w.reasons(f), string(logged), fmt.Sprintf("%+v", f.Status()))
 	for _, route := range []string{"/", "/statusz", "/rejected", "/metrics", "/rows"} {
 		answer := httptest.NewRecorder()
@@ -285,7 +285,7 @@ func TestSecretsLeaveEarlierRejections(t *testing.T) {
 		if clean := slices.DeleteFunc(slices.Clone(all), leaks); len(all) != 5 || len(clean) != 5-c.leaking {
 			t.Errorf("debug_redact = %s: %q", c.marked, all)
 		}
-		must(t, f.Close())
+		testkit.Must(t, f.Close())
 	}
 }
 
@@ -351,9 +351,9 @@ func TestSecretsThatAreReplacedDoNotComeBack(t *testing.T) {
 	w := newSecretWorld(t)
 	w.file("rows.yaml", `Login: {id: a, note: new, word: "[REDACTED]"}`)
 	p := &program{env: func(name string) string { return w.env[name] }}
-	in, err := p.readApplyInput(bounded(t), &applyFlags{files: []string{w.dir + "/rows.yaml"}}, new(progress))
-	must(t, err)
-	_, err = in.makePlan(bounded(t), rotating{w.bucket})
+	in, err := p.readApplyInput(testkit.Context(t), &applyFlags{files: []string{w.dir + "/rows.yaml"}}, new(progress))
+	testkit.Must(t, err)
+	_, err = in.makePlan(testkit.Context(t), rotating{w.bucket})
 	holdsAll(t, fmt.Sprint(err), "changed while its secrets were read")
 }
 
@@ -371,9 +371,9 @@ func TestSecretsAreNotPrintedByWriters(t *testing.T) {
 	w := newSecretWorld(t)
 	login := w.tables()[0]
 	m, err := login.Blank("login.a")
-	must(t, err)
+	testkit.Must(t, err)
 	m.ProtoReflect().Set(m.ProtoReflect().Descriptor().Fields().ByName("word"), protoreflect.ValueOfString(planted))
-	_, err = fold.NewKeyedWriter(w.bucket, descOf(login), fold.WithValidator(panicking{})).PutAt(bounded(t), "login.a", m)
+	_, err = fold.NewKeyedWriter(w.bucket, descOf(login), fold.WithValidator(panicking{})).PutAt(testkit.Context(t), "login.a", m)
 	for _, v := range []any{err, []fold.PlannedChange[textKey, proto.Message]{{Old: m}, {New: m}}} {
 		if text := fmt.Sprintf("%+v", v); leaks(text) || !strings.Contains(text, `word:"[REDACTED]"`) {
 			t.Error(text)
@@ -399,7 +399,7 @@ func TestSecretsOfANewerSchemaLeaveTheReasonsInRows(t *testing.T) {
 	marked := schemaFile(t, w.tables()[0].Codec.New())
 	w.file("vault.proto", strings.ReplaceAll(secretSchema, "redact = true", "redact = false"))
 	f, node := w.start(t.TempDir(), slog.New(slog.DiscardHandler))
-	must(t, f.Close())
+	testkit.Must(t, f.Close())
 	if out := w.expect("rows "+node+" --rejected --schema "+marked, 0, "can't use"); leaks(out) {
 		t.Error(out)
 	}

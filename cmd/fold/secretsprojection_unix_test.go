@@ -15,6 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -73,23 +74,23 @@ func applySignup(users fold.TxTable[textKey, proto.Message], r fold.Record[proto
 
 // signupErrors projects user a and one more record into dir. It returns the failure, or the reasons of the rejections.
 func signupErrors(t *testing.T, schema, dir, body string) (text string) {
-	s, err := tables.Load(bounded(t), writeFile(t, t.TempDir(), "s.proto", schema))
-	must(t, err)
+	s, err := tables.Load(testkit.Context(t), writeFile(t, t.TempDir(), "s.proto", schema))
+	testkit.Must(t, err)
 	record, err := s.Types.FindMessageByName("Signup")
-	must(t, err)
+	testkit.Must(t, err)
 	codec, err := rowcodec.CompileStream(record)
-	must(t, err)
+	testkit.Must(t, err)
 	store, err := kinds[storeLog](dir)
-	must(t, err)
-	ctx, fail := context.WithCancelCause(bounded(t))
+	testkit.Must(t, err)
+	ctx, fail := context.WithCancelCause(testkit.Context(t))
 	defer fail(nil)
 	var o fold.ProjectionOptions
 	o.Logger, o.Events.FlushFailed = slog.New(slog.DiscardHandler), func(err error, _ int) { fail(err) }
 	b := fold.NewProjectionBuilder(fixedStream{codec: codec, bodies: []string{`{"user": {"id": "a", "word": "1hunter21"}}`, body}}, store, o)
 	users := descOf(s.Tables[0])
 	fold.ProjectedTable(b, users)
-	p, err := fold.Project(bounded(t), b, applySignup, func(tx *fold.Tx) fold.TxTable[textKey, proto.Message] { return fold.InTx(tx, users) })
-	must(t, err)
+	p, err := fold.Project(testkit.Context(t), b, applySignup, func(tx *fold.Tx) fold.TxTable[textKey, proto.Message] { return fold.InTx(tx, users) })
+	testkit.Must(t, err)
 	defer func() { _ = p.Close() }()
 	if err := p.WaitApplied(ctx, fold.Seq(2)); err != nil {
 		return fmt.Sprint(err, context.Cause(ctx))

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // expectHidden is expect for a command that must not print the planted secret.
@@ -35,7 +36,7 @@ func TestSecretsInFlagsAreNotPrinted(t *testing.T) {
 		}
 	}
 	each("--token ", cli.ExitFailed, "NATS_TOKEN")
-	w.must(w.bucket.InstallFence(bounded(t), "job"))
+	testkit.Value(w.bucket.InstallFence(testkit.Context(t), "job"))
 	each("--token=", cli.ExitFailed, "give --fencing-token")
 	for _, flag := range []string{"-token=", "---token=", "--password=", "--creds=-----BEGIN", "--nkey=-----BEGIN", "--tlscert=c --tlskey=-----BEGIN"} {
 		each(flag, cli.ExitUsage)

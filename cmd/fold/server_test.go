@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nkeys"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -23,8 +24,8 @@ import (
 func writeFile(t *testing.T, dir, name, text string) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
-	must(t, os.MkdirAll(filepath.Dir(path), 0o700))
-	must(t, os.WriteFile(path, []byte(text), 0o600))
+	testkit.Must(t, os.MkdirAll(filepath.Dir(path), 0o700))
+	testkit.Must(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
 
@@ -32,12 +33,12 @@ func writeFile(t *testing.T, dir, name, text string) string {
 func selfSigned(t *testing.T, dir string) (cert, key string) {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(nil)
-	must(t, err)
+	testkit.Must(t, err)
 	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	must(t, err)
+	testkit.Must(t, err)
 	pkcs8, err := x509.MarshalPKCS8PrivateKey(private)
-	must(t, err)
+	testkit.Must(t, err)
 	return writeFile(t, dir, "cert.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))),
 		writeFile(t, dir, "key.pem", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})))
 }
@@ -48,23 +49,23 @@ func TestConnectsAsNatsDoes(t *testing.T) {
 	dir := t.TempDir()
 	cert, key := selfSigned(t, dir)
 	config, err := server.GenTLSConfig(&server.TLSConfigOpts{CertFile: cert, KeyFile: key, CaFile: cert, Verify: true})
-	must(t, err)
+	testkit.Must(t, err)
 	user, err := nkeys.CreateUser()
-	must(t, err)
+	testkit.Must(t, err)
 	public, err := user.PublicKey()
-	must(t, err)
+	testkit.Must(t, err)
 	seed, err := user.Seed()
-	must(t, err)
+	testkit.Must(t, err)
 	nkey := writeFile(t, dir, "user.nk", string(seed))
 	url := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
 		o.TLSConfig, o.TLSVerify, o.TLSTimeout, o.AuthTimeout = config, true, 60, 60
 		o.Nkeys = []*server.NkeyUser{{Nkey: public, Permissions: &server.Permissions{Subscribe: &server.SubjectPermission{Allow: []string{"mine.>"}}}}}
 	}}).URL()
-	conn, err := natskv.Connect(bounded(t), natskv.ConnectOptions{URL: url, CAFile: cert, CertFile: cert, KeyFile: key, NKeyFile: nkey, InboxPrefix: "mine"})
-	must(t, err)
-	defer func() { must(t, conn.Shutdown(bounded(t))) }()
+	conn, err := natskv.Connect(testkit.Context(t), natskv.ConnectOptions{URL: url, CAFile: cert, CertFile: cert, KeyFile: key, NKeyFile: nkey, InboxPrefix: "mine"})
+	testkit.Must(t, err)
+	defer func() { testkit.Must(t, conn.Shutdown(testkit.Context(t))) }()
 	js, err := conn.JetStream()
-	must(t, err)
+	testkit.Must(t, err)
 	(&world{js: js}).create(t, natskv.BucketConfig{})
 
 	succeeds(t, nil, "fence", "test", "one", "-s", url, "--tlsca", cert, "--tlscert", cert, "--tlskey", key, "--nkey", nkey, "--inbox-prefix", "mine")

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestPipeIsNoStore: a pipe without a writer would block the program forever.
@@ -58,7 +59,7 @@ func TestSecondSignal(t *testing.T) {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(bounded(t), os.Args[0], "-test.run=^TestAsProgram$")
+	cmd := exec.CommandContext(testkit.Context(t), os.Args[0], "-test.run=^TestAsProgram$")
 	cmd.Env = append(os.Environ(), asProgram+"=1")
 	cmd.Stdout = w
 	if err := cmd.Start(); err != nil {

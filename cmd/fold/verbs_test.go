@@ -133,9 +133,9 @@ func TestArtifactsAreListed(t *testing.T) {
 			t.Errorf("generation %d: %+v of %+v", i, g, g.About)
 		}
 	}
-	stream, err := w.js.Stream(bounded(t), "KV_test")
+	stream, err := w.js.Stream(testkit.Context(t), "KV_test")
 	if err == nil {
-		err = stream.Purge(bounded(t), jetstream.WithPurgeSequence(3))
+		err = stream.Purge(testkit.Context(t), jetstream.WithPurgeSequence(3))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -151,7 +151,7 @@ func TestArtifactsAreListed(t *testing.T) {
 	}
 	holdsAll(t, r.out, "revisions 3 to 3", "fresh, newest", "stale", "pebble", "append-log")
 	w.put(t, "d", "e", "f")
-	if err := stream.Purge(bounded(t), jetstream.WithPurgeSequence(6)); err != nil {
+	if err := stream.Purge(testkit.Context(t), jetstream.WithPurgeSequence(6)); err != nil {
 		t.Fatal(err)
 	}
 	if r = run(t, nil, args...); r.code != cli.ExitFailed || strings.Contains(r.out, "fresh") || r.err != "" {
@@ -266,7 +266,7 @@ func TestValuesDiffer(t *testing.T) {
 			t.Fatal(err)
 		}
 		b := &store.Batch{Updates: []kv.Update{{Key: "a", Op: kv.OpPut, Version: kv.Revision(1), Value: []byte(value)}}}
-		if err := s.Apply(bounded(t), b, kv.CursorAt(1)); err != nil {
+		if err := s.Apply(testkit.Context(t), b, kv.CursorAt(1)); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.Close(); err != nil {

@@ -53,7 +53,7 @@ func TestServeSurvivesSIGHUP(t *testing.T) {
 	// A child would inherit an ignored signal from the servers of other tests. It does not inherit a handler.
 	_, stop := signal.NotifyContext(t.Context(), syscall.SIGHUP)
 	defer stop()
-	cmd := exec.CommandContext(bounded(t), os.Args[0], "serve", "--listen", "127.0.0.1:0", "--data", t.TempDir())
+	cmd := exec.CommandContext(testkit.Context(t), os.Args[0], "serve", "--listen", "127.0.0.1:0", "--data", t.TempDir())
 	cmd.Env = []string{asProgram + "=1"}
 	out, err := cmd.StdoutPipe()
 	if err != nil {

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // A Go program that crashes in the environment of the systemd unit must end in a way that the unit restarts.
@@ -31,7 +33,7 @@ func TestUnitRestartsAfterACrash(t *testing.T) {
 		}
 		return words
 	}
-	cmd := exec.CommandContext(bounded(t), os.Args[0], "-test.run=^"+t.Name()+"$")
+	cmd := exec.CommandContext(testkit.Context(t), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(setting("Environment"), "NOVA_TEST_CRASH=1")
 	out, err := cmd.CombinedOutput()
 	if !strings.Contains(string(out), "panic: on purpose") || slices.Contains(setting("RestartPreventExitStatus"), strconv.Itoa(cmd.ProcessState.ExitCode())) {

@@ -32,7 +32,7 @@ func TestDeployments(t *testing.T) {
 			r := start(t, nil, nil, s.Local(t, cluster.URL(), files)...)
 			at := map[string]string{"--listen": r.printed(t, `serves on https://(\S+)\n`)[1], "--metrics": r.printed(t, `metrics: https://(\S+)/metrics`)[1]}
 			for _, p := range s.Probes {
-				eventually(t, "200 from "+p.Path, func() bool {
+				testkit.Eventually(t, "200 from "+p.Path, func() bool {
 					a, err := kubelet.Get(p.Scheme + "://" + at[p.Flag] + p.Path)
 					if err != nil {
 						t.Fatal(err)

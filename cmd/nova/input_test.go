@@ -50,7 +50,7 @@ func TestInputAsPeopleSaveIt(t *testing.T) {
 	} {
 		var rejected bytes.Buffer
 		var bodies []string
-		in := readAll(bounded(t), newRecordReader(strings.NewReader(c.in), c.format, &rejected))
+		in := readAll(testkit.Context(t), newRecordReader(strings.NewReader(c.in), c.format, &rejected))
 		for rec := range in.records {
 			bodies = append(bodies, string(rec.Body))
 		}
@@ -140,7 +140,7 @@ func TestControlCharactersDoNotReachATerminal(t *testing.T) {
 	onTerminal := func(args ...string) string {
 		var out output
 		p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: bound, terminal: true}
-		p.run(bounded(t), args)
+		p.run(testkit.Context(t), args)
 		return out.String()
 	}
 	const exact = "é\t\x1b[2J\n\u009b\n"

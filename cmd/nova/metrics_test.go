@@ -15,7 +15,7 @@ import (
 // scrape reads a page of metrics.
 func scrape(t *testing.T, url, bearer string) (int, string) {
 	t.Helper()
-	q, err := http.NewRequestWithContext(bounded(t), http.MethodGet, url, nil)
+	q, err := http.NewRequestWithContext(testkit.Context(t), http.MethodGet, url, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

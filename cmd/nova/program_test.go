@@ -26,12 +26,6 @@ const addr = "nova://demo/events"
 // bound limits every wait of a test.
 const bound = time.Minute
 
-func bounded(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), bound)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 // closedPort returns an address that refuses connections. It is the local end of a connection that the test holds, so the
 // port is not handed to another process.
 func closedPort(t *testing.T) string {
@@ -84,7 +78,7 @@ type running struct {
 
 func start(t *testing.T, env map[string]string, in io.Reader, args ...string) *running {
 	t.Helper()
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	r := &running{stop: cancel, ended: make(chan struct{})}
 	p := &program{env: func(name string) string { return env[name] }, in: in, Program: cli.Program{Stdout: &r.out, Stderr: &r.err}, progressAfter: bound}
 	go func() {
@@ -125,7 +119,7 @@ func (r *running) wait(t *testing.T) int {
 func (r *running) printed(t *testing.T, pattern string) []string {
 	t.Helper()
 	re := regexp.MustCompile(pattern)
-	eventually(t, "printed "+pattern, func() bool {
+	testkit.Eventually(t, "printed "+pattern, func() bool {
 		select {
 		case <-r.ended:
 			if !re.MatchString(r.out.String()) {
@@ -136,20 +130,6 @@ func (r *running) printed(t *testing.T, pattern string) []string {
 		return re.MatchString(r.out.String())
 	})
 	return re.FindStringSubmatch(r.out.String())
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	late, tick := time.NewTimer(bound), time.NewTicker(5*time.Millisecond)
-	defer late.Stop()
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-late.C:
-			t.Fatalf("not within %v: %s", bound, what)
-		}
-	}
 }
 
 // world is a nova serve, and what its clients have in their environment.
@@ -338,7 +318,7 @@ func TestBrokenPipe(t *testing.T) {
 	for _, args := range [][]string{{"read", addr}, {"read", addr, "--follow"}, {"tail", addr, "-f"}, {"ls"}, {"token", addr}, {"read", addr, "--json"}} {
 		var errs bytes.Buffer
 		p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &sink{}, Stderr: &errs}, progressAfter: bound}
-		if code := p.run(bounded(t), args); code != cli.ExitFailed {
+		if code := p.run(testkit.Context(t), args); code != cli.ExitFailed {
 			t.Errorf("%q: code %d: %s", args, code, &errs)
 		}
 		holds(t, errs.String(), "print: the reader is gone")

@@ -37,7 +37,7 @@ func TestServeOutlivesAWriteError(t *testing.T) {
 	}
 	lines := strings.Repeat(strings.Repeat("x", 900_000)+"\n", 12)
 	appending := start(t, w.env, strings.NewReader(lines), "append", addr, "--timeout", "1m")
-	eventually(t, "a write error", func() bool { return strings.Contains(w.served.err.String(), "critical write error") })
+	testkit.Eventually(t, "a write error", func() bool { return strings.Contains(w.served.err.String(), "critical write error") })
 	for _, dir := range append(obstacles[1:], obstacles[0]) {
 		if err := os.RemoveAll(dir); err != nil {
 			t.Fatal(err)

@@ -32,7 +32,7 @@ func TestRmAsksOnATerminal(t *testing.T) {
 		return result{code, out.String(), errs.String()}
 	}
 	exists := func() bool { return strings.Contains(w.ok(t, "", "ls"), addr) }
-	if r := rm(bounded(t), true, strings.NewReader("y\n")); r.code != cli.ExitFailed || strings.Contains(r.err, "[y/N]") {
+	if r := rm(testkit.Context(t), true, strings.NewReader("y\n")); r.code != cli.ExitFailed || strings.Contains(r.err, "[y/N]") {
 		t.Errorf("a missing stream: %+v", r)
 	}
 	for _, c := range []struct {
@@ -52,12 +52,12 @@ func TestRmAsksOnATerminal(t *testing.T) {
 			w.ok(t, "", "create", addr, "--memory")
 			w.ok(t, "a\nb\n", "append", addr)
 		}
-		r := rm(bounded(t), c.terminal, strings.NewReader(c.in), strings.Fields(c.flags)...)
+		r := rm(testkit.Context(t), c.terminal, strings.NewReader(c.in), strings.Fields(c.flags)...)
 		if strings.Contains(r.err, addr+" and its 2 records?") != c.asks || exists() == c.removes || (r.code == cli.ExitOK) != c.removes {
 			t.Errorf("%+v: %+v", c, r)
 		}
 	}
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	defer cancel()
 	if r := rm(ctx, true, interrupting{cancel, t.Context().Done()}); r.code != cli.ExitFailed || !exists() {
 		t.Errorf("Ctrl-C: %+v", r)

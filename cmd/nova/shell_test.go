@@ -29,7 +29,7 @@ import (
 // shell runs a command line in which nova is this program, and NOVA_SERVER does not answer.
 func shell(t *testing.T, line string) string {
 	t.Helper()
-	cmd := exec.CommandContext(bounded(t), "sh", "-c", `nova() { "$PROGRAM" "$@"; }; `+line)
+	cmd := exec.CommandContext(testkit.Context(t), "sh", "-c", `nova() { "$PROGRAM" "$@"; }; `+line)
 	cmd.Env = append(os.Environ(), asProgram+"=1", "PROGRAM="+os.Args[0], "NOVA_SERVER=http://"+closedPort(t))
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -169,7 +169,7 @@ func TestBehindAnHTTP1Proxy(t *testing.T) {
 func TestTheHintForARefusedHost(t *testing.T) {
 	get := func(w *world, label, path string) (int, string) {
 		t.Helper()
-		q, err := http.NewRequestWithContext(bounded(t), http.MethodGet, w.served.printed(t, label+` (\S+)\n`)[1]+path, nil)
+		q, err := http.NewRequestWithContext(testkit.Context(t), http.MethodGet, w.served.printed(t, label+` (\S+)\n`)[1]+path, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

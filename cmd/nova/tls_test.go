@@ -126,12 +126,12 @@ func TestServeOverTLS(t *testing.T) {
 	h := &http.Client{Transport: transport}
 	for name, o := range map[string][]connect.ClientOption{"Connect": nil, "gRPC": {connect.WithGRPC()}, "gRPC-Web": {connect.WithGRPCWeb()}} {
 		c := novav1connect.NewDataPlaneServiceClient(h, at, o...)
-		r, err := c.Tail(bounded(t), connect.NewRequest(&novav1.TailRequest{Addr: addr}))
+		r, err := c.Tail(testkit.Context(t), connect.NewRequest(&novav1.TailRequest{Addr: addr}))
 		if err != nil || r.Msg.GetTail().GetSeqNum() != 2 {
 			t.Errorf("%s: %v", name, err)
 		}
 		if name != "gRPC-Web" { // it has no session
-			session(bounded(t), t, c)
+			session(testkit.Context(t), t, c)
 		}
 	}
 	for _, url := range []string{at + "/v1/demo/events/tail", w.served.printed(t, `metrics: (https://\S+)\n`)[1]} {

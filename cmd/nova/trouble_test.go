@@ -64,7 +64,7 @@ func TestSilentServer(t *testing.T) {
 func TestKill(t *testing.T) {
 	testkit.Long(t)
 	w := &world{dir: t.TempDir(), env: map[string]string{}}
-	cmd := exec.CommandContext(bounded(t), os.Args[0], "serve", "--listen", "127.0.0.1:0", "--data", w.dir)
+	cmd := exec.CommandContext(testkit.Context(t), os.Args[0], "serve", "--listen", "127.0.0.1:0", "--data", w.dir)
 	cmd.Env, cmd.Stderr = append(os.Environ(), asProgram+"=1"), testkit.NewLog(t, "the killed nova serve")
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -107,22 +107,22 @@ func TestAFollowerReportsAnOutage(t *testing.T) {
 	w.ok(t, "", "create", addr)
 	at := strings.TrimPrefix(w.env["NOVA_SERVER"], "http://")
 	var out, errs output
-	ctx, stop := context.WithCancel(bounded(t))
+	ctx, stop := context.WithCancel(testkit.Context(t))
 	defer stop()
 	p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Millisecond}
 	ended := make(chan int, 1)
 	go func() { ended <- p.run(ctx, []string{"read", addr, "-f"}) }()
 	w.ok(t, "a\n", "append", addr)
-	eventually(t, "read", func() bool { return out.String() == "a\n" })
+	testkit.Eventually(t, "read", func() bool { return out.String() == "a\n" })
 	if code := w.served.end(t); code != cli.ExitOK {
 		t.Fatalf("code %d: %s", code, &w.served.err)
 	}
-	eventually(t, "told", func() bool {
+	testkit.Eventually(t, "told", func() bool {
 		return strings.Contains(errs.String(), "nova: the read will resume when the server is back: ")
 	})
 	w.begin(t, "--listen", at)
 	w.ok(t, "b\n", "append", addr)
-	eventually(t, "read", func() bool { return out.String() == "a\nb\n" })
+	testkit.Eventually(t, "read", func() bool { return out.String() == "a\nb\n" })
 	stop()
 	if code := <-ended; code != cli.ExitOK {
 		t.Errorf("code %d: %s", code, &errs)

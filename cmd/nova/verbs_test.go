@@ -261,7 +261,7 @@ func TestAppendOfAnOpenInput(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := strings.Join([]string{"0\n", "1\n", "2\n"}[:i+1], "")
-		eventually(t, "appended", func() bool { return w.ok(t, "", "read", addr) == want })
+		testkit.Eventually(t, "appended", func() bool { return w.ok(t, "", "read", addr) == want })
 	}
 	w.ok(t, "", "fence", addr, "new")
 	if code := a.wait(t); code != exitLost { // although its input is still open, and idle
@@ -275,7 +275,7 @@ func TestAppendOfAnOpenInput(t *testing.T) {
 	if _, err := fmt.Fprintln(in2, "late\nlater"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "appended", func() bool { return w.ok(t, "", "read", addr) == "0\n1\n2\nlate\nlater\n" })
+	testkit.Eventually(t, "appended", func() bool { return w.ok(t, "", "read", addr) == "0\n1\n2\nlate\nlater\n" })
 	if code := a.end(t); code != cli.ExitFailed {
 		t.Errorf("code %d: %s%s", code, &a.out, &a.err)
 	}
@@ -295,7 +295,7 @@ func TestMatchOfAnOpenInput(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := strings.Join([]string{"0\n", "1\n", "2\n"}[:i+1], "")
-		eventually(t, "appended", func() bool { return w.ok(t, "", "read", addr) == want })
+		testkit.Eventually(t, "appended", func() bool { return w.ok(t, "", "read", addr) == want })
 	}
 	if code := a.end(t); code != cli.ExitFailed {
 		t.Errorf("code %d: %s%s", code, &a.out, &a.err)

@@ -10,21 +10,23 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold/examples/adopt/before"
 	"github.com/typedfold/fold/examples/adopt/gen/flags/v1/flagsv1fold"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestClients runs the guide's snippets with the clients that `make test-clients` installs.
 func TestClients(t *testing.T) {
-	dir := must(filepath.Abs("../../.tmp/clients"))
-	_, section, _ := strings.Cut(string(must(os.ReadFile(guide))), "## Writing from other languages")
+	dir := testkit.Value(filepath.Abs("../../.tmp/clients"))
+	_, section, _ := strings.Cut(string(testkit.Value(os.ReadFile(guide))), "## Writing from other languages")
 	for lang, command := range map[string][]string{"python": {"python3", "-c"}, "js": {"node", "--input-type=module", "-e"}, "sh": {"sh", "-ec"}} {
 		t.Run(lang, func(t *testing.T) {
-			ctx, url := bounded(t), natstest.New(t).URL()
+			ctx, url := testkit.Within(t, 5*time.Minute), natstest.New(t).URL()
 			js := connect(t, url)
-			must(0, writeSample(ctx, js))
+			testkit.Value(0, writeSample(ctx, js))
 			snippet := regexp.MustCompile("(?s)```" + lang + "\n(.*?)```").FindStringSubmatch(section)[1]
 			cmd := exec.CommandContext(ctx, command[0], append(command[1:], snippet)...)
 			cmd.Dir, cmd.Env = dir, []string{
@@ -37,7 +39,7 @@ func TestClients(t *testing.T) {
 			_, next := hydrated(t, js)
 			got := map[string]before.Flag{}
 			for row, err := range next.Tables.Flag.List(ctx, flagsv1fold.FlagAll()) {
-				got[must(row, err).Value.GetName()] = before.Flag{Enabled: row.Value.GetEnabled(), Percent: row.Value.GetPercent()}
+				got[testkit.Value(row, err).Value.GetName()] = before.Flag{Enabled: row.Value.GetEnabled(), Percent: row.Value.GetPercent()}
 			}
 			want := map[string]before.Flag{"dark_mode": {Enabled: true, Percent: 25}, "retry": {Enabled: true, Percent: 10}}
 			if !maps.Equal(got, want) || next.Status().RejectedKeys != 0 {

@@ -16,6 +16,7 @@ import (
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/examples/routes/router"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -24,24 +25,24 @@ func TestADomainHasOneTenant(t *testing.T) {
 	ctx, srv, red := t.Context(), natstest.New(t), origin("red")
 	defer red.Close()
 	nc, err := fold.Connect(ctx, srv.URL())
-	check(t, err)
+	testkit.Must(t, err)
 	defer nc.Close()
 	quiet, dir := slog.New(slog.DiscardHandler), t.TempDir()
 	other, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, createBucket, fold.Logger(quiet)) // it writes no claims
-	check(t, err)
+	testkit.Must(t, err)
 	defer other.Close()
 	for _, domain := range []string{"unclaimed.example", "Capital.example", "127.0.0.1"} {
 		_, err = other.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "zeta", Domain: domain})
-		check(t, err)
+		testkit.Must(t, err)
 	}
 
 	_, err = other.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "zeta", Domain: "broken.example"})
-	check(t, err)
+	testkit.Must(t, err)
 	js, err := jetstream.New(nc)
-	check(t, err)
+	testkit.Must(t, err)
 	broken := routesv1fold.RouteKey{Tenant: "zeta", Domain: "broken.example"}
 	_, err = js.Publish(ctx, "$KV.edge."+broken.String(), []byte("\xff")) // routers go on serving the last good value
-	check(t, err)
+	testkit.Must(t, err)
 
 	for _, step := range []struct {
 		verb, tenant, domain string
@@ -100,10 +101,10 @@ func TestADomainHasOneTenant(t *testing.T) {
 
 	// The key of acme's route comes first, so the router would take it.
 	_, err = other.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "acme", Domain: "Shop.example"})
-	check(t, err)
-	check(t, other.Close())
+	testkit.Must(t, err)
+	testkit.Must(t, other.Close())
 	r, err := router.Open(ctx, nc, dir, quiet) // an upgrade: the store was written without the table of claims
-	check(t, err)
+	testkit.Must(t, err)
 	defer r.Close()
 	answer := httptest.NewRecorder()
 	r.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "http://routeless.example/", nil))

@@ -13,6 +13,7 @@ import (
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -28,14 +29,14 @@ func TestTheControllerProbesOrigins(t *testing.T) {
 	exampletest.Eventually(t, "the route is healthy", func() bool { return !listed() })
 	must(t, "move", "--server", url, "acme", "up.example", exampletest.HangsUp(t))
 	exampletest.Eventually(t, "the route is unhealthy", listed)
-	check(t, controller.End(t))
+	testkit.Must(t, controller.End(t))
 }
 
 func TestHealthIsWrittenOnlyWhenItChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, routes := t.Context(), foldtest.Open(t, routesv1fold.Edge).Tables.Route
 		put, err := routes.Put(ctx, &routesv1.Route{Tenant: "acme", Domain: "shop.example", Origin: "origin"})
-		check(t, err)
+		testkit.Must(t, err)
 		var hangs atomic.Bool
 		probe := func(ctx context.Context, _ string) error {
 			if hangs.Load() {
@@ -48,7 +49,7 @@ func TestHealthIsWrittenOnlyWhenItChanges(t *testing.T) {
 			hangs.Store(!healthy)
 			<-time.After(time.Minute)
 			row, _, err := routes.GetRow(ctx, put.Key())
-			check(t, err)
+			testkit.Must(t, err)
 			if writes := int(row.Rev.Seq() - put.Seq()); row.Value.GetHealthy() != healthy || writes != i+1 {
 				t.Fatalf("healthy is %t after %d writes, want %t after %d", row.Value.GetHealthy(), writes, healthy, i+1)
 			}

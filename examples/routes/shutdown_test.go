@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/examples/internal/quickstart"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // upgraded returns a proxy, and an upgraded connection through it to an origin that echoes.
@@ -31,12 +32,12 @@ func upgraded(t *testing.T) (*quickstart.Server, io.ReadWriteCloser) {
 	t.Cleanup(echo.Close)
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: echo.Listener.Addr().String()})
 	front, err := quickstart.Listen("127.0.0.1:0", slog.New(slog.DiscardHandler), proxy)
-	check(t, err)
+	testkit.Must(t, err)
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+front.Addr, nil)
-	check(t, err)
+	testkit.Must(t, err)
 	req.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"websocket"}}
 	res, err := (&http.Transport{ResponseHeaderTimeout: exampletest.Bound}).RoundTrip(req)
-	check(t, err)
+	testkit.Must(t, err)
 	late := time.AfterFunc(exampletest.Bound, func() { _ = res.Body.Close() })
 	t.Cleanup(func() { late.Stop(); _ = res.Body.Close() })
 	return front, res.Body.(io.ReadWriteCloser)
@@ -48,15 +49,15 @@ func TestAnUpgradedConnectionWorksDuringAShutdown(t *testing.T) {
 	go func() { ended <- front.Shutdown(exampletest.Bound) }()
 	for range 100 {
 		_, err := io.WriteString(conn, "ping")
-		check(t, err)
+		testkit.Must(t, err)
 		_, err = io.ReadFull(conn, make([]byte, len("ping")))
-		check(t, err)
+		testkit.Must(t, err)
 	}
 	if len(ended) > 0 {
 		t.Error("the shutdown has not waited for the connection")
 	}
-	check(t, conn.Close())
-	check(t, <-ended)
+	testkit.Must(t, conn.Close())
+	testkit.Must(t, <-ended)
 }
 
 func TestAnUpgradedConnectionEndsWithTheGracePeriod(t *testing.T) {
@@ -65,7 +66,7 @@ func TestAnUpgradedConnectionEndsWithTheGracePeriod(t *testing.T) {
 		t.Fatal("the shutdown does not report the connection that it cut off")
 	}
 	_, err := io.ReadAll(conn)
-	check(t, err)
+	testkit.Must(t, err)
 }
 
 func TestAnIdleHTTP2ConnectionDoesNotHoldUpAShutdown(t *testing.T) {
@@ -75,16 +76,16 @@ func TestAnIdleHTTP2ConnectionDoesNotHoldUpAShutdown(t *testing.T) {
 	defer certified.Close()
 	config := &tls.Config{Certificates: certified.TLS.Certificates}
 	front, err := quickstart.ListenTLS("127.0.0.1:0", config, slog.New(slog.DiscardHandler), http.NotFoundHandler())
-	check(t, err)
+	testkit.Must(t, err)
 	client := certified.Client()
 	client.Timeout = exampletest.Bound
 	res, err := client.Get("https://" + front.Addr)
-	check(t, err)
+	testkit.Must(t, err)
 	_, err = io.ReadAll(res.Body)
-	check(t, err)
-	check(t, res.Body.Close())
+	testkit.Must(t, err)
+	testkit.Must(t, res.Body.Close())
 	if res.ProtoMajor != 2 {
 		t.Errorf("the protocol is %s", res.Proto)
 	}
-	check(t, front.Shutdown(exampletest.Bound))
+	testkit.Must(t, front.Shutdown(exampletest.Bound))
 }

@@ -24,21 +24,15 @@ import (
 	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
 	"github.com/typedfold/fold/examples/routes/router"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // fetchTLS gets url from addr on a new connection, and trusts only the authority in caFile.
 func fetchTLS(t *testing.T, caFile, addr, url string) (string, error) {
 	t.Helper()
 	ca, err := os.ReadFile(caFile)
-	check(t, err)
+	testkit.Must(t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
 	client := http.Client{Timeout: exampletest.Bound, Transport: &http.Transport{
@@ -62,12 +56,12 @@ func TestTLS(t *testing.T) {
 	srv, red := natstest.New(t), origin("red")
 	defer red.Close()
 	ca, err := newAuthority()
-	check(t, err)
+	testkit.Must(t, err)
 	key, err := x509.MarshalPKCS8PrivateKey(ca.root.PrivateKey)
-	check(t, err)
+	testkit.Must(t, err)
 	certFile, keyFile := filepath.Join(t.TempDir(), "ca.pem"), filepath.Join(t.TempDir(), "ca.key")
-	check(t, os.WriteFile(certFile, ca.certPEM(), 0o600))
-	check(t, os.WriteFile(keyFile, encodePEM("PRIVATE KEY", key), 0o600))
+	testkit.Must(t, os.WriteFile(certFile, ca.certPEM(), 0o600))
+	testkit.Must(t, os.WriteFile(keyFile, encodePEM("PRIVATE KEY", key), 0o600))
 	startIssuer := func() *exampletest.Command {
 		return exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
 			return run(ctx, []string{"issuer", "--server", srv.URL(), "--ca-cert", certFile, "--ca-key", keyFile}, stdout, stderr)
@@ -98,13 +92,13 @@ func TestTLS(t *testing.T) {
 	expect("127.0.0.1", true)
 
 	// The next issuer finds what has changed while none was running.
-	check(t, first.End(t))
+	testkit.Must(t, first.End(t))
 	must(t, "delete", "--server", srv.URL(), "acme", "old.example")
 	must(t, "claim", "--server", srv.URL(), "acme", "two.labels.example.com")
 	second := startIssuer()
 	expect("two.labels.example.com", true)
 	expect("old.example", false)
-	check(t, second.End(t))
+	testkit.Must(t, second.End(t))
 
 	s.end(t)
 	srv.Stop()
@@ -116,9 +110,9 @@ func TestTLS(t *testing.T) {
 func TestANewIssuerOrdersEachCertificateOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca, err := newAuthority()
-		check(t, err)
+		testkit.Must(t, err)
 		due, err := ca.issue("due.example")
-		check(t, err)
+		testkit.Must(t, err)
 		<-time.After(certLifetime)
 
 		var orders atomic.Int32
@@ -130,10 +124,10 @@ func TestANewIssuerOrdersEachCertificateOnce(t *testing.T) {
 		}
 		for _, host := range []string{"due.example", "new.example"} {
 			_, err = is.domains.Tables.Domain.Put(t.Context(), &domainsv1.Domain{Host: host, Tenant: "acme"})
-			check(t, err)
+			testkit.Must(t, err)
 		}
 		_, err = is.certs.Tables.Cert.Put(t.Context(), due)
-		check(t, err)
+		testkit.Must(t, err)
 		go func() { _ = is.run(t.Context()) }() // it ends with the test
 		<-time.After(time.Minute)
 		if orders.Load() != 2 {
@@ -145,9 +139,9 @@ func TestANewIssuerOrdersEachCertificateOnce(t *testing.T) {
 func TestIssuerRenewsAndReplaces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca, err := newAuthority()
-		check(t, err)
+		testkit.Must(t, err)
 		aging, err := ca.issue("shop.example")
-		check(t, err)
+		testkit.Must(t, err)
 		<-time.After(certLifetime - renewBefore - 2*time.Minute)
 
 		is := issuer{domains: foldtest.Open(t, domainsv1fold.Edge), certs: foldtest.Open(t, domainsv1fold.Certs)}
@@ -160,10 +154,10 @@ func TestIssuerRenewsAndReplaces(t *testing.T) {
 		ctx, certs, key := t.Context(), is.certs.Tables.Cert, domainsv1fold.CertKey{Host: "shop.example"}
 		for _, host := range []string{"fails.example", key.Host} {
 			_, err = is.domains.Tables.Domain.Put(ctx, &domainsv1.Domain{Host: host, Tenant: "acme"})
-			check(t, err)
+			testkit.Must(t, err)
 		}
 		_, err = certs.Put(ctx, aging)
-		check(t, err)
+		testkit.Must(t, err)
 		go func() { _ = is.run(ctx) }() // it ends with the test
 
 		last := aging
@@ -171,7 +165,7 @@ func TestIssuerRenewsAndReplaces(t *testing.T) {
 			t.Helper()
 			<-time.After(d)
 			now, _, err := certs.Get(ctx, key)
-			check(t, err)
+			testkit.Must(t, err)
 			if got := !bytes.Equal(now.GetKeyPem(), last.GetKeyPem()); got != replaced || untilRenewal(now) <= 0 {
 				t.Fatalf("replaced: %t, want %t; renewal in %v", got, replaced, untilRenewal(now))
 			}
@@ -180,10 +174,10 @@ func TestIssuerRenewsAndReplaces(t *testing.T) {
 		expectAfter(time.Minute, false)
 		expectAfter(2*time.Minute, true)
 		expectAfter(time.Minute, false)
-		check(t, certs.Delete(ctx, key))
+		testkit.Must(t, certs.Delete(ctx, key))
 		expectAfter(time.Minute, true)
 		_, err = certs.Put(ctx, &domainsv1.Cert{Host: key.Host, CertPem: []byte("no PEM")})
-		check(t, err)
+		testkit.Must(t, err)
 		expectAfter(time.Minute, true)
 	})
 }
@@ -192,31 +186,31 @@ func TestARejectedDomainKeepsItsCertificate(t *testing.T) {
 	t.Parallel()
 	ctx, key := t.Context(), domainsv1fold.DomainKey{Host: "shop.example"}
 	nc, err := fold.Connect(ctx, natstest.New(t).URL())
-	check(t, err)
+	testkit.Must(t, err)
 	defer nc.Close()
 	domains, err := fold.Open(ctx, nc, t.TempDir(), domainsv1fold.Edge, createBucket, fold.Logger(slog.New(slog.DiscardHandler)))
-	check(t, err)
+	testkit.Must(t, err)
 	defer domains.Close()
 	_, err = nc.Request("$KV.edge."+key.String(), []byte("\xff"), exampletest.Bound)
-	check(t, err)
+	testkit.Must(t, err)
 	ca, err := newAuthority()
-	check(t, err)
+	testkit.Must(t, err)
 	cert, err := ca.issue(key.Host)
-	check(t, err)
+	testkit.Must(t, err)
 	is := issuer{domains: domains, certs: foldtest.Open(t, domainsv1fold.Certs), issue: ca.issue}
 	_, err = is.certs.Tables.Cert.Put(ctx, cert)
-	check(t, err)
+	testkit.Must(t, err)
 
 	expect := func(kept bool) {
 		t.Helper()
 		_, err := is.ensure(ctx, key.Host)
-		check(t, err)
+		testkit.Must(t, err)
 		if has, err := is.certs.Tables.Cert.Has(ctx, domainsv1fold.CertKey(key)); has != kept || err != nil {
 			t.Fatalf("the certificate is kept: %t, %v; want %t", has, err, kept)
 		}
 	}
 	expect(true)
-	check(t, domains.Tables.Domain.Delete(ctx, key))
+	testkit.Must(t, domains.Tables.Domain.Delete(ctx, key))
 	expect(false)
 }
 
@@ -224,13 +218,13 @@ func TestAValidWildcardBeatsAnInvalidCertificate(t *testing.T) {
 	t.Parallel()
 	ctx, quiet := t.Context(), slog.New(slog.DiscardHandler)
 	nc, err := fold.Connect(ctx, natstest.New(t).URL())
-	check(t, err)
+	testkit.Must(t, err)
 	defer nc.Close()
 	certs, err := fold.Open(ctx, nc, t.TempDir(), domainsv1fold.Certs, createBucket, fold.Logger(quiet))
-	check(t, err)
+	testkit.Must(t, err)
 	defer certs.Close()
 	ca, err := newAuthority()
-	check(t, err)
+	testkit.Must(t, err)
 	now := time.Now()
 	past, future := now.AddDate(-1, 0, 0), now.AddDate(1, 0, 0)
 	for host, issued := range map[string]time.Time{
@@ -240,21 +234,21 @@ func TestAValidWildcardBeatsAnInvalidCertificate(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			<-time.After(time.Until(issued.Round(0)))
 			cert, err = ca.issue(host)
-			check(t, err)
+			testkit.Must(t, err)
 		})
 		_, err = certs.Tables.Cert.Put(ctx, cert)
-		check(t, err)
+		testkit.Must(t, err)
 	}
 	r, err := router.Open(ctx, nc, t.TempDir(), quiet, createBucket)
-	check(t, err)
+	testkit.Must(t, err)
 	defer r.Close()
 	config, err := r.FollowCerts(ctx, nc, t.TempDir(), fold.Logger(quiet))
-	check(t, err)
+	testkit.Must(t, err)
 	for host, want := range map[string]string{
 		"valid.a.example": "valid.a.example", "expired.a.example": "*.a.example", "early.a.example": "*.a.example", "alone.example": "alone.example",
 	} {
 		cert, err := config.GetCertificate(&tls.ClientHelloInfo{ServerName: host})
-		check(t, err)
+		testkit.Must(t, err)
 		if got := cert.Leaf.DNSNames[0]; got != want {
 			t.Errorf("%s gets the certificate of %s, want that of %s", host, got, want)
 		}

@@ -1,12 +1,21 @@
 package testkit
 
-import "testing"
+import (
+	"os"
+	"testing"
+)
 
-// Long leaves the test out of go test -short. Call it first in a test that starts processes or takes more than about a
-// third of a second. The kits call it for the server processes and clusters that they start.
+// LongVariable is the environment variable that turns on the second tier of tests, if it is not empty.
+const LongVariable = "FOLD_TEST_LONG"
+
+// IsLong reports whether the second tier is on. A test that runs in both tiers asks it to choose its size.
+func IsLong() bool { return os.Getenv(LongVariable) != "" }
+
+// Long skips the test unless the second tier is on. Call it first in a test that needs a cluster, a child process,
+// another program or a long search. The kits call it for the server processes and clusters that they start.
 func Long(t testing.TB) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("too long for -short")
+	if !IsLong() {
+		t.Skip("belongs to the second tier: run make test-long, or set " + LongVariable + "=1")
 	}
 }

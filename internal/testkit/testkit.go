@@ -20,7 +20,7 @@ func Rand(tb testing.TB, seed1, seed2 uint64) *rand.Rand {
 	return rand.New(rand.NewPCG(seed1, seed2))
 }
 
-// Seeds yields the seeds 0 to n-1, or a tenth of them under -short. It stops at the first seed for which the test fails,
+// Seeds yields the seeds 0 to n-1, or a tenth of them in the first tier. It stops at the first seed for which the test fails,
 // and prints it.
 func Seeds(tb testing.TB, n uint64) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
@@ -38,9 +38,9 @@ func Seeds(tb testing.TB, n uint64) iter.Seq[uint64] {
 	}
 }
 
-// Rounds returns n, or a tenth of n, rounded up, under -short.
+// Rounds returns n, or a tenth of n, rounded up, in the first tier.
 func Rounds[N int | uint64](n N) N {
-	if testing.Short() {
+	if !IsLong() {
 		return (n + 9) / 10
 	}
 	return n

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -22,9 +23,9 @@ func benchGround(b *testing.B, backend string, n int) *ground {
 	b.Helper()
 	g := &ground{dir: b.TempDir()}
 	s, err := openStore(backend, g.path("live"))
-	must(b, err)
+	testkit.Must(b, err)
 	g.store = s
-	b.Cleanup(func() { must(b, s.Close()) })
+	b.Cleanup(func() { testkit.Must(b, s.Close()) })
 	rev := uint64(0)
 	for n > 0 {
 		batch := store.Batch{Bulk: true}
@@ -35,9 +36,9 @@ func benchGround(b *testing.B, backend string, n int) *ground {
 			batch.Updates = append(batch.Updates, kv.Update{Key: fmt.Sprintf("n.%d", rev), Value: []byte(strings.Repeat(v[48:], 12)), Version: kv.Revision(rev), Op: kv.OpPut})
 		}
 		n -= len(batch.Updates)
-		must(b, s.Apply(context.Background(), &batch, kv.CursorAt(rev)))
+		testkit.Must(b, s.Apply(context.Background(), &batch, kv.CursorAt(rev)))
 	}
-	must(b, s.Settle(context.Background()))
+	testkit.Must(b, s.Settle(context.Background()))
 	return g
 }
 
@@ -53,30 +54,30 @@ func BenchmarkExport(b *testing.B) {
 			export := func() {
 				began := time.Now()
 				p, err := Begin(g.path("artifact"), ExportOptions{})
-				must(b, err)
+				testkit.Must(b, err)
 				from := time.Now()
-				must(b, p.Checkpoint(ctx, g.store))
+				testkit.Must(b, p.Checkpoint(ctx, g.store))
 				held += time.Since(from)
 				m, err = p.Finish(ctx)
-				must(b, errors.Join(err, p.Abort()))
+				testkit.Must(b, errors.Join(err, p.Abort()))
 				whole += time.Since(began)
-				must(b, os.RemoveAll(g.path("artifact")))
+				testkit.Must(b, os.RemoveAll(g.path("artifact")))
 			}
 			inParts := func() {
 				began := time.Now()
-				must(b, g.store.Export(ctx, g.path("bare")))
+				testkit.Must(b, g.store.Export(ctx, g.path("bare")))
 				checkpoint += time.Since(began)
 				hashBare(b, g.path("bare"))
 				opened, err := g.store.Kind().Open(g.path("bare"))
-				must(b, err)
-				must(b, opened.Close())
+				testkit.Must(b, err)
+				testkit.Must(b, opened.Close())
 				parts += time.Since(began)
-				must(b, os.RemoveAll(g.path("bare")))
+				testkit.Must(b, os.RemoveAll(g.path("bare")))
 			}
 			rev := g.store.Cursor().Revision()
 			write := func() {
 				rev++
-				must(b, g.store.Apply(ctx, &store.Batch{Updates: []kv.Update{{Key: "n.0", Value: []byte("v"), Version: kv.Revision(rev), Op: kv.OpPut}}}, kv.CursorAt(rev)))
+				testkit.Must(b, g.store.Apply(ctx, &store.Batch{Updates: []kv.Update{{Key: "n.0", Value: []byte("v"), Version: kv.Revision(rev), Op: kv.OpPut}}}, kv.CursorAt(rev)))
 			}
 			for i := 0; b.Loop(); i++ {
 				first, second := export, inParts
@@ -100,11 +101,11 @@ func hashBare(b *testing.B, dir string) {
 	b.Helper()
 	for _, name := range names(b, dir) {
 		f, err := os.Open(filepath.Join(dir, name))
-		must(b, err)
+		testkit.Must(b, err)
 		i, err := f.Stat()
-		must(b, err)
+		testkit.Must(b, err)
 		_, err = copyHashed(context.Background(), io.Discard, f, i.Size())
-		must(b, errors.Join(err, f.Close()))
+		testkit.Must(b, errors.Join(err, f.Close()))
 	}
 }
 
@@ -118,14 +119,14 @@ func BenchmarkImport(b *testing.B) {
 			b.SetBytes(m.Size())
 			for b.Loop() {
 				_, err := Import(context.Background(), dir, g.path("dest"), o)
-				must(b, err)
-				must(b, os.RemoveAll(g.path("dest")))
+				testkit.Must(b, err)
+				testkit.Must(b, os.RemoveAll(g.path("dest")))
 			}
 		})
 		b.Run(backend+"/pack", func(b *testing.B) {
 			b.SetBytes(m.PackedSize())
 			for b.Loop() {
-				must(b, Pack(context.Background(), dir, m, io.Discard))
+				testkit.Must(b, Pack(context.Background(), dir, m, io.Discard))
 			}
 		})
 		b.Run(backend+"/packed", func(b *testing.B) {
@@ -133,8 +134,8 @@ func BenchmarkImport(b *testing.B) {
 			for b.Loop() {
 				r, w := io.Pipe()
 				go func() { w.CloseWithError(Pack(context.Background(), dir, m, w)) }()
-				must(b, ImportPacked(context.Background(), r, m, g.path("dest"), o))
-				must(b, os.RemoveAll(g.path("dest")))
+				testkit.Must(b, ImportPacked(context.Background(), r, m, g.path("dest"), o))
+				testkit.Must(b, os.RemoveAll(g.path("dest")))
 			}
 		})
 	}

@@ -52,8 +52,8 @@ var acts = map[string]func(ctx context.Context, g *ground, step steps) error{
 func stepsOf(t *testing.T, g *ground, act string) []string {
 	t.Helper()
 	var all []string
-	must(t, acts[act](bounded(t), g, func(s string) error { all = append(all, s); return nil }))
-	must(t, os.RemoveAll(g.path("dest")))
+	testkit.Must(t, acts[act](testkit.Context(t), g, func(s string) error { all = append(all, s); return nil }))
+	testkit.Must(t, os.RemoveAll(g.path("dest")))
 	return all
 }
 
@@ -61,7 +61,7 @@ func stepsOf(t *testing.T, g *ground, act string) []string {
 func whole(t *testing.T, g *ground, backend, act string) {
 	t.Helper()
 	if act == "export" || act == "unpack" {
-		if _, err := Verify(bounded(t), g.path("dest"), Options{Kinds: kinds()}); err != nil {
+		if _, err := Verify(testkit.Context(t), g.path("dest"), Options{Kinds: kinds()}); err != nil {
 			t.Errorf("%s: %v", act, err)
 		}
 		return
@@ -80,10 +80,10 @@ func TestEveryStepFails(t *testing.T) {
 			for _, empty := range []bool{false, true} {
 				for i, step := range stepsOf(t, g, act) {
 					if empty {
-						must(t, os.Mkdir(g.path("dest"), 0o700))
+						testkit.Must(t, os.Mkdir(g.path("dest"), 0o700))
 					}
 					n := 0
-					err := run(bounded(t), g, func(string) error {
+					err := run(testkit.Context(t), g, func(string) error {
 						if n++; n-1 == i {
 							return errBroken
 						}
@@ -91,9 +91,9 @@ func TestEveryStepFails(t *testing.T) {
 					})
 					switch {
 					case step == "remove": // after the rename it can't undo what is done
-						must(t, err)
+						testkit.Must(t, err)
 						whole(t, g, backend, act)
-						must(t, os.RemoveAll(g.path("dest")))
+						testkit.Must(t, os.RemoveAll(g.path("dest")))
 						wantNames(t, g.dir, "artifact", "live")
 						continue
 					case !errors.Is(err, errBroken):
@@ -105,7 +105,7 @@ func TestEveryStepFails(t *testing.T) {
 						wantNames(t, g.path("dest"))
 					}
 					wantNames(t, g.dir, want...)
-					must(t, os.RemoveAll(g.path("dest")))
+					testkit.Must(t, os.RemoveAll(g.path("dest")))
 				}
 			}
 		}
@@ -152,12 +152,12 @@ func TestChild(t *testing.T) {
 	}
 	act, step, dir := strings.ReplaceAll(task[1], "_", " "), strings.ReplaceAll(task[2], "_", " "), task[4]
 	at, err := strconv.Atoi(task[3])
-	must(t, err)
+	testkit.Must(t, err)
 	g := &ground{dir: dir}
 	g.store, err = openStore(task[0], g.path("live"))
-	must(t, err)
+	testkit.Must(t, err)
 	n := 0
-	must(t, acts[act](bounded(t), g, func(s string) error {
+	testkit.Must(t, acts[act](testkit.Context(t), g, func(s string) error {
 		if s != step {
 			return nil
 		}
@@ -171,7 +171,7 @@ func TestChild(t *testing.T) {
 
 func child(t *testing.T, backend, act, step string, n int, dir string) *exec.Cmd {
 	t.Helper()
-	cmd := exec.CommandContext(bounded(t), os.Args[0], "-test.run=^TestChild$", "-test.count=1")
+	cmd := exec.CommandContext(testkit.Context(t), os.Args[0], "-test.run=^TestChild$", "-test.count=1")
 	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%s %s %s %d %s", childTask, backend, strings.ReplaceAll(act, " ", "_"), strings.ReplaceAll(step, " ", "_"), n, dir))
 	return cmd
 }
@@ -187,7 +187,7 @@ func TestKilledAtEveryStep(t *testing.T) {
 		for act := range acts {
 			all[act] = stepsOf(t, g, act)
 		}
-		must(t, g.store.Close())
+		testkit.Must(t, g.store.Close())
 		for act := range acts {
 			seen := map[string]int{}
 			for i, step := range all[act] {
@@ -207,16 +207,16 @@ func TestKilledAtEveryStep(t *testing.T) {
 				if isWhole {
 					whole(t, g, backend, act)
 				}
-				must(t, os.RemoveAll(g.path("dest")))
-				if _, err := Import(bounded(t), g.path("artifact"), g.path("next"), Options{Kinds: kinds()}); err != nil {
+				testkit.Must(t, os.RemoveAll(g.path("dest")))
+				if _, err := Import(testkit.Context(t), g.path("artifact"), g.path("next"), Options{Kinds: kinds()}); err != nil {
 					t.Errorf("the next import: %v", err)
 				}
-				must(t, os.RemoveAll(g.path("next")))
+				testkit.Must(t, os.RemoveAll(g.path("next")))
 				wantNames(t, g.dir, "artifact", "live")
 			}
 		}
 		s, err := openStore(backend, g.path("live"))
-		must(t, err)
+		testkit.Must(t, err)
 		if s.Cursor().Revision() != 40 {
 			t.Errorf("the store is at %v", s.Cursor())
 		}
@@ -228,10 +228,10 @@ func TestKilledAtEveryStep(t *testing.T) {
 func TestStagesInUseStay(t *testing.T) {
 	g := newGround(t, logstore.Backend)
 	p, err := Begin(g.path("dest"), ExportOptions{})
-	must(t, err)
-	must(t, p.Checkpoint(bounded(t), g.store))
-	must(t, CleanStages(g.dir))
-	cmd := exec.CommandContext(bounded(t), os.Args[0], "-test.run=^TestCleaningChild$", "-test.count=1")
+	testkit.Must(t, err)
+	testkit.Must(t, p.Checkpoint(testkit.Context(t), g.store))
+	testkit.Must(t, CleanStages(g.dir))
+	cmd := exec.CommandContext(testkit.Context(t), os.Args[0], "-test.run=^TestCleaningChild$", "-test.count=1")
 	cmd.Env = append(os.Environ(), cleaningChild+"="+g.dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -239,15 +239,15 @@ func TestStagesInUseStay(t *testing.T) {
 	if got := names(t, g.dir); len(got) != 2 {
 		t.Errorf("%q", got)
 	}
-	_, err = p.Finish(bounded(t))
-	must(t, errors.Join(err, p.Abort(), p.Abort()))
+	_, err = p.Finish(testkit.Context(t))
+	testkit.Must(t, errors.Join(err, p.Abort(), p.Abort()))
 	wantNames(t, g.dir, "dest", "live")
 
-	must(t, os.MkdirAll(g.path(stagePrefix+"1/new/data"), 0o700)) // no lock yet, or not any more
-	must(t, os.MkdirAll(g.path(stagePrefix+"2"+stageDead+"/new"), 0o700))
-	must(t, os.MkdirAll(g.path(".other"), 0o700))
-	must(t, os.WriteFile(g.path(stagePrefix+"file"), nil, 0o600))
-	must(t, CleanStages(g.dir))
+	testkit.Must(t, os.MkdirAll(g.path(stagePrefix+"1/new/data"), 0o700)) // no lock yet, or not any more
+	testkit.Must(t, os.MkdirAll(g.path(stagePrefix+"2"+stageDead+"/new"), 0o700))
+	testkit.Must(t, os.MkdirAll(g.path(".other"), 0o700))
+	testkit.Must(t, os.WriteFile(g.path(stagePrefix+"file"), nil, 0o600))
+	testkit.Must(t, CleanStages(g.dir))
 	wantNames(t, g.dir, ".other", stagePrefix+"file", "dest", "live")
 	if err := CleanStages(g.path("missing")); err == nil {
 		t.Error("no error for a folder that is not there")
@@ -259,14 +259,14 @@ const cleaningChild = "ARTIFACT_TEST_CLEANING"
 // TestCleaningChild runs in a child process, and does nothing otherwise.
 func TestCleaningChild(t *testing.T) {
 	if dir := os.Getenv(cleaningChild); dir != "" {
-		must(t, CleanStages(dir))
+		testkit.Must(t, CleanStages(dir))
 	}
 }
 
 // TestStagesAndCleanersRace: creating a stage succeeds during concurrent cleanups.
 func TestStagesAndCleanersRace(t *testing.T) {
 	dir := t.TempDir()
-	ctx, cancel := context.WithTimeout(bounded(t), 300*time.Millisecond)
+	ctx, cancel := context.WithTimeout(testkit.Context(t), 300*time.Millisecond)
 	defer cancel()
 	var wg sync.WaitGroup
 	for i := range 4 {
@@ -305,7 +305,7 @@ func TestOneOfManyGetsTheName(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
-			if _, err := Export(bounded(t), g.store, g.path("dest"), ExportOptions{}); err == nil {
+			if _, err := Export(testkit.Context(t), g.store, g.path("dest"), ExportOptions{}); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				won++
@@ -317,7 +317,7 @@ func TestOneOfManyGetsTheName(t *testing.T) {
 		t.Errorf("%d exports to one folder went well", won)
 	}
 	wantNames(t, g.dir, "dest", "live")
-	if _, err := Verify(bounded(t), g.path("dest"), Options{Kinds: kinds()}); err != nil {
+	if _, err := Verify(testkit.Context(t), g.path("dest"), Options{Kinds: kinds()}); err != nil {
 		t.Error(err)
 	}
 }
@@ -331,20 +331,20 @@ func TestExportsUnderChurn(t *testing.T) {
 			g.apply(t, n, n)
 			want := rows(t, g.store)
 			p, err := Begin(g.path("dest"), ExportOptions{Created: time.Unix(5, 0)})
-			must(t, err)
-			must(t, p.Checkpoint(bounded(t), g.store))
+			testkit.Must(t, err)
+			testkit.Must(t, p.Checkpoint(testkit.Context(t), g.store))
 			g.apply(t, n+1000, n+1001)
-			m, err := p.Finish(bounded(t))
-			must(t, errors.Join(err, p.Abort()))
+			m, err := p.Finish(testkit.Context(t))
+			testkit.Must(t, errors.Join(err, p.Abort()))
 			if m.Rank() != n || m.Created.Unix() != 5 {
 				t.Fatalf("%+v, want cursor %d", m, n)
 			}
-			_, err = Import(bounded(t), g.path("dest"), g.path("copy"), Options{Kinds: kinds()})
-			must(t, err)
+			_, err = Import(testkit.Context(t), g.path("dest"), g.path("copy"), Options{Kinds: kinds()})
+			testkit.Must(t, err)
 			if got := rowsAt(t, backend, g.path("copy")); got != want {
 				t.Fatalf("at %d the rows differ", n)
 			}
-			must(t, errors.Join(os.RemoveAll(g.path("dest")), os.RemoveAll(g.path("copy"))))
+			testkit.Must(t, errors.Join(os.RemoveAll(g.path("dest")), os.RemoveAll(g.path("copy"))))
 		}
 	})
 }
@@ -354,13 +354,13 @@ func TestExportOfAStoreThatIsElsewhere(t *testing.T) {
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
 		p, err := Begin(g.path("dest"), ExportOptions{})
-		must(t, err)
-		must(t, p.Checkpoint(bounded(t), g.store))
+		testkit.Must(t, err)
+		testkit.Must(t, p.Checkpoint(testkit.Context(t), g.store))
 		p.cursor = kv.CursorAt(39)
-		if _, err := p.Finish(bounded(t)); !errors.Is(err, ErrInvalid) {
+		if _, err := p.Finish(testkit.Context(t)); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%v", err)
 		}
-		must(t, p.Abort())
+		testkit.Must(t, p.Abort())
 		wantNames(t, g.dir, "live")
 	})
 }

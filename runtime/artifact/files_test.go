@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestFileIsReplacedWhileOpened: a file that replaces another between the check and the open must be refused. The test repeats
@@ -14,13 +16,13 @@ import (
 func TestFileIsReplacedWhileOpened(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"one", "two"} {
-		must(t, os.WriteFile(filepath.Join(dir, name), []byte(name), 0o600))
+		testkit.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(name), 0o600))
 	}
-	must(t, os.Link(filepath.Join(dir, "one"), filepath.Join(dir, "file")))
+	testkit.Must(t, os.Link(filepath.Join(dir, "one"), filepath.Join(dir, "file")))
 	root, err := os.OpenRoot(dir)
-	must(t, err)
+	testkit.Must(t, err)
 	defer root.Close()
-	ctx, stopped, over := bounded(t), make(chan error), make(chan struct{})
+	ctx, stopped, over := testkit.Context(t), make(chan error), make(chan struct{})
 	go func() {
 		var err error
 		for i := 1; err == nil; i++ { // a rename over a link to itself does nothing
@@ -41,7 +43,7 @@ func TestFileIsReplacedWhileOpened(t *testing.T) {
 		f, _, err := openRegular(root, "file")
 		if err == nil {
 			_, err = io.ReadAll(f)
-			must(t, errors.Join(err, f.Close()))
+			testkit.Must(t, errors.Join(err, f.Close()))
 			continue
 		}
 		if met = errors.Is(err, ErrInvalid) && strings.Contains(err.Error(), "replaced"); !met {
@@ -50,7 +52,7 @@ func TestFileIsReplacedWhileOpened(t *testing.T) {
 		}
 	}
 	close(over)
-	must(t, <-stopped)
+	testkit.Must(t, <-stopped)
 	if !met {
 		t.Error("a file that was replaced while it was opened is taken")
 	}

@@ -1,7 +1,6 @@
 package artifact
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,8 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -44,20 +43,6 @@ func eachBackend(t *testing.T, run func(t *testing.T, backend string)) {
 	}
 }
 
-func bounded(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // ground is a folder with a store. Its artifacts and imports go beside it.
 type ground struct {
 	dir   string
@@ -73,12 +58,12 @@ func newGround(t testing.TB, backend string) *ground {
 	t.Helper()
 	g := &ground{dir: t.TempDir()}
 	s, err := openStore(backend, g.path("live"))
-	must(t, err)
+	testkit.Must(t, err)
 	g.store = s
-	t.Cleanup(func() { must(t, g.store.Close()) })
+	t.Cleanup(func() { testkit.Must(t, g.store.Close()) })
 	meta := func(name, v string) store.Op { return store.Op{Key: store.MetaKey(name), Value: []byte(v)} }
 	pendingAudit := kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditIdentity, At: 7}
-	must(t, s.Apply(t.Context(), &store.Batch{Ops: []store.Op{
+	testkit.Must(t, s.Apply(t.Context(), &store.Batch{Ops: []store.Op{
 		meta(store.MetaBucket, "hosts"), meta(store.MetaScope, "n.,w."), meta(store.MetaSchema+"x.v1.Host", "message: x.v1.Host\nkey: n.{id} <&>\n"),
 		meta(store.MetaLog, string(testLog.AppendBytes(nil))), meta(store.MetaPendingAudit, string(pendingAudit.AppendBytes(nil))),
 	}}, kv.Cursor{}))
@@ -90,15 +75,15 @@ func (g *ground) apply(t testing.TB, from, to uint64) {
 	t.Helper()
 	for n := from; n <= to; n++ {
 		u := kv.Update{Key: fmt.Sprintf("n.%d", n), Value: []byte(strings.Repeat("v", int(n)*50)), Version: kv.Revision(n), Op: kv.OpPut}
-		must(t, g.store.Apply(t.Context(), &store.Batch{Updates: []kv.Update{u}}, kv.CursorAt(n)))
+		testkit.Must(t, g.store.Apply(t.Context(), &store.Batch{Updates: []kv.Update{u}}, kv.CursorAt(n)))
 	}
 }
 
 // export exports the store to the folder name.
 func (g *ground) export(t testing.TB, name string) (string, Manifest) {
 	t.Helper()
-	m, err := Export(bounded(t), g.store, g.path(name), ExportOptions{})
-	must(t, err)
+	m, err := Export(testkit.Context(t), g.store, g.path(name), ExportOptions{})
+	testkit.Must(t, err)
 	return g.path(name), m
 }
 
@@ -108,13 +93,13 @@ func rows(t testing.TB, s store.Store) string {
 	var b strings.Builder
 	fmt.Fprintln(&b, s.Cursor())
 	it, err := s.Iter(store.IterOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	for it.Next() {
 		v, err := it.Value()
-		must(t, err)
+		testkit.Must(t, err)
 		fmt.Fprintf(&b, "%q %q\n", it.Key(), v)
 	}
-	must(t, errors.Join(it.Err(), it.Close()))
+	testkit.Must(t, errors.Join(it.Err(), it.Close()))
 	return b.String()
 }
 
@@ -122,8 +107,8 @@ func rows(t testing.TB, s store.Store) string {
 func rowsAt(t testing.TB, backend, dir string) string {
 	t.Helper()
 	s, err := openStore(backend, dir)
-	must(t, err)
-	defer func() { must(t, s.Close()) }()
+	testkit.Must(t, err)
+	defer func() { testkit.Must(t, s.Close()) }()
 	return rows(t, s)
 }
 
@@ -131,7 +116,7 @@ func rowsAt(t testing.TB, backend, dir string) string {
 func names(t testing.TB, dir string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
-	must(t, err)
+	testkit.Must(t, err)
 	var all []string
 	for _, e := range entries {
 		all = append(all, e.Name())
@@ -151,7 +136,7 @@ func wantNames(t testing.TB, dir string, want ...string) {
 func tree(t testing.TB, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
-	must(t, filepath.WalkDir(dir, func(name string, e fs.DirEntry, err error) error {
+	testkit.Must(t, filepath.WalkDir(dir, func(name string, e fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}

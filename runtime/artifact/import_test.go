@@ -75,13 +75,13 @@ func TestRoundTrip(t *testing.T) {
 			t.Errorf("%+v", m)
 		}
 		before := tree(t, dir)
-		v, err := Verify(bounded(t), dir, Options{Kinds: kinds()})
+		v, err := Verify(testkit.Context(t), dir, Options{Kinds: kinds()})
 		if err != nil || v.Hash() != m.Hash() {
 			t.Errorf("verify: %v", err)
 		}
 		for name, way := range ways {
 			dest := g.path("dest")
-			must(t, way(bounded(t), dir, dest, Options{Kinds: kinds(), Bucket: "hosts", Scope: &m.Scope, Log: testLog.CreatedUnixNano}))
+			testkit.Must(t, way(testkit.Context(t), dir, dest, Options{Kinds: kinds(), Bucket: "hosts", Scope: &m.Scope, Log: testLog.CreatedUnixNano}))
 			for path, text := range tree(t, dest) {
 				if mode := text[:10]; mode != "drwx------" && mode != "-rw-------" {
 					t.Errorf("%s: %s has mode %s", name, path, mode)
@@ -90,7 +90,7 @@ func TestRoundTrip(t *testing.T) {
 			if got := rowsAt(t, backend, dest); got != want {
 				t.Errorf("%s: the rows differ", name)
 			}
-			must(t, os.RemoveAll(dest))
+			testkit.Must(t, os.RemoveAll(dest))
 			wantNames(t, g.dir, "live", "artifact")
 		}
 		if !maps.Equal(tree(t, dir), before) {
@@ -103,16 +103,16 @@ func TestEmptyFoldAndEmptyDestination(t *testing.T) {
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := &ground{dir: t.TempDir()}
 		s, err := openStore(backend, g.path("live"))
-		must(t, err)
+		testkit.Must(t, err)
 		defer s.Close()
 		g.store = s
-		must(t, os.Mkdir(g.path("artifact"), 0o700))
-		must(t, os.Mkdir(g.path("dest"), 0o700))
+		testkit.Must(t, os.Mkdir(g.path("artifact"), 0o700))
+		testkit.Must(t, os.Mkdir(g.path("dest"), 0o700))
 		dir, m := g.export(t, "artifact")
 		if !m.Cursor.IsNone() || m.HasScope {
 			t.Errorf("%+v", m)
 		}
-		if _, err := Import(bounded(t), dir, g.path("dest"), Options{Kinds: kinds()}); err != nil {
+		if _, err := Import(testkit.Context(t), dir, g.path("dest"), Options{Kinds: kinds()}); err != nil {
 			t.Fatal(err)
 		}
 		if got := rowsAt(t, backend, g.path("dest")); got != rows(t, s) {
@@ -126,20 +126,20 @@ func rewrite(t *testing.T, dir string, change func(m *Manifest)) {
 	t.Helper()
 	name := filepath.Join(dir, ManifestName)
 	b, err := os.ReadFile(name)
-	must(t, err)
+	testkit.Must(t, err)
 	m, err := Parse(b)
-	must(t, err)
+	testkit.Must(t, err)
 	change(&m)
 	m, err = m.sealed()
-	must(t, err)
-	must(t, os.WriteFile(name, m.Bytes(), 0o600))
+	testkit.Must(t, err)
+	testkit.Must(t, os.WriteFile(name, m.Bytes(), 0o600))
 }
 
 // replaceFile puts other bytes in a file's place; it may have been a link to the store's own.
 func replaceFile(t *testing.T, name string, b []byte) {
 	t.Helper()
-	must(t, os.Remove(name))
-	must(t, os.WriteFile(name, b, 0o600))
+	testkit.Must(t, os.Remove(name))
+	testkit.Must(t, os.WriteFile(name, b, 0o600))
 }
 
 // attacks lists ways to damage an artifact, each with the expected text of its refusal.
@@ -157,7 +157,7 @@ func attacks(t *testing.T, secret string) map[string]struct {
 	inFirst := func(change func(b []byte) []byte) func(string, *Manifest) {
 		return func(dir string, m *Manifest) {
 			b, err := os.ReadFile(first(dir, m))
-			must(t, err)
+			testkit.Must(t, err)
 			replaceFile(t, first(dir, m), change(bytes.Clone(b)))
 		}
 	}
@@ -168,49 +168,49 @@ func attacks(t *testing.T, secret string) map[string]struct {
 		"a byte is another": {inFirst(func(b []byte) []byte { b[len(b)/2] ^= 1; return b }), nil, "hash"},
 		"a file is cut":     {inFirst(func(b []byte) []byte { return b[:len(b)-1] }), nil, "bytes"},
 		"a file is longer":  {inFirst(func(b []byte) []byte { return append(b, 0) }), nil, "bytes"},
-		"a file is missing": {func(dir string, m *Manifest) { must(t, os.Remove(first(dir, m))) }, nil, "missing"},
+		"a file is missing": {func(dir string, m *Manifest) { testkit.Must(t, os.Remove(first(dir, m))) }, nil, "missing"},
 		"a file too many": {func(dir string, _ *Manifest) {
-			must(t, os.WriteFile(filepath.Join(dir, DataName, "more"), nil, 0o600))
+			testkit.Must(t, os.WriteFile(filepath.Join(dir, DataName, "more"), nil, 0o600))
 		}, nil, "not listed in the manifest"},
-		"a file beside": {func(dir string, _ *Manifest) { must(t, os.WriteFile(filepath.Join(dir, "more"), nil, 0o600)) }, nil, "not listed in the manifest"},
-		"a hidden file": {func(dir string, _ *Manifest) { must(t, os.WriteFile(filepath.Join(dir, ".x"), nil, 0o600)) }, nil, "not listed in the manifest"},
+		"a file beside": {func(dir string, _ *Manifest) { testkit.Must(t, os.WriteFile(filepath.Join(dir, "more"), nil, 0o600)) }, nil, "not listed in the manifest"},
+		"a hidden file": {func(dir string, _ *Manifest) { testkit.Must(t, os.WriteFile(filepath.Join(dir, ".x"), nil, 0o600)) }, nil, "not listed in the manifest"},
 		"a folder too many": {func(dir string, _ *Manifest) {
-			must(t, os.Mkdir(filepath.Join(dir, DataName, "more"), 0o700))
+			testkit.Must(t, os.Mkdir(filepath.Join(dir, DataName, "more"), 0o700))
 		}, nil, "not listed in the manifest"},
 		"a symbolic link": {func(dir string, m *Manifest) {
-			must(t, os.Rename(first(dir, m), secret))
-			must(t, os.Symlink(secret, first(dir, m)))
+			testkit.Must(t, os.Rename(first(dir, m), secret))
+			testkit.Must(t, os.Symlink(secret, first(dir, m)))
 		}, nil, "not a regular file"},
 		"a symbolic link inside": {func(dir string, m *Manifest) {
-			must(t, os.Rename(first(dir, m), filepath.Join(dir, DataName, "aside")))
-			must(t, os.Symlink("aside", first(dir, m)))
+			testkit.Must(t, os.Rename(first(dir, m), filepath.Join(dir, DataName, "aside")))
+			testkit.Must(t, os.Symlink("aside", first(dir, m)))
 		}, nil, ""},
 		"a link for the folder": {func(dir string, _ *Manifest) {
-			must(t, os.Rename(filepath.Join(dir, DataName), secret))
-			must(t, os.Symlink(secret, filepath.Join(dir, DataName)))
+			testkit.Must(t, os.Rename(filepath.Join(dir, DataName), secret))
+			testkit.Must(t, os.Symlink(secret, filepath.Join(dir, DataName)))
 		}, nil, ""},
 		"a link for the manifest": {func(dir string, _ *Manifest) {
-			must(t, os.Rename(filepath.Join(dir, ManifestName), secret))
-			must(t, os.Symlink(secret, filepath.Join(dir, ManifestName)))
+			testkit.Must(t, os.Rename(filepath.Join(dir, ManifestName), secret))
+			testkit.Must(t, os.Symlink(secret, filepath.Join(dir, ManifestName)))
 		}, nil, "not a regular file"},
 		"a pipe": {func(dir string, m *Manifest) {
-			must(t, os.Remove(first(dir, m)))
-			must(t, syscall.Mkfifo(first(dir, m), 0o600))
+			testkit.Must(t, os.Remove(first(dir, m)))
+			testkit.Must(t, syscall.Mkfifo(first(dir, m), 0o600))
 		}, nil, "not a regular file"},
 		"a pipe for the manifest": {func(dir string, _ *Manifest) {
-			must(t, os.Remove(filepath.Join(dir, ManifestName)))
-			must(t, syscall.Mkfifo(filepath.Join(dir, ManifestName), 0o600))
+			testkit.Must(t, os.Remove(filepath.Join(dir, ManifestName)))
+			testkit.Must(t, syscall.Mkfifo(filepath.Join(dir, ManifestName), 0o600))
 		}, nil, "not a regular file"},
 		"a folder for a file": {func(dir string, m *Manifest) {
-			must(t, os.Remove(first(dir, m)))
-			must(t, os.Mkdir(first(dir, m), 0o700))
+			testkit.Must(t, os.Remove(first(dir, m)))
+			testkit.Must(t, os.Mkdir(first(dir, m), 0o700))
 		}, nil, "not listed in the manifest"},
-		"no manifest": {func(dir string, _ *Manifest) { must(t, os.Remove(filepath.Join(dir, ManifestName))) }, fs.ErrNotExist, "missing"},
+		"no manifest": {func(dir string, _ *Manifest) { testkit.Must(t, os.Remove(filepath.Join(dir, ManifestName))) }, fs.ErrNotExist, "missing"},
 		"a manifest too large": {func(dir string, _ *Manifest) {
-			must(t, os.Truncate(filepath.Join(dir, ManifestName), MaxManifest+1))
+			testkit.Must(t, os.Truncate(filepath.Join(dir, ManifestName), MaxManifest+1))
 		}, ErrTooLarge, "limit"},
 		"a manifest that is none": {func(dir string, _ *Manifest) {
-			must(t, os.WriteFile(filepath.Join(dir, ManifestName), []byte("{}"), 0o600))
+			testkit.Must(t, os.WriteFile(filepath.Join(dir, ManifestName), []byte("{}"), 0o600))
 		}, nil, "missing"},
 		"a lying size":          {says(func(m *Manifest) { m.Files[0].Size-- }), nil, "bytes"},
 		"a lying hash":          {says(func(m *Manifest) { m.Files[0].Hash[31] ^= 1 }), nil, "hash"},
@@ -266,12 +266,12 @@ func TestAttackedFolders(t *testing.T) {
 				dir, m := g.export(t, "artifact")
 				defer os.RemoveAll(dir)
 				a.do(dir, &m)
-				_, err := Import(bounded(t), dir, g.path("dest"), Options{Kinds: kinds()})
+				_, err := Import(testkit.Context(t), dir, g.path("dest"), Options{Kinds: kinds()})
 				refused(t, g, err, a.want, a.says)
-				if _, err := Verify(bounded(t), dir, Options{Kinds: kinds()}); err == nil || !errors.Is(err, ErrInvalid) {
+				if _, err := Verify(testkit.Context(t), dir, Options{Kinds: kinds()}); err == nil || !errors.Is(err, ErrInvalid) {
 					t.Errorf("verify: %v", err)
 				}
-				if err := Pack(bounded(t), dir, m, io.Discard); !errors.Is(err, ErrInvalid) {
+				if err := Pack(testkit.Context(t), dir, m, io.Discard); !errors.Is(err, ErrInvalid) {
 					t.Errorf("pack: %v", err)
 				}
 			})
@@ -301,10 +301,10 @@ func TestExpectations(t *testing.T) {
 			}
 			for name, way := range ways {
 				dest := g.path("dest")
-				err := way(bounded(t), dir, dest, c.o)
+				err := way(testkit.Context(t), dir, dest, c.o)
 				if c.want == nil {
-					must(t, err)
-					must(t, os.RemoveAll(dest))
+					testkit.Must(t, err)
+					testkit.Must(t, os.RemoveAll(dest))
 					continue
 				}
 				t.Log(name)
@@ -317,10 +317,10 @@ func TestExpectations(t *testing.T) {
 		})
 	}
 	for _, o := range []Options{{}, {Kinds: kinds(), MaxBytes: -1}} {
-		if _, err := Import(bounded(t), dir, g.path("dest"), o); err == nil || errors.Is(err, ErrInvalid) {
+		if _, err := Import(testkit.Context(t), dir, g.path("dest"), o); err == nil || errors.Is(err, ErrInvalid) {
 			t.Errorf("%v", err)
 		}
-		if _, err := Verify(bounded(t), dir, o); err == nil || errors.Is(err, ErrInvalid) {
+		if _, err := Verify(testkit.Context(t), dir, o); err == nil || errors.Is(err, ErrInvalid) {
 			t.Errorf("%v", err)
 		}
 	}
@@ -330,7 +330,7 @@ func TestExpectations(t *testing.T) {
 func TestExpectationsOfWhatIsNotRecorded(t *testing.T) {
 	g := &ground{dir: t.TempDir()}
 	s, err := openStore(logstore.Backend, g.path("live"))
-	must(t, err)
+	testkit.Must(t, err)
 	defer s.Close()
 	g.store = s
 	g.apply(t, 1, 3)
@@ -338,7 +338,7 @@ func TestExpectationsOfWhatIsNotRecorded(t *testing.T) {
 	all := kv.AllKeys()
 	for _, o := range []Options{{Bucket: "hosts"}, {Scope: &all}, {Log: 1}} {
 		o.Kinds = kinds()
-		_, err := Import(bounded(t), dir, g.path("dest"), o)
+		_, err := Import(testkit.Context(t), dir, g.path("dest"), o)
 		refused(t, g, err, ErrUnexpected, "")
 	}
 }
@@ -348,14 +348,14 @@ func TestOlderArtifact(t *testing.T) {
 	log := []byte("PGSS\x02\x00")
 	for _, text := range []string{older(1, ""), older(2, `{"Prefix":"n."}`)} {
 		g := &ground{dir: t.TempDir()}
-		must(t, os.MkdirAll(g.path("artifact/data"), 0o700))
-		must(t, os.WriteFile(g.path("artifact/data/fold.snap"), log, 0o600))
+		testkit.Must(t, os.MkdirAll(g.path("artifact/data"), 0o700))
+		testkit.Must(t, os.WriteFile(g.path("artifact/data/fold.snap"), log, 0o600))
 		h := blake3.Sum256(log)
 		text = strings.Replace(text, hash1, Hash(h).String(), 1)
 		text = strings.Replace(text, "0000000000000007", "", 1)
-		must(t, os.WriteFile(g.path("artifact/"+ManifestName), []byte(text), 0o600))
-		m, err := Import(bounded(t), g.path("artifact"), g.path("dest"), Options{Kinds: kinds()})
-		must(t, err)
+		testkit.Must(t, os.WriteFile(g.path("artifact/"+ManifestName), []byte(text), 0o600))
+		m, err := Import(testkit.Context(t), g.path("artifact"), g.path("dest"), Options{Kinds: kinds()})
+		testkit.Must(t, err)
 		if m.Schema == 3 || string(m.Bytes()) != text {
 			t.Errorf("%+v", m)
 		}
@@ -368,21 +368,21 @@ func TestOlderArtifact(t *testing.T) {
 func TestDestinationTaken(t *testing.T) {
 	g := newGround(t, logstore.Backend)
 	dir, m := g.export(t, "artifact")
-	_, stream, err := packed(bounded(t), dir)
-	must(t, err)
-	must(t, os.Mkdir(g.path("full"), 0o700))
-	must(t, os.WriteFile(g.path("full/precious"), []byte("x"), 0o600))
-	must(t, os.WriteFile(g.path("file"), []byte("x"), 0o600))
-	must(t, os.Symlink("nowhere", g.path("link")))
+	_, stream, err := packed(testkit.Context(t), dir)
+	testkit.Must(t, err)
+	testkit.Must(t, os.Mkdir(g.path("full"), 0o700))
+	testkit.Must(t, os.WriteFile(g.path("full/precious"), []byte("x"), 0o600))
+	testkit.Must(t, os.WriteFile(g.path("file"), []byte("x"), 0o600))
+	testkit.Must(t, os.Symlink("nowhere", g.path("link")))
 	before := tree(t, g.dir)
 	for _, dest := range []string{"full", "file", "link", "missing/dest", "live"} {
 		o := Options{Kinds: kinds()}
-		_, err := Import(bounded(t), dir, g.path(dest), o)
-		_, exportErr := Export(bounded(t), g.store, g.path(dest), ExportOptions{})
+		_, err := Import(testkit.Context(t), dir, g.path(dest), o)
+		_, exportErr := Export(testkit.Context(t), g.store, g.path(dest), ExportOptions{})
 		for what, err := range map[string]error{
 			"import": err, "export": exportErr,
-			"unpack":        Unpack(bounded(t), bytes.NewReader(stream), m, g.path(dest), o),
-			"import packed": ImportPacked(bounded(t), bytes.NewReader(stream), m, g.path(dest), o),
+			"unpack":        Unpack(testkit.Context(t), bytes.NewReader(stream), m, g.path(dest), o),
+			"import packed": ImportPacked(testkit.Context(t), bytes.NewReader(stream), m, g.path(dest), o),
 		} {
 			if err == nil || errors.Is(err, ErrInvalid) {
 				t.Errorf("%s to %s: %v", what, dest, err)
@@ -398,7 +398,7 @@ func TestImportEndsWithItsContext(t *testing.T) {
 	g := newGround(t, pebblestore.Backend)
 	dir, _ := g.export(t, "artifact")
 	for name, way := range ways {
-		ctx, cancel := context.WithCancel(bounded(t))
+		ctx, cancel := context.WithCancel(testkit.Context(t))
 		n := 0
 		o := Options{Kinds: kinds(), steps: func(step string) error {
 			if n++; step == "file" && n > 3 {

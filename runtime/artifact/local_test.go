@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -28,14 +29,14 @@ func TestLocalSource(t *testing.T) {
 		torn, m := all.export(t, "torn")
 		replaceFile(t, torn+"/"+m.Files[0].Path, []byte("torn"))
 		all.export(t, ".hidden")
-		must(t, os.Mkdir(all.path("foreign"), 0o700))
-		must(t, os.WriteFile(all.path("note.txt"), nil, 0o600))
-		must(t, g.store.Export(bounded(t), all.path("bare")))
+		testkit.Must(t, os.Mkdir(all.path("foreign"), 0o700))
+		testkit.Must(t, os.WriteFile(all.path("note.txt"), nil, 0o600))
+		testkit.Must(t, g.store.Export(testkit.Context(t), all.path("bare")))
 		before := tree(t, all.dir)
 
 		src := &LocalSource{Dir: all.dir, Artifact: Options{Kinds: kinds()}, Scratch: g.path("scratch/below")}
-		found, err := src.Candidates(bounded(t))
-		must(t, err)
+		found, err := src.Candidates(testkit.Context(t))
+		testkit.Must(t, err)
 		var ids []string
 		for _, m := range found {
 			ids = append(ids, m.ID)
@@ -50,19 +51,19 @@ func TestLocalSource(t *testing.T) {
 			t.Errorf("manifest %+v", m)
 		}
 
-		a, err := src.Fetch(bounded(t), found[0])
-		must(t, err)
+		a, err := src.Fetch(testkit.Context(t), found[0])
+		testkit.Must(t, err)
 		snap, err := a.Snapshot()
-		must(t, err)
+		testkit.Must(t, err)
 		if got := rows(t, a.(*Opened).Store); got != want || snap.Cursor() != found[0].Cursor || a.Manifest().ID != "newer" {
 			t.Errorf("fetched %+v", a.Manifest())
 		}
 		if err := a.Close(); !errors.Is(err, store.ErrBusy) {
 			t.Errorf("closed in use: %v", err)
 		}
-		must(t, errors.Join(snap.Close(), a.Close()))
+		testkit.Must(t, errors.Join(snap.Close(), a.Close()))
 		for _, id := range []string{"torn", "foreign", "bare", "missing", "note.txt", "..", ".", "a/b", "../" + "x", ""} {
-			if _, err := src.Fetch(bounded(t), repair.Manifest{ID: id}); !errors.Is(err, repair.ErrArtifactInvalid) {
+			if _, err := src.Fetch(testkit.Context(t), repair.Manifest{ID: id}); !errors.Is(err, repair.ErrArtifactInvalid) {
 				t.Errorf("fetch of %q: %v", id, err)
 			}
 		}
@@ -75,17 +76,17 @@ func TestLocalSource(t *testing.T) {
 
 func TestLocalSourceWithoutArtifacts(t *testing.T) {
 	src := &LocalSource{Dir: t.TempDir() + "/missing", Artifact: Options{Kinds: kinds()}}
-	if all, err := src.Candidates(bounded(t)); len(all) != 0 || err != nil {
+	if all, err := src.Candidates(testkit.Context(t)); len(all) != 0 || err != nil {
 		t.Errorf("%+v, %v", all, err)
 	}
 	g := &ground{dir: t.TempDir()}
 	s, err := openStore(logstore.Backend, t.TempDir())
-	must(t, err)
+	testkit.Must(t, err)
 	defer s.Close()
 	g.store = s
 	g.export(t, "empty")
 	src.Dir = g.dir
-	all, err := src.Candidates(bounded(t))
+	all, err := src.Candidates(testkit.Context(t))
 	if err != nil || len(all) != 1 || !errors.Is(all[0].Err, repair.ErrArtifactInvalid) {
 		t.Errorf("%+v, %v", all, err)
 	}
@@ -102,7 +103,7 @@ func TestLocalSourceErrorsThatMayPass(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	cancel()
 	_, err := src.Fetch(ctx, repair.Manifest{ID: "a"})
 	passes("fetch, cancelled", err, context.Canceled)
@@ -111,16 +112,16 @@ func TestLocalSourceErrorsThatMayPass(t *testing.T) {
 	for _, short := range []error{syscall.ENOSPC, syscall.EMFILE, syscall.EFBIG} {
 		k := logstore.Kind()
 		k.Open = func(string) (store.Store, error) { return nil, &fs.PathError{Op: "open", Err: short} }
-		_, err := (&LocalSource{Dir: g.dir, Artifact: Options{Kinds: []store.Kind{k}}, Scratch: src.Scratch}).Fetch(bounded(t), repair.Manifest{ID: "a"})
+		_, err := (&LocalSource{Dir: g.dir, Artifact: Options{Kinds: []store.Kind{k}}, Scratch: src.Scratch}).Fetch(testkit.Context(t), repair.Manifest{ID: "a"})
 		passes("fetch on a short machine", err, short)
 	}
-	_, err = (&LocalSource{Dir: g.dir}).Fetch(bounded(t), repair.Manifest{ID: "a"})
+	_, err = (&LocalSource{Dir: g.dir}).Fetch(testkit.Context(t), repair.Manifest{ID: "a"})
 	if err == nil || errors.Is(err, repair.ErrArtifactInvalid) || !strings.Contains(err.Error(), "Kinds") {
 		t.Errorf("without kinds: %v", err)
 	}
-	_, err = (&LocalSource{Dir: g.dir, Artifact: src.Artifact, Scratch: dir + "/" + ManifestName}).Fetch(bounded(t), repair.Manifest{ID: "a"})
+	_, err = (&LocalSource{Dir: g.dir, Artifact: src.Artifact, Scratch: dir + "/" + ManifestName}).Fetch(testkit.Context(t), repair.Manifest{ID: "a"})
 	passes("no scratch", err, syscall.ENOTDIR)
-	_, err = (&LocalSource{Dir: dir + "/" + ManifestName, Artifact: src.Artifact}).Candidates(bounded(t))
+	_, err = (&LocalSource{Dir: dir + "/" + ManifestName, Artifact: src.Artifact}).Candidates(testkit.Context(t))
 	passes("no folder of artifacts", err, syscall.ENOTDIR)
 	wantNames(t, src.Scratch)
 }

@@ -67,9 +67,9 @@ const wantThree = `{
 func three(t *testing.T) Manifest {
 	t.Helper()
 	scope, err := kv.Prefixes("w.", "n.")
-	must(t, err)
+	testkit.Must(t, err)
 	h, err := Parse([]byte(wantThree))
-	must(t, err)
+	testkit.Must(t, err)
 	return Manifest{
 		Backend: "pebble", Format: "pebble-24", Cursor: kv.Cursor{Version: kv.Revision(42), SeenEvicting: true, WrittenAt: 1},
 		Created: time.Unix(1_700_000_000, 999), Bucket: "hosts", Scope: scope, HasScope: true, Log: testLog,
@@ -82,7 +82,7 @@ func TestManifestIsWritten(t *testing.T) {
 	in := three(t)
 	in.Files[0], in.Files[1] = in.Files[1], in.Files[0]
 	m, err := in.sealed()
-	must(t, err)
+	testkit.Must(t, err)
 	if string(m.Bytes()) != wantThree {
 		t.Errorf("wrote\n%s", m.Bytes())
 	}
@@ -102,7 +102,7 @@ func TestManifestIsWritten(t *testing.T) {
 func TestManifestWithoutWhatIsNotKnown(t *testing.T) {
 	in := Manifest{Backend: "append-log", Format: "3", Created: time.Unix(5, 0), Files: []File{{Path: "data/fold.snap"}}}
 	m, err := in.sealed()
-	must(t, err)
+	testkit.Must(t, err)
 	for _, name := range []string{"scope", "bucket", "log", "owed", "schemas"} {
 		if bytes.Contains(m.Bytes(), []byte(`"`+name+`"`)) {
 			t.Errorf("%s is written in\n%s", name, m.Bytes())
@@ -250,7 +250,7 @@ func TestManifestOfALargeFold(t *testing.T) {
 		in.Files = append(in.Files, File{Path: fmt.Sprintf("data/%06d.sst", i), Size: 128 << 20})
 	}
 	m, err := in.sealed()
-	must(t, err)
+	testkit.Must(t, err)
 	if len(m.Files) != MaxFiles || m.Size() != MaxFiles*128<<20 {
 		t.Errorf("%d files of %d bytes", len(m.Files), m.Size())
 	}

@@ -23,15 +23,15 @@ func TestPackedIsATar(t *testing.T) {
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
 		dir, m := g.export(t, "artifact")
-		_, b, err := packed(bounded(t), dir)
-		must(t, err)
+		_, b, err := packed(testkit.Context(t), dir)
+		testkit.Must(t, err)
 		if int64(len(b)) != m.PackedSize() {
 			t.Errorf("%d bytes, not %d", len(b), m.PackedSize())
 		}
 		r := tar.NewReader(bytes.NewReader(b))
 		for i := -1; i < len(m.Files); i++ {
 			h, err := r.Next()
-			must(t, err)
+			testkit.Must(t, err)
 			f := File{Path: ManifestName, Size: int64(len(m.Bytes()))}
 			if i >= 0 {
 				f = m.Files[i]
@@ -40,7 +40,7 @@ func TestPackedIsATar(t *testing.T) {
 				t.Errorf("header %+v of %+v", h, f)
 			}
 			content, err := io.ReadAll(r)
-			must(t, err)
+			testkit.Must(t, err)
 			want, err := os.ReadFile(filepath.Join(dir, filepath.FromSlash(f.Path)))
 			if err != nil || !bytes.Equal(content, want) {
 				t.Errorf("%s differs: %v", f.Path, err)
@@ -49,8 +49,8 @@ func TestPackedIsATar(t *testing.T) {
 		if _, err := r.Next(); err != io.EOF {
 			t.Errorf("%v", err)
 		}
-		must(t, Unpack(bounded(t), bytes.NewReader(b), m, g.path("again"), Options{Kinds: kinds()}))
-		if _, again, err := packed(bounded(t), g.path("again")); err != nil || !bytes.Equal(again, b) {
+		testkit.Must(t, Unpack(testkit.Context(t), bytes.NewReader(b), m, g.path("again"), Options{Kinds: kinds()}))
+		if _, again, err := packed(testkit.Context(t), g.path("again")); err != nil || !bytes.Equal(again, b) {
 			t.Errorf("packed again, it differs: %v", err)
 		}
 	})
@@ -83,9 +83,9 @@ func entries(t *testing.T, b []byte) []entry {
 		if err == io.EOF {
 			return all
 		}
-		must(t, err)
+		testkit.Must(t, err)
 		content, err := io.ReadAll(r)
-		must(t, err)
+		testkit.Must(t, err)
 		all = append(all, entry{tar.Header{Name: h.Name, Size: h.Size, Mode: h.Mode, Typeflag: tar.TypeReg, Format: tar.FormatUSTAR}, content})
 	}
 }
@@ -95,13 +95,13 @@ func rebuild(t *testing.T, all []entry) []byte {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	for _, e := range all {
-		must(t, w.WriteHeader(&e.header))
+		testkit.Must(t, w.WriteHeader(&e.header))
 		if e.header.Size > 0 && e.header.Typeflag == tar.TypeReg {
 			_, err := w.Write(e.content)
-			must(t, err)
+			testkit.Must(t, err)
 		}
 	}
-	must(t, w.Close())
+	testkit.Must(t, w.Close())
 	return b.Bytes()
 }
 
@@ -123,8 +123,8 @@ func TestHostileStreams(t *testing.T) {
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
 		dir, m := g.export(t, "artifact")
-		_, good, err := packed(bounded(t), dir)
-		must(t, err)
+		_, good, err := packed(testkit.Context(t), dir)
+		testkit.Must(t, err)
 		last, begins := largest(m)
 		entriesOf := func(change func(all []entry) []entry) []byte { return rebuild(t, change(entries(t, good))) }
 		header := func(change func(h *tar.Header)) []byte {
@@ -187,15 +187,15 @@ func TestHostileStreams(t *testing.T) {
 			}),
 		} {
 			t.Run(what, func(t *testing.T) {
-				refused(t, g, Unpack(bounded(t), bytes.NewReader(b), m, g.path("dest"), Options{Kinds: kinds()}), nil, "")
-				refused(t, g, ImportPacked(bounded(t), bytes.NewReader(b), m, g.path("dest"), Options{Kinds: kinds()}), nil, "")
+				refused(t, g, Unpack(testkit.Context(t), bytes.NewReader(b), m, g.path("dest"), Options{Kinds: kinds()}), nil, "")
+				refused(t, g, ImportPacked(testkit.Context(t), bytes.NewReader(b), m, g.path("dest"), Options{Kinds: kinds()}), nil, "")
 			})
 		}
 		if same := rebuild(t, entries(t, good)); len(same) != len(good) {
 			t.Errorf("the streams are made of %d bytes, the artifact packs to %d", len(same), len(good))
 		}
-		refused(t, g, Unpack(bounded(t), bytes.NewReader(good), Manifest{Backend: backend}, g.path("dest"), Options{Kinds: kinds()}), nil, "Parse")
-		must(t, Unpack(bounded(t), bytes.NewReader(good), m, g.path("dest"), Options{Kinds: kinds()}))
+		refused(t, g, Unpack(testkit.Context(t), bytes.NewReader(good), Manifest{Backend: backend}, g.path("dest"), Options{Kinds: kinds()}), nil, "Parse")
+		testkit.Must(t, Unpack(testkit.Context(t), bytes.NewReader(good), m, g.path("dest"), Options{Kinds: kinds()}))
 	})
 }
 
@@ -227,19 +227,19 @@ func (f *failing) Write(b []byte) (int, error) {
 func TestBrokenStreams(t *testing.T) {
 	g := newGround(t, logstore.Backend)
 	dir, m := g.export(t, "artifact")
-	_, good, err := packed(bounded(t), dir)
-	must(t, err)
+	_, good, err := packed(testkit.Context(t), dir)
+	testkit.Must(t, err)
 	for at := 0; at <= len(good); at += 997 {
-		err := ImportPacked(bounded(t), &failing{bytes.NewReader(good), at}, m, g.path("dest"), Options{Kinds: kinds()})
+		err := ImportPacked(testkit.Context(t), &failing{bytes.NewReader(good), at}, m, g.path("dest"), Options{Kinds: kinds()})
 		if !errors.Is(err, errBroken) || errors.Is(err, ErrInvalid) {
 			t.Fatalf("at %d: %v", at, err)
 		}
-		if err := Pack(bounded(t), dir, m, &failing{left: at}); !errors.Is(err, errBroken) {
+		if err := Pack(testkit.Context(t), dir, m, &failing{left: at}); !errors.Is(err, errBroken) {
 			t.Fatalf("pack to %d: %v", at, err)
 		}
 		wantNames(t, g.dir, "artifact", "live")
 	}
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	cancel()
 	if err := Pack(ctx, dir, m, io.Discard); !errors.Is(err, context.Canceled) {
 		t.Errorf("%v", err)
@@ -252,11 +252,11 @@ func TestPackOfAChangedFile(t *testing.T) {
 	dir, m := g.export(t, "artifact")
 	name := filepath.Join(dir, filepath.FromSlash(m.Files[0].Path))
 	b, err := os.ReadFile(name)
-	must(t, err)
+	testkit.Must(t, err)
 	b[0] ^= 1
 	replaceFile(t, name, b)
 	var out bytes.Buffer
-	if err := Pack(bounded(t), dir, m, &out); !errors.Is(err, ErrInvalid) || int64(out.Len()) >= m.PackedSize() {
+	if err := Pack(testkit.Context(t), dir, m, &out); !errors.Is(err, ErrInvalid) || int64(out.Len()) >= m.PackedSize() {
 		t.Errorf("%v after %d bytes", err, out.Len())
 	}
 }
@@ -265,8 +265,8 @@ func TestPackOfAChangedFile(t *testing.T) {
 func FuzzImportPacked(f *testing.F) {
 	g := newGround(f, logstore.Backend)
 	dir, m := g.export(f, "artifact")
-	_, good, err := packed(bounded(f), dir)
-	must(f, err)
+	_, good, err := packed(testkit.Context(f), dir)
+	testkit.Must(f, err)
 	f.Add(uint32(0), []byte{}, false)
 	f.Add(uint32(156), []byte("2"), false)
 	f.Add(uint32(600), []byte("xx"), true)
@@ -288,7 +288,7 @@ func FuzzImportPacked(f *testing.F) {
 		if same := bytes.Equal(b, good); same != (err == nil) || !same && opened > 0 && bytes.Equal(b[:len(good)-tarTrailer], good[:len(good)-tarTrailer]) == false {
 			t.Fatalf("%v, opened %d times, of the same stream: %t", err, opened, same)
 		}
-		must(t, os.RemoveAll(g.path("dest")))
+		testkit.Must(t, os.RemoveAll(g.path("dest")))
 		wantNames(t, g.dir, "artifact", "live")
 	})
 }
@@ -303,12 +303,12 @@ func TestPackOfAFileThatGrows(t *testing.T) {
 	dir, m := g.export(t, "artifact")
 	name := filepath.Join(dir, filepath.FromSlash(m.Files[0].Path))
 	grown := false
-	err := Pack(bounded(t), dir, m, writeFunc(func(b []byte) (int, error) {
+	err := Pack(testkit.Context(t), dir, m, writeFunc(func(b []byte) (int, error) {
 		if int64(len(b)) == m.Files[0].Size {
 			f, err := os.OpenFile(name, os.O_WRONLY|os.O_APPEND, 0)
-			must(t, err)
+			testkit.Must(t, err)
 			_, err = f.WriteString("more")
-			must(t, errors.Join(err, f.Close()))
+			testkit.Must(t, errors.Join(err, f.Close()))
 			grown = true
 		}
 		return len(b), nil

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -23,22 +24,22 @@ import (
 func benchWorld(b *testing.B) (*world, func() time.Duration) {
 	versions, pidFile := natstest.Versions(), filepath.Join(b.TempDir(), "pid")
 	p := natstest.NewProcess(b, versions[len(versions)-1], fmt.Sprintf("pid_file: %q", pidFile))
-	w := &world{t: b, ctx: within(b, time.Hour), url: p.URL()}
+	w := &world{t: b, ctx: testkit.Within(b, time.Hour), url: p.URL()}
 	w.js = w.connect()
 	w.create(natskv.BucketConfig{})
 	pid, err := os.ReadFile(pidFile)
-	check(b, err)
+	testkit.Must(b, err)
 	return w, func() time.Duration {
 		stat, err := os.ReadFile("/proc/" + string(pid) + "/stat")
-		check(b, err)
+		testkit.Must(b, err)
 		var user, system time.Duration
 		_, err = fmt.Sscan(strings.Join(strings.Fields(string(stat[strings.LastIndex(string(stat), ")"):]))[12:14], " "), &user, &system)
-		check(b, err)
+		testkit.Must(b, err)
 		return (user + system) * 10 * time.Millisecond
 	}
 }
 
-func pause(w *world, d time.Duration) { <-within(w.t, d).Done() }
+func pause(w *world, d time.Duration) { <-testkit.Within(w.t, d).Done() }
 
 // startAll starts nodes, 50 at a time, and waits until they are live and have joined.
 func startAll(w *world, nodes int, c nodeConfig) {
@@ -100,7 +101,7 @@ func BenchmarkVerify(b *testing.B) {
 	var n *testNode
 	for _, name := range []string{"a", "b", "c"} {
 		s, err := pebblestore.Open(b.TempDir(), pebblestore.Options{})
-		check(b, err)
+		testkit.Must(b, err)
 		n = w.node(name, nodeConfig{store: s})
 	}
 	plant(b, n, kv.Update{Key: routeKey(5), Op: kv.OpPut, Version: kv.Revision(6), Value: routeValue(5, "x")})

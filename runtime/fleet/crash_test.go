@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -14,14 +15,14 @@ func TestNoRemovedNodeIsBackAfterAServersCrash(t *testing.T) {
 	w.node("missing", nodeConfig{}).kill(t)
 	for range 4 { // the server brings back what was overwritten
 		for _, e := range []entry{{Name: "left"}, {Name: "forgotten"}, {Name: "expired", ForgetAfter: time.Minute}} {
-			check(t, w.enter(e, false))
+			testkit.Must(t, w.enter(e, false))
 		}
 	}
-	check(t, w.node("left", nodeConfig{}).Close())
-	check(t, w.Forget(w.ctx, "forgotten"))
+	testkit.Must(t, w.node("left", nodeConfig{}).Close())
+	testkit.Must(t, w.Forget(w.ctx, "forgotten"))
 	w.sweepAt(time.Hour, 1)
 	for crash := range 2 {
-		check(t, w.srv.Crash())
+		testkit.Must(t, w.srv.Crash())
 		w.js = w.connect()
 		w.create(natskv.BucketConfig{})
 		if got := w.listed(); !slices.Equal(got, []string{"missing"}) {
@@ -29,7 +30,7 @@ func TestNoRemovedNodeIsBackAfterAServersCrash(t *testing.T) {
 		}
 		w.sweepAt(time.Second, 1)
 		info, err := w.roster.Info(w.ctx)
-		check(t, err)
+		testkit.Must(t, err)
 		if info.Messages != 1 {
 			t.Fatalf("after crash %d a sweep has left %d messages for one node", crash, info.Messages)
 		}

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -20,7 +21,7 @@ func TestADeadNodeIsMissingUntilItIsBackOrForgotten(t *testing.T) {
 	w.node("a", nodeConfig{})
 	w.node("dead", nodeConfig{}).kill(t)
 	w.node("back", nodeConfig{}).kill(t)
-	check(t, w.node("left", nodeConfig{}).Close())
+	testkit.Must(t, w.node("left", nodeConfig{}).Close())
 	rev := w.put("a", "1")
 	w.expectTimeout(rev, "1 applied, 2 missing")
 
@@ -31,10 +32,10 @@ func TestADeadNodeIsMissingUntilItIsBackOrForgotten(t *testing.T) {
 	if err := w.Forget(w.ctx, "dead", "a"); err == nil || !strings.Contains(err.Error(), "running") {
 		t.Errorf("forgetting a running node: %v", err)
 	}
-	check(t, w.Forget(w.ctx, "dead"))
+	testkit.Must(t, w.Forget(w.ctx, "dead"))
 	w.expect(rev, nil, "2 applied")
 	info, err := w.roster.Info(w.ctx)
-	check(t, err)
+	testkit.Must(t, err)
 	if info.Messages != 2 {
 		t.Errorf("the roster has %d messages for 2 nodes", info.Messages)
 	}
@@ -46,10 +47,10 @@ func TestAnInvalidRosterEntryHoldsUpEveryWait(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{})
 	w.node("a", nodeConfig{})
 	_, err := w.roster.Put(w.ctx, "junk", []byte(`{"name": "junk", "instance": "a.>"}`), kv.PutOptions{})
-	check(t, err)
+	testkit.Must(t, err)
 	rev := w.put("a", "1")
 	w.expectTimeout(rev, "1 applied, 1 missing")
-	check(t, w.Forget(w.ctx, "junk"))
+	testkit.Must(t, w.Forget(w.ctx, "junk"))
 	w.expect(rev, nil, "1 applied")
 }
 
@@ -59,8 +60,8 @@ func TestHeartbeatsRepairTheRoster(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{})
 	first, second := w.node("twin", nodeConfig{}), w.node("twin", nodeConfig{})
-	check(t, first.Close())
-	check(t, w.js.DeleteKeyValue(w.ctx, "test-fleet"))
+	testkit.Must(t, first.Close())
+	testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test-fleet"))
 	rev := w.put("a", "1")
 	if _, err := w.Wait(w.ctx, rev); err == nil && second.Status().Fleet.Error != "" {
 		t.Error("yes without a roster")
@@ -81,9 +82,9 @@ func TestTwoNodesWithOneName(t *testing.T) {
 	w.expect(rev, ErrNotServed, "0 applied, 2 with a duplicate name")
 	w.expect(rev, ErrNotServed, "0 applied, 2 with a duplicate name", Where("region", "eu"))
 	w.eventually("the second node warns", func() bool { return strings.Contains(second.log.String(), "another process has the name") })
-	check(t, first.Close())
+	testkit.Must(t, first.Close())
 	w.expect(rev, nil, "1 applied")
-	check(t, second.Close())
+	testkit.Must(t, second.Close())
 	w.expect(rev, ErrNoNodes, "0 applied")
 }
 
@@ -97,7 +98,7 @@ func TestANodeJoinsWhenNATSIsBack(t *testing.T) {
 	if s := n.Status().Fleet; s.Error == "" {
 		t.Errorf("without a server: %+v", s)
 	}
-	check(t, w.srv.Restart())
+	testkit.Must(t, w.srv.Restart())
 	w.eventually("the node has joined", func() bool { return n.Status().Fleet.Error == "" && w.js.Conn().IsConnected() })
 	w.expect(rev, nil, "1 applied")
 }
@@ -123,7 +124,7 @@ func TestQuestionsChangeNothingAndRevealNoValue(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{})
 	nc := w.js.Conn()
 	traffic, err := nc.SubscribeSync("_FOLD.>")
-	check(t, err)
+	testkit.Must(t, err)
 	w.node("a", nodeConfig{})
 	b := w.node("b", nodeConfig{})
 	good := w.put("a", "secret")
@@ -132,18 +133,18 @@ func TestQuestionsChangeNothingAndRevealNoValue(t *testing.T) {
 
 	for _, body := range []string{"", `{"kind": "status"}`, `{"kind": "sums", "keys": ["z", "a", ""]}`, `{"kind": "list", "from": "z", "to": "a"}`, `{"kind": "serves"}`, `{"kind": 1}`, `{"kind": "new"}`} {
 		for _, reply := range []string{"$KV.test.route.t.a", "_FOLD.test.reply.A.B", "_FOLD.test.reply.A"} {
-			check(t, nc.PublishRequest(w.ask(everyone), reply, []byte(body)))
+			testkit.Must(t, nc.PublishRequest(w.ask(everyone), reply, []byte(body)))
 		}
 	}
 	w.eventually("the nodes are compared", func() bool { return len(w.verify().Differences) == 1 })
 	info, err := w.bucket.Info(w.ctx)
-	check(t, err)
+	testkit.Must(t, err)
 	if info.Last != 2 {
 		t.Errorf("the bucket is at revision %d after 2 writes", info.Last)
 	}
 	for n, _, _ := traffic.Pending(); n > 0; n-- {
 		msg, err := traffic.NextMsgWithContext(w.ctx)
-		check(t, err)
+		testkit.Must(t, err)
 		if strings.Contains(string(msg.Data), "secret") || strings.HasSuffix(msg.Subject, "A.B") {
 			t.Errorf("%s: %s", msg.Subject, msg.Data)
 		}
@@ -156,10 +157,10 @@ func TestNodesIgnoreAPingToAll(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{})
 	w.node("a", nodeConfig{})
 	ctx, in, stop, err := w.listen(w.ctx, everyone)
-	check(t, err)
+	testkit.Must(t, err)
 	defer stop()
-	check(t, w.nc.PublishRequest(w.ask(everyone), in.subject, nil))
-	check(t, in.send(question{Kind: askStatus}, everyone))
+	testkit.Must(t, w.nc.PublishRequest(w.ask(everyone), in.subject, nil))
+	testkit.Must(t, in.send(question{Kind: askStatus}, everyone))
 	if a, err := in.next(ctx, time.Now().Add(time.Minute)); a == nil || a.Node.Name != "a" {
 		t.Errorf("the first answer is %+v and %v, want the status", a, err)
 	}
@@ -168,7 +169,7 @@ func TestNodesIgnoreAPingToAll(t *testing.T) {
 func TestANodeRefusesScansThatDoNotFitItsQueue(t *testing.T) {
 	r, refused := newResponder(nil, entry{}), 0
 	body, err := json.Marshal(question{Kind: askSums})
-	check(t, err)
+	testkit.Must(t, err)
 	for range 100 {
 		r.answer(t.Context(), request{body: body, send: func(answer, int) { refused++ }})
 	}

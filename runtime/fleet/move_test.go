@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -20,10 +21,10 @@ import (
 // misplaced returns a world whose bucket is in files. Its roster is in memory, and lists the node cut-off.
 func misplaced(t *testing.T) *world {
 	w := newWorld(t, natskv.BucketConfig{Storage: jetstream.MemoryStorage})
-	check(t, w.Create(w.ctx))
-	check(t, w.js.DeleteKeyValue(w.ctx, "test"))
+	testkit.Must(t, w.Create(w.ctx))
+	testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test"))
 	w.create(natskv.BucketConfig{})
-	check(t, w.enter(entry{Name: "cut-off"}, false))
+	testkit.Must(t, w.enter(entry{Name: "cut-off"}, false))
 	return w
 }
 
@@ -33,8 +34,8 @@ func TestNoStepOfAMoveHidesANode(t *testing.T) {
 	w := misplaced(t)
 	refusals := 0
 	mover := side.Of(w.js, "test", func(ctx context.Context, nc *nats.Conn, m *nats.Msg) (*nats.Msg, error) {
-		check(t, w.Create(ctx)) // as a running node does
-		check(t, w.enter(entry{Name: "running"}, false))
+		testkit.Must(t, w.Create(ctx)) // as a running node does
+		testkit.Must(t, w.enter(entry{Name: "running"}, false))
 		switch entries, _, err := w.roster.read(ctx); {
 		case errors.Is(err, side.ErrIncomplete):
 			refusals++
@@ -43,7 +44,7 @@ func TestNoStepOfAMoveHidesANode(t *testing.T) {
 		}
 		return natsperm.Request(ctx, nc, m)
 	})
-	check(t, mover.Fix(w.ctx, side.Roster))
+	testkit.Must(t, mover.Fix(w.ctx, side.Roster))
 	if got := w.listed(); refusals == 0 || !slices.Equal(got, []string{"cut-off", "running"}) {
 		t.Errorf("after %d refusals, the roster has %v", refusals, got)
 	}
@@ -65,15 +66,15 @@ func TestWaitFailsAfterAnInterruptedMoveUntilItIsAccepted(t *testing.T) {
 	}
 	w.node("running", nodeConfig{})
 	w.eventually("a wait names the move", func() bool {
-		report, err := w.WaitAll(within(t, time.Second))
+		report, err := w.WaitAll(testkit.Within(t, time.Second))
 		if err == nil {
 			t.Fatalf("the wait succeeded with %v", report)
 		}
 		return errors.Is(err, side.ErrIncomplete)
 	})
-	check(t, w.roster.set.AcceptRoster(w.ctx))
+	testkit.Must(t, w.roster.set.AcceptRoster(w.ctx))
 	_, err := w.WaitAll(w.ctx)
-	check(t, err)
+	testkit.Must(t, err)
 }
 
 func TestARunningNodeRaisesTheRostersReplicas(t *testing.T) {
@@ -81,11 +82,11 @@ func TestARunningNodeRaisesTheRostersReplicas(t *testing.T) {
 	w := worldOn(t, natstest.NewCluster(t, 3).Servers[0], natskv.BucketConfig{Replicas: 1})
 	w.node("a", nodeConfig{})
 	data, err := w.js.Stream(w.ctx, "KV_test")
-	check(t, err)
+	testkit.Must(t, err)
 	config := data.CachedInfo().Config
 	config.Replicas = 3
 	w.eventually("the bucket has three replicas", func() bool {
-		_, err := w.js.UpdateStream(within(t, 5*time.Second), config)
+		_, err := w.js.UpdateStream(testkit.Within(t, 5*time.Second), config)
 		return err == nil
 	})
 	w.eventually("the roster has three replicas", func() bool {

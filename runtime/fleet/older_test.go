@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -18,7 +19,7 @@ func (w *world) olderNode(name string, c nodeConfig) *testNode {
 	c.alone = true
 	n := w.node(name, c)
 	self, err := Member{Name: name}.entry()
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	r := newResponder(n.Fold, self)
 	ctx, stop := context.WithCancel(w.ctx)
 	r.start(ctx)
@@ -37,14 +38,14 @@ func (w *world) olderNode(name string, c nodeConfig) *testNode {
 				_ = msg.Respond(bytes.Replace(body, []byte(`"shows_served"`), []byte(`"unknown"`), 1))
 			})
 		})
-		check(w.t, err)
+		testkit.Must(w.t, err)
 	}
-	check(w.t, n.nc.FlushWithContext(w.ctx))
-	check(w.t, w.Create(w.ctx))
+	testkit.Must(w.t, n.nc.FlushWithContext(w.ctx))
+	testkit.Must(w.t, w.Create(w.ctx))
 	value, err := json.Marshal(self)
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	_, err = w.roster.Put(w.ctx, name, value, kv.PutOptions{})
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	return n
 }
 
@@ -56,7 +57,7 @@ func TestWaitsDecideForOlderNodes(t *testing.T) {
 	w.expectOf(w.WaitAll, nil, "2 applied")
 
 	w.putRaw("route.t.a", "\xff")
-	check(t, old.WaitApplied(w.ctx, w.put("b", "1")))
+	testkit.Must(t, old.WaitApplied(w.ctx, w.put("b", "1")))
 	if r := w.expectOf(w.WaitAll, ErrNotServed, "0 applied, 2 rejected"); r.Rejected[1].Key != "route.t.a" {
 		t.Errorf("rejected by %+v", r.Rejected[1])
 	}
@@ -84,21 +85,21 @@ func TestAnOlderNodeMustShowTheKeysWrittenSinceTheHead(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{})
 	old := w.olderNode("old", nodeConfig{})
 	w.put("gone", "1")
-	check(t, old.WaitApplied(w.ctx, w.put("a", "1")))
+	testkit.Must(t, old.WaitApplied(w.ctx, w.put("a", "1")))
 	wait := w.waitAllAt()
 	old.gate.Lock()
 	unlock := sync.OnceFunc(old.gate.Unlock)
 	defer unlock()
 	w.put("a", "2")
 	_, err := w.bucket.Delete(w.ctx, "route.t.gone", kv.DeleteOptions{})
-	check(t, err)
+	testkit.Must(t, err)
 	if r := w.expectTimeoutOf(wait, "0 applied, 1 behind"); r.Behind[0].Reason != reasonOlder {
 		t.Errorf("behind: %+v", r.Behind)
 	}
 	unlock()
 	w.expectOf(wait, nil, "1 applied")
 
-	check(t, w.js.DeleteKeyValue(w.ctx, "test"))
+	testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test"))
 	w.create(natskv.BucketConfig{})
 	for w.put("a", "new").Seq() < old.Cursor().Revision() {
 	}

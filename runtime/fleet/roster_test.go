@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -36,7 +37,7 @@ func (w *world) connectAs(user string, options ...nats.Option) jetstream.JetStre
 func (w *world) open(js jetstream.JetStream) *Fleet {
 	w.t.Helper()
 	f, err := Open(w.ctx, js, "test")
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	return f
 }
 
@@ -50,7 +51,7 @@ func TestAFleetWithNoEcho(t *testing.T) {
 	w.expect(w.put("a", "1"), nil, "3 applied")
 	own := w.open(js)
 	w.expectOf(own.WaitAll, nil, "3 applied")
-	check(t, b.Close())
+	testkit.Must(t, b.Close())
 	w.expectOf(own.WaitAll, nil, "2 applied")
 	w.node("a", nodeConfig{js: js})
 	if got := fmt.Sprint(w.listed()); got != "[a a c]" {
@@ -76,11 +77,11 @@ func TestBucketsOfOneNameHaveTheirOwnFleets(t *testing.T) {
 				to := &url.URL{Scheme: "nats", Host: fmt.Sprint("127.0.0.1:", varz.LeafNode.Port)}
 				o.ServerName, o.LeafNode.Remotes = "site", []*server.RemoteLeafOpts{{URLs: []*url.URL{to}}}
 			}})
-			check(t, errors.Join(hub.Create(hub.ctx), site.Create(site.ctx)))
+			testkit.Must(t, errors.Join(hub.Create(hub.ctx), site.Create(site.ctx)))
 			hub.node("a", nodeConfig{})
 			site.node("a", nodeConfig{})
 			entries, _, err := site.roster.read(site.ctx)
-			check(t, err)
+			testkit.Must(t, err)
 			hub.eventually("questions cross", func() bool {
 				answered, _ := hub.ping(hub.ctx, entries[0].Instance)
 				return answered
@@ -94,12 +95,12 @@ func TestBucketsOfOneNameHaveTheirOwnFleets(t *testing.T) {
 func TestANodeOfALostRosterCounts(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{})
-	check(t, w.Create(w.ctx))
+	testkit.Must(t, w.Create(w.ctx))
 	n := &node{responder: &responder{}, origin: w.origin, roster: w.roster}
 	_, err := n.findRoster(w.ctx)
-	check(t, errors.Join(err, w.js.DeleteKeyValue(w.ctx, "test-fleet"), w.Create(w.ctx)))
+	testkit.Must(t, errors.Join(err, w.js.DeleteKeyValue(w.ctx, "test-fleet"), w.Create(w.ctx)))
 	info, err := w.roster.Info(w.ctx)
-	check(t, err)
+	testkit.Must(t, err)
 	if h := n.home.Load(); h.elsewhere(w.domain, info.Created) {
 		t.Errorf("%+v is taken for another fleet than that of %v", h, info.Created)
 	}
@@ -110,17 +111,17 @@ func TestAFleetWithoutItsBucket(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{})
 	patient := nodeConfig{Options: fold.Options{KeepRetrying: true}, forgetAfter: pod.forgetAfter}
 	a := w.node("a", patient)
-	check(t, w.js.DeleteKeyValue(w.ctx, "test"))
+	testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test"))
 	w.start("late", patient)
 	f := w.open(w.js)
 	w.eventually("both nodes answer", func() bool {
 		nodes, err := f.Nodes(w.ctx)
-		check(t, err)
+		testkit.Must(t, err)
 		return len(nodes) == 2 && !nodes[0].Missing && !nodes[1].Missing && len(w.listed()) == 2
 	})
 	w.expectOf(f.WaitAll, kv.ErrBucketNotFound, "0 applied")
 
-	check(t, w.js.DeleteKeyValue(w.ctx, "test-fleet"))
+	testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test-fleet"))
 	w.eventually("the node has tried again", func() bool { return strings.Contains(a.Status().Fleet.Error, `"test" does not exist`) })
 	if err := f.Create(w.ctx); !errors.Is(err, side.ErrNoData) {
 		t.Errorf("Create returns %v", err)
@@ -133,23 +134,23 @@ func TestAFleetWithoutItsBucket(t *testing.T) {
 func TestAUsersBucketThatReplacesTheRosterIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	w := worldWithout(t, "$JS.API.STREAM.CREATE.>")
-	check(t, w.Create(w.ctx))
+	testkit.Must(t, w.Create(w.ctx))
 	beats := w.node("a", nodeConfig{js: w.connectAs("limited"), forgetAfter: pod.forgetAfter})
 	leaves := w.node("b", nodeConfig{js: w.connectAs("limited")})
 	w.expectOf(w.WaitAll, nil, "2 applied")
-	check(t, w.js.DeleteKeyValue(w.ctx, "test-fleet"))
+	testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test-fleet"))
 	hosts, err := w.js.CreateKeyValue(w.ctx, jetstream.KeyValueConfig{Bucket: "test-fleet"})
-	check(t, err)
+	testkit.Must(t, err)
 	for _, key := range []string{"a", "b", "c"} {
 		_, err := hosts.PutString(w.ctx, key, "rack 1")
-		check(t, err)
+		testkit.Must(t, err)
 	}
-	check(t, leaves.Close())
+	testkit.Must(t, leaves.Close())
 	w.eventually("the node reports it", func() bool {
 		s := beats.Status().Side
 		return len(s) == 1 && s[0].Part == "roster" && strings.Contains(s[0].Error, "another program's")
 	})
-	check(t, beats.Close())
+	testkit.Must(t, beats.Close())
 	w.expectOf(w.WaitAll, side.ErrForeign, "0 applied")
 	for _, err := range []error{w.Forget(w.ctx, "c"), w.Create(w.ctx)} {
 		if !errors.Is(err, side.ErrForeign) {
@@ -169,7 +170,7 @@ func TestAWaitNeedsEitherSingleReadsOrAConsumer(t *testing.T) {
 		f := w.open(w.connectAs("limited"))
 		a := w.node("a", nodeConfig{})
 		w.expectOf(f.WaitAll, nil, "1 applied")
-		check(t, a.Close())
+		testkit.Must(t, a.Close())
 		w.node("b", nodeConfig{})
 		if r := w.expectOf(f.WaitAll, nil, "1 applied"); r.Applied[0].Name != "b" {
 			t.Errorf("without %s: %+v", denied, r)
@@ -181,9 +182,9 @@ func TestAListingHasTheEntriesThatMoveMeanwhile(t *testing.T) {
 	t.Parallel()
 	const nodes = 300
 	w := newWorld(t, natskv.BucketConfig{})
-	check(t, w.Create(w.ctx))
+	testkit.Must(t, w.Create(w.ctx))
 	for i := range nodes {
-		check(t, w.enter(entry{Name: fmt.Sprint(i)}, false))
+		testkit.Must(t, w.enter(entry{Name: fmt.Sprint(i)}, false))
 	}
 	ctx, stop := context.WithCancel(w.ctx)
 	var wg sync.WaitGroup
@@ -231,7 +232,7 @@ func TestAFleetObeysASmallMaxPayload(t *testing.T) {
 	}
 	c := w.node("c", nodeConfig{labels: labels})
 	for i := range maxRejected {
-		check(t, c.WaitApplied(w.ctx, w.putRaw(routeKey(i)+strings.Repeat("k", 90), "\xff")))
+		testkit.Must(t, c.WaitApplied(w.ctx, w.putRaw(routeKey(i)+strings.Repeat("k", 90), "\xff")))
 	}
 	w.expectOf(w.WaitAll, ErrNotServed, "0 applied, 1 rejected", Where("0", labels["0"]))
 }

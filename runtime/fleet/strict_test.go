@@ -25,7 +25,7 @@ func strictWorld(t *testing.T) *world {
 // joinStrictly joins with a heartbeat each second. It uses a connection of its own, so that cut leaves the node's watch up.
 func (w *world) joinStrictly(n *testNode, name string) (cut func()) {
 	js := w.connect()
-	check(w.t, Join(w.ctx, js, "test", n.Fold, Member{Name: name, Strict: true, ForgetAfter: time.Second}))
+	testkit.Must(w.t, Join(w.ctx, js, "test", n.Fold, Member{Name: name, Strict: true, ForgetAfter: time.Second}))
 	return js.Conn().Close
 }
 
@@ -52,13 +52,13 @@ func TestStrictNodeIsNotReadyOnceItsEntryIsGone(t *testing.T) {
 		return func(w *world) {
 			w.node(name, nodeConfig{forgetAfter: time.Second})
 			_, err := w.WaitAll(w.ctx)
-			check(w.t, err)
+			testkit.Must(w.t, err)
 		}
 	}
 	for name, remove := range map[string]func(*world){
 		"it expires":        replace("b"),
 		"its name is taken": replace("a"),
-		"it is forgotten":   func(w *world) { check(w.t, w.Forget(w.ctx, "a")) },
+		"it is forgotten":   func(w *world) { testkit.Must(w.t, w.Forget(w.ctx, "a")) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := strictWorld(t)
@@ -77,10 +77,10 @@ func TestStrictNodeCatchesUpWithEachNewEntry(t *testing.T) {
 		"the first": nil,
 		"purged": func(w *world) {
 			roster, err := w.js.Stream(w.ctx, "KV_test-fleet")
-			check(w.t, err)
-			check(w.t, roster.Purge(w.ctx))
+			testkit.Must(w.t, err)
+			testkit.Must(w.t, roster.Purge(w.ctx))
 		},
-		"in a new roster": func(w *world) { check(w.t, w.js.DeleteKeyValue(w.ctx, "test-fleet")) },
+		"in a new roster": func(w *world) { testkit.Must(w.t, w.js.DeleteKeyValue(w.ctx, "test-fleet")) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := strictWorld(t)
@@ -113,8 +113,8 @@ func TestStrictNodeCatchesUpWithEachNewEntry(t *testing.T) {
 
 func TestStrictEntryOfAKilledProcess(t *testing.T) {
 	w := strictWorld(t)
-	check(t, w.Create(w.ctx))
-	check(t, w.enter(entry{Name: "a", Strict: true, Every: time.Hour}, false))
+	testkit.Must(t, w.Create(w.ctx))
+	testkit.Must(t, w.enter(entry{Name: "a", Strict: true, Every: time.Hour}, false))
 	if err := w.Forget(w.ctx, "a"); err == nil || !strings.Contains(err.Error(), "may be ready for another 3h") {
 		t.Errorf("Forget returns %v", err)
 	}
@@ -122,7 +122,7 @@ func TestStrictEntryOfAKilledProcess(t *testing.T) {
 	w.joinStrictly(n, "a")
 	w.awaitReady(n)
 	w.eventually("the successor reports no error", func() bool { return n.Status().Fleet.Error == "" })
-	check(t, n.Close())
+	testkit.Must(t, n.Close())
 	wantUncounted(t, n)
 	if entries, _, err := w.roster.read(w.ctx); err != nil || len(entries) == 0 {
 		t.Errorf("the killed process has no entry: %v", err)
@@ -152,13 +152,13 @@ func TestWaitDoesNotTrustAReplacedLeaderOfAStrictRoster(t *testing.T) {
 		return other == leader
 	})
 	cutOff, err := Open(w.ctx, w.connect(), "test")
-	check(t, err)
+	testkit.Must(t, err)
 	_, err = cutOff.Wait(w.ctx, rev)
-	check(t, err)
+	testkit.Must(t, err)
 
 	// The server still answers, and can't know whether a node has joined under another leader.
 	c.Isolate(t, leader)
-	if report, err := cutOff.Wait(within(t, 3*time.Second), rev); err == nil {
+	if report, err := cutOff.Wait(testkit.Within(t, 3*time.Second), rev); err == nil {
 		t.Errorf("the wait has passed with %v", report)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -28,7 +29,7 @@ func (w *world) enter(e entry, second bool) error {
 		key = e.secondKey()
 	}
 	value, err := json.Marshal(e)
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	_, err = w.roster.Put(w.ctx, key, value, kv.PutOptions{})
 	return err
 }
@@ -37,7 +38,7 @@ func (w *world) enter(e entry, second bool) error {
 func (w *world) listed() (names []string) {
 	w.t.Helper()
 	entries, _, err := w.roster.read(w.ctx)
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	for _, e := range entries {
 		names = append(names, e.Name)
 	}
@@ -61,11 +62,11 @@ func (w *world) sweepAt(reachable time.Duration, sweeps int) {
 	n := &node{responder: &responder{}, js: w.js, origin: w.origin, roster: w.roster}
 	for range sweeps {
 		info, err := n.findRoster(w.ctx)
-		check(w.t, err)
+		testkit.Must(w.t, err)
 		info.TimeStamp = info.TimeStamp.Add(time.Hour)
 		n.swept.since, n.swept.due = time.Now().Add(-reachable), time.Now().Add(time.Hour)
 		_, err = n.sweep(w.ctx, info, time.Hour)
-		check(w.t, err)
+		testkit.Must(w.t, err)
 	}
 }
 
@@ -77,14 +78,14 @@ func TestASweepRemovesOnlyExpiredEntries(t *testing.T) {
 		{Name: "host"}, {Name: "expired", ForgetAfter: time.Minute}, {Name: "patient", ForgetAfter: 2 * time.Hour},
 		{Name: "slow", ForgetAfter: time.Minute, Every: 20 * time.Minute},
 	} {
-		check(t, w.enter(e, false))
+		testkit.Must(t, w.enter(e, false))
 	}
 	w.sweepAt(30*time.Second, 1)
 	if got := w.listed(); len(got) != 5 {
 		t.Errorf("soon after an outage, the roster has %v", got)
 	}
-	check(t, w.enter(entry{Name: "host"}, true))
-	check(t, w.enter(entry{Name: "sole"}, true))
+	testkit.Must(t, w.enter(entry{Name: "host"}, true))
+	testkit.Must(t, w.enter(entry{Name: "sole"}, true))
 	w.sweepAt(time.Hour, 1)
 	if got, want := fmt.Sprint(w.listed()), "[answers host patient slow sole]"; got != want {
 		t.Errorf("the roster has %s, want %s", got, want)
@@ -94,10 +95,10 @@ func TestASweepRemovesOnlyExpiredEntries(t *testing.T) {
 func TestSweepsGetPastEntriesThatStay(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{})
-	check(t, w.Create(w.ctx))
+	testkit.Must(t, w.Create(w.ctx))
 	for batch, after := range []time.Duration{0, 2 * time.Hour, time.Minute, time.Minute, time.Minute} {
 		for i := range sweepBatch {
-			check(t, w.enter(entry{Name: fmt.Sprint(batch, "-", i), ForgetAfter: after}, false))
+			testkit.Must(t, w.enter(entry{Name: fmt.Sprint(batch, "-", i), ForgetAfter: after}, false))
 		}
 	}
 	sent := w.nc.Stats().OutMsgs
@@ -135,7 +136,7 @@ func TestAFullRosterGetsWell(t *testing.T) {
 		t.Run(user, func(t *testing.T) {
 			t.Parallel()
 			w := worldWithout(t, "$JS.API.STREAM.UPDATE.>")
-			check(t, w.Create(w.ctx))
+			testkit.Must(t, w.Create(w.ctx))
 			e := entry{ForgetAfter: time.Second, Every: time.Second / 4}
 			for _, size := range []int{7000, 0} {
 				e.Version = strings.Repeat("v", size)

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
@@ -22,13 +23,13 @@ import (
 func plant(t testing.TB, n *testNode, updates ...kv.Update) {
 	n.gate.Lock()
 	defer n.gate.Unlock()
-	check(t, n.store.Apply(context.Background(), &store.Batch{Updates: updates}, n.store.Cursor()))
+	testkit.Must(t, n.store.Apply(context.Background(), &store.Batch{Updates: updates}, n.store.Cursor()))
 }
 
 func (w *world) verify() *Comparison {
 	w.t.Helper()
 	c, err := w.Verify(w.ctx)
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	return c
 }
 
@@ -44,7 +45,7 @@ func routeValue(i int, node string) []byte {
 func (w *world) fill(n int) {
 	for i := range n {
 		_, err := w.js.PublishAsync("$KV.test."+routeKey(i), routeValue(i, "a"))
-		check(w.t, err)
+		testkit.Must(w.t, err)
 		if i%1000 == 999 || i == n-1 {
 			select {
 			case <-w.js.PublishAsyncComplete():
@@ -101,7 +102,7 @@ func TestVerifySkipsNodesThatCannotBeCompared(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{})
 	scope, err := kv.Prefixes("route.u.", "session.", "halted.")
-	check(t, err)
+	testkit.Must(t, err)
 	w.node("a", nodeConfig{})
 	w.node("b", nodeConfig{})
 	w.node("dead", nodeConfig{}).kill(t)
@@ -130,8 +131,8 @@ func TestVerifyFindsANodeWithoutEvictedRows(t *testing.T) {
 	}
 	w.expect(last, nil, "2 applied")
 	s, err := w.js.Stream(w.ctx, "KV_test")
-	check(t, err)
-	check(t, s.Purge(w.ctx))
+	testkit.Must(t, err)
+	testkit.Must(t, s.Purge(w.ctx))
 	plant(t, empty, lost...)
 	if c := w.verify(); len(c.Differences) != maxDifferences || !c.More || fmt.Sprint(c.Differences[0]) != "{route.t.0 [empty] 0 1 <nil>}" {
 		t.Errorf("%+v", c)

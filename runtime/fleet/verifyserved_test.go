@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -49,7 +50,7 @@ func TestVerifyComparesWhatIsServed(t *testing.T) {
 	first, second := w.node("a", strict()), w.node("b", strict())
 	w.put("a", "bad")
 	last := w.putRaw("route.t.never", "\xff")
-	check(t, errors.Join(first.WaitApplied(w.ctx, last), second.WaitApplied(w.ctx, last)))
+	testkit.Must(t, errors.Join(first.WaitApplied(w.ctx, last), second.WaitApplied(w.ctx, last)))
 	w.wantDifferences(2)
 	w.node("late", strict())
 	w.wantDifferences(3, "route.t.a[late] 0 1 &{HOOK no such node}")

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -32,7 +33,7 @@ func (w *world) expectTimeout(rev fold.Revision, summary string) (r *Report) {
 	w.t.Helper()
 	w.eventually("a wait ends with "+summary, func() bool {
 		var err error
-		if r, err = w.Wait(within(w.t, 1200*time.Millisecond), rev); !errors.Is(err, context.DeadlineExceeded) {
+		if r, err = w.Wait(testkit.Within(w.t, 1200*time.Millisecond), rev); !errors.Is(err, context.DeadlineExceeded) {
 			w.t.Fatalf("got %q and %v, want a timeout", r, err)
 		}
 		return r.String() == summary && errors.Is(err, ErrNotServed)
@@ -44,7 +45,7 @@ func TestWaitSaysYesOnlyForServedWrites(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{History: 5})
 	w.expect(w.put("a", "1"), ErrNoNodes, "0 applied")
-	check(t, w.Create(w.ctx))
+	testkit.Must(t, w.Create(w.ctx))
 	w.expect(w.put("a", "1"), ErrNoNodes, "0 applied")
 
 	eu := Where("region", "eu")
@@ -63,12 +64,12 @@ func TestWaitSaysYesOnlyForServedWrites(t *testing.T) {
 	w.expect(w.putRaw("unknown.key", ""), ErrNotServed, "0 applied, 2 out of scope")
 
 	deleted, err := w.bucket.Delete(w.ctx, "route.t.a", kv.DeleteOptions{})
-	check(t, err)
+	testkit.Must(t, err)
 	w.expect(deleted, nil, "2 applied")
 	w.expect(kv.Revision(deleted.Seq()+1), kv.ErrLogRewound, "0 applied")
 
 	scope, err := kv.Prefixes("route.other.", "session.", "halted.")
-	check(t, err)
+	testkit.Must(t, err)
 	w.node("scoped", nodeConfig{Options: fold.Options{Scope: scope}})
 	w.expect(w.put("a", "3"), ErrNotServed, "2 applied, 1 out of scope")
 	w.expect(w.put("a", "4"), nil, "1 applied", eu)
@@ -85,14 +86,14 @@ func TestWaitForANodeThatIsBehind(t *testing.T) {
 	w.expectTimeout(overwritten, "1 applied, 1 behind")
 
 	questions, err := w.js.Conn().SubscribeSync(w.ask(everyone))
-	check(t, err)
+	testkit.Must(t, err)
 	done := make(chan error)
 	go func() {
 		_, err := w.Wait(w.ctx, overwritten)
 		done <- err
 	}()
 	_, err = questions.NextMsgWithContext(w.ctx)
-	check(t, err)
+	testkit.Must(t, err)
 	last := w.put("a", "2")
 	slow.gate.Unlock()
 	if err := <-done; !errors.Is(err, ErrSuperseded) {
@@ -108,7 +109,7 @@ func TestWaitSinceChecksEveryWrite(t *testing.T) {
 	w.node("a", nodeConfig{})
 	w.putRaw("route.t.old", "\xff")
 	mark, err := w.Mark(w.ctx)
-	check(t, err)
+	testkit.Must(t, err)
 	expect := func(m Mark, want error, keys int) *Report {
 		t.Helper()
 		r, err := w.WaitSince(w.ctx, m)
@@ -122,11 +123,11 @@ func TestWaitSinceChecksEveryWrite(t *testing.T) {
 	}
 	w.put("old", "1")
 	mark, err = w.Mark(w.ctx)
-	check(t, err)
+	testkit.Must(t, err)
 	expect(mark, nil, 0)
 	w.put("a", "1")
 	_, err = fold.Fence(w.ctx, w.bucket, "")
-	check(t, err)
+	testkit.Must(t, err)
 	expect(mark, nil, 1)
 	expect(mark[:strings.LastIndex(string(mark), "@")], nil, 1) // an older build's
 	w.putRaw("route.t.b", "\xff")
@@ -151,10 +152,10 @@ func TestWaitCurrentLeavesOutOverwrittenRecords(t *testing.T) {
 		w := newWorld(t, natskv.BucketConfig{History: history})
 		w.node("a", nodeConfig{})
 		mark, err := w.Mark(w.ctx)
-		check(t, err)
+		testkit.Must(t, err)
 		w.put("a", "1")
 		for range maxKeys + 100 { // as Sync does on a replicated bucket
-			check(t, w.js.Conn().PublishMsg(&nats.Msg{Subject: "$KV.test." + kv.CheckKey(0), Header: nats.Header{"KV-Operation": {"DEL"}}}))
+			testkit.Must(t, w.js.Conn().PublishMsg(&nats.Msg{Subject: "$KV.test." + kv.CheckKey(0), Header: nats.Header{"KV-Operation": {"DEL"}}}))
 		}
 		w.put("b", "1")
 		last := w.put("a", "2")
@@ -176,15 +177,15 @@ func TestWaitCurrentLeavesOutOverwrittenRecords(t *testing.T) {
 func (w *world) backup() (restore func()) {
 	dir, copied := w.srv.Server().StoreDir(), w.t.TempDir()
 	w.srv.Stop()
-	check(w.t, os.CopyFS(copied, os.DirFS(dir)))
+	testkit.Must(w.t, os.CopyFS(copied, os.DirFS(dir)))
 	start := func() {
-		check(w.t, w.srv.Restart())
-		w.eventually("the writer is back", func() bool { _, err := w.bucket.Info(within(w.t, time.Second)); return err == nil })
+		testkit.Must(w.t, w.srv.Restart())
+		w.eventually("the writer is back", func() bool { _, err := w.bucket.Info(testkit.Within(w.t, time.Second)); return err == nil })
 	}
 	start()
 	return func() {
 		w.srv.Stop()
-		check(w.t, errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(copied))))
+		testkit.Must(w.t, errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(copied))))
 		start()
 	}
 }
@@ -199,9 +200,9 @@ func TestWaitRefusesRevisionsThatARestoredBucketUsesAgain(t *testing.T) {
 		w.put("lost", "1")
 	}
 	before, err := Open(w.ctx, w.js, "test")
-	check(t, err)
+	testkit.Must(t, err)
 	mark, err := w.Mark(w.ctx)
-	check(t, err)
+	testkit.Must(t, err)
 	mine := w.put("mine", "1")
 	bare := kv.Revision(mine.Seq())
 	restore()
@@ -221,7 +222,7 @@ func TestWaitRefusesRevisionsThatARestoredBucketUsesAgain(t *testing.T) {
 		}
 	}
 	e, err := w.bucket.Entry(w.ctx, "route.t.other")
-	check(t, err)
+	testkit.Must(t, err)
 	if r := w.expect(bare, nil, "1 applied"); len(r.Writes) != 1 || r.Writes[0].Key != e.Key || !r.Writes[0].Time.Equal(e.Time()) {
 		t.Errorf("a fleet that was opened before the backup reports %v", r.Writes)
 	}
@@ -233,23 +234,23 @@ func TestWaitRefusesAWriteOfAReplacedBucket(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{})
 	stale := w.node("stale", nodeConfig{})
 	mark, err := w.Mark(w.ctx)
-	check(t, err)
+	testkit.Must(t, err)
 	old, before := w.put("a", "old"), w.Fleet
 	w.expect(w.put("b", "old"), nil, "1 applied")
 
-	check(t, w.js.DeleteKeyValue(w.ctx, "test"))
+	testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test"))
 	w.create(natskv.BucketConfig{})
 	same := w.put("a", "new")
 	deleted, err := w.bucket.Delete(w.ctx, "route.t.never", kv.DeleteOptions{})
-	check(t, err)
+	testkit.Must(t, err)
 	w.expectTimeout(same, "0 applied, 1 behind") // its cursor is past both, and it has that key at that revision
 	w.expectTimeout(deleted, "0 applied, 1 behind")
 
-	check(t, stale.Close())
+	testkit.Must(t, stale.Close())
 	w.node("new", nodeConfig{})
 	w.expect(same, nil, "1 applied")
 	after, err := Open(w.ctx, w.js, "test")
-	check(t, err)
+	testkit.Must(t, err)
 	_, err1 := before.Wait(w.ctx, old)
 	_, err2 := after.Wait(w.ctx, old)
 	_, err3 := after.WaitSince(w.ctx, mark)
@@ -264,12 +265,12 @@ func TestNodesOfAMirrorJoinTheOrigin(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{})
 	_, err := w.js.CreateKeyValue(w.ctx, jetstream.KeyValueConfig{Bucket: "copy", Mirror: &jetstream.StreamSource{Name: "test"}})
-	check(t, err)
+	testkit.Must(t, err)
 	w.put("a", "1")
 	w.node("leaf", nodeConfig{bucket: "copy"})
 	w.expect(w.put("a", "2"), nil, "1 applied")
 	deleted, err := w.bucket.Delete(w.ctx, "route.t.a", kv.DeleteOptions{})
-	check(t, err)
+	testkit.Must(t, err)
 	w.expect(deleted, nil, "1 applied")
 }
 
@@ -280,11 +281,11 @@ func TestWaitSinceLeavesOutAgeOutMarkers(t *testing.T) {
 	w.node("a", nodeConfig{})
 	w.expect(w.put("old", "1"), nil, "1 applied")
 	mark, err := w.Mark(w.ctx)
-	check(t, err)
+	testkit.Must(t, err)
 	marker, err := w.js.PublishMsg(w.ctx, &nats.Msg{Subject: "$KV.test.route.t.old", Header: nats.Header{"Nats-Marker-Reason": {"MaxAge"}}})
-	check(t, err)
+	testkit.Must(t, err)
 	w.put("a", "1")
-	if r, err := w.WaitSince(within(t, 20*time.Second), mark); err != nil || len(r.Keys) != 1 {
+	if r, err := w.WaitSince(testkit.Within(t, 20*time.Second), mark); err != nil || len(r.Keys) != 1 {
 		t.Fatalf("got %q and %v for the keys %v", r, err, r.Keys)
 	}
 	if _, err := w.Wait(w.ctx, kv.Revision(marker.Sequence)); err == nil || !strings.Contains(err.Error(), "not the write of a row") {

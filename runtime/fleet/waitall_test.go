@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
@@ -29,7 +30,7 @@ type waitFunc func(context.Context, ...Selector) (*Report, error)
 // expectOf runs a wait, and checks the error and the summary.
 func (w *world) expectOf(wait waitFunc, want error, summary string, where ...Selector) *Report {
 	w.t.Helper()
-	r, err := wait(within(w.t, time.Minute), where...)
+	r, err := wait(testkit.Within(w.t, time.Minute), where...)
 	if !errors.Is(err, want) || errors.Is(err, context.DeadlineExceeded) || r.String() != summary {
 		w.t.Fatalf("got %q and %v, want %q and %v: %+v", r, err, summary, want, *r)
 	}
@@ -41,7 +42,7 @@ func (w *world) expectTimeoutOf(wait waitFunc, summary string) (r *Report) {
 	w.t.Helper()
 	w.eventually("a wait ends with "+summary, func() bool {
 		var err error
-		if r, err = wait(within(w.t, 1500*time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
+		if r, err = wait(testkit.Within(w.t, 1500*time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
 			w.t.Fatalf("got %q and %v, want a timeout", r, err)
 		}
 		return r.String() == summary && errors.Is(err, ErrNotServed)
@@ -52,7 +53,7 @@ func (w *world) expectTimeoutOf(wait waitFunc, summary string) (r *Report) {
 // marked takes a mark, and returns the two waits for it.
 func (w *world) marked() (since, current waitFunc) {
 	m, err := w.Mark(w.ctx)
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	since = func(ctx context.Context, where ...Selector) (*Report, error) { return w.WaitSince(ctx, m, where...) }
 	current = func(ctx context.Context, where ...Selector) (*Report, error) { return w.WaitCurrent(ctx, m, where...) }
 	return since, current
@@ -62,7 +63,7 @@ func (w *world) marked() (since, current waitFunc) {
 func (w *world) waitAllAt() waitFunc {
 	first := w.newWaiter(nil)
 	end, err := first.readHead(w.ctx)
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	return func(ctx context.Context, where ...Selector) (*Report, error) {
 		x := w.newWaiter(where)
 		x.head, x.from = first.head, positionOf(end)
@@ -96,7 +97,7 @@ func (w *world) keepWriting(keys ...string) {
 
 func scoped(t testing.TB, prefixes ...string) nodeConfig {
 	scope, err := kv.Prefixes(append(prefixes, "session.", "halted.")...)
-	check(t, err)
+	testkit.Must(t, err)
 	return nodeConfig{Options: fold.Options{Scope: scope}}
 }
 
@@ -135,7 +136,7 @@ func TestWaitAllIsAboutWhatTheBucketHolds(t *testing.T) {
 	}
 	for _, key := range bad {
 		_, err := w.bucket.Delete(w.ctx, key, kv.DeleteOptions{})
-		check(t, err)
+		testkit.Must(t, err)
 	}
 	w.expectOf(w.WaitAll, nil, "2 applied")
 
@@ -189,7 +190,7 @@ func TestWaitAllForAWriteThatTheCursorSkipped(t *testing.T) {
 	again := w.put("a", "2")
 
 	inner, err := logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})
-	check(t, err)
+	testkit.Must(t, err)
 	slow := slowStore{inner, again.Seq(), make(chan struct{})}
 	release := sync.OnceFunc(func() { close(slow.released) })
 	defer release()
@@ -207,7 +208,7 @@ func TestWaitAllForANodeThatMissedUpdates(t *testing.T) {
 	w.put("a", "1")
 	w.expectOf(w.WaitAll, nil, "1 applied")
 	missed := &store.Batch{Ops: []store.Op{{Key: store.MetaKey(store.MetaUnmarked), Value: []byte("1")}}}
-	check(t, n.store.Apply(w.ctx, missed, n.Cursor()))
+	testkit.Must(t, n.store.Apply(w.ctx, missed, n.Cursor()))
 	if r := w.expectTimeoutOf(w.WaitAll, "0 applied, 1 behind"); r.Behind[0].Reason != reasonUnconfirmed {
 		t.Errorf("behind: %+v", r.Behind)
 	}
@@ -224,7 +225,7 @@ func TestWaitAllForANodeThatHasHalted(t *testing.T) {
 	}
 	<-n.Done()
 	_, err := w.bucket.Delete(w.ctx, "halted.1", kv.DeleteOptions{})
-	check(t, err)
+	testkit.Must(t, err)
 	if r := w.expectTimeoutOf(w.WaitAll, "0 applied, 1 behind"); r.Behind[0].State != fold.StateStopped {
 		t.Errorf("behind: %+v", r.Behind)
 	}
@@ -236,7 +237,7 @@ func TestWaitAllComparesLogs(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{})
 	w.put("a", "1")
 	_, err := w.js.CreateKeyValue(w.ctx, jetstream.KeyValueConfig{Bucket: "copy", Mirror: &jetstream.StreamSource{Name: "test"}})
-	check(t, err)
+	testkit.Must(t, err)
 	w.node("origin", nodeConfig{})
 	w.node("leaf", nodeConfig{bucket: "copy"})
 	idle := scoped(t, "route.u.")
@@ -246,7 +247,7 @@ func TestWaitAllComparesLogs(t *testing.T) {
 	w.expectOf(w.WaitAll, nil, "3 applied")
 	begun := w.waitAllAt()
 
-	check(t, w.js.DeleteKeyValue(w.ctx, "test"))
+	testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test"))
 	w.create(natskv.BucketConfig{})
 	w.expectTimeoutOf(w.WaitAll, "0 applied, 3 behind") // they have rows, and the bucket is empty
 	w.put("a", "2")
@@ -285,7 +286,7 @@ func TestWaitAllDoesNotTrustAReplacedLeader(t *testing.T) {
 	last := w.put("a", "1")
 	w.expectOf(w.WaitAll, nil, "1 applied")
 	info, err := streamInfo(w.ctx, w.js, "test")
-	check(t, err)
+	testkit.Must(t, err)
 	if info.State.LastSeq != last.Seq() {
 		t.Errorf("the wait has written to the bucket, which ends at %d", info.State.LastSeq)
 	}
@@ -293,10 +294,10 @@ func TestWaitAllDoesNotTrustAReplacedLeader(t *testing.T) {
 	leader := slices.IndexFunc(c.Servers, func(s *natstest.Server) bool { return s.Server().Name() == info.Cluster.Leader })
 	w.url = c.Servers[leader].URL()
 	cutOff, err := Open(w.ctx, w.connect(), "test")
-	check(t, err)
+	testkit.Must(t, err)
 	c.Isolate(t, leader)
 	// The leader still answers, and can't know whether the others have elected another.
-	if end, err := cutOff.confirmedEnd(within(t, 3*time.Second)); err == nil {
+	if end, err := cutOff.confirmedEnd(testkit.Within(t, 3*time.Second)); err == nil {
 		t.Errorf("a leader without a majority has confirmed the head %d", end.Last)
 	}
 }
@@ -309,7 +310,7 @@ func TestWaitSinceHasNoLimit(t *testing.T) {
 	const writes = maxKeys + 500
 	for i := range writes - 1 {
 		key := fmt.Sprint("route.t.", strings.Repeat("k", 150), i)
-		check(t, w.js.Conn().Publish("$KV.test."+key, routeAt(key)))
+		testkit.Must(t, w.js.Conn().Publish("$KV.test."+key, routeAt(key)))
 	}
 	w.putRaw("route.last.a", string(routeAt("route.last.a")))
 	for _, wait := range []waitFunc{since, current} {
@@ -328,14 +329,14 @@ func TestWaitCurrentNoticesChangesDuringTheWait(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{})
 	n := w.node("a", nodeConfig{})
 	stream, err := w.js.Stream(w.ctx, "KV_test")
-	check(t, err)
+	testkit.Must(t, err)
 	for name, change := range map[string]func(){
 		"overwritten": func() { w.put("a", "2") },
-		"removed":     func() { check(t, stream.Purge(w.ctx, jetstream.WithPurgeSubject("$KV.test.route.t.a"))) },
+		"removed":     func() { testkit.Must(t, stream.Purge(w.ctx, jetstream.WithPurgeSubject("$KV.test.route.t.a"))) },
 	} {
 		_, current := w.marked()
 		questions, err := w.js.Conn().SubscribeSync(w.ask(everyone))
-		check(t, err)
+		testkit.Must(t, err)
 		n.gate.Lock()
 		w.put("a", "1")
 		w.put("b", "1")
@@ -347,7 +348,7 @@ func TestWaitCurrentNoticesChangesDuringTheWait(t *testing.T) {
 		_, err = questions.NextMsgWithContext(w.ctx)
 		change()
 		n.gate.Unlock()
-		check(t, err)
+		testkit.Must(t, err)
 		if err := <-done; !errors.Is(err, ErrSuperseded) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -357,7 +358,7 @@ func TestWaitCurrentNoticesChangesDuringTheWait(t *testing.T) {
 // writeOwn writes a reserved key, as Sync does on a replicated bucket.
 func (w *world) writeOwn() fold.Revision {
 	ack, err := w.js.PublishMsg(w.ctx, &nats.Msg{Subject: "$KV.test." + kv.CheckKey(0), Header: nats.Header{"KV-Operation": {"DEL"}}})
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	return kv.Revision(ack.Sequence)
 }
 
@@ -386,7 +387,7 @@ func TestOnlyUsersWritesAreSuperseded(t *testing.T) {
 		for range 10 {
 			w.writeOwn()
 			_, err := fold.Fence(w.ctx, w.bucket, "")
-			check(t, err)
+			testkit.Must(t, err)
 		}
 		seen := w.put("b", "1")
 		expect(since)
@@ -398,11 +399,11 @@ func TestOnlyUsersWritesAreSuperseded(t *testing.T) {
 		// The bucket has lost its last message of a fold, so only the node knows what that was.
 		since, _ = w.marked()
 		own := w.writeOwn()
-		check(t, n.WaitApplied(w.ctx, own))
+		testkit.Must(t, n.WaitApplied(w.ctx, own))
 		w.put("c", "1")
 		stream, err := w.js.Stream(w.ctx, "KV_test")
-		check(t, err)
-		check(t, stream.Purge(w.ctx, jetstream.WithPurgeSubject("$KV.test."+kv.CheckKey(0))))
+		testkit.Must(t, err)
+		testkit.Must(t, stream.Purge(w.ctx, jetstream.WithPurgeSubject("$KV.test."+kv.CheckKey(0))))
 		expect(since)
 	}
 }

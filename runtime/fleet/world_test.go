@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -22,19 +23,6 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func within(t testing.TB, d time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), d)
-	t.Cleanup(cancel)
-	return ctx
-}
 
 // eventually polls until ok returns true.
 func (w *world) eventually(what string, ok func() bool) {
@@ -63,7 +51,7 @@ func newWorld(t testing.TB, cfg natskv.BucketConfig, options ...natstest.Options
 }
 
 func worldOn(t testing.TB, srv *natstest.Server, cfg natskv.BucketConfig) *world {
-	w := &world{t: t, ctx: within(t, 3*time.Minute), srv: srv}
+	w := &world{t: t, ctx: testkit.Within(t, 3*time.Minute), srv: srv}
 	w.url = w.srv.URL()
 	w.js = w.connect()
 	w.create(cfg)
@@ -73,31 +61,31 @@ func worldOn(t testing.TB, srv *natstest.Server, cfg natskv.BucketConfig) *world
 func (w *world) create(cfg natskv.BucketConfig) {
 	var err error
 	w.bucket, err = natskv.Open(w.ctx, w.js, "test", cfg)
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	w.Fleet, err = Open(w.ctx, w.js, "test")
-	check(w.t, err)
+	testkit.Must(w.t, err)
 }
 
 func (w *world) connect(options ...nats.Option) jetstream.JetStream {
 	nc, err := natstest.Connect(w.url, append(options, nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.RetryOnFailedConnect(true))...)
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	w.t.Cleanup(nc.Close)
 	js, err := jetstream.New(nc)
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	return js
 }
 
 func (w *world) put(domain, node string) fold.Revision {
 	w.t.Helper()
 	rev, err := ft.NewRouteWriter(w.bucket).Put(w.ctx, &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: node})
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	return rev
 }
 
 func (w *world) putRaw(key, value string) fold.Revision {
 	w.t.Helper()
 	rev, err := w.bucket.Put(w.ctx, key, []byte(value), kv.PutOptions{})
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	return rev
 }
 
@@ -144,22 +132,22 @@ func (w *world) start(name string, c nodeConfig) *testNode {
 	}
 	n := &testNode{nc: js.Conn(), store: c.store}
 	bucket, err := natskv.LazyBind(js, cmp.Or(c.bucket, "test"), natskv.BucketConfig{})
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	if n.store == nil {
 		n.store, err = logstore.Open(filepath.Join(w.t.TempDir(), "fold"), logstore.Options{})
-		check(w.t, err)
+		testkit.Must(w.t, err)
 	}
 	c.Bucket, c.Logger = "test", slog.New(slog.NewTextHandler(&n.log, nil))
 	b := fold.NewBuilder(bucket, gatedStore{n.store, &n.gate}, c.Options)
 	_, err1 := ft.RegisterRoute(b, c.routes...)
 	_, err2 := ft.RegisterSession(b)
 	_, err3 := ft.RegisterHalted(b)
-	check(w.t, cmp.Or(err1, err2, err3))
+	testkit.Must(w.t, cmp.Or(err1, err2, err3))
 	n.Fold, err = b.Start(w.ctx)
-	check(w.t, err)
-	w.t.Cleanup(func() { check(w.t, n.Close()) })
+	testkit.Must(w.t, err)
+	w.t.Cleanup(func() { testkit.Must(w.t, n.Close()) })
 	if !c.alone {
-		check(w.t, Join(w.ctx, js, bucket.Name(), n.Fold, Member{Name: name, Labels: c.labels, ForgetAfter: c.forgetAfter, Overlaps: c.overlaps, Logger: c.Logger}))
+		testkit.Must(w.t, Join(w.ctx, js, bucket.Name(), n.Fold, Member{Name: name, Labels: c.labels, ForgetAfter: c.forgetAfter, Overlaps: c.overlaps, Logger: c.Logger}))
 	}
 	return n
 }
@@ -167,7 +155,7 @@ func (w *world) start(name string, c nodeConfig) *testNode {
 func (w *world) node(name string, c nodeConfig) *testNode {
 	w.t.Helper()
 	n := w.start(name, c)
-	check(w.t, n.WaitHydrated(w.ctx))
+	testkit.Must(w.t, n.WaitHydrated(w.ctx))
 	w.eventually(name+" is in the roster", func() bool { return c.alone || !n.Status().Fleet.Heartbeat.IsZero() })
 	return n
 }
@@ -175,7 +163,7 @@ func (w *world) node(name string, c nodeConfig) *testNode {
 // kill ends a node without letting it leave.
 func (n *testNode) kill(t testing.TB) {
 	n.nc.Close()
-	check(t, n.Close())
+	testkit.Must(t, n.Close())
 }
 
 type lockedBuffer struct {

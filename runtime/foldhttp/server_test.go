@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/unixsock"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -23,19 +24,6 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func bounded(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
 
 func newLog() *kvtest.Log { return kvtest.NewLog(kvtest.Options{Bucket: "test"}) }
 
@@ -49,7 +37,7 @@ func startFold(t *testing.T, log *kvtest.Log, path string) *fold.Fold {
 	} else {
 		s, err = pebblestore.Open(path, pebblestore.Options{})
 	}
-	check(t, err)
+	testkit.Must(t, err)
 	b := fold.NewBuilder(log, s, fold.Options{Logger: slog.New(slog.DiscardHandler), ShutdownTimeout: time.Minute})
 	_, err = ft.RegisterRoute(b, ft.WithRouteHooks(ft.RouteHookFuncs{Apply: func(_ context.Context, events []ft.RouteEvent) error {
 		if events[0].Rev.Seq() == 2 {
@@ -57,11 +45,11 @@ func startFold(t *testing.T, log *kvtest.Log, path string) *fold.Fold {
 		}
 		return nil
 	}}))
-	check(t, err)
-	f, err := b.Start(bounded(t))
-	check(t, err)
-	t.Cleanup(func() { check(t, f.Close()) })
-	check(t, f.WaitHydrated(bounded(t)))
+	testkit.Must(t, err)
+	f, err := b.Start(testkit.Context(t))
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, f.Close()) })
+	testkit.Must(t, f.WaitHydrated(testkit.Context(t)))
 	return f
 }
 
@@ -82,7 +70,7 @@ func TestSocketLifetime(t *testing.T) {
 			t.Chdir(t.TempDir())
 			log, c := newLog(), NewClient(path)
 			for range 2 { // the second start finds a stale socket
-				if _, err := c.Status(bounded(t)); !errors.Is(err, ErrNotServing) {
+				if _, err := c.Status(testkit.Context(t)); !errors.Is(err, ErrNotServing) {
 					t.Fatalf("before the start: %v", err)
 				}
 				f := startFold(t, log, path)
@@ -91,16 +79,16 @@ func TestSocketLifetime(t *testing.T) {
 					t.Fatal(info, err)
 				}
 				for _, target := range []string{path, SocketPath(path)} {
-					_, err := NewClient(target).Status(bounded(t))
-					check(t, err)
+					_, err := NewClient(target).Status(testkit.Context(t))
+					testkit.Must(t, err)
 				}
-				check(t, f.Close())
+				testkit.Must(t, f.Close())
 				if _, err := os.Stat(SocketPath(path)); !os.IsNotExist(err) {
 					t.Fatalf("after Close: %v", err)
 				}
-				l, err := unixsock.Listen(bounded(t), SocketPath(path))
-				check(t, err)
-				check(t, l.Close())
+				l, err := unixsock.Listen(testkit.Context(t), SocketPath(path))
+				testkit.Must(t, err)
+				testkit.Must(t, l.Close())
 			}
 		})
 	}
@@ -120,21 +108,21 @@ func TestSocketIsNotOpened(t *testing.T) {
 		}
 	}
 	New(Options{NoSocket: true}, f)
-	check(t, os.WriteFile(SocketPath(dir), nil, 0o600))
+	testkit.Must(t, os.WriteFile(SocketPath(dir), nil, 0o600))
 	warns("not a socket")
-	check(t, os.Remove(SocketPath(dir)))
+	testkit.Must(t, os.Remove(SocketPath(dir)))
 	Handler(f)
 	warns("in use")
-	_, err := NewClient(dir).Status(bounded(t))
-	check(t, err)
-	check(t, f.Close())
+	_, err := NewClient(dir).Status(testkit.Context(t))
+	testkit.Must(t, err)
+	testkit.Must(t, f.Close())
 	warns("closed")
 }
 
 func TestCopyOfAKilledProcessIsRemoved(t *testing.T) {
 	dir := t.TempDir()
 	f, left := startFold(t, newLog(), dir), dir+"/.fold-artifact-1"
-	check(t, os.MkdirAll(left+"/artifact", 0o700))
+	testkit.Must(t, os.MkdirAll(left+"/artifact", 0o700))
 	Handler(f)
 	if _, err := os.Stat(left); !os.IsNotExist(err) {
 		t.Errorf("the copy remains: %v", err)
@@ -146,10 +134,10 @@ func TestTwoFoldsOfOneBucket(t *testing.T) {
 	a, b := startFold(t, log, t.TempDir()), startFold(t, log, dir)
 	h := Handler(a, b)
 	wantAnswer(t, h, "/metrics", 200, `fold_ready{bucket="test",fold="test#2"} 1`)
-	if r, err := NewClient(dir).Status(bounded(t)); err != nil || len(r.Folds) != 1 || r.Folds[0].Name != "test#2" {
+	if r, err := NewClient(dir).Status(testkit.Context(t)); err != nil || len(r.Folds) != 1 || r.Folds[0].Name != "test#2" {
 		t.Errorf("on the socket: %+v, %v", r, err)
 	}
-	check(t, b.Close())
+	testkit.Must(t, b.Close())
 	wantAnswer(t, h, "/livez", 200, "live")
 	wantAnswer(t, h, "/readyz", 503, "test#2: fold not ready: stopped")
 	wantAnswer(t, h, "/readyz?stale=ok", 503, "stopped")
@@ -161,15 +149,15 @@ func TestTwoFoldsOfOneBucket(t *testing.T) {
 }
 
 func TestValuesAreOnTheSocketOnly(t *testing.T) {
-	log, dir, ctx := newLog(), t.TempDir(), bounded(t)
+	log, dir, ctx := newLog(), t.TempDir(), testkit.Context(t)
 	f := startFold(t, log, dir)
 	for _, node := range []string{"secret1", "secret2"} {
 		rev, err := ft.NewRouteWriter(log).Put(ctx, &foldtestv1.Route{Tenant: "t", Domain: "a", NodeId: node})
-		check(t, err)
-		check(t, f.WaitApplied(ctx, rev))
+		testkit.Must(t, err)
+		testkit.Must(t, f.WaitApplied(ctx, rev))
 	}
 	log.Set("other", "secret3")
-	check(t, f.WaitApplied(ctx, fold.Seq(log.Set("route.t.\xff", "secret4"))))
+	testkit.Must(t, f.WaitApplied(ctx, fold.Seq(log.Set("route.t.\xff", "secret4"))))
 	h, c := Handler(f), NewClient(dir)
 	const reason = "no node secret2" // the hook quotes a field without debug_redact
 	wantAnswer(t, h, "/", 200, reason)
@@ -193,7 +181,7 @@ func TestValuesAreOnTheSocketOnly(t *testing.T) {
 
 func TestRowsAreOneSnapshot(t *testing.T) {
 	const n = 100 // 6 MB, far more than a socket buffers
-	log, dir, ctx := newLog(), t.TempDir(), bounded(t)
+	log, dir, ctx := newLog(), t.TempDir(), testkit.Context(t)
 	for i := range n {
 		log.Set(fmt.Sprint("k.", i), strings.Repeat("v", 64<<10))
 	}
@@ -218,10 +206,10 @@ func TestClientChecksAnswers(t *testing.T) {
 	for _, body := range []string{"", "<html>", `{"row":{}}`, `{"end":{"rows":1}}`, `{"error":"disk"}`} {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, body) }))
 		c := NewClient(s.URL)
-		if _, err := c.Rows(bounded(t), "", func(Row) error { return nil }); !errors.Is(err, ErrTruncated) {
+		if _, err := c.Rows(testkit.Context(t), "", func(Row) error { return nil }); !errors.Is(err, ErrTruncated) {
 			t.Errorf("rows from %q: %v", body, err)
 		}
-		if _, err := c.Status(bounded(t)); err == nil {
+		if _, err := c.Status(testkit.Context(t)); err == nil {
 			t.Errorf("%q is taken for a status", body)
 		}
 		s.Close()
@@ -229,8 +217,8 @@ func TestClientChecksAnswers(t *testing.T) {
 	s := httptest.NewServer(http.StripPrefix("/ops", Handler()))
 	defer s.Close()
 	for _, path := range []string{"/ops", "/ops/", "/ops/statusz"} {
-		_, err := NewClient(s.URL + path).Status(bounded(t))
-		check(t, err)
+		_, err := NewClient(s.URL + path).Status(testkit.Context(t))
+		testkit.Must(t, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

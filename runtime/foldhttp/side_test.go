@@ -14,6 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -63,7 +64,7 @@ func TestAnOutageIsOneProblem(t *testing.T) {
 		log.Inject(kvtest.Fault{At: kvtest.PointOpen, Times: 1000, Fail: true})
 		log.Inject(kvtest.Fault{At: kvtest.PointNext, Fail: true})
 		_, err := log.Delete(t.Context(), "route.t.a", kv.DeleteOptions{})
-		check(t, err)
+		testkit.Must(t, err)
 		time.Sleep(time.Minute)
 		f.ReportSide(task.Export, errors.New("not connected"))
 		wantProblems(t, f, "FoldWatchDown")

@@ -47,13 +47,13 @@ func (w *world) follow(c *client.Client) *reading {
 
 // get reads records over HTTP, as events if lastID is not nil.
 func (w *world) get(query string, lastID *string) *http.Response {
-	q := must(http.NewRequestWithContext(w.ctx, "GET", w.url+"/v1/test/events/records?"+query, nil))
+	q := testkit.Value(http.NewRequestWithContext(w.ctx, "GET", w.url+"/v1/test/events/records?"+query, nil))
 	q.Close = true
 	if lastID != nil {
 		q.Header.Set("Accept", "text/event-stream")
 		q.Header.Set("Last-Event-ID", *lastID)
 	}
-	r := must(http.DefaultClient.Do(q))
+	r := testkit.Value(http.DefaultClient.Do(q))
 	w.Cleanup(func() { _ = r.Body.Close() })
 	return r
 }
@@ -90,8 +90,8 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 
 			toNATS, w := natstest.NewRelay(t, s.Addr()), *writer
 			w.url = "http://" + serve(t, toNATS.Addr())
-			c, toNova := must(client.New(w.url)), natstest.NewRelay(t, strings.TrimPrefix(writer.url, "http://"))
-			open, reconnecting := w.follow(c), w.follow(must(client.New("http://"+toNova.Addr())))
+			c, toNova := testkit.Value(client.New(w.url)), natstest.NewRelay(t, strings.TrimPrefix(writer.url, "http://"))
+			open, reconnecting := w.follow(c), w.follow(testkit.Value(client.New("http://"+toNova.Addr())))
 			stops := w.project(tf.NewHitsStream(c, addr), t.TempDir(), 1)
 			w.o.Repair.AdoptNewLog = true
 			adopts := w.project(tf.NewHitsStream(c, addr), t.TempDir(), 1)
@@ -99,7 +99,7 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 			w.events(plain, `"seq_num":7`)
 			checkedID, _ := w.events(bufio.NewScanner(w.get("checked", new("")).Body), "event: heartbeat")
 			var poll struct{ Next struct{ Timestamp int64 } }
-			check(json.NewDecoder(w.get("", nil).Body).Decode(&poll))
+			testkit.Check(json.NewDecoder(w.get("", nil).Body).Decode(&poll))
 			w.want(stops, 8)
 			w.want(adopts, 8)
 			w.until("all is read", func() bool { return open.next.Load() == 8 && reconnecting.next.Load() == 8 })
@@ -128,7 +128,7 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 				t.Errorf("at %v: %v", stops.Cursor(), stops.Err())
 			}
 			w.until("it adopts", func() bool { s := adopts.Status(); return s.Repair != nil && s.Ready() == nil })
-			must(adopts.Decide(w.ctx, oneHit))
+			testkit.Value(adopts.Decide(w.ctx, oneHit))
 			w.want(adopts, tail+1)
 		})
 	}
@@ -144,7 +144,7 @@ func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
 	w.fill(5)
 	rewind := checkpoint(t, s, dir)
 	toNATS := natstest.NewRelay(t, s.Addr())
-	r := w.follow(must(client.New("http://" + serve(t, toNATS.Addr()))))
+	r := w.follow(testkit.Value(client.New("http://" + serve(t, toNATS.Addr()))))
 	for _, token := range []string{"a", "b", ""} {
 		w.until("it is fenced", func() bool { _, err := w.c.Fence(w.ctx, addr, token); return err == nil })
 	}
@@ -156,7 +156,7 @@ func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
 			rewind()
 		}
 		w.fill(tail)
-		must(w.c.Trim(w.ctx, addr, tail-2))
+		testkit.Value(w.c.Trim(w.ctx, addr, tail-2))
 		heal()
 		w.until("the read continues", func() bool { return r.next.Load() == tail || len(r.ended) > 0 })
 		if len(r.ended) > 0 {
@@ -171,7 +171,7 @@ func TestCheckedEventsDoNotSkipTrimmedRecords(t *testing.T) {
 	w.fill(1)
 	id, _ := w.events(bufio.NewScanner(w.get("checked&clamp", new("")).Body), "event: heartbeat")
 	w.fill(4)
-	must(w.c.Trim(w.ctx, addr, 3))
+	testkit.Value(w.c.Trim(w.ctx, addr, 3))
 	if r := w.get("checked&clamp", &id); r.StatusCode != http.StatusRequestedRangeNotSatisfiable {
 		t.Errorf("the reconnect after %s got status %d", id, r.StatusCode)
 	}
@@ -181,26 +181,26 @@ func TestCheckedEventsDoNotSkipTrimmedRecords(t *testing.T) {
 func (w *world) restore(nc *nats.Conn) {
 	const name = "NOVA=test=events"
 	ask := func(subject string, body []byte) (fields map[string]json.RawMessage) {
-		answer := must(nc.RequestWithContext(w.ctx, subject, body)).Data
+		answer := testkit.Value(nc.RequestWithContext(w.ctx, subject, body)).Data
 		_ = json.Unmarshal(answer, &fields)
 		if fields["error"] != nil { // a chunk's answer is empty
 			w.Fatalf("%s: %s", subject, answer)
 		}
 		return fields
 	}
-	chunks := must(nc.SubscribeSync(nc.NewInbox()))
+	chunks := testkit.Value(nc.SubscribeSync(nc.NewInbox()))
 	backup := ask("$JS.API.STREAM.SNAPSHOT."+name, fmt.Appendf(nil, `{"deliver_subject":%q,"no_consumers":true}`, chunks.Subject))
 	var data [][]byte
 	for len(data) == 0 || len(data[len(data)-1]) > 0 {
-		m := must(chunks.NextMsgWithContext(w.ctx))
+		m := testkit.Value(chunks.NextMsgWithContext(w.ctx))
 		data = append(data, m.Data)
 		if m.Reply != "" {
-			check(m.Respond(nil))
+			testkit.Check(m.Respond(nil))
 		}
 	}
 	ask("$JS.API.STREAM.DELETE."+name, nil)
 	var to string
-	check(json.Unmarshal(ask("$JS.API.STREAM.RESTORE."+name, fmt.Appendf(nil, `{"config":%s,"state":%s}`, backup["config"], backup["state"]))["deliver_subject"], &to))
+	testkit.Check(json.Unmarshal(ask("$JS.API.STREAM.RESTORE."+name, fmt.Appendf(nil, `{"config":%s,"state":%s}`, backup["config"], backup["state"]))["deliver_subject"], &to))
 	for _, chunk := range data {
 		ask(to, chunk)
 	}
@@ -215,16 +215,16 @@ func TestRestoredStreamContinues(t *testing.T) {
 		w.fill(10)
 		running, stopped := w.project(w.hits, t.TempDir(), 1), w.project(w.hits, dir, 1)
 		w.want(stopped, 10)
-		before := must(stopped.Export(w.ctx, filepath.Join(exports, "a")))
-		check(stopped.Close())
+		before := testkit.Value(stopped.Export(w.ctx, filepath.Join(exports, "a")))
+		testkit.Check(stopped.Close())
 		w.fill(12)
 		w.want(running, 12)
-		must(w.c.Trim(w.ctx, addr, first))
-		nc := must(s.Connect())
+		testkit.Value(w.c.Trim(w.ctx, addr, first))
+		nc := testkit.Value(s.Connect())
 		defer nc.Close()
 		w.restore(nc)
 		w.fill(13)
-		if must(w.hits.Info(w.ctx)).Created.UnixNano() == before.Log.CreatedUnixNano {
+		if testkit.Value(w.hits.Info(w.ctx)).Created.UnixNano() == before.Log.CreatedUnixNano {
 			t.Fatal("the restore kept the creation time")
 		}
 		w.want(running, 13)
@@ -243,7 +243,7 @@ func TestCutOffProjectionIsUnready(t *testing.T) {
 		return func(t *testing.T) (*world, *client.Client, func() func()) {
 			w := worldOn(t, natstest.New(t), client.StreamConfig{})
 			l := natstest.NewRelay(t, strings.TrimPrefix(w.url, "http://"))
-			return w, must(client.New("http://"+l.Addr(), o...)), l.Stall
+			return w, testkit.Value(client.New("http://"+l.Addr(), o...)), l.Stall
 		}
 	}
 	var all sync.WaitGroup // not t.Parallel: they only wait
@@ -253,7 +253,7 @@ func TestCutOffProjectionIsUnready(t *testing.T) {
 		"nova from NATS": func(t *testing.T) (*world, *client.Client, func() func()) {
 			s := natstest.New(t)
 			l := natstest.NewRelay(t, s.Addr())
-			return worldOn(t, s, client.StreamConfig{}), must(client.New("http://" + serve(t, l.Addr()))), l.Stall
+			return worldOn(t, s, client.StreamConfig{}), testkit.Value(client.New("http://" + serve(t, l.Addr()))), l.Stall
 		},
 		"NATS from its cluster": func(t *testing.T) (*world, *client.Client, func() func()) {
 			cluster := natstest.NewCluster(t, 3)

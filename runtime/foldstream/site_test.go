@@ -23,8 +23,8 @@ import (
 // serve runs a nova node until the test ends, and returns its host and port.
 func serve(t *testing.T, natsAddr string) string {
 	config := server.Config{URL: "nats://" + natsAddr, Connect: []nats.Option{nats.IgnoreDiscoveredServers(), nats.ReconnectWait(50 * time.Millisecond)}}
-	s := must(server.Open(t.Context(), config, server.Options{Logger: testkit.Logger(t, "nova")}))
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	s := testkit.Value(server.Open(t.Context(), config, server.Options{Logger: testkit.Logger(t, "nova")}))
+	l := testkit.Value(net.Listen("tcp", "127.0.0.1:0"))
 	ended := make(chan error, 1)
 	go func() { ended <- s.Serve(l) }()
 	t.Cleanup(func() {
@@ -43,9 +43,9 @@ func worldOn(t *testing.T, s *natstest.Server, config client.StreamConfig) *worl
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	t.Cleanup(cancel)
 	w := &world{T: t, ctx: ctx, url: "http://" + serve(t, s.Addr())}
-	w.c = must(client.New(w.url))
+	w.c = testkit.Value(client.New(w.url))
 	w.hits, w.o.Logger = tf.NewHitsStream(w.c, addr), testkit.Logger(t, "nova")
-	check(w.c.CreateStream(ctx, addr, config))
+	testkit.Check(w.c.CreateStream(ctx, addr, config))
 	return w
 }
 
@@ -76,12 +76,12 @@ func (w *world) fill(tail uint64) {
 func checkpoint(t *testing.T, s *natstest.Server, dir string) (rewind func()) {
 	synced := t.TempDir()
 	s.Stop()
-	check(os.CopyFS(synced, os.DirFS(dir)))
-	check(s.Restart())
+	testkit.Check(os.CopyFS(synced, os.DirFS(dir)))
+	testkit.Check(s.Restart())
 	return func() {
 		s.Stop()
-		check(os.RemoveAll(dir))
-		check(os.CopyFS(dir, os.DirFS(synced)))
-		check(s.Restart())
+		testkit.Check(os.RemoveAll(dir))
+		testkit.Check(os.CopyFS(dir, os.DirFS(synced)))
+		testkit.Check(s.Restart())
 	}
 }

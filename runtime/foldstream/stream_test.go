@@ -27,17 +27,6 @@ import (
 
 const addr = "nova://test/events"
 
-func check(err error) {
-	if err != nil {
-		panic(err)
-	}
-}
-
-func must[T any](v T, err error) T {
-	check(err)
-	return v
-}
-
 // world is a server with one stream.
 type world struct {
 	*testing.T
@@ -52,31 +41,31 @@ func newWorld(t *testing.T) *world {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	url := novatest.New(t)
 	t.Cleanup(cancel)
-	w := &world{T: t, ctx: ctx, url: url, c: must(client.New(url))}
+	w := &world{T: t, ctx: ctx, url: url, c: testkit.Value(client.New(url))}
 	w.hits, w.o.Logger = tf.NewHitsStream(w.c, addr), slog.New(slog.DiscardHandler)
-	check(w.c.CreateStream(ctx, addr, client.StreamConfig{}))
+	testkit.Check(w.c.CreateStream(ctx, addr, client.StreamConfig{}))
 	return w
 }
 
 func open(dir string) store.Store {
-	return must(pebblestore.Open(dir, pebblestore.Options{BallastBytes: -1, MinFreeBytes: -1}))
+	return testkit.Value(pebblestore.Open(dir, pebblestore.Options{BallastBytes: -1, MinFreeBytes: -1}))
 }
 
 // project counts each hit by step.
 func (w *world) project(s *tf.HitsStream, dir string, step uint64) *tf.HitsProjection {
 	w.o.Version = fmt.Sprint(step)
-	p := must(tf.ProjectHits(w.ctx, s, open(dir), func(tx *tf.HitsTx, r tf.HitsRecord) error {
+	p := testkit.Value(tf.ProjectHits(w.ctx, s, open(dir), func(tx *tf.HitsTx, r tf.HitsRecord) error {
 		page, _, err := tx.Page.Get(tf.PageKey{ID: r.Value.Page})
 		return errors.Join(err, tx.Page.Put(&pb.Page{Id: r.Value.Page, Hits: page.GetHits() + step}))
 	}, w.o))
-	w.Cleanup(func() { check(p.Close()) })
+	w.Cleanup(func() { testkit.Check(p.Close()) })
 	return p
 }
 
 func (w *world) want(p *tf.HitsProjection, hits uint64) {
 	w.Helper()
-	check(p.WaitHydrated(w.ctx))
-	check(p.WaitApplied(w.ctx, fold.Seq(must(w.c.Tail(w.ctx, addr)).SeqNum)))
+	testkit.Check(p.WaitHydrated(w.ctx))
+	testkit.Check(p.WaitApplied(w.ctx, fold.Seq(testkit.Value(w.c.Tail(w.ctx, addr)).SeqNum)))
 	if page, _, err := p.Page.Get(w.ctx, tf.PageKey{}); page.GetHits() != hits {
 		w.Errorf("page 0 is %v, %v; want %d hits", page, err, hits)
 	}
@@ -92,22 +81,22 @@ func TestRebuildTrimAndImport(t *testing.T) {
 		for page := range uint32(1000) {
 			batch = append(batch, &pb.Hit{Page: page})
 		}
-		must(w.hits.Append(w.ctx, batch...))
+		testkit.Value(w.hits.Append(w.ctx, batch...))
 	}
 	w.o.Batch.BulkMax = 2500
 	p := w.project(w.hits, dir, 1)
 	w.want(p, 6)
-	check(p.Close())
+	testkit.Check(p.Close())
 	p = w.project(w.hits, dir, 10)
 	w.want(p, 60)
-	m := must(p.Export(w.ctx, filepath.Join(exports, "a")))
-	must(p.Decide(w.ctx, oneHit))
-	must(w.c.Trim(w.ctx, addr, m.Cursor.Revision()))
+	m := testkit.Value(p.Export(w.ctx, filepath.Join(exports, "a")))
+	testkit.Value(p.Decide(w.ctx, oneHit))
+	testkit.Value(w.c.Trim(w.ctx, addr, m.Cursor.Revision()))
 	if err := w.project(w.hits, t.TempDir(), 10).WaitHydrated(w.ctx); !errors.Is(err, fold.ErrCursorExpired) || !strings.Contains(fold.Hint(err), "Repair.Source") {
 		t.Errorf("a new node without an artifact: %v", err)
 	}
 	accept, imported := artifact.Options{Kinds: []store.Kind{pebblestore.Kind()}, Bucket: addr}, filepath.Join(t.TempDir(), "store")
-	must(artifact.Import(w.ctx, filepath.Join(exports, "a"), imported, accept))
+	testkit.Value(artifact.Import(w.ctx, filepath.Join(exports, "a"), imported, accept))
 	w.want(w.project(w.hits, imported, 10), 70)
 	w.o.Repair.Source = &artifact.LocalSource{Dir: exports, Scratch: t.TempDir(), Artifact: accept}
 	w.want(w.project(w.hits, t.TempDir(), 10), 70)
@@ -117,12 +106,12 @@ func TestRecreatedStreamStopsARunningProjection(t *testing.T) {
 	testkit.Long(t)
 	w := newWorld(t)
 	p := w.project(w.hits, t.TempDir(), 1)
-	must(p.Decide(w.ctx, oneHit))
-	check(w.c.DeleteStream(w.ctx, addr))
-	check(w.c.CreateStream(w.ctx, addr, client.StreamConfig{}))
+	testkit.Value(p.Decide(w.ctx, oneHit))
+	testkit.Check(w.c.DeleteStream(w.ctx, addr))
+	testkit.Check(w.c.CreateStream(w.ctx, addr, client.StreamConfig{}))
 	var end fold.Seq
 	for range 5 {
-		end = must(w.hits.Append(w.ctx, &pb.Hit{}))
+		end = testkit.Value(w.hits.Append(w.ctx, &pb.Hit{}))
 	}
 	if err := p.WaitApplied(w.ctx, end); !errors.Is(err, fold.ErrLogReplaced) || p.Cursor().Revision() != 1 {
 		t.Errorf("at %v: %v", p.Cursor(), err)
@@ -177,7 +166,7 @@ func TestRacingDecisionsKeepALimit(t *testing.T) {
 	for _, link := range []*lossy{{}, {sessions: true}, {sessions: true}} {
 		link.h2.Protocols = new(http.Protocols)
 		link.h2.Protocols.SetUnencryptedHTTP2(true)
-		c := must(client.New(w.url, client.WithHTTPClient(link)))
+		c := testkit.Value(client.New(w.url, client.WithHTTPClient(link)))
 		p := w.project(tf.NewHitsStream(c, addr), t.TempDir(), 1)
 		hit := func() bool {
 			_, err := p.Decide(w.ctx, func(v tf.HitsView) ([]*pb.Hit, error) {
@@ -205,7 +194,7 @@ func TestRacingDecisionsKeepALimit(t *testing.T) {
 	}
 	close(start)
 	wg.Wait()
-	if tail := must(w.c.Tail(w.ctx, addr)).SeqNum; tail != limit || made.Load() != limit {
+	if tail := testkit.Value(w.c.Tail(w.ctx, addr)).SeqNum; tail != limit || made.Load() != limit {
 		t.Errorf("%d records and %d successful calls, want %d", tail, made.Load(), limit)
 	}
 }
@@ -214,7 +203,7 @@ func TestFences(t *testing.T) {
 	w := newWorld(t)
 	p := w.project(w.hits.Presenting("a"), t.TempDir(), 1)
 	for i, token := range []string{"b", "a", "b", "a"} {
-		tail := must(w.hits.Fence(w.ctx, token))
+		tail := testkit.Value(w.hits.Fence(w.ctx, token))
 		end, err := p.Decide(w.ctx, oneHit)
 		if token == "a" && (err != nil || end != tail+1) || token == "b" && (!errors.Is(err, client.ErrFencedOut) || errors.Is(err, fold.ErrOutcomeUnknown)) {
 			t.Errorf("fence %d: Decide = %d, %v", i, end, err)
@@ -230,7 +219,7 @@ func TestJSONHeadersKeysAndHalt(t *testing.T) {
 	w := newWorld(t)
 	s, k := tf.NewStrictStream(w.c, addr), tf.NoteKey{Author: "a.b"}
 	var kept *tf.StrictTx
-	p := must(tf.ProjectStrict(w.ctx, s, open(t.TempDir()), func(tx *tf.StrictTx, r tf.StrictRecord) error {
+	p := testkit.Value(tf.ProjectStrict(w.ctx, s, open(t.TempDir()), func(tx *tf.StrictTx, r tf.StrictRecord) error {
 		for want, err := range map[string]error{
 			"PutAt":              tx.Note.Put(&pb.Note{}),
 			"nil message":        tx.Note.PutAt(k, nil),
@@ -246,17 +235,17 @@ func TestJSONHeadersKeysAndHalt(t *testing.T) {
 		kept = tx
 		return tx.Note.PutAt(tf.NoteKey{Author: author, Number: r.SeqNum}, &pb.Note{Author: author, Text: r.Value.Text})
 	}, w.o))
-	defer func() { check(p.Close()) }()
-	at := must(w.c.Append(w.ctx, addr, client.Record{Body: []byte(`{"text": "hi", "newer": 1}`), Headers: []client.Header{{Name: "x"}, {Name: "author", Value: []byte("a.b")}}}))
-	check(p.WaitApplied(w.ctx, fold.Seq(1)))
+	defer func() { testkit.Check(p.Close()) }()
+	at := testkit.Value(w.c.Append(w.ctx, addr, client.Record{Body: []byte(`{"text": "hi", "newer": 1}`), Headers: []client.Header{{Name: "x"}, {Name: "author", Value: []byte("a.b")}}}))
+	testkit.Check(p.WaitApplied(w.ctx, fold.Seq(1)))
 	if row, _, err := p.Note.GetRow(w.ctx, k); row.Value.GetText() != "hi" || row.Value.Author != "a.b" || row.Time.UnixMilli() != at.Start.Timestamp {
 		t.Errorf("row %v, %v", row, err)
 	}
 	if kept.Note.Delete(k) == nil {
 		t.Error("a write after apply succeeded")
 	}
-	must(w.c.Append(w.ctx, addr, client.Record{Body: []byte("not JSON")}))
-	err := p.WaitApplied(w.ctx, must(s.Append(w.ctx, &pb.Line{Text: "last"})))
+	testkit.Value(w.c.Append(w.ctx, addr, client.Record{Body: []byte("not JSON")}))
+	err := p.WaitApplied(w.ctx, testkit.Value(s.Append(w.ctx, &pb.Line{Text: "last"})))
 	if e, ok := errors.AsType[*fold.ApplyError](err); !ok || e.SeqNum != 1 || !errors.As(err, new(*fold.Rejection)) {
 		t.Errorf("after a record that is not JSON: %v", err)
 	}
@@ -272,9 +261,9 @@ func TestJSONHeadersKeysAndHalt(t *testing.T) {
 func TestStartRefuses(t *testing.T) {
 	testkit.Long(t)
 	w, dir := newWorld(t), t.TempDir()
-	check(w.project(w.hits, dir, 1).Close())
+	testkit.Check(w.project(w.hits, dir, 1).Close())
 	s := open(dir)
-	defer func() { check(s.Close()) }()
+	defer func() { testkit.Check(s.Close()) }()
 	start := func(stream *tf.HitsStream, s store.Store, o fold.ProjectionOptions) error {
 		_, err := tf.ProjectHits(w.ctx, stream, s, func(*tf.HitsTx, tf.HitsRecord) error { return nil }, o)
 		return err
@@ -296,13 +285,13 @@ func TestStartRefuses(t *testing.T) {
 func TestDecideAppendsNothingThatWouldHalt(t *testing.T) {
 	testkit.Long(t)
 	w := newWorld(t)
-	p := must(tf.ProjectStrict(w.ctx, tf.NewStrictStream(w.c, addr), open(t.TempDir()), func(_ *tf.StrictTx, r tf.StrictRecord) error {
+	p := testkit.Value(tf.ProjectStrict(w.ctx, tf.NewStrictStream(w.c, addr), open(t.TempDir()), func(_ *tf.StrictTx, r tf.StrictRecord) error {
 		if r.Value.Text == "bad" {
 			return fold.RejectRecord(io.EOF)
 		}
 		return nil
 	}, w.o))
-	defer func() { check(p.Close()) }()
+	defer func() { testkit.Check(p.Close()) }()
 	decide := func(text string) (fold.Seq, error) {
 		return p.Decide(w.ctx, func(tf.StrictView) ([]*pb.Line, error) { return []*pb.Line{{Text: text}}, nil })
 	}

@@ -19,11 +19,11 @@ func TestDecisionsThatAppendNothing(t *testing.T) {
 	testkit.Long(t)
 	w := newWorld(t)
 	p := w.project(w.hits, t.TempDir(), 1)
-	must(p.Decide(w.ctx, oneHit))
+	testkit.Value(p.Decide(w.ctx, oneHit))
 	refused := func(ctx context.Context, want error, during func()) {
 		t.Helper()
 		_, err := p.Decide(ctx, func(v tf.HitsView) ([]*pb.Hit, error) { during(); return oneHit(v) })
-		if tail := must(w.c.Tail(w.ctx, addr)).SeqNum; !errors.Is(err, want) || errors.Is(err, fold.ErrOutcomeUnknown) || tail != 1 {
+		if tail := testkit.Value(w.c.Tail(w.ctx, addr)).SeqNum; !errors.Is(err, want) || errors.Is(err, fold.ErrOutcomeUnknown) || tail != 1 {
 			t.Errorf("tail %d, error %v; want %v", tail, err, want)
 		}
 	}
@@ -33,7 +33,7 @@ func TestDecisionsThatAppendNothing(t *testing.T) {
 	if !errors.As(err, new(*client.InvalidError)) {
 		t.Errorf("too many records: %v", err)
 	}
-	refused(w.ctx, client.ErrFencedOut, func() { must(w.hits.Fence(w.ctx, "other")) })
+	refused(w.ctx, client.ErrFencedOut, func() { testkit.Value(w.hits.Fence(w.ctx, "other")) })
 }
 
 // TestRacingNodesTakeEachSeatOnce decides on an index, among records that delete rows, are rejected or are foreign.
@@ -44,9 +44,9 @@ func TestRacingNodesTakeEachSeatOnce(t *testing.T) {
 	apply := func(tx *tf.TallyTx, r tf.TallyRecord) error {
 		c := r.Value
 		for row, err := range tx.Counter.List(tf.CounterByGroup(c.Group)) {
-			check(err)
+			testkit.Check(err)
 			if c.Merge {
-				check(tx.Counter.Delete(row.Key))
+				testkit.Check(tx.Counter.Delete(row.Key))
 			}
 		}
 		if err := tx.Counter.Put(&pb.Counter{Group: c.Group, Name: c.Name, Total: c.Delta}); err != nil || c.Refuse {
@@ -54,20 +54,20 @@ func TestRacingNodesTakeEachSeatOnce(t *testing.T) {
 		}
 		return nil
 	}
-	must(s.Append(w.ctx, &pb.Change{Group: "g", Name: "gone", Delta: 1}, &pb.Change{Group: "g", Name: "first", Merge: true}))
+	testkit.Value(s.Append(w.ctx, &pb.Change{Group: "g", Name: "gone", Delta: 1}, &pb.Change{Group: "g", Name: "first", Merge: true}))
 	var nodes []*tf.TallyProjection
 	var wg sync.WaitGroup
 	for node := range 3 {
-		p := must(tf.ProjectTally(w.ctx, s, open(t.TempDir()), apply, w.o))
-		defer func() { check(p.Close()) }()
+		p := testkit.Value(tf.ProjectTally(w.ctx, s, open(t.TempDir()), apply, w.o))
+		defer func() { testkit.Check(p.Close()) }()
 		nodes = append(nodes, p)
 		wg.Go(func() {
 			for i := range 5 {
-				must(s.Append(w.ctx, &pb.Change{Group: "g", Name: "refused", Merge: true, Refuse: true}))
-				must(w.c.Append(w.ctx, addr, client.Record{Body: []byte{0xff}}))
-				must(p.Decide(w.ctx, func(v tf.TallyView) ([]*pb.Change, error) {
+				testkit.Value(s.Append(w.ctx, &pb.Change{Group: "g", Name: "refused", Merge: true, Refuse: true}))
+				testkit.Value(w.c.Append(w.ctx, addr, client.Record{Body: []byte{0xff}}))
+				testkit.Value(p.Decide(w.ctx, func(v tf.TallyView) ([]*pb.Change, error) {
 					seat := int64(0)
-					for must(v.Counter.CountByTotal(w.ctx, seat)) > 0 {
+					for testkit.Value(v.Counter.CountByTotal(w.ctx, seat)) > 0 {
 						seat++
 					}
 					return []*pb.Change{{Group: "g", Name: fmt.Sprint(node, "-", i), Delta: seat}}, nil
@@ -77,13 +77,13 @@ func TestRacingNodesTakeEachSeatOnce(t *testing.T) {
 	}
 	wg.Wait()
 	for _, p := range nodes {
-		check(p.WaitApplied(w.ctx, fold.Seq(2+3*15)))
+		testkit.Check(p.WaitApplied(w.ctx, fold.Seq(2+3*15)))
 		for seat := range int64(16) {
-			if n := must(p.Counter.CountByTotal(w.ctx, seat)); n != 1 {
+			if n := testkit.Value(p.Counter.CountByTotal(w.ctx, seat)); n != 1 {
 				t.Errorf("seat %d is taken %d times", seat, n)
 			}
 		}
-		if r := must(p.Replay(w.ctx)); r.Differences != 0 || p.Status().SetAside != 30 {
+		if r := testkit.Value(p.Replay(w.ctx)); r.Differences != 0 || p.Status().SetAside != 30 {
 			t.Errorf("replay %+v; %d records set aside", r, p.Status().SetAside)
 		}
 	}

@@ -1,20 +1,12 @@
 package foldvalidate_test
 
 import (
-	"context"
 	"path/filepath"
 	"testing"
-	"time"
 
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
-
-func bounded(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	t.Cleanup(cancel)
-	return ctx
-}
 
 func openStore(t testing.TB) fold.Store {
 	t.Helper()

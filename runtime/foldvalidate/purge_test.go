@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/ondisk"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
@@ -52,7 +53,7 @@ func withSecretNode(t *testing.T, backend string, test func(*secretNode)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &secretNode{t: t, log: kvtest.NewLog(kvtest.Options{Bucket: "test"}), dir: t.TempDir(), open: secretStores[backend]}
 		n.start()
-		defer func() { n.check(n.Close()) }()
+		defer func() { testkit.Must(n.t, n.Close()) }()
 		n.put("b", keptWord)
 		n.put("b", "newer")
 		n.put("a", purgedWord+"1")
@@ -63,31 +64,24 @@ func withSecretNode(t *testing.T, backend string, test func(*secretNode)) {
 	})
 }
 
-func (n *secretNode) check(err error) {
-	n.t.Helper()
-	if err != nil {
-		n.t.Fatal(err)
-	}
-}
-
 func (n *secretNode) start() {
 	validator, err := foldvalidate.New()
-	n.check(err)
+	testkit.Must(n.t, err)
 	n.store, err = n.open(n.dir)
-	n.check(err)
+	testkit.Must(n.t, err)
 	b := fold.NewBuilder(n.log, n.store, fold.Options{
 		Validator: validator, Logger: slog.New(slog.DiscardHandler), Journal: fold.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 1 << 20},
 	})
 	_, err = pbfold.RegisterSecret(b)
-	n.check(err)
+	testkit.Must(n.t, err)
 	n.Fold, err = b.Start(n.t.Context())
-	n.check(err)
+	testkit.Must(n.t, err)
 	time.Sleep(100 * time.Millisecond)
 }
 
 func (n *secretNode) put(id, password string) {
 	value, err := proto.Marshal(&pb.Secret{Id: id, Password: password, Ratio: 1})
-	n.check(err)
+	testkit.Must(n.t, err)
 	n.wrote(n.log.Put(n.t.Context(), "secret."+id, value, kv.PutOptions{}))
 }
 
@@ -97,13 +91,13 @@ func (n *secretNode) remove(purge bool) {
 
 // wrote lets a running node apply a write.
 func (n *secretNode) wrote(_ kv.Version, err error) {
-	n.check(err)
+	testkit.Must(n.t, err)
 	time.Sleep(100 * time.Millisecond)
 }
 
 // away does something while the node is closed.
 func (n *secretNode) away(do func()) {
-	n.check(n.Close())
+	testkit.Must(n.t, n.Close())
 	do()
 	n.start()
 }
@@ -119,7 +113,7 @@ func (n *secretNode) wantCleanExport(export func(context.Context, string) (artif
 	n.t.Helper()
 	dir := filepath.Join(n.t.TempDir(), "artifact")
 	_, err := export(n.t.Context(), dir)
-	n.check(err)
+	testkit.Must(n.t, err)
 	n.want(dir, purgedWord, false)
 	n.want(dir, "newer", true)
 }
@@ -148,8 +142,8 @@ func TestPurgedSecretLeavesEveryFile(t *testing.T) {
 			}
 		},
 		"with a damaged store": func(n *secretNode) {
-			n.check(os.Mkdir(filepath.Join(n.dir, "damaged-store"), 0o700))
-			n.check(os.WriteFile(filepath.Join(n.dir, "damaged-store", "000002.log"), []byte(purgedWord), 0o600))
+			testkit.Must(n.t, os.Mkdir(filepath.Join(n.dir, "damaged-store"), 0o700))
+			testkit.Must(n.t, os.WriteFile(filepath.Join(n.dir, "damaged-store", "000002.log"), []byte(purgedWord), 0o600))
 			n.remove(true)
 		},
 	}
@@ -174,11 +168,11 @@ func TestExportOfAStoppedNodeLacksAPurgedSecret(t *testing.T) {
 		n.remove(true)
 		n.away(func() {
 			s, err := n.open(n.dir)
-			n.check(err)
+			testkit.Must(n.t, err)
 			n.wantCleanExport(func(ctx context.Context, dir string) (artifact.Manifest, error) {
 				return artifact.Export(ctx, s, dir, artifact.ExportOptions{})
 			})
-			n.check(s.Close())
+			testkit.Must(n.t, s.Close())
 		})
 	})
 }
@@ -186,14 +180,14 @@ func TestExportOfAStoppedNodeLacksAPurgedSecret(t *testing.T) {
 func TestStatusShowsASnapshotThatKeepsAPurgedSecret(t *testing.T) {
 	withSecretNode(t, "pebble", func(n *secretNode) {
 		snap, err := n.store.Snapshot()
-		n.check(err)
+		testkit.Must(n.t, err)
 		n.remove(true)
 		time.Sleep(10 * time.Second)
 		if side := n.Status().Side; len(side) != 1 || side[0].Part != "erase" || !strings.Contains(side[0].Hint, "Snapshot") {
 			n.t.Errorf("Status.Side is %+v, want a failure of erase", side)
 		}
 		n.wantCleanExport(n.Export)
-		n.check(snap.Close())
+		testkit.Must(n.t, snap.Close())
 		time.Sleep(10 * time.Second)
 		n.want(n.dir, purgedWord, false)
 		if side := n.Status().Side; side != nil {
@@ -206,11 +200,11 @@ func TestFirstLoadErasesNothing(t *testing.T) {
 	withSecretNode(t, "pebble", func(n *secretNode) {
 		n.away(func() {
 			n.dir = n.t.TempDir()
-			n.check(os.Mkdir(filepath.Join(n.dir, "damaged-store"), 0o700))
+			testkit.Must(n.t, os.Mkdir(filepath.Join(n.dir, "damaged-store"), 0o700))
 		})
 		time.Sleep(time.Minute)
 		_, err := os.Stat(filepath.Join(n.dir, "damaged-store")) // a pass would remove it
-		n.check(err)
+		testkit.Must(n.t, err)
 		n.remove(true)
 		time.Sleep(20 * time.Second)
 		n.want(n.dir, purgedWord, false)

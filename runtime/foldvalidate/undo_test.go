@@ -11,6 +11,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	vtv1 "github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1"
 	vt "github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1/validatetestv1fold"
@@ -30,7 +31,7 @@ func TestUndoAfterAGapOnAConnectedNode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withSecretNode(t, "log", func(n *secretNode) {
 				value, err := proto.Marshal(&vtv1.Secret{Id: "a", Password: c.password, Ratio: 1})
-				n.check(err)
+				testkit.Must(n.t, err)
 				n.log.Inject(kvtest.Fault{At: kvtest.PointNext, Delay: time.Second})
 				n.put("c", "the watch pauses after this")
 				n.wrote(n.log.Delete(context.Background(), c.skipped, kv.DeleteOptions{Purge: !c.kept}))

@@ -10,6 +10,7 @@ import (
 	"buf.build/go/protovalidate"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldvalidate"
 	vtv1 "github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1"
@@ -162,12 +163,12 @@ func TestTableWithRules(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, err := b.Start(bounded(t))
+	f, err := b.Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	w, ctx := vt.NewAccountWriter(log, fold.WithValidator(v)), bounded(t)
+	w, ctx := vt.NewAccountWriter(log, fold.WithValidator(v)), testkit.Context(t)
 	rev, err := w.Put(ctx, &vtv1.Account{Id: "abc", Parity: 1, Age: 7})
 	if err != nil {
 		t.Fatal(err)

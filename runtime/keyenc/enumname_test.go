@@ -9,12 +9,14 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"pgregory.net/rapid"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestEnumName(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := names.Values().Get(rapid.IntRange(0, names.Values().Len()-1).Draw(t, "value")).Number()
-		roundTrip(t, n, func(b []byte, n protoreflect.EnumNumber) []byte { return must(AppendEnumName(b, names, n)) },
+		roundTrip(t, n, func(b []byte, n protoreflect.EnumNumber) []byte { return testkit.Value(AppendEnumName(b, names, n)) },
 			func(token string) (protoreflect.EnumNumber, error) { return ParseEnumName(names, token) })
 	})
 	if b, err := AppendEnumName([]byte("k."), names, 99); !errors.Is(err, ErrForm) || string(b) != "k." {
@@ -32,7 +34,7 @@ func TestEnumNameOfAlias(t *testing.T) {
 	value := func(name string, n int32) *descriptorpb.EnumValueDescriptorProto {
 		return &descriptorpb.EnumValueDescriptorProto{Name: &name, Number: &n}
 	}
-	e := must(protodesc.NewFile(&descriptorpb.FileDescriptorProto{
+	e := testkit.Value(protodesc.NewFile(&descriptorpb.FileDescriptorProto{
 		Name: proto.String("alias.proto"), Syntax: proto.String("proto2"),
 		EnumType: []*descriptorpb.EnumDescriptorProto{{
 			Name: proto.String("Alias"), Value: []*descriptorpb.EnumValueDescriptorProto{value("A", 0), value("B", 1), value("C", 1)},
@@ -45,7 +47,7 @@ func TestEnumNameOfAlias(t *testing.T) {
 	if _, err := ParseEnumName(e, "C"); !errors.Is(err, ErrNotCanonical) {
 		t.Errorf("C: %v", err)
 	}
-	if b := must(AppendEnumName(nil, e, 1)); string(b) != "B" {
+	if b := testkit.Value(AppendEnumName(nil, e, 1)); string(b) != "B" {
 		t.Errorf("1 is written %s", b)
 	}
 }

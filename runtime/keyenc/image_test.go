@@ -42,7 +42,7 @@ var names = func() protoreflect.EnumDescriptor {
 		values = append(values, &descriptorpb.EnumValueDescriptorProto{Name: &name, Number: proto.Int32(int32(i*i - i))})
 	}
 	values[0].Number = proto.Int32(-7)
-	return must(protodesc.NewFile(&descriptorpb.FileDescriptorProto{
+	return testkit.Value(protodesc.NewFile(&descriptorpb.FileDescriptorProto{
 		Name: proto.String("names.proto"), Syntax: proto.String("proto2"),
 		EnumType: []*descriptorpb.EnumDescriptorProto{{Name: proto.String("Names"), Value: values}},
 	}, nil)).Enums().Get(0)
@@ -76,7 +76,7 @@ func (m Image) reencode(token string) (string, bool) {
 		return again(func() string { return esc(v) }, err)
 	case EncVerbatim:
 		v, err := ParseVerbatim(token)
-		return again(func() string { return string(must(AppendVerbatim(nil, v))) }, err)
+		return again(func() string { return string(testkit.Value(AppendVerbatim(nil, v))) }, err)
 	case EncBool:
 		v, err := ParseBool(token)
 		return again(func() string { return string(AppendBool(nil, v)) }, err)
@@ -93,7 +93,7 @@ func (m Image) reencode(token string) (string, bool) {
 		}
 	case EncEnumName:
 		n, err := ParseEnumName(names, token)
-		return again(func() string { return string(must(AppendEnumName(nil, names, n))) }, err)
+		return again(func() string { return string(testkit.Value(AppendEnumName(nil, names, n))) }, err)
 	}
 	switch m.Kind {
 	case KindInt64:

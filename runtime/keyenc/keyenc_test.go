@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	"pgregory.net/rapid"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 type (
@@ -22,14 +24,7 @@ func hexNum[T FixedInteger](v T) string   { return string(AppendHexInt(nil, v)) 
 func decimal[T Integer](v T) string       { return string(AppendDecimal(nil, v)) }
 func tail(s string) string                { return string(AppendTail(nil, s)) }
 func hexBytes(s string) string            { return string(AppendHex(nil, s)) }
-func clock(sec int64, nanos int32) string { return string(must(AppendTime(nil, sec, nanos))) }
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func clock(sec int64, nanos int32) string { return string(testkit.Value(AppendTime(nil, sec, nanos))) }
 
 func TestWrittenForms(t *testing.T) {
 	for _, c := range []struct{ name, got, want string }{
@@ -254,13 +249,13 @@ func TestRoundTripStrings(t *testing.T) {
 		roundTrip(t, s, AppendHex, ParseHex)
 		roundTrip(t, anyUUID().Draw(t, "id"), AppendUUID, ParseUUID)
 		v := anyVerbatim().Draw(t, "v")
-		roundTrip(t, v, func(b []byte, s string) []byte { return must(AppendVerbatim(b, s)) }, ParseVerbatim)
+		roundTrip(t, v, func(b []byte, s string) []byte { return testkit.Value(AppendVerbatim(b, s)) }, ParseVerbatim)
 		type instant struct {
 			sec   int64
 			nanos int32
 		}
 		roundTrip(t, instant{rapid.Int64().Draw(t, "sec"), rapid.Int32Range(0, maxNanos).Draw(t, "nanos")},
-			func(b []byte, v instant) []byte { return must(AppendTime(b, v.sec, v.nanos)) },
+			func(b []byte, v instant) []byte { return testkit.Value(AppendTime(b, v.sec, v.nanos)) },
 			func(s string) (v instant, err error) { v.sec, v.nanos, err = ParseTime(s); return })
 	})
 }
@@ -329,7 +324,7 @@ func TestAllocations(t *testing.T) {
 func TestParsedStringsAliasTheToken(t *testing.T) {
 	token := strings.Repeat("a", 40)
 	for name, v := range map[string]string{
-		"ESC": must(ParseESC(token)), "VERBATIM": must(ParseVerbatim(token)), "tail": must(ParseTail(token)),
+		"ESC": testkit.Value(ParseESC(token)), "VERBATIM": testkit.Value(ParseVerbatim(token)), "tail": testkit.Value(ParseTail(token)),
 	} {
 		if unsafe.StringData(v) != unsafe.StringData(token) {
 			t.Errorf("%s copied the token", name)

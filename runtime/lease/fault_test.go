@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/lease"
@@ -127,7 +128,7 @@ func TestLostAnswers(t *testing.T) {
 				l := leaseOf(t, log, "mine", clk)
 				head := last(t, log)
 				log.Inject(c.faults...)
-				recorded, err := s.write(bounded(t), l, g)
+				recorded, err := s.write(testkit.Context(t), l, g)
 				log.ClearFaults()
 				if recorded != c.want.recorded || errors.Is(err, kv.ErrOutcomeUnknown) != c.want.unknown || (err != nil) != (c.want.unknown || c.want.failed) {
 					t.Fatalf("recorded %v, %v", recorded, err)
@@ -139,7 +140,7 @@ func TestLostAnswers(t *testing.T) {
 				case c.want.others:
 					wantValue(t, log, others)
 				case c.want.recorded && s.want == "":
-					if e, err := log.Entry(bounded(t), key); err != nil || !e.IsTombstone() {
+					if e, err := log.Entry(testkit.Context(t), key); err != nil || !e.IsTombstone() {
 						t.Errorf("%+v %v", e, err)
 					}
 				case c.want.recorded:
@@ -164,7 +165,7 @@ func TestStoredWhileAskedAgain(t *testing.T) {
 		}
 		head := last(t, log)
 		log.Inject(kvtest.Fault{At: kvtest.PointWrite, Err: kv.ErrOutcomeUnknown}, kvtest.Fault{At: kvtest.PointWrite, Skip: 1, Do: arrives})
-		if recorded, err := s.write(bounded(t), leaseOf(t, log, "mine", clk), g); !recorded || err != nil || last(t, log) != head+1 {
+		if recorded, err := s.write(testkit.Context(t), leaseOf(t, log, "mine", clk), g); !recorded || err != nil || last(t, log) != head+1 {
 			t.Errorf("%s: %v %v", name, recorded, err)
 		}
 	}
@@ -178,11 +179,11 @@ func TestResolveIsTriedAgain(t *testing.T) {
 		l := leaseOf(t, log, "mine", clk)
 		for _, f := range []kvtest.Fault{{At: kvtest.PointWrite, Fail: true}, {At: kvtest.PointWrite, Err: kv.ErrOutcomeUnknown, Times: 3}} {
 			log.Inject(f)
-			if recorded, err := s.write(bounded(t), l, g); recorded || err == nil {
+			if recorded, err := s.write(testkit.Context(t), l, g); recorded || err == nil {
 				t.Fatalf("%s: %v %v", name, recorded, err)
 			}
 		}
-		if recorded, err := s.write(bounded(t), l, g); !recorded || err != nil {
+		if recorded, err := s.write(testkit.Context(t), l, g); !recorded || err != nil {
 			t.Errorf("%s: %v %v", name, recorded, err)
 		}
 	}
@@ -201,10 +202,10 @@ func TestUnreadableLease(t *testing.T) {
 	log, c := kvtest.NewLog(kvtest.Options{}), newClock()
 	l := leaseOf(t, log, "mine", c)
 	log.Inject(kvtest.Fault{At: kvtest.PointRead, Times: 2, Fail: true})
-	if _, won, err := l.TryAcquire(bounded(t), ttl); won || !errors.Is(err, kvtest.ErrInjected) || errors.Is(err, kv.ErrOutcomeUnknown) {
+	if _, won, err := l.TryAcquire(testkit.Context(t), ttl); won || !errors.Is(err, kvtest.ErrInjected) || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Error(won, err)
 	}
-	if _, ok, err := l.Current(bounded(t)); ok || !errors.Is(err, kvtest.ErrInjected) {
+	if _, ok, err := l.Current(testkit.Context(t)); ok || !errors.Is(err, kvtest.ErrInjected) {
 		t.Error(ok, err)
 	}
 	if log.Calls(kvtest.PointWrite) != 0 {

@@ -1,7 +1,6 @@
 package lease_test
 
 import (
-	"context"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -9,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -53,19 +53,11 @@ func serverBucket(t *testing.T, cfg natskv.BucketConfig) *natskv.Bucket {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := natskv.Open(bounded(t), js, "leases", cfg)
+	b, err := natskv.Open(testkit.Context(t), js, "leases", cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return b
-}
-
-// bounded returns a context that only keeps a broken test from hanging.
-func bounded(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	t.Cleanup(cancel)
-	return ctx
 }
 
 func leaseOf(t *testing.T, b lease.Bucket, holder string, c *clock) *lease.Lease {
@@ -79,7 +71,7 @@ func leaseOf(t *testing.T, b lease.Bucket, holder string, c *clock) *lease.Lease
 
 func acquire(t *testing.T, l *lease.Lease) *lease.Guard {
 	t.Helper()
-	g, won, err := l.TryAcquire(bounded(t), ttl)
+	g, won, err := l.TryAcquire(testkit.Context(t), ttl)
 	if err != nil || !won || g == nil {
 		t.Fatalf("not acquired: %v %v %v", g, won, err)
 	}
@@ -88,14 +80,14 @@ func acquire(t *testing.T, l *lease.Lease) *lease.Guard {
 
 func wantHeld(t *testing.T, l *lease.Lease) {
 	t.Helper()
-	if g, won, err := l.TryAcquire(bounded(t), ttl); err != nil || won || g != nil {
+	if g, won, err := l.TryAcquire(testkit.Context(t), ttl); err != nil || won || g != nil {
 		t.Fatalf("a lease that is held: %v %v %v", g, won, err)
 	}
 }
 
 func put(t *testing.T, b kv.Writer, value string) kv.Version {
 	t.Helper()
-	v, err := b.Put(bounded(t), key, []byte(value), kv.PutOptions{})
+	v, err := b.Put(testkit.Context(t), key, []byte(value), kv.PutOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,14 +97,14 @@ func put(t *testing.T, b kv.Writer, value string) kv.Version {
 // wantValue compares what is stored, byte for byte.
 func wantValue(t *testing.T, b kv.Reader, want string) {
 	t.Helper()
-	if e, err := b.Get(bounded(t), key); err != nil || string(e.Value) != want {
+	if e, err := b.Get(testkit.Context(t), key); err != nil || string(e.Value) != want {
 		t.Fatalf("stored %q, %v; want %q", e.Value, err, want)
 	}
 }
 
 func last(t *testing.T, b kv.Watcher) uint64 {
 	t.Helper()
-	info, err := b.Info(bounded(t))
+	info, err := b.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/lease"
@@ -49,7 +50,7 @@ func TestStoredBytes(t *testing.T) {
 		const begin = `{"holder_id":"node-42 <a&b> \"é\"","acquired_at_unix":1718000000,"expires_at_unix":1718000300`
 		wantValue(t, b, begin+"}")
 		c.advance(7 * time.Second)
-		if o, err := g.Complete(bounded(t), kv.CursorAt(0xABCDEF)); o != lease.OutcomeRecorded || err != nil {
+		if o, err := g.Complete(testkit.Context(t), kv.CursorAt(0xABCDEF)); o != lease.OutcomeRecorded || err != nil {
 			t.Fatal(o, err)
 		}
 		wantValue(t, b, begin+`,"completed_cursor_hex":"0000000000abcdef","completed_at_unix":1718000007}`)
@@ -67,7 +68,7 @@ func TestForeignRecord(t *testing.T) {
 		put(t, b, `{ "holder_id": "node-42", "acquired_at_unix": 1718000000, "expires_at_unix": 1718000300,
   "completed_cursor_hex": null, "completed_at_unix": null, "later": [1, {}] }`)
 		wantHeld(t, l)
-		r, ok, err := l.Current(bounded(t))
+		r, ok, err := l.Current(testkit.Context(t))
 		if err != nil || !ok || r != (lease.Record{HolderID: "node-42", AcquiredAtUnix: start, ExpiresAtUnix: start + 300}) {
 			t.Fatalf("%+v %v %v", r, ok, err)
 		}
@@ -82,13 +83,13 @@ var before = map[string]func(t *testing.T, b kv.Bucket, c *clock){
 	"absent": func(*testing.T, kv.Bucket, *clock) {},
 	"deleted": func(t *testing.T, b kv.Bucket, _ *clock) {
 		put(t, b, "x")
-		if _, err := b.Delete(bounded(t), key, kv.DeleteOptions{}); err != nil {
+		if _, err := b.Delete(testkit.Context(t), key, kv.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	},
 	"purged": func(t *testing.T, b kv.Bucket, _ *clock) {
 		put(t, b, "x")
-		if _, err := b.Delete(bounded(t), key, kv.DeleteOptions{Purge: true}); err != nil {
+		if _, err := b.Delete(testkit.Context(t), key, kv.DeleteOptions{Purge: true}); err != nil {
 			t.Fatal(err)
 		}
 	},
@@ -99,7 +100,7 @@ var before = map[string]func(t *testing.T, b kv.Bucket, c *clock){
 	"corrupt": func(t *testing.T, b kv.Bucket, _ *clock) { put(t, b, "{") },
 	"empty":   func(t *testing.T, b kv.Bucket, _ *clock) { put(t, b, "") },
 	"abandoned": func(t *testing.T, b kv.Bucket, c *clock) {
-		if o, err := acquire(t, leaseOf(t, b, "gave up", c)).Abandon(bounded(t)); o != lease.OutcomeRecorded || err != nil {
+		if o, err := acquire(t, leaseOf(t, b, "gave up", c)).Abandon(testkit.Context(t)); o != lease.OutcomeRecorded || err != nil {
 			t.Fatal(o, err)
 		}
 	},
@@ -110,7 +111,7 @@ func TestRaceHasOneWinner(t *testing.T) {
 		c := newClock()
 		for name, prepare := range before {
 			for round := range 5 {
-				if _, err := b.Delete(bounded(t), key, kv.DeleteOptions{Purge: true}); err != nil {
+				if _, err := b.Delete(testkit.Context(t), key, kv.DeleteOptions{Purge: true}); err != nil {
 					t.Fatal(err)
 				}
 				prepare(t, b, c)
@@ -118,7 +119,7 @@ func TestRaceHasOneWinner(t *testing.T) {
 				if len(won) != 1 {
 					t.Fatalf("%s, round %d: won by %v", name, round, won)
 				}
-				if r, ok, err := leaseOf(t, b, "any", c).Current(bounded(t)); !ok || err != nil || r.HolderID != won[0] {
+				if r, ok, err := leaseOf(t, b, "any", c).Current(testkit.Context(t)); !ok || err != nil || r.HolderID != won[0] {
 					t.Fatalf("%s: %s won and %+v %v %v is stored", name, won[0], r, ok, err)
 				}
 			}
@@ -129,7 +130,7 @@ func TestRaceHasOneWinner(t *testing.T) {
 // race makes n nodes take the lease at once, and returns the winners.
 func race(t *testing.T, b kv.Bucket, c *clock, n int) (won []string) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	gun := make(chan struct{})
@@ -203,7 +204,7 @@ func TestCorruptValueIsReplaced(t *testing.T) {
 		l := leaseOf(t, b, "mine", newClock())
 		for name, value := range corrupt {
 			v := put(t, b, value)
-			_, ok, err := l.Current(bounded(t))
+			_, ok, err := l.Current(testkit.Context(t))
 			var bad *lease.CorruptError
 			if ok || !errors.As(err, &bad) || bad.Version != v || bad.Key != key || bad.Hint() == "" || len(err.Error()) > 400 {
 				t.Errorf("%s: %v %v", name, ok, err)
@@ -221,10 +222,10 @@ func TestCompletionIsVisible(t *testing.T) {
 		cursor := kv.Cursor{Version: kv.Revision(42), SeenEvicting: true, WrittenAt: 77}
 		g := acquire(t, mine)
 		c.advance(time.Minute)
-		if o, err := g.Complete(bounded(t), cursor); o != lease.OutcomeRecorded || err != nil {
+		if o, err := g.Complete(testkit.Context(t), cursor); o != lease.OutcomeRecorded || err != nil {
 			t.Fatal(o, err)
 		}
-		r, ok, err := other.Current(bounded(t))
+		r, ok, err := other.Current(testkit.Context(t))
 		if err != nil || !ok || r.ExpiresAtUnix != start+300 {
 			t.Fatalf("%+v %v %v", r, ok, err)
 		}
@@ -232,10 +233,10 @@ func TestCompletionIsVisible(t *testing.T) {
 			t.Fatal(got, at, done, err)
 		}
 		wantHeld(t, other) // until it expires
-		if _, err := g.Complete(bounded(t), cursor); !errors.Is(err, lease.ErrResolved) {
+		if _, err := g.Complete(testkit.Context(t), cursor); !errors.Is(err, lease.ErrResolved) {
 			t.Fatal(err)
 		}
-		if _, err := g.Abandon(bounded(t)); !errors.Is(err, lease.ErrResolved) {
+		if _, err := g.Abandon(testkit.Context(t)); !errors.Is(err, lease.ErrResolved) {
 			t.Fatal(err)
 		}
 		c.advance(4 * time.Minute)
@@ -249,13 +250,13 @@ func TestAbandonFreesTheLease(t *testing.T) {
 		c := newClock()
 		mine, other := leaseOf(t, b, "mine", c), leaseOf(t, b, "other", c)
 		g := acquire(t, mine)
-		if o, err := g.Abandon(bounded(t)); o != lease.OutcomeRecorded || err != nil {
+		if o, err := g.Abandon(testkit.Context(t)); o != lease.OutcomeRecorded || err != nil {
 			t.Fatal(o, err)
 		}
-		if _, ok, err := mine.Current(bounded(t)); ok || err != nil {
+		if _, ok, err := mine.Current(testkit.Context(t)); ok || err != nil {
 			t.Fatal(ok, err)
 		}
-		if _, err := g.Abandon(bounded(t)); !errors.Is(err, lease.ErrResolved) {
+		if _, err := g.Abandon(testkit.Context(t)); !errors.Is(err, lease.ErrResolved) {
 			t.Fatal(err)
 		}
 		acquire(t, other)
@@ -278,14 +279,14 @@ func TestLateHolderGetsAnError(t *testing.T) {
 				c.advance(ttl)
 				acquire(t, leaseOf(t, b, "other", c))
 				head := last(t, b)
-				if o, err := resolve(bounded(t), late); o != lease.OutcomeTaken || err != nil {
+				if o, err := resolve(testkit.Context(t), late); o != lease.OutcomeTaken || err != nil {
 					t.Fatal(o, err)
 				}
 				if now := last(t, b); now != head {
 					t.Errorf("something was written, at %d", now)
 				}
 				wantValue(t, b, `{"holder_id":"other","acquired_at_unix":1718000300,"expires_at_unix":1718000600}`)
-				if _, err := resolve(bounded(t), late); !errors.Is(err, lease.ErrResolved) {
+				if _, err := resolve(testkit.Context(t), late); !errors.Is(err, lease.ErrResolved) {
 					t.Fatal(err)
 				}
 			})
@@ -299,7 +300,7 @@ func TestAgedOutLease(t *testing.T) {
 		c := newClock()
 		acquire(t, leaseOf(t, l, "gone", c))
 		l.AgeOut(key, marker)
-		if _, ok, err := leaseOf(t, l, "any", c).Current(bounded(t)); ok || err != nil {
+		if _, ok, err := leaseOf(t, l, "any", c).Current(testkit.Context(t)); ok || err != nil {
 			t.Fatal(marker, ok, err)
 		}
 		acquire(t, leaseOf(t, l, "mine", c))
@@ -310,7 +311,7 @@ func TestTTL(t *testing.T) {
 	log := kvtest.NewLog(kvtest.Options{})
 	l := leaseOf(t, log, "mine", newClock())
 	for _, short := range []time.Duration{-time.Hour, 0, time.Nanosecond, time.Second - 1} {
-		_, won, err := l.TryAcquire(bounded(t), short)
+		_, won, err := l.TryAcquire(testkit.Context(t), short)
 		var e *lease.TTLError
 		if won || !errors.Is(err, lease.ErrTTLTooShort) || !errors.As(err, &e) || e.TTL != short || e.Hint() == "" || !strings.Contains(err.Error(), short.String()) {
 			t.Errorf("%v: %v %v", short, won, err)
@@ -319,7 +320,7 @@ func TestTTL(t *testing.T) {
 	if log.Calls(kvtest.PointRead)+log.Calls(kvtest.PointWrite) != 0 {
 		t.Error("the bucket was asked")
 	}
-	g, won, err := l.TryAcquire(bounded(t), 2*time.Second-1)
+	g, won, err := l.TryAcquire(testkit.Context(t), 2*time.Second-1)
 	if err != nil || !won || g.Record().ExpiresAtUnix != start+1 {
 		t.Error(g, won, err)
 	}

@@ -21,7 +21,7 @@ import (
 // editedInfo answers a STREAM.INFO with the bucket's info after edit.
 func editedInfo(t *testing.T, r *rig, edit func(*jetstream.StreamInfo)) answer {
 	t.Helper()
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func TestFrontierWaitsForTheConsumer(t *testing.T) {
 			p := newProxy(t, r)
 			w := proxied(t, r, p, scope, natskv.WatchConfig{ProbeEvery: 10 * time.Millisecond})
 			p.then(editedInfo(t, r, func(i *jetstream.StreamInfo) { i.State.LastSeq, i.Config.Replicas, i.Cluster = 2, 3, nil }))
-			d, err := w.Next(bounded(t), kv.Delivery{}, 100, 1<<20)
+			d, err := w.Next(testkit.Context(t), kv.Delivery{}, 100, 1<<20)
 			if !errors.Is(err, kv.ErrWatchLost) || !strings.Contains(err.Error(), "has not reached revision 2") {
 				t.Fatalf("frontier %d, %v", d.Frontier, err)
 			}
@@ -86,20 +86,20 @@ func TestOpenSurvivesBadAnswers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newProxy(t, r)
 			defer p.close(t)
-			b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{})
+			b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 			if err != nil {
 				t.Fatal(err)
 			}
-			info, err := b.Info(bounded(t))
+			info, err := b.Info(testkit.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
 			p.then(c.answers...)
-			w, err := b.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(1), Known: kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}})
+			w, err := b.Open(testkit.Context(t), kv.OpenRequest{After: kv.CursorAt(1), Known: kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := w.Close(bounded(t)); err != nil || w.Info().Last != 1 || p.count("CONSUMER.CREATE") < c.creates {
+			if err := w.Close(testkit.Context(t)); err != nil || w.Info().Last != 1 || p.count("CONSUMER.CREATE") < c.creates {
 				t.Errorf("head %d after %d creations, %v", w.Info().Last, p.count("CONSUMER.CREATE"), err)
 			}
 			r.wantConsumers(t, 0)
@@ -120,7 +120,7 @@ func TestServersRelistInSmallRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, history := range []int{1, 5} {
-			b, err := natskv.Open(bounded(t), js, fmt.Sprint("h", history), natskv.BucketConfig{History: history, Watch: natskv.WatchConfig{MaxBytes: 2500}})
+			b, err := natskv.Open(testkit.Context(t), js, fmt.Sprint("h", history), natskv.BucketConfig{History: history, Watch: natskv.WatchConfig{MaxBytes: 2500}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -133,13 +133,13 @@ func TestServersRelistInSmallRequests(t *testing.T) {
 func TestWatchKeepsToTheServersLimits(t *testing.T) {
 	for _, history := range []int{1, 5} {
 		r := newRig(t, natskv.BucketConfig{History: history}, natstest.Options{Tune: func(o *server.Options) { o.JetStreamLimits.MaxRequestBatch = 7 }})
-		s, err := r.js.Stream(bounded(t), "KV_b")
+		s, err := r.js.Stream(testkit.Context(t), "KV_b")
 		if err != nil {
 			t.Fatal(err)
 		}
 		cfg := s.CachedInfo().Config
 		cfg.ConsumerLimits.InactiveThreshold = time.Minute
-		if _, err := r.js.UpdateStream(bounded(t), cfg); err != nil {
+		if _, err := r.js.UpdateStream(testkit.Context(t), cfg); err != nil {
 			t.Fatal(err)
 		}
 		fillTwice(t, r.bucket, 50, 10)
@@ -177,7 +177,7 @@ func fillTwice(t *testing.T, b *natskv.Bucket, keys, size int) {
 func wantScan(t *testing.T, b *natskv.Bucket, keys, size int) {
 	t.Helper()
 	n := 0
-	for e, err := range b.Scan(bounded(t), prefixes(t, "k.")) {
+	for e, err := range b.Scan(testkit.Context(t), prefixes(t, "k.")) {
 		if err != nil || e.Key != fmt.Sprint("k.", n) || len(e.Value) != size {
 			t.Errorf("bucket %s: entry %d is %q with %d bytes, %v", b.Name(), n, e.Key, len(e.Value), err)
 			return

@@ -17,10 +17,10 @@ func TestOpenGivenUpReturnsFromASilentServer(t *testing.T) {
 	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{})
 	r.put(t, "k", "v")
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	defer cancel()
 	p := newProxy(t, r, answer{subject: "CONSUMER.CREATE", before: cancel}, answer{subject: "CONSUMER.DELETE"})
-	b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{Timeout: time.Hour})
+	b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{Timeout: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func TestOpenGivenUpReturnsFromASilentServer(t *testing.T) {
 	select {
 	case err := <-opened:
 		wantErr(t, err, context.Canceled)
-	case <-bounded(t).Done():
+	case <-testkit.Context(t).Done():
 		t.Fatal("the open waits for the answer to its clean-up")
 	}
 }
@@ -49,7 +49,7 @@ func TestOpenGivenUpLeavesNoConsumer(t *testing.T) {
 	if err := r.nc.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	defer cancel()
 	p := newProxy(t, r, answer{subject: "CONSUMER.CREATE", before: func() {
 		cancel()
@@ -59,7 +59,7 @@ func TestOpenGivenUpLeavesNoConsumer(t *testing.T) {
 		case <-time.After(200 * time.Millisecond): // long enough for one that does not wait
 		}
 	}, forward: true, reply: "{}"})
-	b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{})
+	b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nats/natsdial"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -132,7 +133,7 @@ func TestConnectionSurvivesServerErrors(t *testing.T) {
 			wantErr(t, err, nil)
 			echo := func() {
 				payload := bytes.Repeat([]byte("-ERR 'only a payload'\r\n"), 5000)
-				if m, err := nc.RequestWithContext(bounded(t), "echo", payload); err != nil || !bytes.Equal(m.Data, payload) {
+				if m, err := nc.RequestWithContext(testkit.Context(t), "echo", payload); err != nil || !bytes.Equal(m.Data, payload) {
 					t.Fatalf("the payload did not come back: %v", err)
 				}
 			}

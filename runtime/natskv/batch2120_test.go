@@ -20,7 +20,7 @@ func createAndPut() kv.Batch {
 func TestServersOf2120RefuseWhatTheyWouldGetWrong(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	b, ctx := rigOn(t, natskv.ConnectOptions{URL: natstest.NewProcess(t, wrongKeys, "").URL()}, natskv.BucketConfig{}).bucket, bounded(t)
+	b, ctx := rigOn(t, natskv.ConnectOptions{URL: natstest.NewProcess(t, wrongKeys, "").URL()}, natskv.BucketConfig{}).bucket, testkit.Context(t)
 	taken, err := b.Put(ctx, "taken", nil, kv.PutOptions{})
 	wantErr(t, err, nil)
 	put := kv.BatchOp{Kind: kv.BatchPut, Key: "other"}
@@ -67,7 +67,7 @@ func TestServersOf2120InAMixedCluster(t *testing.T) {
 	wantErr(t, c.Wait(), nil)
 	viaNewer := rigOn(t, natskv.ConnectOptions{URL: newer.URL()}, natskv.BucketConfig{Replicas: 3})
 	viaOlder := rigOn(t, natskv.ConnectOptions{URL: c[1].URL()}, natskv.BucketConfig{Replicas: 3})
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	_, err := viaNewer.bucket.Put(ctx, "taken", nil, kv.PutOptions{})
 	wantErr(t, err, nil)
 	lead := func(p *natstest.Process) {

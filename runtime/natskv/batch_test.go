@@ -31,7 +31,7 @@ func puts(keys ...string) kv.Batch {
 
 func last(t *testing.T, b *natskv.Bucket) uint64 {
 	t.Helper()
-	info, err := b.Info(bounded(t))
+	info, err := b.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func stored(t *testing.T, b *natskv.Bucket, v kv.Version, err error, batch kv.Ba
 		t.Errorf("the batch is at %v, the log at %d", v, end)
 	}
 	for i, op := range batch.Ops {
-		e, err := b.Get(bounded(t), op.Key)
+		e, err := b.Get(testkit.Context(t), op.Key)
 		if want := v.Seq() - uint64(len(batch.Ops)-1-i); err != nil || e.Version.Seq() != want || !bytes.Equal(e.Value, op.Value) {
 			t.Errorf("operation %d: %+v, %v; want revision %d", i, e, err, want)
 		}
@@ -59,7 +59,7 @@ func TestBatchOnABucketWithoutAtomicPublish(t *testing.T) {
 	off := natskv.BucketConfig{AtomicPublish: natskv.Off, Metadata: map[string]string{"owner": "x"}, Description: "d", History: 3, MarkerTTL: time.Minute}
 	r := newRig(t, off)
 	batch := puts("a", "b")
-	_, err := r.bucket.WriteBatch(bounded(t), batch)
+	_, err := r.bucket.WriteBatch(testkit.Context(t), batch)
 	wantErr(t, err, kv.ErrUnsupported)
 	var no *kv.UnsupportedError
 	if !errors.As(err, &no) || no.Setting != "AtomicPublish" || !strings.Contains(no.Hint(), "TurnOnAtomicPublish") || !strings.Contains(no.Hint(), "fold bucket check b --fix --batches") {
@@ -68,17 +68,17 @@ func TestBatchOnABucketWithoutAtomicPublish(t *testing.T) {
 	if n := last(t, r.bucket); n != 0 {
 		t.Errorf("%d messages stored", n)
 	}
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	if err != nil {
 		t.Fatal(err)
 	}
 	before := s.CachedInfo().Config
 	r.open(t, natskv.BucketConfig{}) // does not touch it
-	if info, err := s.Info(bounded(t)); err != nil || info.Config.AllowAtomicPublish {
+	if info, err := s.Info(testkit.Context(t)); err != nil || info.Config.AllowAtomicPublish {
 		t.Errorf("%+v, %v", info, err)
 	}
 	b := r.open(t, natskv.BucketConfig{TurnOnAtomicPublish: true, History: 3, MarkerTTL: time.Minute})
-	info, err := s.Info(bounded(t))
+	info, err := s.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,26 +93,26 @@ func TestBatchOnABucketWithoutAtomicPublish(t *testing.T) {
 		t.Errorf("differences %v", d)
 	}
 	for _, b := range []*natskv.Bucket{b, r.bucket} { // also the one that was open before
-		v, err := b.WriteBatch(bounded(t), batch)
+		v, err := b.WriteBatch(testkit.Context(t), batch)
 		stored(t, b, v, err, batch)
 	}
 	cfg := info.Config
 	cfg.AllowAtomicPublish = false
-	if _, err := r.js.UpdateStream(bounded(t), cfg); err != nil {
+	if _, err := r.js.UpdateStream(testkit.Context(t), cfg); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
-		_, err = b.WriteBatch(bounded(t), batch)
+		_, err = b.WriteBatch(testkit.Context(t), batch)
 		wantErr(t, err, kv.ErrUnsupported)
 	}
-	bound, err := natskv.Bind(bounded(t), r.js, "b", natskv.BucketConfig{TurnOnAtomicPublish: true})
+	bound, err := natskv.Bind(testkit.Context(t), r.js, "b", natskv.BucketConfig{TurnOnAtomicPublish: true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	v, err := bound.WriteBatch(bounded(t), batch)
+	v, err := bound.WriteBatch(testkit.Context(t), batch)
 	stored(t, bound, v, err, batch)
 	for _, bad := range []natskv.BucketConfig{{TurnOnAtomicPublish: true, AtomicPublish: natskv.Off}, {MaxBatch: -1}} {
-		if _, err := natskv.Open(bounded(t), r.js, "b", bad); err == nil {
+		if _, err := natskv.Open(testkit.Context(t), r.js, "b", bad); err == nil {
 			t.Errorf("config %+v accepted", bad)
 		}
 	}
@@ -127,7 +127,7 @@ func TestBatchLimitIsTheServers(t *testing.T) {
 	for _, limit := range []int{5, 1200} {
 		r := newRig(t, natskv.BucketConfig{MaxBatch: 1400, Storage: jetstream.MemoryStorage}, natstest.Options{Tune: func(o *server.Options) { o.JetStreamLimits.MaxBatchSize = limit }})
 		for n, want := range map[int]int{limit + 1: limit, 1401: 1400} {
-			_, err := r.bucket.WriteBatch(bounded(t), puts(keys[:n]...))
+			_, err := r.bucket.WriteBatch(testkit.Context(t), puts(keys[:n]...))
 			var size *kv.BatchSizeError
 			if !errors.As(err, &size) || size.Ops != n || size.Limit != want {
 				t.Errorf("%d operations: %v", n, err)
@@ -137,7 +137,7 @@ func TestBatchLimitIsTheServers(t *testing.T) {
 			t.Errorf("%d messages stored", n)
 		}
 		batch := puts(keys[:limit]...)
-		v, err := r.bucket.WriteBatch(bounded(t), batch)
+		v, err := r.bucket.WriteBatch(testkit.Context(t), batch)
 		stored(t, r.bucket, v, err, batch)
 	}
 }
@@ -149,7 +149,7 @@ func (r *rig) begin(t *testing.T, id string, keys ...string) {
 		m := nats.NewMsg("$KV.b." + key)
 		m.Header["Nats-Batch-Id"] = []string{id}
 		m.Header["Nats-Batch-Sequence"] = []string{strconv.Itoa(i + 1)}
-		reply, err := r.nc.RequestMsgWithContext(bounded(t), m)
+		reply, err := r.nc.RequestMsgWithContext(testkit.Context(t), m)
 		if err != nil || len(reply.Data) > 0 {
 			t.Fatalf("message %d of a batch: %v, %s", i+1, err, reply.Data)
 		}
@@ -177,7 +177,7 @@ func TestBatchOfAClientThatDies(t *testing.T) {
 	if n := last(t, r.bucket); n != 1 {
 		t.Errorf("the bucket is at %d", n)
 	}
-	if _, err := abandoned.NextMsgWithContext(bounded(t)); err != nil {
+	if _, err := abandoned.NextMsgWithContext(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	r.begin(t, "dead too", "a", "b", "c") // this one ends with the server
@@ -186,12 +186,12 @@ func TestBatchOfAClientThatDies(t *testing.T) {
 	}
 	r.ready(t)
 	batch := puts("b", "c")
-	v, err := r.bucket.WriteBatch(bounded(t), batch)
+	v, err := r.bucket.WriteBatch(testkit.Context(t), batch)
 	stored(t, r.bucket, v, err, batch)
 	if v.Seq() != 3 {
 		t.Errorf("the next batch is at %v", v)
 	}
-	if e, err := r.bucket.Get(bounded(t), "a"); err != nil || string(e.Value) != "1" {
+	if e, err := r.bucket.Get(testkit.Context(t), "a"); err != nil || string(e.Value) != "1" {
 		t.Errorf("%+v, %v", e, err)
 	}
 }
@@ -203,10 +203,10 @@ func TestBatchWaitsForItsTurn(t *testing.T) {
 	}})
 	r.begin(t, "first", "x")
 	batch := puts("a", "b")
-	v, err := r.bucket.WriteBatch(bounded(t), batch)
+	v, err := r.bucket.WriteBatch(testkit.Context(t), batch)
 	stored(t, r.bucket, v, err, batch)
 	r.begin(t, "second", "x")
-	ctx, cancel := context.WithTimeout(bounded(t), 20*time.Millisecond)
+	ctx, cancel := context.WithTimeout(testkit.Context(t), 20*time.Millisecond)
 	defer cancel()
 	_, err = r.bucket.WriteBatch(ctx, batch)
 	wantErr(t, err, context.DeadlineExceeded)
@@ -231,7 +231,7 @@ func TestBatchAbandonedByTheServer(t *testing.T) {
 	}
 	for _, late := range []string{"mid", "end"} {
 		p := newProxy(t, r)
-		b, err := natskv.Open(bounded(t), p.js, "b", natskv.BucketConfig{})
+		b, err := natskv.Open(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -240,7 +240,7 @@ func TestBatchAbandonedByTheServer(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		_, err = b.WriteBatch(bounded(t), puts("a", "mid", "end"))
+		_, err = b.WriteBatch(testkit.Context(t), puts("a", "mid", "end"))
 		wantErr(t, err, kv.ErrBatchAbandoned)
 		if errors.Is(err, kv.ErrOutcomeUnknown) {
 			t.Error(err)
@@ -266,7 +266,7 @@ func TestBatchRefusedMessages(t *testing.T) {
 	} {
 		big := puts("a", "b", "c", "d")
 		big.Ops[c.index].Value = make([]byte, c.size)
-		_, err := r.bucket.WriteBatch(bounded(t), big)
+		_, err := r.bucket.WriteBatch(testkit.Context(t), big)
 		var bad *kv.BatchError
 		if !errors.As(err, &bad) || bad.Index != c.index || bad.Key != big.Ops[c.index].Key || c.match != nil && !errors.Is(err, c.match) {
 			t.Errorf("%s: %v", name, err)
@@ -279,30 +279,30 @@ func TestBatchRefusedMessages(t *testing.T) {
 	for i := range 30 {
 		full.Ops = append(full.Ops, kv.BatchOp{Kind: kv.BatchPut, Key: fmt.Sprintf("k%d", i), Value: make([]byte, 800)})
 	}
-	_, err := r.bucket.WriteBatch(bounded(t), full)
+	_, err := r.bucket.WriteBatch(testkit.Context(t), full)
 	if err == nil || !strings.Contains(err.Error(), "nothing stored") || errors.Is(err, kv.ErrOutcomeUnknown) || last(t, r.bucket) != 0 {
 		t.Errorf("a full bucket: %v, and the bucket is at %d", err, last(t, r.bucket))
 	}
-	v, err := r.bucket.WriteBatch(bounded(t), batch)
+	v, err := r.bucket.WriteBatch(testkit.Context(t), batch)
 	stored(t, r.bucket, v, err, batch)
-	if err := r.js.DeleteStream(bounded(t), "KV_b"); err != nil {
+	if err := r.js.DeleteStream(testkit.Context(t), "KV_b"); err != nil {
 		t.Fatal(err)
 	}
-	_, err = r.bucket.WriteBatch(bounded(t), batch)
+	_, err = r.bucket.WriteBatch(testkit.Context(t), batch)
 	wantErr(t, err, kv.ErrBucketNotFound)
 }
 
 func TestBatchOfAMirror(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	mirror := jetstream.StreamConfig{Name: "KV_m", Mirror: &jetstream.StreamSource{Name: "KV_b"}, MaxMsgsPerSubject: 1, AllowDirect: true, MirrorDirect: true}
-	if _, err := r.js.CreateStream(bounded(t), mirror); err != nil {
+	if _, err := r.js.CreateStream(testkit.Context(t), mirror); err != nil {
 		t.Fatal(err)
 	}
-	m, err := natskv.Bind(bounded(t), r.js, "m", natskv.BucketConfig{})
+	m, err := natskv.Bind(testkit.Context(t), r.js, "m", natskv.BucketConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = m.WriteBatch(bounded(t), puts("a", "b"))
+	_, err = m.WriteBatch(testkit.Context(t), puts("a", "b"))
 	var no *kv.UnsupportedError
 	if !errors.As(err, &no) || !strings.Contains(no.Detail, "mirror of stream KV_b") || no.Hint() == "" {
 		t.Errorf("%v", err)
@@ -313,7 +313,7 @@ func TestBatchOfAMirror(t *testing.T) {
 func TestSettingIsNotTurnedOnBlindly(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{AtomicPublish: natskv.Off})
 	p := newProxy(t, r, answer{subject: "STREAM.INFO", pass: true, forward: true}, answer{subject: "STREAM.INFO", reply: `{"state":{}}`})
-	_, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{TurnOnAtomicPublish: true})
+	_, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{TurnOnAtomicPublish: true})
 	if err == nil || !strings.Contains(err.Error(), "no configuration") {
 		t.Errorf("%v", err)
 	}

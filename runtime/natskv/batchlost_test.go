@@ -15,7 +15,7 @@ import (
 // viaProxy returns the rig's bucket through a proxy.
 func viaProxy(t *testing.T, p *proxy, timeout time.Duration) *natskv.Bucket {
 	t.Helper()
-	b, err := natskv.Open(bounded(t), p.js, "b", natskv.BucketConfig{Timeout: timeout})
+	b, err := natskv.Open(testkit.Context(t), p.js, "b", natskv.BucketConfig{Timeout: timeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,13 +36,13 @@ func TestBatchWhoseAnswerIsLost(t *testing.T) {
 		batch.Ops = batch.Ops[3-n:]
 
 		p.then(answer{subject: "$KV.b.end", forward: true})
-		v, err := b.WriteBatch(bounded(t), batch)
+		v, err := b.WriteBatch(testkit.Context(t), batch)
 		stored(t, r.bucket, v, err, batch)
 
 		// Its first message was overwritten before it could be read, and then all were.
 		p.then(answer{subject: "$KV.b.end", forward: true}, answer{subject: "STREAM.MSG.GET", before: func() { r.put(t, batch.Ops[0].Key, "later") }})
 		at := last(t, r.bucket)
-		v, err = b.WriteBatch(bounded(t), batch)
+		v, err = b.WriteBatch(testkit.Context(t), batch)
 		if n > 1 && (err != nil || v.Seq() != at+uint64(n)) {
 			t.Errorf("%v, %v; want revision %d", v, err, at+uint64(n))
 		}
@@ -53,14 +53,14 @@ func TestBatchWhoseAnswerIsLost(t *testing.T) {
 			r.put(t, batch.Ops[0].Key, "later")
 			r.put(t, "end", "later")
 		}})
-		_, err = b.WriteBatch(bounded(t), batch)
+		_, err = b.WriteBatch(testkit.Context(t), batch)
 		wantErr(t, err, kv.ErrOutcomeUnknown)
 		wantErr(t, err, context.DeadlineExceeded)
 
 		// The last message never arrived.
 		at = last(t, r.bucket)
 		p.then(answer{subject: "$KV.b.end"})
-		_, err = b.WriteBatch(bounded(t), batch)
+		_, err = b.WriteBatch(testkit.Context(t), batch)
 		var unknown *natskv.OutcomeUnknownError
 		if !errors.As(err, &unknown) || unknown.Key != batch.Ops[0].Key || unknown.Hint() == "" || last(t, r.bucket) != at {
 			t.Errorf("%v, and the log went from %d to %d", err, at, last(t, r.bucket))
@@ -72,7 +72,7 @@ func TestBatchWhoseAnswerIsLost(t *testing.T) {
 		}
 		p.then(answer{subject: "$KV.b.mid"})
 		sent := p.count("$KV.b.end")
-		_, err = b.WriteBatch(bounded(t), batch)
+		_, err = b.WriteBatch(testkit.Context(t), batch)
 		wantErr(t, err, context.DeadlineExceeded)
 		if errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "nothing stored") || p.count("$KV.b.end") != sent {
 			t.Errorf("%v, and %d of the last message were sent", err, p.count("$KV.b.end")-sent)
@@ -84,12 +84,12 @@ func TestBatchWhoseAnswerIsLost(t *testing.T) {
 func TestBatchIsGivenUp(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	p := newProxy(t, r)
-	b, err := natskv.Open(bounded(t), p.js, "b", natskv.BucketConfig{})
+	b, err := natskv.Open(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for subject, unknown := range map[string]bool{"$KV.b.mid": false, "$KV.b.end": true} {
-		ctx, cancel := context.WithCancel(bounded(t))
+		ctx, cancel := context.WithCancel(testkit.Context(t))
 		p.then(answer{subject: subject, before: cancel})
 		_, err := b.WriteBatch(ctx, puts("mid", "end"))
 		wantErr(t, err, context.Canceled)
@@ -105,11 +105,11 @@ func TestBatchIsGivenUp(t *testing.T) {
 func TestBatchWhoseConnectionBreaks(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	p := newProxy(t, r)
-	b, err := natskv.Open(bounded(t), p.js, "b", natskv.BucketConfig{Timeout: time.Hour})
+	b, err := natskv.Open(testkit.Context(t), p.js, "b", natskv.BucketConfig{Timeout: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
-	batch, ctx := puts("mid", "end"), bounded(t)
+	batch, ctx := puts("mid", "end"), testkit.Context(t)
 	p.then(answer{subject: "$KV.b.mid", before: func() {
 		if err := r.DropClients(); err != nil {
 			t.Error(err)
@@ -123,7 +123,7 @@ func TestBatchWhoseConnectionBreaks(t *testing.T) {
 		t.Error("the batch waited for its deadline")
 	}
 	r.ready(t)
-	v, err := r.bucket.WriteBatch(bounded(t), batch)
+	v, err := r.bucket.WriteBatch(testkit.Context(t), batch)
 	stored(t, r.bucket, v, err, batch)
 }
 
@@ -148,7 +148,7 @@ func TestBatchAnsweredOddly(t *testing.T) {
 		p := newProxy(t, r)
 		b := viaProxy(t, p, time.Minute)
 		p.then(answer{subject: c.subject, reply: c.reply})
-		_, err := b.WriteBatch(bounded(t), puts("mid", "end"))
+		_, err := b.WriteBatch(testkit.Context(t), puts("mid", "end"))
 		if err == nil || c.match != nil && !errors.Is(err, c.match) || errors.Is(err, kv.ErrOutcomeUnknown) != c.unknown {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -166,7 +166,7 @@ func TestBatchAnsweredOddly(t *testing.T) {
 func TestBatchIsNotSentWhereItIsNotKnown(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{AtomicPublish: natskv.Off})
 	p := newProxy(t, r)
-	_, err := viaProxy(t, p, time.Minute).WriteBatch(bounded(t), puts("mid", "end"))
+	_, err := viaProxy(t, p, time.Minute).WriteBatch(testkit.Context(t), puts("mid", "end"))
 	wantErr(t, err, kv.ErrUnsupported)
 	if n := p.count("$KV.b."); n != 0 {
 		t.Errorf("%d messages were sent", n)
@@ -180,7 +180,7 @@ func TestBatchRefusalIsNotBelieved(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	at := kv.Revision(r.put(t, "end", "1"))
 	p := newProxy(t, r)
-	b, err := natskv.Open(bounded(t), p.js, "b", natskv.BucketConfig{})
+	b, err := natskv.Open(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestBatchRefusalIsNotBelieved(t *testing.T) {
 	for _, code := range []string{"10071", "10164", "10210"} {
 		p.then(answer{subject: "$KV.b.end", reply: `{"error":{"code":400,"err_code":` + code + `,"description":"wrong last sequence: 9"}}`})
 	}
-	v, err := b.WriteBatch(bounded(t), batch)
+	v, err := b.WriteBatch(testkit.Context(t), batch)
 	stored(t, r.bucket, v, err, batch)
 
 	for range 10 {
@@ -196,7 +196,7 @@ func TestBatchRefusalIsNotBelieved(t *testing.T) {
 	}
 	batch.Ops[1].At = v
 	before := p.count("$KV.b.end")
-	_, err = b.WriteBatch(bounded(t), batch)
+	_, err = b.WriteBatch(testkit.Context(t), batch)
 	if err == nil || !strings.Contains(err.Error(), "nothing stored after 10 attempts") || p.count("$KV.b.end") != before+10 {
 		t.Errorf("%v after %d attempts", err, p.count("$KV.b.end")-before)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -41,24 +42,16 @@ func newRig(t testing.TB, cfg natskv.BucketConfig, server ...natstest.Options) *
 
 func (r *rig) open(t testing.TB, cfg natskv.BucketConfig) *natskv.Bucket {
 	t.Helper()
-	b, err := natskv.Open(bounded(t), r.js, "b", cfg)
+	b, err := natskv.Open(testkit.Context(t), r.js, "b", cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return b
 }
 
-// bounded returns a context that only keeps a broken test from hanging.
-func bounded(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 func (r *rig) put(t testing.TB, key, value string) uint64 {
 	t.Helper()
-	v, err := r.bucket.Put(bounded(t), key, []byte(value), kv.PutOptions{})
+	v, err := r.bucket.Put(testkit.Context(t), key, []byte(value), kv.PutOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +60,7 @@ func (r *rig) put(t testing.TB, key, value string) uint64 {
 
 func (r *rig) delete(t testing.TB, key string) uint64 {
 	t.Helper()
-	v, err := r.bucket.Delete(bounded(t), key, kv.DeleteOptions{})
+	v, err := r.bucket.Delete(testkit.Context(t), key, kv.DeleteOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +77,7 @@ func (r *rig) fill(t testing.TB, n int, key func(i int) string) {
 			case <-f.Ok():
 			case err := <-f.Err():
 				t.Fatal(err)
-			case <-bounded(t).Done():
+			case <-testkit.Context(t).Done():
 				t.Fatal("puts not acknowledged")
 			}
 		}
@@ -105,8 +98,8 @@ func (r *rig) fill(t testing.TB, n int, key func(i int) string) {
 // ready waits until the bucket answers again.
 func (r *rig) ready(t testing.TB) {
 	t.Helper()
-	err := poll(bounded(t), func() (bool, error) {
-		ctx, cancel := context.WithTimeout(bounded(t), 200*time.Millisecond)
+	err := poll(testkit.Context(t), func() (bool, error) {
+		ctx, cancel := context.WithTimeout(testkit.Context(t), 200*time.Millisecond)
 		defer cancel()
 		_, err := r.bucket.Info(ctx)
 		return err == nil, nil
@@ -125,7 +118,7 @@ func wantErr(t *testing.T, err, want error) {
 
 func TestReadsAndWrites(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	_, err := r.bucket.Get(ctx, "a.b")
 	wantErr(t, err, kv.ErrKeyNotFound)
 	if rev := r.put(t, "a.b", "one"); rev != 1 {

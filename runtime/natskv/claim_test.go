@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -16,7 +17,7 @@ import (
 // frontier.
 func proxied(t *testing.T, r *rig, p *proxy, scope kv.Scope, w natskv.WatchConfig) *watched {
 	t.Helper()
-	b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{Watch: w})
+	b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{Watch: w})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,14 +50,14 @@ func TestNothingPendingAfterAnEvictionIsAnExpiry(t *testing.T) {
 			for _, key := range []string{"k.2", "k.3", "k.4", "k.5"} {
 				r.put(t, key, "v")
 			}
-			s, err := r.js.Stream(bounded(t), "KV_b")
+			s, err := r.js.Stream(testkit.Context(t), "KV_b")
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := s.Purge(bounded(t), jetstream.WithPurgeSequence(6)); err != nil {
+			if err := s.Purge(testkit.Context(t), jetstream.WithPurgeSequence(6)); err != nil {
 				t.Fatal(err)
 			}
-			d, err := w.Next(bounded(t), kv.Delivery{}, 100, 1<<20)
+			d, err := w.Next(testkit.Context(t), kv.Delivery{}, 100, 1<<20)
 			var expired *kv.ExpiredError
 			if !errors.As(err, &expired) || expired.First != 6 || expired.Cursor != kv.CursorAt(1) {
 				t.Fatalf("%d updates, frontier %d, %v", len(d.Updates), d.Frontier, err)
@@ -76,7 +77,7 @@ func anotherLog(t *testing.T, r *rig) answer {
 func TestRecreatedUnderAWatch(t *testing.T) {
 	lost := func(t *testing.T, w *watched) {
 		t.Helper()
-		d, err := w.Next(bounded(t), kv.Delivery{}, 100, 1<<20)
+		d, err := w.Next(testkit.Context(t), kv.Delivery{}, 100, 1<<20)
 		if !errors.Is(err, kv.ErrWatchLost) || !strings.Contains(err.Error(), "re-created") {
 			t.Fatalf("%d updates, frontier %d, %v", len(d.Updates), d.Frontier, err)
 		}
@@ -100,16 +101,16 @@ func TestRecreatedUnderAWatch(t *testing.T) {
 	t.Run("Open", func(t *testing.T) {
 		r := newEvictingRig(t)
 		p := newProxy(t, r)
-		b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{})
+		b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := r.js.Stream(bounded(t), "KV_b")
+		s, err := r.js.Stream(testkit.Context(t), "KV_b")
 		if err != nil {
 			t.Fatal(err)
 		}
 		p.then(answer{subject: "STREAM.INFO", reply: oldInfo(t, s)}, anotherLog(t, r))
-		w, err := b.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(1)})
+		w, err := b.Open(testkit.Context(t), kv.OpenRequest{After: kv.CursorAt(1)})
 		if err == nil {
 			t.Fatalf("opened a watch of %+v", w.Info())
 		}

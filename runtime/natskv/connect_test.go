@@ -19,6 +19,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nkeys"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -33,7 +34,7 @@ func TestConnectionLifecycle(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
-			if err := c.Connect(bounded(t)); err != nil {
+			if err := c.Connect(testkit.Context(t)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -43,29 +44,29 @@ func TestConnectionLifecycle(t *testing.T) {
 		t.Fatalf("concurrent connects made %d connections", n)
 	}
 	for round := range 2 {
-		if err := c.Connect(bounded(t)); err != nil {
+		if err := c.Connect(testkit.Context(t)); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.Ping(bounded(t)); err != nil || !c.Healthy() {
+		if err := c.Ping(testkit.Context(t)); err != nil || !c.Healthy() {
 			t.Fatalf("round %d: %v, healthy %v", round, err, c.Healthy())
 		}
 		js, err := c.JetStream()
 		if err != nil {
 			t.Fatal(err)
 		}
-		b, err := natskv.Open(bounded(t), js, "b", natskv.BucketConfig{})
+		b, err := natskv.Open(testkit.Context(t), js, "b", natskv.BucketConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := b.Put(bounded(t), "k", nil, kv.PutOptions{}); err != nil {
+		if _, err := b.Put(testkit.Context(t), "k", nil, kv.PutOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if err := c.Shutdown(bounded(t)); err != nil {
+			if err := c.Shutdown(testkit.Context(t)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if c.Healthy() || c.Ping(bounded(t)) == nil {
+		if c.Healthy() || c.Ping(testkit.Context(t)) == nil {
 			t.Fatal("healthy after shutdown")
 		}
 	}
@@ -74,7 +75,7 @@ func TestConnectionLifecycle(t *testing.T) {
 func TestHealthFollowsTheServer(t *testing.T) {
 	s := natstest.New(t)
 	down, up := make(chan error, 10), make(chan struct{}, 10)
-	c, err := natskv.Connect(bounded(t), natskv.ConnectOptions{URL: s.URL(), Hooks: natskv.ConnectHooks{
+	c, err := natskv.Connect(testkit.Context(t), natskv.ConnectOptions{URL: s.URL(), Hooks: natskv.ConnectHooks{
 		Disconnected: func(err error) { down <- err }, Reconnected: func() { up <- struct{}{} }}})
 	if err != nil {
 		t.Fatal(err)
@@ -91,11 +92,11 @@ func TestHealthFollowsTheServer(t *testing.T) {
 	if !c.Healthy() {
 		t.Error("not healthy after the server came back")
 	}
-	can, err := c.Capabilities(bounded(t))
+	can, err := c.Capabilities(testkit.Context(t))
 	if err != nil || !can.StreamingWatch || !can.CompareAndSet || !can.MessageTTL || !can.AtomicPublish || can.MaxMessageSize != 1<<20 || can.ServerVersion == "" {
 		t.Errorf("capabilities %+v, %v", can, err)
 	}
-	if err := c.Shutdown(bounded(t)); err != nil {
+	if err := c.Shutdown(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -104,7 +105,7 @@ func await[T any](t *testing.T, ch <-chan T) {
 	t.Helper()
 	select {
 	case <-ch:
-	case <-bounded(t).Done():
+	case <-testkit.Context(t).Done():
 		t.Fatal("not in time")
 	}
 }
@@ -115,25 +116,25 @@ func TestBorrowedConnectionIsNotClosed(t *testing.T) {
 	if err != nil || !c.Healthy() {
 		t.Fatal(err)
 	}
-	if err := c.Shutdown(bounded(t)); err != nil {
+	if err := c.Shutdown(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	if !r.nc.IsConnected() || c.Healthy() {
 		t.Fatal("shutdown closed what it had borrowed, or did not let go")
 	}
-	if err := c.Connect(bounded(t)); err != nil || !c.Healthy() {
+	if err := c.Connect(testkit.Context(t)); err != nil || !c.Healthy() {
 		t.Fatal(err)
 	}
 	r.nc.Close()
-	if err := c.Shutdown(bounded(t)); err != nil {
+	if err := c.Shutdown(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
-	wantErr(t, c.Connect(bounded(t)), natskv.ErrNotConnected)
+	wantErr(t, c.Connect(testkit.Context(t)), natskv.ErrNotConnected)
 }
 
 func TestUnreachableServers(t *testing.T) {
 	addr := hangsUp(t)
-	if _, err := natskv.Connect(bounded(t), natskv.ConnectOptions{URL: addr}); err == nil || !strings.Contains(err.Error(), addr) {
+	if _, err := natskv.Connect(testkit.Context(t), natskv.ConnectOptions{URL: addr}); err == nil || !strings.Contains(err.Error(), addr) {
 		t.Fatalf("refused: %v", err)
 	}
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts, and never says a word
@@ -141,7 +142,7 @@ func TestUnreachableServers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = silent.Close() }()
-	ctx, cancel := context.WithTimeout(bounded(t), 100*time.Millisecond)
+	ctx, cancel := context.WithTimeout(testkit.Context(t), 100*time.Millisecond)
 	defer cancel()
 	if _, err := natskv.Connect(ctx, natskv.ConnectOptions{URL: silent.Addr().String()}); err == nil {
 		t.Fatal("connected to silence")
@@ -171,12 +172,12 @@ func TestCredentialsInTheirOrder(t *testing.T) {
 		"wrong ones of the URL":    {natskv.ConnectOptions{URL: wrong}, true},
 		"two different in the URL": {natskv.ConnectOptions{URL: wrong + ",nats://other:x@" + s.Addr(), CredsFile: ""}, true},
 	} {
-		conn, err := natskv.Connect(bounded(t), c.o)
+		conn, err := natskv.Connect(testkit.Context(t), c.o)
 		if (err != nil) != c.fail {
 			t.Errorf("%s: %v", name, err)
 		}
 		if err == nil {
-			if err := conn.Shutdown(bounded(t)); err != nil {
+			if err := conn.Shutdown(testkit.Context(t)); err != nil {
 				t.Error(err)
 			}
 		}
@@ -184,11 +185,11 @@ func TestCredentialsInTheirOrder(t *testing.T) {
 	for name, o := range map[string]natstest.Options{"token": {Token: "s3cret"}, "user": {User: "u", Password: "s3cret"}} {
 		s := natstest.New(t, o)
 		userinfo := map[string]string{"token": "s3cret", "user": "u:s3cret"}[name]
-		conn, err := natskv.Connect(bounded(t), natskv.ConnectOptions{URL: userinfo + "@" + s.Addr() + ", nats://" + userinfo + "@" + s.Addr()})
+		conn, err := natskv.Connect(testkit.Context(t), natskv.ConnectOptions{URL: userinfo + "@" + s.Addr() + ", nats://" + userinfo + "@" + s.Addr()})
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		if err := conn.Shutdown(bounded(t)); err != nil {
+		if err := conn.Shutdown(testkit.Context(t)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -271,7 +272,7 @@ func TestNothingPrintsASecret(t *testing.T) {
 		conn := natskv.NewConn(o)
 		show(conn)
 		show(reflect.ValueOf(conn).Elem().Interface()) // by value, past every method of the pointer
-		err := conn.Connect(bounded(t))
+		err := conn.Connect(testkit.Context(t))
 		if err == nil {
 			t.Fatalf("connected to nothing: %v", o)
 		}

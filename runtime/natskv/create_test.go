@@ -23,7 +23,7 @@ func TestConfigMeansWhatItSays(t *testing.T) {
 		Compression: true, MarkerTTL: time.Minute, Metadata: map[string]string{"k": "v"}, Description: "d",
 	}
 	r := newRig(t, cfg)
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,21 +39,21 @@ func TestConfigMeansWhatItSays(t *testing.T) {
 	if d := r.bucket.Differences(); len(d) != 0 {
 		t.Errorf("differences of a bucket just made: %v", d)
 	}
-	if _, err := r.js.KeyValue(bounded(t), "b"); err != nil {
+	if _, err := r.js.KeyValue(testkit.Context(t), "b"); err != nil {
 		t.Errorf("nats.go does not take it for a bucket: %v", err)
 	}
 }
 
 func TestDefaultBucketIsUnlimited(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{AtomicPublish: natskv.Off})
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if c := s.CachedInfo().Config; c.MaxBytes != -1 || c.MaxAge != 0 || c.Storage != jetstream.FileStorage || c.AllowMsgTTL || c.AllowAtomicPublish {
 		t.Errorf("stream config %+v", c)
 	}
-	info, err := r.bucket.Info(bounded(t))
+	info, err := r.bucket.Info(testkit.Context(t))
 	if err != nil || info.Retention.EvictsCurrentValues || info.ServerTime.IsZero() || info.Created.IsZero() {
 		t.Errorf("info %+v, %v", info, err)
 	}
@@ -73,19 +73,19 @@ func TestExistingBucketIsUsedAsItIs(t *testing.T) {
 	if d := r.open(t, natskv.BucketConfig{History: 2, Sealed: true}).Differences(); len(d) != 1 || d[0].String() != "Sealed: want true, have false" {
 		t.Errorf("differences %v", d)
 	}
-	_, err := r.bucket.Put(bounded(t), "k", nil, kv.PutOptions{TTL: time.Minute})
+	_, err := r.bucket.Put(testkit.Context(t), "k", nil, kv.PutOptions{TTL: time.Minute})
 	wantErr(t, err, kv.ErrUnsupported)
 }
 
 func TestBindRefusesAnAbsentBucket(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
-	_, err := natskv.Bind(bounded(t), r.js, "other", natskv.BucketConfig{})
+	_, err := natskv.Bind(testkit.Context(t), r.js, "other", natskv.BucketConfig{})
 	wantErr(t, err, kv.ErrBucketNotFound)
-	if _, err := natskv.Bind(bounded(t), r.js, "b", natskv.BucketConfig{}); err != nil {
+	if _, err := natskv.Bind(testkit.Context(t), r.js, "b", natskv.BucketConfig{}); err != nil {
 		t.Fatal(err)
 	}
 	for _, bad := range []string{"", "a.b", "a b", "a*"} {
-		if _, err := natskv.Open(bounded(t), r.js, bad, natskv.BucketConfig{}); err == nil {
+		if _, err := natskv.Open(testkit.Context(t), r.js, bad, natskv.BucketConfig{}); err == nil {
 			t.Errorf("bucket name %q accepted", bad)
 		}
 	}
@@ -93,7 +93,7 @@ func TestBindRefusesAnAbsentBucket(t *testing.T) {
 		{MarkerTTL: time.Second, MessageTTL: natskv.Off}, {Sealed: true, MarkerTTL: time.Second},
 		{Sealed: true, MessageTTL: natskv.Required}, {Sealed: true, MessageTTL: natskv.WhereSupported}, {Watch: natskv.WatchConfig{Batch: -1}},
 		{Watch: natskv.WatchConfig{Heartbeat: time.Hour}}} {
-		if _, err := natskv.Open(bounded(t), r.js, "c", bad); err == nil {
+		if _, err := natskv.Open(testkit.Context(t), r.js, "c", bad); err == nil {
 			t.Errorf("config %+v accepted", bad)
 		}
 	}
@@ -104,7 +104,7 @@ func TestConcurrentOpensMakeOneBucket(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
-			if _, err := natskv.Open(bounded(t), r.js, "shared", natskv.BucketConfig{History: 1 + i%2}); err != nil {
+			if _, err := natskv.Open(testkit.Context(t), r.js, "shared", natskv.BucketConfig{History: 1 + i%2}); err != nil {
 				t.Error(err)
 			}
 		})
@@ -116,17 +116,17 @@ func TestConcurrentOpensMakeOneBucket(t *testing.T) {
 func TestSealedIsAllOfIt(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	cfg := jetstream.StreamConfig{Name: "KV_open", Subjects: []string{"$KV.open.>"}, MaxMsgsPerSubject: 1, DenyPurge: true, Discard: jetstream.DiscardNew}
-	if _, err := r.js.CreateStream(bounded(t), cfg); err != nil {
+	if _, err := r.js.CreateStream(testkit.Context(t), cfg); err != nil {
 		t.Fatal(err)
 	}
-	b, err := natskv.Open(bounded(t), r.js, "open", natskv.BucketConfig{Sealed: true})
+	b, err := natskv.Open(testkit.Context(t), r.js, "open", natskv.BucketConfig{Sealed: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if d := b.Differences(); len(d) != 1 || d[0].String() != "Sealed: want true, have false" {
 		t.Errorf("differences %v", d)
 	}
-	if info, err := b.Info(bounded(t)); err != nil || info.Markers != (protocol.MarkerRules{Delete: true}) {
+	if info, err := b.Info(testkit.Context(t)); err != nil || info.Markers != (protocol.MarkerRules{Delete: true}) {
 		t.Errorf("markers %+v, %v", info.Markers, err)
 	}
 }
@@ -137,12 +137,12 @@ func TestProviderWithoutUnlimitedBuckets(t *testing.T) {
 	if err := r.Server.Server().GlobalAccount().UpdateJetStreamLimits(limits); err != nil {
 		t.Fatal(err)
 	}
-	_, err := natskv.Open(bounded(t), r.js, "c", natskv.BucketConfig{})
+	_, err := natskv.Open(testkit.Context(t), r.js, "c", natskv.BucketConfig{})
 	var unsupported *kv.UnsupportedError
 	if !errors.As(err, &unsupported) || unsupported.Setting != "MaxBytes" {
 		t.Fatalf("error %v", err)
 	}
-	if _, err := natskv.Open(bounded(t), r.js, "c", natskv.BucketConfig{MaxBytes: 1 << 20}); err != nil {
+	if _, err := natskv.Open(testkit.Context(t), r.js, "c", natskv.BucketConfig{MaxBytes: 1 << 20}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -175,7 +175,7 @@ func TestCreateFallsBackToTheRawAPI(t *testing.T) {
 				testkit.Long(t)
 				cfg.Timeout = 1500 * time.Millisecond
 			}
-			b, err := natskv.Open(bounded(t), p.js, "raw", cfg)
+			b, err := natskv.Open(testkit.Context(t), p.js, "raw", cfg)
 			if (err != nil) != c.fails {
 				t.Fatalf("open: %v", err)
 			}
@@ -188,7 +188,7 @@ func TestCreateFallsBackToTheRawAPI(t *testing.T) {
 			if d := b.Differences(); len(d) != 0 {
 				t.Error(d)
 			}
-			if _, err := b.Put(bounded(t), "k", nil, kv.PutOptions{}); err != nil {
+			if _, err := b.Put(testkit.Context(t), "k", nil, kv.PutOptions{}); err != nil {
 				t.Error(err)
 			}
 		})
@@ -201,7 +201,7 @@ func TestDomain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.bucket, err = natskv.Open(bounded(t), js, "b", natskv.BucketConfig{}); err != nil {
+	if r.bucket, err = natskv.Open(testkit.Context(t), js, "b", natskv.BucketConfig{}); err != nil {
 		t.Fatal(err)
 	}
 	rev := r.put(t, "k", "v")
@@ -209,7 +209,7 @@ func TestDomain(t *testing.T) {
 	if s := w.until(t, rev).text(); s != "k=v@1 put" {
 		t.Fatal(s)
 	}
-	if _, err := r.bucket.Get(bounded(t), "k"); err != nil {
+	if _, err := r.bucket.Get(testkit.Context(t), "k"); err != nil {
 		t.Fatal(err)
 	}
 }

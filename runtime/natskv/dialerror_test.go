@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -35,7 +36,7 @@ func TestNotConnectedNamesTheAddressAndTheError(t *testing.T) {
 				nats.ReconnectErrHandler(func(*nats.Conn, error) { failed <- struct{}{} }),
 			}})
 			await(t, failed)
-			_, err := natskv.Open(bounded(t), js, "edge", natskv.BucketConfig{})
+			_, err := natskv.Open(testkit.Context(t), js, "edge", natskv.BucketConfig{})
 			wantErr(t, err, natskv.ErrNotConnected)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 			defer cancel()
@@ -56,9 +57,9 @@ func TestAPartOfASecretIsNotDialed(t *testing.T) {
 		"nats://hunter2%2Fx@a": true, "u:p@a,u:p@b": true, "nats://a,nats://u:p@b": true, "wss://a.test/?user=x@y": true,
 	} {
 		o := natskv.ConnectOptions{URL: url, Background: true, Extra: []nats.Option{refuseDials, nats.SkipHostLookup()}}
-		c, err := natskv.Connect(bounded(t), o)
+		c, err := natskv.Connect(testkit.Context(t), o)
 		if err == nil {
-			wantErr(t, c.Shutdown(bounded(t)), nil)
+			wantErr(t, c.Shutdown(testkit.Context(t)), nil)
 		}
 		if (err == nil) != valid || err != nil && strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: got %v", url, err)

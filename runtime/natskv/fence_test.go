@@ -44,25 +44,25 @@ func TestFenceRefused(t *testing.T) {
 		}, "Sources", "sources"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if err := r.js.DeleteStream(bounded(t), "KV_c"); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
+			if err := r.js.DeleteStream(testkit.Context(t), "KV_c"); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
 				t.Fatal(err)
 			}
-			b, err := natskv.Open(bounded(t), r.js, "c", c.cfg)
+			b, err := natskv.Open(testkit.Context(t), r.js, "c", c.cfg)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if c.edit != nil {
-				s, err := r.js.Stream(bounded(t), "KV_c")
+				s, err := r.js.Stream(testkit.Context(t), "KV_c")
 				if err != nil {
 					t.Fatal(err)
 				}
 				cfg := s.CachedInfo().Config
 				c.edit(&cfg)
-				if _, err := r.js.UpdateStream(bounded(t), cfg); err != nil {
+				if _, err := r.js.UpdateStream(testkit.Context(t), cfg); err != nil {
 					t.Fatal(err)
 				}
 			}
-			_, err = b.InstallFence(bounded(t), "a")
+			_, err = b.InstallFence(testkit.Context(t), "a")
 			if c.setting == "" {
 				if err != nil {
 					t.Errorf("%v", err)
@@ -73,7 +73,7 @@ func TestFenceRefused(t *testing.T) {
 			if !errors.As(err, &no) || no.Setting != c.setting || !strings.Contains(no.Hint(), c.hint) || !errors.Is(err, kv.ErrUnsupported) {
 				t.Errorf("%v", err)
 			}
-			if info, err := b.Info(bounded(t)); err != nil || info.Last != 0 {
+			if info, err := b.Info(testkit.Context(t)); err != nil || info.Last != 0 {
 				t.Errorf("%+v, %v", info, err)
 			}
 		})
@@ -84,18 +84,18 @@ func TestFenceRefused(t *testing.T) {
 func TestFenceOutlivesMaxAge(t *testing.T) {
 	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{MaxAge: time.Second, MarkerTTL: time.Second})
-	lastOf, err := r.bucket.InstallFence(bounded(t), "a")
+	lastOf, err := r.bucket.InstallFence(testkit.Context(t), "a")
 	if err != nil {
 		t.Fatal(err)
 	}
-	rec, err := r.bucket.FenceRecord(bounded(t))
+	rec, err := r.bucket.FenceRecord(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := r.bucket.Put(bounded(t), "k", []byte("1"), kv.PutOptions{Fence: rec.Revision}); err != nil {
+	if _, err := r.bucket.Put(testkit.Context(t), "k", []byte("1"), kv.PutOptions{Fence: rec.Revision}); err != nil {
 		t.Fatal(err)
 	}
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	if err := poll(ctx, func() (bool, error) {
 		_, err := r.bucket.Entry(ctx, "k")
 		return errors.Is(err, kv.ErrKeyNotFound), nil
@@ -116,15 +116,15 @@ func TestFenceOutlivesMaxAge(t *testing.T) {
 func TestFenceOfAMirror(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	cfg := jetstream.StreamConfig{Name: "KV_m", Mirror: &jetstream.StreamSource{Name: "KV_b"}, AllowDirect: true, MaxMsgsPerSubject: 1}
-	if _, err := r.js.CreateStream(bounded(t), cfg); err != nil {
+	if _, err := r.js.CreateStream(testkit.Context(t), cfg); err != nil {
 		t.Fatal(err)
 	}
-	m, err := natskv.Bind(bounded(t), r.js, "m", natskv.BucketConfig{})
+	m, err := natskv.Bind(testkit.Context(t), r.js, "m", natskv.BucketConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var no *kv.UnsupportedError
-	if _, err := m.InstallFence(bounded(t), "a"); !errors.As(err, &no) || no.Setting != "Mirror" {
+	if _, err := m.InstallFence(testkit.Context(t), "a"); !errors.As(err, &no) || no.Setting != "Mirror" {
 		t.Errorf("%v", err)
 	}
 }
@@ -136,29 +136,29 @@ func TestFenceOverADomain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := natskv.Bind(bounded(t), js, "b", natskv.BucketConfig{})
+	b, err := natskv.Bind(testkit.Context(t), js, "b", natskv.BucketConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	end, err := b.InstallFence(bounded(t), "a")
+	end, err := b.InstallFence(testkit.Context(t), "a")
 	if err != nil {
 		t.Fatal(err)
 	}
 	at := end.Seq() - 63
-	if _, err := b.Create(bounded(t), "k", []byte("1"), kv.PutOptions{Fence: at}); err != nil {
+	if _, err := b.Create(testkit.Context(t), "k", []byte("1"), kv.PutOptions{Fence: at}); err != nil {
 		t.Fatal(err)
 	}
-	v, err := b.Put(bounded(t), "k", []byte("2"), kv.PutOptions{Fence: at})
+	v, err := b.Put(testkit.Context(t), "k", []byte("2"), kv.PutOptions{Fence: at})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.InstallFence(bounded(t), "b"); err != nil {
+	if _, err := b.InstallFence(testkit.Context(t), "b"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.Put(bounded(t), "k", []byte("3"), kv.PutOptions{Fence: at}); !errors.Is(err, kv.ErrFenceMoved) {
+	if _, err := b.Put(testkit.Context(t), "k", []byte("3"), kv.PutOptions{Fence: at}); !errors.Is(err, kv.ErrFenceMoved) {
 		t.Errorf("%v", err)
 	}
-	if _, err := b.Update(bounded(t), "k", []byte("3"), v, kv.PutOptions{Fence: at}); !errors.Is(err, kv.ErrFenceMoved) {
+	if _, err := b.Update(testkit.Context(t), "k", []byte("3"), v, kv.PutOptions{Fence: at}); !errors.Is(err, kv.ErrFenceMoved) {
 		t.Errorf("%v", err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -22,7 +23,7 @@ func TestServersKeepAFenceAcrossARestart(t *testing.T) {
 			return // it has no fences
 		}
 		p := natstest.NewProcess(t, v, "")
-		r, ctx := rigOn(t, natskv.ConnectOptions{URL: p.URL()}, natskv.BucketConfig{}), bounded(t)
+		r, ctx := rigOn(t, natskv.ConnectOptions{URL: p.URL()}, natskv.BucketConfig{}), testkit.Context(t)
 		edit := func(change func(*jetstream.StreamConfig)) {
 			s, err := r.js.Stream(ctx, "KV_b")
 			wantErr(t, err, nil)
@@ -64,7 +65,7 @@ func TestServersKeepAFenceAcrossARestart(t *testing.T) {
 func TestFenceCanBeClearedWhereARestartRemovesIt(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required})
 	for range 2 {
-		_, err := fold.Fence(bounded(t), r.bucket, "")
+		_, err := fold.Fence(testkit.Context(t), r.bucket, "")
 		wantErr(t, err, nil)
 	}
 }

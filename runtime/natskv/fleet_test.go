@@ -11,20 +11,11 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
-
-func must[T any](v T, err error) func(testing.TB) T {
-	return func(t testing.TB) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
-}
 
 // lasting keeps the server from removing an unused consumer during a test.
 var lasting = natskv.BucketConfig{Watch: natskv.WatchConfig{InactiveThreshold: time.Hour}}
@@ -32,7 +23,7 @@ var lasting = natskv.BucketConfig{Watch: natskv.WatchConfig{InactiveThreshold: t
 func (r *rig) wantOnly(t *testing.T, watches ...kv.Watch) {
 	t.Helper()
 	var got, want []string
-	for name := range must(r.js.Stream(bounded(t), "KV_b"))(t).ConsumerNames(bounded(t)).Name() {
+	for name := range testkit.Value(r.js.Stream(testkit.Context(t), "KV_b")).ConsumerNames(testkit.Context(t)).Name() {
 		got = append(got, name)
 	}
 	for _, w := range watches {
@@ -47,23 +38,23 @@ func (r *rig) wantOnly(t *testing.T, watches ...kv.Watch) {
 
 func openWatch(t *testing.T, b *natskv.Bucket, req kv.OpenRequest) kv.Watch {
 	t.Helper()
-	w := must(b.Open(bounded(t), req))(t)
-	t.Cleanup(func() { _ = w.Close(bounded(t)) })
+	w := testkit.Value(b.Open(testkit.Context(t), req))
+	t.Cleanup(func() { _ = w.Close(testkit.Context(t)) })
 	return w
 }
 
 func TestAbandonedConsumerIsRemovedUnlessInUse(t *testing.T) {
 	r := newRig(t, lasting)
 	r.put(t, "a", "1")
-	nc := must(r.Connect())(t)
+	nc := testkit.Value(r.Connect())
 	defer nc.Close()
-	first := openWatch(t, must(natskv.Bind(bounded(t), must(jetstream.New(nc))(t), "b", lasting))(t), kv.OpenRequest{})
+	first := openWatch(t, testkit.Value(natskv.Bind(testkit.Context(t), testkit.Value(jetstream.New(nc)), "b", lasting)), kv.OpenRequest{})
 	waiting := func(want bool) {
-		err := poll(bounded(t), func() (bool, error) {
-			c, err := r.js.Consumer(bounded(t), "KV_b", first.Info().Consumer)
+		err := poll(testkit.Context(t), func() (bool, error) {
+			c, err := r.js.Consumer(testkit.Context(t), "KV_b", first.Info().Consumer)
 			return err == nil && c.CachedInfo().NumWaiting > 0 == want, err
 		})
-		must(0, err)(t)
+		testkit.Value(0, err)
 	}
 	waiting(true)
 	ofCopy := openWatch(t, r.bucket, kv.OpenRequest{Abandoned: first.Info().Consumer})
@@ -76,26 +67,26 @@ func TestAbandonedConsumerIsRemovedUnlessInUse(t *testing.T) {
 func TestLostDeleteIsSentAgain(t *testing.T) {
 	r := newRig(t, lasting)
 	p := newProxy(t, r, answer{subject: "CONSUMER.DELETE", reply: `{"error":{"code":500,"description":"not now"}}`})
-	b := must(natskv.Bind(bounded(t), p.js, "b", lasting))(t)
-	if err := must(b.Open(bounded(t), kv.OpenRequest{}))(t).Close(bounded(t)); err == nil {
+	b := testkit.Value(natskv.Bind(testkit.Context(t), p.js, "b", lasting))
+	if err := testkit.Value(b.Open(testkit.Context(t), kv.OpenRequest{})).Close(testkit.Context(t)); err == nil {
 		t.Fatal("the delete was not lost")
 	}
 	w := openWatch(t, b, kv.OpenRequest{})
-	must(0, poll(bounded(t), func() (bool, error) {
-		info, err := r.bucket.Info(bounded(t))
+	testkit.Value(0, poll(testkit.Context(t), func() (bool, error) {
+		info, err := r.bucket.Info(testkit.Context(t))
 		return info.Consumers == 1, err
-	}))(t)
+	}))
 	r.wantOnly(t, w)
 }
 
 func TestConsumerLimit(t *testing.T) {
 	r := newRig(t, lasting, natstest.Options{Tune: func(o *server.Options) { o.JetStreamLimits.DefaultMaxConsumers = 1 }})
-	must(r.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "foreign"}))(t)
-	foreign := must(natskv.Bind(bounded(t), r.js, "foreign", lasting))(t)
+	testkit.Value(r.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: "foreign"}))
+	foreign := testkit.Value(natskv.Bind(testkit.Context(t), r.js, "foreign", lasting))
 	for _, b := range []*natskv.Bucket{r.bucket, r.bucket, foreign} {
 		openWatch(t, b, kv.OpenRequest{})
 	}
-	_, err := foreign.Open(bounded(t), kv.OpenRequest{})
+	_, err := foreign.Open(testkit.Context(t), kv.OpenRequest{})
 	var hinted interface{ Hint() string }
 	if !errors.As(err, &hinted) || !strings.Contains(hinted.Hint(), "foreign --fix --max-consumers") {
 		t.Errorf("one consumer too many: %v", err)
@@ -105,8 +96,8 @@ func TestConsumerLimit(t *testing.T) {
 func TestBucketIsCreatedUnderALimitOfTheAccount(t *testing.T) {
 	r := newRig(t, lasting)
 	limits := map[string]server.JetStreamAccountLimits{"": {MaxMemory: -1, MaxStore: -1, MaxStreams: -1, MaxConsumers: 3}}
-	must(0, r.Server.Server().GlobalAccount().UpdateJetStreamLimits(limits))(t)
-	must(natskv.Open(bounded(t), r.js, "limited", natskv.BucketConfig{}))(t)
+	testkit.Value(0, r.Server.Server().GlobalAccount().UpdateJetStreamLimits(limits))
+	testkit.Value(natskv.Open(testkit.Context(t), r.js, "limited", natskv.BucketConfig{}))
 }
 
 func TestLazyBucketsThatAreNotCreated(t *testing.T) {
@@ -115,27 +106,27 @@ func TestLazyBucketsThatAreNotCreated(t *testing.T) {
 		open func(jetstream.JetStream, string, natskv.BucketConfig) (*natskv.Bucket, error)
 		req  kv.OpenRequest
 	}{"bound": {open: natskv.LazyBind}, "resumed": {natskv.Lazy, kv.OpenRequest{After: kv.CursorAt(3)}}} {
-		b := must(c.open(r.js, name, natskv.BucketConfig{}))(t)
-		_, watchErr := b.Open(bounded(t), c.req)
-		_, putErr := b.Put(bounded(t), "a", nil, kv.PutOptions{})
+		b := testkit.Value(c.open(r.js, name, natskv.BucketConfig{}))
+		_, watchErr := b.Open(testkit.Context(t), c.req)
+		_, putErr := b.Put(testkit.Context(t), "a", nil, kv.PutOptions{})
 		if !errors.Is(watchErr, kv.ErrBucketNotFound) || !errors.Is(putErr, kv.ErrBucketNotFound) {
 			t.Errorf("%s: watch: %v; put: %v", name, watchErr, putErr)
 		}
-		must(r.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: name}))(t)
-		must(b.Put(bounded(t), "a", nil, kv.PutOptions{}))(t)
+		testkit.Value(r.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: name}))
+		testkit.Value(b.Put(testkit.Context(t), "a", nil, kv.PutOptions{}))
 	}
 }
 
 func TestNoTTLsHoldsUntilOneIsRead(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{MessageTTL: natskv.Required})
 	stated := r.open(t, natskv.BucketConfig{NoTTLs: true})
-	if _, err := stated.Put(bounded(t), "a", nil, kv.PutOptions{TTL: time.Hour}); !errors.Is(err, kv.ErrUnsupported) {
+	if _, err := stated.Put(testkit.Context(t), "a", nil, kv.PutOptions{TTL: time.Hour}); !errors.Is(err, kv.ErrUnsupported) {
 		t.Errorf("a write with a TTL: %v", err)
 	}
 	for _, ttl := range []time.Duration{0, time.Hour} {
-		must(r.bucket.Put(bounded(t), "a", nil, kv.PutOptions{TTL: ttl}))(t)
-		d := must(openWatch(t, stated, kv.OpenRequest{}).Next(bounded(t), kv.Delivery{}, 1, 100))(t)
-		if got := must(stated.Info(bounded(t)))(t).Retention; d.Updates[0].TTL != ttl || got.EvictsCurrentValues != (ttl > 0) {
+		testkit.Value(r.bucket.Put(testkit.Context(t), "a", nil, kv.PutOptions{TTL: ttl}))
+		d := testkit.Value(openWatch(t, stated, kv.OpenRequest{}).Next(testkit.Context(t), kv.Delivery{}, 1, 100))
+		if got := testkit.Value(stated.Info(testkit.Context(t))).Retention; d.Updates[0].TTL != ttl || got.EvictsCurrentValues != (ttl > 0) {
 			t.Errorf("TTL %v was read as %v; retention %+v", ttl, d.Updates[0].TTL, got)
 		}
 	}
@@ -163,13 +154,13 @@ func TestOnGap(t *testing.T) {
 	cursor := kv.CursorAt(r.put(t, "first", ""))
 	reported := openWatch(t, r.bucket, kv.OpenRequest{After: cursor, OnGap: kv.GapReported})
 	r.fill(t, 2000, func(i int) string { return fmt.Sprint("k", i) })
-	if _, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: cursor, OnGap: kv.GapReported}); !errors.Is(err, kv.ErrCursorExpired) {
+	if _, err := r.bucket.Open(testkit.Context(t), kv.OpenRequest{After: cursor, OnGap: kv.GapReported}); !errors.Is(err, kv.ErrCursorExpired) {
 		t.Errorf("a resume under GapReported: %v", err)
 	}
 	for w, want := range map[kv.Watch]bool{reported: true, openWatch(t, r.bucket, kv.OpenRequest{After: cursor, OnGap: kv.GapIgnored}): false} {
 		skipped := false
 		for d := (kv.Delivery{}); d.Frontier < 2001; skipped = skipped || d.Skipped {
-			d = must(w.Next(bounded(t), kv.Delivery{}, 100, 1<<20))(t)
+			d = testkit.Value(w.Next(testkit.Context(t), kv.Delivery{}, 100, 1<<20))
 		}
 		if skipped != want {
 			t.Errorf("Skipped was %v, want %v", skipped, want)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -24,13 +25,13 @@ func TestHeadOutlastsAReconnect(t *testing.T) {
 		return c.Write(p)
 	}}
 	js := jetStreamOf(t, natskv.ConnectOptions{URL: natstest.New(t).URL(), Extra: []nats.Option{nats.SetCustomDialer(&cutter)}})
-	b, err := natskv.Open(bounded(t), js, "edge", natskv.BucketConfig{})
+	b, err := natskv.Open(testkit.Context(t), js, "edge", natskv.BucketConfig{})
 	wantErr(t, err, nil)
-	written, err := b.Put(bounded(t), "a", []byte("1"), kv.PutOptions{})
+	written, err := b.Put(testkit.Context(t), "a", []byte("1"), kv.PutOptions{})
 	wantErr(t, err, nil)
 
 	armed.Store(true)
-	head, _, err := b.Head(bounded(t))
+	head, _, err := b.Head(testkit.Context(t))
 	wantErr(t, err, nil)
 	if reconnects := js.Conn().Stats().Reconnects; head.Last != written.Seq() || reconnects != 1 {
 		t.Errorf("the head is %d after %d reconnects, want %d after 1", head.Last, reconnects, written.Seq())

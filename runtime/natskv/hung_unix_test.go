@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -29,7 +30,7 @@ func TestHungLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, nc := range []*nats.Conn{on.nc, jetStreamOf(t, hungFirst).Conn()} {
-		wantErr(t, poll(bounded(t), func() (bool, error) {
+		wantErr(t, poll(testkit.Context(t), func() (bool, error) {
 			name := nc.ConnectedServerName()
 			return name != "" && name != leader.Name, nil
 		}), nil)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -35,7 +36,7 @@ func TestServersWriteThroughAnElection(t *testing.T) {
 		r := rigOn(t, stay, natskv.BucketConfig{Timeout: 2 * time.Minute})
 		leader.Kill()
 		followers[1].Stop()
-		wantErr(t, poll(bounded(t), func() (bool, error) { // until the last server has noticed
+		wantErr(t, poll(testkit.Context(t), func() (bool, error) { // until the last server has noticed
 			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 			defer cancel()
 			_, err := r.bucket.Put(ctx, "early", nil, kv.PutOptions{})
@@ -64,10 +65,10 @@ func TestOldLeadersRefusalIsConfirmed(t *testing.T) {
 	r := rigOn(t, natskv.ConnectOptions{URL: c.Servers[0].URL()}, natskv.BucketConfig{Replicas: 3})
 	r.Server = c.Servers[0]
 	r.put(t, "first", "1")
-	old, err := r.nc.RequestWithContext(bounded(t), "$JS.API.STREAM.INFO.KV_b", nil)
+	old, err := r.nc.RequestWithContext(testkit.Context(t), "$JS.API.STREAM.INFO.KV_b", nil)
 	wantErr(t, err, nil)
 	p := newProxy(t, r)
-	b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{})
+	b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 	wantErr(t, err, nil)
 	stale := []answer{
 		{subject: "$KV.b.k", reply: wrongLast},
@@ -76,7 +77,7 @@ func TestOldLeadersRefusalIsConfirmed(t *testing.T) {
 	}
 	at := kv.Revision(r.put(t, "k", "1"))
 
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	p.then(append(stale, answer{subject: "_fold.check", before: cancel})...)
 	_, err = b.Update(ctx, "k", nil, at, kv.PutOptions{})
 	if !errors.Is(err, kv.ErrNotWritten) || errors.Is(err, kv.ErrConflict) || errors.Is(err, kv.ErrOutcomeUnknown) {
@@ -84,12 +85,12 @@ func TestOldLeadersRefusalIsConfirmed(t *testing.T) {
 	}
 
 	p.then(append(stale, answer{subject: "_fold.check"})...) // the first proof is lost
-	now, err := b.Update(bounded(t), "k", nil, at, kv.PutOptions{})
+	now, err := b.Update(testkit.Context(t), "k", nil, at, kv.PutOptions{})
 	wantErr(t, err, nil)
 
-	_, err = b.Update(bounded(t), "k", nil, at, kv.PutOptions{})
+	_, err = b.Update(testkit.Context(t), "k", nil, at, kv.PutOptions{})
 	wantErr(t, err, kv.ErrConflict)
-	_, err = b.Create(bounded(t), "k", nil, kv.PutOptions{})
+	_, err = b.Create(testkit.Context(t), "k", nil, kv.PutOptions{})
 	wantErr(t, err, kv.ErrKeyExists)
 	if last(t, b) != now.Seq() {
 		t.Error("an ordinary conflict wrote to the log")
@@ -100,13 +101,13 @@ func TestWritersReadAgainAfterAReconnect(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	r.put(t, "k", "1")
 	p := newProxy(t, r)
-	b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{})
+	b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 	wantErr(t, err, nil)
 	reconnect := answer{subject: "MSG.GET", before: func() { _ = r.nc.ForceReconnect() }}
 	p.then(reconnect)
-	_, err = b.FenceRecord(bounded(t))
+	_, err = b.FenceRecord(testkit.Context(t))
 	wantErr(t, err, kv.ErrKeyNotFound)
 	p.then(reconnect)
-	_, err = b.Create(bounded(t), "k", nil, kv.PutOptions{})
+	_, err = b.Create(testkit.Context(t), "k", nil, kv.PutOptions{})
 	wantErr(t, err, kv.ErrKeyExists)
 }

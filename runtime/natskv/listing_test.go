@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -19,7 +20,7 @@ func (r *rig) rewrite(t *testing.T, n int) (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
-			if _, err := r.bucket.Put(bounded(t), fmt.Sprintf("k.%d", i%n), nil, kv.PutOptions{}); err != nil {
+			if _, err := r.bucket.Put(testkit.Context(t), fmt.Sprintf("k.%d", i%n), nil, kv.PutOptions{}); err != nil {
 				t.Error(err)
 				return
 			}
@@ -35,7 +36,7 @@ func TestListingsUnderRewriteMissNoKey(t *testing.T) {
 	defer r.rewrite(t, n)()
 	for round := range 10 {
 		seen := map[string]kv.Version{}
-		for k, err := range r.bucket.Keys(bounded(t), prefixes(t, "k.")) {
+		for k, err := range r.bucket.Keys(testkit.Context(t), prefixes(t, "k.")) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -54,7 +55,7 @@ func TestListingsUnderRewriteMissNoKey(t *testing.T) {
 func TestListingOfNothing(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	list := func(scope kv.Scope) (out []string) {
-		for e, err := range r.bucket.Scan(bounded(t), scope) {
+		for e, err := range r.bucket.Scan(testkit.Context(t), scope) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -86,7 +87,7 @@ func TestListingDoesNotBelieveNothingPending(t *testing.T) {
 		r.put(t, fmt.Sprintf("k.%d", i), "v")
 	}
 	p := newProxy(t, r)
-	b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{})
+	b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +96,7 @@ func TestListingDoesNotBelieveNothingPending(t *testing.T) {
 	full := `{"num_pending":0,"delivered":{"consumer_seq":9,"stream_seq":9}}`
 	p.answers = []answer{{subject: "CONSUMER.INFO", reply: full}, {subject: "CONSUMER.INFO", reply: early}}
 	n := 0
-	for _, err := range b.Keys(bounded(t), prefixes(t, "k.")) {
+	for _, err := range b.Keys(testkit.Context(t), prefixes(t, "k.")) {
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -46,7 +46,7 @@ func TestRefusedLoginIsTriedAgain(t *testing.T) {
 		}
 		return "right"
 	})}})
-	wantErr(t, poll(bounded(t), func() (bool, error) { return js.Conn().IsConnected(), nil }), nil)
+	wantErr(t, poll(testkit.Context(t), func() (bool, error) { return js.Conn().IsConnected(), nil }), nil)
 }
 
 func TestCertificateAndNKey(t *testing.T) {
@@ -80,7 +80,7 @@ func TestCertificateAndNKey(t *testing.T) {
 		"byte order mark": file(append([]byte("\xef\xbb\xbf"), seed...)), "UTF-16": file([]byte("\xff\xfeS\x00U\x00")), "path": string(seed),
 	} {
 		o.NKeyFile = path
-		if _, err := natskv.Connect(bounded(t), o); err == nil || !strings.Contains(err.Error(), cause) || strings.Contains(err.Error(), string(seed)) {
+		if _, err := natskv.Connect(testkit.Context(t), o); err == nil || !strings.Contains(err.Error(), cause) || strings.Contains(err.Error(), string(seed)) {
 			t.Errorf("%s: %v", cause, err)
 		}
 	}

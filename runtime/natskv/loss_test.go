@@ -30,7 +30,7 @@ func oldInfo(t *testing.T, s jetstream.Stream) string {
 // and in order.
 func (r *rig) follow(t *testing.T, w *watched, cursor, rev uint64) (lost int) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	for {
 		got, err := w.read(ctx, rev)
 		for _, u := range got {
@@ -51,7 +51,7 @@ func (r *rig) follow(t *testing.T, w *watched, cursor, rev uint64) (lost int) {
 			}
 		}
 		t.Cleanup(func() {
-			if err := next.Close(bounded(t)); err != nil {
+			if err := next.Close(testkit.Context(t)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -84,14 +84,14 @@ func TestWatchEndsWithItsServer(t *testing.T) {
 
 func TestWatchEndsWithItsConnection(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
-	w, err := r.bucket.Open(bounded(t), kv.OpenRequest{})
+	w, err := r.bucket.Open(testkit.Context(t), kv.OpenRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.nc.Close()
 	_, err = (&watched{w}).end(t)
 	wantErr(t, err, kv.ErrWatchLost)
-	if err := w.Close(bounded(t)); err != nil {
+	if err := w.Close(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -124,7 +124,7 @@ func TestWatchEndsWithItsConsumerOrBucket(t *testing.T) {
 			r.put(t, "k", "v")
 			w := r.watch(t, kv.OpenRequest{})
 			w.until(t, 1)
-			if err := end(bounded(t), r); err != nil {
+			if err := end(testkit.Context(t), r); err != nil {
 				t.Fatal(err)
 			}
 			_, err := w.end(t)
@@ -143,7 +143,7 @@ func TestSlowReaderLosesNothing(t *testing.T) {
 	for cursor := uint64(0); cursor < n; {
 		d.Updates = d.Updates[:0]
 		var err error
-		if d, err = w.Next(bounded(t), d, 37, 1000); err != nil {
+		if d, err = w.Next(testkit.Context(t), d, 37, 1000); err != nil {
 			t.Fatal(err)
 		}
 		for _, u := range d.Updates {
@@ -163,7 +163,7 @@ func TestRequestsThatEndInSilence(t *testing.T) {
 		r.put(t, fmt.Sprintf("k%04d", i+1000), "value")
 	}
 	for size := 90; size < 190; size += 10 {
-		b, err := natskv.Bind(bounded(t), r.js, "b", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 50, MaxBytes: 4 * size}})
+		b, err := natskv.Bind(testkit.Context(t), r.js, "b", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 50, MaxBytes: 4 * size}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -193,7 +193,7 @@ func TestBrokenConnectionUnderFlight(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{Timeout: 5 * time.Second, Watch: natskv.WatchConfig{Batch: 2000}})
 	r.fill(t, n, func(i int) string { return fmt.Sprintf("k%d", i) })
 	w := r.watch(t, kv.OpenRequest{})
-	d, err := w.Next(bounded(t), kv.Delivery{}, 1, 1)
+	d, err := w.Next(testkit.Context(t), kv.Delivery{}, 1, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,13 +213,13 @@ func TestOverrunAfterTheSettingsWereEdited(t *testing.T) {
 	r.put(t, "first", "v")
 	w := r.watch(t, kv.OpenRequest{})
 	w.until(t, 1)
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	if err != nil {
 		t.Fatal(err)
 	}
 	cfg := s.CachedInfo().Config
 	cfg.Discard, cfg.MaxBytes = jetstream.DiscardOld, 200_000
-	if _, err := r.js.UpdateStream(bounded(t), cfg); err != nil {
+	if _, err := r.js.UpdateStream(testkit.Context(t), cfg); err != nil {
 		t.Fatal(err)
 	}
 	r.fill(t, 10_000, func(i int) string { return fmt.Sprintf("k.%d", i) })

@@ -35,7 +35,7 @@ func TestMarkerRules(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, c.cfg)
-			info, err := r.bucket.Info(bounded(t))
+			info, err := r.bucket.Info(testkit.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -56,27 +56,27 @@ func TestMarkerRules(t *testing.T) {
 func TestSealedBucket(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{Sealed: true})
 	r.put(t, "k", "v")
-	_, err := r.bucket.Delete(bounded(t), "k", kv.DeleteOptions{Purge: true})
+	_, err := r.bucket.Delete(testkit.Context(t), "k", kv.DeleteOptions{Purge: true})
 	wantErr(t, err, kv.ErrUnsupported)
 	rev := r.delete(t, "k")
 	if d := r.bucket.Differences(); len(d) != 0 {
 		t.Error(d)
 	}
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	if err != nil {
 		t.Fatal(err)
 	}
-	bucket, err := r.js.KeyValue(bounded(t), "b")
+	bucket, err := r.js.KeyValue(testkit.Context(t), "b")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for what, err := range map[string]error{
-		"purge":             s.Purge(bounded(t)),
-		"purge of a key":    s.Purge(bounded(t), jetstream.WithPurgeSubject("$KV.b.k")),
-		"delete message":    s.DeleteMsg(bounded(t), rev),
-		"secure delete":     s.SecureDeleteMsg(bounded(t), rev),
-		"purge of a KV key": bucket.Purge(bounded(t), "k"),
-		"PurgeDeletes":      bucket.PurgeDeletes(bounded(t), jetstream.DeleteMarkersOlderThan(-1)),
+		"purge":             s.Purge(testkit.Context(t)),
+		"purge of a key":    s.Purge(testkit.Context(t), jetstream.WithPurgeSubject("$KV.b.k")),
+		"delete message":    s.DeleteMsg(testkit.Context(t), rev),
+		"secure delete":     s.SecureDeleteMsg(testkit.Context(t), rev),
+		"purge of a KV key": bucket.Purge(testkit.Context(t), "k"),
+		"PurgeDeletes":      bucket.PurgeDeletes(testkit.Context(t), jetstream.DeleteMarkersOlderThan(-1)),
 	} {
 		if err == nil {
 			t.Errorf("%s: done", what)
@@ -91,11 +91,11 @@ func TestSealedBucket(t *testing.T) {
 	} {
 		cfg := s.CachedInfo().Config
 		edit(&cfg)
-		if _, err := r.js.UpdateStream(bounded(t), cfg); err == nil {
+		if _, err := r.js.UpdateStream(testkit.Context(t), cfg); err == nil {
 			t.Errorf("%s were allowed again", what)
 		}
 	}
-	if e, err := r.bucket.Entry(bounded(t), "k"); err != nil || e.Op != kv.OpDelete || e.Version != kv.Revision(rev) {
+	if e, err := r.bucket.Entry(testkit.Context(t), "k"); err != nil || e.Op != kv.OpDelete || e.Version != kv.Revision(rev) {
 		t.Errorf("the marker is %+v, %v", e, err)
 	}
 }
@@ -104,17 +104,17 @@ func TestSealedBucket(t *testing.T) {
 // them off again.
 func TestMessageTTLUnseals(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{Sealed: true})
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	if err != nil {
 		t.Fatal(err)
 	}
 	cfg := s.CachedInfo().Config
 	for _, on := range []bool{true, false} {
 		cfg.AllowMsgTTL = on
-		if _, err := r.js.UpdateStream(bounded(t), cfg); (err == nil) != on {
+		if _, err := r.js.UpdateStream(testkit.Context(t), cfg); (err == nil) != on {
 			t.Fatalf("message TTLs %v: %v", on, err)
 		}
-		info, err := r.bucket.Info(bounded(t))
+		info, err := r.bucket.Info(testkit.Context(t))
 		if err != nil || info.Markers != (protocol.MarkerRules{MessageTTL: true}) || !info.Retention.EvictsInside {
 			t.Fatalf("%+v, %v", info, err)
 		}
@@ -132,17 +132,17 @@ func TestAgeingFromInsideIsEviction(t *testing.T) {
 	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{MessageTTL: natskv.Required})
 	r.put(t, "anchor", "v")
-	if _, err := r.bucket.Put(bounded(t), "aged", []byte("v"), kv.PutOptions{TTL: time.Second}); err != nil {
+	if _, err := r.bucket.Put(testkit.Context(t), "aged", []byte("v"), kv.PutOptions{TTL: time.Second}); err != nil {
 		t.Fatal(err)
 	}
-	err := poll(bounded(t), func() (bool, error) {
-		info, err := r.bucket.Info(bounded(t))
+	err := poll(testkit.Context(t), func() (bool, error) {
+		info, err := r.bucket.Info(testkit.Context(t))
 		return info.Messages == 1, err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	info, err := r.bucket.Info(bounded(t))
+	info, err := r.bucket.Info(testkit.Context(t))
 	if err != nil || info.First != 1 || info.Last != 2 {
 		t.Fatalf("%+v, %v", info, err)
 	}

@@ -31,7 +31,7 @@ func TestServersNameMissingPermissions(t *testing.T) {
 				nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { handled <- err }))
 			wantErr(t, err, nil)
 			t.Cleanup(nc.Close)
-			if err = useEverything(bounded(t), nc, v); err == nil {
+			if err = useEverything(testkit.Context(t), nc, v); err == nil {
 				t.Log(allow)
 				return
 			}
@@ -83,7 +83,7 @@ func TestDeniedInboxRecovers(t *testing.T) {
 	var later *server.Options
 	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) { o.Users, later = user("none"), o.Clone() }})
 	js := jetStreamOf(t, natskv.ConnectOptions{URL: "u:p@" + s.Addr(), InboxPrefix: "_mine"})
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	opens := func(want error) {
 		wantErr(t, poll(ctx, func() (bool, error) {
 			_, err := natskv.Open(ctx, js, "b", natskv.BucketConfig{})

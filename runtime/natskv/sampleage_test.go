@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -36,7 +37,7 @@ func TestCursorWithoutATimeIsAsYoungAsItsLastSample(t *testing.T) {
 		"TheCursorHasATime": {kv.Cursor{Version: kv.Revision(2), SeenEvicting: true, WrittenAt: uint64(old / 1e6)}, []kv.Sample{young(2)}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: c.after, Known: kv.LogIdentity{Samples: c.samples, AgeLimit: time.Hour.Nanoseconds()}})
+			w, err := r.bucket.Open(testkit.Context(t), kv.OpenRequest{After: c.after, Known: kv.LogIdentity{Samples: c.samples, AgeLimit: time.Hour.Nanoseconds()}})
 			if !c.resumes {
 				wantErr(t, err, kv.ErrCursorExpired)
 				return
@@ -47,7 +48,7 @@ func TestCursorWithoutATimeIsAsYoungAsItsLastSample(t *testing.T) {
 			if s := (&watched{w}).until(t, 5).text(); s != "a=new@5 put" {
 				t.Error(s)
 			}
-			if err := w.Close(bounded(t)); err != nil {
+			if err := w.Close(testkit.Context(t)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -60,7 +61,7 @@ func TestLastMessageIsKnownByItsTimeWhenItIsGone(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{MaxAge: 200 * time.Millisecond})
 	r.put(t, "a", "1")
 	last := r.watch(t, kv.OpenRequest{}).until(t, 1)[0]
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	for {
 		info, err := r.bucket.Info(ctx)
 		if err != nil {
@@ -89,7 +90,7 @@ func TestLastMessageIsKnownByItsTimeWhenItIsGone(t *testing.T) {
 func TestWatermarksKeepUpWithAShortMaxAge(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{MaxAge: time.Second, Watch: natskv.WatchConfig{ProbeEvery: 20 * time.Millisecond}})
 	w := r.watch(t, kv.OpenRequest{})
-	d, err := w.Next(bounded(t), kv.Delivery{}, 1, 1<<20)
+	d, err := w.Next(testkit.Context(t), kv.Delivery{}, 1, 1<<20)
 	wantErr(t, err, nil)
 	if age := time.Duration(d.Stood.UnixNano - w.Info().ServerTime.UnixNano()); age < time.Second/8 || age >= time.Minute {
 		t.Errorf("the first watermark is from %v after the watch opened", age)

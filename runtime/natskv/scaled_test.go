@@ -15,13 +15,13 @@ func TestFencedWritesFollowAChangeOfReplicas(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	r := rigOn(t, natskv.ConnectOptions{URL: natstest.NewCluster(t, 3).Servers[0].URL()}, natskv.BucketConfig{})
-	_, err := r.bucket.InstallFence(bounded(t), "token")
+	_, err := r.bucket.InstallFence(testkit.Context(t), "token")
 	wantErr(t, err, nil)
-	fence, err := r.bucket.FenceRecord(bounded(t))
+	fence, err := r.bucket.FenceRecord(testkit.Context(t))
 	wantErr(t, err, nil)
 	writes := 0
 	for _, replicas := range []int{1, 3, 1} {
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		s, err := r.js.Stream(ctx, "KV_b")
 		wantErr(t, err, nil)
 		config := s.CachedInfo().Config

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -25,7 +26,7 @@ func rigOn(t *testing.T, o natskv.ConnectOptions, cfg natskv.BucketConfig) *rig 
 
 func jetStreamOf(t *testing.T, o natskv.ConnectOptions) jetstream.JetStream {
 	t.Helper()
-	c, err := natskv.Connect(bounded(t), o)
+	c, err := natskv.Connect(testkit.Context(t), o)
 	wantErr(t, err, nil)
 	js, err := c.JetStream()
 	wantErr(t, err, nil)
@@ -62,7 +63,7 @@ func TestServersRefuseWhatTheyLack(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		p := natstest.NewProcess(t, v, "jetstream { limits { duplicate_window: 30s } }")
 		r := rigOn(t, natskv.ConnectOptions{URL: p.URL()}, natskv.BucketConfig{MessageTTL: natskv.WhereSupported})
-		ctx, ttl := bounded(t), kv.PutOptions{TTL: time.Hour}
+		ctx, ttl := testkit.Context(t), kv.PutOptions{TTL: time.Hour}
 		for _, c := range []struct {
 			minor   int
 			setting string

@@ -24,8 +24,8 @@ func TestTTLIsKeptOrRefused(t *testing.T) {
 	} {
 		before, batch := last(t, r.bucket), puts("a", "b")
 		batch.Ops[1].Put.TTL = ttl
-		_, single := r.bucket.Put(bounded(t), "k", nil, kv.PutOptions{TTL: ttl})
-		_, batched := r.bucket.WriteBatch(bounded(t), batch)
+		_, single := r.bucket.Put(testkit.Context(t), "k", nil, kv.PutOptions{TTL: ttl})
+		_, batched := r.bucket.WriteBatch(testkit.Context(t), batch)
 		if setting == "" {
 			wantErr(t, errors.Join(single, batched), nil)
 			continue
@@ -40,15 +40,15 @@ func TestTTLIsKeptOrRefused(t *testing.T) {
 
 func TestTTLWorksOnceTheBucketAllowsIt(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
-	_, err := r.bucket.Put(bounded(t), "k", nil, kv.PutOptions{TTL: time.Hour})
+	_, err := r.bucket.Put(testkit.Context(t), "k", nil, kv.PutOptions{TTL: time.Hour})
 	wantUnsupported(t, err, "MessageTTL")
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	wantErr(t, err, nil)
 	cfg := s.CachedInfo().Config
 	cfg.AllowMsgTTL = true
-	_, err = r.js.UpdateStream(bounded(t), cfg)
+	_, err = r.js.UpdateStream(testkit.Context(t), cfg)
 	wantErr(t, err, nil)
-	_, err = r.bucket.Put(bounded(t), "k", nil, kv.PutOptions{TTL: time.Hour})
+	_, err = r.bucket.Put(testkit.Context(t), "k", nil, kv.PutOptions{TTL: time.Hour})
 	wantErr(t, err, nil)
 }
 
@@ -65,7 +65,7 @@ func TestLongSubjects(t *testing.T) {
 	for _, line := range []int{1024, 4096, 8192} {
 		cfg := natskv.BucketConfig{MaxControlLine: line}
 		r := newRig(t, cfg, natstest.Options{Tune: func(o *server.Options) { o.MaxControlLine = int32(line) }})
-		ctx, value := bounded(t), make([]byte, 100_000)
+		ctx, value := testkit.Context(t), make([]byte, 100_000)
 		for n := line - 100; n <= line; n++ {
 			key := strings.Repeat("k", n)
 			_, put := r.bucket.Create(ctx, key, value, kv.PutOptions{})

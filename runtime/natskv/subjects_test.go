@@ -5,6 +5,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -41,7 +42,7 @@ func TestServersCopyBuckets(t *testing.T) {
 			"transform away":     {stream: stream{Subjects: own, SubjectTransform: &jetstream.SubjectTransformConfig{Source: own[0], Destination: "x.>"}}, open: "SubjectTransform"},
 		} {
 			t.Run(name, func(t *testing.T) {
-				ctx, r := bounded(t), rigOn(t, natskv.ConnectOptions{URL: natstest.NewProcess(t, v, "").URL()}, natskv.BucketConfig{})
+				ctx, r := testkit.Context(t), rigOn(t, natskv.ConnectOptions{URL: natstest.NewProcess(t, v, "").URL()}, natskv.BucketConfig{})
 				c.stream.Name = "KV_m"
 				for _, s := range []stream{{Name: "KV_between", Mirror: plain}, c.stream} {
 					s.MaxMsgsPerSubject = 1
@@ -77,7 +78,7 @@ func TestServersCopyBuckets(t *testing.T) {
 }
 
 func TestOriginDecidesWritesThroughAMirror(t *testing.T) {
-	ctx, r := bounded(t), newRig(t, natskv.BucketConfig{})
+	ctx, r := testkit.Context(t), newRig(t, natskv.BucketConfig{})
 	_, err := r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "KV_m", Mirror: renamed("$KV.b.eu.>", "$KV.m.eu.>")})
 	wantErr(t, err, nil)
 	m, err := natskv.Bind(ctx, r.js, "m", natskv.BucketConfig{})

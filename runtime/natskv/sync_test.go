@@ -7,6 +7,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -15,7 +16,7 @@ import (
 // The lookups of a scope's prefixes are all sent before the first is answered. None is needed once a later message has arrived.
 func TestHasAfterTakesOneRoundTrip(t *testing.T) {
 	const prefixes, lookup = 20, "STREAM.MSG.GET"
-	ctx, r := bounded(t), newRig(t, natskv.BucketConfig{})
+	ctx, r := testkit.Context(t), newRig(t, natskv.BucketConfig{})
 	var list []string
 	for i := range prefixes {
 		list = append(list, fmt.Sprint(i, "."))
@@ -61,7 +62,7 @@ func TestHasAfterTakesOneRoundTrip(t *testing.T) {
 func TestServersStateTheLengthOfACopiedBatch(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
-		ctx, r := bounded(t), rigOn(t, natskv.ConnectOptions{URL: natstest.NewProcess(t, v, "").URL()}, natskv.BucketConfig{})
+		ctx, r := testkit.Context(t), rigOn(t, natskv.ConnectOptions{URL: natstest.NewProcess(t, v, "").URL()}, natskv.BucketConfig{})
 		if v.AtLeast(12) {
 			_, err := r.bucket.WriteBatch(ctx, kv.Batch{Ops: []kv.BatchOp{{Kind: kv.BatchPut, Key: "eu.a"}, {Kind: kv.BatchPut, Key: "us.a"}}})
 			wantErr(t, err, nil)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -15,12 +16,12 @@ type watched struct {
 
 func (r *rig) watch(t testing.TB, req kv.OpenRequest) *watched {
 	t.Helper()
-	w, err := r.bucket.Open(bounded(t), req)
+	w, err := r.bucket.Open(testkit.Context(t), req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := w.Close(bounded(t)); err != nil && r.Server.Server() != nil {
+		if err := w.Close(testkit.Context(t)); err != nil && r.Server.Server() != nil {
 			t.Error(err)
 		}
 	})
@@ -32,7 +33,7 @@ type updates []kv.Update
 // until reads on until the frontier is at least rev.
 func (w *watched) until(t testing.TB, rev uint64) updates {
 	t.Helper()
-	got, err := w.read(bounded(t), rev)
+	got, err := w.read(testkit.Context(t), rev)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +57,7 @@ func (w *watched) read(ctx context.Context, rev uint64) (updates, error) {
 // end reads on until the watch ends.
 func (w *watched) end(t testing.TB) (updates, error) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	got, err := w.read(ctx, ^uint64(0))
 	if ctx.Err() != nil {
 		t.Fatalf("the watch did not end; %d updates", len(got))

@@ -31,11 +31,11 @@ func TestWatchOfNothingSaysSo(t *testing.T) {
 			t.Errorf("%s resumed: %s", name, got.text())
 		}
 	}
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Purge(bounded(t)); err != nil {
+	if err := s.Purge(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	w := r.watch(t, kv.OpenRequest{})
@@ -87,7 +87,7 @@ func TestScopes(t *testing.T) {
 		}
 		check("watched", got)
 		got = nil
-		for k, err := range r.bucket.Keys(bounded(t), s) {
+		for k, err := range r.bucket.Keys(testkit.Context(t), s) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -95,7 +95,7 @@ func TestScopes(t *testing.T) {
 		}
 		check("listed", got)
 		got = nil
-		for e, err := range r.bucket.Scan(bounded(t), s) {
+		for e, err := range r.bucket.Scan(testkit.Context(t), s) {
 			if err != nil || string(e.Value) != e.Key {
 				t.Fatal(e, err)
 			}
@@ -128,7 +128,7 @@ func TestManyKeys(t *testing.T) {
 		t.Errorf("watched %d", len(got))
 	}
 	seen := map[string]bool{}
-	for k, err := range r.bucket.Keys(bounded(t), kv.AllKeys()) {
+	for k, err := range r.bucket.Keys(testkit.Context(t), kv.AllKeys()) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -138,7 +138,7 @@ func TestManyKeys(t *testing.T) {
 		t.Errorf("listed %d", len(seen))
 	}
 	count := 0
-	for _, err := range r.bucket.Scan(bounded(t), kv.AllKeys()) {
+	for _, err := range r.bucket.Scan(testkit.Context(t), kv.AllKeys()) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -151,7 +151,7 @@ func TestManyKeys(t *testing.T) {
 
 func (r *rig) wantConsumers(t *testing.T, want int) {
 	t.Helper()
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -181,18 +181,18 @@ func TestRareKeysMoveTheFrontier(t *testing.T) {
 func TestExpiredCursors(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	r.fill(t, 100, func(i int) string { return fmt.Sprintf("k%d", i) })
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Purge(bounded(t), jetstream.WithPurgeSequence(51)); err != nil {
+	if err := s.Purge(testkit.Context(t), jetstream.WithPurgeSequence(51)); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
 		cursor  uint64
 		expired bool
 	}{{1, true}, {49, true}, {50, false}, {51, false}, {100, false}} {
-		_, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(c.cursor)})
+		_, err := r.bucket.Open(testkit.Context(t), kv.OpenRequest{After: kv.CursorAt(c.cursor)})
 		var expired *kv.ExpiredError
 		if errors.As(err, &expired) != c.expired || !c.expired && err != nil {
 			t.Errorf("cursor %d: %v", c.cursor, err)
@@ -201,7 +201,7 @@ func TestExpiredCursors(t *testing.T) {
 			t.Errorf("cursor %d: %v", c.cursor, err)
 		}
 	}
-	_, err = r.bucket.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(^uint64(0))})
+	_, err = r.bucket.Open(testkit.Context(t), kv.OpenRequest{After: kv.CursorAt(^uint64(0))})
 	if err == nil {
 		t.Error("the last revision of all was resumed")
 	}
@@ -210,20 +210,20 @@ func TestExpiredCursors(t *testing.T) {
 func TestEvictionBetweenCheckAndConsumer(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	r.fill(t, 10, func(i int) string { return fmt.Sprintf("k%d", i) })
-	s, err := r.js.Stream(bounded(t), "KV_b")
+	s, err := r.js.Stream(testkit.Context(t), "KV_b")
 	if err != nil {
 		t.Fatal(err)
 	}
 	p := newProxy(t, r)
-	b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{})
+	b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	p.answers = []answer{{subject: "STREAM.INFO", reply: oldInfo(t, s)}}
-	if err := s.Purge(bounded(t), jetstream.WithPurgeSequence(8)); err != nil {
+	if err := s.Purge(testkit.Context(t), jetstream.WithPurgeSequence(8)); err != nil {
 		t.Fatal(err)
 	}
-	_, err = b.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(3)})
+	_, err = b.Open(testkit.Context(t), kv.OpenRequest{After: kv.CursorAt(3)})
 	wantErr(t, err, kv.ErrCursorExpired)
 	r.wantConsumers(t, 0)
 }
@@ -237,23 +237,23 @@ func TestReplacedAndRewoundLogs(t *testing.T) {
 			r := newRig(t, natskv.BucketConfig{})
 			key := func(i int) string { return fmt.Sprintf("k%d", i) }
 			r.fill(t, 10, key)
-			info, err := r.bucket.Info(bounded(t))
+			info, err := r.bucket.Info(testkit.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := r.js.DeleteStream(bounded(t), "KV_b"); err != nil {
+			if err := r.js.DeleteStream(testkit.Context(t), "KV_b"); err != nil {
 				t.Fatal(err)
 			}
 			r.bucket = r.open(t, natskv.BucketConfig{})
 			r.fill(t, c.puts, key)
 			known := kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}
-			_, err = r.bucket.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(10), Known: known})
+			_, err = r.bucket.Open(testkit.Context(t), kv.OpenRequest{After: kv.CursorAt(10), Known: known})
 			wantErr(t, err, kv.ErrLogReplaced)
 			var changed *kv.LogChangedError
 			if !errors.As(err, &changed) || !changed.NotedCreated.Equal(info.Created) || changed.Last != uint64(c.puts) {
 				t.Fatalf("%+v", changed)
 			}
-			_, err = r.bucket.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(31)})
+			_, err = r.bucket.Open(testkit.Context(t), kv.OpenRequest{After: kv.CursorAt(31)})
 			wantErr(t, err, kv.ErrLogRewound)
 		})
 	}
@@ -263,13 +263,13 @@ func TestSamplesDetectARewoundLog(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	r.fill(t, 5, func(i int) string { return fmt.Sprintf("k%d", i) })
 	got := r.watch(t, kv.OpenRequest{}).until(t, 5)
-	info, err := r.bucket.Info(bounded(t))
+	info, err := r.bucket.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	open := func(after uint64, samples ...kv.Sample) error {
 		known := kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano(), Samples: samples}
-		w, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(after), Known: known})
+		w, err := r.bucket.Open(testkit.Context(t), kv.OpenRequest{After: kv.CursorAt(after), Known: known})
 		if err != nil {
 			return err
 		}
@@ -280,7 +280,7 @@ func TestSamplesDetectARewoundLog(t *testing.T) {
 		if got := w.Info().Identity; got != want {
 			t.Errorf("identity %v with %d samples, want %v", got, len(samples), want)
 		}
-		return w.Close(bounded(t))
+		return w.Close(testkit.Context(t))
 	}
 	if err := open(4, kv.Sample{Revision: 900, UnixNano: 1}); err != nil {
 		t.Fatal(err)
@@ -298,7 +298,7 @@ func TestSamplesDetectARewoundLog(t *testing.T) {
 func TestMarkers(t *testing.T) {
 	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{MarkerTTL: 2 * time.Second, History: 2})
-	if _, err := r.bucket.Put(bounded(t), "aged", []byte("v"), kv.PutOptions{TTL: time.Second}); err != nil {
+	if _, err := r.bucket.Put(testkit.Context(t), "aged", []byte("v"), kv.PutOptions{TTL: time.Second}); err != nil {
 		t.Fatal(err)
 	}
 	w := r.watch(t, kv.OpenRequest{})
@@ -316,11 +316,11 @@ func TestPurgedMarkersLeaveAGapThatIsDelivered(t *testing.T) {
 	r.put(t, "old", "v")
 	r.put(t, "a", "v")
 	r.delete(t, "a")
-	bucket, err := r.js.KeyValue(bounded(t), "b")
+	bucket, err := r.js.KeyValue(testkit.Context(t), "b")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := bucket.PurgeDeletes(bounded(t), jetstream.DeleteMarkersOlderThan(-1)); err != nil {
+	if err := bucket.PurgeDeletes(testkit.Context(t), jetstream.DeleteMarkersOlderThan(-1)); err != nil {
 		t.Fatal(err)
 	}
 	r.put(t, "c", "w")
@@ -332,7 +332,7 @@ func TestPurgedMarkersLeaveAGapThatIsDelivered(t *testing.T) {
 func TestForeignMessages(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	for _, m := range []struct{ key, value string }{{"ключ", "1"}, {"sp!ace", "2"}, {"empty", ""}} {
-		if _, err := r.js.Publish(bounded(t), "$KV.b."+m.key, []byte(m.value)); err != nil {
+		if _, err := r.js.Publish(testkit.Context(t), "$KV.b."+m.key, []byte(m.value)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -348,16 +348,16 @@ func TestCloseEndsABlockedNextAndTheConsumer(t *testing.T) {
 	r.wantConsumers(t, 1)
 	ended := make(chan error, 1)
 	go func() {
-		_, err := w.Next(bounded(t), kv.Delivery{}, 1, 1)
+		_, err := w.Next(testkit.Context(t), kv.Delivery{}, 1, 1)
 		ended <- err
 	}()
-	if err := w.Close(bounded(t)); err != nil {
+	if err := w.Close(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	select {
 	case err := <-ended:
 		wantErr(t, err, kv.ErrWatchLost)
-	case <-bounded(t).Done():
+	case <-testkit.Context(t).Done():
 		t.Fatal("Next still blocks")
 	}
 	r.wantConsumers(t, 0)
@@ -366,7 +366,7 @@ func TestCloseEndsABlockedNextAndTheConsumer(t *testing.T) {
 	cancel()
 	_, err := w.Next(ctx, kv.Delivery{}, 1, 1)
 	wantErr(t, err, context.Canceled)
-	_, err = w.Next(bounded(t), kv.Delivery{}, 1, 1)
+	_, err = w.Next(testkit.Context(t), kv.Delivery{}, 1, 1)
 	wantErr(t, err, context.Canceled) // an error is a watch's last word
 }
 
@@ -378,7 +378,7 @@ func TestNextKeepsItsLimits(t *testing.T) {
 	for want := uint64(1); want <= 20; {
 		before := len(d.Updates)
 		var err error
-		if d, err = w.Next(bounded(t), d, 3, 10); err != nil { // two updates of five bytes
+		if d, err = w.Next(testkit.Context(t), d, 3, 10); err != nil { // two updates of five bytes
 			t.Fatal(err)
 		}
 		if n := len(d.Updates) - before; n < 1 || n > 2 {
@@ -416,12 +416,12 @@ func TestSupersessionIsNoExpiryWhileNothingCanHaveAged(t *testing.T) {
 	stale := fresh
 	stale.WrittenAt -= uint64((31 * time.Minute).Milliseconds())
 	for _, c := range []kv.Cursor{kv.CursorAt(1), stale} {
-		_, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: c, Known: known})
+		_, err := r.bucket.Open(testkit.Context(t), kv.OpenRequest{After: c, Known: known})
 		wantErr(t, err, kv.ErrCursorExpired)
 	}
 	// Under a shorter or unrecorded limit, messages may have aged out before it was raised.
 	for _, limit := range []time.Duration{0, time.Millisecond} {
-		_, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: fresh, Known: kv.LogIdentity{AgeLimit: limit.Nanoseconds()}})
+		_, err := r.bucket.Open(testkit.Context(t), kv.OpenRequest{After: fresh, Known: kv.LogIdentity{AgeLimit: limit.Nanoseconds()}})
 		wantErr(t, err, kv.ErrCursorExpired)
 	}
 }

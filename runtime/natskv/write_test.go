@@ -26,7 +26,7 @@ func TestWrongSequenceErrors(t *testing.T) {
 	first := kv.Revision(r.put(t, "k", "v"))
 	open := func(t *testing.T, answers ...answer) (*natskv.Bucket, *proxy) {
 		p := newProxy(t, r)
-		b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{})
+		b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +36,7 @@ func TestWrongSequenceErrors(t *testing.T) {
 	last := first
 	t.Run("NothingStoredIsTriedAgain", func(t *testing.T) {
 		b, p := open(t, answer{subject: "$KV.", reply: notReady}, answer{subject: "$KV.", reply: constant}, answer{subject: "$KV.", reply: notReady})
-		v, err := b.Update(bounded(t), "k", nil, last, kv.PutOptions{})
+		v, err := b.Update(testkit.Context(t), "k", nil, last, kv.PutOptions{})
 		if err != nil || p.count("$KV.") != 4 || p.count("MSG.GET") != 0 {
 			t.Fatalf("%v, %v after %d writes and %d reads", v, err, p.count("$KV."), p.count("MSG.GET"))
 		}
@@ -44,7 +44,7 @@ func TestWrongSequenceErrors(t *testing.T) {
 	})
 	t.Run("ARevisionThatDidNotMoveIsNoConflict", func(t *testing.T) {
 		b, p := open(t, answer{subject: "$KV.", reply: wrongLast})
-		v, err := b.Update(bounded(t), "k", nil, last, kv.PutOptions{})
+		v, err := b.Update(testkit.Context(t), "k", nil, last, kv.PutOptions{})
 		if err != nil || p.count("MSG.GET") != 1 {
 			t.Fatalf("%v, %v after %d reads", v, err, p.count("MSG.GET"))
 		}
@@ -53,7 +53,7 @@ func TestWrongSequenceErrors(t *testing.T) {
 	t.Run("AConflictShowsTheTrueRevision", func(t *testing.T) {
 		b, _ := open(t, answer{subject: "$KV.", reply: notReady, before: func() { last = kv.Revision(r.put(t, "k", "moved")) }})
 		var conflict *kv.ConflictError
-		if _, err := b.Delete(bounded(t), "k", kv.DeleteOptions{At: kv.Revision(last.Seq())}); !errors.As(err, &conflict) || conflict.Current != last {
+		if _, err := b.Delete(testkit.Context(t), "k", kv.DeleteOptions{At: kv.Revision(last.Seq())}); !errors.As(err, &conflict) || conflict.Current != last {
 			t.Fatalf("%v, last %v", err, last)
 		}
 	})
@@ -63,7 +63,7 @@ func TestWrongSequenceErrors(t *testing.T) {
 			always = append(always, answer{subject: "$KV.", reply: notReady})
 		}
 		b, p := open(t, always...)
-		_, err := b.Create(bounded(t), "new", nil, kv.PutOptions{})
+		_, err := b.Create(testkit.Context(t), "new", nil, kv.PutOptions{})
 		var api *natskv.APIError
 		if !errors.As(err, &api) || api.ErrCode != 10163 || errors.Is(err, kv.ErrConflict) || errors.Is(err, kv.ErrOutcomeUnknown) || p.count("$KV.") > 20 {
 			t.Fatalf("%v after %d attempts", err, p.count("$KV."))
@@ -71,7 +71,7 @@ func TestWrongSequenceErrors(t *testing.T) {
 	})
 	t.Run("SilenceIsAnUnknownOutcome", func(t *testing.T) {
 		p := newProxy(t, r)
-		ctx, cfg := bounded(t), natskv.BucketConfig{Timeout: 200 * time.Millisecond}
+		ctx, cfg := testkit.Context(t), natskv.BucketConfig{Timeout: 200 * time.Millisecond}
 		b, err := natskv.Bind(ctx, p.js, "b", cfg)
 		for err != nil && ctx.Err() == nil { // the time-out that is meant for the put also limits Bind
 			b, err = natskv.Bind(ctx, p.js, "b", cfg)
@@ -80,7 +80,7 @@ func TestWrongSequenceErrors(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.answers = []answer{{subject: "$KV.", forward: true}}
-		_, err = b.Put(bounded(t), "silent", nil, kv.PutOptions{})
+		_, err = b.Put(testkit.Context(t), "silent", nil, kv.PutOptions{})
 		wantErr(t, err, kv.ErrOutcomeUnknown)
 		if _, err := p.js.AccountInfo(ctx); err != nil { // the proxy works in order, so it has forwarded the put by then
 			t.Fatal(err)
@@ -88,7 +88,7 @@ func TestWrongSequenceErrors(t *testing.T) {
 		if p.count("$KV.") != 1 {
 			t.Fatalf("sent %d times", p.count("$KV."))
 		}
-		if _, err := r.bucket.Get(bounded(t), "silent"); err != nil {
+		if _, err := r.bucket.Get(testkit.Context(t), "silent"); err != nil {
 			t.Fatalf("it was stored, and reads %v", err)
 		}
 	})
@@ -102,7 +102,7 @@ func TestOneOfManyCreatesWins(t *testing.T) {
 	var won atomic.Int32
 	for range 8 {
 		wg.Go(func() {
-			_, err := r.bucket.Create(bounded(t), "lock", nil, kv.PutOptions{})
+			_, err := r.bucket.Create(testkit.Context(t), "lock", nil, kv.PutOptions{})
 			if err == nil {
 				won.Add(1)
 			} else if !errors.Is(err, kv.ErrKeyExists) {
@@ -119,7 +119,7 @@ func TestOneOfManyCreatesWins(t *testing.T) {
 func TestCreateAfterEveryKindOfEnd(t *testing.T) {
 	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{MarkerTTL: time.Minute})
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	ends := map[string]func(key string) error{
 		"deleted": func(key string) error { _, err := r.bucket.Delete(ctx, key, kv.DeleteOptions{}); return err },
 		"purged":  func(key string) error { _, err := r.bucket.Delete(ctx, key, kv.DeleteOptions{Purge: true}); return err },
@@ -146,33 +146,33 @@ func TestCreateAfterEveryKindOfEnd(t *testing.T) {
 func TestWritesToAnAbsentBucketAndWithoutServer(t *testing.T) {
 	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{Timeout: time.Second})
-	if err := r.js.DeleteStream(bounded(t), "KV_b"); err != nil {
+	if err := r.js.DeleteStream(testkit.Context(t), "KV_b"); err != nil {
 		t.Fatal(err)
 	}
-	_, err := r.bucket.Put(bounded(t), "k", nil, kv.PutOptions{})
+	_, err := r.bucket.Put(testkit.Context(t), "k", nil, kv.PutOptions{})
 	wantErr(t, err, kv.ErrBucketNotFound)
-	_, err = r.bucket.Get(bounded(t), "k")
+	_, err = r.bucket.Get(testkit.Context(t), "k")
 	wantErr(t, err, kv.ErrBucketNotFound)
-	_, err = r.bucket.Open(bounded(t), kv.OpenRequest{})
+	_, err = r.bucket.Open(testkit.Context(t), kv.OpenRequest{})
 	wantErr(t, err, kv.ErrBucketNotFound)
 	r.Stop()
-	_, err = r.bucket.Put(bounded(t), "k", nil, kv.PutOptions{})
+	_, err = r.bucket.Put(testkit.Context(t), "k", nil, kv.PutOptions{})
 	wantErr(t, err, kv.ErrOutcomeUnknown)
-	if _, err = r.bucket.Open(bounded(t), kv.OpenRequest{}); err == nil || errors.Is(err, kv.ErrBucketNotFound) {
+	if _, err = r.bucket.Open(testkit.Context(t), kv.OpenRequest{}); err == nil || errors.Is(err, kv.ErrBucketNotFound) {
 		t.Fatalf("open without a server: %v", err)
 	}
 }
 
 func TestTooLargeAValueIsNotStored(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{MaxValueSize: 3000, MaxBytes: 4000}, natstest.Options{MaxPayload: 5000})
-	if _, err := r.bucket.Put(bounded(t), "first", make([]byte, 2500), kv.PutOptions{}); err != nil {
+	if _, err := r.bucket.Put(testkit.Context(t), "first", make([]byte, 2500), kv.PutOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	for size, want := range map[int]string{6000: "max_payload: 7", 3500: "--max-value-size 4524", 2500: "the bucket is full"} {
 		batch := puts("a", "k")
 		batch.Ops[1].Value = make([]byte, size)
-		_, alone := r.bucket.Put(bounded(t), "k", batch.Ops[1].Value, kv.PutOptions{})
-		_, together := r.bucket.WriteBatch(bounded(t), batch)
+		_, alone := r.bucket.Put(testkit.Context(t), "k", batch.Ops[1].Value, kv.PutOptions{})
+		_, together := r.bucket.WriteBatch(testkit.Context(t), batch)
 		for _, err := range []error{alone, together} {
 			var h interface{ Hint() string }
 			if !errors.As(err, &h) || !strings.Contains(h.Hint(), want) || errors.Is(err, kv.ErrOutcomeUnknown) || last(t, r.bucket) != 1 {

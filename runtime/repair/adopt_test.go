@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -142,7 +143,7 @@ func TestAdoptIsNotDoneUnasked(t *testing.T) {
 // createdOf returns the log's creation time.
 func createdOf(t *testing.T, g *rig) int64 {
 	t.Helper()
-	info, err := g.sim.Info(bounded(t))
+	info, err := g.sim.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}

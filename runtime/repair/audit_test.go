@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -17,7 +18,7 @@ import (
 // audit audits the rig's fold, which follows its log only when it is waited for.
 func (g *rig) audit(t *testing.T, q AuditRequest) (AuditOutcome, error) {
 	t.Helper()
-	return g.repairer(g.store).Audit(bounded(t), q, &g.report)
+	return g.repairer(g.store).Audit(testkit.Context(t), q, &g.report)
 }
 
 // auditRequest returns a request for the audit that has been pending since the fold resumed at its cursor.
@@ -343,7 +344,7 @@ func TestAuditErrors(t *testing.T) {
 		t.Run(at, func(t *testing.T) {
 			g := newRig(t, "logstore", kvtest.Options{})
 			gap(t, g, 30, 5)
-			if _, err := g.repairer(brokenFold{g.store, at}).Audit(bounded(t), g.auditRequest(t), &g.report); err == nil || g.folder.calls > 0 {
+			if _, err := g.repairer(brokenFold{g.store, at}).Audit(testkit.Context(t), g.auditRequest(t), &g.report); err == nil || g.folder.calls > 0 {
 				t.Errorf("%d calls of the folder, err %v", g.folder.calls, err)
 			}
 		})

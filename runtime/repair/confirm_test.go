@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -14,7 +15,7 @@ func TestAnOldLeadersAnswerStopsNothing(t *testing.T) {
 	gap(t, g, 30, 3)
 	g.log.info = func(_ int, i kv.LogInfo) (kv.LogInfo, error) { i.Last = 20; return i, nil }
 	_, auditErr := g.audit(t, g.auditRequest(t))
-	_, repairErr := g.repairer(g.store).Repair(bounded(t), Request{Cause: protocol.CauseExpired, Cursor: g.store.Cursor()}, &g.report)
+	_, repairErr := g.repairer(g.store).Repair(testkit.Context(t), Request{Cause: protocol.CauseExpired, Cursor: g.store.Cursor()}, &g.report)
 	for _, err := range []error{auditErr, repairErr} {
 		if !errors.Is(err, errStaleAnswer) || isLogChanged(err) || errors.Is(err, ErrRefused) {
 			t.Errorf("got %v, want an error that is retried", err)

@@ -9,21 +9,14 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
-
-// bounded returns a context that only keeps a broken test from hanging.
-func bounded(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
 
 // backends are the stores that a fold may be in.
 var backends = map[string]func(dir string) (store.Store, error){
@@ -64,7 +57,7 @@ func fill(t testing.TB, s store.Store, log *kvtest.Log, scope kv.Scope, at uint6
 // apply commits updates under a cursor.
 func apply(t testing.TB, s store.Store, c kv.Cursor, updates ...kv.Update) {
 	t.Helper()
-	if err := s.Apply(bounded(t), &store.Batch{Updates: updates}, c); err != nil {
+	if err := s.Apply(testkit.Context(t), &store.Batch{Updates: updates}, c); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -247,7 +240,7 @@ func follow(t testing.TB, s store.Store, log *kvtest.Log, to uint64) {
 // head returns the log's last revision.
 func head(t testing.TB, log *kvtest.Log) uint64 {
 	t.Helper()
-	i, err := log.Info(bounded(t))
+	i, err := log.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}

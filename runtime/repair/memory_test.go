@@ -68,7 +68,7 @@ func fillCounted(t testing.TB, n int) store.Store {
 			b.Updates = b.Updates[:0]
 		}
 	}
-	if err := s.Settle(bounded(t)); err != nil {
+	if err := s.Settle(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	return s
@@ -108,7 +108,7 @@ func TestRelistMemoryDoesNotGrowWithTheFold(t *testing.T) {
 		to := &countingFolder{looked: look}
 		p := New(log, s, to, kv.AllKeys(), Options{Scratch: t.TempDir(), RunBytes: 1 << 20, Chunk: 10_000})
 		var r Report
-		if _, err := p.Repair(bounded(t), Request{Cause: protocol.CauseExpired, Cursor: s.Cursor()}, &r); err != nil {
+		if _, err := p.Repair(testkit.Context(t), Request{Cause: protocol.CauseExpired, Cursor: s.Cursor()}, &r); err != nil {
 			t.Fatal(err)
 		}
 		if want := (n + 1) / 2; to.n != want || r.Deleted != uint64(want) || r.Rows != uint64(n) || r.Listed != uint64(n-want) {

@@ -3,6 +3,7 @@ package repair
 import (
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -29,7 +30,7 @@ func TestProgress(t *testing.T) {
 		return nil
 	}
 	var r Report
-	if _, err := p.Repair(bounded(t), Request{Cause: protocol.CauseExpired, Cursor: kv.CursorAt(2)}, &r); err != nil {
+	if _, err := p.Repair(testkit.Context(t), Request{Cause: protocol.CauseExpired, Cursor: kv.CursorAt(2)}, &r); err != nil {
 		t.Fatal(err)
 	}
 	if len(seen) != 2 || seen[0] != (Progress{Stage: stageFolding}) || seen[1] != (Progress{Stage: stageFolding, Keys: 1}) {

@@ -40,7 +40,7 @@ func (g *rig) repairer(fold Fold) *Repairer {
 
 func (g *rig) repair(t *testing.T, q Request) (Outcome, error) {
 	t.Helper()
-	return g.repairer(g.store).Repair(bounded(t), q, &g.report)
+	return g.repairer(g.store).Repair(testkit.Context(t), q, &g.report)
 }
 
 // request returns the repair request for the fold's stored state.

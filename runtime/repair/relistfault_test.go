@@ -7,6 +7,7 @@ import (
 	"iter"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -122,7 +123,7 @@ func TestRelistEndsWithItsContext(t *testing.T) {
 			g := newRig(t, "logstore", kvtest.Options{})
 			g.o.Chunk = 2
 			before := gap(t, g, 30, 5)
-			ctx, cancel := context.WithCancel(bounded(t))
+			ctx, cancel := context.WithCancel(testkit.Context(t))
 			defer cancel()
 			switch point {
 			case "list":
@@ -361,7 +362,7 @@ func TestRelistStoreErrors(t *testing.T) {
 		t.Run(at, func(t *testing.T) {
 			g := newRig(t, "logstore", kvtest.Options{})
 			before := gap(t, g, 30, 5)
-			_, err := g.repairer(brokenFold{g.store, at}).Repair(bounded(t), g.request(protocol.CauseExpired), &g.report)
+			_, err := g.repairer(brokenFold{g.store, at}).Repair(testkit.Context(t), g.request(protocol.CauseExpired), &g.report)
 			if want := errBroken; !errors.Is(err, want) && (at != "record" || !errors.Is(err, store.ErrCorrupt)) {
 				t.Errorf("got %v", err)
 			}

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -81,7 +82,7 @@ func (f *fleet) newStore(t *testing.T, scope kv.Scope) store.Store {
 
 func (f *fleet) stamp(t *testing.T, s store.Store, scope kv.Scope) {
 	t.Helper()
-	info, err := f.sim.Info(bounded(t))
+	info, err := f.sim.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,14 +94,14 @@ func (f *fleet) stamp(t *testing.T, s store.Store, scope kv.Scope) {
 func setMeta(t *testing.T, s store.Store, name string, value []byte) {
 	t.Helper()
 	b := store.Batch{Ops: []store.Op{{Key: store.MetaKey(name), Value: value}}}
-	if err := s.Apply(bounded(t), &b, s.Cursor()); err != nil {
+	if err := s.Apply(testkit.Context(t), &b, s.Cursor()); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func (f *fleet) export(t *testing.T, id string) {
 	t.Helper()
-	if err := f.exporter.Export(bounded(t), filepath.Join(f.dir, id)); err != nil {
+	if err := f.exporter.Export(testkit.Context(t), filepath.Join(f.dir, id)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -131,7 +132,7 @@ func (f *fleet) restore(t *testing.T) (Outcome, error) {
 		t.Fatal(err)
 	}
 	q := Request{Cause: protocol.CauseExpired, Cursor: f.store.Cursor(), Known: known, Fits: f.fits}
-	w, err := f.sim.Open(bounded(t), kv.OpenRequest{Scope: f.scope, After: q.Cursor, Known: known})
+	w, err := f.sim.Open(testkit.Context(t), kv.OpenRequest{Scope: f.scope, After: q.Cursor, Known: known})
 	switch {
 	case q.Cursor.IsNone():
 		q.Cause = protocol.CauseNoCursor
@@ -141,7 +142,7 @@ func (f *fleet) restore(t *testing.T) (Outcome, error) {
 		q.Err = err
 	}
 	if w != nil {
-		if err := w.Close(bounded(t)); err != nil {
+		if err := w.Close(testkit.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -152,7 +153,7 @@ func (f *fleet) restore(t *testing.T) (Outcome, error) {
 func (f *fleet) resume(t *testing.T, out Outcome) {
 	t.Helper()
 	apply(t, f.store, out.Cursor)
-	info, err := f.sim.Info(bounded(t))
+	info, err := f.sim.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -414,7 +415,7 @@ func TestRestoreRefusals(t *testing.T) {
 		}, "does not cover", 0},
 		"without a scope": {func(t *testing.T, f *fleet) {
 			b := store.Batch{Ops: []store.Op{{Key: store.MetaKey(store.MetaScope), Delete: true}}}
-			if err := f.exporter.Apply(bounded(t), &b, f.exporter.Cursor()); err != nil {
+			if err := f.exporter.Apply(testkit.Context(t), &b, f.exporter.Cursor()); err != nil {
 				t.Fatal(err)
 			}
 			f.aged(t)

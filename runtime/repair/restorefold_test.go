@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -69,7 +70,7 @@ func TestRestoreEndsWithItsContext(t *testing.T) {
 	f := newFleet(t, "logstore", kvtest.Limits{Evicts: true})
 	f.o.Chunk = 1
 	f.aged(t)
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	defer cancel()
 	f.folder.before = func(int, []Change) error { cancel(); return nil }
 	_, err := f.repairer(f.store).Repair(ctx, Request{Cause: protocol.CauseExpired, Cursor: f.store.Cursor()}, &f.report)

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -46,20 +47,20 @@ func TestADeleteMarkerWinsOverAnArtifact(t *testing.T) {
 	for _, u := range doubtful.Updates {
 		doubtful.Ops = append(doubtful.Ops, store.Op{Key: store.AppendKey(nil, store.SpaceUnconfirmed, u.Key), Value: []byte{}})
 	}
-	if err := f.exporter.Apply(bounded(t), &doubtful, kv.CursorAt(last)); err != nil {
+	if err := f.exporter.Apply(testkit.Context(t), &doubtful, kv.CursorAt(last)); err != nil {
 		t.Fatal(err)
 	}
 	setMeta(t, f.exporter, store.MetaPendingAudit, kv.PendingAudit{Why: kv.AuditListing, At: last}.AppendBytes(nil))
 	f.export(t, "a")
 
-	info, err := f.sim.Info(bounded(t))
+	info, err := f.sim.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	got := recordingFolder{}
 	f.o.Mode, f.o.Source, f.o.Scratch = Continue, silentPeers{f.source}, t.TempDir()
 	p := &Repairer{log: f.sim, fold: f.store, to: got, scope: f.scope, o: f.o}
-	_, err = p.restore(bounded(t), Request{Cursor: f.store.Cursor()}, info, new(Report))
+	_, err = p.restore(testkit.Context(t), Request{Cursor: f.store.Cursor()}, info, new(Report))
 	if want := (recordingFolder{"own": "deleted", "both": "deleted", "evicted": "unconfirmed"}); err != nil || !maps.Equal(got, want) {
 		t.Errorf("got %v and %v, want %v", got, err, want)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -97,7 +98,7 @@ func TestRestoreOfWhatIsPublishedMeanwhile(t *testing.T) {
 func (f *fleet) exportWith(t *testing.T, id string, ops ...store.Op) {
 	t.Helper()
 	b := store.Batch{Ops: ops}
-	if err := errors.Join(f.exporter.Apply(bounded(t), &b, f.exporter.Cursor()), os.RemoveAll(filepath.Join(f.dir, id))); err != nil {
+	if err := errors.Join(f.exporter.Apply(testkit.Context(t), &b, f.exporter.Cursor()), os.RemoveAll(filepath.Join(f.dir, id))); err != nil {
 		t.Fatal(err)
 	}
 	f.export(t, id)
@@ -301,7 +302,7 @@ func TestRestoreSeedsANodeWithoutACursor(t *testing.T) {
 		for key := range contents(t, f.store) {
 			b.Updates = append(b.Updates, kv.Update{Key: key, Op: kv.OpDelete})
 		}
-		if err := f.store.Apply(bounded(t), &b, kv.Cursor{}); err != nil {
+		if err := f.store.Apply(testkit.Context(t), &b, kv.Cursor{}); err != nil {
 			t.Fatal(err)
 		}
 		out, err := f.restore(t)

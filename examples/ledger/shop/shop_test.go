@@ -19,40 +19,33 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 func TestEachMailIsSentByOneReplica(t *testing.T) {
 	testkit.Long(t)
 	const addr, orders = "nova://test/shop", 10
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	url, stop, err := novatest.Start(ctx)
-	c := must(client.New(must(url, err)))
-	defer func() { must(0, stop()) }()
-	must(0, c.CreateStream(ctx, addr, client.StreamConfig{}))
+	c := testkit.Value(client.New(testkit.Value(url, err)))
+	defer func() { testkit.Value(0, stop()) }()
+	testkit.Value(0, c.CreateStream(ctx, addr, client.StreamConfig{}))
 	s, o := sf.NewShopStream(c, addr), fold.ProjectionOptions{Options: fold.Options{Logger: slog.New(slog.DiscardHandler)}}
 	var replicas []*sf.ShopProjection
 	for range 3 {
-		p := must(sf.ProjectShop(ctx, s, must(logstore.Open(t.TempDir()+"/store", logstore.Options{Durability: logstore.None})), Apply, o))
-		defer func() { must(0, p.Close()) }()
+		p := testkit.Value(sf.ProjectShop(ctx, s, testkit.Value(logstore.Open(t.TempDir()+"/store", logstore.Options{Durability: logstore.None})), Apply, o))
+		defer func() { testkit.Value(0, p.Close()) }()
 		replicas = append(replicas, p)
 	}
 	onAll := func(f func(p *sf.ShopProjection)) {
 		var wg sync.WaitGroup
-		tail := fold.Seq(must(c.Tail(ctx, addr)).SeqNum)
+		tail := fold.Seq(testkit.Value(c.Tail(ctx, addr)).SeqNum)
 		for _, p := range replicas {
-			wg.Go(func() { must(0, p.WaitApplied(ctx, tail)); f(p) })
+			wg.Go(func() { testkit.Value(0, p.WaitApplied(ctx, tail)); f(p) })
 		}
 		wg.Wait()
 	}
 	onAll(func(p *sf.ShopProjection) {
 		for i := range orders {
-			must(0, Order(ctx, p, fmt.Sprint(i), "a@example.com"))
+			testkit.Value(0, Order(ctx, p, fmt.Sprint(i), "a@example.com"))
 		}
 	})
 	var sent atomic.Int64
@@ -82,9 +75,9 @@ func TestEachMailIsSentByOneReplica(t *testing.T) {
 		before time.Duration
 		left   uint64
 	}{{-time.Hour, orders}, {time.Hour, 0}} {
-		onAll(func(p *sf.ShopProjection) { must(0, Forget(ctx, p, s, began.Add(step.before))) })
+		onAll(func(p *sf.ShopProjection) { testkit.Value(0, Forget(ctx, p, s, began.Add(step.before))) })
 		onAll(func(p *sf.ShopProjection) {
-			if n := must(p.Request.Count(ctx, sf.RequestAll())); n != step.left {
+			if n := testkit.Value(p.Request.Count(ctx, sf.RequestAll())); n != step.left {
 				t.Errorf("%d requests are left, want %d", n, step.left)
 			}
 		})

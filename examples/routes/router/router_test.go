@@ -23,17 +23,11 @@ import (
 
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // bound is how long a test waits for anything.
 const bound = 30 * time.Second
-
-func within(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), bound)
-	t.Cleanup(cancel)
-	return ctx
-}
 
 func jetStream(t *testing.T, srv *natstest.Server) jetstream.JetStream {
 	t.Helper()
@@ -64,7 +58,7 @@ func openRouter(t *testing.T, bucket fold.Bucket, dir string) *Router {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := Start(within(t), bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)})
+	r, err := Start(testkit.Context(t), bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err, s.Close())
 	}
@@ -87,7 +81,7 @@ type edge struct {
 
 func newEdge(t *testing.T) *edge {
 	t.Helper()
-	e := &edge{t: t, ctx: within(t)}
+	e := &edge{t: t, ctx: testkit.Context(t)}
 	var err error
 	if e.bucket, err = natskv.Open(e.ctx, jetStream(t, natstest.New(t)), Bucket, natskv.BucketConfig{}); err != nil {
 		t.Fatal(err)
@@ -222,7 +216,7 @@ func TestWeightLeavesTheRestToTheNextRoute(t *testing.T) {
 }
 
 func TestServesItsDiskWhileNATSIsAway(t *testing.T) {
-	ctx := within(t)
+	ctx := testkit.Context(t)
 	srv := natstest.New(t)
 	dir := filepath.Join(t.TempDir(), "fold")
 	o := origin(t, "o")
@@ -301,7 +295,7 @@ func TestHealth(t *testing.T) {
 	if err := srv.Restart(); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.Fold().WaitHydrated(within(t)); err != nil {
+	if err := r.Fold().WaitHydrated(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	if code, body := get(h, "admin", "/readyz"); code != 200 || body != "ready" {

@@ -7,11 +7,12 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/internal/exampletest"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 func TestAStrictRouterRefusesRequestsWithoutNATS(t *testing.T) {
-	ctx, nc := within(t), jetStream(t, natstest.New(t)).Conn()
+	ctx, nc := testkit.Context(t), jetStream(t, natstest.New(t)).Conn()
 	r, err := Open(ctx, nc, t.TempDir(), slog.New(slog.DiscardHandler), fold.CreateBucket(fold.BucketConfig{}), fold.Join("a", nil), fold.StrictReadiness())
 	if err != nil {
 		t.Fatal(err)

@@ -3,6 +3,8 @@ package infer
 import (
 	"fmt"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestPlainJSONCodecs decodes and encodes values with the codecs that inferred schemas use.
@@ -25,12 +27,12 @@ func TestPlainJSONCodecs(t *testing.T) {
 		{"JSON_VALUE", "int64 v = 2;", `007`, rejected},
 		{"JSON also_read: CODEC_JSON_VALUE", "int64 v = 2;", `7`, `{"v":7}`},
 	} {
-		codec := must(compileTables(t.Context(), fmt.Sprintf(`syntax = "proto3"; import "fold/v1/options.proto"; import "google/protobuf/struct.proto";
+		codec := testkit.Value(compileTables(t.Context(), fmt.Sprintf(`syntax = "proto3"; import "fold/v1/options.proto"; import "google/protobuf/struct.proto";
 			message T { option (fold.v1.table) = {bucket: "b" key: "t.{k}" bind: BIND_FILL value: CODEC_%s}; string k = 1; %s }`, c.codec, c.fields)))[0]
 		m, out := codec.New(), rejected
 		err := codec.Decode([]byte(c.in), "application/json", m)
 		if err == nil {
-			out = string(must(codec.Encode(m)))
+			out = string(testkit.Value(codec.Encode(m)))
 		}
 		if out != c.out {
 			t.Errorf("%v: got %s, %v", c, out, err)

@@ -32,7 +32,7 @@ func TestFileForms(t *testing.T) {
 	} {
 		windows := strings.ReplaceAll(text, "\n", "\r\n")
 		ansi := strings.NewReplacer("é", "\xe9", "\ufeff", "").Replace(windows)
-		for _, text := range []string{text, ansi, strings.ReplaceAll(text, "\n", "\r"), "\ufeff" + windows, must(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(windows))} {
+		for _, text := range []string{text, ansi, strings.ReplaceAll(text, "\n", "\r"), "\ufeff" + windows, testkit.Value(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(windows))} {
 			if got, err := readText(text); err != nil || got != `a={"x":"é}"};b=007;` {
 				t.Errorf("%q: %s, %v", text, got, err)
 			}

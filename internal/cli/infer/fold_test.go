@@ -34,22 +34,22 @@ func TestFoldOfInferredSchemas(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
 	defer cancel()
 	srv := natstest.New(t, natstest.Options{})
-	nc := must(srv.Connect())
+	nc := testkit.Value(srv.Connect())
 	defer nc.Close()
-	js := must(jetstream.New(nc))
+	js := testkit.Value(jetstream.New(nc))
 
 	buckets, _ := partition(fixtures(t), func(f fixture) bool { return f.compiled })
 	request := &pluginpb.CodeGeneratorRequest{Parameter: new("paths=source_relative")}
 	var imports, calls, rejected string
 	for _, f := range buckets {
-		bucket := must(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: f.Bucket}))
-		must(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: f.Bucket + "-copy"}))
+		bucket := testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: f.Bucket}))
+		testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: f.Bucket + "-copy"}))
 		for _, e := range slices.Concat(f.today, f.tomorrow) {
-			must(bucket.Put(ctx, e.Key, e.Value))
+			testkit.Value(bucket.Put(ctx, e.Key, e.Value))
 		}
 		r, path := f.infer(t), f.Bucket+"/v1/tables.proto"
 		request.FileToGenerate = append(request.FileToGenerate, path)
-		addFile(request, must(compileText(ctx, path, r.Proto)))
+		addFile(request, testkit.Value(compileText(ctx, path, r.Proto)))
 		imports += fmt.Sprintf("import %s \"example.com/app/gen/%[1]s/v1/%[1]sv1fold\"\n", f.Bucket)
 		calls += fmt.Sprintf("j = open(%q)\n", f.Bucket)
 		for _, table := range r.Tables {
@@ -85,14 +85,14 @@ func addFile(request *pluginpb.CodeGeneratorRequest, file protoreflect.FileDescr
 // generateModule returns the folder of a module with this one's requirements, the generated code and the copying program.
 func generateModule(ctx context.Context, t *testing.T, request *pluginpb.CodeGeneratorRequest) string {
 	const module = "github.com/typedfold/fold"
-	dir, root := t.TempDir(), must(filepath.Abs("../../.."))
+	dir, root := t.TempDir(), testkit.Value(filepath.Abs("../../.."))
 	for _, path := range []string{"../../../go.mod", "../../../go.sum", "testdata/copy.go"} {
-		writeFile(t, filepath.Join(dir, filepath.Base(path)), string(must(os.ReadFile(path))))
+		writeFile(t, filepath.Join(dir, filepath.Base(path)), string(testkit.Value(os.ReadFile(path))))
 	}
 	runGo(ctx, t, dir, nil, "mod", "edit", "-module", "example.com/app", "-require", module+"@v0.0.0", "-replace", module+"="+root)
 	for _, plugin := range []string{"google.golang.org/protobuf/cmd/protoc-gen-go", "./cmd/protoc-gen-fold"} {
 		var response pluginpb.CodeGeneratorResponse
-		if err := proto.Unmarshal(runGo(ctx, t, root, must(proto.Marshal(request)), "run", plugin), &response); err != nil || response.Error != nil {
+		if err := proto.Unmarshal(runGo(ctx, t, root, testkit.Value(proto.Marshal(request)), "run", plugin), &response); err != nil || response.Error != nil {
 			t.Fatalf("%s: %v %s", plugin, err, response.GetError())
 		}
 		for _, file := range response.GetFile() {
@@ -115,12 +115,12 @@ func runGo(ctx context.Context, t *testing.T, dir string, stdin []byte, args ...
 
 // readPlainly returns the keys of a bucket, except the misfits, and what their values hold.
 func (f fixture) readPlainly(ctx context.Context, js jetstream.JetStream, name string) map[string]string {
-	bucket, all := must(js.KeyValue(ctx, name)), map[string]string{}
-	for _, key := range must(bucket.Keys(ctx)) {
+	bucket, all := testkit.Value(js.KeyValue(ctx, name)), map[string]string{}
+	for _, key := range testkit.Value(bucket.Keys(ctx)) {
 		if slices.Contains(f.misfits, key) {
 			continue
 		}
-		value := must(bucket.Get(ctx, key)).Value()
+		value := testkit.Value(bucket.Get(ctx, key)).Value()
 		d := json.NewDecoder(bytes.NewReader(value))
 		d.UseNumber()
 		var v any
@@ -154,7 +154,7 @@ func canonical(v any) string {
 		}
 	case json.Number:
 		if _, whole := new(big.Int).SetString(v.String(), 10); !whole {
-			return fmt.Sprint(must(v.Float64()))
+			return fmt.Sprint(testkit.Value(v.Float64()))
 		}
 		return v.String()
 	default:

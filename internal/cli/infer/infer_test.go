@@ -20,13 +20,6 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/schemas.golden")
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 func writeFile(t *testing.T, path, text string) string {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -47,11 +40,11 @@ type fixture struct {
 }
 
 func fixtures(t *testing.T) (all []fixture) {
-	for _, file := range must(txtar.ParseFile("testdata/buckets.txtar")).Files {
+	for _, file := range testkit.Value(txtar.ParseFile("testdata/buckets.txtar")).Files {
 		f := parseFixture(file.Name, string(file.Data))
 		if f.Bucket == "binary" {
-			text := must(txtar.ParseFile("testdata/types.txtar")).Files[0].Data
-			f.Messages = must(LoadMessages(t.Context(), writeFile(t, filepath.Join(t.TempDir(), "types.proto"), string(text)), nil))
+			text := testkit.Value(txtar.ParseFile("testdata/types.txtar")).Files[0].Data
+			f.Messages = testkit.Value(LoadMessages(t.Context(), writeFile(t, filepath.Join(t.TempDir(), "types.proto"), string(text)), nil))
 		}
 		all = append(all, f)
 	}
@@ -64,7 +57,7 @@ func parseFixture(name, text string) (f fixture) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 		e := Entry{Key: strings.TrimLeft(key, "+!"), Value: []byte(value)}
 		if digits, ok := strings.CutPrefix(value, "hex:"); ok {
-			e.Value = must(hex.DecodeString(strings.ReplaceAll(digits, " ", "")))
+			e.Value = testkit.Value(hex.DecodeString(strings.ReplaceAll(digits, " ", "")))
 		}
 		if key[0] == '+' {
 			f.tomorrow = append(f.tomorrow, e)
@@ -93,7 +86,7 @@ func (f fixture) infer(t *testing.T) *Result {
 	if !slices.EqualFunc(r.Misfits, f.misfits, func(m Misfit, key string) bool { return m.Key == key }) {
 		t.Errorf("%s: misfits %v, want %v", f.Bucket, r.Misfits, f.misfits)
 	}
-	for _, c := range must(compileTables(t.Context(), r.Proto)) {
+	for _, c := range testkit.Value(compileTables(t.Context(), r.Proto)) {
 		record := c.Schema.Record() + c.Schema.FieldRecord()
 		if v := schema.ClassifyStored(record, record, func(string) bool { return true }); v.Class != schema.Safe {
 			t.Errorf("%s: a store of this schema would not open again: %v", f.Bucket, v)
@@ -121,7 +114,7 @@ func TestSchemas(t *testing.T) {
 	if *update {
 		writeFile(t, golden, got.String())
 	}
-	if diff := cmp.Diff(string(must(os.ReadFile(golden))), got.String()); diff != "" {
+	if diff := cmp.Diff(string(testkit.Value(os.ReadFile(golden))), got.String()); diff != "" {
 		t.Errorf("run with -update if this is intended:\n%s", diff)
 	}
 }

@@ -3,6 +3,8 @@ package infer
 import (
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // The later value of each bucket has a new name, which a message would not read.
@@ -53,7 +55,7 @@ func TestVariablesAreNotMembers(t *testing.T) {
 		"user.1 {\"ID\":\"x\",\"key\":1,\"keyId\":2}\nuser.20 {\"key_id\":3}\n+user.3 {\"ID\":\"y\",\"key\":2}",
 	} {
 		f := parseFixture("b", text)
-		for _, v := range must(compileTables(t.Context(), f.infer(t).Proto))[0].Schema.Vars {
+		for _, v := range testkit.Value(compileTables(t.Context(), f.infer(t).Proto))[0].Schema.Vars {
 			if strings.Contains(squash(text), `"`+squash(v.Name)+`"`) {
 				t.Errorf("variable %s for %s", v.Name, text)
 			}
@@ -83,8 +85,8 @@ func TestBrokenValuesAreReported(t *testing.T) {
 
 func TestLongQuotedIntegerStaysQuoted(t *testing.T) {
 	const value = `{"n":"9007199254740993"}`
-	c := must(compileTables(t.Context(), parseFixture("b", "a.1 "+value+"\na.2 {\"n\":7}").infer(t).Proto))[0]
-	if got := string(must(c.Encode(must(c.DecodeNew([]byte(value), ""))))); got != value {
+	c := testkit.Value(compileTables(t.Context(), parseFixture("b", "a.1 "+value+"\na.2 {\"n\":7}").infer(t).Proto))[0]
+	if got := string(testkit.Value(c.Encode(testkit.Value(c.DecodeNew([]byte(value), ""))))); got != value {
 		t.Errorf("written as %s", got)
 	}
 }

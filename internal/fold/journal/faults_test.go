@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -44,13 +45,6 @@ func (f *faulty) read(n uint64) ([]byte, error) {
 	return f.folder.read(n)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func newFiles(t *testing.T) *faulty {
 	return &faulty{folder: &folder{dir: filepath.Join(t.TempDir(), "journal")}}
 }
@@ -58,10 +52,10 @@ func newFiles(t *testing.T) *faulty {
 // openWriter opens the journal of an empty store. A segment takes 4 KiB.
 func openWriter(t *testing.T, files Files) *Writer {
 	s, err := logstore.Open(filepath.Join(t.TempDir(), "fold.log"), logstore.Options{Durability: logstore.None})
-	must(t, err)
-	t.Cleanup(func() { must(t, s.Close()) })
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, s.Close()) })
 	w, err := Open(files, s, Config{MaxAge: time.Hour, MaxBytes: 64 << 10, Log: slog.New(slog.DiscardHandler)})
-	must(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(w.Close)
 	return w
 }
@@ -76,15 +70,15 @@ func commit(w *Writer, op kv.Op, key string, old []byte) {
 // contains reports whether a file has the text. It checks that all files are private.
 func (f *faulty) contains(t *testing.T, text string) (found bool) {
 	paths, err := filepath.Glob(filepath.Join(f.dir, "*"))
-	must(t, err)
+	testkit.Must(t, err)
 	for _, path := range paths {
 		info, err := os.Stat(path)
-		must(t, err)
+		testkit.Must(t, err)
 		if runtime.GOOS != "windows" && info.Mode().Perm() != 0o600 {
 			t.Errorf("%s has mode %v", path, info.Mode())
 		}
 		data, err := os.ReadFile(path)
-		must(t, err)
+		testkit.Must(t, err)
 		found = found || bytes.Contains(data, []byte(text))
 	}
 	return found
@@ -113,8 +107,8 @@ func TestPurgeDuringAFaultIsErasedWithoutAnotherCommit(t *testing.T) {
 
 func TestHugeFileIsNotRead(t *testing.T) {
 	files := newFiles(t)
-	must(t, files.replace(1, nil))
-	must(t, os.Truncate(files.path(1), 300<<20))
+	testkit.Must(t, files.replace(1, nil))
+	testkit.Must(t, os.Truncate(files.path(1), 300<<20))
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	w := openWriter(t, files)

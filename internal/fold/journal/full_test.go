@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -39,7 +40,7 @@ func wantKeys(t *testing.T, w *Writer, want ...string) {
 	t.Helper()
 	var h History
 	_, err := h.scan(t.Context(), w.files, w.now.JournalPosition, &Query{})
-	must(t, err)
+	testkit.Must(t, err)
 	var got []string
 	for _, c := range h.Changes {
 		got = append(got, c.Key)

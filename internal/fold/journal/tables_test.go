@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -23,7 +24,7 @@ func TestTableMatches(t *testing.T) {
 
 func TestRenamedVariableKeepsItsJournal(t *testing.T) {
 	w := &Writer{cfg: Config{Tables: []Table{{Pattern: "a.{new}"}}}}
-	must(t, w.adoptTables(&header{Tables: []Table{{Pattern: "a.{old}"}}}))
+	testkit.Must(t, w.adoptTables(&header{Tables: []Table{{Pattern: "a.{old}"}}}))
 	if got := w.cfg.Tables; len(got) != 1 || got[0] != (Table{Pattern: "a.{new}"}) {
 		t.Errorf("the tables are %+v", got)
 	}

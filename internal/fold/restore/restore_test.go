@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
@@ -34,32 +35,25 @@ type site struct {
 	fold  *fold.Fold
 }
 
-func (s *site) must(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
-}
-
 // withSite runs a test on the bucket "test", with the tables Route and Session, or on "tunnels", with the owned table Note.
 func withSite(t *testing.T, bucket string, scope kv.Scope, test func(*site)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &site{T: t, log: kvtest.NewLog(kvtest.Options{Bucket: bucket, Limits: kvtest.Limits{AllowTTL: true}})}
 		var err error
 		s.store, err = logstore.Open(filepath.Join(t.TempDir(), "store"), logstore.Options{})
-		s.must(err)
+		testkit.Must(s, err)
 		b := fold.NewBuilder(s.log, s.store, fold.Options{Scope: scope, Logger: slog.New(slog.DiscardHandler)})
 		if bucket == "tunnels" {
 			_, err = ownedv1fold.RegisterNote(b)
 		} else {
 			_, err = ft.RegisterRoute(b)
-			s.must(err)
+			testkit.Must(s, err)
 			_, err = ft.RegisterSession(b)
 		}
-		s.must(err)
+		testkit.Must(s, err)
 		s.fold, err = b.Start(t.Context())
-		s.must(err)
-		defer func() { s.must(s.fold.Close()) }()
+		testkit.Must(s, err)
+		defer func() { testkit.Must(s, s.fold.Close()) }()
 		test(s)
 	})
 }
@@ -71,7 +65,7 @@ func (s *site) put(log *kvtest.Log, key, value string, ttl time.Duration) {
 		log.Remove(key)
 	} else {
 		_, err := log.Put(s.Context(), key, []byte(value), kv.PutOptions{TTL: ttl})
-		s.must(err)
+		testkit.Must(s, err)
 	}
 	time.Sleep(100 * time.Millisecond)
 }
@@ -92,10 +86,10 @@ func (s *site) routes(log *kvtest.Log, routes string) {
 func (s *site) want(b kv.Bucket, o Options, want string) map[string]plan.Change {
 	s.Helper()
 	c, err := Compare(s.Context(), s.store, b, o)
-	s.must(err)
+	testkit.Must(s, err)
 	var got []string
 	names := []string{Add: "add", Change: "change", Delete: "delete", Later: "later", Unsure: "unsure", Owned: "owned", Outside: "outside"}
-	s.must(c.Each(s.Context(), func(step Step) error {
+	testkit.Must(s, c.Each(s.Context(), func(step Step) error {
 		if step.Verdict != Same {
 			got = append(got, names[step.Verdict]+":"+step.Key[strings.LastIndex(step.Key, ".")+1:])
 		}
@@ -105,7 +99,7 @@ func (s *site) want(b kv.Bucket, o Options, want string) map[string]plan.Change 
 		s.Errorf("verdicts %q, want %q", text, want)
 	}
 	writes := map[string]plan.Change{}
-	s.must(c.EachChange(s.Context(), func(c plan.Change) error {
+	testkit.Must(s, c.EachChange(s.Context(), func(c plan.Change) error {
 		c.New.Bytes = bytes.Clone(c.New.Bytes)
 		writes[c.Key] = c
 		return nil
@@ -114,7 +108,7 @@ func (s *site) want(b kv.Bucket, o Options, want string) map[string]plan.Change 
 }
 
 func (s *site) setMeta(name string, value []byte) {
-	s.must(s.store.Apply(s.Context(), &store.Batch{Ops: []store.Op{{Key: store.MetaKey(name), Value: value}}}, s.store.Cursor()))
+	testkit.Must(s, s.store.Apply(s.Context(), &store.Batch{Ops: []store.Op{{Key: store.MetaKey(name), Value: value}}}, s.store.Cursor()))
 }
 
 func TestOlderBackupAndLaterWrites(t *testing.T) {
@@ -172,12 +166,12 @@ func TestRowsGetTheRestOfTheirTTL(t *testing.T) {
 		s.put(s.log, key(2), user, time.Minute)
 		s.put(s.log, key(3), user, time.Minute)
 		path := s.store.Info().Path
-		s.must(s.fold.Close())
+		testkit.Must(s, s.fold.Close())
 		time.Sleep(10 * time.Minute)
 		var err error
 		s.store, err = logstore.Open(path, logstore.Options{ReadOnly: true})
-		s.must(err)
-		defer func() { s.must(s.store.Close()) }()
+		testkit.Must(s, err)
+		defer func() { testkit.Must(s, s.store.Close()) }()
 		verdicts := strings.ReplaceAll("change:"+key(1)+" delete:"+key(2), "session.eu.", "")
 		if ttl := s.want(backup, Options{}, verdicts)[key(1)].New.TTL; ttl.Round(time.Minute) != 50*time.Minute {
 			s.Errorf("TTL %v, want 50m", ttl)
@@ -223,6 +217,6 @@ func TestRefusals(t *testing.T) {
 
 func encodeRoute(s *site, domain, node string) string {
 	value, err := proto.Marshal(&foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: node})
-	s.must(err)
+	testkit.Must(s, err)
 	return string(value)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -50,16 +51,6 @@ func wantAnswer(t *testing.T, l *Line, send Send) {
 	}
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	tick := time.Tick(20 * time.Millisecond)
-	for deadline := time.Now().Add(30 * time.Second); !ok(); <-tick {
-		if time.Now().After(deadline) {
-			t.Fatalf("it never happened that %s", what)
-		}
-	}
-}
-
 func TestABusyConnectionIsPassedAndKept(t *testing.T) {
 	t.Parallel()
 	for name, hold := range map[string]func(*natstest.Dialer) func(){"download": (*natstest.Dialer).Download, "upload": (*natstest.Dialer).Upload} {
@@ -76,7 +67,7 @@ func TestABusyConnectionIsPassedAndKept(t *testing.T) {
 				<-tick
 			}
 			release()
-			eventually(t, "the spare is closed", func() bool {
+			testkit.Eventually(t, "the spare is closed", func() bool {
 				wantAnswer(t, l, accountInfo)
 				return a.Server().NumClients() == 1 && b.Server().NumClients() == 0
 			})
@@ -93,7 +84,7 @@ func TestAHungServerIsLeft(t *testing.T) {
 	l, jam := connect(t, a.URL()+","+b.URL())
 	jam.Hang(a.Addr())
 	wantAnswer(t, l, accountInfo)
-	eventually(t, "the connection moves", func() bool { return l.main.ConnectedUrl() == b.URL() })
+	testkit.Eventually(t, "the connection moves", func() bool { return l.main.ConnectedUrl() == b.URL() })
 }
 
 func TestAServerThatIsCutOffIsPassed(t *testing.T) {
@@ -144,7 +135,7 @@ func TestTheSpareLogsInAndClosesWithItsConnection(t *testing.T) {
 	wantAnswer(t, l, accountInfo)
 	release()
 	l.main.Close()
-	eventually(t, "the spare is closed", func() bool { return s.Server().NumClients() == 0 })
+	testkit.Eventually(t, "the spare is closed", func() bool { return s.Server().NumClients() == 0 })
 	if err := request(l, ttl, accountInfo); !errors.Is(err, nats.ErrConnectionClosed) {
 		t.Errorf("got %v, want ErrConnectionClosed", err)
 	}
@@ -156,7 +147,7 @@ func TestALimitOfConnectionsIsNamed(t *testing.T) {
 	l, jam := connect(t, s.URL())
 	release := jam.Download()
 	defer release()
-	eventually(t, "the error names the limit", func() bool {
+	testkit.Eventually(t, "the error names the limit", func() bool {
 		err := request(l, ttl/3, accountInfo)
 		return errors.Is(err, context.DeadlineExceeded) && strings.Contains(err.Error(), "limits connections")
 	})
@@ -172,8 +163,8 @@ func TestTheSpareDoesNotLockItsConnectionOut(t *testing.T) {
 	if err := s.Restart(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the spare has the only place", func() bool { return request(l, ttl, accountInfo) == nil })
-	eventually(t, "the connection is back", func() bool {
+	testkit.Eventually(t, "the spare has the only place", func() bool { return request(l, ttl, accountInfo) == nil })
+	testkit.Eventually(t, "the connection is back", func() bool {
 		_ = request(l, ttl/5, accountInfo)
 		if l.main.IsConnected() {
 			return true

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // inBubble is synctest.Test for a test with a nats.Conn. nats.go keeps timers in a sync.Pool, and a timer must not enter or leave
@@ -76,7 +78,7 @@ func TestADeadServerDoesNotCloseTheConnection(t *testing.T) {
 	for _, servers := range []string{"good,dead", "dead,good", "locked,good,dead"} {
 		for limit := 1; limit <= 3; limit++ {
 			inBubble(t, func(t *testing.T) {
-				nc := must(Connect(servers, Grace, new(hosts).options(nats.MaxReconnects(limit), nats.DontRandomize())...))
+				nc := testkit.Value(Connect(servers, Grace, new(hosts).options(nats.MaxReconnects(limit), nats.DontRandomize())...))
 				defer nc.Close()
 				for drop := range 6 {
 					_ = nc.ForceReconnect()
@@ -93,7 +95,7 @@ func TestADeadServerDoesNotCloseTheConnection(t *testing.T) {
 func TestEachAddressIsNamedWithItsError(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		h := new(hosts)
-		nc := must(Connect("u:secret@tls:1,secret@dead:2,u:secret@locked:3,unknown:4", Grace, h.options()...))
+		nc := testkit.Value(Connect("u:secret@tls:1,secret@dead:2,u:secret@locked:3,unknown:4", Grace, h.options()...))
 		defer nc.Close()
 		const want = "RECONNECTING: dial dead:2: connection refused; dial locked:3: nats: Authorization Violation; " +
 			"dial tls:1: nats: tls error: io: read/write on closed pipe; dial unknown:4: lookup unknown: no such host"
@@ -121,7 +123,7 @@ func TestARefusedDialInTheForegroundIsNamed(t *testing.T) {
 }
 
 func TestTheAddressOfAnyConnectionIsNamed(t *testing.T) {
-	nc := must(nats.Connect("u:secret@dead:1", new(hosts).options()...))
+	nc := testkit.Value(nats.Connect("u:secret@dead:1", new(hosts).options()...))
 	defer nc.Close()
 	if got, want := WhyDown(nc), "RECONNECTING (nats://dead:1)"; got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -132,7 +134,7 @@ func TestASkippedAttemptIsNotReported(t *testing.T) {
 	for range 20 { // the order of the servers is random
 		inBubble(t, func(t *testing.T) {
 			report := nats.ReconnectErrHandler(func(_ *nats.Conn, err error) { t.Error(err) })
-			nc := must(Connect("silent,good", Grace, new(hosts).options(report)...))
+			nc := testkit.Value(Connect("silent,good", Grace, new(hosts).options(report)...))
 			defer nc.Close()
 			synctest.Wait()
 			if !nc.IsConnected() {

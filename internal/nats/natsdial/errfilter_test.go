@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestFilterFindsAnErrorWhereverAReadEnds(t *testing.T) {
@@ -52,7 +54,7 @@ func BenchmarkFilter(b *testing.B) {
 			b.SetBytes(int64(len(message)))
 			for b.Loop() {
 				in.Reset(message)
-				must(f.Read(p))
+				testkit.Value(f.Read(p))
 			}
 		})
 	}

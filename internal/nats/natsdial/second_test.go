@@ -15,23 +15,17 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
 
 // mutualTLS returns a configuration for both ends, which is valid for 127.0.0.1 and nats.test.
 func mutualTLS() *tls.Config {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), DNSNames: []string{"nats.test"}, IPAddresses: []net.IP{{127, 0, 0, 1}}}
-	der := must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))
+	der := testkit.Value(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))
 	roots := x509.NewCertPool()
-	roots.AddCert(must(x509.ParseCertificate(der)))
+	roots.AddCert(testkit.Value(x509.ParseCertificate(der)))
 	return &tls.Config{
 		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
 		RootCAs:      roots, ClientCAs: roots, ClientAuth: tls.RequireAndVerifyClientCert,
@@ -40,18 +34,18 @@ func mutualTLS() *tls.Config {
 
 // trustUser returns the settings of a server that requires JWTs, and the JWT of the user.
 func trustUser(user string) (tune func(*server.Options), token string) {
-	operator, account := must(nkeys.CreateOperator()), must(nkeys.CreateAccount())
-	id, accounts := must(account.PublicKey()), new(server.MemAccResolver)
-	_ = accounts.Store(id, must(jwt.NewAccountClaims(id).Encode(operator))) // never fails
+	operator, account := testkit.Value(nkeys.CreateOperator()), testkit.Value(nkeys.CreateAccount())
+	id, accounts := testkit.Value(account.PublicKey()), new(server.MemAccResolver)
+	_ = accounts.Store(id, testkit.Value(jwt.NewAccountClaims(id).Encode(operator))) // never fails
 	return func(o *server.Options) {
-		o.JetStream, o.TrustedKeys, o.AccountResolver = false, []string{must(operator.PublicKey())}, accounts
-	}, must(jwt.NewUserClaims(user).Encode(account))
+		o.JetStream, o.TrustedKeys, o.AccountResolver = false, []string{testkit.Value(operator.PublicKey())}, accounts
+	}, testkit.Value(jwt.NewUserClaims(user).Encode(account))
 }
 
 func TestSecondHasTheTransportAndCredentials(t *testing.T) {
 	t.Parallel()
-	secure, user := mutualTLS(), must(nkeys.CreateUser())
-	userID := must(user.PublicKey())
+	secure, user := mutualTLS(), testkit.Value(nkeys.CreateUser())
+	userID := testkit.Value(user.PublicKey())
 	requireJWT, token := trustUser(userID)
 	webSocket := func(c *tls.Config) func(*server.Options) {
 		return func(o *server.Options) {
@@ -60,7 +54,7 @@ func TestSecondHasTheTransportAndCredentials(t *testing.T) {
 	}
 	password := func(o *server.Options) { o.Username, o.Password = "u", "p/@" }
 	secret := func(o *server.Options) { o.Authorization = "t" }
-	creds := must(jwt.FormatUserConfig(token, must(user.Seed())))
+	creds := testkit.Value(jwt.FormatUserConfig(token, testkit.Value(user.Seed())))
 	for name, c := range map[string]struct {
 		tune      func(*server.Options)
 		options   []nats.Option
@@ -92,7 +86,7 @@ func TestSecondHasTheTransportAndCredentials(t *testing.T) {
 		"token handler":       {tune: secret, options: []nats.Option{nats.TokenHandler(func() string { return "t" })}},
 		"token in the URL":    {tune: secret, inURL: "t@"},
 		"creds":               {tune: requireJWT, options: []nats.Option{nats.UserCredentialBytes(creds)}},
-		"JWT":                 {tune: requireJWT, options: []nats.Option{nats.UserJWTAndSeed(token, string(must(user.Seed())))}},
+		"JWT":                 {tune: requireJWT, options: []nats.Option{nats.UserJWTAndSeed(token, string(testkit.Value(user.Seed())))}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := natstest.New(t, natstest.Options{Tune: c.tune})
@@ -100,7 +94,7 @@ func TestSecondHasTheTransportAndCredentials(t *testing.T) {
 			if c.webSocket {
 				url = s.Server().WebsocketURL()
 			}
-			nc := must(Connect(url, 0, append(c.options, nats.Timeout(time.Minute))...))
+			nc := testkit.Value(Connect(url, 0, append(c.options, nats.Timeout(time.Minute))...))
 			defer nc.Close()
 			for _, announcedBy := range []string{"", "nats.test"} {
 				to := nc.ServerPool()[0]
@@ -121,13 +115,13 @@ func TestSecondHasTheTransportAndCredentials(t *testing.T) {
 func TestSecondHasNoEventHandlers(t *testing.T) {
 	t.Parallel()
 	event, failure, called := func(*nats.Conn) {}, func(*nats.Conn, error) {}, false
-	nc := must(natstest.New(t).Connect(
+	nc := testkit.Value(natstest.New(t).Connect(
 		nats.ConnectHandler(event), nats.ClosedHandler(event), nats.DiscoveredServersHandler(event), nats.LameDuckModeHandler(event),
 		nats.ReconnectHandler(event), nats.DisconnectErrHandler(failure), nats.ReconnectErrHandler(failure),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) { called = true }),
 	))
 	defer nc.Close()
-	second := must(Second(nc, nc.ServerPool()[0], "test"))
+	second := testkit.Value(Second(nc, nc.ServerPool()[0], "test"))
 	defer second.Close()
 	for option, value := range reflect.ValueOf(second.Opts).Fields() {
 		if value.Kind() == reflect.Func && !value.IsNil() && option.Name != "AsyncErrorCB" {

@@ -31,20 +31,13 @@ func newRig(t *testing.T, connect func(...nats.Option) (*nats.Conn, error)) *rig
 	r := &rig{t: t, ctx: ctx}
 	var err error
 	r.nc, err = connect(nats.NoReconnect())
-	r.must(err)
+	testkit.Must(r.t, err)
 	t.Cleanup(r.nc.Close)
 	r.js, err = jetstream.New(r.nc)
-	r.must(err)
+	testkit.Must(r.t, err)
 	_, err = r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Storage: jetstream.MemoryStorage})
-	r.must(err)
+	testkit.Must(r.t, err)
 	return r
-}
-
-func (r *rig) must(err error) {
-	r.t.Helper()
-	if err != nil {
-		r.t.Fatal(err)
-	}
 }
 
 func (r *rig) until(what string, ok func() bool) {
@@ -62,7 +55,7 @@ func (r *rig) publish(subject string, sizes ...int) {
 	r.t.Helper()
 	for _, size := range sizes {
 		_, err := r.js.Publish(r.ctx, subject, make([]byte, size))
-		r.must(err)
+		testkit.Must(r.t, err)
 	}
 }
 
@@ -70,7 +63,7 @@ func (r *rig) publish(subject string, sizes ...int) {
 func (r *rig) consume(subject string, stalls bool, count *atomic.Int64) *Puller {
 	r.t.Helper()
 	c, err := r.js.CreateConsumer(r.ctx, "S", jetstream.ConsumerConfig{FilterSubject: subject, AckPolicy: jetstream.AckNonePolicy, InactiveThreshold: time.Hour})
-	r.must(err)
+	testkit.Must(r.t, err)
 	p := New(r.nc, Config{Subject: "$JS.API.CONSUMER.MSG.NEXT.S." + c.CachedInfo().Name, Inbox: r.nc.NewInbox(), Expires: time.Hour})
 	stalled := false
 	_, err = r.nc.Subscribe(p.cfg.Inbox+".*", func(m *nats.Msg) {
@@ -85,8 +78,8 @@ func (r *rig) consume(subject string, stalls bool, count *atomic.Int64) *Puller 
 			_ = p.Pull(1000, 8<<20) // a failure shows in the count
 		}
 	})
-	r.must(err)
-	r.must(p.Pull(1000, 8<<20))
+	testkit.Must(r.t, err)
+	testkit.Must(r.t, p.Pull(1000, 8<<20))
 	return p
 }
 
@@ -133,17 +126,17 @@ func TestLostRequestsGiveUpTheirTurn(t *testing.T) {
 	testkit.Long(t)
 	r := newRig(t, natstest.New(t).Connect)
 	requests, err := r.nc.SubscribeSync("silent")
-	r.must(err)
+	testkit.Must(r.t, err)
 	lost := New(r.nc, Config{Subject: "silent", Inbox: r.nc.NewInbox(), Expires: time.Hour})
 	lost.Delivered(&nats.Msg{Data: make([]byte, bulkBytes)}, 1)
-	r.must(lost.Pull(1, 1))
+	testkit.Must(r.t, lost.Pull(1, 1))
 	r.publish("s.a", 1e6, 1e6, 1e6)
 	var got atomic.Int64
 	r.consume("s.a", false, &got)
 	r.until("the other consumer's messages", func() bool { return got.Load() == 3 })
 	for range 2 { // the lost request and its replacement
 		_, err := requests.NextMsgWithContext(r.ctx)
-		r.must(err)
+		testkit.Must(r.t, err)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -31,10 +32,10 @@ func connect(t *testing.T, url string) account {
 	t.Helper()
 	a := account{t: t}
 	nc, err := natstest.Connect(url)
-	a.ok(err)
+	testkit.Must(a.t, err)
 	t.Cleanup(nc.Close)
 	a.js, err = jetstream.New(nc, jetstream.WithDefaultTimeout(time.Minute))
-	a.ok(err)
+	testkit.Must(a.t, err)
 	a.Set = side.Of(a.js, "edge", natsperm.Request)
 	return a
 }
@@ -45,36 +46,29 @@ func limited(t *testing.T, v natstest.Version, limits string) account {
 	return connect(t, natstest.NewProcess(t, v, config).URL())
 }
 
-func (a account) ok(err error) {
-	a.t.Helper()
-	if err != nil {
-		a.t.Fatal(err)
-	}
-}
-
 func (a account) add(c jetstream.KeyValueConfig) {
 	a.t.Helper()
 	_, err := a.js.CreateOrUpdateKeyValue(a.t.Context(), c)
-	a.ok(err)
+	testkit.Must(a.t, err)
 }
 
 func (a account) put(bucket, key, value string) {
 	a.t.Helper()
 	_, err := a.js.Publish(a.t.Context(), "$KV."+bucket+"."+key, []byte(value))
-	a.ok(err)
+	testkit.Must(a.t, err)
 }
 
 func (a account) ensure(k side.Kind) *jetstream.StreamInfo {
 	a.t.Helper()
 	found, err := a.Ensure(a.t.Context(), k)
-	a.ok(err)
+	testkit.Must(a.t, err)
 	return found.Info
 }
 
 func (a account) info(k side.Kind) *jetstream.StreamInfo {
 	a.t.Helper()
 	s, err := a.js.Stream(a.t.Context(), k.Stream("edge"))
-	a.ok(err)
+	testkit.Must(a.t, err)
 	return s.CachedInfo()
 }
 
@@ -191,7 +185,7 @@ func TestBucketsWithoutTheDescriptionAreJudgedByTheirContents(t *testing.T) {
 		}
 		err := errors.Join(a.Fix(t.Context(), c.kind), a.Remove(t.Context(), c.kind))
 		if c.want == ours {
-			a.ok(err)
+			testkit.Must(a.t, err)
 			continue
 		}
 		if after := a.info(c.kind); !errors.Is(err, side.ErrForeign) || !reflect.DeepEqual(after.Config, before.Config) || after.State.Msgs != before.State.Msgs {
@@ -225,7 +219,7 @@ func TestFixDoesNotMoveArtifacts(t *testing.T) {
 		a.add(jetstream.KeyValueConfig{Bucket: "edge", Storage: c.from})
 		a.ensure(side.Manifests)
 		a.put("edge-artifacts", "export.edge", leaseJSON)
-		a.ok(a.js.DeleteKeyValue(t.Context(), "edge"))
+		testkit.Must(a.t, a.js.DeleteKeyValue(t.Context(), "edge"))
 		a.add(jetstream.KeyValueConfig{Bucket: "edge", Storage: c.to})
 		err := a.Fix(t.Context(), side.Manifests)
 		if got := a.info(side.Manifests).Config.Storage; got != c.from || !errors.Is(err, c.want) {
@@ -237,14 +231,14 @@ func TestFixDoesNotMoveArtifacts(t *testing.T) {
 func TestAUsersObjectStoreIsRecognised(t *testing.T) {
 	a := connect(t, natstest.New(t).URL())
 	store, err := a.js.CreateObjectStore(t.Context(), jetstream.ObjectStoreConfig{Bucket: "edge-artifacts"})
-	a.ok(err)
+	testkit.Must(a.t, err)
 	_, err = store.PutString(t.Context(), "edge.tar@ABCDEFGHIJKLMNOPQRSTUVWXYZ", "rows")
-	a.ok(err)
+	testkit.Must(a.t, err)
 	if found, err := a.Find(t.Context(), side.Files); !found.Proven {
 		t.Errorf("a store with an artifact is not recognised: %v", err)
 	}
 	_, err = store.PutString(t.Context(), "router-v1.tar", "program")
-	a.ok(err)
+	testkit.Must(a.t, err)
 	if err := a.Remove(t.Context(), side.Files); !errors.Is(err, side.ErrForeign) {
 		t.Errorf("Remove of a store with a user's object: %v", err)
 	}
@@ -257,7 +251,7 @@ func TestANearlyFullBucketGrows(t *testing.T) {
 	const nodes = 300
 	for i := range nodes {
 		a.put("edge-fleet", fmt.Sprint(i), strings.Repeat("x", 8000))
-		a.ok(a.Maintain(t.Context(), side.Roster))
+		testkit.Must(a.t, a.Maintain(t.Context(), side.Roster))
 	}
 	if info := a.info(side.Roster); info.Config.MaxBytes != 4<<20 || info.State.Msgs != nodes {
 		t.Errorf("%d entries in a limit of %d, want %d in 4 MiB", info.State.Msgs, info.Config.MaxBytes, nodes)
@@ -270,11 +264,11 @@ func TestOnlyFixChangesTheStorage(t *testing.T) {
 	a.ensure(side.Roster)
 	a.put("edge-fleet", "a", nodeEntry)
 	a.put("edge-fleet", "b.c", nodeEntry)
-	a.ok(a.js.DeleteKeyValue(t.Context(), "edge"))
+	testkit.Must(a.t, a.js.DeleteKeyValue(t.Context(), "edge"))
 	a.add(jetstream.KeyValueConfig{Bucket: "edge"})
 
 	wantHint(t, a.Maintain(t.Context(), side.Roster), side.ErrSettings, "fold bucket check edge --fix")
-	a.ok(a.Fix(t.Context(), side.Roster))
+	testkit.Must(a.t, a.Fix(t.Context(), side.Roster))
 	if info := a.info(side.Roster); info.Config.Storage != jetstream.FileStorage || info.State.Msgs != 2 {
 		t.Errorf("the roster has %v storage and %d entries, want files and 2", info.Config.Storage, info.State.Msgs)
 	}
@@ -289,7 +283,7 @@ func (a account) eventually(try func(context.Context) error) {
 	for tick := time.Tick(100 * time.Millisecond); err != nil && ctx.Err() == nil; <-tick {
 		err = try(ctx)
 	}
-	a.ok(err)
+	testkit.Must(a.t, err)
 }
 
 func TestServersReplicasAndPlacementFollow(t *testing.T) {
@@ -301,7 +295,7 @@ func TestServersReplicasAndPlacementFollow(t *testing.T) {
 		a.put("edge-fleet", "a", nodeEntry)
 		ssd := &jetstream.Placement{Tags: []string{"ssd"}}
 		for _, c := range []jetstream.KeyValueConfig{{Bucket: "edge", Replicas: 3, Placement: ssd}, {Bucket: "edge", Replicas: 1}} {
-			a.ok(a.js.DeleteKeyValue(t.Context(), "edge"))
+			testkit.Must(a.t, a.js.DeleteKeyValue(t.Context(), "edge"))
 			a.add(c)
 			a.eventually(func(ctx context.Context) error {
 				if err := a.Fix(ctx, side.Roster); err != nil {
@@ -341,6 +335,6 @@ func TestANodeWithoutTheRightReportsUntilTheOwnerHasMended(t *testing.T) {
 	if updates != 2 {
 		t.Errorf("the node tried %d updates, want one at first and one after an hour", updates)
 	}
-	owner.ok(owner.Fix(t.Context(), side.Turns))
-	owner.ok(check(t.Context(), now.Add(time.Hour)))
+	testkit.Must(owner.t, owner.Fix(t.Context(), side.Turns))
+	testkit.Must(owner.t, check(t.Context(), now.Add(time.Hour)))
 }

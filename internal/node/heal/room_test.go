@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
@@ -28,27 +29,20 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // newExporter returns an exporter without a fold, and with an empty store in NATS.
 func newExporter(t *testing.T) (context.Context, *exporter) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
 	nc, err := natstest.New(t).Connect()
-	must(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(nc.Close)
 	js, err := jetstream.New(nc)
-	must(t, err)
+	testkit.Must(t, err)
 	bucket, err := natskv.Open(ctx, js, "edge", natskv.BucketConfig{})
-	must(t, err)
-	must(t, natsstore.Create(ctx, js, "edge-artifacts", "edge"))
+	testkit.Must(t, err)
+	testkit.Must(t, natsstore.Create(ctx, js, "edge-artifacts", "edge"))
 	a, err := NewArtifacts(Config{JS: js, Bucket: "edge", Log: bucket, Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}, nil, kv.Scope{})
-	must(t, err)
+	testkit.Must(t, err)
 	return ctx, &exporter{Artifacts: a}
 }
 
@@ -58,7 +52,7 @@ func TestOnlyAbandonedScopesLoseTheirNewestArtifact(t *testing.T) {
 	ctx, e := newExporter(t)
 	running, gone := &series{key: "edge-00000000000a"}, &series{key: "edge-00000000000b"}
 	_, err := e.JS.Conn().Subscribe(e.subject(running, 1, anyPeer), func(m *nats.Msg) { _ = m.Respond(nil) })
-	must(t, err)
+	testkit.Must(t, err)
 	n := newest{name: nameAt(5), at: protocol.Position{Log: 1, Revision: 5}}
 	for i, c := range []struct {
 		of       *series
@@ -86,16 +80,16 @@ func TestOnlyAbandonedScopesLoseTheirNewestArtifact(t *testing.T) {
 func TestInventoryLeavesOutWhatUsersHavePublished(t *testing.T) {
 	ctx, e := newExporter(t)
 	for _, key := range []string{"edge", "edge-00000000000a", "edge-backup", "other"} {
-		must(t, e.store.Put(ctx, payloadKey(key, nameAt(1)), strings.NewReader("x")))
+		testkit.Must(t, e.store.Put(ctx, payloadKey(key, nameAt(1)), strings.NewReader("x")))
 	}
-	must(t, e.store.SwapPointer(ctx, pointerKey("edge"), []byte("of a later release"), ""))
+	testkit.Must(t, e.store.SwapPointer(ctx, pointerKey("edge"), []byte("of a later release"), ""))
 	all, err := e.inventory(ctx, time.Now().Add(time.Hour))
-	must(t, err)
+	testkit.Must(t, err)
 	remove, _ := plan(all, space{files: side.Unlimited}, orphaned)
-	must(t, e.remove(ctx, remove))
+	testkit.Must(t, e.remove(ctx, remove))
 	var left []string
 	for o, err := range e.store.List(ctx, "") {
-		must(t, err)
+		testkit.Must(t, err)
 		left = append(left, strings.Split(o.Key, "/")[0])
 	}
 	if want := []string{"edge-backup.payloads", "edge.manifest.json", "edge.payloads", "other.payloads"}; !slices.Equal(left, want) {
@@ -107,22 +101,22 @@ func TestInventoryLeavesOutWhatUsersHavePublished(t *testing.T) {
 func TestAPointerWithoutArtifactsOrExportersGivesWay(t *testing.T) {
 	ctx, e := newExporter(t)
 	rows, err := logstore.Open(t.TempDir()+"/store", logstore.Options{})
-	must(t, err)
+	testkit.Must(t, err)
 	identity := store.Op{Key: store.MetaKey(store.MetaLog), Value: kv.LogIdentity{CreatedUnixNano: 1}.AppendBytes(nil)}
-	must(t, rows.Apply(ctx, &store.Batch{Ops: []store.Op{identity}}, kv.CursorAt(1)))
+	testkit.Must(t, rows.Apply(ctx, &store.Batch{Ops: []store.Op{identity}}, kv.CursorAt(1)))
 	dir := t.TempDir() + "/artifact"
 	_, err = artifact.Export(ctx, rows, dir, artifact.ExportOptions{Created: time.Now()})
-	must(t, errors.Join(err, rows.Close()))
+	testkit.Must(t, errors.Join(err, rows.Close()))
 	pointer, err := os.ReadFile(dir + "/MANIFEST.json")
-	must(t, err)
+	testkit.Must(t, err)
 	wants := map[string]error{"edge": nil, "edge-backup": nil, "edge-00000000000a": objects.ErrNotFound}
 	for key := range wants {
-		must(t, e.store.SwapPointer(ctx, pointerKey(key), pointer, ""))
+		testkit.Must(t, e.store.SwapPointer(ctx, pointerKey(key), pointer, ""))
 	}
 	all, err := e.inventory(ctx, time.Now())
-	must(t, err)
+	testkit.Must(t, err)
 	remove, _ := plan(all, space{keys: side.Unlimited}, orphaned)
-	must(t, e.remove(ctx, remove))
+	testkit.Must(t, e.remove(ctx, remove))
 	for key, want := range wants {
 		if _, _, err := e.store.ReadPointer(ctx, pointerKey(key)); !errors.Is(err, want) {
 			t.Errorf("the pointer of %s: got %v, want %v", key, err, want)

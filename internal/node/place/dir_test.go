@@ -14,23 +14,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func open(t *testing.T, d Dir) *pebblestore.Store {
 	t.Helper()
 	s, err := pebblestore.Open(d.path, pebblestore.Options{FS: d.fs, BallastBytes: -1, MinFreeBytes: -1, NoRowFile: true})
-	must(t, err)
+	testkit.Must(t, err)
 	return s
 }
 
@@ -38,11 +32,11 @@ func open(t *testing.T, d Dir) *pebblestore.Store {
 func write(t *testing.T, log *kvtest.Log, s store.Store) {
 	log.Set(fmt.Sprint("k", s.Cursor().Revision()), "v")
 	info, err := log.Info(t.Context())
-	must(t, err)
+	testkit.Must(t, err)
 	updates := log.Retained()
 	at := origin{Log: info.Created.UnixNano(), Revision: info.Last, Sampled: info.Last, Written: updates[len(updates)-1].UnixNano}
 	identity := store.Op{Key: store.MetaKey(store.MetaLog), Value: at.identity().AppendBytes(nil)}
-	must(t, s.Apply(t.Context(), &store.Batch{Updates: updates, Ops: []store.Op{identity}}, at.cursor()))
+	testkit.Must(t, s.Apply(t.Context(), &store.Batch{Updates: updates, Ops: []store.Op{identity}}, at.cursor()))
 }
 
 // filled returns a closed store at revision 2. Its origin is at revision 1, as after a crash.
@@ -54,7 +48,7 @@ func filled(t *testing.T, fs vfs.FS) (Dir, *kvtest.Log) {
 		d.Record(&tasks, s)
 		tasks.Stop()
 		write(t, log, s)
-		must(t, s.Close())
+		testkit.Must(t, s.Close())
 	}
 	return d, log
 }
@@ -70,18 +64,18 @@ func TestSetAsideSurvivesACrashAtEachStep(t *testing.T) {
 		crashes = append(crashes, mem.CrashClone(vfs.CrashCloneCfg{}), mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 2))}))
 		return nil
 	}
-	must(t, NewDir(errorfs.Wrap(mem, errorfs.InjectorFunc(crash)), d.path).SetAside(t.Context(), Log{Watcher: log}))
+	testkit.Must(t, NewDir(errorfs.Wrap(mem, errorfs.InjectorFunc(crash)), d.path).SetAside(t.Context(), Log{Watcher: log}))
 	resumed := 0
 	for i, fs := range append(crashes, mem) {
 		d := NewDir(fs, d.path)
 		if d.Damage() != nil {
-			must(t, d.SetAside(t.Context(), Log{Watcher: log}))
+			testkit.Must(t, d.SetAside(t.Context(), Log{Watcher: log}))
 			resumed++
 		}
 		s := open(t, d)
-		must(t, d.Begin(t.Context(), s))
+		testkit.Must(t, d.Begin(t.Context(), s))
 		o, err := originOf(s)
-		must(t, errors.Join(err, s.Close()))
+		testkit.Must(t, errors.Join(err, s.Close()))
 		if o.Revision == 2 {
 			continue // nothing was moved
 		}
@@ -89,7 +83,7 @@ func TestSetAsideSurvivesACrashAtEachStep(t *testing.T) {
 		if o.Log == 0 || o.Revision != 0 || o.HasRows || kept.Cursor() != kv.CursorAt(2) {
 			t.Errorf("crash %d: the new store is %+v, and the old one is at %v", i, o, kept.Cursor())
 		}
-		must(t, kept.Close())
+		testkit.Must(t, kept.Close())
 	}
 	if resumed == 0 {
 		t.Error("no crash interrupted the move")
@@ -135,21 +129,21 @@ func TestTheOriginFollowsAnOpenStore(t *testing.T) {
 			t.Errorf("the origin is %+v", o)
 		}
 		tasks.Stop()
-		must(t, s.Close())
+		testkit.Must(t, s.Close())
 	})
 }
 
 func TestAManifestThatACrashHasTornIsNoDamage(t *testing.T) {
 	d, _ := filled(t, vfs.NewMem())
 	names, err := d.fs.List(d.path)
-	must(t, err)
+	testkit.Must(t, err)
 	name := slices.Max(slices.DeleteFunc(names, func(n string) bool { return !strings.HasPrefix(n, "MANIFEST") }))
 	text, err := d.read(name)
-	must(t, err)
+	testkit.Must(t, err)
 	f, err := d.fs.Create(d.join(name), vfs.WriteCategoryUnspecified)
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = f.Write(append(text, text[:10]...))
-	must(t, errors.Join(err, f.Close()))
+	testkit.Must(t, errors.Join(err, f.Close()))
 	if !d.manifestIsTorn() || d.Damage() != nil {
 		t.Errorf("torn: %v, damage: %v", d.manifestIsTorn(), d.Damage())
 	}
@@ -158,7 +152,7 @@ func TestAManifestThatACrashHasTornIsNoDamage(t *testing.T) {
 // An earlier release does not know the origin, and may use the directory for a long time.
 func TestAnOldDecisionDoesNotMoveAWholeStore(t *testing.T) {
 	d, log := filled(t, vfs.NewMem())
-	must(t, d.writeOrigin(origin{Stage: stageMoving}))
+	testkit.Must(t, d.writeOrigin(origin{Stage: stageMoving}))
 	log.Rewind(1)
 	if err := d.SetAside(t.Context(), Log{Watcher: log}); !errors.As(err, new(*Refusal)) || !d.Opens() {
 		t.Errorf("SetAside returns %v; the store opens: %v", err, d.Opens())

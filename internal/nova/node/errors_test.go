@@ -12,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -41,7 +42,7 @@ func TestForwardedErrors(t *testing.T) {
 	} {
 		a := responseOf(Result{}, e)
 		b, err := json.Marshal(a)
-		must(t, err)
+		testkit.Must(t, err)
 		if _, got := a.result(); !strings.HasSuffix(string(b), suffix) || nova.As(got, e.Code) == nil || got.Error() != e.Error() {
 			t.Errorf("%v was sent as %s and received as %v", e, b, got)
 		}

@@ -9,13 +9,14 @@ import (
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/reader"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestAReadReachesWhatWasAnswered: a read that starts after an append was acknowledged includes it, even if the log's first
 // answers are stale.
 func TestAReadReachesWhatWasAnswered(t *testing.T) {
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	n, _ := testNode(t, natstest.New(t))
 	if err := n.Create(ctx, addr, jslog.Config{Memory: true}); err != nil {
 		t.Fatal(err)

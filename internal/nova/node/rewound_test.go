@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/reader"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -34,7 +35,7 @@ func TestReadNoticesAnotherFrame(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			ctx, dir, synced := bounded(t), t.TempDir(), t.TempDir()
+			ctx, dir, synced := testkit.Context(t), t.TempDir(), t.TempDir()
 			s := natstest.New(t, natstest.Options{StoreDir: dir})
 			nc, err := s.Connect(nats.ReconnectWait(10*time.Millisecond), nats.MaxReconnects(-1))
 			ok(err)

@@ -22,29 +22,16 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func bounded(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 // nodeAt returns a node that waits out elections.
 func nodeAt(t *testing.T, url string, options ...nats.Option) *Node {
 	t.Helper()
 	quiet := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
 	nc, err := nats.Connect(url, append(options, nats.ReconnectBufSize(-1), nats.Timeout(time.Minute), quiet)...)
-	must(t, err)
+	testkit.Must(t, err)
 	js, err := jetstream.New(nc)
-	must(t, err)
+	testkit.Must(t, err)
 	n, err := New(nc, js, Options{RetryFor: time.Minute, RecoverTimeout: time.Minute, Logger: testkit.Logger(t, "nova")})
-	must(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
@@ -60,11 +47,11 @@ func exercise(ctx context.Context, t *testing.T, url string, a nova.Addr) {
 	var streams []*Stream
 	for range 2 {
 		s, err := nodeAt(t, url).Stream(ctx, a)
-		must(t, err)
+		testkit.Must(t, err)
 		streams = append(streams, s)
 	}
 	start, err := streams[0].Fence(ctx, "")
-	must(t, err)
+	testkit.Must(t, err)
 	var mu sync.Mutex
 	want := make([]string, 40)
 	for round := range 2 {
@@ -84,10 +71,10 @@ func exercise(ctx context.Context, t *testing.T, url string, a nova.Addr) {
 		}
 		wg.Wait()
 		_, err := streams[1-round].lead(ctx) // the other node still believes that it leads
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	tail, err := streams[0].Fence(ctx, "owner")
-	must(t, err)
+	testkit.Must(t, err)
 	if _, err := streams[1].Append(ctx, one("late")); nova.As(err, nova.CodeFenced) == nil {
 		t.Errorf("append without the token: %v", err)
 	}
@@ -105,7 +92,7 @@ func exercise(ctx context.Context, t *testing.T, url string, a nova.Addr) {
 		t.Errorf("trim to %d: %v, %v", tail.SeqNum, first, err)
 	}
 	for _, s := range streams {
-		must(t, s.n.Close(ctx))
+		testkit.Must(t, s.n.Close(ctx))
 	}
 }
 
@@ -113,11 +100,11 @@ func TestServersKeepStreamsAcrossAnUpgrade(t *testing.T) {
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		c := natstest.NewProcesses(t, v, 3, "")
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		addrs := map[int]nova.Addr{1: {Namespace: "demo", Stream: "one"}, 3: {Namespace: "demo", Stream: "three"}}
 		for replicas, a := range addrs {
 			log, err := nodeAt(t, c.URL()).logs.Create(ctx, a, jslog.Config{Replicas: replicas})
-			must(t, err)
+			testkit.Must(t, err)
 			pipelines := v.AtLeast(12) || v.AtLeast(11) && replicas == 1
 			if e, err := log.TakeOver(ctx, "gone"); err != nil || e.Serial == pipelines {
 				t.Errorf("%d replicas: serial %t, %v", replicas, e.Serial, err)
@@ -131,9 +118,9 @@ func TestServersKeepStreamsAcrossAnUpgrade(t *testing.T) {
 			p.Stop()
 		}
 		for _, p := range c {
-			must(t, p.Restart(natstest.Newest))
+			testkit.Must(t, p.Restart(natstest.Newest))
 		}
-		must(t, c.Wait())
+		testkit.Must(t, c.Wait())
 		for _, a := range addrs {
 			exercise(ctx, t, c.URL(), a)
 		}
@@ -143,11 +130,11 @@ func TestServersKeepStreamsAcrossAnUpgrade(t *testing.T) {
 // Calls that begin just after the stream's server died succeed without a retry by the caller.
 func TestCallsOutlastAnElection(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	c := natstest.NewProcesses(t, natstest.Newest, 3, "")
-	must(t, nodeAt(t, c.URL()).Create(ctx, addr, jslog.Config{Replicas: 3}))
+	testkit.Must(t, nodeAt(t, c.URL()).Create(ctx, addr, jslog.Config{Replicas: 3}))
 	leader, err := c.Leader(jslog.StreamName(addr))
-	must(t, err)
+	testkit.Must(t, err)
 	n := nodeAt(t, c[(slices.Index(c, leader)+1)%3].URL())
 	s := stream(t, n)
 	leader.Kill()
@@ -211,7 +198,7 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 		t.Run(subject, func(t *testing.T) {
 			run := func(more ...string) error {
 				allow := slices.Concat(needed[:i], needed[i+1:], more, []string{"private.>"})
-				return lifeCycle(bounded(t), t, serverWith(t, natsserver.Permissions{
+				return lifeCycle(testkit.Context(t), t, serverWith(t, natsserver.Permissions{
 					Publish:   &natsserver.SubjectPermission{Allow: allow},
 					Subscribe: &natsserver.SubjectPermission{Allow: []string{"private.>", "_NOVA.>"}},
 				}), nats.CustomInboxPrefix("private"))
@@ -221,11 +208,11 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 			if !ok || !strings.HasPrefix(denied.Subject, strings.TrimSuffix(subject, ">")) || !strings.Contains(err.Error(), denied.Hint()) {
 				t.Fatalf("got %v", err)
 			}
-			must(t, run(denied.Allow))
+			testkit.Must(t, run(denied.Allow))
 		})
 	}
 	url := serverWith(t, natsserver.Permissions{Subscribe: &natsserver.SubjectPermission{Deny: []string{"_INBOX.>"}}})
-	if err := lifeCycle(bounded(t), t, url); !errors.Is(err, nats.ErrPermissionViolation) {
+	if err := lifeCycle(testkit.Context(t), t, url); !errors.Is(err, nats.ErrPermissionViolation) {
 		t.Errorf("without an inbox: %v", err)
 	}
 }
@@ -233,13 +220,13 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 func TestServersWithTightLimits(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		p := natstest.NewProcess(t, v, `jetstream { limits { max_request_batch: 1, max_ack_pending: 1, duplicate_window: "1s" } }`)
-		must(t, lifeCycle(bounded(t), t, p.URL()))
+		testkit.Must(t, lifeCycle(testkit.Context(t), t, p.URL()))
 	})
 }
 
 func TestAccountLimitsAreNamed(t *testing.T) {
 	for limit, value := range map[string]string{"max_bytes_required": "true", "max_streams": "1", "max_consumers": "1"} {
-		ctx := bounded(t)
+		ctx := testkit.Context(t)
 		p := natstest.NewProcess(t, natstest.Newest, fmt.Sprintf("accounts { A { jetstream { %s: %s }, users: [{user: u}] } }\nno_auth_user: u", limit, value))
 		n := nodeAt(t, p.URL())
 		err := n.Create(ctx, addr, jslog.Config{})
@@ -260,13 +247,13 @@ func TestAccountLimitsAreNamed(t *testing.T) {
 
 func TestManyReadersKeepTheConnection(t *testing.T) {
 	testkit.Long(t)
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	n := nodeAt(t, natstest.New(t).URL(), nats.NoReconnect())
-	must(t, n.Create(ctx, addr, jslog.Config{Memory: true}))
+	testkit.Must(t, n.Create(ctx, addr, jslog.Config{Memory: true}))
 	s := stream(t, n)
 	for range 4 {
 		_, err := s.Append(ctx, one(strings.Repeat("x", 1e6)))
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	var wg sync.WaitGroup
 	for range 60 {
@@ -294,15 +281,15 @@ func (l *oldTail) Last(ctx context.Context) (jslog.Stored, error) {
 }
 
 func TestAnOldTailDoesNotMoveAFollower(t *testing.T) {
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	n := nodeAt(t, natstest.New(t).URL())
-	must(t, n.Create(ctx, addr, jslog.Config{}))
+	testkit.Must(t, n.Create(ctx, addr, jslog.Config{}))
 	s := stream(t, n)
 	old, err := s.Log().Last(ctx)
-	must(t, err)
+	testkit.Must(t, err)
 	for range 3 {
 		_, err := s.Append(ctx, one("a"))
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	for _, start := range []reader.Start{{N: 2}, {N: 2, Clamp: true}, {Kind: reader.FromTail, N: 1}} {
 		l := reader.Confirmed(&oldTail{s.Log(), old, 2}, start, func(context.Context) (uint64, error) { return 3, nil })

@@ -4,19 +4,18 @@ package compat
 
 import (
 	"archive/zip"
-	"context"
 	"fmt"
 	"iter"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old/oldfold"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -33,21 +32,21 @@ type fixture struct {
 func unpack(t *testing.T) fixture {
 	t.Helper()
 	dir := t.TempDir()
-	z := must(zip.OpenReader("testdata/data.zip"))(t)
+	z := testkit.Value(zip.OpenReader("testdata/data.zip"))
 	defer z.Close()
-	check(t, os.CopyFS(dir, z))
+	testkit.Must(t, os.CopyFS(dir, z))
 	ns := natstest.New(t, natstest.Options{StoreDir: filepath.Join(dir, "nats")})
-	nc := must(ns.Connect())(t)
+	nc := testkit.Value(ns.Connect())
 	t.Cleanup(nc.Close)
-	return fixture{dir, ns.URL(), must(natskv.Open(bounded(t), must(jetstream.New(nc))(t), "edge", natskv.BucketConfig{}))(t)}
+	return fixture{dir, ns.URL(), testkit.Value(natskv.Open(testkit.Context(t), testkit.Value(jetstream.New(nc)), "edge", natskv.BucketConfig{}))}
 }
 
 func openStore(t *testing.T, backend, path string) fold.Store {
 	t.Helper()
 	if backend == "pebble" {
-		return must(pebblestore.Open(path, pebblestore.Options{}))(t)
+		return testkit.Value(pebblestore.Open(path, pebblestore.Options{}))
 	}
-	return must(logstore.Open(path, logstore.Options{}))(t)
+	return testkit.Value(logstore.Open(path, logstore.Options{}))
 }
 
 func emptyStore(t *testing.T) fold.Store {
@@ -68,45 +67,23 @@ func start(t *testing.T, bucket fold.Bucket, s fold.Store, o fold.Options, route
 	t.Helper()
 	b := fold.NewBuilder(bucket, s, o)
 	n := node{
-		routes:   must(oldfold.RegisterRoute(b, routeOptions...))(t),
-		samples:  must(oldfold.RegisterSample(b, fold.Resident()))(t),
-		pages:    must(oldfold.RegisterPage(b))(t),
-		settings: must(oldfold.RegisterSettings(b))(t),
+		routes:   testkit.Value(oldfold.RegisterRoute(b, routeOptions...)),
+		samples:  testkit.Value(oldfold.RegisterSample(b, fold.Resident())),
+		pages:    testkit.Value(oldfold.RegisterPage(b)),
+		settings: testkit.Value(oldfold.RegisterSettings(b)),
 	}
-	n.Fold = must(b.Start(bounded(t)))(t)
-	t.Cleanup(func() { check(t, n.Close()) })
-	check(t, n.WaitHydrated(bounded(t)))
+	n.Fold = testkit.Value(b.Start(testkit.Context(t)))
+	t.Cleanup(func() { testkit.Must(t, n.Close()) })
+	testkit.Must(t, n.WaitHydrated(testkit.Context(t)))
 	return n
 }
 
-func bounded(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// must(f())(t) returns the value of f, or fails the test with its error.
-func must[T any](v T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		check(t, err)
-		return v
-	}
-}
-
-// found is like must, for a lookup.
-func found[T any](v T, ok bool, err error) func(*testing.T) T {
+// found is testkit.Value for a lookup.
+func found[T any](v T, ok bool, err error) T {
 	if err == nil && !ok {
 		err = fmt.Errorf("%T not found", v)
 	}
-	return must(v, err)
+	return testkit.Value(v, err)
 }
 
 func equal[T comparable](t *testing.T, got, want T) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old"
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old/oldfold"
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -45,30 +46,30 @@ var (
 
 // checkOtherTables reads the tables other than Route by key, prefix and index.
 func checkOtherTables(t *testing.T, n node) {
-	ctx := bounded(t)
-	s := must(n.Snapshot())(t)
+	ctx := testkit.Context(t)
+	s := testkit.Value(n.Snapshot())
 	defer s.Close()
-	equalProto(t, found(n.samples.At(s).Get(ctx, sampleKey))(t), sample)
+	equalProto(t, found(n.samples.At(s).Get(ctx, sampleKey)), sample)
 	resident, _ := n.samples.Peek(sampleKey)
 	equalProto(t, resident, sample)
 	equal(t, join(n.samples.Keys(ctx, oldfold.SampleBySourceName("eu-1")), oldfold.SampleKey.String), sampleKeyText)
 	equal(t, join(n.samples.ListByNumbers(ctx, true, -5, -7, 42, "y"), func(r oldfold.SampleRow) string { return r.Key.String() }), sampleKeyText)
-	equal(t, must(n.samples.CountByStart(ctx, sampleKey.At, sampleKey.Took))(t), 1)
-	equal(t, must(n.samples.CountByStart(ctx, sampleKey.At, fold.Span{}))(t), 0)
-	equal(t, found(n.samples.GetByLength(ctx, sampleKey.Took, sampleKey.At))(t).Key, sampleKey)
-	row := found(n.pages.First(ctx, oldfold.PageBySite(id)))(t)
+	equal(t, testkit.Value(n.samples.CountByStart(ctx, sampleKey.At, sampleKey.Took)), 1)
+	equal(t, testkit.Value(n.samples.CountByStart(ctx, sampleKey.At, fold.Span{})), 0)
+	equal(t, found(n.samples.GetByLength(ctx, sampleKey.Took, sampleKey.At)).Key, sampleKey)
+	row := found(n.pages.First(ctx, oldfold.PageBySite(id)))
 	equal(t, row.Key, pageKey)
 	equalProto(t, row.Value, page)
-	equalProto(t, found(n.settings.Last(ctx, oldfold.SettingsAll()))(t).Value, settings)
+	equalProto(t, found(n.settings.Last(ctx, oldfold.SettingsAll())).Value, settings)
 }
 
 // The exact keys and values matter: nodes of the first release may read the same bucket.
 func TestGeneratedEncodings(t *testing.T) {
-	ctx, bucket := bounded(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"})
-	must(oldfold.NewSampleWriter(bucket).Put(ctx, sample))(t)
-	must(oldfold.NewPageWriter(bucket).CreateAt(ctx, pageKey, page))(t)
-	must(oldfold.NewSettingsWriter(bucket).Put(ctx, settings))(t)
-	entry := func(key string) fold.RawEntry { return must(bucket.Entry(ctx, key))(t).Update }
+	ctx, bucket := testkit.Context(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"})
+	testkit.Value(oldfold.NewSampleWriter(bucket).Put(ctx, sample))
+	testkit.Value(oldfold.NewPageWriter(bucket).CreateAt(ctx, pageKey, page))
+	testkit.Value(oldfold.NewSettingsWriter(bucket).Put(ctx, settings))
+	entry := func(key string) fold.RawEntry { return testkit.Value(bucket.Entry(ctx, key)).Update }
 	equal(t, string(entry(sampleKeyText).Value), "\x0a\x00\x82\x01\x01x\x82\x01\x01y") // an empty source, and the tags
 	equal(t, string(entry("page."+uuid+".etc.app/2Econf").Value), "hello")
 	equal(t, string(entry("settings.global").Value), `{"maxConns":9}`)
@@ -91,26 +92,26 @@ func TestGeneratedEncodings(t *testing.T) {
 }
 
 func TestGeneratedReadsAndWrites(t *testing.T) {
-	ctx, bucket := bounded(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"})
+	ctx, bucket := testkit.Context(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"})
 	n, w := start(t, bucket, emptyStore(t), fold.Options{}), oldfold.NewRouteWriter(bucket)
 	key := func(domain string) oldfold.RouteKey { return oldfold.RouteKey{Tenant: "t", Domain: domain} }
 	row := func(domain, node string) *old.Route { return &old.Route{Tenant: "t", Domain: domain, Node: node} }
 
-	first := must(w.Create(ctx, row("a", "n1")))(t)
-	check(t, n.WaitApplied(ctx, first))
-	before := must(n.Snapshot())(t)
+	first := testkit.Value(w.Create(ctx, row("a", "n1")))
+	testkit.Must(t, n.WaitApplied(ctx, first))
+	before := testkit.Value(n.Snapshot())
 	defer before.Close()
 	next, stop := iter.Pull2(n.routes.Watch(ctx, []oldfold.RoutePrefix{oldfold.RouteByTenant("t")}, fold.WithInitial(), fold.WithOld()))
 	defer stop()
 	event, err, _ := next()
-	check(t, err)
+	testkit.Must(t, err)
 	equal(t, event.Rev, first)
 
-	must(w.Update(ctx, row("a", "n2"), first))(t)
+	testkit.Value(w.Update(ctx, row("a", "n2"), first))
 	event, err, _ = next()
-	check(t, err)
+	testkit.Must(t, err)
 	equalProto(t, event.New, row("a", "n2"))
-	equalProto(t, found(event.Old())(t), row("a", "n1"))
+	equalProto(t, found(event.Old()), row("a", "n1"))
 	if err := w.Delete(ctx, key("a"), fold.At(first)); !errors.As(err, new(*fold.ConflictError)) {
 		t.Errorf("delete at an old revision: %v", err)
 	}
@@ -119,22 +120,22 @@ func TestGeneratedReadsAndWrites(t *testing.T) {
 	w.PutIn(batch, row("c", "n1"))
 	w.CreateIn(batch, row("e", "n1"))
 	oldfold.NewPageWriter(bucket).PutInAt(batch, pageKey, page)
-	check(t, batch.Commit(ctx))
+	testkit.Must(t, batch.Commit(ctx))
 	rev, _ := w.RevIn(batch, key("e"))
 	equal(t, rev, fold.NewRev(key("e"), 4))
-	check(t, n.WaitApplied(ctx, must(w.Mutate(ctx, key("c"), func(r *old.Route, _ bool) (*old.Route, error) {
+	testkit.Must(t, n.WaitApplied(ctx, testkit.Value(w.Mutate(ctx, key("c"), func(r *old.Route, _ bool) (*old.Route, error) {
 		return row("c", r.GetNode()+"0"), nil
-	}))(t)))
+	}))))
 
 	all := oldfold.RouteAll()
 	equal(t, join(n.routes.At(before).List(ctx, all), route), "t/a=n1@1")
 	equal(t, join(n.routes.List(ctx, all, fold.Reverse(), fold.Limit(2)), route), "t/e=n1@4, t/c=n10@6")
 	equal(t, join(n.routes.Range(ctx, fold.Excl(key("a")), fold.Incl(key("c"))), route), "t/c=n10@6")
-	equal(t, route(found(n.routes.Floor(ctx, all, key("b")))(t)), "t/a=n2@2")
-	equal(t, route(found(n.routes.Ceil(ctx, all, key("d")))(t)), "t/e=n1@4")
-	equal(t, must(n.routes.Has(ctx, key("b")))(t), false)
+	equal(t, route(found(n.routes.Floor(ctx, all, key("b")))), "t/a=n2@2")
+	equal(t, route(found(n.routes.Ceil(ctx, all, key("d")))), "t/e=n1@4")
+	equal(t, testkit.Value(n.routes.Has(ctx, key("b"))), false)
 	var into old.Page
-	equal(t, must(n.pages.GetInto(ctx, pageKey, &into))(t), true)
+	equal(t, testkit.Value(n.pages.GetInto(ctx, pageKey, &into)), true)
 	equalProto(t, &into, page)
 }
 
@@ -152,11 +153,11 @@ func (r *recorder) ApplyRoute(_ context.Context, events []oldfold.RouteEvent) er
 }
 
 func TestGeneratedHooks(t *testing.T) {
-	ctx, bucket, path := bounded(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"}), t.TempDir()
+	ctx, bucket, path := testkit.Context(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"}), t.TempDir()
 	run := func(hooks oldfold.RouteHooks, domain string) {
 		n := start(t, bucket, openStore(t, "pebble", path), fold.Options{}, oldfold.WithRouteHooks(hooks))
-		check(t, n.WaitApplied(ctx, must(oldfold.NewRouteWriter(bucket).Put(ctx, &old.Route{Tenant: "t", Domain: domain, Node: "n1"}))(t)))
-		check(t, n.Close())
+		testkit.Must(t, n.WaitApplied(ctx, testkit.Value(oldfold.NewRouteWriter(bucket).Put(ctx, &old.Route{Tenant: "t", Domain: domain, Node: "n1"}))))
+		testkit.Must(t, n.Close())
 	}
 	var r recorder
 	var loaded string

@@ -26,11 +26,11 @@ func TestStoresAndArtifacts(t *testing.T) {
 	for _, backend := range []string{"pebble", "log"} {
 		for _, from := range []string{"store", "artifact", "published"} {
 			t.Run(backend+"/"+from, func(t *testing.T) {
-				fx, ctx := unpack(t), bounded(t)
-				objects := must(dir.Open(filepath.Join(fx.dir, "published"), dir.Options{}))(t)
+				fx, ctx := unpack(t), testkit.Context(t)
+				objects := testkit.Value(dir.Open(filepath.Join(fx.dir, "published"), dir.Options{}))
 				defer objects.Close()
-				published := must(transport.New(transport.Options{Store: objects, Key: backend}))(t)
-				equal(t, found(published.Pointer(ctx))(t).Manifest.Cursor.Revision(), 77)
+				published := testkit.Value(transport.New(transport.Options{Store: objects, Key: backend}))
+				equal(t, found(published.Pointer(ctx)).Manifest.Cursor.Revision(), 77)
 
 				path := filepath.Join(fx.dir, "imported")
 				o := artifact.Options{Kinds: []store.Kind{pebblestore.Kind(), logstore.Kind()}, Bucket: "edge"}
@@ -38,16 +38,16 @@ func TestStoresAndArtifacts(t *testing.T) {
 				case "store":
 					path = filepath.Join(fx.dir, backend, "store")
 				case "artifact":
-					must(artifact.Import(ctx, filepath.Join(fx.dir, backend, "artifact"), path, o))(t)
+					testkit.Value(artifact.Import(ctx, filepath.Join(fx.dir, backend, "artifact"), path, o))
 				case "published":
-					must(published.Bootstrap(ctx, path, fx.bucket.Info, o))(t)
+					testkit.Value(published.Bootstrap(ctx, path, fx.bucket.Info, o))
 				}
 				checkStored(t, fx, openStore(t, backend, path))
 				n := auditAndWrite(t, fx, openStore(t, backend, path))
 
 				next := filepath.Join(fx.dir, "next")
-				must(published.Publish(ctx, next, must(n.Export(ctx, next))(t), fx.bucket.Info))(t)
-				equal(t, found(published.Pointer(ctx))(t).Manifest.Cursor.Revision(), 78)
+				testkit.Value(published.Publish(ctx, next, testkit.Value(n.Export(ctx, next)), fx.bucket.Info))
+				equal(t, found(published.Pointer(ctx)).Manifest.Cursor.Revision(), 78)
 			})
 		}
 	}
@@ -56,7 +56,7 @@ func TestStoresAndArtifacts(t *testing.T) {
 // checkStored checks the contents of s and closes it. The bucket no longer has the values of the routes "missed" and
 // "stale", so a fold that discarded the store and hydrated again would fail.
 func checkStored(t *testing.T, fx fixture, s fold.Store) {
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	equal(t, s.Cursor().Revision(), 77)
 	n := start(t, fx.bucket, s, fold.Options{Repair: fold.RepairOptions{AuditEvery: -1}, Events: fold.Events{
 		Rebuild:       func(p fold.RebuildProgress) { t.Errorf("rebuild: %+v", p) },
@@ -66,30 +66,30 @@ func checkStored(t *testing.T, fx fixture, s fold.Store) {
 	equal(t, n.Status().Owed, "markers")
 	equal(t, join(n.routes.List(ctx, oldfold.RouteAll()), route), "acme/a.com=n1@65, acme/missed=n1@67, acme/stale=n2@68, beta/é=n2@77")
 	equal(t, join(n.routes.ListByNode(ctx, "n1"), route), "acme/a.com=n1@65, acme/missed=n1@67")
-	equal(t, must(n.routes.Count(ctx, oldfold.RouteAll()))(t), 4)
-	if stale := found(n.routes.GetRow(ctx, oldfold.RouteKey{Tenant: "acme", Domain: "stale"}))(t).Stale; stale == nil || stale.Revision != 75 {
+	equal(t, testkit.Value(n.routes.Count(ctx, oldfold.RouteAll())), 4)
+	if stale := found(n.routes.GetRow(ctx, oldfold.RouteKey{Tenant: "acme", Domain: "stale"})).Stale; stale == nil || stale.Revision != 75 {
 		t.Errorf("Stale = %v, want a rejection at revision 75", stale)
 	}
 	checkCommon(t, n)
-	check(t, n.Close())
+	testkit.Must(t, n.Close())
 }
 
 // checkCommon checks what is the same in the bucket and in the stored folds.
 func checkCommon(t *testing.T, n node) {
-	ctx := bounded(t)
-	equalProto(t, found(n.routes.GetByCert(ctx, []byte{0xCA}))(t).Value, &old.Route{Tenant: "acme", Domain: "a.com", Node: "n1", Cert: []byte{0xCA}})
+	ctx := testkit.Context(t)
+	equalProto(t, found(n.routes.GetByCert(ctx, []byte{0xCA})).Value, &old.Route{Tenant: "acme", Domain: "a.com", Node: "n1", Cert: []byte{0xCA}})
 	equal(t, join(n.routes.Rejected(ctx), func(r *fold.Rejection) string {
 		equal(t, r.Code, fold.ValueDecode)
 		return fmt.Sprintf("%s@%d", r.Key, r.Revision)
 	}), "route.acme.bad@76, route.acme.stale@75")
 	equal(t, n.Status().RejectedKeys, 2)
 	checkOtherTables(t, n)
-	check(t, must(n.VerifyIndexes(ctx))(t).Err())
+	testkit.Must(t, testkit.Value(n.VerifyIndexes(ctx)).Err())
 }
 
 // auditAndWrite lets the pending audit remove the route "missed", and replaces a rejected value.
 func auditAndWrite(t *testing.T, fx fixture, s fold.Store) node {
-	ctx, audited := bounded(t), make(chan struct{}, 1)
+	ctx, audited := testkit.Context(t), make(chan struct{}, 1)
 	n := start(t, fx.bucket, s, fold.Options{Repair: fold.RepairOptions{AuditEvery: time.Millisecond}, Events: fold.Events{
 		AuditDone: func(*fold.RepairReport) {
 			select {
@@ -104,27 +104,27 @@ func auditAndWrite(t *testing.T, fx fixture, s fold.Store) node {
 		t.Fatalf("no audit: %+v", n.Status())
 	}
 	w := oldfold.NewRouteWriter(fx.bucket, fold.WithFencingToken("gen-1"))
-	check(t, n.WaitApplied(ctx, must(w.Put(ctx, &old.Route{Tenant: "acme", Domain: "stale", Node: "n1"}))(t)))
+	testkit.Must(t, n.WaitApplied(ctx, testkit.Value(w.Put(ctx, &old.Route{Tenant: "acme", Domain: "stale", Node: "n1"}))))
 	equal(t, join(n.routes.ListByNode(ctx, "n1"), route), "acme/a.com=n1@65, acme/stale=n1@78")
 	equal(t, join(n.routes.ListByNode(ctx, "n2"), route), "beta/é=n2@77")
-	equal(t, must(n.routes.Count(ctx, oldfold.RouteAll()))(t), 3)
+	equal(t, testkit.Value(n.routes.Count(ctx, oldfold.RouteAll())), 3)
 	equal(t, n.Status().Owed, "")
 	equal(t, n.Status().RejectedKeys, 1)
-	check(t, must(n.VerifyIndexes(ctx))(t).Err())
+	testkit.Must(t, testkit.Value(n.VerifyIndexes(ctx)).Err())
 	equal(t, digest(t, n), digest(t, start(t, fx.bucket, emptyStore(t), fold.Options{})))
 	return n
 }
 
 func digest(t *testing.T, n node) fold.Digest {
-	s := must(n.Snapshot())(t)
+	s := testkit.Value(n.Snapshot())
 	defer s.Close()
-	return must(s.Digest(bounded(t)))(t)
+	return testkit.Value(s.Digest(testkit.Context(t)))
 }
 
 func TestFencedBucket(t *testing.T) {
-	fx, ctx := unpack(t), bounded(t)
+	fx, ctx := unpack(t), testkit.Context(t)
 	equal(t, fmt.Sprint(fx.bucket.Differences()), "[]")
-	equal(t, must(fx.bucket.FenceRecord(ctx))(t).Token, "gen-1")
+	equal(t, testkit.Value(fx.bucket.FenceRecord(ctx)).Token, "gen-1")
 	n := start(t, fx.bucket, emptyStore(t), fold.Options{})
 	equal(t, join(n.routes.List(ctx, oldfold.RouteAll()), route), "acme/a.com=n1@65, beta/é=n2@77")
 	equal(t, fmt.Sprint(n.Status().Unmatched), "map[other:1]")
@@ -135,15 +135,15 @@ func TestFencedBucket(t *testing.T) {
 			w := oldfold.NewRouteWriter(fx.bucket, fold.WithFencingToken(token))
 			rev, err := w.Create(ctx, &old.Route{Tenant: installed, Domain: token, Node: "n3"})
 			if token == installed {
-				check(t, err)
-				check(t, n.WaitApplied(ctx, rev))
+				testkit.Must(t, err)
+				testkit.Must(t, n.WaitApplied(ctx, rev))
 			} else if fenced, ok := errors.AsType[*fold.FencedError](err); !ok || fenced.Installed != installed {
 				t.Errorf("write with token %q under %q: %v", token, installed, err)
 			}
 		}
 	}
 	onlyWriter("gen-1")
-	must(fold.Fence(ctx, fx.bucket, "gen-2"))(t)
+	testkit.Value(fold.Fence(ctx, fx.bucket, "gen-2"))
 	onlyWriter("gen-2")
-	equal(t, must(n.routes.CountByNode(ctx, "n3"))(t), 2)
+	equal(t, testkit.Value(n.routes.CountByNode(ctx, "n3")), 2)
 }

@@ -35,7 +35,7 @@ func TestNATSAway(t *testing.T) {
 	n := started(t)
 	n.incident("FoldWatchDown", 2*time.Second, n.srv.Stop)
 	n.serves("one", "a", "b")
-	n.check(n.srv.Restart())
+	testkit.Must(n, n.srv.Restart())
 	n.runbook("FoldWatchDown", 0)
 	n.await("the test's own connection", 0, n.js.Conn().IsConnected)
 	n.follows()
@@ -47,7 +47,7 @@ func TestDiskFull(t *testing.T) {
 	n := started(t)
 	filler := filepath.Join(n.dir, fillerFile)
 	status := n.incident("FoldFlushFailing", 2*time.Second, func() {
-		n.check(os.WriteFile(filler, nil, 0o600))
+		testkit.Must(n, os.WriteFile(filler, nil, 0o600))
 		// The store checks the free space at a write, at most once a second.
 		n.await("a refused commit", 2*time.Second, func() bool { n.put("two", "c"); return strings.Contains(n.log(), "0 bytes free") })
 		n.put("two", "d")
@@ -56,7 +56,7 @@ func TestDiskFull(t *testing.T) {
 	n.serves("one", "a", "b")
 	n.serves("", "d")
 	n.runbook("FoldDiskLow", 0)
-	n.check(os.Remove(filler))
+	testkit.Must(n, os.Remove(filler))
 	n.runbook("FoldFlushFailing", 0)
 	n.serves("two", "d")
 	n.follows()
@@ -67,7 +67,7 @@ func TestBucketRecreated(t *testing.T) {
 	n := started(t)
 	other := n.newNode()
 	recreate := func() {
-		n.check(n.js.DeleteKeyValue(n.ctx(), "edge"))
+		testkit.Must(n, n.js.DeleteKeyValue(n.ctx(), "edge"))
 		n.createBucket()
 	}
 	stopped := func() bool { return other.holds(`fold_state{state="stopped"} == 1`) }
@@ -120,14 +120,14 @@ func TestPurgedBucket(t *testing.T) {
 	n.serves("newer", "a")
 	n.sh("systemctl stop router")
 	stream, err := n.js.Stream(n.ctx(), "KV_edge")
-	n.check(err)
+	testkit.Must(n, err)
 
-	n.check(stream.Purge(n.ctx()))
+	testkit.Must(n, stream.Purge(n.ctx()))
 	n.contains(n.runbook("The bucket was purged", 1), "Wrote 2 of the 2 rows")
 	other := n.newNode()
 	other.serves("newer", "a")
 
-	n.check(stream.Purge(n.ctx()))
+	testkit.Must(n, stream.Purge(n.ctx()))
 	n.contains(n.sh(`fold put-back "$BACKUP/fold" --deleted-since 1h --yes`), "Wrote 0 of", "2 of them have no delete marker")
 	n.contains(n.runbook("The bucket was purged", 2), "Wrote 2 of the 2 rows")
 	other.serves("one", "a", "b")
@@ -140,7 +140,7 @@ func TestPoisonedValue(t *testing.T) {
 	write := func(key string) func() {
 		return func() {
 			_, err := n.bucket.Put(n.ctx(), key, []byte("\xff\xff"+secret), kv.PutOptions{})
-			n.check(err)
+			testkit.Must(n, err)
 		}
 	}
 	status := n.incident("FoldRejected", 2*time.Second, write("route.acme.a"))
@@ -160,12 +160,12 @@ func TestPoisonedValue(t *testing.T) {
 // ageOut lets all messages of the bucket expire, and leaves it with a max_age of an hour.
 func (s *site) ageOut() {
 	stream, err := s.js.Stream(s.ctx(), "KV_edge")
-	s.check(err)
+	testkit.Must(s, err)
 	config := stream.CachedInfo().Config
 	for _, age := range []time.Duration{time.Second, time.Hour} {
 		config.MaxAge, config.Duplicates = age, time.Second
 		_, err := s.js.UpdateStream(s.ctx(), config)
-		s.check(err)
+		testkit.Must(s, err)
 		s.await("an empty bucket", time.Second, func() bool {
 			info, err := stream.Info(s.ctx())
 			return err == nil && info.State.Msgs == 0
@@ -209,7 +209,7 @@ func TestStuckHook(t *testing.T) {
 	testkit.Long(t)
 	n := started(t)
 	status := n.incident("FoldHookStuck", 12*time.Second, func() {
-		n.check(os.WriteFile(filepath.Join(n.dir, hangFile), nil, 0o600))
+		testkit.Must(n, os.WriteFile(filepath.Join(n.dir, hangFile), nil, 0o600))
 		n.put("two", "a")
 	})
 	n.contains(status, "is stuck", "Route hook")
@@ -242,11 +242,11 @@ func TestRestoreABucket(t *testing.T) {
 	n.runbook(backup, 0)
 	s.remove("deleted")
 	down.serves("", "deleted")
-	s.check(down.systemctl("stop router"))
+	testkit.Must(s, down.systemctl("stop router"))
 	s.put("two:80", "updated", "later", "added")
 	all[:2].serve("two:80", "added")
 	n.incident("FoldStopped", 10*time.Second, func() {
-		n.check(n.js.DeleteKeyValue(n.ctx(), "edge"))
+		testkit.Must(n, n.js.DeleteKeyValue(n.ctx(), "edge"))
 		n.runbook(backup, 1)
 	})
 	s.put("three:80", "later", "new")
@@ -255,7 +255,7 @@ func TestRestoreABucket(t *testing.T) {
 	n.contains(n.runbook(remedy, 0), "Wrote 3 changes", "3 left alone")
 	n.contains(n.runbook(remedy, 0), "Wrote 0 changes")
 	n.contains(n.runbook(remedy, 1), "has adopted", "removing 1 of")
-	s.check(down.systemctl("start router"))
+	testkit.Must(s, down.systemctl("start router"))
 	all = append(all, s.newNode("DRILL_NODE=r3"))
 	s.put("after:80", "z")
 	all.serve("after:80", "z")

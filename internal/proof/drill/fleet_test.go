@@ -27,7 +27,7 @@ func (r routers) serve(origin string, domains ...string) {
 
 func (s *site) head() uint64 {
 	info, err := s.bucket.Info(s.ctx())
-	s.check(err)
+	testkit.Must(s, err)
 	return info.Last
 }
 
@@ -103,14 +103,14 @@ func TestFleetIncidents(t *testing.T) {
 	}
 
 	t.Log("The bucket is re-created and filled again, while one router is down.")
-	s.check(all[4].systemctl("stop router"))
+	testkit.Must(s, all[4].systemctl("stop router"))
 	op.incident("FoldStopped", 10*time.Second, func() {
-		s.check(s.js.DeleteKeyValue(s.ctx(), "edge"))
+		testkit.Must(s, s.js.DeleteKeyValue(s.ctx(), "edge"))
 		s.createBucket()
 	})
 	s.put("again:80", append(domains[1:], "new")...)
 	s.contains(op.runbook("The bucket was re-created or restored", 1), "has adopted", "removing 1 of its 545 rows")
-	s.check(all[4].systemctl("start router"))
+	testkit.Must(s, all[4].systemctl("start router"))
 	all.serve("again:80", "d1", "new")
 	all.serve("", "d0")
 

@@ -40,14 +40,14 @@ func newLayout(t *testing.T) *layout {
 	testkit.Long(t)
 	t.Parallel()
 	l := &layout{site: &site{T: t}, etc: t.TempDir()}
-	l.check(install())
+	testkit.Must(l, install())
 	certified := httptest.NewTLSServer(nil) // for its certificate, which names 127.0.0.1
 	certified.Close()
 	key, err := x509.MarshalPKCS8PrivateKey(certified.TLS.Certificates[0].PrivateKey)
-	l.check(err)
+	testkit.Must(l, err)
 	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certified.Certificate().Raw})
 	for name, data := range map[string][]byte{"tls.crt": cert, "ca.crt": cert, "tls.key": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), "users.conf": nil} {
-		l.check(os.WriteFile(filepath.Join(l.etc, name), data, 0o600))
+		testkit.Must(l, os.WriteFile(filepath.Join(l.etc, name), data, 0o600))
 	}
 	l.connect(l.server("hub.conf", "$LEAF_PASSWORD", "secret"))
 	port := l.varz().LeafNode.Port
@@ -61,19 +61,19 @@ func newLayout(t *testing.T) *layout {
 // server runs a file of deploy/nats, on free ports of the loopback and with its own directory.
 func (l *layout) server(file string, variables ...string) *natstest.Server {
 	text, err := os.ReadFile(root + "/deploy/nats/" + file)
-	l.check(err)
+	testkit.Must(l, err)
 	local := strings.NewReplacer(append(variables, "/etc/nats", l.etc, "0.0.0.0:4222", `"127.0.0.1:-1"`, "0.0.0.0:7422", `"127.0.0.1:-1"`, "/var/lib/nats", strconv.Quote(l.TempDir()))...)
 	path := filepath.Join(l.etc, file)
-	l.check(os.WriteFile(path, []byte(local.Replace(string(text))), 0o600))
+	testkit.Must(l, os.WriteFile(path, []byte(local.Replace(string(text))), 0o600))
 	return natstest.New(l.T, natstest.Options{StartTimeout: slack, Tune: func(o *server.Options) {
 		o.StoreDir = "" // the file sets it
-		l.check(o.ProcessConfigFile(path))
+		testkit.Must(l, o.ProcessConfigFile(path))
 	}})
 }
 
 func (l *layout) varz() *server.Varz {
 	v, err := l.srv.Server().Varz(nil)
-	l.check(err)
+	testkit.Must(l, err)
 	return v
 }
 
@@ -86,18 +86,18 @@ func (l *layout) host(srv *natstest.Server) *node {
 // mirror creates a site's mirror as deploy/README.md says.
 func (l *layout) mirror(leaf *natstest.Server) {
 	readme, err := os.ReadFile(root + "/deploy/README.md")
-	l.check(err)
+	testkit.Must(l, err)
 	l.host(leaf).sh(regexp.MustCompile(`(?m)^fold bucket create .*--mirror.*$`).FindString(string(readme)))
 }
 
 func (l *layout) node(srv *natstest.Server, name, dir string, opts ...fold.Option) *fold.DB[routesv1fold.EdgeTables] {
 	nc, err := fold.Connect(l.ctx(), srv.URL())
-	l.check(err)
+	testkit.Must(l, err)
 	l.Cleanup(nc.Close)
 	log := slog.New(slog.NewTextHandler(l.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	db, err := fold.Open(l.ctx(), nc, dir, routesv1fold.Edge, append(opts, fold.Join(name, nil), fold.Logger(log))...)
-	l.check(err)
-	l.Cleanup(func() { l.check(db.Close()) })
+	testkit.Must(l, err)
+	l.Cleanup(func() { testkit.Must(l, db.Close()) })
 	return db
 }
 
@@ -121,16 +121,16 @@ func TestLeafLayout(t *testing.T) {
 
 	// A node writes through its site, and reads its write.
 	route, _, err := db.Tables.Route.Get(l.ctx(), routesv1fold.RouteKey{Tenant: "acme", Domain: "b"})
-	l.check(err)
+	testkit.Must(l, err)
 	if rev, err := db.Tables.Route.Put(l.ctx(), route); err != nil || rev.Seq() != l.head() {
 		t.Fatalf("a write at a site has revision %v, the hub %d: %v", rev, l.head(), err)
 	}
 	l.uploadStaysAtItsSite()
 	l.replyReachesTheHub()
-	l.check(db.WaitApplied(l.ctx(), kv.Revision(l.head())))
+	testkit.Must(l, db.WaitApplied(l.ctx(), kv.Revision(l.head())))
 
 	// The bucket is re-created, and so is the site's mirror.
-	l.check(l.js.DeleteKeyValue(l.ctx(), "edge"))
+	testkit.Must(l, l.js.DeleteKeyValue(l.ctx(), "edge"))
 	l.createBucket()
 	l.put("three:80", "a")
 	site := l.host(eu)
@@ -145,27 +145,27 @@ func (l *layout) uploadStaysAtItsSite() {
 	var sites []jetstream.JetStream
 	for _, leaf := range l.leaves {
 		nc, err := leaf.Connect()
-		l.check(err)
+		testkit.Must(l, err)
 		l.Cleanup(nc.Close)
 		js, err := jetstream.New(nc)
-		l.check(errors.Join(err, natsstore.Create(l.ctx(), js, "backup", "edge")))
+		testkit.Must(l, errors.Join(err, natsstore.Create(l.ctx(), js, "backup", "edge")))
 		sites = append(sites, js)
 	}
 	s, err := natsstore.Open(sites[0], "backup", objects.Options{})
-	l.check(err)
-	l.check(s.Put(l.ctx(), "a", strings.NewReader(strings.Repeat("x", 4<<20))))
+	testkit.Must(l, err)
+	testkit.Must(l, s.Put(l.ctx(), "a", strings.NewReader(strings.Repeat("x", 4<<20))))
 	other, err := sites[1].Stream(l.ctx(), "OBJ_backup")
-	l.check(err)
+	testkit.Must(l, err)
 	if other.CachedInfo().State.LastSeq != 0 {
 		l.Errorf("the other site has stored %d messages of the upload", other.CachedInfo().State.LastSeq)
 	}
 
 	// An upload to the hub's store would stay at the site too, and leave a key without its object.
-	l.check(natsstore.Create(l.ctx(), l.js, "backup", "edge"))
+	testkit.Must(l, natsstore.Create(l.ctx(), l.js, "backup", "edge"))
 	hub, err := jetstream.NewWithDomain(sites[0].Conn(), "hub")
-	l.check(err)
+	testkit.Must(l, err)
 	s, err = natsstore.Open(hub, "backup", objects.Options{})
-	l.check(err)
+	testkit.Must(l, err)
 	if err := s.Put(l.ctx(), "a", strings.NewReader(strings.Repeat("x", 1<<20))); err == nil || !strings.Contains(err.Error(), "another JetStream domain") {
 		l.Errorf("an upload from a site to the hub: %v", err)
 	}
@@ -174,10 +174,10 @@ func (l *layout) uploadStaysAtItsSite() {
 // replyReachesTheHub shows that a site does not stand in for a second account: a request that each joined node may send writes to the bucket.
 func (l *layout) replyReachesTheHub() {
 	nc, err := l.leaves[0].Connect()
-	l.check(err)
+	testkit.Must(l, err)
 	defer nc.Close()
 	before := l.head()
-	l.check(nc.PublishRequest("$JS.hub.API.STREAM.INFO.KV_edge", "$KV.edge.reply", nil))
+	testkit.Must(l, nc.PublishRequest("$JS.hub.API.STREAM.INFO.KV_edge", "$KV.edge.reply", nil))
 	l.await("the hub stores the response", 0, func() bool { return l.head() > before })
 }
 
@@ -208,11 +208,11 @@ func TestLeavesSpareTheHub(t *testing.T) {
 				l.put("two:80", fmt.Sprint("d", i))
 			}
 			for _, db := range all {
-				l.check(db.WaitApplied(l.ctx(), kv.Revision(writes+1)))
+				testkit.Must(l, db.WaitApplied(l.ctx(), kv.Revision(writes+1)))
 			}
 			after := l.varz()
 			info, err := l.bucket.Info(l.ctx())
-			l.check(err)
+			testkit.Must(l, err)
 			sent := after.OutMsgs - before.OutMsgs - writes // without the acknowledgements
 			t.Logf("%d nodes: the hub has %d connections and %d consumers, and sent %d messages, %d bytes",
 				nodes, after.Connections-1+after.Leafs, info.Consumers, sent, after.OutBytes-before.OutBytes)

@@ -26,6 +26,7 @@ import (
 
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -85,7 +86,7 @@ type site struct {
 func newSite(t *testing.T) *site {
 	t.Parallel()
 	s := &site{T: t}
-	s.check(install())
+	testkit.Must(s, install())
 	s.connect(natstest.New(t, natstest.Options{StartTimeout: slack}))
 	return s
 }
@@ -94,18 +95,11 @@ func newSite(t *testing.T) *site {
 func (s *site) connect(srv *natstest.Server) {
 	s.srv, s.shared = srv, s.TempDir()
 	nc, err := s.srv.Connect(nats.Timeout(slack), nats.MaxReconnects(-1))
-	s.check(err)
+	testkit.Must(s, err)
 	s.Cleanup(nc.Close)
 	s.js, err = jetstream.New(nc)
-	s.check(err)
+	testkit.Must(s, err)
 	s.createBucket()
-}
-
-func (s *site) check(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
 }
 
 func (s *site) ctx() context.Context {
@@ -117,21 +111,21 @@ func (s *site) ctx() context.Context {
 func (s *site) createBucket() {
 	var err error
 	s.bucket, err = natskv.Open(s.ctx(), s.js, "edge", natskv.BucketConfig{})
-	s.check(err)
+	testkit.Must(s, err)
 }
 
 func (s *site) put(origin string, domains ...string) {
 	w, ctx := routesv1fold.NewRouteWriter(s.bucket), s.ctx()
 	for _, d := range domains {
 		_, err := w.Put(ctx, &routesv1.Route{Tenant: "acme", Domain: d, Origin: origin})
-		s.check(err)
+		testkit.Must(s, err)
 	}
 }
 
 func (s *site) remove(domains ...string) {
 	w, ctx := routesv1fold.NewRouteWriter(s.bucket), s.ctx()
 	for _, d := range domains {
-		s.check(w.Delete(ctx, routesv1fold.RouteKey{Tenant: "acme", Domain: d}))
+		testkit.Must(s, w.Delete(ctx, routesv1fold.RouteKey{Tenant: "acme", Domain: d}))
 	}
 }
 
@@ -175,7 +169,7 @@ func (s *site) newNode(env ...string) *node {
 			s.Logf("log of the router:\n%s", log)
 		}
 	})
-	s.check(n.systemctl("start router"))
+	testkit.Must(s, n.systemctl("start router"))
 	n.sh(`fold status --wait 2m "$STORE"`)
 	return n
 }
@@ -240,7 +234,7 @@ func (n *node) address() string {
 func (n *node) get(path string) string {
 	n.Helper()
 	body, err := n.fetch(path)
-	n.check(err)
+	testkit.Must(n, err)
 	return body
 }
 
@@ -271,7 +265,7 @@ func (n *node) holds(condition string) bool {
 	}
 	have, err1 := strconv.ParseFloat(m[1], 64)
 	want, err2 := strconv.ParseFloat(c[4], 64)
-	n.check(errors.Join(err1, err2))
+	testkit.Must(n, errors.Join(err1, err2))
 	return map[string]bool{"==": have == want, ">": have > want, "<": have < want}[c[3]]
 }
 
@@ -305,7 +299,7 @@ func (s *site) contains(text string, parts ...string) {
 func (s *site) section(heading string) string {
 	s.Helper()
 	guide, err := os.ReadFile(root + "/docs/guides/operating.md")
-	s.check(err)
+	testkit.Must(s, err)
 	_, text, ok := strings.Cut(string(guide), "## "+heading+"\n")
 	if !ok {
 		s.Fatalf("the guide has no heading %q", heading)
@@ -339,6 +333,6 @@ func (n *node) sh(script string) string {
 	cmd.Dir, cmd.Env, cmd.WaitDelay = n.dir, append([]string{"NODES=" + n.address()}, n.env...), slack
 	out, err := cmd.CombinedOutput()
 	n.Logf("$ %s\n%s", script, out)
-	n.check(err)
+	testkit.Must(n, err)
 	return string(out)
 }

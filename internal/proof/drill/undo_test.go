@@ -19,8 +19,8 @@ func TestPurgedBucketWithAJournal(t *testing.T) {
 	s.put("good:80", "a", "b")
 	n := s.newNode("DRILL_NODE=r0")
 	stream, err := s.js.Stream(s.ctx(), "KV_edge")
-	s.check(err)
-	s.check(stream.Purge(s.ctx()))
+	testkit.Must(s, err)
+	testkit.Must(s, stream.Purge(s.ctx()))
 	s.contains(n.runbook("The bucket was purged", 0), "Wrote 2 rows")
 	s.newNode("DRILL_NODE=r1").serves("good:80", "a", "b")
 }
@@ -37,9 +37,9 @@ func TestNodeWithWrongRows(t *testing.T) {
 	n := all[0]
 	n.sh("systemctl stop router")
 	st, err := pebblestore.Open(n.sh(`printf %s "$STORE"`), pebblestore.Options{})
-	s.check(err)
+	testkit.Must(s, err)
 	lose := &store.Batch{Updates: []kv.Update{{Key: "route.acme.a", Op: kv.OpDelete}}}
-	s.check(errors.Join(st.Apply(s.ctx(), lose, st.Cursor()), st.Close()))
+	testkit.Must(s, errors.Join(st.Apply(s.ctx(), lose, st.Cursor()), st.Close()))
 	n.sh(`systemctl start router && fold status --wait 2m "$STORE"`)
 	s.joined(2)
 	s.contains(n.sh("fold verify --fleet --bucket edge || true"), "route.acme.a", "#a-node-has-wrong-rows")

@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -23,18 +24,11 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 // withUsers adds an admin, and users with exactly the permissions that are printed for their roles.
 func withUsers(o *server.Options) {
 	o.Users = []*server.User{{Username: "admin", Password: "p"}}
 	for name, roles := range map[string][]natsperm.Role{"reader": {natsperm.Reader}, "syncer": {natsperm.Reader, natsperm.Syncer}} {
-		allow := must(natsperm.User{Buckets: []string{"one", "three"}, Roles: roles, InboxPrefix: "_INBOX"}.Permissions())
+		allow := testkit.Value(natsperm.User{Buckets: []string{"one", "three"}, Roles: roles, InboxPrefix: "_INBOX"}.Permissions())
 		o.Users = append(o.Users, &server.User{Username: name, Password: "p", Permissions: &server.Permissions{
 			Publish: &server.SubjectPermission{Allow: allow.Publish}, Subscribe: &server.SubjectPermission{Allow: allow.Subscribe},
 		}})
@@ -46,24 +40,24 @@ func TestSyncMarkers(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	connect := func(user string) jetstream.JetStream {
-		nc := must(cluster.Connect(0, nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
+		nc := testkit.Value(cluster.Connect(0, nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
 			if user != "reader" && errors.Is(err, nats.ErrPermissionViolation) {
 				t.Errorf("user %s: %v", user, err)
 			}
 		})))
 		t.Cleanup(nc.Close)
-		return must(jetstream.New(nc))
+		return testkit.Value(jetstream.New(nc))
 	}
 	follow := func(user, name string) *fold.Fold {
-		bucket := must(natskv.Bind(ctx, connect(user), name, natskv.BucketConfig{}))
-		s := must(logstore.Open(t.TempDir()+"/fold.log", logstore.Options{Durability: logstore.None}))
-		f := must(fold.NewBuilder(bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)}).Start(ctx))
+		bucket := testkit.Value(natskv.Bind(ctx, connect(user), name, natskv.BucketConfig{}))
+		s := testkit.Value(logstore.Open(t.TempDir()+"/fold.log", logstore.Options{Durability: logstore.None}))
+		f := testkit.Value(fold.NewBuilder(bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)}).Start(ctx))
 		t.Cleanup(func() { _ = f.Close() })
 		return f
 	}
 	admin := connect("admin")
-	must(natskv.Open(ctx, admin, "one", natskv.BucketConfig{}))
-	bucket := must(natskv.Open(ctx, admin, "three", natskv.BucketConfig{Replicas: 3}))
+	testkit.Value(natskv.Open(ctx, admin, "one", natskv.BucketConfig{}))
+	bucket := testkit.Value(natskv.Open(ctx, admin, "three", natskv.BucketConfig{Replicas: 3}))
 
 	if err := follow("reader", "one").Sync(ctx); err != nil {
 		t.Errorf("a reader of one replica: %v", err)
@@ -74,12 +68,12 @@ func TestSyncMarkers(t *testing.T) {
 		t.Errorf("a reader of three replicas: %v", err)
 	}
 
-	must(bucket.InstallFence(ctx, "token"))
-	fence := must(bucket.FenceRecord(ctx)).Revision
-	plain := must(admin.KeyValue(ctx, "three"))
+	testkit.Value(bucket.InstallFence(ctx, "token"))
+	fence := testkit.Value(bucket.FenceRecord(ctx)).Revision
+	plain := testkit.Value(admin.KeyValue(ctx, "three"))
 	var written uint64
 	for range 10 {
-		written = must(bucket.Put(ctx, "a", []byte("1"), kv.PutOptions{Fence: fence})).Seq()
+		written = testkit.Value(bucket.Put(ctx, "a", []byte("1"), kv.PutOptions{Fence: fence})).Seq()
 		if err := syncer.Sync(ctx); err != nil || syncer.Cursor().Revision() <= written {
 			t.Fatalf("at %v after the write at %d: %v", syncer.Cursor(), written, err)
 		}
@@ -87,7 +81,7 @@ func TestSyncMarkers(t *testing.T) {
 	if err := reader.WaitApplied(ctx, fold.Seq(written)); err != nil {
 		t.Errorf("the reader after its denial: %v", err)
 	}
-	if keys := must(plain.Keys(ctx)); slices.ContainsFunc(keys, func(k string) bool { return strings.HasPrefix(k, "_fold.check.") }) {
+	if keys := testkit.Value(plain.Keys(ctx)); slices.ContainsFunc(keys, func(k string) bool { return strings.HasPrefix(k, "_fold.check.") }) {
 		t.Errorf("another client lists %q", keys)
 	}
 	_, err = bucket.WriteBatch(ctx, kv.Batch{Match: &written, Ops: []kv.BatchOp{{Kind: kv.BatchPut, Key: "a", Value: []byte("2")}}})
@@ -99,23 +93,23 @@ func TestSyncMarkers(t *testing.T) {
 func TestSyncIsRefusedOnABucketThatSourcesAnother(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	nc := must(natstest.New(t).Connect())
+	nc := testkit.Value(natstest.New(t).Connect())
 	defer nc.Close()
-	js := must(jetstream.New(nc))
-	must(natskv.Open(ctx, js, "hub", natskv.BucketConfig{}))
-	site := must(natskv.Open(ctx, js, "site", natskv.BucketConfig{}))
+	js := testkit.Value(jetstream.New(nc))
+	testkit.Value(natskv.Open(ctx, js, "hub", natskv.BucketConfig{}))
+	site := testkit.Value(natskv.Open(ctx, js, "site", natskv.BucketConfig{}))
 	f := startFold(t, site, fold.Options{})
 	if err := f.Sync(ctx); err != nil {
 		t.Fatal(err)
 	}
-	config := must(js.Stream(ctx, "KV_site")).CachedInfo().Config
+	config := testkit.Value(js.Stream(ctx, "KV_site")).CachedInfo().Config
 	config.Sources = []*jetstream.StreamSource{{Name: "KV_hub"}}
-	must(js.UpdateStream(ctx, config))
+	testkit.Value(js.UpdateStream(ctx, config))
 	if refusal, ok := errors.AsType[*kv.UnsupportedError](f.Sync(ctx)); !ok || refusal.Setting != "Sources" {
 		t.Errorf("with a source: %v", refusal)
 	}
 	config.Sources = nil
-	must(js.UpdateStream(ctx, config))
+	testkit.Value(js.UpdateStream(ctx, config))
 	if err := f.Sync(ctx); err != nil {
 		t.Errorf("after the source was removed: %v", err)
 	}
@@ -125,13 +119,13 @@ func TestSyncIsRefusedOnABucketThatSourcesAnother(t *testing.T) {
 func TestACrowdSharesMarkers(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	nc := must(natstest.NewCluster(t, 3).Connect(0))
+	nc := testkit.Value(natstest.NewCluster(t, 3).Connect(0))
 	defer nc.Close()
-	js := must(jetstream.New(nc))
-	bucket := must(natskv.Open(ctx, js, "three", natskv.BucketConfig{Replicas: 3}))
+	js := testkit.Value(jetstream.New(nc))
+	bucket := testkit.Value(natskv.Open(ctx, js, "three", natskv.BucketConfig{Replicas: 3}))
 	f := startFold(t, bucket, fold.Options{})
 	for range 20 { // no more nodes count as asking than the bucket has consumers
-		must(js.CreateConsumer(ctx, "KV_three", jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, Replicas: 1, InactiveThreshold: time.Hour}))
+		testkit.Value(js.CreateConsumer(ctx, "KV_three", jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, Replicas: 1, InactiveThreshold: time.Hour}))
 	}
 	var others sync.WaitGroup
 	defer others.Wait()
@@ -143,7 +137,7 @@ func TestACrowdSharesMarkers(t *testing.T) {
 		}
 	})
 	for shared := 0; shared < 5; {
-		written := must(bucket.Put(ctx, "a", []byte("1"), kv.PutOptions{})).Seq()
+		written := testkit.Value(bucket.Put(ctx, "a", []byte("1"), kv.PutOptions{})).Seq()
 		if err := f.Sync(ctx); err != nil || f.Status().Settled < written {
 			t.Fatalf("after %d shared markers, settled at %d after the write at %d: %v", shared, f.Status().Settled, written, err)
 		}
@@ -155,8 +149,8 @@ func TestACrowdSharesMarkers(t *testing.T) {
 
 func startFold(t *testing.T, bucket *natskv.Bucket, o fold.Options) *fold.Fold {
 	o.Logger = slog.New(slog.DiscardHandler)
-	s := must(logstore.Open(t.TempDir()+"/fold.log", logstore.Options{Durability: logstore.None}))
-	f := must(fold.NewBuilder(bucket, s, o).Start(t.Context()))
+	s := testkit.Value(logstore.Open(t.TempDir()+"/fold.log", logstore.Options{Durability: logstore.None}))
+	f := testkit.Value(fold.NewBuilder(bucket, s, o).Start(t.Context()))
 	t.Cleanup(func() { _ = f.Close() })
 	return f
 }

@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // harness frames the page, since a window can't be as narrow as a phone, and inspects it before and after a live update.
@@ -38,7 +40,7 @@ func TestBrowser(t *testing.T) {
 	browse(t, "fold", "/ops/", http.StripPrefix("/ops", fleet.Config.Handler), 3200)
 	_, address := startNova(t)
 	nova, err := url.Parse(address)
-	check(t, err)
+	testkit.Must(t, err)
 	browse(t, "nova", "/ui/", httputil.NewSingleHostReverseProxy(nova), 700)
 }
 

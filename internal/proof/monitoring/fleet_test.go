@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -42,29 +43,13 @@ const (
 
 var quiet = slog.New(slog.DiscardHandler)
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func eventually(t testing.TB, what string, done func() bool) {
-	t.Helper()
-	for tick, end := time.Tick(20*time.Millisecond), time.Now().Add(bound); !done(); <-tick {
-		if time.Now().After(end) {
-			t.Fatal("timed out waiting for " + what)
-		}
-	}
-}
-
 func fetch(t testing.TB, url string) string {
 	t.Helper()
 	resp, err := (&http.Client{Timeout: bound}).Get(url)
-	check(t, err)
+	testkit.Must(t, err)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
-	check(t, err)
+	testkit.Must(t, err)
 	return string(body)
 }
 
@@ -79,7 +64,7 @@ func startNode(t testing.TB, limits kvtest.Limits, o fold.Options, hook func() e
 	t.Helper()
 	log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits})
 	s, err := pebblestore.Open(t.TempDir(), pebblestore.Options{Durability: pebblestore.None, Logger: quiet})
-	check(t, err)
+	testkit.Must(t, err)
 	o.Logger = quiet
 	b := fold.NewBuilder(log, s, o)
 	var hooks ft.RouteHookFuncs
@@ -87,13 +72,13 @@ func startNode(t testing.TB, limits kvtest.Limits, o fold.Options, hook func() e
 		hooks.Apply = func(context.Context, []ft.RouteEvent) error { return hook() }
 	}
 	routes, err := ft.RegisterRoute(b, fold.Resident(), ft.WithRouteHooks(hooks))
-	check(t, err)
+	testkit.Must(t, err)
 	_, err = ft.RegisterSettings(b)
-	check(t, err)
+	testkit.Must(t, err)
 	f, err := b.Start(t.Context())
-	check(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(func() { _ = f.Close() })
-	eventually(t, "hydration", func() bool { return f.Status().Hydrated })
+	testkit.Eventually(t, "hydration", func() bool { return f.Status().Hydrated })
 	return node{f, log, routes}
 }
 
@@ -101,23 +86,23 @@ func (n node) put(t testing.TB, routes int) {
 	t.Helper()
 	for i := range routes {
 		_, err := ft.NewRouteWriter(n.log).Put(t.Context(), &foldtestv1.Route{Tenant: "t", Domain: fmt.Sprint(i)})
-		check(t, err)
+		testkit.Must(t, err)
 	}
 }
 
 func (n node) catchUp(t testing.TB) {
 	t.Helper()
-	eventually(t, "the last revision", func() bool { return n.Status().Applied == n.log.Bounds().Last })
+	testkit.Eventually(t, "the last revision", func() bool { return n.Status().Applied == n.log.Bounds().Last })
 }
 
 // export publishes an artifact, on a schedule that is too slow for an hour's retention.
 func (n node) export(t *testing.T) *rounds.Scheduler {
 	store, err := mem.Open(objects.Options{})
-	check(t, err)
+	testkit.Must(t, err)
 	tr, err := transport.New(transport.Options{Store: store, Key: "test"})
-	check(t, err)
+	testkit.Must(t, err)
 	l, err := lease.New(lease.Options{Bucket: kvtest.NewLog(kvtest.Options{}), Key: "test", Holder: "a"})
-	check(t, err)
+	testkit.Must(t, err)
 	live := func(ctx context.Context) (kv.LogInfo, error) {
 		info, err := n.log.Info(ctx)
 		info.Retention.MaxAge = time.Hour // the simulated bucket does not report it
@@ -126,11 +111,11 @@ func (n node) export(t *testing.T) *rounds.Scheduler {
 	s, err := rounds.NewScheduler(rounds.SchedulerOptions{Round: &rounds.Round{
 		Lease: l, TTL: time.Hour, Export: n.Export, Transport: tr, Scratch: t.TempDir(), Live: live, Logger: quiet,
 	}})
-	check(t, err)
+	testkit.Must(t, err)
 	done := make(chan error)
 	go func() { done <- s.Run(t.Context()) }()
 	t.Cleanup(func() { <-done })
-	eventually(t, "an export", func() bool { return s.Status().Outlook.HasNewest })
+	testkit.Eventually(t, "an export", func() bool { return s.Status().Outlook.HasNewest })
 	return s
 }
 
@@ -138,21 +123,21 @@ func startNova(t *testing.T) (_ prometheus.Gatherer, url string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*bound)
 	t.Cleanup(cancel)
 	m, registry := novametrics.New(), prometheus.NewPedanticRegistry()
-	check(t, registry.Register(m))
+	testkit.Must(t, registry.Register(m))
 	s, err := server.Open(ctx, server.Config{URL: natstest.New(t).URL()}, server.Options{Events: m.Events(), Logger: quiet})
-	check(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(func() { _ = s.Shutdown(ctx) })
 	m.Watch(s)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	testkit.Must(t, err)
 	go func() { _ = s.Serve(l) }()
 	c, err := client.New("http://" + l.Addr().String())
-	check(t, err)
-	check(t, c.CreateStream(ctx, "nova://demo/events", client.StreamConfig{Memory: true}))
+	testkit.Must(t, err)
+	testkit.Must(t, c.CreateStream(ctx, "nova://demo/events", client.StreamConfig{Memory: true}))
 	_, err = c.Append(ctx, "nova://demo/events", client.Bodies([]byte("a"))...)
-	check(t, err)
+	testkit.Must(t, err)
 	_, err = c.Fence(ctx, "nova://demo/events", "<img src=x onerror=alert(1)>")
-	check(t, err)
+	testkit.Must(t, err)
 	return registry, "http://" + l.Addr().String()
 }
 
@@ -185,21 +170,21 @@ func startFleet(t *testing.T) (*httptest.Server, map[string]node) {
 	go func() {
 		_ = nodes["healthy"].Elect(t.Context(), markup, time.Minute, func(context.Context) error { return nil }) // until the test ends
 	}()
-	eventually(t, "a leader", func() bool {
+	testkit.Eventually(t, "a leader", func() bool {
 		all := nodes["healthy"].Status().Elections
 		return len(all) == 1 && all[0].Role == "leader"
 	})
 	go func() {
 		_ = nodes["healthy"].routes.Reconcile(t.Context(), func(context.Context, ft.RouteKey, *foldtestv1.Route) error { return nil })
 	}()
-	eventually(t, "a reconciler", func() bool { return len(nodes["healthy"].Status().Reconcilers) == 1 })
+	testkit.Eventually(t, "a reconciler", func() bool { return len(nodes["healthy"].Status().Reconcilers) == 1 })
 	nova, _ := startNova(t)
 	h := foldhttp.New(foldhttp.Options{Gatherer: nova})
 	for name, n := range nodes {
 		h.Add(foldprom.Target{Fold: n.Fold, Name: name})
 		n.put(t, 200)
 	}
-	eventually(t, "the hook", func() bool { s := nodes["stuck"].Status().Stuck; return s != nil && s.Table != "" })
+	testkit.Eventually(t, "the hook", func() bool { s := nodes["stuck"].Status().Stuck; return s != nil && s.Table != "" })
 	nodes["healthy"].catchUp(t)
 	nodes["recreated"].catchUp(t)
 	nodes["recreated"].log.Recreate()
@@ -215,7 +200,7 @@ func startFleet(t *testing.T) (*httptest.Server, map[string]node) {
 	h.Add(foldprom.Target{Fold: n.Fold, Name: "misused", Exports: n.export(t)})
 	for i, f := range h.Report().Folds {
 		var last []string
-		eventually(t, fmt.Sprint(f.Name, incidents[f.Name]), func() bool {
+		testkit.Eventually(t, fmt.Sprint(f.Name, incidents[f.Name]), func() bool {
 			var alerts []string
 			for _, p := range h.Report().Folds[i].Problems {
 				if p.Alert != "FoldDiskLow" { // depends on the machine

@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -30,12 +31,12 @@ const journalNode = "FOLD_BENCH_JOURNAL_NODE"
 
 func testBucket(b *testing.B, url string) (*nats.Conn, *natskv.Bucket) {
 	nc, err := nats.Connect(url)
-	check(b, err)
+	testkit.Must(b, err)
 	b.Cleanup(nc.Close)
 	js, err := jetstream.New(nc)
-	check(b, err)
+	testkit.Must(b, err)
 	bucket, err := natskv.Open(b.Context(), js, "test", natskv.BucketConfig{})
-	check(b, err)
+	testkit.Must(b, err)
 	return nc, bucket
 }
 
@@ -43,23 +44,23 @@ func testBucket(b *testing.B, url string) (*nats.Conn, *natskv.Bucket) {
 func runJournalNode(b *testing.B, url string, journal bool) {
 	_, bucket := testBucket(b, url)
 	s, err := pebblestore.Open(b.TempDir(), pebblestore.Options{})
-	check(b, err)
+	testkit.Must(b, err)
 	o := fold.Options{Logger: slog.New(slog.DiscardHandler)}
 	if journal {
 		o.Journal = fold.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 64 << 20}
 	}
 	builder := fold.NewBuilder(bucket, s, o)
 	_, err = ft.RegisterRoute(builder)
-	check(b, err)
+	testkit.Must(b, err)
 	f, err := builder.Start(b.Context())
-	check(b, err)
+	testkit.Must(b, err)
 	for rev := fold.Seq(0); err == nil; {
 		if _, err = fmt.Scanln(&rev); err == nil {
-			check(b, f.WaitApplied(b.Context(), rev))
+			testkit.Must(b, f.WaitApplied(b.Context(), rev))
 			fmt.Println("cpu", cpuMillis(b))
 		}
 	}
-	check(b, f.Close())
+	testkit.Must(b, f.Close())
 }
 
 // startJournalNode returns a function that returns the node's CPU time in milliseconds, once it has applied a revision.
@@ -67,11 +68,11 @@ func startJournalNode(b *testing.B, url string, journal bool) func(rev int) floa
 	cmd := exec.Command(os.Args[0], "-test.run=^$", "-test.bench=^BenchmarkJournal$", "-test.benchtime=1x")
 	cmd.Env = append(os.Environ(), fmt.Sprint(journalNode, "=", url, " ", journal))
 	in, err := cmd.StdinPipe()
-	check(b, err)
+	testkit.Must(b, err)
 	out, err := cmd.StdoutPipe()
-	check(b, err)
-	check(b, cmd.Start())
-	b.Cleanup(func() { check(b, in.Close()); _, _ = io.Copy(io.Discard, out); check(b, cmd.Wait()) })
+	testkit.Must(b, err)
+	testkit.Must(b, cmd.Start())
+	b.Cleanup(func() { testkit.Must(b, in.Close()); _, _ = io.Copy(io.Discard, out); testkit.Must(b, cmd.Wait()) })
 	lines := bufio.NewScanner(out)
 	return func(rev int) (ms float64) {
 		fmt.Fprintln(in, rev)
@@ -99,13 +100,13 @@ func BenchmarkJournal(b *testing.B) {
 		for i := 1; i <= n; i++ {
 			r := &foldtestv1.Route{Tenant: "t", Domain: fmt.Sprint(row()), NodeId: fmt.Sprintf("%0180d", rnd.Uint64())}
 			value, err := proto.Marshal(r)
-			check(b, err)
+			testkit.Must(b, err)
 			subject := "$KV.test.route.t." + r.Domain
 			if i%burst != 0 {
-				check(b, nc.Publish(subject, value))
+				testkit.Must(b, nc.Publish(subject, value))
 			} else {
 				_, err = nc.Request(subject, value, time.Minute)
-				check(b, err)
+				testkit.Must(b, err)
 				<-time.After(pause)
 			}
 			last++

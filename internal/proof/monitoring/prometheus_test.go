@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func run(t *testing.T, stdin, name string, args ...string) {
@@ -30,23 +32,23 @@ func run(t *testing.T, stdin, name string, args ...string) {
 func startPrometheus(t *testing.T, target string) string {
 	dir := t.TempDir()
 	rules, err := filepath.Abs(root + "deploy/prometheus/alerts.yml")
-	check(t, err)
-	check(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), fmt.Appendf(nil, `
+	testkit.Must(t, err)
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), fmt.Appendf(nil, `
 global: {scrape_interval: 3s, evaluation_interval: 3s}
 rule_files: [%q]
 scrape_configs: [{job_name: fold, static_configs: [{targets: [%q], labels: {namespace: test}}]}]
 `, rules, target), 0o600))
 	log, err := os.Create(filepath.Join(dir, "log"))
-	check(t, err)
+	testkit.Must(t, err)
 	defer log.Close()
 	cmd := exec.CommandContext(t.Context(), "prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address=127.0.0.1:0")
 	cmd.Dir, cmd.Stderr = dir, log
-	check(t, cmd.Start())
+	testkit.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 	var address [][]string
-	eventually(t, "Prometheus", func() bool {
+	testkit.Eventually(t, "Prometheus", func() bool {
 		text, err := os.ReadFile(log.Name())
-		check(t, err)
+		testkit.Must(t, err)
 		address = matches(`"Listening on".* address=(127\.0\.0\.1:\d+)\n`, string(text))
 		return address != nil && strings.Contains(string(text), "Server is ready")
 	})
@@ -61,7 +63,7 @@ func evaluate(t *testing.T, prometheus, expr string) []series {
 		Error string
 		Data  struct{ Result []series }
 	}
-	check(t, json.Unmarshal([]byte(fetch(t, prometheus+"/api/v1/query?query="+url.QueryEscape(expr))), &answer))
+	testkit.Must(t, json.Unmarshal([]byte(fetch(t, prometheus+"/api/v1/query?query="+url.QueryEscape(expr))), &answer))
 	if answer.Error != "" {
 		t.Fatalf("%s: %s", expr, answer.Error)
 	}
@@ -73,7 +75,7 @@ func TestPrometheus(t *testing.T) {
 	run(t, fetch(t, s.URL+"/metrics"), "promtool", "check", "metrics")
 	run(t, "", "promtool", "test", "rules", root+"deploy/prometheus/alerts_test.yml", root+"deploy/prometheus/fleets_test.yml")
 	p := startPrometheus(t, s.Listener.Addr().String())
-	eventually(t, "two scrapes", func() bool { return len(evaluate(t, p, "sum_over_time(up[5m]) >= 2")) > 0 })
+	testkit.Eventually(t, "two scrapes", func() bool { return len(evaluate(t, p, "sum_over_time(up[5m]) >= 2")) > 0 })
 	queries := boardQueries(t)
 	for _, q := range queries {
 		found := evaluate(t, p, q.Expr)
@@ -90,7 +92,7 @@ func TestPrometheus(t *testing.T) {
 	for name, alerts := range incidents {
 		for _, alert := range alerts {
 			expr := fmt.Sprintf(`ALERTS{alertstate="firing", fold=%q, alertname=%q}`, name, alert)
-			eventually(t, expr, func() bool { return len(evaluate(t, p, expr)) > 0 })
+			testkit.Eventually(t, expr, func() bool { return len(evaluate(t, p, expr)) > 0 })
 		}
 	}
 	firing := evaluate(t, p, `ALERTS{fold!="", alertname!="FoldDiskLow"}`)

@@ -11,12 +11,14 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func read(t *testing.T, name string) string {
 	t.Helper()
 	b, err := os.ReadFile(root + name)
-	check(t, err)
+	testkit.Must(t, err)
 	return string(b)
 }
 
@@ -35,7 +37,7 @@ func boardQueries(t *testing.T) (all []query) {
 			List []struct{ Name, Query, AllValue string }
 		}
 	}
-	check(t, json.Unmarshal([]byte(read(t, "deploy/grafana/fold.json")), &board))
+	testkit.Must(t, json.Unmarshal([]byte(read(t, "deploy/grafana/fold.json")), &board))
 	values := []string{"$__rate_interval", "5m"}
 	for _, v := range board.Templating.List {
 		for _, m := range matches(`^label_values\((.*), (\w+)\)$`, v.Query) {

@@ -29,10 +29,10 @@ import (
 
 // startIn starts a node on the store in dir.
 func startIn(t *testing.T, b kv.Bucket, dir string) *node {
-	builder := fold.NewBuilder(b, must(logstore.Open(filepath.Join(dir, "fold"), logstore.Options{})), noRoutineAudits())
-	n := &node{t: t, tunnels: must(ownedv1fold.RegisterTunnel(builder))}
-	n.Fold = must(builder.Start(t.Context()))
-	t.Cleanup(func() { check(t, n.Close()) })
+	builder := fold.NewBuilder(b, testkit.Value(logstore.Open(filepath.Join(dir, "fold"), logstore.Options{})), noRoutineAudits())
+	n := &node{t: t, tunnels: testkit.Value(ownedv1fold.RegisterTunnel(builder))}
+	n.Fold = testkit.Value(builder.Start(t.Context()))
+	t.Cleanup(func() { testkit.Must(t, n.Close()) })
 	return n
 }
 
@@ -40,14 +40,14 @@ func startIn(t *testing.T, b kv.Bucket, dir string) *node {
 func storeOf(t *testing.T, b kv.Bucket) string {
 	dir := t.TempDir()
 	n := startIn(t, b, dir)
-	check(t, n.WaitHydrated(bounded(t)))
-	check(t, n.Close())
+	testkit.Must(t, n.WaitHydrated(testkit.Context(t)))
+	testkit.Must(t, n.Close())
 	return dir
 }
 
 func (n *node) wantRowsAfter(wait func(context.Context) error, want int) {
 	n.t.Helper()
-	check(n.t, wait(bounded(n.t)))
+	testkit.Must(n.t, wait(testkit.Context(n.t)))
 	if got := n.rows(); got != want {
 		n.t.Fatalf("%d rows after the wait, want %d", got, want)
 	}
@@ -60,7 +60,7 @@ func TestRestartAfterMarkersWereRemoved(t *testing.T) {
 			nodes[0].own("stays", stay, ttl)
 			goes := nodes[0].own("goes", 300, ttl)
 			dir := storeOf(t, l)
-			check(t, goes.Close(t.Context()))
+			testkit.Must(t, goes.Close(t.Context()))
 			time.Sleep(time.Minute)
 			removeEarly(t, l)
 			back := startIn(t, l, dir)
@@ -87,7 +87,7 @@ func TestLateGapOutlastsARestart(t *testing.T) {
 		nodes[0].own("stays", 1, ttl)
 		goes := nodes[0].own("goes", 300, ttl)
 		dir := storeOf(t, l)
-		check(t, goes.Close(t.Context()))
+		testkit.Must(t, goes.Close(t.Context()))
 		time.Sleep(time.Minute)
 		removeEarly(t, l)
 		back := startIn(t, unchecked{l}, dir)
@@ -95,7 +95,7 @@ func TestLateGapOutlastsARestart(t *testing.T) {
 		if s := back.Status(); s.Applied != 602 || s.Settled != 301 || s.Hydrated {
 			t.Fatalf("applied %d, settled %d, hydrated %v", s.Applied, s.Settled, s.Hydrated)
 		}
-		check(t, back.Close())
+		testkit.Must(t, back.Close())
 		back = startIn(t, l, dir)
 		back.wantRowsAfter(back.Sync, 1)
 	})
@@ -106,7 +106,7 @@ func TestShortAbsenceNeedsNoAudit(t *testing.T) {
 		l, nodes := fleet(t, 1)
 		nodes[0].own("stays", 1, ttl)
 		dir := storeOf(t, l)
-		check(t, nodes[0].own("goes", 50, ttl).Close(t.Context()))
+		testkit.Must(t, nodes[0].own("goes", 50, ttl).Close(t.Context()))
 		time.Sleep(time.Minute)
 		back := startIn(t, l, dir)
 		back.wantRowsAfter(back.WaitHydrated, 1)
@@ -120,21 +120,21 @@ func TestShortAbsenceNeedsNoAudit(t *testing.T) {
 const crowdedBytes = 64 << 10
 
 func crowd(t *testing.T, b kv.Bucket) {
-	must(b.Put(bounded(t), "ballast", make([]byte, crowdedBytes*82/100), kv.PutOptions{}))
+	testkit.Value(b.Put(testkit.Context(t), "ballast", make([]byte, crowdedBytes*82/100), kv.PutOptions{}))
 }
 
 func TestSyncAfterRemovalsFromAReplicatedBucket(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	url, ctx := natstest.NewCluster(t, 3).Servers[0].URL(), bounded(t)
+	url, ctx := natstest.NewCluster(t, 3).Servers[0].URL(), testkit.Context(t)
 	b := openBucket(t, url, "tunnels", natskv.BucketConfig{Replicas: 3, MaxBytes: crowdedBytes})
 	crowd(t, b)
 	n := startNode(t, b)
 	n.own("stays", 1, time.Minute)
 	goes := n.own("goes", 20, time.Minute)
 	dir := storeOf(t, b)
-	check(t, goes.Close(ctx))
-	eventually(t, patience, "the markers go", func() bool {
+	testkit.Must(t, goes.Close(ctx))
+	testkit.EventuallyWithin(t, patience, "the markers go", func() bool {
 		info, err := b.Info(ctx)
 		return err == nil && info.Messages-info.Reserved == 3
 	})
@@ -148,26 +148,26 @@ func TestCleanerThatMayNotPurge(t *testing.T) {
 	t.Parallel()
 	const purge = "$JS.API.STREAM.PURGE.KV_tunnels"
 	roles := []natsperm.Role{natsperm.Writer, natsperm.Session}
-	allow := must(natsperm.User{Buckets: []string{"tunnels"}, Roles: roles, InboxPrefix: "_INBOX"}.Permissions())
+	allow := testkit.Value(natsperm.User{Buckets: []string{"tunnels"}, Roles: roles, InboxPrefix: "_INBOX"}.Permissions())
 	allow.Publish = slices.DeleteFunc(allow.Publish, func(subject string) bool { return subject == purge })
-	rights := strings.ReplaceAll(string(must(json.Marshal(allow))), `\u003e`, ">")
+	rights := strings.ReplaceAll(string(testkit.Value(json.Marshal(allow))), `\u003e`, ">")
 	users := fmt.Sprintf("authorization {users: [{user: admin, password: p}, {user: old, password: p, permissions: %s}]}", rights)
-	p, ctx := natstest.NewProcess(t, natstest.Newest, users), bounded(t)
+	p, ctx := natstest.NewProcess(t, natstest.Newest, users), testkit.Context(t)
 	crowd(t, openBucket(t, p.URL(), "tunnels", natskv.BucketConfig{MaxBytes: crowdedBytes}, nats.UserInfo("admin", "p")))
 	var denials atomic.Int32
 	start := func() *node {
-		nc := must(p.Connect(nats.UserInfo("old", "p"), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) { denials.Add(1) })))
+		nc := testkit.Value(p.Connect(nats.UserInfo("old", "p"), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) { denials.Add(1) })))
 		t.Cleanup(nc.Close)
-		return startNode(t, must(natskv.Bind(ctx, must(jetstream.New(nc)), "tunnels", natskv.BucketConfig{})))
+		return startNode(t, testkit.Value(natskv.Bind(ctx, testkit.Value(jetstream.New(nc)), "tunnels", natskv.BucketConfig{})))
 	}
 	cleaner := start()
-	check(t, cleaner.own("closes", 20, time.Minute).Close(ctx))
-	eventually(t, patience, "a purge is denied", func() bool { return denials.Load() > 0 })
+	testkit.Must(t, cleaner.own("closes", 20, time.Minute).Close(ctx))
+	testkit.EventuallyWithin(t, patience, "a purge is denied", func() bool { return denials.Load() > 0 })
 	dying := start()
 	dying.own("dies", 3, sessionTTL)
-	eventually(t, patience, "the rows arrive", func() bool { return cleaner.rows() == 3 })
+	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return cleaner.rows() == 3 })
 	dying.down.Store(true)
-	eventually(t, patience, "the rows go", func() bool { return cleaner.rows() == 0 })
+	testkit.EventuallyWithin(t, patience, "the rows go", func() bool { return cleaner.rows() == 0 })
 	if got := denials.Load(); got >= 10 {
 		t.Errorf("%d denials for two nodes", got)
 	}

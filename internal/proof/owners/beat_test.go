@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -66,7 +67,7 @@ func TestHeartbeatsAreStoredWhileRepliesAreLate(t *testing.T) {
 				b.updates.Store(0)
 				time.Sleep(ttl)
 				a.wantRestores(t, 0)
-				check(t, a.Context().Err())
+				testkit.Must(t, a.Context().Err())
 				if (held.Err() == nil) != c.held {
 					t.Errorf("the cause of the first context: %v", context.Cause(held))
 				}
@@ -83,7 +84,7 @@ func TestHeartbeatDoesNotReplaceAnEndAtItsRevision(t *testing.T) {
 		defer n.hold(func(_, key string) bool { return strings.HasPrefix(key, "cleaner.") })()
 		a := n.own("a", 1, ttl)
 		id, held, beats := a.ID(), a.Context(), heartbeatsOf(t, l)
-		last := must(beats.Get(t.Context(), "session."+id))
+		last := testkit.Value(beats.Get(t.Context(), "session."+id))
 		n.down.Store(true)
 		time.Sleep(2 * ttl)
 		beats.Recreate()
@@ -91,7 +92,7 @@ func TestHeartbeatDoesNotReplaceAnEndAtItsRevision(t *testing.T) {
 			beats.Set(last.Key, "ended")
 		}
 		n.down.Store(false)
-		eventually(t, ttl, "a new ID", func() bool { return a.ID() != id })
+		testkit.EventuallyWithin(t, ttl, "a new ID", func() bool { return a.ID() != id })
 		wantMatch(t, context.Cause(held), fold.ErrSessionNotHeld)
 	})
 }

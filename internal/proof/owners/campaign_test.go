@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -61,7 +62,7 @@ func TestSuccession(t *testing.T) {
 		l := newLog("control")
 		a, b := startNode(t, l), startNode(t, l)
 		first := wantWin(t, a.campaign(), time.Second)
-		check(t, a.write(first))
+		testkit.Must(t, a.write(first))
 		last, next := l.Bounds().Last, b.campaign()
 		wantNoWin(t, next, 10*ttl)
 		if l.Bounds().Last != last || first.Context().Err() != nil {
@@ -76,13 +77,13 @@ func TestSuccession(t *testing.T) {
 		}
 		a.down.Store(false)
 		wantFencedOut(t, a.write(first))
-		check(t, b.write(second))
+		testkit.Must(t, b.write(second))
 
 		next = a.campaign()
 		second.Resign()
 		wantWin(t, next, ttl/5)
 		next = b.campaign()
-		check(t, a.Close())
+		testkit.Must(t, a.Close())
 		wantWin(t, next, ttl/5)
 	})
 }
@@ -90,7 +91,7 @@ func TestSuccession(t *testing.T) {
 func TestNewLeaderReadsOldWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("control")
-		check(t, (&node{bucket: link{l, new(faults)}}).write(nil))
+		testkit.Must(t, (&node{bucket: link{l, new(faults)}}).write(nil))
 		l.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: ttl / 2})
 		a := startNode(t, l)
 		wantWin(t, a.campaign(), ttl)
@@ -121,7 +122,7 @@ func TestSlowWinnerDoesNotReplaceTheLeader(t *testing.T) {
 		term := wantWin(t, fast.campaign(), time.Second)
 		release()
 		wantNoWin(t, late, 3*ttl)
-		check(t, fast.write(term))
+		testkit.Must(t, fast.write(term))
 	})
 }
 
@@ -130,7 +131,7 @@ func TestClaimWithoutAReply(t *testing.T) {
 		l := newLog("control")
 		a := startNode(t, l)
 		l.Inject(kvtest.Fault{At: kvtest.PointWrite, Fail: true}, kvtest.Fault{At: kvtest.PointWrite, Skip: 1, AnswerLost: true})
-		check(t, a.write(wantWin(t, a.campaign(), ttl/2)))
+		testkit.Must(t, a.write(wantWin(t, a.campaign(), ttl/2)))
 	})
 }
 
@@ -146,7 +147,7 @@ func TestCandidateWaitsAfterAnOutage(t *testing.T) {
 		time.Sleep(5 * ttl)
 		b.down.Store(false)
 		wantNoWin(t, next, 3*ttl)
-		check(t, errors.Join(term.Context().Err(), a.write(term)))
+		testkit.Must(t, errors.Join(term.Context().Err(), a.write(term)))
 	})
 }
 
@@ -154,24 +155,24 @@ func TestManualFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("control")
 		a := startNode(t, l)
-		must(fold.Fence(t.Context(), l, "gen-41"))
+		testkit.Value(fold.Fence(t.Context(), l, "gen-41"))
 		next := a.campaign()
 		wantNoWin(t, next, ttl-time.Second)
-		check(t, a.write(fold.WithFencingToken("gen-41")))
+		testkit.Must(t, a.write(fold.WithFencingToken("gen-41")))
 		term := wantWin(t, next, ttl/2)
 		wantFencedOut(t, a.write(fold.WithFencingToken("gen-41")))
-		check(t, a.write(fold.WithFencingToken(term.Token())))
+		testkit.Must(t, a.write(fold.WithFencingToken(term.Token())))
 
-		must(fold.Fence(t.Context(), l, "gen-42"))
+		testkit.Value(fold.Fence(t.Context(), l, "gen-42"))
 		wantFencedOut(t, a.write(term))
 		time.Sleep(ttl / 3)
 		if term.Context().Err() == nil {
 			t.Fatal("Fence did not end the term")
 		}
-		must(fold.Fence(t.Context(), l, "hold"))
+		testkit.Value(fold.Fence(t.Context(), l, "hold"))
 		next = a.campaign()
 		wantNoWin(t, next, 5*ttl)
-		must(fold.Fence(t.Context(), l, ""))
+		testkit.Value(fold.Fence(t.Context(), l, ""))
 		wantWin(t, next, ttl/5)
 		if _, err := fold.Fence(t.Context(), l, term.Token()); !errors.Is(err, fold.ErrFencingToken) {
 			t.Fatalf("Fence with an old term's token: %v", err)
@@ -193,9 +194,9 @@ func TestLead(t *testing.T) {
 		results <- nil
 		first := wantWin(t, won, time.Second)
 		wantNoWin(t, won, 3*ttl)
-		check(t, errors.Join(first.Context().Err(), a.write(first)))
+		testkit.Must(t, errors.Join(first.Context().Err(), a.write(first)))
 
-		must(fold.Fence(t.Context(), l, ""))
+		testkit.Value(fold.Fence(t.Context(), l, ""))
 		wantWin(t, won, ttl/2)
 		next := b.campaign()
 		results <- errors.New("the work has failed")
@@ -205,7 +206,7 @@ func TestLead(t *testing.T) {
 		results <- nil
 		wantWin(t, won, ttl)
 
-		check(t, a.Close())
+		testkit.Must(t, a.Close())
 		if err := <-ended; !errors.Is(err, fold.ErrStopped) {
 			t.Errorf("Lead on a fold that is closed: %v", err)
 		}
@@ -218,7 +219,7 @@ func TestCampaignEnds(t *testing.T) {
 		a, b := startNode(t, l), startNode(t, l)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*ttl)
 		defer cancel()
-		term := must(a.Campaign(ctx, ttl))
+		term := testkit.Value(a.Campaign(ctx, ttl))
 		time.AfterFunc(ttl, func() { _ = b.Close() })
 		if _, err := b.Campaign(t.Context(), ttl); !errors.Is(err, fold.ErrStopped) {
 			t.Fatalf("a campaign of a fold that is closed: %v", err)

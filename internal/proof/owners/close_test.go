@@ -10,6 +10,7 @@ import (
 	"time"
 	"weak"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
@@ -34,7 +35,7 @@ func TestCloseDuringRestore(t *testing.T) {
 		l, nodes := fleet(t, 1)
 		a, began, unlocked := nodes[0], make(chan struct{}), make(chan struct{})
 		defer close(unlocked)
-		session := must(a.OpenSession(t.Context(), ttl, func(ctx context.Context, s *fold.Session) error {
+		session := testkit.Value(a.OpenSession(t.Context(), ttl, func(ctx context.Context, s *fold.Session) error {
 			_, err := ownedv1fold.NewTunnelWriter(a.bucket, s).Put(ctx, tunnel("a", 0))
 			close(began)
 			<-unlocked
@@ -60,7 +61,7 @@ func TestSessionsShareTheShutdownTimeout(t *testing.T) {
 			}
 		}))
 		began := time.Now()
-		check(t, a.Close())
+		testkit.Must(t, a.Close())
 		if took := time.Since(began); took > fold.DefaultShutdownTimeout {
 			t.Errorf("Close took %v", took)
 		}
@@ -71,8 +72,8 @@ func TestSessionsShareTheShutdownTimeout(t *testing.T) {
 func TestFoldDropsClosedSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := fleet(t, 1)
-		session := must(nodes[0].OpenSession(t.Context(), ttl, nil))
-		check(t, session.Close(t.Context()))
+		session := testkit.Value(nodes[0].OpenSession(t.Context(), ttl, nil))
+		testkit.Must(t, session.Close(t.Context()))
 		kept := weak.Make(session)
 		synctest.Wait()
 		runtime.GC()

@@ -87,7 +87,7 @@ func TestElectionsShareABucket(t *testing.T) {
 			nodes[1].contend(name, ttl, nil).wantNoWin(2 * ttl)
 		}
 		nodes[1].own("b", 1, ttl)
-		must(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), tunnel("plain", 0)))
+		testkit.Value(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), tunnel("plain", 0)))
 		nodes[0].wantRows(ttl, 4)
 		for _, name := range []string{"", "a\n", "\xff", strings.Repeat("a", 256)} {
 			if err := nodes[0].Elect(t.Context(), name, ttl, nil); !strings.Contains(err.Error(), "the name") {
@@ -106,7 +106,7 @@ func TestCutOffNamedLeaderEndsFirst(t *testing.T) {
 		next.wantNoWin(ttl)
 		heartbeatsOf(t, l).Recreate()
 		next.wantNoWin(3 * ttl)
-		check(t, first.Err())
+		testkit.Must(t, first.Err())
 
 		a.down.Store(true)
 		heartbeatsOf(t, l).Recreate()
@@ -116,7 +116,7 @@ func TestCutOffNamedLeaderEndsFirst(t *testing.T) {
 		}
 		a.down.Store(false)
 		old.wantNoWin(3 * ttl)
-		check(t, second.Err())
+		testkit.Must(t, second.Err())
 	})
 }
 
@@ -130,7 +130,7 @@ func TestNamedLeaderReadsWhatPrecededItsClaim(t *testing.T) {
 		release := a.hold(func(op, _ string) bool { return op == "update" })
 		c := a.contend("job", ttl, nil)
 		synctest.Wait()
-		check(t, a.write(nil))
+		testkit.Must(t, a.write(nil))
 		release()
 		c.wantWin(ttl)
 		if _, ok, err := a.policy.Get(t.Context(), ownedv1fold.PolicyKey{ID: "p"}); !ok {
@@ -145,8 +145,8 @@ const longTTL = 10 * time.Minute
 // awaitWatches waits until the heartbeat bucket has n watches.
 func awaitWatches(t *testing.T, b fullBucket, n int) {
 	t.Helper()
-	beats := must(b.Heartbeats(bounded(t), false))
-	eventually(t, patience, "the candidates watch", func() bool { return must(beats.Info(bounded(t))).Consumers == n })
+	beats := testkit.Value(b.Heartbeats(testkit.Context(t), false))
+	testkit.EventuallyWithin(t, patience, "the candidates watch", func() bool { return testkit.Value(beats.Info(testkit.Context(t))).Consumers == n })
 }
 
 func TestServersRunNamedElections(t *testing.T) {
@@ -165,19 +165,19 @@ func TestServersRunNamedElections(t *testing.T) {
 		awaitWatches(t, n.bucket, 0)
 
 		term := n.contend("other", ttl, nil).wantWin(patience)
-		nc := must(p.Connect())
+		nc := testkit.Value(p.Connect())
 		defer nc.Close()
-		js := must(jetstream.New(nc))
-		check(t, js.DeleteStream(bounded(t), "KV_control-owners"))
+		js := testkit.Value(jetstream.New(nc))
+		testkit.Must(t, js.DeleteStream(testkit.Context(t), "KV_control-owners"))
 		var key *jetstream.RawStreamMsg
-		eventually(t, patience, "the key is written again, and expires", func() bool {
-			s, err := js.Stream(bounded(t), "KV_control-owners")
+		testkit.EventuallyWithin(t, patience, "the key is written again, and expires", func() bool {
+			s, err := js.Stream(testkit.Context(t), "KV_control-owners")
 			if err == nil {
-				key, err = s.GetLastMsgForSubject(bounded(t), "$KV.control-owners.session.elect.other.leader")
+				key, err = s.GetLastMsgForSubject(testkit.Context(t), "$KV.control-owners.session.elect.other.leader")
 			}
 			return err == nil && (!v.AtLeast(11) || key.Header.Get("Nats-TTL") != "")
 		})
-		check(t, context.Cause(term))
+		testkit.Must(t, context.Cause(term))
 	})
 }
 
@@ -186,26 +186,26 @@ func TestRolesOfCandidates(t *testing.T) {
 	t.Parallel()
 	users := "{user: admin, password: p}\n"
 	for name, role := range map[string]natsperm.Role{"session": natsperm.Session, "leader": natsperm.Leader, "earlier": natsperm.Leader} {
-		allow := must(natsperm.User{Buckets: []string{"control"}, Roles: []natsperm.Role{natsperm.Writer, role}, InboxPrefix: "_INBOX"}.Permissions())
+		allow := testkit.Value(natsperm.User{Buckets: []string{"control"}, Roles: []natsperm.Role{natsperm.Writer, role}, InboxPrefix: "_INBOX"}.Permissions())
 		allow.Publish = slices.DeleteFunc(allow.Publish, func(subject string) bool {
 			return name == "earlier" && strings.Contains(subject, "-owners.") && strings.HasSuffix(subject, ">")
 		})
-		users += fmt.Sprintf("{user: %s, password: p, permissions: %s}\n", name, strings.ReplaceAll(string(must(json.Marshal(allow))), `\u003e`, ">"))
+		users += fmt.Sprintf("{user: %s, password: p, permissions: %s}\n", name, strings.ReplaceAll(string(testkit.Value(json.Marshal(allow))), `\u003e`, ">"))
 	}
 	p := natstest.NewProcess(t, natstest.Newest, "authorization {users: [\n"+users+"]}")
 	admin := openBucket(t, p.URL(), "control", natskv.BucketConfig{}, nats.UserInfo("admin", "p"))
 	start := func(user string) *node {
 		var denials atomic.Int32
-		nc := must(p.Connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
+		nc := testkit.Value(p.Connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
 			if user != "earlier" || denials.Add(1) > 2 { // one watch is created and deleted
 				t.Errorf("user %s: %v", user, err)
 			}
 		})))
 		t.Cleanup(nc.Close)
-		return startNode(t, must(natskv.Bind(bounded(t), must(jetstream.New(nc)), "control", natskv.BucketConfig{})))
+		return startNode(t, testkit.Value(natskv.Bind(testkit.Context(t), testkit.Value(jetstream.New(nc)), "control", natskv.BucketConfig{})))
 	}
 	start("session").contend("other", ttl, nil).wantWin(patience)
-	_, err := start("earlier").Campaign(bounded(t), ttl)
+	_, err := start("earlier").Campaign(testkit.Context(t), ttl)
 	wantRefusal(t, err, "owner")
 	if hint := fold.Hint(err); !strings.Contains(hint, "role leader") {
 		t.Errorf("the hint does not name the permissions: %s", hint)

@@ -24,7 +24,7 @@ import (
 // removeEarly removes all markers, as the cleaner of a bucket without room would.
 func removeEarly(t *testing.T, l *kvtest.Log) {
 	l.PurgeMarkers()
-	check(t, l.Trimmer().Record(t.Context(), trim.Record{UpTo: must(l.Info(t.Context())).Last}))
+	testkit.Must(t, l.Trimmer().Record(t.Context(), trim.Record{UpTo: testkit.Value(l.Info(t.Context())).Last}))
 }
 
 // inFleet is a log that reports more consumers than it has.
@@ -62,17 +62,17 @@ func TestPausedNodeAuditsOnlyOnEvidence(t *testing.T) {
 					l.Remove("other.key")
 					synctest.Wait()
 				}
-				check(t, goes.Close(t.Context()))
+				testkit.Must(t, goes.Close(t.Context()))
 				time.Sleep(c.pause)
 				if c.remove != nil {
 					c.remove(t, l)
 				}
-				last := must(stays.Put(t.Context(), tunnel("stays", 1)))
+				last := testkit.Value(stays.Put(t.Context(), tunnel("stays", 1)))
 				stalled.Store(false)
 				// The stall ends within 1 s. Among 1,000 nodes, the check of a gap waits for up to 2 s, and the audit for up to 4 s.
 				soon, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 				defer cancel()
-				check(t, paused.WaitApplied(soon, last))
+				testkit.Must(t, paused.WaitApplied(soon, last))
 				if rows, audit := paused.rows(), paused.Status().Audit; rows != 2 || (audit != nil) != (c.remove != nil) {
 					t.Errorf("%d rows, want 2; audit %+v", rows, audit)
 				}
@@ -87,13 +87,13 @@ func TestSyncOfAShortRunAfterACompaction(t *testing.T) {
 			l, nodes := fleet(t, 1)
 			stays, goes := nodes[0].own("stays", 1, ttl), nodes[0].own("goes", 3, ttl)
 			dir := storeOf(t, l)
-			check(t, goes.Close(t.Context()))
-			must(stays.Put(t.Context(), tunnel("stays", 1)))
+			testkit.Must(t, goes.Close(t.Context()))
+			testkit.Value(stays.Put(t.Context(), tunnel("stays", 1)))
 			l.PurgeMarkers()
 			for range runsWithoutSync {
 				job := startIn(t, l, dir)
 				job.wantRowsAfter(job.WaitHydrated, 5) // the start itself waits for no audit
-				check(t, job.Close())
+				testkit.Must(t, job.Close())
 			}
 			job := startIn(t, l, dir)
 			job.wantRowsAfter(job.Sync, 2)
@@ -106,47 +106,47 @@ func TestTunnelsComeAndGoInASmallBucket(t *testing.T) {
 	t.Parallel()
 	url, ctx := natstest.New(t).URL(), t.Context()
 	b := openBucket(t, url, "tunnels", natskv.BucketConfig{MaxBytes: 512 << 10})
-	nc := must(natstest.Connect(url))
+	nc := testkit.Value(natstest.Connect(url))
 	t.Cleanup(nc.Close)
-	js, n := must(jetstream.New(nc)), startNode(t, b)
+	js, n := testkit.Value(jetstream.New(nc)), startNode(t, b)
 	wantTooSmall := func(want bool) {
 		t.Helper()
-		findings := must(setup.Of(js, "tunnels").Check(bounded(t), setup.Wanted{})).Findings
+		findings := testkit.Value(setup.Of(js, "tunnels").Check(testkit.Context(t), setup.Wanted{})).Findings
 		if slices.ContainsFunc(findings, func(f setup.Finding) bool { return f.Topic == "size" }) != want {
 			t.Fatalf("want too small to be %v; findings %+v", want, findings)
 		}
-		eventually(t, patience, "the status agrees", func() bool {
+		testkit.EventuallyWithin(t, patience, "the status agrees", func() bool {
 			return slices.ContainsFunc(n.Status().Side, func(f fold.SideFailure) bool { return f.Part == "size" }) == want
 		})
 	}
 	wantTooSmall(false)
 	for round := range 100 {
-		eventually(t, patience, "there is room", func() bool { return must(b.Trimmer().State(ctx)).Used() < 0.9 })
-		check(t, n.own(fmt.Sprint("visitor", round, "-"), 100, time.Minute).Close(bounded(t)))
+		testkit.EventuallyWithin(t, patience, "there is room", func() bool { return testkit.Value(b.Trimmer().State(ctx)).Used() < 0.9 })
+		testkit.Must(t, n.own(fmt.Sprint("visitor", round, "-"), 100, time.Minute).Close(testkit.Context(t)))
 	}
 	wantTooSmall(true)
-	config := must(js.Stream(ctx, "KV_tunnels")).CachedInfo().Config
+	config := testkit.Value(js.Stream(ctx, "KV_tunnels")).CachedInfo().Config
 	config.MaxBytes = 4 << 20
-	must(js.UpdateStream(ctx, config))
-	must(b.Delete(ctx, "tunnel.last", kv.DeleteOptions{})) // a change makes the cleaner look
+	testkit.Value(js.UpdateStream(ctx, config))
+	testkit.Value(b.Delete(ctx, "tunnel.last", kv.DeleteOptions{})) // a change makes the cleaner look
 	wantTooSmall(false)
 }
 
 func TestRemovalFromAFullBucketIsRecorded(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	b, ctx := openBucket(t, natstest.New(t).URL(), "tunnels", natskv.BucketConfig{MaxBytes: 16 << 10}), bounded(t)
-	must(b.Heartbeats(ctx, true))
+	b, ctx := openBucket(t, natstest.New(t).URL(), "tunnels", natskv.BucketConfig{MaxBytes: 16 << 10}), testkit.Context(t)
+	testkit.Value(b.Heartbeats(ctx, true))
 	for i := 0; ; i++ {
 		_, err := b.Delete(ctx, fmt.Sprint("tunnel.a", i), kv.DeleteOptions{})
 		if b.Trimmer().IsFull(err) {
 			break
 		}
-		check(t, err)
+		testkit.Must(t, err)
 	}
 	startNode(t, b)
-	eventually(t, patience, "the oldest markers go, up to the record", func() bool {
-		state := must(b.Trimmer().State(ctx))
-		return state.Used() <= 0.8 && state.Early.UpTo == must(b.Info(ctx)).First-1
+	testkit.EventuallyWithin(t, patience, "the oldest markers go, up to the record", func() bool {
+		state := testkit.Value(b.Trimmer().State(ctx))
+		return state.Used() <= 0.8 && state.Early.UpTo == testkit.Value(b.Info(ctx)).First-1
 	})
 }

@@ -46,10 +46,10 @@ var tokenlessWrites = map[string]tokenlessWrite{
 
 // lastRow returns the highest revision of a key that is not reserved.
 func lastRow(t *testing.T, url string) uint64 {
-	nc := must(natstest.Connect(url))
+	nc := testkit.Value(natstest.Connect(url))
 	defer nc.Close()
-	stream := must(must(jetstream.New(nc)).Stream(bounded(t), "KV_control"))
-	return must(stream.GetLastMsgForSubject(bounded(t), "$KV.control.policy.>")).Sequence
+	stream := testkit.Value(testkit.Value(jetstream.New(nc)).Stream(testkit.Context(t), "KV_control"))
+	return testkit.Value(stream.GetLastMsgForSubject(testkit.Context(t), "$KV.control.policy.>")).Sequence
 }
 
 // writeAsOlderRelease writes unchecked for as long as earlier releases do after they have found no record.
@@ -57,7 +57,7 @@ func writeAsOlderRelease(t *testing.T, b *natskv.Bucket) {
 	pace := time.NewTicker(20 * time.Millisecond)
 	defer pace.Stop()
 	for began := time.Now(); time.Since(began) < bucket.OlderSendWithin; <-pace.C {
-		if _, err := b.Put(bounded(t), "policy.older", nil, kv.PutOptions{}); err != nil {
+		if _, err := b.Put(testkit.Context(t), "policy.older", nil, kv.PutOptions{}); err != nil {
 			t.Error(err)
 		}
 	}
@@ -68,10 +68,12 @@ func TestFirstFenceHoldsWhenItReturns(t *testing.T) {
 	t.Parallel()
 	// Each returns a revision that no row may be above.
 	for name, fence := range map[string]func(*testing.T, *natskv.Bucket) uint64{
-		"fence": func(t *testing.T, b *natskv.Bucket) uint64 { return must(fold.Fence(bounded(t), b, "a")).Seq() },
+		"fence": func(t *testing.T, b *natskv.Bucket) uint64 {
+			return testkit.Value(fold.Fence(testkit.Context(t), b, "a")).Seq()
+		},
 		"fence right after the empty one": func(t *testing.T, b *natskv.Bucket) uint64 {
-			must(fold.Fence(bounded(t), b, ""))
-			return must(fold.Fence(bounded(t), b, "a")).Seq()
+			testkit.Value(fold.Fence(testkit.Context(t), b, ""))
+			return testkit.Value(fold.Fence(testkit.Context(t), b, "a")).Seq()
 		},
 		"fence that is repeated after its deadline": func(t *testing.T, b *natskv.Bucket) uint64 {
 			short, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -79,11 +81,11 @@ func TestFirstFenceHoldsWhenItReturns(t *testing.T) {
 			if _, err := fold.Fence(short, b, "a"); !errors.Is(err, fold.ErrOutcomeUnknown) || fold.Hint(err) == "" {
 				t.Errorf("a first fence without the time to wait: %v", err)
 			}
-			return must(fold.Fence(bounded(t), b, "a")).Seq()
+			return testkit.Value(fold.Fence(testkit.Context(t), b, "a")).Seq()
 		},
 		"campaign": func(t *testing.T, b *natskv.Bucket) uint64 {
 			n := startNode(t, b)
-			must(n.Campaign(bounded(t), time.Minute))
+			testkit.Value(n.Campaign(testkit.Context(t), time.Minute))
 			return n.Cursor().Revision()
 		},
 	} {
@@ -94,7 +96,7 @@ func TestFirstFenceHoldsWhenItReturns(t *testing.T) {
 			var writers sync.WaitGroup
 			for kind, write := range tokenlessWrites {
 				w := ownedv1fold.NewPolicyWriter(b)
-				check(t, write(bounded(t), b, w, kind))
+				testkit.Must(t, write(testkit.Context(t), b, w, kind))
 				writers.Go(func() { writeUntilFencedOut(t, b, w, kind, write) })
 			}
 			writers.Go(func() { writeAsOlderRelease(t, b) })
@@ -108,7 +110,7 @@ func TestFirstFenceHoldsWhenItReturns(t *testing.T) {
 }
 
 func writeUntilFencedOut(t *testing.T, b fold.Bucket, w ownedv1fold.PolicyWriter, kind string, write tokenlessWrite) {
-	ctx, pace := bounded(t), time.NewTicker(100*time.Millisecond)
+	ctx, pace := testkit.Context(t), time.NewTicker(100*time.Millisecond)
 	defer pace.Stop()
 	var err error
 	for i := 0; err == nil; i++ {
@@ -128,12 +130,12 @@ func TestOnlyTheFirstFenceWaits(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), bucket.FenceSettles-time.Second)
 		defer cancel()
 		last, err := fold.Fence(ctx, b, token)
-		if err != nil || last.Seq() != must(b.Info(ctx)).Last {
+		if err != nil || last.Seq() != testkit.Value(b.Info(ctx)).Last {
 			t.Fatalf("token %q: revision %d, %v", token, last, err)
 		}
 	}
 	quickly("")
-	must(fold.Fence(bounded(t), b, "a"))
+	testkit.Value(fold.Fence(testkit.Context(t), b, "a"))
 	for _, token := range []string{"a", "b", "c", "c"} {
 		quickly(token)
 	}
@@ -154,10 +156,10 @@ func TestFirstFenceStopsAWriteOnASlowLink(t *testing.T) {
 		waits, releases = append(waits, wait), append(releases, release)
 		writers.Go(func() {
 			w := ownedv1fold.NewPolicyWriter(far)
-			if err := write(bounded(t), far, w, "early-"+kind); err != nil {
+			if err := write(testkit.Context(t), far, w, "early-"+kind); err != nil {
 				t.Errorf("%s before the fence: %v", kind, err)
 			}
-			if err := write(bounded(t), far, w, "late-"+kind); !errors.Is(err, fold.ErrFencedOut) {
+			if err := write(testkit.Context(t), far, w, "late-"+kind); !errors.Is(err, fold.ErrFencedOut) {
 				t.Errorf("%s: %v", kind, err)
 			}
 		})
@@ -165,7 +167,7 @@ func TestFirstFenceStopsAWriteOnASlowLink(t *testing.T) {
 	for _, wait := range waits {
 		wait()
 	}
-	holdsAbove := must(fold.Fence(bounded(t), b, "a"))
+	holdsAbove := testkit.Value(fold.Fence(testkit.Context(t), b, "a"))
 	for _, release := range releases {
 		release()
 	}
@@ -183,9 +185,11 @@ func TestFirstFenceStopsABatchThatHasBegun(t *testing.T) {
 	far, link := openOverSlowLink(t, url)
 	wait, release := holdAt(t, link, "policy.late")
 	result := make(chan error, 1)
-	go func() { result <- tokenlessWrites["batch"](bounded(t), far, ownedv1fold.NewPolicyWriter(far), "late") }()
+	go func() {
+		result <- tokenlessWrites["batch"](testkit.Context(t), far, ownedv1fold.NewPolicyWriter(far), "late")
+	}()
 	wait()
-	must(fold.Fence(bounded(t), b, "a"))
+	testkit.Value(fold.Fence(testkit.Context(t), b, "a"))
 	release()
 	wantFencedOut(t, <-result)
 }
@@ -197,18 +201,18 @@ func TestFirstFenceStopsAWriteDuringAnOutage(t *testing.T) {
 	url := natstest.New(t).URL()
 	b := openBucket(t, url, "control", natskv.BucketConfig{})
 	link := new(natstest.Dialer)
-	nc := must(natstest.Connect(url, nats.SetCustomDialer(link)))
+	nc := testkit.Value(natstest.Connect(url, nats.SetCustomDialer(link)))
 	defer nc.Close()
-	w := ownedv1fold.NewPolicyWriter(must(natskv.Bind(bounded(t), must(jetstream.New(nc)), "control", natskv.BucketConfig{})))
-	must(w.Put(bounded(t), &ownedv1.Policy{Id: "early"}))
+	w := ownedv1fold.NewPolicyWriter(testkit.Value(natskv.Bind(testkit.Context(t), testkit.Value(jetstream.New(nc)), "control", natskv.BucketConfig{})))
+	testkit.Value(w.Put(testkit.Context(t), &ownedv1.Policy{Id: "early"}))
 	link.Refuse(true)
-	check(t, nc.ForceReconnect())
+	testkit.Must(t, nc.ForceReconnect())
 	result := make(chan error, 1)
 	go func() {
-		_, err := w.Put(bounded(t), &ownedv1.Policy{Id: "late"})
+		_, err := w.Put(testkit.Context(t), &ownedv1.Policy{Id: "late"})
 		result <- err
 	}()
-	must(fold.Fence(bounded(t), b, "a"))
+	testkit.Value(fold.Fence(testkit.Context(t), b, "a"))
 	link.Refuse(false)
 	wantFencedOut(t, <-result)
 }
@@ -221,13 +225,13 @@ func TestServersTakeWritesOverASlowLink(t *testing.T) {
 		url := natstest.NewProcess(t, v, "").URL()
 		near := ownedv1fold.NewPolicyWriter(openBucket(t, url, "control", natskv.BucketConfig{}))
 		row := &ownedv1.Policy{Id: "p"}
-		must(near.Put(bounded(t), row))
+		testkit.Value(near.Put(testkit.Context(t), row))
 		far, link := openOverSlowLink(t, url)
 		link.DelayUploads(bucket.SendWithin)
 		w := ownedv1fold.NewPolicyWriter(far)
-		at, err := w.Put(bounded(t), row)
-		check(t, err)
-		_, err = w.Update(bounded(t), row, at)
-		check(t, err)
+		at, err := w.Put(testkit.Context(t), row)
+		testkit.Must(t, err)
+		_, err = w.Update(testkit.Context(t), row, at)
+		testkit.Must(t, err)
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -36,13 +37,13 @@ func startHooked(t *testing.T, l *kvtest.Log, hook func(context.Context) error) 
 	n := &node{t: t, faults: new(faults)}
 	n.bucket = link{l, n.faults}
 	o := fold.Options{KeepRetrying: true, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
-	builder := fold.NewBuilder(n.bucket, must(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), o)
+	builder := fold.NewBuilder(n.bucket, testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), o)
 	apply := func(ctx context.Context, _ []fold.Event[ownedv1fold.PolicyKey, *ownedv1.Policy]) error {
 		return hook(ctx)
 	}
-	n.policy = must(ownedv1fold.RegisterPolicy(builder, fold.WithHooks(fold.Hooks[ownedv1fold.PolicyKey, *ownedv1.Policy]{Apply: apply})))
-	n.Fold = must(builder.Start(t.Context()))
-	t.Cleanup(func() { check(t, n.Close()) })
+	n.policy = testkit.Value(ownedv1fold.RegisterPolicy(builder, fold.WithHooks(fold.Hooks[ownedv1fold.PolicyKey, *ownedv1.Policy]{Apply: apply})))
+	n.Fold = testkit.Value(builder.Start(t.Context()))
+	t.Cleanup(func() { testkit.Must(t, n.Close()) })
 	return n
 }
 
@@ -66,7 +67,7 @@ func TestTermLastsUntilTheWorkReturns(t *testing.T) {
 			}
 			next.wantNoWin(takes - time.Millisecond)
 			next.wantWin(handover)
-			check(t, <-wrote)
+			testkit.Must(t, <-wrote)
 			if err := <-old.ended; !errors.Is(err, want) {
 				t.Errorf("got %v, want %v", err, want)
 			}
@@ -79,7 +80,7 @@ func TestCloseLeavesWorkThatHangs(t *testing.T) {
 		a := startNode(t, l)
 		a.contend(name, ttl, func(context.Context, fold.WriterOption) { <-t.Context().Done() }).wantWin(time.Second)
 		next, began := startNode(t, l).contend(name, ttl, nil), time.Now()
-		check(t, a.Close())
+		testkit.Must(t, a.Close())
 		if took := time.Since(began); took > fold.DefaultShutdownTimeout {
 			t.Errorf("Close took %v", took)
 		}
@@ -169,7 +170,7 @@ func TestFewOfManyCandidatesClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const candidates = 300
 		n := startNode(t, watchedBucket{newLog("control"), candidates})
-		term := must(n.Campaign(t.Context(), longTTL))
+		term := testkit.Value(n.Campaign(t.Context(), longTTL))
 		var claims, winners atomic.Int32
 		n.before.Store(new(func(op, _ string) {
 			if op == "claim" {
@@ -194,14 +195,14 @@ func TestWinnerWaitsAfterARewindToAResignation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("control")
 		a := startNode(t, l, adopts)
-		first := must(a.Campaign(t.Context(), ttl))
+		first := testkit.Value(a.Campaign(t.Context(), ttl))
 		first.Resign()
 		backup := l.Bounds().Last
-		lost := ownedv1fold.NewPolicyWriter(a.bucket, must(a.Campaign(t.Context(), ttl)))
+		lost := ownedv1fold.NewPolicyWriter(a.bucket, testkit.Value(a.Campaign(t.Context(), ttl)))
 		time.Sleep(time.Second)
-		must(lost.Put(t.Context(), &ownedv1.Policy{Id: "p"}))
+		testkit.Value(lost.Put(t.Context(), &ownedv1.Policy{Id: "p"}))
 		l.Rewind(backup)
-		must(heartbeatsOf(t, l).Put(t.Context(), "leader", []byte(first.Token()+" ended"), kv.PutOptions{}))
+		testkit.Value(heartbeatsOf(t, l).Put(t.Context(), "leader", []byte(first.Token()+" ended"), kv.PutOptions{}))
 		wantWin(t, startNode(t, l).campaign(), time.Second)
 		_, err := lost.Put(t.Context(), &ownedv1.Policy{Id: "p"})
 		wantFencedOut(t, err)

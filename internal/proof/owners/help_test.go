@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -23,37 +24,11 @@ import (
 
 const ttl = 10 * time.Second
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // wantRefusal fails the test unless err names the setting.
 func wantRefusal(t *testing.T, err error, setting string) {
 	t.Helper()
 	if no, ok := errors.AsType[*kv.UnsupportedError](err); !ok || no.Setting != setting {
 		t.Fatalf("got %v, want an error that names %s", err, setting)
-	}
-}
-
-// eventually polls until ok, on the real clock or a bubble's.
-func eventually(t *testing.T, limit time.Duration, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(limit); !ok(); <-tick.C {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %v: %s", limit, what)
-		}
 	}
 }
 
@@ -175,27 +150,27 @@ func startNode(t *testing.T, b fullBucket, options ...fold.Options) *node {
 	n.bucket = link{b, n.faults}
 	o := append(options, fold.Options{})[0]
 	o.KeepRetrying, o.Logger = true, slog.New(slog.NewTextHandler(t.Output(), nil))
-	builder := fold.NewBuilder(n.bucket, must(logstore.Open(n.storePath, logstore.Options{})), o)
+	builder := fold.NewBuilder(n.bucket, testkit.Value(logstore.Open(n.storePath, logstore.Options{})), o)
 	if b.Name() == "control" {
-		n.policy = must(ownedv1fold.RegisterPolicy(builder))
+		n.policy = testkit.Value(ownedv1fold.RegisterPolicy(builder))
 	} else {
-		n.tunnels = must(ownedv1fold.RegisterTunnel(builder))
+		n.tunnels = testkit.Value(ownedv1fold.RegisterTunnel(builder))
 	}
-	n.Fold = must(builder.Start(t.Context()))
-	t.Cleanup(func() { check(t, n.Close()) })
+	n.Fold = testkit.Value(builder.Start(t.Context()))
+	t.Cleanup(func() { testkit.Must(t, n.Close()) })
 	return n
 }
 
 func newLog(name string) *kvtest.Log { return kvtest.NewLog(kvtest.Options{Bucket: name}) }
 
 func heartbeatsOf(t *testing.T, l *kvtest.Log) *kvtest.Log {
-	return must(l.Heartbeats(t.Context(), true)).(*kvtest.Log)
+	return testkit.Value(l.Heartbeats(t.Context(), true)).(*kvtest.Log)
 }
 
 // rows returns the number of tunnels that the node reads.
 func (n *node) rows() (rows int) {
 	for _, err := range n.tunnels.List(context.Background(), ownedv1fold.TunnelAll()) {
-		check(n.t, err)
+		testkit.Must(n.t, err)
 		rows++
 	}
 	return rows
@@ -224,11 +199,11 @@ func (n *node) own(name string, rows int, ttl time.Duration) *owner {
 		}
 		return nil
 	}
-	o.Session = must(n.OpenSession(n.t.Context(), ttl, func(ctx context.Context, s *fold.Session) error {
+	o.Session = testkit.Value(n.OpenSession(n.t.Context(), ttl, func(ctx context.Context, s *fold.Session) error {
 		defer o.restored.Add(1)
 		return write(ctx, s)
 	}))
 	o.TunnelWriter = ownedv1fold.NewTunnelWriter(n.bucket, o.Session)
-	check(n.t, write(n.t.Context(), o.Session))
+	testkit.Must(n.t, write(n.t.Context(), o.Session))
 	return o
 }

@@ -153,7 +153,7 @@ func record(t *testing.T, cluster *natstest.Cluster, candidates []*candidate) *h
 		running.Go(func() { c.run(t) })
 	}
 	newTerm := func(what string, before int) {
-		eventually(t, 2*patience, "a new term after "+what, func() bool { return h.termCount() > before })
+		testkit.EventuallyWithin(t, 2*patience, "a new term after "+what, func() bool { return h.termCount() > before })
 		<-time.After(300 * time.Millisecond)
 	}
 	newTerm("the start", 0)
@@ -265,12 +265,12 @@ func TestBucketHistory(t *testing.T) {
 
 	b := openBucket(t, cluster.Servers[0].URL(), "control", natskv.BucketConfig{})
 	var entries []kv.Entry
-	eventually(t, patience, "a listing", func() bool {
+	testkit.EventuallyWithin(t, patience, "a listing", func() bool {
 		entries = nil
-		if b.ConfirmLeader(bounded(t)) != nil {
+		if b.ConfirmLeader(testkit.Context(t)) != nil {
 			return false
 		}
-		for e, err := range b.Scan(bounded(t), kv.AllKeys()) {
+		for e, err := range b.Scan(testkit.Context(t), kv.AllKeys()) {
 			entries = append(entries, e)
 			if err != nil {
 				return false
@@ -282,7 +282,7 @@ func TestBucketHistory(t *testing.T) {
 	var log []written
 	for _, e := range entries {
 		row := new(ownedv1.Policy)
-		check(t, proto.Unmarshal(e.Value, row))
+		testkit.Must(t, proto.Unmarshal(e.Value, row))
 		log = append(log, written{row.GetId(), row.GetWriter()})
 	}
 	h.check(t, log)
@@ -316,7 +316,7 @@ func (h candidateHTTP) Do(q *http.Request) (*http.Response, error) {
 		err = proto.Unmarshal(body, seen)
 	}
 	seen.Beat = 0
-	r.Body = io.NopCloser(bytes.NewReader(must(proto.Marshal(seen))))
+	r.Body = io.NopCloser(bytes.NewReader(testkit.Value(proto.Marshal(seen))))
 	return r, err
 }
 
@@ -328,24 +328,24 @@ func TestStreamHistory(t *testing.T) {
 	var direct *client.Client
 	for _, s := range cluster.Servers {
 		c, url := new(candidate), startNova(t, s.URL(), server.Options{}, nil)
-		nova := must(client.New(url, client.WithHTTPClient(candidateHTTP{c})))
+		nova := testkit.Value(client.New(url, client.WithHTTPClient(candidateHTTP{c})))
 		c.campaign = func(ctx context.Context) (term, error) { return nova.Campaign(ctx, addr, termTTL) }
 		c.write = func(ctx context.Context, token, id string) error {
 			_, err := nova.Presenting(token).Append(ctx, addr, client.Bodies([]byte(id+" "+token))...)
 			return err
 		}
-		candidates, direct = append(candidates, c), must(client.New(url))
+		candidates, direct = append(candidates, c), testkit.Value(client.New(url))
 	}
-	eventually(t, patience, "the stream is created", func() bool {
-		err := direct.CreateStream(bounded(t), addr, client.StreamConfig{Replicas: 3})
+	testkit.EventuallyWithin(t, patience, "the stream is created", func() bool {
+		err := direct.CreateStream(testkit.Context(t), addr, client.StreamConfig{Replicas: 3})
 		return err == nil || errors.Is(err, client.ErrExists)
 	})
 	h := record(t, cluster, candidates)
 
 	var log []written
-	eventually(t, patience, "a read", func() bool {
+	testkit.EventuallyWithin(t, patience, "a read", func() bool {
 		log = nil
-		for rec, err := range direct.Read(bounded(t), addr, client.ReadOptions{}) {
+		for rec, err := range direct.Read(testkit.Context(t), addr, client.ReadOptions{}) {
 			if err != nil {
 				return false
 			}

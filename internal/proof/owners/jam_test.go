@@ -22,16 +22,16 @@ func TestHeartbeatsPassAJammedConnection(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s, jam := natstest.New(t), new(natstest.Dialer)
-			free, jammed := must(s.Connect()), must(s.Connect(nats.SetCustomDialer(jam)))
+			free, jammed := testkit.Value(s.Connect()), testkit.Value(s.Connect(nats.SetCustomDialer(jam)))
 			t.Cleanup(free.Close)
 			t.Cleanup(jammed.Close)
 			open := func(nc *nats.Conn, name string) *natskv.Bucket {
-				return must(natskv.Open(bounded(t), must(jetstream.New(nc)), name, natskv.BucketConfig{}))
+				return testkit.Value(natskv.Open(testkit.Context(t), testkit.Value(jetstream.New(nc)), name, natskv.BucketConfig{}))
 			}
 			hub := startNode(t, open(free, "tunnels"))
 			hub.own("hub", 1, ttl)
 			edge := startNode(t, open(jammed, "tunnels")).own("edge", 1, ttl)
-			term := must(startNode(t, open(jammed, "control")).Campaign(bounded(t), ttl))
+			term := testkit.Value(startNode(t, open(jammed, "control")).Campaign(testkit.Context(t), ttl))
 			held := edge.Context()
 
 			defer hold(jam)()

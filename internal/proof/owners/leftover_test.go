@@ -19,25 +19,25 @@ import (
 func TestMirrorWithoutACleanerReportsDeadRows(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	url, ctx := natstest.New(t).URL(), bounded(t)
+	url, ctx := natstest.New(t).URL(), testkit.Context(t)
 	origin := openBucket(t, url, "hub", natskv.BucketConfig{})
 	for _, key := range []string{"stays", "deleted", "missed"} {
-		must(origin.Put(ctx, key, []byte("v"), kv.PutOptions{}))
+		testkit.Value(origin.Put(ctx, key, []byte("v"), kv.PutOptions{}))
 	}
-	must(origin.Delete(ctx, "deleted", kv.DeleteOptions{}))
-	last := must(origin.Put(ctx, "last", []byte("v"), kv.PutOptions{}))
-	nc := must(natstest.Connect(url))
+	testkit.Value(origin.Delete(ctx, "deleted", kv.DeleteOptions{}))
+	last := testkit.Value(origin.Put(ctx, "last", []byte("v"), kv.PutOptions{}))
+	nc := testkit.Value(natstest.Connect(url))
 	t.Cleanup(nc.Close)
-	js := must(jetstream.New(nc))
-	must(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "tunnels", Mirror: &jetstream.StreamSource{Name: "hub"}}))
-	mirror, site := must(natskv.Bind(ctx, js, "tunnels", natskv.BucketConfig{})), setup.Of(js, "tunnels")
-	eventually(t, patience, "the mirror catches up", func() bool { return must(mirror.Info(ctx)).Last == last.Seq() })
+	js := testkit.Value(jetstream.New(nc))
+	testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "tunnels", Mirror: &jetstream.StreamSource{Name: "hub"}}))
+	mirror, site := testkit.Value(natskv.Bind(ctx, js, "tunnels", natskv.BucketConfig{})), setup.Of(js, "tunnels")
+	testkit.EventuallyWithin(t, patience, "the mirror catches up", func() bool { return testkit.Value(mirror.Info(ctx)).Last == last.Seq() })
 	remove := func(key string) {
-		check(t, origin.Trimmer().Remove(ctx, key, trim.MessageOf(new(must(origin.Entry(ctx, key)).Update))))
+		testkit.Must(t, origin.Trimmer().Remove(ctx, key, trim.MessageOf(new(testkit.Value(origin.Entry(ctx, key)).Update))))
 	}
 	wantFix := func(want setup.Wanted, ok bool) {
 		t.Helper()
-		if r := must(site.Fix(ctx, want)); r.OK != ok {
+		if r := testkit.Value(site.Fix(ctx, want)); r.OK != ok {
 			t.Fatalf("OK is %v, with the findings %+v", r.OK, r.Findings)
 		}
 	}
@@ -53,9 +53,9 @@ func TestMirrorWithoutACleanerReportsDeadRows(t *testing.T) {
 		all := tasks.Failures()
 		return len(all) == 1 && strings.HasSuffix(fold.Hint(all[0].Err), "fold bucket check tunnels --fix --yes")
 	}
-	eventually(t, patience, "a node reports the row", reported)
+	testkit.EventuallyWithin(t, patience, "a node reports the row", reported)
 	wantFix(setup.Wanted{MayEvict: true}, true)
-	eventually(t, patience, "the row goes", func() bool { return must(mirror.Entry(ctx, "missed")).Op.Removes() })
-	eventually(t, patience, "the report ends", func() bool { return !reported() })
-	must(mirror.Get(ctx, "stays"))
+	testkit.EventuallyWithin(t, patience, "the row goes", func() bool { return testkit.Value(mirror.Entry(ctx, "missed")).Op.Removes() })
+	testkit.EventuallyWithin(t, patience, "the report ends", func() bool { return !reported() })
+	testkit.Value(mirror.Get(ctx, "stays"))
 }

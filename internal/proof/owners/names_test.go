@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -26,7 +27,7 @@ type claimant struct {
 
 func (n *node) claim(name string, rows int, ttl time.Duration) *claimant {
 	c := new(claimant)
-	c.Session = must(n.StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
+	c.Session = testkit.Value(n.StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
 		c.calls.Add(1)
 		if c.serves() {
 			n.t.Error("the context of the previous call has not ended")
@@ -63,7 +64,7 @@ func TestStartSessionWithoutNATS(t *testing.T) {
 		l, nodes := fleet(t, 3)
 		n := nodes[2]
 		n.down.Store(true)
-		check(t, n.claim("never", 1, ttl).Close(t.Context()))
+		testkit.Must(t, n.claim("never", 1, ttl).Close(t.Context()))
 		a := n.claim("a", 2, ttl)
 		wantMatch(t, context.Cause(a.Context()), errDown)
 		_, err := a.Put(t.Context(), tunnel("refused", 0))
@@ -71,7 +72,7 @@ func TestStartSessionWithoutNATS(t *testing.T) {
 
 		heartbeatsOf(t, l).Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true, Times: 20})
 		time.AfterFunc(time.Second, func() { n.down.Store(false) })
-		must(a.Put(t.Context(), tunnel("waited", 0)))
+		testkit.Value(a.Put(t.Context(), tunnel("waited", 0)))
 		n.wantRows(3*ttl, 3)
 		if !a.serves() || a.calls.Load() != 1 {
 			t.Errorf("serves: %v, after %d calls", a.serves(), a.calls.Load())
@@ -82,7 +83,7 @@ func TestStartSessionWithoutNATS(t *testing.T) {
 func TestStartSessionOutlastsARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)
-		must(fold.Fence(t.Context(), l, "by-hand"))
+		testkit.Value(fold.Fence(t.Context(), l, "by-hand"))
 		a := nodes[0].claim("a", 1, ttl)
 		time.Sleep(time.Minute)
 		wantRefusal(t, context.Cause(a.Context()), "Fence")
@@ -91,7 +92,7 @@ func TestStartSessionOutlastsARefusal(t *testing.T) {
 		if side := nodes[0].Status().Side; len(side) != 1 || !strings.Contains(side[0].Error, "fencing token") {
 			t.Errorf("the status has %+v", side)
 		}
-		must(fold.Fence(t.Context(), l, ""))
+		testkit.Value(fold.Fence(t.Context(), l, ""))
 		nodes[0].wantRows(time.Minute, 1)
 		if side := nodes[0].Status().Side; len(side) != 0 {
 			t.Errorf("the status still has %+v", side)
@@ -110,14 +111,14 @@ func TestNameHasOneServer(t *testing.T) {
 				t.Fatalf("got %v, want an error that names the owner", err)
 			}
 			held := a.Context()
-			check(t, held.Err())
+			testkit.Must(t, held.Err())
 			nodes[2].down.Store(true)
-			eventually(t, ttl, "the owner stops", func() bool { return !a.serves() })
+			testkit.EventuallyWithin(t, ttl, "the owner stops", func() bool { return !a.serves() })
 			wantMatch(t, context.Cause(held), fold.ErrSessionNotHeld)
 			if row, _, _ := nodes[0].tunnels.Get(t.Context(), tunnelKey("a0")); row.GetSession() != a.ID() {
 				t.Fatal("the row went before the context ended")
 			}
-			eventually(t, ttl/10+3*time.Second, "the standby serves", b.serves)
+			testkit.EventuallyWithin(t, ttl/10+3*time.Second, "the standby serves", b.serves)
 
 			nodes[2].down.Store(false)
 			time.Sleep(5 * ttl)
@@ -129,9 +130,9 @@ func TestNameHasOneServer(t *testing.T) {
 					t.Error("Close frees the name while it is served")
 				}
 			}))
-			check(t, b.Close(t.Context()))
+			testkit.Must(t, b.Close(t.Context()))
 			wantMatch(t, context.Cause(b.Context()), fold.ErrSessionClosed)
-			eventually(t, time.Second, "the first serves again", a.serves)
+			testkit.EventuallyWithin(t, time.Second, "the first serves again", a.serves)
 		})
 	}
 }
@@ -142,7 +143,7 @@ func TestNameIsServedAfterAHarmlessOutage(t *testing.T) {
 		a := nodes[0].claim("a", 3, ttl)
 		id := a.ID()
 		nodes[0].down.Store(true)
-		eventually(t, ttl, "it stops", func() bool { return !a.serves() })
+		testkit.EventuallyWithin(t, ttl, "it stops", func() bool { return !a.serves() })
 		nodes[0].down.Store(false)
 		nodes[0].wantRows(3*ttl, 3)
 		if !a.serves() || a.ID() != id || a.calls.Load() != 2 {
@@ -155,9 +156,9 @@ func TestOverwrittenNameIsNotServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := fleet(t, 2)
 		a, thief := nodes[0].claim("a", 1, ttl), nodes[1].own("a", 1, ttl)
-		eventually(t, time.Second, "it stops", func() bool { return !a.serves() })
-		check(t, thief.Close(t.Context()))
-		eventually(t, time.Second, "it serves again", a.serves)
+		testkit.EventuallyWithin(t, time.Second, "it stops", func() bool { return !a.serves() })
+		testkit.Must(t, thief.Close(t.Context()))
+		testkit.EventuallyWithin(t, time.Second, "it serves again", a.serves)
 	})
 }
 
@@ -184,7 +185,7 @@ func TestRegisterCreatesARowOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)
 		results := make(chan error, 2)
-		must(nodes[0].StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
+		testkit.Value(nodes[0].StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
 			for range 2 {
 				_, err := ownedv1fold.NewTunnelWriter(l, s).Create(ctx, tunnel("a", 0))
 				results <- err
@@ -195,7 +196,7 @@ func TestRegisterCreatesARowOnce(t *testing.T) {
 		if len(results) != 2 {
 			t.Fatal("register has not run")
 		}
-		check(t, <-results)
+		testkit.Must(t, <-results)
 		wantMatch(t, <-results, kv.ErrKeyExists)
 	})
 }
@@ -206,18 +207,18 @@ func TestCreateReplacesRowsOfAnEarlierID(t *testing.T) {
 		a := nodes[0].own("a", 0, ttl)
 		old := a.ID()
 		for i := range 3 {
-			must(a.Create(t.Context(), tunnel("a", i)))
+			testkit.Value(a.Create(t.Context(), tunnel("a", i)))
 		}
 		heartbeatsOf(t, l).Recreate()
-		eventually(t, ttl, "a new ID", func() bool { return a.ID() != old })
+		testkit.EventuallyWithin(t, ttl, "a new ID", func() bool { return a.ID() != old })
 		nodes[0].wantRows(0, 3)
-		must(a.Create(t.Context(), tunnel("a", 0)))
+		testkit.Value(a.Create(t.Context(), tunnel("a", 0)))
 		batch := fold.NewBatch(nodes[0].bucket)
 		for i := 1; i < 4; i++ {
 			a.CreateIn(batch, tunnel("a", i))
 		}
 		l.Inject(kvtest.Fault{At: kvtest.PointWrite, Skip: 1, Do: func(l *kvtest.Log) { l.Remove("tunnel.a2") }}) // as a cleaner does
-		check(t, batch.Commit(t.Context()))
+		testkit.Must(t, batch.Commit(t.Context()))
 		nodes[0].wantRows(3*ttl, 4)
 	})
 }
@@ -227,7 +228,7 @@ func TestDeleteInObeysTheOwner(t *testing.T) {
 		l, nodes := fleet(t, 1)
 		n := nodes[0]
 		a, _ := n.own("a", 3, ttl), n.own("a", 1, ttl)
-		must(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), &ownedv1.Tunnel{Id: "static"}))
+		testkit.Value(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), &ownedv1.Tunnel{Id: "static"}))
 		deletes := func(ids ...string) *fold.Batch {
 			batch := fold.NewBatch(n.bucket)
 			for _, id := range ids {
@@ -237,11 +238,11 @@ func TestDeleteInObeysTheOwner(t *testing.T) {
 		}
 		batch := deletes("a0", "a1", "static", "absent")
 		a.PutIn(batch, tunnel("new", 0))
-		check(t, batch.Commit(t.Context()))
+		testkit.Must(t, batch.Commit(t.Context()))
 		n.wantRows(ttl, 4)
 		for id, stored := range map[string]bool{"a0": false, "a1": true, "static": false, "new0": true} {
 			rev, ok := a.RevIn(batch, tunnelKey(id))
-			if ok != stored || ok && rev.Seq() != must(l.Entry(t.Context(), "tunnel."+id)).Version.Seq() {
+			if ok != stored || ok && rev.Seq() != testkit.Value(l.Entry(t.Context(), "tunnel."+id)).Version.Seq() {
 				t.Errorf("RevIn of %s: %v, %v", id, rev, ok)
 			}
 		}
@@ -252,7 +253,7 @@ func TestDeleteInObeysTheOwner(t *testing.T) {
 		if failed, ok := errors.AsType[*fold.BatchError](err); !ok || failed.Index != 2 || !errors.Is(err, fold.ErrTaken) {
 			t.Errorf("got %v, want ErrTaken for operation 2", err)
 		}
-		check(t, deletes("a0").Commit(t.Context()))
+		testkit.Must(t, deletes("a0").Commit(t.Context()))
 		batch = deletes("a0")
 		batch.Match(fold.Seq(1))
 		if err := batch.Commit(t.Context()); !errors.As(err, new(*fold.MatchError)) {
@@ -274,7 +275,7 @@ func TestConcurrentCreatesInRegisterHaveOneWinner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)
 		results := make(chan error, 2)
-		must(nodes[0].StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
+		testkit.Value(nodes[0].StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
 			create := func(b kv.Bucket) {
 				_, err := ownedv1fold.NewTunnelWriter(b, s).Create(ctx, tunnel("a", 0))
 				results <- err
@@ -288,7 +289,7 @@ func TestConcurrentCreatesInRegisterHaveOneWinner(t *testing.T) {
 			t.Fatal("register has not run")
 		}
 		wantMatch(t, <-results, kv.ErrKeyExists)
-		check(t, <-results)
+		testkit.Must(t, <-results)
 	})
 }
 
@@ -300,9 +301,9 @@ func TestStandbyRetriesAFailedTakeoverSoon(t *testing.T) {
 		if s := nodes[1].Status().Sessions; s.Failing != 0 {
 			t.Errorf("a standby has the status %+v", s)
 		}
-		check(t, a.Close(t.Context()))
+		testkit.Must(t, a.Close(t.Context()))
 		l.Inject(kvtest.Fault{At: kvtest.PointWrite, Fail: true})
-		eventually(t, time.Second, "the failure is reported", func() bool { return nodes[1].Status().Sessions.Failing == 1 })
-		eventually(t, 2*time.Second, "the standby serves", b.serves)
+		testkit.EventuallyWithin(t, time.Second, "the failure is reported", func() bool { return nodes[1].Status().Sessions.Failing == 1 })
+		testkit.EventuallyWithin(t, 2*time.Second, "the standby serves", b.serves)
 	})
 }

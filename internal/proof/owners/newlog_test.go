@@ -43,7 +43,7 @@ func TestOneLastingRowNeedsAPermit(t *testing.T) {
 		return func(ctx context.Context, l *kvtest.Log) {
 			row := tunnel("b", 0)
 			row.Session = owner
-			must(ownedv1fold.NewTunnelWriter(l).Put(ctx, row))
+			testkit.Value(ownedv1fold.NewTunnelWriter(l).Put(ctx, row))
 		}
 	}
 	for name, write := range map[string]func(context.Context, *kvtest.Log){
@@ -99,39 +99,41 @@ func (c lostBucket) start(t *testing.T, js jetstream.JetStream, path string, los
 	if c.bind {
 		lazy = natskv.LazyBind
 	}
-	bucket := must(lazy(js, "test", natskv.BucketConfig{MaxAge: c.maxAge, MessageTTL: natskv.Required}))
-	b := fold.NewBuilder(bucket, must(logstore.Open(path, logstore.Options{})), fold.Options{KeepRetrying: true, Events: fold.Events{WatchLost: lost}})
-	table := must(foldtestv1fold.RegisterSession(b))
+	bucket := testkit.Value(lazy(js, "test", natskv.BucketConfig{MaxAge: c.maxAge, MessageTTL: natskv.Required}))
+	b := fold.NewBuilder(bucket, testkit.Value(logstore.Open(path, logstore.Options{})), fold.Options{KeepRetrying: true, Events: fold.Events{WatchLost: lost}})
+	table := testkit.Value(foldtestv1fold.RegisterSession(b))
 	if c.keeping {
-		must(foldtestv1fold.RegisterDropped(b))
+		testkit.Value(foldtestv1fold.RegisterDropped(b))
 	}
-	f := must(b.Start(t.Context()))
-	t.Cleanup(func() { check(t, f.Close()) })
+	f := testkit.Value(b.Start(t.Context()))
+	t.Cleanup(func() { testkit.Must(t, f.Close()) })
 	return f, table
 }
 
 func (c lostBucket) run(t *testing.T) {
-	ctx, url, path := bounded(t), natstest.New(t).URL(), filepath.Join(t.TempDir(), "fold")
-	nc := must(natstest.Connect(url))
+	ctx, url, path := testkit.Context(t), natstest.New(t).URL(), filepath.Join(t.TempDir(), "fold")
+	nc := testkit.Value(natstest.Connect(url))
 	t.Cleanup(nc.Close)
-	js := must(jetstream.New(nc))
+	js := testkit.Value(jetstream.New(nc))
 	put := func(id int64) {
 		b := openBucket(t, url, "test", natskv.BucketConfig{MaxAge: c.maxAge, MessageTTL: natskv.Required})
-		must(foldtestv1fold.NewSessionWriter(b, fold.WithTTL(c.ttl)).Put(ctx, &foldtestv1.Session{Region: "eu", Id: id, User: "u"}))
+		testkit.Value(foldtestv1fold.NewSessionWriter(b, fold.WithTTL(c.ttl)).Put(ctx, &foldtestv1.Session{Region: "eu", Id: id, User: "u"}))
 	}
 	if !c.empty {
 		put(1)
 	}
 	f, table := c.start(t, js, path, nil)
-	has := func(id int64) bool { return must(table.Has(ctx, foldtestv1fold.SessionKey{Region: "eu", ID: id})) }
-	check(t, f.WaitHydrated(ctx))
+	has := func(id int64) bool {
+		return testkit.Value(table.Has(ctx, foldtestv1fold.SessionKey{Region: "eu", ID: id}))
+	}
+	testkit.Must(t, f.WaitHydrated(ctx))
 	if c.restart {
-		check(t, f.Close())
+		testkit.Must(t, f.Close())
 	}
 	if c.died {
-		check(t, os.WriteFile(path+".starting", []byte("died 3, in start 0, closed 0\n"), 0o600))
+		testkit.Must(t, os.WriteFile(path+".starting", []byte("died 3, in start 0, closed 0\n"), 0o600))
 	}
-	check(t, js.DeleteStream(ctx, "KV_test"))
+	testkit.Must(t, js.DeleteStream(ctx, "KV_test"))
 	missed, miss := context.WithCancelCause(ctx)
 	defer miss(nil)
 	if c.restart {
@@ -142,7 +144,7 @@ func (c lostBucket) run(t *testing.T) {
 		return err == nil
 	}
 	if c.creates {
-		eventually(t, patience, "the bucket is created", exists)
+		testkit.EventuallyWithin(t, patience, "the bucket is created", exists)
 	} else {
 		<-missed.Done()
 		if err := context.Cause(missed); !errors.Is(err, kv.ErrBucketNotFound) || exists() {
@@ -150,7 +152,7 @@ func (c lostBucket) run(t *testing.T) {
 		}
 	}
 	put(2)
-	eventually(t, patience, "the fold follows or stops", func() bool { return has(2) || f.Err() != nil })
+	testkit.EventuallyWithin(t, patience, "the fold follows or stops", func() bool { return has(2) || f.Err() != nil })
 	if has(2) != c.follows || has(1) == c.follows {
 		t.Errorf("it has the old row: %v, and the new one: %v; error: %v", has(1), has(2), f.Err())
 	}

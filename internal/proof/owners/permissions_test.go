@@ -26,19 +26,19 @@ func TestRoles(t *testing.T) {
 		"writer": {natsperm.Writer}, "session": {natsperm.Writer, natsperm.Session}, "leader": {natsperm.Writer, natsperm.Leader},
 		"no-writer": {natsperm.Reader, natsperm.Session},
 	} {
-		allow := must(natsperm.User{Buckets: []string{"tunnels", "control"}, Roles: roles, InboxPrefix: "_INBOX"}.ShortPermissions())
-		users += fmt.Sprintf("{user: %s, password: p, permissions: %s}\n", name, strings.ReplaceAll(string(must(json.Marshal(allow))), `\u003e`, ">"))
+		allow := testkit.Value(natsperm.User{Buckets: []string{"tunnels", "control"}, Roles: roles, InboxPrefix: "_INBOX"}.ShortPermissions())
+		users += fmt.Sprintf("{user: %s, password: p, permissions: %s}\n", name, strings.ReplaceAll(string(testkit.Value(json.Marshal(allow))), `\u003e`, ">"))
 	}
 	p := natstest.NewProcess(t, natstest.Newest, "authorization {users: [\n"+users+"]}")
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	start := func(user, bucket string) (*node, *nats.Conn) {
-		nc := must(p.Connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
+		nc := testkit.Value(p.Connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
 			if user == "session" || user == "leader" {
 				t.Errorf("user %s: %v", user, err)
 			}
 		})))
 		t.Cleanup(nc.Close)
-		return startNode(t, must(natskv.Bind(ctx, must(jetstream.New(nc)), bucket, natskv.BucketConfig{}))), nc
+		return startNode(t, testkit.Value(natskv.Bind(ctx, testkit.Value(jetstream.New(nc)), bucket, natskv.BucketConfig{}))), nc
 	}
 	wantDenial := func(err error) {
 		t.Helper()
@@ -55,8 +55,8 @@ func TestRoles(t *testing.T) {
 	wantDenial(err)
 	leader, _ := start("leader", "control")
 	for range 2 {
-		term := must(leader.Campaign(ctx, termTTL))
-		check(t, leader.write(term))
+		term := testkit.Value(leader.Campaign(ctx, termTTL))
+		testkit.Must(t, leader.write(term))
 		term.Resign()
 	}
 
@@ -68,16 +68,16 @@ func TestRoles(t *testing.T) {
 	start("no-writer", "tunnels")
 	dying, _ := start("session", "tunnels")
 	dying.own("a", 3, sessionTTL)
-	eventually(t, patience, "the rows arrive", func() bool { return writer.rows() == 3 })
+	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return writer.rows() == 3 })
 	dying.down.Store(true)
 	cleaner, nc := start("session", "tunnels")
-	eventually(t, patience, "the rows go", func() bool { return writer.rows() == 0 })
-	check(t, nc.ForceReconnect())
-	check(t, errors.Join(nc.FlushWithContext(ctx), cleaner.own("b", 1, sessionTTL).Close(ctx), cleaner.Close(), nc.FlushWithContext(ctx)))
+	testkit.EventuallyWithin(t, patience, "the rows go", func() bool { return writer.rows() == 0 })
+	testkit.Must(t, nc.ForceReconnect())
+	testkit.Must(t, errors.Join(nc.FlushWithContext(ctx), cleaner.own("b", 1, sessionTTL).Close(ctx), cleaner.Close(), nc.FlushWithContext(ctx)))
 }
 
 func TestPermissionsPage(t *testing.T) {
-	page := string(must(os.ReadFile("../../../docs/reference/permissions.md")))
+	page := string(testkit.Value(os.ReadFile("../../../docs/reference/permissions.md")))
 	for _, r := range natsperm.HeartbeatRights("edge") {
 		roles := strings.NewReplacer("[", "", "]", "", " ", ", ").Replace(fmt.Sprint(r.Roles))
 		if row := fmt.Sprintf("| `%s` | %s | %s |\n", r.Subject, roles, r.Purpose); !strings.Contains(page, row) {

@@ -45,17 +45,17 @@ func TestOldLeaderInAChangedLog(t *testing.T) {
 		a := startNode(t, l, adopts)
 		first := wantWin(t, a.campaign(), time.Second)
 		old := ownedv1fold.NewPolicyWriter(a.bucket, first)
-		must(old.Put(t.Context(), &ownedv1.Policy{Id: "p"}))
+		testkit.Value(old.Put(t.Context(), &ownedv1.Policy{Id: "p"}))
 		change(l)
 		b := startNode(t, l)
 		second := wantWin(t, b.campaign(), time.Second)
-		check(t, b.write(second))
+		testkit.Must(t, b.write(second))
 		_, err := old.Put(t.Context(), &ownedv1.Policy{Id: "p"})
 		wantFencedOut(t, err)
 
 		next := a.campaign()
 		second.Resign()
-		check(t, a.write(wantWin(t, next, ttl)))
+		testkit.Must(t, a.write(wantWin(t, next, ttl)))
 		time.Sleep(ttl / 3)
 		if first.Context().Err() == nil {
 			t.Error("the first term has not ended")
@@ -65,44 +65,44 @@ func TestOldLeaderInAChangedLog(t *testing.T) {
 
 // A write in flight carries only its fence's revision, and is stored if the new fence has the same.
 func TestClaimsInRecreatedBucketsDiffer(t *testing.T) {
-	ctx, url := bounded(t), natstest.New(t).URL()
-	nc := must(natstest.Connect(url))
+	ctx, url := testkit.Context(t), natstest.New(t).URL()
+	nc := testkit.Value(natstest.Connect(url))
 	defer nc.Close()
 	var first uint64
 	for i := range 5 {
 		b := openBucket(t, url, "control", natskv.BucketConfig{})
-		must(b.ReplaceFence(ctx, fmt.Sprint(i), 0))
+		testkit.Value(b.ReplaceFence(ctx, fmt.Sprint(i), 0))
 		if i == 0 {
-			first = must(b.FenceRecord(ctx)).Revision
+			first = testkit.Value(b.FenceRecord(ctx)).Revision
 		} else if _, err := b.Put(ctx, "row", nil, kv.PutOptions{Fence: first}); err != nil {
 			return
 		}
-		check(t, must(jetstream.New(nc)).DeleteStream(ctx, "KV_control"))
+		testkit.Must(t, testkit.Value(jetstream.New(nc)).DeleteStream(ctx, "KV_control"))
 	}
 	t.Error("four buckets in a row stored a write under the fence of an earlier one")
 }
 
 func TestClaimsLeaveOnlyFenceAndCheckKeys(t *testing.T) {
-	ctx, b := bounded(t), openBucket(t, natstest.New(t).URL(), "control", natskv.BucketConfig{})
+	ctx, b := testkit.Context(t), openBucket(t, natstest.New(t).URL(), "control", natskv.BucketConfig{})
 	var revision uint64
 	for i := range 10 {
-		must(b.ReplaceFence(ctx, fmt.Sprint(i), revision))
-		revision = must(b.FenceRecord(ctx)).Revision
+		testkit.Value(b.ReplaceFence(ctx, fmt.Sprint(i), revision))
+		revision = testkit.Value(b.FenceRecord(ctx)).Revision
 	}
-	if got := must(b.Info(ctx)).Subjects; got > 2*protocol.FenceKeys {
+	if got := testkit.Value(b.Info(ctx)).Subjects; got > 2*protocol.FenceKeys {
 		t.Errorf("%d keys, want at most %d", got, 2*protocol.FenceKeys)
 	}
 }
 
 func TestClaimInANearlyFullBucket(t *testing.T) {
-	ctx, url := bounded(t), natstest.New(t).URL()
-	nc := must(natstest.Connect(url))
+	ctx, url := testkit.Context(t), natstest.New(t).URL()
+	nc := testkit.Value(natstest.Connect(url))
 	defer nc.Close()
-	must(must(jetstream.New(nc)).CreateStream(ctx, jetstream.StreamConfig{
+	testkit.Value(testkit.Value(jetstream.New(nc)).CreateStream(ctx, jetstream.StreamConfig{
 		Name: "KV_control", Subjects: []string{"$KV.control.>"}, MaxMsgs: 65, MaxMsgsPerSubject: 1, Discard: jetstream.DiscardNew, AllowAtomicPublish: true,
 	}))
 	_, err := openBucket(t, url, "control", natskv.BucketConfig{}).ReplaceFence(ctx, "a", 0)
-	check(t, err)
+	testkit.Must(t, err)
 }
 
 func TestSessionInAChangedLog(t *testing.T) {
@@ -117,7 +117,7 @@ func TestSessionInAChangedLog(t *testing.T) {
 		if got := a.restored.Load(); got == 0 || got > 2 {
 			t.Errorf("%d restores", got)
 		}
-		check(t, a.Close(t.Context()))
+		testkit.Must(t, a.Close(t.Context()))
 		n.wantRows(0, 0)
 	})
 }
@@ -127,8 +127,8 @@ func TestRowThatARewindBringsBackGoes(t *testing.T) {
 		l := newLog("tunnels")
 		n := startNode(t, l, adopts)
 		a := n.own("a", 2, ttl)
-		backup := must(a.Put(t.Context(), tunnel("gone", 0)))
-		check(t, a.Delete(t.Context(), backup.Key()))
+		backup := testkit.Value(a.Put(t.Context(), tunnel("gone", 0)))
+		testkit.Must(t, a.Delete(t.Context(), backup.Key()))
 		n.wantRows(ttl, 2)
 		l.Rewind(backup.Seq())
 		n.wantRows(3*ttl, 2)
@@ -145,7 +145,7 @@ func TestCloseInAChangedLogKeepsTheRowsOfOthers(t *testing.T) {
 		n := startNode(t, l)
 		n.own("a", 1, ttl)
 		time.Sleep(ttl)
-		check(t, a.Close(t.Context()))
+		testkit.Must(t, a.Close(t.Context()))
 		n.wantRows(3*ttl, 1)
 	})
 }
@@ -159,7 +159,7 @@ func TestCleanerInAChangedLogKeepsTheRowsOfOthers(t *testing.T) {
 		nodes[2].down.Store(true)
 		l.Inject(kvtest.Fault{At: kvtest.PointOpen, Times: 100, Delay: 3 * ttl})
 		l.Recreate()
-		must(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), tunnel("a", 0)))
+		testkit.Value(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), tunnel("a", 0)))
 		time.Sleep(2 * ttl)
 		if last := l.Bounds().Last; last != 1 {
 			t.Errorf("the log is at revision %d: the row was deleted", last)
@@ -170,12 +170,12 @@ func TestCleanerInAChangedLogKeepsTheRowsOfOthers(t *testing.T) {
 func TestBothBucketsAreRecreatedOnAServer(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	ctx, url := bounded(t), natstest.New(t).URL()
-	nc := must(natstest.Connect(url))
+	ctx, url := testkit.Context(t), natstest.New(t).URL()
+	nc := testkit.Value(natstest.Connect(url))
 	defer nc.Close()
 	recreate := func(names ...string) {
 		for _, name := range names {
-			check(t, must(jetstream.New(nc)).DeleteStream(ctx, "KV_"+name))
+			testkit.Must(t, testkit.Value(jetstream.New(nc)).DeleteStream(ctx, "KV_"+name))
 		}
 		openBucket(t, url, names[0], natskv.BucketConfig{})
 	}
@@ -184,20 +184,20 @@ func TestBothBucketsAreRecreatedOnAServer(t *testing.T) {
 	edge := start("tunnels")
 	a := edge.own("a", 3, sessionTTL)
 	for _, names := range [][]string{{"tunnels"}, {"tunnels", "tunnels-owners"}} {
-		eventually(t, patience, "the rows arrive", func() bool { return edge.rows() == 3 })
+		testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return edge.rows() == 3 })
 		before := a.restored.Load()
 		recreate(names...)
 		fresh := start("tunnels")
-		eventually(t, patience, "the rows are written again", func() bool { return a.restored.Load() > before && fresh.rows() == 3 })
+		testkit.EventuallyWithin(t, patience, "the rows are written again", func() bool { return a.restored.Load() > before && fresh.rows() == 3 })
 	}
 
 	leader := start("control")
-	term := must(leader.Campaign(ctx, termTTL))
+	term := testkit.Value(leader.Campaign(ctx, termTTL))
 	old := ownedv1fold.NewPolicyWriter(leader.bucket, term)
-	must(old.Put(ctx, &ownedv1.Policy{Id: "p"}))
+	testkit.Value(old.Put(ctx, &ownedv1.Policy{Id: "p"}))
 	recreate("control", "control-owners")
 	next := start("control")
-	check(t, next.write(must(next.Campaign(ctx, termTTL))))
+	testkit.Must(t, next.write(testkit.Value(next.Campaign(ctx, termTTL))))
 	_, err := old.Put(ctx, &ownedv1.Policy{Id: "p"})
 	wantFencedOut(t, err)
 	<-term.Context().Done()

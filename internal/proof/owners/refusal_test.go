@@ -55,11 +55,11 @@ func TestServersRefuseTheHeartbeatBucketByName(t *testing.T) {
 
 // withoutOwnedTable starts a fold of the table Policy, whatever the bucket's name.
 func withoutOwnedTable(t *testing.T, b fullBucket) *fold.Fold {
-	store := must(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{}))
+	store := testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{}))
 	builder := fold.NewBuilder(b, store, fold.Options{Bucket: "control", Logger: slog.New(slog.DiscardHandler)})
-	must(ownedv1fold.RegisterPolicy(builder))
-	f := must(builder.Start(t.Context()))
-	t.Cleanup(func() { check(t, f.Close()) })
+	testkit.Value(ownedv1fold.RegisterPolicy(builder))
+	f := testkit.Value(builder.Start(t.Context()))
+	t.Cleanup(func() { testkit.Must(t, f.Close()) })
 	return f
 }
 
@@ -69,7 +69,7 @@ func TestCampaignOnABucketWithSessions(t *testing.T) {
 		a := startNode(t, l).own("a", 1, ttl)
 		_, err := withoutOwnedTable(t, l).Campaign(t.Context(), ttl)
 		wantRefusal(t, err, "owner")
-		must(a.Put(t.Context(), tunnel("a", 1)))
+		testkit.Value(a.Put(t.Context(), tunnel("a", 1)))
 	})
 }
 
@@ -78,16 +78,16 @@ func TestOwnedTableDoesNotStopAnElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("tunnels")
 		f := withoutOwnedTable(t, l)
-		first := must(f.Campaign(t.Context(), ttl))
+		first := testkit.Value(f.Campaign(t.Context(), ttl))
 		_, err := startNode(t, l).OpenSession(t.Context(), ttl, nil)
 		wantRefusal(t, err, "Fence")
 		time.Sleep(ttl)
 		first.Resign()
-		must(f.Campaign(t.Context(), ttl)).Resign()
+		testkit.Value(f.Campaign(t.Context(), ttl)).Resign()
 
-		must(fold.Fence(t.Context(), l, "hold"))
-		defer time.AfterFunc(ttl, func() { must(fold.Fence(t.Context(), l, "")) }).Stop()
-		must(f.Campaign(t.Context(), ttl)).Resign()
+		testkit.Value(fold.Fence(t.Context(), l, "hold"))
+		defer time.AfterFunc(ttl, func() { testkit.Value(fold.Fence(t.Context(), l, "")) }).Stop()
+		testkit.Value(f.Campaign(t.Context(), ttl)).Resign()
 	})
 }
 
@@ -96,11 +96,11 @@ func TestCampaignOnAMirrorIsRefusedWhileAnotherLeads(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience/6)
 	defer cancel()
 	url := natstest.New(t).URL()
-	must(withoutOwnedTable(t, openBucket(t, url, "control", natskv.BucketConfig{})).Campaign(t.Context(), ttl))
-	nc := must(natstest.Connect(url))
+	testkit.Value(withoutOwnedTable(t, openBucket(t, url, "control", natskv.BucketConfig{})).Campaign(t.Context(), ttl))
+	nc := testkit.Value(natstest.Connect(url))
 	t.Cleanup(nc.Close)
-	js := must(jetstream.New(nc))
-	must(js.CreateStream(ctx, jetstream.StreamConfig{Name: "KV_copy", Mirror: &jetstream.StreamSource{Name: "KV_control"}, MaxMsgsPerSubject: 1}))
-	_, err := withoutOwnedTable(t, must(natskv.Bind(ctx, js, "copy", natskv.BucketConfig{}))).Campaign(ctx, ttl)
+	js := testkit.Value(jetstream.New(nc))
+	testkit.Value(js.CreateStream(ctx, jetstream.StreamConfig{Name: "KV_copy", Mirror: &jetstream.StreamSource{Name: "KV_control"}, MaxMsgsPerSubject: 1}))
+	_, err := withoutOwnedTable(t, testkit.Value(natskv.Bind(ctx, js, "copy", natskv.BucketConfig{}))).Campaign(ctx, ttl)
 	wantRefusal(t, err, "Mirror")
 }

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -15,13 +16,13 @@ import (
 func TestStoppedFoldFreesItsNamesInTheNewBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)
-		must(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), tunnel("plain", 0)))
+		testkit.Value(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), tunnel("plain", 0)))
 		a := nodes[0].claim("a", 1, ttl)
 		time.Sleep(ttl)
 		recreate(t, l, nodes[0])
-		must(a.Put(t.Context(), tunnel("a", 0)))
+		testkit.Value(a.Put(t.Context(), tunnel("a", 0)))
 		b := startNode(t, l).claim("a", 1, ttl)
-		eventually(t, 3*ttl, "only the healthy node serves", func() bool { return b.serves() && !a.serves() })
+		testkit.EventuallyWithin(t, 3*ttl, "only the healthy node serves", func() bool { return b.serves() && !a.serves() })
 	})
 }
 
@@ -38,11 +39,11 @@ func TestNameIsNotServedWhileTheBucketIsMissing(t *testing.T) {
 				l.LoseWatches()
 				limit = time.Second
 			}
-			eventually(t, limit, "it stops", func() bool { return !a.serves() })
+			testkit.EventuallyWithin(t, limit, "it stops", func() bool { return !a.serves() })
 			time.Sleep(3 * ttl)
 			wantMatch(t, context.Cause(a.Context()), kv.ErrBucketNotFound)
 			l.ClearFaults()
-			eventually(t, ttl, "it serves with the same ID", func() bool { return a.serves() && a.ID() == id })
+			testkit.EventuallyWithin(t, ttl, "it serves with the same ID", func() bool { return a.serves() && a.ID() == id })
 		})
 	}
 }
@@ -61,7 +62,7 @@ func TestRepeatedCreateWritesNothing(t *testing.T) {
 		a := nodes[0].claim("a", 3, ttl)
 		changed := tunnel("a", 1)
 		changed.Node = "changed"
-		must(a.Put(t.Context(), changed))
+		testkit.Value(a.Put(t.Context(), changed))
 		for _, want := range []int{1, 0} {
 			before := l.Calls(kvtest.PointWrite)
 			nodes[0].outage()
@@ -74,7 +75,7 @@ func TestRepeatedCreateWritesNothing(t *testing.T) {
 		wantMatch(t, a.Delete(t.Context(), tunnelKey("a0")), kv.ErrOutcomeUnknown)
 		before := l.Bounds().Last
 		nodes[0].outage()
-		if must(l.Entry(t.Context(), "tunnel.a0")).Version.Seq() <= before {
+		if testkit.Value(l.Entry(t.Context(), "tunnel.a0")).Version.Seq() <= before {
 			t.Error("the delete in flight can still remove the row")
 		}
 	})
@@ -84,7 +85,7 @@ func TestRepeatedBatchKeepsItsRevisions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)
 		results := make(chan [2]uint64, 100)
-		must(nodes[0].StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
+		testkit.Value(nodes[0].StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
 			w, batch := ownedv1fold.NewTunnelWriter(l, s), fold.NewBatch(l)
 			w.CreateIn(batch, tunnel("a", 0))
 			w.CreateIn(batch, tunnel("a", 1))

@@ -18,8 +18,8 @@ import (
 // purge removes the messages of a key, as a cleaner or a TTL does in time.
 func purge(t *testing.T, js jetstream.JetStream, bucket, key string) {
 	t.Helper()
-	stream := must(js.Stream(bounded(t), "KV_"+bucket))
-	check(t, stream.Purge(bounded(t), jetstream.WithPurgeSubject("$KV."+bucket+"."+key)))
+	stream := testkit.Value(js.Stream(testkit.Context(t), "KV_"+bucket))
+	testkit.Must(t, stream.Purge(testkit.Context(t), jetstream.WithPurgeSubject("$KV."+bucket+"."+key)))
 }
 
 func TestRowsThatACrashRevivesAreDeletedAgain(t *testing.T) {
@@ -37,10 +37,10 @@ func TestRowsThatACrashRevivesAreDeletedAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const released = 300
-			ctx, server := bounded(t), natstest.New(t)
-			nc := must(server.Connect())
+			ctx, server := testkit.Context(t), natstest.New(t)
+			nc := testkit.Value(server.Connect())
 			defer nc.Close()
-			js := must(jetstream.New(nc))
+			js := testkit.Value(jetstream.New(nc))
 			b := openBucket(t, server.URL(), "tunnels", natskv.BucketConfig{MaxBytes: c.maxBytes})
 			running := startNode(t, b)
 			stays := running.own("stays", 1, 10*time.Minute)
@@ -50,15 +50,15 @@ func TestRowsThatACrashRevivesAreDeletedAgain(t *testing.T) {
 			}
 			for i := range released {
 				row := tunnel("a", i)
-				must(session.Put(ctx, row))
-				check(t, running.WaitApplied(ctx, must(session.DeleteRev(ctx, ownedv1fold.TunnelKey{ID: row.GetId()}))))
+				testkit.Value(session.Put(ctx, row))
+				testkit.Must(t, running.WaitApplied(ctx, testkit.Value(session.DeleteRev(ctx, ownedv1fold.TunnelKey{ID: row.GetId()}))))
 				purge(t, js, "tunnels", "tunnel."+row.GetId())
 			}
 			if c.ended {
-				check(t, session.Close(ctx))
+				testkit.Must(t, session.Close(ctx))
 				purge(t, js, "tunnels-owners", "session."+session.ID())
 			}
-			check(t, running.WaitApplied(ctx, must(stays.Put(ctx, tunnel("a", 1))))) // a name that is in use again
+			testkit.Must(t, running.WaitApplied(ctx, testkit.Value(stays.Put(ctx, tunnel("a", 1))))) // a name that is in use again
 
 			log := b.Trimmer().(interface {
 				ServerRun() string
@@ -69,15 +69,15 @@ func TestRowsThatACrashRevivesAreDeletedAgain(t *testing.T) {
 			}
 
 			running.down.Store(true) // until a new node has loaded the revived rows
-			check(t, server.Crash())
+			testkit.Must(t, server.Crash())
 			reader := openBucket(t, server.URL(), "tunnels", natskv.BucketConfig{MaxBytes: c.maxBytes})
 			late := startNode(t, noCleaner{reader})
-			eventually(t, patience, "the crash revives the rows", func() bool { return late.rows() > released/2 })
+			testkit.EventuallyWithin(t, patience, "the crash revives the rows", func() bool { return late.rows() > released/2 })
 			running.down.Store(false)
 
-			eventually(t, patience, "both nodes have only the held rows", func() bool { return late.rows() == 2 && running.rows() == 2 })
+			testkit.EventuallyWithin(t, patience, "both nodes have only the held rows", func() bool { return late.rows() == 2 && running.rows() == 2 })
 			for _, key := range []string{"tunnel.stays0", "tunnel.a1"} {
-				must(b.Get(ctx, key))
+				testkit.Value(b.Get(ctx, key))
 			}
 			if n := stays.restored.Load(); n != 0 {
 				t.Errorf("the live session had to write its rows again %d times", n)
@@ -96,25 +96,25 @@ func TestRowsOfAFencedBucketGoInFewBatches(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	const rows = 300
-	ctx, server := bounded(t), natstest.New(t)
+	ctx, server := testkit.Context(t), natstest.New(t)
 	b := openBucket(t, server.URL(), "tunnels", natskv.BucketConfig{})
-	must(b.InstallFence(ctx, ""))
+	testkit.Value(b.InstallFence(ctx, ""))
 	n := startNode(t, b)
-	nc := must(server.Connect())
+	nc := testkit.Value(server.Connect())
 	defer nc.Close()
 	closes, ends := n.own("closes", rows, 10*time.Minute), n.own("ends", rows, 10*time.Minute)
 	n.own("closes", 1, 10*time.Minute) // takes a row over
-	eventually(t, patience, "the rows arrive", func() bool { return n.rows() == 2*rows })
+	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return n.rows() == 2*rows })
 	sent := make(chan *nats.Msg, 100*rows)
-	must(nc.ChanSubscribe("$KV.tunnels.>", sent))
-	check(t, nc.Flush())
+	testkit.Value(nc.ChanSubscribe("$KV.tunnels.>", sent))
+	testkit.Must(t, nc.Flush())
 
-	check(t, closes.Close(ctx))
-	must(must(b.Heartbeats(ctx, false)).Put(ctx, "session."+ends.ID(), []byte("ended"), kv.PutOptions{}))
-	eventually(t, patience, "only the row that was taken over is left", func() bool { return n.rows() == 1 })
+	testkit.Must(t, closes.Close(ctx))
+	testkit.Value(testkit.Value(b.Heartbeats(ctx, false)).Put(ctx, "session."+ends.ID(), []byte("ended"), kv.PutOptions{}))
+	testkit.EventuallyWithin(t, patience, "only the row that was taken over is left", func() bool { return n.rows() == 1 })
 
-	must(b.Get(ctx, "tunnel.closes0"))
-	check(t, nc.Flush())
+	testkit.Value(b.Get(ctx, "tunnel.closes0"))
+	testkit.Must(t, nc.Flush())
 	batches := 0
 	for len(sent) > 0 {
 		if (<-sent).Header.Get("Nats-Batch-Sequence") == "1" {

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // Each request takes longer than a seat may be silent.
@@ -59,7 +61,7 @@ func TestRowsGoWithinATickAfterTheTTL(t *testing.T) {
 			time.Sleep(ttl)
 			n.down.Store(true)
 			synctest.Wait()
-			beat := must(heartbeatsOf(t, l).Entry(t.Context(), "session."+o.ID()))
+			beat := testkit.Value(heartbeatsOf(t, l).Entry(t.Context(), "session."+o.ID()))
 			nodes[2].wantRows(time.Until(beat.Time().Add(sessionTTL-time.Nanosecond)), 10)
 			nodes[2].wantRows(401*time.Millisecond, 0)
 		}

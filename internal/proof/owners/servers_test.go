@@ -2,7 +2,6 @@ package owners
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -29,17 +28,11 @@ const (
 	patience   = time.Minute
 )
 
-func bounded(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 func openBucket(t *testing.T, url, name string, cfg natskv.BucketConfig, options ...nats.Option) *natskv.Bucket {
 	t.Helper()
-	nc := must(natstest.Connect(url, append(options, nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond))...))
+	nc := testkit.Value(natstest.Connect(url, append(options, nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond))...))
 	t.Cleanup(nc.Close)
-	return must(natskv.Open(bounded(t), must(jetstream.New(nc)), name, cfg))
+	return testkit.Value(natskv.Open(testkit.Context(t), testkit.Value(jetstream.New(nc)), name, cfg))
 }
 
 const childURL = "OWNER_OF_ROWS_AT"
@@ -58,30 +51,30 @@ func TestKilledOwner(t *testing.T) {
 	}
 	t.Parallel()
 	server := natstest.New(t)
-	child := exec.CommandContext(bounded(t), os.Args[0], "-test.run=^TestKilledOwner$", fmt.Sprint("-fold.rows=", childRows))
+	child := exec.CommandContext(testkit.Context(t), os.Args[0], "-test.run=^TestKilledOwner$", fmt.Sprint("-fold.rows=", childRows))
 	child.Env = append(os.Environ(), childURL+"="+server.URL())
-	must(child.StdinPipe())
-	out := bufio.NewScanner(must(child.StdoutPipe()))
-	check(t, child.Start())
+	testkit.Value(child.StdinPipe())
+	out := bufio.NewScanner(testkit.Value(child.StdoutPipe()))
+	testkit.Must(t, child.Start())
 	defer func() { _, _ = child.Process.Kill(), child.Wait() }()
 	if !out.Scan() || out.Text() != "registered" {
 		t.Fatalf("the owner printed %q", out.Text())
 	}
 	b := openBucket(t, server.URL(), "tunnels", natskv.BucketConfig{})
 	reader := startNode(t, b)
-	check(t, reader.WaitApplied(bounded(t), fold.Seq(uint64(childRows))))
+	testkit.Must(t, reader.WaitApplied(testkit.Context(t), fold.Seq(uint64(childRows))))
 
 	server.Stop()
 	<-time.After(sessionTTL + time.Second)
-	check(t, server.Restart())
+	testkit.Must(t, server.Restart())
 	<-time.After(sessionTTL + 2*time.Second)
-	if last := must(b.Info(bounded(t))).Last; last != uint64(childRows) || reader.rows() != childRows {
+	if last := testkit.Value(b.Info(testkit.Context(t))).Last; last != uint64(childRows) || reader.rows() != childRows {
 		t.Fatalf("after an outage the bucket is at revision %d, with %d rows", last, reader.rows())
 	}
 
-	check(t, child.Process.Kill())
+	testkit.Must(t, child.Process.Kill())
 	killed := time.Now()
-	check(t, reader.WaitApplied(bounded(t), fold.Seq(2*uint64(childRows))))
+	testkit.Must(t, reader.WaitApplied(testkit.Context(t), fold.Seq(2*uint64(childRows))))
 	t.Logf("%d rows were gone %v after the kill; the TTL is %v", childRows, time.Since(killed), sessionTTL)
 	if n := reader.rows(); n != 0 {
 		t.Fatalf("%d rows are left", n)
@@ -98,40 +91,40 @@ func TestServersRunSessionsAndElections(t *testing.T) {
 		a, b := start("tunnels"), start("tunnels")
 		first := a.own("a", 3, sessionTTL)
 		b.own("b", 2, sessionTTL)
-		eventually(t, patience, "the rows arrive", func() bool { return a.rows() == 5 })
+		testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return a.rows() == 5 })
 
-		nc := must(p.Connect())
+		nc := testkit.Value(p.Connect())
 		defer nc.Close()
 		b.down.Store(true)
-		check(t, must(jetstream.New(nc)).DeleteStream(bounded(t), "KV_tunnels-owners"))
-		eventually(t, patience, "only the live owner's rows are left", func() bool { return first.restored.Load() > 0 && a.rows() == 3 })
-		check(t, first.Close(bounded(t)))
-		eventually(t, patience, "the rows go", func() bool { return a.rows() == 0 })
+		testkit.Must(t, testkit.Value(jetstream.New(nc)).DeleteStream(testkit.Context(t), "KV_tunnels-owners"))
+		testkit.EventuallyWithin(t, patience, "only the live owner's rows are left", func() bool { return first.restored.Load() > 0 && a.rows() == 3 })
+		testkit.Must(t, first.Close(testkit.Context(t)))
+		testkit.EventuallyWithin(t, patience, "the rows go", func() bool { return a.rows() == 0 })
 
 		c := start("control")
-		old, err := c.Campaign(bounded(t), termTTL)
+		old, err := c.Campaign(testkit.Context(t), termTTL)
 		if !v.AtLeast(12) {
 			wantRefusal(t, err, "AtomicPublish")
 			return
 		}
-		check(t, errors.Join(err, c.write(old)))
+		testkit.Must(t, errors.Join(err, c.write(old)))
 		old.Resign()
-		check(t, c.write(must(c.Campaign(bounded(t), termTTL))))
+		testkit.Must(t, c.write(testkit.Value(c.Campaign(testkit.Context(t), termTTL))))
 		wantFencedOut(t, c.write(old))
 	})
 }
 
 // On one server a fenced update expects the revision of the process's last write instead of the fence record's.
 func TestClaimIsNoWriteOfTheOldTerm(t *testing.T) {
-	ctx, b := bounded(t), openBucket(t, natstest.New(t).URL(), "control", natskv.BucketConfig{})
-	must(b.ReplaceFence(ctx, "a", 0))
-	old := must(b.FenceRecord(ctx)).Revision
-	must(b.ReplaceFence(ctx, "b", old))
+	ctx, b := testkit.Context(t), openBucket(t, natstest.New(t).URL(), "control", natskv.BucketConfig{})
+	testkit.Value(b.ReplaceFence(ctx, "a", 0))
+	old := testkit.Value(b.FenceRecord(ctx)).Revision
+	testkit.Value(b.ReplaceFence(ctx, "b", old))
 	if _, err := b.Create(ctx, "row", nil, kv.PutOptions{Fence: old}); !errors.Is(err, kv.ErrFenceMoved) {
 		t.Errorf("a write under the old record: %v", err)
 	}
 	for _, late := range []uint64{0, old} {
-		if _, err := b.ReplaceFence(ctx, "c", late); !errors.Is(err, kv.ErrFenceMoved) || must(b.FenceRecord(ctx)).Token != "b" {
+		if _, err := b.ReplaceFence(ctx, "c", late); !errors.Is(err, kv.ErrFenceMoved) || testkit.Value(b.FenceRecord(ctx)).Token != "b" {
 			t.Errorf("a claim after revision %d: %v", late, err)
 		}
 	}
@@ -141,24 +134,24 @@ func TestClaimIsNoWriteOfTheOldTerm(t *testing.T) {
 func TestSessionThroughAMirrorInADomain(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	ctx, nc := bounded(t), must(natstest.Connect(natstest.New(t, natstest.Options{Domain: "hub"}).URL()))
+	ctx, nc := testkit.Context(t), testkit.Value(natstest.Connect(natstest.New(t, natstest.Options{Domain: "hub"}).URL()))
 	t.Cleanup(nc.Close)
-	js := must(jetstream.NewWithDomain(nc, "hub"))
-	origin := startNode(t, must(natskv.Open(ctx, js, "tunnels", natskv.BucketConfig{})))
-	must(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "edge", Mirror: &jetstream.StreamSource{Name: "tunnels"}}))
-	edge := startNode(t, must(natskv.Bind(ctx, js, "edge", natskv.BucketConfig{})), fold.Options{Bucket: "tunnels"})
+	js := testkit.Value(jetstream.NewWithDomain(nc, "hub"))
+	origin := startNode(t, testkit.Value(natskv.Open(ctx, js, "tunnels", natskv.BucketConfig{})))
+	testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "edge", Mirror: &jetstream.StreamSource{Name: "tunnels"}}))
+	edge := startNode(t, testkit.Value(natskv.Bind(ctx, js, "edge", natskv.BucketConfig{})), fold.Options{Bucket: "tunnels"})
 	own := func(name string) *fold.Session {
-		s := must(edge.OpenSession(ctx, sessionTTL, nil))
-		must(ownedv1fold.NewTunnelWriter(edge.bucket, s, fold.WithLogicalBucket("tunnels")).Put(ctx, tunnel(name, 0)))
+		s := testkit.Value(edge.OpenSession(ctx, sessionTTL, nil))
+		testkit.Value(ownedv1fold.NewTunnelWriter(edge.bucket, s, fold.WithLogicalBucket("tunnels")).Put(ctx, tunnel(name, 0)))
 		return s
 	}
 	closed := own("closed")
 	own("dead")
-	eventually(t, patience, "the rows arrive", func() bool { return origin.rows() == 2 })
-	check(t, closed.Close(ctx))
-	eventually(t, patience, "the closed session's row goes", func() bool { return origin.rows() == 1 })
+	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return origin.rows() == 2 })
+	testkit.Must(t, closed.Close(ctx))
+	testkit.EventuallyWithin(t, patience, "the closed session's row goes", func() bool { return origin.rows() == 1 })
 	edge.down.Store(true)
-	eventually(t, patience, "the dead session's row goes", func() bool { return origin.rows() == 0 })
+	testkit.EventuallyWithin(t, patience, "the dead session's row goes", func() bool { return origin.rows() == 0 })
 	if _, err := js.Stream(ctx, "KV_edge-owners"); !errors.Is(err, jetstream.ErrStreamNotFound) {
 		t.Errorf("heartbeats beside the mirror: %v", err)
 	}

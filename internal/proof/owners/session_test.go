@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -44,8 +45,8 @@ func TestRowsGoWithTheirOwner(t *testing.T) {
 				l, nodes := fleet(t, 4)
 				reader := nodes[3]
 				nodes[dead[0]].own("a", 1000, ttl)
-				must(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), &ownedv1.Tunnel{Id: "static"}))
-				must(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), &ownedv1.Tunnel{Id: "foreign", Session: "not one of ours"}))
+				testkit.Value(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), &ownedv1.Tunnel{Id: "static"}))
+				testkit.Value(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), &ownedv1.Tunnel{Id: "foreign", Session: "not one of ours"}))
 				last := l.Bounds().Last
 				reader.wantRows(3*ttl, 1002)
 				if now := l.Bounds().Last; now != last {
@@ -64,7 +65,7 @@ func TestRowsGoWithTheirOwner(t *testing.T) {
 func TestScopedFoldCleansAllRows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("tunnels")
-		startNode(t, l, fold.Options{Scope: must(kv.Prefixes("tunnel.z"))})
+		startNode(t, l, fold.Options{Scope: testkit.Value(kv.Prefixes("tunnel.z"))})
 		a := startNode(t, l)
 		a.own("a", 10, ttl)
 		a.wantRows(ttl, 10)
@@ -81,8 +82,8 @@ func TestCloseDeletesAtOnce(t *testing.T) {
 		batch := fold.NewBatch(a.bucket)
 		first.PutIn(batch, tunnel("batch", 0))
 		second.PutIn(batch, tunnel("batch", 1))
-		check(t, batch.Commit(t.Context()))
-		must(first.Mutate(t.Context(), ownedv1fold.TunnelKey{ID: "mutated0"}, func(*ownedv1.Tunnel, bool) (*ownedv1.Tunnel, error) {
+		testkit.Must(t, batch.Commit(t.Context()))
+		testkit.Value(first.Mutate(t.Context(), ownedv1fold.TunnelKey{ID: "mutated0"}, func(*ownedv1.Tunnel, bool) (*ownedv1.Tunnel, error) {
 			return tunnel("mutated", 0), nil
 		}))
 		l.Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true})
@@ -90,12 +91,12 @@ func TestCloseDeletesAtOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.wantRows(0, 114)
-		check(t, first.Close(t.Context()))
+		testkit.Must(t, first.Close(t.Context()))
 		a.wantRows(0, 11)
 		if _, err := first.Put(t.Context(), tunnel("a", 0)); !errors.Is(err, fold.ErrSessionClosed) {
 			t.Fatalf("a write after Close: %v", err)
 		}
-		check(t, a.Close())
+		testkit.Must(t, a.Close())
 		if left := l.Truth(kv.AllKeys(), l.Bounds().Last); len(left) != 0 {
 			t.Fatalf("%d rows after the fold was closed", len(left))
 		}
@@ -165,11 +166,11 @@ func TestTakenRowStays(t *testing.T) {
 	for name, end := range map[string]func(t *testing.T, nodes []*node, a *owner, take func()){
 		"delete": func(t *testing.T, _ []*node, a *owner, take func()) {
 			take()
-			check(t, errors.Join(a.Delete(t.Context(), key), a.Delete(t.Context(), ownedv1fold.TunnelKey{ID: "a1"})))
+			testkit.Must(t, errors.Join(a.Delete(t.Context(), key), a.Delete(t.Context(), ownedv1fold.TunnelKey{ID: "a1"})))
 		},
 		"close": func(t *testing.T, _ []*node, a *owner, take func()) {
 			take()
-			check(t, a.Close(t.Context()))
+			testkit.Must(t, a.Close(t.Context()))
 		},
 		"deletes in flight": func(t *testing.T, nodes []*node, _ *owner, take func()) {
 			deletes := func(op, _ string) bool { return op == "delete" }
@@ -184,7 +185,7 @@ func TestTakenRowStays(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				_, nodes := fleet(t, 4)
 				a, b := nodes[2].own("a", 2, ttl), nodes[3].own("b", 0, ttl)
-				end(t, nodes, a, func() { must(b.Put(t.Context(), tunnel("a", 0))) })
+				end(t, nodes, a, func() { testkit.Value(b.Put(t.Context(), tunnel("a", 0))) })
 				nodes[3].wantRows(2*ttl, 1)
 				if row, _, err := nodes[3].tunnels.Get(t.Context(), key); err != nil || row.GetSession() != b.ID() {
 					t.Fatalf("got %v, %v; want the row of session %s", row, err, b.ID())
@@ -198,11 +199,11 @@ func TestEditedRowIsStillOwned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)
 		a := nodes[0].own("a", 1, ttl)
-		must(ownedv1fold.NewTunnelWriter(l).Mutate(t.Context(), ownedv1fold.TunnelKey{ID: "a0"}, func(row *ownedv1.Tunnel, _ bool) (*ownedv1.Tunnel, error) {
+		testkit.Value(ownedv1fold.NewTunnelWriter(l).Mutate(t.Context(), ownedv1fold.TunnelKey{ID: "a0"}, func(row *ownedv1.Tunnel, _ bool) (*ownedv1.Tunnel, error) {
 			row.Node = "edited"
 			return row, nil
 		}))
-		check(t, a.Close(t.Context()))
+		testkit.Must(t, a.Close(t.Context()))
 		nodes[0].wantRows(0, 0)
 	})
 }
@@ -213,7 +214,7 @@ func TestLateRowGoes(t *testing.T) {
 			_, nodes := fleet(t, 3)
 			a := nodes[2].own("a", 1, ttl)
 			release := nodes[2].hold(func(op, _ string) bool { return op == "put" })
-			go func() { must(a.Put(t.Context(), tunnel("late", 0))) }()
+			go func() { testkit.Value(a.Put(t.Context(), tunnel("late", 0))) }()
 			synctest.Wait()
 			nodes[2].down.Store(true)
 			nodes[0].wantRows(pause, 0)
@@ -239,7 +240,7 @@ func TestLostSessionIsRestored(t *testing.T) {
 		if a.ID() == old || a.restored.Load() != 2 {
 			t.Fatalf("session %s after %s, with %d restores; want a new one, a failed restore and another", a.ID(), old, a.restored.Load())
 		}
-		check(t, stale.Commit(t.Context())) // gives a row back to the lost session
+		testkit.Must(t, stale.Commit(t.Context())) // gives a row back to the lost session
 		nodes[0].wantRows(3*ttl, 10)
 	})
 }
@@ -291,7 +292,7 @@ func TestSessionRefusals(t *testing.T) {
 		wantRefusal(t, open(newLog("control"), ttl), "owner")
 		wantRefusal(t, open(kvtest.NewLog(kvtest.Options{Bucket: "tunnels", Limits: kvtest.Limits{MaxAge: time.Hour}}), ttl), "Retention")
 		fenced := newLog("tunnels")
-		must(fold.Fence(t.Context(), fenced, "by-hand"))
+		testkit.Value(fold.Fence(t.Context(), fenced, "by-hand"))
 		wantRefusal(t, open(fenced, ttl), "Fence")
 		for _, ttl := range []time.Duration{0, 2 * time.Second, 3500 * time.Millisecond, time.Hour} {
 			if open(newLog("tunnels"), ttl) == nil {

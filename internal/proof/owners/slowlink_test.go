@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -14,9 +15,9 @@ import (
 // openOverSlowLink opens the bucket control. The link is quick until the test changes it.
 func openOverSlowLink(t *testing.T, url string) (*natskv.Bucket, *natstest.Relay) {
 	link := natstest.NewRelay(t, strings.TrimPrefix(url, "nats://"))
-	nc := must(natstest.Connect(link.URL()))
+	nc := testkit.Value(natstest.Connect(link.URL()))
 	t.Cleanup(nc.Close)
-	return must(natskv.Bind(bounded(t), must(jetstream.New(nc)), "control", natskv.BucketConfig{})), link
+	return testkit.Value(natskv.Bind(testkit.Context(t), testkit.Value(jetstream.New(nc)), "control", natskv.BucketConfig{})), link
 }
 
 // holdAt stops the link at the next bytes that contain marker. wait returns once it has stopped.
@@ -31,7 +32,7 @@ func holdAt(t *testing.T, link *natstest.Relay, marker string) (wait, release fu
 	return func() {
 		select {
 		case <-reached:
-		case <-bounded(t).Done():
+		case <-testkit.Context(t).Done():
 			t.Fatalf("the client has not sent %q", marker)
 		}
 	}, release

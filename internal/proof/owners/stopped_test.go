@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -39,8 +40,8 @@ func TestCallsOnAStoppedFoldFailAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		control, tunnels := newLog("control"), newLog("tunnels")
 		candidate, edge := startNode(t, control), startNode(t, tunnels)
-		check(t, candidate.write(nil))
-		must(ownedv1fold.NewTunnelWriter(tunnels).Put(t.Context(), tunnel("a", 0)))
+		testkit.Must(t, candidate.write(nil))
+		testkit.Value(ownedv1fold.NewTunnelWriter(tunnels).Put(t.Context(), tunnel("a", 0)))
 		synctest.Wait()
 		recreate(t, control, candidate)
 		recreate(t, tunnels, edge)
@@ -63,7 +64,7 @@ func TestTermAndCampaignEndWhenTheFoldStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("control")
 		leader, standby := startNode(t, l), startNode(t, l)
-		term := must(leader.Campaign(t.Context(), 10*time.Minute))
+		term := testkit.Value(leader.Campaign(t.Context(), 10*time.Minute))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		ended := make(chan error)
@@ -93,13 +94,13 @@ func TestLeadContinuesWithTheFold(t *testing.T) {
 			})
 		}()
 		wantWin(t, won, time.Second)
-		old := must(l.Info(t.Context()))
+		old := testkit.Value(l.Info(t.Context()))
 		recreate(t, l, n)
 		wantNoWin(t, won, time.Hour)
 
-		permit := repair.Permit{FromLog: old.Created.UnixNano(), FromRevision: n.Cursor().Revision(), ToLog: must(l.Info(t.Context())).Created.UnixNano()}
-		check(t, permit.Write(n.storePath))
-		check(t, n.write(wantWin(t, won, time.Minute)))
+		permit := repair.Permit{FromLog: old.Created.UnixNano(), FromRevision: n.Cursor().Revision(), ToLog: testkit.Value(l.Info(t.Context())).Created.UnixNano()}
+		testkit.Must(t, permit.Write(n.storePath))
+		testkit.Must(t, n.write(wantWin(t, won, time.Minute)))
 	})
 }
 
@@ -107,7 +108,7 @@ func TestCampaignInAHookFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, results := newLog("control"), make(chan error, 2)
 		var f *fold.Fold
-		builder := fold.NewBuilder(l, must(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), fold.Options{})
+		builder := fold.NewBuilder(l, testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), fold.Options{})
 		apply := func(ctx context.Context, _ []fold.Event[ownedv1fold.PolicyKey, *ownedv1.Policy]) error {
 			ctx, cancel := context.WithTimeout(ctx, ttl)
 			defer cancel()
@@ -116,10 +117,10 @@ func TestCampaignInAHookFails(t *testing.T) {
 			results <- f.Lead(ctx, ttl, func(context.Context, *fold.Term) error { return nil })
 			return nil
 		}
-		must(ownedv1fold.RegisterPolicy(builder, fold.WithHooks(fold.Hooks[ownedv1fold.PolicyKey, *ownedv1.Policy]{Apply: apply})))
-		f = must(builder.Start(t.Context()))
-		defer func() { check(t, f.Close()) }()
-		row := must(ownedv1fold.NewPolicyWriter(l).Put(t.Context(), &ownedv1.Policy{Id: "p"}))
+		testkit.Value(ownedv1fold.RegisterPolicy(builder, fold.WithHooks(fold.Hooks[ownedv1fold.PolicyKey, *ownedv1.Policy]{Apply: apply})))
+		f = testkit.Value(builder.Start(t.Context()))
+		defer func() { testkit.Must(t, f.Close()) }()
+		row := testkit.Value(ownedv1fold.NewPolicyWriter(l).Put(t.Context(), &ownedv1.Policy{Id: "p"}))
 		for range 2 {
 			if err := <-results; !errors.Is(err, fold.ErrInHook) || fold.Hint(err) == "" {
 				t.Errorf("got %v, want ErrInHook and its hint", err)

@@ -23,7 +23,7 @@ const addr = "nova://test/elected"
 // startNova runs a nova node. wrap, if not nil, stands before its handler.
 func startNova(t *testing.T, natsURL string, o server.Options, wrap func(http.Handler) http.Handler) (url string) {
 	o.Logger = slog.New(slog.DiscardHandler)
-	s := must(server.Open(bounded(t), server.Config{URL: natsURL, Connect: []nats.Option{nats.DontRandomize(), nats.Timeout(patience)}}, o))
+	s := testkit.Value(server.Open(testkit.Context(t), server.Config{URL: natsURL, Connect: []nats.Option{nats.DontRandomize(), nats.Timeout(patience)}}, o))
 	h := s.Handler()
 	if wrap != nil {
 		h = wrap(h)
@@ -41,40 +41,40 @@ func startNova(t *testing.T, natsURL string, o server.Options, wrap func(http.Ha
 func TestStreamCampaign(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	ctx, log := bounded(t), natstest.New(t)
+	ctx, log := testkit.Context(t), natstest.New(t)
 	// One of the two nodes forwards to the other.
-	a, b := must(client.New(startNova(t, log.URL(), server.Options{}, nil))), must(client.New(startNova(t, log.URL(), server.Options{}, nil)))
+	a, b := testkit.Value(client.New(startNova(t, log.URL(), server.Options{}, nil))), testkit.Value(client.New(startNova(t, log.URL(), server.Options{}, nil)))
 	if _, err := a.Campaign(ctx, addr, termTTL); !errors.Is(err, client.ErrNotFound) {
 		t.Fatalf("a campaign for no stream: %v", err)
 	}
-	check(t, a.CreateStream(ctx, addr, client.StreamConfig{}))
+	testkit.Must(t, a.CreateStream(ctx, addr, client.StreamConfig{}))
 	write := func(token string) error {
 		_, err := a.Presenting(token).Append(ctx, addr, client.Bodies(nil)...)
 		return err
 	}
-	must(a.Fence(ctx, addr, "gen-41"))
+	testkit.Value(a.Fence(ctx, addr, "gen-41"))
 	old := "gen-41"
 	for _, c := range []*client.Client{b, a, b} {
 		ttl := 10 * time.Minute // only a resignation lets the next one win
 		if old == "gen-41" {
 			ttl = termTTL
 		}
-		term := must(c.Campaign(ctx, addr, ttl))
+		term := testkit.Value(c.Campaign(ctx, addr, ttl))
 		if err := write(old); !errors.Is(err, client.ErrFencedOut) {
 			t.Fatalf("an append with the token before: %v", err)
 		}
-		check(t, write(term.Token()))
+		testkit.Must(t, write(term.Token()))
 		term.Resign()
 		old = term.Token()
 	}
 
-	term := must(b.Campaign(ctx, addr, 3*termTTL))
+	term := testkit.Value(b.Campaign(ctx, addr, 3*termTTL))
 	wait, cancel := context.WithTimeout(ctx, 4*termTTL)
 	defer cancel()
 	if _, err := a.Campaign(wait, addr, termTTL); !errors.Is(err, context.DeadlineExceeded) && term.Context().Err() == nil {
 		t.Fatalf("a campaign against a live leader: %v", err)
 	}
-	must(a.Fence(ctx, addr, "hold"))
+	testkit.Value(a.Fence(ctx, addr, "hold"))
 	<-term.Context().Done()
 	if ctx.Err() != nil {
 		t.Fatal("Fence did not end the term")
@@ -86,15 +86,15 @@ func TestStreamCampaign(t *testing.T) {
 
 func TestStreamCampaignRefusals(t *testing.T) {
 	t.Parallel()
-	ctx, log := bounded(t), natstest.New(t)
+	ctx, log := testkit.Context(t), natstest.New(t)
 	older := startNova(t, log.URL(), server.Options{}, func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			q.URL.Path = strings.Replace(q.URL.Path, "ElectionService", "UnknownService", 1)
 			h.ServeHTTP(w, q)
 		})
 	})
-	c := must(client.New(older))
-	check(t, c.CreateStream(ctx, addr, client.StreamConfig{}))
+	c := testkit.Value(client.New(older))
+	testkit.Must(t, c.CreateStream(ctx, addr, client.StreamConfig{}))
 	_, err := c.Campaign(ctx, addr, termTTL)
 	if refused, ok := errors.AsType[*client.ServerError](err); !ok || !strings.Contains(refused.Message, "ElectionService") {
 		t.Errorf("a campaign on an older server: %v", err)
@@ -104,9 +104,9 @@ func TestStreamCampaignRefusals(t *testing.T) {
 		return server.Grant{Name: name, Token: strings.ReplaceAll(name, " ", "-") + "-has-a-long-random-text", Namespaces: map[string][]server.Verb{"test": verbs}}
 	}
 	may, mayNot := grant("may", server.VerbFence), grant("may not", server.VerbRead, server.VerbAppend)
-	guarded := startNova(t, log.URL(), server.Options{Auth: must(server.NewAuth(may, mayNot))}, nil)
-	if _, err := must(client.New(guarded, client.WithBearerToken(mayNot.Token))).Campaign(ctx, addr, termTTL); !errors.As(err, new(*client.ServerError)) {
+	guarded := startNova(t, log.URL(), server.Options{Auth: testkit.Value(server.NewAuth(may, mayNot))}, nil)
+	if _, err := testkit.Value(client.New(guarded, client.WithBearerToken(mayNot.Token))).Campaign(ctx, addr, termTTL); !errors.As(err, new(*client.ServerError)) {
 		t.Errorf("a campaign without the verb fence: %v", err)
 	}
-	must(must(client.New(guarded, client.WithBearerToken(may.Token))).Campaign(ctx, addr, termTTL)).Resign()
+	testkit.Value(testkit.Value(client.New(guarded, client.WithBearerToken(may.Token))).Campaign(ctx, addr, termTTL)).Resign()
 }

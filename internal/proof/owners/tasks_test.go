@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -23,7 +24,7 @@ func TestANewWatchEndsTheFailuresOfAnOutage(t *testing.T) {
 			t.Fatalf("before the new watch, the failures are %v", side)
 		}
 		log.Inject(kvtest.Fault{At: kvtest.PointNext, Fail: true})
-		must(log.Put(t.Context(), "other", nil, kv.PutOptions{}))
+		testkit.Value(log.Put(t.Context(), "other", nil, kv.PutOptions{}))
 		time.Sleep(2 * time.Second)
 		if s := n.Status(); !s.WatchUp || len(s.Side) != 0 {
 			t.Errorf("watch up: %v, failures: %v", s.WatchUp, s.Side)
@@ -45,7 +46,7 @@ func TestCommitsWakeOnlyTheTasksThatAskForThem(t *testing.T) {
 		}
 		changes, commits := count(&g.Changed), count(&g.Committed)
 		for i := range 10 {
-			must(log.Put(t.Context(), "other", nil, kv.PutOptions{}))
+			testkit.Value(log.Put(t.Context(), "other", nil, kv.PutOptions{}))
 			time.Sleep(time.Second)
 			if changed, committed := changes.Swap(0), commits.Swap(0); committed == 0 || i > 0 && changed > 0 {
 				t.Errorf("write %d: %d attempts for changes, and %d for commits", i, changed, committed)

@@ -46,7 +46,7 @@ func (l boundedLink) Grow(ctx context.Context) error { return l.to.Grow(ctx) }
 type tidiedLog struct{ *kvtest.Log }
 
 func (l tidiedLog) Heartbeats(ctx context.Context, _ bool) (kv.Bucket, error) {
-	return tidiedLog{must(l.Log.Heartbeats(ctx, true)).(*kvtest.Log)}, nil
+	return tidiedLog{testkit.Value(l.Log.Heartbeats(ctx, true)).(*kvtest.Log)}, nil
 }
 
 func (l tidiedLog) Put(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
@@ -72,7 +72,7 @@ func (l tidiedLog) Remove(ctx context.Context, key string, at kv.Version, _ []by
 
 func keysOf(t *testing.T, b kv.Bucket) (keys []string) {
 	for k, err := range b.Keys(t.Context(), kv.Scope{}) {
-		check(t, err)
+		testkit.Must(t, err)
 		keys = append(keys, k.Key)
 	}
 	slices.Sort(keys)
@@ -85,12 +85,12 @@ func TestKeysOfPastSessionsAndSeatsLeave(t *testing.T) {
 		beats, hub := heartbeatsOf(t, l.Log), startNode(t, l)
 		hub.own("short", 1, ttl)
 		hub.own("long", 0, 10*time.Minute)
-		must(beats.Put(t.Context(), "leader", []byte("token"), kv.PutOptions{}))
-		must(beats.Put(t.Context(), "session.of-a-user", []byte("ended"), kv.PutOptions{}))
+		testkit.Value(beats.Put(t.Context(), "leader", []byte("token"), kv.PutOptions{}))
+		testkit.Value(beats.Put(t.Context(), "session.of-a-user", []byte("ended"), kv.PutOptions{}))
 		time.Sleep(ttl)
 		want := keysOf(t, beats)
 
-		check(t, hub.own("closed", 1, ttl).Close(t.Context()))
+		testkit.Must(t, hub.own("closed", 1, ttl).Close(t.Context()))
 		dead := startNode(t, l)
 		dead.own("with a row", 1, ttl)
 		dead.own("without", 0, ttl)
@@ -163,28 +163,28 @@ func TestFailingHeartbeatsAreInTheStatus(t *testing.T) {
 }
 
 func jetStreamAt(t *testing.T, url string, options ...nats.Option) jetstream.JetStream {
-	nc := must(natstest.Connect(url, options...))
+	nc := testkit.Value(natstest.Connect(url, options...))
 	t.Cleanup(nc.Close)
-	return must(jetstream.New(nc))
+	return testkit.Value(jetstream.New(nc))
 }
 
 // recoversWhenFull starts with a bucket that was made by hand, and that an earlier release has filled.
 func recoversWhenFull(t *testing.T, url string, replicas int) {
 	const limit = 8000
-	ctx, js := bounded(t), jetStreamAt(t, url)
+	ctx, js := testkit.Context(t), jetStreamAt(t, url)
 	b := openBucket(t, url, "tunnels", natskv.BucketConfig{Replicas: replicas})
-	beats := must(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "tunnels-owners", MaxBytes: limit, Replicas: replicas}))
+	beats := testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "tunnels-owners", MaxBytes: limit, Replicas: replicas}))
 	for range limit / 50 {
 		_, _ = beats.PutString(ctx, "session."+elect.Kind{Prefix: "session"}.New(sessionTTL), "ended") // the last ones don't fit
 	}
 	n := startNode(t, b)
-	live := must(n.OpenSession(ctx, time.Minute, nil))
+	live := testkit.Value(n.OpenSession(ctx, time.Minute, nil))
 	for range limit / 50 {
-		_ = must(n.OpenSession(ctx, sessionTTL, nil)).Close(ctx) // a full cluster refuses the end
+		_ = testkit.Value(n.OpenSession(ctx, sessionTTL, nil)).Close(ctx) // a full cluster refuses the end
 	}
-	must(beats.Get(ctx, "session."+live.ID()))
-	eventually(t, patience, "the failure ends", func() bool { return len(n.Status().Side) == 0 })
-	if got := must(js.Stream(ctx, "KV_tunnels-owners")).CachedInfo().Config.MaxBytes; got != limit {
+	testkit.Value(beats.Get(ctx, "session."+live.ID()))
+	testkit.EventuallyWithin(t, patience, "the failure ends", func() bool { return len(n.Status().Side) == 0 })
+	if got := testkit.Value(js.Stream(ctx, "KV_tunnels-owners")).CachedInfo().Config.MaxBytes; got != limit {
 		t.Errorf("the bucket has grown to %d bytes", got)
 	}
 }
@@ -211,7 +211,7 @@ func TestServersRemoveAHeartbeatConditionally(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		p := natstest.NewProcess(t, v, `authorization {users: [{user: u, password: p, permissions: {publish: {deny: "$JS.API.STREAM.PURGE.KV_ttls-owners"}}}]}`)
-		ctx, user := bounded(t), nats.UserInfo("u", "p")
+		ctx, user := testkit.Context(t), nats.UserInfo("u", "p")
 		for name, cfg := range map[string]natskv.BucketConfig{
 			"file": {}, "memory": {Storage: jetstream.MemoryStorage}, "ttls": {MessageTTL: natskv.Required},
 		} {
@@ -220,15 +220,15 @@ func TestServersRemoveAHeartbeatConditionally(t *testing.T) {
 			}
 			cfg.AtomicPublish = natskv.Off
 			openBucket(t, p.URL(), name+"-owners", cfg, user)
-			b := must(openBucket(t, p.URL(), name, natskv.BucketConfig{}, user).Heartbeats(ctx, false)).(owners.Bounded)
-			beat := func(key string) kv.Version { return must(b.Put(ctx, key, []byte("live"), kv.PutOptions{})) }
+			b := testkit.Value(openBucket(t, p.URL(), name, natskv.BucketConfig{}, user).Heartbeats(ctx, false)).(owners.Bounded)
+			beat := func(key string) kv.Version { return testkit.Value(b.Put(ctx, key, []byte("live"), kv.PutOptions{})) }
 			_, first, second := beat("session.other"), beat("session.a"), beat("session.a")
-			check(t, b.Remove(ctx, "session.a", first, []byte("ended")))
+			testkit.Must(t, b.Remove(ctx, "session.a", first, []byte("ended")))
 			if e, err := b.Entry(ctx, "session.a"); err != nil || e.Version != second {
 				t.Fatalf("%s: the later heartbeat is now %v, %v", name, e, err)
 			}
-			check(t, b.Remove(ctx, "session.a", second, []byte("ended")))
-			eventually(t, patience, "only the other key is left", func() bool { return must(b.Info(ctx)).Messages == 1 })
+			testkit.Must(t, b.Remove(ctx, "session.a", second, []byte("ended")))
+			testkit.EventuallyWithin(t, patience, "only the other key is left", func() bool { return testkit.Value(b.Info(ctx)).Messages == 1 })
 			if _, err := b.Update(ctx, "session.a", []byte("live"), second, kv.PutOptions{}); !errors.Is(err, kv.ErrConflict) {
 				t.Errorf("%s: a late heartbeat returned %v", name, err)
 			}
@@ -241,23 +241,23 @@ func TestSessionsInASmallAccountWithoutFiles(t *testing.T) {
 	t.Parallel()
 	p := natstest.NewProcess(t, natstest.Newest, `accounts {a: {jetstream: {max_file: 0, max_mem: 4MB, max_bytes_required: true}, users: [{user: u, password: p}]}}`)
 	b := openBucket(t, p.URL(), "tunnels", natskv.BucketConfig{MaxBytes: 1 << 20, Storage: jetstream.MemoryStorage}, nats.UserInfo("u", "p"))
-	check(t, startNode(t, b).own("a", 1, sessionTTL).Close(bounded(t)))
+	testkit.Must(t, startNode(t, b).own("a", 1, sessionTTL).Close(testkit.Context(t)))
 }
 
 func TestNoHeartbeatBucketWithoutItsDataBucket(t *testing.T) {
-	ctx, url := bounded(t), natstest.New(t).URL()
+	ctx, url := testkit.Context(t), natstest.New(t).URL()
 	b, js := openBucket(t, url, "tunnels", natskv.BucketConfig{}), jetStreamAt(t, url)
-	check(t, js.DeleteKeyValue(ctx, "tunnels"))
+	testkit.Must(t, js.DeleteKeyValue(ctx, "tunnels"))
 	_, err := b.Heartbeats(ctx, true)
-	if streams := must(js.AccountInfo(ctx)).Streams; !errors.Is(err, kv.ErrBucketNotFound) || streams != 0 {
+	if streams := testkit.Value(js.AccountInfo(ctx)).Streams; !errors.Is(err, kv.ErrBucketNotFound) || streams != 0 {
 		t.Errorf("got %v, and %d streams", err, streams)
 	}
 }
 
 func TestAUsersBucketOfTheSameNameIsLeftAlone(t *testing.T) {
-	ctx, url := bounded(t), natstest.New(t).URL()
+	ctx, url := testkit.Context(t), natstest.New(t).URL()
 	own := openBucket(t, url, "tunnels-owners", natskv.BucketConfig{})
-	must(own.Put(ctx, "alice", []byte("tunnel 1"), kv.PutOptions{}))
+	testkit.Value(own.Put(ctx, "alice", []byte("tunnel 1"), kv.PutOptions{}))
 	b := openBucket(t, url, "tunnels", natskv.BucketConfig{})
 	_, campaign := withoutOwnedTable(t, b).Campaign(ctx, termTTL)
 	_, session := startNode(t, b).OpenSession(ctx, sessionTTL, nil)
@@ -267,7 +267,7 @@ func TestAUsersBucketOfTheSameNameIsLeftAlone(t *testing.T) {
 			t.Errorf("the advice destroys the user's data: %s", text)
 		}
 	}
-	if last := must(own.Info(ctx)).Last; last != 1 {
+	if last := testkit.Value(own.Info(ctx)).Last; last != 1 {
 		t.Errorf("the user's bucket is at revision %d", last)
 	}
 }

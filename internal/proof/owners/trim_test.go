@@ -37,21 +37,21 @@ func TestSmallRegistryKeepsItsMarkers(t *testing.T) {
 		nodes[2].own("dies", 300, ttl)
 		nodes[2].down.Store(true)
 		for round := range 3 {
-			check(t, nodes[1].own(fmt.Sprint("closes", round, "-"), 200, ttl).Close(t.Context()))
+			testkit.Must(t, nodes[1].own(fmt.Sprint("closes", round, "-"), 200, ttl).Close(t.Context()))
 			for i := range 100 {
 				row := tunnel("deleted", 100*round+i)
-				must(long.Put(t.Context(), row))
+				testkit.Value(long.Put(t.Context(), row))
 				synctest.Wait()
-				check(t, long.Delete(t.Context(), ownedv1fold.TunnelKey{ID: row.GetId()}))
+				testkit.Must(t, long.Delete(t.Context(), ownedv1fold.TunnelKey{ID: row.GetId()}))
 			}
 			time.Sleep(20 * time.Second)
 		}
 		reader.wantRows(time.Minute, 10)
-		if got := must(l.Info(t.Context())).Messages; got != 10+1200+1 {
+		if got := testkit.Value(l.Info(t.Context())).Messages; got != 10+1200+1 {
 			t.Errorf("%d messages for 10 rows", got)
 		}
-		must(l.Entry(t.Context(), "other.key"))
-		must(long.Create(t.Context(), tunnel("deleted", 0)))
+		testkit.Value(l.Entry(t.Context(), "other.key"))
+		testkit.Value(long.Create(t.Context(), tunnel("deleted", 0)))
 		if s := reader.Status(); s.Audit != nil {
 			t.Errorf("a node that kept up has audited: %+v", s.Audit)
 		}
@@ -67,11 +67,11 @@ func TestOldMarkersGoAndLeaveNoAuditPending(t *testing.T) {
 			l.Remove(fmt.Sprint("tunnel.a", i))
 		}
 		reader.wantRows(59*time.Minute, 0)
-		if got := must(l.Info(t.Context())).Messages; got != 10_300 {
+		if got := testkit.Value(l.Info(t.Context())).Messages; got != 10_300 {
 			t.Fatalf("%d markers are left within the hour", got)
 		}
 		reader.wantRows(2*time.Minute, 0)
-		if s := reader.Status(); s.Owed != "" || must(l.Info(t.Context())).Messages != 10_000 {
+		if s := reader.Status(); s.Owed != "" || testkit.Value(l.Info(t.Context())).Messages != 10_000 {
 			t.Fatalf("pending audit %v, log %+v", s.Owed, l.Bounds())
 		}
 	})
@@ -108,7 +108,7 @@ func TestNodeThatMissedMarkersBecomesEqual(t *testing.T) {
 		limits kvtest.Limits
 	}{
 		"all keys": {},
-		"scoped":   {scope: must(kv.Prefixes("tunnel.a"))},
+		"scoped":   {scope: testkit.Value(kv.Prefixes("tunnel.a"))},
 		"TTLs":     {limits: kvtest.Limits{AllowTTL: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -121,13 +121,13 @@ func TestNodeThatMissedMarkersBecomesEqual(t *testing.T) {
 				stays, goes := nodes[0].own("a-stays", 1, ttl), nodes[0].own("a-goes", 300, ttl)
 				away.wantRows(time.Second, 301)
 				stalled.Store(true)
-				must(stays.Put(t.Context(), tunnel("a-stays", 1))) // ends the read that is waiting
+				testkit.Value(stays.Put(t.Context(), tunnel("a-stays", 1))) // ends the read that is waiting
 				synctest.Wait()
-				check(t, goes.Close(t.Context()))
+				testkit.Must(t, goes.Close(t.Context()))
 				away.wantRows(8*time.Second, 302)
 				removeEarly(t, l)
 				stalled.Store(false)
-				check(t, away.WaitApplied(bounded(t), fold.Seq(must(l.Info(t.Context())).Last)))
+				testkit.Must(t, away.WaitApplied(testkit.Context(t), fold.Seq(testkit.Value(l.Info(t.Context())).Last)))
 				if got := away.rows(); got != 2 {
 					t.Errorf("%d rows after WaitApplied, want 2", got)
 				}
@@ -142,24 +142,24 @@ func TestNodeThatMissedMarkersBecomesEqual(t *testing.T) {
 
 func TestRemoveTakesOnlyWhatWasSeen(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
+	ctx := testkit.Context(t)
 	for _, b := range []kv.Bucket{newLog("tunnels"), openBucket(t, natstest.New(t).URL(), "tunnels", natskv.BucketConfig{History: 3})} {
 		log := trim.LogOf(b)
 		deleted := func() trim.Message {
-			must(b.Delete(ctx, "k", kv.DeleteOptions{}))
-			return trim.MessageOf(new(must(b.Entry(ctx, "k")).Update))
+			testkit.Value(b.Delete(ctx, "k", kv.DeleteOptions{}))
+			return trim.MessageOf(new(testkit.Value(b.Entry(ctx, "k")).Update))
 		}
 		old := deleted()
-		at := must(b.Create(ctx, "k", []byte("v"), kv.PutOptions{}))
-		check(t, log.Remove(ctx, "k", old))
-		check(t, log.Remove(ctx, "k", trim.Message{Revision: at.Seq(), UnixNano: 1})) // of another log
-		check(t, log.Mark(ctx, "k"))
-		must(b.Get(ctx, "k"))
-		check(t, log.Remove(ctx, "k", deleted()))
-		if left := must(b.Info(ctx)).Messages; left != 0 {
+		at := testkit.Value(b.Create(ctx, "k", []byte("v"), kv.PutOptions{}))
+		testkit.Must(t, log.Remove(ctx, "k", old))
+		testkit.Must(t, log.Remove(ctx, "k", trim.Message{Revision: at.Seq(), UnixNano: 1})) // of another log
+		testkit.Must(t, log.Mark(ctx, "k"))
+		testkit.Value(b.Get(ctx, "k"))
+		testkit.Must(t, log.Remove(ctx, "k", deleted()))
+		if left := testkit.Value(b.Info(ctx)).Messages; left != 0 {
 			t.Errorf("%T: %d messages are left", b, left)
 		}
-		must(b.Create(ctx, "k", []byte("v"), kv.PutOptions{}))
+		testkit.Value(b.Create(ctx, "k", []byte("v"), kv.PutOptions{}))
 	}
 }
 
@@ -167,7 +167,7 @@ func TestRemoveTakesOnlyWhatWasSeen(t *testing.T) {
 func TestBucketFullOfDeadRows(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	url, ctx := natstest.New(t).URL(), bounded(t)
+	url, ctx := natstest.New(t).URL(), testkit.Context(t)
 	b := openBucket(t, url, "tunnels", natskv.BucketConfig{MaxBytes: 2 << 10})
 	dying := startNode(t, b)
 	o := dying.own("a", 0, sessionTTL)
@@ -177,33 +177,33 @@ func TestBucketFullOfDeadRows(t *testing.T) {
 		if b.Trimmer().IsFull(err) {
 			break
 		}
-		check(t, err)
+		testkit.Must(t, err)
 	}
 	n := startNode(t, openBucket(t, url, "tunnels", natskv.BucketConfig{}), noRoutineAudits())
-	eventually(t, patience, "the rows arrive", func() bool { return n.rows() == rows })
+	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return n.rows() == rows })
 	dying.down.Store(true)
-	eventually(t, patience, "the rows go", func() bool { return n.rows() == 0 })
+	testkit.EventuallyWithin(t, patience, "the rows go", func() bool { return n.rows() == 0 })
 }
 
 // The purge leaves the mirror as it is after an outage in which a marker came and went.
 func TestMirrorThatMissedAMarker(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	url, ctx := natstest.New(t).URL(), bounded(t)
+	url, ctx := natstest.New(t).URL(), testkit.Context(t)
 	origin := openBucket(t, url, "hub", natskv.BucketConfig{})
-	must(origin.Heartbeats(ctx, true))
-	nc := must(natstest.Connect(url))
+	testkit.Value(origin.Heartbeats(ctx, true))
+	nc := testkit.Value(natstest.Connect(url))
 	t.Cleanup(nc.Close)
-	js := must(jetstream.New(nc))
-	must(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "tunnels", Mirror: &jetstream.StreamSource{Name: "hub"}}))
-	mirror := must(natskv.Bind(ctx, js, "tunnels", natskv.BucketConfig{}))
+	js := testkit.Value(jetstream.New(nc))
+	testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "tunnels", Mirror: &jetstream.StreamSource{Name: "hub"}}))
+	mirror := testkit.Value(natskv.Bind(ctx, js, "tunnels", natskv.BucketConfig{}))
 	first := startNode(t, mirror)
 	first.own("a", 2, 10*time.Minute)
-	eventually(t, patience, "the rows arrive", func() bool { return first.rows() == 2 })
-	row := must(origin.Entry(ctx, "tunnel.a0"))
-	check(t, origin.Trimmer().Remove(ctx, row.Key, trim.MessageOf(&row.Update)))
+	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return first.rows() == 2 })
+	row := testkit.Value(origin.Entry(ctx, "tunnel.a0"))
+	testkit.Must(t, origin.Trimmer().Remove(ctx, row.Key, trim.MessageOf(&row.Update)))
 	first.down.Store(true)
 	second := startNode(t, mirror)
-	check(t, second.WaitHydrated(ctx))
-	eventually(t, patience, "the row goes", func() bool { return second.rows() == 1 })
+	testkit.Must(t, second.WaitHydrated(ctx))
+	testkit.EventuallyWithin(t, patience, "the row goes", func() bool { return second.rows() == 1 })
 }

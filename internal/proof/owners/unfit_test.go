@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -35,14 +36,14 @@ func TestNodeWithoutAWatchDoesNotLead(t *testing.T) {
 		eachElection(t, how, func(t *testing.T, l *kvtest.Log, name string) {
 			b := &unwatchable{fullBucket: l}
 			n := startNode(t, b)
-			check(t, n.write(nil))
+			testkit.Must(t, n.write(nil))
 			c := n.contend(name, ttl, nil)
 			term := c.wantWin(ttl)
 			b.refusal.Store(&refusal)
-			check(t, (*b.watch.Load()).Close(t.Context()))
+			testkit.Must(t, (*b.watch.Load()).Close(t.Context()))
 			time.Sleep(25 * time.Second)
-			check(t, context.Cause(term))
-			eventually(t, 10*time.Second, "the leader steps down", func() bool { return term.Err() != nil })
+			testkit.Must(t, context.Cause(term))
+			testkit.EventuallyWithin(t, 10*time.Second, "the leader steps down", func() bool { return term.Err() != nil })
 			c.wantNoWin(time.Minute)
 			b.refusal.Store(nil)
 			c.wantWin(5 * time.Minute)
@@ -85,7 +86,7 @@ func TestShortTermOutlastsALostHeartbeat(t *testing.T) {
 			for range 5 {
 				lose.Store(true)
 				next.wantNoWin(3 * ttl)
-				check(t, context.Cause(term))
+				testkit.Must(t, context.Cause(term))
 			}
 			a.down.Store(true)
 			next.wantWin(3 * ttl)

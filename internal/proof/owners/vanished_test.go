@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -25,20 +26,20 @@ import (
 var ownerNodes = map[string]func(*testing.T, *kvtest.Log) *node{
 	"plain": func(t *testing.T, l *kvtest.Log) *node { return startNode(t, l) },
 	"scoped": func(t *testing.T, l *kvtest.Log) *node {
-		return startNode(t, l, fold.Options{Scope: must(kv.Prefixes("tunnel.z"))})
+		return startNode(t, l, fold.Options{Scope: testkit.Value(kv.Prefixes("tunnel.z"))})
 	},
 	"blocked": func(t *testing.T, l *kvtest.Log) *node {
 		n := &node{t: t, faults: new(faults)}
 		n.bucket = link{l, n.faults}
-		store := must(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{}))
+		store := testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{}))
 		builder := fold.NewBuilder(n.bucket, store, fold.Options{KeepRetrying: true, Logger: slog.New(slog.DiscardHandler)})
 		apply := func(context.Context, []ownedv1fold.TunnelEvent) error {
 			<-t.Context().Done()
 			return nil
 		}
-		must(ownedv1fold.RegisterTunnel(builder, fold.WithHooks(fold.Hooks[ownedv1fold.TunnelKey, *ownedv1.Tunnel]{Apply: apply})))
-		n.Fold = must(builder.Start(t.Context()))
-		t.Cleanup(func() { check(t, n.Close()) })
+		testkit.Value(ownedv1fold.RegisterTunnel(builder, fold.WithHooks(fold.Hooks[ownedv1fold.TunnelKey, *ownedv1.Tunnel]{Apply: apply})))
+		n.Fold = testkit.Value(builder.Start(t.Context()))
+		t.Cleanup(func() { testkit.Must(t, n.Close()) })
 		synctest.Wait()
 		return n
 	},
@@ -69,7 +70,7 @@ func TestTwinStartsAndStops(t *testing.T) {
 			other.wantRows(5*ttl, rows)
 			first.wantRestores(t, 0)
 			twin.wantRestores(t, 0)
-			check(t, twin.Close(t.Context()))
+			testkit.Must(t, twin.Close(t.Context()))
 			other.wantRows(2*ttl, rows)
 			first.wantRestores(t, 1)
 		})
@@ -79,12 +80,12 @@ func TestTwinStartsAndStops(t *testing.T) {
 func TestLateWriteOfAnEarlierID(t *testing.T) {
 	eachOwnerNode(t, func(t *testing.T, l *kvtest.Log, other, n *node) {
 		a := n.own("a", 1, ttl)
-		late := must(l.Get(t.Context(), "tunnel.a0"))
+		late := testkit.Value(l.Get(t.Context(), "tunnel.a0"))
 		n.down.Store(true)
 		other.wantRows(2*ttl, 0)
 		n.down.Store(false)
 		other.wantRows(ttl, 1)
-		must(l.Put(t.Context(), late.Key, late.Value, kv.PutOptions{}))
+		testkit.Value(l.Put(t.Context(), late.Key, late.Value, kv.PutOptions{}))
 		other.wantRows(3*ttl, 1)
 		a.wantRestores(t, 2)
 	})
@@ -103,8 +104,8 @@ func TestRowVanishesWithoutAMarker(t *testing.T) {
 func TestOwnDeletesAreNoLoss(t *testing.T) {
 	eachOwnerNode(t, func(t *testing.T, l *kvtest.Log, other, n *node) {
 		a := n.own("a", 5, ttl)
-		check(t, a.Delete(t.Context(), tunnelKey("a0")))
-		check(t, a.Delete(t.Context(), tunnelKey("a1"), fold.At(must(a.Put(t.Context(), tunnel("a", 1))))))
+		testkit.Must(t, a.Delete(t.Context(), tunnelKey("a0")))
+		testkit.Must(t, a.Delete(t.Context(), tunnelKey("a1"), fold.At(testkit.Value(a.Put(t.Context(), tunnel("a", 1))))))
 		l.Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true, Times: 2})
 		wantMatch(t, a.Delete(t.Context(), tunnelKey("a2")), fold.ErrOutcomeUnknown)
 		batch := fold.NewBatch(n.bucket)
@@ -134,13 +135,13 @@ func TestIdleOwnerHardlyReads(t *testing.T) {
 func TestDeletedNameEndsTheContextWithoutRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)
-		s := must(nodes[0].OpenSession(t.Context(), ttl, nil))
+		s := testkit.Value(nodes[0].OpenSession(t.Context(), ttl, nil))
 		held := s.Context()
-		must(ownedv1fold.NewTunnelWriter(l, s).Create(t.Context(), tunnel("a", 0)))
+		testkit.Value(ownedv1fold.NewTunnelWriter(l, s).Create(t.Context(), tunnel("a", 0)))
 		l.Remove("tunnel.a0")
 		nodes[0].wantRows(ttl, 0)
 		wantMatch(t, context.Cause(held), fold.ErrSessionNotHeld)
-		check(t, s.Context().Err())
+		testkit.Must(t, s.Context().Err())
 	})
 }
 
@@ -161,19 +162,19 @@ func TestExpiredRowIsNoLoss(t *testing.T) {
 				Log: slog.New(slog.DiscardHandler), Tasks: new(task.Group),
 			}
 			var calls atomic.Int32
-			s := must(owners.NewSession(tables, ttl, func(context.Context) error {
+			s := testkit.Value(owners.NewSession(tables, ttl, func(context.Context) error {
 				calls.Add(1)
 				return nil
 			}))
-			check(t, s.Open(t.Context()))
+			testkit.Must(t, s.Open(t.Context()))
 			put := kv.BatchOp{Kind: kv.BatchPut, Key: "a", Value: []byte(s.ID()), Put: kv.PutOptions{TTL: time.Minute}}
-			must(owners.WriteOne(t.Context(), owners.Op{BatchOp: put, Session: s}, func(ctx context.Context, op kv.BatchOp) (kv.Version, error) {
+			testkit.Value(owners.WriteOne(t.Context(), owners.Op{BatchOp: put, Session: s}, func(ctx context.Context, op kv.BatchOp) (kv.Version, error) {
 				return l.Put(ctx, op.Key, op.Value, kv.PutOptions{})
 			}))
 			time.Sleep(goneAfter)
 			l.AgeOut("a", false)
 			time.Sleep(3 * ttl)
-			check(t, s.Close(t.Context()))
+			testkit.Must(t, s.Close(t.Context()))
 			if got := calls.Load(); got != want {
 				t.Errorf("%d calls for a row that went after %v, want %d", got, goneAfter, want)
 			}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -61,8 +62,8 @@ func (w *world) release(codec string, edits ...string) *release {
 		file, err := protoregistry.GlobalFiles.FindFileByPath(path)
 		return protocompile.SearchResult{Desc: file}, err
 	})}
-	messages := must(compiler.Compile(w.ctx, "bank.proto"))[0].Messages()
-	r := &release{records: must(rowcodec.CompileStream(dynamicpb.NewMessageType(messages.ByName("Entry")))), account: messages.ByName("Account")}
+	messages := testkit.Value(compiler.Compile(w.ctx, "bank.proto"))[0].Messages()
+	r := &release{records: testkit.Value(rowcodec.CompileStream(dynamicpb.NewMessageType(messages.ByName("Entry")))), account: messages.ByName("Account")}
 	r.desc = fold.NewDesc(fold.DescConfig[accountKey, message]{
 		Zero:     dynamicpb.NewMessageType(r.account).Zero().Interface().(message),
 		ParseKey: func(key string) (accountKey, error) { return accountKey(strings.TrimPrefix(key, "account.")), nil },
@@ -77,14 +78,14 @@ func get(m message, field protoreflect.Name) protoreflect.Value {
 
 func parse(md protoreflect.MessageDescriptor, json string) message {
 	m := dynamicpb.NewMessage(md)
-	check(protojson.Unmarshal([]byte(json), m))
+	testkit.Check(protojson.Unmarshal([]byte(json), m))
 	return m
 }
 
 // write appends records, which are given as JSON, in the codec of a release.
 func (w *world) write(r *release, records ...string) {
 	for _, json := range records {
-		w.land(w.tail(), "", must(rowcodec.EncodeRecords(r.records, []message{parse(r.records.Message.Descriptor(), json)}))...)
+		w.land(w.tail(), "", testkit.Value(rowcodec.EncodeRecords(r.records, []message{parse(r.records.Message.Descriptor(), json)}))...)
 	}
 }
 
@@ -155,8 +156,8 @@ func (w *world) startBank(r *release, dir string, repair fold.RepairOptions) ban
 	o.Logger, o.Validator, o.Repair = slog.New(slog.DiscardHandler), r, repair
 	b := fold.NewProjectionBuilder(bankLog{w, r.records}, w.open(dir), o)
 	accounts := fold.ProjectedTable(b, r.desc)
-	p := must(fold.Project(w.ctx, b, r.apply, func(tx *fold.Tx) fold.TxTable[accountKey, message] { return fold.InTx(tx, r.desc) }))
-	w.Cleanup(func() { check(p.Close()) })
+	p := testkit.Value(fold.Project(w.ctx, b, r.apply, func(tx *fold.Tx) fold.TxTable[accountKey, message] { return fold.InTx(tx, r.desc) }))
+	w.Cleanup(func() { testkit.Check(p.Close()) })
 	return bank{p, w, accounts}
 }
 
@@ -168,30 +169,30 @@ func (b bank) decide(records ...message) error {
 // finish lets the node catch up, closes it, and returns all that it has served.
 func (b bank) finish() string {
 	b.w.Helper()
-	defer func() { check(b.Close()) }()
+	defer func() { testkit.Check(b.Close()) }()
 	ctx, all := b.w.ctx, fold.PrefixOf(accountKey("a"), 1)
 	if err := errors.Join(b.Sync(ctx), b.WaitHydrated(ctx), b.Status().Ready()); err != nil {
 		b.w.Fatal(err)
 	}
 	var out strings.Builder
 	for row, err := range b.accounts.List(ctx, all) {
-		check(err)
+		testkit.Check(err)
 		got, _, err := b.accounts.Get(ctx, row.Key)
-		cents := get(must(got, err), "cents").Int()
-		indexed := must(fold.CountIndex[accountKey, message](ctx, b.accounts, "by_cents", fold.NewIndexKey(fold.AppendInt(nil, cents), nil)))
+		cents := get(testkit.Value(got, err), "cents").Int()
+		indexed := testkit.Value(fold.CountIndex[accountKey, message](ctx, b.accounts, "by_cents", fold.NewIndexKey(fold.AppendInt(nil, cents), nil)))
 		fmt.Fprintf(&out, "%s=%d (revision %d, %d indexed); ", row.Key, cents, row.Rev.Seq(), indexed)
 	}
-	check(must(b.VerifyIndexes(ctx)).Err())
+	testkit.Check(testkit.Value(b.VerifyIndexes(ctx)).Err())
 	for rej, err := range b.Rejected(ctx) {
-		fmt.Fprintf(&out, "set aside %d as %v; ", must(rej, err).Revision, rej.Code)
+		fmt.Fprintf(&out, "set aside %d as %v; ", testkit.Value(rej, err).Revision, rej.Code)
 	}
-	fmt.Fprintf(&out, "%d rows, %d rejected; Decide: %v", must(b.accounts.Count(ctx, all)), b.Status().RejectedKeys, b.decide())
+	fmt.Fprintf(&out, "%d rows, %d rejected; Decide: %v", testkit.Value(b.accounts.Count(ctx, all)), b.Status().RejectedKeys, b.decide())
 	return out.String()
 }
 
 // forgetOrigin makes a store look like one that an earlier version of fold has written.
 func (w *world) forgetOrigin(dir string) {
 	s := w.open(dir)
-	check(s.Apply(w.ctx, &store.Batch{Ops: []store.Op{{Key: store.MetaKey("origin"), Delete: true}}}, s.Cursor()))
-	check(s.Close())
+	testkit.Check(s.Apply(w.ctx, &store.Batch{Ops: []store.Op{{Key: store.MetaKey("origin"), Delete: true}}}, s.Cursor()))
+	testkit.Check(s.Close())
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -59,7 +60,7 @@ func TestDecideSchedules(t *testing.T) {
 			end, err := p.Decide(w.ctx, always(own, own))
 			applied := p.Cursor().Revision()
 			late()
-			check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
+			testkit.Check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
 			row, has, _ := p.Counter.GetRow(w.ctx, tf.CounterKey{Group: own.Group, Name: own.Name})
 			if err == nil && (row.Value.GetTotal() != 2 || row.Rev.Seq() != end.Seq() || applied < end.Seq()) || err != nil && (has || !refused) {
 				w.Fatalf("%q: Decide = %d, %v; the row is %v", plan, end, err, row)
@@ -71,11 +72,13 @@ func TestDecideSchedules(t *testing.T) {
 func TestDecideAsksAgainOnlyIfItsReadsChanged(t *testing.T) {
 	type read = func(context.Context, tf.CounterTable)
 	get := func(name string) read {
-		return func(ctx context.Context, t tf.CounterTable) { must(t.Has(ctx, tf.CounterKey{Group: "g", Name: name})) }
+		return func(ctx context.Context, t tf.CounterTable) {
+			testkit.Value(t.Has(ctx, tf.CounterKey{Group: "g", Name: name}))
+		}
 	}
-	count := func(ctx context.Context, t tf.CounterTable) { must(t.Count(ctx, tf.CounterByGroup("g"))) }
+	count := func(ctx context.Context, t tf.CounterTable) { testkit.Value(t.Count(ctx, tf.CounterByGroup("g"))) }
 	first := func(ctx context.Context, t tf.CounterTable) { _, _, _ = t.First(ctx, tf.CounterAll()) }
-	index := func(ctx context.Context, t tf.CounterTable) { must(t.CountByTotal(ctx, 7)) }
+	index := func(ctx context.Context, t tf.CounterTable) { testkit.Value(t.CountByTotal(ctx, 7)) }
 	for name, c := range map[string]struct {
 		read  read
 		other *pb.Change
@@ -162,6 +165,6 @@ func TestDecideErrors(t *testing.T) {
 				w.Errorf("during and after Close: %v", err)
 			}
 		}
-		check(<-closed)
+		testkit.Check(<-closed)
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -34,14 +35,14 @@ func TestRewriteAtEachStepOfAStart(t *testing.T) {
 		inWorld(t, func(w *world) {
 			dir, f := w.TempDir(), &fault{n: n}
 			w.fill(1, 20)
-			check(w.live(dir, options("1", 0)).Close())
+			testkit.Check(w.live(dir, options("1", 0)).Close())
 			w.call = func() error {
 				if f.strikes("") {
 					w.rewrite(19, 3)
 				}
 				return nil
 			}
-			p := must(w.project(w.open(dir), applyOf("1"), options("1", 0)))
+			p := testkit.Value(w.project(w.open(dir), applyOf("1"), options("1", 0)))
 			if err := w.stopped(p); !errors.Is(err, fold.ErrLogRewound) || p.Cursor().Revision() != 20 {
 				w.Errorf("call %d: at %v: %v", n, p.Cursor(), err)
 			}
@@ -60,11 +61,11 @@ func TestRewriteOfRecordsThatAreReceivedButNotApplied(t *testing.T) {
 			}
 			return nil
 		}
-		p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+		p := testkit.Value(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			time.Sleep(time.Minute)
 			return applyOf("1")(tx, r)
 		}, options("1", 0)))
-		check(p.WaitHydrated(w.ctx))
+		testkit.Check(p.WaitHydrated(w.ctx))
 		synctest.Wait()
 		f.kind, f.n = "cut", 2
 		w.add(change("lost"))
@@ -79,18 +80,18 @@ func TestRestoredStream(t *testing.T) {
 		inWorld(t, func(w *world) {
 			behind, current, o, source := w.TempDir(), w.TempDir(), options("1", 0), w.source()
 			w.fill(1, 5)
-			check(w.live(behind, o).Close())
+			testkit.Check(w.live(behind, o).Close())
 			w.fill(2, 15)
-			check(w.live(current, o).Close())
+			testkit.Check(w.live(current, o).Close())
 			w.export(source, "1")
 			w.fill(3, 5)
 			w.first, w.created = first, w.created.Add(time.Hour)
 
 			p := w.live(current, o)
-			if m := must(p.Export(w.ctx, filepath.Join(w.TempDir(), "new"))); m.Log.CreatedUnixNano != w.created.UnixNano() || p.Status().Repair.Put > 0 {
+			if m := testkit.Value(p.Export(w.ctx, filepath.Join(w.TempDir(), "new"))); m.Log.CreatedUnixNano != w.created.UnixNano() || p.Status().Repair.Put > 0 {
 				w.Errorf("first %d: a new artifact is of log %d; repair %+v", first, m.Log.CreatedUnixNano, p.Status().Repair)
 			}
-			must(p.Decide(w.ctx, always(change("a"))))
+			testkit.Value(p.Decide(w.ctx, always(change("a"))))
 			o.Repair.Source = source
 			w.live(w.TempDir(), o)
 			o.Repair.AdoptNewLog = first > 5 // nothing is left to compare its rows with
@@ -104,12 +105,12 @@ func TestRestoreThatLostRecords(t *testing.T) {
 		inWorld(t, func(w *world) {
 			dir, o, source := w.TempDir(), options("1", 0), w.source()
 			w.fill(1, 20)
-			check(w.live(dir, o).Close())
+			testkit.Check(w.live(dir, o).Close())
 			w.export(source, "1")
 			w.rewrite(19, 5)
 			w.first, w.created, o.Repair.Source = first, w.created.Add(time.Hour), source
 			for _, dir := range []string{dir, w.TempDir()} {
-				if err := w.stopped(must(w.project(w.open(dir), applyOf("1"), o))); !errors.As(err, new(*fold.RebuildError)) {
+				if err := w.stopped(testkit.Value(w.project(w.open(dir), applyOf("1"), o))); !errors.As(err, new(*fold.RebuildError)) {
 					w.Errorf("first %d: %v", first, err)
 				}
 			}
@@ -152,10 +153,10 @@ func TestCommitsFollowCacheBytes(t *testing.T) {
 			for _, version := range []string{"1", "2"} { // live, and in a rebuild
 				s, o := &measuredStore{Store: w.open(dir)}, options(version, 0)
 				o.CacheBytes, o.Batch.BulkMax = cache, bulk
-				p := must(w.project(s, apply, o))
-				check(p.WaitHydrated(w.ctx))
-				n := must(p.Counter.Count(w.ctx, tf.CounterAll()))
-				check(p.Close())
+				p := testkit.Value(w.project(s, apply, o))
+				testkit.Check(p.WaitHydrated(w.ctx))
+				n := testkit.Value(p.Counter.Count(w.ctx, tf.CounterAll()))
+				testkit.Check(p.Close())
 				if n != 200 || s.largest > cache+2*row {
 					w.Errorf("bulk %d, version %s: %d rows, and a commit of %d bytes", bulk, version, n, s.largest)
 				}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -27,13 +28,13 @@ func TestLongestMatchInAProjection(t *testing.T) {
 			o.Logger, o.Tables = slog.New(slog.DiscardHandler), append(o.Tables, fold.ForTable(tf.ClaimDesc, fold.Resident()))
 			b := fold.NewProjectionBuilder(claims{w}, w.open(dir), o)
 			table := tf.ClaimTable{Table: fold.ProjectedTable(b, tf.ClaimDesc)}
-			p := must(fold.Project(w.ctx, b, func(tx *tf.ClaimsTx, r tf.ClaimsRecord) error {
+			p := testkit.Value(fold.Project(w.ctx, b, func(tx *tf.ClaimsTx, r tf.ClaimsRecord) error {
 				return tx.Claim.Put(&pb.Claim{Domain: r.Value.Domain, Owner: r.Value.Owner + version})
 			}, func(t *fold.Tx) *tf.ClaimsTx { return &tf.ClaimsTx{Claim: fold.InTx(t, tf.ClaimDesc)} }))
-			check(p.Sync(w.ctx))
+			testkit.Check(p.Sync(w.ctx))
 			var stored, resident string
 			for row, err := range table.MatchByHost(w.ctx, "a.example.com") {
-				stored += must(row, err).Value.Owner
+				stored += testkit.Value(row, err).Value.Owner
 			}
 			for _, claim := range table.PeekAllByHost("a.example.com") {
 				resident += claim.Owner
@@ -41,7 +42,7 @@ func TestLongestMatchInAProjection(t *testing.T) {
 			if want := "narrow" + version + "wide" + version; stored != want || resident != want {
 				w.Errorf("%q from the store and %q from memory, want %q", stored, resident, want)
 			}
-			check(p.Close())
+			testkit.Check(p.Close())
 		}
 	})
 }

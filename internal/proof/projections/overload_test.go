@@ -47,7 +47,7 @@ func TestOverloadKeepsTheThroughput(t *testing.T) {
 
 func TestDecideContinuesAfterApplyEndsItsGoroutine(t *testing.T) {
 	inWorld(t, func(w *world) {
-		p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+		p := testkit.Value(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			if r.Value.Name == "exit" {
 				runtime.Goexit()
 			}

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -28,8 +29,8 @@ func TestAnInvalidPatternRejectsOnlyItsProjectedRow(t *testing.T) {
 			o.Logger = slog.New(slog.DiscardHandler)
 			b := fold.NewProjectionBuilder(claims{w}, w.open(dir), o)
 			table := fold.ProjectedTable(b, tf.ClaimDesc)
-			p := must(fold.Project(w.ctx, b, appendOwner, func(t *fold.Tx) *tf.ClaimsTx { return &tf.ClaimsTx{Claim: fold.InTx(t, tf.ClaimDesc)} }))
-			check(p.Sync(w.ctx))
+			p := testkit.Value(fold.Project(w.ctx, b, appendOwner, func(t *fold.Tx) *tf.ClaimsTx { return &tf.ClaimsTx{Claim: fold.InTx(t, tf.ClaimDesc)} }))
+			testkit.Check(p.Sync(w.ctx))
 
 			if row, _, err := table.Get(w.ctx, tf.ClaimKey{Domain: "last.example"}); row.GetOwner() != want {
 				w.Errorf("apply computed %q, %v; want %q", row.GetOwner(), err, want)
@@ -39,12 +40,12 @@ func TestAnInvalidPatternRejectsOnlyItsProjectedRow(t *testing.T) {
 			}
 			fields := ""
 			for rej, err := range table.Rejected(w.ctx) {
-				fields += must(rej, err).Field
+				fields += testkit.Value(rej, err).Field
 			}
 			if fields != "domain" {
 				w.Errorf("rejected fields: %q", fields)
 			}
-			if report := must(p.Replay(w.ctx)); report.Differences != 0 {
+			if report := testkit.Value(p.Replay(w.ctx)); report.Differences != 0 {
 				w.Errorf("a replay differs at %q", report.Keys)
 			}
 
@@ -58,8 +59,8 @@ func TestAnInvalidPatternRejectsOnlyItsProjectedRow(t *testing.T) {
 			if err := decide("b.com:80"); !errors.As(err, new(*fold.Rejection)) || w.tail() != tail {
 				w.Errorf("a decision with an invalid pattern appended %d records: %v", w.tail()-tail, err)
 			}
-			check(decide("b.com"))
-			check(p.Close())
+			testkit.Check(decide("b.com"))
+			testkit.Check(p.Close())
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
@@ -18,10 +19,10 @@ func TestRebuildThatFailsIsShownAndWaitedFor(t *testing.T) {
 		dir, o := w.TempDir(), options("2", 1)
 		w.fill(1, 5)
 		w.add(change("fails"))
-		check(w.live(dir, options("1", 0)).Close())
+		testkit.Check(w.live(dir, options("1", 0)).Close())
 		var corrected atomic.Bool
 		o.KeepRetrying = true
-		p := must(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+		p := testkit.Value(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			if r.Value.Name == "fails" && !corrected.Load() {
 				return errFault
 			}
@@ -37,7 +38,7 @@ func TestRebuildThatFailsIsShownAndWaitedFor(t *testing.T) {
 			w.Errorf("status %+v", s)
 		}
 		corrected.Store(true)
-		check(p.WaitApplied(w.ctx, fold.Seq(3)))
+		testkit.Check(p.WaitApplied(w.ctx, fold.Seq(3)))
 		if w.served(p) != "2" || p.Status().Ready() != nil {
 			w.Errorf("after the wait: version %q, %v", w.served(p), p.Status().Ready())
 		}

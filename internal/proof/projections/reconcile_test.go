@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -15,8 +16,8 @@ func TestReconcileWaitsForARebuild(t *testing.T) {
 	inWorld(t, func(w *world) {
 		dir := w.TempDir()
 		w.fill(1, 20)
-		check(w.live(dir, options("1", 0)).Close())
-		p := must(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+		testkit.Check(w.live(dir, options("1", 0)).Close())
+		p := testkit.Value(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			time.Sleep(time.Second)
 			return applyOf("2")(tx, r)
 		}, options("2", 1)))

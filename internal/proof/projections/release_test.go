@@ -18,6 +18,7 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // These tests start a new release on the store of an old one. They use the ledger's schema, which has two tables and a oneof.
@@ -40,7 +41,7 @@ func (l *ledger) Codec() (*rowcodec.Stream, error) {
 
 func (l *ledger) deposit(n int) {
 	for range n {
-		l.land(l.tail(), "", must(proto.Marshal(&ledgerv1.Entry{Event: &ledgerv1.Entry_Deposit{Deposit: &ledgerv1.Deposit{Cents: 1}}})))
+		l.land(l.tail(), "", testkit.Value(proto.Marshal(&ledgerv1.Entry{Event: &ledgerv1.Entry_Deposit{Deposit: &ledgerv1.Deposit{Cents: 1}}})))
 	}
 }
 
@@ -54,25 +55,25 @@ func (l *ledger) run(dir string, receipts bool, o fold.ProjectionOptions, then f
 	if receipts {
 		count = fold.ProjectedTable(b, lf.ReceiptDesc).Count
 	}
-	p := must(fold.Project(l.ctx, b, func(tx *lf.LedgerTx, r lf.LedgerRecord) error {
+	p := testkit.Value(fold.Project(l.ctx, b, func(tx *lf.LedgerTx, r lf.LedgerRecord) error {
 		if r.Value.GetDeposit() == nil {
 			return nil
 		}
 		if receipts {
-			check(tx.Receipt.Put(&ledgerv1.Receipt{Id: r.Time.String()}))
+			testkit.Check(tx.Receipt.Put(&ledgerv1.Receipt{Id: r.Time.String()}))
 		}
 		return tx.Account.Put(&ledgerv1.Account{Cents: int64(r.SeqNum)})
 	}, func(t *fold.Tx) *lf.LedgerTx {
 		return &lf.LedgerTx{Account: fold.InTx(t, lf.AccountDesc), Receipt: fold.InTx(t, lf.ReceiptDesc)}
 	}))
-	defer func() { check(p.Close()) }()
+	defer func() { testkit.Check(p.Close()) }()
 	if then != nil {
 		then(p)
 	}
 	if p.WaitHydrated(l.ctx) != nil {
 		return 0
 	}
-	return must(count(l.ctx, lf.ReceiptAll()))
+	return testkit.Value(count(l.ctx, lf.ReceiptAll()))
 }
 
 func TestTableIsAddedUnderTheSameVersion(t *testing.T) {
@@ -87,11 +88,11 @@ func TestTableIsAddedUnderTheSameVersion(t *testing.T) {
 		l.deposit(5)
 		source := w.source()
 		l.run(dir, false, o, func(p *fold.Projection) {
-			check(p.WaitHydrated(w.ctx))
-			must(p.Export(w.ctx, filepath.Join(source.Dir, "old")))
+			testkit.Check(p.WaitHydrated(w.ctx))
+			testkit.Value(p.Export(w.ctx, filepath.Join(source.Dir, "old")))
 		})
 		w.call = func() error { return errFault }
-		l.run(dir, true, o, func(p *fold.Projection) { check(p.Close()) }) // it only migrates the store
+		l.run(dir, true, o, func(p *fold.Projection) { testkit.Check(p.Close()) }) // it only migrates the store
 		w.call = func() error { return nil }
 		want("added", dir, 5, "Version")
 		want("restarted", dir, 5, "")
@@ -122,10 +123,10 @@ func TestUnknownEventIsSetAside(t *testing.T) {
 			}
 			for _, version := range []string{"1", "2"} { // live, and in a rebuild
 				l.run(dir, true, options(version, 0), func(p *fold.Projection) {
-					check(p.WaitHydrated(w.ctx))
+					testkit.Check(p.WaitHydrated(w.ctx))
 					var aside []uint64
 					for rej, err := range p.Rejected(w.ctx) {
-						aside = append(aside, must(rej, err).Revision-1)
+						aside = append(aside, testkit.Value(rej, err).Revision-1)
 					}
 					if len(aside) != 2 || aside[0] != 1 || aside[1] != 2 || p.Status().SetAside != 2 {
 						w.Errorf("%v, version %s: set aside %v, and %d in the status", codec, version, aside, p.Status().SetAside)
@@ -145,13 +146,13 @@ func TestHintForANewVersionOfATrimmedStream(t *testing.T) {
 	inWorld(t, func(w *world) {
 		dir := w.TempDir()
 		w.fill(1, 20)
-		check(w.live(dir, options("1", 0)).Close())
+		testkit.Check(w.live(dir, options("1", 0)).Close())
 		w.first = 10
-		p := must(w.project(w.open(dir), applyOf("2"), options("2", 0)))
+		p := testkit.Value(w.project(w.open(dir), applyOf("2"), options("2", 0)))
 		if err := w.stopped(p); !errors.Is(err, fold.ErrCursorExpired) || !strings.Contains(fold.Hint(err), `go back to version "1"`) {
 			w.Errorf("%v: %s", err, fold.Hint(err))
 		}
-		check(p.Close())
+		testkit.Check(p.Close())
 		w.live(dir, options("1", 0))
 	})
 }

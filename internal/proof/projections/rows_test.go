@@ -27,9 +27,9 @@ func TestRowsDependOnNeitherBatchesNorCache(t *testing.T) {
 				for _, cache := range []int{1, 1500, 0} {
 					o := options("1", batch)
 					o.CacheBytes, o.Batch.BulkMax = cache, int(seed%2)
-					snap := must(w.live(w.TempDir(), o).Snapshot())
-					digests[must(snap.Digest(w.ctx))] = true
-					check(snap.Close())
+					snap := testkit.Value(w.live(w.TempDir(), o).Snapshot())
+					digests[testkit.Value(snap.Digest(w.ctx))] = true
+					testkit.Check(snap.Close())
 				}
 			}
 			if len(digests) != 1 {
@@ -68,9 +68,9 @@ func TestFailingApplyStops(t *testing.T) {
 		inWorld(t, func(w *world) {
 			dir, failures := w.TempDir(), 0
 			w.fill(1, 20)
-			check(w.live(dir, options("1", 0)).Close())
+			testkit.Check(w.live(dir, options("1", 0)).Close())
 			w.add(&pb.Change{Group: "g", Name: "a"})
-			p := must(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+			p := testkit.Value(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 				err := applyOf(version)(tx, r)
 				if r.SeqNum < 20 {
 					return err
@@ -96,7 +96,7 @@ func TestHookCannotRejectARow(t *testing.T) {
 		o.Tables = []fold.TableConfig{fold.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
 			Apply: func(_ context.Context, events []tf.CounterEvent) error { return fold.Reject(events[0], errFault) },
 		}))}
-		p := must(w.project(w.open(w.TempDir()), applyOf("1"), o))
+		p := testkit.Value(w.project(w.open(w.TempDir()), applyOf("1"), o))
 		if err := w.stopped(p); !errors.Is(err, errFault) || !p.Cursor().IsNone() {
 			w.Errorf("at %v: %v", p.Cursor(), err)
 		}
@@ -108,14 +108,14 @@ func TestDuringARebuild(t *testing.T) {
 	inWorld(t, func(w *world) {
 		dir, o := w.TempDir(), options("2", 1)
 		w.fill(2, 30)
-		check(w.live(dir, options("1", 0)).Close())
+		testkit.Check(w.live(dir, options("1", 0)).Close())
 		applying, moving := make(chan struct{}), make(chan struct{})
 		o.Tables = []fold.TableConfig{fold.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
 			Apply: func(context.Context, []tf.CounterEvent) error { <-moving; return nil },
 		}))}
 		var progress fold.RebuildProgress
 		o.Events.Rebuild = func(p fold.RebuildProgress) { progress = p }
-		p := must(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+		p := testkit.Value(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			if r.SeqNum >= 10 {
 				<-applying
 			}
@@ -131,7 +131,7 @@ func TestDuringARebuild(t *testing.T) {
 			}
 		}()
 		go func() {
-			must(p.Decide(w.ctx, func(tf.TallyView) ([]*pb.Change, error) { decidedOn += w.served(p); return nil, nil }))
+			testkit.Value(p.Decide(w.ctx, func(tf.TallyView) ([]*pb.Change, error) { decidedOn += w.served(p); return nil, nil }))
 		}()
 		synctest.Wait()
 		if s := p.Status(); w.served(p) != "1" || s.State != fold.StateRepairing || s.Applied != 30 || s.Progress.Keys != progress.Done || progress.Done < 10 || progress.Total != 30 {
@@ -140,7 +140,7 @@ func TestDuringARebuild(t *testing.T) {
 		close(applying)
 		synctest.Wait()
 		want, _ := w.truth("2", 30)
-		if _, err := p.Export(w.ctx, w.TempDir()); err == nil || w.served(p) != "2" || must(p.Counter.Count(w.ctx, tf.CounterAll())) != uint64(len(want)) {
+		if _, err := p.Export(w.ctx, w.TempDir()); err == nil || w.served(p) != "2" || testkit.Value(p.Counter.Count(w.ctx, tf.CounterAll())) != uint64(len(want)) {
 			w.Errorf("while it is moved: version %q, export: %v", w.served(p), err)
 		}
 		close(moving)
@@ -162,14 +162,14 @@ func TestTrimmedStream(t *testing.T) {
 		w.export(good, "1")
 		w.fill(3, 5)
 		w.first, o.Repair.Source = 20, source
-		err := w.stopped(must(w.project(w.open(w.TempDir()), applyOf("1"), o)))
+		err := w.stopped(testkit.Value(w.project(w.open(w.TempDir()), applyOf("1"), o)))
 		if e, ok := errors.AsType[*fold.RebuildError](err); !ok || e.First != 20 || e.Tail != 25 || !errors.Is(err, fold.ErrCursorExpired) ||
 			!strings.Contains(err.Error(), `"2-20": it is of version "2"`) || !strings.Contains(err.Error(), "record 19 is needed") {
 			w.Errorf("without a usable artifact: %v", err)
 		}
 		o.Repair.Source = good
 		p := w.live(w.TempDir(), o)
-		if r := must(p.Replay(w.ctx)); r.From != 20 || r.Differences != 0 || p.Status().Repair.Artifact != "1-20" {
+		if r := testkit.Value(p.Replay(w.ctx)); r.From != 20 || r.Differences != 0 || p.Status().Repair.Artifact != "1-20" {
 			w.Errorf("replay %+v, repair %+v", r, p.Status().Repair)
 		}
 
@@ -181,8 +181,8 @@ func TestTrimmedStream(t *testing.T) {
 		w.grown = make(chan struct{})
 		w.fill(5, 10)
 		other := w.live(w.TempDir(), o)
-		must(other.Export(w.ctx, filepath.Join(good.Dir, "later")))
-		check(other.Close())
+		testkit.Value(other.Export(w.ctx, filepath.Join(good.Dir, "later")))
+		testkit.Check(other.Close())
 		w.first = w.tail()
 		close(asleep)
 		w.verify(p, "1")
@@ -204,17 +204,17 @@ func TestChangedStream(t *testing.T) {
 		inWorld(t, func(w *world) {
 			dir, o := w.TempDir(), options("1", 0)
 			w.fill(1, 20)
-			check(w.live(dir, o).Close())
+			testkit.Check(w.live(dir, o).Close())
 			c.change(w)
 			for _, version := range []string{"1", "2"} {
-				p := must(w.project(w.open(dir), applyOf(version), options(version, 0)))
+				p := testkit.Value(w.project(w.open(dir), applyOf(version), options(version, 0)))
 				if _, err := p.Decide(w.ctx, always(&pb.Change{})); !errors.Is(err, c.want) || p.Cursor().Revision() != 20 {
 					w.Errorf("%s, version %s: at %v: %v", name, version, p.Cursor(), err)
 				}
-				check(p.Close())
+				testkit.Check(p.Close())
 			}
 			o.Repair.AdoptNewLog = true
-			check(w.live(dir, o).Close())
+			testkit.Check(w.live(dir, o).Close())
 			w.fill(3, 5)
 			w.live(dir, options("1", 0))
 		})
@@ -225,7 +225,7 @@ func TestReplayFindsAClock(t *testing.T) {
 	inWorld(t, func(w *world) {
 		var busy atomic.Bool
 		w.fill(1, 40)
-		p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+		p := testkit.Value(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			if r.Value.Group == "clock" {
 				r.Value.Delta = time.Now().Unix()
 			}
@@ -235,12 +235,12 @@ func TestReplayFindsAClock(t *testing.T) {
 			}
 			return applyOf("1")(tx, r)
 		}, options("1", 5)))
-		check(p.WaitHydrated(w.ctx))
+		testkit.Check(p.WaitHydrated(w.ctx))
 		busy.Store(true)
-		if r := must(p.Replay(w.ctx)); r.Cursor != 40 || r.Differences != 0 || r.Stored != r.Replayed {
+		if r := testkit.Value(p.Replay(w.ctx)); r.Cursor != 40 || r.Differences != 0 || r.Stored != r.Replayed {
 			w.Errorf("before the clock is read: %+v", r)
 		}
-		if r := must(p.Replay(w.ctx)); r.Differences != 1 || r.Keys[0] != "counter.clock.now" || r.Stored == r.Replayed {
+		if r := testkit.Value(p.Replay(w.ctx)); r.Differences != 1 || r.Keys[0] != "counter.clock.now" || r.Stored == r.Replayed {
 			w.Errorf("after: %+v", r)
 		}
 	})

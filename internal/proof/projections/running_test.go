@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -46,7 +47,7 @@ func TestTrimWhileANewNodeCatchesUp(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.fill(1, 20)
 		w.add(change("last"))
-		p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+		p := testkit.Value(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			w.first = r.SeqNum
@@ -98,7 +99,7 @@ func TestDecisionIsNotResentToANewStream(t *testing.T) {
 		if _, err := p.Decide(w.ctx, always(change("stale"))); !errors.Is(err, fold.ErrLogReplaced) || w.tail() != 2 {
 			w.Errorf("tail %d, error %v", w.tail(), err)
 		}
-		must(p.Decide(w.ctx, always(change("fresh"))))
+		testkit.Value(p.Decide(w.ctx, always(change("fresh"))))
 	})
 }
 
@@ -116,7 +117,7 @@ func TestWatchFollowsAShorterNewStream(t *testing.T) {
 		}()
 		replace(0)
 		time.Sleep(time.Minute)
-		must(p.Decide(w.ctx, always(change("a"))))
+		testkit.Value(p.Decide(w.ctx, always(change("a"))))
 		synctest.Wait()
 		if total.Load() != 1 {
 			w.Errorf("watched a total of %d, want 1", total.Load())
@@ -128,7 +129,7 @@ func TestAdoptingAtTheSameCursorRebuildsOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		dir, o := w.TempDir(), options("1", 0)
 		w.fill(1, 20)
-		check(w.live(dir, o).Close())
+		testkit.Check(w.live(dir, o).Close())
 		w.records = w.records[:15]
 		w.fill(2, 5)
 		rebuilds := 0
@@ -150,7 +151,7 @@ func TestDecideReturnsWhyTheProjectionStopped(t *testing.T) {
 	inWorld(t, func(w *world) {
 		o := options("1", 0)
 		o.Events.Stopped = func(fold.Cursor, error) { time.Sleep(time.Second) }
-		p := must(w.project(w.open(w.TempDir()), func(*tf.TallyTx, tf.TallyRecord) error {
+		p := testkit.Value(w.project(w.open(w.TempDir()), func(*tf.TallyTx, tf.TallyRecord) error {
 			if w.tail() > 0 { // the trial passes
 				panic(errFault)
 			}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -89,8 +90,8 @@ func eachPair(t *testing.T, f func(w *world, p pair, earlier, later *release)) {
 func (w *world) newBank(r *release) (dir, served string, restore fold.RepairOptions) {
 	dir, source := w.TempDir(), w.source()
 	b := w.startBank(r, dir, noRepair)
-	check(b.WaitHydrated(w.ctx))
-	must(b.Export(w.ctx, filepath.Join(source.Dir, "artifact")))
+	testkit.Check(b.WaitHydrated(w.ctx))
+	testkit.Value(b.Export(w.ctx, filepath.Join(source.Dir, "artifact")))
 	return dir, b.finish(), fold.RepairOptions{Source: source, Mode: fold.RepairRestore}
 }
 
@@ -107,7 +108,7 @@ func (b bank) wantRefusal(what string) {
 	if !errors.As(b.Err(), new(*fold.RebuildError)) || b.Status().Barred(condition.Ready) == nil {
 		b.w.Errorf("%s: %v; want a node that can't rebuild and is not ready", what, err)
 	}
-	check(b.Close())
+	testkit.Check(b.Close())
 }
 
 func TestSameReleaseSameRows(t *testing.T) {
@@ -132,7 +133,7 @@ func TestSameReleaseSameRows(t *testing.T) {
 		if bar := offline.Status().Barred(condition.Ready); (bar != nil) != (p.unknown || p.losesRow) {
 			w.Errorf("upgraded without the stream, readiness is barred by %v", bar)
 		}
-		check(offline.Close())
+		testkit.Check(offline.Close())
 		w.call = func() error { return nil }
 
 		if rebuilt := step("upgraded", later, noRepair, after); rebuilt == p.same {
@@ -188,14 +189,14 @@ func TestAnUnknownEventEndsDecisionsUnlessItIsReserved(t *testing.T) {
 	eachCodec(t, func(w *world, codec string) {
 		earlier, dir := w.release(codec), w.TempDir()
 		b, record := w.startBank(earlier, dir, noRepair), parse(earlier.records.Message.Descriptor(), deposit)
-		check(b.decide(record))
+		testkit.Check(b.decide(record))
 		w.write(w.release(codec, withFee...), fee) // the node learns of it when its append misses
 		if err := b.decide(record); !errors.Is(err, fold.ErrUnknownEvent) || w.tail() != 2 || !strings.Contains(b.Status().UnknownEvent, "record 1 ") {
 			w.Errorf("Decide: %v, with %d records; status %q", err, w.tail(), b.Status().UnknownEvent)
 		}
-		check(b.Close())
+		testkit.Check(b.Close())
 		w.first = w.tail()
-		check(w.startBank(w.release(codec, "/*entry*/", `reserved 4; reserved "fee";`), dir, noRepair).decide(record))
+		testkit.Check(w.startBank(w.release(codec, "/*entry*/", `reserved 4; reserved "fee";`), dir, noRepair).decide(record))
 	})
 }
 
@@ -207,7 +208,7 @@ func TestDecideAppendsNoUnknownEvent(t *testing.T) {
 		if err := b.decide(record); !errors.Is(err, fold.ErrUnknownEvent) || w.tail() != 0 {
 			w.Errorf("Decide: %v, with %d records", err, w.tail())
 		}
-		check(b.decide(parse(record.Descriptor(), deposit)))
+		testkit.Check(b.decide(parse(record.Descriptor(), deposit)))
 	})
 }
 

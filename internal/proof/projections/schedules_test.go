@@ -74,13 +74,13 @@ var stories = map[string]func(w *world, dir string) fold.ProjectionOptions{
 	},
 	"new version": func(w *world, dir string) fold.ProjectionOptions {
 		w.fill(2, 16)
-		check(w.live(dir, options("1", 0)).Close())
+		testkit.Check(w.live(dir, options("1", 0)).Close())
 		w.fill(3, 4)
 		return options("2", 3)
 	},
 	"trimmed": func(w *world, dir string) fold.ProjectionOptions {
 		w.fill(4, 8)
-		check(w.live(dir, options("1", 0)).Close())
+		testkit.Check(w.live(dir, options("1", 0)).Close())
 		w.fill(5, 12)
 		o, source := options("1", 3), w.source()
 		w.export(source, "1")
@@ -118,7 +118,7 @@ func TestSchedules(t *testing.T) {
 // play runs a copy of a store with the fault, then restarts it as version then. It reports whether the fault struck.
 func (w *world) play(from string, o fold.ProjectionOptions, f *fault, then string) bool {
 	dir := w.TempDir()
-	check(os.CopyFS(dir, os.DirFS(from)))
+	testkit.Check(os.CopyFS(dir, os.DirFS(from)))
 	w.call = func() error {
 		if f.strikes("stream fails") {
 			return projection.Unavailable(errFault)
@@ -147,19 +147,19 @@ func (w *world) play(from string, o fold.ProjectionOptions, f *fault, then strin
 		if err != nil && life == 0 {
 			continue
 		}
-		running.Store(must(p, err))
+		running.Store(testkit.Value(p, err))
 		s.committed()
 		if err := p.WaitHydrated(w.ctx); err == nil || !s.crashed.Load() {
 			w.verify(p, version)
 		}
 		if life == 0 && f.seen.Load() < f.n {
-			check(p.Close())
+			testkit.Check(p.Close())
 			return false
 		}
 		if life == 1 {
-			check(store.EachValue(w.ctx, s, []byte("n"), func(key, _ []byte) error { return fmt.Errorf("%q is left of the rebuild", key) }))
+			testkit.Check(store.EachValue(w.ctx, s, []byte("n"), func(key, _ []byte) error { return fmt.Errorf("%q is left of the rebuild", key) }))
 		}
-		check(p.Close())
+		testkit.Check(p.Close())
 	}
 	if most := w.tail() + uint64(o.Batch.Max); then == o.Version && o.Batch.BulkMax == 0 && calls.Load() > most {
 		w.Errorf("apply was called %d times, want at most %d: more than one batch was repeated", calls.Load(), most)

@@ -57,7 +57,7 @@ func (w *world) together(p *tf.TallyProjection, answer func(attempt int, land la
 		return land()
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { must(p.Decide(w.ctx, always(&pb.Change{Group: "first", Name: "x"}))) })
+	wg.Go(func() { testkit.Value(p.Decide(w.ctx, always(&pb.Change{Group: "first", Name: "x"}))) })
 	for _, c := range all {
 		synctest.Wait()
 		wg.Go(func() {
@@ -79,7 +79,7 @@ func (w *world) together(p *tf.TallyProjection, answer func(attempt int, land la
 
 func (w *world) total(v tf.TallyView, name string) int64 {
 	row, _, err := v.Counter.Get(w.ctx, tf.CounterKey{Group: "g", Name: name})
-	check(err)
+	testkit.Check(err)
 	return row.GetTotal()
 }
 
@@ -88,7 +88,7 @@ func (w *world) names() (text string) {
 	_, records, _ := w.state()
 	for _, u := range records[1:] {
 		c := new(pb.Change)
-		check(proto.Unmarshal(u.Value, c))
+		testkit.Check(proto.Unmarshal(u.Value, c))
 		text += c.Name
 	}
 	return text
@@ -100,7 +100,7 @@ func TestEachDecisionSeesThoseBeforeIt(t *testing.T) {
 		all := callers(6, func(i int) decideFunc {
 			return func(v tf.TallyView) ([]*pb.Change, error) {
 				total := w.total(v, "a")
-				seen += fmt.Sprint(total, must(v.Counter.Count(w.ctx, tf.CounterByGroup("g"))), must(v.Counter.CountByTotal(w.ctx, 1)), ", ")
+				seen += fmt.Sprint(total, testkit.Value(v.Counter.Count(w.ctx, tf.CounterByGroup("g"))), testkit.Value(v.Counter.CountByTotal(w.ctx, 1)), ", ")
 				switch {
 				case total == 3:
 					return nil, errFault
@@ -125,7 +125,7 @@ func TestEachDecisionSeesThoseBeforeIt(t *testing.T) {
 
 func TestFailureOfOneDecisionIsItsOwn(t *testing.T) {
 	inWorld(t, func(w *world) {
-		p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+		p := testkit.Value(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			err := applyOf("1")(tx, r)
 			switch r.Value.Name {
 			case "fails":
@@ -159,7 +159,7 @@ func TestFailureOfOneDecisionIsItsOwn(t *testing.T) {
 // A record may fail only on rows that are stale.
 func TestTrialIsOnCurrentRows(t *testing.T) {
 	inWorld(t, func(w *world) {
-		p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+		p := testkit.Value(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			if _, ok, _ := tx.Counter.Get(tf.CounterKey{Group: "g", Name: "a"}); !ok && r.Value.Name != "a" {
 				return errFault
 			}
@@ -266,7 +266,7 @@ func TestSlowDecisionDoesNotHoldThoseBeforeIt(t *testing.T) {
 // The server sets a record's time. A decision must not be made on a guess of it, and others must still share a batch.
 func TestRowsThatDependOnTheTime(t *testing.T) {
 	inWorld(t, func(w *world) {
-		p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+		p := testkit.Value(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			return tx.Counter.Put(&pb.Counter{Group: r.Value.Group, Name: r.Value.Name, Total: r.Time.UnixMilli()})
 		}, options("1", 0)))
 		var saw int64
@@ -289,7 +289,7 @@ func TestBatchIsTriedAgainAfterAnOutage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(w *world) {
 				opens := time.Now().Add(5 * time.Minute)
-				p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+				p := testkit.Value(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 					row := &pb.Counter{Group: r.Value.Group, Name: r.Value.Name, Total: 10}
 					if r.Value.Name == "a" && r.Time.After(opens) && r.Time.Before(opens.Add(time.Hour)) {
 						row.Total = 5
@@ -331,7 +331,7 @@ func TestDecisionDoesNotWaitForRecordsThatWereLost(t *testing.T) {
 		if _, err := p.Decide(w.ctx, always(change("a"))); !errors.Is(err, fold.ErrLogReplaced) {
 			w.Errorf("Decide: %v", err)
 		}
-		must(p.Decide(w.ctx, always(change("b"))))
+		testkit.Value(p.Decide(w.ctx, always(change("b"))))
 	})
 }
 
@@ -368,7 +368,7 @@ func TestSharedDecisionsAreLinearizable(t *testing.T) {
 			_, records, _ := w.state()
 			for i, u := range records {
 				c := new(pb.Change)
-				check(proto.Unmarshal(u.Value, c))
+				testkit.Check(proto.Unmarshal(u.Value, c))
 				result, _ := results.LoadAndDelete(c.Name)
 				if got, ok := result.(*caller); !ok || c.Delta != int64(i) || got.end != fold.Seq(i+1) && !errors.Is(got.err, fold.ErrOutcomeUnknown) {
 					w.Fatalf("seed %d: record %d is %v, and its call returned %+v", seed, i, c, result)
@@ -409,7 +409,7 @@ func (w *world) countAndAppend(p *tf.TallyProjection, name string, random func(i
 	defer cancel()
 	c, before, declines := new(caller), w.tail(), random(4) == 0
 	c.end, c.err = p.Decide(ctx, func(v tf.TallyView) ([]*pb.Change, error) {
-		n := must(v.Counter.Count(w.ctx, tf.CounterAll()))
+		n := testkit.Value(v.Counter.Count(w.ctx, tf.CounterAll()))
 		if declines {
 			return nil, declined(n)
 		}

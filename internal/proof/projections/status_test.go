@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -28,8 +29,8 @@ func slowApply(each time.Duration, calls *atomic.Int64) applyFunc {
 func TestSlowApplyIsBehindAndNotStuck(t *testing.T) {
 	for _, batch := range []int{10, 0} {
 		inWorld(t, func(w *world) {
-			p := must(w.project(w.open(w.TempDir()), slowApply(50*time.Millisecond, new(atomic.Int64)), options("1", batch)))
-			check(p.WaitHydrated(w.ctx))
+			p := testkit.Value(w.project(w.open(w.TempDir()), slowApply(50*time.Millisecond, new(atomic.Int64)), options("1", batch)))
+			testkit.Check(p.WaitHydrated(w.ctx))
 			for range 20_000 {
 				w.add(change("a"))
 			}
@@ -37,7 +38,7 @@ func TestSlowApplyIsBehindAndNotStuck(t *testing.T) {
 			if s := p.Status(); s.Head != 20_000 || time.Since(s.BehindSince) < 110*time.Second || s.State != fold.StateLive {
 				w.Errorf("batch %d: %s, head %d, %v behind", batch, s.State, s.Head, time.Since(s.BehindSince))
 			}
-			check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
+			testkit.Check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
 			if s := p.Status(); s.Pending != 0 || !s.BehindSince.IsZero() {
 				w.Errorf("after catching up: %d pending since %v", s.Pending, s.BehindSince)
 			}
@@ -49,10 +50,10 @@ func TestCloseEndsARebuild(t *testing.T) {
 	inWorld(t, func(w *world) {
 		dir, calls := w.TempDir(), new(atomic.Int64)
 		w.fill(1, 5000)
-		check(w.live(dir, options("1", 0)).Close())
-		p := must(w.project(w.open(dir), slowApply(10*time.Millisecond, calls), options("2", 0)))
+		testkit.Check(w.live(dir, options("1", 0)).Close())
+		p := testkit.Value(w.project(w.open(dir), slowApply(10*time.Millisecond, calls), options("2", 0)))
 		time.Sleep(5 * time.Second)
-		check(p.Close())
+		testkit.Check(p.Close())
 		before := calls.Load()
 		time.Sleep(time.Minute)
 		if before == 0 || calls.Load() != before {
@@ -66,10 +67,10 @@ func TestRebuildThatHangsIsStuck(t *testing.T) {
 	inWorld(t, func(w *world) {
 		dir := w.TempDir()
 		w.fill(1, 20)
-		check(w.live(dir, options("1", 0)).Close())
+		testkit.Check(w.live(dir, options("1", 0)).Close())
 		hang, release := context.WithCancel(w.ctx)
 		defer release()
-		p := must(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+		p := testkit.Value(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			time.Sleep(time.Second)
 			if r.SeqNum == 5 {
 				<-hang.Done()
@@ -116,8 +117,8 @@ func TestRejectionOfAFailedRebuildSaysWhy(t *testing.T) {
 	inWorld(t, func(w *world) {
 		dir, reason := w.TempDir(), errors.New("the name is too short")
 		w.add(change("a"))
-		check(w.live(dir, options("1", 0)).Close())
-		p := must(w.project(w.open(dir), func(*tf.TallyTx, tf.TallyRecord) error {
+		testkit.Check(w.live(dir, options("1", 0)).Close())
+		p := testkit.Value(w.project(w.open(dir), func(*tf.TallyTx, tf.TallyRecord) error {
 			return fmt.Errorf("put: %w", &fold.Rejection{Code: fold.Validation, Err: reason})
 		}, options("2", 0)))
 		err := w.stopped(p)

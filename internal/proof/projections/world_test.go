@@ -19,6 +19,7 @@ import (
 
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -28,17 +29,6 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
-
-func check(err error) {
-	if err != nil {
-		panic(err)
-	}
-}
-
-func must[T any](v T, err error) T {
-	check(err)
-	return v
-}
 
 // world is a simulated stream, and the test that uses it.
 type world struct {
@@ -142,7 +132,7 @@ func (w *world) land(match uint64, id string, bodies ...[]byte) protocol.DecideA
 	return protocol.DecideAppended
 }
 
-func (w *world) add(c *pb.Change) { w.land(w.tail(), "other", must(proto.Marshal(c))) }
+func (w *world) add(c *pb.Change) { w.land(w.tail(), "other", testkit.Value(proto.Marshal(c))) }
 
 // fill appends random records, of which some can't be decoded.
 func (w *world) fill(seed uint64, n int) {
@@ -166,16 +156,16 @@ func applyOf(version string) applyFunc {
 		c := edit(version, r.Value)
 		old, _, _ := tx.Counter.Get(tf.CounterKey{Group: c.Group, Name: c.Name}) // ignoring the error must do no harm
 		row := &pb.Counter{Group: c.Group, Name: c.Name, Total: old.GetTotal() + c.Delta, Merged: map[string]int64{}}
-		check(tx.Counter.Put(row))
+		testkit.Check(tx.Counter.Put(row))
 		if c.Merge {
 			row.Total = 0
 			for other, err := range tx.Counter.List(tf.CounterByGroup(c.Group)) {
-				check(err)
+				testkit.Check(err)
 				row.Total += other.Value.Total
 				row.Merged[other.Key.Name] = row.Total // depends on the order
-				check(tx.Counter.Delete(other.Key))
+				testkit.Check(tx.Counter.Delete(other.Key))
 			}
-			check(tx.Counter.Put(row))
+			testkit.Check(tx.Counter.Put(row))
 		}
 		if c.Refuse {
 			return fmt.Errorf("wrapped: %w", fold.RejectRecord(errors.New("refused")))
@@ -213,7 +203,7 @@ func (w *world) truth(version string, cursor uint64) (totals map[tf.CounterKey]i
 }
 
 func (w *world) open(dir string) store.Store {
-	return must(logstore.Open(filepath.Join(dir, "store"), logstore.Options{Durability: logstore.None}))
+	return testkit.Value(logstore.Open(filepath.Join(dir, "store"), logstore.Options{Durability: logstore.None}))
 }
 
 // project does what tf.ProjectTally does, for the simulated stream.
@@ -226,7 +216,7 @@ func (w *world) project(s store.Store, apply applyFunc, o fold.ProjectionOptions
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
-	w.Cleanup(func() { check(p.Close()) })
+	w.Cleanup(func() { testkit.Check(p.Close()) })
 	return &tf.TallyProjection{Projection: p, TallyView: view}, nil
 }
 
@@ -237,7 +227,7 @@ func options(version string, batch int) fold.ProjectionOptions {
 // live returns a projection that has caught up, and checks it.
 func (w *world) live(dir string, o fold.ProjectionOptions) *tf.TallyProjection {
 	w.Helper()
-	p := must(w.project(w.open(dir), applyOf(o.Version), o))
+	p := testkit.Value(w.project(w.open(dir), applyOf(o.Version), o))
 	w.verify(p, o.Version)
 	return p
 }
@@ -245,8 +235,8 @@ func (w *world) live(dir string, o fold.ProjectionOptions) *tf.TallyProjection {
 // export writes the stream as it is into the artifacts of a source.
 func (w *world) export(to *artifact.LocalSource, version string) {
 	p := w.live(w.TempDir(), options(version, 0))
-	must(p.Export(w.ctx, filepath.Join(to.Dir, fmt.Sprint(version, "-", w.tail()))))
-	check(p.Close())
+	testkit.Value(p.Export(w.ctx, filepath.Join(to.Dir, fmt.Sprint(version, "-", w.tail()))))
+	testkit.Check(p.Close())
 }
 
 func (w *world) source() *artifact.LocalSource {
@@ -255,14 +245,14 @@ func (w *world) source() *artifact.LocalSource {
 
 // served returns the version whose rows p serves, or "" if they are of none.
 func (w *world) served(p *tf.TallyProjection) string {
-	snap := must(p.Snapshot())
-	defer func() { check(snap.Close()) }()
+	snap := testkit.Value(p.Snapshot())
+	defer func() { testkit.Check(snap.Close()) }()
 	got := map[tf.CounterKey]int64{}
 	for row, err := range p.At(snap).Counter.List(w.ctx, tf.CounterAll()) {
-		check(err)
+		testkit.Check(err)
 		got[row.Key] = row.Value.Total
 	}
-	check(must(p.VerifyIndexes(w.ctx)).Err())
+	testkit.Check(testkit.Value(p.VerifyIndexes(w.ctx)).Err())
 	for _, version := range []string{"1", "2"} {
 		if want, _ := w.truth(version, snap.Cursor().Revision()); maps.Equal(got, want) {
 			return version
@@ -274,10 +264,10 @@ func (w *world) served(p *tf.TallyProjection) string {
 // verify waits for the tail, and compares all kinds of reads with the truth.
 func (w *world) verify(p *tf.TallyProjection, version string) {
 	w.Helper()
-	check(p.WaitHydrated(w.ctx))
-	check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
+	testkit.Check(p.WaitHydrated(w.ctx))
+	testkit.Check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
 	totals, aside := w.truth(version, w.tail())
-	if got, n := w.served(p), must(p.Counter.Count(w.ctx, tf.CounterAll())); got != version || n != uint64(len(totals)) {
+	if got, n := w.served(p), testkit.Value(p.Counter.Count(w.ctx, tf.CounterAll())); got != version || n != uint64(len(totals)) {
 		w.Errorf("%d rows of version %q, want %d of %q", n, got, len(totals), version)
 	}
 	for k, total := range totals {
@@ -287,7 +277,7 @@ func (w *world) verify(p *tf.TallyProjection, version string) {
 	}
 	var got []uint64
 	for rej, err := range p.Rejected(w.ctx) {
-		got = append(got, must(rej, err).Revision)
+		got = append(got, testkit.Value(rej, err).Revision)
 	}
 	if fmt.Sprint(got) != fmt.Sprint(aside) {
 		w.Errorf("set aside %v, want %v", got, aside)

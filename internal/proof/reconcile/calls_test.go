@@ -17,6 +17,7 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
@@ -86,9 +87,9 @@ func TestRowsThatDropAndAFoldThatHalts(t *testing.T) {
 		}()
 		for _, marker := range []bool{true, false} {
 			_, err := w.Tables.Dropped.Put(ctx, &foldtestv1.Dropped{Id: 1})
-			check(t, err)
+			testkit.Must(t, err)
 			_, err = w.With(fold.WithTTL(time.Minute)).Session.Put(ctx, &foldtestv1.Session{Region: "r", Id: 1})
-			check(t, err)
+			testkit.Must(t, err)
 			w.wantCalls("at first", "*foldtestv1.Dropped=true *foldtestv1.Session=true")
 			w.log.Set(runtime.KeyString(ft.DroppedKey{ID: 1}), "\xff")
 			w.log.AgeOut(runtime.KeyString(ft.SessionKey{Region: "r", ID: 1}), marker)
@@ -98,7 +99,7 @@ func TestRowsThatDropAndAFoldThatHalts(t *testing.T) {
 		w.log.Set("halted.00", "\xff")
 		pass(time.Minute)
 		w.wantCalls("after a halt", "")
-		check(t, w.Close())
+		testkit.Must(t, w.Close())
 		want(t, "stopped", errors.Is(<-done, runtime.ErrStopped), true)
 	})
 }
@@ -116,7 +117,7 @@ func TestAProjectedTable(t *testing.T) {
 			})
 		}()
 		for n := range int64(3) {
-			check(t, p.Append(t.Context(), &tallyv1.Change{Delta: n}))
+			testkit.Must(t, p.Append(t.Context(), &tallyv1.Change{Delta: n}))
 			synctest.Wait()
 			want(t, "the total", total.Load(), n)
 		}
@@ -233,7 +234,7 @@ func TestCloseWaitsForCalls(t *testing.T) {
 			row, _, err := w.Tables.Route.Get(t.Context(), key)
 			return errors.Join(err, w.record(ctx, key, row))
 		})
-		check(t, w.Close())
+		testkit.Must(t, w.Close())
 		w.wantCalls("before Close returned", "a=1")
 		want(t, "stopped", errors.Is(<-done, runtime.ErrStopped), true)
 		want(t, "a later one is stopped", errors.Is(<-w.start(t.Context(), w.record), runtime.ErrStopped), true)
@@ -246,7 +247,7 @@ func TestBadArguments(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		snap, err := w.Snapshot()
-		check(t, err)
+		testkit.Must(t, err)
 		defer snap.Close()
 		for text, err := range map[string]error{
 			"is nil":               w.Tables.Route.Reconcile(ctx, nil),

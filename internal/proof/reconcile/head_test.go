@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -39,18 +40,18 @@ func TestReconcileBeginsThoughTheLastMessageIsGone(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			nc, err := nats.Connect(natstest.New(t).URL())
-			check(t, err)
+			testkit.Must(t, err)
 			defer nc.Close()
 			js, err := jetstream.New(nc)
-			check(t, err)
+			testkit.Must(t, err)
 			createWithoutLastMessage(ctx, t, js, origin)
 			if origin != "test" {
 				_, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "test", Mirror: &jetstream.StreamSource{Name: origin}})
-				check(t, err)
+				testkit.Must(t, err)
 			}
 			db, err := fold.Open(ctx, nc, t.TempDir(), ft.Test)
-			check(t, err)
-			defer func() { check(t, db.Close()) }()
+			testkit.Must(t, err)
+			defer func() { testkit.Must(t, db.Close()) }()
 
 			err = db.Tables.Route.Reconcile(ctx, func(_ context.Context, key ft.RouteKey, _ *route) error {
 				want(t, "the key", key, keyOf("a"))
@@ -67,14 +68,14 @@ func TestReconcileBeginsThoughTheLastMessageIsGone(t *testing.T) {
 // createWithoutLastMessage creates a bucket with the route a, and removes the message that follows it.
 func createWithoutLastMessage(ctx context.Context, t *testing.T, js jetstream.JetStream, name string) {
 	bucket, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: name})
-	check(t, err)
+	testkit.Must(t, err)
 	for _, domain := range []string{"a", "b"} {
 		value, err := proto.Marshal(&route{Tenant: "t", Domain: domain})
-		check(t, err)
+		testkit.Must(t, err)
 		_, err = bucket.Put(ctx, "route.t."+domain, value)
-		check(t, err)
+		testkit.Must(t, err)
 	}
 	stream, err := js.Stream(ctx, "KV_"+name)
-	check(t, err)
-	check(t, stream.Purge(ctx, jetstream.WithPurgeSubject("$KV."+name+".route.t.b")))
+	testkit.Must(t, err)
+	testkit.Must(t, stream.Purge(ctx, jetstream.WithPurgeSubject("$KV."+name+".route.t.b")))
 }

@@ -177,12 +177,12 @@ func (s *story) settle() {
 	pass(time.Minute)
 	ports := map[string]uint32{}
 	for e, err := range s.log.Scan(s.t.Context(), kv.Scope{}) {
-		check(s.t, err)
+		testkit.Must(s.t, err)
 		var row route
-		check(s.t, proto.Unmarshal(e.Value, &row))
+		testkit.Must(s.t, proto.Unmarshal(e.Value, &row))
 		ports[row.GetDomain()] = row.GetPort()
 	}
-	check(s.t, s.outside.request(s.t.Context(), func() { want(s.t, "the outside", fmt.Sprint(s.outside.ports), fmt.Sprint(ports)) }))
+	testkit.Must(s.t, s.outside.request(s.t.Context(), func() { want(s.t, "the outside", fmt.Sprint(s.outside.ports), fmt.Sprint(ports)) }))
 	p := s.nodes[s.leader()]
 	calls := p.Status().Reconcilers[0].Calls
 	pass(15 * time.Second)

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
@@ -18,14 +19,14 @@ func TestAStatusDoesNotLoopOnAServer(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	nc, err := nats.Connect(natstest.New(t).URL())
-	check(t, err)
+	testkit.Must(t, err)
 	defer nc.Close()
 	db, err := fold.Open(ctx, nc, t.TempDir(), ft.Test, fold.CreateBucket(fold.BucketConfig{}), fold.Scope("route."))
-	check(t, err)
+	testkit.Must(t, err)
 	defer db.Close()
 	for _, domain := range []string{"a", "b", "c", "d"} {
 		_, err := db.Tables.Route.Put(ctx, &route{Tenant: "t", Domain: domain})
-		check(t, err)
+		testkit.Must(t, err)
 	}
 	var calls atomic.Int64
 	err = db.Tables.Route.Reconcile(ctx, func(ctx context.Context, key ft.RouteKey, _ *route) error {

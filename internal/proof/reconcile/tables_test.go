@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	spelledv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1"
@@ -22,7 +23,7 @@ func TestAnUnorderedTable(t *testing.T) {
 		ctx, ports := t.Context(), foldtest.Open(t, naturalv1fold.Test).Tables.Port
 		put := func(number int32) {
 			_, err := ports.Put(ctx, &naturalv1.Port{Number: number, Host: "a.b"})
-			check(t, err)
+			testkit.Must(t, err)
 		}
 		var calls lines
 		record := func(_ context.Context, key naturalv1fold.PortKey, row *naturalv1.Port) error {
@@ -35,7 +36,7 @@ func TestAnUnorderedTable(t *testing.T) {
 		want(t, "calls at first", calls.take(), "a.b:-1=-1 a.b:10=10")
 		put(9)
 		put(10)
-		check(t, ports.Delete(ctx, naturalv1fold.PortKey{Number: -1, Host: "a.b"}))
+		testkit.Must(t, ports.Delete(ctx, naturalv1fold.PortKey{Number: -1, Host: "a.b"}))
 		want(t, "calls after changes", calls.take(), "a.b:-1=0 a.b:9=9")
 	})
 }
@@ -60,11 +61,11 @@ func TestAKeyedTable(t *testing.T) {
 		}
 		key := spelledv1fold.PageKey{Host: "Shop.example", Path: "/a/b"}
 		_, err := pages.PutAt(ctx, key, &spelledv1.Page{Path: key.Path, Text: "one"})
-		check(t, err)
+		testkit.Must(t, err)
 		go func() { _ = pages.Reconcile(ctx, work) }() // it ends with the test
 		pass(time.Minute)
 		want(t, "calls at first", calls.take(), "shop.example/a/b=one")
-		check(t, pages.Delete(ctx, key))
+		testkit.Must(t, pages.Delete(ctx, key))
 		want(t, "calls after a delete", calls.take(), "shop.example/a/b=")
 	})
 }

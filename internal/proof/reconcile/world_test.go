@@ -20,6 +20,7 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
 	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/runtime/kv"
@@ -32,13 +33,6 @@ type (
 )
 
 var errOutside = errors.New("the outside refuses")
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func want[T comparable](t *testing.T, what string, got, want T) {
 	t.Helper()
@@ -112,7 +106,7 @@ func keyOf(domain string) ft.RouteKey { return ft.RouteKey{Tenant: "t", Domain: 
 // put writes a row as another client.
 func (w *world) put(domain string, port uint32) {
 	value, err := proto.Marshal(&route{Tenant: "t", Domain: domain, Port: port})
-	check(w.t, err)
+	testkit.Must(w.t, err)
 	w.log.Set("route.t."+domain, string(value))
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -169,7 +170,7 @@ func TestAChangeThatOnlyMutateHasSeenCausesACall(t *testing.T) {
 		w.put("a", 1)
 		pass(time.Minute)
 		row, _, err := w.Tables.Route.Get(t.Context(), keyOf("a"))
-		check(t, err)
+		testkit.Must(t, err)
 		want(t, "the status", row.GetNodeId(), "1")
 	})
 }

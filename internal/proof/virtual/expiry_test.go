@@ -141,9 +141,9 @@ func (f *fleet) stopServer() {
 
 // look reads which messages the server has. A message that no writer sent is a marker, whose key has no other.
 func (f *fleet) look() {
-	stream, err := f.js.Stream(bounded(f.t), "KV_test")
+	stream, err := f.js.Stream(testkit.Within(f.t, bound), "KV_test")
 	f.must(err)
-	info, err := stream.Info(bounded(f.t), jetstream.WithDeletedDetails(true))
+	info, err := stream.Info(testkit.Within(f.t, bound), jetstream.WithDeletedDetails(true))
 	f.must(err)
 	now := map[string]value{}
 	for _, w := range f.history.all {
@@ -183,7 +183,7 @@ func (f *fleet) write(key, ttl string, remove bool) {
 	if ttl != "" && ttl != "none" {
 		msg.Header.Set(jetstream.MsgTTLHeader, ttl)
 	}
-	ack, err := f.js.PublishMsg(bounded(f.t), msg)
+	ack, err := f.js.PublishMsg(testkit.Within(f.t, bound), msg)
 	f.must(err)
 	f.history.add(written{rev: ack.Sequence, key: key, delete: remove})
 }
@@ -230,10 +230,10 @@ func (f *fleet) checkConsumers() {
 		f.crowded = 0
 		return
 	}
-	stream, err := f.js.Stream(bounded(f.t), "KV_test")
+	stream, err := f.js.Stream(testkit.Within(f.t, bound), "KV_test")
 	f.must(err)
 	var folds []string
-	names := stream.ConsumerNames(bounded(f.t))
+	names := stream.ConsumerNames(testkit.Within(f.t, bound))
 	for name := range names.Name() {
 		if strings.HasPrefix(name, "fold-") {
 			folds = append(folds, name)
@@ -335,9 +335,9 @@ func (f *fleet) end() {
 	}
 	f.keys = nil
 	f.run(135)
-	bucket, err := f.js.KeyValue(bounded(f.t), "test")
+	bucket, err := f.js.KeyValue(testkit.Within(f.t, bound), "test")
 	f.must(err)
-	all, err := bucket.WatchAll(bounded(f.t), jetstream.IgnoreDeletes())
+	all, err := bucket.WatchAll(testkit.Within(f.t, bound), jetstream.IgnoreDeletes())
 	f.must(err)
 	listed := map[string]uint64{}
 	for e := range all.Updates() { // closed at the end of its context

@@ -41,18 +41,18 @@ func onMarkedBucket(t *testing.T, test func(t *testing.T, b *markedBucket)) {
 		defer b.reader.close(t)
 		var err error
 		b.js, err = b.writer.conn.JetStream()
-		must(t, err)
+		testkit.Must(t, err)
 		for _, key := range []string{"a", "b"} {
-			_, err := b.writer.bucket.Put(bounded(t), key, []byte("1"), kv.PutOptions{})
-			must(t, err)
+			_, err := b.writer.bucket.Put(testkit.Within(t, bound), key, []byte("1"), kv.PutOptions{})
+			testkit.Must(t, err)
 		}
 		b.store, err = logstore.Open(filepath.Join(dir, "fold.log"), logstore.Options{Durability: logstore.None})
-		must(t, err)
+		testkit.Must(t, err)
 		o := fold.Options{Logger: slog.New(slog.DiscardHandler)}
 		o.Events.AuditDone = func(*fold.RepairReport) { b.audits.Add(1) }
-		b.fold, err = fold.NewBuilder(b.reader.bucket, b.store, o).Start(bounded(t))
-		must(t, err)
-		defer func() { must(t, b.fold.Close()) }()
+		b.fold, err = fold.NewBuilder(b.reader.bucket, b.store, o).Start(testkit.Within(t, bound))
+		testkit.Must(t, err)
+		defer func() { testkit.Must(t, b.fold.Close()) }()
 		time.Sleep(time.Minute)
 		test(t, b)
 	})
@@ -62,7 +62,7 @@ func onMarkedBucket(t *testing.T, test func(t *testing.T, b *markedBucket)) {
 func (b *markedBucket) storm(t *testing.T) {
 	for range 300 {
 		_, err := b.js.PublishMsgAsync(&nats.Msg{Subject: "$KV.test." + kv.CheckKey(0), Header: nats.Header{"KV-Operation": {"DEL"}}})
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	<-b.js.PublishAsyncComplete()
 }
@@ -71,7 +71,7 @@ func TestMarkersCauseNoAudit(t *testing.T) {
 	onMarkedBucket(t, func(t *testing.T, b *markedBucket) {
 		for range 8 {
 			b.storm(t)
-			must(t, b.fold.Sync(bounded(t)))
+			testkit.Must(t, b.fold.Sync(testkit.Within(t, bound)))
 			if owed := b.fold.Status().Owed; owed != "" {
 				t.Fatalf("the audit %q is pending", owed)
 			}
@@ -88,8 +88,8 @@ func TestMarkersHideNoPurge(t *testing.T) {
 	onMarkedBucket(t, func(t *testing.T, b *markedBucket) {
 		b.storm(t)
 		b.purge(t, "b")
-		_, err := b.writer.bucket.Put(bounded(t), "c", []byte("1"), kv.PutOptions{})
-		must(t, err)
+		_, err := b.writer.bucket.Put(testkit.Within(t, bound), "c", []byte("1"), kv.PutOptions{})
+		testkit.Must(t, err)
 		b.storm(t)
 		b.wantGone(t, "b")
 	})
@@ -105,7 +105,7 @@ func TestMarkersDuringAnAbsenceLeaveNoLastingDoubt(t *testing.T) {
 			time.Sleep(away)
 			b.reader.line.restore()
 			time.Sleep(20 * time.Second)
-			must(t, b.fold.Sync(bounded(t)))
+			testkit.Must(t, b.fold.Sync(testkit.Within(t, bound)))
 			if owed := b.fold.Status().Owed; owed != "" {
 				t.Errorf("away for %v: the audit %q is pending", away, owed)
 			}
@@ -116,9 +116,9 @@ func TestMarkersDuringAnAbsenceLeaveNoLastingDoubt(t *testing.T) {
 // The row comes and goes between two polls, so the bucket's counts never show it.
 func TestMarkersHideNoPurgeOfANewRow(t *testing.T) {
 	onMarkedBucket(t, func(t *testing.T, b *markedBucket) {
-		rev, err := b.writer.bucket.Put(bounded(t), "c", []byte("1"), kv.PutOptions{})
-		must(t, err)
-		must(t, b.fold.WaitApplied(bounded(t), rev))
+		rev, err := b.writer.bucket.Put(testkit.Within(t, bound), "c", []byte("1"), kv.PutOptions{})
+		testkit.Must(t, err)
+		testkit.Must(t, b.fold.WaitApplied(testkit.Within(t, bound), rev))
 		b.purge(t, "c")
 		b.storm(t)
 		b.wantGone(t, "c")
@@ -126,9 +126,9 @@ func TestMarkersHideNoPurgeOfANewRow(t *testing.T) {
 }
 
 func (b *markedBucket) purge(t *testing.T, key string) {
-	stream, err := b.js.Stream(bounded(t), "KV_test")
-	must(t, err)
-	must(t, stream.Purge(bounded(t), jetstream.WithPurgeSubject("$KV.test."+key)))
+	stream, err := b.js.Stream(testkit.Within(t, bound), "KV_test")
+	testkit.Must(t, err)
+	testkit.Must(t, stream.Purge(testkit.Within(t, bound), jetstream.WithPurgeSubject("$KV.test."+key)))
 }
 
 // wantGone waits for the routine audit, and checks that it has removed a row.

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -92,7 +93,7 @@ func (n *member) restore() {
 // start starts the process, whether or not it can reach NATS.
 func (n *member) start() {
 	var err error
-	n.conn, err = natskv.Connect(bounded(n.t), natskv.ConnectOptions{
+	n.conn, err = natskv.Connect(testkit.Within(n.t, bound), natskv.ConnectOptions{
 		URL: "nats://127.0.0.1:4222", Background: true,
 		Extra: []nats.Option{nats.SetCustomDialer(n.line), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})},
 	})
@@ -110,7 +111,7 @@ func (n *member) start() {
 		n.routes, err = ft.RegisterRoute(b)
 		n.must(err)
 	}
-	n.f, err = b.Start(bounded(n.t))
+	n.f, err = b.Start(testkit.Within(n.t, bound))
 	n.must(err)
 	n.watching, n.connected = false, time.Time{}
 	n.watchAll()
@@ -157,7 +158,7 @@ func (n *member) watchAll() {
 	if n.watching || !n.conn.Healthy() {
 		return
 	}
-	bucket, err := n.nodeJS.KeyValue(bounded(n.t), "test")
+	bucket, err := n.nodeJS.KeyValue(testkit.Within(n.t, bound), "test")
 	n.must(err)
 	w, err := bucket.WatchAll(n.t.Context())
 	n.must(err)
@@ -183,7 +184,7 @@ func (n *member) stop() {
 	f := n.f
 	n.f, n.plain, n.connected = nil, nil, time.Time{}
 	err := f.Close()
-	n.must(n.conn.Shutdown(bounded(n.t)))
+	n.must(n.conn.Shutdown(testkit.Within(n.t, bound)))
 	n.must(err)
 }
 
@@ -322,7 +323,7 @@ func (n *member) checkEnd(listed map[string]uint64) {
 		n.wrongf("the fold is not live at the end")
 	}
 	unconfirmed := map[string]bool{}
-	for key, err := range n.f.Unconfirmed(bounded(n.t)) {
+	for key, err := range n.f.Unconfirmed(testkit.Within(n.t, bound)) {
 		n.must(err)
 		unconfirmed[key] = true
 		n.counts["unconfirmed"]++

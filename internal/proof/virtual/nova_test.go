@@ -24,13 +24,13 @@ func streamNode(t *testing.T, h *host, seed uint64) (*plane.Node, func()) {
 	t.Helper()
 	nc, err := nats.Connect("nats://127.0.0.1:4222", nats.ReconnectBufSize(-1),
 		nats.SetCustomDialer(&line{host: h, random: rand.New(rand.NewPCG(seed, 1))}))
-	must(t, err)
+	testkit.Must(t, err)
 	js, err := jetstream.New(nc)
-	must(t, err)
+	testkit.Must(t, err)
 	n, err := plane.New(nc, js, plane.Options{Logger: testkit.Logger(t, "nova")})
-	must(t, err)
+	testkit.Must(t, err)
 	return n, func() {
-		must(t, n.Close(bounded(t)))
+		testkit.Must(t, n.Close(testkit.Within(t, bound)))
 		nc.Close()
 	}
 }
@@ -45,24 +45,24 @@ func TestAFenceOutlastsTime(t *testing.T) {
 		h.start(t)
 		a, endA := streamNode(t, h, 1)
 		b, endB := streamNode(t, h, 2)
-		must(t, a.Create(bounded(t), events, jslog.Config{Retention: jslog.Retention{MaxAge: 30 * time.Minute}}))
+		testkit.Must(t, a.Create(testkit.Within(t, bound), events, jslog.Config{Retention: jslog.Retention{MaxAge: 30 * time.Minute}}))
 		s := func(n *plane.Node) *plane.Stream {
 			t.Helper()
-			s, err := n.Stream(bounded(t), events)
-			must(t, err)
+			s, err := n.Stream(testkit.Within(t, bound), events)
+			testkit.Must(t, err)
 			return s
 		}
 		append := func(n *plane.Node, token string) (sequencer.Result, error) {
 			one := sequencer.Append{Records: []nova.Record{{Body: []byte(token)}}}
 			one.Token = token
-			return s(n).Append(bounded(t), one)
+			return s(n).Append(testkit.Within(t, bound), one)
 		}
-		_, err := s(a).Fence(bounded(t), "old")
-		must(t, err)
-		idle, err := s(b).OpenSession(bounded(t), "old")
-		must(t, err)
-		_, err = s(b).Fence(bounded(t), "t")
-		must(t, err)
+		_, err := s(a).Fence(testkit.Within(t, bound), "old")
+		testkit.Must(t, err)
+		idle, err := s(b).OpenSession(testkit.Within(t, bound), "old")
+		testkit.Must(t, err)
+		_, err = s(b).Fence(testkit.Within(t, bound), "t")
+		testkit.Must(t, err)
 		next := uint64(0)
 		check := func(when string, nodes ...*plane.Node) {
 			t.Helper()
@@ -72,7 +72,7 @@ func TestAFenceOutlastsTime(t *testing.T) {
 					if _, err := append(n, token); !errors.As(err, &out) || out.Code != nova.CodeFenced || out.Installed != "t" {
 						t.Errorf("%s, %q is presented: %v", when, token, err)
 					}
-					if _, err := s(n).OpenSession(bounded(t), token); !errors.As(err, &out) || out.Code != nova.CodeFenced {
+					if _, err := s(n).OpenSession(testkit.Within(t, bound), token); !errors.As(err, &out) || out.Code != nova.CodeFenced {
 						t.Errorf("%s, %q opens a session: %v", when, token, err)
 					}
 				}
@@ -89,13 +89,13 @@ func TestAFenceOutlastsTime(t *testing.T) {
 			check("later", a, b)
 		}
 		time.Sleep(time.Hour) // no queries
-		first, _, err := reader.Bounds(bounded(t), s(a).Log())
+		first, _, err := reader.Bounds(testkit.Within(t, bound), s(a).Log())
 		if err != nil || first.SeqNum < next-2 {
 			t.Fatalf("retention leaves the records from %d on, and the tail is %d: %v", first.SeqNum, next, err)
 		}
 		check("after retention", a, b)
-		_, err = s(b).Trim(bounded(t), next)
-		must(t, err)
+		_, err = s(b).Trim(testkit.Within(t, bound), next)
+		testkit.Must(t, err)
 		check("after a trim", a, b)
 		if err := idle.Err(); nova.As(err, nova.CodeFenced) == nil {
 			t.Errorf("a session of before: %v", err)
@@ -109,7 +109,7 @@ func TestAFenceOutlastsTime(t *testing.T) {
 		check("after every end", c)
 		time.Sleep(time.Hour)
 		check("an hour after that", c)
-		if st, err := s(c).ReadState(bounded(t)); err != nil || st.Token != "t" {
+		if st, err := s(c).ReadState(testkit.Within(t, bound)); err != nil || st.Token != "t" {
 			t.Errorf("%+v, %v", st, err)
 		}
 		endC()

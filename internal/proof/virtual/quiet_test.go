@@ -23,8 +23,8 @@ type reading struct {
 
 func read(t *testing.T, c *client, after kv.Cursor) *reading {
 	t.Helper()
-	w, err := c.bucket.Open(bounded(t), kv.OpenRequest{Scope: kv.AllKeys(), After: after})
-	must(t, err)
+	w, err := c.bucket.Open(testkit.Within(t, bound), kv.OpenRequest{Scope: kv.AllKeys(), After: after})
+	testkit.Must(t, err)
 	ctx, stop := context.WithCancel(context.Background())
 	r := &reading{watch: w, stop: stop, at: make(chan uint64, 1000), ended: make(chan error, 1)}
 	go func() {
@@ -43,7 +43,7 @@ func read(t *testing.T, c *client, after kv.Cursor) *reading {
 // reaches waits for a frontier, or the end of the watch.
 func (r *reading) reaches(t *testing.T, rev uint64) error {
 	t.Helper()
-	for ctx := bounded(t); ; {
+	for ctx := testkit.Within(t, bound); ; {
 		select {
 		case at := <-r.at:
 			if at >= rev {
@@ -82,8 +82,8 @@ func TestSupersessionAfterQuietIsNoExpiry(t *testing.T) {
 				defer reader.close(t)
 				after := kv.Cursor{}
 				put := func(i int) uint64 {
-					v, err := writer.bucket.Put(bounded(t), "hot", fmt.Append(nil, i), kv.PutOptions{})
-					must(t, err)
+					v, err := writer.bucket.Put(testkit.Within(t, bound), "hot", fmt.Append(nil, i), kv.PutOptions{})
+					testkit.Must(t, err)
 					return v.Seq()
 				}
 				if c.before > 0 {
@@ -93,7 +93,7 @@ func TestSupersessionAfterQuietIsNoExpiry(t *testing.T) {
 				r := read(t, reader, after)
 				defer func() {
 					r.stop()
-					must(t, r.watch.Close(bounded(t)))
+					testkit.Must(t, r.watch.Close(testkit.Within(t, bound)))
 				}()
 				time.Sleep(c.quiet + time.Second)
 				reader.line.cut()
@@ -123,7 +123,7 @@ func TestQuietThenARestartIsNoExpiry(t *testing.T) {
 				s.set()
 				defer s.clear()
 				s.start(s.steady)
-				must(t, s.steady.f.WaitHydrated(bounded(t)))
+				testkit.Must(t, s.steady.f.WaitHydrated(testkit.Within(t, bound)))
 				s.write("hot", false)
 				s.caughtUp(s.steady)
 				time.Sleep(maxAge * 3 / 4)

@@ -74,7 +74,7 @@ func TestArtifactThatCameTooEarly(t *testing.T) {
 					s.set()
 					defer s.clear()
 					s.start(s.steady)
-					must(t, s.steady.f.WaitHydrated(bounded(t)))
+					testkit.Must(t, s.steady.f.WaitHydrated(testkit.Within(t, bound)))
 					s.rewrite()
 					held := uint64(0)
 					if c.away > 0 {
@@ -116,18 +116,18 @@ func (s *story) checkStopped(held uint64) {
 	s.t.Helper()
 	select {
 	case <-s.visitor.f.Done():
-	case <-bounded(s.t).Done():
+	case <-testkit.Within(s.t, bound).Done():
 		s.t.Fatalf("the visitor is still running: %+v", s.visitor.f.Status())
 	}
 	snap, err := s.visitor.f.Snapshot()
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	defer snap.Close()
 	if at := snap.Cursor().Revision(); at != held {
 		s.t.Errorf("the visitor is at cursor %d, want %d", at, held)
 	}
 	rows := map[string]uint64{}
 	for row, err := range s.visitor.routes.At(snap).List(s.t.Context(), ft.RouteAll()) {
-		must(s.t, err)
+		testkit.Must(s.t, err)
 		rows[row.Key.String()] = row.Rev.Seq()
 	}
 	for key := range s.history.latest {

@@ -1,7 +1,6 @@
 package virtual
 
 import (
-	"context"
 	"errors"
 	"math/rand/v2"
 	"net"
@@ -23,13 +22,6 @@ import (
 // bound is the virtual time that any wait may take.
 const bound = 10 * time.Minute
 
-func bounded(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), bound)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 // bubble runs a story in virtual time. The NATS client pools timers for the whole process, and using one from an earlier bubble
 // crashes the process, so the pool is cleared, also after a failure.
 func bubble(t *testing.T, f func(t *testing.T)) {
@@ -39,13 +31,6 @@ func bubble(t *testing.T, f func(t *testing.T)) {
 		runtime.GC()
 	}()
 	synctest.Test(t, f)
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // host is a nats-server that is only reached through pipes, and can be restarted on its files.
@@ -62,7 +47,7 @@ func (h *host) start(t *testing.T) {
 	srv, err := server.NewServer(&server.Options{
 		ServerName: "virtual", DontListen: true, NoSigs: true, NoLog: true, JetStream: true, StoreDir: h.dir,
 	})
-	must(t, err)
+	testkit.Must(t, err)
 	if h.log == nil {
 		h.log = testkit.NewLog(t, "nats-server")
 	}
@@ -185,17 +170,17 @@ func dial(t *testing.T, h *host, seed uint64, cfg natskv.BucketConfig) *client {
 	t.Helper()
 	c := &client{line: &line{host: h, random: rand.New(rand.NewPCG(seed, 1))}}
 	var err error
-	c.conn, err = natskv.Connect(bounded(t), natskv.ConnectOptions{URL: "nats://127.0.0.1:4222", Extra: []nats.Option{nats.SetCustomDialer(c.line)}})
-	must(t, err)
+	c.conn, err = natskv.Connect(testkit.Within(t, bound), natskv.ConnectOptions{URL: "nats://127.0.0.1:4222", Extra: []nats.Option{nats.SetCustomDialer(c.line)}})
+	testkit.Must(t, err)
 	js, err := c.conn.JetStream()
-	must(t, err)
-	c.bucket, err = natskv.Open(bounded(t), js, "test", cfg)
-	must(t, err)
+	testkit.Must(t, err)
+	c.bucket, err = natskv.Open(testkit.Within(t, bound), js, "test", cfg)
+	testkit.Must(t, err)
 	return c
 }
 
 func (c *client) close(t *testing.T) {
 	t.Helper()
 	c.line.frail.Store(false)
-	must(t, c.conn.Shutdown(bounded(t)))
+	testkit.Must(t, c.conn.Shutdown(testkit.Within(t, bound)))
 }

@@ -93,7 +93,7 @@ func (s *story) cfg() natskv.BucketConfig {
 
 func (s *story) newNode(name string, seed uint64) *node {
 	n := &node{name: name, dir: filepath.Join(s.dir, name), repairs: map[string]int{}}
-	must(s.t, os.MkdirAll(n.dir, 0o700))
+	testkit.Must(s.t, os.MkdirAll(n.dir, 0o700))
 	n.client = dial(s.t, s.host, seed, s.cfg())
 	n.seen = &recorder{Bucket: n.client.bucket}
 	return n
@@ -111,7 +111,7 @@ func (s *story) start(n *node) {
 		s.export()
 	}
 	st, err := stores[s.backend](n.dir)
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	b := fold.NewBuilder(n.seen, st, fold.Options{
 		Logger: slog.New(slog.DiscardHandler),
 		Repair: fold.RepairOptions{Source: s.source(), Scratch: s.dir, AuditEvery: time.Minute},
@@ -122,9 +122,9 @@ func (s *story) start(n *node) {
 		}},
 	})
 	n.routes, err = ft.RegisterRoute(b)
-	must(s.t, err)
-	n.f, err = b.Start(bounded(s.t))
-	must(s.t, err)
+	testkit.Must(s.t, err)
+	n.f, err = b.Start(testkit.Within(s.t, bound))
+	testkit.Must(s.t, err)
 }
 
 func (s *story) stop(n *node) {
@@ -136,7 +136,7 @@ func (s *story) stop(n *node) {
 		}
 		s.counts["refused"]++
 	}
-	must(s.t, n.f.Close())
+	testkit.Must(s.t, n.f.Close())
 	n.f = nil
 }
 
@@ -155,13 +155,13 @@ func (s *story) write(domain string, remove bool) {
 	var v kv.Version
 	var err error
 	if remove {
-		v, err = s.writer.bucket.Delete(bounded(s.t), w.key, kv.DeleteOptions{})
+		v, err = s.writer.bucket.Delete(testkit.Within(s.t, bound), w.key, kv.DeleteOptions{})
 	} else {
 		var rev fold.Rev[ft.RouteKey]
-		rev, err = ft.NewRouteWriter(s.writer.bucket).Put(bounded(s.t), &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: w.node})
+		rev, err = ft.NewRouteWriter(s.writer.bucket).Put(testkit.Within(s.t, bound), &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: w.node})
 		v = kv.Revision(rev.Seq())
 	}
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	w.rev = v.Seq()
 	s.history.add(w)
 }
@@ -176,13 +176,13 @@ func (s *story) scribble(n int) {
 // restarted once with the next one.
 func (s *story) caughtUp(n *node) {
 	s.t.Helper()
-	info, err := s.writer.bucket.Info(bounded(s.t))
-	must(s.t, err)
-	err = n.f.WaitApplied(bounded(s.t), fold.Seq(info.Last))
+	info, err := s.writer.bucket.Info(testkit.Within(s.t, bound))
+	testkit.Must(s.t, err)
+	err = n.f.WaitApplied(testkit.Within(s.t, bound), fold.Seq(info.Last))
 	if n == s.visitor && errors.Is(err, fold.ErrRepairRefused) {
 		s.stop(n)
 		s.start(n)
-		err = n.f.WaitApplied(bounded(s.t), fold.Seq(info.Last))
+		err = n.f.WaitApplied(testkit.Within(s.t, bound), fold.Seq(info.Last))
 	}
 	if err != nil {
 		s.t.Fatalf("%s, seed %d: %v; status %+v", n.name, s.seed, err, n.f.Status())
@@ -195,13 +195,13 @@ func (s *story) export() {
 	s.exports++
 	name := func(n int) string { return fmt.Sprint("a", n) }
 	dir := filepath.Join(s.dir, "artifacts")
-	must(s.t, os.MkdirAll(dir, 0o700))
-	m, err := s.steady.f.Export(bounded(s.t), filepath.Join(dir, name(s.exports)))
-	must(s.t, err)
+	testkit.Must(s.t, os.MkdirAll(dir, 0o700))
+	m, err := s.steady.f.Export(testkit.Within(s.t, bound), filepath.Join(dir, name(s.exports)))
+	testkit.Must(s.t, err)
 	s.kept[name(s.exports)] = m.Cursor.Revision()
 	old := name(s.exports - 2)
 	if s.exports > 2 {
-		must(s.t, os.RemoveAll(filepath.Join(dir, old)))
+		testkit.Must(s.t, os.RemoveAll(filepath.Join(dir, old)))
 		delete(s.kept, old)
 	}
 }
@@ -214,7 +214,7 @@ func (s *story) atomic(n *node) {
 		return
 	}
 	snap, err := n.f.Snapshot()
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	defer snap.Close()
 	if snap.Cursor().IsNone() || n.f.Status().State != fold.StateLive {
 		return // a re-list or a restore is under way
@@ -229,7 +229,7 @@ func (s *story) compare(n *node, snap *fold.Snapshot, upTo uint64) {
 	at := snap.Cursor().Revision()
 	got := map[string]uint64{}
 	for row, err := range n.routes.At(snap).List(context.Background(), ft.RouteAll()) {
-		must(s.t, err)
+		testkit.Must(s.t, err)
 		rev := row.Rev.Seq()
 		got[row.Key.String()] = rev
 		if w, ok := s.history.at(rev); !ok || w.key != row.Key.String() || w.node != row.Value.GetNodeId() || rev > at {
@@ -261,7 +261,7 @@ func (s *story) restart() {
 	s.counts["restarts"]++
 	deadline := time.Now().Add(bound)
 	for {
-		_, err := s.writer.bucket.Info(bounded(s.t))
+		_, err := s.writer.bucket.Info(testkit.Within(s.t, bound))
 		if err == nil {
 			return
 		}
@@ -275,10 +275,10 @@ func (s *story) restart() {
 func (s *story) purge() {
 	s.t.Helper()
 	js, err := s.writer.conn.JetStream()
-	must(s.t, err)
-	bucket, err := js.KeyValue(bounded(s.t), "test")
-	must(s.t, err)
-	must(s.t, bucket.PurgeDeletes(bounded(s.t), jetstream.DeleteMarkersOlderThan(-1)))
+	testkit.Must(s.t, err)
+	bucket, err := js.KeyValue(testkit.Within(s.t, bound), "test")
+	testkit.Must(s.t, err)
+	testkit.Must(s.t, bucket.PurgeDeletes(testkit.Within(s.t, bound), jetstream.DeleteMarkersOlderThan(-1)))
 	s.counts["purges"]++
 }
 
@@ -359,7 +359,7 @@ func (s *story) play() {
 	s.set()
 	defer s.clear()
 	s.start(s.steady)
-	must(s.t, s.steady.f.WaitHydrated(bounded(s.t))) // while the bucket is empty, so that it needs no artifact
+	testkit.Must(s.t, s.steady.f.WaitHydrated(testkit.Within(s.t, bound))) // while the bucket is empty, so that it needs no artifact
 	s.scribble(10)
 	s.export()
 	for range 12 {
@@ -404,9 +404,9 @@ func (s *story) end() {
 		s.caughtUp(n)
 		s.settled(n)
 		snap, err := n.f.Snapshot()
-		must(s.t, err)
+		testkit.Must(s.t, err)
 		s.compare(n, snap, s.history.all[len(s.history.all)-1].rev)
-		must(s.t, snap.Close())
+		testkit.Must(s.t, snap.Close())
 		s.stop(n)
 		if err := n.seen.check(s.history); err != nil {
 			s.t.Errorf("%s, seed %d: %v", n.name, s.seed, err)
@@ -474,7 +474,7 @@ func seedOf(t *testing.T) uint64 {
 		return rand.Uint64()
 	}
 	seed, err := strconv.ParseUint(text, 10, 64)
-	must(t, err)
+	testkit.Must(t, err)
 	return seed
 }
 

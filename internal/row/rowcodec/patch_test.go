@@ -20,14 +20,9 @@ import (
 	_ "google.golang.org/protobuf/types/known/timestamppb"
 	_ "google.golang.org/protobuf/types/known/typepb"
 	_ "google.golang.org/protobuf/types/known/wrapperspb"
-)
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+	"github.com/typedfold/fold/internal/testkit"
+)
 
 const rowFields = `string id = 1; string display_name = 2; int64 n = 3; optional int32 last_n = 4; double d = 5; bytes b = 6;
 	State state = 7; repeated State states = 8; map<string, State> by_name = 9; google.protobuf.Timestamp at = 10;
@@ -48,9 +43,9 @@ func tableOf(t testing.TB, options, fields string) *Table {
 		}
 		return protocompile.SearchResult{Source: strings.NewReader(text)}, nil
 	})
-	files := must((&protocompile.Compiler{Resolver: protocompile.WithStandardImports(resolver)}).Compile(t.Context(), "row.proto"))
-	file := must(protodesc.NewFile(protodesc.ToFileDescriptorProto(files[0]), protoregistry.GlobalFiles))
-	return must(Compile(dynamicpb.NewMessageType(file.Messages().Get(0))))
+	files := testkit.Value((&protocompile.Compiler{Resolver: protocompile.WithStandardImports(resolver)}).Compile(t.Context(), "row.proto"))
+	file := testkit.Value(protodesc.NewFile(protodesc.ToFileDescriptorProto(files[0]), protoregistry.GlobalFiles))
+	return testkit.Value(Compile(dynamicpb.NewMessageType(file.Messages().Get(0))))
 }
 
 type change func(m protoreflect.Message) protoreflect.Message
@@ -66,7 +61,7 @@ func set(text string) change {
 		if err := protojson.Unmarshal([]byte(text), from.Interface()); err != nil {
 			panic(err)
 		}
-		for _, c := range must(parseTree([]byte(text))).children {
+		for _, c := range testkit.Value(parseTree([]byte(text))).children {
 			if fd := field(m, c.name); from.Has(fd) {
 				m.Set(fd, from.Get(fd))
 			} else {
@@ -115,7 +110,7 @@ func all(changes ...change) change {
 
 // patched returns the changed value, or "refused at" and a path. Each key variable is "key".
 func patched(c *Table, value string, f change) string {
-	m := must(c.DecodeNew([]byte(value), ""))
+	m := testkit.Value(c.DecodeNew([]byte(value), ""))
 	for _, path := range c.codecs.filled {
 		in := m.ProtoReflect()
 		for _, fd := range path[:len(path)-1] {
@@ -123,12 +118,12 @@ func patched(c *Table, value string, f change) string {
 		}
 		in.Set(path[len(path)-1], protoreflect.ValueOfString("key"))
 	}
-	e := must(c.Edit([]byte(value), "", m))
+	e := testkit.Value(c.Edit([]byte(value), "", m))
 	out, err := e.Encode(f(m.ProtoReflect()).Interface())
 	if at, ok := errors.AsType[*PathError](err); ok {
 		return "refused at " + at.Path
 	}
-	return string(must(out, err))
+	return string(testkit.Value(out, err))
 }
 
 type patchCase struct {
@@ -270,7 +265,7 @@ func TestPatchWritesNoFractionAfterALongInteger(t *testing.T) {
 func TestEditRefusesAListThatLostElements(t *testing.T) {
 	c := tableOf(t, `key: "r.{id}" value: CODEC_JSON`, `string id = 1; repeated google.protobuf.NullValue nulls = 2;`)
 	value := []byte(`{"nulls":["A"]}`)
-	if _, err := c.Edit(value, "", must(c.DecodeNew(value, ""))); !errors.As(err, new(*PathError)) {
+	if _, err := c.Edit(value, "", testkit.Value(c.DecodeNew(value, ""))); !errors.As(err, new(*PathError)) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -367,7 +362,7 @@ func TestUnknownEnumNames(t *testing.T) {
 	const value = `{"state":"BANNED","states":["GONE","PAUSED","BANNED",""],"byName":{"a":"GONE"}}`
 	for _, codec := range []string{"JSON", "PROTOJSON"} {
 		c := tableOf(t, `key: "r.{id}" value: CODEC_`+codec, rowFields)
-		m := must(c.DecodeNew([]byte(value), "")).ProtoReflect()
+		m := testkit.Value(c.DecodeNew([]byte(value), "")).ProtoReflect()
 		got := []protoreflect.EnumNumber{m.Get(field(m, "state")).Enum(), m.Get(field(m, "byName")).Map().Get(protoreflect.ValueOfString("a").MapKey()).Enum()}
 		for i, list := 0, m.Get(field(m, "states")).List(); i < list.Len(); i++ {
 			got = append(got, list.Get(i).Enum())

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/mem"
@@ -28,20 +29,6 @@ const (
 	ttl      = 10 * time.Minute
 	leaseKey = "export.routes"
 )
-
-func bounded(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 24*time.Hour) // of virtual time
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // node is one node of a fleet, on simulated logs: a store that follows log by hand, and its round.
 type node struct {
@@ -65,7 +52,7 @@ type node struct {
 func newNode(t *testing.T, limits kvtest.Limits) *node {
 	t.Helper()
 	s, err := mem.Open(objects.Options{Attempts: 1})
-	must(t, err)
+	testkit.Must(t, err)
 	n := &node{t: t, limits: limits, log: kvtest.NewLog(kvtest.Options{Limits: limits}), leases: kvtest.NewLog(kvtest.Options{Bucket: "leases"}), objects: &faultyObjects{Store: s}}
 	n.make("node-1")
 	return n
@@ -84,11 +71,11 @@ func (n *node) make(name string) {
 	n.dir = n.t.TempDir()
 	n.lease = &faultyLeases{Bucket: n.leases}
 	l, err := lease.New(lease.Options{Bucket: n.lease, Key: leaseKey, Holder: name})
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	tr, err := transport.New(transport.Options{Store: n.objects, Key: "routes"})
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	n.store, err = logstore.Open(n.t.TempDir(), logstore.Options{Durability: logstore.None})
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	n.round = &Round{Lease: l, TTL: ttl, Export: n.doExport, Transport: tr, Scratch: n.dir, Live: n.info, Logger: slog.New(slog.DiscardHandler)}
 }
 
@@ -101,26 +88,26 @@ func (n *node) info(ctx context.Context) (kv.LogInfo, error) {
 	return i, err
 }
 
-func (n *node) close() { must(n.t, n.store.Close()) }
+func (n *node) close() { testkit.Must(n.t, n.store.Close()) }
 
 // follow applies the log to the node's store.
 func (n *node) follow() {
 	n.t.Helper()
-	info, err := n.log.Info(bounded(n.t))
-	must(n.t, err)
+	info, err := n.log.Info(testkit.Within(n.t, 24*time.Hour))
+	testkit.Must(n.t, err)
 	known := kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}
 	batch := store.Batch{Ops: []store.Op{
 		{Key: store.MetaKey(store.MetaBucket), Value: []byte(info.Bucket)},
 		{Key: store.MetaKey(store.MetaScope), Value: []byte(kv.AllKeys().String())},
 		{Key: store.MetaKey(store.MetaLog), Value: known.AppendBytes(nil)},
 	}}
-	for e, err := range n.log.Scan(bounded(n.t), kv.AllKeys()) {
-		must(n.t, err)
+	for e, err := range n.log.Scan(testkit.Within(n.t, 24*time.Hour), kv.AllKeys()) {
+		testkit.Must(n.t, err)
 		if e.Version.Seq() > n.store.Cursor().Revision() {
 			batch.Updates = append(batch.Updates, e.Update)
 		}
 	}
-	must(n.t, n.store.Apply(bounded(n.t), &batch, kv.CursorAt(info.Last)))
+	testkit.Must(n.t, n.store.Apply(testkit.Within(n.t, 24*time.Hour), &batch, kv.CursorAt(info.Last)))
 }
 
 func (n *node) doExport(ctx context.Context, dir string) (artifact.Manifest, error) {
@@ -139,7 +126,7 @@ func (n *node) write(keys ...string) {
 	}
 }
 
-func (n *node) run() (Result, error) { return n.round.Run(bounded(n.t)) }
+func (n *node) run() (Result, error) { return n.round.Run(testkit.Within(n.t, 24*time.Hour)) }
 
 // published runs a round that must publish.
 func (n *node) published() Result {
@@ -155,7 +142,7 @@ func (n *node) published() Result {
 func (n *node) wantClean() {
 	n.t.Helper()
 	left, err := os.ReadDir(n.dir)
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	if len(left) > 0 {
 		n.t.Errorf("left %v", left)
 	}
@@ -164,8 +151,8 @@ func (n *node) wantClean() {
 // held returns the lease's record; ok is false when it is free.
 func (n *node) held() (r lease.Record, ok bool) {
 	n.t.Helper()
-	r, ok, err := n.round.Lease.Current(bounded(n.t))
-	must(n.t, err)
+	r, ok, err := n.round.Lease.Current(testkit.Within(n.t, 24*time.Hour))
+	testkit.Must(n.t, err)
 	return r, ok
 }
 
@@ -189,8 +176,8 @@ func (n *node) wantFree() {
 // newest returns the revision that the pointer names; 0 is none.
 func (n *node) newest() uint64 {
 	n.t.Helper()
-	g, ok, err := n.round.Transport.Pointer(bounded(n.t))
-	must(n.t, errors.Join(err, g.Err))
+	g, ok, err := n.round.Transport.Pointer(testkit.Within(n.t, 24*time.Hour))
+	testkit.Must(n.t, errors.Join(err, g.Err))
 	if !ok {
 		return 0
 	}
@@ -200,8 +187,8 @@ func (n *node) newest() uint64 {
 // free ends a lease that was completed, as its expiry does.
 func (n *node) free() {
 	n.t.Helper()
-	_, err := n.leases.Delete(bounded(n.t), leaseKey, kv.DeleteOptions{})
-	must(n.t, err)
+	_, err := n.leases.Delete(testkit.Within(n.t, 24*time.Hour), leaseKey, kv.DeleteOptions{})
+	testkit.Must(n.t, err)
 }
 
 var errFault = errors.New("injected")

@@ -110,38 +110,38 @@ func newKilling(t *testing.T, backend, place string, rng *rand.Rand) *killing {
 	t.Helper()
 	srv := natstest.New(t)
 	nc, err := srv.Connect()
-	must(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(nc.Close)
 	f := &fleet{t: t, backend: backend, dir: t.TempDir(), scratch: t.TempDir()}
 	f.js, err = jetstream.New(nc)
-	must(t, err)
-	f.bucket, err = natskv.Open(bounded(t), f.js, "test", natskv.BucketConfig{MaxBytes: 64 << 20, DiscardOld: true})
-	must(t, err)
-	f.leases, err = natskv.Open(bounded(t), f.js, "leases", natskv.BucketConfig{})
-	must(t, err)
-	s, err := openObjects(bounded(t), place)
-	must(t, err)
-	f.objects, err = objects.ForPublishing(bounded(t), s, "folds/", false)
-	must(t, err)
+	testkit.Must(t, err)
+	f.bucket, err = natskv.Open(testkit.Context(t), f.js, "test", natskv.BucketConfig{MaxBytes: 64 << 20, DiscardOld: true})
+	testkit.Must(t, err)
+	f.leases, err = natskv.Open(testkit.Context(t), f.js, "leases", natskv.BucketConfig{})
+	testkit.Must(t, err)
+	s, err := openObjects(testkit.Context(t), place)
+	testkit.Must(t, err)
+	f.objects, err = objects.ForPublishing(testkit.Context(t), s, "folds/", false)
+	testkit.Must(t, err)
 	f.transport, err = transport.New(transport.Options{Store: f.objects, Prefix: "folds", Key: "routes"})
-	must(t, err)
+	testkit.Must(t, err)
 	k := &killing{
 		fleet: f, server: srv.URL(), place: place, home: t.TempDir(), rng: rng, clock: time.Now().Unix(),
 		took: map[string]time.Duration{}, kills: map[string]int{},
 	}
-	must(t, os.Mkdir(filepath.Join(k.home, scratchFolder), 0o700))
+	testkit.Must(t, os.Mkdir(filepath.Join(k.home, scratchFolder), 0o700))
 	k.heads, err = newTruth(t.TempDir())
-	must(t, err)
+	testkit.Must(t, err)
 	k.published, err = newTruth(t.TempDir())
-	must(t, err)
+	testkit.Must(t, err)
 	k.exporter = f.start("exporter", fold.Options{})
 	k.exporter.round.TTL = roundTTL
 	// If every key were overwritten before the exporter read it, that would look like an eviction and stop the exporter.
-	must(t, k.write("anchor0", true, ""))
-	must(t, k.writeSome(rng, 2*domains))
+	testkit.Must(t, k.write("anchor0", true, ""))
+	testkit.Must(t, k.writeSome(rng, 2*domains))
 	k.publishElsewhere()
-	newest, _, err := f.transport.Pointer(bounded(t))
-	must(t, err)
+	newest, _, err := f.transport.Pointer(testkit.Context(t))
+	testkit.Must(t, err)
 	k.kind = newest.Manifest.Backend
 	k.pointer.Log = newest.Manifest.Log.CreatedUnixNano
 	t.Cleanup(func() {
@@ -181,7 +181,7 @@ func (k *killing) run(n int) {
 		}
 		k.wantTruth(p)
 	}
-	must(t, p.in.Close())
+	testkit.Must(t, p.in.Close())
 	if !p.endsWithin(waitLimit) {
 		t.Errorf("the node did not end in %v; it was in step %s", waitLimit, p.kill())
 	} else if p.lastErr != nil {
@@ -224,13 +224,13 @@ func (k *killing) killIn(p *process, step string) *process {
 		p = k.begin(empty)
 	default:
 		if k.rng.IntN(2) == 0 { // another one before, which prunes as well
-			must(k.t, p.order(commandRound))
-			must(k.t, p.reach(bounded(k.t), stepIdle))
+			testkit.Must(k.t, p.order(commandRound))
+			testkit.Must(k.t, p.reach(testkit.Context(k.t), stepIdle))
 			k.rounds++
 		}
-		must(k.t, p.order(commandRound))
+		testkit.Must(k.t, p.order(commandRound))
 	}
-	must(k.t, p.reach(bounded(k.t), step))
+	testkit.Must(k.t, p.reach(testkit.Context(k.t), step))
 	k.await(p, time.Duration(k.rng.Float64()*1.2*float64(k.about(step))))
 	k.kill(p)
 	return k.begin(false)
@@ -241,7 +241,7 @@ func (k *killing) begin(empty bool) *process {
 	p, err := startProcess(k.t.Context(), nodeTask{
 		Server: k.server, Objects: k.place, Backend: k.backend, Home: k.home, Clock: k.later(), Empty: empty,
 	}, k.observe)
-	must(k.t, err)
+	testkit.Must(k.t, err)
 	k.empty, k.last = k.empty || empty, p
 	return p
 }
@@ -270,13 +270,13 @@ func (k *killing) kill(p *process) {
 func (k *killing) wantTruth(p *process) {
 	t := k.t
 	t.Helper()
-	must(t, p.reach(bounded(t), stepIdle))
+	testkit.Must(t, p.reach(testkit.Context(t), stepIdle))
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	want, err := k.heads.at(bounded(t), k.history, k.head())
-	must(t, err)
-	got, err := p.check(bounded(t), want.Revision)
-	must(t, err)
+	want, err := k.heads.at(testkit.Context(t), k.history, k.head())
+	testkit.Must(t, err)
+	got, err := p.check(testkit.Context(t), want.Revision)
+	testkit.Must(t, err)
 	if got != want {
 		t.Fatalf("the node holds %+v, the truth is %+v", got, want)
 	}

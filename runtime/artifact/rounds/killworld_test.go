@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -126,9 +127,9 @@ func (k *killing) publishElsewhere() {
 	k.caughtUp(k.exporter)
 	now := time.Unix(k.later(), 0)
 	l, err := lease.New(lease.Options{Bucket: k.leases, Key: "export.routes", Holder: "exporter", Now: func() time.Time { return now }})
-	must(k.t, err)
+	testkit.Must(k.t, err)
 	k.exporter.round.Lease = l
-	res, err := k.exporter.round.Run(bounded(k.t))
+	res, err := k.exporter.round.Run(testkit.Context(k.t))
 	if err != nil || res.Ending != rounds.Published || res.Manifest.Rank() != k.head() {
 		k.t.Fatalf("the other node's round at %d ended %v: %v", k.head(), res.Ending, err)
 	}
@@ -139,13 +140,13 @@ func (k *killing) overtake() {
 	k.t.Helper()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	must(k.t, k.writeSome(k.rng, 8+k.rng.IntN(60)))
+	testkit.Must(k.t, k.writeSome(k.rng, 8+k.rng.IntN(60)))
 	k.publishElsewhere()
 	// Keep one message, from which the artifact is resumed.
 	k.anchors++
-	must(k.t, k.write(fmt.Sprint("anchor", k.anchors), true, ""))
+	testkit.Must(k.t, k.write(fmt.Sprint("anchor", k.anchors), true, ""))
 	k.edit(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
-	info, err := k.bucket.Info(bounded(k.t))
+	info, err := k.bucket.Info(testkit.Context(k.t))
 	if err != nil || info.First != k.head() || info.Last != k.head() {
 		k.t.Fatalf("evicted all but %d: %+v, %v", k.head(), info, err)
 	}
@@ -154,7 +155,7 @@ func (k *killing) overtake() {
 }
 
 // loseDisk takes the dead node's store away.
-func (k *killing) loseDisk() { must(k.t, os.RemoveAll(filepath.Join(k.home, storeFolder))) }
+func (k *killing) loseDisk() { testkit.Must(k.t, os.RemoveAll(filepath.Join(k.home, storeFolder))) }
 
 // inspect checks, after a kill, what the node has left: the pointer and each generation are whole, and the pointer has not
 // gone back.
@@ -163,17 +164,17 @@ func (k *killing) inspect() {
 	t.Helper()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	newest, ok, err := k.transport.Pointer(bounded(t))
-	must(t, errors.Join(err, newest.Err))
+	newest, ok, err := k.transport.Pointer(testkit.Context(t))
+	testkit.Must(t, errors.Join(err, newest.Err))
 	at := protocol.Position{Log: newest.Manifest.Log.CreatedUnixNano, Revision: newest.Manifest.Rank()}
 	if !ok || at.Log != k.pointer.Log || at.Revision < k.pointer.Revision {
 		t.Fatalf("the pointer is at %+v (there: %v), it was at %+v", at, ok, k.pointer)
 	}
-	all, err := k.transport.Manifests(bounded(t), at)
-	must(t, err)
+	all, err := k.transport.Manifests(testkit.Context(t), at)
+	testkit.Must(t, err)
 	payloads := map[string]bool{}
-	for o, err := range k.objects.List(bounded(t), "folds/routes.payloads/") {
-		must(t, err)
+	for o, err := range k.objects.List(testkit.Context(t), "folds/routes.payloads/") {
+		testkit.Must(t, err)
 		payloads[strings.TrimSuffix(filepath.Base(o.Key), ".tar")] = true
 	}
 	for _, g := range all {
@@ -193,17 +194,17 @@ func (k *killing) verify(g transport.Generation) {
 	t := k.t
 	t.Helper()
 	dest := filepath.Join(t.TempDir(), "artifact")
-	must(t, k.transport.Download(bounded(t), g.Manifest, dest, taken))
+	testkit.Must(t, k.transport.Download(testkit.Context(t), g.Manifest, dest, taken))
 	s, err := k.openRead(filepath.Join(dest, "data"))
-	must(t, err)
-	d, err := fold.DigestOf(bounded(t), s)
-	must(t, errors.Join(err, s.Close()))
-	want, err := k.published.at(bounded(t), k.history, g.Manifest.Rank())
-	must(t, err)
+	testkit.Must(t, err)
+	d, err := fold.DigestOf(testkit.Context(t), s)
+	testkit.Must(t, errors.Join(err, s.Close()))
+	want, err := k.published.at(testkit.Context(t), k.history, g.Manifest.Rank())
+	testkit.Must(t, err)
 	if d.String() != want.Digest {
 		t.Fatalf("artifact %s holds %v, the truth at %d is %s", g.Name, d, want.Revision, want.Digest)
 	}
-	must(t, os.RemoveAll(dest))
+	testkit.Must(t, os.RemoveAll(dest))
 	k.verified++
 }
 
@@ -229,7 +230,7 @@ func (k *killing) storeOpens() {
 		t.Fatalf("the store that the kill left: %v", err)
 	}
 	at := s.Cursor().Revision()
-	must(t, s.Close())
+	testkit.Must(t, s.Close())
 	if at == 0 || at > k.head() {
 		t.Errorf("the store that the kill left is at %d of %d", at, k.head())
 	}
@@ -241,7 +242,7 @@ func (k *killing) wantClean() {
 	t.Helper()
 	for _, folder := range []string{k.home, filepath.Join(k.home, scratchFolder)} {
 		left, err := os.ReadDir(folder)
-		must(t, err)
+		testkit.Must(t, err)
 		for _, e := range left {
 			if folder != k.home || !slices.Contains([]string{storeFolder, storeFolder + ".lock", storeFolder + ".consumer", scratchFolder}, e.Name()) {
 				t.Errorf("%s holds %s", folder, e.Name())

@@ -33,20 +33,6 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-func bounded(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 var backends = map[string]func(dir string) (store.Store, error){
 	"logstore": func(dir string) (store.Store, error) {
 		return logstore.Open(dir, logstore.Options{Durability: logstore.None})
@@ -73,19 +59,19 @@ func eachFleet(t *testing.T, test func(f *fleet)) {
 	for backend := range backends {
 		t.Run(backend, func(t *testing.T) {
 			nc, err := natstest.New(t).Connect()
-			must(t, err)
+			testkit.Must(t, err)
 			t.Cleanup(nc.Close)
 			f := &fleet{t: t, backend: backend, dir: t.TempDir(), scratch: t.TempDir()}
 			f.js, err = jetstream.New(nc)
-			must(t, err)
-			f.bucket, err = natskv.Open(bounded(t), f.js, "test", natskv.BucketConfig{})
-			must(t, err)
-			f.leases, err = natskv.Open(bounded(t), f.js, "leases", natskv.BucketConfig{})
-			must(t, err)
+			testkit.Must(t, err)
+			f.bucket, err = natskv.Open(testkit.Context(t), f.js, "test", natskv.BucketConfig{})
+			testkit.Must(t, err)
+			f.leases, err = natskv.Open(testkit.Context(t), f.js, "leases", natskv.BucketConfig{})
+			testkit.Must(t, err)
 			f.objects, err = dir.Open(t.TempDir(), dir.Options{})
-			must(t, err)
+			testkit.Must(t, err)
 			f.transport, err = transport.New(transport.Options{Store: f.objects, Prefix: "folds", Key: "routes"})
-			must(t, err)
+			testkit.Must(t, err)
 			test(f)
 		})
 	}
@@ -103,7 +89,7 @@ type member struct {
 func (f *fleet) start(name string, o fold.Options) *member {
 	f.t.Helper()
 	s, err := backends[f.backend](filepath.Join(f.dir, name))
-	must(f.t, err)
+	testkit.Must(f.t, err)
 	m := &member{delivered: new(atomic.Int64)}
 	o.Logger = slog.New(slog.DiscardHandler)
 	b := fold.NewBuilder(counted{f.bucket, m.delivered}, s, o)
@@ -115,14 +101,14 @@ func (f *fleet) start(name string, o fold.Options) *member {
 	_, errs[4] = ft.RegisterDropped(b)
 	_, errs[5] = ft.RegisterHalted(b)
 	_, errs[6] = ft.RegisterDoc(b)
-	must(f.t, errors.Join(errs[:]...))
-	m.Fold, err = b.Start(bounded(f.t))
-	must(f.t, err)
+	testkit.Must(f.t, errors.Join(errs[:]...))
+	m.Fold, err = b.Start(testkit.Context(f.t))
+	testkit.Must(f.t, err)
 	f.t.Cleanup(func() { _ = m.Close() })
-	must(f.t, m.WaitHydrated(bounded(f.t)))
+	testkit.Must(f.t, m.WaitHydrated(testkit.Context(f.t)))
 	f.caughtUp(m)
 	l, err := lease.New(lease.Options{Bucket: f.leases, Key: "export.routes", Holder: name})
-	must(f.t, err)
+	testkit.Must(f.t, err)
 	m.round = &rounds.Round{
 		Lease: l, TTL: time.Second, Export: m.Export, Transport: f.transport, Scratch: f.scratch, Live: f.bucket.Info,
 	}
@@ -133,48 +119,48 @@ func (f *fleet) start(name string, o fold.Options) *member {
 func (f *fleet) publish(m *member) rounds.Result {
 	f.t.Helper()
 	f.caughtUp(m)
-	res, err := m.round.Run(bounded(f.t))
+	res, err := m.round.Run(testkit.Context(f.t))
 	if err != nil || res.Ending != rounds.Published || res.Problems() != nil || res.Unread != nil {
 		f.t.Fatalf("the round ended %v: %v, %v, %v", res.Ending, err, res.Problems(), res.Unread)
 	}
-	_, err = f.leases.Delete(bounded(f.t), "export.routes", kv.DeleteOptions{})
-	must(f.t, err)
+	_, err = f.leases.Delete(testkit.Context(f.t), "export.routes", kv.DeleteOptions{})
+	testkit.Must(f.t, err)
 	return res
 }
 
 func (f *fleet) caughtUp(m *member) {
 	f.t.Helper()
-	info, err := f.bucket.Info(bounded(f.t))
-	must(f.t, err)
-	must(f.t, m.WaitApplied(bounded(f.t), fold.Seq(info.Last)))
+	info, err := f.bucket.Info(testkit.Context(f.t))
+	testkit.Must(f.t, err)
+	testkit.Must(f.t, m.WaitApplied(testkit.Context(f.t), fold.Seq(info.Last)))
 }
 
 func (f *fleet) put(domains ...string) {
 	f.t.Helper()
 	for _, d := range domains {
-		_, err := ft.NewRouteWriter(f.bucket).Put(bounded(f.t), &foldtestv1.Route{Tenant: "t", Domain: d, NodeId: "1"})
-		must(f.t, err)
+		_, err := ft.NewRouteWriter(f.bucket).Put(testkit.Context(f.t), &foldtestv1.Route{Tenant: "t", Domain: d, NodeId: "1"})
+		testkit.Must(f.t, err)
 	}
 }
 
 func (f *fleet) digest(m *member) fold.Digest {
 	f.t.Helper()
 	snap, err := m.Snapshot()
-	must(f.t, err)
-	d, err := snap.Digest(bounded(f.t))
-	must(f.t, errors.Join(err, snap.Close()))
+	testkit.Must(f.t, err)
+	d, err := snap.Digest(testkit.Context(f.t))
+	testkit.Must(f.t, errors.Join(err, snap.Close()))
 	return d
 }
 
 // edit changes the stream's settings, as an operator does.
 func (f *fleet) edit(change func(*jetstream.StreamConfig)) {
 	f.t.Helper()
-	s, err := f.js.Stream(bounded(f.t), "KV_test")
-	must(f.t, err)
+	s, err := f.js.Stream(testkit.Context(f.t), "KV_test")
+	testkit.Must(f.t, err)
 	cfg := s.CachedInfo().Config
 	change(&cfg)
-	_, err = f.js.UpdateStream(bounded(f.t), cfg)
-	must(f.t, err)
+	_, err = f.js.UpdateStream(testkit.Context(f.t), cfg)
+	testkit.Must(f.t, err)
 }
 
 var taken = artifact.Options{Kinds: []store.Kind{logstore.Kind(), pebblestore.Kind()}, Bucket: "test"}
@@ -219,8 +205,8 @@ func TestBootstrapDeliversTheDeltaOnly(t *testing.T) {
 		}
 		res := f.publish(exporter)
 		f.put("d0", "d1", "new1", "new2", "new3", "new4", "new5")
-		m, err := f.transport.Bootstrap(bounded(t), filepath.Join(f.dir, "node"), f.bucket.Info, taken)
-		must(t, err)
+		m, err := f.transport.Bootstrap(testkit.Context(t), filepath.Join(f.dir, "node"), f.bucket.Info, taken)
+		testkit.Must(t, err)
 		if m.Rank() != 200 || m.Hash() != res.Manifest.Hash() {
 			t.Errorf("took %s", transport.Name(m))
 		}
@@ -251,10 +237,10 @@ func TestRoundsRestoreANodeThatWasAway(t *testing.T) {
 				f.put("aged", "gone", "kept")
 				node := f.start("node", fold.Options{})
 				f.publish(exporter)
-				must(t, node.Close())
+				testkit.Must(t, node.Close())
 				f.put("gap")
-				_, err := f.bucket.Delete(bounded(t), ft.RouteKey{Tenant: "t", Domain: "gone"}.String(), kv.DeleteOptions{})
-				must(t, err)
+				_, err := f.bucket.Delete(testkit.Context(t), ft.RouteKey{Tenant: "t", Domain: "gone"}.String(), kv.DeleteOptions{})
+				testkit.Must(t, err)
 				f.put("kept", "filler")
 				f.caughtUp(exporter)
 				f.edit(func(c *jetstream.StreamConfig) { c.Discard, c.MaxMsgs = jetstream.DiscardOld, 3 })
@@ -263,12 +249,12 @@ func TestRoundsRestoreANodeThatWasAway(t *testing.T) {
 				newest := f.publish(exporter)
 				if damaged {
 					name := transport.Name(newest.Manifest)
-					must(t, f.objects.Put(bounded(t), "folds/routes.payloads/"+name+".tar", strings.NewReader("torn")))
+					testkit.Must(t, f.objects.Put(testkit.Context(t), "folds/routes.payloads/"+name+".tar", strings.NewReader("torn")))
 				}
 				f.put("last")
 				f.caughtUp(exporter)
-				info, err := f.bucket.Info(bounded(t))
-				must(t, err)
+				info, err := f.bucket.Info(testkit.Context(t))
+				testkit.Must(t, err)
 				if protocol.ResumeWindowOK(3, info.First) {
 					t.Fatalf("the node can still resume on %+v", info)
 				}
@@ -281,7 +267,7 @@ func TestRoundsRestoreANodeThatWasAway(t *testing.T) {
 					t.Error("the node is not what the exporter is")
 				}
 				for _, domain := range []string{"aged", "gap", "kept", "late", "last", "gone"} {
-					if _, ok, err := node.routes.Get(bounded(t), ft.RouteKey{Tenant: "t", Domain: domain}); err != nil || ok != (domain != "gone") {
+					if _, ok, err := node.routes.Get(testkit.Context(t), ft.RouteKey{Tenant: "t", Domain: domain}); err != nil || ok != (domain != "gone") {
 						t.Errorf("%s: %v, %v", domain, ok, err)
 					}
 				}
@@ -302,19 +288,19 @@ func TestRecreatedBucketIsPublishedAgain(t *testing.T) {
 		old := f.start("old", fold.Options{})
 		f.put("a", "b", "c", "d")
 		f.publish(old)
-		must(t, f.js.DeleteKeyValue(bounded(t), "test"))
+		testkit.Must(t, f.js.DeleteKeyValue(testkit.Context(t), "test"))
 		var err error
-		f.bucket, err = natskv.Open(bounded(t), f.js, "test", natskv.BucketConfig{})
-		must(t, err)
+		f.bucket, err = natskv.Open(testkit.Context(t), f.js, "test", natskv.BucketConfig{})
+		testkit.Must(t, err)
 		fresh := f.start("fresh", fold.Options{})
 		f.put("z")
 		f.publish(fresh)
-		res, err := old.round.Run(bounded(t))
+		res, err := old.round.Run(testkit.Context(t))
 		if err != nil || res.Ending != rounds.Superseded || res.By.Revision != 1 {
 			t.Errorf("the old log's exporter ended %v: %v", res.Ending, err)
 		}
-		m, err := f.transport.Bootstrap(bounded(t), filepath.Join(f.dir, "node"), f.bucket.Info, taken)
-		must(t, err)
+		m, err := f.transport.Bootstrap(testkit.Context(t), filepath.Join(f.dir, "node"), f.bucket.Info, taken)
+		testkit.Must(t, err)
 		node := f.start("node", fold.Options{})
 		if m.Rank() != 1 || node.delivered.Load() != 0 || f.digest(node) != f.digest(fresh) {
 			t.Errorf("took %s, then %d updates", transport.Name(m), node.delivered.Load())

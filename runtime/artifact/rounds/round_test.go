@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/lease"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -45,7 +46,7 @@ func TestRoundStates(t *testing.T) {
 		"scratch is a file": {
 			arrange: func(n *node) {
 				n.round.Scratch = filepath.Join(n.t.TempDir(), "file")
-				must(n.t, os.WriteFile(n.round.Scratch, nil, 0o600))
+				testkit.Must(n.t, os.WriteFile(n.round.Scratch, nil, 0o600))
 			}, err: syscall.ENOTDIR, free: true,
 		},
 		"uploading: the payload fails": {
@@ -96,9 +97,9 @@ func TestRoundStates(t *testing.T) {
 					other := n.another("other")
 					n.write("d")
 					other.follow()
-					m, err := other.doExport(bounded(n.t), filepath.Join(other.dir, "x"))
-					must(n.t, err)
-					out, err := other.round.Transport.Publish(bounded(n.t), filepath.Join(other.dir, "x"), m, n.log.Info)
+					m, err := other.doExport(testkit.Within(n.t, 24*time.Hour), filepath.Join(other.dir, "x"))
+					testkit.Must(n.t, err)
+					out, err := other.round.Transport.Publish(testkit.Within(n.t, 24*time.Hour), filepath.Join(other.dir, "x"), m, n.log.Info)
 					if err != nil || !out.Published {
 						n.t.Fatal(out, err)
 					}
@@ -110,8 +111,8 @@ func TestRoundStates(t *testing.T) {
 			},
 			ending: Superseded, free: true, newest: 4, exports: 1,
 			check: func(t *testing.T, n *node, r Result) {
-				info, err := n.log.Info(bounded(t))
-				must(t, err)
+				info, err := n.log.Info(testkit.Within(t, 24*time.Hour))
+				testkit.Must(t, err)
 				if r.By != (protocol.Position{Log: info.Created.UnixNano(), Revision: 4}) || r.Problems() != nil || r.Lease != lease.OutcomeRecorded {
 					t.Errorf("%+v", r)
 				}
@@ -236,7 +237,7 @@ func TestRoundIsCancelled(t *testing.T) {
 	defer n.close()
 	n.write("a")
 	n.follow()
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Within(t, 24*time.Hour))
 	n.export = func(ctx context.Context) error { cancel(); return ctx.Err() }
 	res, err := n.round.Run(ctx)
 	if !errors.Is(err, context.Canceled) || errors.Is(err, errTooLong) || res.LeaseErr != nil || res.Lease != lease.OutcomeRecorded {
@@ -288,7 +289,7 @@ func TestRoundValidates(t *testing.T) {
 	} {
 		r := *n.round
 		spoil(&r)
-		if _, err := r.Run(bounded(t)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := r.Run(testkit.Within(t, 24*time.Hour)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
 		}
 		if _, err := NewScheduler(SchedulerOptions{Round: &r}); err == nil {

@@ -57,8 +57,8 @@ func schedule(n *node, o SchedulerOptions) *scheduled {
 		LookFailed: func(err error) { note(func() { s.failed = append(s.failed, err) }) },
 	}
 	sch, err := NewScheduler(o)
-	must(n.t, err)
-	ctx, stop := context.WithCancel(bounded(n.t))
+	testkit.Must(n.t, err)
+	ctx, stop := context.WithCancel(testkit.Within(n.t, 24*time.Hour))
 	s.stop, s.sch = stop, sch
 	s.wg.Go(func() { s.ended = sch.Run(ctx) })
 	return s
@@ -165,8 +165,8 @@ func TestSchedulerReportsRisk(t *testing.T) {
 		after(12*time.Hour, func() {
 			n.log.Set(fmt.Sprint("k", time.Now().Unix()), "v") // a key of its own: nothing is superseded
 			n.follow()
-			info, err := n.log.Info(bounded(t))
-			must(t, err)
+			info, err := n.log.Info(testkit.Within(t, 24*time.Hour))
+			testkit.Must(t, err)
 			if impossible.IsZero() && !protocol.ResumeWindowOK(1, info.First) {
 				impossible = time.Now()
 			}

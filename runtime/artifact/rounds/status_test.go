@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -27,7 +28,7 @@ func TestPauses(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: 8 * time.Hour})
 		n.write("a")
 		n.follow()
-		guard, won, err := n.another("holder").round.Lease.TryAcquire(bounded(t), 5*time.Hour)
+		guard, won, err := n.another("holder").round.Lease.TryAcquire(testkit.Within(t, 24*time.Hour), 5*time.Hour)
 		if err != nil || !won {
 			t.Fatal(won, err)
 		}
@@ -47,8 +48,8 @@ func TestPauses(t *testing.T) {
 		if len(s.results) < 24 || s.sch.Status().Failures != 0 || s.sch.Status().Hint == "" { // it is a log that evicts
 			t.Errorf("%d rounds, %+v", len(s.results), s.sch.Status())
 		}
-		_, err = guard.Abandon(bounded(t))
-		must(t, err)
+		_, err = guard.Abandon(testkit.Within(t, 24*time.Hour))
+		testkit.Must(t, err)
 		n.objects.set("put .tar")
 		settle(20 * time.Minute)
 		n.objects.set("")
@@ -83,7 +84,7 @@ func TestStatusFollowsARound(t *testing.T) {
 		n.follow()
 		n.export = func(ctx context.Context) error { time.Sleep(time.Minute); return nil }
 		idle, err := NewScheduler(SchedulerOptions{Round: n.round})
-		must(t, err)
+		testkit.Must(t, err)
 		if st := idle.Status(); st.Running || st.Hint != "" || !st.Looked.IsZero() || !st.Ended.IsZero() {
 			t.Errorf("before Run: %+v", st)
 		}
@@ -132,7 +133,7 @@ func TestStatusHints(t *testing.T) {
 			}
 			return live(ctx)
 		}
-		must(t, n.objects.SwapPointer(bounded(t), "routes.manifest.json", []byte("{"), ""))
+		testkit.Must(t, n.objects.SwapPointer(testkit.Within(t, 24*time.Hour), "routes.manifest.json", []byte("{"), ""))
 		n.objects.set("put .tar")
 		s := schedule(n, SchedulerOptions{Most: 24 * time.Hour})
 		wants := func(what string, check func(Status) bool, hints ...string) {

@@ -66,7 +66,7 @@ func TestSchedulerCountsABucketsFreeRoom(t *testing.T) {
 			i++
 			n.write(fmt.Sprint("k", i))
 			n.follow()
-			if info, err := n.log.Info(bounded(t)); err != nil || info.First > 2 && evicted == 0 {
+			if info, err := n.log.Info(testkit.Within(t, 24*time.Hour)); err != nil || info.First > 2 && evicted == 0 {
 				evicted = time.Since(begin)
 			}
 		})

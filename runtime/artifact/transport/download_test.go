@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/kv"
@@ -24,8 +25,8 @@ import (
 func TestDoctoredPayloads(t *testing.T) {
 	e, other := export(t, spec{log: logA, rev: 5}), export(t, spec{log: logA, rev: 5, created: time.Unix(1_700_000_001, 0)})
 	var good, another bytes.Buffer
-	must(t, artifact.Pack(bounded(t), e.dir, e.m, &good))
-	must(t, artifact.Pack(bounded(t), other.dir, other.m, &another))
+	testkit.Must(t, artifact.Pack(testkit.Context(t), e.dir, e.m, &good))
+	testkit.Must(t, artifact.Pack(testkit.Context(t), other.dir, other.m, &another))
 	if good.Len() != another.Len() {
 		t.Fatal("the two differ in more than their time")
 	}
@@ -39,7 +40,7 @@ func TestDoctoredPayloads(t *testing.T) {
 			s := memory(t)
 			tr := transportOn(t, s)
 			wantPublished(t, tr, e, liveAt(logA, 1, 5))
-			must(t, s.Put(bounded(t), tr.payloadKey(Name(e.m)), bytes.NewReader(payload)))
+			testkit.Must(t, s.Put(testkit.Context(t), tr.payloadKey(Name(e.m)), bytes.NewReader(payload)))
 			if err := download(t, tr, e.m); !errors.Is(err, artifact.ErrInvalid) || errors.Is(err, ErrGone) {
 				t.Errorf("ended with %v", err)
 			}
@@ -69,14 +70,14 @@ func TestBrokenStreamIsNoVerdict(t *testing.T) {
 		}
 	}
 	h.call = nil
-	must(t, download(t, tr, e.m))
+	testkit.Must(t, download(t, tr, e.m))
 }
 
 func TestDownloadIsCancelled(t *testing.T) {
 	s := memory(t)
 	e := export(t, spec{log: logA, rev: 5, fill: 3 << 20})
 	wantPublished(t, transportOn(t, s), e, liveAt(logA, 1, 5))
-	ctx, cancel := context.WithCancelCause(bounded(t))
+	ctx, cancel := context.WithCancelCause(testkit.Context(t))
 	errStop := errors.New("shut down")
 	var last Progress
 	tr, err := New(Options{Store: s, Prefix: "fleet", Key: "routes", Progress: func(p Progress) {
@@ -85,7 +86,7 @@ func TestDownloadIsCancelled(t *testing.T) {
 			cancel(errStop)
 		}
 	}})
-	must(t, err)
+	testkit.Must(t, err)
 	dir := t.TempDir()
 	err = tr.Download(ctx, e.m, filepath.Join(dir, "a"), taken)
 	if !errors.Is(err, errStop) && !errors.Is(err, context.Canceled) || errors.Is(err, artifact.ErrInvalid) {
@@ -101,14 +102,16 @@ func TestManifestsReportCorruption(t *testing.T) {
 	s := memory(t)
 	tr := transportOn(t, s)
 	all := line(t, tr, 1, 2)
-	put := func(name, text string) { must(t, s.Put(bounded(t), tr.manifestKey(name), strings.NewReader(text))) }
+	put := func(name, text string) {
+		testkit.Must(t, s.Put(testkit.Context(t), tr.manifestKey(name), strings.NewReader(text)))
+	}
 	torn, wrong := "00000000000000ff-00000000000000aa", "00000000000000ff-00000000000000bb"
 	put(torn, "{")
 	put(wrong, string(all[0].m.Bytes()))
 	put("notes", "somebody's")
 	put("00000000000000FF-00000000000000aa", "{") // not how a name is written
-	got, err := tr.Manifests(bounded(t), protocol.Position{Log: logA, Revision: 2})
-	must(t, err)
+	got, err := tr.Manifests(testkit.Context(t), protocol.Position{Log: logA, Revision: 2})
+	testkit.Must(t, err)
 	if len(got) != 4 {
 		t.Fatalf("got %q", names(got))
 	}
@@ -121,8 +124,8 @@ func TestManifestsReportCorruption(t *testing.T) {
 			t.Errorf("%s is %q, %v", name, g.Name, g.Err)
 		}
 	}
-	list, err := (&Source{Transport: tr}).Candidates(bounded(t))
-	must(t, err)
+	list, err := (&Source{Transport: tr}).Candidates(testkit.Context(t))
+	testkit.Must(t, err)
 	if len(list) != 4 || list[0].ID != Name(all[1].m) || list[0].Cursor != all[1].m.Cursor || list[3].Err == nil || !list[0].HasScope ||
 		list[0].Log.CreatedUnixNano != logA || !list[0].Created.Equal(all[1].m.Created) {
 		t.Errorf("the candidates are %+v", list)
@@ -137,12 +140,12 @@ func TestManifestIsPrunedWhileListed(t *testing.T) {
 	h.call = func(op, key string) fate {
 		if op == "get" {
 			h.call = nil
-			must(t, h.Store.Delete(bounded(t), key))
+			testkit.Must(t, h.Store.Delete(testkit.Context(t), key))
 		}
 		return fate{}
 	}
-	got, err := tr.Manifests(bounded(t), protocol.Position{})
-	must(t, err)
+	got, err := tr.Manifests(testkit.Context(t), protocol.Position{})
+	testkit.Must(t, err)
 	wantNames(t, names(got), all[1])
 	errList := errors.New("listing failed")
 	h.call = func(op, _ string) fate {
@@ -151,7 +154,7 @@ func TestManifestIsPrunedWhileListed(t *testing.T) {
 		}
 		return fate{}
 	}
-	if _, err := tr.Manifests(bounded(t), protocol.Position{}); !errors.Is(err, errList) {
+	if _, err := tr.Manifests(testkit.Context(t), protocol.Position{}); !errors.Is(err, errList) {
 		t.Errorf("a listing that fails: %v", err)
 	}
 }
@@ -161,14 +164,14 @@ func TestForeignPointerOnly(t *testing.T) {
 	s := memory(t)
 	tr := transportOn(t, s)
 	e := line(t, tr, 7)[0]
-	must(t, s.Delete(bounded(t), tr.manifestKey(Name(e.m))))
-	all, err := tr.Manifests(bounded(t), protocol.Position{})
-	must(t, err)
+	testkit.Must(t, s.Delete(testkit.Context(t), tr.manifestKey(Name(e.m))))
+	all, err := tr.Manifests(testkit.Context(t), protocol.Position{})
+	testkit.Must(t, err)
 	wantNames(t, names(all), e)
-	a, err := source(t, tr).Fetch(bounded(t), repair.Manifest{ID: Name(e.m)})
-	must(t, err)
-	must(t, a.Close())
-	done, err := tr.Prune(bounded(t), pruneOf(liveAt(logA, 1, 7)))
+	a, err := source(t, tr).Fetch(testkit.Context(t), repair.Manifest{ID: Name(e.m)})
+	testkit.Must(t, err)
+	testkit.Must(t, a.Close())
+	done, err := tr.Prune(testkit.Context(t), pruneOf(liveAt(logA, 1, 7)))
 	if err != nil || len(done.Names) > 0 {
 		t.Errorf("pruned %+v, %v", done, err)
 	}
@@ -186,14 +189,14 @@ func TestSourceFetch(t *testing.T) {
 			e := export(t, spec{log: logA, rev: 5, pebble: pebble})
 			wantPublished(t, tr, e, liveAt(logA, 1, 5))
 			src := source(t, tr)
-			list, err := src.Candidates(bounded(t))
+			list, err := src.Candidates(testkit.Context(t))
 			if err != nil || len(list) != 1 {
 				t.Fatal(list, err)
 			}
-			a, err := src.Fetch(bounded(t), list[0])
-			must(t, err)
+			a, err := src.Fetch(testkit.Context(t), list[0])
+			testkit.Must(t, err)
 			snap, err := a.Snapshot()
-			must(t, err)
+			testkit.Must(t, err)
 			var v store.Value
 			if ok, err := snap.Get(store.AppendKey(nil, store.SpaceData, "n.a"), &v); err != nil || !ok || snap.Cursor().Revision() != 5 {
 				t.Errorf("the artifact has no n.a at 5: %v, %v", ok, err)
@@ -205,8 +208,8 @@ func TestSourceFetch(t *testing.T) {
 			if err := a.Close(); !errors.Is(err, store.ErrBusy) {
 				t.Errorf("closed in use: %v", err)
 			}
-			must(t, snap.Close())
-			must(t, a.Close())
+			testkit.Must(t, snap.Close())
+			testkit.Must(t, a.Close())
 			wantEmpty(t, src.Scratch)
 		})
 	}
@@ -218,7 +221,7 @@ func TestSourceFetchFails(t *testing.T) {
 	all := line(t, tr, 1, 2, 3)
 	src := source(t, tr)
 	fetch := func(id string) error {
-		_, err := src.Fetch(bounded(t), repair.Manifest{ID: id})
+		_, err := src.Fetch(testkit.Context(t), repair.Manifest{ID: id})
 		wantEmpty(t, src.Scratch)
 		return err
 	}
@@ -227,11 +230,11 @@ func TestSourceFetchFails(t *testing.T) {
 			t.Errorf("%q: %v", id, err)
 		}
 	}
-	must(t, s.Delete(bounded(t), tr.payloadKey(Name(all[1].m))))
+	testkit.Must(t, s.Delete(testkit.Context(t), tr.payloadKey(Name(all[1].m))))
 	if err := fetch(Name(all[1].m)); !errors.Is(err, repair.ErrArtifactInvalid) {
 		t.Errorf("announced, and without a payload: %v", err)
 	}
-	if _, err := tr.Prune(bounded(t), pruneOf(liveAt(logA, 1, 3))); err != nil {
+	if _, err := tr.Prune(testkit.Context(t), pruneOf(liveAt(logA, 1, 3))); err != nil {
 		t.Fatal(err)
 	}
 	if err := fetch(Name(all[0].m)); !errors.Is(err, ErrGone) || errors.Is(err, repair.ErrArtifactInvalid) {
@@ -242,13 +245,13 @@ func TestSourceFetchFails(t *testing.T) {
 		t.Errorf("another kind of store: %v", err)
 	}
 	src.Artifact = taken
-	must(t, fetchOnce(t, src, Name(all[2].m)))
+	testkit.Must(t, fetchOnce(t, src, Name(all[2].m)))
 }
 
 // fetchOnce fetches an artifact and closes it.
 func fetchOnce(t *testing.T, src *Source, id string) error {
 	t.Helper()
-	a, err := src.Fetch(bounded(t), repair.Manifest{ID: id})
+	a, err := src.Fetch(testkit.Context(t), repair.Manifest{ID: id})
 	if err != nil {
 		return err
 	}
@@ -261,14 +264,14 @@ func TestScratchOfTheDeadIsRemoved(t *testing.T) {
 	e := line(t, tr, 1)[0]
 	src := source(t, tr)
 	dead := filepath.Join(src.Scratch, ".fold-artifact-123", "store")
-	must(t, os.MkdirAll(dead, 0o700))
-	a, err := src.Fetch(bounded(t), repair.Manifest{ID: Name(e.m)})
-	must(t, err)
-	must(t, fetchOnce(t, src, Name(e.m))) // beside a living one, which stays
+	testkit.Must(t, os.MkdirAll(dead, 0o700))
+	a, err := src.Fetch(testkit.Context(t), repair.Manifest{ID: Name(e.m)})
+	testkit.Must(t, err)
+	testkit.Must(t, fetchOnce(t, src, Name(e.m))) // beside a living one, which stays
 	snap, err := a.Snapshot()
-	must(t, err)
-	must(t, snap.Close())
-	must(t, a.Close())
+	testkit.Must(t, err)
+	testkit.Must(t, snap.Close())
+	testkit.Must(t, a.Close())
 	wantEmpty(t, src.Scratch)
 }
 
@@ -277,17 +280,17 @@ func TestBootstrap(t *testing.T) {
 	line(t, tr, 3, 5, 9)
 	dir := t.TempDir()
 	dest := filepath.Join(dir, "fold")
-	m, err := tr.Bootstrap(bounded(t), dest, liveAt(logA, 4, 20), taken)
-	must(t, err)
+	m, err := tr.Bootstrap(testkit.Context(t), dest, liveAt(logA, 4, 20), taken)
+	testkit.Must(t, err)
 	if m.Rank() != 9 {
 		t.Errorf("took %d", m.Rank())
 	}
 	s, err := logstore.Open(dest, logstore.Options{})
-	must(t, err)
+	testkit.Must(t, err)
 	if s.Cursor() != kv.CursorAt(9) {
 		t.Errorf("opened at %v", s.Cursor())
 	}
-	must(t, s.Close())
+	testkit.Must(t, s.Close())
 }
 
 // TestBootstrapTakesAnOlderOne: the newer ones are past the bucket's end, damaged, or of an unsupported kind.
@@ -297,16 +300,16 @@ func TestBootstrapTakesAnOlderOne(t *testing.T) {
 	all := line(t, tr, 5, 9)
 	wantPublished(t, tr, export(t, spec{log: logA, rev: 10, pebble: true}), liveAt(logA, 1, 10))
 	line(t, tr, 30)
-	must(t, s.Delete(bounded(t), tr.payloadKey(Name(all[1].m))))
+	testkit.Must(t, s.Delete(testkit.Context(t), tr.payloadKey(Name(all[1].m))))
 	o := taken
 	o.Kinds = []store.Kind{logstore.Kind()}
 	dir := t.TempDir()
-	m, err := tr.Bootstrap(bounded(t), filepath.Join(dir, "fold"), liveAt(logA, 6, 20), o)
+	m, err := tr.Bootstrap(testkit.Context(t), filepath.Join(dir, "fold"), liveAt(logA, 6, 20), o)
 	if err != nil || m.Rank() != 5 {
 		t.Errorf("took %d: %v", m.Rank(), err)
 	}
 	// And none, once the log has moved on.
-	_, err = tr.Bootstrap(bounded(t), filepath.Join(dir, "next"), liveAt(logA, 7, 20), o)
+	_, err = tr.Bootstrap(testkit.Context(t), filepath.Join(dir, "next"), liveAt(logA, 7, 20), o)
 	var none *UnusableError
 	if !errors.As(err, &none) || !errors.Is(err, ErrNoneUsable) || len(none.Refused) != 4 || none.Hint() == "" {
 		t.Fatalf("ended with %v", err)
@@ -319,7 +322,7 @@ func TestBootstrapTakesAnOlderOne(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, "next")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("something is there: %v", err)
 	}
-	_, err = tr.Bootstrap(bounded(t), filepath.Join(dir, "next"), liveAt(logB, 1, 40), o)
+	_, err = tr.Bootstrap(testkit.Context(t), filepath.Join(dir, "next"), liveAt(logB, 1, 40), o)
 	if !errors.Is(err, ErrNoneUsable) || !strings.Contains(err.Error(), "before the bucket was re-created") {
 		t.Errorf("another log's artifact: %v", err)
 	}
@@ -339,15 +342,15 @@ func TestBootstrapIsOvertaken(t *testing.T) {
 				h.call = nil
 				line(t, plain, 40)
 				if pruned {
-					_, err := plain.Prune(bounded(t), pruneOf(live))
-					must(t, err)
+					_, err := plain.Prune(testkit.Context(t), pruneOf(live))
+					testkit.Must(t, err)
 				} else {
 					first = 30
 				}
 			}
 			return fate{}
 		}
-		m, err := tr.Bootstrap(bounded(t), filepath.Join(t.TempDir(), "fold"), live, taken)
+		m, err := tr.Bootstrap(testkit.Context(t), filepath.Join(t.TempDir(), "fold"), live, taken)
 		if err != nil || m.Rank() != 40 {
 			t.Errorf("pruned %v: took %d: %v", pruned, m.Rank(), err)
 		}
@@ -363,7 +366,7 @@ func TestBootstrapIsOvertaken(t *testing.T) {
 		return liveAt(logA, 20, 50)(ctx)
 	}
 	dir := t.TempDir()
-	_, err := tr.Bootstrap(bounded(t), filepath.Join(dir, "fold"), live, taken)
+	_, err := tr.Bootstrap(testkit.Context(t), filepath.Join(dir, "fold"), live, taken)
 	if !errors.Is(err, errOvertaken) || reads != 2*bootstrapTries {
 		t.Errorf("after %d reads: %v", reads, err)
 	}
@@ -373,15 +376,15 @@ func TestBootstrapIsOvertaken(t *testing.T) {
 func TestBootstrapNeedsTheLogAndAnEmptyFolder(t *testing.T) {
 	tr := transportOn(t, memory(t))
 	dir := t.TempDir()
-	if _, err := tr.Bootstrap(bounded(t), filepath.Join(dir, "a"), unreadable, taken); !errors.Is(err, errLog) {
+	if _, err := tr.Bootstrap(testkit.Context(t), filepath.Join(dir, "a"), unreadable, taken); !errors.Is(err, errLog) {
 		t.Errorf("without the log: %v", err)
 	}
-	if _, err := tr.Bootstrap(bounded(t), filepath.Join(dir, "a"), liveAt(logA, 1, 5), taken); !errors.Is(err, ErrNoneUsable) {
+	if _, err := tr.Bootstrap(testkit.Context(t), filepath.Join(dir, "a"), liveAt(logA, 1, 5), taken); !errors.Is(err, ErrNoneUsable) {
 		t.Errorf("without artifacts: %v", err)
 	}
 	line(t, tr, 5)
-	must(t, os.WriteFile(filepath.Join(dir, "mine"), nil, 0o600))
-	if _, err := tr.Bootstrap(bounded(t), dir, liveAt(logA, 1, 5), taken); err == nil || !strings.Contains(err.Error(), "not empty") {
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, "mine"), nil, 0o600))
+	if _, err := tr.Bootstrap(testkit.Context(t), dir, liveAt(logA, 1, 5), taken); err == nil || !strings.Contains(err.Error(), "not empty") {
 		t.Errorf("over existing files: %v", err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
@@ -25,21 +26,6 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
-
-// bounded returns a context that only keeps a broken test from hanging.
-func bounded(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // logA and logB are two logs under one bucket's name, the second made after the first was gone.
 const logA, logB = 1_700_000_000_000_000_001, 1_700_000_900_000_000_002
@@ -67,7 +53,7 @@ func export(t testing.TB, s spec) exported {
 	t.Helper()
 	base := t.TempDir()
 	st, err := openNew(s.pebble, filepath.Join(base, "store"))
-	must(t, err)
+	testkit.Must(t, err)
 	log := kv.LogIdentity{CreatedUnixNano: s.log, Samples: []kv.Sample{{Revision: s.rev, UnixNano: s.log + int64(s.rev)}}}
 	batch := store.Batch{
 		Updates: []kv.Update{{Key: "n.a", Value: []byte(fmt.Sprint(s.rev) + strings.Repeat("x", s.fill)), Version: kv.Revision(s.rev), UnixNano: 1, Op: kv.OpPut}},
@@ -81,13 +67,13 @@ func export(t testing.TB, s spec) exported {
 	if scope := cmp.Or(s.scope, kv.AllKeys().String()); scope != "-" {
 		batch.Ops = append(batch.Ops, store.Op{Key: store.MetaKey(store.MetaScope), Value: []byte(scope)})
 	}
-	must(t, st.Apply(bounded(t), &batch, kv.CursorAt(s.rev)))
+	testkit.Must(t, st.Apply(testkit.Context(t), &batch, kv.CursorAt(s.rev)))
 	e := exported{dir: filepath.Join(base, "artifact")}
 	if s.created.IsZero() {
 		s.created = time.Unix(1_700_000_000, 0)
 	}
-	e.m, err = artifact.Export(bounded(t), st, e.dir, artifact.ExportOptions{Created: s.created})
-	must(t, errors.Join(err, st.Close()))
+	e.m, err = artifact.Export(testkit.Context(t), st, e.dir, artifact.ExportOptions{Created: s.created})
+	testkit.Must(t, errors.Join(err, st.Close()))
 	return e
 }
 
@@ -114,14 +100,14 @@ func unreadable(context.Context) (kv.LogInfo, error) { return kv.LogInfo{}, errL
 func memory(t testing.TB) objects.Store {
 	t.Helper()
 	s, err := mem.Open(objects.Options{Backoff: time.Millisecond, MaxBackoff: time.Millisecond})
-	must(t, err)
+	testkit.Must(t, err)
 	return s
 }
 
 func transportOn(t testing.TB, s objects.Store) *Transport {
 	t.Helper()
 	tr, err := New(Options{Store: s, Prefix: "fleet/", Key: "routes"})
-	must(t, err)
+	testkit.Must(t, err)
 	return tr
 }
 
@@ -130,15 +116,15 @@ func eachStore(t *testing.T, test func(t *testing.T, s objects.Store)) {
 	t.Run("mem", func(t *testing.T) { test(t, memory(t)) })
 	t.Run("dir", func(t *testing.T) {
 		s, err := dir.Open(t.TempDir(), dir.Options{})
-		must(t, err)
+		testkit.Must(t, err)
 		test(t, s)
 	})
 }
 
 func publish(t testing.TB, tr *Transport, e exported, live Live) Outcome {
 	t.Helper()
-	out, err := tr.Publish(bounded(t), e.dir, e.m, live)
-	must(t, err)
+	out, err := tr.Publish(testkit.Context(t), e.dir, e.m, live)
+	testkit.Must(t, err)
 	return out
 }
 
@@ -152,26 +138,26 @@ func wantPublished(t testing.TB, tr *Transport, e exported, live Live) {
 // wantPointer checks that the pointer names the artifact, and that it can be downloaded whole.
 func wantPointer(t testing.TB, tr *Transport, e exported) {
 	t.Helper()
-	g, ok, err := tr.Pointer(bounded(t))
-	must(t, err)
+	g, ok, err := tr.Pointer(testkit.Context(t))
+	testkit.Must(t, err)
 	if !ok || g.Err != nil || g.Name != Name(e.m) || !g.Current {
 		t.Fatalf("the pointer is at %+v (%v), want %s", g.Name, g.Err, Name(e.m))
 	}
-	must(t, download(t, tr, g.Manifest))
+	testkit.Must(t, download(t, tr, g.Manifest))
 }
 
 // download brings an artifact to a folder and verifies it there.
 func download(t testing.TB, tr *Transport, m artifact.Manifest) error {
 	t.Helper()
 	dir, err := os.MkdirTemp(t.TempDir(), "")
-	must(t, err)
+	testkit.Must(t, err)
 	dest := filepath.Join(dir, "artifact")
-	if err := tr.Download(bounded(t), m, dest, taken); err != nil {
+	if err := tr.Download(testkit.Context(t), m, dest, taken); err != nil {
 		wantEmpty(t, dir)
 		return err
 	}
-	there, err := artifact.Verify(bounded(t), dest, taken)
-	must(t, err)
+	there, err := artifact.Verify(testkit.Context(t), dest, taken)
+	testkit.Must(t, err)
 	if string(there.Bytes()) != string(m.Bytes()) {
 		t.Fatal("another manifest arrived")
 	}
@@ -181,7 +167,7 @@ func download(t testing.TB, tr *Transport, m artifact.Manifest) error {
 func wantEmpty(t testing.TB, dir string) {
 	t.Helper()
 	left, err := os.ReadDir(dir)
-	must(t, err)
+	testkit.Must(t, err)
 	if len(left) > 0 {
 		t.Errorf("%v was left behind", left)
 	}
@@ -191,8 +177,8 @@ func wantEmpty(t testing.TB, dir string) {
 func keys(t testing.TB, s objects.Store) []string {
 	t.Helper()
 	var all []string
-	for o, err := range s.List(bounded(t), "") {
-		must(t, err)
+	for o, err := range s.List(testkit.Context(t), "") {
+		testkit.Must(t, err)
 		all = append(all, o.Key)
 	}
 	return all
@@ -201,8 +187,8 @@ func keys(t testing.TB, s objects.Store) []string {
 // wantWhole checks that every listed artifact can be downloaded.
 func wantWhole(t testing.TB, tr *Transport) {
 	t.Helper()
-	all, err := tr.manifests(bounded(t))
-	must(t, err)
+	all, err := tr.manifests(testkit.Context(t))
+	testkit.Must(t, err)
 	for _, g := range all {
 		if g.Err != nil {
 			t.Errorf("%q is announced and can't be read: %v", g.Name, g.Err)

@@ -26,13 +26,13 @@ func TestLostUploadIsNotPublished(t *testing.T) {
 				h.call = nil
 				key := keyOf(tr, Name(young.m))
 				if left < 0 {
-					must(t, h.Store.Delete(bounded(t), key))
+					testkit.Must(t, h.Store.Delete(testkit.Context(t), key))
 				} else {
-					must(t, h.Store.Put(bounded(t), key, strings.NewReader("other"[:left])))
+					testkit.Must(t, h.Store.Put(testkit.Context(t), key, strings.NewReader("other"[:left])))
 				}
 				return fate{}
 			}
-			out, err := tr.Publish(bounded(t), young.dir, young.m, live)
+			out, err := tr.Publish(testkit.Context(t), young.dir, young.m, live)
 			var lost *LostError
 			if !errors.Is(err, ErrLost) || !errors.As(err, &lost) || lost.What != what || lost.Have != left || lost.Want < 100 || lost.Hint() == "" || out.Published {
 				t.Errorf("%s of %d bytes: %+v, %v", what, left, out, err)
@@ -56,13 +56,13 @@ func TestLostToANewerOne(t *testing.T) {
 		if op == "stat" {
 			h.call = nil
 			wantPublished(t, plain, young, live)
-			done, err := plain.Prune(bounded(t), pruneOf(live))
-			must(t, err)
+			done, err := plain.Prune(testkit.Context(t), pruneOf(live))
+			testkit.Must(t, err)
 			wantNames(t, done.Names, old, e)
 		}
 		return fate{}
 	}
-	out, err := tr.Publish(bounded(t), e.dir, e.m, live)
+	out, err := tr.Publish(testkit.Context(t), e.dir, e.m, live)
 	if err != nil || out.Published || out.By != (protocol.Position{Log: logA, Revision: 9}) {
 		t.Errorf("ended with %+v, %v", out, err)
 	}
@@ -79,18 +79,18 @@ func TestLostAndNamedByAnother(t *testing.T) {
 		h.call = func(op, _ string) fate {
 			switch {
 			case op == "stat" && reads == 2:
-				must(t, h.Store.Delete(bounded(t), tr.payloadKey(Name(e.m))))
+				testkit.Must(t, h.Store.Delete(testkit.Context(t), tr.payloadKey(Name(e.m))))
 			case op == "read":
 				if reads++; reads == 3 {
 					wantPublished(t, plain, e, live)
 					if !whole {
-						must(t, h.Store.Delete(bounded(t), tr.payloadKey(Name(e.m))))
+						testkit.Must(t, h.Store.Delete(testkit.Context(t), tr.payloadKey(Name(e.m))))
 					}
 				}
 			}
 			return fate{}
 		}
-		out, err := tr.Publish(bounded(t), e.dir, e.m, live)
+		out, err := tr.Publish(testkit.Context(t), e.dir, e.m, live)
 		if errors.Is(err, ErrLost) == whole || (err == nil) != whole || whole && !out.Published {
 			t.Errorf("whole %v: ended with %+v, %v", whole, out, err)
 		}
@@ -104,7 +104,7 @@ func TestPublishMendsWhatThePointerNames(t *testing.T) {
 	tr, e, live := transportOn(t, h), export(t, spec{log: logA, rev: 5}), liveAt(logA, 1, 5)
 	wantPublished(t, tr, e, live)
 	for _, key := range []string{tr.payloadKey(Name(e.m)), tr.manifestKey(Name(e.m))} {
-		must(t, s.Delete(bounded(t), key))
+		testkit.Must(t, s.Delete(testkit.Context(t), key))
 		wantPublished(t, tr, e, live)
 		wantPointer(t, tr, e)
 		wantWhole(t, tr)
@@ -115,7 +115,7 @@ func TestPublishMendsWhatThePointerNames(t *testing.T) {
 		}
 		return fate{}
 	}
-	if _, err := tr.Publish(bounded(t), e.dir, e.m, live); !errors.Is(err, objects.ErrUnavailable) {
+	if _, err := tr.Publish(testkit.Context(t), e.dir, e.m, live); !errors.Is(err, objects.ErrUnavailable) {
 		t.Errorf("a store that says nothing of it: %v", err)
 	}
 }
@@ -151,7 +151,7 @@ func TestForeignPointerStays(t *testing.T) {
 				}
 				return fate{}
 			}
-			out, err := tr.Publish(bounded(t), young.dir, young.m, liveAt(log, 1, 9))
+			out, err := tr.Publish(testkit.Context(t), young.dir, young.m, liveAt(log, 1, 9))
 			if c.what == "" {
 				if err != nil || !out.Published {
 					t.Errorf("%+v over %+v: %+v, %v", c.new, c.has, out, err)
@@ -179,7 +179,7 @@ func TestForeignPointerCameMeanwhile(t *testing.T) {
 		}
 		return fate{}
 	}
-	if _, err := tr.Publish(bounded(t), e.dir, e.m, liveAt(logA, 1, 9)); !errors.Is(err, ErrForeign) {
+	if _, err := tr.Publish(testkit.Context(t), e.dir, e.m, liveAt(logA, 1, 9)); !errors.Is(err, ErrForeign) {
 		t.Errorf("ended with %v", err)
 	}
 	wantPointer(t, plain, other)

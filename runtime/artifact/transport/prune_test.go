@@ -28,29 +28,29 @@ func TestPruneKeepsTheNewest(t *testing.T) {
 	eachStore(t, func(t *testing.T, s objects.Store) {
 		tr := transportOn(t, s)
 		all := line(t, tr, 1, 2, 3, 4, 5)
-		must(t, s.Put(bounded(t), tr.payloadFolder()+"notes.txt", strings.NewReader("somebody's")))
+		testkit.Must(t, s.Put(testkit.Context(t), tr.payloadFolder()+"notes.txt", strings.NewReader("somebody's")))
 		live := liveAt(logA, 1, 5)
-		done, err := tr.Prune(bounded(t), PruneOptions{TTL: time.Hour, Live: live})
-		must(t, err)
+		done, err := tr.Prune(testkit.Context(t), PruneOptions{TTL: time.Hour, Live: live})
+		testkit.Must(t, err)
 		if len(done.Names) != 0 || done.Bytes != 0 {
 			t.Errorf("pruned %+v within the grace", done)
 		}
 		later := time.Now().Add(4*time.Hour + time.Minute)
-		done, err = tr.Prune(bounded(t), PruneOptions{TTL: time.Hour, Live: live, Now: later})
-		must(t, err)
+		done, err = tr.Prune(testkit.Context(t), PruneOptions{TTL: time.Hour, Live: live, Now: later})
+		testkit.Must(t, err)
 		wantNames(t, done.Names, all[0], all[1])
 		if want := all[0].m.PackedSize() + all[1].m.PackedSize(); done.Bytes != want {
 			t.Errorf("pruned %d bytes, want %d", done.Bytes, want)
 		}
-		left, err := tr.Manifests(bounded(t), protocol.Position{Log: logA, Revision: 5})
-		must(t, err)
+		left, err := tr.Manifests(testkit.Context(t), protocol.Position{Log: logA, Revision: 5})
+		testkit.Must(t, err)
 		wantNames(t, names(left), all[4], all[3], all[2])
 		wantWhole(t, tr)
 		if n := len(keys(t, s)); n != 3*2+2 {
 			t.Errorf("left %q", keys(t, s))
 		}
-		done, err = tr.Prune(bounded(t), pruneOf(live))
-		must(t, err)
+		done, err = tr.Prune(testkit.Context(t), pruneOf(live))
+		testkit.Must(t, err)
 		wantNames(t, done.Names, all[2], all[3])
 		wantPointer(t, tr, all[4])
 	})
@@ -67,15 +67,15 @@ func TestPruneNeedsAPointer(t *testing.T) {
 		spoil func()
 	}{
 		{"lost", func() {}},
-		{"broken", func() { must(t, s.Put(bounded(t), tr.pointerKey(), strings.NewReader("{"))) }},
-		{"gone", func() { must(t, s.Delete(bounded(t), tr.pointerKey())) }},
+		{"broken", func() { testkit.Must(t, s.Put(testkit.Context(t), tr.pointerKey(), strings.NewReader("{"))) }},
+		{"gone", func() { testkit.Must(t, s.Delete(testkit.Context(t), tr.pointerKey())) }},
 	} {
 		pointer.spoil()
 		for _, log := range []int64{logA, logB} {
 			if log == logA && pointer.state == "lost" {
 				continue
 			}
-			done, err := tr.Prune(bounded(t), pruneOf(liveAt(log, 1, 3)))
+			done, err := tr.Prune(testkit.Context(t), pruneOf(liveAt(log, 1, 3)))
 			if err != nil || len(done.Names) > 0 {
 				t.Errorf("a pointer that is %s: %+v, %v", pointer.state, done, err)
 			}
@@ -89,12 +89,12 @@ func TestPruneNeedsAPointer(t *testing.T) {
 func TestPruneWithoutTheLog(t *testing.T) {
 	tr := transportOn(t, memory(t))
 	all := line(t, tr, 1, 2, 3)
-	done, err := tr.Prune(bounded(t), PruneOptions{Keep: 1, Live: unreadable})
+	done, err := tr.Prune(testkit.Context(t), PruneOptions{Keep: 1, Live: unreadable})
 	if err != nil || !errors.Is(done.Unread, errLog) || len(done.Names) > 0 {
 		t.Errorf("%+v, %v", done, err)
 	}
-	done, err = tr.Prune(bounded(t), PruneOptions{Keep: 1, Live: unreadable, Now: time.Now().Add(25 * time.Hour)})
-	must(t, err)
+	done, err = tr.Prune(testkit.Context(t), PruneOptions{Keep: 1, Live: unreadable, Now: time.Now().Add(25 * time.Hour)})
+	testkit.Must(t, err)
 	wantNames(t, done.Names, all[0], all[1])
 }
 
@@ -106,8 +106,8 @@ func TestPruneOfAnotherLog(t *testing.T) {
 	wantPublished(t, tr, old, liveAt(logA, 1, 900))
 	fresh := export(t, spec{log: logB, rev: 3})
 	wantPublished(t, tr, fresh, liveAt(logB, 1, 1000))
-	done, err := tr.Prune(bounded(t), pruneOf(liveAt(logB, 1, 1000)))
-	must(t, err)
+	done, err := tr.Prune(testkit.Context(t), pruneOf(liveAt(logB, 1, 1000)))
+	testkit.Must(t, err)
 	wantNames(t, done.Names, old)
 	wantPointer(t, tr, fresh)
 }
@@ -134,7 +134,7 @@ func TestPruneFailsAtEveryCall(t *testing.T) {
 				return fate{err: errCrash}
 			}
 			live := liveAt(logA, 1, 3)
-			_, err := transportOn(t, h).Prune(bounded(t), pruneOf(live))
+			_, err := transportOn(t, h).Prune(testkit.Context(t), pruneOf(live))
 			if n >= at {
 				crashed = true
 				if !errors.Is(err, errCrash) {
@@ -143,8 +143,8 @@ func TestPruneFailsAtEveryCall(t *testing.T) {
 			}
 			wantPointer(t, tr, all[2])
 			wantWhole(t, tr)
-			_, err = tr.Prune(bounded(t), pruneOf(live))
-			must(t, err)
+			_, err = tr.Prune(testkit.Context(t), pruneOf(live))
+			testkit.Must(t, err)
 			if left := keys(t, h.Store); len(left) != 3 {
 				t.Errorf("call %d: left %q", at, left)
 			}
@@ -173,7 +173,7 @@ func TestPruneEndsWhenThePointerMoves(t *testing.T) {
 		}
 		return fate{}
 	}
-	done, err := tr.Prune(bounded(t), pruneOf(liveAt(logA, 1, 3)))
+	done, err := tr.Prune(testkit.Context(t), pruneOf(liveAt(logA, 1, 3)))
 	if err != nil || len(done.Names) != 0 || reads != 2 {
 		t.Errorf("removed %q after %d reads of the pointer, %v", done.Names, reads, err)
 	}
@@ -199,7 +199,7 @@ func TestPruneRacesASlowDownload(t *testing.T) {
 		return fate{body: func(body io.ReadCloser) io.ReadCloser {
 			return &dying{ReadCloser: body, left: 1 << 20, die: func() error {
 				wantPublished(t, plain, young, live)
-				_, err := plain.Prune(bounded(t), pruneOf(live))
+				_, err := plain.Prune(testkit.Context(t), pruneOf(live))
 				return errors.Join(err, objects.ErrUnavailable, io.ErrUnexpectedEOF)
 			}}
 		}}
@@ -236,12 +236,12 @@ func TestOrphanedManifest(t *testing.T) {
 	s := memory(t)
 	tr := transportOn(t, s)
 	all := line(t, tr, 1, 2, 3)
-	must(t, s.Delete(bounded(t), tr.payloadKey(Name(all[1].m))))
+	testkit.Must(t, s.Delete(testkit.Context(t), tr.payloadKey(Name(all[1].m))))
 	if err := download(t, tr, all[1].m); !errors.Is(err, objects.ErrNotFound) || errors.Is(err, ErrGone) {
 		t.Errorf("an announced artifact without payload: %v", err)
 	}
-	done, err := tr.Prune(bounded(t), PruneOptions{Keep: 2, Live: liveAt(logA, 1, 3)})
-	must(t, err)
+	done, err := tr.Prune(testkit.Context(t), PruneOptions{Keep: 2, Live: liveAt(logA, 1, 3)})
+	testkit.Must(t, err)
 	wantNames(t, done.Names, all[1]) // and the whole one is kept in its place
 	wantWhole(t, tr)
 }
@@ -249,7 +249,7 @@ func TestOrphanedManifest(t *testing.T) {
 func TestPruneOptionsValidate(t *testing.T) {
 	tr := transportOn(t, memory(t))
 	for _, o := range []PruneOptions{{}, {Live: unreadable, Keep: -1}, {Live: unreadable, TTL: -1}} {
-		if _, err := tr.Prune(bounded(t), o); err == nil {
+		if _, err := tr.Prune(testkit.Context(t), o); err == nil {
 			t.Errorf("took %+v", o)
 		}
 	}

@@ -29,7 +29,7 @@ func TestPublishLayout(t *testing.T) {
 		if got := keys(t, s); !slices.Equal(got, want) {
 			t.Errorf("the store holds %q, want %q", got, want)
 		}
-		raw, _, err := s.ReadPointer(bounded(t), want[0])
+		raw, _, err := s.ReadPointer(testkit.Context(t), want[0])
 		if err != nil || !bytes.Equal(raw, e.m.Bytes()) {
 			t.Errorf("the pointer is not the manifest: %q, %v", raw, err)
 		}
@@ -110,8 +110,8 @@ func TestRecreatedBucket(t *testing.T) {
 		t.Errorf("an exporter of a log that is gone ended with %+v", out)
 	}
 	wantPublished(t, tr, next, liveAt(logB, 1, 4))
-	all, err := tr.Manifests(bounded(t), protocol.Position{Log: logB, Revision: 4})
-	must(t, err)
+	all, err := tr.Manifests(testkit.Context(t), protocol.Position{Log: logB, Revision: 4})
+	testkit.Must(t, err)
 	wantNames(t, names(all), next, fresh, old)
 }
 
@@ -126,7 +126,7 @@ func TestPublishWithoutTheLog(t *testing.T) {
 	if !out.Published || !errors.Is(out.Unread, errLog) {
 		t.Errorf("the same log's newer artifact ended with %+v", out)
 	}
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	e := export(t, spec{log: logA, rev: 902})
 	_, err := tr.Publish(ctx, e.dir, e.m, func(ctx context.Context) (kv.LogInfo, error) { cancel(); return kv.LogInfo{}, ctx.Err() })
 	if !errors.Is(err, context.Canceled) {
@@ -137,11 +137,11 @@ func TestPublishWithoutTheLog(t *testing.T) {
 func TestCorruptPointerIsReplaced(t *testing.T) {
 	s := memory(t)
 	tr := transportOn(t, s)
-	if g, ok, err := tr.Pointer(bounded(t)); err != nil || ok || g.Err != nil {
+	if g, ok, err := tr.Pointer(testkit.Context(t)); err != nil || ok || g.Err != nil {
 		t.Errorf("no pointer reads as %+v, %v, %v", g, ok, err)
 	}
-	must(t, s.SwapPointer(bounded(t), tr.pointerKey(), []byte("{"), ""))
-	if g, ok, err := tr.Pointer(bounded(t)); err != nil || !ok || !errors.Is(g.Err, artifact.ErrInvalid) {
+	testkit.Must(t, s.SwapPointer(testkit.Context(t), tr.pointerKey(), []byte("{"), ""))
+	if g, ok, err := tr.Pointer(testkit.Context(t)); err != nil || !ok || !errors.Is(g.Err, artifact.ErrInvalid) {
 		t.Errorf("a corrupt pointer reads as %+v, %v, %v", g, ok, err)
 	}
 	e := export(t, spec{log: logA, rev: 5})
@@ -161,7 +161,7 @@ func TestContendedPointer(t *testing.T) {
 		return fate{}
 	}
 	e := export(t, spec{log: logA, rev: 5})
-	if _, err := tr.Publish(bounded(t), e.dir, e.m, liveAt(logA, 1, 5)); !errors.Is(err, ErrContended) || swaps != pointerTries {
+	if _, err := tr.Publish(testkit.Context(t), e.dir, e.m, liveAt(logA, 1, 5)); !errors.Is(err, ErrContended) || swaps != pointerTries {
 		t.Errorf("after %d swaps: %v", swaps, err)
 	}
 }
@@ -192,7 +192,7 @@ func TestPublishFailsAtEveryCall(t *testing.T) {
 				}
 				return fate{err: errCrash}
 			}
-			_, err := transportOn(t, h).Publish(bounded(t), young.dir, young.m, live)
+			_, err := transportOn(t, h).Publish(testkit.Context(t), young.dir, young.m, live)
 			if n >= at && !errors.Is(err, errCrash) {
 				t.Fatalf("call %d: ended with %v", at, err)
 			}
@@ -218,19 +218,19 @@ func TestPublishFailsAtEveryCall(t *testing.T) {
 func TestInterruptedUpload(t *testing.T) {
 	eachStore(t, func(t *testing.T, s objects.Store) {
 		e := export(t, spec{log: logA, rev: 5, fill: 3 << 20})
-		ctx, cancel := context.WithCancelCause(bounded(t))
+		ctx, cancel := context.WithCancelCause(testkit.Context(t))
 		errStop := errors.New("shut down")
 		tr, err := New(Options{Store: s, Key: "routes", Progress: func(p Progress) {
 			if p.Done > 1<<20 {
 				cancel(errStop)
 			}
 		}})
-		must(t, err)
+		testkit.Must(t, err)
 		if _, err := tr.Publish(ctx, e.dir, e.m, liveAt(logA, 1, 5)); !errors.Is(err, errStop) {
 			t.Errorf("ended with %v", err)
 		}
 		other := export(t, spec{log: logA, rev: 6})
-		if _, err := tr.Publish(bounded(t), other.dir, e.m, liveAt(logA, 1, 5)); !errors.Is(err, artifact.ErrInvalid) {
+		if _, err := tr.Publish(testkit.Context(t), other.dir, e.m, liveAt(logA, 1, 5)); !errors.Is(err, artifact.ErrInvalid) {
 			t.Errorf("another artifact's folder ended with %v", err)
 		}
 		if left := keys(t, s); len(left) > 0 {
@@ -253,7 +253,7 @@ func TestUploadIsTriedAgain(t *testing.T) {
 		return fate{}
 	}
 	guarded, err := objects.Guard(cutting{h}, "cutting", objects.Options{Backoff: time.Millisecond, MaxBackoff: time.Millisecond})
-	must(t, err)
+	testkit.Must(t, err)
 	e := export(t, spec{log: logA, rev: 5, fill: 1 << 20})
 	var last Progress
 	again := 0
@@ -266,7 +266,7 @@ func TestUploadIsTriedAgain(t *testing.T) {
 		}
 		last = p
 	}})
-	must(t, err)
+	testkit.Must(t, err)
 	wantPublished(t, tr, e, liveAt(logA, 1, 5))
 	if puts != 3 || again != 2 || last.Done != last.Total {
 		t.Errorf("%d puts, begun again %d times, last progress %+v", puts, again, last)
@@ -300,8 +300,8 @@ func TestUploadHasASizeHint(t *testing.T) {
 func TestPackedGoesBackToItsBeginningOnly(t *testing.T) {
 	e := export(t, spec{log: logA, rev: 5})
 	var want bytes.Buffer
-	must(t, artifact.Pack(bounded(t), e.dir, e.m, &want))
-	p := &packed{ctx: bounded(t), dir: e.dir, m: e.m}
+	testkit.Must(t, artifact.Pack(testkit.Context(t), e.dir, e.m, &want))
+	p := &packed{ctx: testkit.Context(t), dir: e.dir, m: e.m}
 	if _, err := io.CopyN(io.Discard, p, 600); err != nil {
 		t.Fatal(err)
 	}
@@ -318,7 +318,7 @@ func TestPackedGoesBackToItsBeginningOnly(t *testing.T) {
 	if err != nil || !bytes.Equal(got, want.Bytes()) {
 		t.Errorf("read %d bytes of %d, %v", len(got), want.Len(), err)
 	}
-	must(t, p.Close())
+	testkit.Must(t, p.Close())
 	if _, err := p.Read(make([]byte, 1)); !errors.Is(err, errPackedClosed) {
 		t.Errorf("a read after Close gave %v", err)
 	}
@@ -347,7 +347,7 @@ func TestFleetRace(t *testing.T) {
 					return
 				default:
 				}
-				if _, err := tr.Prune(bounded(t), pruneOf(live)); err != nil {
+				if _, err := tr.Prune(testkit.Context(t), pruneOf(live)); err != nil {
 					t.Error(err)
 				}
 			}
@@ -360,13 +360,13 @@ func TestFleetRace(t *testing.T) {
 				return
 			default:
 			}
-			g, ok, err := tr.Pointer(bounded(t))
+			g, ok, err := tr.Pointer(testkit.Context(t))
 			if err == nil && ok {
 				err = download(t, tr, g.Manifest)
 			}
 			if errors.Is(err, artifact.ErrInvalid) && errors.Is(err, objects.ErrNotFound) {
 				// Without a grace, a prune can remove a late publisher's payload before that stores its manifest again.
-				if now, _, _ := tr.Pointer(bounded(t)); now.Manifest.Rank() > g.Manifest.Rank() {
+				if now, _, _ := tr.Pointer(testkit.Context(t)); now.Manifest.Rank() > g.Manifest.Rank() {
 					continue
 				}
 			}
@@ -380,7 +380,7 @@ func TestFleetRace(t *testing.T) {
 		fleet.Go(func() {
 			for r := range rounds {
 				e := all[r+random.IntN(4)]
-				out, err := tr.Publish(bounded(t), e.dir, e.m, live)
+				out, err := tr.Publish(testkit.Context(t), e.dir, e.m, live)
 				if errors.Is(err, ErrContended) {
 					continue
 				}
@@ -395,14 +395,14 @@ func TestFleetRace(t *testing.T) {
 	fleet.Wait()
 	close(stop)
 	others.Wait()
-	g, _, err := tr.Pointer(bounded(t))
-	must(t, err)
+	g, _, err := tr.Pointer(testkit.Context(t))
+	testkit.Must(t, err)
 	// The scheduler decides the counts. A writer's next revision is at most four ahead of its last.
 	if j.swaps < rounds/5 || j.deleted == 0 || g.Manifest.Rank() < rounds {
 		t.Errorf("only %d publications and %d prunes, up to %s", j.swaps, j.deleted, g.Name)
 	}
-	must(t, download(t, tr, g.Manifest))
-	if _, err := tr.Prune(bounded(t), pruneOf(live)); err != nil {
+	testkit.Must(t, download(t, tr, g.Manifest))
+	if _, err := tr.Prune(testkit.Context(t), pruneOf(live)); err != nil {
 		t.Error(err)
 	}
 	wantWhole(t, tr)

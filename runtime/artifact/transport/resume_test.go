@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/mem"
 )
@@ -54,10 +55,10 @@ func TestDownloadResumes(t *testing.T) {
 	for _, after := range []int64{1, 511, 512, 513, 1000, e.m.PackedSize() - 1} {
 		synctest.Test(t, func(t *testing.T) {
 			s, err := mem.Open(objects.Options{})
-			must(t, err)
+			testkit.Must(t, err)
 			line := &brittle{Guarded: s, after: after}
 			g, err := objects.Guard(line, "brittle", objects.Options{Attempts: 2})
-			must(t, err)
+			testkit.Must(t, err)
 			wantPublished(t, transportOn(t, s), e, liveAt(logA, 1, 5))
 			var heard Progress
 			tr, err := New(Options{Store: g, Prefix: "fleet/", Key: "routes", Progress: func(p Progress) {
@@ -66,8 +67,8 @@ func TestDownloadResumes(t *testing.T) {
 				}
 				heard = p
 			}})
-			must(t, err)
-			must(t, tr.Download(t.Context(), e.m, t.TempDir()+"/artifact", taken))
+			testkit.Must(t, err)
+			testkit.Must(t, tr.Download(t.Context(), e.m, t.TempDir()+"/artifact", taken))
 			if total := e.m.PackedSize(); line.sent != total || line.opened != (total+after-1)/after || heard.Done != total {
 				t.Errorf("breaks after %d of %d bytes: %d sent in %d streams, progress %d", after, total, line.sent, line.opened, heard.Done)
 			}
@@ -80,14 +81,14 @@ func TestDownloadMeetsAPrune(t *testing.T) {
 	e := export(t, spec{log: logA, rev: 5})
 	synctest.Test(t, func(t *testing.T) {
 		s, err := mem.Open(objects.Options{})
-		must(t, err)
+		testkit.Must(t, err)
 		all := transportOn(t, s)
 		wantPublished(t, all, e, liveAt(logA, 1, 5))
 		line := &brittle{Guarded: s, after: 700, meanwhile: func() {
-			must(t, errors.Join(s.Delete(t.Context(), all.pointerKey()), s.Delete(t.Context(), all.manifestKey(Name(e.m))), s.Delete(t.Context(), all.payloadKey(Name(e.m)))))
+			testkit.Must(t, errors.Join(s.Delete(t.Context(), all.pointerKey()), s.Delete(t.Context(), all.manifestKey(Name(e.m))), s.Delete(t.Context(), all.payloadKey(Name(e.m)))))
 		}}
 		g, err := objects.Guard(line, "brittle", objects.Options{})
-		must(t, err)
+		testkit.Must(t, err)
 		if err := transportOn(t, g).Download(t.Context(), e.m, t.TempDir()+"/artifact", taken); !errors.Is(err, ErrGone) || line.opened < 2 {
 			t.Errorf("%v after %d streams", err, line.opened)
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/artifact"
 )
 
@@ -18,21 +19,21 @@ func slipstream(t *testing.T) (tr *Transport, m artifact.Manifest, payload []byt
 	t.Helper()
 	const dir = "../testdata/slipstream/published/"
 	pointer, err := os.ReadFile(dir + "two.manifest.json")
-	must(t, err)
+	testkit.Must(t, err)
 	m, err = artifact.Parse(pointer)
-	must(t, err)
+	testkit.Must(t, err)
 	payload, err = os.ReadFile(dir + "two.payloads/" + Name(m) + ".tar")
-	must(t, err)
+	testkit.Must(t, err)
 	tr = transportOn(t, memory(t))
-	must(t, tr.store.SwapPointer(bounded(t), tr.pointerKey(), pointer, ""))
-	must(t, tr.store.Put(bounded(t), tr.payloadKey(Name(m)), bytes.NewReader(payload)))
+	testkit.Must(t, tr.store.SwapPointer(testkit.Context(t), tr.pointerKey(), pointer, ""))
+	testkit.Must(t, tr.store.Put(testkit.Context(t), tr.payloadKey(Name(m)), bytes.NewReader(payload)))
 	return tr, m, payload
 }
 
 func TestTakesOverFromSlipstream(t *testing.T) {
 	tr, m, _ := slipstream(t)
 	live := liveAt(logA, 1000, 2000)
-	got, err := tr.Bootstrap(bounded(t), filepath.Join(t.TempDir(), "store"), live, taken)
+	got, err := tr.Bootstrap(testkit.Context(t), filepath.Join(t.TempDir(), "store"), live, taken)
 	if err != nil || got.Rank() != 1562 || !got.HasScope || !got.Scope.IsAll() {
 		t.Fatalf("%+v, %v", got, err)
 	}
@@ -46,18 +47,18 @@ func TestTakesOverFromSlipstream(t *testing.T) {
 func TestPayloadNamedByHashAlone(t *testing.T) {
 	for _, name := range []string{"bf892585a1d80788", "bf892585"} {
 		tr, m, payload := slipstream(t)
-		must(t, tr.store.Delete(bounded(t), tr.payloadKey(Name(m))))
-		must(t, tr.store.Put(bounded(t), tr.payloadKey(name), bytes.NewReader(payload)))
-		must(t, download(t, tr, m))
+		testkit.Must(t, tr.store.Delete(testkit.Context(t), tr.payloadKey(Name(m))))
+		testkit.Must(t, tr.store.Put(testkit.Context(t), tr.payloadKey(name), bytes.NewReader(payload)))
+		testkit.Must(t, download(t, tr, m))
 	}
 }
 
 func TestPayloadsOfOtherTarWriters(t *testing.T) {
 	tr, m, payload := slipstream(t)
 	dir := filepath.Join(t.TempDir(), "artifact")
-	must(t, tr.Download(bounded(t), m, dir, taken))
+	testkit.Must(t, tr.Download(testkit.Context(t), m, dir, taken))
 	snap, err := os.ReadFile(filepath.Join(dir, "data", "fold.snap"))
-	must(t, err)
+	testkit.Must(t, err)
 	type entry struct {
 		name string
 		kind byte
@@ -67,11 +68,11 @@ func TestPayloadsOfOtherTarWriters(t *testing.T) {
 		var b bytes.Buffer
 		w := tar.NewWriter(&b)
 		for _, e := range entries {
-			must(t, w.WriteHeader(&tar.Header{Name: e.name, Typeflag: e.kind, Size: int64(len(e.body)), Uname: "zoë"}))
+			testkit.Must(t, w.WriteHeader(&tar.Header{Name: e.name, Typeflag: e.kind, Size: int64(len(e.body)), Uname: "zoë"}))
 			_, err := w.Write(e.body)
-			must(t, err)
+			testkit.Must(t, err)
 		}
-		must(t, w.Close())
+		testkit.Must(t, w.Close())
 		return b.Bytes()
 	}
 	manifest, data := entry{"./MANIFEST.json", tar.TypeReg, m.Bytes()}, entry{"./data/fold.snap", tar.TypeReg, snap}
@@ -93,7 +94,7 @@ func TestPayloadsOfOtherTarWriters(t *testing.T) {
 		"other data":       {pack(manifest, entry{data.name, tar.TypeReg, make([]byte, len(snap))}), "hash"},
 		"another manifest": {pack(entry{manifest.name, tar.TypeReg, bytes.ToUpper(m.Bytes())}, data), "hash"},
 	} {
-		must(t, tr.store.Put(bounded(t), tr.payloadKey(Name(m)), bytes.NewReader(c.payload)))
+		testkit.Must(t, tr.store.Put(testkit.Context(t), tr.payloadKey(Name(m)), bytes.NewReader(c.payload)))
 		err := download(t, tr, m)
 		if c.refusal == "" && err != nil || c.refusal != "" && (!errors.Is(err, artifact.ErrInvalid) || !strings.Contains(err.Error(), c.refusal)) {
 			t.Errorf("%s: %v", name, err)
@@ -113,17 +114,17 @@ func TestPointerOfAnotherBuild(t *testing.T) {
 		`{"schema_version":4,"cursor_hex":"0000000000000006"`:          "published", // damaged
 	} {
 		tr := transportOn(t, memory(t))
-		must(t, tr.store.SwapPointer(bounded(t), tr.pointerKey(), []byte(pointer), ""))
-		out, err := tr.Publish(bounded(t), e.dir, e.m, live)
+		testkit.Must(t, tr.store.SwapPointer(testkit.Context(t), tr.pointerKey(), []byte(pointer), ""))
+		out, err := tr.Publish(testkit.Context(t), e.dir, e.m, live)
 		var newer *SchemaError
 		ok := map[string]bool{"published": out.Published, "superseded": out.By.Revision == 6, "refused": errors.As(err, &newer)}[want]
-		now, _, readErr := tr.store.ReadPointer(bounded(t), tr.pointerKey())
-		must(t, readErr)
+		now, _, readErr := tr.store.ReadPointer(testkit.Context(t), tr.pointerKey())
+		testkit.Must(t, readErr)
 		if !ok || (string(now) == pointer) == out.Published {
 			t.Errorf("%s: %+v, %v, want %s", pointer, out, err, want)
 		}
 		if newer != nil { // follow the hint
-			must(t, tr.store.Delete(bounded(t), newer.Pointer))
+			testkit.Must(t, tr.store.Delete(testkit.Context(t), newer.Pointer))
 			wantPublished(t, tr, e, live)
 		}
 	}

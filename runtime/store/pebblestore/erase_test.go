@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/typedfold/fold/internal/store/erase"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/ondisk"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -33,21 +34,14 @@ func openPurging(t testing.TB, dir string, o Options) purging {
 	o.CacheBytes, o.BallastBytes, o.Durability = 8<<20, -1, Sync
 	s, err := Open(dir, o)
 	p := purging{s, t}
-	p.check(err)
-	t.Cleanup(func() { p.check(s.Close()) })
+	testkit.Must(p.t, err)
+	t.Cleanup(func() { testkit.Must(p.t, s.Close()) })
 	return p
-}
-
-func (p purging) check(err error) {
-	p.t.Helper()
-	if err != nil {
-		p.t.Fatal(err)
-	}
 }
 
 func (p purging) commit(b store.Batch) {
 	p.t.Helper()
-	p.check(p.Apply(p.t.Context(), &b, kv.Cursor{}))
+	testkit.Must(p.t, p.Apply(p.t.Context(), &b, kv.Cursor{}))
 }
 
 func (p purging) change(op kv.Op, key, value string, ops ...store.Op) {
@@ -60,7 +54,9 @@ func (p purging) pass() error {
 	return err
 }
 
-func (p purging) compactAll() { p.check(p.db.Compact(p.t.Context(), []byte{0}, []byte{0xFF}, false)) }
+func (p purging) compactAll() {
+	testkit.Must(p.t, p.db.Compact(p.t.Context(), []byte{0}, []byte{0xFF}, false))
+}
 
 func (p purging) wantOnDisk(text string, want bool) {
 	p.t.Helper()
@@ -82,7 +78,7 @@ func eraseRandomHistory(t *testing.T, r *rand.Rand) {
 	// mark is in each value of a key up to its next purge.
 	mark := func(key string) string { return fmt.Sprintf("<%s/%d>", key, purges[key]) }
 	for range 4 {
-		p.check(p.Settle(t.Context()))
+		testkit.Must(p.t, p.Settle(t.Context()))
 		var purged []string
 		var snapshots []store.Snapshot
 		for range 60 {
@@ -96,12 +92,12 @@ func eraseRandomHistory(t *testing.T, r *rand.Rand) {
 				p.change(kv.OpDelete, key, "")
 				rows[key] = ""
 			case 3:
-				p.check(p.db.Flush())
+				testkit.Must(p.t, p.db.Flush())
 			case 4:
 				p.compactAll()
 			case 5:
 				snap, err := p.Snapshot()
-				p.check(err)
+				testkit.Must(p.t, err)
 				snapshots = append(snapshots, snap)
 			default:
 				rows[key] = strings.Repeat(mark(key), 1+r.IntN(500))
@@ -109,13 +105,13 @@ func eraseRandomHistory(t *testing.T, r *rand.Rand) {
 			}
 		}
 		for _, snap := range snapshots {
-			p.check(snap.Close())
+			testkit.Must(p.t, snap.Close())
 		}
 		if r.IntN(3) == 0 {
-			p.check(p.Close())
+			testkit.Must(p.t, p.Close())
 			p = openPurging(t, p.dir, Options{MemTableBytes: 64 << 10})
 		}
-		p.check(p.pass())
+		testkit.Must(p.t, p.pass())
 		for _, text := range purged {
 			p.wantOnDisk(text, false)
 		}
@@ -150,7 +146,7 @@ func TestEraseWaitsForReaders(t *testing.T) {
 			p.change(kv.OpPut, "a", squeezed)
 			p.compactAll()
 			reader, err := open(p)
-			p.check(err)
+			testkit.Must(p.t, err)
 			p.change(kv.OpPurge, "a", "")
 			var b store.Batch // so many that Pebble does not rewrite the sstable by itself
 			for i := range 100 {
@@ -162,8 +158,8 @@ func TestEraseWaitsForReaders(t *testing.T) {
 				t.Errorf("the pass returns %v, want ErrBusy", err)
 			}
 			p.wantOnDisk(squeezed, true)
-			p.check(reader.Close())
-			p.check(p.pass())
+			testkit.Must(p.t, reader.Close())
+			testkit.Must(p.t, p.pass())
 			p.wantOnDisk(squeezed, false)
 		})
 	}
@@ -182,10 +178,10 @@ func TestEraseOfIndexEntriesAndRejections(t *testing.T) {
 		ops[0].Delete, ops[1].Delete = true, true
 		p.erasing.queue.Stage(erase.Routine, erase.Prefix([]byte("it\x00")))
 		p.change(kv.OpPurge, "a", "", append(ops, store.Op{Key: []byte("ra"), Delete: true})...)
-		p.check(p.pass())
+		testkit.Must(p.t, p.pass())
 		p.wantOnDisk(squeezed, false)
 	}
-	p.check(p.Close())
+	testkit.Must(p.t, p.Close())
 	if openPurging(t, p.dir, Options{}).erasing.queue.Due(erase.Routine) {
 		t.Error("the finished work is due again after a restart")
 	}
@@ -205,7 +201,7 @@ func TestEraseDuringCommitsReadsAndExports(t *testing.T) {
 		puts.Updates = append(puts.Updates, u)
 	}
 	p.commit(puts)
-	p.check(p.Settle(t.Context()))
+	testkit.Must(p.t, p.Settle(t.Context()))
 	p.erasing.queue.Stage(erase.Urgent, erase.Row("k.0"))
 	p.erasing.queue.Stage(erase.Urgent, erase.Prefix([]byte("ik")))
 	p.commit(purges)
@@ -222,18 +218,18 @@ func TestEraseDuringCommitsReadsAndExports(t *testing.T) {
 	}
 	for i := 0; i < 200 && ended.Load() < 2; i++ {
 		snap, err := p.Snapshot()
-		p.check(err)
+		testkit.Must(p.t, err)
 		p.change(kv.OpPut, "k.1", "kept")
-		p.check(snap.Close())
+		testkit.Must(p.t, snap.Close())
 		if i%10 == 0 {
 			dir := filepath.Join(t.TempDir(), "copy")
-			p.check(p.Export(t.Context(), dir))
-			p.check(openPurging(t, dir, Options{ReadOnly: true}).Close())
+			testkit.Must(p.t, p.Export(t.Context(), dir))
+			testkit.Must(p.t, openPurging(t, dir, Options{ReadOnly: true}).Close())
 		}
 	}
 	wg.Wait()
 	p.wantOnDisk(squeezed, false)
-	p.check(p.Settle(t.Context()))
+	testkit.Must(p.t, p.Settle(t.Context()))
 	p.wantRow("k.1", "kept")
 	p.wantRow("k.3999", "kept")
 }
@@ -245,12 +241,12 @@ func TestEraseAfterACrash(t *testing.T) {
 		p.change(kv.OpPut, "a", squeezed)
 		p.commit(store.Batch{Updates: []kv.Update{{Key: "a", Op: kv.OpPurge}}, Bulk: bulk})
 		dir := filepath.Join(t.TempDir(), "copy")
-		p.check(p.Export(t.Context(), dir))
+		testkit.Must(p.t, p.Export(t.Context(), dir))
 		if bulk && !errors.Is(p.pass(), erase.ErrLater) {
 			t.Error("a pass does not give way to a load")
 		}
 		for _, p := range []purging{openPurging(t, dir, Options{}), p} { // the load of p has stalled
-			p.check(p.pass())
+			testkit.Must(p.t, p.pass())
 			p.wantOnDisk(squeezed, false)
 		}
 	}
@@ -279,7 +275,7 @@ func TestEraseOnAFullDisk(t *testing.T) {
 		t.Errorf("the pass returns %v, want ErrDiskFull", err)
 	}
 	full.Store(false)
-	p.check(p.pass())
+	testkit.Must(p.t, p.pass())
 	p.wantOnDisk(squeezed, false)
 }
 
@@ -296,9 +292,9 @@ func BenchmarkErase(b *testing.B) {
 		}
 		p.commit(store.Batch{Updates: updates, Bulk: true})
 	}
-	p.check(p.Settle(b.Context()))
+	testkit.Must(p.t, p.Settle(b.Context()))
 	for i := 1; b.Loop(); i++ {
 		p.change(kv.OpPurge, key(i*77), "")
-		p.check(p.pass())
+		testkit.Must(p.t, p.pass())
 	}
 }

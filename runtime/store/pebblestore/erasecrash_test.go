@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/typedfold/fold/internal/store/erase"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -38,7 +39,7 @@ func TestPowerLossDuringErasure(t *testing.T) {
 		}
 		p.erasing.queue.Stage(erase.Urgent, erase.Prefix([]byte{byte(store.SpaceIndex)}))
 		c.begin(n)
-		p.check(p.Apply(t.Context(), &b, kv.CursorAt(n)))
+		testkit.Must(p.t, p.Apply(t.Context(), &b, kv.CursorAt(n)))
 		if n%purgeLag != 1 {
 			continue
 		}
@@ -52,7 +53,7 @@ func TestPowerLossDuringErasure(t *testing.T) {
 		}
 	}
 	passes.Wait()
-	p.check(p.Close())
+	testkit.Must(p.t, p.Close())
 	t.Logf("%d crashes", len(c.images))
 	for _, image := range c.images {
 		o.FS = image.fs
@@ -60,9 +61,9 @@ func TestPowerLossDuringErasure(t *testing.T) {
 		if at := p.Cursor().Revision(); at < image.durable {
 			t.Fatalf("after a crash at %v the store is at %d, but %d was durable", image.at, at, image.durable)
 		}
-		p.check(p.pass())
+		testkit.Must(p.t, p.pass())
 		p.wantNumberedRows()
-		p.check(p.Close())
+		testkit.Must(p.t, p.Close())
 	}
 }
 
@@ -97,19 +98,19 @@ func TestCloseDuringErasure(t *testing.T) {
 		}))})
 		p.change(kv.OpPut, "a", squeezed)
 		p.change(kv.OpPut, "b", "kept")
-		p.check(p.Settle(ctx))
+		testkit.Must(p.t, p.Settle(ctx))
 		p.erasing.queue.Stage(erase.Routine, erase.Prefix([]byte{byte(store.SpaceIndex)}))
 		p.change(kv.OpPurge, "a", "")
 		left.Store(fileOps)
 		if _, err := p.erase(ctx, erase.Routine); !errors.Is(err, context.Canceled) {
-			p.check(err)
+			testkit.Must(p.t, err)
 		}
 		cancel()
-		p.check(p.Close())
+		testkit.Must(p.t, p.Close())
 		p = openPurging(t, p.dir, Options{})
-		p.check(p.pass())
+		testkit.Must(p.t, p.pass())
 		p.wantOnDisk(squeezed, false)
-		p.check(p.Settle(t.Context()))
+		testkit.Must(p.t, p.Settle(t.Context()))
 		p.wantRow("b", "kept")
 	}
 }

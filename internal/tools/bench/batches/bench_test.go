@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -24,17 +25,6 @@ const (
 	window = 2 * time.Second
 	rows   = 5000
 )
-
-func check(err error) {
-	if err != nil {
-		panic(err)
-	}
-}
-
-func must[T any](v T, err error) T {
-	check(err)
-	return v
-}
 
 // A load prepares its work. That returns the number of batches or rows that it has written.
 type load func(*testing.B, *natskv.Bucket) (work func() int)
@@ -64,24 +54,24 @@ func BenchmarkBeside(b *testing.B) {
 func startServers(b *testing.B, n int) (connect func() *nats.Conn) {
 	if n == 1 {
 		s := natstest.New(b)
-		return func() *nats.Conn { return must(s.Connect()) }
+		return func() *nats.Conn { return testkit.Value(s.Connect()) }
 	}
 	c := natstest.NewCluster(b, n)
-	return func() *nats.Conn { return must(c.Connect(0)) }
+	return func() *nats.Conn { return testkit.Value(c.Connect(0)) }
 }
 
 func measure(b *testing.B, connect func() *nats.Conn, replicas int, prepare load) {
-	ours, theirs := must(jetstream.New(connect())), must(jetstream.New(connect()))
+	ours, theirs := testkit.Value(jetstream.New(connect())), testkit.Value(jetstream.New(connect()))
 	b.Cleanup(ours.Conn().Close)
 	defer theirs.Conn().Close()
-	work := prepare(b, must(natskv.Open(b.Context(), ours, "tunnels", natskv.BucketConfig{Replicas: replicas})))
+	work := prepare(b, testkit.Value(natskv.Open(b.Context(), ours, "tunnels", natskv.BucketConfig{Replicas: replicas})))
 	var finished atomic.Bool
 	var writer sync.WaitGroup
 	writer.Go(func() {
 		puts, longest, began := 0, time.Duration(0), time.Now()
 		for ; !finished.Load(); puts++ {
 			sent := time.Now()
-			must(theirs.Publish(b.Context(), "$KV.tunnels.plain", []byte("value")))
+			testkit.Value(theirs.Publish(b.Context(), "$KV.tunnels.plain", []byte("value")))
 			longest = max(longest, time.Since(sent))
 		}
 		b.ReportMetric(float64(puts)/time.Since(began).Seconds(), "puts/s")
@@ -93,7 +83,7 @@ func measure(b *testing.B, connect func() *nats.Conn, replicas int, prepare load
 	writer.Wait()
 	b.ReportMetric(rate, "load/s")
 	b.ReportMetric(0, "ns/op")
-	check(theirs.DeleteKeyValue(b.Context(), "tunnels"))
+	testkit.Check(theirs.DeleteKeyValue(b.Context(), "tunnels"))
 }
 
 func nothing(*testing.B, *natskv.Bucket) func() int {
@@ -113,7 +103,7 @@ func batches(callers int) load {
 				all.Go(func() {
 					for began := time.Now(); time.Since(began) < window; {
 						n := count.Add(1)
-						must(bucket.WriteBatch(b.Context(), kv.Batch{Ops: []kv.BatchOp{
+						testkit.Value(bucket.WriteBatch(b.Context(), kv.Batch{Ops: []kv.BatchOp{
 							{Kind: kv.BatchPut, Key: fmt.Sprint("a.", n), Value: []byte("value")},
 							{Kind: kv.BatchPut, Key: fmt.Sprint("b.", n), Value: []byte("value")},
 						}}))
@@ -128,7 +118,7 @@ func batches(callers int) load {
 
 func fenced(prepare load) load {
 	return func(b *testing.B, bucket *natskv.Bucket) func() int {
-		must(bucket.InstallFence(b.Context(), ""))
+		testkit.Value(bucket.InstallFence(b.Context(), ""))
 		return prepare(b, bucket)
 	}
 }
@@ -142,27 +132,27 @@ func tunnels() (all []*ownedv1.Tunnel) {
 
 // plan writes as fold apply and fold revert do.
 func plan(b *testing.B, bucket *natskv.Bucket) func() int {
-	p := must(ownedv1fold.NewTunnelWriter(bucket).Plan(b.Context(), tunnels()))
+	p := testkit.Value(ownedv1fold.NewTunnelWriter(bucket).Plan(b.Context(), tunnels()))
 	return func() int {
-		must(p.Apply(b.Context()))
+		testkit.Value(p.Apply(b.Context()))
 		return rows
 	}
 }
 
 // closeSession deletes as a cleaner does.
 func closeSession(b *testing.B, bucket *natskv.Bucket) func() int {
-	store := must(logstore.Open(b.TempDir()+"/fold", logstore.Options{}))
+	store := testkit.Value(logstore.Open(b.TempDir()+"/fold", logstore.Options{}))
 	builder := fold.NewBuilder(bucket, store, fold.Options{KeepRetrying: true, Logger: slog.New(slog.DiscardHandler)})
-	must(ownedv1fold.RegisterTunnel(builder))
-	node := must(builder.Start(b.Context()))
-	session := must(node.OpenSession(b.Context(), time.Minute, nil))
+	testkit.Value(ownedv1fold.RegisterTunnel(builder))
+	node := testkit.Value(builder.Start(b.Context()))
+	session := testkit.Value(node.OpenSession(b.Context(), time.Minute, nil))
 	w := ownedv1fold.NewTunnelWriter(bucket, session)
 	for _, row := range tunnels() {
-		must(w.Put(b.Context(), row))
+		testkit.Value(w.Put(b.Context(), row))
 	}
 	return func() int {
-		check(session.Close(b.Context()))
-		check(node.Close())
+		testkit.Check(session.Close(b.Context()))
+		testkit.Check(node.Close())
 		return rows
 	}
 }

@@ -15,18 +15,12 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
 	"github.com/typedfold/fold/runtime/artifact/objects/objectstest"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func dial(url string) (jetstream.JetStream, error) {
 	nc, err := natstest.Connect(url, nats.ReconnectWait(20*time.Millisecond))
@@ -40,11 +34,11 @@ func dial(url string) (jetstream.JetStream, error) {
 func create(t *testing.T, url, name string, replicas int) jetstream.JetStream {
 	t.Helper()
 	js, err := dial(url)
-	must(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(js.Conn().Close)
 	_, err = js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: "edge", Replicas: replicas})
-	must(t, err)
-	must(t, natsstore.Create(t.Context(), js, name, "edge"))
+	testkit.Must(t, err)
+	testkit.Must(t, natsstore.Create(t.Context(), js, name, "edge"))
 	return js
 }
 
@@ -73,7 +67,7 @@ func harness(replicas int, start func() string) objectstest.Harness {
 			js := create(t, url, name, replicas)
 			for _, stream := range []string{"OBJ_" + name, "KV_" + name} {
 				s, err := js.Stream(t.Context(), stream)
-				must(t, err)
+				testkit.Must(t, err)
 				if s.CachedInfo().Config.Replicas != replicas {
 					t.Fatalf("%s has %d replicas, want %d", stream, s.CachedInfo().Config.Replicas, replicas)
 				}
@@ -155,7 +149,7 @@ func open(t *testing.T, o natstest.Options) (*natstest.Server, jetstream.JetStre
 	server := natstest.New(t, o)
 	js := create(t, server.URL(), "store", 1)
 	s, err := natsstore.Open(js, "store", objects.Options{Attempts: 20, Backoff: 10 * time.Millisecond})
-	must(t, err)
+	testkit.Must(t, err)
 	return server, js, s
 }
 
@@ -163,22 +157,22 @@ func TestInterleavedUploadsAreObjectsOfNATS(t *testing.T) {
 	_, js, s := open(t, natstest.Options{MaxPayload: 8 << 10})
 	ctx, data := t.Context(), noise(100_000)
 	between := pausing(func() { _ = s.Put(ctx, "other", bytes.NewReader(data[1:])) })
-	must(t, s.Put(ctx, "a", io.MultiReader(bytes.NewReader(data[:50_000]), between, bytes.NewReader(data[50_000:]))))
+	testkit.Must(t, s.Put(ctx, "a", io.MultiReader(bytes.NewReader(data[:50_000]), between, bytes.NewReader(data[50_000:]))))
 	for _, at := range []int64{0, 4096, 60_000, 99_999} {
 		r, _, err := s.GetFrom(ctx, "a", at)
-		must(t, err)
-		must(t, iotest.TestReader(r, data[at:]))
-		must(t, r.Close())
+		testkit.Must(t, err)
+		testkit.Must(t, iotest.TestReader(r, data[at:]))
+		testkit.Must(t, r.Close())
 	}
 	native, err := js.ObjectStore(ctx, "store")
-	must(t, err)
+	testkit.Must(t, err)
 	all, err := native.List(ctx)
-	must(t, err)
+	testkit.Must(t, err)
 	if len(all) != 2 {
 		t.Fatalf("nats.go lists %d objects", len(all))
 	}
 	got, err := native.GetBytes(ctx, all[1].Name) // it checks the digest
-	must(t, err)
+	testkit.Must(t, err)
 	if !bytes.Equal(got, data) {
 		t.Fatalf("nats.go reads %d other bytes from %s", len(got), all[1].Name)
 	}
@@ -187,12 +181,12 @@ func TestInterleavedUploadsAreObjectsOfNATS(t *testing.T) {
 func TestDownloadResumesAfterARestart(t *testing.T) {
 	server, _, s := open(t, natstest.Options{})
 	data := noise(1 << 20)
-	must(t, s.Put(t.Context(), "a", bytes.NewReader(data)))
+	testkit.Must(t, s.Put(t.Context(), "a", bytes.NewReader(data)))
 	r, _, err := s.Get(t.Context(), "a")
-	must(t, err)
+	testkit.Must(t, err)
 	defer r.Close()
-	got, err := io.ReadAll(io.MultiReader(io.LimitReader(r, 300_000), pausing(func() { must(t, server.Restart()) }), r))
-	must(t, err)
+	got, err := io.ReadAll(io.MultiReader(io.LimitReader(r, 300_000), pausing(func() { testkit.Must(t, server.Restart()) }), r))
+	testkit.Must(t, err)
 	if !bytes.Equal(got, data) {
 		t.Fatalf("read %d other bytes", len(got))
 	}
@@ -200,11 +194,11 @@ func TestDownloadResumesAfterARestart(t *testing.T) {
 
 func TestReplacedObjectEndsItsDownload(t *testing.T) {
 	_, _, s := open(t, natstest.Options{})
-	must(t, s.Put(t.Context(), "a", bytes.NewReader(noise(1<<20))))
+	testkit.Must(t, s.Put(t.Context(), "a", bytes.NewReader(noise(1<<20))))
 	r, _, err := s.Get(t.Context(), "a")
-	must(t, err)
+	testkit.Must(t, err)
 	defer r.Close()
-	replace := pausing(func() { must(t, s.Put(t.Context(), "a", bytes.NewReader(make([]byte, 1<<20)))) })
+	replace := pausing(func() { testkit.Must(t, s.Put(t.Context(), "a", bytes.NewReader(make([]byte, 1<<20)))) })
 	if _, err := io.ReadAll(io.MultiReader(io.LimitReader(r, 1), replace, r)); !errors.Is(err, objects.ErrChanged) {
 		t.Fatalf("read: %v", err)
 	}
@@ -225,7 +219,7 @@ func TestCleanedUploadFails(t *testing.T) {
 
 func TestURLs(t *testing.T) {
 	_, js, s := open(t, natstest.Options{})
-	must(t, s.Put(t.Context(), "folder/a", strings.NewReader("x")))
+	testkit.Must(t, s.Put(t.Context(), "folder/a", strings.NewReader("x")))
 	for url, want := range map[string]string{
 		"nats://store/folder": "<nil>", "nats://store": "not found", "nats://other": "no such bucket",
 		"nats://store:1": "A-Z a-z 0-9", "nats://user:secret@store": "takes no user",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -17,25 +18,25 @@ func TestUploadsAvoidTheSubjectsOfOtherStores(t *testing.T) {
 	ctx := t.Context()
 	shared := func() int {
 		sub, err := js.Conn().SubscribeSync("$O.store.*.*")
-		must(t, err)
-		must(t, s.Put(ctx, "a", bytes.NewReader(noise(100_000))))
+		testkit.Must(t, err)
+		testkit.Must(t, s.Put(ctx, "a", bytes.NewReader(noise(100_000))))
 		n, _, err := sub.Pending()
-		must(t, err)
+		testkit.Must(t, err)
 		return n
 	}
 	if n := shared(); n != 0 {
 		t.Errorf("a new store: %d messages on the usual subjects", n)
 	}
-	must(t, js.DeleteObjectStore(ctx, "store"))
+	testkit.Must(t, js.DeleteObjectStore(ctx, "store"))
 	native, err := js.CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "store"})
-	must(t, err)
+	testkit.Must(t, err)
 	if n := shared(); n != 3 {
 		t.Errorf("an old store: %d messages on the usual subjects", n)
 	}
-	must(t, side.Of(js, "edge", natsperm.Request).WithStore("store").Maintain(ctx, side.Files))
+	testkit.Must(t, side.Of(js, "edge", natsperm.Request).WithStore("store").Maintain(ctx, side.Files))
 	if n := shared(); n != 0 {
 		t.Errorf("an updated store: %d messages on the usual subjects", n)
 	}
 	_, err = native.PutBytes(ctx, "b", noise(10)) // earlier releases use these subjects too
-	must(t, err)
+	testkit.Must(t, err)
 }

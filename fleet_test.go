@@ -1,7 +1,9 @@
 package fold_test
 
 import (
+	"context"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -9,26 +11,53 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/fleet"
 )
 
 func TestJoinedNodesAreWaitedFor(t *testing.T) {
 	s, ctx, dir := natstest.New(t), testkit.Context(t), t.TempDir()
-	if _, err := fold.Open(ctx, connect(t, s), dir, naturalv1fold.Test, create, fold.Join("not a name", nil)); err == nil {
+	if _, err := fold.Open(ctx, nodetest.Connect(t, s), dir, naturalv1fold.Test, nodetest.Create, fold.Join("not a name", nil)); err == nil {
 		t.Fatal("an invalid name has joined")
 	}
-	a := open(t, s, dir, fold.Join("a", nil))
-	b := open(t, s, t.TempDir(), fold.Join("b", map[string]string{"region": "eu"}))
-	js, err := jetstream.New(connect(t, s))
+	a := nodetest.Open(t, s, dir, fold.Join("a", nil))
+	b := nodetest.Open(t, s, t.TempDir(), fold.Join("b", map[string]string{"region": "eu"}))
+	js, err := jetstream.New(nodetest.Connect(t, s))
 	testkit.Must(t, err)
 	nodes, err := fleet.Open(ctx, js, "test")
 	testkit.Must(t, err)
-	rev, err := a.Tables.Site.Put(ctx, shop)
+	rev, err := a.Tables.Site.Put(ctx, nodetest.Shop)
 	testkit.Must(t, err)
 	report, err := nodes.Wait(ctx, rev, fleet.Where("region", "eu"))
 	testkit.Must(t, err)
 	if len(report.Applied) != 1 || report.Applied[0].Name != "b" {
 		t.Errorf("report: %+v", report)
 	}
-	wantShop(t, b, true)
+	nodetest.WantShop(t, b, true)
+}
+
+func TestFleetNamesTheLeader(t *testing.T) {
+	s, ctx := natstest.New(t), testkit.Context(t)
+	for _, name := range []string{"a", "b"} {
+		db := nodetest.Open(t, s, t.TempDir(), nodetest.Create, fold.Join(name, nil))
+		go db.Elect(ctx, "dns", time.Minute, func(context.Context) error { return nil })
+	}
+	js, err := jetstream.New(nodetest.Connect(t, s))
+	testkit.Must(t, err)
+	fl, err := fleet.Open(ctx, js, "test")
+	testkit.Must(t, err)
+	for roles := map[string]int{}; roles["leader"] != 1 || roles["standby"] != 1; {
+		nodes, err := fl.Nodes(ctx)
+		if err != nil {
+			t.Fatalf("roles %v: %v", roles, err)
+		}
+		clear(roles)
+		for _, n := range nodes {
+			for _, e := range n.Elections {
+				if e.Name == "dns" && e.HasLeader {
+					roles[e.Role]++
+				}
+			}
+		}
+	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -18,13 +19,13 @@ func TestANodeReportsAMirrorThatKeepsExpiredRows(t *testing.T) {
 	natstest.Long(t)
 	t.Parallel()
 	s, ctx := natstest.New(t), testkit.Context(t)
-	js, err := jetstream.New(connect(t, s))
+	js, err := jetstream.New(nodetest.Connect(t, s))
 	testkit.Must(t, err)
 	_, err = natskv.Open(ctx, js, "origin", natskv.BucketConfig{MessageTTL: natskv.Required})
 	testkit.Must(t, err)
 	_, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "test", Mirror: &jetstream.StreamSource{Name: "origin"}})
 	testkit.Must(t, err)
-	db := open(t, s, t.TempDir())
+	db := nodetest.Open(t, s, t.TempDir())
 	for len(db.Status().Side) == 0 {
 		testkit.Must(t, backoff.Sleep(ctx, 50*time.Millisecond))
 	}

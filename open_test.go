@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"io"
 	"log/slog"
-	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -20,73 +18,27 @@ import (
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
 )
-
-type testDB = fold.DB[naturalv1fold.TestTables]
-
-var (
-	create  = fold.CreateBucket(fold.BucketConfig{})
-	shop    = &naturalv1.Site{Tenant: "acme", Host: "shop.example.com"}
-	shopKey = naturalv1fold.SiteKey{Tenant: "acme", Host: "shop.example.com"}
-)
-
-func logToTest(t *testing.T) fold.Option {
-	return fold.Logger(slog.New(slog.NewTextHandler(t.Output(), nil)))
-}
-
-func connect(t *testing.T, s *natstest.Server) *nats.Conn {
-	t.Helper()
-	nc, err := fold.Connect(testkit.Context(t), s.URL())
-	testkit.Must(t, err)
-	t.Cleanup(nc.Close)
-	return nc
-}
-
-func open(t *testing.T, s *natstest.Server, dir string, opts ...fold.Option) *testDB {
-	t.Helper()
-	db, err := fold.Open(testkit.Context(t), connect(t, s), dir, naturalv1fold.Test, append([]fold.Option{logToTest(t)}, opts...)...)
-	testkit.Must(t, err)
-	t.Cleanup(func() { testkit.Must(t, db.Close()) })
-	return db
-}
-
-func wantShop(t *testing.T, db *testDB, want bool) {
-	t.Helper()
-	if got, err := db.Tables.Site.Has(testkit.Context(t), shopKey); got != want || err != nil {
-		t.Fatalf("Has returns %v, %v; want %v", got, err, want)
-	}
-}
-
-func get(t *testing.T, n *fold.Node, path string, others ...*fold.Node) (int, string) {
-	t.Helper()
-	h, w := n.Handler(), httptest.NewRecorder()
-	if others != nil {
-		h = fold.Handler(n, others...)
-	}
-	h.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
-	body, err := io.ReadAll(w.Body)
-	testkit.Must(t, err)
-	return w.Code, string(body)
-}
 
 func TestRestartWithoutNATS(t *testing.T) {
 	t.Parallel()
 	for name, rows := range map[string]bool{"rows": true, "a bucket that was never written": false} {
 		t.Run(name, func(t *testing.T) {
 			s, dir := natstest.New(t), filepath.Join(t.TempDir(), "data", "test")
-			db := open(t, s, dir, create)
+			db := nodetest.Open(t, s, dir, nodetest.Create)
 			if rows {
-				_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+				_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 				testkit.Must(t, err)
 			}
 			testkit.Must(t, db.Close())
 			s.Stop()
 
-			db = open(t, s, dir, create)
-			wantShop(t, db, rows)
-			for ctx, code := testkit.Context(t), 0; code != 200; code, _ = get(t, db.Node, "/readyz") {
+			db = nodetest.Open(t, s, dir, nodetest.Create)
+			nodetest.WantShop(t, db, rows)
+			for ctx, code := testkit.Context(t), 0; code != 200; code, _ = nodetest.Get(db.Node, "/readyz") {
 				select {
 				case <-ctx.Done():
 					t.Fatalf("/readyz returns %d", code)
@@ -95,8 +47,8 @@ func TestRestartWithoutNATS(t *testing.T) {
 			}
 			testkit.Must(t, s.Restart())
 			testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
-			testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), shopKey))
-			wantShop(t, db, false)
+			testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), nodetest.ShopKey))
+			nodetest.WantShop(t, db, false)
 		})
 	}
 }
@@ -104,15 +56,15 @@ func TestRestartWithoutNATS(t *testing.T) {
 func TestANewNodeWaitsForNATS(t *testing.T) {
 	t.Parallel()
 	s := natstest.New(t)
-	writer := open(t, s, t.TempDir(), create)
-	_, err := writer.Tables.Site.Put(testkit.Context(t), shop)
+	writer := nodetest.Open(t, s, t.TempDir(), nodetest.Create)
+	_, err := writer.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 	testkit.Must(t, errors.Join(err, writer.Close()))
 	s.Stop()
 
 	// The first attempt is given up, and leaves a store that the second must still load.
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(testkit.Context(t))
-	_, err = fold.Open(ctx, connect(t, s), dir, naturalv1fold.Test, logToTest(t), func(c *fold.Config) {
+	_, err = fold.Open(ctx, nodetest.Connect(t, s), dir, naturalv1fold.Test, nodetest.Log(t), func(c *fold.Config) {
 		c.Events.WatchLost = func(error) { cancel() }
 	})
 	if !errors.Is(err, context.Canceled) {
@@ -120,7 +72,7 @@ func TestANewNodeWaitsForNATS(t *testing.T) {
 	}
 	lost, restarted := make(chan struct{}, 1), make(chan error)
 	go func() { <-lost; restarted <- s.Restart() }()
-	db := open(t, s, dir, func(c *fold.Config) {
+	db := nodetest.Open(t, s, dir, func(c *fold.Config) {
 		c.Events.WatchLost = func(error) {
 			select {
 			case lost <- struct{}{}:
@@ -129,12 +81,12 @@ func TestANewNodeWaitsForNATS(t *testing.T) {
 		}
 	})
 	testkit.Must(t, <-restarted)
-	wantShop(t, db, true)
+	nodetest.WantShop(t, db, true)
 }
 
 func TestOpenCreatesABucketOnlyWhenTold(t *testing.T) {
 	s, dir := natstest.New(t), t.TempDir()
-	nc := connect(t, s)
+	nc := nodetest.Connect(t, s)
 	js, err := jetstream.New(nc)
 	testkit.Must(t, err)
 	wantNoBucket := func() {
@@ -143,32 +95,32 @@ func TestOpenCreatesABucketOnlyWhenTold(t *testing.T) {
 			t.Fatalf("looking for the bucket returns %v", err)
 		}
 	}
-	_, err = fold.Open(testkit.Context(t), nc, dir, naturalv1fold.Test, logToTest(t))
+	_, err = fold.Open(testkit.Context(t), nc, dir, naturalv1fold.Test, nodetest.Log(t))
 	if !errors.Is(err, kv.ErrBucketNotFound) || !strings.Contains(err.Error(), "fold.CreateBucket") {
 		t.Fatalf("Open returns %v", err)
 	}
 	wantNoBucket()
 
-	db := open(t, s, dir, create)
-	_, err = db.Tables.Site.Put(testkit.Context(t), shop)
+	db := nodetest.Open(t, s, dir, nodetest.Create)
+	_, err = db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 	testkit.Must(t, errors.Join(err, db.Close(), js.DeleteKeyValue(testkit.Context(t), "test")))
-	db = open(t, s, dir, create)
-	if _, err := db.Tables.Site.Put(testkit.Context(t), shop); !errors.Is(err, kv.ErrBucketNotFound) {
+	db = nodetest.Open(t, s, dir, nodetest.Create)
+	if _, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop); !errors.Is(err, kv.ErrBucketNotFound) {
 		t.Errorf("Put returns %v", err)
 	}
-	wantShop(t, db, true)
+	nodetest.WantShop(t, db, true)
 	wantNoBucket()
 }
 
 func TestSeveralBucketsShareAHandler(t *testing.T) {
 	s, dir := natstest.New(t), t.TempDir()
-	live := open(t, s, filepath.Join(dir, "live"), create)
-	staging := open(t, s, filepath.Join(dir, "staging"), create, func(c *fold.Config) { c.BucketName = "staging" })
-	_, err := staging.Tables.Site.Put(testkit.Context(t), shop)
+	live := nodetest.Open(t, s, filepath.Join(dir, "live"), nodetest.Create)
+	staging := nodetest.Open(t, s, filepath.Join(dir, "staging"), nodetest.Create, func(c *fold.Config) { c.BucketName = "staging" })
+	_, err := staging.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 	testkit.Must(t, err)
-	wantShop(t, staging, true)
-	wantShop(t, live, false)
-	if _, body := get(t, live.Node, "/metrics", staging.Node); !strings.Contains(body, `bucket="test"`) || !strings.Contains(body, `bucket="staging"`) {
+	nodetest.WantShop(t, staging, true)
+	nodetest.WantShop(t, live, false)
+	if _, body := nodetest.Get(live.Node, "/metrics", staging.Node); !strings.Contains(body, `bucket="test"`) || !strings.Contains(body, `bucket="staging"`) {
 		t.Errorf("/metrics lacks a bucket:\n%s", body)
 	}
 	report, err := foldhttp.NewClient(filepath.Join(dir, "staging")).Status(testkit.Context(t))
@@ -180,30 +132,30 @@ func TestSeveralBucketsShareAHandler(t *testing.T) {
 func TestAnEvictedCursorDoesNotStopTheNode(t *testing.T) {
 	s, dir := natstest.New(t), t.TempDir()
 	evicting := fold.CreateBucket(fold.BucketConfig{MaxAge: time.Hour})
-	db, writer := open(t, s, dir, evicting), open(t, s, t.TempDir())
-	_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+	db, writer := nodetest.Open(t, s, dir, evicting), nodetest.Open(t, s, t.TempDir())
+	_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 	testkit.Must(t, errors.Join(err, db.Close()))
 	for number := range int32(2) {
 		_, err = writer.Tables.Port.Put(testkit.Context(t), &naturalv1.Port{Number: number, Host: "a"})
 		testkit.Must(t, err)
 	}
-	js, err := jetstream.New(connect(t, s))
+	js, err := jetstream.New(nodetest.Connect(t, s))
 	testkit.Must(t, err)
 	stream, err := js.Stream(testkit.Context(t), "KV_test")
 	testkit.Must(t, err)
 	testkit.Must(t, stream.Purge(testkit.Context(t), jetstream.WithPurgeSequence(3)))
 
-	db = open(t, s, dir)
+	db = nodetest.Open(t, s, dir)
 	_, err = db.Tables.Port.Put(testkit.Context(t), &naturalv1.Port{Number: 9, Host: "a"})
 	testkit.Must(t, err)
-	wantShop(t, db, true)
+	nodetest.WantShop(t, db, true)
 }
 
 func TestOpenRefusesWhatCannotWork(t *testing.T) {
 	s := natstest.New(t)
-	nc, closed, taken := connect(t, s), connect(t, s), t.TempDir()
+	nc, closed, taken := nodetest.Connect(t, s), nodetest.Connect(t, s), t.TempDir()
 	closed.Close()
-	open(t, s, taken, create)
+	nodetest.Open(t, s, taken, nodetest.Create)
 	for want, c := range map[string]struct {
 		nc  *nats.Conn
 		dir string
@@ -212,7 +164,7 @@ func TestOpenRefusesWhatCannotWork(t *testing.T) {
 		"nil or closed": {closed, t.TempDir(), nil}, "is nil": {nil, t.TempDir(), nil}, "no directory": {nc, "", nil},
 		"lock":            {nc, taken, nil},
 		"for projections": {nc, t.TempDir(), fold.Version("2")},
-		"give it first":   {nc, t.TempDir(), func(c *fold.Config) { c.NATS.NoTTLs = true; create(c) }},
+		"give it first":   {nc, t.TempDir(), func(c *fold.Config) { c.NATS.NoTTLs = true; nodetest.Create(c) }},
 		"prefix":          {nc, t.TempDir(), fold.Scope("a b")},
 	} {
 		if _, err := fold.Open(testkit.Context(t), c.nc, c.dir, naturalv1fold.Test, c.opt); err == nil || !strings.Contains(err.Error(), want) {
@@ -226,9 +178,9 @@ func TestOpenWarnsOfAConnectionThatGivesUp(t *testing.T) {
 	plain, err := nats.Connect(s.URL())
 	testkit.Must(t, err)
 	defer plain.Close()
-	for nc, want := range map[*nats.Conn]bool{plain: true, connect(t, s): false} {
+	for nc, want := range map[*nats.Conn]bool{plain: true, nodetest.Connect(t, s): false} {
 		var log bytes.Buffer
-		db, err := fold.Open(testkit.Context(t), nc, t.TempDir(), naturalv1fold.Test, create, fold.Logger(slog.New(slog.NewTextHandler(&log, nil))))
+		db, err := fold.Open(testkit.Context(t), nc, t.TempDir(), naturalv1fold.Test, nodetest.Create, fold.Logger(slog.New(slog.NewTextHandler(&log, nil))))
 		testkit.Must(t, err)
 		testkit.Must(t, db.Close())
 		if got := strings.Contains(log.String(), "gives up"); got != want {

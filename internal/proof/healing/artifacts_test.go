@@ -1,13 +1,13 @@
-package fold_test
+package healing
 
 import (
 	"context"
-	"crypto/sha512"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,9 +20,9 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/testkit"
-	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
@@ -83,7 +83,7 @@ func (p *peers) Write(line []byte) (int, error) {
 	return p.Output().Write(line)
 }
 
-func (p *peers) open(nc *nats.Conn, dir string, opts ...fold.Option) (*testDB, error) {
+func (p *peers) open(nc *nats.Conn, dir string, opts ...fold.Option) (*nodetest.DB, error) {
 	opts = append([]fold.Option{p.option, fold.Logger(slog.New(slog.NewTextHandler(p, nil)))}, opts...)
 	db, err := fold.Open(testkit.Context(p.T), nc, dir, naturalv1fold.Test, opts...)
 	if err == nil {
@@ -92,36 +92,22 @@ func (p *peers) open(nc *nats.Conn, dir string, opts ...fold.Option) (*testDB, e
 	return db, err
 }
 
-func (p *peers) node(dir string, opts ...fold.Option) *testDB {
+func (p *peers) node(dir string, opts ...fold.Option) *nodetest.DB {
 	p.Helper()
 	db, err := p.open(p.connect(), dir, opts...)
 	testkit.Must(p.T, err)
 	return db
 }
 
-func (p *peers) until(what string, done func() bool) {
-	p.Helper()
-	for ctx, tick := testkit.Context(p.T), time.Tick(20*time.Millisecond); !done(); <-tick {
-		if ctx.Err() != nil {
-			p.Fatalf("timed out before %s", what)
-		}
-	}
-}
-
-// site returns a row that does not compress.
-func site(i int) *naturalv1.Site {
-	return &naturalv1.Site{Tenant: fmt.Sprint("t", i%2), Host: fmt.Sprintf("%x.%d", sha512.Sum512(fmt.Append(nil, i)), i)}
-}
-
 func (p *peers) put(from, to int) {
 	for i := from; i < to; i++ {
-		_, err := naturalv1fold.NewSiteWriter(p.bucket).Put(testkit.Context(p.T), site(i))
+		_, err := naturalv1fold.NewSiteWriter(p.bucket).Put(testkit.Context(p.T), nodetest.Site(i))
 		testkit.Must(p.T, err)
 	}
 }
 
 // evict removes all values once the nodes have read them. On this bucket that is the same to them as an eviction.
-func (p *peers) evict(nodes ...*testDB) {
+func (p *peers) evict(nodes ...*nodetest.DB) {
 	info, err := p.bucket.Info(testkit.Context(p.T))
 	testkit.Must(p.T, err)
 	for _, n := range nodes {
@@ -137,7 +123,7 @@ func (p *peers) newest(ok func(transport.Generation) bool) (g transport.Generati
 	p.Helper()
 	t, err := transport.New(transport.Options{Store: p.store, Key: "test"})
 	testkit.Must(p.T, err)
-	p.until("an artifact is published", func() (present bool) {
+	testkit.Eventually(p.T, "an artifact is published", func() (present bool) {
 		g, present, _ = t.Pointer(testkit.Context(p.T))
 		return present && ok(g)
 	})
@@ -150,17 +136,17 @@ func (p *peers) newest(ok func(transport.Generation) bool) (g transport.Generati
 func whole(g transport.Generation) bool { return g.Manifest.Owed.Why&kv.AuditListing == 0 }
 
 // first returns a node with peerRows rows that the bucket has evicted. Its artifact has expired, and lacks the last row.
-func (p *peers) first(dir string) *testDB {
+func (p *peers) first(dir string) *nodetest.DB {
 	p.put(0, peerRows-1)
 	db := p.node(dir)
 	p.newest(whole)
-	p.until("the round has ended", func() bool { return p.exports.Load() > 0 })
+	testkit.Eventually(p.T, "the round has ended", func() bool { return p.exports.Load() > 0 })
 	p.put(peerRows-1, peerRows)
 	p.evict(db)
 	return db
 }
 
-func (p *peers) wantRows(db *testDB, want, unconfirmed uint64) {
+func (p *peers) wantRows(db *nodetest.DB, want, unconfirmed uint64) {
 	p.Helper()
 	got, err := db.Tables.Site.Count(testkit.Context(p.T), naturalv1fold.SiteAll())
 	if s := db.Status(); got != want || err != nil || s.Unconfirmed != unconfirmed {
@@ -185,7 +171,7 @@ func TestNewAndExpiredNodesGetTheirPeersRows(t *testing.T) {
 			p.wantRows(p.node(t.TempDir(), fold.Scope("site.t1.")), peerRows/2, 0)
 
 			testkit.Must(t, second.Close())
-			testkit.Must(t, first.Tables.Site.Delete(testkit.Context(t), naturalv1fold.SiteKey{Tenant: "t0", Host: site(0).GetHost()}))
+			testkit.Must(t, first.Tables.Site.Delete(testkit.Context(t), naturalv1fold.SiteKey{Tenant: "t0", Host: nodetest.Site(0).GetHost()}))
 			p.put(peerRows, peerRows+3)
 			p.evict(first)
 			second = p.node(away)
@@ -255,7 +241,7 @@ func TestIncompleteArtifactCostsNoRows(t *testing.T) {
 	if next := p.newest(func(next transport.Generation) bool { return next.Name != g.Name }); !whole(next) {
 		t.Fatalf("artifact %s, with the pending audit %v, has replaced a whole one", next.Name, next.Manifest.Owed)
 	}
-	p.until("the incomplete nodes have settled", func() bool { return !strings.Contains(empty.Status().Owed+expired.Status().Owed, "listing") })
+	testkit.Eventually(t, "the incomplete nodes have settled", func() bool { return !strings.Contains(empty.Status().Owed+expired.Status().Owed, "listing") })
 	p.wantRows(empty, peerRows+4, 0)
 	p.wantRows(expired, peerRows+4, 0)
 }
@@ -303,9 +289,9 @@ var askingNodes = flag.Int("fold.nodes", 200, "how many nodes TestManyNodesCause
 func TestManyNodesCauseOneExportAndTakeTurns(t *testing.T) {
 	p := parallelPeers(t)
 	first := p.first(t.TempDir())
-	others := []*testDB{first, p.node(t.TempDir()), p.node(t.TempDir())}
+	others := []*nodetest.DB{first, p.node(t.TempDir()), p.node(t.TempDir())}
 	p.newest(whole)
-	p.until("the round has ended", func() bool { return p.exports.Load() >= 2 })
+	testkit.Eventually(t, "the round has ended", func() bool { return p.exports.Load() >= 2 })
 	p.put(peerRows, peerRows+1)
 	p.evict(others...)
 	before := p.exports.Load()
@@ -372,11 +358,11 @@ func TestRequestsChangeNoRows(t *testing.T) {
 	subject := fmt.Sprintf("_FOLD.test.export.test_%d_any", g.Manifest.Log.CreatedUnixNano)
 	replies, err := nc.SubscribeSync("_FOLD.test.exporting.x")
 	testkit.Must(t, err)
-	testkit.Must(t, nc.PublishRequest(subject, "$KV.test.site.t0."+site(0).GetHost(), nil))
+	testkit.Must(t, nc.PublishRequest(subject, "$KV.test.site.t0."+nodetest.Site(0).GetHost(), nil))
 	testkit.Must(t, nc.PublishRequest(subject, replies.Subject, []byte("\x00 no artifact")))
 	m, err := replies.NextMsgWithContext(testkit.Context(t))
 	testkit.Must(t, err)
-	rev, err := db.Tables.Site.Put(testkit.Context(t), site(peerRows))
+	rev, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Site(peerRows))
 	testkit.Must(t, err)
 	if rev.Seq() != peerRows+1 || len(m.Data) > 0 {
 		t.Fatalf("the next write has revision %v, and the reply is %q", rev, m.Data)
@@ -385,11 +371,11 @@ func TestRequestsChangeNoRows(t *testing.T) {
 }
 
 func TestArtifactsOptionRefusesBadInput(t *testing.T) {
-	nc := connect(t, natstest.New(t))
+	nc := nodetest.Connect(t, natstest.New(t))
 	for want, opts := range map[string][]fold.Option{
 		"takes one store":    {fold.Artifacts(nil)},
 		"use one of the two": {fold.Artifacts(), func(c *fold.Config) { c.Repair.Source = &transport.Source{} }},
-		"CreateBucket":       {fold.Artifacts(), logToTest(t)},
+		"CreateBucket":       {fold.Artifacts(), nodetest.Log(t)},
 	} {
 		if _, err := fold.Open(testkit.Context(t), nc, t.TempDir(), naturalv1fold.Test, opts...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
@@ -415,5 +401,33 @@ func TestNewNodeAsksAgainForAnArtifactWhoseObjectIsLost(t *testing.T) {
 			testkit.Must(t, lose(p, s))
 			p.wantRows(p.node(t.TempDir()), peerRows, 0)
 		})
+	}
+}
+
+func TestARestoreGoesOnOnceItsBadRowIsDeleted(t *testing.T) {
+	p, bad := parallelPeers(t), nodetest.Site(7)
+	peer := p.first(t.TempDir())
+	hooks := fold.Hooks(naturalv1fold.SiteDesc, nil, func(_ context.Context, events []naturalv1fold.SiteEvent) error {
+		if slices.ContainsFunc(events, func(e naturalv1fold.SiteEvent) bool { return e.New.GetHost() == bad.Host }) {
+			return errors.New("a bug")
+		}
+		return nil
+	})
+	// Until the delete, the bucket has no message of the key. That must not count as a correction.
+	correct := func(c *fold.Config) {
+		c.Events.FlushFailed = func(_ error, failures int) {
+			if failures != 5 {
+				return
+			}
+			if err := peer.Tables.Site.Delete(t.Context(), naturalv1fold.SiteKey{Tenant: bad.Tenant, Host: bad.Host}); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	db := p.node(t.TempDir(), hooks, correct)
+	p.wantRows(peer, peerRows-1, 0)
+	p.wantRows(db, peerRows-1, 0)
+	if n := db.Status().RejectedKeys; n != 0 {
+		t.Errorf("%d keys are rejected", n)
 	}
 }

@@ -1,4 +1,4 @@
-package fold_test
+package nodes
 
 import (
 	"context"
@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 )
 
 func onSites(apply func(context.Context, []naturalv1fold.SiteEvent) error) fold.Option {
@@ -32,25 +33,25 @@ func TestEveryWriteReturnsOnceItIsRead(t *testing.T) {
 		db, ctx := foldtest.Open(t, naturalv1fold.Test, slowly, fold.Resident(naturalv1fold.SiteDesc)), t.Context()
 		sites := db.Tables.Site
 		for name, write := range map[string]func() error{
-			"Put":    func() error { _, err := sites.Put(ctx, shop); return err },
-			"Create": func() error { _, err := sites.Create(ctx, shop); return err },
+			"Put":    func() error { _, err := sites.Put(ctx, nodetest.Shop); return err },
+			"Create": func() error { _, err := sites.Create(ctx, nodetest.Shop); return err },
 			"Mutate": func() error {
-				_, err := sites.Mutate(ctx, shopKey, func(*naturalv1.Site, bool) (*naturalv1.Site, error) { return shop, nil })
+				_, err := sites.Mutate(ctx, nodetest.ShopKey, func(*naturalv1.Site, bool) (*naturalv1.Site, error) { return nodetest.Shop, nil })
 				return err
 			},
 			"Commit": func() error {
 				b := db.NewBatch()
 				db.Tables.Port.PutIn(b, &naturalv1.Port{Number: 1, Host: "a"})
-				sites.PutIn(b, shop)
+				sites.PutIn(b, nodetest.Shop)
 				return b.Commit(ctx)
 			},
 		} {
 			testkit.Must(t, write())
-			if _, ok := sites.Peek(shopKey); !ok {
+			if _, ok := sites.Peek(nodetest.ShopKey); !ok {
 				t.Errorf("%s returns before the row is read", name)
 			}
-			testkit.Must(t, sites.Delete(ctx, shopKey))
-			wantShop(t, db, false)
+			testkit.Must(t, sites.Delete(ctx, nodetest.ShopKey))
+			nodetest.WantShop(t, db, false)
 		}
 	})
 }
@@ -75,16 +76,16 @@ func TestAWriteReportsItsRejection(t *testing.T) {
 			t.Errorf("error %q, hint %q", err, fold.Hint(err))
 		}
 	}
-	rev, err := db.Tables.Site.Put(testkit.Context(t), shop)
+	rev, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 	check(err, 1, 1)
 	if rev.Seq() != 1 {
 		t.Errorf("the revision is %d", rev.Seq())
 	}
 	b := db.NewBatch()
-	db.Tables.Site.PutIn(b, shop)
+	db.Tables.Site.PutIn(b, nodetest.Shop)
 	db.Tables.Site.PutIn(b, &naturalv1.Site{Tenant: "other", Host: "a"})
 	check(b.Commit(testkit.Context(t)), 3, 2)
-	testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), shopKey))
+	testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), nodetest.ShopKey))
 }
 
 func TestAWriteDoesNotWaitForEver(t *testing.T) {
@@ -101,16 +102,16 @@ func TestAWriteDoesNotWaitForEver(t *testing.T) {
 			}
 			return nil
 		}))
-		rev, err := db.Tables.Site.Put(t.Context(), shop)
+		rev, err := db.Tables.Site.Put(t.Context(), nodetest.Shop)
 		if !errors.As(err, new(*fold.WrittenError)) || !errors.Is(err, errBroken) {
 			t.Fatalf("Put returns %v", err)
 		}
 		time.Sleep(time.Hour) // far more failures than stop a fold of package runtime
 		broken.Store(false)
 		testkit.Must(t, db.WaitApplied(testkit.Context(t), rev))
-		wantShop(t, db, true)
+		nodetest.WantShop(t, db, true)
 
-		if err := db.Tables.Site.Delete(t.Context(), shopKey); !errors.As(err, new(*fold.WrittenError)) || !errors.Is(err, context.DeadlineExceeded) {
+		if err := db.Tables.Site.Delete(t.Context(), nodetest.ShopKey); !errors.As(err, new(*fold.WrittenError)) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Delete returns %v", err)
 		}
 		time.Sleep(time.Minute)
@@ -118,23 +119,23 @@ func TestAWriteDoesNotWaitForEver(t *testing.T) {
 }
 
 func TestAHookCanWrite(t *testing.T) {
-	var db *testDB
+	var db *nodetest.DB
 	db = foldtest.Open(t, naturalv1fold.Test, onSites(func(ctx context.Context, events []naturalv1fold.SiteEvent) error {
 		_, err := db.Tables.Port.Put(ctx, &naturalv1.Port{Number: 443, Host: events[0].Key.Host})
 		return err
 	}))
-	rev, err := db.Tables.Site.Put(testkit.Context(t), shop)
+	rev, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 	testkit.Must(t, err)
-	_, err = db.Tables.Port.Put(testkit.Context(t), &naturalv1.Port{Number: 80, Host: shop.GetHost()})
+	_, err = db.Tables.Port.Put(testkit.Context(t), &naturalv1.Port{Number: 80, Host: nodetest.Shop.GetHost()})
 	testkit.Must(t, err)
-	if n, err := db.Tables.Port.CountByHost(testkit.Context(t), shop.GetHost()); n != 2 || err != nil || rev.Seq() != 1 {
+	if n, err := db.Tables.Port.CountByHost(testkit.Context(t), nodetest.Shop.GetHost()); n != 2 || err != nil || rev.Seq() != 1 {
 		t.Errorf("%d ports, %v", n, err)
 	}
 }
 
 func TestScope(t *testing.T) {
 	db := foldtest.Open(t, naturalv1fold.Test, fold.Scope(naturalv1fold.SiteByTenant("acme").String()), fold.Scope("site.more."))
-	for _, site := range []*naturalv1.Site{shop, {Tenant: "other", Host: "a"}} {
+	for _, site := range []*naturalv1.Site{nodetest.Shop, {Tenant: "other", Host: "a"}} {
 		_, err := db.Tables.Site.Put(testkit.Context(t), site)
 		testkit.Must(t, err)
 	}
@@ -155,23 +156,23 @@ func TestAtAndWith(t *testing.T) {
 		snap, err := db.Snapshot()
 		testkit.Must(t, err)
 		defer snap.Close()
-		_, err = db.With(fold.WithTTL(time.Minute)).Site.Put(t.Context(), shop)
+		_, err = db.With(fold.WithTTL(time.Minute)).Site.Put(t.Context(), nodetest.Shop)
 		testkit.Must(t, err)
-		if ok, err := db.At(snap).Site.Has(t.Context(), shopKey); ok || err != nil {
+		if ok, err := db.At(snap).Site.Has(t.Context(), nodetest.ShopKey); ok || err != nil {
 			t.Errorf("the snapshot has the later row: %v", err)
 		}
-		wantShop(t, foldtest.Open(t, naturalv1fold.Test, shared), true)
+		nodetest.WantShop(t, foldtest.Open(t, naturalv1fold.Test, shared), true)
 		time.Sleep(2 * time.Minute)
-		wantShop(t, foldtest.Open(t, naturalv1fold.Test, shared), false)
+		nodetest.WantShop(t, foldtest.Open(t, naturalv1fold.Test, shared), false)
 	})
 }
 
 func TestTablesOfAnotherPackage(t *testing.T) {
 	var more naturalv1fold.TestTables
 	db := foldtest.Open(t, foldtestv2fold.Test, fold.Also(naturalv1fold.Test, &more), fold.Resident(naturalv1fold.SiteDesc))
-	_, err := more.Site.Put(testkit.Context(t), shop)
+	_, err := more.Site.Put(testkit.Context(t), nodetest.Shop)
 	testkit.Must(t, err)
-	if _, ok := more.Site.Peek(shopKey); !ok || len(db.Status().Tables) != 3 {
+	if _, ok := more.Site.Peek(nodetest.ShopKey); !ok || len(db.Status().Tables) != 3 {
 		t.Errorf("Peek returns %v; tables: %+v", ok, db.Status().Tables)
 	}
 
@@ -184,7 +185,7 @@ func TestTablesOfAnotherPackage(t *testing.T) {
 func TestLoadHookAfterARestart(t *testing.T) {
 	shared, disk := foldtest.Shared(), foldtest.Disk()
 	db := foldtest.Open(t, naturalv1fold.Test, shared, disk)
-	_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+	_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 	testkit.Must(t, errors.Join(err, db.Close()))
 	var loaded []naturalv1fold.SiteKey
 	foldtest.Open(t, naturalv1fold.Test, shared, disk, fold.Hooks(naturalv1fold.SiteDesc, func(_ context.Context, rows naturalv1fold.SiteRows) error {
@@ -194,7 +195,7 @@ func TestLoadHookAfterARestart(t *testing.T) {
 		}
 		return nil
 	}, nil))
-	if len(loaded) != 1 || loaded[0] != shopKey {
+	if len(loaded) != 1 || loaded[0] != nodetest.ShopKey {
 		t.Errorf("the hook gets %v", loaded)
 	}
 }
@@ -204,10 +205,10 @@ func TestMistakesAreRefused(t *testing.T) {
 	snap, err := other.Snapshot()
 	testkit.Must(t, err)
 	defer snap.Close()
-	_, foreign := db.At(snap).Site.Has(testkit.Context(t), shopKey)
-	_, noTerm := db.With((*fold.Term)(nil)).Site.Put(testkit.Context(t), shop)
+	_, foreign := db.At(snap).Site.Has(testkit.Context(t), nodetest.ShopKey)
+	_, noTerm := db.With((*fold.Term)(nil)).Site.Put(testkit.Context(t), nodetest.Shop)
 	testkit.Must(t, db.Close())
-	_, closed := db.Tables.Site.Put(testkit.Context(t), shop)
+	_, closed := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 	_, twice := fold.Open(testkit.Context(t), nil, t.TempDir(), naturalv1fold.Test, foldtest.Shared(), slowly, slowly)
 	for want, err := range map[string]error{"another DB": foreign, "is nil": noTerm, "closed": closed, "twice": twice} {
 		if err == nil || !strings.Contains(err.Error(), want) || errors.As(err, new(*fold.WrittenError)) {
@@ -227,7 +228,7 @@ func (t fatalT) Fatal(args ...any) { t.fatal <- fmt.Sprint(args...); goruntime.G
 func TestFoldtestReportsAHookThatFailsTheFirstLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		shared, inner := foldtest.Shared(), fatalT{t, make(chan string)}
-		_, err := foldtest.Open(t, naturalv1fold.Test, shared).Tables.Site.Put(t.Context(), shop)
+		_, err := foldtest.Open(t, naturalv1fold.Test, shared).Tables.Site.Put(t.Context(), nodetest.Shop)
 		testkit.Must(t, err)
 		go foldtest.Open(inner, naturalv1fold.Test, shared, onSites(func(context.Context, []naturalv1fold.SiteEvent) error { return errors.New("broken") }))
 		select {

@@ -1,6 +1,6 @@
 //go:build !race
 
-package fold_test
+package nodes
 
 import (
 	"slices"

@@ -1,10 +1,9 @@
-package fold_test
+package nodes
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -20,10 +19,9 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
-	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
-	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -231,37 +229,6 @@ func TestDeriveFiltersTheCorrectionsOfLoad(t *testing.T) {
 	})
 }
 
-func deriveHosts(unusable string) *fold.Derived[naturalv1fold.SiteKey, string] {
-	return fold.Derive(naturalv1fold.SiteDesc, func(s *naturalv1.Site) (string, error) { return upper(s.GetHost(), unusable) })
-}
-
-func TestDeriveAfterDamage(t *testing.T) {
-	s, hosts := newStored(t), deriveHosts("")
-	harm(t, s.dir, "*.sst", flipAt(0.5))
-	db := s.node(s.dir, hosts.Option(), noRowFile)
-	wantAside(t, s.dir, true)
-	wantWell(t, db, storedRows)
-	if n := len(maps.Collect(hosts.All())); n != storedRows {
-		t.Errorf("%d values, want %d", n, storedRows)
-	}
-}
-
-func TestDeriveInAnOverlapWithoutNATS(t *testing.T) {
-	s, db, dir := runningShop(t)
-	s.Stop()
-	for _, unusable := range []string{".", ""} {
-		hosts, usable := deriveHosts(unusable), unusable == ""
-		next := open(t, s, dir, fold.Overlap(), hosts.Option())
-		wantShop(t, db, !usable)
-		wantShop(t, next, usable)
-		if _, ok := hosts.Get(shopKey); ok != usable {
-			t.Errorf("Get returns %v, want %v", ok, usable)
-		}
-		testkit.Must(t, db.Close())
-		db = next
-	}
-}
-
 func TestDeriveInAProjection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		key, disk := tallyv1fold.CounterKey{Group: "g", Name: "n"}, foldtest.Disk()
@@ -287,7 +254,7 @@ func TestDeriveInAProjection(t *testing.T) {
 				}
 				testkit.Must(t, p.Close())
 				var err error
-				p.Projection, err = fold.OpenProjection(testkit.Context(t), p.Stream, "foldtest.memory", tallyv1fold.ProjectTally, add, disk, logToTest(t), shares.Option())
+				p.Projection, err = fold.OpenProjection(testkit.Context(t), p.Stream, "foldtest.memory", tallyv1fold.ProjectTally, add, disk, nodetest.Log(t), shares.Option())
 				testkit.Must(t, err)
 			}
 		}

@@ -1,4 +1,4 @@
-package fold_test
+package healing
 
 import (
 	"encoding/json"
@@ -15,6 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
 	"github.com/typedfold/fold/runtime/kv"
@@ -50,7 +51,7 @@ func TestServersHealWithExactRights(t *testing.T) {
 			testkit.Must(t, err)
 			return js
 		}
-		node := func(user string) *testDB {
+		node := func(user string) *nodetest.DB {
 			db, err := p.open(as(user).Conn(), t.TempDir())
 			testkit.Must(t, err)
 			return db
@@ -60,7 +61,7 @@ func TestServersHealWithExactRights(t *testing.T) {
 		p.newest(whole)
 		p.evict(owner)
 		exporter := node("reader,exporter")
-		p.until("the round has ended", func() bool { return p.exports.Load() > 0 })
+		testkit.Eventually(t, "the round has ended", func() bool { return p.exports.Load() > 0 })
 		testkit.Must(t, owner.Close())
 		p.put(peerRows, peerRows+1)
 		p.evict(exporter)
@@ -88,7 +89,7 @@ func TestServersHealWithExactRights(t *testing.T) {
 			testkit.Must(t, p.js.DeleteKeyValue(testkit.Context(t), "test"))
 			p.createBucket()
 			p.put(0, 3+round)
-			p.until("the nodes stop", func() bool {
+			testkit.Eventually(t, "the nodes stop", func() bool {
 				return errors.Is(exporter.Err(), kv.ErrLogReplaced) && errors.Is(restorer.Err(), kv.ErrLogReplaced)
 			})
 			info, err := p.bucket.Info(testkit.Context(t))
@@ -97,8 +98,8 @@ func TestServersHealWithExactRights(t *testing.T) {
 				t.Fatalf("a reader's permit: %v", err)
 			}
 			testkit.Must(t, heal.PermitFor(info).Write(testkit.Context(t), as("owner"), "test"))
-			for _, db := range []*testDB{exporter, restorer} {
-				p.until("the node has adopted the log", func() bool { return db.Status().Ready() == nil && db.Status().Applied == info.Last })
+			for _, db := range []*nodetest.DB{exporter, restorer} {
+				testkit.Eventually(t, "the node has adopted the log", func() bool { return db.Status().Ready() == nil && db.Status().Applied == info.Last })
 				p.wantRows(db, info.Last, 0)
 			}
 		}

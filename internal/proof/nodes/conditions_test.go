@@ -1,4 +1,4 @@
-package fold_test
+package nodes
 
 import (
 	"context"
@@ -21,12 +21,11 @@ import (
 	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
-	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	runtime "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -202,44 +201,17 @@ func TestConditionProjectionBlocked(t *testing.T) {
 	})
 }
 
-func TestConditionDamaged(t *testing.T) {
-	s := newStored(t)
-	dir := s.oneTable()
-	harm(t, dir, "*.sst", flipAt(0.5))
-	db := s.node(dir, noRowFile, noAudit, fold.Join("a", nil))
-	go func() { _ = db.Elect(t.Context(), "dns", shortTerm, func(context.Context) error { return nil }) }()
-	awaitStatus(t, db.Node, func(s runtime.Status) bool { return hasRole("leader")(s) || s.Store.Damage != "" })
-	for i := range storedRows { // one of the reads finds the damage
-		_, _ = db.Tables.Site.Has(t.Context(), naturalv1fold.SiteKey{Tenant: site(i).GetTenant(), Host: site(i).GetHost()})
-	}
-	wantDamaged(t, db)
-	awaitStatus(t, db.Node, hasRole("unfit"))
-	js, err := jetstream.New(s.connect())
-	testkit.Must(t, err)
-	nodes, err := fleet.Open(testkit.Context(t), js, "test")
-	testkit.Must(t, err)
-	awaitStatus(t, db.Node, func(runtime.Status) bool {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		defer cancel()
-		report, err := nodes.WaitAll(ctx)
-		if err == nil {
-			t.Fatalf("the wait succeeds: %+v", report)
-		}
-		return report != nil && len(report.Behind) == 1 && report.Behind[0].Reason == "store damaged"
-	})
-}
-
 func TestConditionOriginLost(t *testing.T) {
 	natstest.Long(t)
 	t.Parallel()
 	s, ctx := natstest.New(t), testkit.Context(t)
-	js, err := jetstream.New(connect(t, s))
+	js, err := jetstream.New(nodetest.Connect(t, s))
 	testkit.Must(t, err)
 	_, err = natskv.Open(ctx, js, "origin", natskv.BucketConfig{})
 	testkit.Must(t, err)
 	_, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "test", Mirror: &jetstream.StreamSource{Name: "origin"}})
 	testkit.Must(t, err)
-	db := open(t, s, t.TempDir())
+	db := nodetest.Open(t, s, t.TempDir())
 	testkit.Must(t, js.DeleteKeyValue(ctx, "origin"))
 	awaitStatus(t, db.Node, func(s runtime.Status) bool { return s.Ready() != nil })
 	wantProbe(t, db.Node, "/", 200, "nothing from its origin")
@@ -253,8 +225,8 @@ func TestConditionNoBatches(t *testing.T) {
 	natstest.Long(t)
 	t.Parallel()
 	s := natstest.New(t)
-	db := open(t, s, t.TempDir(), create)
-	js, err := jetstream.New(connect(t, s))
+	db := nodetest.Open(t, s, t.TempDir(), nodetest.Create)
+	js, err := jetstream.New(nodetest.Connect(t, s))
 	testkit.Must(t, err)
 	allowBatches := func(allow bool) {
 		stream, err := js.Stream(testkit.Context(t), "KV_test")

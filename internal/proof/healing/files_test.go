@@ -1,4 +1,4 @@
-package fold_test
+package healing
 
 import (
 	"os"
@@ -8,6 +8,7 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 )
 
 // wantKnownFiles fails for a file that the table in package layout lacks. Such a file would be left behind when its store moves.
@@ -25,10 +26,10 @@ func wantKnownFiles(t *testing.T, dir string) {
 func TestTheTableHasEveryFileOfARunningStore(t *testing.T) {
 	all := []fold.Option{fold.Overlap(), fold.Artifacts(), fold.Join("a", nil), onSiteLoad(func() error { return nil })}
 	s, old, dir := runningShop(t, all...)
-	testkit.Must(t, old.Tables.Site.Delete(testkit.Context(t), shopKey))
+	testkit.Must(t, old.Tables.Site.Delete(testkit.Context(t), nodetest.ShopKey))
 	wantKnownFiles(t, dir)
 
-	db := open(t, s, dir, all...)
+	db := nodetest.Open(t, s, dir, all...)
 	wantKnownFiles(t, dir)
 	wantKnownFiles(t, db.Status().Store.Path)
 	testkit.Must(t, old.Close())
@@ -36,7 +37,7 @@ func TestTheTableHasEveryFileOfARunningStore(t *testing.T) {
 	wantKnownFiles(t, dir)
 
 	testkit.Must(t, os.WriteFile(filepath.Join(dir, layout.DamageFile), []byte("a bad block"), 0o600))
-	open(t, s, dir, all...)
+	nodetest.Open(t, s, dir, all...)
 	wantKnownFiles(t, dir)
 	wantKnownFiles(t, filepath.Join(dir, layout.AsideFolder))
 }

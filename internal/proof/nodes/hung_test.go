@@ -1,4 +1,4 @@
-package fold_test
+package nodes
 
 import (
 	"net"
@@ -15,6 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/internal/testkit/novatest"
 )
 
@@ -46,7 +47,7 @@ func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 			return err
 		}
 		t.Cleanup(nc.Close)
-		opts := []fold.Option{create, fold.Join("a", nil), fold.Artifacts(), shortShutdown}
+		opts := []fold.Option{nodetest.Create, fold.Join("a", nil), fold.Artifacts(), shortShutdown}
 		if owned, err = fold.Open(ctx, nc, ownedDir, ownedv1fold.Tunnels, opts...); err == nil {
 			led, err = fold.Open(ctx, nc, ledDir, ownedv1fold.Control, opts...)
 		}
@@ -68,8 +69,8 @@ func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 		if got := owned.Status().Applied; got < rev.Seq() {
 			t.Errorf("the store is at revision %d, want %d", got, rev.Seq())
 		}
-		get(t, owned.Node, "/readyz")
-		if code, body := get(t, owned.Node, "/metrics"); code != http.StatusOK {
+		nodetest.Get(owned.Node, "/readyz")
+		if code, body := nodetest.Get(owned.Node, "/metrics"); code != http.StatusOK {
 			t.Errorf("/metrics: %d %s", code, body)
 		}
 		return owned.Close()
@@ -97,7 +98,7 @@ func TestProjectionRestartsWhileItsServerIsSilent(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			get(t, p.Node, "/readyz")
+			nodetest.Get(p.Node, "/readyz")
 			return p.Close()
 		})
 	}

@@ -1,4 +1,4 @@
-package fold_test
+package nodes
 
 import (
 	"context"
@@ -17,6 +17,7 @@ import (
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -58,13 +59,13 @@ func (s *simulated) rewrite(key string) {
 	s.Set(key, string(e.Value))
 }
 
-func (s *simulated) open(t *testing.T, dir string, opts ...fold.Option) *testDB {
+func (s *simulated) open(t *testing.T, dir string, opts ...fold.Option) *nodetest.DB {
 	t.Helper()
 	on := func(c *fold.Config) {
 		c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return s, nil }
 		c.HTTP.NoSocket = true
 	}
-	db, err := fold.Open(testkit.Context(t), nil, dir, naturalv1fold.Test, append([]fold.Option{on, logToTest(t)}, opts...)...)
+	db, err := fold.Open(testkit.Context(t), nil, dir, naturalv1fold.Test, append([]fold.Option{on, nodetest.Log(t)}, opts...)...)
 	testkit.Must(t, err)
 	t.Cleanup(func() { testkit.Must(t, db.Close()) })
 	return db
@@ -73,25 +74,25 @@ func (s *simulated) open(t *testing.T, dir string, opts ...fold.Option) *testDB 
 // putShop writes the row as another node does, and returns its revision.
 func (s *simulated) putShop(t *testing.T) runtime.Seq {
 	t.Helper()
-	rev, err := naturalv1fold.NewSiteWriter(s).Put(t.Context(), shop)
+	rev, err := naturalv1fold.NewSiteWriter(s).Put(t.Context(), nodetest.Shop)
 	testkit.Must(t, err)
 	return runtime.Seq(rev.Seq())
 }
 
 // The row is written twice before the node receives it. So the cursor passes the first write seconds before the row arrives.
 func TestEveryAnswerWaitsForASkippedWrite(t *testing.T) {
-	for name, call := range map[string]func(*testing.T, *simulated, *testDB) error{
-		"Put": func(t *testing.T, _ *simulated, db *testDB) error {
-			_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+	for name, call := range map[string]func(*testing.T, *simulated, *nodetest.DB) error{
+		"Put": func(t *testing.T, _ *simulated, db *nodetest.DB) error {
+			_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 			return err
 		},
-		"WaitApplied": func(t *testing.T, s *simulated, db *testDB) error {
+		"WaitApplied": func(t *testing.T, s *simulated, db *nodetest.DB) error {
 			return db.WaitApplied(testkit.Context(t), s.putShop(t))
 		},
-		"Sync": func(t *testing.T, s *simulated, db *testDB) error {
+		"Sync": func(t *testing.T, s *simulated, db *nodetest.DB) error {
 			s.afterWrite = nil
 			s.putShop(t)
-			time.AfterFunc(time.Millisecond, func() { s.rewrite(shopKey.String()) }) // once Sync has the head
+			time.AfterFunc(time.Millisecond, func() { s.rewrite(nodetest.ShopKey.String()) }) // once Sync has the head
 			return db.Sync(testkit.Context(t))
 		},
 	} {
@@ -102,7 +103,7 @@ func TestEveryAnswerWaitsForASkippedWrite(t *testing.T) {
 				db := s.open(t, dir, fold.Resident(naturalv1fold.SiteDesc))
 				s.afterWrite = s.rewrite
 				testkit.Must(t, call(t, s, db))
-				if _, ok := db.Tables.Site.Peek(shopKey); !ok {
+				if _, ok := db.Tables.Site.Peek(nodetest.ShopKey); !ok {
 					t.Errorf("the row is absent at cursor %v", db.Cursor())
 				}
 			})
@@ -116,8 +117,8 @@ func TestAFirstLoadWaitsForASkippedWrite(t *testing.T) {
 		s := newSimulated()
 		s.fill(2)
 		s.putShop(t)
-		time.AfterFunc(time.Second/2, func() { s.rewrite(shopKey.String()) })
-		wantShop(t, s.open(t, dir), true)
+		time.AfterFunc(time.Second/2, func() { s.rewrite(nodetest.ShopKey.String()) })
+		nodetest.WantShop(t, s.open(t, dir), true)
 	})
 }
 
@@ -138,9 +139,9 @@ func TestTheSettledRevisionSurvivesARestart(t *testing.T) {
 		s.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: 30 * time.Second})
 		db = s.open(t, dir)
 		testkit.Must(t, db.WaitApplied(testkit.Context(t), runtime.Seq(1)))
-		wantShop(t, db, false)
+		nodetest.WantShop(t, db, false)
 		testkit.Must(t, db.WaitApplied(testkit.Context(t), skipped))
-		wantShop(t, db, true)
+		nodetest.WantShop(t, db, true)
 	})
 }
 
@@ -165,7 +166,7 @@ func TestAWriteThatIsNeverReadSaysSo(t *testing.T) {
 				s.putShop(t)
 				db := s.open(t, dir)
 				s.afterWrite = func(key string) { c.then(s, key) }
-				_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+				_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 				if !errors.As(err, new(*fold.WrittenError)) || !c.want(err) {
 					t.Errorf("Put returns %v, and reads get the older row", err)
 				}
@@ -175,13 +176,15 @@ func TestAWriteThatIsNeverReadSaysSo(t *testing.T) {
 }
 
 func TestAHookCannotWaitForItsFold(t *testing.T) {
-	for name, call := range map[string]func(context.Context, *testDB, runtime.Revision) error{
-		"Sync":        func(ctx context.Context, db *testDB, _ runtime.Revision) error { return db.Sync(ctx) },
-		"WaitApplied": func(ctx context.Context, db *testDB, rev runtime.Revision) error { return db.WaitApplied(ctx, rev) },
+	for name, call := range map[string]func(context.Context, *nodetest.DB, runtime.Revision) error{
+		"Sync": func(ctx context.Context, db *nodetest.DB, _ runtime.Revision) error { return db.Sync(ctx) },
+		"WaitApplied": func(ctx context.Context, db *nodetest.DB, rev runtime.Revision) error {
+			return db.WaitApplied(ctx, rev)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var db *testDB
+				var db *nodetest.DB
 				other := foldtest.Open(t, naturalv1fold.Test)
 				inHook, besideHook := make(chan error, 2), make(chan error, 1)
 				db = foldtest.Open(t, naturalv1fold.Test, onSites(func(ctx context.Context, events []naturalv1fold.SiteEvent) error {
@@ -194,7 +197,7 @@ func TestAHookCannotWaitForItsFold(t *testing.T) {
 					inHook <- call(ctx, other, runtime.Seq(0))
 					return nil
 				}))
-				_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+				_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 				testkit.Must(t, err)
 				if err := <-inHook; !errors.Is(err, runtime.ErrInHook) || fold.Hint(err) == "" {
 					t.Errorf("in the hook: %v", err)
@@ -202,7 +205,7 @@ func TestAHookCannotWaitForItsFold(t *testing.T) {
 				if err := <-inHook; err != nil {
 					t.Errorf("for another fold: %v", err)
 				}
-				testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), shopKey))
+				testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), nodetest.ShopKey))
 				if err := <-besideHook; err != nil {
 					t.Errorf("in a goroutine that the hook does not wait for: %v", err)
 				}
@@ -255,11 +258,11 @@ func TestReadinessAfterARestart(t *testing.T) {
 				s.putShop(t)
 				s.Inject(c.fault)
 				db, began := s.open(t, dir), time.Now()
-				ready := func() bool { code, _ := get(t, db.Node, "/readyz"); return code == 200 }
+				ready := func() bool { code, _ := nodetest.Get(db.Node, "/readyz"); return code == 200 }
 				for !ready() && time.Since(began) < time.Minute {
 					time.Sleep(100 * time.Millisecond)
 				}
-				wantShop(t, db, c.caughtUp)
+				nodetest.WantShop(t, db, c.caughtUp)
 				if took := time.Since(began); !c.caughtUp && took > 10*time.Second {
 					t.Errorf("ready after %v of virtual time", took)
 				}
@@ -269,7 +272,7 @@ func TestReadinessAfterARestart(t *testing.T) {
 					}
 					time.Sleep(time.Second)
 				}
-				wantShop(t, db, true)
+				nodetest.WantShop(t, db, true)
 			})
 		})
 	}
@@ -291,7 +294,7 @@ func TestANodeThatCannotKeepUpBecomesReady(t *testing.T) {
 		s.Inject(kvtest.Fault{At: kvtest.PointDelivery, Times: 1 << 20, Do: overwrite})
 		db := s.open(t, dir)
 		time.Sleep(time.Minute)
-		if code, body := get(t, db.Node, "/readyz"); code != 200 || db.Status().Hydrated {
+		if code, body := nodetest.Get(db.Node, "/readyz"); code != 200 || db.Status().Hydrated {
 			t.Errorf("/readyz returns %d, %s; hydrated is %v", code, body, db.Status().Hydrated)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -324,12 +327,12 @@ func TestTheStrictRuleWaitsForTheBacklogOfANewWatch(t *testing.T) {
 func TestServersGiveTrueAnswersOnBusyKeys(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		server, ctx := natstest.NewProcess(t, v, ""), testkit.Context(t)
-		var nodes []*testDB
+		var nodes []*nodetest.DB
 		for _, scope := range []fold.Option{nil, nil, fold.Scope(naturalv1fold.SiteByTenant("busy").String())} {
 			nc, err := fold.Connect(ctx, server.URL())
 			testkit.Must(t, err)
 			t.Cleanup(nc.Close)
-			db, err := fold.Open(ctx, nc, t.TempDir(), naturalv1fold.Test, create, scope, logToTest(t))
+			db, err := fold.Open(ctx, nc, t.TempDir(), naturalv1fold.Test, nodetest.Create, scope, nodetest.Log(t))
 			testkit.Must(t, err)
 			t.Cleanup(func() { testkit.Must(t, db.Close()) })
 			nodes = append(nodes, db)
@@ -354,13 +357,13 @@ func TestServersGiveTrueAnswersOnBusyKeys(t *testing.T) {
 }
 
 // writeAndRead writes a busy row and reads it on both nodes, each after the call that promises it.
-func writeAndRead(ctx context.Context, writer, other *testDB, i int, stale *atomic.Int64) error {
+func writeAndRead(ctx context.Context, writer, other *nodetest.DB, i int, stale *atomic.Int64) error {
 	key := naturalv1fold.SiteKey{Tenant: "busy", Host: fmt.Sprintf("%d.example.com", i%2)}
 	rev, err := writer.Tables.Site.Put(ctx, &naturalv1.Site{Tenant: key.Tenant, Host: key.Host})
 	if err != nil {
 		return err
 	}
-	read := func(db *testDB) error {
+	read := func(db *nodetest.DB) error {
 		row, _, err := db.Tables.Site.GetRow(ctx, key)
 		if row.Rev.Seq() < rev.Seq() {
 			stale.Add(1)
@@ -375,7 +378,7 @@ func writeAndRead(ctx context.Context, writer, other *testDB, i int, stale *atom
 		err = other.Sync(ctx)
 	case 1:
 		var outside naturalv1fold.SiteRev
-		if outside, err = writer.Tables.Site.Put(ctx, shop); err == nil {
+		if outside, err = writer.Tables.Site.Put(ctx, nodetest.Shop); err == nil {
 			err = other.WaitApplied(ctx, outside)
 		}
 	default:

@@ -1,4 +1,4 @@
-package fold_test
+package healing
 
 import (
 	"bytes"
@@ -20,6 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -61,9 +62,9 @@ func (p *peers) resize(stream string, size int64) {
 }
 
 // failure waits until a part of the node fails with the text, and returns the hint.
-func (p *peers) failure(db *testDB, part, text string) (hint string) {
+func (p *peers) failure(db *nodetest.DB, part, text string) (hint string) {
 	p.Helper()
-	p.until(fmt.Sprintf("%s fails with %q", part, text), func() bool {
+	testkit.Eventually(p.T, fmt.Sprintf("%s fails with %q", part, text), func() bool {
 		for _, f := range db.Status().Side {
 			if f.Part == part && strings.Contains(f.Error, text) {
 				hint = f.Hint
@@ -74,10 +75,10 @@ func (p *peers) failure(db *testDB, part, text string) (hint string) {
 	return hint
 }
 
-func (p *peers) untilWell(nodes ...*testDB) {
+func (p *peers) untilWell(nodes ...*nodetest.DB) {
 	p.Helper()
 	for _, db := range nodes {
-		p.until("the node is well", func() bool { return len(db.Status().Side) == 0 && !strings.Contains(db.Status().Owed, "listing") })
+		testkit.Eventually(p.T, "the node is well", func() bool { return len(db.Status().Side) == 0 && !strings.Contains(db.Status().Owed, "listing") })
 	}
 }
 
@@ -87,7 +88,7 @@ func (p *peers) hasPayload(g transport.Generation) bool {
 }
 
 // exporterOnly returns a node that may not enlarge the store, and its expired artifact. The store has room for 1.5 of them.
-func (p *peers) exporterOnly() (*testDB, transport.Generation) {
+func (p *peers) exporterOnly() (*nodetest.DB, transport.Generation) {
 	dir := p.TempDir()
 	testkit.Must(p.T, p.first(dir).Close())
 	g := p.newest(whole)
@@ -151,7 +152,7 @@ func TestArtifactGivesWayToTheData(t *testing.T) {
 	p.resize(filesStream, -1)
 	p.resize("KV_test", 6<<20)
 	db := p.node(dir)
-	p.until("the artifact is removed", func() bool { return !p.hasPayload(old) })
+	testkit.Eventually(t, "the artifact is removed", func() bool { return !p.hasPayload(old) })
 	p.failure(db, "export", "the account leaves it at most 0")
 	p.resize("KV_test", 1<<20)
 	p.untilWell(db)
@@ -171,7 +172,7 @@ func TestServersScaleTheArtifactsInASmallAccount(t *testing.T) {
 		_, err := p.js.UpdateStream(testkit.Context(t), c)
 		testkit.Must(t, err)
 		for _, k := range []side.Kind{side.Turns, side.Manifests, side.Files} {
-			p.until("the side bucket has three replicas", func() bool {
+			testkit.Eventually(t, "the side bucket has three replicas", func() bool {
 				return p.sides().Fix(testkit.Context(t), k) == nil && p.streamInfo(k.Stream("test")).Config.Replicas == 3
 			})
 		}
@@ -226,7 +227,7 @@ func TestUsersOwnBucketsAreNotUsedForHealing(t *testing.T) {
 		p.failure(db, "permit", "another program's")
 		testkit.Must(t, p.js.DeleteKeyValue(testkit.Context(t), "test-permit"))
 		testkit.Must(t, permit.Write(testkit.Context(t), p.js, "test"))
-		p.until("the node has adopted the log", func() bool { return !errors.Is(db.Err(), kv.ErrLogReplaced) && len(db.Status().Side) == 0 })
+		testkit.Eventually(t, "the node has adopted the log", func() bool { return !errors.Is(db.Err(), kv.ErrLogReplaced) && len(db.Status().Side) == 0 })
 	})
 }
 
@@ -279,7 +280,7 @@ func TestSlowExportShowsItsProgress(t *testing.T) {
 	defer close(slow.signals)
 	slow.signals <- struct{}{}
 	p.evict(p.node(t.TempDir(), fold.Artifacts(slow)))
-	p.until("the upload has begun", func() bool { return len(slow.signals) == 0 })
+	testkit.Eventually(t, "the upload has begun", func() bool { return len(slow.signals) == 0 })
 
 	// The reply has the exporter's name, and all others are empty.
 	replies, err := p.js.Conn().SubscribeSync("_FOLD.test.exporting.*")

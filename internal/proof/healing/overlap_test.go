@@ -1,10 +1,11 @@
-package fold_test
+package healing
 
 import (
 	"context"
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -20,6 +21,7 @@ import (
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/internal/testkit/novatest"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
@@ -27,11 +29,11 @@ import (
 )
 
 // runningShop returns a node that has the row shop, and its directory.
-func runningShop(t *testing.T, opts ...fold.Option) (*natstest.Server, *testDB, string) {
+func runningShop(t *testing.T, opts ...fold.Option) (*natstest.Server, *nodetest.DB, string) {
 	t.Parallel()
 	s, dir := natstest.New(t), filepath.Join(t.TempDir(), "data")
-	db := open(t, s, dir, append(opts, create)...)
-	_, err := db.Tables.Site.Put(testkit.Context(t), shop)
+	db := nodetest.Open(t, s, dir, append(opts, nodetest.Create)...)
+	_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 	testkit.Must(t, err)
 	return s, db, dir
 }
@@ -58,13 +60,13 @@ func TestOverlapWithoutNATSKeepsRowsAndJournal(t *testing.T) {
 	users := filepath.Join(dir, "notes.txt")
 	testkit.Must(t, os.WriteFile(users, nil, 0o600))
 	before := time.Now()
-	testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), shopKey))
-	_, err := db.Tables.Site.Put(testkit.Context(t), site(1))
+	testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), nodetest.ShopKey))
+	_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Site(1))
 	testkit.Must(t, err)
 	s.Stop()
 	for range 4 {
-		next := open(t, s, dir, fold.Overlap())
-		wantShop(t, next, false)
+		next := nodetest.Open(t, s, dir, fold.Overlap())
+		nodetest.WantShop(t, next, false)
 		if got, want := next.Cursor(), db.Cursor(); got != want {
 			t.Fatalf("the new process is at %v, the old one at %v", got, want)
 		}
@@ -73,7 +75,7 @@ func TestOverlapWithoutNATSKeepsRowsAndJournal(t *testing.T) {
 		}
 		testkit.Must(t, db.Close())
 		db = next
-		if _, err := fold.Open(testkit.Context(t), connect(t, s), dir, naturalv1fold.Test); !errors.Is(err, store.ErrLocked) {
+		if _, err := fold.Open(testkit.Context(t), nodetest.Connect(t, s), dir, naturalv1fold.Test); !errors.Is(err, store.ErrLocked) {
 			t.Fatalf("Open without the option returns %v", err)
 		}
 		if all := namesLike(dir, "overlap-[0-9]*"); len(all) > 2 {
@@ -86,21 +88,21 @@ func TestOverlapWithoutNATSKeepsRowsAndJournal(t *testing.T) {
 	testkit.Must(t, err)
 
 	testkit.Must(t, s.Restart())
-	db = open(t, s, dir)
+	db = nodetest.Open(t, s, dir)
 	_, err = db.Tables.Site.Revert(testkit.Context(t), naturalv1fold.SiteAll(), fold.RevertOptions{To: before})
 	testkit.Must(t, err)
-	wantShop(t, db, true)
+	nodetest.WantShop(t, db, true)
 }
 
 func TestOverlapReplacesTheOldProcess(t *testing.T) {
 	s, old, dir := runningShop(t, fold.Overlap(), fold.Join("a", nil))
 	ctx := testkit.Context(t)
-	db := open(t, s, dir, fold.Overlap(), fold.Join("a", nil))
-	js, err := jetstream.New(connect(t, s))
+	db := nodetest.Open(t, s, dir, fold.Overlap(), fold.Join("a", nil))
+	js, err := jetstream.New(nodetest.Connect(t, s))
 	testkit.Must(t, err)
 	nodes, err := fleet.Open(ctx, js, "test")
 	testkit.Must(t, err)
-	rev, err := db.Tables.Site.Put(ctx, site(1))
+	rev, err := db.Tables.Site.Put(ctx, nodetest.Site(1))
 	testkit.Must(t, err)
 	for db.Status().Fleet.Heartbeat.IsZero() && ctx.Err() == nil {
 		<-time.After(20 * time.Millisecond)
@@ -127,14 +129,14 @@ func TestOverlapReplacesTheOldProcess(t *testing.T) {
 
 func TestOverlapHasWhatWasDeletedDuringItsStart(t *testing.T) {
 	s, old, dir := runningShop(t)
-	wantShop(t, open(t, s, dir, fold.Overlap(), onSiteLoad(func() error { return old.Tables.Site.Delete(testkit.Context(t), shopKey) })), false)
+	nodetest.WantShop(t, nodetest.Open(t, s, dir, fold.Overlap(), onSiteLoad(func() error { return old.Tables.Site.Delete(testkit.Context(t), nodetest.ShopKey) })), false)
 }
 
 func TestOverlapThatFailsLeavesNothing(t *testing.T) {
 	s, _, dir := runningShop(t)
 	s.Stop()
 	broken := errors.New("broken")
-	_, err := fold.Open(testkit.Context(t), connect(t, s), dir, naturalv1fold.Test, fold.Overlap(), logToTest(t), onSiteLoad(func() error { return broken }))
+	_, err := fold.Open(testkit.Context(t), nodetest.Connect(t, s), dir, naturalv1fold.Test, fold.Overlap(), nodetest.Log(t), onSiteLoad(func() error { return broken }))
 	if !errors.Is(err, broken) {
 		t.Fatalf("Open returns %v", err)
 	}
@@ -145,7 +147,7 @@ func TestOverlapWithAProcessWithoutASocket(t *testing.T) {
 	s, _, dir := runningShop(t, func(c *fold.Config) { c.HTTP.NoSocket = true })
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	if _, err := fold.Open(ctx, connect(t, s), dir, naturalv1fold.Test, fold.Overlap()); !errors.Is(err, store.ErrLocked) {
+	if _, err := fold.Open(ctx, nodetest.Connect(t, s), dir, naturalv1fold.Test, fold.Overlap()); !errors.Is(err, store.ErrLocked) {
 		t.Fatalf("Open returns %v", err)
 	}
 	wantOnlyHome(t, dir)
@@ -154,18 +156,18 @@ func TestOverlapWithAProcessWithoutASocket(t *testing.T) {
 func TestOverlapsAtOnceWhileTheOldProcessCloses(t *testing.T) {
 	s, old, dir := runningShop(t)
 	s.Stop()
-	nc, dbs, errs := connect(t, s), make([]*testDB, 3), make([]error, 3)
+	nc, dbs, errs := nodetest.Connect(t, s), make([]*nodetest.DB, 3), make([]error, 3)
 	var wg sync.WaitGroup
 	for i := range dbs {
 		wg.Go(func() {
-			dbs[i], errs[i] = fold.Open(testkit.Context(t), nc, dir, naturalv1fold.Test, fold.Overlap(), logToTest(t))
+			dbs[i], errs[i] = fold.Open(testkit.Context(t), nc, dir, naturalv1fold.Test, fold.Overlap(), nodetest.Log(t))
 		})
 	}
 	closed := old.Close()
 	wg.Wait()
 	testkit.Must(t, errors.Join(append(errs, closed)...))
 	for _, db := range dbs {
-		wantShop(t, db, true)
+		nodetest.WantShop(t, db, true)
 		testkit.Must(t, db.Close())
 	}
 	wantOnlyHome(t, dir)
@@ -176,8 +178,8 @@ func TestRestartAfterAnOverlapGetsTheNewestRows(t *testing.T) {
 	s, db, stale := runningShop(t)
 	testkit.Must(t, db.Close())
 	fresh := t.TempDir()
-	db = open(t, s, fresh)
-	testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), shopKey))
+	db = nodetest.Open(t, s, fresh)
+	testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), nodetest.ShopKey))
 	testkit.Must(t, db.Close())
 	s.Stop()
 	for name, c := range map[string]struct {
@@ -205,7 +207,7 @@ func TestRestartAfterAnOverlapGetsTheNewestRows(t *testing.T) {
 			if found, _ := filepath.Rel(dir, place.Find(testkit.Context(t), dir)); c.stores[found] != fresh {
 				t.Errorf("Find returns %s", found)
 			}
-			wantShop(t, open(t, s, dir), false)
+			nodetest.WantShop(t, nodetest.Open(t, s, dir), false)
 			wantOnlyHome(t, dir)
 		})
 	}
@@ -220,7 +222,7 @@ func TestRestartAfterAnOverlapKeepsTheSoundStore(t *testing.T) {
 	harm(t, dir, "*.sst", flipAt(0.5))
 	testkit.Must(t, os.WriteFile(filepath.Join(dir, "damage-found"), nil, 0o600))
 	testkit.Must(t, s.js.DeleteKeyValue(testkit.Context(t), "test"))
-	if n, err := scanSites(t, s.node(dir)); n != storedRows || err != nil {
+	if n, err := nodetest.ScanSites(t, s.node(dir)); n != storedRows || err != nil {
 		t.Fatal(n, err)
 	}
 	wantOnlyHome(t, dir)
@@ -244,7 +246,7 @@ func TestOverlapOfAProjection(t *testing.T) {
 				t.Errorf("process %s applies record %s again", name, r.Value.GetName())
 			}
 			return tx.Counter.Put(&tallyv1.Counter{Group: "g", Name: r.Value.GetName()})
-		}, logToTest(t), noBallast, fold.Overlap())
+		}, nodetest.Log(t), nodetest.NoBallast, fold.Overlap())
 		testkit.Must(t, errors.Join(err, closeOld()))
 		closeOld = p.Close
 		testkit.Must(t, p.WaitHydrated(ctx))
@@ -254,4 +256,30 @@ func TestOverlapOfAProjection(t *testing.T) {
 	}
 	testkit.Must(t, closeOld())
 	wantOnlyHome(t, dir)
+}
+
+// deriveHosts fails on a host with any of the characters in unusable.
+func deriveHosts(unusable string) *fold.Derived[naturalv1fold.SiteKey, string] {
+	return fold.Derive(naturalv1fold.SiteDesc, func(s *naturalv1.Site) (string, error) {
+		if strings.ContainsAny(s.GetHost(), unusable) {
+			return "", errors.New("unusable")
+		}
+		return s.GetHost(), nil
+	})
+}
+
+func TestDeriveInAnOverlapWithoutNATS(t *testing.T) {
+	s, db, dir := runningShop(t)
+	s.Stop()
+	for _, unusable := range []string{".", ""} {
+		hosts, usable := deriveHosts(unusable), unusable == ""
+		next := nodetest.Open(t, s, dir, fold.Overlap(), hosts.Option())
+		nodetest.WantShop(t, db, !usable)
+		nodetest.WantShop(t, next, usable)
+		if _, ok := hosts.Get(nodetest.ShopKey); ok != usable {
+			t.Errorf("Get returns %v, want %v", ok, usable)
+		}
+		testkit.Must(t, db.Close())
+		db = next
+	}
 }

@@ -1,4 +1,4 @@
-package fold_test
+package healing
 
 import (
 	"bytes"
@@ -21,6 +21,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
 	"github.com/typedfold/fold/runtime/fleet"
@@ -156,11 +157,11 @@ func (g *guard) deliveries() {
 	g.request("$KV.test-fleet.n", "a value of the user's choice")
 	for _, stream := range []string{"KV_test", "KV_test-fleet"} {
 		for i, target := range g.targets() {
-			const create = `{"stream_name": %q, "config": {"ack_policy": "none", "mem_storage": true, "deliver_subject": %q}}`
+			const config = `{"stream_name": %q, "config": {"ack_policy": "none", "mem_storage": true, "deliver_subject": %q}}`
 			_, err := g.nc.SubscribeSync(target) // a push consumer needs a subscriber
 			testkit.Must(g.T, err)
-			g.request(fmt.Sprintf("$JS.API.CONSUMER.CREATE.%s.push%d", stream, i), fmt.Sprintf(create, stream, target))
-			if reply := g.request(fmt.Sprintf("$JS.API.CONSUMER.CREATE.%s.pull%d", stream, i), fmt.Sprintf(create, stream, "")); strings.Contains(reply, `"error"`) {
+			g.request(fmt.Sprintf("$JS.API.CONSUMER.CREATE.%s.push%d", stream, i), fmt.Sprintf(config, stream, target))
+			if reply := g.request(fmt.Sprintf("$JS.API.CONSUMER.CREATE.%s.pull%d", stream, i), fmt.Sprintf(config, stream, "")); strings.Contains(reply, `"error"`) {
 				g.Fatal(reply)
 			}
 			testkit.Must(g.T, g.nc.PublishRequest(g.imported(fmt.Sprintf("$JS.API.CONSUMER.MSG.NEXT.%s.pull%d", stream, i)), target, []byte("1")))
@@ -197,8 +198,8 @@ func TestServersLetAReaderOfOneAccountChangeRows(t *testing.T) {
 		const roles = "reader,node,observer"
 		g := newGuard(t, natstest.NewProcess(t, v, usersOfRoles(t, roles)).URL(), roles, roles, jetstream.DefaultAPIPrefix)
 		g.allow = []string{"$JS.API.STREAM.INFO.KV_test"}
-		g.until("the reader has changed each stream", func() bool { return slices.Equal(g.changes(g.replies), guarded) })
-		g.until("a delivery has changed a stream", func() bool { return g.changes(g.deliveries) != nil })
+		testkit.Eventually(t, "the reader has changed each stream", func() bool { return slices.Equal(g.changes(g.replies), guarded) })
+		testkit.Eventually(t, "a delivery has changed a stream", func() bool { return g.changes(g.deliveries) != nil })
 	})
 }
 
@@ -223,7 +224,7 @@ func TestServersKeepASyncerFromChangingRowsWithoutRollups(t *testing.T) {
 		}
 		g.allowRollups(true)
 		g.headers()
-		g.until("a rollup has erased the bucket", func() bool { return rows() == "0 false" })
+		testkit.Eventually(t, "a rollup has erased the bucket", func() bool { return rows() == "0 false" })
 	})
 }
 
@@ -252,7 +253,7 @@ func TestServersRunTheRolesFromAnotherAccount(t *testing.T) {
 		p.allowRollups(false)
 		p.put(0, peerRows-1)
 		exporter := p.node(t.TempDir(), fold.Join("trusted", nil))
-		p.until("the round has ended", func() bool { return p.exports.Load() > 0 })
+		testkit.Eventually(t, "the round has ended", func() bool { return p.exports.Load() > 0 })
 		p.newest(whole)
 		p.put(peerRows-1, peerRows)
 		p.evict(exporter)
@@ -268,14 +269,14 @@ func TestServersRunTheRolesFromAnotherAccount(t *testing.T) {
 		p.put(peerRows, peerRows+1)
 		testkit.Must(t, db.Sync(ctx))
 		p.wantRows(db, peerRows+1, 0)
-		p.until("both have joined", func() bool { return db.Status().Fleet.Error == "" && exporter.Status().Fleet.Error == "" })
+		testkit.Eventually(t, "both have joined", func() bool { return db.Status().Fleet.Error == "" && exporter.Status().Fleet.Error == "" })
 
 		far, err := jetstream.NewWithDomain(nc, natsperm.DefaultDomain)
 		testkit.Must(t, err)
 		wait := func(js jetstream.JetStream, want string, where ...fleet.Selector) {
 			nodes, err := fleet.Open(ctx, js, "test")
 			testkit.Must(t, err)
-			rev, err := exporter.Tables.Site.Put(ctx, site(0))
+			rev, err := exporter.Tables.Site.Put(ctx, nodetest.Site(0))
 			testkit.Must(t, err)
 			if r, err := nodes.Wait(ctx, rev, where...); err != nil || r.String() != want {
 				t.Fatalf("got %v and %v, want %s", r, err, want)
@@ -308,7 +309,7 @@ func (p *peers) auditsAPurge(nc *nats.Conn, option fold.Option) {
 	testkit.Must(p.T, s.Purge(ctx, jetstream.WithPurgeSequence(2)))
 	db, err = p.open(nc, dir, option)
 	testkit.Must(p.T, err)
-	p.until("an audit has removed the row", func() bool {
+	testkit.Eventually(p.T, "an audit has removed the row", func() bool {
 		n, err := db.Tables.Site.Count(ctx, naturalv1fold.SiteAll())
 		return n == 2 && err == nil
 	})

@@ -1,4 +1,4 @@
-package fold_test
+package nodes
 
 import (
 	"context"
@@ -17,7 +17,6 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
-	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -380,32 +379,4 @@ func TestAnOmittedValueIsSettledOnlyWithItsCorrection(t *testing.T) {
 			t.Errorf("the row is %q", got)
 		}
 	})
-}
-
-func TestARestoreGoesOnOnceItsBadRowIsDeleted(t *testing.T) {
-	p, bad := parallelPeers(t), site(7)
-	peer := p.first(t.TempDir())
-	hooks := fold.Hooks(naturalv1fold.SiteDesc, nil, func(_ context.Context, events []naturalv1fold.SiteEvent) error {
-		if slices.ContainsFunc(events, func(e naturalv1fold.SiteEvent) bool { return e.New.GetHost() == bad.Host }) {
-			return errors.New("a bug")
-		}
-		return nil
-	})
-	// Until the delete, the bucket has no message of the key. That must not count as a correction.
-	correct := func(c *fold.Config) {
-		c.Events.FlushFailed = func(_ error, failures int) {
-			if failures != 5 {
-				return
-			}
-			if err := peer.Tables.Site.Delete(t.Context(), naturalv1fold.SiteKey{Tenant: bad.Tenant, Host: bad.Host}); err != nil {
-				t.Error(err)
-			}
-		}
-	}
-	db := p.node(t.TempDir(), hooks, correct)
-	p.wantRows(peer, peerRows-1, 0)
-	p.wantRows(db, peerRows-1, 0)
-	if n := db.Status().RejectedKeys; n != 0 {
-		t.Errorf("%d keys are rejected", n)
-	}
 }

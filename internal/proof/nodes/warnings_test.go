@@ -1,4 +1,4 @@
-package fold_test
+package nodes
 
 import (
 	"context"
@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1/gatewayv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 )
 
 // keptLog holds a node's log.
@@ -51,17 +52,17 @@ func problemsOf(s fold.Status) []string {
 	return problem.Names(&s, time.Now())
 }
 
-func putSites(t *testing.T, db *testDB, numbers ...int) {
+func putSites(t *testing.T, db *nodetest.DB, numbers ...int) {
 	t.Helper()
 	for _, i := range numbers {
-		_, err := db.Tables.Site.Put(testkit.Context(t), site(i))
+		_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Site(i))
 		testkit.Must(t, err)
 	}
 }
 
 func purgeSites(t *testing.T, s *natstest.Server, opts ...jetstream.StreamPurgeOpt) {
 	t.Helper()
-	js, err := jetstream.New(connect(t, s))
+	js, err := jetstream.New(nodetest.Connect(t, s))
 	testkit.Must(t, err)
 	stream, err := js.Stream(testkit.Context(t), "KV_test")
 	testkit.Must(t, err)
@@ -86,12 +87,12 @@ func TestRestartWarnsOnlyOfAFault(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, dir := natstest.New(t), t.TempDir()
-			writer := open(t, s, t.TempDir(), create, noBallast)
+			writer := nodetest.Open(t, s, t.TempDir(), nodetest.Create, nodetest.NoBallast)
 			putSites(t, writer, 0, 1, 2)
-			testkit.Must(t, open(t, s, dir, noBallast).Close())
+			testkit.Must(t, nodetest.Open(t, s, dir, nodetest.NoBallast).Close())
 			putSites(t, writer, c.puts...)
 			if c.deletes {
-				err := writer.Tables.Site.Delete(testkit.Context(t), naturalv1fold.SiteKey{Tenant: site(0).Tenant, Host: site(0).Host})
+				err := writer.Tables.Site.Delete(testkit.Context(t), naturalv1fold.SiteKey{Tenant: nodetest.Site(0).Tenant, Host: nodetest.Site(0).Host})
 				testkit.Must(t, err)
 			}
 			if c.purges {
@@ -99,9 +100,9 @@ func TestRestartWarnsOnlyOfAFault(t *testing.T) {
 			}
 
 			var log keptLog
-			db := open(t, s, dir, noBallast, rareAudits, log.option())
+			db := nodetest.Open(t, s, dir, nodetest.NoBallast, rareAudits, log.option())
 			testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
-			rows, err := scanSites(t, db)
+			rows, err := nodetest.ScanSites(t, db)
 			testkit.Must(t, err)
 			if problems := problemsOf(db.Status()); rows != c.rows || len(problems) > 0 {
 				t.Errorf("%d rows and problems %v, want %d and none", rows, problems, c.rows)
@@ -117,24 +118,24 @@ func TestPurgeIsAProblemUntilItsAudit(t *testing.T) {
 	t.Parallel()
 	natstest.Long(t)
 	s := natstest.New(t)
-	db := open(t, s, t.TempDir(), create, noBallast, rareAudits)
+	db := nodetest.Open(t, s, t.TempDir(), nodetest.Create, nodetest.NoBallast, rareAudits)
 	putSites(t, db, 0, 1, 2)
 	purgeSites(t, s)
-	(&peers{T: t}).until("the purge shows", func() bool { return fmt.Sprint(problemsOf(db.Status())) == "[FoldAuditPending]" })
+	testkit.Eventually(t, "the purge shows", func() bool { return fmt.Sprint(problemsOf(db.Status())) == "[FoldAuditPending]" })
 }
 
 func TestRestartOfNATSLogsOneWarning(t *testing.T) {
 	t.Parallel()
 	natstest.Long(t)
 	const ttl, failedOpens = 30 * time.Second, 3
-	s, until := natstest.New(t), (&peers{T: t}).until
+	s := natstest.New(t)
 	var work sync.WaitGroup
 	t.Cleanup(work.Wait)
 	logs := map[*fold.DB[gatewayv1fold.NamesTables]]*keptLog{}
 	losses, elected := make(chan struct{}, 1000), make(chan struct{}, 1000)
 	for _, name := range []string{"a", "b"} {
 		log := &keptLog{}
-		db, err := fold.Open(testkit.Context(t), connect(t, s), t.TempDir(), gatewayv1fold.Names, create, noBallast, log.option(),
+		db, err := fold.Open(testkit.Context(t), nodetest.Connect(t, s), t.TempDir(), gatewayv1fold.Names, nodetest.Create, nodetest.NoBallast, log.option(),
 			fold.Join(name, nil), fold.Artifacts(), fold.Journal(time.Hour, 1<<24),
 			func(c *fold.Config) { c.Events.WatchLost = func(error) { losses <- struct{}{} } })
 		testkit.Must(t, err)
@@ -147,19 +148,19 @@ func TestRestartOfNATSLogsOneWarning(t *testing.T) {
 		work.Go(func() {
 			_ = db.Elect(t.Context(), "job", ttl, func(context.Context) error { elected <- struct{}{}; return nil }) // ends with the test
 		})
-		until("the session has its row", func() bool {
+		testkit.Eventually(t, "the session has its row", func() bool {
 			has, _ := db.Tables.Claim.Has(t.Context(), gatewayv1fold.ClaimKey{Host: name + ".example"})
 			return has
 		})
 		logs[db] = log
 	}
-	until("a node is elected", func() bool { return len(elected) > 0 })
+	testkit.Eventually(t, "a node is elected", func() bool { return len(elected) > 0 })
 
 	s.Stop()
-	until("the nodes have tried again", func() bool { return len(losses) >= len(logs)*failedOpens })
+	testkit.Eventually(t, "the nodes have tried again", func() bool { return len(losses) >= len(logs)*failedOpens })
 	testkit.Must(t, s.Restart())
 	for db, log := range logs {
-		until("the node is well", func() bool { return log.count("watch opened") > 1 && len(problemsOf(db.Status())) == 0 })
+		testkit.Eventually(t, "the node is well", func() bool { return log.count("watch opened") > 1 && len(problemsOf(db.Status())) == 0 })
 		if log.warnings() != 1 || log.count("watch opened") != 2 {
 			t.Errorf("want one warning, and one new watch:\n%s", log)
 		}

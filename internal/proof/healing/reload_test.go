@@ -1,4 +1,4 @@
-package fold_test
+package healing
 
 import (
 	"context"
@@ -25,6 +25,7 @@ import (
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/internal/testkit/novatest"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -42,7 +43,6 @@ type stored struct {
 	dir string
 }
 
-func noBallast(c *fold.Config) { c.Store.BallastBytes = -1 }
 func noRowFile(c *fold.Config) { c.Store.NoRowFile = true }
 
 // noAudit keeps a start from reading the rows into the cache.
@@ -52,7 +52,7 @@ func newStored(t *testing.T) *stored {
 	t.Parallel()
 	s := &stored{dir: t.TempDir()}
 	s.peers = newPeers(t, natstest.New(t).URL())
-	s.option = noBallast
+	s.option = nodetest.NoBallast
 	s.replaceBucket()
 	s.put(0, storedRows-10)
 	testkit.Must(t, s.node(s.dir).Close())
@@ -95,20 +95,10 @@ func harm(t *testing.T, dir, pattern string, how func(string) error) {
 	}
 }
 
-func scanSites(t *testing.T, db *testDB) (n int, _ error) {
-	for _, err := range db.Tables.Site.List(testkit.Context(t), naturalv1fold.SiteAll()) {
-		if err != nil {
-			return n, err
-		}
-		n++
-	}
-	return n, nil
-}
-
-func wantWell(t *testing.T, db *testDB, rows int) {
+func wantWell(t *testing.T, db *nodetest.DB, rows int) {
 	t.Helper()
 	testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
-	if n, err := scanSites(t, db); n != rows || err != nil || db.Status().Store.Damage != "" {
+	if n, err := nodetest.ScanSites(t, db); n != rows || err != nil || db.Status().Store.Damage != "" {
 		t.Fatalf("%d rows, %v, damage %q; want %d", n, err, db.Status().Store.Damage, rows)
 	}
 	testkit.Must(t, db.Close())
@@ -146,7 +136,7 @@ func TestDamageToAnyFileHeals(t *testing.T) {
 			harm(t, dir, file, how)
 			db, err := s.open(nc, dir)
 			testkit.Must(t, err)
-			if _, err := scanSites(t, db); errors.Is(err, store.ErrCorrupt) {
+			if _, err := nodetest.ScanSites(t, db); errors.Is(err, store.ErrCorrupt) {
 				testkit.Must(t, db.Close())
 				db, err = s.open(nc, dir)
 				testkit.Must(t, err)
@@ -220,7 +210,7 @@ func TestTheOnlyCopyIsKept(t *testing.T) {
 	s.evict()
 	s.wantKept(s.dir, "the bucket was emptied")
 	testkit.Must(t, s.js.DeleteKeyValue(testkit.Context(t), "test"))
-	s.wantKept(s.dir, "the bucket is gone", create)
+	s.wantKept(s.dir, "the bucket is gone", nodetest.Create)
 	if _, err := s.js.KeyValue(testkit.Context(t), "test"); err == nil {
 		t.Fatal("the node has created the bucket")
 	}
@@ -257,14 +247,14 @@ func (n *damageLines) Write(line []byte) (int, error) {
 }
 
 func TestARunningNodeReportsDamage(t *testing.T) {
-	scan := func(t *testing.T, db *testDB) error { _, err := scanSites(t, db); return err }
+	scan := func(t *testing.T, db *nodetest.DB) error { _, err := nodetest.ScanSites(t, db); return err }
 	for name, c := range map[string]struct {
 		harm func(string) error
-		find func(*testing.T, *testDB) error
+		find func(*testing.T, *nodetest.DB) error
 	}{
 		"read":      {flipAt(0.5), scan},
 		"cut table": {emptyFile, scan},
-		"export": {flipAt(0.5), func(t *testing.T, db *testDB) error {
+		"export": {flipAt(0.5), func(t *testing.T, db *nodetest.DB) error {
 			_, err := db.Export(testkit.Context(t), filepath.Join(t.TempDir(), "export"))
 			return err
 		}},
@@ -300,7 +290,7 @@ func TestARunningNodeReportsDamage(t *testing.T) {
 
 // noTable returns a store with all rows in the write-ahead log. A load sometimes ends with a table, and is then repeated.
 func (s *stored) noTable() (dir string) {
-	s.until("a load writes no table", func() bool {
+	testkit.Eventually(s.T, "a load writes no table", func() bool {
 		dir = s.TempDir()
 		testkit.Must(s.T, s.node(dir, noRowFile).Close())
 		return len(namesLike(dir, "*.sst")) == 0
@@ -323,7 +313,7 @@ func TestACompactionReportsDamage(t *testing.T) {
 	dir := s.oneTable()
 	harm(t, dir, "*.sst", flipAt(0.5))
 	db := s.node(dir, noRowFile, func(c *fold.Config) { c.Store.MemTableBytes = 64 << 10 })
-	s.until("the damage is found", func() bool {
+	testkit.Eventually(t, "the damage is found", func() bool {
 		for range 100 {
 			s.put(0, 1)
 		}
@@ -353,7 +343,7 @@ func TestAnOnlyCopyOpensOnceItCanBeRead(t *testing.T) {
 	s.wantKept(dir, "the bucket is gone", fold.Resident(naturalv1fold.SiteDesc))
 	s.wantKept(dir, "found in an earlier run", fold.Resident(naturalv1fold.SiteDesc))
 	harm(t, dir, "*.sst", flipAt(0.5))
-	if n, err := scanSites(t, s.node(dir)); n != storedRows || err != nil {
+	if n, err := nodetest.ScanSites(t, s.node(dir)); n != storedRows || err != nil {
 		t.Fatal(n, err)
 	}
 }
@@ -395,11 +385,11 @@ func TestDamageThatLooksLikeACrashLosesNoOnlyCopy(t *testing.T) {
 	harm(t, torn, "MANIFEST-*", flipAt(1))
 	harm(t, emptied, "*.log", emptyFile)
 	for range 2 {
-		s.wantKept(torn, "the bucket is gone", create)
-		s.wantKept(emptied, "the bucket is gone", create)
+		s.wantKept(torn, "the bucket is gone", nodetest.Create)
+		s.wantKept(emptied, "the bucket is gone", nodetest.Create)
 	}
 	harm(t, torn, "MANIFEST-*", flipAt(1))
-	if n, err := scanSites(t, s.node(torn)); n != storedRows || err != nil {
+	if n, err := nodetest.ScanSites(t, s.node(torn)); n != storedRows || err != nil {
 		t.Fatal(n, err)
 	}
 }
@@ -420,7 +410,7 @@ func TestADamagedProjectionIsComputedAgain(t *testing.T) {
 	start := func() error {
 		p, err := fold.OpenProjection(ctx, stream, dir, tallyv1fold.ProjectTally, func(tx *tallyv1fold.TallyTx, r tallyv1fold.TallyRecord) error {
 			return tx.Counter.Put(&tallyv1.Counter{Group: "g", Name: r.Value.GetName()})
-		}, logToTest(t), noBallast)
+		}, nodetest.Log(t), nodetest.NoBallast)
 		if err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package natstest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strconv"
@@ -116,12 +117,12 @@ func freePort(tb testing.TB) int {
 // Wait waits until all running servers follow a JetStream leader and have reported their capacity to it. Until then it
 // places no replica on them.
 func (c *Cluster) Wait(timeout time.Duration) error {
-	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		if c.ready() {
-			return nil
-		}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	if testkit.Poll(ctx, c.ready) != nil {
+		return fmt.Errorf("natstest: no JetStream leader within %v", timeout)
 	}
-	return fmt.Errorf("natstest: no JetStream leader within %v", timeout)
+	return nil
 }
 
 func (c *Cluster) ready() bool {

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 )
 
 // Dialer is a nats.CustomDialer with faults in the client's own sockets, which block or fail its calls. The zero value
@@ -38,7 +37,7 @@ func (d *Dialer) Dial(network, address string) (net.Conn, error) {
 	if address == d.hung {
 		return nil, os.ErrDeadlineExceeded
 	}
-	c, err := net.DialTimeout(network, address, 10*time.Second)
+	c, err := net.DialTimeout(network, address, processTimeout)
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,6 +44,9 @@ type Server struct {
 	port   int
 	srv    *server.Server
 	log    testkit.Log
+
+	virtual   bool
+	accepting atomic.Pointer[server.Server] // srv, for the goroutines that reconnect through pipes
 }
 
 // Start runs a server on a free port of the loopback.
@@ -52,7 +56,7 @@ func startOn(port int, o Options) (*Server, error) {
 	if o.StartTimeout == 0 {
 		o.StartTimeout = processTimeout
 	}
-	s := &Server{opts: o, dir: o.StoreDir, port: port}
+	s := &Server{opts: o, dir: o.StoreDir, port: port, virtual: inBubble.Load()}
 	if s.dir == "" {
 		dir, err := os.MkdirTemp("", "natstest-*")
 		if err != nil {
@@ -100,6 +104,7 @@ func (s *Server) run() error {
 		ServerName:      "natstest",
 		Host:            "127.0.0.1",
 		Port:            s.port,
+		DontListen:      s.virtual,
 		NoLog:           true,
 		NoSigs:          true,
 		JetStream:       true,
@@ -128,6 +133,11 @@ func (s *Server) run() error {
 			return fmt.Errorf("natstest: server on port %d not ready after %v:\n%s", s.port, waited, &s.log)
 		}
 	}
+	if s.virtual {
+		s.srv = srv
+		s.accepting.Store(srv)
+		return nil
+	}
 	addr, ok := srv.Addr().(*net.TCPAddr)
 	if !ok {
 		srv.Shutdown()
@@ -149,6 +159,7 @@ func (s *Server) Stop() {
 	if s.srv == nil {
 		return
 	}
+	s.accepting.Store(nil)
 	s.srv.Shutdown()
 	s.srv.WaitForShutdown()
 	s.srv = nil
@@ -189,7 +200,7 @@ func (s *Server) Connect(options ...nats.Option) (*nats.Conn, error) {
 	case s.opts.User != "":
 		options = append(options, nats.UserInfo(s.opts.User, s.opts.Password))
 	}
-	return Connect(s.URL(), options...)
+	return Connect(s.URL(), append(options, s.Route())...)
 }
 
 // Connect is nats.Connect with a timeout of a minute. A busy machine can exceed the default of 2 s.

@@ -111,20 +111,26 @@ func (p *Process) Restart(v Version) error {
 // awaitPort reads the address from the file that the server writes once it has all its ports.
 func (p *Process) awaitPort() error {
 	file := filepath.Join(p.dir, fmt.Sprintf("%s_%d.ports", filepath.Base(p.cmd.Path), p.cmd.Process.Pid))
-	for deadline := time.After(processTimeout); ; {
-		var ports struct{ Nats []string }
-		if data, err := os.ReadFile(file); err == nil && json.Unmarshal(data, &ports) == nil && len(ports.Nats) > 0 {
-			_, p.addr, _ = strings.Cut(ports.Nats[0], "://")
-			return nil
-		}
+	ctx, cancel := context.WithTimeout(context.Background(), processTimeout)
+	defer cancel()
+	var ports struct{ Nats []string }
+	err := testkit.Poll(ctx, func() bool {
 		select {
 		case <-p.exited:
-			return errors.New("exited")
-		case <-deadline:
-			return fmt.Errorf("not listening after %v", processTimeout)
-		case <-time.After(10 * time.Millisecond):
+			return true
+		default:
+			data, err := os.ReadFile(file)
+			return err == nil && json.Unmarshal(data, &ports) == nil && len(ports.Nats) > 0
 		}
+	})
+	if err != nil {
+		return fmt.Errorf("not listening after %v", processTimeout)
 	}
+	if len(ports.Nats) == 0 {
+		return errors.New("exited")
+	}
+	_, p.addr, _ = strings.Cut(ports.Nats[0], "://")
+	return nil
 }
 
 // Processes is a cluster of child processes.
@@ -235,7 +241,7 @@ func (c Processes) Leader(stream string) (leader *Process, err error) {
 
 // retry calls try until it succeeds.
 func (c Processes) retry(try func(context.Context, jetstream.JetStream) error) error {
-	nc, err := nats.Connect(c.URL(), nats.RetryOnFailedConnect(true))
+	nc, err := Connect(c.URL(), nats.RetryOnFailedConnect(true))
 	if err != nil {
 		return fmt.Errorf("natstest: %w", err)
 	}
@@ -244,13 +250,17 @@ func (c Processes) retry(try func(context.Context, jetstream.JetStream) error) e
 	if err != nil {
 		return fmt.Errorf("natstest: %w", err)
 	}
-	for deadline := time.Now().Add(processTimeout); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+	all, cancel := context.WithTimeout(context.Background(), processTimeout)
+	defer cancel()
+	succeeds := func() bool {
+		// Real time: it limits one try, since a request during an election gets no answer.
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+		defer cancel()
 		err = try(ctx, js)
-		cancel()
-		if err == nil {
-			return nil
-		}
+		return err == nil
 	}
-	return fmt.Errorf("natstest: cluster not ready after %v: %w", processTimeout, err)
+	if testkit.Poll(all, succeeds) != nil {
+		return fmt.Errorf("natstest: cluster not ready after %v: %w", processTimeout, err)
+	}
+	return nil
 }

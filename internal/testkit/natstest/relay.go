@@ -166,7 +166,7 @@ func (r *Relay) serve(client net.Conn) {
 	if state == Refusing || target == "" {
 		return
 	}
-	server, err := net.DialTimeout("tcp", target, 5*time.Second)
+	server, err := net.DialTimeout("tcp", target, processTimeout)
 	if err != nil {
 		return
 	}
@@ -237,7 +237,7 @@ func (r *Relay) carry(from, to net.Conn, way direction) {
 		}
 	}()
 	for p := range inFlight {
-		time.Sleep(time.Until(p.arrives))
+		time.Sleep(time.Until(p.arrives)) // Real time: the delay of the path.
 		if resumed := r.resumed.Load(); resumed != nil {
 			select {
 			case <-*resumed:

@@ -1,0 +1,57 @@
+package natstest
+
+import (
+	"errors"
+	"net"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/nats-io/nats.go"
+)
+
+// inBubble is true while Virtual runs a test.
+var inBubble atomic.Bool
+
+// Virtual runs a test on virtual time, which passes only while every goroutine waits. So no timeout expires because the
+// machine is slow. A server that the test starts has no socket: reach it with [Server.Connect] or [Server.Route].
+//
+// The test must not be parallel, and can have no subtests. Time stands still while a goroutine waits for a mutex, so hold
+// things up with channels. Two events have the same time unless the test sleeps between them.
+func Virtual(t *testing.T, test func(*testing.T)) {
+	t.Helper()
+	inBubble.Store(true)
+	defer inBubble.Store(false)
+	emptyTimerPool()
+	defer emptyTimerPool()
+	synctest.Test(t, test)
+}
+
+// emptyTimerPool empties the sync.Pool in which nats.go keeps timers. A timer must not enter or leave a bubble.
+func emptyTimerPool() {
+	runtime.GC()
+	runtime.GC()
+}
+
+// IsVirtual reports whether the server was started inside [Virtual].
+func (s *Server) IsVirtual() bool { return s.virtual }
+
+// Route returns the option that a connection needs to reach the server. On real time it changes nothing.
+func (s *Server) Route() nats.Option {
+	if !s.virtual {
+		return func(*nats.Options) error { return nil }
+	}
+	return nats.InProcessServer(pipes{s})
+}
+
+// pipes connects to a server, also after its restart.
+type pipes struct{ server *Server }
+
+func (p pipes) InProcessConn() (net.Conn, error) {
+	srv := p.server.accepting.Load()
+	if srv == nil {
+		return nil, errors.New("natstest: server is stopped")
+	}
+	return srv.InProcessConn()
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -81,27 +82,27 @@ func TestWaitsDecideForOlderNodes(t *testing.T) {
 
 // Its cursor has reached the head, but a key that was written since may have had a write that it skipped.
 func TestAnOlderNodeMustShowTheKeysWrittenSinceTheHead(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	old := w.olderNode("old", nodeConfig{})
-	w.put("gone", "1")
-	testkit.Must(t, old.WaitApplied(w.ctx, w.put("a", "1")))
-	wait := w.waitAllAt()
-	old.gate.Lock()
-	unlock := sync.OnceFunc(old.gate.Unlock)
-	defer unlock()
-	w.put("a", "2")
-	_, err := w.bucket.Delete(w.ctx, "route.t.gone", kv.DeleteOptions{})
-	testkit.Must(t, err)
-	if r := w.expectTimeoutOf(wait, "0 applied, 1 behind"); r.Behind[0].Reason != reasonOlder {
-		t.Errorf("behind: %+v", r.Behind)
-	}
-	unlock()
-	w.expectOf(wait, nil, "1 applied")
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		old := w.olderNode("old", nodeConfig{})
+		w.put("gone", "1")
+		testkit.Must(t, old.WaitApplied(w.ctx, w.put("a", "1")))
+		wait := w.waitAllAt()
+		old.gate.Lock()
+		unlock := sync.OnceFunc(old.gate.Unlock)
+		defer unlock()
+		w.put("a", "2")
+		_, err := w.bucket.Delete(w.ctx, "route.t.gone", kv.DeleteOptions{})
+		testkit.Must(t, err)
+		if r := w.expectTimeoutOf(wait, "0 applied, 1 behind"); r.Behind[0].Reason != reasonOlder {
+			t.Errorf("behind: %+v", r.Behind)
+		}
+		unlock()
+		w.expectOf(wait, nil, "1 applied")
 
-	testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test"))
-	w.create(natskv.BucketConfig{})
-	for w.put("a", "new").Seq() < old.Cursor().Revision() {
-	}
-	w.expectTimeoutOf(w.WaitAll, "0 applied, 1 behind")
+		testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test"))
+		w.create(natskv.BucketConfig{})
+		w.putUpTo(old.Cursor().Revision(), "a", "new")
+		w.expectTimeoutOf(w.WaitAll, "0 applied, 1 behind")
+	})
 }

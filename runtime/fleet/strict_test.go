@@ -15,8 +15,6 @@ import (
 
 // strictWorld returns a world with one route.
 func strictWorld(t *testing.T) *world {
-	testkit.Long(t)
-	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{})
 	w.put("key", "valid")
 	return w
@@ -31,13 +29,13 @@ func (w *world) joinStrictly(n *testNode, name string) (cut func()) {
 
 func (w *world) awaitReady(n *testNode) {
 	w.t.Helper()
-	w.eventually("the node is ready", func() bool { return n.Status().Ready() == nil })
+	testkit.Eventually(w.t, "the node is ready", func() bool { return n.Status().Ready() == nil })
 }
 
 func (w *world) awaitHeartbeat(n *testNode) {
 	w.t.Helper()
 	now := time.Now()
-	w.eventually("a heartbeat is stored", func() bool { return n.Status().Fleet.Heartbeat.After(now) })
+	testkit.Eventually(w.t, "a heartbeat is stored", func() bool { return n.Status().Fleet.Heartbeat.After(now) })
 }
 
 func wantUncounted(t *testing.T, n *testNode) {
@@ -61,13 +59,15 @@ func TestStrictNodeIsNotReadyOnceItsEntryIsGone(t *testing.T) {
 		"it is forgotten":   func(w *world) { testkit.Must(w.t, w.Forget(w.ctx, "a")) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := strictWorld(t)
-			n := w.node("a", nodeConfig{alone: true})
-			cut := w.joinStrictly(n, "a")
-			w.awaitReady(n)
-			cut()
-			remove(w)
-			wantUncounted(t, n)
+			natstest.Virtual(t, func(t *testing.T) {
+				w := strictWorld(t)
+				n := w.node("a", nodeConfig{alone: true})
+				cut := w.joinStrictly(n, "a")
+				w.awaitReady(n)
+				cut()
+				remove(w)
+				wantUncounted(t, n)
+			})
 		})
 	}
 }
@@ -83,54 +83,58 @@ func TestStrictNodeCatchesUpWithEachNewEntry(t *testing.T) {
 		"in a new roster": func(w *world) { testkit.Must(w.t, w.js.DeleteKeyValue(w.ctx, "test-fleet")) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := strictWorld(t)
-			n := w.node("a", nodeConfig{alone: true})
-			if lose != nil {
-				w.joinStrictly(n, "a")
+			natstest.Virtual(t, func(t *testing.T) {
+				w := strictWorld(t)
+				n := w.node("a", nodeConfig{alone: true})
+				if lose != nil {
+					w.joinStrictly(n, "a")
+					w.awaitReady(n)
+				}
+				n.gate.Lock()
+				release := sync.OnceFunc(n.gate.Unlock)
+				defer release()
+				revoked := w.put("key", "revoked")
+				if lose != nil {
+					lose(w)
+				} else {
+					w.joinStrictly(n, "a")
+				}
+				w.awaitHeartbeat(n) // it may have been stored before the loss
+				w.awaitHeartbeat(n)
+				testkit.Eventually(t, "the node has no lease", func() bool { return n.Status().Uncounted })
+				wantUncounted(t, n)
+				release()
 				w.awaitReady(n)
-			}
-			n.gate.Lock()
-			release := sync.OnceFunc(n.gate.Unlock)
-			defer release()
-			revoked := w.put("key", "revoked")
-			if lose != nil {
-				lose(w)
-			} else {
-				w.joinStrictly(n, "a")
-			}
-			w.awaitHeartbeat(n) // it may have been stored before the loss
-			w.awaitHeartbeat(n)
-			w.eventually("the node has no lease", func() bool { return n.Status().Uncounted })
-			wantUncounted(t, n)
-			release()
-			w.awaitReady(n)
-			if settled := n.Status().Settled; settled < revoked.Seq() {
-				t.Errorf("the node is ready at revision %d, before %d", settled, revoked.Seq())
-			}
+				if settled := n.Status().Settled; settled < revoked.Seq() {
+					t.Errorf("the node is ready at revision %d, before %d", settled, revoked.Seq())
+				}
+			})
 		})
 	}
 }
 
 func TestStrictEntryOfAKilledProcess(t *testing.T) {
-	w := strictWorld(t)
-	testkit.Must(t, w.Create(w.ctx))
-	testkit.Must(t, w.enter(entry{Name: "a", Strict: true, Every: time.Hour}, false))
-	if err := w.Forget(w.ctx, "a"); err == nil || !strings.Contains(err.Error(), "may be ready for another 3h") {
-		t.Errorf("Forget returns %v", err)
-	}
-	n := w.node("a", nodeConfig{alone: true})
-	w.joinStrictly(n, "a")
-	w.awaitReady(n)
-	w.eventually("the successor reports no error", func() bool { return n.Status().Fleet.Error == "" })
-	testkit.Must(t, n.Close())
-	wantUncounted(t, n)
-	if entries, _, err := w.roster.read(w.ctx); err != nil || len(entries) == 0 {
-		t.Errorf("the killed process has no entry: %v", err)
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		w := strictWorld(t)
+		testkit.Must(t, w.Create(w.ctx))
+		testkit.Must(t, w.enter(entry{Name: "a", Strict: true, Every: time.Hour}, false))
+		if err := w.Forget(w.ctx, "a"); err == nil || !strings.Contains(err.Error(), "may be ready for another 3h") {
+			t.Errorf("Forget returns %v", err)
+		}
+		n := w.node("a", nodeConfig{alone: true})
+		w.joinStrictly(n, "a")
+		w.awaitReady(n)
+		testkit.Eventually(t, "the successor reports no error", func() bool { return n.Status().Fleet.Error == "" })
+		testkit.Must(t, n.Close())
+		wantUncounted(t, n)
+		if entries, _, err := w.roster.read(w.ctx); err != nil || len(entries) == 0 {
+			t.Errorf("the killed process has no entry: %v", err)
+		}
+	})
 }
 
 func TestWaitDoesNotTrustAReplacedLeaderOfAStrictRoster(t *testing.T) {
-	natstest.Long(t)
+	testkit.Long(t)
 	t.Parallel()
 	c := natstest.NewCluster(t, 3)
 	w := worldOn(t, c.Servers[0], natskv.BucketConfig{Replicas: 3})
@@ -144,7 +148,7 @@ func TestWaitDoesNotTrustAReplacedLeaderOfAStrictRoster(t *testing.T) {
 	n := w.node("a", nodeConfig{alone: true})
 	w.joinStrictly(n, "a")
 	w.awaitReady(n)
-	w.eventually("one server leads the bucket and its roster", func() bool {
+	testkit.Eventually(t, "one server leads the bucket and its roster", func() bool {
 		other := leaderOf(side.Roster.Bucket("test"))
 		if other >= 0 && other != leader {
 			_ = c.StepDown(side.Roster.Stream("test")) // the next look shows whether that has worked
@@ -158,6 +162,7 @@ func TestWaitDoesNotTrustAReplacedLeaderOfAStrictRoster(t *testing.T) {
 
 	// The server still answers, and can't know whether a node has joined under another leader.
 	c.Isolate(t, leader)
+	// Real time: the wait can only time out.
 	if report, err := cutOff.Wait(testkit.Within(t, 3*time.Second), rev); err == nil {
 		t.Errorf("the wait has passed with %v", report)
 	}

@@ -47,13 +47,13 @@ func (w *world) listed() (names []string) {
 }
 
 func TestAKilledPodIsForgottenWithoutAWait(t *testing.T) {
-	natstest.Long(t)
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	w.node("killed", pod).kill(t)
-	w.node("a", pod)
-	w.eventually("the pod is forgotten", func() bool { return slices.Equal(w.listed(), []string{"a"}) })
-	w.expectOf(w.WaitAll, nil, "1 applied")
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		w.node("killed", pod).kill(t)
+		w.node("a", pod)
+		testkit.Eventually(t, "the pod is forgotten", func() bool { return slices.Equal(w.listed(), []string{"a"}) })
+		w.expectOf(w.WaitAll, nil, "1 applied")
+	})
 }
 
 // sweepAt runs sweeps as a node that has reached the roster for some time, with the server's clock an hour ahead.
@@ -71,45 +71,47 @@ func (w *world) sweepAt(reachable time.Duration, sweeps int) {
 }
 
 func TestASweepRemovesOnlyExpiredEntries(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	w.node("answers", nodeConfig{forgetAfter: time.Minute})
-	for _, e := range []entry{
-		{Name: "host"}, {Name: "expired", ForgetAfter: time.Minute}, {Name: "patient", ForgetAfter: 2 * time.Hour},
-		{Name: "slow", ForgetAfter: time.Minute, Every: 20 * time.Minute},
-	} {
-		testkit.Must(t, w.enter(e, false))
-	}
-	w.sweepAt(30*time.Second, 1)
-	if got := w.listed(); len(got) != 5 {
-		t.Errorf("soon after an outage, the roster has %v", got)
-	}
-	testkit.Must(t, w.enter(entry{Name: "host"}, true))
-	testkit.Must(t, w.enter(entry{Name: "sole"}, true))
-	w.sweepAt(time.Hour, 1)
-	if got, want := fmt.Sprint(w.listed()), "[answers host patient slow sole]"; got != want {
-		t.Errorf("the roster has %s, want %s", got, want)
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		w.node("answers", nodeConfig{forgetAfter: time.Minute})
+		for _, e := range []entry{
+			{Name: "host"}, {Name: "expired", ForgetAfter: time.Minute}, {Name: "patient", ForgetAfter: 2 * time.Hour},
+			{Name: "slow", ForgetAfter: time.Minute, Every: 20 * time.Minute},
+		} {
+			testkit.Must(t, w.enter(e, false))
+		}
+		w.sweepAt(30*time.Second, 1)
+		if got := w.listed(); len(got) != 5 {
+			t.Errorf("soon after an outage, the roster has %v", got)
+		}
+		testkit.Must(t, w.enter(entry{Name: "host"}, true))
+		testkit.Must(t, w.enter(entry{Name: "sole"}, true))
+		w.sweepAt(time.Hour, 1)
+		if got, want := fmt.Sprint(w.listed()), "[answers host patient slow sole]"; got != want {
+			t.Errorf("the roster has %s, want %s", got, want)
+		}
+	})
 }
 
 func TestSweepsGetPastEntriesThatStay(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	testkit.Must(t, w.Create(w.ctx))
-	for batch, after := range []time.Duration{0, 2 * time.Hour, time.Minute, time.Minute, time.Minute} {
-		for i := range sweepBatch {
-			testkit.Must(t, w.enter(entry{Name: fmt.Sprint(batch, "-", i), ForgetAfter: after}, false))
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		testkit.Must(t, w.Create(w.ctx))
+		for batch, after := range []time.Duration{0, 2 * time.Hour, time.Minute, time.Minute, time.Minute} {
+			for i := range sweepBatch {
+				testkit.Must(t, w.enter(entry{Name: fmt.Sprint(batch, "-", i), ForgetAfter: after}, false))
+			}
 		}
-	}
-	sent := w.nc.Stats().OutMsgs
-	w.sweepAt(time.Hour, 1)
-	if n := w.nc.Stats().OutMsgs - sent; n >= 2*sweepBatch {
-		t.Errorf("a sweep that removes nothing has sent %d requests", n)
-	}
-	w.sweepAt(time.Hour, 3)
-	if got := w.listed(); len(got) != 2*sweepBatch {
-		t.Errorf("the roster has %v", got)
-	}
+		sent := w.nc.Stats().OutMsgs
+		w.sweepAt(time.Hour, 1)
+		if n := w.nc.Stats().OutMsgs - sent; n >= 2*sweepBatch {
+			t.Errorf("a sweep that removes nothing has sent %d requests", n)
+		}
+		w.sweepAt(time.Hour, 3)
+		if got := w.listed(); len(got) != 2*sweepBatch {
+			t.Errorf("the roster has %v", got)
+		}
+	})
 }
 
 func TestAReconnectOrAFreezeIsABreak(t *testing.T) {
@@ -130,33 +132,32 @@ func TestAReconnectOrAFreezeIsABreak(t *testing.T) {
 }
 
 func TestAFullRosterGetsWell(t *testing.T) {
-	natstest.Long(t)
-	t.Parallel()
 	for _, user := range []string{"admin", "limited"} { // the first enlarges it, and the second sweeps it
 		t.Run(user, func(t *testing.T) {
-			t.Parallel()
-			w := worldWithout(t, "$JS.API.STREAM.UPDATE.>")
-			testkit.Must(t, w.Create(w.ctx))
-			e := entry{ForgetAfter: time.Second, Every: time.Second / 4}
-			for _, size := range []int{7000, 0} {
-				e.Version = strings.Repeat("v", size)
-				var err error
-				for err == nil {
-					e.Name = rand.Text()
-					err = w.enter(e, false)
+			natstest.Virtual(t, func(t *testing.T) {
+				w := worldWithout(t, "$JS.API.STREAM.UPDATE.>")
+				testkit.Must(t, w.Create(w.ctx))
+				e := entry{ForgetAfter: time.Second, Every: time.Second / 4}
+				for _, size := range []int{7000, 0} {
+					e.Version = strings.Repeat("v", size)
+					var err error
+					for err == nil {
+						e.Name = rand.Text()
+						err = w.enter(e, false)
+					}
+					if !isFull(err) {
+						t.Fatal(err)
+					}
 				}
-				if !isFull(err) {
-					t.Fatal(err)
+				if _, info, err := w.roster.read(w.ctx); err != nil || !w.roster.mayBeFull(info) {
+					t.Errorf("a wait would give unlisted nodes no time: %+v, %v", info, err)
 				}
-			}
-			if _, info, err := w.roster.read(w.ctx); err != nil || !w.roster.mayBeFull(info) {
-				t.Errorf("a wait would give unlisted nodes no time: %+v, %v", info, err)
-			}
-			n := w.start(strings.Repeat("a", 100), nodeConfig{js: w.connectAs(user), forgetAfter: time.Second})
-			w.eventually("the node has joined", func() bool { return n.Status().Fleet.Error == "" })
-			if log := n.log.String(); strings.Contains(log, "the roster is full") != (user == "limited") {
-				t.Errorf("log:\n%s", log)
-			}
+				n := w.start(strings.Repeat("a", 100), nodeConfig{js: w.connectAs(user), forgetAfter: time.Second})
+				testkit.Eventually(t, "the node has joined", func() bool { return n.Status().Fleet.Error == "" })
+				if log := n.log.String(); strings.Contains(log, "the roster is full") != (user == "limited") {
+					t.Errorf("log:\n%s", log)
+				}
+			})
 		})
 	}
 }

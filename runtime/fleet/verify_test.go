@@ -33,6 +33,16 @@ func (w *world) verify() *Comparison {
 	return c
 }
 
+// verifyAll repeats a comparison until it covers this many nodes. One that is behind is skipped.
+func (w *world) verifyAll(nodes int) (c *Comparison) {
+	w.t.Helper()
+	testkit.Eventually(w.t, "all nodes are compared", func() bool {
+		c = w.verify()
+		return len(c.Compared) == nodes
+	})
+	return c
+}
+
 func routeKey(i int) string { return fmt.Sprint("route.t.", i) }
 
 // routeValue returns the encoding of a valid row for routeKey(i).
@@ -47,10 +57,7 @@ func (w *world) fill(n int) {
 		_, err := w.js.PublishAsync("$KV.test."+routeKey(i), routeValue(i, "a"))
 		testkit.Must(w.t, err)
 		if i%1000 == 999 || i == n-1 {
-			select {
-			case <-w.js.PublishAsyncComplete():
-			case <-w.ctx.Done():
-			}
+			testkit.Receive(w.t, "the rows are stored", w.js.PublishAsyncComplete())
 		}
 	}
 }
@@ -73,8 +80,8 @@ func (w *world) churn(first, n int) (stop func()) {
 }
 
 func TestVerifyFindsWrongRowsUnderWrites(t *testing.T) {
-	natstest.Long(t)
-	const rows = 10_000
+	t.Parallel()
+	rows := testkit.Rounds(10_000)
 	w := newWorld(t, natskv.BucketConfig{})
 	w.fill(rows)
 	w.node("a", nodeConfig{})
@@ -82,9 +89,7 @@ func TestVerifyFindsWrongRowsUnderWrites(t *testing.T) {
 	w.node("late", nodeConfig{Options: fold.Options{Batch: fold.BatchOptions{Window: 100 * time.Millisecond}}})
 	defer w.churn(10, rows)()
 	for range 3 {
-		if c := w.verify(); len(c.Differences) > 0 || len(c.Compared) != 3 {
-			t.Fatalf("nothing is wrong: %+v", c)
-		}
+		w.wantDifferences(3)
 	}
 	plant(t, b,
 		kv.Update{Key: routeKey(1), Op: kv.OpPut, Version: kv.Revision(2), Value: routeValue(1, "x")},
@@ -92,51 +97,51 @@ func TestVerifyFindsWrongRowsUnderWrites(t *testing.T) {
 		kv.Update{Key: routeKey(3), Op: kv.OpPut, Version: kv.Revision(1), Value: routeValue(3, "a")},
 		kv.Update{Key: "route.u.1", Op: kv.OpPut, Version: kv.Revision(1 << 40)})
 	want := "[{route.t.1 [b] 2 2 <nil>} {route.t.2 [b] 0 3 <nil>} {route.t.3 [b] 1 4 <nil>} {route.u.1 [b] 1099511627776 0 <nil>}]"
-	if got := fmt.Sprint(w.verify().Differences); got != want {
+	if got := fmt.Sprint(w.verifyAll(3).Differences); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
 
 func TestVerifySkipsNodesThatCannotBeCompared(t *testing.T) {
-	natstest.Long(t)
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	scope, err := kv.Prefixes("route.u.", "session.", "halted.")
-	testkit.Must(t, err)
-	w.node("a", nodeConfig{})
-	w.node("b", nodeConfig{})
-	w.node("dead", nodeConfig{}).kill(t)
-	w.node("scoped", nodeConfig{Options: fold.Options{Scope: scope}})
-	slow := w.node("slow", nodeConfig{})
-	slow.gate.Lock()
-	defer slow.gate.Unlock()
-	w.fill(5)
-	w.expect(kv.Revision(5), ErrNotServed, "2 applied, 1 out of scope, 1 behind, 1 missing")
-	if c := w.verify(); len(c.Differences) > 0 || len(c.Compared) != 2 || len(c.Skipped) != 3 {
-		t.Errorf("%+v", c)
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		scope, err := kv.Prefixes("route.u.", "session.", "halted.")
+		testkit.Must(t, err)
+		w.node("a", nodeConfig{})
+		w.node("b", nodeConfig{})
+		w.node("dead", nodeConfig{}).kill(t)
+		w.node("scoped", nodeConfig{Options: fold.Options{Scope: scope}})
+		slow := w.node("slow", nodeConfig{})
+		slow.gate.Lock()
+		defer slow.gate.Unlock()
+		w.fill(5)
+		w.expect(kv.Revision(5), ErrNotServed, "2 applied, 1 out of scope, 1 behind, 1 missing")
+		if c := w.verify(); len(c.Differences) > 0 || len(c.Compared) != 2 || len(c.Skipped) != 3 {
+			t.Errorf("%+v", c)
+		}
+	})
 }
 
 // Where the bucket has evicted the rows, only the other nodes show that one lacks them.
 func TestVerifyFindsANodeWithoutEvictedRows(t *testing.T) {
-	natstest.Long(t)
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{MaxAge: time.Hour})
-	w.node("a", nodeConfig{})
-	empty := w.node("empty", nodeConfig{})
-	var last fold.Revision
-	var lost []kv.Update
-	for i := range maxDifferences + 1 {
-		last, lost = w.put(fmt.Sprint(i), ""), append(lost, kv.Update{Key: routeKey(i), Op: kv.OpDelete})
-	}
-	w.expect(last, nil, "2 applied")
-	s, err := w.js.Stream(w.ctx, "KV_test")
-	testkit.Must(t, err)
-	testkit.Must(t, s.Purge(w.ctx))
-	plant(t, empty, lost...)
-	if c := w.verify(); len(c.Differences) != maxDifferences || !c.More || fmt.Sprint(c.Differences[0]) != "{route.t.0 [empty] 0 1 <nil>}" {
-		t.Errorf("%+v", c)
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{MaxAge: time.Hour})
+		w.node("a", nodeConfig{})
+		empty := w.node("empty", nodeConfig{})
+		var last fold.Revision
+		var lost []kv.Update
+		for i := range maxDifferences + 1 {
+			last, lost = w.put(fmt.Sprint(i), ""), append(lost, kv.Update{Key: routeKey(i), Op: kv.OpDelete})
+		}
+		w.expect(last, nil, "2 applied")
+		s, err := w.js.Stream(w.ctx, "KV_test")
+		testkit.Must(t, err)
+		testkit.Must(t, s.Purge(w.ctx))
+		plant(t, empty, lost...)
+		if c := w.verify(); len(c.Differences) != maxDifferences || !c.More || fmt.Sprint(c.Differences[0]) != "{route.t.0 [empty] 0 1 <nil>}" {
+			t.Errorf("%+v", c)
+		}
+	})
 }
 
 func TestPagesAreComparedUpToTheShortest(t *testing.T) {

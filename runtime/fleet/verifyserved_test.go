@@ -10,6 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -27,12 +28,9 @@ func strict() nodeConfig {
 	return nodeConfig{routes: []fold.TableOption{fold.WithHooks(fold.Hooks[ft.RouteKey, *foldtestv1.Route]{Apply: apply})}}
 }
 
-func (w *world) wantDifferences(nodes int, want ...string) (c *Comparison) {
+func (w *world) wantDifferences(nodes int, want ...string) *Comparison {
 	w.t.Helper()
-	w.eventually("all nodes are compared", func() bool {
-		c = w.verify()
-		return len(c.Compared) == nodes
-	})
+	c := w.verifyAll(nodes)
 	var got []string
 	for _, d := range c.Differences {
 		got = append(got, fmt.Sprint(d.Key, d.Nodes, d.Have, d.Want, d.Rejection))
@@ -44,29 +42,31 @@ func (w *world) wantDifferences(nodes int, want ...string) (c *Comparison) {
 }
 
 func TestVerifyComparesWhatIsServed(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	w.put("a", "good")
-	first, second := w.node("a", strict()), w.node("b", strict())
-	w.put("a", "bad")
-	last := w.putRaw("route.t.never", "\xff")
-	testkit.Must(t, errors.Join(first.WaitApplied(w.ctx, last), second.WaitApplied(w.ctx, last)))
-	w.wantDifferences(2)
-	w.node("late", strict())
-	w.wantDifferences(3, "route.t.a[late] 0 1 &{HOOK no such node}")
-	w.node("lenient", nodeConfig{})
-	w.wantDifferences(4, "route.t.a[late] 0 2 &{HOOK no such node}", "route.t.a[a b] 1 2 &{HOOK no such node}")
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		w.put("a", "good")
+		first, second := w.node("a", strict()), w.node("b", strict())
+		w.put("a", "bad")
+		last := w.putRaw("route.t.never", "\xff")
+		testkit.Must(t, errors.Join(first.WaitApplied(w.ctx, last), second.WaitApplied(w.ctx, last)))
+		w.wantDifferences(2)
+		w.node("late", strict())
+		w.wantDifferences(3, "route.t.a[late] 0 1 &{HOOK no such node}")
+		w.node("lenient", nodeConfig{})
+		w.wantDifferences(4, "route.t.a[late] 0 2 &{HOOK no such node}", "route.t.a[a b] 1 2 &{HOOK no such node}")
+	})
 }
 
 func TestVerifyComparesWhatOlderNodesServe(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	w.put("a", "bad")
-	w.node("new", strict())
-	w.olderNode("old", strict())
-	if c := w.wantDifferences(2); !slices.Equal(c.Partial, []string{"old"}) {
-		t.Errorf("compared in part: %v", c.Partial)
-	}
-	w.olderNode("lenient", nodeConfig{})
-	w.wantDifferences(3, "route.t.a[new] 0 1 &{HOOK no such node}", "route.t.a[old] 0 1 &{HOOK }")
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		w.put("a", "bad")
+		w.node("new", strict())
+		w.olderNode("old", strict())
+		if c := w.wantDifferences(2); !slices.Equal(c.Partial, []string{"old"}) {
+			t.Errorf("compared in part: %v", c.Partial)
+		}
+		w.olderNode("lenient", nodeConfig{})
+		w.wantDifferences(3, "route.t.a[new] 0 1 &{HOOK no such node}", "route.t.a[old] 0 1 &{HOOK }")
+	})
 }

@@ -29,148 +29,145 @@ func (w *world) expect(rev fold.Revision, want error, summary string, where ...S
 }
 
 // expectTimeout repeats a short wait, which must never succeed, until it ends with the summary.
-func (w *world) expectTimeout(rev fold.Revision, summary string) (r *Report) {
+func (w *world) expectTimeout(rev fold.Revision, summary string) *Report {
 	w.t.Helper()
-	w.eventually("a wait ends with "+summary, func() bool {
-		var err error
-		if r, err = w.Wait(testkit.Within(w.t, 1200*time.Millisecond), rev); !errors.Is(err, context.DeadlineExceeded) {
-			w.t.Fatalf("got %q and %v, want a timeout", r, err)
-		}
-		return r.String() == summary && errors.Is(err, ErrNotServed)
-	})
-	return r
+	return w.expectTimeoutOf(func(ctx context.Context, where ...Selector) (*Report, error) { return w.Wait(ctx, rev, where...) }, summary)
 }
 
 func TestWaitSaysYesOnlyForServedWrites(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{History: 5})
-	w.expect(w.put("a", "1"), ErrNoNodes, "0 applied")
-	testkit.Must(t, w.Create(w.ctx))
-	w.expect(w.put("a", "1"), ErrNoNodes, "0 applied")
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{History: 5})
+		w.expect(w.put("a", "1"), ErrNoNodes, "0 applied")
+		testkit.Must(t, w.Create(w.ctx))
+		w.expect(w.put("a", "1"), ErrNoNodes, "0 applied")
 
-	eu := Where("region", "eu")
-	w.node("a", nodeConfig{labels: map[string]string{"region": "eu"}})
-	w.node("b.example", nodeConfig{})
-	first := w.put("a", "2")
-	w.expect(first, nil, "2 applied")
-	w.expect(first, nil, "1 applied", eu)
-	w.expect(first, ErrNoNodes, "0 applied", eu, Where("zone", ""))
+		eu := Where("region", "eu")
+		w.node("a", nodeConfig{labels: map[string]string{"region": "eu"}})
+		w.node("b.example", nodeConfig{})
+		first := w.put("a", "2")
+		w.expect(first, nil, "2 applied")
+		w.expect(first, nil, "1 applied", eu)
+		w.expect(first, ErrNoNodes, "0 applied", eu, Where("zone", ""))
 
-	r := w.expect(w.putRaw("route.t.a", "\xff secret"), ErrNotServed, "0 applied, 2 rejected")
-	if n := r.Rejected[0]; n.Name != "a" || n.Key != "route.t.a" || n.Code != "VALUE_DECODE" {
-		t.Errorf("rejected by %+v", n)
-	}
-	w.expect(first, ErrSuperseded, "0 applied") // the nodes keep serving it, and the log has it in its history
-	w.expect(w.putRaw("unknown.key", ""), ErrNotServed, "0 applied, 2 out of scope")
+		r := w.expect(w.putRaw("route.t.a", "\xff secret"), ErrNotServed, "0 applied, 2 rejected")
+		if n := r.Rejected[0]; n.Name != "a" || n.Key != "route.t.a" || n.Code != "VALUE_DECODE" {
+			t.Errorf("rejected by %+v", n)
+		}
+		w.expect(first, ErrSuperseded, "0 applied") // the nodes keep serving it, and the log has it in its history
+		w.expect(w.putRaw("unknown.key", ""), ErrNotServed, "0 applied, 2 out of scope")
 
-	deleted, err := w.bucket.Delete(w.ctx, "route.t.a", kv.DeleteOptions{})
-	testkit.Must(t, err)
-	w.expect(deleted, nil, "2 applied")
-	w.expect(kv.Revision(deleted.Seq()+1), kv.ErrLogRewound, "0 applied")
+		deleted, err := w.bucket.Delete(w.ctx, "route.t.a", kv.DeleteOptions{})
+		testkit.Must(t, err)
+		w.expect(deleted, nil, "2 applied")
+		w.expect(kv.Revision(deleted.Seq()+1), kv.ErrLogRewound, "0 applied")
 
-	scope, err := kv.Prefixes("route.other.", "session.", "halted.")
-	testkit.Must(t, err)
-	w.node("scoped", nodeConfig{Options: fold.Options{Scope: scope}})
-	w.expect(w.put("a", "3"), ErrNotServed, "2 applied, 1 out of scope")
-	w.expect(w.put("a", "4"), nil, "1 applied", eu)
-	w.expect(w.putRaw("halted.1", "\xff"), ErrNotServed, "0 applied, 1 rejected", eu)
+		scope, err := kv.Prefixes("route.other.", "session.", "halted.")
+		testkit.Must(t, err)
+		w.node("scoped", nodeConfig{Options: fold.Options{Scope: scope}})
+		w.expect(w.put("a", "3"), ErrNotServed, "2 applied, 1 out of scope")
+		w.expect(w.put("a", "4"), nil, "1 applied", eu)
+		w.expect(w.putRaw("halted.1", "\xff"), ErrNotServed, "0 applied, 1 rejected", eu)
+	})
 }
 
 func TestWaitForANodeThatIsBehind(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	w.node("a", nodeConfig{})
-	slow := w.node("slow", nodeConfig{})
-	slow.gate.Lock()
-	overwritten := w.put("a", "1")
-	w.expectTimeout(overwritten, "1 applied, 1 behind")
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		w.node("a", nodeConfig{})
+		slow := w.node("slow", nodeConfig{})
+		slow.gate.Lock()
+		overwritten := w.put("a", "1")
+		w.expectTimeout(overwritten, "1 applied, 1 behind")
 
-	questions, err := w.js.Conn().SubscribeSync(w.ask(everyone))
-	testkit.Must(t, err)
-	done := make(chan error)
-	go func() {
-		_, err := w.Wait(w.ctx, overwritten)
-		done <- err
-	}()
-	_, err = questions.NextMsgWithContext(w.ctx)
-	testkit.Must(t, err)
-	last := w.put("a", "2")
-	slow.gate.Unlock()
-	if err := <-done; !errors.Is(err, ErrSuperseded) {
-		t.Errorf("overwritten during the wait: %v", err)
-	}
-	w.expect(overwritten, ErrSuperseded, "0 applied")
-	w.expect(last, nil, "2 applied")
+		questions, err := w.js.Conn().SubscribeSync(w.ask(everyone))
+		testkit.Must(t, err)
+		done := make(chan error, 1)
+		go func() {
+			_, err := w.Wait(w.ctx, overwritten)
+			done <- err
+		}()
+		_, err = questions.NextMsgWithContext(w.ctx)
+		testkit.Must(t, err)
+		last := w.put("a", "2")
+		slow.gate.Unlock()
+		if err := testkit.Receive(t, "the wait ends", done); !errors.Is(err, ErrSuperseded) {
+			t.Errorf("overwritten during the wait: %v", err)
+		}
+		w.expect(overwritten, ErrSuperseded, "0 applied")
+		w.expect(last, nil, "2 applied")
+	})
 }
 
 func TestWaitSinceChecksEveryWrite(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	w.node("a", nodeConfig{})
-	w.putRaw("route.t.old", "\xff")
-	mark, err := w.Mark(w.ctx)
-	testkit.Must(t, err)
-	expect := func(m Mark, want error, keys int) *Report {
-		t.Helper()
-		r, err := w.WaitSince(w.ctx, m)
-		if !errors.Is(err, want) || len(r.Keys) != keys {
-			t.Fatalf("got %v for the keys %v, want %v for %d", err, r.Keys, want, keys)
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		w.node("a", nodeConfig{})
+		w.putRaw("route.t.old", "\xff")
+		mark, err := w.Mark(w.ctx)
+		testkit.Must(t, err)
+		expect := func(m Mark, want error, keys int) *Report {
+			t.Helper()
+			r, err := w.WaitSince(w.ctx, m)
+			if !errors.Is(err, want) || len(r.Keys) != keys {
+				t.Fatalf("got %v for the keys %v, want %v for %d", err, r.Keys, want, keys)
+			}
+			return r
 		}
-		return r
-	}
-	if r := expect(mark, ErrNotServed, 0); r.Rejected[0].Key != "route.t.old" {
-		t.Errorf("rejected before the mark: %+v", r.Rejected)
-	}
-	w.put("old", "1")
-	mark, err = w.Mark(w.ctx)
-	testkit.Must(t, err)
-	expect(mark, nil, 0)
-	w.put("a", "1")
-	_, err = fold.Fence(w.ctx, w.bucket, "")
-	testkit.Must(t, err)
-	expect(mark, nil, 1)
-	expect(mark[:strings.LastIndex(string(mark), "@")], nil, 1) // an older build's
-	w.putRaw("route.t.b", "\xff")
-	w.put("c", "1")
-	if r := expect(mark, ErrNotServed, 3); r.Rejected[0].Key != "route.t.b" {
-		t.Errorf("rejected: %+v", r.Rejected)
-	}
-	w.put("b", "1")
-	if r := expect(mark, ErrSuperseded, 3); len(r.Applied) != 1 || len(r.Superseded) != 1 {
-		t.Errorf("report: %+v", r)
-	}
-	for _, bad := range []Mark{"", "1", "1@", "-1@1", mark + "x", mark + "@1"} {
-		if _, err := w.WaitSince(w.ctx, bad); err == nil || !strings.Contains(err.Error(), "not a mark") {
-			t.Errorf("mark %q: %v", bad, err)
+		if r := expect(mark, ErrNotServed, 0); r.Rejected[0].Key != "route.t.old" {
+			t.Errorf("rejected before the mark: %+v", r.Rejected)
 		}
-	}
+		w.put("old", "1")
+		mark, err = w.Mark(w.ctx)
+		testkit.Must(t, err)
+		expect(mark, nil, 0)
+		w.put("a", "1")
+		_, err = fold.Fence(w.ctx, w.bucket, "")
+		testkit.Must(t, err)
+		expect(mark, nil, 1)
+		expect(mark[:strings.LastIndex(string(mark), "@")], nil, 1) // an older build's
+		w.putRaw("route.t.b", "\xff")
+		w.put("c", "1")
+		if r := expect(mark, ErrNotServed, 3); r.Rejected[0].Key != "route.t.b" {
+			t.Errorf("rejected: %+v", r.Rejected)
+		}
+		w.put("b", "1")
+		if r := expect(mark, ErrSuperseded, 3); len(r.Applied) != 1 || len(r.Superseded) != 1 {
+			t.Errorf("report: %+v", r)
+		}
+		for _, bad := range []Mark{"", "1", "1@", "-1@1", mark + "x", mark + "@1"} {
+			if _, err := w.WaitSince(w.ctx, bad); err == nil || !strings.Contains(err.Error(), "not a mark") {
+				t.Errorf("mark %q: %v", bad, err)
+			}
+		}
+	})
 }
 
 func TestWaitCurrentLeavesOutOverwrittenRecords(t *testing.T) {
-	t.Parallel()
-	for _, history := range []int{1, 5} {
-		w := newWorld(t, natskv.BucketConfig{History: history})
-		w.node("a", nodeConfig{})
-		mark, err := w.Mark(w.ctx)
-		testkit.Must(t, err)
-		w.put("a", "1")
-		for range maxKeys + 100 { // as Sync does on a replicated bucket
-			testkit.Must(t, w.js.Conn().PublishMsg(&nats.Msg{Subject: "$KV.test." + kv.CheckKey(0), Header: nats.Header{"KV-Operation": {"DEL"}}}))
+	natstest.Virtual(t, func(t *testing.T) {
+		for _, history := range []int{1, 5} {
+			w := newWorld(t, natskv.BucketConfig{History: history})
+			w.node("a", nodeConfig{})
+			mark, err := w.Mark(w.ctx)
+			testkit.Must(t, err)
+			w.put("a", "1")
+			for range maxKeys + 100 { // as Sync does on a replicated bucket
+				testkit.Must(t, w.js.Conn().PublishMsg(&nats.Msg{Subject: "$KV.test." + kv.CheckKey(0), Header: nats.Header{"KV-Operation": {"DEL"}}}))
+			}
+			w.put("b", "1")
+			last := w.put("a", "2")
+			if r, err := w.WaitSince(w.ctx, mark); !errors.Is(err, ErrSuperseded) || len(r.Applied) != 1 {
+				t.Errorf("all writes: %v, %v", r, err)
+			}
+			r, err := w.WaitCurrent(w.ctx, mark)
+			if err != nil || len(r.Writes) != 2 || r.Writes[1].Key != "route.t.a" || r.Writes[1].Revision != last.Seq() {
+				t.Errorf("the current writes: %v, %v", r.Writes, err)
+			}
+			w.putRaw("route.t.b", "\xff")
+			if r, err := w.WaitCurrent(w.ctx, mark); !errors.Is(err, ErrNotServed) || len(r.Rejected) != 1 {
+				t.Errorf("a rejected value: %v, %v", r, err)
+			}
 		}
-		w.put("b", "1")
-		last := w.put("a", "2")
-		if r, err := w.WaitSince(w.ctx, mark); !errors.Is(err, ErrSuperseded) || len(r.Applied) != 1 {
-			t.Errorf("all writes: %v, %v", r, err)
-		}
-		r, err := w.WaitCurrent(w.ctx, mark)
-		if err != nil || len(r.Writes) != 2 || r.Writes[1].Key != "route.t.a" || r.Writes[1].Revision != last.Seq() {
-			t.Errorf("the current writes: %v, %v", r.Writes, err)
-		}
-		w.putRaw("route.t.b", "\xff")
-		if r, err := w.WaitCurrent(w.ctx, mark); !errors.Is(err, ErrNotServed) || len(r.Rejected) != 1 {
-			t.Errorf("a rejected value: %v, %v", r, err)
-		}
-	}
+	})
 }
 
 // backup copies the server's files, and returns a function that restores them.
@@ -180,7 +177,7 @@ func (w *world) backup() (restore func()) {
 	testkit.Must(w.t, os.CopyFS(copied, os.DirFS(dir)))
 	start := func() {
 		testkit.Must(w.t, w.srv.Restart())
-		w.eventually("the writer is back", func() bool { _, err := w.bucket.Info(testkit.Within(w.t, time.Second)); return err == nil })
+		testkit.Eventually(w.t, "the writer is back", func() bool { _, err := w.bucket.Info(testkit.Within(w.t, time.Second)); return err == nil })
 	}
 	start()
 	return func() {
@@ -191,106 +188,107 @@ func (w *world) backup() (restore func()) {
 }
 
 func TestWaitRefusesRevisionsThatARestoredBucketUsesAgain(t *testing.T) {
-	natstest.Long(t)
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	w.put("old", "1")
-	restore := w.backup()
-	for range 40 {
-		w.put("lost", "1")
-	}
-	before, err := Open(w.ctx, w.js, "test")
-	testkit.Must(t, err)
-	mark, err := w.Mark(w.ctx)
-	testkit.Must(t, err)
-	mine := w.put("mine", "1")
-	bare := kv.Revision(mine.Seq())
-	restore()
-
-	// The revisions just before the mark are overwritten, so that only an early one shows the restore.
-	w.putRaw("route.t.bad", "\xff")
-	for w.put("other", "1").Seq() < mine.Seq() {
-	}
-	w.node("new", nodeConfig{})
-	_, err1 := before.Wait(w.ctx, bare)
-	_, err2 := w.WaitSince(w.ctx, mark)
-	_, err3 := w.WaitCurrent(w.ctx, mark)
-	_, err4 := w.Wait(w.ctx, mine) // opened before the backup, so only the key shows it
-	for i, err := range []error{err1, err2, err3, err4} {
-		if !errors.Is(err, kv.ErrLogRewound) {
-			t.Errorf("wait %d: %v", i+1, err)
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		w.put("old", "1")
+		restore := w.backup()
+		for range 40 {
+			w.put("lost", "1")
 		}
-	}
-	e, err := w.bucket.Entry(w.ctx, "route.t.other")
-	testkit.Must(t, err)
-	if r := w.expect(bare, nil, "1 applied"); len(r.Writes) != 1 || r.Writes[0].Key != e.Key || !r.Writes[0].Time.Equal(e.Time()) {
-		t.Errorf("a fleet that was opened before the backup reports %v", r.Writes)
-	}
+		before, err := Open(w.ctx, w.js, "test")
+		testkit.Must(t, err)
+		mark, err := w.Mark(w.ctx)
+		testkit.Must(t, err)
+		mine := w.put("mine", "1")
+		bare := kv.Revision(mine.Seq())
+		restore()
+
+		// The revisions just before the mark are overwritten, so that only an early one shows the restore.
+		w.putRaw("route.t.bad", "\xff")
+		w.putUpTo(mine.Seq(), "other", "1")
+		w.node("new", nodeConfig{})
+		_, err1 := before.Wait(w.ctx, bare)
+		_, err2 := w.WaitSince(w.ctx, mark)
+		_, err3 := w.WaitCurrent(w.ctx, mark)
+		_, err4 := w.Wait(w.ctx, mine) // opened before the backup, so only the key shows it
+		for i, err := range []error{err1, err2, err3, err4} {
+			if !errors.Is(err, kv.ErrLogRewound) {
+				t.Errorf("wait %d: %v", i+1, err)
+			}
+		}
+		e, err := w.bucket.Entry(w.ctx, "route.t.other")
+		testkit.Must(t, err)
+		if r := w.expect(bare, nil, "1 applied"); len(r.Writes) != 1 || r.Writes[0].Key != e.Key || !r.Writes[0].Time.Equal(e.Time()) {
+			t.Errorf("a fleet that was opened before the backup reports %v", r.Writes)
+		}
+	})
 }
 
 func TestWaitRefusesAWriteOfAReplacedBucket(t *testing.T) {
-	natstest.Long(t)
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	stale := w.node("stale", nodeConfig{})
-	mark, err := w.Mark(w.ctx)
-	testkit.Must(t, err)
-	old, before := w.put("a", "old"), w.Fleet
-	w.expect(w.put("b", "old"), nil, "1 applied")
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		stale := w.node("stale", nodeConfig{})
+		mark, err := w.Mark(w.ctx)
+		testkit.Must(t, err)
+		old, before := w.put("a", "old"), w.Fleet
+		w.expect(w.put("b", "old"), nil, "1 applied")
 
-	testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test"))
-	w.create(natskv.BucketConfig{})
-	same := w.put("a", "new")
-	deleted, err := w.bucket.Delete(w.ctx, "route.t.never", kv.DeleteOptions{})
-	testkit.Must(t, err)
-	w.expectTimeout(same, "0 applied, 1 behind") // its cursor is past both, and it has that key at that revision
-	w.expectTimeout(deleted, "0 applied, 1 behind")
+		testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test"))
+		w.create(natskv.BucketConfig{})
+		same := w.put("a", "new")
+		deleted, err := w.bucket.Delete(w.ctx, "route.t.never", kv.DeleteOptions{})
+		testkit.Must(t, err)
+		w.expectTimeout(same, "0 applied, 1 behind") // its cursor is past both, and it has that key at that revision
+		w.expectTimeout(deleted, "0 applied, 1 behind")
 
-	testkit.Must(t, stale.Close())
-	w.node("new", nodeConfig{})
-	w.expect(same, nil, "1 applied")
-	after, err := Open(w.ctx, w.js, "test")
-	testkit.Must(t, err)
-	_, err1 := before.Wait(w.ctx, old)
-	_, err2 := after.Wait(w.ctx, old)
-	_, err3 := after.WaitSince(w.ctx, mark)
-	for i, err := range []error{err1, err2, err3} {
-		if !errors.Is(err, kv.ErrLogReplaced) {
-			t.Errorf("wait %d: %v", i+1, err)
+		testkit.Must(t, stale.Close())
+		w.node("new", nodeConfig{})
+		w.expect(same, nil, "1 applied")
+		after, err := Open(w.ctx, w.js, "test")
+		testkit.Must(t, err)
+		_, err1 := before.Wait(w.ctx, old)
+		_, err2 := after.Wait(w.ctx, old)
+		_, err3 := after.WaitSince(w.ctx, mark)
+		for i, err := range []error{err1, err2, err3} {
+			if !errors.Is(err, kv.ErrLogReplaced) {
+				t.Errorf("wait %d: %v", i+1, err)
+			}
 		}
-	}
+	})
 }
 
 func TestNodesOfAMirrorJoinTheOrigin(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	_, err := w.js.CreateKeyValue(w.ctx, jetstream.KeyValueConfig{Bucket: "copy", Mirror: &jetstream.StreamSource{Name: "test"}})
-	testkit.Must(t, err)
-	w.put("a", "1")
-	w.node("leaf", nodeConfig{bucket: "copy"})
-	w.expect(w.put("a", "2"), nil, "1 applied")
-	deleted, err := w.bucket.Delete(w.ctx, "route.t.a", kv.DeleteOptions{})
-	testkit.Must(t, err)
-	w.expect(deleted, nil, "1 applied")
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		_, err := w.js.CreateKeyValue(w.ctx, jetstream.KeyValueConfig{Bucket: "copy", Mirror: &jetstream.StreamSource{Name: "test"}})
+		testkit.Must(t, err)
+		w.put("a", "1")
+		w.node("leaf", nodeConfig{bucket: "copy"})
+		w.expect(w.put("a", "2"), nil, "1 applied")
+		deleted, err := w.bucket.Delete(w.ctx, "route.t.a", kv.DeleteOptions{})
+		testkit.Must(t, err)
+		w.expect(deleted, nil, "1 applied")
+	})
 }
 
 // The server writes a marker when a key ages out. The nodes keep the row, so they would never serve that as a delete.
 func TestWaitSinceLeavesOutAgeOutMarkers(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	w.node("a", nodeConfig{})
-	w.expect(w.put("old", "1"), nil, "1 applied")
-	mark, err := w.Mark(w.ctx)
-	testkit.Must(t, err)
-	marker, err := w.js.PublishMsg(w.ctx, &nats.Msg{Subject: "$KV.test.route.t.old", Header: nats.Header{"Nats-Marker-Reason": {"MaxAge"}}})
-	testkit.Must(t, err)
-	w.put("a", "1")
-	if r, err := w.WaitSince(testkit.Within(t, 20*time.Second), mark); err != nil || len(r.Keys) != 1 {
-		t.Fatalf("got %q and %v for the keys %v", r, err, r.Keys)
-	}
-	if _, err := w.Wait(w.ctx, kv.Revision(marker.Sequence)); err == nil || !strings.Contains(err.Error(), "not the write of a row") {
-		t.Errorf("waiting for the marker: %v", err)
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		w := newWorld(t, natskv.BucketConfig{})
+		w.node("a", nodeConfig{})
+		w.expect(w.put("old", "1"), nil, "1 applied")
+		mark, err := w.Mark(w.ctx)
+		testkit.Must(t, err)
+		marker, err := w.js.PublishMsg(w.ctx, &nats.Msg{Subject: "$KV.test.route.t.old", Header: nats.Header{"Nats-Marker-Reason": {"MaxAge"}}})
+		testkit.Must(t, err)
+		w.put("a", "1")
+		if r, err := w.WaitSince(w.ctx, mark); err != nil || len(r.Keys) != 1 {
+			t.Fatalf("got %q and %v for the keys %v", r, err, r.Keys)
+		}
+		if _, err := w.Wait(w.ctx, kv.Revision(marker.Sequence)); err == nil || !strings.Contains(err.Error(), "not the write of a row") {
+			t.Errorf("waiting for the marker: %v", err)
+		}
+	})
 }
 
 // A lost roster fills at the pace of the heartbeats. Until it is whole, nodes that it lacks must have time to answer.

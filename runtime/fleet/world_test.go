@@ -24,17 +24,6 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-// eventually polls until ok returns true.
-func (w *world) eventually(what string, ok func() bool) {
-	w.t.Helper()
-	for d := 10 * time.Millisecond; !ok(); d = min(2*d, time.Second) {
-		sleep(w.ctx, d)
-		if w.ctx.Err() != nil {
-			w.t.Fatal("timed out waiting until", what)
-		}
-	}
-}
-
 // world is a server with the bucket "test", and a writer that has no fold.
 type world struct {
 	t      testing.TB
@@ -58,7 +47,15 @@ func worldOn(t testing.TB, srv *natstest.Server, cfg natskv.BucketConfig) *world
 	return w
 }
 
+// tick gives what follows a later time than what came before. Logs and writes are told apart by their times.
+func (w *world) tick() {
+	if w.srv.IsVirtual() {
+		sleep(w.ctx, time.Millisecond)
+	}
+}
+
 func (w *world) create(cfg natskv.BucketConfig) {
+	w.tick()
 	var err error
 	w.bucket, err = natskv.Open(w.ctx, w.js, "test", cfg)
 	testkit.Must(w.t, err)
@@ -67,7 +64,7 @@ func (w *world) create(cfg natskv.BucketConfig) {
 }
 
 func (w *world) connect(options ...nats.Option) jetstream.JetStream {
-	nc, err := natstest.Connect(w.url, append(options, nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.RetryOnFailedConnect(true))...)
+	nc, err := natstest.Connect(w.url, append(options, w.srv.Route(), nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.RetryOnFailedConnect(true))...)
 	testkit.Must(w.t, err)
 	w.t.Cleanup(nc.Close)
 	js, err := jetstream.New(nc)
@@ -77,13 +74,21 @@ func (w *world) connect(options ...nats.Option) jetstream.JetStream {
 
 func (w *world) put(domain, node string) fold.Revision {
 	w.t.Helper()
+	w.tick()
 	rev, err := ft.NewRouteWriter(w.bucket).Put(w.ctx, &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: node})
 	testkit.Must(w.t, err)
 	return rev
 }
 
+// putUpTo writes a route until the bucket has reached a revision.
+func (w *world) putUpTo(revision uint64, domain, node string) {
+	w.t.Helper()
+	testkit.Eventually(w.t, "the bucket has the revision", func() bool { return w.put(domain, node).Seq() >= revision })
+}
+
 func (w *world) putRaw(key, value string) fold.Revision {
 	w.t.Helper()
+	w.tick()
 	rev, err := w.bucket.Put(w.ctx, key, []byte(value), kv.PutOptions{})
 	testkit.Must(w.t, err)
 	return rev
@@ -95,8 +100,34 @@ type testNode struct {
 	nc    *nats.Conn
 	store store.Store
 	log   lockedBuffer
-	// gate holds up the commits while it is locked.
-	gate sync.Mutex
+	gate  gate
+}
+
+// gate holds up a node's commits while it is locked. It opens when the test ends, so that the node can close after a failure.
+// It is no mutex, since virtual time stands still while a goroutine waits for one.
+type gate struct {
+	locked chan struct{}
+	ended  <-chan struct{}
+}
+
+func (w *world) newGate() gate {
+	ctx, cancel := context.WithCancel(w.ctx)
+	context.AfterFunc(w.t.Context(), cancel)
+	return gate{make(chan struct{}, 1), ctx.Done()}
+}
+
+func (g gate) Lock() {
+	select {
+	case g.locked <- struct{}{}:
+	case <-g.ended:
+	}
+}
+
+func (g gate) Unlock() {
+	select {
+	case <-g.locked:
+	case <-g.ended:
+	}
 }
 
 type nodeConfig struct {
@@ -114,7 +145,7 @@ type nodeConfig struct {
 
 type gatedStore struct {
 	store.Store
-	gate *sync.Mutex
+	gate gate
 }
 
 func (s gatedStore) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
@@ -130,7 +161,7 @@ func (w *world) start(name string, c nodeConfig) *testNode {
 	if js == nil {
 		js = w.connect()
 	}
-	n := &testNode{nc: js.Conn(), store: c.store}
+	n := &testNode{nc: js.Conn(), store: c.store, gate: w.newGate()}
 	bucket, err := natskv.LazyBind(js, cmp.Or(c.bucket, "test"), natskv.BucketConfig{})
 	testkit.Must(w.t, err)
 	if n.store == nil {
@@ -138,7 +169,7 @@ func (w *world) start(name string, c nodeConfig) *testNode {
 		testkit.Must(w.t, err)
 	}
 	c.Bucket, c.Logger = "test", slog.New(slog.NewTextHandler(&n.log, nil))
-	b := fold.NewBuilder(bucket, gatedStore{n.store, &n.gate}, c.Options)
+	b := fold.NewBuilder(bucket, gatedStore{n.store, n.gate}, c.Options)
 	_, err1 := ft.RegisterRoute(b, c.routes...)
 	_, err2 := ft.RegisterSession(b)
 	_, err3 := ft.RegisterHalted(b)
@@ -156,7 +187,7 @@ func (w *world) node(name string, c nodeConfig) *testNode {
 	w.t.Helper()
 	n := w.start(name, c)
 	testkit.Must(w.t, n.WaitHydrated(w.ctx))
-	w.eventually(name+" is in the roster", func() bool { return c.alone || !n.Status().Fleet.Heartbeat.IsZero() })
+	testkit.Eventually(w.t, name+" is in the roster", func() bool { return c.alone || !n.Status().Fleet.Heartbeat.IsZero() })
 	return n
 }
 

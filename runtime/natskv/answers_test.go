@@ -35,57 +35,57 @@ func editedInfo(t *testing.T, r *rig, edit func(*jetstream.StreamInfo)) answer {
 
 // The leader is ahead of the consumer's replica, which has nothing pending. The frontier stays, and the watch ends.
 func TestFrontierWaitsForTheConsumer(t *testing.T) {
-	testkit.Long(t)
 	for name, scope := range map[string]kv.Scope{"All": kv.AllKeys(), "Prefix": prefixes(t, "k.")} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			r := newEvictingRig(t)
-			p := newProxy(t, r)
-			w := proxied(t, r, p, scope, natskv.WatchConfig{ProbeEvery: 10 * time.Millisecond})
-			p.then(editedInfo(t, r, func(i *jetstream.StreamInfo) { i.State.LastSeq, i.Config.Replicas, i.Cluster = 2, 3, nil }))
-			d, err := w.Next(testkit.Context(t), kv.Delivery{}, 100, 1<<20)
-			if !errors.Is(err, kv.ErrWatchLost) || !strings.Contains(err.Error(), "has not reached revision 2") {
-				t.Fatalf("frontier %d, %v", d.Frontier, err)
-			}
+			natstest.Virtual(t, func(t *testing.T) {
+				r := newEvictingRig(t)
+				p := newProxy(t, r)
+				w := proxied(t, r, p, scope, natskv.WatchConfig{ProbeEvery: 10 * time.Millisecond})
+				p.then(editedInfo(t, r, func(i *jetstream.StreamInfo) { i.State.LastSeq, i.Config.Replicas, i.Cluster = 2, 3, nil }))
+				d, err := w.Next(testkit.Context(t), kv.Delivery{}, 100, 1<<20)
+				if !errors.Is(err, kv.ErrWatchLost) || !strings.Contains(err.Error(), "has not reached revision 2") {
+					t.Fatalf("frontier %d, %v", d.Frontier, err)
+				}
+			})
 		})
 	}
 }
 
 func TestALostPullIsSentAgain(t *testing.T) {
-	r := newEvictingRig(t)
-	p := newProxy(t, r, answer{subject: "CONSUMER.MSG.NEXT"})
-	w := proxied(t, r, p, kv.AllKeys(), natskv.WatchConfig{ProbeEvery: 50 * time.Millisecond})
-	p.delay("STREAM.INFO", func() { r.put(t, "k.2", "v") })
-	if got := w.until(t, 2); len(got) != 1 || got[0].Key != "k.2" {
-		t.Errorf("a frontier of 2 with %s", got.text())
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newEvictingRig(t)
+		p := newProxy(t, r, answer{subject: "CONSUMER.MSG.NEXT"})
+		w := proxied(t, r, p, kv.AllKeys(), natskv.WatchConfig{ProbeEvery: 50 * time.Millisecond})
+		p.delay("STREAM.INFO", func() { r.put(t, "k.2", "v") })
+		if got := w.until(t, 2); len(got) != 1 || got[0].Key != "k.2" {
+			t.Errorf("a frontier of 2 with %s", got.text())
+		}
+	})
 }
 
 func TestOpenSurvivesBadAnswers(t *testing.T) {
-	testkit.Long(t)
-	t.Parallel()
-	r := newEvictingRig(t)
-	old := func(leader string, silence time.Duration) answer {
-		return editedInfo(t, r, func(i *jetstream.StreamInfo) {
-			i.State.LastSeq, i.Config.Replicas = 0, 3
-			i.Cluster = &jetstream.ClusterInfo{Leader: leader, Replicas: []*jetstream.PeerInfo{{Active: silence}, {Active: silence}}}
-		})
-	}
-	for name, c := range map[string]struct {
-		answers []answer
-		creates int // at least
-	}{
-		"info lost":           {[]answer{{subject: "STREAM.INFO"}}, 1},
-		"creation lost":       {[]answer{{subject: "CONSUMER.CREATE", forward: true}}, 2},
-		"cluster unavailable": {[]answer{{subject: "STREAM.INFO", reply: `{"error":{"code":503,"err_code":10008}}`}}, 1},
-		"no leader":           {[]answer{old("", 1), old("", 1)}, 1},
-		"leader cut off":      {[]answer{old("a", 5*time.Second), old("a", 5*time.Second)}, 1},
-		"leader was paused":   {[]answer{old("a", 1), old("a", 1)}, 3},
-		"another log":         {[]answer{anotherLog(t, r)}, 1},
-	} {
-		t.Run(name, func(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newEvictingRig(t)
+		old := func(leader string, silence time.Duration) answer {
+			return editedInfo(t, r, func(i *jetstream.StreamInfo) {
+				i.State.LastSeq, i.Config.Replicas = 0, 3
+				i.Cluster = &jetstream.ClusterInfo{Leader: leader, Replicas: []*jetstream.PeerInfo{{Active: silence}, {Active: silence}}}
+			})
+		}
+		for name, c := range map[string]struct {
+			answers []answer
+			creates int // at least
+		}{
+			"info lost":           {[]answer{{subject: "STREAM.INFO"}}, 1},
+			"creation lost":       {[]answer{{subject: "CONSUMER.CREATE", forward: true}}, 2},
+			"cluster unavailable": {[]answer{{subject: "STREAM.INFO", reply: `{"error":{"code":503,"err_code":10008}}`}}, 1},
+			"no leader":           {[]answer{old("", 1), old("", 1)}, 1},
+			"leader cut off":      {[]answer{old("a", 5*time.Second), old("a", 5*time.Second)}, 1},
+			"leader was paused":   {[]answer{old("a", 1), old("a", 1)}, 3},
+			"another log":         {[]answer{anotherLog(t, r)}, 1},
+		} {
+			t.Log(name)
 			p := newProxy(t, r)
-			defer p.close(t)
 			b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
 			if err != nil {
 				t.Fatal(err)
@@ -103,8 +103,9 @@ func TestOpenSurvivesBadAnswers(t *testing.T) {
 				t.Errorf("head %d after %d creations, %v", w.Info().Last, p.count("CONSUMER.CREATE"), err)
 			}
 			r.wantConsumers(t, 0)
-		})
-	}
+			p.close(t)
+		}
+	})
 }
 
 // A re-list has every key's last value, however small the requests that the client or the server allows.

@@ -48,16 +48,19 @@ func TestConnectionWorksAtOnceOnASlowLink(t *testing.T) {
 		nats.ReconnectErrHandler(func(_ *nats.Conn, err error) { t.Error(err) }),
 		nats.SetCustomDialer(dialWith(func(network, address string) (net.Conn, error) {
 			dialing <- struct{}{}
-			<-returned
+			select {
+			case <-returned:
+			case <-t.Context().Done():
+			}
 			return net.Dial(network, address)
 		})))
-	await(t, dialing)
+	testkit.Receive(t, "the dial", dialing)
 	if got := natsdial.Status(nc); got != nats.CONNECTING {
 		t.Errorf("status %v during the dial", got)
 	}
 	close(returned)
 	wantErr(t, nc.PublishMsg(&nats.Msg{Subject: "a", Header: nats.Header{"needs": {"the greeting"}}}), nil)
-	await(t, connected)
+	testkit.Receive(t, "the connection", connected)
 	if n := nc.Stats().Reconnects; n != 0 {
 		t.Errorf("%d reconnects", n)
 	}
@@ -72,7 +75,7 @@ func TestSilentServerIsSkippedAtTheStart(t *testing.T) {
 	for range 12 { // their order is random
 		connected := make(chan struct{})
 		inBackground(t, servers, nats.Timeout(time.Hour), nats.ConnectHandler(func(*nats.Conn) { close(connected) }))
-		await(t, connected)
+		testkit.Receive(t, "the connection", connected)
 	}
 }
 
@@ -85,7 +88,7 @@ func TestRefusedFirstLoginIsReported(t *testing.T) {
 		}
 		close(refused)
 	}))
-	await(t, refused)
+	testkit.Receive(t, "the refusal", refused)
 	wantErr(t, nc.LastError(), nats.ErrAuthorization)
 }
 
@@ -139,8 +142,8 @@ func TestConnectionSurvivesServerErrors(t *testing.T) {
 			}
 			echo()
 			wantErr(t, nc.Publish(strings.Repeat("x", 5000), nil), nil)
-			await(t, reported)
-			await(t, back)
+			testkit.Receive(t, "the error", reported)
+			testkit.Receive(t, "the reconnect", back)
 			echo()
 		})
 	}
@@ -166,7 +169,7 @@ func TestServerErrorThatArrivesWithTheHandshake(t *testing.T) {
 	handler, reported := errorsWith("nats: Something New")
 	nc := inBackground(t, hangsUp(t), handler, nats.SetCustomDialer(dialWith(func(_, _ string) (net.Conn, error) { return near, nil })))
 	defer nc.Close()
-	await(t, reported)
+	testkit.Receive(t, "the error", reported)
 	if nc.IsClosed() {
 		t.Error("the connection is closed")
 	}

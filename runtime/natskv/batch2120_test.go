@@ -71,13 +71,15 @@ func TestServersOf2120InAMixedCluster(t *testing.T) {
 	_, err := viaNewer.bucket.Put(ctx, "taken", nil, kv.PutOptions{})
 	wantErr(t, err, nil)
 	lead := func(p *natstest.Process) {
-		wantErr(t, poll(ctx, func() (bool, error) {
+		testkit.Eventually(t, p.Name+" leads the bucket", func() bool {
 			leader, err := c.Leader("KV_b")
-			if err != nil || leader == p {
-				return true, err
+			wantErr(t, err, nil)
+			if leader != p {
+				preferred := []byte(`{"placement":{"preferred":"` + p.Name + `"}}`)
+				wantErr(t, viaNewer.nc.PublishRequest("$JS.API.STREAM.LEADER.STEPDOWN.KV_b", viaNewer.nc.NewInbox(), preferred), nil)
 			}
-			return false, viaNewer.nc.PublishRequest("$JS.API.STREAM.LEADER.STEPDOWN.KV_b", viaNewer.nc.NewInbox(), []byte(`{"placement":{"preferred":"`+p.Name+`"}}`))
-		}), nil)
+			return leader == p
+		})
 	}
 
 	lead(c[1])

@@ -119,7 +119,6 @@ func TestBatchOnABucketWithoutAtomicPublish(t *testing.T) {
 }
 
 func TestBatchLimitIsTheServers(t *testing.T) {
-	testkit.Long(t)
 	keys := make([]string, 1500)
 	for i := range keys {
 		keys[i] = "k" + strconv.Itoa(i)
@@ -150,106 +149,113 @@ func (r *rig) begin(t *testing.T, id string, keys ...string) {
 		m.Header["Nats-Batch-Id"] = []string{id}
 		m.Header["Nats-Batch-Sequence"] = []string{strconv.Itoa(i + 1)}
 		reply, err := r.nc.RequestMsgWithContext(testkit.Context(t), m)
-		if err != nil || len(reply.Data) > 0 {
-			t.Fatalf("message %d of a batch: %v, %s", i+1, err, reply.Data)
+		wantErr(t, err, nil)
+		if len(reply.Data) > 0 {
+			t.Fatalf("message %d of a batch: %s", i+1, reply.Data)
 		}
 	}
 }
 
 func TestBatchOfAClientThatDies(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{}, natstest.Options{Tune: func(o *server.Options) { o.JetStreamLimits.MaxBatchTimeout = 100 * time.Millisecond }})
-	nc, err := r.Connect()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(nc.Close)
-	abandoned, err := nc.SubscribeSync("$JS.EVENT.ADVISORY.STREAM.BATCH_ABANDONED.KV_b")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	r.put(t, "a", "1")
-	r.begin(t, "dead", "a", "b", "c")
-	w := r.watch(t, kv.OpenRequest{})
-	w.until(t, 1)
-	if n := last(t, r.bucket); n != 1 {
-		t.Errorf("the bucket is at %d", n)
-	}
-	if _, err := abandoned.NextMsgWithContext(testkit.Context(t)); err != nil {
-		t.Fatal(err)
-	}
-	r.begin(t, "dead too", "a", "b", "c") // this one ends with the server
-	if err := r.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	r.ready(t)
-	batch := puts("b", "c")
-	v, err := r.bucket.WriteBatch(testkit.Context(t), batch)
-	stored(t, r.bucket, v, err, batch)
-	if v.Seq() != 3 {
-		t.Errorf("the next batch is at %v", v)
-	}
-	if e, err := r.bucket.Get(testkit.Context(t), "a"); err != nil || string(e.Value) != "1" {
-		t.Errorf("%+v, %v", e, err)
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{}, natstest.Options{Tune: func(o *server.Options) { o.JetStreamLimits.MaxBatchTimeout = 100 * time.Millisecond }})
+		nc, err := r.Connect()
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(nc.Close)
+		abandoned, err := nc.SubscribeSync("$JS.EVENT.ADVISORY.STREAM.BATCH_ABANDONED.KV_b")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := nc.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		r.put(t, "a", "1")
+		r.begin(t, "dead", "a", "b", "c")
+		w := r.watch(t, kv.OpenRequest{})
+		w.until(t, 1)
+		if n := last(t, r.bucket); n != 1 {
+			t.Errorf("the bucket is at %d", n)
+		}
+		if _, err := abandoned.NextMsgWithContext(testkit.Context(t)); err != nil {
+			t.Fatal(err)
+		}
+		r.begin(t, "dead too", "a", "b", "c") // this one ends with the server
+		if err := r.Restart(); err != nil {
+			t.Fatal(err)
+		}
+		r.ready(t)
+		batch := puts("b", "c")
+		v, err := r.bucket.WriteBatch(testkit.Context(t), batch)
+		stored(t, r.bucket, v, err, batch)
+		if v.Seq() != 3 {
+			t.Errorf("the next batch is at %v", v)
+		}
+		if e, err := r.bucket.Get(testkit.Context(t), "a"); err != nil || string(e.Value) != "1" {
+			t.Errorf("%+v, %v", e, err)
+		}
+	})
 }
 
 // Too many batches at once are waited for.
 func TestBatchWaitsForItsTurn(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{}, natstest.Options{Tune: func(o *server.Options) {
-		o.JetStreamLimits.MaxBatchInflightPerStream, o.JetStreamLimits.MaxBatchTimeout = 1, 200*time.Millisecond
-	}})
-	r.begin(t, "first", "x")
-	batch := puts("a", "b")
-	v, err := r.bucket.WriteBatch(testkit.Context(t), batch)
-	stored(t, r.bucket, v, err, batch)
-	r.begin(t, "second", "x")
-	ctx, cancel := context.WithTimeout(testkit.Context(t), 20*time.Millisecond)
-	defer cancel()
-	_, err = r.bucket.WriteBatch(ctx, batch)
-	wantErr(t, err, context.DeadlineExceeded)
-	if errors.Is(err, kv.ErrOutcomeUnknown) || last(t, r.bucket) != 2 {
-		t.Errorf("%v, and the bucket is at %d", err, last(t, r.bucket))
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{}, natstest.Options{Tune: func(o *server.Options) {
+			o.JetStreamLimits.MaxBatchInflightPerStream, o.JetStreamLimits.MaxBatchTimeout = 1, 200*time.Millisecond
+		}})
+		r.begin(t, "first", "x")
+		batch := puts("a", "b")
+		v, err := r.bucket.WriteBatch(testkit.Context(t), batch)
+		stored(t, r.bucket, v, err, batch)
+		r.begin(t, "second", "x")
+		ctx, cancel := context.WithTimeout(testkit.Context(t), 20*time.Millisecond)
+		defer cancel()
+		_, err = r.bucket.WriteBatch(ctx, batch)
+		wantErr(t, err, context.DeadlineExceeded)
+		if errors.Is(err, kv.ErrOutcomeUnknown) || last(t, r.bucket) != 2 {
+			t.Errorf("%v, and the bucket is at %d", err, last(t, r.bucket))
+		}
+	})
 }
 
 func TestBatchAbandonedByTheServer(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{}, natstest.Options{Tune: func(o *server.Options) { o.JetStreamLimits.MaxBatchTimeout = 50 * time.Millisecond }})
-	nc, err := r.Connect()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(nc.Close)
-	abandoned, err := nc.SubscribeSync("$JS.EVENT.ADVISORY.STREAM.BATCH_ABANDONED.KV_b")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	for _, late := range []string{"mid", "end"} {
-		p := newProxy(t, r)
-		b, err := natskv.Open(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{}, natstest.Options{Tune: func(o *server.Options) { o.JetStreamLimits.MaxBatchTimeout = 50 * time.Millisecond }})
+		nc, err := r.Connect()
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.delay(late, func() {
-			if _, err := abandoned.NextMsg(10 * time.Second); err != nil {
+		t.Cleanup(nc.Close)
+		abandoned, err := nc.SubscribeSync("$JS.EVENT.ADVISORY.STREAM.BATCH_ABANDONED.KV_b")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := nc.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		for _, late := range []string{"mid", "end"} {
+			p := newProxy(t, r)
+			b, err := natskv.Open(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			p.delay(late, func() {
+				if _, err := abandoned.NextMsg(testkit.Patience); err != nil {
+					t.Error(err)
+				}
+			})
+			_, err = b.WriteBatch(testkit.Context(t), puts("a", "mid", "end"))
+			wantErr(t, err, kv.ErrBatchAbandoned)
+			if errors.Is(err, kv.ErrOutcomeUnknown) {
 				t.Error(err)
 			}
-		})
-		_, err = b.WriteBatch(testkit.Context(t), puts("a", "mid", "end"))
-		wantErr(t, err, kv.ErrBatchAbandoned)
-		if errors.Is(err, kv.ErrOutcomeUnknown) {
-			t.Error(err)
+			if n := last(t, r.bucket); n != 0 {
+				t.Errorf("%d messages stored", n)
+			}
+			p.close(t)
 		}
-		if n := last(t, r.bucket); n != 0 {
-			t.Errorf("%d messages stored", n)
-		}
-		p.close(t)
-	}
+	})
 }
 
 func TestBatchRefusedMessages(t *testing.T) {

@@ -1,15 +1,13 @@
 package natskv_test
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -17,6 +15,7 @@ import (
 
 // On a replicated bucket a batch is one step too, whichever server leads it, and has consecutive revisions.
 func TestBatchOnAReplicatedBucket(t *testing.T) {
+	t.Parallel()
 	servers := natstest.NewCluster(t, 3).Servers
 	nc, err := servers[0].Connect(nats.MaxReconnects(-1))
 	if err != nil {
@@ -27,15 +26,13 @@ func TestBatchOnAReplicatedBucket(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
+	ctx := testkit.Within(t, 3*testkit.Patience) // for two waits and the writes
+	cfg := natskv.BucketConfig{Replicas: 3, Storage: jetstream.MemoryStorage}
 	var b *natskv.Bucket
-	if err := poll(ctx, func() (bool, error) { // until the servers have found each other
-		b, err = natskv.Open(ctx, js, "b", natskv.BucketConfig{Replicas: 3, Storage: jetstream.MemoryStorage, Timeout: 2 * time.Second})
-		return err == nil, nil
-	}); err != nil {
-		t.Fatal(err)
-	}
+	testkit.Retry(t, func() (err error) { // until the servers have found each other
+		b, err = natskv.Open(ctx, js, "b", cfg)
+		return err
+	})
 	batch := puts("a", "b", "c")
 	v, err := b.WriteBatch(ctx, batch)
 	stored(t, b, v, err, batch)
@@ -55,24 +52,16 @@ func TestBatchOnAReplicatedBucket(t *testing.T) {
 		t.Fatal(err)
 	}
 	next := puts("x", "y")
-	if err := poll(ctx, func() (bool, error) { // one that no leader takes is written by none
-		var err error
-		before, infoErr := b.Info(ctx)
-		short, cancel := context.WithTimeout(ctx, 2*time.Second)
-		defer cancel()
-		v, err = b.WriteBatch(short, next)
-		if err != nil {
-			t.Logf("without a leader: %v", err)
+	testkit.Retry(t, func() error { // one that no leader takes is written by none
+		before, errBefore := b.Info(ctx)
+		v, err = b.WriteBatch(ctx, next)
+		if err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
+			return err
 		}
-		if errors.Is(err, kv.ErrOutcomeUnknown) || infoErr != nil && err == nil {
-			return err == nil, nil
+		if after, errAfter := b.Info(ctx); errBefore == nil && errAfter == nil && after.Last != before.Last {
+			t.Fatalf("revision %d after %v", after.Last, err)
 		}
-		if after, infoErr := b.Info(ctx); err != nil && infoErr == nil && after.Last != before.Last {
-			return false, fmt.Errorf("revision %d after %w", after.Last, err)
-		}
-		return err == nil, nil
-	}); err != nil {
-		t.Fatal(err)
-	}
+		return err
+	})
 	stored(t, b, v, nil, next)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -23,61 +24,60 @@ func viaProxy(t *testing.T, p *proxy, timeout time.Duration) *natskv.Bucket {
 }
 
 func TestBatchWhoseAnswerIsLost(t *testing.T) {
-	testkit.Long(t)
-	t.Parallel()
-	// The time-out also limits the answers that do come, and a server may wait for its disk before it gives one.
-	const timeout = 4 * time.Second
-	for _, n := range []int{1, 3} {
-		r := newRig(t, natskv.BucketConfig{})
-		r.put(t, "a", "1")
-		p := newProxy(t, r)
-		b := viaProxy(t, p, timeout)
-		batch := puts("mid", "new", "end")
-		batch.Ops = batch.Ops[3-n:]
+	natstest.Virtual(t, func(t *testing.T) {
+		const timeout = 4 * time.Second
+		for _, n := range []int{1, 3} {
+			r := newRig(t, natskv.BucketConfig{})
+			r.put(t, "a", "1")
+			p := newProxy(t, r)
+			b := viaProxy(t, p, timeout)
+			batch := puts("mid", "new", "end")
+			batch.Ops = batch.Ops[3-n:]
 
-		p.then(answer{subject: "$KV.b.end", forward: true})
-		v, err := b.WriteBatch(testkit.Context(t), batch)
-		stored(t, r.bucket, v, err, batch)
+			p.then(answer{subject: "$KV.b.end", forward: true})
+			v, err := b.WriteBatch(testkit.Context(t), batch)
+			stored(t, r.bucket, v, err, batch)
 
-		// Its first message was overwritten before it could be read, and then all were.
-		p.then(answer{subject: "$KV.b.end", forward: true}, answer{subject: "STREAM.MSG.GET", before: func() { r.put(t, batch.Ops[0].Key, "later") }})
-		at := last(t, r.bucket)
-		v, err = b.WriteBatch(testkit.Context(t), batch)
-		if n > 1 && (err != nil || v.Seq() != at+uint64(n)) {
-			t.Errorf("%v, %v; want revision %d", v, err, at+uint64(n))
-		}
-		if n == 1 { // there is no other
+			// Its first message was overwritten before it could be read, and then all were.
+			p.then(answer{subject: "$KV.b.end", forward: true}, answer{subject: "STREAM.MSG.GET", before: func() { r.put(t, batch.Ops[0].Key, "later") }})
+			at := last(t, r.bucket)
+			v, err = b.WriteBatch(testkit.Context(t), batch)
+			if n > 1 && (err != nil || v.Seq() != at+uint64(n)) {
+				t.Errorf("%v, %v; want revision %d", v, err, at+uint64(n))
+			}
+			if n == 1 { // there is no other
+				wantErr(t, err, kv.ErrOutcomeUnknown)
+			}
+			p.then(answer{subject: "$KV.b.end", forward: true}, answer{subject: "STREAM.MSG.GET", before: func() {
+				r.put(t, batch.Ops[0].Key, "later")
+				r.put(t, "end", "later")
+			}})
+			_, err = b.WriteBatch(testkit.Context(t), batch)
 			wantErr(t, err, kv.ErrOutcomeUnknown)
-		}
-		p.then(answer{subject: "$KV.b.end", forward: true}, answer{subject: "STREAM.MSG.GET", before: func() {
-			r.put(t, batch.Ops[0].Key, "later")
-			r.put(t, "end", "later")
-		}})
-		_, err = b.WriteBatch(testkit.Context(t), batch)
-		wantErr(t, err, kv.ErrOutcomeUnknown)
-		wantErr(t, err, context.DeadlineExceeded)
+			wantErr(t, err, context.DeadlineExceeded)
 
-		// The last message never arrived.
-		at = last(t, r.bucket)
-		p.then(answer{subject: "$KV.b.end"})
-		_, err = b.WriteBatch(testkit.Context(t), batch)
-		var unknown *natskv.OutcomeUnknownError
-		if !errors.As(err, &unknown) || unknown.Key != batch.Ops[0].Key || unknown.Hint() == "" || last(t, r.bucket) != at {
-			t.Errorf("%v, and the log went from %d to %d", err, at, last(t, r.bucket))
-		}
+			// The last message never arrived.
+			at = last(t, r.bucket)
+			p.then(answer{subject: "$KV.b.end"})
+			_, err = b.WriteBatch(testkit.Context(t), batch)
+			var unknown *natskv.OutcomeUnknownError
+			if !errors.As(err, &unknown) || unknown.Key != batch.Ops[0].Key || unknown.Hint() == "" || last(t, r.bucket) != at {
+				t.Errorf("%v, and the log went from %d to %d", err, at, last(t, r.bucket))
+			}
 
-		// Nor did the first one, after which no other is sent.
-		if n == 1 {
-			continue
+			// Nor did the first one, after which no other is sent.
+			if n == 1 {
+				continue
+			}
+			p.then(answer{subject: "$KV.b.mid"})
+			sent := p.count("$KV.b.end")
+			_, err = b.WriteBatch(testkit.Context(t), batch)
+			wantErr(t, err, context.DeadlineExceeded)
+			if errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "nothing stored") || p.count("$KV.b.end") != sent {
+				t.Errorf("%v, and %d of the last message were sent", err, p.count("$KV.b.end")-sent)
+			}
 		}
-		p.then(answer{subject: "$KV.b.mid"})
-		sent := p.count("$KV.b.end")
-		_, err = b.WriteBatch(testkit.Context(t), batch)
-		wantErr(t, err, context.DeadlineExceeded)
-		if errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "nothing stored") || p.count("$KV.b.end") != sent {
-			t.Errorf("%v, and %d of the last message were sent", err, p.count("$KV.b.end")-sent)
-		}
-	}
+	})
 }
 
 // A caller that gives up gets "nothing was stored" until the last message is sent, and an unknown outcome after that.
@@ -175,32 +175,32 @@ func TestBatchIsNotSentWhereItIsNotKnown(t *testing.T) {
 
 // An unexplained refusal is retried for a while, and then returned.
 func TestBatchRefusalIsNotBelieved(t *testing.T) {
-	testkit.Long(t)
-	t.Parallel()
-	r := newRig(t, natskv.BucketConfig{})
-	at := kv.Revision(r.put(t, "end", "1"))
-	p := newProxy(t, r)
-	b, err := natskv.Open(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	batch := kv.Batch{Ops: []kv.BatchOp{{Kind: kv.BatchPut, Key: "mid"}, {Kind: kv.BatchUpdate, Key: "end", Value: []byte("2"), At: at}}}
-	for _, code := range []string{"10071", "10164", "10210"} {
-		p.then(answer{subject: "$KV.b.end", reply: `{"error":{"code":400,"err_code":` + code + `,"description":"wrong last sequence: 9"}}`})
-	}
-	v, err := b.WriteBatch(testkit.Context(t), batch)
-	stored(t, r.bucket, v, err, batch)
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{})
+		at := kv.Revision(r.put(t, "end", "1"))
+		p := newProxy(t, r)
+		b, err := natskv.Open(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		batch := kv.Batch{Ops: []kv.BatchOp{{Kind: kv.BatchPut, Key: "mid"}, {Kind: kv.BatchUpdate, Key: "end", Value: []byte("2"), At: at}}}
+		for _, code := range []string{"10071", "10164", "10210"} {
+			p.then(answer{subject: "$KV.b.end", reply: `{"error":{"code":400,"err_code":` + code + `,"description":"wrong last sequence: 9"}}`})
+		}
+		v, err := b.WriteBatch(testkit.Context(t), batch)
+		stored(t, r.bucket, v, err, batch)
 
-	for range 10 {
-		p.then(answer{subject: "$KV.b.end", reply: `{"error":{"code":400,"err_code":10164,"description":"busy"}}`})
-	}
-	batch.Ops[1].At = v
-	before := p.count("$KV.b.end")
-	_, err = b.WriteBatch(testkit.Context(t), batch)
-	if err == nil || !strings.Contains(err.Error(), "nothing stored after 10 attempts") || p.count("$KV.b.end") != before+10 {
-		t.Errorf("%v after %d attempts", err, p.count("$KV.b.end")-before)
-	}
-	if errors.Is(err, kv.ErrConflict) {
-		t.Errorf("%v is a conflict", err)
-	}
+		for range 10 {
+			p.then(answer{subject: "$KV.b.end", reply: `{"error":{"code":400,"err_code":10164,"description":"busy"}}`})
+		}
+		batch.Ops[1].At = v
+		before := p.count("$KV.b.end")
+		_, err = b.WriteBatch(testkit.Context(t), batch)
+		if err == nil || !strings.Contains(err.Error(), "nothing stored after 10 attempts") || p.count("$KV.b.end") != before+10 {
+			t.Errorf("%v after %d attempts", err, p.count("$KV.b.end")-before)
+		}
+		if errors.Is(err, kv.ErrConflict) {
+			t.Errorf("%v is a conflict", err)
+		}
+	})
 }

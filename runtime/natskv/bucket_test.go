@@ -1,7 +1,6 @@
 package natskv_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -72,12 +71,13 @@ func (r *rig) fill(t testing.TB, n int, key func(i int) string) {
 	t.Helper()
 	var sent []jetstream.PubAckFuture
 	acknowledged := func() {
+		ctx := testkit.Context(t)
 		for _, f := range sent {
 			select {
 			case <-f.Ok():
 			case err := <-f.Err():
 				t.Fatal(err)
-			case <-testkit.Context(t).Done():
+			case <-ctx.Done():
 				t.Fatal("puts not acknowledged")
 			}
 		}
@@ -98,15 +98,11 @@ func (r *rig) fill(t testing.TB, n int, key func(i int) string) {
 // ready waits until the bucket answers again.
 func (r *rig) ready(t testing.TB) {
 	t.Helper()
-	err := poll(testkit.Context(t), func() (bool, error) {
-		ctx, cancel := context.WithTimeout(testkit.Context(t), 200*time.Millisecond)
-		defer cancel()
-		_, err := r.bucket.Info(ctx)
-		return err == nil, nil
+	testkit.Retry(t, func() error {
+		// Real time: it limits one try, whose request may be lost with the old connection.
+		_, err := r.bucket.Info(testkit.Within(t, time.Second))
+		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func wantErr(t *testing.T, err, want error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -43,25 +44,27 @@ func newEvictingRig(t *testing.T) *rig {
 func TestNothingPendingAfterAnEvictionIsAnExpiry(t *testing.T) {
 	for name, scope := range map[string]kv.Scope{"All": kv.AllKeys(), "Prefix": prefixes(t, "k.")} {
 		t.Run(name, func(t *testing.T) {
-			r := newEvictingRig(t)
-			pull := answer{subject: "CONSUMER.MSG.NEXT"} // the request gets lost, so nothing is delivered
-			p := newProxy(t, r, pull)
-			w := proxied(t, r, p, scope, natskv.WatchConfig{Batch: 10, ProbeEvery: 50 * time.Millisecond})
-			for _, key := range []string{"k.2", "k.3", "k.4", "k.5"} {
-				r.put(t, key, "v")
-			}
-			s, err := r.js.Stream(testkit.Context(t), "KV_b")
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := s.Purge(testkit.Context(t), jetstream.WithPurgeSequence(6)); err != nil {
-				t.Fatal(err)
-			}
-			d, err := w.Next(testkit.Context(t), kv.Delivery{}, 100, 1<<20)
-			var expired *kv.ExpiredError
-			if !errors.As(err, &expired) || expired.First != 6 || expired.Cursor != kv.CursorAt(1) {
-				t.Fatalf("%d updates, frontier %d, %v", len(d.Updates), d.Frontier, err)
-			}
+			natstest.Virtual(t, func(t *testing.T) {
+				r := newEvictingRig(t)
+				pull := answer{subject: "CONSUMER.MSG.NEXT"} // the request gets lost, so nothing is delivered
+				p := newProxy(t, r, pull)
+				w := proxied(t, r, p, scope, natskv.WatchConfig{Batch: 10, ProbeEvery: 50 * time.Millisecond})
+				for _, key := range []string{"k.2", "k.3", "k.4", "k.5"} {
+					r.put(t, key, "v")
+				}
+				s, err := r.js.Stream(testkit.Context(t), "KV_b")
+				if err != nil {
+					t.Fatal(err)
+				}
+				if err := s.Purge(testkit.Context(t), jetstream.WithPurgeSequence(6)); err != nil {
+					t.Fatal(err)
+				}
+				d, err := w.Next(testkit.Context(t), kv.Delivery{}, 100, 1<<20)
+				var expired *kv.ExpiredError
+				if !errors.As(err, &expired) || expired.First != 6 || expired.Cursor != kv.CursorAt(1) {
+					t.Fatalf("%d updates, frontier %d, %v", len(d.Updates), d.Frontier, err)
+				}
+			})
 		})
 	}
 }

@@ -2,8 +2,6 @@ package natskv_test
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -17,7 +15,6 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	kvtest.RunConformance(t, func(t *testing.T) kvtest.Target {
 		return target(t, natskv.BucketConfig{MarkerTTL: time.Minute}, kvtest.Capabilities{TTL: true, AgeOut: true, PurgeMarkers: true})
@@ -25,7 +22,6 @@ func TestConformance(t *testing.T) {
 }
 
 func TestConformanceOfAReferenceBucket(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	kvtest.RunConformance(t, func(t *testing.T) kvtest.Target {
 		cfg := natskv.BucketConfig{EmptyPut: natskv.EmptyPutIsTombstone, MessageTTL: natskv.Off}
@@ -68,10 +64,7 @@ func targetOf(r *rig, cfg natskv.BucketConfig, can kvtest.Capabilities) kvtest.T
 				if _, err := r.bucket.Put(ctx, key, value, kv.PutOptions{TTL: time.Second}); err != nil {
 					return err
 				}
-				return poll(ctx, func() (bool, error) {
-					e, err := r.bucket.Entry(ctx, key)
-					return e.Op == kv.OpAgedOut, err
-				})
+				return testkit.Poll(ctx, func() bool { return r.agedOut(ctx, key) })
 			},
 			PurgeMarkers: func(ctx context.Context) error {
 				bucket, err := r.js.KeyValue(ctx, "b")
@@ -87,25 +80,14 @@ func targetOf(r *rig, cfg natskv.BucketConfig, can kvtest.Capabilities) kvtest.T
 // awaitShortestTTL waits until a TTL could have removed every message of s. An open watch relies on it that no younger message
 // is evicted, so only then is a purge the same to it as an eviction.
 func awaitShortestTTL(ctx context.Context, s jetstream.Stream) error {
-	return poll(ctx, func() (bool, error) {
+	return testkit.Poll(ctx, func() bool {
 		info, err := s.Info(ctx)
-		return err == nil && info.TimeStamp.Sub(info.State.LastTime) > time.Second, err
+		return err == nil && info.TimeStamp.Sub(info.State.LastTime) > time.Second
 	})
 }
 
-// poll asks until done, within ctx.
-func poll(ctx context.Context, done func() (bool, error)) error {
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		ok, err := done()
-		if ok || err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
-			return err
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return fmt.Errorf("not in time: %w", ctx.Err())
-		}
-	}
+// agedOut reports whether the server has replaced a key's value with its marker.
+func (r *rig) agedOut(ctx context.Context, key string) bool {
+	e, err := r.bucket.Entry(ctx, key)
+	return err == nil && e.Op == kv.OpAgedOut
 }

@@ -81,14 +81,14 @@ func TestHealthFollowsTheServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Stop()
-	await(t, down)
+	testkit.Receive(t, "the disconnect", down)
 	if c.Healthy() {
 		t.Error("healthy without a server")
 	}
 	if err := s.Restart(); err != nil {
 		t.Fatal(err)
 	}
-	await(t, up)
+	testkit.Receive(t, "the reconnect", up)
 	if !c.Healthy() {
 		t.Error("not healthy after the server came back")
 	}
@@ -98,15 +98,6 @@ func TestHealthFollowsTheServer(t *testing.T) {
 	}
 	if err := c.Shutdown(testkit.Context(t)); err != nil {
 		t.Fatal(err)
-	}
-}
-
-func await[T any](t *testing.T, ch <-chan T) {
-	t.Helper()
-	select {
-	case <-ch:
-	case <-testkit.Context(t).Done():
-		t.Fatal("not in time")
 	}
 }
 
@@ -142,6 +133,7 @@ func TestUnreachableServers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = silent.Close() }()
+	// Real time: the call can only time out.
 	ctx, cancel := context.WithTimeout(testkit.Context(t), 100*time.Millisecond)
 	defer cancel()
 	if _, err := natskv.Connect(ctx, natskv.ConnectOptions{URL: silent.Addr().String()}); err == nil {

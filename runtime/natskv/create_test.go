@@ -169,28 +169,26 @@ func TestCreateFallsBackToTheRawAPI(t *testing.T) {
 		{"Refused", []answer{{subject: "STREAM.CREATE", reply: `{"error":{"code":403,"err_code":1,"description":"no"}}`}}, 1, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := newProxy(t, newRig(t, natskv.BucketConfig{}), c.answers...)
-			cfg := natskv.BucketConfig{History: 3}
-			if c.answers[0].reply == "" { // only silence needs a time-out, which real answers must beat too
-				testkit.Long(t)
-				cfg.Timeout = 1500 * time.Millisecond
-			}
-			b, err := natskv.Open(testkit.Context(t), p.js, "raw", cfg)
-			if (err != nil) != c.fails {
-				t.Fatalf("open: %v", err)
-			}
-			if n := p.count("STREAM.CREATE"); n != c.creates {
-				t.Errorf("%d requests to create, want %d", n, c.creates)
-			}
-			if err != nil {
-				return
-			}
-			if d := b.Differences(); len(d) != 0 {
-				t.Error(d)
-			}
-			if _, err := b.Put(testkit.Context(t), "k", nil, kv.PutOptions{}); err != nil {
-				t.Error(err)
-			}
+			natstest.Virtual(t, func(t *testing.T) {
+				p := newProxy(t, newRig(t, natskv.BucketConfig{}), c.answers...)
+				cfg := natskv.BucketConfig{History: 3}
+				b, err := natskv.Open(testkit.Context(t), p.js, "raw", cfg)
+				if (err != nil) != c.fails {
+					t.Fatalf("open: %v", err)
+				}
+				if n := p.count("STREAM.CREATE"); n != c.creates {
+					t.Errorf("%d requests to create, want %d", n, c.creates)
+				}
+				if err != nil {
+					return
+				}
+				if d := b.Differences(); len(d) != 0 {
+					t.Error(d)
+				}
+				if _, err := b.Put(testkit.Context(t), "k", nil, kv.PutOptions{}); err != nil {
+					t.Error(err)
+				}
+			})
 		})
 	}
 }

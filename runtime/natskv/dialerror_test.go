@@ -35,10 +35,10 @@ func TestNotConnectedNamesTheAddressAndTheError(t *testing.T) {
 				option, nats.Timeout(time.Minute), nats.ReconnectWait(time.Hour),
 				nats.ReconnectErrHandler(func(*nats.Conn, error) { failed <- struct{}{} }),
 			}})
-			await(t, failed)
+			testkit.Receive(t, "the failure", failed)
 			_, err := natskv.Open(testkit.Context(t), js, "edge", natskv.BucketConfig{})
 			wantErr(t, err, natskv.ErrNotConnected)
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+			ctx, cancel := context.WithDeadline(t.Context(), time.Now())
 			defer cancel()
 			if _, err := natskv.Bind(ctx, js, "edge", natskv.BucketConfig{}); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("a request that timed out: %v", err)
@@ -91,7 +91,7 @@ func TestARefusedLoginIsLoggedOncePerOutage(t *testing.T) {
 	for range 2 {
 		refusals.Store(4)
 		wantErr(t, nc.ForceReconnect(), nil)
-		await(t, back)
+		testkit.Receive(t, "the reconnect", back)
 		wantErr(t, nc.Flush(), nil)
 	}
 	log.SetOutput(before)

@@ -82,34 +82,33 @@ func TestFenceRefused(t *testing.T) {
 
 // TestFenceOutlivesMaxAge: the record stays when all else has aged out.
 func TestFenceOutlivesMaxAge(t *testing.T) {
-	testkit.Long(t)
-	r := newRig(t, natskv.BucketConfig{MaxAge: time.Second, MarkerTTL: time.Second})
-	lastOf, err := r.bucket.InstallFence(testkit.Context(t), "a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	rec, err := r.bucket.FenceRecord(testkit.Context(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := r.bucket.Put(testkit.Context(t), "k", []byte("1"), kv.PutOptions{Fence: rec.Revision}); err != nil {
-		t.Fatal(err)
-	}
-	ctx := testkit.Context(t)
-	if err := poll(ctx, func() (bool, error) {
-		_, err := r.bucket.Entry(ctx, "k")
-		return errors.Is(err, kv.ErrKeyNotFound), nil
-	}); err != nil {
-		t.Fatal(err)
-	}
-	for range 70 { // each of its keys
-		if _, err := r.bucket.Put(ctx, "k", []byte("2"), kv.PutOptions{Fence: rec.Revision}); err != nil {
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{MaxAge: time.Second, MarkerTTL: time.Second})
+		lastOf, err := r.bucket.InstallFence(testkit.Context(t), "a")
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	if now, err := r.bucket.FenceRecord(ctx); err != nil || now != rec || rec.Revision+63 != lastOf.Seq() {
-		t.Errorf("%+v after %+v, %v", now, rec, err)
-	}
+		rec, err := r.bucket.FenceRecord(testkit.Context(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := r.bucket.Put(testkit.Context(t), "k", []byte("1"), kv.PutOptions{Fence: rec.Revision}); err != nil {
+			t.Fatal(err)
+		}
+		ctx := testkit.Context(t)
+		testkit.Eventually(t, "the key has aged out", func() bool {
+			_, err := r.bucket.Entry(ctx, "k")
+			return errors.Is(err, kv.ErrKeyNotFound)
+		})
+		for range 70 { // each of its keys
+			if _, err := r.bucket.Put(ctx, "k", []byte("2"), kv.PutOptions{Fence: rec.Revision}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if now, err := r.bucket.FenceRecord(ctx); err != nil || now != rec || rec.Revision+63 != lastOf.Seq() {
+			t.Errorf("%+v after %+v, %v", now, rec, err)
+		}
+	})
 }
 
 // TestFenceOfAMirror: the origin is the one to fence.

@@ -48,10 +48,10 @@ func TestServersKeepAFenceAcrossARestart(t *testing.T) {
 		edit(func(c *jetstream.StreamConfig) { c.MaxAge, c.Duplicates = time.Second, time.Second })
 		_, err = r.bucket.Put(ctx, "younger", nil, kv.PutOptions{})
 		wantErr(t, err, nil)
-		wantErr(t, poll(ctx, func() (bool, error) {
+		testkit.Eventually(t, "the key has aged out", func() bool {
 			_, err := r.bucket.Entry(ctx, "younger")
-			return errors.Is(err, kv.ErrKeyNotFound), nil
-		}), nil)
+			return errors.Is(err, kv.ErrKeyNotFound)
+		})
 		p.Stop()
 		wantErr(t, p.Restart(v), nil)
 		record, err := rigOn(t, natskv.ConnectOptions{URL: p.URL()}, natskv.BucketConfig{}).bucket.FenceRecord(ctx)

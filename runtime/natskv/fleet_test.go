@@ -50,11 +50,10 @@ func TestAbandonedConsumerIsRemovedUnlessInUse(t *testing.T) {
 	defer nc.Close()
 	first := openWatch(t, testkit.Value(natskv.Bind(testkit.Context(t), testkit.Value(jetstream.New(nc)), "b", lasting)), kv.OpenRequest{})
 	waiting := func(want bool) {
-		err := poll(testkit.Context(t), func() (bool, error) {
-			c, err := r.js.Consumer(testkit.Context(t), "KV_b", first.Info().Consumer)
-			return err == nil && c.CachedInfo().NumWaiting > 0 == want, err
+		testkit.Eventually(t, fmt.Sprint("a request waits: ", want), func() bool {
+			c := testkit.Value(r.js.Consumer(testkit.Context(t), "KV_b", first.Info().Consumer))
+			return c.CachedInfo().NumWaiting > 0 == want
 		})
-		testkit.Value(0, err)
 	}
 	waiting(true)
 	ofCopy := openWatch(t, r.bucket, kv.OpenRequest{Abandoned: first.Info().Consumer})
@@ -72,10 +71,7 @@ func TestLostDeleteIsSentAgain(t *testing.T) {
 		t.Fatal("the delete was not lost")
 	}
 	w := openWatch(t, b, kv.OpenRequest{})
-	testkit.Value(0, poll(testkit.Context(t), func() (bool, error) {
-		info, err := r.bucket.Info(testkit.Context(t))
-		return info.Consumers == 1, err
-	}))
+	testkit.Eventually(t, "one consumer is left", func() bool { return testkit.Value(r.bucket.Info(testkit.Context(t))).Consumers == 1 })
 	r.wantOnly(t, w)
 }
 
@@ -96,7 +92,7 @@ func TestConsumerLimit(t *testing.T) {
 func TestBucketIsCreatedUnderALimitOfTheAccount(t *testing.T) {
 	r := newRig(t, lasting)
 	limits := map[string]server.JetStreamAccountLimits{"": {MaxMemory: -1, MaxStore: -1, MaxStreams: -1, MaxConsumers: 3}}
-	testkit.Value(0, r.Server.Server().GlobalAccount().UpdateJetStreamLimits(limits))
+	testkit.Must(t, r.Server.Server().GlobalAccount().UpdateJetStreamLimits(limits))
 	testkit.Value(natskv.Open(testkit.Context(t), r.js, "limited", natskv.BucketConfig{}))
 }
 
@@ -134,19 +130,22 @@ func TestNoTTLsHoldsUntilOneIsRead(t *testing.T) {
 
 // Each update follows a gap, which is too young to hold an evicted message.
 func TestScopedWatchDoesNotAskAtEachUpdate(t *testing.T) {
-	const updates = 200
-	r := newRig(t, natskv.BucketConfig{MaxAge: 24 * time.Hour})
-	r.put(t, "other.0", "")
-	p := newProxy(t, r)
-	w := proxied(t, r, p, prefixes(t, "own."), natskv.WatchConfig{})
-	began, before := time.Now(), p.count("STREAM.INFO")
-	for i := range updates {
-		r.put(t, fmt.Sprint("other.", i), "")
-		w.until(t, r.put(t, fmt.Sprint("own.", i), ""))
-	}
-	if n, allowed := p.count("STREAM.INFO")-before, 3+2*int(time.Since(began).Seconds()); n > allowed {
-		t.Errorf("%d requests for %d updates, want at most %d", n, updates, allowed)
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		const updates = 200
+		r := newRig(t, natskv.BucketConfig{MaxAge: 24 * time.Hour})
+		r.put(t, "other.0", "")
+		p := newProxy(t, r)
+		w := proxied(t, r, p, prefixes(t, "own."), natskv.WatchConfig{})
+		before := p.count("STREAM.INFO")
+		for i := range updates {
+			r.put(t, fmt.Sprint("other.", i), "")
+			w.until(t, r.put(t, fmt.Sprint("own.", i), ""))
+		}
+		// The first gap is checked. The next check is due after a second, and no time has passed.
+		if n := p.count("STREAM.INFO") - before; n > 1 {
+			t.Errorf("%d requests for %d updates, want at most 1", n, updates)
+		}
+	})
 }
 
 func TestOnGap(t *testing.T) {
@@ -158,9 +157,9 @@ func TestOnGap(t *testing.T) {
 		t.Errorf("a resume under GapReported: %v", err)
 	}
 	for w, want := range map[kv.Watch]bool{reported: true, openWatch(t, r.bucket, kv.OpenRequest{After: cursor, OnGap: kv.GapIgnored}): false} {
-		skipped := false
+		skipped, ctx := false, testkit.Context(t)
 		for d := (kv.Delivery{}); d.Frontier < 2001; skipped = skipped || d.Skipped {
-			d = testkit.Value(w.Next(testkit.Context(t), kv.Delivery{}, 100, 1<<20))
+			d = testkit.Value(w.Next(ctx, kv.Delivery{}, 100, 1<<20))
 		}
 		if skipped != want {
 			t.Errorf("Skipped was %v, want %v", skipped, want)

@@ -30,10 +30,10 @@ func TestHungLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, nc := range []*nats.Conn{on.nc, jetStreamOf(t, hungFirst).Conn()} {
-		wantErr(t, poll(testkit.Context(t), func() (bool, error) {
+		testkit.Eventually(t, "the connection leaves the hung server", func() bool {
 			name := nc.ConnectedServerName()
-			return name != "" && name != leader.Name, nil
-		}), nil)
+			return name != "" && name != leader.Name
+		})
 	}
 	wantErr(t, on.bucket.ConfirmLeader(t.Context()), nil)
 }

@@ -1,7 +1,6 @@
 package natskv
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"syscall"
@@ -11,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nats/pullbudget"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -44,9 +44,7 @@ func status(code, text string, more ...string) *nats.Msg {
 
 func next(t *testing.T, w *watch) (kv.Delivery, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	return w.Next(ctx, kv.Delivery{}, 100, 1<<20)
+	return w.Next(testkit.Context(t), kv.Delivery{}, 100, 1<<20)
 }
 
 func TestUnparsableReplyIsNoPosition(t *testing.T) {

@@ -36,15 +36,14 @@ func TestServersWriteThroughAnElection(t *testing.T) {
 		r := rigOn(t, stay, natskv.BucketConfig{Timeout: 2 * time.Minute})
 		leader.Kill()
 		followers[1].Stop()
-		wantErr(t, poll(testkit.Context(t), func() (bool, error) { // until the last server has noticed
-			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-			defer cancel()
-			_, err := r.bucket.Put(ctx, "early", nil, kv.PutOptions{})
+		testkit.Eventually(t, "the last server has noticed", func() bool {
+			// Real time: no write can succeed, so each try times out.
+			_, err := r.bucket.Put(testkit.Within(t, 500*time.Millisecond), "early", nil, kv.PutOptions{})
 			if errors.Is(err, kv.ErrBucketNotFound) {
-				return false, err
+				t.Fatal(err)
 			}
-			return errors.Is(err, kv.ErrNotWritten), nil
-		}), nil)
+			return errors.Is(err, kv.ErrNotWritten)
+		})
 		var put, batch error
 		var wg sync.WaitGroup
 		wg.Go(func() { _, put = r.bucket.Create(t.Context(), "k", nil, kv.PutOptions{}) })

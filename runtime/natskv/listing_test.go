@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
@@ -109,7 +108,8 @@ func TestListingDoesNotBelieveNothingPending(t *testing.T) {
 
 // A fold follows a bucket under writes while everything that can break does.
 func TestFollowThroughRestartsAndCuts(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{History: 64, Timeout: 2 * time.Second})
+	t.Parallel()
+	r := newRig(t, natskv.BucketConfig{History: 64})
 	w := r.watch(t, kv.OpenRequest{})
 	rev := uint64(1)
 	r.fill(t, 1, func(int) string { return "first" })

@@ -37,7 +37,7 @@ func hangsUp(t *testing.T) string {
 }
 
 func TestRefusedLoginIsTriedAgain(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	s := natstest.New(t, natstest.Options{Token: "right"})
 	var tries atomic.Int32
 	js := jetStreamOf(t, natskv.ConnectOptions{URL: s.URL(), Background: true, Extra: []nats.Option{nats.TokenHandler(func() string {
@@ -46,7 +46,7 @@ func TestRefusedLoginIsTriedAgain(t *testing.T) {
 		}
 		return "right"
 	})}})
-	wantErr(t, poll(testkit.Context(t), func() (bool, error) { return js.Conn().IsConnected(), nil }), nil)
+	testkit.Eventually(t, "the login is accepted", js.Conn().IsConnected)
 }
 
 func TestCertificateAndNKey(t *testing.T) {

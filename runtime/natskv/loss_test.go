@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -45,11 +46,13 @@ func (r *rig) follow(t *testing.T, w *watched, cursor, rev uint64) (lost int) {
 		wantErr(t, err, kv.ErrWatchLost)
 		lost++
 		var next kv.Watch
-		for next, err = r.bucket.Open(ctx, kv.OpenRequest{After: kv.CursorAt(cursor)}); err != nil; next, err = r.bucket.Open(ctx, kv.OpenRequest{After: kv.CursorAt(cursor)}) {
-			if errors.Is(err, kv.ErrCursorExpired) || ctx.Err() != nil {
+		testkit.Retry(t, func() (err error) {
+			next, err = r.bucket.Open(ctx, kv.OpenRequest{After: kv.CursorAt(cursor)})
+			if errors.Is(err, kv.ErrCursorExpired) {
 				t.Fatal(err)
 			}
-		}
+			return err
+		})
 		t.Cleanup(func() {
 			if err := next.Close(testkit.Context(t)); err != nil {
 				t.Error(err)
@@ -60,7 +63,8 @@ func (r *rig) follow(t *testing.T, w *watched, cursor, rev uint64) (lost int) {
 }
 
 func TestServerRestartLosesTheWatchAndNothingElse(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{Timeout: 2 * time.Second})
+	t.Parallel()
+	r := newRig(t, natskv.BucketConfig{})
 	r.fill(t, 10, func(i int) string { return fmt.Sprintf("k%d", i) })
 	w := r.watch(t, kv.OpenRequest{})
 	w.until(t, 10)
@@ -75,11 +79,13 @@ func TestServerRestartLosesTheWatchAndNothingElse(t *testing.T) {
 }
 
 func TestWatchEndsWithItsServer(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{Watch: natskv.WatchConfig{Heartbeat: 50 * time.Millisecond}})
-	w := r.watch(t, kv.OpenRequest{})
-	r.Stop()
-	_, err := w.end(t)
-	wantErr(t, err, kv.ErrWatchLost)
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{Watch: natskv.WatchConfig{Heartbeat: 50 * time.Millisecond}})
+		w := r.watch(t, kv.OpenRequest{})
+		r.Stop()
+		_, err := w.end(t)
+		wantErr(t, err, kv.ErrWatchLost)
+	})
 }
 
 func TestWatchEndsWithItsConnection(t *testing.T) {
@@ -134,16 +140,16 @@ func TestWatchEndsWithItsConsumerOrBucket(t *testing.T) {
 }
 
 func TestSlowReaderLosesNothing(t *testing.T) {
-	testkit.Long(t)
-	const n = 20_000
+	n := testkit.Rounds(20_000)
 	r := newRig(t, natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 300, MaxBytes: 4000}})
 	w := r.watch(t, kv.OpenRequest{})
 	r.fill(t, n, func(i int) string { return fmt.Sprintf("k%d", i) })
 	var d kv.Delivery
-	for cursor := uint64(0); cursor < n; {
+	ctx := testkit.Context(t)
+	for cursor := uint64(0); cursor < uint64(n); {
 		d.Updates = d.Updates[:0]
 		var err error
-		if d, err = w.Next(testkit.Context(t), d, 37, 1000); err != nil {
+		if d, err = w.Next(ctx, d, 37, 1000); err != nil {
 			t.Fatal(err)
 		}
 		for _, u := range d.Updates {
@@ -188,9 +194,9 @@ func TestValueLargerThanARequest(t *testing.T) {
 }
 
 func TestBrokenConnectionUnderFlight(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	const n = 20_000
-	r := newRig(t, natskv.BucketConfig{Timeout: 5 * time.Second, Watch: natskv.WatchConfig{Batch: 2000}})
+	r := newRig(t, natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 2000}})
 	r.fill(t, n, func(i int) string { return fmt.Sprintf("k%d", i) })
 	w := r.watch(t, kv.OpenRequest{})
 	d, err := w.Next(testkit.Context(t), kv.Delivery{}, 1, 1)
@@ -208,7 +214,6 @@ func TestBrokenConnectionUnderFlight(t *testing.T) {
 
 // TestOverrunAfterTheSettingsWereEdited: a log that evicted nothing when the watch began may do so later.
 func TestOverrunAfterTheSettingsWereEdited(t *testing.T) {
-	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 10}})
 	r.put(t, "first", "v")
 	w := r.watch(t, kv.OpenRequest{})
@@ -236,24 +241,25 @@ func TestOverrunAfterTheSettingsWereEdited(t *testing.T) {
 }
 
 func TestOverrunIsAnExpiry(t *testing.T) {
-	testkit.Long(t)
 	for name, scope := range map[string]kv.Scope{"All": kv.AllKeys(), "Prefix": prefixes(t, "k.")} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, natskv.BucketConfig{DiscardOld: true, MaxBytes: 200_000, Watch: natskv.WatchConfig{Batch: 10, ProbeEvery: 50 * time.Millisecond}})
-			r.put(t, "k.first", "v")
-			w := r.watch(t, kv.OpenRequest{Scope: scope})
-			w.until(t, 1)
-			r.fill(t, 10_000, func(i int) string { return fmt.Sprintf("k.%d", i) })
-			got, err := w.end(t)
-			var expired *kv.ExpiredError
-			if !errors.As(err, &expired) || expired.First <= expired.Cursor.Revision()+1 {
-				t.Fatalf("after %d updates: %v", len(got), err)
-			}
-			for i, u := range got {
-				if u.Version.Seq() != uint64(i)+2 {
-					t.Fatalf("revision %v handed out after a hole", u.Version)
+			natstest.Virtual(t, func(t *testing.T) {
+				r := newRig(t, natskv.BucketConfig{DiscardOld: true, MaxBytes: 200_000, Watch: natskv.WatchConfig{Batch: 10, ProbeEvery: 50 * time.Millisecond}})
+				r.put(t, "k.first", "v")
+				w := r.watch(t, kv.OpenRequest{Scope: scope})
+				w.until(t, 1)
+				r.fill(t, 10_000, func(i int) string { return fmt.Sprintf("k.%d", i) })
+				got, err := w.end(t)
+				var expired *kv.ExpiredError
+				if !errors.As(err, &expired) || expired.First <= expired.Cursor.Revision()+1 {
+					t.Fatalf("after %d updates: %v", len(got), err)
 				}
-			}
+				for i, u := range got {
+					if u.Version.Seq() != uint64(i)+2 {
+						t.Fatalf("revision %v handed out after a hole", u.Version)
+					}
+				}
+			})
 		})
 	}
 }

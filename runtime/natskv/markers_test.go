@@ -7,6 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -129,24 +130,19 @@ func TestMessageTTLUnseals(t *testing.T) {
 
 // A value can vanish from the middle of the log without changing the first revision, so no listing can be trusted.
 func TestAgeingFromInsideIsEviction(t *testing.T) {
-	testkit.Long(t)
-	r := newRig(t, natskv.BucketConfig{MessageTTL: natskv.Required})
-	r.put(t, "anchor", "v")
-	if _, err := r.bucket.Put(testkit.Context(t), "aged", []byte("v"), kv.PutOptions{TTL: time.Second}); err != nil {
-		t.Fatal(err)
-	}
-	err := poll(testkit.Context(t), func() (bool, error) {
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{MessageTTL: natskv.Required})
+		r.put(t, "anchor", "v")
+		if _, err := r.bucket.Put(testkit.Context(t), "aged", []byte("v"), kv.PutOptions{TTL: time.Second}); err != nil {
+			t.Fatal(err)
+		}
+		testkit.Eventually(t, "the value has aged out", func() bool { return testkit.Value(r.bucket.Info(testkit.Context(t))).Messages == 1 })
 		info, err := r.bucket.Info(testkit.Context(t))
-		return info.Messages == 1, err
+		if err != nil || info.First != 1 || info.Last != 2 {
+			t.Fatalf("%+v, %v", info, err)
+		}
+		if got := protocol.ListingTruth(info.Retention.Protocol(), false); got != protocol.TruthNo || !protocol.HasEvicted(info.Retention.Protocol()) {
+			t.Errorf("the listing is the truth: %v", got)
+		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	info, err := r.bucket.Info(testkit.Context(t))
-	if err != nil || info.First != 1 || info.Last != 2 {
-		t.Fatalf("%+v, %v", info, err)
-	}
-	if got := protocol.ListingTruth(info.Retention.Protocol(), false); got != protocol.TruthNo || !protocol.HasEvicted(info.Retention.Protocol()) {
-		t.Errorf("the listing is the truth: %v", got)
-	}
 }

@@ -39,7 +39,7 @@ func TestServersNameMissingPermissions(t *testing.T) {
 			if !ok || round == 20 || errors.Is(err, kv.ErrOutcomeUnknown) {
 				t.Fatalf("with %v: %v", allow, err)
 			}
-			await(t, handled) // the connection's own handler still runs
+			testkit.Receive(t, "the error handler's call", handled) // the connection's own handler still runs
 			m := hint.FindStringSubmatch(denied.Hint())
 			allow[m[2]] += ", " + m[1]
 			nc.Close()
@@ -75,20 +75,20 @@ func useEverything(ctx context.Context, nc *nats.Conn, v natstest.Version) error
 }
 
 func TestDeniedInboxRecovers(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	user := func(inbox string) []*server.User {
 		return []*server.User{{Username: "u", Password: "p", Permissions: &server.Permissions{Subscribe: &server.SubjectPermission{Allow: []string{inbox}}}}}
 	}
 	var later *server.Options
 	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) { o.Users, later = user("none"), o.Clone() }})
-	js := jetStreamOf(t, natskv.ConnectOptions{URL: "u:p@" + s.Addr(), InboxPrefix: "_mine"})
+	quiet := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
+	js := jetStreamOf(t, natskv.ConnectOptions{URL: "u:p@" + s.Addr(), InboxPrefix: "_mine", Extra: []nats.Option{quiet}})
 	ctx := testkit.Context(t)
 	opens := func(want error) {
-		wantErr(t, poll(ctx, func() (bool, error) {
+		testkit.Eventually(t, fmt.Sprint("Open returns ", want), func() bool {
 			_, err := natskv.Open(ctx, js, "b", natskv.BucketConfig{})
-			return errors.Is(err, want), nil
-		}), nil)
+			return errors.Is(err, want)
+		})
 	}
 	opens(nats.ErrPermissionViolation)
 	later.Users = user("_mine.>")

@@ -1,12 +1,12 @@
 package natskv
 
 import (
-	"context"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -14,8 +14,7 @@ import (
 // TestWhatALogOnceAllowedStaysKnown: an operator edits a log under a watch, and reverts the edit. What was lost stays lost, so
 // the watch keeps the worst settings that it read: that the log evicts, and the lowest age limit.
 func TestWhatALogOnceAllowedStaysKnown(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
+	ctx := testkit.Context(t)
 	nc, err := natstest.New(t).Connect()
 	if err != nil {
 		t.Fatal(err)

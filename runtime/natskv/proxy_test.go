@@ -5,10 +5,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // proxy sits between the adapter and JetStream under its own API prefix, and can answer in JetStream's place.
@@ -53,7 +54,9 @@ func newProxy(t *testing.T, r *rig, answers ...answer) *proxy {
 		t.Fatal(err)
 	}
 	t.Cleanup(nc.Close)
-	if p.sub, err = nc.Subscribe(proxyPrefix+">", func(m *nats.Msg) { p.serve(nc, m) }); err != nil {
+	ctx, cancel := context.WithCancel(context.Background()) // t.Context ends too soon for the cleanups that use the proxy
+	t.Cleanup(cancel)
+	if p.sub, err = nc.Subscribe(proxyPrefix+">", func(m *nats.Msg) { p.serve(ctx, nc, m) }); err != nil {
 		t.Fatal(err)
 	}
 	if err := nc.Flush(); err != nil {
@@ -65,7 +68,7 @@ func newProxy(t *testing.T, r *rig, answers ...answer) *proxy {
 	return p
 }
 
-func (p *proxy) serve(nc *nats.Conn, m *nats.Msg) {
+func (p *proxy) serve(ctx context.Context, nc *nats.Conn, m *nats.Msg) {
 	a := p.next(m.Subject)
 	if a != nil && a.before != nil {
 		a.before()
@@ -86,7 +89,7 @@ func (p *proxy) serve(nc *nats.Conn, m *nats.Msg) {
 			_ = nc.PublishMsg(&nats.Msg{Subject: subject, Reply: m.Reply, Header: m.Header, Data: m.Data})
 			return
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(ctx, testkit.Patience)
 		defer cancel()
 		got, err := nc.RequestMsgWithContext(ctx, &nats.Msg{Subject: subject, Header: m.Header, Data: m.Data})
 		if err == nil && a == nil {

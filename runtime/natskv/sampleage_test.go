@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -58,41 +59,37 @@ func TestCursorWithoutATimeIsAsYoungAsItsLastSample(t *testing.T) {
 // TestLastMessageIsKnownByItsTimeWhenItIsGone: an idle log whose messages have all aged out is still recognized, by the time of
 // its last one.
 func TestLastMessageIsKnownByItsTimeWhenItIsGone(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{MaxAge: 200 * time.Millisecond})
-	r.put(t, "a", "1")
-	last := r.watch(t, kv.OpenRequest{}).until(t, 1)[0]
-	ctx := testkit.Context(t)
-	for {
-		info, err := r.bucket.Info(ctx)
-		if err != nil {
-			t.Fatal(err)
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{MaxAge: 200 * time.Millisecond})
+		r.put(t, "a", "1")
+		last := r.watch(t, kv.OpenRequest{}).until(t, 1)[0]
+		ctx := testkit.Context(t)
+		testkit.Eventually(t, "the message has aged out", func() bool { return testkit.Value(r.bucket.Info(ctx)).Messages == 0 })
+		for nano, want := range map[int64]protocol.LogAnswer{last.UnixNano: protocol.LogSame, last.UnixNano + 1: protocol.LogUnknown} {
+			known := kv.LogIdentity{Samples: []kv.Sample{{Revision: 1, UnixNano: nano}}}
+			w, err := r.bucket.Open(ctx, kv.OpenRequest{After: kv.CursorAt(1), Known: known})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := w.Info().Identity; got != want {
+				t.Errorf("identity %v, want %v", got, want)
+			}
+			if err := w.Close(ctx); err != nil {
+				t.Error(err)
+			}
 		}
-		if info.Messages == 0 {
-			break
-		}
-	}
-	for nano, want := range map[int64]protocol.LogAnswer{last.UnixNano: protocol.LogSame, last.UnixNano + 1: protocol.LogUnknown} {
-		known := kv.LogIdentity{Samples: []kv.Sample{{Revision: 1, UnixNano: nano}}}
-		w, err := r.bucket.Open(ctx, kv.OpenRequest{After: kv.CursorAt(1), Known: known})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := w.Info().Identity; got != want {
-			t.Errorf("identity %v, want %v", got, want)
-		}
-		if err := w.Close(ctx); err != nil {
-			t.Error(err)
-		}
-	}
+	})
 }
 
 // With a watermark each minute, an idle watch of this bucket could never resume past an overwritten message.
 func TestWatermarksKeepUpWithAShortMaxAge(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{MaxAge: time.Second, Watch: natskv.WatchConfig{ProbeEvery: 20 * time.Millisecond}})
-	w := r.watch(t, kv.OpenRequest{})
-	d, err := w.Next(testkit.Context(t), kv.Delivery{}, 1, 1<<20)
-	wantErr(t, err, nil)
-	if age := time.Duration(d.Stood.UnixNano - w.Info().ServerTime.UnixNano()); age < time.Second/8 || age >= time.Minute {
-		t.Errorf("the first watermark is from %v after the watch opened", age)
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{MaxAge: time.Second, Watch: natskv.WatchConfig{ProbeEvery: 20 * time.Millisecond}})
+		w := r.watch(t, kv.OpenRequest{})
+		d, err := w.Next(testkit.Context(t), kv.Delivery{}, 1, 1<<20)
+		wantErr(t, err, nil)
+		if age := time.Duration(d.Stood.UnixNano - w.Info().ServerTime.UnixNano()); age < time.Second/8 || age >= time.Minute {
+			t.Errorf("the first watermark is from %v after the watch opened", age)
+		}
+	})
 }

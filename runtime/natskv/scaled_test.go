@@ -28,15 +28,15 @@ func TestFencedWritesFollowAChangeOfReplicas(t *testing.T) {
 		config.Replicas = replicas
 		_, err = r.js.UpdateStream(ctx, config)
 		wantErr(t, err, nil)
-		wantErr(t, poll(ctx, func() (bool, error) {
+		testkit.Eventually(t, fmt.Sprintf("a write is fenced as it must be on %d replicas", replicas), func() bool {
 			writes++
 			key := fmt.Sprint("k", writes)
 			if _, err := r.bucket.Create(ctx, key, []byte("v"), kv.PutOptions{Fence: fence.Revision}); err != nil {
 				t.Logf("%d replicas: %v", replicas, err) // the stream may be changing its leader
-				return false, nil
+				return false
 			}
 			m, err := s.GetLastMsgForSubject(ctx, "$KV.b."+key)
-			return err == nil && (m.Header.Get("Nats-Batch-Id") != "") == (replicas > 1), nil
-		}), nil)
+			return err == nil && (m.Header.Get("Nats-Batch-Id") != "") == (replicas > 1)
+		})
 	}
 }

@@ -61,7 +61,6 @@ func TestShortenedMarkersAreADifference(t *testing.T) {
 
 // The server closes the connection permanently on a protocol line that is too long.
 func TestLongSubjects(t *testing.T) {
-	testkit.Long(t)
 	for _, line := range []int{1024, 4096, 8192} {
 		cfg := natskv.BucketConfig{MaxControlLine: line}
 		r := newRig(t, cfg, natstest.Options{Tune: func(o *server.Options) { o.MaxControlLine = int32(line) }})

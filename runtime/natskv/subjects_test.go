@@ -1,6 +1,7 @@
 package natskv_test
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -56,7 +57,13 @@ func TestServersCopyBuckets(t *testing.T) {
 				}
 				wantErr(t, err, nil)
 				arrives := func(key string) {
-					wantErr(t, poll(ctx, func() (bool, error) { _, err := early.Get(ctx, key); return err == nil, err }), nil)
+					testkit.Eventually(t, "the mirror has the key", func() bool {
+						_, err := early.Get(ctx, key)
+						if !errors.Is(err, kv.ErrKeyNotFound) {
+							wantErr(t, err, nil)
+						}
+						return err == nil
+					})
 				}
 				r.put(t, "eu.a", "1")
 				arrives(c.key)

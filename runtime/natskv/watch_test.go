@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -161,21 +162,23 @@ func (r *rig) wantConsumers(t *testing.T, want int) {
 }
 
 func TestRareKeysMoveTheFrontier(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{Watch: natskv.WatchConfig{ProbeEvery: 50 * time.Millisecond}})
-	r.put(t, "rare.a", "v")
-	w := r.watch(t, kv.OpenRequest{Scope: prefixes(t, "rare.")})
-	w.until(t, 1)
-	var rev uint64
-	for i := range 5 {
-		rev = r.put(t, "busy", fmt.Sprint(i))
-	}
-	if got := w.until(t, rev); len(got) != 0 {
-		t.Fatal(got.text())
-	}
-	rev = r.put(t, "rare.b", "w")
-	if s := w.until(t, rev).text(); s != "rare.b=w@7 put" {
-		t.Fatal(s)
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{Watch: natskv.WatchConfig{ProbeEvery: 50 * time.Millisecond}})
+		r.put(t, "rare.a", "v")
+		w := r.watch(t, kv.OpenRequest{Scope: prefixes(t, "rare.")})
+		w.until(t, 1)
+		var rev uint64
+		for i := range 5 {
+			rev = r.put(t, "busy", fmt.Sprint(i))
+		}
+		if got := w.until(t, rev); len(got) != 0 {
+			t.Fatal(got.text())
+		}
+		rev = r.put(t, "rare.b", "w")
+		if s := w.until(t, rev).text(); s != "rare.b=w@7 put" {
+			t.Fatal(s)
+		}
+	})
 }
 
 func TestExpiredCursors(t *testing.T) {
@@ -296,19 +299,20 @@ func TestSamplesDetectARewoundLog(t *testing.T) {
 }
 
 func TestMarkers(t *testing.T) {
-	testkit.Long(t)
-	r := newRig(t, natskv.BucketConfig{MarkerTTL: 2 * time.Second, History: 2})
-	if _, err := r.bucket.Put(testkit.Context(t), "aged", []byte("v"), kv.PutOptions{TTL: time.Second}); err != nil {
-		t.Fatal(err)
-	}
-	w := r.watch(t, kv.OpenRequest{})
-	got := w.until(t, 2)
-	if s := got.text(); s != "aged=v@1 put, aged=@2 aged_out" {
-		t.Fatal(s)
-	}
-	if got[1].Reason != kv.ReasonMaxAge || got[0].Reason != kv.ReasonUser {
-		t.Fatalf("reasons %v, %v", got[0].Reason, got[1].Reason)
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{MarkerTTL: 2 * time.Second, History: 2})
+		if _, err := r.bucket.Put(testkit.Context(t), "aged", []byte("v"), kv.PutOptions{TTL: time.Second}); err != nil {
+			t.Fatal(err)
+		}
+		w := r.watch(t, kv.OpenRequest{})
+		got := w.until(t, 2)
+		if s := got.text(); s != "aged=v@1 put, aged=@2 aged_out" {
+			t.Fatal(s)
+		}
+		if got[1].Reason != kv.ReasonMaxAge || got[0].Reason != kv.ReasonUser {
+			t.Fatalf("reasons %v, %v", got[0].Reason, got[1].Reason)
+		}
+	})
 }
 
 func TestPurgedMarkersLeaveAGapThatIsDelivered(t *testing.T) {
@@ -354,12 +358,7 @@ func TestCloseEndsABlockedNextAndTheConsumer(t *testing.T) {
 	if err := w.Close(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
-	select {
-	case err := <-ended:
-		wantErr(t, err, kv.ErrWatchLost)
-	case <-testkit.Context(t).Done():
-		t.Fatal("Next still blocks")
-	}
+	wantErr(t, testkit.Receive(t, "Next returns", ended), kv.ErrWatchLost)
 	r.wantConsumers(t, 0)
 	w = r.watch(t, kv.OpenRequest{})
 	ctx, cancel := context.WithCancel(context.Background())

@@ -21,7 +21,7 @@ const (
 )
 
 func TestWrongSequenceErrors(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	r := newRig(t, natskv.BucketConfig{})
 	first := kv.Revision(r.put(t, "k", "v"))
 	open := func(t *testing.T, answers ...answer) (*natskv.Bucket, *proxy) {
@@ -30,7 +30,7 @@ func TestWrongSequenceErrors(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.answers = answers
+		p.then(answers...)
 		return b, p
 	}
 	last := first
@@ -69,22 +69,14 @@ func TestWrongSequenceErrors(t *testing.T) {
 			t.Fatalf("%v after %d attempts", err, p.count("$KV."))
 		}
 	})
-	t.Run("SilenceIsAnUnknownOutcome", func(t *testing.T) {
-		p := newProxy(t, r)
-		ctx, cfg := testkit.Context(t), natskv.BucketConfig{Timeout: 200 * time.Millisecond}
-		b, err := natskv.Bind(ctx, p.js, "b", cfg)
-		for err != nil && ctx.Err() == nil { // the time-out that is meant for the put also limits Bind
-			b, err = natskv.Bind(ctx, p.js, "b", cfg)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		p.answers = []answer{{subject: "$KV.", forward: true}}
-		_, err = b.Put(testkit.Context(t), "silent", nil, kv.PutOptions{})
+}
+
+func TestSilenceIsAnUnknownOutcome(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{})
+		p := newProxy(t, r, answer{subject: "$KV.", forward: true})
+		_, err := viaProxy(t, p, time.Minute).Put(testkit.Context(t), "silent", nil, kv.PutOptions{})
 		wantErr(t, err, kv.ErrOutcomeUnknown)
-		if _, err := p.js.AccountInfo(ctx); err != nil { // the proxy works in order, so it has forwarded the put by then
-			t.Fatal(err)
-		}
 		if p.count("$KV.") != 1 {
 			t.Fatalf("sent %d times", p.count("$KV."))
 		}
@@ -117,50 +109,52 @@ func TestOneOfManyCreatesWins(t *testing.T) {
 }
 
 func TestCreateAfterEveryKindOfEnd(t *testing.T) {
-	testkit.Long(t)
-	r := newRig(t, natskv.BucketConfig{MarkerTTL: time.Minute})
-	ctx := testkit.Context(t)
-	ends := map[string]func(key string) error{
-		"deleted": func(key string) error { _, err := r.bucket.Delete(ctx, key, kv.DeleteOptions{}); return err },
-		"purged":  func(key string) error { _, err := r.bucket.Delete(ctx, key, kv.DeleteOptions{Purge: true}); return err },
-		"aged": func(key string) error {
-			if _, err := r.bucket.Put(ctx, key, nil, kv.PutOptions{TTL: 10 * time.Millisecond}); err != nil { // a second for the server
-				return err
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{MarkerTTL: time.Minute})
+		ctx := testkit.Context(t)
+		ends := map[string]func(key string) error{
+			"deleted": func(key string) error { _, err := r.bucket.Delete(ctx, key, kv.DeleteOptions{}); return err },
+			"purged":  func(key string) error { _, err := r.bucket.Delete(ctx, key, kv.DeleteOptions{Purge: true}); return err },
+			"aged": func(key string) error {
+				if _, err := r.bucket.Put(ctx, key, nil, kv.PutOptions{TTL: 10 * time.Millisecond}); err != nil { // a second for the server
+					return err
+				}
+				return testkit.Poll(ctx, func() bool { return r.agedOut(ctx, key) })
+			},
+		}
+		for key, end := range ends {
+			r.put(t, key, "v")
+			if err := end(key); err != nil {
+				t.Fatalf("%s: %v", key, err)
 			}
-			return poll(ctx, func() (bool, error) { e, err := r.bucket.Entry(ctx, key); return e.Op == kv.OpAgedOut, err })
-		},
-	}
-	for key, end := range ends {
-		r.put(t, key, "v")
-		if err := end(key); err != nil {
-			t.Fatalf("%s: %v", key, err)
+			_, err := r.bucket.Get(ctx, key)
+			wantErr(t, err, kv.ErrKeyNotFound)
+			if _, err := r.bucket.Create(ctx, key, nil, kv.PutOptions{}); err != nil {
+				t.Errorf("%s: %v", key, err)
+			}
 		}
-		_, err := r.bucket.Get(ctx, key)
-		wantErr(t, err, kv.ErrKeyNotFound)
-		if _, err := r.bucket.Create(ctx, key, nil, kv.PutOptions{}); err != nil {
-			t.Errorf("%s: %v", key, err)
-		}
-	}
+	})
 }
 
 func TestWritesToAnAbsentBucketAndWithoutServer(t *testing.T) {
-	testkit.Long(t)
-	r := newRig(t, natskv.BucketConfig{Timeout: time.Second})
-	if err := r.js.DeleteStream(testkit.Context(t), "KV_b"); err != nil {
-		t.Fatal(err)
-	}
-	_, err := r.bucket.Put(testkit.Context(t), "k", nil, kv.PutOptions{})
-	wantErr(t, err, kv.ErrBucketNotFound)
-	_, err = r.bucket.Get(testkit.Context(t), "k")
-	wantErr(t, err, kv.ErrBucketNotFound)
-	_, err = r.bucket.Open(testkit.Context(t), kv.OpenRequest{})
-	wantErr(t, err, kv.ErrBucketNotFound)
-	r.Stop()
-	_, err = r.bucket.Put(testkit.Context(t), "k", nil, kv.PutOptions{})
-	wantErr(t, err, kv.ErrOutcomeUnknown)
-	if _, err = r.bucket.Open(testkit.Context(t), kv.OpenRequest{}); err == nil || errors.Is(err, kv.ErrBucketNotFound) {
-		t.Fatalf("open without a server: %v", err)
-	}
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{Timeout: time.Second})
+		if err := r.js.DeleteStream(testkit.Context(t), "KV_b"); err != nil {
+			t.Fatal(err)
+		}
+		_, err := r.bucket.Put(testkit.Context(t), "k", nil, kv.PutOptions{})
+		wantErr(t, err, kv.ErrBucketNotFound)
+		_, err = r.bucket.Get(testkit.Context(t), "k")
+		wantErr(t, err, kv.ErrBucketNotFound)
+		_, err = r.bucket.Open(testkit.Context(t), kv.OpenRequest{})
+		wantErr(t, err, kv.ErrBucketNotFound)
+		r.Stop()
+		_, err = r.bucket.Put(testkit.Context(t), "k", nil, kv.PutOptions{})
+		wantErr(t, err, kv.ErrOutcomeUnknown)
+		if _, err = r.bucket.Open(testkit.Context(t), kv.OpenRequest{}); err == nil || errors.Is(err, kv.ErrBucketNotFound) {
+			t.Fatalf("open without a server: %v", err)
+		}
+	})
 }
 
 func TestTooLargeAValueIsNotStored(t *testing.T) {

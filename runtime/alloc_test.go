@@ -9,9 +9,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
+	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -34,14 +37,14 @@ func allocs(t *testing.T, f func() error) float64 {
 
 // TestReadAllocations: a read costs what its message's fields cost, and what the store itself needs.
 func TestReadAllocations(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		log := newLog()
-		setRoute(t, log, route("t", "a", "n1"))
-		s := openStore(t, b, t.TempDir())
-		tb := start(t, log, s, startOptions{routes: []fold.TableOption{fold.Resident()}})
-		tb.hydrated(t)
-		ctx, k := context.Background(), routeKey("t", "a")
-		wire, err := proto.Marshal(route("t", "a", "n1"))
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log := rig.NewLog()
+		rig.SetRoute(t, log, rig.Route("t", "a", "n1"))
+		s := rig.OpenStore(t, b, t.TempDir())
+		tb := rig.Start(t, log, s, rig.StartOptions{Routes: []fold.TableOption{fold.Resident()}})
+		tb.Hydrated(t)
+		ctx, k := context.Background(), rig.RouteKey("t", "a")
+		wire, err := proto.Marshal(rig.Route("t", "a", "n1"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -58,7 +61,7 @@ func TestReadAllocations(t *testing.T) {
 			v.Release()
 			return err
 		})
-		if b.name == "logstore" && own != 0 {
+		if b.Name == "logstore" && own != 0 {
 			t.Errorf("a Get of the store allocates %v times", own)
 		}
 		for _, c := range []struct {
@@ -66,11 +69,11 @@ func TestReadAllocations(t *testing.T) {
 			want float64
 			f    func() error
 		}{
-			{"Peek", 0, func() error { tb.routes.Peek(k); return nil }},
-			{"Has", own, func() error { return second(tb.routes.Has(ctx, k)) }},
-			{"GetInto", own + fields, func() error { return second(tb.routes.GetInto(ctx, k, dst)) }},
-			{"Get", own + fields + message, func() error { _, _, err := tb.routes.Get(ctx, k); return err }},
-			{"GetRow", own + fields + message, func() error { _, _, err := tb.routes.GetRow(ctx, k); return err }},
+			{"Peek", 0, func() error { tb.Routes.Peek(k); return nil }},
+			{"Has", own, func() error { return second(tb.Routes.Has(ctx, k)) }},
+			{"GetInto", own + fields, func() error { return second(tb.Routes.GetInto(ctx, k, dst)) }},
+			{"Get", own + fields + message, func() error { _, _, err := tb.Routes.Get(ctx, k); return err }},
+			{"GetRow", own + fields + message, func() error { _, _, err := tb.Routes.GetRow(ctx, k); return err }},
 		} {
 			got := allocs(t, c.f)
 			t.Logf("%s: %v allocations, of them %v are the store's own", c.name, got, min(own, got))
@@ -121,13 +124,13 @@ func deliveries(t *testing.T, gate chan struct{}) *kvtest.Script {
 	for i := range receiveTurns + 20 {
 		updates := make([]kv.Update, receiveSize)
 		for j := range updates {
-			m := route("t", fmt.Sprint(j), "n")
+			m := rig.Route("t", fmt.Sprint(j), "n")
 			b, err := proto.Marshal(m)
 			if err != nil {
 				t.Fatal(err)
 			}
 			rev++
-			updates[j] = put(rev, routeKey(m.Tenant, m.Domain).String(), string(b))
+			updates[j] = put(rev, rig.RouteKey(m.Tenant, m.Domain).String(), string(b))
 		}
 		turn := kvtest.Deliver(updates...)
 		if i == 20 {
@@ -153,7 +156,7 @@ const maxPerUpdate = 0.05
 
 func TestReceiveAllocations(t *testing.T) {
 	gate := make(chan struct{})
-	b := fold.NewBuilder(scriptedBucket{Log: newLog(), script: deliveries(t, gate)}, &voidStore{Store: openStore(t, backends[0], t.TempDir())}, fold.Options{Logger: quiet})
+	b := fold.NewBuilder(scriptedBucket{Log: rig.NewLog(), script: deliveries(t, gate)}, &voidStore{Store: rig.OpenStore(t, rig.Backends[0], t.TempDir())}, fold.Options{Logger: rig.Quiet})
 	if _, err := ft.RegisterRoute(b); err != nil {
 		t.Fatal(err)
 	}
@@ -181,7 +184,7 @@ func TestWatchAppliedAllocations(t *testing.T) {
 	ctx, cancel := context.WithCancel(testkit.Context(t))
 	defer cancel()
 	ended := make(chan error, 1)
-	c := fold.WatchConfig{Watcher: deliveries(t, gate), Logger: quiet, OnApplied: func(a fold.Applied) {
+	c := fold.WatchConfig{Watcher: deliveries(t, gate), Logger: rig.Quiet, OnApplied: func(a fold.Applied) {
 		switch a.Cursor.Revision() {
 		case 20 * receiveSize:
 			close(warm)
@@ -205,5 +208,56 @@ func TestWatchAppliedAllocations(t *testing.T) {
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)
+	}
+}
+
+// loadCost loads a table with indexes into a store that keeps nothing. It returns the bytes for each row that the load
+// allocates, and those that the idle fold keeps.
+func loadCost(t *testing.T, rows int, o fold.BatchOptions) (allocated, kept int) {
+	log := rig.NewLog()
+	for i := range rows {
+		m := &routesv1.Route{Tenant: "t", Domain: fmt.Sprint("d", i), NodeId: "n"}
+		value, err := proto.Marshal(m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		log.Set("route.t."+m.Domain, string(value))
+	}
+	b := fold.NewBuilder(log, &voidStore{Store: rig.OpenStore(t, rig.Backends[0], t.TempDir())}, fold.Options{Bucket: "edge", Logger: rig.Quiet, Batch: o})
+	if _, err := routesv1fold.RegisterRoute(b); err != nil {
+		t.Fatal(err)
+	}
+	measure := func() (m runtime.MemStats) {
+		runtime.GC()
+		runtime.GC() // empties the pools
+		runtime.ReadMemStats(&m)
+		return m
+	}
+	before := measure()
+	f, err := b.Start(testkit.Context(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = f.Close() }()
+	if err := f.WaitApplied(testkit.Context(t), fold.Seq(rows)); err != nil || f.Status().Rejections != 0 {
+		t.Fatal(err, f.Status().Rejections)
+	}
+	after := measure()
+	allocated, kept = int(after.TotalAlloc-before.TotalAlloc)/rows, (int(after.HeapAlloc)-int(before.HeapAlloc))/rows
+	t.Logf("%d bytes a row are allocated, and %d kept", allocated, kept)
+	return allocated, kept
+}
+
+func TestALoadLeavesNoBuffers(t *testing.T) {
+	if _, kept := loadCost(t, 10_000, fold.BatchOptions{Max: 10_000}); kept > 50 {
+		t.Errorf("%d bytes a row are kept", kept)
+	}
+}
+
+func TestABulkLoadAllocatesForAPartOfItsRows(t *testing.T) {
+	whole, _ := loadCost(t, 10_000, fold.BatchOptions{Max: 10_000, BulkMax: 10_000})
+	parts, _ := loadCost(t, 10_000, fold.BatchOptions{Max: 100, BulkMax: 10_000})
+	if whole-parts < 500 {
+		t.Errorf("%d bytes a row are allocated, and %d in one commit", parts, whole)
 	}
 }

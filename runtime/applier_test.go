@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -30,7 +31,7 @@ type applier struct {
 func apply(c fold.WatchConfig, before func(batch string) error) *applier {
 	ctx, cancel := context.WithCancel(context.Background())
 	a := &applier{before: before, cancel: cancel, done: make(chan struct{})}
-	c.Logger = quiet
+	c.Logger = rig.Quiet
 	c.OnApplied = func(x fold.Applied) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -100,7 +101,7 @@ func withAndWithoutStore(t *testing.T, f func(t *testing.T, c fold.WatchConfig))
 	t.Run("store", func(t *testing.T) {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
-			s := openStore(t, backends[0], dir)
+			s := rig.OpenStore(t, rig.Backends[0], dir)
 			f(t, fold.WatchConfig{Store: s})
 			if err := s.Close(); err != nil {
 				t.Error(err)

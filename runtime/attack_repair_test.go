@@ -7,21 +7,22 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
 // acrossRestarts runs a test that can start one fold repeatedly, on each backend and in virtual time.
-func acrossRestarts(t *testing.T, limits kvtest.Limits, f func(t *testing.T, log *kvtest.Log, live func(o fold.RepairOptions, during func(tb *tables)))) {
-	eachBackend(t, func(t *testing.T, b backend) {
+func acrossRestarts(t *testing.T, limits kvtest.Limits, f func(t *testing.T, log *kvtest.Log, live func(o fold.RepairOptions, during func(tb *rig.Tables)))) {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
 			log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits})
-			f(t, log, func(o fold.RepairOptions, during func(tb *tables)) {
+			f(t, log, func(o fold.RepairOptions, during func(tb *rig.Tables)) {
 				t.Helper()
-				tb := start(t, log, openStore(t, b, dir), startOptions{fold: fold.Options{Repair: o}})
+				tb := rig.Start(t, log, rig.OpenStore(t, b, dir), rig.StartOptions{Fold: fold.Options{Repair: o}})
 				during(tb)
-				tb.close(t)
+				tb.Close(t)
 			})
 		})
 	})
@@ -31,15 +32,15 @@ func acrossRestarts(t *testing.T, limits kvtest.Limits, f func(t *testing.T, log
 func setRoutes(t *testing.T, log *kvtest.Log, node string, domains ...string) {
 	t.Helper()
 	for _, d := range domains {
-		setRoute(t, log, route("t", d, node))
+		rig.SetRoute(t, log, rig.Route("t", d, node))
 	}
 }
 
 // wantPendingAudit checks a fold's pending audit and its number of routes.
-func wantPendingAudit(t *testing.T, tb *tables, pendingAudit string, rows uint64) {
+func wantPendingAudit(t *testing.T, tb *rig.Tables, pendingAudit string, rows uint64) {
 	t.Helper()
-	n, err := tb.routes.Count(t.Context(), ft.RouteAll())
-	if st := tb.f.Status(); err != nil || n != rows || st.Owed != pendingAudit || st.Error != "" {
+	n, err := tb.Routes.Count(t.Context(), ft.RouteAll())
+	if st := tb.Fold.Status(); err != nil || n != rows || st.Owed != pendingAudit || st.Error != "" {
 		t.Errorf("%d rows (%v), status %+v; want %d rows, and pending audit %q", n, err, st, rows, pendingAudit)
 	}
 }
@@ -53,20 +54,20 @@ func TestAdoptionOutlivesAFailedOpen(t *testing.T) {
 	adopts := fold.RepairOptions{AdoptNewLog: true}
 	for name, times := range map[string]int{"once": 1, "until the next start": 1000} {
 		t.Run(name, func(t *testing.T) {
-			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
 				setRoutes(t, log, "1", "a", "b", "c", "d")
-				live(fold.RepairOptions{}, func(tb *tables) { tb.caughtUp(t, log) })
+				live(fold.RepairOptions{}, func(tb *rig.Tables) { tb.CaughtUp(t, log) })
 				log.Recreate()
 				setRoutes(t, log, "2", "a", "b", "c")
 				log.EvictTo(2)
 				log.Inject(kvtest.Fault{At: kvtest.PointOpen, Skip: 1, Times: times, Fail: true})
-				live(adopts, func(tb *tables) { time.Sleep(time.Minute) })
+				live(adopts, func(tb *rig.Tables) { time.Sleep(time.Minute) })
 				log.Inject()
-				live(adopts, func(tb *tables) {
+				live(adopts, func(tb *rig.Tables) {
 					time.Sleep(3 * time.Hour)
 					wantPendingAudit(t, tb, "listing", 2)
-					wantRoute(t, tb, "t", "b", "2")
-					wantRoute(t, tb, "t", "c", "2")
+					rig.WantRoute(t, tb, "t", "b", "2")
+					rig.WantRoute(t, tb, "t", "c", "2")
 				})
 			})
 		})
@@ -83,15 +84,15 @@ func TestEvictionDuringAHydrate(t *testing.T) {
 		"ends":          func(l *kvtest.Log) { l.Inject(kvtest.Fault{At: kvtest.PointNext, Delay: -1}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
 				setRoutes(t, log, "1", "a", "b", "c", "d", "e", "f", "g", "h")
 				log.Inject(kvtest.Fault{At: kvtest.PointNext, Times: 4, Limit: 1},
 					kvtest.Fault{At: kvtest.PointNext, Skip: 1, Do: func(l *kvtest.Log) { l.EvictTo(5) }},
 					kvtest.Fault{At: kvtest.PointNext, Skip: 3, Do: then})
-				live(fold.RepairOptions{}, func(*tables) { time.Sleep(time.Minute) })
-				live(fold.RepairOptions{}, func(tb *tables) {
+				live(fold.RepairOptions{}, func(*rig.Tables) { time.Sleep(time.Minute) })
+				live(fold.RepairOptions{}, func(tb *rig.Tables) {
 					time.Sleep(time.Hour)
-					tb.caughtUp(t, log)
+					tb.CaughtUp(t, log)
 					wantPendingAudit(t, tb, "listing", 5)
 				})
 			})
@@ -101,9 +102,9 @@ func TestEvictionDuringAHydrate(t *testing.T) {
 
 // TestHydrateOfALogThatCanEvict: no audit is pending once it is certain that nothing was evicted meanwhile.
 func TestHydrateOfALogThatCanEvict(t *testing.T) {
-	acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+	acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
 		setRoutes(t, log, "1", "a", "b", "c")
-		live(fold.RepairOptions{AuditEvery: -1}, func(tb *tables) {
+		live(fold.RepairOptions{AuditEvery: -1}, func(tb *rig.Tables) {
 			time.Sleep(time.Second)
 			wantPendingAudit(t, tb, "", 3)
 		})
@@ -113,20 +114,20 @@ func TestHydrateOfALogThatCanEvict(t *testing.T) {
 // TestAgedOutIsRemembered: only the server's marker of an aged-out value shows that a log has ever evicted, and it is gone
 // when the fold is repaired or audited.
 func TestAgedOutIsRemembered(t *testing.T) {
-	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
 		setRoutes(t, log, "1", "old", "a", "b")
-		live(fold.RepairOptions{}, func(tb *tables) { tb.caughtUp(t, log) })
-		log.AgeOut(routeKey("t", "old").String(), true)
-		live(fold.RepairOptions{}, func(tb *tables) {
-			tb.caughtUp(t, log)
-			wantRoute(t, tb, "t", "old", "1")
+		live(fold.RepairOptions{}, func(tb *rig.Tables) { tb.CaughtUp(t, log) })
+		log.AgeOut(rig.RouteKey("t", "old").String(), true)
+		live(fold.RepairOptions{}, func(tb *rig.Tables) {
+			tb.CaughtUp(t, log)
+			rig.WantRoute(t, tb, "t", "old", "1")
 		})
 		setRoutes(t, log, "2", "a", "b", "a", "b")
 		log.PurgeMarkers()
-		live(fold.RepairOptions{}, func(tb *tables) {
-			ended(t, tb)
-			wantRoute(t, tb, "t", "old", "1")
-			if st := tb.f.Status(); st.Repair == nil || st.Repair.Plan != "no restore source" {
+		live(fold.RepairOptions{}, func(tb *rig.Tables) {
+			rig.WaitEnded(t, tb)
+			rig.WantRoute(t, tb, "t", "old", "1")
+			if st := tb.Fold.Status(); st.Repair == nil || st.Repair.Plan != "no restore source" {
 				t.Errorf("status %+v", st)
 			}
 		})
@@ -135,10 +136,10 @@ func TestAgedOutIsRemembered(t *testing.T) {
 
 // TestAgedOutIsSeenByAHydrate: an age-out marker in a re-list means that the fold lacks a value.
 func TestAgedOutIsSeenByAHydrate(t *testing.T) {
-	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
 		setRoutes(t, log, "1", "old", "a")
-		log.AgeOut(routeKey("t", "old").String(), true)
-		live(fold.RepairOptions{}, func(tb *tables) {
+		log.AgeOut(rig.RouteKey("t", "old").String(), true)
+		live(fold.RepairOptions{}, func(tb *rig.Tables) {
 			time.Sleep(time.Hour)
 			wantPendingAudit(t, tb, "listing", 1)
 		})
@@ -148,23 +149,23 @@ func TestAgedOutIsSeenByAHydrate(t *testing.T) {
 // TestAuditRemembersEviction: an audit that finds an age-out marker, or retention at work, is remembered by later ones.
 func TestAuditRemembersEviction(t *testing.T) {
 	testkit.Long(t)
-	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
 		often := fold.RepairOptions{Mode: fold.RepairOff, AuditEvery: time.Second}
 		setRoutes(t, log, "1", "old", "gone", "a")
-		live(often, func(tb *tables) { tb.caughtUp(t, log) })
-		log.Remove(routeKey("t", "gone").String())
+		live(often, func(tb *rig.Tables) { tb.CaughtUp(t, log) })
+		log.Remove(rig.RouteKey("t", "gone").String())
 		log.PurgeMarkers()
 		setRoutes(t, log, "2", "a")
-		live(often, func(tb *tables) {
-			tb.caughtUp(t, log) // which leaves an audit for markers pending
+		live(often, func(tb *rig.Tables) {
+			tb.CaughtUp(t, log) // which leaves an audit for markers pending
 			log.SetLimits(evicting)
 			log.EvictTo(2)
 			time.Sleep(5 * time.Second)
 			log.SetLimits(kvtest.Limits{})
 		})
-		live(often, func(tb *tables) {
+		live(often, func(tb *rig.Tables) {
 			time.Sleep(time.Hour)
-			wantRoute(t, tb, "t", "old", "1")
+			rig.WantRoute(t, tb, "t", "old", "1")
 			wantPendingAudit(t, tb, "identity+markers", 3)
 		})
 	})

@@ -13,6 +13,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -27,58 +28,58 @@ func commit(t testing.TB, b *fold.Batch) {
 
 // A batch goes through the writers of several tables, the bucket and a fold.
 func TestBatchAcrossTables(t *testing.T) {
-	eachBackend(t, func(t *testing.T, be backend) {
-		ctx, log := testkit.Context(t), newLog()
-		tb := start(t, log, openStore(t, be, t.TempDir()), startOptions{})
+	rig.EachBackend(t, func(t *testing.T, be rig.Backend) {
+		ctx, log := testkit.Context(t), rig.NewLog()
+		tb := rig.Start(t, log, rig.OpenStore(t, be, t.TempDir()), rig.StartOptions{})
 		routes, metas, sessions := ft.NewRouteWriter(log), ft.NewRouteMetaWriter(log), ft.NewSessionWriter(log)
-		old, err := routes.Put(ctx, route("t", "old", "1"))
+		old, err := routes.Put(ctx, rig.Route("t", "old", "1"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		b := fold.NewBatch(log)
-		routes.PutIn(b, route("t", "a", "1"))
-		routes.UpdateIn(b, route("t", "old", "2"), old)
+		routes.PutIn(b, rig.Route("t", "a", "1"))
+		routes.UpdateIn(b, rig.Route("t", "old", "2"), old)
 		metas.CreateIn(b, &foldtestv1.RouteMeta{Tenant: "t", Domain: "a", Note: "n"})
 		sessions.PutIn(b, &foldtestv1.Session{Region: "eu", Id: 7, User: "u"})
-		routes.DeleteIn(b, routeKey("t", "never"))
+		routes.DeleteIn(b, rig.RouteKey("t", "never"))
 		if b.Len() != 5 || b.Revision().Seq() != 0 {
 			t.Errorf("%d operations at %v", b.Len(), b.Revision())
 		}
-		if _, ok := routes.RevIn(b, routeKey("t", "a")); ok {
+		if _, ok := routes.RevIn(b, rig.RouteKey("t", "a")); ok {
 			t.Error("a batch that is not committed has revisions")
 		}
 		commit(t, b)
 		if b.Revision().Seq() != 6 {
 			t.Errorf("the batch is at %v", b.Revision())
 		}
-		if err := tb.f.WaitApplied(ctx, b.Revision()); err != nil {
+		if err := tb.Fold.WaitApplied(ctx, b.Revision()); err != nil {
 			t.Fatal(err)
 		}
-		row, ok, err := tb.routes.GetRow(ctx, routeKey("t", "a"))
-		if rev, has := routes.RevIn(b, routeKey("t", "a")); err != nil || !ok || !has || row.Rev != rev || rev.Seq() != 2 {
+		row, ok, err := tb.Routes.GetRow(ctx, rig.RouteKey("t", "a"))
+		if rev, has := routes.RevIn(b, rig.RouteKey("t", "a")); err != nil || !ok || !has || row.Rev != rev || rev.Seq() != 2 {
 			t.Errorf("%+v, %v, %v; the batch says %v", row, ok, err, rev)
 		}
-		row, _, err = tb.routes.GetRow(ctx, routeKey("t", "old"))
+		row, _, err = tb.Routes.GetRow(ctx, rig.RouteKey("t", "old"))
 		if rev, has := routes.RevIn(b, row.Key); err != nil || row.Value.NodeId != "2" || !has || row.Rev != rev {
 			t.Errorf("%+v, %v", row, err)
 		}
-		if v, ok, err := tb.metas.Get(ctx, ft.RouteMetaKey{Tenant: "t", Domain: "a"}); err != nil || !ok || v.Note != "n" {
+		if v, ok, err := tb.Metas.Get(ctx, ft.RouteMetaKey{Tenant: "t", Domain: "a"}); err != nil || !ok || v.Note != "n" {
 			t.Errorf("%v, %v, %v", v, ok, err)
 		}
-		s, ok, err := tb.sessions.GetRow(ctx, ft.SessionKey{Region: "eu", ID: 7})
+		s, ok, err := tb.Sessions.GetRow(ctx, ft.SessionKey{Region: "eu", ID: 7})
 		if rev, has := sessions.RevIn(b, s.Key); err != nil || !ok || s.Value.User != "u" || s.Value.Region != "eu" || !has || rev != s.Rev {
 			t.Errorf("%+v, %v, %v", s, ok, err)
 		}
-		if rev, has := routes.RevIn(b, routeKey("t", "never")); !has || rev.Seq() != 6 {
+		if rev, has := routes.RevIn(b, rig.RouteKey("t", "never")); !has || rev.Seq() != 6 {
 			t.Errorf("the delete is at %v", rev)
 		}
-		if _, has := routes.RevIn(b, routeKey("t", "other")); has {
+		if _, has := routes.RevIn(b, rig.RouteKey("t", "other")); has {
 			t.Error("a row that is not in the batch has a revision of it")
 		}
 		// The revisions are good for the next one.
 		next := fold.NewBatch(log)
-		rev, _ := routes.RevIn(b, routeKey("t", "a"))
-		routes.UpdateIn(next, route("t", "a", "2"), rev)
+		rev, _ := routes.RevIn(b, rig.RouteKey("t", "a"))
+		routes.UpdateIn(next, rig.Route("t", "a", "2"), rev)
 		sessions.DeleteIn(next, s.Key, fold.At(s.Rev), fold.Purge())
 		next.Match(b.Revision())
 		commit(t, next)
@@ -90,13 +91,13 @@ func TestBatchAcrossTables(t *testing.T) {
 
 // If one operation fails, all fail.
 func TestBatchIsAllOrNothing(t *testing.T) {
-	ctx, log := testkit.Context(t), newLog()
+	ctx, log := testkit.Context(t), rig.NewLog()
 	w := ft.NewRouteWriter(log)
-	first, err := w.Put(ctx, route("t", "a", "1"))
+	first, err := w.Put(ctx, rig.Route("t", "a", "1"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := w.Update(ctx, route("t", "a", "2"), first)
+	second, err := w.Update(ctx, rig.Route("t", "a", "2"), first)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,17 +105,17 @@ func TestBatchIsAllOrNothing(t *testing.T) {
 		op    func(b *fold.Batch)
 		match error
 	}{
-		"update": {func(b *fold.Batch) { w.UpdateIn(b, route("t", "a", "3"), first) }, kv.ErrConflict},
-		"create": {func(b *fold.Batch) { w.CreateIn(b, route("t", "a", "3")) }, kv.ErrKeyExists},
-		"delete": {func(b *fold.Batch) { w.DeleteIn(b, routeKey("t", "a"), fold.At(first)) }, kv.ErrConflict},
+		"update": {func(b *fold.Batch) { w.UpdateIn(b, rig.Route("t", "a", "3"), first) }, kv.ErrConflict},
+		"create": {func(b *fold.Batch) { w.CreateIn(b, rig.Route("t", "a", "3")) }, kv.ErrKeyExists},
+		"delete": {func(b *fold.Batch) { w.DeleteIn(b, rig.RouteKey("t", "a"), fold.At(first)) }, kv.ErrConflict},
 	} {
 		b := fold.NewBatch(log)
-		w.PutIn(b, route("t", "b", "1"))
+		w.PutIn(b, rig.Route("t", "b", "1"))
 		c.op(b)
-		w.PutIn(b, route("t", "c", "1"))
+		w.PutIn(b, rig.Route("t", "c", "1"))
 		err := b.Commit(ctx)
 		var of *fold.BatchError
-		if !errors.As(err, &of) || of.Index != 1 || of.Key != routeKey("t", "a").String() || !errors.Is(err, c.match) {
+		if !errors.As(err, &of) || of.Index != 1 || of.Key != rig.RouteKey("t", "a").String() || !errors.Is(err, c.match) {
 			t.Errorf("%s: %v", name, err)
 		}
 		var conflict *fold.ConflictError
@@ -125,7 +126,7 @@ func TestBatchIsAllOrNothing(t *testing.T) {
 		if name == "create" && (!errors.As(err, &exists) || exists.Current != kv.Revision(second.Seq())) {
 			t.Errorf("%s: %v", name, err)
 		}
-		if _, has := w.RevIn(b, routeKey("t", "b")); has || b.Revision().Seq() != 0 {
+		if _, has := w.RevIn(b, rig.RouteKey("t", "b")); has || b.Revision().Seq() != 0 {
 			t.Errorf("%s: a batch that failed has revisions", name)
 		}
 		if got := log.Retained(); len(got) != 1 || got[0].Version.Seq() != second.Seq() {
@@ -133,17 +134,17 @@ func TestBatchIsAllOrNothing(t *testing.T) {
 		}
 	}
 	b := fold.NewBatch(log)
-	w.PutIn(b, route("t", "b", "1"))
+	w.PutIn(b, rig.Route("t", "b", "1"))
 	b.Match(first)
 	var match *fold.MatchError
 	if err := b.Commit(ctx); !errors.As(err, &match) || match.Want != first.Seq() || match.Got != second.Seq() || match.Bucket != "test" {
 		t.Errorf("%v", err)
 	}
-	if err := w.Delete(ctx, routeKey("t", "a")); err != nil {
+	if err := w.Delete(ctx, rig.RouteKey("t", "a")); err != nil {
 		t.Fatal(err)
 	}
 	b = fold.NewBatch(log)
-	w.CreateIn(b, route("t", "a", "4")) // a tombstone is no row
+	w.CreateIn(b, rig.Route("t", "a", "4")) // a tombstone is no row
 	b.Match(fold.Seq(3))
 	commit(t, b)
 }
@@ -153,23 +154,23 @@ type bare struct{ kv.Bucket }
 
 // All errors that can be found before sending are reported, and nothing is sent.
 func TestBatchIsRefusedLocally(t *testing.T) {
-	log, other := newLog(), newLog()
+	log, other := rig.NewLog(), rig.NewLog()
 	w, foreign := ft.NewRouteWriter(log), ft.NewForeignWriter(kvtest.NewLog(kvtest.Options{Bucket: "elsewhere"}))
 	docs := ft.NewDocWriter(log)
 	b := fold.NewBatch(log)
-	w.PutIn(b, route("t", "fine", "1"))                                                               // 0
+	w.PutIn(b, rig.Route("t", "fine", "1"))                                                           // 0
 	w.PutIn(b, nil)                                                                                   // 1
 	docs.PutIn(b, &foldtestv1.Doc{Path: "d", Body: strings.Repeat("x", 100)})                         // 2
-	w.UpdateIn(b, route("t", "b", "1"), fold.NewRev(routeKey("t", "c"), 5))                           // 3
-	w.UpdateIn(b, route("t", "b", "1"), fold.Rev[ft.RouteKey]{})                                      // 4
-	w.DeleteIn(b, routeKey("t", "b"), fold.At(fold.NewRev(routeKey("t", "c"), 5)))                    // 5
-	w.DeleteIn(b, routeKey("t", "fine"))                                                              // 6
+	w.UpdateIn(b, rig.Route("t", "b", "1"), fold.NewRev(rig.RouteKey("t", "c"), 5))                   // 3
+	w.UpdateIn(b, rig.Route("t", "b", "1"), fold.Rev[ft.RouteKey]{})                                  // 4
+	w.DeleteIn(b, rig.RouteKey("t", "b"), fold.At(fold.NewRev(rig.RouteKey("t", "c"), 5)))            // 5
+	w.DeleteIn(b, rig.RouteKey("t", "fine"))                                                          // 6
 	ft.NewForeignWriter(log).PutIn(b, &foldtestv1.Foreign{Id: "x"})                                   // 7
 	foreign.PutIn(b, &foldtestv1.Foreign{Id: "x"})                                                    // 8
-	ft.NewRouteWriter(other).PutIn(b, route("t", "d", "1"))                                           // 9
+	ft.NewRouteWriter(other).PutIn(b, rig.Route("t", "d", "1"))                                       // 9
 	ft.NewUnsetWriter(log).CreateIn(b, &foldtestv1.Unset{})                                           // 10
-	w.PutIn(b, route("t", strings.Repeat("x", fold.MaxKeyBytes), "1"))                                // 11
-	ft.NewRouteWriter(nil).PutIn(b, route("t", "e", "1"))                                             // 12
+	w.PutIn(b, rig.Route("t", strings.Repeat("x", fold.MaxKeyBytes), "1"))                            // 11
+	ft.NewRouteWriter(nil).PutIn(b, rig.Route("t", "e", "1"))                                         // 12
 	jd.NewLeasesWriter(log).UpdateInAt(b, leaseKey("eu"), lease("x"), fold.NewRev(leaseKey("us"), 1)) // 13
 	wrong := lease("x")
 	wrong.N = 4
@@ -233,12 +234,12 @@ func rejects(code fold.RejectCode) func(error) bool {
 }
 
 func TestBatchIsUsedOnce(t *testing.T) {
-	ctx, log := testkit.Context(t), newLog()
+	ctx, log := testkit.Context(t), rig.NewLog()
 	w := ft.NewRouteWriter(log)
 	b := fold.NewBatch(log)
-	w.PutIn(b, route("t", "a", "1"))
+	w.PutIn(b, rig.Route("t", "a", "1"))
 	commit(t, b)
-	w.PutIn(b, route("t", "b", "1"))
+	w.PutIn(b, rig.Route("t", "b", "1"))
 	if err := b.Commit(ctx); !errors.Is(err, fold.ErrBatchUsed) {
 		t.Errorf("%v", err)
 	}
@@ -246,7 +247,7 @@ func TestBatchIsUsedOnce(t *testing.T) {
 		t.Errorf("after a second commit: %v, %d operations, %v", b.Revision(), b.Len(), log.Retained())
 	}
 	failed := fold.NewBatch(log)
-	w.CreateIn(failed, route("t", "a", "2"))
+	w.CreateIn(failed, rig.Route("t", "a", "2"))
 	for _, want := range []error{kv.ErrKeyExists, fold.ErrBatchUsed} {
 		if err := failed.Commit(ctx); !errors.Is(err, want) {
 			t.Errorf("%v, want %v", err, want)
@@ -260,12 +261,12 @@ func TestBatchIsUsedOnce(t *testing.T) {
 		"empty with match": func() *fold.Batch { b := fold.NewBatch(log); b.Match(fold.Seq(1)); return b },
 		"match of nothing": func() *fold.Batch {
 			b := fold.NewBatch(log)
-			w.PutIn(b, route("t", "c", "1"))
+			w.PutIn(b, rig.Route("t", "c", "1"))
 			b.Match(nil)
 			return b
 		},
-		"no bucket":  func() *fold.Batch { b := fold.NewBatch(nil); w.PutIn(b, route("t", "c", "1")); return b },
-		"zero value": func() *fold.Batch { b := new(fold.Batch); w.PutIn(b, route("t", "c", "1")); return b },
+		"no bucket":  func() *fold.Batch { b := fold.NewBatch(nil); w.PutIn(b, rig.Route("t", "c", "1")); return b },
+		"zero value": func() *fold.Batch { b := new(fold.Batch); w.PutIn(b, rig.Route("t", "c", "1")); return b },
 	} {
 		if err := broken().Commit(ctx); err == nil {
 			t.Errorf("%s: committed", name)
@@ -275,16 +276,16 @@ func TestBatchIsUsedOnce(t *testing.T) {
 		t.Errorf("the log holds %d messages", n)
 	}
 	b = fold.NewBatch(bare{log})
-	ft.NewRouteWriter(bare{log}).PutIn(b, route("t", "c", "1"))
+	ft.NewRouteWriter(bare{log}).PutIn(b, rig.Route("t", "c", "1"))
 	if err := b.Commit(ctx); !errors.Is(err, kv.ErrUnsupported) {
 		t.Errorf("a bucket without batches: %v", err)
 	}
 }
 
 func TestBatchWhoseOutcomeIsUnknown(t *testing.T) {
-	log := newLog()
+	log := rig.NewLog()
 	b := fold.NewBatch(log)
-	ft.NewRouteWriter(log).PutIn(b, route("t", "a", "1"))
+	ft.NewRouteWriter(log).PutIn(b, rig.Route("t", "a", "1"))
 	log.Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true})
 	if err := b.Commit(testkit.Context(t)); !errors.Is(err, fold.ErrOutcomeUnknown) {
 		t.Errorf("%v", err)
@@ -296,22 +297,22 @@ func TestBatchKeepsTheWritersExtras(t *testing.T) {
 	log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{AllowTTL: true}, Now: func() time.Time { return time.Unix(1, 0) }})
 	b := fold.NewBatch(log)
 	cd.NewJsonWriter(log).PutIn(b, &codecv1.Json{Id: "x", N: 1})
-	ft.NewRouteWriter(log, fold.WithTTL(time.Hour)).CreateIn(b, route("t", "a", "1"))
+	ft.NewRouteWriter(log, fold.WithTTL(time.Hour)).CreateIn(b, rig.Route("t", "a", "1"))
 	commit(t, b)
 	got := log.Retained()
 	if len(got) != 2 || got[0].ContentType != "application/json" || !strings.HasPrefix(string(got[0].Value), "{") {
 		t.Errorf("%v", got)
 	}
-	sealed := newLog() // takes no TTL
+	sealed := rig.NewLog() // takes no TTL
 	b = fold.NewBatch(sealed)
-	ft.NewRouteWriter(sealed, fold.WithTTL(time.Hour)).CreateIn(b, route("t", "a", "1"))
+	ft.NewRouteWriter(sealed, fold.WithTTL(time.Hour)).CreateIn(b, rig.Route("t", "a", "1"))
 	if err := b.Commit(testkit.Context(t)); !errors.Is(err, kv.ErrUnsupported) {
 		t.Errorf("a TTL in a bucket without: %v", err)
 	}
 }
 
 func TestKeyedWriterInABatch(t *testing.T) {
-	ctx, log := testkit.Context(t), newLog()
+	ctx, log := testkit.Context(t), rig.NewLog()
 	w := jd.NewLeasesWriter(log)
 	b := fold.NewBatch(log)
 	w.CreateInAt(b, leaseKey("eu"), lease("a"))
@@ -354,9 +355,9 @@ type noted struct {
 }
 
 func TestBatchOfABucketThatCannotBeCompared(t *testing.T) {
-	log := newLog()
+	log := rig.NewLog()
 	b := fold.NewBatch(noted{log, []string{"x"}})
-	ft.NewRouteWriter(noted{log, []string{"y"}}).PutIn(b, route("t", "a", "1"))
+	ft.NewRouteWriter(noted{log, []string{"y"}}).PutIn(b, rig.Route("t", "a", "1"))
 	if b.Len() != 1 {
 		t.Errorf("%d operations", b.Len())
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -119,7 +120,7 @@ func (c *dealers) do(client int, d deal, perform func(context.Context) answered)
 func (c *dealers) read(client, row int) answered {
 	d := deal{rows: [2]int{row}, acts: [2]act{{kind: "get", key: shared[row]}}}
 	return c.do(client, d, func(ctx context.Context) answered {
-		e, err := c.bucket.Entry(ctx, routeKey("t", shared[row]).String())
+		e, err := c.bucket.Entry(ctx, rig.RouteKey("t", shared[row]).String())
 		switch {
 		case errors.Is(err, kv.ErrKeyNotFound), err == nil && e.IsTombstone():
 			return answered{outcome: outcome{verdict: "absent"}}
@@ -142,19 +143,19 @@ func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) {
 	for i, row := range d.rows {
 		seen := c.read(client, row)
 		a := act{key: shared[row], value: value, at: seen.rev}
-		rev := fold.NewRev(routeKey("t", a.key), seen.rev)
+		rev := fold.NewRev(rig.RouteKey("t", a.key), seen.rev)
 		switch {
 		case seen.verdict == "unknown":
 			return
 		case seen.verdict == "absent":
 			a.kind = "create"
-			w.CreateIn(b, route("t", a.key, value))
+			w.CreateIn(b, rig.Route("t", a.key, value))
 		case r.IntN(6) == 0:
 			a.kind = "delete"
 			w.DeleteIn(b, rev.Key(), fold.At(rev))
 		default:
 			a.kind = "update"
-			w.UpdateIn(b, route("t", a.key, value), rev)
+			w.UpdateIn(b, rig.Route("t", a.key, value), rev)
 		}
 		d.acts[i] = a
 	}
@@ -180,10 +181,10 @@ func TestBatchesAreLinearizable(t *testing.T) {
 	const clients, deals = 6, 40
 	for cuts, storage := range map[int]jetstream.StorageType{0: jetstream.MemoryStorage, 3: jetstream.FileStorage} {
 		t.Run(fmt.Sprintf("%d cuts, %v", cuts, storage), func(t *testing.T) {
-			l := newLive(t, backends[0], natskv.BucketConfig{Storage: storage})
-			node := l.node(t, "node", startOptions{})
-			node.hydrated(t)
-			c := &dealers{t: t, bucket: l.bucket, began: time.Now()}
+			l := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{Storage: storage})
+			node := l.Node(t, "node", rig.StartOptions{})
+			node.Hydrated(t)
+			c := &dealers{t: t, bucket: l.Bucket, began: time.Now()}
 			seed := historySeed(t)
 			cutter := &clerks{} // counts as the dealers do
 			var done sync.WaitGroup
@@ -214,19 +215,19 @@ func TestBatchesAreLinearizable(t *testing.T) {
 }
 
 // checkFold compares a fold that has caught up with the bucket.
-func (c *dealers) checkFold(t *testing.T, node *tables) {
+func (c *dealers) checkFold(t *testing.T, node *rig.Tables) {
 	t.Helper()
 	info, err := c.bucket.Info(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	applied(t, node, fold.Seq(info.Last))
+	rig.WaitApplied(t, node, fold.Seq(info.Last))
 	for _, key := range shared {
-		e, err := c.bucket.Entry(testkit.Context(t), routeKey("t", key).String())
+		e, err := c.bucket.Entry(testkit.Context(t), rig.RouteKey("t", key).String())
 		if err != nil {
 			t.Fatal(err)
 		}
-		row, ok, err := node.routes.GetRow(testkit.Context(t), routeKey("t", key))
+		row, ok, err := node.Routes.GetRow(testkit.Context(t), rig.RouteKey("t", key))
 		if err != nil || ok == e.IsTombstone() || ok && row.Rev.Seq() != e.Version.Seq() {
 			t.Errorf("row %s is %+v, %v, %v, the bucket has %+v", key, row, ok, err, e)
 		}

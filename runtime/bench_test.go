@@ -7,6 +7,7 @@ import (
 
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -17,28 +18,28 @@ func benchKeys() []ft.RouteKey {
 	keys := make([]ft.RouteKey, benchRows)
 	for i := range keys {
 		n := i * 7919 % benchRows
-		keys[i] = routeKey(fmt.Sprintf("t%05d", n/1000), fmt.Sprintf("d%08d", n))
+		keys[i] = rig.RouteKey(fmt.Sprintf("t%05d", n/1000), fmt.Sprintf("d%08d", n))
 	}
 	return keys
 }
 
-func benchFold(b *testing.B, backend backend, o startOptions) *tables {
-	log := newLog()
+func benchFold(b *testing.B, backend rig.Backend, o rig.StartOptions) *rig.Tables {
+	log := rig.NewLog()
 	for _, k := range benchKeys() {
-		setRoute(b, log, route(k.Tenant, k.Domain, "node-17"))
+		rig.SetRoute(b, log, rig.Route(k.Tenant, k.Domain, "node-17"))
 	}
-	tb := start(b, log, openStore(b, backend, b.TempDir()), o)
-	tb.hydrated(b)
+	tb := rig.Start(b, log, rig.OpenStore(b, backend, b.TempDir()), o)
+	tb.Hydrated(b)
 	return tb
 }
 
 func BenchmarkPeek(b *testing.B) {
-	tb := benchFold(b, backends[0], startOptions{routes: []fold.TableOption{fold.Resident()}})
+	tb := benchFold(b, rig.Backends[0], rig.StartOptions{Routes: []fold.TableOption{fold.Resident()}})
 	keys := benchKeys()
 	b.ReportAllocs()
 	i := 0
 	for b.Loop() {
-		if _, ok := tb.routes.Peek(keys[i]); !ok {
+		if _, ok := tb.Routes.Peek(keys[i]); !ok {
 			b.Fatal("no row")
 		}
 		if i++; i == len(keys) {
@@ -52,7 +53,7 @@ func BenchmarkMapLookup(b *testing.B) {
 	keys := benchKeys()
 	rows := make(map[ft.RouteKey]*foldtestv1.Route, len(keys))
 	for _, k := range keys {
-		rows[k] = route(k.Tenant, k.Domain, "node-17")
+		rows[k] = rig.Route(k.Tenant, k.Domain, "node-17")
 	}
 	b.ReportAllocs()
 	i := 0
@@ -67,13 +68,13 @@ func BenchmarkMapLookup(b *testing.B) {
 }
 
 func BenchmarkGet(b *testing.B) {
-	for _, backend := range backends {
-		b.Run(backend.name, func(b *testing.B) {
-			tb := benchFold(b, backend, startOptions{})
+	for _, backend := range rig.Backends {
+		b.Run(backend.Name, func(b *testing.B) {
+			tb := benchFold(b, backend, rig.StartOptions{})
 			keys, ctx, i := benchKeys(), context.Background(), 0
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, ok, err := tb.routes.Get(ctx, keys[i]); !ok || err != nil {
+				if _, ok, err := tb.Routes.Get(ctx, keys[i]); !ok || err != nil {
 					b.Fatal(ok, err)
 				}
 				if i++; i == len(keys) {
@@ -85,14 +86,14 @@ func BenchmarkGet(b *testing.B) {
 }
 
 func BenchmarkGetInto(b *testing.B) {
-	for _, backend := range backends {
-		b.Run(backend.name, func(b *testing.B) {
-			tb := benchFold(b, backend, startOptions{})
+	for _, backend := range rig.Backends {
+		b.Run(backend.Name, func(b *testing.B) {
+			tb := benchFold(b, backend, rig.StartOptions{})
 			keys, ctx, i := benchKeys(), context.Background(), 0
 			dst := &foldtestv1.Route{}
 			b.ReportAllocs()
 			for b.Loop() {
-				if ok, err := tb.routes.GetInto(ctx, keys[i], dst); !ok || err != nil {
+				if ok, err := tb.Routes.GetInto(ctx, keys[i], dst); !ok || err != nil {
 					b.Fatal(ok, err)
 				}
 				if i++; i == len(keys) {
@@ -104,13 +105,13 @@ func BenchmarkGetInto(b *testing.B) {
 }
 
 func BenchmarkList(b *testing.B) {
-	for _, backend := range backends {
-		b.Run(backend.name, func(b *testing.B) {
-			tb := benchFold(b, backend, startOptions{})
+	for _, backend := range rig.Backends {
+		b.Run(backend.Name, func(b *testing.B) {
+			tb := benchFold(b, backend, rig.StartOptions{})
 			b.ReportAllocs()
 			rows := 0
 			for b.Loop() {
-				for _, err := range tb.routes.List(context.Background(), ft.RouteByTenant("t00042")) {
+				for _, err := range tb.Routes.List(context.Background(), ft.RouteByTenant("t00042")) {
 					if err != nil {
 						b.Fatal(err)
 					}

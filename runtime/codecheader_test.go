@@ -14,8 +14,12 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -32,23 +36,23 @@ func TestHeaderChoosesCodec(t *testing.T) {
 	}
 	raw := []judged{
 		{none, wire, wire}, {none, json, json}, {none, "plain", "plain"}, {none, "\xff", "!"},
-		{[]string{typeProto, "application/x-protobuf", "APPLICATION/vnd.Google.Protobuf", " application/protobuf ; messageType=\"x.Y\""}, wire, "wire"},
-		{[]string{typeProto}, json, "!"},
-		{[]string{typeJSON, "Application/JSON; charset=utf-8", "text/json", "application/json;"}, json, "json"},
-		{[]string{typeJSON}, wire, "!"},
-		{[]string{typeRaw, "text/plain", "TEXT/PLAIN;charset=utf-8"}, json, json},
-		{[]string{typeRaw, "text/plain"}, "\xff", "!"},
+		{[]string{rig.TypeProto, "application/x-protobuf", "APPLICATION/vnd.Google.Protobuf", " application/protobuf ; messageType=\"x.Y\""}, wire, "wire"},
+		{[]string{rig.TypeProto}, json, "!"},
+		{[]string{rig.TypeJSON, "Application/JSON; charset=utf-8", "text/json", "application/json;"}, json, "json"},
+		{[]string{rig.TypeJSON}, wire, "!"},
+		{[]string{rig.TypeRaw, "text/plain", "TEXT/PLAIN;charset=utf-8"}, json, json},
+		{[]string{rig.TypeRaw, "text/plain"}, "\xff", "!"},
 	}
-	log := newLog()
-	f := startCodec(t, log, cd.AnyRawDesc, fold.Options{})
+	log := rig.NewLog()
+	f := rig.StartCodec(t, log, cd.AnyRawDesc, fold.Options{})
 	for _, c := range raw {
 		for _, header := range c.headers {
 			putTyped(t, log, key, c.value, header)
 			if c.want == "!" {
-				f.wantCode(t, key, fold.ValueDecode)
+				f.WantCode(t, key, fold.ValueDecode)
 				continue
 			}
-			f.want(t, cd.AnyRawKey{ID: "k"}, &codecv1.AnyRaw{Id: "k", Text: c.want})
+			f.Want(t, cd.AnyRawKey{ID: "k"}, &codecv1.AnyRaw{Id: "k", Text: c.want})
 		}
 	}
 
@@ -58,18 +62,18 @@ func TestHeaderChoosesCodec(t *testing.T) {
 	if both != "\n\n"+row.Id {
 		t.Fatalf("%q", both)
 	}
-	first := startCodec(t, log, cd.AnyJsonDesc, fold.Options{})
+	first := rig.StartCodec(t, log, cd.AnyJsonDesc, fold.Options{})
 	k := cd.AnyJsonKey{ID: row.Id}
 	putTyped(t, log, k.String(), both, "")
-	first.wantCode(t, k.String(), fold.KeyValueMismatch) // as JSON it has no id
-	putTyped(t, log, k.String(), both, typeProto)
-	first.want(t, k, row)
+	first.WantCode(t, k.String(), fold.KeyValueMismatch) // as JSON it has no id
+	putTyped(t, log, k.String(), both, rig.TypeProto)
+	first.Want(t, k, row)
 	putTyped(t, log, k.String(), both, "text/plain") // no value of the table is RAW
-	first.wantCode(t, k.String(), fold.KeyValueMismatch)
+	first.WantCode(t, k.String(), fold.KeyValueMismatch)
 
 	// No codec can read it, and the error has the reason of each.
 	putTyped(t, log, k.String(), "\xff", "x/y")
-	rej := first.wantCode(t, k.String(), fold.ValueDecode)
+	rej := first.WantCode(t, k.String(), fold.ValueDecode)
 	for _, part := range []string{"PROTOJSON: ", "PROTO: ", `"x/y"`} {
 		if !strings.Contains(rej.Error(), part) {
 			t.Errorf("%v does not say %s", rej, part)
@@ -79,13 +83,13 @@ func TestHeaderChoosesCodec(t *testing.T) {
 
 // TestWritersStamp: the header is sent where a reader could need it, and not if the table has only the default codec.
 func TestWritersStamp(t *testing.T) {
-	log, ctx := newLog(), testkit.Context(t)
+	log, ctx := rig.NewLog(), testkit.Context(t)
 	testkit.Value(cd.NewBinaryWriter(log).Put(ctx, &codecv1.Binary{Id: "k"}))
 	testkit.Value(cd.NewAnyBinaryWriter(log).Put(ctx, &codecv1.AnyBinary{Id: "k"}))
 	testkit.Value(cd.NewAnyJsonWriter(log).Put(ctx, &codecv1.AnyJson{Id: "k"}))
 	testkit.Value(cd.NewAnyRawWriter(log).Put(ctx, &codecv1.AnyRaw{Id: "k"}))
-	for key, want := range map[string]string{"binary.k": "", "anybinary.k": typeProto, "anyjson.k": typeJSON, "anyraw.k": typeRaw} {
-		if got := lastOf(t, log, key).ContentType; got != want {
+	for key, want := range map[string]string{"binary.k": "", "anybinary.k": rig.TypeProto, "anyjson.k": rig.TypeJSON, "anyraw.k": rig.TypeRaw} {
+		if got := rig.LastOf(t, log, key).ContentType; got != want {
 			t.Errorf("%s has content type %q, want %q", key, got, want)
 		}
 	}
@@ -115,10 +119,10 @@ func TestCodecMigration(t *testing.T) {
 			return err
 		},
 	}
-	one := startCodec(t, log, cd.StepOneDesc, opts("one"))
-	two := startCodec(t, log, cd.StepTwoDesc, opts("two"))
-	three := startCodec(t, log, cd.StepThreeDesc, opts("three"))
-	four := startCodec(t, log, cd.StepFourDesc, opts("four"))
+	one := rig.StartCodec(t, log, cd.StepOneDesc, opts("one"))
+	two := rig.StartCodec(t, log, cd.StepTwoDesc, opts("two"))
+	three := rig.StartCodec(t, log, cd.StepThreeDesc, opts("three"))
+	four := rig.StartCodec(t, log, cd.StepFourDesc, opts("four"))
 	texts := []func() (map[string]string, int){
 		func() (map[string]string, int) { return stepRows(t, one) },
 		func() (map[string]string, int) { return stepRows(t, two) },
@@ -165,7 +169,7 @@ func TestCodecMigration(t *testing.T) {
 	write(2, "d")
 	reads("some nodes read JSON only", 1, 2, 3)
 	for id := range want {
-		if e := lastOf(t, log, "step."+id); e.ContentType != typeJSON {
+		if e := rig.LastOf(t, log, "step."+id); e.ContentType != rig.TypeJSON {
 			t.Errorf("%s is %q as %q", id, e.Value, e.ContentType)
 		}
 	}
@@ -176,29 +180,29 @@ func stepRows[K fold.Key, V interface {
 	proto.Message
 	GetId() string
 	GetText() string
-}](t *testing.T, f codecFold[K, V]) (map[string]string, int) {
+}](t *testing.T, f rig.CodecFold[K, V]) (map[string]string, int) {
 	t.Helper()
-	f.upToDate(t)
+	f.UpToDate(t)
 	out := map[string]string{}
-	for _, row := range collect(t, f.List(testkit.Context(t), fold.NewPrefix[K]([]byte("step."), nil))) {
+	for _, row := range rig.Collect(t, f.List(testkit.Context(t), fold.NewPrefix[K]([]byte("step."), nil))) {
 		if row.Stale == nil {
 			out[row.Value.GetId()] = row.Value.GetText()
 		}
 	}
-	return out, len(collect(t, f.Rejected(testkit.Context(t))))
+	return out, len(rig.Collect(t, f.Rejected(testkit.Context(t))))
 }
 
 func fiftyBytes() []byte { return []byte(strings.Repeat("x", 50)) }
 
 // TestRawReadAllocations: a RAW read costs its message, the fields that are set, and the text of its header.
 func TestRawReadAllocations(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		log, ctx := newLog(), context.Background()
-		s := openStore(t, b, t.TempDir())
-		f := startCodecOn(t, log, s, cd.RawBytesDesc, fold.Options{})
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log, ctx := rig.NewLog(), context.Background()
+		s := rig.OpenStore(t, b, t.TempDir())
+		f := rig.StartCodecOn(t, log, s, cd.RawBytesDesc, fold.Options{})
 		k := cd.RawBytesKey{ID: "a", Part: 1}
 		testkit.Value(cd.NewRawBytesWriter(log).Put(ctx, &codecv1.RawBytes{Id: "a", Part: 1, Data: fiftyBytes()}))
-		f.upToDate(t)
+		f.UpToDate(t)
 		key := store.AppendKey(nil, store.SpaceData, k.String())
 		var v store.Value
 		own := allocs(t, func() error {
@@ -234,4 +238,53 @@ func TestRawReadAllocations(t *testing.T) {
 			t.Errorf("read %v", dst)
 		}
 	})
+}
+
+// TestHeadersThroughServer: a real server keeps the header that chooses the codec, for a watch, a re-list and a read.
+func TestHeadersThroughServer(t *testing.T) {
+	srv := natstest.New(t)
+	bucket := rig.OpenBucket(t, rig.Connect(t, srv.URL(), natskv.ConnectOptions{}), natskv.BucketConfig{})
+	ctx := testkit.Context(t)
+	live := rig.StartCodec(t, bucket, cd.AnyRawDesc, fold.Options{}) // gets each as it comes
+	json := cd.NewAnyJsonWriter(bucket)
+	m := &codecv1.AnyJson{Id: "x", Rich: &codecv1.Rich{Text: "é"}}
+	rev := testkit.Value(json.Create(ctx, m))
+	testkit.Value(json.Update(ctx, m, rev))
+	rev = testkit.Value(json.Mutate(ctx, cd.AnyJsonKey{ID: "x"}, func(v *codecv1.AnyJson, ok bool) (*codecv1.AnyJson, error) {
+		if !ok || !proto.Equal(v, m) {
+			t.Errorf("mutate gets %v %v", v, ok)
+		}
+		return v, nil
+	}))
+	rig.WantMessage(t, bucket, "anyjson.x", `{"id":"x","rich":{"text":"é"}}`, rig.TypeJSON)
+	for key, v := range map[string]struct{ value, header, text string }{
+		"plain":  {`{"text":"t"}`, "", `{"text":"t"}`},
+		"json":   {`{"text":"t"}`, "Application/Json; charset=UTF-8", "t"},
+		"binary": {"\x12\x01t", "application/x-protobuf", "t"},
+	} {
+		putTyped(t, bucket, "anyraw."+key, v.value, v.header)
+		rig.WantMessage(t, bucket, "anyraw."+key, v.value, v.header)
+		live.Want(t, cd.AnyRawKey{ID: key}, &codecv1.AnyRaw{Id: key, Text: v.text})
+	}
+	testkit.Value(cd.NewAnyRawWriter(bucket).Put(ctx, &codecv1.AnyRaw{Id: "own", Text: `{"text":"t"}`}))
+	late := rig.StartCodec(t, bucket, cd.AnyRawDesc, fold.Options{}) // lists what is there
+	for _, f := range []rig.CodecFold[cd.AnyRawKey, *codecv1.AnyRaw]{live, late} {
+		f.Want(t, cd.AnyRawKey{ID: "own"}, &codecv1.AnyRaw{Id: "own", Text: `{"text":"t"}`})
+		f.Want(t, cd.AnyRawKey{ID: "json"}, &codecv1.AnyRaw{Id: "json", Text: "t"})
+	}
+	lateJSON := rig.StartCodec(t, bucket, cd.AnyJsonDesc, fold.Options{})
+	lateJSON.Want(t, cd.AnyJsonKey{ID: "x"}, m)
+	if row, _ := rig.Get(t, lateJSON.Table, cd.AnyJsonKey{ID: "x"}); row.Rev != rev {
+		t.Errorf("revision %v, want %v", row.Rev, rev)
+	}
+	types := map[string]string{}
+	for e, err := range bucket.Scan(ctx, kv.Scope{}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		types[e.Key] = e.ContentType
+	}
+	if types["anyraw.own"] != rig.TypeRaw || types["anyjson.x"] != rig.TypeJSON || types["anyraw.plain"] != "" {
+		t.Errorf("content types of a scan: %v", types)
+	}
 }

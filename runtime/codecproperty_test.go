@@ -16,6 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -119,8 +120,8 @@ type codecCase[K fold.Key, V proto.Message] struct {
 
 func (c codecCase[K, V]) run(t *testing.T) {
 	t.Parallel()
-	log, ctx := newLog(), testkit.Context(t)
-	stored, resident := startCodec(t, log, c.desc, fold.Options{}), startCodec(t, log, c.desc, fold.Options{}, fold.Resident())
+	log, ctx := rig.NewLog(), testkit.Context(t)
+	stored, resident := rig.StartCodec(t, log, c.desc, fold.Options{}), rig.StartCodec(t, log, c.desc, fold.Options{}, fold.Resident())
 	want := map[K]V{}
 	r := testkit.Rand(t, 11, 12)
 	for i := range 300 {
@@ -136,16 +137,16 @@ func (c codecCase[K, V]) run(t *testing.T) {
 		}
 		want[k] = before.(V)
 	}
-	stored.upToDate(t)
-	resident.upToDate(t)
+	stored.UpToDate(t)
+	resident.UpToDate(t)
 	for k, m := range want {
-		stored.want(t, k, m)
-		resident.want(t, k, m)
+		stored.Want(t, k, m)
+		resident.Want(t, k, m)
 		if v, ok := resident.Peek(k); !ok || !proto.Equal(v, m) {
 			t.Errorf("peek of %v: %v %v, want %v", k, v, ok, m)
 		}
 	}
-	if st := stored.f.Status(); st.Rejections != 0 {
+	if st := stored.Fold.Status(); st.Rejections != 0 {
 		t.Errorf("%d rejections", st.Rejections)
 	}
 }
@@ -211,7 +212,7 @@ var typedCases = []typedCase{
 	typed("checked.a", cd.CheckedDesc),
 }
 
-var headers = []string{"", typeProto, typeJSON, typeRaw, "text/plain", "a/b", "APPLICATION/x-protobuf; q=1"}
+var headers = []string{"", rig.TypeProto, rig.TypeJSON, rig.TypeRaw, "text/plain", "a/b", "APPLICATION/x-protobuf; q=1"}
 
 // mutated returns a slightly damaged value of the case's table, in some codec.
 func (c typedCase) mutated(r *rand.Rand) []byte {
@@ -298,9 +299,9 @@ func FuzzCodecJudgement(f *testing.F) {
 // TestTypedUpdatesThroughBothFolds: a fold that only stores and one that decodes agree on values of all codecs, also with wrong
 // headers.
 func TestTypedUpdatesThroughBothFolds(t *testing.T) {
-	log, r := newLog(), testkit.Rand(t, 7, 8)
-	stored := startCodec(t, log, cd.AnyBinaryDesc, fold.Options{})
-	resident := startCodec(t, log, cd.AnyBinaryDesc, fold.Options{}, fold.Resident())
+	log, r := rig.NewLog(), testkit.Rand(t, 7, 8)
+	stored := rig.StartCodec(t, log, cd.AnyBinaryDesc, fold.Options{})
+	resident := rig.StartCodec(t, log, cd.AnyBinaryDesc, fold.Options{}, fold.Resident())
 	c := typed("anybinary.a", cd.AnyBinaryDesc)
 	rows, rejections := 0, 0
 	for range 300 {
@@ -308,8 +309,8 @@ func TestTypedUpdatesThroughBothFolds(t *testing.T) {
 			t.Fatal(err)
 		}
 		k := cd.AnyBinaryKey{ID: "a"}
-		a, okA, _ := stored.row(t, k)
-		b, okB, _ := resident.row(t, k)
+		a, okA, _ := stored.Row(t, k)
+		b, okB, _ := resident.Row(t, k)
 		if okA != okB || okA && !proto.Equal(a, b) {
 			t.Fatalf("stored %v %v, decoded %v %v", a, okA, b, okB)
 		}

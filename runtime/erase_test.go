@@ -9,13 +9,14 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	"github.com/typedfold/fold/internal/testkit/ondisk"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
 func TestPurgeErasesRowsWithoutDebugRedact(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newUndoNode(t, b, kvtest.Limits{}).start()
 			purge := func(key, text string, within time.Duration) {
@@ -30,7 +31,7 @@ func TestPurgeErasesRowsWithoutDebugRedact(t *testing.T) {
 				}
 			}
 			n.set("a=firstvalue1", "a=firstvalue2", "b=secondvalue")
-			set(t, n.log, "doc.a", &foldtestv1.Doc{Path: "a", Body: "unjournaled"})
+			rig.Set(t, n.log, "doc.a", &foldtestv1.Doc{Path: "a", Body: "unjournaled"})
 			n.applied()
 			purge("route.t.a", "firstvalue", 10*time.Second)
 			purge("doc.a", "unjournaled", 10*time.Second) // during the pause of the ordinary tables
@@ -42,12 +43,12 @@ func TestPurgeErasesRowsWithoutDebugRedact(t *testing.T) {
 func TestPurgeErasesTheIndexEntriesOfEarlierValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, dir := kvtest.NewLog(kvtest.Options{Bucket: "test"}), t.TempDir()
-		s := openStore(t, backends[1], dir)
-		tb := mustStartIndexed(t, log, s, fold.Options{})
-		setHost(t, log, &indexedv1.Host{Region: "eu", Name: "b", NodeId: "kept"})
+		s := rig.OpenStore(t, rig.Backends[1], dir)
+		tb := rig.MustStartIndexed(t, log, s, fold.Options{})
+		rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: "b", NodeId: "kept"})
 		for _, node := range []string{"purged1", "purged2", "purged3"} {
-			setHost(t, log, &indexedv1.Host{Region: "eu", Name: "a", NodeId: node})
-			tb.caughtUp(t, log)
+			rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: "a", NodeId: node})
+			tb.CaughtUp(t, log)
 			if err := s.Settle(testkit.Context(t)); err != nil {
 				t.Fatal(err)
 			}
@@ -59,6 +60,6 @@ func TestPurgeErasesTheIndexEntriesOfEarlierValues(t *testing.T) {
 		if files := ondisk.Holding(t, dir, "purged"); files != nil {
 			t.Errorf("the values are in %v", files)
 		}
-		tb.mustCheck(t)
+		tb.MustCheck(t)
 	})
 }

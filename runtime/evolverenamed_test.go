@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
@@ -17,61 +18,61 @@ import (
 // TestEvolveRenamed: a message that takes the keys of another one is refused, with both named, and nothing is written. One
 // with keys of its own is not.
 func TestEvolveRenamed(t *testing.T) {
-	v := versions(t)
-	text := strings.Replace(fmt.Sprintf(itemTable, ""), "message Item", "message Thing", 1)
-	same, tail := itemOf(t, "renamed", text), itemOf(t, "tail", strings.Replace(text, "{id}", "{id...}", 1))
-	apart := itemOf(t, "apart", strings.Replace(text, "item.{id}", "thing.{id}", 1))
-	eachBackend(t, func(t *testing.T, b backend) {
-		log, dir := newLog(), t.TempDir()
-		log.Set("item.a", itemProto("a", 1, "good", 0))
-		l := begin(t, b, dir, log, v["plain"], runOptions{})
-		l.caughtUp()
-		stored := l.record()
-		l.end()
+	v := rig.ItemVersions(t)
+	text := strings.Replace(fmt.Sprintf(rig.ItemTable, ""), "message Item", "message Thing", 1)
+	same, tail := rig.ItemOf(t, "renamed", text), rig.ItemOf(t, "tail", strings.Replace(text, "{id}", "{id...}", 1))
+	apart := rig.ItemOf(t, "apart", strings.Replace(text, "item.{id}", "thing.{id}", 1))
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log, dir := rig.NewLog(), t.TempDir()
+		log.Set("item.a", rig.ItemProto("a", 1, "good", 0))
+		l := rig.BeginRun(t, b, dir, log, v["plain"], rig.RunOptions{})
+		l.CaughtUp()
+		stored := l.Record()
+		l.End()
 		names := []string{"- message: item.v1.Item", "+ message: item.v1.Thing"}
 		err := refusedAt(t, b, dir, log, same, names...)
-		if err.Table != "item.v1.Thing" || err.Stored != stored || err.Now != same.table.Record() {
+		if err.Table != "item.v1.Thing" || err.Stored != stored || err.Now != same.Table.Record() {
 			t.Errorf("%+v", err)
 		}
 		refusedAt(t, b, dir, log, tail, append(names, "- key: item.{id}", "+ key: item.{id...}")...)
-		begin(t, b, dir, log, apart, runOptions{}).end()
-		begin(t, b, dir, log, nil, runOptions{}).end()
+		rig.BeginRun(t, b, dir, log, apart, rig.RunOptions{}).End()
+		rig.BeginRun(t, b, dir, log, nil, rig.RunOptions{}).End()
 		refusedAt(t, b, dir, log, same, names...) // folded without either meanwhile
-		l = begin(t, b, dir, log, v["plain"], runOptions{})
-		if rows := l.rows(); len(rows) != 1 {
+		l = rig.BeginRun(t, b, dir, log, v["plain"], rig.RunOptions{})
+		if rows := l.Rows(); len(rows) != 1 {
 			t.Errorf("rows %v", rows)
 		}
-		l.end()
+		l.End()
 	})
 }
 
 // TestEvolveRestoreRenamed: an artifact in which another message has the same keys is refused too.
 func TestEvolveRestoreRenamed(t *testing.T) {
-	v := versions(t)
-	renamed := itemOf(t, "renamed", strings.Replace(fmt.Sprintf(itemTable, ""), "message Item", "message Thing", 1))
-	eachBackend(t, func(t *testing.T, b backend) {
+	v := rig.ItemVersions(t)
+	renamed := rig.ItemOf(t, "renamed", strings.Replace(fmt.Sprintf(rig.ItemTable, ""), "message Item", "message Thing", 1))
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{Evicts: true}})
 		nodeDir, artifacts := t.TempDir(), t.TempDir()
-		log.Set("item.a", itemProto("a", 1, "good", 0))
-		node := begin(t, b, nodeDir, log, v["plain"], runOptions{})
-		node.caughtUp()
-		node.end()
-		exporter := begin(t, b, t.TempDir(), log, renamed, runOptions{})
-		if _, err := log.Put(testkit.Context(t), "item.b", []byte(itemProto("b", 2, "late", 0)), kv.PutOptions{}); err != nil {
+		log.Set("item.a", rig.ItemProto("a", 1, "good", 0))
+		node := rig.BeginRun(t, b, nodeDir, log, v["plain"], rig.RunOptions{})
+		node.CaughtUp()
+		node.End()
+		exporter := rig.BeginRun(t, b, t.TempDir(), log, renamed, rig.RunOptions{})
+		if _, err := log.Put(testkit.Context(t), "item.b", []byte(rig.ItemProto("b", 2, "late", 0)), kv.PutOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		exporter.caughtUp()
-		if _, err := exporter.f.Export(testkit.Context(t), filepath.Join(artifacts, "x")); err != nil {
+		exporter.CaughtUp()
+		if _, err := exporter.Fold.Export(testkit.Context(t), filepath.Join(artifacts, "x")); err != nil {
 			t.Fatal(err)
 		}
-		exporter.end()
+		exporter.End()
 		log.EvictTo(log.Set("anchor", ""))
-		node = begin(t, b, nodeDir, log, v["plain"], runOptions{repair: fold.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
-			Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: storeKinds()},
+		node = rig.BeginRun(t, b, nodeDir, log, v["plain"], rig.RunOptions{Repair: fold.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
+			Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: rig.StoreKinds()},
 		}}})
-		defer node.end()
-		<-node.f.Done()
-		if err := node.f.Err(); !errors.Is(err, fold.ErrRepairRefused) || !strings.Contains(err.Error(), "- message: item.v1.Thing") {
+		defer node.End()
+		<-node.Fold.Done()
+		if err := node.Fold.Err(); !errors.Is(err, fold.ErrRepairRefused) || !strings.Contains(err.Error(), "- message: item.v1.Thing") {
 			t.Errorf("%v", err)
 		}
 	})

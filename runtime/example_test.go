@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
@@ -13,6 +14,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
+
+var quiet = slog.New(slog.DiscardHandler)
 
 // example starts a fold of the route table over a bucket in memory. With a server, the bucket comes from natskv.Open.
 func example(opts ...fold.TableOption) (f *fold.Fold, routes ft.RouteTable, w ft.RouteWriter, end func()) {

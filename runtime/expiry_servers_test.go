@@ -9,6 +9,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -34,11 +35,11 @@ func TestServersExpireMirroredRows(t *testing.T) {
 }
 
 func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfig, ttl time.Duration) {
-	l := &live{backend: backends[0], dir: t.TempDir(), js: connect(t, natstest.NewProcess(t, v, "").URL(), natskv.ConnectOptions{})}
-	l.bucket = openBucket(t, l.js, cfg)
+	l := &rig.Live{Backend: rig.Backends[0], Dir: t.TempDir(), JS: rig.Connect(t, natstest.NewProcess(t, v, "").URL(), natskv.ConnectOptions{})}
+	l.Bucket = rig.OpenBucket(t, l.JS, cfg)
 	put := func(id int64, ttl time.Duration) {
 		t.Helper()
-		if _, err := ft.NewSessionWriter(l.bucket, fold.WithTTL(ttl)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: id}); err != nil {
+		if _, err := ft.NewSessionWriter(l.Bucket, fold.WithTTL(ttl)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: id}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -54,9 +55,9 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 			t.Fatalf("no %v of session %d", op, id)
 		}
 	}
-	mirror := func() *tables {
+	mirror := func() *rig.Tables {
 		t.Helper()
-		b := fold.NewBuilder(l.bucket, l.store(t, "mirror"), fold.Options{Logger: quiet})
+		b := fold.NewBuilder(l.Bucket, l.Store(t, "mirror"), fold.Options{Logger: rig.Quiet})
 		sessions, err := ft.RegisterSession(b, ft.WithSessionHooks(ft.SessionHookFuncs{Apply: func(_ context.Context, batch []ft.SessionEvent) error {
 			for _, e := range batch {
 				events <- e
@@ -71,8 +72,8 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = f.Close() })
-		tb := &tables{f: f, sessions: sessions}
-		tb.hydrated(t)
+		tb := &rig.Tables{Fold: f, Sessions: sessions}
+		tb.Hydrated(t)
 		return tb
 	}
 
@@ -89,9 +90,9 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 
 	put(2, ttl)
 	await(fold.OpPut, 2)
-	tb.close(t)
+	tb.Close(t)
 	put(3, ttl) // the mirror never sees it, so its cursor is followed by a gap
-	info := l.until(t, "expiry", func(i kv.LogInfo) bool { return i.Messages == uint64(lasting) })
+	info := l.Until(t, "expiry", func(i kv.LogInfo) bool { return i.Messages == uint64(lasting) })
 	if info.Last != uint64(lasting+3) {
 		t.Fatalf("the server wrote a marker: %+v", info)
 	}
@@ -99,13 +100,13 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 	await(fold.OpAgedOut, 2)
 	put(4, 0)
 	await(fold.OpPut, 4)
-	l.caughtUp(t, tb)
+	l.CaughtUp(t, tb)
 	for id := range int64(4) {
-		if _, ok := get(t, tb.sessions.Table, ft.SessionKey{Region: "eu", ID: id}); ok != (id < int64(lasting)) {
+		if _, ok := rig.Get(t, tb.Sessions.Table, ft.SessionKey{Region: "eu", ID: id}); ok != (id < int64(lasting)) {
 			t.Errorf("session %d has a row: %t", id, ok)
 		}
 	}
-	if s := tb.f.Status(); s.State != fold.StateLive || s.Unproven {
+	if s := tb.Fold.Status(); s.State != fold.StateLive || s.Unproven {
 		t.Errorf("the mirror is %s, unproven: %t", s.State, s.Unproven)
 	}
 }

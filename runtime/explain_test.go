@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
@@ -25,8 +26,8 @@ import (
 )
 
 // openReadOnly opens what a backend's open left in dir.
-func openReadOnly(b backend, dir string) (store.Store, error) {
-	if b.name == "logstore" {
+func openReadOnly(b rig.Backend, dir string) (store.Store, error) {
+	if b.Name == "logstore" {
 		return logstore.Open(filepath.Join(dir, "fold.log"), logstore.Options{ReadOnly: true})
 	}
 	return pebblestore.Open(filepath.Join(dir, "pebble"), pebblestore.Options{ReadOnly: true})
@@ -34,13 +35,13 @@ func openReadOnly(b backend, dir string) (store.Store, error) {
 
 // stoppedFold is a log, and a fold of it that has stopped.
 type stoppedFold struct {
-	b   backend
+	b   rig.Backend
 	log *kvtest.Log
 	dir string
 }
 
 // stopped returns a fold of five routes that has stopped.
-func stopped(t *testing.T, b backend, limits kvtest.Limits) *stoppedFold {
+func stopped(t *testing.T, b rig.Backend, limits kvtest.Limits) *stoppedFold {
 	t.Helper()
 	f := &stoppedFold{b: b, log: kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits}), dir: t.TempDir()}
 	f.write(t, "a", "b", "c", "d", "e")
@@ -51,24 +52,24 @@ func stopped(t *testing.T, b backend, limits kvtest.Limits) *stoppedFold {
 func (f *stoppedFold) write(t *testing.T, names ...string) {
 	t.Helper()
 	for _, name := range names {
-		setRoute(t, f.log, route("t", name, fmt.Sprint(len(f.log.Retained()))))
+		rig.SetRoute(t, f.log, rig.Route("t", name, fmt.Sprint(len(f.log.Retained()))))
 	}
 }
 
 // run runs a fold in dir until it has caught up.
 func (f *stoppedFold) run(t *testing.T, dir string) {
 	t.Helper()
-	tb := start(t, f.log, openStore(t, f.b, dir), startOptions{})
-	tb.hydrated(t)
-	tb.caughtUp(t, f.log)
-	tb.close(t)
+	tb := rig.Start(t, f.log, rig.OpenStore(t, f.b, dir), rig.StartOptions{})
+	tb.Hydrated(t)
+	tb.CaughtUp(t, f.log)
+	tb.Close(t)
 }
 
 // moveOn writes, deletes, and removes messages past the fold's cursor. Four of its routes are then gone.
 func (f *stoppedFold) moveOn(t *testing.T) {
 	t.Helper()
 	f.write(t, "a", "b", "c", "f", "g")
-	f.log.Remove(routeKey("t", "d").String())
+	f.log.Remove(rig.RouteKey("t", "d").String())
 	f.log.PurgeMarkers()
 	f.log.EvictTo(8)
 }
@@ -112,17 +113,17 @@ func (f *stoppedFold) explain(t *testing.T, o fold.ExplainOptions) (*fold.Explan
 // happens starts the fold and compares what it does with the explanation.
 func (f *stoppedFold) happens(t *testing.T, x *fold.Explanation, o fold.RepairOptions) {
 	t.Helper()
-	tb := start(t, f.log, openStore(t, f.b, f.dir), startOptions{fold: fold.Options{Repair: o}})
+	tb := rig.Start(t, f.log, rig.OpenStore(t, f.b, f.dir), rig.StartOptions{Fold: fold.Options{Repair: o}})
 	if x.Verdict == fold.WouldRefuse {
-		ended(t, tb)
-		if err := tb.f.Err(); !errors.Is(err, fold.ErrRepairRefused) || err.Error() != x.Refusal.Error {
+		rig.WaitEnded(t, tb)
+		if err := tb.Fold.Err(); !errors.Is(err, fold.ErrRepairRefused) || err.Error() != x.Refusal.Error {
 			t.Errorf("the fold stopped with\n%v\nbut the explanation was\n%s", err, x.Refusal.Error)
 		}
 		return
 	}
-	tb.hydrated(t)
-	tb.caughtUp(t, f.log)
-	s := tb.f.Status()
+	tb.Hydrated(t)
+	tb.CaughtUp(t, f.log)
+	s := tb.Fold.Status()
 	if pendingAudit := s.Owed; (x.ThenOwed == nil) != (pendingAudit == "") || x.ThenOwed != nil && x.ThenOwed.Why != pendingAudit {
 		t.Errorf("pending audit %q, but the explanation was %+v", pendingAudit, x.ThenOwed)
 	}
@@ -147,7 +148,7 @@ func (f *stoppedFold) artifact(t *testing.T) repair.Source {
 	t.Helper()
 	dir, all := t.TempDir(), t.TempDir()
 	f.run(t, dir)
-	s := openStore(t, f.b, dir)
+	s := rig.OpenStore(t, f.b, dir)
 	_, err := artifact.Export(testkit.Context(t), s, filepath.Join(all, "one"), artifact.ExportOptions{})
 	if err := errors.Join(err, s.Close()); err != nil {
 		t.Fatal(err)
@@ -188,7 +189,7 @@ func TestExplainIsWhatHappens(t *testing.T) {
 			limits: evicts,
 			bend: func(t *testing.T, f *stoppedFold, o *fold.RepairOptions) {
 				f.write(t, "a", "f")
-				f.log.Remove(routeKey("t", "d").String())
+				f.log.Remove(rig.RouteKey("t", "d").String())
 				o.Source = f.artifact(t)
 				f.write(t, "b", "c", "a")
 				f.log.EvictTo(8)
@@ -218,7 +219,7 @@ func TestExplainIsWhatHappens(t *testing.T) {
 		"NoCursorButRows": {
 			bend: func(t *testing.T, f *stoppedFold, _ *fold.RepairOptions) {
 				f.moveOn(t)
-				s := openStore(t, f.b, f.dir)
+				s := rig.OpenStore(t, f.b, f.dir)
 				if err := errors.Join(s.Apply(testkit.Context(t), &store.Batch{}, kv.Cursor{}), s.Close()); err != nil {
 					t.Fatal(err)
 				}
@@ -227,7 +228,7 @@ func TestExplainIsWhatHappens(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachBackend(t, func(t *testing.T, b backend) {
+			rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 				f, o := stopped(t, b, c.limits), fold.RepairOptions{Scratch: t.TempDir()}
 				c.bend(t, f, &o)
 				x, err := f.explain(t, fold.ExplainOptions{Repair: o})
@@ -257,22 +258,22 @@ func TestExplainIsWhatHappens(t *testing.T) {
 // empty makes an empty store.
 func (f *stoppedFold) empty(t *testing.T) {
 	t.Helper()
-	if err := openStore(t, f.b, f.dir).Close(); err != nil {
+	if err := rig.OpenStore(t, f.b, f.dir).Close(); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func TestExplainTakesItsScopeFromTheStore(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		f := stopped(t, b, kvtest.Limits{})
 		f.dir = t.TempDir()
 		scope, err := fold.Prefixes("route.t.c", "route.t.d", "meta", "settings", "session", "dropped", "halted", "doc")
 		if err != nil {
 			t.Fatal(err)
 		}
-		tb := start(t, f.log, openStore(t, b, f.dir), startOptions{fold: fold.Options{Scope: scope}})
-		tb.hydrated(t)
-		tb.close(t)
+		tb := rig.Start(t, f.log, rig.OpenStore(t, b, f.dir), rig.StartOptions{Fold: fold.Options{Scope: scope}})
+		tb.Hydrated(t)
+		tb.Close(t)
 		f.moveOn(t)
 		x, err := f.explain(t, fold.ExplainOptions{})
 		if err != nil {
@@ -285,7 +286,7 @@ func TestExplainTakesItsScopeFromTheStore(t *testing.T) {
 }
 
 func TestExplainErrors(t *testing.T) {
-	f := stopped(t, backends[0], kvtest.Limits{})
+	f := stopped(t, rig.Backends[0], kvtest.Limits{})
 	gone := errors.New("gone")
 	for name, c := range map[string]struct {
 		fault kvtest.Fault
@@ -311,7 +312,7 @@ func TestExplainErrors(t *testing.T) {
 		t.Errorf("list: %+v, %v", x, err)
 	}
 
-	s := openStore(t, f.b, f.dir)
+	s := rig.OpenStore(t, f.b, f.dir)
 	defer func() { _ = s.Close() }()
 	other := kvtest.NewLog(kvtest.Options{Bucket: "other"})
 	if _, err := fold.Explain(testkit.Context(t), other, s, fold.ExplainOptions{}); !errors.Is(err, fold.ErrWrongBucket) || other.Calls(kvtest.PointInfo) != 0 {
@@ -355,7 +356,7 @@ func TestExplainAudit(t *testing.T) {
 			f.log.Inject(kvtest.Fault{At: kvtest.PointList, Do: func(l *kvtest.Log) { l.Set("route.t.h", "") }})
 		}},
 		"Contradicts": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditContradicts, bend: func(t *testing.T, f *stoppedFold) {
-			s := openStore(t, f.b, f.dir)
+			s := rig.OpenStore(t, f.b, f.dir)
 			u := kv.Update{Key: "route.t.a", Op: kv.OpDelete}
 			if err := errors.Join(s.Apply(testkit.Context(t), &store.Batch{Updates: []kv.Update{u}}, s.Cursor()), s.Close()); err != nil {
 				t.Fatal(err)
@@ -363,8 +364,8 @@ func TestExplainAudit(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := stopped(t, backends[0], c.limits)
-			s := openStore(t, f.b, f.dir)
+			f := stopped(t, rig.Backends[0], c.limits)
+			s := rig.OpenStore(t, f.b, f.dir)
 			setMeta(t, s, store.MetaPendingAudit, kv.PendingAudit{}.Add(c.pendingAudit, 5).AppendBytes(nil))
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
@@ -398,7 +399,7 @@ func TestExplainAudit(t *testing.T) {
 
 // TestExplanationJSON: revisions and other whole numbers of decisions are strings, since they may pass 2^53.
 func TestExplanationJSON(t *testing.T) {
-	f := stopped(t, backends[0], kvtest.Limits{Evicts: true})
+	f := stopped(t, rig.Backends[0], kvtest.Limits{Evicts: true})
 	f.moveOn(t)
 	x, err := f.explain(t, fold.ExplainOptions{})
 	if err != nil {

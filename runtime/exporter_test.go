@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
@@ -22,15 +24,15 @@ func TestExportCommitsWhatWasReceived(t *testing.T) {
 	for name, c := range map[string]struct {
 		hook error
 		want uint64
-	}{"open window": {nil, 1}, "failing hook": {errHook, 0}} {
-		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *faultStore) {
+	}{"open window": {nil, 1}, "failing hook": {rig.ErrHook, 0}} {
+		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 			o := withRecorder(&recorder{apply: func(context.Context, int, []ft.RouteEvent) error { return c.hook }})
-			o.fold.Batch.Window = time.Hour
-			tb := start(t, log, s, o)
-			tb.hydrated(t)
-			setRoute(t, log, route("t", "a", "1"))
+			o.Fold.Batch.Window = time.Hour
+			tb := rig.Start(t, log, s, o)
+			tb.Hydrated(t)
+			rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 			synctest.Wait()
-			if m, err := tb.f.Export(testkit.Context(t), filepath.Join(t.TempDir(), "a")); err != nil || m.Cursor.Revision() != c.want {
+			if m, err := tb.Fold.Export(testkit.Context(t), filepath.Join(t.TempDir(), "a")); err != nil || m.Cursor.Revision() != c.want {
 				t.Errorf("exported at %v, %v", m.Cursor, err)
 			}
 		})
@@ -39,13 +41,13 @@ func TestExportCommitsWhatWasReceived(t *testing.T) {
 
 // The restore goes through the hooks of the other node in batches of its Max, and they can reject rows.
 func TestExportOfWatchAppliedRestoresAFold(t *testing.T) {
-	inBubble(t, "logstore", func(t *testing.T, log *kvtest.Log, s *faultStore) {
+	inBubble(t, "logstore", func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 		log.SetLimits(kvtest.Limits{Evicts: true})
 		dir, exports := t.TempDir(), t.TempDir()
-		setRoute(t, log, route("t", "0", "old"))
-		tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
-		tb.caughtUp(t, log)
-		tb.close(t)
+		rig.SetRoute(t, log, rig.Route("t", "0", "old"))
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+		tb.CaughtUp(t, log)
+		tb.Close(t)
 
 		var e fold.Exporter
 		if _, err := e.Export(testkit.Context(t), exports); !errors.Is(err, fold.ErrNotStarted) {
@@ -54,7 +56,7 @@ func TestExportOfWatchAppliedRestoresAFold(t *testing.T) {
 		c := fold.WatchConfig{Watcher: struct{ kv.Watcher }{log}, Store: s, Exporter: &e, Batch: fold.BatchOptions{Window: time.Hour}}
 		a := apply(c, nil)
 		for i, node := range []string{"bad", "n", "n", "n", "n"} {
-			setRoute(t, log, route("t", fmt.Sprint(i), node))
+			rig.SetRoute(t, log, rig.Route("t", fmt.Sprint(i), node))
 		}
 		synctest.Wait()
 		if _, err := apply(c, nil).stop(); err == nil {
@@ -77,18 +79,18 @@ func TestExportOfWatchAppliedRestoresAFold(t *testing.T) {
 			}
 			return rejectBad(ctx, call, events)
 		}})
-		o.fold.Batch.Max = 2
-		o.fold.Repair.Source = &artifact.LocalSource{Dir: exports, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: []store.Kind{s.Kind()}}}
-		tb = start(t, log, openStore(t, backends[0], dir), o)
-		tb.caughtUp(t, log)
-		wantRoute(t, tb, "t", "0", "old")
-		wantRoute(t, tb, "t", "1", "n")
+		o.Fold.Batch.Max = 2
+		o.Fold.Repair.Source = &artifact.LocalSource{Dir: exports, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: []store.Kind{s.Kind()}}}
+		tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), o)
+		tb.CaughtUp(t, log)
+		rig.WantRoute(t, tb, "t", "0", "old")
+		rig.WantRoute(t, tb, "t", "1", "n")
 	})
 }
 
 // A store without a recorded scope gets one even if no update arrives. From then on it can narrow, but not widen.
 func TestWatchAppliedRecordsItsScope(t *testing.T) {
-	inBubble(t, "logstore", func(t *testing.T, log *kvtest.Log, s *faultStore) {
+	inBubble(t, "logstore", func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 		log.Set("a.b.c", "1")
 		run := func(prefix string) error {
 			scope, err := kv.Prefixes(prefix)
@@ -118,4 +120,32 @@ func TestWatchAppliedRecordsItsScope(t *testing.T) {
 			t.Errorf("a wider scope: %v", err)
 		}
 	})
+}
+
+func TestOldRevisionsAreNotApplied(t *testing.T) {
+	deliver := func(revs ...uint64) []kvtest.Turn {
+		var updates []kv.Update
+		for _, rev := range revs {
+			updates = append(updates, kv.Update{Key: "k", Op: kv.OpPut, Version: kv.Revision(rev)})
+		}
+		return []kvtest.Turn{kvtest.Deliver(updates...)}
+	}
+	info := kv.LogInfo{Bucket: "test", First: 1, Last: 5}
+	script := kvtest.NewScript(info,
+		kvtest.Opening{Info: info, Turns: deliver(3, 5), End: kv.ErrWatchLost},
+		kvtest.Opening{Info: info, Turns: slices.Concat(deliver(3, 4), deliver(5, 7, 6, 8))})
+	ctx, cancel := context.WithCancel(testkit.Context(t))
+	defer cancel()
+	var got []uint64
+	_, err := fold.WatchApplied(ctx, fold.WatchConfig{Watcher: script, Logger: rig.Quiet},
+		func(u *kv.Update) (uint64, bool) { return u.Version.Seq(), true },
+		func(_ context.Context, revs []uint64) error {
+			if got = append(got, revs...); slices.Contains(got, 8) {
+				cancel()
+			}
+			return nil
+		})
+	if want := []uint64{3, 5, 7, 8}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("applied %v, %v; want %v", got, err, want)
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -21,23 +22,23 @@ import (
 )
 
 func TestWatchOrderAndPrefixes(t *testing.T) {
-	feedTest(t, startOptions{fold: fold.Options{Batch: fold.BatchOptions{Window: time.Second}}}, func(t *testing.T, log *kvtest.Log, tb *tables) {
-		all := watch(tb.routes.Table, nil, showRoute)
-		t1 := watch(tb.routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t1")}, showRoute)
-		two := watch(tb.routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t2"), ft.RouteByTenant("t10"), ft.RouteByTenant("t2")}, showRoute)
+	feedTest(t, rig.StartOptions{Fold: fold.Options{Batch: fold.BatchOptions{Window: time.Second}}}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
+		all := watch(tb.Routes.Table, nil, showRoute)
+		t1 := watch(tb.Routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t1")}, showRoute)
+		two := watch(tb.Routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t2"), ft.RouteByTenant("t10"), ft.RouteByTenant("t2")}, showRoute)
 		synctest.Wait()
 		for _, tenant := range []string{"t1", "t10", "t2", "t1"} {
-			setRoute(t, log, route(tenant, "d", "n"))
+			rig.SetRoute(t, log, rig.Route(tenant, "d", "n"))
 		}
 		synctest.Wait() // received, before a purge takes it from the log
 		log.Remove("route.t1.d")
-		set(t, log, "route.t1.d.meta", &foldtestv1.RouteMeta{Tenant: "t1", Domain: "d"})
+		rig.Set(t, log, "route.t1.d.meta", &foldtestv1.RouteMeta{Tenant: "t1", Domain: "d"})
 		log.Set("route.t1.d", "\xff") // refused, and kept
 		if _, err := log.Delete(t.Context(), "route.t2.d", kv.DeleteOptions{Purge: true}); err != nil {
 			t.Error(err)
 		}
 		log.AgeOut("route.t10.d", true)
-		tb.caughtUp(t, log)
+		tb.CaughtUp(t, log)
 		for _, c := range []struct {
 			name string
 			w    *watcher
@@ -60,21 +61,21 @@ func TestWatchOrderAndPrefixes(t *testing.T) {
 
 func TestWatchWithOld(t *testing.T) {
 	// One batch holds several changes of one key.
-	feedTest(t, startOptions{fold: fold.Options{Batch: fold.BatchOptions{Window: time.Second}}}, func(t *testing.T, log *kvtest.Log, tb *tables) {
-		setRoute(t, log, route("t", "a", "1"))
-		tb.caughtUp(t, log)
-		w := watch(tb.routes.Table, nil, showRoute, fold.WithOld())
-		plain := watch(tb.routes.Table, nil, showRoute)
+	feedTest(t, rig.StartOptions{Fold: fold.Options{Batch: fold.BatchOptions{Window: time.Second}}}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
+		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
+		tb.CaughtUp(t, log)
+		w := watch(tb.Routes.Table, nil, showRoute, fold.WithOld())
+		plain := watch(tb.Routes.Table, nil, showRoute)
 		synctest.Wait()
-		setRoute(t, log, route("t", "a", "2"))
-		setRoute(t, log, route("t", "a", "3"))
+		rig.SetRoute(t, log, rig.Route("t", "a", "2"))
+		rig.SetRoute(t, log, rig.Route("t", "a", "3"))
 		log.Set("route.t.a", "\xff")
-		setRoute(t, log, route("t", "a", "4"))
+		rig.SetRoute(t, log, rig.Route("t", "a", "4"))
 		log.Remove("route.t.a")
-		setRoute(t, log, route("t", "a", "5"))
-		tb.caughtUp(t, log)
-		setRoute(t, log, route("t", "a", "6"))
-		tb.caughtUp(t, log)
+		rig.SetRoute(t, log, rig.Route("t", "a", "5"))
+		tb.CaughtUp(t, log)
+		rig.SetRoute(t, log, rig.Route("t", "a", "6"))
+		tb.CaughtUp(t, log)
 		if got, want := w.take(), "2 put t/a=2<1, 3 put t/a=3<2, 5 put t/a=4<3, 6 delete t/a<4, 7 put t/a=5<-, 8 put t/a=6<5"; got != want {
 			t.Errorf("%s\nwant %s", got, want)
 		}
@@ -90,15 +91,15 @@ func TestWatchWithOld(t *testing.T) {
 func TestWatchThatBeginsWithinACommit(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		log := newLog()
-		s := &faultStore{Store: openStore(t, backends[0], dir)}
-		tb := start(t, log, s, startOptions{})
-		tb.hydrated(t)
-		setRoute(t, log, route("t", "a", "1"))
-		tb.caughtUp(t, log)
+		log := rig.NewLog()
+		s := &rig.FaultStore{Store: rig.OpenStore(t, rig.Backends[0], dir)}
+		tb := rig.Start(t, log, s, rig.StartOptions{})
+		tb.Hydrated(t)
+		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
+		tb.CaughtUp(t, log)
 		held, release := make(chan struct{}), make(chan struct{})
-		s.mu.Lock()
-		s.apply = func(int, *store.Batch, kv.Cursor) error {
+		s.Mu.Lock()
+		s.BeforeApply = func(int, *store.Batch, kv.Cursor) error {
 			if held != nil {
 				close(held)
 				held = nil
@@ -106,20 +107,20 @@ func TestWatchThatBeginsWithinACommit(t *testing.T) {
 			}
 			return nil
 		}
-		s.mu.Unlock()
+		s.Mu.Unlock()
 		began := held
-		setRoute(t, log, route("t", "a", "2"))
+		rig.SetRoute(t, log, rig.Route("t", "a", "2"))
 		<-began
-		w := watch(tb.routes.Table, nil, showRoute, fold.WithOld())
-		late := watch(tb.routes.Table, nil, showRoute, fold.WithOld(), fold.WithInitial())
+		w := watch(tb.Routes.Table, nil, showRoute, fold.WithOld())
+		late := watch(tb.Routes.Table, nil, showRoute, fold.WithOld(), fold.WithInitial())
 		for range 100 {
 			runtime.Gosched() // lets them come as far as they can
 		}
 		close(release)
-		tb.caughtUp(t, log)
+		tb.CaughtUp(t, log)
 		synctest.Wait() // both have begun
-		setRoute(t, log, route("t", "a", "3"))
-		tb.caughtUp(t, log)
+		rig.SetRoute(t, log, rig.Route("t", "a", "3"))
+		tb.CaughtUp(t, log)
 		// Each began before or after the commit, and has all old values either way.
 		if got := w.take(); got != "3 put t/a=3<2" && got != "2 put t/a=2<1, 3 put t/a=3<2" {
 			t.Error(got)
@@ -129,23 +130,23 @@ func TestWatchThatBeginsWithinACommit(t *testing.T) {
 		}
 		w.cancel()
 		late.cancel()
-		tb.close(t)
+		tb.Close(t)
 	})
 }
 
 func TestWatchWithInitial(t *testing.T) {
-	feedTest(t, startOptions{}, func(t *testing.T, log *kvtest.Log, tb *tables) {
-		setRoute(t, log, route("t1", "a", "1"))
-		setRoute(t, log, route("t2", "a", "2"))
-		setRoute(t, log, route("t1", "b", "3"))
+	feedTest(t, rig.StartOptions{}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
+		rig.SetRoute(t, log, rig.Route("t1", "a", "1"))
+		rig.SetRoute(t, log, rig.Route("t2", "a", "2"))
+		rig.SetRoute(t, log, rig.Route("t1", "b", "3"))
 		log.Set("route.t1.b", "\xff")
-		tb.caughtUp(t, log)
-		all := watch(tb.routes.Table, nil, showRoute, fold.WithInitial())
-		both := watch(tb.routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t1"), ft.RouteAll(), ft.RouteByTenant("t1")}, showRoute, fold.WithInitial())
-		t2 := watch(tb.routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t2")}, showRoute, fold.WithInitial())
+		tb.CaughtUp(t, log)
+		all := watch(tb.Routes.Table, nil, showRoute, fold.WithInitial())
+		both := watch(tb.Routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t1"), ft.RouteAll(), ft.RouteByTenant("t1")}, showRoute, fold.WithInitial())
+		t2 := watch(tb.Routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t2")}, showRoute, fold.WithInitial())
 		synctest.Wait()
-		setRoute(t, log, route("t2", "a", "5"))
-		tb.caughtUp(t, log)
+		rig.SetRoute(t, log, rig.Route("t2", "a", "5"))
+		tb.CaughtUp(t, log)
 		for _, w := range []*watcher{all, both} {
 			if got, want := w.take(), "1 put t1/a=1 hydrating, 3 put t1/b=3 hydrating, 2 put t2/a=2 hydrating, 5 put t2/a=5"; got != want {
 				t.Errorf("%s\nwant %s", got, want)
@@ -162,23 +163,23 @@ func TestWatchWithInitial(t *testing.T) {
 
 // TestWatchWithInitialUnderWrites starts watches during writes. Each must see every value exactly once, in order.
 func TestWatchWithInitialUnderWrites(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		const writes = 2000
-		log := newHistoryLog(writes + 1)
-		tb := start(t, log, openStore(t, b, t.TempDir()), startOptions{})
-		setRoute(t, log, route("t", "n", "0"))
-		tb.caughtUp(t, log)
+		log := rig.NewHistoryLog(writes + 1)
+		tb := rig.Start(t, log, rig.OpenStore(t, b, t.TempDir()), rig.StartOptions{})
+		rig.SetRoute(t, log, rig.Route("t", "n", "0"))
+		tb.CaughtUp(t, log)
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			for i := range writes {
-				setRoute(t, log, route("t", "n", fmt.Sprint(i+1)))
+				rig.SetRoute(t, log, rig.Route("t", "n", fmt.Sprint(i+1)))
 			}
 		})
 		ctx := testkit.Context(t)
 		for range 8 {
 			wg.Go(func() {
 				next, began := 0, false
-				for e, err := range tb.routes.Watch(ctx, nil, fold.WithInitial(), fold.WithOld(), fold.WithBuffer(writes+1)) {
+				for e, err := range tb.Routes.Watch(ctx, nil, fold.WithInitial(), fold.WithOld(), fold.WithBuffer(writes+1)) {
 					if err != nil {
 						t.Error(err)
 						return
@@ -204,10 +205,10 @@ func TestWatchWithInitialUnderWrites(t *testing.T) {
 }
 
 func TestWatchThatLags(t *testing.T) {
-	feedTest(t, startOptions{}, func(t *testing.T, log *kvtest.Log, tb *tables) {
+	feedTest(t, rig.StartOptions{}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
 		gate := make(chan struct{})
 		first := true
-		w := watch(tb.routes.Table, nil, func(e *ft.RouteEvent) string {
+		w := watch(tb.Routes.Table, nil, func(e *ft.RouteEvent) string {
 			if first {
 				first = false
 				<-gate
@@ -216,8 +217,8 @@ func TestWatchThatLags(t *testing.T) {
 		}, fold.WithBuffer(3))
 		synctest.Wait()
 		for i := range 8 {
-			setRoute(t, log, route("t", "a", fmt.Sprint(i)))
-			tb.caughtUp(t, log)
+			rig.SetRoute(t, log, rig.Route("t", "a", fmt.Sprint(i)))
+			tb.CaughtUp(t, log)
 			synctest.Wait()
 		}
 		close(gate)
@@ -233,8 +234,8 @@ func TestWatchThatLags(t *testing.T) {
 
 // TestWatchThatBreaks: the next range starts afresh, and nothing is retained for the one that broke off.
 func TestWatchThatBreaks(t *testing.T) {
-	feedTest(t, startOptions{}, func(t *testing.T, log *kvtest.Log, tb *tables) {
-		seq := tb.routes.Watch(t.Context(), nil, fold.WithBuffer(1), fold.WithOld())
+	feedTest(t, rig.StartOptions{}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
+		seq := tb.Routes.Watch(t.Context(), nil, fold.WithBuffer(1), fold.WithOld())
 		for range 3 {
 			done := make(chan string)
 			go func() {
@@ -245,14 +246,14 @@ func TestWatchThatBreaks(t *testing.T) {
 				close(done)
 			}()
 			synctest.Wait()
-			rev := setRoute(t, log, route("t", "a", "x"))
+			rev := rig.SetRoute(t, log, rig.Route("t", "a", "x"))
 			if got := <-done; !strings.HasPrefix(got, fmt.Sprintf("%d put t/a=x", rev)) {
 				t.Errorf("%s, want revision %d", got, rev)
 			}
 			<-done
 			for range 5 { // more than the buffer holds, so no watcher may lag
-				setRoute(t, log, route("t", "a", "y"))
-				tb.caughtUp(t, log)
+				rig.SetRoute(t, log, rig.Route("t", "a", "y"))
+				tb.CaughtUp(t, log)
 			}
 		}
 	})
@@ -261,67 +262,67 @@ func TestWatchThatBreaks(t *testing.T) {
 func TestWatchEnds(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		log := newLog()
-		s := openStore(t, backends[0], dir)
-		tb := start(t, log, s, startOptions{})
-		tb.hydrated(t)
-		closed := watch(tb.routes.Table, nil, showRoute)
+		log := rig.NewLog()
+		s := rig.OpenStore(t, rig.Backends[0], dir)
+		tb := rig.Start(t, log, s, rig.StartOptions{})
+		tb.Hydrated(t)
+		closed := watch(tb.Routes.Table, nil, showRoute)
 		synctest.Wait()
-		tb.close(t)
+		tb.Close(t)
 		var stopped *fold.StoppedError
 		if err := closed.end(t); !errors.As(err, &stopped) || stopped.Err != nil || !errors.Is(err, fold.ErrStopped) {
 			t.Errorf("after Close: %v", err)
 		}
-		if err := watch(tb.routes.Table, nil, showRoute).end(t); !errors.Is(err, fold.ErrStopped) {
+		if err := watch(tb.Routes.Table, nil, showRoute).end(t); !errors.Is(err, fold.ErrStopped) {
 			t.Errorf("a watch that begins after Close: %v", err)
 		}
-		if err := watch(tb.routes.Table, nil, showRoute, fold.WithInitial()).end(t); !errors.Is(err, fold.ErrStopped) {
+		if err := watch(tb.Routes.Table, nil, showRoute, fold.WithInitial()).end(t); !errors.Is(err, fold.ErrStopped) {
 			t.Errorf("a watch of the rows that begins after Close: %v", err)
 		}
 
-		tb = start(t, log, openStore(t, backends[0], dir), startOptions{})
-		tb.hydrated(t)
-		setRoute(t, log, route("t", "a", "1"))
-		tb.caughtUp(t, log)
-		failed := watch(tb.routes.Table, nil, showRoute)
+		tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+		tb.Hydrated(t)
+		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
+		tb.CaughtUp(t, log)
+		failed := watch(tb.Routes.Table, nil, showRoute)
 		synctest.Wait()
 		log.Set("halted.AB", "\xff")
-		<-tb.f.Done()
+		<-tb.Fold.Done()
 		var halt *fold.HaltError
 		if err := failed.end(t); !errors.Is(err, fold.ErrStopped) || !errors.As(err, &halt) {
 			t.Errorf("after a halt: %v", err)
 		}
-		late := watch(tb.routes.Table, nil, showRoute, fold.WithInitial())
+		late := watch(tb.Routes.Table, nil, showRoute, fold.WithInitial())
 		if got := late.take(); got != "1 put t/a=1 hydrating" {
 			t.Errorf("the rows of a stopped fold: %s", got)
 		}
 		if err := late.end(t); !errors.Is(err, fold.ErrStopped) {
 			t.Errorf("and then %v", err)
 		}
-		tb.close(t)
+		tb.Close(t)
 	})
 }
 
 // TestWatchEndsWithItsContext: canceling ends the watch even while events keep coming.
 func TestWatchEndsWithItsContext(t *testing.T) {
-	feedTest(t, startOptions{}, func(t *testing.T, log *kvtest.Log, tb *tables) {
+	feedTest(t, rig.StartOptions{}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		n := 0
 		go func() {
 			synctest.Wait()
-			setRoute(t, log, route("t", "a", "0"))
+			rig.SetRoute(t, log, rig.Route("t", "a", "0"))
 		}()
 		var last error
-		for _, err := range tb.routes.Watch(ctx, nil) {
+		for _, err := range tb.Routes.Watch(ctx, nil) {
 			last = err
 			if err != nil {
 				break
 			}
 			n++
 			cancel()
-			setRoute(t, log, route("t", "a", fmt.Sprint(n)))
-			tb.caughtUp(t, log)
+			rig.SetRoute(t, log, rig.Route("t", "a", fmt.Sprint(n)))
+			tb.CaughtUp(t, log)
 		}
 		if n != 1 || !errors.Is(last, context.Canceled) {
 			t.Errorf("%d events, then %v", n, last)
@@ -332,45 +333,45 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 func TestWatchDroppedRowsAndHydrating(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		log := newHistoryLog(8)
-		set(t, log, "dropped.a1", &foldtestv1.Dropped{Id: 1, Text: "x"})
+		log := rig.NewHistoryLog(8)
+		rig.Set(t, log, "dropped.a1", &foldtestv1.Dropped{Id: 1, Text: "x"})
 		gate := make(chan struct{})
 		log.Inject(kvtest.Fault{At: kvtest.PointOpen, Do: func(*kvtest.Log) { <-gate }})
-		tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
-		w := watch(tb.dropped.Table, nil, func(e *fold.Event[ft.DroppedKey, *foldtestv1.Dropped]) string {
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+		w := watch(tb.Dropped.Table, nil, func(e *fold.Event[ft.DroppedKey, *foldtestv1.Dropped]) string {
 			old, had, err := e.Old()
 			return fmt.Sprintf("%v %v %d %v old=%s/%v/%v hydrating=%v", e.Op, e.Reason, e.Key.ID, e.New.GetText(), old.GetText(), had, err, e.Hydrating)
 		}, fold.WithOld())
-		gone := watch(tb.sessions.Table, nil, func(e *fold.Event[ft.SessionKey, *foldtestv1.Session]) string {
+		gone := watch(tb.Sessions.Table, nil, func(e *fold.Event[ft.SessionKey, *foldtestv1.Session]) string {
 			return fmt.Sprintf("%v %v %v", e.Op, e.Reason, e.Key)
 		})
 		synctest.Wait()
 		close(gate)
-		tb.hydrated(t)
+		tb.Hydrated(t)
 		log.Set("dropped.a1", "\xff")
-		set(t, log, "dropped.a1", &foldtestv1.Dropped{Id: 1, Text: "y"})
-		set(t, log, "session.eu.pa5", &foldtestv1.Session{User: "u"})
+		rig.Set(t, log, "dropped.a1", &foldtestv1.Dropped{Id: 1, Text: "y"})
+		rig.Set(t, log, "session.eu.pa5", &foldtestv1.Session{User: "u"})
 		log.AgeOut("session.eu.pa5", true)
-		tb.caughtUp(t, log)
+		tb.CaughtUp(t, log)
 		if got, want := w.take(), "put user 1 x old=/false/<nil> hydrating=true, delete user 1  old=x/true/<nil> hydrating=false, put user 1 y old=/false/<nil> hydrating=false"; got != want {
 			t.Errorf("%s\nwant %s", got, want)
 		}
 		if got, want := gone.take(), "aged_out max_age session.eu.pa5"; !strings.HasSuffix(got, want) {
 			t.Errorf("%s\nwant %s", got, want)
 		}
-		tb.close(t)
+		tb.Close(t)
 	})
 }
 
 func TestWatchOfASnapshotIsRefused(t *testing.T) {
-	tb := start(t, newLog(), openStore(t, backends[0], t.TempDir()), startOptions{})
-	snap, err := tb.f.Snapshot()
+	tb := rig.Start(t, rig.NewLog(), rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{})
+	snap, err := tb.Fold.Snapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = snap.Close() }()
 	n := 0
-	for _, err := range tb.routes.At(snap).Watch(testkit.Context(t), nil) {
+	for _, err := range tb.Routes.At(snap).Watch(testkit.Context(t), nil) {
 		n++
 		if err == nil || !strings.Contains(err.Error(), "snapshot") {
 			t.Errorf("watch of a snapshot: %v", err)
@@ -379,9 +380,9 @@ func TestWatchOfASnapshotIsRefused(t *testing.T) {
 	if n != 1 {
 		t.Errorf("%d yields", n)
 	}
-	broken := fold.NewPrefix[ft.RouteKey](nil, errHook)
-	for _, err := range tb.routes.Watch(testkit.Context(t), []ft.RoutePrefix{broken}) {
-		if !errors.Is(err, errHook) {
+	broken := fold.NewPrefix[ft.RouteKey](nil, rig.ErrHook)
+	for _, err := range tb.Routes.Watch(testkit.Context(t), []ft.RoutePrefix{broken}) {
+		if !errors.Is(err, rig.ErrHook) {
 			t.Errorf("watch of a broken prefix: %v", err)
 		}
 	}
@@ -390,19 +391,19 @@ func TestWatchOfASnapshotIsRefused(t *testing.T) {
 // TestAgedOutKeepsTheLastAcceptedValue: retention's marker for a key whose newest value was rejected takes neither the
 // row that is kept for it nor the rejection.
 func TestAgedOutKeepsTheLastAcceptedValue(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		log := newHistoryLog(4)
-		good := setRoute(t, log, route("t", "a", "1"))
-		tb := start(t, log, openStore(t, b, t.TempDir()), startOptions{})
-		tb.caughtUp(t, log)
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log := rig.NewHistoryLog(4)
+		good := rig.SetRoute(t, log, rig.Route("t", "a", "1"))
+		tb := rig.Start(t, log, rig.OpenStore(t, b, t.TempDir()), rig.StartOptions{})
+		tb.CaughtUp(t, log)
 		bad := log.Set("route.t.a", "\xff")
-		tb.caughtUp(t, log)
+		tb.CaughtUp(t, log)
 		log.AgeOut("route.t.a", true)
-		tb.caughtUp(t, log)
-		if row, ok := get(t, tb.routes.Table, routeKey("t", "a")); !ok || row.Value.NodeId != "1" || row.Rev.Seq() != good || row.Stale == nil || row.Stale.Revision != bad {
+		tb.CaughtUp(t, log)
+		if row, ok := rig.Get(t, tb.Routes.Table, rig.RouteKey("t", "a")); !ok || row.Value.NodeId != "1" || row.Rev.Seq() != good || row.Stale == nil || row.Stale.Revision != bad {
 			t.Errorf("row %+v %v", row, ok)
 		}
-		if rejs := collect(t, tb.routes.Rejected(testkit.Context(t))); len(rejs) != 1 || tb.f.Status().RejectedKeys != 1 {
+		if rejs := rig.Collect(t, tb.Routes.Rejected(testkit.Context(t))); len(rejs) != 1 || tb.Fold.Status().RejectedKeys != 1 {
 			t.Errorf("rejected %v", rejs)
 		}
 	})

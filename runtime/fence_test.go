@@ -12,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -34,7 +35,7 @@ func presenting(b fold.Bucket, token string) ft.RouteWriter {
 
 // writesOf returns every way to write the row a, which is at revision at, and an absent row.
 func writesOf(b fold.Bucket, w ft.RouteWriter, at fold.Rev[ft.RouteKey]) map[string]func(context.Context) error {
-	a := route("t", "a", "9")
+	a := rig.Route("t", "a", "9")
 	batch := func(fill func(*fold.Batch)) func(context.Context) error {
 		return func(ctx context.Context) error {
 			one := fold.NewBatch(b)
@@ -44,7 +45,7 @@ func writesOf(b fold.Bucket, w ft.RouteWriter, at fold.Rev[ft.RouteKey]) map[str
 	}
 	return map[string]func(context.Context) error{
 		"put":       func(ctx context.Context) error { _, err := w.Put(ctx, a); return err },
-		"create":    func(ctx context.Context) error { _, err := w.Create(ctx, route("t", "new", "9")); return err },
+		"create":    func(ctx context.Context) error { _, err := w.Create(ctx, rig.Route("t", "new", "9")); return err },
 		"update":    func(ctx context.Context) error { _, err := w.Update(ctx, a, at); return err },
 		"delete":    func(ctx context.Context) error { return w.Delete(ctx, at.Key()) },
 		"purge":     func(ctx context.Context) error { return w.Delete(ctx, at.Key(), fold.Purge()) },
@@ -56,8 +57,8 @@ func writesOf(b fold.Bucket, w ft.RouteWriter, at fold.Rev[ft.RouteKey]) map[str
 			})
 			return err
 		},
-		"batch":         batch(func(one *fold.Batch) { w.PutIn(one, a); w.CreateIn(one, route("t", "new", "9")) }),
-		"batch, checks": batch(func(one *fold.Batch) { w.UpdateIn(one, a, at); w.CreateIn(one, route("t", "new", "9")) }),
+		"batch":         batch(func(one *fold.Batch) { w.PutIn(one, a); w.CreateIn(one, rig.Route("t", "new", "9")) }),
+		"batch, checks": batch(func(one *fold.Batch) { w.UpdateIn(one, a, at); w.CreateIn(one, rig.Route("t", "new", "9")) }),
 	}
 }
 
@@ -84,8 +85,8 @@ func TestFencedWriters(t *testing.T) {
 	const never = "never"
 	for _, installed := range []string{never, "", "a", "b"} {
 		for _, presented := range []string{"", "a", "b"} {
-			first := newHistoryLog(8)
-			rev, err := ft.NewRouteWriter(first).Put(testkit.Context(t), route("t", "a", "1"))
+			first := rig.NewHistoryLog(8)
+			rev, err := ft.NewRouteWriter(first).Put(testkit.Context(t), rig.Route("t", "a", "1"))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -123,7 +124,7 @@ func TestFencedWriters(t *testing.T) {
 // TestFenceAnswers: Fence returns the log's last revision, above all earlier writes, and a batch may follow it. Installing the
 // same token again changes nothing.
 func TestFenceAnswers(t *testing.T) {
-	log := newLog()
+	log := rig.NewLog()
 	ctx := testkit.Context(t)
 	var last uint64
 	record := func() kv.FenceRecord {
@@ -146,7 +147,7 @@ func TestFenceAnswers(t *testing.T) {
 		w := presenting(log, token)
 		b := fold.NewBatch(log)
 		b.Match(again)
-		w.PutIn(b, route("t", "a", token))
+		w.PutIn(b, rig.Route("t", "a", token))
 		if err := b.Commit(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -157,7 +158,7 @@ func TestFenceAnswers(t *testing.T) {
 		if _, err := fold.Fence(ctx, log, token); !errors.As(err, &bad) || !errors.Is(err, fold.ErrFencingToken) {
 			t.Errorf("token %q: %v", token, err)
 		}
-		if _, err := presenting(log, token).Put(ctx, route("t", "a", "x")); !errors.Is(err, fold.ErrFencingToken) {
+		if _, err := presenting(log, token).Put(ctx, rig.Route("t", "a", "x")); !errors.Is(err, fold.ErrFencingToken) {
 			t.Errorf("token %q: %v", token, err)
 		}
 	}
@@ -168,16 +169,16 @@ func TestFenceAnswers(t *testing.T) {
 
 // TestFenceOnOtherBuckets: a bucket that can't be fenced returns an error, and still accepts writes without a token.
 func TestFenceOnOtherBuckets(t *testing.T) {
-	log := newLog()
+	log := rig.NewLog()
 	plain := struct{ fold.Bucket }{log}
 	var not *fold.UnsupportedError
 	if _, err := fold.Fence(testkit.Context(t), plain, "a"); !errors.As(err, &not) {
 		t.Errorf("%v", err)
 	}
-	if _, err := presenting(plain, "a").Put(testkit.Context(t), route("t", "a", "1")); !errors.As(err, &not) {
+	if _, err := presenting(plain, "a").Put(testkit.Context(t), rig.Route("t", "a", "1")); !errors.As(err, &not) {
 		t.Errorf("%v", err)
 	}
-	if _, err := ft.NewRouteWriter(plain).Put(testkit.Context(t), route("t", "a", "1")); err != nil {
+	if _, err := ft.NewRouteWriter(plain).Put(testkit.Context(t), rig.Route("t", "a", "1")); err != nil {
 		t.Error(err)
 	}
 	if _, err := fold.Fence(testkit.Context(t), nil, "a"); err == nil {
@@ -193,12 +194,12 @@ func TestFenceOnOtherBuckets(t *testing.T) {
 
 // TestBatchOfMixedTokens: all writes of a batch must have the same token.
 func TestBatchOfMixedTokens(t *testing.T) {
-	log := newLog()
+	log := rig.NewLog()
 	fenced(t, log, "a")
 	for _, tokens := range [][2]string{{"a", "b"}, {"a", ""}, {"", "a"}} {
 		b, last := fold.NewBatch(log), lastRevision(log)
-		presenting(log, tokens[0]).PutIn(b, route("t", "a", "1"))
-		presenting(log, tokens[1]).PutIn(b, route("t", "b", "1"))
+		presenting(log, tokens[0]).PutIn(b, rig.Route("t", "a", "1"))
+		presenting(log, tokens[1]).PutIn(b, rig.Route("t", "b", "1"))
 		var of *fold.BatchError
 		if err := b.Commit(testkit.Context(t)); !errors.As(err, &of) || of.Index != 1 || lastRevision(log) != last {
 			t.Errorf("tokens %q: %v", tokens, err)
@@ -229,7 +230,7 @@ func (b *lagging) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
 // TestFenceStaleReads: a stale read never makes a writer conclude that it is fenced out, or that a token is installed.
 func TestFenceStaleReads(t *testing.T) {
 	history := func(tokens ...string) (*lagging, []kv.FenceRecord) {
-		b := &lagging{Log: newLog()}
+		b := &lagging{Log: rig.NewLog()}
 		var all []kv.FenceRecord
 		for _, token := range tokens {
 			fenced(t, b, token)
@@ -242,7 +243,7 @@ func TestFenceStaleReads(t *testing.T) {
 		return b, all
 	}
 	write := func(b fold.Bucket, token string) error {
-		_, err := presenting(b, token).Put(testkit.Context(t), route("t", "a", "1"))
+		_, err := presenting(b, token).Put(testkit.Context(t), rig.Route("t", "a", "1"))
 		return err
 	}
 	t.Run("another token was installed", func(t *testing.T) {
@@ -285,14 +286,14 @@ func TestFenceStaleReads(t *testing.T) {
 		b, _ := history("a")
 		w := presenting(b, "a")
 		for _, token := range []string{"", "b", "a"} {
-			if _, err := w.Put(testkit.Context(t), route("t", "a", "1")); token == "" && err != nil {
+			if _, err := w.Put(testkit.Context(t), rig.Route("t", "a", "1")); token == "" && err != nil {
 				t.Fatal(err)
 			}
 			fenced(t, b, token)
 		}
 		reads := b.reads
 		for range 3 { // one of them detects it for all
-			if _, err := w.Put(testkit.Context(t), route("t", "a", "1")); err != nil {
+			if _, err := w.Put(testkit.Context(t), rig.Route("t", "a", "1")); err != nil {
 				t.Error(err)
 			}
 		}
@@ -304,7 +305,7 @@ func TestFenceStaleReads(t *testing.T) {
 
 // TestFenceLostAnswers: a lost answer leaves the outcome of a Fence or a write unknown, but not that of a proof.
 func TestFenceLostAnswers(t *testing.T) {
-	log := newLog()
+	log := rig.NewLog()
 	lose := func() { log.Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true}) }
 	lose()
 	if _, err := fold.Fence(testkit.Context(t), log, "a"); !errors.Is(err, fold.ErrOutcomeUnknown) {
@@ -323,11 +324,11 @@ func TestFenceLostAnswers(t *testing.T) {
 		t.Errorf("%+v after %+v, %v", now, at, err)
 	}
 	lose()
-	if _, err := presenting(log, "a").Put(testkit.Context(t), route("t", "a", "1")); !errors.Is(err, fold.ErrOutcomeUnknown) {
+	if _, err := presenting(log, "a").Put(testkit.Context(t), rig.Route("t", "a", "1")); !errors.Is(err, fold.ErrOutcomeUnknown) {
 		t.Errorf("%v", err)
 	}
 	lose()
-	if _, err := presenting(log, "b").Put(testkit.Context(t), route("t", "a", "2")); err == nil || errors.Is(err, fold.ErrOutcomeUnknown) || errors.Is(err, fold.ErrFencedOut) {
+	if _, err := presenting(log, "b").Put(testkit.Context(t), rig.Route("t", "a", "2")); err == nil || errors.Is(err, fold.ErrOutcomeUnknown) || errors.Is(err, fold.ErrFencedOut) {
 		t.Errorf("a refusal without a proof: %v", err)
 	}
 }
@@ -338,22 +339,22 @@ func TestFenceRecordLost(t *testing.T) {
 		"deleted": func(l *kvtest.Log) { l.Remove(kv.FenceKey(0)) },
 		"garbled": func(l *kvtest.Log) { l.Set(kv.FenceKey(0), "x") },
 	} {
-		log := newLog()
+		log := rig.NewLog()
 		fenced(t, log, "")
 		w, token := ft.NewRouteWriter(log), presenting(log, "a")
-		if _, err := w.Put(testkit.Context(t), route("t", "a", "1")); err != nil {
+		if _, err := w.Put(testkit.Context(t), rig.Route("t", "a", "1")); err != nil {
 			t.Fatal(err)
 		}
 		harm(log)
 		before := values(log)
 		for who, w := range map[string]ft.RouteWriter{"wrote before": w, "is new": ft.NewRouteWriter(log), "has a token": token} {
-			_, err := w.Put(testkit.Context(t), route("t", "a", "2"))
+			_, err := w.Put(testkit.Context(t), rig.Route("t", "a", "2"))
 			if err == nil || errors.Is(err, fold.ErrFencedOut) || !slices.Equal(before, values(log)) {
 				t.Errorf("%s: a writer that %s: %v", name, who, err)
 			}
 		}
 		fenced(t, log, "a")
-		if _, err := token.Put(testkit.Context(t), route("t", "a", "3")); err != nil {
+		if _, err := token.Put(testkit.Context(t), rig.Route("t", "a", "3")); err != nil {
 			t.Errorf("%s: after a Fence: %v", name, err)
 		}
 	}
@@ -363,9 +364,9 @@ func TestFenceRecordLost(t *testing.T) {
 // bucket locks them out at once all the same.
 func TestFirstFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &lagging{Log: newLog()}
+		b := &lagging{Log: rig.NewLog()}
 		w := ft.NewRouteWriter(b)
-		put := func() error { _, err := w.Put(t.Context(), route("t", "a", "1")); return err }
+		put := func() error { _, err := w.Put(t.Context(), rig.Route("t", "a", "1")); return err }
 		for range 3 {
 			if err := put(); err != nil {
 				t.Fatal(err)
@@ -380,7 +381,7 @@ func TestFirstFence(t *testing.T) {
 		if err := put(); !errors.Is(err, fold.ErrFencedOut) {
 			t.Errorf("a writer that has just looked: %v", err)
 		}
-		if _, err := ft.NewRouteWriter(b).Put(t.Context(), route("t", "a", "1")); !errors.Is(err, fold.ErrFencedOut) {
+		if _, err := ft.NewRouteWriter(b).Put(t.Context(), rig.Route("t", "a", "1")); !errors.Is(err, fold.ErrFencedOut) {
 			t.Errorf("a writer that looks now: %v", err)
 		}
 		if _, err := fold.Fence(t.Context(), b, ""); err != nil {
@@ -402,45 +403,45 @@ func TestFirstFence(t *testing.T) {
 // live, after a restart and in a re-list.
 func TestFoldPassesFencesOver(t *testing.T) {
 	t.Parallel()
-	eachBackend(t, func(t *testing.T, b backend) {
-		l := newLive(t, b, natskv.BucketConfig{})
-		w := presenting(l.bucket, "a")
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		l := rig.NewLive(t, b, natskv.BucketConfig{})
+		w := presenting(l.Bucket, "a")
 		ctx := testkit.Context(t)
-		fenced(t, l.bucket, "a")
-		var o startOptions
-		o.fold.Repair.AuditEvery = -1 // a routine audit becomes pending at a random time
-		node := l.node(t, "live", o)
-		node.hydrated(t)
-		rev, err := w.Create(ctx, route("t", "a", "1"))
+		fenced(t, l.Bucket, "a")
+		var o rig.StartOptions
+		o.Fold.Repair.AuditEvery = -1 // a routine audit becomes pending at a random time
+		node := l.Node(t, "live", o)
+		node.Hydrated(t)
+		rev, err := w.Create(ctx, rig.Route("t", "a", "1"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		applied(t, node, fold.Seq(rev.Seq())) // or the update could replace it first, which is a gap
-		if _, err := w.Update(ctx, route("t", "a", "2"), rev); err != nil {
+		rig.WaitApplied(t, node, fold.Seq(rev.Seq())) // or the update could replace it first, which is a gap
+		if _, err := w.Update(ctx, rig.Route("t", "a", "2"), rev); err != nil {
 			t.Fatal(err)
 		}
-		tail := fenced(t, l.bucket, "a")
-		check := func(name string, node *tables) {
+		tail := fenced(t, l.Bucket, "a")
+		check := func(name string, node *rig.Tables) {
 			t.Helper()
-			applied(t, node, tail)
-			s := node.f.Status()
+			rig.WaitApplied(t, node, tail)
+			s := node.Fold.Status()
 			if len(s.Unmatched) > 0 || s.Rejections > 0 || s.Owed != "" || s.Applied < tail.Seq() {
 				t.Errorf("%s: %+v", name, s)
 			}
-			if n, err := node.routes.Count(ctx, ft.RouteAll()); err != nil || n != 1 {
+			if n, err := node.Routes.Count(ctx, ft.RouteAll()); err != nil || n != 1 {
 				t.Errorf("%s: %d rows, %v", name, n, err)
 			}
 		}
 		check("live", node)
-		if err := node.f.Close(); err != nil {
+		if err := node.Fold.Close(); err != nil {
 			t.Fatal(err)
 		}
-		tail = fenced(t, l.bucket, "b") // nothing else is to come
-		node = l.node(t, "live", o)
+		tail = fenced(t, l.Bucket, "b") // nothing else is to come
+		node = l.Node(t, "live", o)
 		check("restarted", node)
-		fresh := l.node(t, "fresh", o)
+		fresh := l.Node(t, "fresh", o)
 		check("re-listed", fresh)
-		if got, want := digestOf(t, fresh), digestOf(t, node); got != want {
+		if got, want := rig.DigestOf(t, fresh), rig.DigestOf(t, node); got != want {
 			t.Errorf("digests %v and %v", got, want)
 		}
 	})

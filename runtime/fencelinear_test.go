@@ -15,6 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -120,16 +121,16 @@ func (c *fencers) fence(client int, b fold.Bucket, token string) {
 // write puts the row, or replaces it as it was read, which needs two checks at once.
 func (c *fencers) write(client int, b fold.Bucket, w ft.RouteWriter, token string, conditional bool) {
 	c.do(client, fencedAct{token: token}, func(ctx context.Context) (uint64, error) {
-		row := route("t", fmt.Sprintf("row-%d", client), token) // its own key, so only the fence can refuse it
+		row := rig.Route("t", fmt.Sprintf("row-%d", client), token) // its own key, so only the fence can refuse it
 		if !conditional {
 			rev, err := w.Put(ctx, row)
 			return rev.Seq(), err
 		}
-		e, err := b.Entry(ctx, routeKey("t", row.GetDomain()).String())
+		e, err := b.Entry(ctx, rig.RouteKey("t", row.GetDomain()).String())
 		if err != nil {
 			return 0, err
 		}
-		rev, err := w.Update(ctx, row, fold.NewRev(routeKey("t", row.GetDomain()), e.Version.Seq()))
+		rev, err := w.Update(ctx, row, fold.NewRev(rig.RouteKey("t", row.GetDomain()), e.Version.Seq()))
 		return rev.Seq(), err
 	})
 }
@@ -233,16 +234,16 @@ func TestFenceHistoryCatches(t *testing.T) {
 			c.write(0, b, w, "a", false)
 		}
 	}
-	sound := newLog()
+	sound := rig.NewLog()
 	if got := play(sound, takenOver(sound)); got != porcupine.Ok {
 		t.Errorf("no bug: %v", got)
 	}
-	log := newLog()
+	log := rig.NewLog()
 	bad := unfenced{Bucket: log, Fencer: log}
 	if got := play(bad, takenOver(bad)); got != porcupine.Illegal {
 		t.Errorf("writes that don't ask for the fence: %v", got)
 	}
-	lags := &lagging{Log: newLog()}
+	lags := &lagging{Log: rig.NewLog()}
 	fenced(t, lags, "b")
 	old, err := lags.FenceRecord(testkit.Context(t))
 	if err != nil {

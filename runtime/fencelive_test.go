@@ -17,6 +17,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -35,9 +36,9 @@ func eachFenceRig(t *testing.T, f func(t *testing.T, r *fenceRig)) {
 		t.Run("one server, "+strings.ToLower(storage.String()), func(t *testing.T) {
 			srv := natstest.New(t)
 			cfg := natskv.BucketConfig{Storage: storage, History: 64}
-			r := &fenceRig{name: storage.String(), js: connect(t, srv.URL(), natskv.ConnectOptions{})}
+			r := &fenceRig{name: storage.String(), js: rig.Connect(t, srv.URL(), natskv.ConnectOptions{})}
 			r.bucket = func(t *testing.T) fold.Bucket {
-				return openBucket(t, connect(t, srv.URL(), natskv.ConnectOptions{}), cfg)
+				return rig.OpenBucket(t, rig.Connect(t, srv.URL(), natskv.ConnectOptions{}), cfg)
 			}
 			f(t, r)
 		})
@@ -45,11 +46,11 @@ func eachFenceRig(t *testing.T, f func(t *testing.T, r *fenceRig)) {
 	t.Run("three servers", func(t *testing.T) {
 		c := natstest.NewCluster(t, 3)
 		cfg := natskv.BucketConfig{Storage: jetstream.MemoryStorage, History: 64, Replicas: 3, Timeout: 5 * time.Second}
-		r := &fenceRig{name: "cluster", js: connect(t, c.Servers[0].URL(), natskv.ConnectOptions{})}
+		r := &fenceRig{name: "cluster", js: rig.Connect(t, c.Servers[0].URL(), natskv.ConnectOptions{})}
 		var next atomic.Uint32
 		r.bucket = func(t *testing.T) fold.Bucket {
 			srv := c.Servers[int(next.Add(1))%len(c.Servers)]
-			return openBucket(t, connect(t, srv.URL(), natskv.ConnectOptions{}), cfg)
+			return rig.OpenBucket(t, rig.Connect(t, srv.URL(), natskv.ConnectOptions{}), cfg)
 		}
 		r.disturb = func() { _ = c.StepDown("KV_test") } // it may have no leader right now
 		f(t, r)
@@ -155,7 +156,7 @@ func (s *scribe) note(value string, rev uint64, err error) {
 func (s *scribe) write(ctx context.Context, n int, r *rand.Rand) {
 	w := s.w
 	value := fmt.Sprintf("%s/%s-%d", s.token, s.prefix, n)
-	row := func(i int) *foldtestv1.Route { return route("t", fmt.Sprintf("%s-%d-%d", s.prefix, n, i), value) }
+	row := func(i int) *foldtestv1.Route { return rig.Route("t", fmt.Sprintf("%s-%d-%d", s.prefix, n, i), value) }
 	switch r.IntN(4) {
 	case 0:
 		rev, err := w.Put(ctx, row(0))
@@ -283,5 +284,43 @@ func checkFencedLog(t *testing.T, log []logged, scribes []*scribe, tails map[str
 	t.Logf("%d messages: %d writes acknowledged, %d refused (%d by the fence, %d spuriously), %d of unknown outcome; %d stale", len(log), acked, denied, out, odd, unsure, stale)
 	if acked == 0 || out == 0 {
 		t.Error("no write succeeded, or none was fenced out")
+	}
+}
+
+// beforeTheFence is a bucket whose reads lack the fence record until its leader is confirmed.
+type beforeTheFence struct {
+	*natskv.Bucket
+	stale bool
+}
+
+func (b *beforeTheFence) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
+	if b.stale {
+		return kv.FenceRecord{}, kv.ErrKeyNotFound
+	}
+	return b.Bucket.FenceRecord(ctx)
+}
+
+func (b *beforeTheFence) ConfirmLeader(context.Context) error {
+	b.stale = false
+	return nil
+}
+
+func TestMissingFenceRecordIsConfirmed(t *testing.T) {
+	t.Parallel()
+	b := &beforeTheFence{Bucket: rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{}).Bucket}
+	anybody, owner := ft.NewRouteWriter(b), ft.NewRouteWriter(b, fold.WithFencingToken("owner"))
+	for i, step := range []struct {
+		token  string
+		stale  bool
+		writer ft.RouteWriter
+		want   error
+	}{{"", false, anybody, nil}, {"owner", true, owner, nil}, {"owner", true, anybody, fold.ErrFencedOut}} {
+		if _, err := fold.Fence(testkit.Context(t), b.Bucket, step.token); err != nil {
+			t.Fatal(err)
+		}
+		b.stale = step.stale
+		if _, err := step.writer.Put(testkit.Context(t), rig.Route("t", "a", "1")); !errors.Is(err, step.want) {
+			t.Errorf("step %d: %v, want %v", i, err, step.want)
+		}
 	}
 }

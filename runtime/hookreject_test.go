@@ -15,6 +15,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -23,53 +24,53 @@ import (
 func rejectBad(_ context.Context, _ int, events []ft.RouteEvent) error {
 	for _, e := range events {
 		if e.New.GetNodeId() == "bad" {
-			return fmt.Errorf("wrapped: %w", fold.Reject(e, errHook))
+			return fmt.Errorf("wrapped: %w", fold.Reject(e, rig.ErrHook))
 		}
 	}
 	return nil
 }
 
-func withRecorder(r *recorder) startOptions {
-	return startOptions{routes: []fold.TableOption{ft.WithRouteHooks(r), fold.Resident()}}
+func withRecorder(r *recorder) rig.StartOptions {
+	return rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r), fold.Resident()}}
 }
 
 func TestHookRejectionKeepsTheOldRow(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		dir, log := t.TempDir(), newHistoryLog(10)
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		dir, log := t.TempDir(), rig.NewHistoryLog(10)
 		for _, w := range [][2]string{{"a", "1"}, {"a", "bad"}, {"a", "2"}, {"b", "bad"}, {"a", "bad"}, {"c", "3"}} {
-			setRoute(t, log, route("t", w[0], w[1]))
+			rig.SetRoute(t, log, rig.Route("t", w[0], w[1]))
 		}
-		log.Set(routeKey("t", "c").String(), "\xff")
+		log.Set(rig.RouteKey("t", "c").String(), "\xff")
 		r := &recorder{apply: rejectBad}
-		check := func(tb *tables) {
+		check := func(tb *rig.Tables) {
 			t.Helper()
-			wantRoute(t, tb, "t", "a", "2")
-			wantRoute(t, tb, "t", "b", "")
-			if v, _ := tb.routes.Peek(routeKey("t", "a")); v.GetNodeId() != "2" {
+			rig.WantRoute(t, tb, "t", "a", "2")
+			rig.WantRoute(t, tb, "t", "b", "")
+			if v, _ := tb.Routes.Peek(rig.RouteKey("t", "a")); v.GetNodeId() != "2" {
 				t.Errorf("Peek returns %v", v)
 			}
-			all := collect(t, tb.routes.Rejected(t.Context()))
+			all := rig.Collect(t, tb.Routes.Rejected(t.Context()))
 			if len(all) != 3 || all[0].Error() != `table Route: key "route.t.a": revision 5: HOOK: hook says no` || all[2].Code != fold.ValueDecode {
 				t.Errorf("rejections %v", all)
 			}
 		}
-		tb := start(t, resumeFromStart{log}, openStore(t, b, dir), withRecorder(r))
-		tb.caughtUp(t, log)
+		tb := rig.Start(t, resumeFromStart{log}, rig.OpenStore(t, b, dir), withRecorder(r))
+		tb.CaughtUp(t, log)
 		if got := r.take(); got != "put a 1<-, put a 2<1, put c 3<-" {
 			t.Errorf("the hook accepted %q", got)
 		}
 		check(tb)
-		tb.close(t)
+		tb.Close(t)
 
-		tb = start(t, log, openStore(t, b, dir), withRecorder(r))
+		tb = rig.Start(t, log, rig.OpenStore(t, b, dir), withRecorder(r))
 		check(tb)
 		if !slices.Equal(r.loaded, []string{"a", "c"}) {
 			t.Errorf("loaded %v", r.loaded)
 		}
-		setRoute(t, log, route("t", "b", "4"))
-		tb.caughtUp(t, log)
-		wantRoute(t, tb, "t", "b", "4")
-		if n := tb.f.Status().RejectedKeys; n != 2 {
+		rig.SetRoute(t, log, rig.Route("t", "b", "4"))
+		tb.CaughtUp(t, log)
+		rig.WantRoute(t, tb, "t", "b", "4")
+		if n := tb.Fold.Status().RejectedKeys; n != 2 {
 			t.Errorf("%d rejected keys after a good value", n)
 		}
 	})
@@ -79,7 +80,7 @@ func TestHookRejectionKeepsTheOldRow(t *testing.T) {
 func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		log, rnd := newHistoryLog(64), testkit.Rand(t, 1, 2)
+		log, rnd := rig.NewHistoryLog(64), testkit.Rand(t, 1, 2)
 		want, hooked, fed := map[ix.TaggedKey]string{}, map[ix.TaggedKey]string{}, map[ix.TaggedKey]string{}
 		record := func(m map[ix.TaggedKey]string, e ix.TaggedEvent) {
 			m[e.Key] = e.New.GetKind()
@@ -94,7 +95,7 @@ func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 			}
 			for _, e := range events {
 				if e.New.GetKind() == "bad" {
-					err = errors.Join(err, fold.Reject(e, errHook), fold.Reject(e, nil))
+					err = errors.Join(err, fold.Reject(e, rig.ErrHook), fold.Reject(e, nil))
 				} else {
 					record(hooked, e)
 				}
@@ -103,13 +104,13 @@ func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 			return err
 		}}
 		o := fold.Options{Batch: fold.BatchOptions{Window: time.Second}}
-		tb, err := startIndexed(t.Context(), log, openStore(t, backends[0], dir), o, ix.WithTaggedHooks(hook))
+		tb, err := rig.StartIndexed(t.Context(), log, rig.OpenStore(t, rig.Backends[0], dir), o, ix.WithTaggedHooks(hook))
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer func() { _ = tb.f.Close() }()
+		defer func() { _ = tb.Fold.Close() }()
 		go func() {
-			for e, err := range tb.tagged.Table.Watch(t.Context(), nil) {
+			for e, err := range tb.Tagged.Table.Watch(t.Context(), nil) {
 				if err == nil {
 					record(fed, e)
 				}
@@ -126,17 +127,17 @@ func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 				if kind == "garbage" {
 					log.Set(k.String(), "\xff")
 				} else {
-					set(t, log, k.String(), &indexedv1.Tagged{Id: k.ID, Kind: kind, Tags: []string{"x"}})
+					rig.Set(t, log, k.String(), &indexedv1.Tagged{Id: k.ID, Kind: kind, Tags: []string{"x"}})
 				}
 			}
-			tb.caughtUp(t, log)
+			tb.CaughtUp(t, log)
 			synctest.Wait()
 			all, rows := fold.NewPrefix[ix.TaggedKey]([]byte("tagged."), nil), map[ix.TaggedKey]string{}
-			for _, row := range collect(t, tb.tagged.List(t.Context(), all)) {
+			for _, row := range rig.Collect(t, tb.Tagged.List(t.Context(), all)) {
 				rows[row.Key] = row.Value.Kind
 			}
-			n, err := tb.tagged.Count(t.Context(), all)
-			if err = errors.Join(err, tb.check(t.Context())); err != nil || int(n) != len(want) || !maps.Equal(rows, want) || !maps.Equal(hooked, want) || !maps.Equal(fed, want) {
+			n, err := tb.Tagged.Count(t.Context(), all)
+			if err = errors.Join(err, tb.Check(t.Context())); err != nil || int(n) != len(want) || !maps.Equal(rows, want) || !maps.Equal(hooked, want) || !maps.Equal(fed, want) {
 				t.Fatalf("%v, count %d\nwant %v\nrows %v\nhook %v\nfeed %v", err, n, want, rows, hooked, fed)
 			}
 		}
@@ -145,32 +146,32 @@ func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 
 func TestManyHookRejectionsInTwoTables(t *testing.T) {
 	const n = 2000
-	log, delivered := newLog(), 0
+	log, delivered := rig.NewLog(), 0
 	for i := range uint32(n) {
-		set(t, log, ft.DroppedKey{ID: i}.String(), &foldtestv1.Dropped{Id: i, Text: "x"})
-		setRoute(t, log, route("t", fmt.Sprint(i), []string{"good", "bad"}[i%2]))
+		rig.Set(t, log, ft.DroppedKey{ID: i}.String(), &foldtestv1.Dropped{Id: i, Text: "x"})
+		rig.SetRoute(t, log, rig.Route("t", fmt.Sprint(i), []string{"good", "bad"}[i%2]))
 	}
 	r := &recorder{apply: func(ctx context.Context, call int, events []ft.RouteEvent) error {
 		delivered += len(events)
 		return rejectBad(ctx, call, events)
 	}}
 	o := withRecorder(r)
-	o.drop = []fold.TableOption{ft.WithDroppedHooks(ft.DroppedHookFuncs{Apply: func(_ context.Context, events []ft.DroppedEvent) error {
-		return fold.Reject(events[0], errHook) // also the deletes that replace the puts
+	o.Dropped = []fold.TableOption{ft.WithDroppedHooks(ft.DroppedHookFuncs{Apply: func(_ context.Context, events []ft.DroppedEvent) error {
+		return fold.Reject(events[0], rig.ErrHook) // also the deletes that replace the puts
 	}})}
-	tb := start(t, resumeFromStart{log}, openStore(t, backends[0], t.TempDir()), o)
-	tb.caughtUp(t, log)
-	if s := tb.f.Status(); s.RejectedKeys != n+n/2 || s.Rejections != n+n/2 || len(r.seen) != n/2 || delivered > 64*n {
+	tb := rig.Start(t, resumeFromStart{log}, rig.OpenStore(t, rig.Backends[0], t.TempDir()), o)
+	tb.CaughtUp(t, log)
+	if s := tb.Fold.Status(); s.RejectedKeys != n+n/2 || s.Rejections != n+n/2 || len(r.seen) != n/2 || delivered > 64*n {
 		t.Errorf("%d events accepted of %d delivered, status %+v", len(r.seen), delivered, s)
 	}
 }
 
 func TestHookRejectionHalts(t *testing.T) {
-	log := newLog()
-	set(t, log, ft.HaltedKey{ID: "a"}.String(), &foldtestv1.Halted{Id: []byte("a")})
-	b := fold.NewBuilder(log, openStore(t, backends[0], t.TempDir()), fold.Options{Logger: quiet, KeepRetrying: true})
+	log := rig.NewLog()
+	rig.Set(t, log, ft.HaltedKey{ID: "a"}.String(), &foldtestv1.Halted{Id: []byte("a")})
+	b := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet, KeepRetrying: true})
 	_, err := ft.RegisterHalted(b, ft.WithHaltedHooks(ft.HaltedHookFuncs{Apply: func(_ context.Context, events []ft.HaltedEvent) error {
-		return fold.Reject(events[0], errHook)
+		return fold.Reject(events[0], rig.ErrHook)
 	}}))
 	if err != nil {
 		t.Fatal(err)
@@ -189,23 +190,23 @@ func TestHookRejectionHalts(t *testing.T) {
 func TestWhatIsNoRejectionFailsTheBatch(t *testing.T) {
 	var first error
 	for name, fail := range map[string]func(ft.RouteEvent) error{
-		"joined with an error": func(e ft.RouteEvent) error { return errors.Join(fold.Reject(e, nil), errHook) },
-		"made-up event":        func(e ft.RouteEvent) error { return fold.Reject(ft.RouteEvent{Op: e.Op, Key: e.Key}, errHook) },
+		"joined with an error": func(e ft.RouteEvent) error { return errors.Join(fold.Reject(e, nil), rig.ErrHook) },
+		"made-up event":        func(e ft.RouteEvent) error { return fold.Reject(ft.RouteEvent{Op: e.Op, Key: e.Key}, rig.ErrHook) },
 		"event of an earlier call": func(e ft.RouteEvent) error {
 			if first == nil {
-				first = fold.Reject(e, errHook)
+				first = fold.Reject(e, rig.ErrHook)
 			}
 			return first
 		},
 	} {
-		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *faultStore) {
-			setRoute(t, log, route("t", "a", "1"))
-			setRoute(t, log, route("t", "b", "1"))
+		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
+			rig.SetRoute(t, log, rig.Route("t", "a", "1"))
+			rig.SetRoute(t, log, rig.Route("t", "b", "1"))
 			r := &recorder{apply: func(_ context.Context, _ int, events []ft.RouteEvent) error { return fail(events[0]) }}
-			tb := start(t, resumeFromStart{log}, s, withRecorder(r))
-			<-tb.f.Done()
-			if !errors.Is(tb.f.Err(), errHook) || !tb.f.Cursor().IsNone() {
-				t.Errorf("at %v: %v", tb.f.Cursor(), tb.f.Err())
+			tb := rig.Start(t, resumeFromStart{log}, s, withRecorder(r))
+			<-tb.Fold.Done()
+			if !errors.Is(tb.Fold.Err(), rig.ErrHook) || !tb.Fold.Cursor().IsNone() {
+				t.Errorf("at %v: %v", tb.Fold.Cursor(), tb.Fold.Err())
 			}
 		})
 	}
@@ -213,14 +214,14 @@ func TestWhatIsNoRejectionFailsTheBatch(t *testing.T) {
 
 // A run without the table makes the next one check all stored values again, without hooks.
 func TestHookRejectionSurvivesARefold(t *testing.T) {
-	dir, log := t.TempDir(), newLog()
-	setRoute(t, log, route("t", "a", "bad"))
+	dir, log := t.TempDir(), rig.NewLog()
+	rig.SetRoute(t, log, rig.Route("t", "a", "bad"))
 	r := &recorder{apply: rejectBad}
 	o := withRecorder(r)
-	tb := start(t, log, openStore(t, backends[0], dir), o)
-	tb.caughtUp(t, log)
-	tb.close(t)
-	f, err := fold.NewBuilder(log, openStore(t, backends[0], dir), fold.Options{Logger: quiet}).Start(testkit.Context(t))
+	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), o)
+	tb.CaughtUp(t, log)
+	tb.Close(t)
+	f, err := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], dir), fold.Options{Logger: rig.Quiet}).Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,9 +229,9 @@ func TestHookRejectionSurvivesARefold(t *testing.T) {
 		t.Fatal(err)
 	}
 	refolded := false
-	o.fold.Events.Rebuild = func(fold.RebuildProgress) { refolded = true }
-	tb = start(t, log, openStore(t, backends[0], dir), o)
-	wantRoute(t, tb, "t", "a", "")
+	o.Fold.Events.Rebuild = func(fold.RebuildProgress) { refolded = true }
+	tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), o)
+	rig.WantRoute(t, tb, "t", "a", "")
 	if !refolded || len(r.loaded) > 0 {
 		t.Errorf("refolded %v, loaded %v", refolded, r.loaded)
 	}

@@ -13,13 +13,12 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 )
-
-var errHook = errors.New("hook says no")
 
 // recorder is a hook that records its calls.
 type recorder struct {
@@ -75,32 +74,32 @@ func (r *recorder) take() string {
 }
 
 func TestHooksSeeEveryChangeInOrder(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		dir, log := t.TempDir(), newLog()
-		setRoute(t, log, route("t", "a", "1"))
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		dir, log := t.TempDir(), rig.NewLog()
+		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 		r := &recorder{}
-		o := startOptions{routes: []fold.TableOption{ft.WithRouteHooks(r)}}
-		tb := start(t, log, openStore(t, b, dir), o)
-		tb.hydrated(t)
+		o := rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r)}}
+		tb := rig.Start(t, log, rig.OpenStore(t, b, dir), o)
+		tb.Hydrated(t)
 		if got := r.take(); got != "put a 1<-" || len(r.loaded) != 0 {
 			t.Fatalf("hydrating: %q, loaded %v", got, r.loaded)
 		}
-		setRoute(t, log, route("t", "a", "2"))
-		tb.caughtUp(t, log)
+		rig.SetRoute(t, log, rig.Route("t", "a", "2"))
+		tb.CaughtUp(t, log)
 		if got := r.take(); got != "put a 2<1" {
 			t.Fatalf("live: %q", got)
 		}
-		tb.close(t)
+		tb.Close(t)
 
-		setRoute(t, log, route("t", "b", "3"))
-		log.Remove(routeKey("t", "a").String())
+		rig.SetRoute(t, log, rig.Route("t", "b", "3"))
+		log.Remove(rig.RouteKey("t", "a").String())
 		r2 := &recorder{}
-		o.routes = []fold.TableOption{ft.WithRouteHooks(r2)}
-		tb = start(t, log, openStore(t, b, dir), o)
+		o.Routes = []fold.TableOption{ft.WithRouteHooks(r2)}
+		tb = rig.Start(t, log, rig.OpenStore(t, b, dir), o)
 		if strings.Join(r2.loaded, " ") != "a" {
 			t.Fatalf("loaded %v", r2.loaded)
 		}
-		tb.caughtUp(t, log)
+		tb.CaughtUp(t, log)
 		if got := r2.take(); got != "put b 3<-, delete a <2" {
 			t.Fatalf("after the restart: %q", got)
 		}
@@ -109,20 +108,20 @@ func TestHooksSeeEveryChangeInOrder(t *testing.T) {
 
 // TestOldWithinABatch delivers several changes of one key together.
 func TestOldWithinABatch(t *testing.T) {
-	log := newHistoryLog(8)
+	log := rig.NewHistoryLog(8)
 	r := &recorder{}
 	for _, n := range []string{"1", "2"} {
-		setRoute(t, log, route("t", "a", n))
+		rig.SetRoute(t, log, rig.Route("t", "a", n))
 	}
 	dir := t.TempDir()
-	tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
-	tb.hydrated(t)
-	tb.close(t)
-	setRoute(t, log, route("t", "a", "3"))
-	log.Remove(routeKey("t", "a").String())
-	setRoute(t, log, route("t", "a", "4"))
-	tb = start(t, log, openStore(t, backends[0], dir), startOptions{routes: []fold.TableOption{ft.WithRouteHooks(r)}})
-	tb.caughtUp(t, log)
+	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+	tb.Hydrated(t)
+	tb.Close(t)
+	rig.SetRoute(t, log, rig.Route("t", "a", "3"))
+	log.Remove(rig.RouteKey("t", "a").String())
+	rig.SetRoute(t, log, rig.Route("t", "a", "4"))
+	tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r)}})
+	tb.CaughtUp(t, log)
 	if got := r.take(); got != "put a 3<2, delete a <3, put a 4<-" {
 		t.Fatalf("%q", got)
 	}
@@ -133,32 +132,32 @@ func TestHookErrorBringsTheBatchAgain(t *testing.T) {
 		t.Run(fmt.Sprintf("panics=%v", panics), func(t *testing.T) {
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) {
-				log := newLog()
+				log := rig.NewLog()
 				r := &recorder{apply: func(_ context.Context, call int, _ []ft.RouteEvent) error {
 					if call < 4 && panics {
 						panic("at the disco")
 					}
 					if call < 4 {
-						return errHook
+						return rig.ErrHook
 					}
 					return nil
 				}}
 				var failed []int
-				tb := start(t, log, openStore(t, backends[0], dir), startOptions{
-					routes: []fold.TableOption{ft.WithRouteHooks(r)},
-					fold:   fold.Options{Events: fold.Events{FlushFailed: func(_ error, n int) { failed = append(failed, n) }}},
+				tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{
+					Routes: []fold.TableOption{ft.WithRouteHooks(r)},
+					Fold:   fold.Options{Events: fold.Events{FlushFailed: func(_ error, n int) { failed = append(failed, n) }}},
 				})
-				tb.hydrated(t)
+				tb.Hydrated(t)
 				began := time.Now()
-				setRoute(t, log, route("t", "a", "1"))
-				tb.caughtUp(t, log)
+				rig.SetRoute(t, log, rig.Route("t", "a", "1"))
+				tb.CaughtUp(t, log)
 				if waited := time.Since(began); waited < 350*time.Millisecond || waited > 600*time.Millisecond {
 					t.Errorf("three failures took %v of backoff, want 350 ms and up to half of it again", waited)
 				}
 				if got := r.take(); got != "put a 1<-" || fmt.Sprint(failed) != "[1 2 3]" {
 					t.Errorf("seen %q, failures %v", got, failed)
 				}
-				tb.close(t)
+				tb.Close(t)
 			})
 		})
 	}
@@ -167,61 +166,61 @@ func TestHookErrorBringsTheBatchAgain(t *testing.T) {
 func TestHookThatNeverWorksStopsTheFold(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		log := newLog()
-		setRoute(t, log, route("t", "kept", "0"))
+		log := rig.NewLog()
+		rig.SetRoute(t, log, rig.Route("t", "kept", "0"))
 		r := &recorder{apply: func(_ context.Context, call int, _ []ft.RouteEvent) error {
 			if call > 1 {
-				return errHook
+				return rig.ErrHook
 			}
 			return nil
 		}}
-		tb := start(t, log, openStore(t, backends[0], dir), startOptions{routes: []fold.TableOption{ft.WithRouteHooks(r)}})
-		tb.hydrated(t)
-		setRoute(t, log, route("t", "a", "1"))
-		<-tb.f.Done()
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r)}})
+		tb.Hydrated(t)
+		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
+		<-tb.Fold.Done()
 		var fs *fold.FailStopError
 		var he *fold.HookError
-		if err := tb.f.Err(); !errors.As(err, &fs) || fs.Failures != 16 || !errors.As(err, &he) || he.Table != "Route" || he.First != 2 || he.Last != 2 || !errors.Is(err, errHook) || !strings.Contains(err.Error(), "16 consecutive times") {
+		if err := tb.Fold.Err(); !errors.As(err, &fs) || fs.Failures != 16 || !errors.As(err, &he) || he.Table != "Route" || he.First != 2 || he.Last != 2 || !errors.Is(err, rig.ErrHook) || !strings.Contains(err.Error(), "16 consecutive times") {
 			t.Errorf("stopped with %v", err)
 		}
-		if st := tb.f.Status(); st.State != fold.StateStopped || st.Applied != 1 {
+		if st := tb.Fold.Status(); st.State != fold.StateStopped || st.Applied != 1 {
 			t.Errorf("status %+v", st)
 		}
-		wantRoute(t, tb, "t", "kept", "0")
-		wantRoute(t, tb, "t", "a", "")
-		if err := tb.f.WaitApplied(testkit.Context(t), fold.Seq(2)); !errors.Is(err, fold.ErrStopped) || !errors.Is(err, errHook) {
+		rig.WantRoute(t, tb, "t", "kept", "0")
+		rig.WantRoute(t, tb, "t", "a", "")
+		if err := tb.Fold.WaitApplied(testkit.Context(t), fold.Seq(2)); !errors.Is(err, fold.ErrStopped) || !errors.Is(err, rig.ErrHook) {
 			t.Errorf("waiting for what never comes: %v", err)
 		}
-		tb.close(t)
+		tb.Close(t)
 	})
 }
 
 func TestStoreFailureLeavesNoGap(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		log := newLog()
+		log := rig.NewLog()
 		r := &recorder{}
 		var applied []fold.Applied
-		s := &faultStore{Store: openStore(t, backends[0], dir)}
-		tb := start(t, log, s, startOptions{
-			routes: []fold.TableOption{ft.WithRouteHooks(r)},
-			fold:   fold.Options{OnApplied: func(a fold.Applied) { applied = append(applied, a) }},
+		s := &rig.FaultStore{Store: rig.OpenStore(t, rig.Backends[0], dir)}
+		tb := rig.Start(t, log, s, rig.StartOptions{
+			Routes: []fold.TableOption{ft.WithRouteHooks(r)},
+			Fold:   fold.Options{OnApplied: func(a fold.Applied) { applied = append(applied, a) }},
 		})
-		tb.hydrated(t)
-		s.mu.Lock()
-		s.n = 0
-		s.apply = func(n int, _ *store.Batch, _ kv.Cursor) error {
+		tb.Hydrated(t)
+		s.Mu.Lock()
+		s.Applies = 0
+		s.BeforeApply = func(n int, _ *store.Batch, _ kv.Cursor) error {
 			if n <= 5 {
 				return errors.New("disk is sulking")
 			}
 			return nil
 		}
-		s.mu.Unlock()
+		s.Mu.Unlock()
 		for i := range 5 {
-			setRoute(t, log, route("t", fmt.Sprint(i), "n"))
+			rig.SetRoute(t, log, rig.Route("t", fmt.Sprint(i), "n"))
 			time.Sleep(20 * time.Millisecond) // virtual: lets each become a batch of its own
 		}
-		tb.caughtUp(t, log)
+		tb.CaughtUp(t, log)
 		if got := r.take(); got != "put 0 n<-, put 1 n<-, put 2 n<-, put 3 n<-, put 4 n<-" {
 			t.Errorf("hooks saw %q: none may run again for a store's failure", got)
 		}
@@ -232,52 +231,52 @@ func TestStoreFailureLeavesNoGap(t *testing.T) {
 			}
 			last = a.Cursor.Revision()
 		}
-		if rows := collect(t, tb.routes.List(testkit.Context(t), ft.RouteAll())); len(rows) != 5 || last != 5 {
+		if rows := rig.Collect(t, tb.Routes.List(testkit.Context(t), ft.RouteAll())); len(rows) != 5 || last != 5 {
 			t.Errorf("%d rows, last applied %d", len(rows), last)
 		}
-		tb.close(t)
+		tb.Close(t)
 	})
 }
 
 func TestStoreThatNeverWorksStopsTheFold(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		log := newLog()
-		setRoute(t, log, route("t", "kept", "0"))
-		s := &faultStore{Store: openStore(t, backends[0], dir)}
-		tb := start(t, log, s, startOptions{})
-		tb.hydrated(t)
-		s.mu.Lock()
-		s.apply = func(int, *store.Batch, kv.Cursor) error { return store.ErrDiskFull }
-		s.mu.Unlock()
+		log := rig.NewLog()
+		rig.SetRoute(t, log, rig.Route("t", "kept", "0"))
+		s := &rig.FaultStore{Store: rig.OpenStore(t, rig.Backends[0], dir)}
+		tb := rig.Start(t, log, s, rig.StartOptions{})
+		tb.Hydrated(t)
+		s.Mu.Lock()
+		s.BeforeApply = func(int, *store.Batch, kv.Cursor) error { return store.ErrDiskFull }
+		s.Mu.Unlock()
 		began := time.Now()
-		setRoute(t, log, route("t", "a", "1"))
-		<-tb.f.Done()
+		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
+		<-tb.Fold.Done()
 		if took := time.Since(began); took < 40*time.Second || took > 80*time.Second {
 			t.Errorf("16 failures took %v of backoff", took)
 		}
 		var fs *fold.FailStopError
-		if err := tb.f.Err(); !errors.As(err, &fs) || !errors.Is(err, store.ErrDiskFull) || fs.Cursor != kv.CursorAt(1) || fs.Hint() == "" {
+		if err := tb.Fold.Err(); !errors.As(err, &fs) || !errors.Is(err, store.ErrDiskFull) || fs.Cursor != kv.CursorAt(1) || fs.Hint() == "" {
 			t.Errorf("stopped with %v", err)
 		}
-		wantRoute(t, tb, "t", "kept", "0")
-		tb.close(t)
+		rig.WantRoute(t, tb, "t", "kept", "0")
+		tb.Close(t)
 	})
 }
 
 func TestCloseFlushesWhatWasReceived(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		log := newLog()
-		tb := start(t, log, openStore(t, backends[0], dir), startOptions{fold: fold.Options{Batch: fold.BatchOptions{Window: time.Hour}}})
-		tb.hydrated(t)
-		setRoute(t, log, route("t", "a", "1"))
+		log := rig.NewLog()
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: fold.Options{Batch: fold.BatchOptions{Window: time.Hour}}})
+		tb.Hydrated(t)
+		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 		synctest.Wait()
-		wantRoute(t, tb, "t", "a", "")
-		if err := tb.f.Close(); err != nil {
+		rig.WantRoute(t, tb, "t", "a", "")
+		if err := tb.Fold.Close(); err != nil {
 			t.Error(err)
 		}
-		s := openStore(t, backends[0], dir)
+		s := rig.OpenStore(t, rig.Backends[0], dir)
 		if s.Cursor() != kv.CursorAt(1) {
 			t.Errorf("cursor %v after Close", s.Cursor())
 		}
@@ -292,7 +291,7 @@ func TestSlowHookAndClose(t *testing.T) {
 		t.Run(fmt.Sprintf("heeds its context=%v", heeds), func(t *testing.T) {
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) {
-				log := newLog()
+				log := rig.NewLog()
 				r := &recorder{apply: func(ctx context.Context, _ int, _ []ft.RouteEvent) error {
 					if !heeds {
 						ctx = context.Background()
@@ -304,12 +303,12 @@ func TestSlowHookAndClose(t *testing.T) {
 						return ctx.Err()
 					}
 				}}
-				tb := start(t, log, openStore(t, backends[0], dir), startOptions{routes: []fold.TableOption{ft.WithRouteHooks(r)}, fold: fold.Options{ShutdownTimeout: 5 * time.Second}})
-				tb.hydrated(t)
-				setRoute(t, log, route("t", "a", "1"))
+				tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r)}, Fold: fold.Options{ShutdownTimeout: 5 * time.Second}})
+				tb.Hydrated(t)
+				rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 				synctest.Wait()
 				began := time.Now()
-				err := tb.f.Close()
+				err := tb.Fold.Close()
 				if took := time.Since(began); took < 3750*time.Millisecond || took > 5*time.Second {
 					t.Errorf("Close took %v", took)
 				}
@@ -317,7 +316,7 @@ func TestSlowHookAndClose(t *testing.T) {
 				if !errors.As(err, &late) || late.Pending != 1 || !late.Committed.IsNone() {
 					t.Errorf("Close gave %v", err)
 				}
-				if again := tb.f.Close(); !errors.Is(again, err) {
+				if again := tb.Fold.Close(); !errors.Is(again, err) {
 					t.Errorf("the second Close gave %v", again)
 				}
 				time.Sleep(time.Minute) // virtual: the hook ends by itself
@@ -329,35 +328,35 @@ func TestSlowHookAndClose(t *testing.T) {
 func TestSlowHookIsWaitedFor(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		log := newLog()
+		log := rig.NewLog()
 		r := &recorder{apply: func(context.Context, int, []ft.RouteEvent) error {
 			time.Sleep(time.Minute) // virtual
 			return nil
 		}}
-		tb := start(t, log, openStore(t, backends[0], dir), startOptions{routes: []fold.TableOption{ft.WithRouteHooks(r)}})
-		tb.hydrated(t)
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r)}})
+		tb.Hydrated(t)
 		for i := range 200 {
-			setRoute(t, log, route("t", fmt.Sprint(i), "n"))
+			rig.SetRoute(t, log, rig.Route("t", fmt.Sprint(i), "n"))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
-		if err := tb.f.WaitApplied(ctx, fold.Seq(200)); err != nil {
+		if err := tb.Fold.WaitApplied(ctx, fold.Seq(200)); err != nil {
 			t.Error(err)
 		}
 		if r.calls > 3 {
 			t.Errorf("%d calls for 200 updates that came while the hook was busy", r.calls)
 		}
-		tb.close(t)
+		tb.Close(t)
 	})
 }
 
 func TestLoadHookFailureFailsStart(t *testing.T) {
-	s := openStore(t, backends[0], t.TempDir())
+	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
 	defer func() { _ = s.Close() }()
-	h := ft.RouteHookFuncs{Load: func(context.Context, iter.Seq2[ft.RouteRow, error]) error { return errHook }}
-	_, err := tryStart(t, newLog(), s, startOptions{routes: []fold.TableOption{ft.WithRouteHooks(h)}})
+	h := ft.RouteHookFuncs{Load: func(context.Context, iter.Seq2[ft.RouteRow, error]) error { return rig.ErrHook }}
+	_, err := rig.TryStart(t, rig.NewLog(), s, rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(h)}})
 	var he *fold.HookError
-	if !errors.As(err, &he) || !errors.Is(err, errHook) || he.Table != "Route" {
+	if !errors.As(err, &he) || !errors.Is(err, rig.ErrHook) || he.Table != "Route" {
 		t.Fatalf("start with a failing Load hook: %v", err)
 	}
 }
@@ -365,11 +364,11 @@ func TestLoadHookFailureFailsStart(t *testing.T) {
 // TestCloseIsNoLoss: a clean shutdown is not reported as a lost watch.
 func TestCloseIsNoLoss(t *testing.T) {
 	var lost []error
-	tb := start(t, newLog(), openStore(t, backends[0], t.TempDir()), startOptions{
-		fold: fold.Options{Events: fold.Events{WatchLost: func(err error) { lost = append(lost, err) }}},
+	tb := rig.Start(t, rig.NewLog(), rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{
+		Fold: fold.Options{Events: fold.Events{WatchLost: func(err error) { lost = append(lost, err) }}},
 	})
-	tb.hydrated(t)
-	tb.close(t)
+	tb.Hydrated(t)
+	tb.Close(t)
 	if len(lost) > 0 {
 		t.Fatalf("Close reported %v", lost)
 	}
@@ -383,40 +382,40 @@ func TestCutAndBurst(t *testing.T) {
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) {
 				log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{Evicts: evicts}})
-				setRoute(t, log, route("t", "a", "0"))
-				tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
-				tb.hydrated(t)
+				rig.SetRoute(t, log, rig.Route("t", "a", "0"))
+				tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+				tb.Hydrated(t)
 				cut := func() {
 					log.LoseWatches()
 					for i := range 50 {
-						setRoute(t, log, route("t", "a", fmt.Sprint(i)))
+						rig.SetRoute(t, log, rig.Route("t", "a", fmt.Sprint(i)))
 					}
 				}
 				cut()
 				if evicts {
-					ended(t, tb)
-					if err := tb.f.Err(); !errors.Is(err, fold.ErrCursorExpired) {
+					rig.WaitEnded(t, tb)
+					if err := tb.Fold.Err(); !errors.Is(err, fold.ErrCursorExpired) {
 						t.Errorf("stopped with %v", err)
 					}
-					wantRoute(t, tb, "t", "a", "0")
-					tb.close(t)
+					rig.WantRoute(t, tb, "t", "a", "0")
+					tb.Close(t)
 					return
 				}
-				tb.caughtUp(t, log)
-				wantRoute(t, tb, "t", "a", "49")
-				tb.close(t)
+				tb.CaughtUp(t, log)
+				rig.WantRoute(t, tb, "t", "a", "49")
+				tb.Close(t)
 				cut()
 				off := fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}
-				tb = start(t, log, openStore(t, backends[0], dir), startOptions{fold: off})
-				ended(t, tb)
-				if err := tb.f.Err(); !errors.Is(err, fold.ErrCursorExpired) {
+				tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: off})
+				rig.WaitEnded(t, tb)
+				if err := tb.Fold.Err(); !errors.Is(err, fold.ErrCursorExpired) {
 					t.Errorf("a cold start over a hole stopped with %v", err)
 				}
-				tb.close(t)
-				tb = start(t, log, openStore(t, backends[0], dir), startOptions{})
-				tb.caughtUp(t, log)
-				wantRoute(t, tb, "t", "a", "49")
-				tb.close(t)
+				tb.Close(t)
+				tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+				tb.CaughtUp(t, log)
+				rig.WantRoute(t, tb, "t", "a", "49")
+				tb.Close(t)
 			})
 		})
 	}
@@ -436,22 +435,22 @@ func TestCutOnALogThatEvicted(t *testing.T) {
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) {
 				log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{Evicts: name == "when the watch began"}})
-				setRoute(t, log, route("t", "a", ""))
-				setRoute(t, log, route("t", "a", "0"))
-				tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
-				tb.hydrated(t)
+				rig.SetRoute(t, log, rig.Route("t", "a", ""))
+				rig.SetRoute(t, log, rig.Route("t", "a", "0"))
+				tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+				tb.Hydrated(t)
 				turnOn(log)
 				log.LoseWatches()
-				setRoute(t, log, route("t", "b", "1"))
-				setRoute(t, log, route("t", "a", "2"))
+				rig.SetRoute(t, log, rig.Route("t", "b", "1"))
+				rig.SetRoute(t, log, rig.Route("t", "a", "2"))
 				log.EvictTo(4)
 				log.SetLimits(kvtest.Limits{})
-				ended(t, tb)
-				if err := tb.f.Err(); !errors.Is(err, fold.ErrRepairRefused) {
+				rig.WaitEnded(t, tb)
+				if err := tb.Fold.Err(); !errors.Is(err, fold.ErrRepairRefused) {
 					t.Errorf("it stopped with %v", err)
 				}
-				wantRoute(t, tb, "t", "a", "0")
-				tb.close(t)
+				rig.WantRoute(t, tb, "t", "a", "0")
+				tb.Close(t)
 			})
 		})
 	}

@@ -7,6 +7,7 @@ import (
 
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -16,14 +17,14 @@ const (
 )
 
 // benchIndexed returns a fold in Pebble with the given number of hosts.
-func benchIndexed(b *testing.B) *indexed {
-	log := newLog()
+func benchIndexed(b *testing.B) *rig.Indexed {
+	log := rig.NewLog()
 	for i := range benchHosts {
 		n := i * 7919 % benchHosts
-		setHost(b, log, &indexedv1.Host{Region: fmt.Sprintf("r%03d", n/1000), Name: fmt.Sprintf("h%06d", n), NodeId: fmt.Sprintf("node-%03d", n%benchNodes)})
+		rig.SetHost(b, log, &indexedv1.Host{Region: fmt.Sprintf("r%03d", n/1000), Name: fmt.Sprintf("h%06d", n), NodeId: fmt.Sprintf("node-%03d", n%benchNodes)})
 	}
-	tb := mustStartIndexed(b, log, openStore(b, backends[1], b.TempDir()), fold.Options{})
-	tb.caughtUp(b, log)
+	tb := rig.MustStartIndexed(b, log, rig.OpenStore(b, rig.Backends[1], b.TempDir()), fold.Options{})
+	tb.CaughtUp(b, log)
 	return tb
 }
 
@@ -35,7 +36,7 @@ func BenchmarkIndexRead(b *testing.B) {
 	i := 0
 	for b.Loop() {
 		n := 0
-		for _, err := range tb.hosts.ListByNode(ctx, fmt.Sprintf("node-%03d", i%benchNodes)) {
+		for _, err := range tb.Hosts.ListByNode(ctx, fmt.Sprintf("node-%03d", i%benchNodes)) {
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -56,7 +57,7 @@ func BenchmarkIndexScan(b *testing.B) {
 	i := 0
 	for b.Loop() {
 		n, node := 0, fmt.Sprintf("node-%03d", i%benchNodes)
-		for row, err := range tb.hosts.List(ctx, ix.HostAll()) {
+		for row, err := range tb.Hosts.List(ctx, ix.HostAll()) {
 			if err != nil {
 				b.Fatal(err)
 			}

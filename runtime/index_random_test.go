@@ -16,6 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -57,8 +58,8 @@ type indexHistory struct {
 	r     *rand.Rand
 	log   *kvtest.Log
 	disk  disk
-	store *faultStore
-	tb    *indexed
+	store *rig.FaultStore
+	tb    *rig.Indexed
 	last  map[string]kv.Op
 	aged  bool // the bucket may not be re-listed any more
 	trace []string
@@ -95,7 +96,7 @@ func (h *indexHistory) run() (err error) {
 func (h *indexHistory) step() error {
 	switch n := h.r.IntN(100); {
 	case n < 66:
-		key, value := someValue(h.r)
+		key, value := rig.SomeIndexedValue(h.r)
 		h.last[key] = kv.OpPut
 		h.note("%d: %s=%q", h.log.Set(key, value), key, value)
 	case n < 76:
@@ -159,10 +160,10 @@ func (h *indexHistory) failApplies() {
 	}
 	times := 1 + h.r.IntN(3)
 	h.note("fail %d applies", times)
-	h.store.mu.Lock()
-	defer h.store.mu.Unlock()
-	from := h.store.n
-	h.store.apply = func(at int, _ *store.Batch, _ kv.Cursor) error {
+	h.store.Mu.Lock()
+	defer h.store.Mu.Unlock()
+	from := h.store.Applies
+	h.store.BeforeApply = func(at int, _ *store.Batch, _ kv.Cursor) error {
 		if at <= from+times {
 			return errors.New("disk is sulking")
 		}
@@ -175,7 +176,7 @@ func (h *indexHistory) start() error {
 	if err != nil {
 		return err
 	}
-	h.store = &faultStore{Store: s}
+	h.store = &rig.FaultStore{Store: s}
 	shapes := []fold.BatchOptions{{}, {Window: 10 * time.Millisecond, Max: 3}, {Max: 1, BulkMax: 1}, {Max: 2, BulkMax: 5, Queue: 1}}
 	o := fold.Options{Batch: shapes[h.r.IntN(len(shapes))]}
 	var tagged []fold.TableOption
@@ -186,13 +187,13 @@ func (h *indexHistory) start() error {
 		fails := 0
 		tagged = append(tagged, fold.WithHooks(fold.Hooks[ix.TaggedKey, *indexedv1.Tagged]{Apply: func(context.Context, []fold.Event[ix.TaggedKey, *indexedv1.Tagged]) error {
 			if fails++; fails%3 == 1 {
-				return errHook
+				return rig.ErrHook
 			}
 			return nil
 		}}))
 	}
 	h.note("start at %v", s.Cursor())
-	if h.tb, err = startIndexed(h.t.Context(), h.log, h.store, o, tagged...); err != nil {
+	if h.tb, err = rig.StartIndexed(h.t.Context(), h.log, h.store, o, tagged...); err != nil {
 		h.tb = nil
 		return errors.Join(err, s.Close())
 	}
@@ -205,7 +206,7 @@ func (h *indexHistory) stop() error {
 	}
 	tb := h.tb
 	h.tb = nil
-	return tb.f.Close()
+	return tb.Fold.Close()
 }
 
 func (h *indexHistory) restart() error {
@@ -287,14 +288,14 @@ func (h *indexHistory) checkpoint() error {
 	if err != nil {
 		return err
 	}
-	if err := h.tb.f.WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
+	if err := h.tb.Fold.WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
 		return err
 	}
 	synctest.Wait()
-	if err := h.tb.check(ctx); err != nil {
+	if err := h.tb.Check(ctx); err != nil {
 		return err
 	}
-	report, err := h.tb.f.VerifyIndexes(ctx)
+	report, err := h.tb.Fold.VerifyIndexes(ctx)
 	if err == nil && report.Rows == 0 && len(h.last) > 20 {
 		err = errors.New("nothing was verified")
 	}

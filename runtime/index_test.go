@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -20,45 +21,12 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-func setHost(t testing.TB, log *kvtest.Log, h *indexedv1.Host) {
-	t.Helper()
-	set(t, log, ix.HostKey{Region: h.Region, Name: h.Name}.String(), h)
-}
-
 // fill writes values of all tables, good ones and others.
 func fill(log *kvtest.Log, n int) {
 	r := rand.New(rand.NewPCG(3, 3))
 	for range n {
-		log.Set(someValue(r))
+		log.Set(rig.SomeIndexedValue(r))
 	}
-}
-
-func (tb *indexed) caughtUp(t testing.TB, log *kvtest.Log) {
-	t.Helper()
-	ctx := testkit.Context(t)
-	info, err := log.Info(ctx)
-	if err == nil {
-		err = tb.f.WaitApplied(ctx, fold.Seq(info.Last))
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func (tb *indexed) mustCheck(t testing.TB) {
-	t.Helper()
-	if err := tb.check(testkit.Context(t)); err != nil {
-		t.Error(err)
-	}
-}
-
-func indexKeys(t testing.TB, g store.Getter) []string {
-	t.Helper()
-	keys, err := fold.IndexKeys(g)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return keys
 }
 
 // verified runs both verifiers on the tables, checks that they agree, and returns the result.
@@ -74,21 +42,21 @@ func verified(t testing.TB, g store.Getter) *fold.IndexReport {
 // TestIndexesFollowTheirDefinitions: a renamed index is kept, one with other fields is rebuilt and loses its old entries, a
 // removed one is deleted, and that of a table that a run lacks is built when the table is back.
 func TestIndexesFollowTheirDefinitions(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		log, dir := newLog(), t.TempDir()
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log, dir := rig.NewLog(), t.TempDir()
 		fill(log, 300)
-		tb := mustStartIndexed(t, log, openStore(t, b, dir), fold.Options{})
-		tb.caughtUp(t, log)
-		tb.mustCheck(t)
-		if err := tb.f.Close(); err != nil {
+		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, dir), fold.Options{})
+		tb.CaughtUp(t, log)
+		tb.MustCheck(t)
+		if err := tb.Fold.Close(); err != nil {
 			t.Fatal(err)
 		}
 		var told []fold.RebuildProgress
 		events := fold.Events{Rebuild: func(p fold.RebuildProgress) { told = append(told, p) }}
 		run := func(register func(*fold.Builder) error) []string {
 			told = nil
-			s := openStore(t, b, dir)
-			builder := fold.NewBuilder(log, s, fold.Options{Logger: quiet, Events: events})
+			s := rig.OpenStore(t, b, dir)
+			builder := fold.NewBuilder(log, s, fold.Options{Logger: rig.Quiet, Events: events})
 			if err := register(builder); err != nil {
 				t.Fatal(err)
 			}
@@ -97,7 +65,7 @@ func TestIndexesFollowTheirDefinitions(t *testing.T) {
 				t.Fatal(err)
 			}
 			r, err := f.VerifyIndexes(testkit.Context(t))
-			keys := indexKeys(t, s)
+			keys := rig.IndexKeys(t, s)
 			if err := errors.Join(err, r.Err(), f.Close()); err != nil {
 				t.Fatal(err)
 			}
@@ -149,7 +117,7 @@ func TestIndexesFollowTheirDefinitions(t *testing.T) {
 
 func builderOf(t testing.TB, log *kvtest.Log, s store.Store) *fold.Builder {
 	t.Helper()
-	b := fold.NewBuilder(log, s, fold.Options{Logger: quiet})
+	b := fold.NewBuilder(log, s, fold.Options{Logger: rig.Quiet})
 	var errs [7]error
 	_, errs[0] = ix.RegisterHost(b)
 	_, errs[1] = ix.RegisterHostNote(b)
@@ -168,17 +136,17 @@ func builderOf(t testing.TB, log *kvtest.Log, s store.Store) *fold.Builder {
 // start makes the others so.
 func TestRebuildAfterACrashAnywhere(t *testing.T) {
 	testkit.Long(t)
-	eachBackend(t, func(t *testing.T, b backend) {
-		log, dir := newLog(), t.TempDir()
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log, dir := rig.NewLog(), t.TempDir()
 		fill(log, 150)
-		tb := mustStartIndexed(t, log, openStore(t, b, dir), fold.Options{})
-		tb.caughtUp(t, log)
-		if err := tb.f.Close(); err != nil {
+		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, dir), fold.Options{})
+		tb.CaughtUp(t, log)
+		if err := tb.Fold.Close(); err != nil {
 			t.Fatal(err)
 		}
-		s := &faultStore{Store: openStore(t, b, dir)}
+		s := &rig.FaultStore{Store: rig.OpenStore(t, b, dir)}
 		defer func() { _ = s.Close() }()
-		want := indexKeys(t, s)
+		want := rig.IndexKeys(t, s)
 		failed := errors.New("power is off")
 		steps := 0
 		for ; ; steps++ {
@@ -196,7 +164,7 @@ func TestRebuildAfterACrashAnywhere(t *testing.T) {
 			if err := s.Store.Apply(testkit.Context(t), &store.Batch{Ops: ops}, s.Cursor()); err != nil {
 				t.Fatal(err)
 			}
-			s.n, s.apply = 0, func(n int, batch *store.Batch, _ kv.Cursor) error {
+			s.Applies, s.BeforeApply = 0, func(n int, batch *store.Batch, _ kv.Cursor) error {
 				if len(batch.Ops) > 40 {
 					return fmt.Errorf("a batch of %d ops", len(batch.Ops))
 				}
@@ -227,7 +195,7 @@ func TestRebuildAfterACrashAnywhere(t *testing.T) {
 		if err := verified(t, s).Err(); err != nil {
 			t.Error(err)
 		}
-		if got := indexKeys(t, s); !slices.Equal(got, want) {
+		if got := rig.IndexKeys(t, s); !slices.Equal(got, want) {
 			t.Errorf("%d entries, want %d", len(got), len(want))
 		}
 	})
@@ -265,11 +233,11 @@ func markOf(t testing.TB, g store.Getter, entry []byte) []byte {
 
 // TestRebuildEndsWithItsContext: a Start whose context has ended returns, and does not mark an index that it did not build.
 func TestRebuildEndsWithItsContext(t *testing.T) {
-	log := newLog()
+	log := rig.NewLog()
 	fill(log, 100)
-	s := openStore(t, backends[0], t.TempDir())
-	tb := mustStartIndexed(t, log, s, fold.Options{})
-	tb.caughtUp(t, log)
+	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
+	tb := rig.MustStartIndexed(t, log, s, fold.Options{})
+	tb.CaughtUp(t, log)
 	snap := &snapshotStore{Store: s}
 	ctx, cancel := context.WithCancel(testkit.Context(t))
 	cancel()
@@ -290,18 +258,18 @@ func (s *snapshotStore) Iter(o store.IterOptions) (store.Iterator, error) {
 
 // TestNewStoreIsMarkedAtOnce: the indexes of a new store cost one commit, whatever they are.
 func TestNewStoreIsMarkedAtOnce(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		s := &faultStore{Store: openStore(t, b, t.TempDir())}
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		s := &rig.FaultStore{Store: rig.OpenStore(t, b, t.TempDir())}
 		defer func() { _ = s.Close() }()
 		told := 0
-		if err := fold.BuildIndexes(testkit.Context(t), builderOf(t, newLog(), s), 0, func(fold.RebuildProgress) { told++ }); err != nil {
+		if err := fold.BuildIndexes(testkit.Context(t), builderOf(t, rig.NewLog(), s), 0, func(fold.RebuildProgress) { told++ }); err != nil {
 			t.Fatal(err)
 		}
-		if err := verified(t, s).Err(); err != nil || s.n != 1 || told != 0 {
-			t.Errorf("%v; %d commits, %d reports", err, s.n, told)
+		if err := verified(t, s).Err(); err != nil || s.Applies != 1 || told != 0 {
+			t.Errorf("%v; %d commits, %d reports", err, s.Applies, told)
 		}
-		if err := fold.BuildIndexes(testkit.Context(t), builderOf(t, newLog(), s), 0, nil); err != nil || s.n != 1 {
-			t.Errorf("again: %v, %d commits", err, s.n)
+		if err := fold.BuildIndexes(testkit.Context(t), builderOf(t, rig.NewLog(), s), 0, nil); err != nil || s.Applies != 1 {
+			t.Errorf("again: %v, %d commits", err, s.Applies)
 		}
 	})
 }
@@ -309,15 +277,15 @@ func TestNewStoreIsMarkedAtOnce(t *testing.T) {
 // TestVerifyFindsEachDifference damages a store in each way, and checks what is reported, with the fold and with the descriptors
 // alone.
 func TestVerifyFindsEachDifference(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		log, s := newLog(), openStore(t, b, t.TempDir())
-		setHost(t, log, &indexedv1.Host{Region: "eu", Name: "a", NodeId: "n1", Cert: []byte("c")})
-		setHost(t, log, &indexedv1.Host{Region: "eu", Name: "b", NodeId: "n2"})
-		tb := mustStartIndexed(t, log, s, fold.Options{})
-		tb.caughtUp(t, log)
-		tb.mustCheck(t)
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log, s := rig.NewLog(), rig.OpenStore(t, b, t.TempDir())
+		rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: "a", NodeId: "n1", Cert: []byte("c")})
+		rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: "b", NodeId: "n2"})
+		tb := rig.MustStartIndexed(t, log, s, fold.Options{})
+		tb.CaughtUp(t, log)
+		tb.MustCheck(t)
 		entry := func(has string) []byte {
-			for _, k := range indexKeys(t, s) {
+			for _, k := range rig.IndexKeys(t, s) {
 				if strings.Contains(k, has) {
 					return []byte(k)
 				}
@@ -350,7 +318,7 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 				}
 			}
 			apply(c.op)
-			r, err := tb.f.VerifyIndexes(testkit.Context(t))
+			r, err := tb.Fold.VerifyIndexes(testkit.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -378,7 +346,7 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 			}
 			apply(before)
 		}
-		tb.mustCheck(t)
+		tb.MustCheck(t)
 
 		// A read reports the damage that it finds.
 		if err := s.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{{Key: append(bytes.Clone(byNode), 'x')}}}, s.Cursor()); err != nil {
@@ -386,7 +354,7 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 		}
 		var broken *fold.IndexError
 		seen := 0
-		for row, err := range tb.hosts.ListByNode(testkit.Context(t), "n1") {
+		for row, err := range tb.Hosts.ListByNode(testkit.Context(t), "n1") {
 			if err == nil {
 				seen++
 				continue

@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/schema"
@@ -21,10 +22,10 @@ import (
 
 // TestIndexReads: errors are reported, and nothing is left open.
 func TestIndexReads(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		log, s := newLog(), openStore(t, b, t.TempDir())
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log, s := rig.NewLog(), rig.OpenStore(t, b, t.TempDir())
 		for i := range 20 {
-			setHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "n", Cert: []byte("same")})
+			rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "n", Cert: []byte("same")})
 		}
 		early, err := fold.Register(fold.NewBuilder(log, s, fold.Options{}), ix.HostDesc)
 		if err != nil {
@@ -33,29 +34,29 @@ func TestIndexReads(t *testing.T) {
 		if _, _, err := (ix.HostTable{Table: early}).GetByCert(testkit.Context(t), nil); !errors.Is(err, fold.ErrNotStarted) {
 			t.Errorf("before Start: %v", err)
 		}
-		tb := mustStartIndexed(t, log, s, fold.Options{})
-		tb.caughtUp(t, log)
+		tb := rig.MustStartIndexed(t, log, s, fold.Options{})
+		tb.CaughtUp(t, log)
 		ctx := testkit.Context(t)
-		if _, err := fold.CountIndex(ctx, tb.hosts.Table, "by_nothing", fold.NewIndexKey(nil, nil)); err == nil || !strings.Contains(err.Error(), `"by_nothing"`) {
+		if _, err := fold.CountIndex(ctx, tb.Hosts.Table, "by_nothing", fold.NewIndexKey(nil, nil)); err == nil || !strings.Contains(err.Error(), `"by_nothing"`) {
 			t.Errorf("no such index: %v", err)
 		}
-		if _, err := fold.CountIndex(ctx, tb.plain.Table, "by_node", fold.NewIndexKey(nil, nil)); err == nil {
+		if _, err := fold.CountIndex(ctx, tb.Plain.Table, "by_node", fold.NewIndexKey(nil, nil)); err == nil {
 			t.Error("a table without indexes has one")
 		}
-		for _, err := range tb.hosts.ListBySeen(ctx, fold.Time{}, fold.Span{Nanos: -1}) {
+		for _, err := range tb.Hosts.ListBySeen(ctx, fold.Time{}, fold.Span{Nanos: -1}) {
 			var rej *fold.Rejection
 			if !errors.As(err, &rej) || rej.Field != "drain" {
 				t.Errorf("no length of time: %v", err)
 			}
 		}
 		var not *fold.NotUniqueError
-		if _, ok, err := tb.hosts.GetByCert(ctx, []byte("same")); ok || !errors.As(err, &not) || len(not.Keys) != fold.MaxNotUniqueKeys || !not.More || fold.Hint(err) == "" {
+		if _, ok, err := tb.Hosts.GetByCert(ctx, []byte("same")); ok || !errors.As(err, &not) || len(not.Keys) != fold.MaxNotUniqueKeys || !not.More || fold.Hint(err) == "" {
 			t.Errorf("%v %v", ok, err)
 		}
 		over, cancel := context.WithCancel(ctx)
 		defer cancel()
 		n := 0
-		for _, err := range tb.hosts.ListByNode(over, "n") {
+		for _, err := range tb.Hosts.ListByNode(over, "n") {
 			if n++; n == 3 {
 				cancel()
 			}
@@ -63,14 +64,14 @@ func TestIndexReads(t *testing.T) {
 				t.Errorf("row %d: %v", n, err)
 			}
 		}
-		if _, err := tb.hosts.CountByNode(over, "n"); !errors.Is(err, context.Canceled) || n != 4 {
+		if _, err := tb.Hosts.CountByNode(over, "n"); !errors.Is(err, context.Canceled) || n != 4 {
 			t.Errorf("%d rows, then %v", n, err)
 		}
-		snap, err := tb.f.Snapshot()
+		snap, err := tb.Fold.Snapshot()
 		if err != nil {
 			t.Fatal(err)
 		}
-		seq := tb.hosts.ListByNode(ctx, "n")
+		seq := tb.Hosts.ListByNode(ctx, "n")
 		for range 2 { // each range opens the watch again
 			for _, err := range seq {
 				if err != nil {
@@ -80,20 +81,20 @@ func TestIndexReads(t *testing.T) {
 			}
 		}
 		for i := range 19 {
-			set(t, log, ix.HostKey{Region: "eu", Name: fmt.Sprint(i)}.String(), &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i)})
+			rig.Set(t, log, ix.HostKey{Region: "eu", Name: fmt.Sprint(i)}.String(), &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i)})
 		}
-		tb.caughtUp(t, log)
-		if row, ok, err := tb.hosts.GetByCert(ctx, []byte("same")); err != nil || !ok || row.Key.Name != "19" {
+		tb.CaughtUp(t, log)
+		if row, ok, err := tb.Hosts.GetByCert(ctx, []byte("same")); err != nil || !ok || row.Key.Name != "19" {
 			t.Errorf("%v %v %v", row, ok, err)
 		}
-		was := tb.hosts.At(snap)
+		was := tb.Hosts.At(snap)
 		if n, err := was.CountByNode(ctx, "n"); err != nil || n != 20 {
 			t.Errorf("the snapshot has %d, %v", n, err)
 		}
-		if rows := collect(t, was.ListByNode(ctx, "n", fold.Limit(5), fold.Reverse())); len(rows) != 5 || rows[0].Key.Name != "9" {
+		if rows := rig.Collect(t, was.ListByNode(ctx, "n", fold.Limit(5), fold.Reverse())); len(rows) != 5 || rows[0].Key.Name != "9" {
 			t.Errorf("the snapshot lists %v", rows)
 		}
-		if err := errors.Join(snap.Close(), tb.f.Close()); err != nil {
+		if err := errors.Join(snap.Close(), tb.Fold.Close()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -102,14 +103,14 @@ func TestIndexReads(t *testing.T) {
 // TestIndexesGoWithTheStore: an artifact has entries and marks, so that an import builds nothing; one of a fold with
 // other indexes is brought up to date when it is opened.
 func TestIndexesGoWithTheStore(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		log, dir := newLog(), t.TempDir()
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log, dir := rig.NewLog(), t.TempDir()
 		fill(log, 200)
-		s := openStore(t, b, dir)
-		tb := mustStartIndexed(t, log, s, fold.Options{})
-		tb.caughtUp(t, log)
+		s := rig.OpenStore(t, b, dir)
+		tb := rig.MustStartIndexed(t, log, s, fold.Options{})
+		tb.CaughtUp(t, log)
 		out := filepath.Join(dir, "artifact")
-		m, err := tb.f.Export(testkit.Context(t), out)
+		m, err := tb.Fold.Export(testkit.Context(t), out)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -119,7 +120,7 @@ func TestIndexesGoWithTheStore(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		copied, err := openExport(b, filepath.Join(dir, "copy"))
+		copied, err := rig.OpenExport(b, filepath.Join(dir, "copy"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -127,18 +128,18 @@ func TestIndexesGoWithTheStore(t *testing.T) {
 			t.Error(err)
 		}
 		told := 0
-		again := mustStartIndexed(t, log, copied, fold.Options{Events: fold.Events{Rebuild: func(fold.RebuildProgress) { told++ }}})
-		again.caughtUp(t, log)
-		again.mustCheck(t)
+		again := rig.MustStartIndexed(t, log, copied, fold.Options{Events: fold.Events{Rebuild: func(fold.RebuildProgress) { told++ }}})
+		again.CaughtUp(t, log)
+		again.MustCheck(t)
 		if told != 0 {
 			t.Errorf("the copy's indexes were built %d times", told)
 		}
-		other, err := openExport(b, filepath.Join(dir, "other"))
+		other, err := rig.OpenExport(b, filepath.Join(dir, "other"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = other.Close() }()
-		builder := fold.NewBuilder(log, other, fold.Options{Logger: quiet})
+		builder := fold.NewBuilder(log, other, fold.Options{Logger: rig.Quiet})
 		_, err = fold.Register(builder, fold.WithIndexes(ix.HostDesc, func(l []schema.Index) []schema.Index {
 			l[0].Fields = slices.Concat(l[0].Fields, l[2].Fields)
 			return l
@@ -153,17 +154,17 @@ func TestIndexesGoWithTheStore(t *testing.T) {
 func TestIndexReadAllocations(t *testing.T) {
 	for i, budget := range []float64{16, 28} {
 		budget *= 1 + poolSlack // under the race detector pools drop items, and Pebble wraps its iterators in checks
-		b := backends[i]
-		t.Run(b.name, func(t *testing.T) {
-			log := newLog()
+		b := rig.Backends[i]
+		t.Run(b.Name, func(t *testing.T) {
+			log := rig.NewLog()
 			for i := range 100 {
-				setHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "n", Cert: []byte(fmt.Sprint("cert", i))})
+				rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "n", Cert: []byte(fmt.Sprint("cert", i))})
 			}
-			tb := mustStartIndexed(t, log, openStore(t, b, t.TempDir()), fold.Options{})
-			tb.caughtUp(t, log)
+			tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, t.TempDir()), fold.Options{})
+			tb.CaughtUp(t, log)
 			ctx, cert := context.Background(), []byte("cert42")
 			n := allocs(t, func() error {
-				row, ok, err := tb.hosts.GetByCert(ctx, cert)
+				row, ok, err := tb.Hosts.GetByCert(ctx, cert)
 				if err == nil && (!ok || row.Key.Name != "42") {
 					err = fmt.Errorf("row %v", row)
 				}
@@ -192,41 +193,41 @@ func (s *askedStore) Get(key []byte, v *store.Value) (bool, error) {
 
 // TestNewKeysAreNotRead: a hydrate into an empty store reads no rows for new keys, but one that was interrupted does.
 func TestNewKeysAreNotRead(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		log, dir := newHistoryLog(2), t.TempDir()
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log, dir := rig.NewHistoryLog(2), t.TempDir()
 		for i := range 500 {
-			setHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "n"})
+			rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "n"})
 		}
 		for i := range 10 {
-			setHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "m"})
+			rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "m"})
 		}
-		s := &askedStore{Store: openStore(t, b, dir)}
-		tb := mustStartIndexed(t, resumeFromStart{log}, s, fold.Options{Batch: fold.BatchOptions{Max: 100}})
-		tb.caughtUp(t, log)
+		s := &askedStore{Store: rig.OpenStore(t, b, dir)}
+		tb := rig.MustStartIndexed(t, resumeFromStart{log}, s, fold.Options{Batch: fold.BatchOptions{Max: 100}})
+		tb.CaughtUp(t, log)
 		if n := s.asked.Load(); n > 40 {
 			t.Errorf("%d rows were read", n)
 		}
-		tb.mustCheck(t)
-		if err := tb.f.Close(); err != nil {
+		tb.MustCheck(t)
+		if err := tb.Fold.Close(); err != nil {
 			t.Fatal(err)
 		}
-		s = &askedStore{Store: openStore(t, b, dir)}
-		tb = mustStartIndexed(t, log, s, fold.Options{})
-		setHost(t, log, &indexedv1.Host{Region: "eu", Name: "new", NodeId: "n"})
-		tb.caughtUp(t, log)
+		s = &askedStore{Store: rig.OpenStore(t, b, dir)}
+		tb = rig.MustStartIndexed(t, log, s, fold.Options{})
+		rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: "new", NodeId: "n"})
+		tb.CaughtUp(t, log)
 		if n := s.asked.Load(); n == 0 {
 			t.Error("a store with rows was not asked")
 		}
-		tb.mustCheck(t)
+		tb.MustCheck(t)
 	})
 }
 
 // TestIndexesOfOtherCodecs: JSON, an encoded message where JSON is written, and a raw value have the entries of what
 // reads see.
 func TestIndexesOfOtherCodecs(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		log, s, ctx := newLog(), openStore(t, b, t.TempDir()), testkit.Context(t)
-		builder := fold.NewBuilder(log, s, fold.Options{Logger: quiet})
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log, s, ctx := rig.NewLog(), rig.OpenStore(t, b, t.TempDir()), testkit.Context(t)
+		builder := fold.NewBuilder(log, s, fold.Options{Logger: rig.Quiet})
 		docs, err := ix.RegisterDoc(builder)
 		if err != nil {
 			t.Fatal(err)
@@ -243,7 +244,7 @@ func TestIndexesOfOtherCodecs(t *testing.T) {
 		if _, err := ix.NewDocWriter(log).Put(ctx, &indexedv1.Doc{Id: "json", Owner: "me"}); err != nil {
 			t.Fatal(err)
 		}
-		set(t, log, "record.proto", &indexedv1.Doc{Id: "proto", Owner: "me", Size: new(int64)})
+		rig.Set(t, log, "record.proto", &indexedv1.Doc{Id: "proto", Owner: "me", Size: new(int64)})
 		log.Set("record.bad", "{")
 		rev, err := ix.NewBlobWriter(log).PutAt(ctx, ix.BlobKey{ID: "a"}, &indexedv1.Blob{Text: "hello"})
 		if err != nil {
@@ -253,7 +254,7 @@ func TestIndexesOfOtherCodecs(t *testing.T) {
 			t.Fatal(err)
 		}
 		var ids []string
-		for _, row := range collect(t, docs.ListByOwner(ctx, "me")) {
+		for _, row := range rig.Collect(t, docs.ListByOwner(ctx, "me")) {
 			ids = append(ids, row.Value.Id)
 		}
 		if n, err := docs.CountBySize(ctx, 0); !slices.Equal(ids, []string{"json", "proto"}) || err != nil || n != 1 {
@@ -269,6 +270,41 @@ func TestIndexesOfOtherCodecs(t *testing.T) {
 		dynamic, err := fold.VerifyIndexesOf(ctx, s, (&indexedv1.Doc{}).ProtoReflect().Descriptor(), (&indexedv1.Blob{}).ProtoReflect().Descriptor())
 		if err := errors.Join(err, dynamic.Err()); err != nil || dynamic.Entries != report.Entries || dynamic.Rows != 3 {
 			t.Errorf("%+v %v", dynamic, err)
+		}
+	})
+}
+
+// TestPanicInAReadersLoop: a panic in the loop over rows, which an HTTP server recovers, leaves nothing of the store open.
+func TestPanicInAReadersLoop(t *testing.T) {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log := rig.NewLog()
+		rig.SetHost(t, log, &indexedv1.Host{Region: "r", Name: "a", NodeId: "n1"})
+		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, t.TempDir()), fold.Options{})
+		tb.CaughtUp(t, log)
+		ctx := testkit.Context(t)
+		for name, read := range map[string]func(){
+			"index": func() {
+				for range tb.Hosts.ListByNode(ctx, "n1") {
+					panic("stop")
+				}
+			},
+			"scan": func() {
+				for range tb.Hosts.List(ctx, ix.HostAll()) {
+					panic("stop")
+				}
+			},
+		} {
+			func() {
+				defer func() {
+					if recover() != "stop" {
+						t.Errorf("%s: no panic", name)
+					}
+				}()
+				read()
+			}()
+		}
+		if err := tb.Fold.Close(); err != nil {
+			t.Error(err)
 		}
 	})
 }

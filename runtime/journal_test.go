@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,40 +14,39 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-var dayOfJournal = fold.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 8 << 20}
-
 // undoNode is a fold with a journal, which a test can stop and start.
 type undoNode struct {
-	*tables
+	*rig.Tables
 	t       *testing.T
 	log     *kvtest.Log
-	backend backend
+	backend rig.Backend
 	dir     string
 	o       fold.Options
 }
 
-func newUndoNode(t *testing.T, b backend, limits kvtest.Limits) *undoNode {
+func newUndoNode(t *testing.T, b rig.Backend, limits kvtest.Limits) *undoNode {
 	log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits})
-	return &undoNode{t: t, log: log, backend: b, dir: t.TempDir(), o: fold.Options{Journal: dayOfJournal}}
+	return &undoNode{t: t, log: log, backend: b, dir: t.TempDir(), o: fold.Options{Journal: rig.DayOfJournal}}
 }
 
 func (n *undoNode) start() *undoNode {
 	n.t.Helper()
-	n.tables = start(n.t, n.log, openStore(n.t, n.backend, n.dir), startOptions{fold: n.o})
-	n.hydrated(n.t)
+	n.Tables = rig.Start(n.t, n.log, rig.OpenStore(n.t, n.backend, n.dir), rig.StartOptions{Fold: n.o})
+	n.Hydrated(n.t)
 	return n
 }
 
 // applied returns the log's last revision once the node has it.
 func (n *undoNode) applied() fold.Seq {
 	n.t.Helper()
-	n.caughtUp(n.t, n.log)
+	n.CaughtUp(n.t, n.log)
 	return fold.Seq(n.log.Bounds().Last)
 }
 
@@ -58,7 +56,7 @@ func (n *undoNode) write(routes ...string) {
 		if domain, node, _ := strings.Cut(r, "="); node == "" {
 			n.log.Remove("route.t." + domain)
 		} else {
-			setRoute(n.t, n.log, route("t", domain, node))
+			rig.SetRoute(n.t, n.log, rig.Route("t", domain, node))
 		}
 	}
 }
@@ -76,7 +74,7 @@ func (n *undoNode) set(routes ...string) (last fold.Seq) {
 func (n *undoNode) rows() string {
 	n.t.Helper()
 	var all []string
-	for _, row := range collect(n.t, n.routes.List(testkit.Context(n.t), ft.RouteAll())) {
+	for _, row := range rig.Collect(n.t, n.Routes.List(testkit.Context(n.t), ft.RouteAll())) {
 		all = append(all, row.Key.Domain+"="+row.Value.NodeId)
 	}
 	return strings.Join(all, " ")
@@ -85,7 +83,7 @@ func (n *undoNode) rows() string {
 func (n *undoNode) changes() string {
 	n.t.Helper()
 	var all []string
-	for _, c := range collect(n.t, n.routes.Log(testkit.Context(n.t), ft.RouteAll(), time.Time{})) {
+	for _, c := range rig.Collect(n.t, n.Routes.Log(testkit.Context(n.t), ft.RouteAll(), time.Time{})) {
 		all = append(all, fmt.Sprintf("%v:%s:%s>%s", c.Op, c.Key.Domain, c.Old.GetNodeId(), c.New.GetNodeId()))
 	}
 	return strings.Join(all, " ")
@@ -94,7 +92,7 @@ func (n *undoNode) changes() string {
 // revert reverts all routes, and checks the rows that the node reads at once. Only lost rows may cause an error.
 func (n *undoNode) revert(o fold.RevertOptions, want string) fold.Reverted[ft.RouteKey] {
 	n.t.Helper()
-	r, err := n.routes.Revert(testkit.Context(n.t), ft.RouteAll(), o)
+	r, err := n.Routes.Revert(testkit.Context(n.t), ft.RouteAll(), o)
 	var wantErr error
 	if len(r.Lost) > 0 {
 		wantErr = fold.ErrRevertIncomplete
@@ -108,59 +106,34 @@ func (n *undoNode) revert(o fold.RevertOptions, want string) fold.Reverted[ft.Ro
 func (n *undoNode) refuses(o fold.RevertOptions, why string) {
 	n.t.Helper()
 	before := n.log.Bounds().Last
-	_, err := n.routes.Revert(testkit.Context(n.t), ft.RouteAll(), o)
+	_, err := n.Routes.Revert(testkit.Context(n.t), ft.RouteAll(), o)
 	if !errors.Is(err, fold.ErrNotCovered) || !strings.Contains(err.Error(), why) || n.log.Bounds().Last != before {
 		n.t.Fatalf("revert with %+v: error %v after %d writes; want a refusal with %q", o, err, n.log.Bounds().Last-before, why)
 	}
 }
 
 // journal returns the contents of the journal's files.
-func (n *undoNode) journal() []byte { return filesUnder(n.t, n.dir, ".undo1") }
-
-func filesUnder(t *testing.T, dir, suffix string) (all []byte) {
-	t.Helper()
-	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
-		if err == nil && e.Type().IsRegular() && strings.HasSuffix(path, suffix) {
-			var data []byte
-			data, err = os.ReadFile(path)
-			all = append(all, data...)
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return all
-}
-
-func wantText(t *testing.T, what string, got any, want string) {
-	t.Helper()
-	if fmt.Sprint(got) != want {
-		t.Fatalf("%s: %v, want %s", what, got, want)
-	}
-}
-
-func toRevision(rev fold.Seq) fold.RevertOptions { return fold.RevertOptions{ToRevision: rev} }
+func (n *undoNode) journal() []byte { return rig.FilesUnder(n.t, n.dir, ".undo1") }
 
 func TestRevertAndItsRevert(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		n := newUndoNode(t, b, kvtest.Limits{})
 		n.write("a=0", "a=1", "b=1", "c=1", "d=1")
-		wantText(t, "the first load's changes", n.start().changes(), "")
+		rig.WantText(t, "the first load's changes", n.start().changes(), "")
 		before := time.Now()
 		n.set("a=2", "a=3", "b=", "c=2", "c=1", "e=2")
-		n.close(t)
-		wantText(t, "changes", n.start().changes(), "put:a:1>2 put:a:2>3 delete:b:1> put:c:1>2 put:c:2>1 put:e:>2")
+		n.Close(t)
+		rig.WantText(t, "changes", n.start().changes(), "put:a:1>2 put:a:2>3 delete:b:1> put:c:1>2 put:c:2>1 put:e:>2")
 
 		dry := n.revert(fold.RevertOptions{To: before, DryRun: true}, "a=3 c=1 d=1 e=2")
 		r := n.revert(fold.RevertOptions{To: before}, "a=1 b=1 c=1 d=1")
-		wantText(t, "dry run", dry, "{[route.t.a route.t.b] [route.t.e] [] [] [] 0 0}")
-		wantText(t, "result", r, "{[route.t.a route.t.b] [route.t.e] [] [] [] 12 14}")
+		rig.WantText(t, "dry run", dry, "{[route.t.a route.t.b] [route.t.e] [] [] [] 0 0}")
+		rig.WantText(t, "result", r, "{[route.t.a route.t.b] [route.t.e] [] [] [] 12 14}")
 		n.set("b=9")
 		r = n.revert(fold.RevertOptions{ToRevision: r.First - 1, Until: r.Last}, "a=3 b=9 c=1 d=1 e=2")
-		wantText(t, "spared", r.Later, "[route.t.b]")
+		rig.WantText(t, "spared", r.Later, "[route.t.b]")
 		n.refuses(fold.RevertOptions{To: before.Add(-time.Hour)}, "it begins at")
-		n.refuses(toRevision(4), "after revision 5")
+		n.refuses(rig.ToRevision(4), "after revision 5")
 	})
 }
 
@@ -170,11 +143,11 @@ func TestRevertLosesNoWrite(t *testing.T) {
 			{"a=2", "a=9", "a=9"}, {"a=2", "a=", ""}, {"a=", "a=9", "a=9"}, {"a=", "a=", ""},
 			{"a=2", "a=1", "a=1"}, // the value that the revert would write
 		} {
-			n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+			n := newUndoNode(t, rig.Backends[0], kvtest.Limits{}).start()
 			good := n.set("a=1")
 			n.set(c.bad)
 			n.log.Inject(kvtest.Fault{At: at, Do: func(*kvtest.Log) { n.write(c.later) }})
-			r, err := n.routes.Revert(testkit.Context(t), ft.RouteAll(), toRevision(good))
+			r, err := n.Routes.Revert(testkit.Context(t), ft.RouteAll(), rig.ToRevision(good))
 			n.applied()
 			if !errors.Is(err, fold.ErrRevertIncomplete) || len(r.Later) != 1 || r.Last != 0 || n.rows() != c.want {
 				t.Errorf("%+v %s: %+v, error %v, rows %q", c, name, r, err, n.rows())
@@ -184,13 +157,13 @@ func TestRevertLosesNoWrite(t *testing.T) {
 }
 
 func TestRevertObeysTheFence(t *testing.T) {
-	n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+	n := newUndoNode(t, rig.Backends[0], kvtest.Limits{}).start()
 	good := n.set("a=1")
 	n.set("a=2")
 	if _, err := fold.Fence(testkit.Context(t), n.log, "owner"); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := n.routes.Revert(testkit.Context(t), ft.RouteAll(), toRevision(good)); !errors.Is(err, fold.ErrFencedOut) || r.Restored != nil {
+	if r, err := n.Routes.Revert(testkit.Context(t), ft.RouteAll(), rig.ToRevision(good)); !errors.Is(err, fold.ErrFencedOut) || r.Restored != nil {
 		t.Fatalf("without the token: %+v, %v", r, err)
 	}
 	n.revert(fold.RevertOptions{ToRevision: good, FencingToken: "owner"}, "a=1")
@@ -199,23 +172,23 @@ func TestRevertObeysTheFence(t *testing.T) {
 func TestRevertAcrossDowntime(t *testing.T) {
 	for _, scope := range []kv.Scope{kv.AllKeys(), mustScope(t, "route.", "se", "d", "halted.")} {
 		synctest.Test(t, func(t *testing.T) {
-			n := newUndoNode(t, backends[0], kvtest.Limits{})
+			n := newUndoNode(t, rig.Backends[0], kvtest.Limits{})
 			n.o.Scope, n.o.Batch.Max = scope, 1
 			good := n.start().set("z=1", "a=1", "b=1")
-			n.close(t)
+			n.Close(t)
 			n.write("b=2", "a=2")
 			time.Sleep(31 * time.Second)
 			during := time.Now()
 			time.Sleep(time.Second)
 			n.write("c=2", "a=3")
 			n.start().refuses(fold.RevertOptions{To: during}, `perhaps to "route.t.a"`)
-			n.refuses(toRevision(good+2), "down or behind")
+			n.refuses(rig.ToRevision(good+2), "down or behind")
 			time.Sleep(time.Second)
 			caughtUp := time.Now()
 			time.Sleep(time.Second)
 			n.set("b=3")
 			n.revert(fold.RevertOptions{To: caughtUp}, "a=3 b=2 c=2 z=1")
-			n.revert(toRevision(good+1), "a=1 b=2 z=1")
+			n.revert(rig.ToRevision(good+1), "a=1 b=2 z=1")
 		})
 	}
 }
@@ -231,24 +204,24 @@ func mustScope(t *testing.T, prefixes ...string) kv.Scope {
 func TestJournalStartsAgain(t *testing.T) {
 	for name, change := range map[string]func(*undoNode){
 		"a build without a journal ran": func(n *undoNode) { // it leaves the files alone
-			dir := store.SidePath(n.f.Status().Store.Path, "journal")
+			dir := store.SidePath(n.Fold.Status().Store.Path, "journal")
 			if err := os.Rename(dir, dir+".aside"); err != nil {
 				n.t.Fatal(err)
 			}
 			n.o.Journal = fold.JournalOptions{}
 			n.start().set("a=3")
-			n.close(n.t)
-			n.o.Journal = dayOfJournal
+			n.Close(n.t)
+			n.o.Journal = rig.DayOfJournal
 			if os.Rename(dir+".aside", dir) != nil {
 				n.t.Fatal("the journal can't be moved back")
 			}
 		},
 		"the journal was turned off": func(n *undoNode) {
 			n.o.Journal = fold.JournalOptions{}
-			n.start().refuses(toRevision(1), "keeps none")
-			n.close(n.t)
-			wantText(n.t, "bytes left", len(n.journal()), "0")
-			n.o.Journal = dayOfJournal
+			n.start().refuses(rig.ToRevision(1), "keeps none")
+			n.Close(n.t)
+			rig.WantText(n.t, "bytes left", len(n.journal()), "0")
+			n.o.Journal = rig.DayOfJournal
 		},
 		"a new log was adopted": func(n *undoNode) {
 			n.log.Recreate()
@@ -257,12 +230,12 @@ func TestJournalStartsAgain(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachBackend(t, func(t *testing.T, b backend) {
+			rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 				n := newUndoNode(t, b, kvtest.Limits{}).start()
 				n.set("a=first")
 				before := time.Now()
 				n.set("a=2")
-				n.close(t)
+				n.Close(t)
 				change(n)
 				n.start().refuses(fold.RevertOptions{To: before}, "it begins at")
 				if bytes.Contains(n.journal(), []byte("first")) {
@@ -277,51 +250,51 @@ func TestJournalStartsAgain(t *testing.T) {
 }
 
 func TestRevertRefusesAnotherLog(t *testing.T) {
-	n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+	n := newUndoNode(t, rig.Backends[0], kvtest.Limits{}).start()
 	good := n.set("a=1")
 	n.set("a=2")
 	n.log.Recreate()
 	n.write("a=7", "a=8")
-	n.refuses(toRevision(good), "re-created")
+	n.refuses(rig.ToRevision(good), "re-created")
 }
 
 func TestAddedTableLeavesTheJournal(t *testing.T) {
-	n := newUndoNode(t, backends[0], kvtest.Limits{})
-	b := fold.NewBuilder(n.log, openStore(t, n.backend, n.dir), fold.Options{Journal: dayOfJournal, Logger: quiet})
+	n := newUndoNode(t, rig.Backends[0], kvtest.Limits{})
+	b := fold.NewBuilder(n.log, rig.OpenStore(t, n.backend, n.dir), fold.Options{Journal: rig.DayOfJournal, Logger: rig.Quiet})
 	_, err := ft.RegisterRoute(b)
 	f, startErr := b.Start(testkit.Context(t))
 	if err := errors.Join(err, startErr); err != nil {
 		t.Fatal(err)
 	}
-	n.tables = &tables{f: f}
-	n.hydrated(t)
+	n.Tables = &rig.Tables{Fold: f}
+	n.Hydrated(t)
 	good := n.set("a=1")
 	n.set("a=2")
-	n.close(t)
-	if _, err := n.start().settings.Revert(testkit.Context(t), ft.SettingsAll(), toRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
+	n.Close(t)
+	if _, err := n.start().Settings.Revert(testkit.Context(t), ft.SettingsAll(), rig.ToRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
 		t.Errorf("the new table: %v", err)
 	}
-	n.revert(toRevision(good), "a=1")
+	n.revert(rig.ToRevision(good), "a=1")
 }
 
 func TestFailedCommitLeavesNoChange(t *testing.T) {
-	n := newUndoNode(t, backends[0], kvtest.Limits{})
+	n := newUndoNode(t, rig.Backends[0], kvtest.Limits{})
 	failed := false
-	s := &faultStore{Store: openStore(t, n.backend, n.dir), apply: func(_ int, _ *store.Batch, c kv.Cursor) error {
+	s := &rig.FaultStore{Store: rig.OpenStore(t, n.backend, n.dir), BeforeApply: func(_ int, _ *store.Batch, c kv.Cursor) error {
 		if c.Revision() == 2 && !failed {
 			failed = true
 			return store.ErrDiskFull
 		}
 		return nil
 	}}
-	n.tables = start(t, n.log, s, startOptions{fold: n.o})
-	n.hydrated(t)
+	n.Tables = rig.Start(t, n.log, s, rig.StartOptions{Fold: n.o})
+	n.Hydrated(t)
 	n.set("a=1", "a=2", "a=3")
-	wantText(t, "changes", n.changes(), "put:a:>1 put:a:1>2 put:a:2>3")
+	rig.WantText(t, "changes", n.changes(), "put:a:>1 put:a:1>2 put:a:2>3")
 }
 
 func TestUnwritableJournalFailsNoCommit(t *testing.T) {
-	n := newUndoNode(t, backends[0], kvtest.Limits{})
+	n := newUndoNode(t, rig.Backends[0], kvtest.Limits{})
 	blocker := filepath.Join(n.dir, "fold.log.journal")
 	if err := os.WriteFile(blocker, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -332,32 +305,32 @@ func TestUnwritableJournalFailsNoCommit(t *testing.T) {
 	}
 	good := n.set("a=3")
 	n.set("a=4")
-	n.refuses(toRevision(good-1), "it begins at")
-	n.revert(toRevision(good), "a=3")
+	n.refuses(rig.ToRevision(good-1), "it begins at")
+	n.revert(rig.ToRevision(good), "a=3")
 }
 
 func TestRevertOfRejectedValues(t *testing.T) {
-	n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+	n := newUndoNode(t, rig.Backends[0], kvtest.Limits{}).start()
 	n.set("a=1", "b=1")
-	set(t, n.log, ft.DroppedKey{ID: 1}.String(), &foldtestv1.Dropped{Id: 1, Text: "good"})
+	rig.Set(t, n.log, ft.DroppedKey{ID: 1}.String(), &foldtestv1.Dropped{Id: 1, Text: "good"})
 	n.log.Set("route.t.b", "\xff")
 	n.log.Set("route.t.c", "\xff")
 	good := n.applied()
 	n.log.Set("route.t.a", "\xff")
 	n.log.Set(ft.DroppedKey{ID: 1}.String(), "\xff")
 	n.set("b=2", "c=2")
-	r := n.revert(toRevision(good), "a=1 b=1 c=2")
-	wantText(t, "result", []any{r.Restored, r.Lost}, "[[route.t.a route.t.b] [route.t.c]]")
-	if _, err := n.dropped.Revert(testkit.Context(t), ft.DroppedAll(), toRevision(good)); err != nil {
+	r := n.revert(rig.ToRevision(good), "a=1 b=1 c=2")
+	rig.WantText(t, "result", []any{r.Restored, r.Lost}, "[[route.t.a route.t.b] [route.t.c]]")
+	if _, err := n.Dropped.Revert(testkit.Context(t), ft.DroppedAll(), rig.ToRevision(good)); err != nil {
 		t.Fatal(err)
 	}
-	row, _ := get(t, n.dropped.Table, ft.DroppedKey{ID: 1})
-	wantText(t, "dropped row and rejected keys", []any{row.Value.GetText(), n.f.Status().RejectedKeys}, "[good 0]")
+	row, _ := rig.Get(t, n.Dropped.Table, ft.DroppedKey{ID: 1})
+	rig.WantText(t, "dropped row and rejected keys", []any{row.Value.GetText(), n.Fold.Status().RejectedKeys}, "[good 0]")
 }
 
 func TestRevertKeepsContentTypeAndTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newUndoNode(t, backends[0], kvtest.Limits{AllowTTL: true})
+		n := newUndoNode(t, rig.Backends[0], kvtest.Limits{AllowTTL: true})
 		ctx := t.Context()
 		session := func(id int64, user string, ttl time.Duration) {
 			if _, err := ft.NewSessionWriter(n.log, fold.WithTTL(ttl)).Put(ctx, &foldtestv1.Session{Region: "eu", Id: id, User: user}); err != nil {
@@ -368,7 +341,7 @@ func TestRevertKeepsContentTypeAndTTL(t *testing.T) {
 		session(2, "short", time.Minute)
 		session(3, "replaced", time.Minute)
 		session(4, "long", time.Hour)
-		setRoute(t, n.log, route("t", "a", "1"))
+		rig.SetRoute(t, n.log, rig.Route("t", "a", "1"))
 		e, _ := n.log.Get(ctx, "route.t.a")
 		if _, err := n.log.Put(ctx, e.Key, e.Value, kv.PutOptions{ContentType: "application/x-protobuf", TTL: time.Hour}); err != nil {
 			t.Fatal(err)
@@ -380,39 +353,39 @@ func TestRevertKeepsContentTypeAndTTL(t *testing.T) {
 		n.set("a=2")
 		time.Sleep(10 * time.Minute)
 
-		r, err := n.sessions.Revert(testkit.Context(t), ft.SessionAll(), toRevision(good))
+		r, err := n.Sessions.Revert(testkit.Context(t), ft.SessionAll(), rig.ToRevision(good))
 		ids := func(keys []ft.SessionKey) (all []int64) {
 			for _, k := range keys {
 				all = append(all, k.ID)
 			}
 			return all
 		}
-		wantText(t, "restored, lost, incomplete", []any{ids(r.Restored), ids(r.Lost), errors.Is(err, fold.ErrRevertIncomplete)}, "[[1 4] [2 3] true]")
+		rig.WantText(t, "restored, lost, incomplete", []any{ids(r.Restored), ids(r.Lost), errors.Is(err, fold.ErrRevertIncomplete)}, "[[1 4] [2 3] true]")
 		e, _ = n.log.Get(ctx, r.Restored[0].String())
-		wantText(t, "the rest of the TTL", e.TTL.Round(time.Minute), "50m0s")
-		n.revert(toRevision(good), "a=1")
+		rig.WantText(t, "the rest of the TTL", e.TTL.Round(time.Minute), "50m0s")
+		n.revert(rig.ToRevision(good), "a=1")
 		e, _ = n.log.Get(ctx, "route.t.a")
-		wantText(t, "a kept row", []any{e.ContentType, e.TTL}, "[application/x-protobuf 1h0m0s]")
+		rig.WantText(t, "a kept row", []any{e.ContentType, e.TTL}, "[application/x-protobuf 1h0m0s]")
 	})
 }
 
 func TestRevertOfEvictedRows(t *testing.T) {
 	for _, marker := range []bool{false, true} {
-		n := newUndoNode(t, backends[0], kvtest.Limits{Evicts: true}).start()
+		n := newUndoNode(t, rig.Backends[0], kvtest.Limits{Evicts: true}).start()
 		good := n.set("z=1", "a=1")
 		n.set("a=2", "b=2")
 		n.log.AgeOut("route.t.a", marker)
 		n.log.AgeOut("route.t.b", marker)
 		n.applied()
-		n.revert(toRevision(good), "a=1 z=1")
+		n.revert(rig.ToRevision(good), "a=1 z=1")
 	}
 }
 
 func TestSecretsStayOutOfTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+		n := newUndoNode(t, rig.Backends[0], kvtest.Limits{}).start()
 		for _, body := range []string{"secret", "other"} {
-			set(t, n.log, "doc.a", &foldtestv1.Doc{Path: "a", Body: body})
+			rig.Set(t, n.log, "doc.a", &foldtestv1.Doc{Path: "a", Body: body})
 			n.applied()
 		}
 		good := n.set("a=secret", "b=kept")
@@ -424,14 +397,14 @@ func TestSecretsStayOutOfTheJournal(t *testing.T) {
 		n.applied()
 		n.set("a=3")
 		const want = "put:b:>kept put:b:kept>2 purge:a:> put:a:>3"
-		wantText(t, "changes at once", n.changes(), want)
+		rig.WantText(t, "changes at once", n.changes(), want)
 		time.Sleep(11 * time.Second)
 		if files := n.journal(); bytes.Contains(files, []byte("secret")) || !bytes.Contains(files, []byte("kept")) {
 			t.Errorf("the files hold %q", files)
 		}
-		wantText(t, "changes after the erasure", n.changes(), want)
-		wantText(t, "lost", n.revert(toRevision(good), "a=3 b=kept").Lost, "[route.t.a]")
-		if _, err := n.docs.Revert(testkit.Context(t), ft.DocAll(), toRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
+		rig.WantText(t, "changes after the erasure", n.changes(), want)
+		rig.WantText(t, "lost", n.revert(rig.ToRevision(good), "a=3 b=kept").Lost, "[route.t.a]")
+		if _, err := n.Docs.Revert(testkit.Context(t), ft.DocAll(), rig.ToRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
 			t.Errorf("a table with no_journal: %v", err)
 		}
 	})
@@ -439,20 +412,20 @@ func TestSecretsStayOutOfTheJournal(t *testing.T) {
 
 func TestJournalOfAKeyThatAnAuditRemoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+		n := newUndoNode(t, rig.Backends[0], kvtest.Limits{}).start()
 		good := n.set("b=1", "a=1")
 		last := n.set("b=2", "a=2")
 		time.Sleep(time.Minute)
 		n.log.RemoveMessage(last.Seq())
 		time.Sleep(2 * time.Hour)
-		wantText(t, "rows after the audit", n.rows(), "b=2")
-		n.revert(toRevision(good), "a=1 b=1")
+		rig.WantText(t, "rows after the audit", n.rows(), "b=2")
+		n.revert(rig.ToRevision(good), "a=1 b=1")
 	})
 }
 
 func TestJournalIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newUndoNode(t, backends[0], kvtest.Limits{})
+		n := newUndoNode(t, rig.Backends[0], kvtest.Limits{})
 		n.o.Journal = fold.JournalOptions{MaxAge: time.Hour, MaxBytes: 64 << 10}
 		value := func(i int) string { return fmt.Sprint(i, strings.Repeat("x", 1000)) }
 		n.start()
@@ -462,19 +435,19 @@ func TestJournalIsBounded(t *testing.T) {
 				t.Fatalf("%d bytes after %d writes", len(n.journal()), i)
 			}
 		}
-		n.refuses(toRevision(130), "it begins at")
+		n.refuses(rig.ToRevision(130), "it begins at")
 		time.Sleep(59 * time.Minute)
-		n.revert(toRevision(155), "a="+value(155))
+		n.revert(rig.ToRevision(155), "a="+value(155))
 		time.Sleep(time.Hour + time.Hour/16 + 20*time.Second)
 		if files := n.journal(); bytes.Contains(files, []byte("xxx")) {
 			t.Errorf("%d bytes with values are left after MaxAge", len(files))
 		}
-		n.refuses(toRevision(200), "it begins at")
+		n.refuses(rig.ToRevision(200), "it begins at")
 
 		n.set("a=" + strings.Repeat("y", 70<<10))
 		good := n.set("a=1") // its entry alone is too large
 		n.set("a=2")
-		n.refuses(toRevision(good-1), "it begins at")
-		n.revert(toRevision(good), "a=1")
+		n.refuses(rig.ToRevision(good-1), "it begins at")
+		n.revert(rig.ToRevision(good), "a=1")
 	})
 }

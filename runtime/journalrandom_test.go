@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -24,7 +25,7 @@ func TestRevertMatchesTheLog(t *testing.T) {
 	reverted, refused := 0, 0
 	for seed := range uint64(30) {
 		synctest.Test(t, func(t *testing.T) {
-			rnd, n := rand.New(rand.NewPCG(seed, 0)), newUndoNode(t, backends[0], kvtest.Limits{})
+			rnd, n := rand.New(rand.NewPCG(seed, 0)), newUndoNode(t, rig.Backends[0], kvtest.Limits{})
 			n.o.Batch.Max, n.o.Journal.MaxBytes = 1+rnd.IntN(4), 64<<10
 			n.start().set("z=0")
 			write := func() {
@@ -35,7 +36,7 @@ func TestRevertMatchesTheLog(t *testing.T) {
 			for range 40 {
 				switch rnd.IntN(8) {
 				case 0:
-					n.close(t)
+					n.Close(t)
 					files, _ := filepath.Glob(n.dir + "/*.journal/*")
 					if rnd.IntN(3) == 0 {
 						_ = os.Truncate(files[rnd.IntN(len(files))], rnd.Int64N(3000))
@@ -48,7 +49,7 @@ func TestRevertMatchesTheLog(t *testing.T) {
 				case 2, 3:
 					last := uint64(n.applied())
 					to := last - rnd.Uint64N(min(last, 25))
-					if _, err := n.routes.Revert(testkit.Context(t), ft.RouteAll(), toRevision(fold.Seq(to))); errors.Is(err, fold.ErrNotCovered) {
+					if _, err := n.Routes.Revert(testkit.Context(t), ft.RouteAll(), rig.ToRevision(fold.Seq(to))); errors.Is(err, fold.ErrNotCovered) {
 						refused++
 					} else if got, want := valuesAt(n.log, n.log.Bounds().Last), valuesAt(n.log, to); err != nil || !slices.Equal(got, want) {
 						t.Fatalf("seed %d: revert from %d to %d: error %v\n got %.40q\nwant %.40q", seed, last, to, err, got, want)

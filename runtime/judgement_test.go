@@ -14,6 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -189,7 +190,7 @@ func TestBothJudgementsAgree(t *testing.T) {
 
 func bothJudge(t *testing.T, j judged, r *rand.Rand) {
 	t.Helper()
-	log := newLog()
+	log := rig.NewLog()
 	var keys []string
 	for range 1500 {
 		key, value := j.random(r)
@@ -209,7 +210,7 @@ func bothJudge(t *testing.T, j judged, r *rand.Rand) {
 	}
 	var seen [2]string
 	for i, opts := range [][]fold.TableOption{nil, {fold.Resident()}} {
-		b := fold.NewBuilder(resumeFromStart{log}, openStore(t, backends[0], t.TempDir()), fold.Options{Logger: quiet})
+		b := fold.NewBuilder(resumeFromStart{log}, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet})
 		read, err := j.register(b, opts...)
 		if err != nil {
 			t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -24,8 +25,8 @@ func lease(note string) *judgev1.Leases {
 
 // A row that has some of its key in the key only goes through its writer, the bucket and a fold.
 func TestKeyedWriter(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		ctx, log := testkit.Context(t), newLog()
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		ctx, log := testkit.Context(t), rig.NewLog()
 		w := jd.NewLeasesWriter(log)
 		k := leaseKey("eu.1")
 		rev, err := w.CreateAt(ctx, k, lease("a"))
@@ -70,7 +71,7 @@ func TestKeyedWriter(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		builder := fold.NewBuilder(log, openStore(t, b, t.TempDir()), fold.Options{Logger: quiet})
+		builder := fold.NewBuilder(log, rig.OpenStore(t, b, t.TempDir()), fold.Options{Logger: rig.Quiet})
 		leases, err := jd.RegisterLeases(builder)
 		if err != nil {
 			t.Fatal(err)
@@ -100,7 +101,7 @@ func TestKeyedWriter(t *testing.T) {
 
 // The key fields of the value must agree with the given key.
 func TestKeyedWriterRefuses(t *testing.T) {
-	ctx, log := testkit.Context(t), newLog()
+	ctx, log := testkit.Context(t), rig.NewLog()
 	w := jd.NewLeasesWriter(log)
 	k := leaseKey("eu")
 	for _, c := range []struct {
@@ -137,7 +138,7 @@ func TestKeyedWriterRefuses(t *testing.T) {
 
 // A table bound by FILL clears the key fields when it writes, and a fold restores them.
 func TestKeyedWriterFills(t *testing.T) {
-	ctx, log := testkit.Context(t), newLog()
+	ctx, log := testkit.Context(t), rig.NewLog()
 	k := jd.FilledLeasesKey{Region: "\xFF", Tenant: "t"}
 	v := &judgev1.FilledLeases{Tenant: "t", Note: "n"}
 	if _, err := jd.NewFilledLeasesWriter(log).PutAt(ctx, k, v); err != nil {
@@ -167,17 +168,17 @@ func TestKeyTextAllocations(t *testing.T) {
 }
 
 func TestDeleteRevCanBeWaitedFor(t *testing.T) {
-	log, ctx := newLog(), testkit.Context(t)
+	log, ctx := rig.NewLog(), testkit.Context(t)
 	log.Set("text.a", "x")
 	log.Set("rawone", "x")
-	texts, one := startCodec(t, log, cd.RawTextDesc, fold.Options{}), startCodec(t, log, cd.RawOneDesc, fold.Options{})
+	texts, one := rig.StartCodec(t, log, cd.RawTextDesc, fold.Options{}), rig.StartCodec(t, log, cd.RawOneDesc, fold.Options{})
 	k := cd.RawTextKey{Name: "a"}
 	keyed := testkit.Value(cd.NewRawTextWriter(log).DeleteRev(ctx, k))
 	plain := testkit.Value(cd.NewRawOneWriter(log).DeleteRev(ctx, cd.RawOneKey{}, fold.Purge()))
-	if err := errors.Join(texts.f.WaitApplied(ctx, keyed), one.f.WaitApplied(ctx, plain)); err != nil || keyed.Key() != k || keyed.Seq() != 3 || plain.Seq() != 4 {
+	if err := errors.Join(texts.Fold.WaitApplied(ctx, keyed), one.Fold.WaitApplied(ctx, plain)); err != nil || keyed.Key() != k || keyed.Seq() != 3 || plain.Seq() != 4 {
 		t.Fatalf("revisions %v and %v: %v", keyed, plain, err)
 	}
-	if _, ok := get(t, texts.Table, k); ok {
+	if _, ok := rig.Get(t, texts.Table, k); ok {
 		t.Error("the row is still there")
 	}
 }

@@ -12,11 +12,12 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	nt "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 )
 
 func TestNaturalKeysReadAsWritten(t *testing.T) {
-	ctx, log := testkit.Context(t), newLog()
+	ctx, log := testkit.Context(t), rig.NewLog()
 	hosts := []string{"-", "/2E", "a", "a.b", "a-b", "a/b", "my_app", "www.xyz-1.com", "z="} // in the order of their tokens
 	for _, host := range hosts {
 		if _, err := nt.NewSiteWriter(log).Put(ctx, &naturalv1.Site{Tenant: "my_app", Host: host}); err != nil {
@@ -29,7 +30,7 @@ func TestNaturalKeysReadAsWritten(t *testing.T) {
 	}
 	slashes, _ := proto.Marshal(&naturalv1.Site{Tenant: "my_app", Host: "c/d"})
 	log.Set("site.my_app.c.d", string(slashes)) // its key under ESC
-	b := fold.NewBuilder(log, openStore(t, backends[0], t.TempDir()), fold.Options{Logger: quiet})
+	b := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet})
 	sites, err1 := nt.RegisterSite(b)
 	ports, err2 := nt.RegisterPort(b)
 	f, err := b.Start(ctx)
@@ -58,7 +59,7 @@ func TestNaturalKeysReadAsWritten(t *testing.T) {
 }
 
 func TestNaturalKeysRefuseWithTheReason(t *testing.T) {
-	w := nt.NewSiteWriter(newLog())
+	w := nt.NewSiteWriter(rig.NewLog())
 	for _, c := range []struct{ tenant, host, field, want string }{
 		{"", "a", "tenant", "empty"},
 		{"a.b", "a", "tenant", "a tail keeps dots"},

@@ -10,6 +10,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -44,7 +45,7 @@ func TestPlainKeysAreRejectedWithTheFix(t *testing.T) {
 
 // Every string can be written and read back. Only those whose token looks like a plain name need a header.
 func TestWrittenKeysAreNotTakenForPlain(t *testing.T) {
-	log := newLog()
+	log := rig.NewLog()
 	for region, header := range map[string]bool{
 		"my`pp": true, `node\`: true, "my_app": false, "[::1]:80": false, "items[7]": false, `CORP\alice`: false, "^a": false, "`a`": false, "a b`c": false,
 	} {
@@ -69,19 +70,19 @@ func TestWrittenKeysAreNotTakenForPlain(t *testing.T) {
 }
 
 func TestExplicitESCAcceptsStoredPlainKeys(t *testing.T) {
-	log, dir, s := newLog(), t.TempDir(), versions(t)["fill"]
-	log.Set("item.my_app", itemProto("", 1, "x", 0))
-	l := begin(t, backends[0], dir, log, s, runOptions{})
-	l.caughtUp()
-	if rows := l.rows(); len(rows) != 0 || l.f.Status().RejectedKeys != 1 {
+	log, dir, s := rig.NewLog(), t.TempDir(), rig.ItemVersions(t)["fill"]
+	log.Set("item.my_app", rig.ItemProto("", 1, "x", 0))
+	l := rig.BeginRun(t, rig.Backends[0], dir, log, s, rig.RunOptions{})
+	l.CaughtUp()
+	if rows := l.Rows(); len(rows) != 0 || l.Fold.Status().RejectedKeys != 1 {
 		t.Errorf("rows %v", rows)
 	}
-	l.end()
-	_, rej := s.parse(fold.RawEntry{Key: "item.my_app", Op: fold.OpPut})
+	l.End()
+	_, rej := s.Parse(fold.RawEntry{Key: "item.my_app", Op: fold.OpPut})
 	part := regexp.MustCompile(`part: \{.*?\}`).FindString(fmt.Sprint(rej))
-	l = begin(t, backends[0], dir, log, itemOf(t, "explicit", fmt.Sprintf(itemTable, "bind: BIND_FILL "+part)), runOptions{})
-	defer l.end()
-	if rows := sortedRows(l.rows()); rows != "my`pp x@1" {
+	l = rig.BeginRun(t, rig.Backends[0], dir, log, rig.ItemOf(t, "explicit", fmt.Sprintf(rig.ItemTable, "bind: BIND_FILL "+part)), rig.RunOptions{})
+	defer l.End()
+	if rows := rig.SortedRows(l.Rows()); rows != "my`pp x@1" {
 		t.Errorf("with %s: rows %s", part, rows)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -136,7 +137,7 @@ func linear(t *testing.T, history []porcupine.Operation) porcupine.CheckResult {
 type clerks struct {
 	t      *testing.T
 	bucket kv.Bucket
-	tables *tables
+	tables *rig.Tables
 	began  time.Time
 
 	mu      sync.Mutex
@@ -185,11 +186,11 @@ func (c *clerks) perform(a act) outcome {
 		rev, err = w.Create(ctx, value)
 	default: // at the level below the typed writer, which only takes revisions that it gave out
 		var v kv.Version
-		raw := routeKey("t", a.key).String()
+		raw := rig.RouteKey("t", a.key).String()
 		if a.kind == "delete" {
 			v, err = c.bucket.Delete(ctx, raw, kv.DeleteOptions{At: kv.Revision(a.at)})
 		} else {
-			v, err = c.bucket.Update(ctx, raw, []byte(marshal(c.t, value)), kv.Revision(a.at), kv.PutOptions{})
+			v, err = c.bucket.Update(ctx, raw, []byte(rig.Marshal(c.t, value)), kv.Revision(a.at), kv.PutOptions{})
 		}
 		return told(v.Seq(), err)
 	}
@@ -214,10 +215,10 @@ func (c *clerks) get(ctx context.Context, key string) outcome {
 	if err != nil {
 		return outcome{verdict: "unknown"}
 	}
-	if err := c.tables.f.WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
+	if err := c.tables.Fold.WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
 		return outcome{verdict: "unknown"}
 	}
-	row, ok, err := c.tables.routes.GetRow(ctx, routeKey("t", key))
+	row, ok, err := c.tables.Routes.GetRow(ctx, rig.RouteKey("t", key))
 	return c.row(row, ok, err)
 }
 
@@ -234,7 +235,7 @@ func (c *clerks) row(row fold.Row[ft.RouteKey, *foldtestv1.Route], ok bool, err 
 
 // look records what the fold shows at one cursor.
 func (c *clerks) look(client int, keys []string) {
-	s, err := c.tables.f.Snapshot()
+	s, err := c.tables.Fold.Snapshot()
 	if err != nil {
 		c.t.Errorf("snapshot: %v", err)
 		return
@@ -242,7 +243,7 @@ func (c *clerks) look(client int, keys []string) {
 	defer s.Close()
 	v := view{client: client, cursor: s.Cursor().Revision(), rows: map[string]outcome{}}
 	for _, key := range keys {
-		row, ok, err := c.tables.routes.At(s).GetRow(context.Background(), routeKey("t", key))
+		row, ok, err := c.tables.Routes.At(s).GetRow(context.Background(), rig.RouteKey("t", key))
 		v.rows[key] = c.row(row, ok, err)
 	}
 	c.mu.Lock()
@@ -339,13 +340,13 @@ func TestLinearizable(t *testing.T) {
 	testkit.Long(t)
 	const clients, acts = 8, 120
 	keys := []string{"a", "b", "c"}
-	eachBackend(t, func(t *testing.T, b backend) {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		for _, cuts := range []int{0, 3} {
 			t.Run(fmt.Sprintf("%d cuts", cuts), func(t *testing.T) {
 				// With less history a snapshot may rightly lack a revision that was overwritten before its delivery.
-				l := newLive(t, b, natskv.BucketConfig{History: 64})
-				c := &clerks{t: t, bucket: l.bucket, tables: l.node(t, "node", startOptions{}), began: time.Now()}
-				c.tables.hydrated(t)
+				l := rig.NewLive(t, b, natskv.BucketConfig{History: 64})
+				c := &clerks{t: t, bucket: l.Bucket, tables: l.Node(t, "node", rig.StartOptions{}), began: time.Now()}
+				c.tables.Hydrated(t)
 				seed := historySeed(t)
 				var done sync.WaitGroup
 				for client := range clients {
@@ -384,7 +385,7 @@ func (c *clerks) saysMuch(t *testing.T) {
 }
 
 // cut drops all connections a number of times, spread over the acts.
-func (c *clerks) cut(t *testing.T, l *live, cuts, acts int) {
+func (c *clerks) cut(t *testing.T, l *rig.Live, cuts, acts int) {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
@@ -401,7 +402,7 @@ func (c *clerks) cut(t *testing.T, l *live, cuts, acts int) {
 		if !far {
 			continue
 		}
-		if err := l.srv.DropClients(); err != nil {
+		if err := l.Server.DropClients(); err != nil {
 			t.Fatal(err)
 		}
 		n++
@@ -441,8 +442,8 @@ func TestLinearizableCatches(t *testing.T) {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
-	b := newLive(t, backends[0], natskv.BucketConfig{Storage: jetstream.MemoryStorage})
-	c := &clerks{t: t, bucket: careless{b.bucket}, tables: b.node(t, "node", startOptions{}), began: time.Now()}
+	b := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{Storage: jetstream.MemoryStorage})
+	c := &clerks{t: t, bucket: careless{b.Bucket}, tables: b.Node(t, "node", rig.StartOptions{}), began: time.Now()}
 	first := c.do(0, act{kind: "put", key: "a", value: "x"}).rev
 	c.do(1, act{kind: "update", key: "a", value: "y", at: first})
 	c.do(2, act{kind: "update", key: "a", value: "z", at: first})

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -29,100 +30,100 @@ var retentions = map[string]struct{ on, relax, off func(*jetstream.StreamConfig)
 	},
 }
 
-func eachRetention(t *testing.T, f func(t *testing.T, l *live, retention string)) {
+func eachRetention(t *testing.T, f func(t *testing.T, l *rig.Live, retention string)) {
 	for name := range retentions {
 		t.Run(name, func(t *testing.T) {
-			eachBackend(t, func(t *testing.T, b backend) { f(t, newLive(t, b, natskv.BucketConfig{}), name) })
+			rig.EachBackend(t, func(t *testing.T, b rig.Backend) { f(t, rig.NewLive(t, b, natskv.BucketConfig{}), name) })
 		})
 	}
 }
 
 // evict makes retention remove the log up to a revision.
-func (l *live) evict(t *testing.T, retention string, through uint64) {
+func evict(t *testing.T, l *rig.Live, retention string, through uint64) {
 	t.Helper()
-	l.edit(t, retentions[retention].on)
-	l.until(t, "retention", func(i kv.LogInfo) bool { return i.First > through })
+	l.Edit(t, retentions[retention].on)
+	l.Until(t, "retention", func(i kv.LogInfo) bool { return i.First > through })
 }
 
 // overtaken returns a bucket that retention emptied while the node was stopped. Of the node's keys, one aged out and one was
 // deleted, and a new write aged out too. The exporter saw it all.
 type overtaken struct {
-	*live
-	exporter *tables
+	*rig.Live
+	exporter *rig.Tables
 	was      fold.Digest // the node's
 }
 
-func overtake(t *testing.T, l *live, retention string) overtaken {
+func overtake(t *testing.T, l *rig.Live, retention string) overtaken {
 	t.Helper()
-	o := overtaken{live: l, exporter: l.node(t, "exporter", startOptions{})}
-	o.exporter.hydrated(t)
+	o := overtaken{Live: l, exporter: l.Node(t, "exporter", rig.StartOptions{})}
+	o.exporter.Hydrated(t)
 	for _, domain := range []string{"aged", "gone", "kept"} {
-		l.put(t, domain, "1")
+		l.Put(t, domain, "1")
 	}
-	o.was, _ = l.visit(t, "node", startOptions{})
-	l.caughtUp(t, o.exporter)
-	l.export(t, o.exporter, "same")
-	l.put(t, "early", "1")
-	l.caughtUp(t, o.exporter)
-	l.export(t, o.exporter, "stale")
-	l.put(t, "gap", "1")
-	through := l.del(t, "gone")
-	l.put(t, "filler", "1")
-	l.put(t, "kept", "2")
-	l.caughtUp(t, o.exporter)
-	l.evict(t, retention, through)
+	o.was, _ = l.Visit(t, "node", rig.StartOptions{})
+	l.CaughtUp(t, o.exporter)
+	l.Export(t, o.exporter, "same")
+	l.Put(t, "early", "1")
+	l.CaughtUp(t, o.exporter)
+	l.Export(t, o.exporter, "stale")
+	l.Put(t, "gap", "1")
+	through := l.Del(t, "gone")
+	l.Put(t, "filler", "1")
+	l.Put(t, "kept", "2")
+	l.CaughtUp(t, o.exporter)
+	evict(t, l, retention, through)
 	return o
 }
 
 func TestLiveAgedOutKeyKeptAndGapWriteRecoveredByRestore(t *testing.T) {
 	testkit.Long(t)
-	eachRetention(t, func(t *testing.T, l *live, retention string) {
+	eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
 		o := overtake(t, l, retention)
-		o.export(t, o.exporter, "good")
-		tb := o.node(t, "node", startOptions{fold: fold.Options{Repair: fold.RepairOptions{Source: o.source(), Scratch: o.dir}}})
-		tb.hydrated(t)
-		o.caughtUp(t, tb)
+		o.Export(t, o.exporter, "good")
+		tb := o.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Source: o.Source(), Scratch: o.Dir}}})
+		tb.Hydrated(t)
+		o.CaughtUp(t, tb)
 		for domain, node := range map[string]string{"aged": "1", "gone": "", "kept": "2", "gap": "1", "early": "1"} {
-			wantRoute(t, tb, "t", domain, node)
+			rig.WantRoute(t, tb, "t", domain, node)
 		}
-		if digestOf(t, tb) != digestOf(t, o.exporter) {
+		if rig.DigestOf(t, tb) != rig.DigestOf(t, o.exporter) {
 			t.Error("the node is not what the exporter is")
 		}
-		st := tb.f.Status()
-		if r := st.Repair; r == nil || r.Plan != "restore" || r.Artifact != "good" || r.Deleted != 1 || !tb.f.Cursor().SeenEvicting {
-			t.Errorf("repair %+v, cursor %v", r, tb.f.Cursor())
+		st := tb.Fold.Status()
+		if r := st.Repair; r == nil || r.Plan != "restore" || r.Artifact != "good" || r.Deleted != 1 || !tb.Fold.Cursor().SeenEvicting {
+			t.Errorf("repair %+v, cursor %v", r, tb.Fold.Cursor())
 		}
-		l.edit(t, retentions[retention].relax)
-		for _, f := range []*tables{tb, o.exporter} { // both go on
-			applied(t, f, fold.Seq(o.put(t, "later", "1")))
-			wantRoute(t, f, "t", "later", "1")
+		l.Edit(t, retentions[retention].relax)
+		for _, f := range []*rig.Tables{tb, o.exporter} { // both go on
+			rig.WaitApplied(t, f, fold.Seq(o.Put(t, "later", "1")))
+			rig.WantRoute(t, f, "t", "later", "1")
 		}
 	})
 }
 
 func TestLiveRelistRefusedOnAnEvictingBucket(t *testing.T) {
 	testkit.Long(t)
-	eachRetention(t, func(t *testing.T, l *live, retention string) {
+	eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
 		o := overtake(t, l, retention)
-		o.export(t, o.exporter, "good")
-		tb := o.node(t, "node", startOptions{fold: fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairRelist, Source: o.source()}}})
+		o.Export(t, o.exporter, "good")
+		tb := o.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairRelist, Source: o.Source()}}})
 		wantRefused(t, tb, "refuse relist", fold.ErrCursorExpired, o.was)
-		wantRoute(t, tb, "t", "aged", "1")
-		tb.close(t)
-		tb = o.node(t, "node", startOptions{}) // by itself, and without a source
+		rig.WantRoute(t, tb, "t", "aged", "1")
+		tb.Close(t)
+		tb = o.Node(t, "node", rig.StartOptions{}) // by itself, and without a source
 		wantRefused(t, tb, "no restore source", fold.ErrCursorExpired, o.was)
 	})
 }
 
 func TestLiveStaleArtifactRefused(t *testing.T) {
 	testkit.Long(t)
-	eachRetention(t, func(t *testing.T, l *live, retention string) {
+	eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
 		o := overtake(t, l, retention)
-		tb := o.node(t, "node", startOptions{fold: fold.Options{Repair: fold.RepairOptions{Source: o.source(), Scratch: o.dir}}})
+		tb := o.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Source: o.Source(), Scratch: o.Dir}}})
 		wantRefused(t, tb, "restore", fold.ErrCursorExpired, o.was)
 		var no *repair.RestoreRefusedError
-		if !errors.As(tb.f.Err(), &no) || len(no.Candidates) != 2 {
-			t.Fatalf("stopped with %v", tb.f.Err())
+		if !errors.As(tb.Fold.Err(), &no) || len(no.Candidates) != 2 {
+			t.Fatalf("stopped with %v", tb.Fold.Err())
 		}
 		for i, want := range []struct{ id, why string }{{"stale", "retention window"}, {"same", "not ahead"}} {
 			if c := no.Candidates[i]; c.ID != want.id || !strings.Contains(c.Why, want.why) {
@@ -140,56 +141,56 @@ func TestLiveStaleArtifactRefused(t *testing.T) {
 func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 	testkit.Long(t)
 	// wantNoTrust moves the head past the node's cursor on a bucket that no longer evicts, and starts the node.
-	wantNoTrust := func(t *testing.T, l *live, was fold.Digest) {
+	wantNoTrust := func(t *testing.T, l *rig.Live, was fold.Digest) {
 		t.Helper()
 		for range 2 {
-			l.put(t, "hot", "1")
-			l.put(t, "filler", "2")
-			l.put(t, "kept", "2")
+			l.Put(t, "hot", "1")
+			l.Put(t, "filler", "2")
+			l.Put(t, "kept", "2")
 		}
-		if info := l.info(t); info.Retention.EvictsCurrentValues {
+		if info := l.Info(t); info.Retention.EvictsCurrentValues {
 			t.Fatalf("log %+v", info)
 		}
 		for mode, plan := range map[repair.Mode]string{fold.RepairRelist: "refuse relist", fold.RepairAuto: "no restore source"} {
-			tb := l.node(t, "node", startOptions{fold: fold.Options{Repair: fold.RepairOptions{Mode: mode}}})
+			tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Mode: mode}}})
 			wantRefused(t, tb, plan, fold.ErrCursorExpired, was)
-			wantRoute(t, tb, "t", "aged", "1")
-			if !tb.f.Cursor().SeenEvicting {
-				t.Errorf("cursor %v", tb.f.Cursor())
+			rig.WantRoute(t, tb, "t", "aged", "1")
+			if !tb.Fold.Cursor().SeenEvicting {
+				t.Errorf("cursor %v", tb.Fold.Cursor())
 			}
-			tb.close(t)
+			tb.Close(t)
 		}
 	}
 	t.Run("seen while it ran", func(t *testing.T) {
-		eachRetention(t, func(t *testing.T, l *live, retention string) {
-			aged := l.put(t, "aged", "1")
-			l.put(t, "filler", "1")
-			l.put(t, "kept", "1")
-			l.visit(t, "node", startOptions{})
-			l.evict(t, retention, aged)
-			was, cursor := l.visit(t, "node", startOptions{})
+		eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
+			aged := l.Put(t, "aged", "1")
+			l.Put(t, "filler", "1")
+			l.Put(t, "kept", "1")
+			l.Visit(t, "node", rig.StartOptions{})
+			evict(t, l, retention, aged)
+			was, cursor := l.Visit(t, "node", rig.StartOptions{})
 			if !cursor.SeenEvicting {
 				t.Fatalf("cursor %v", cursor)
 			}
-			l.edit(t, retentions[retention].off)
+			l.Edit(t, retentions[retention].off)
 			wantNoTrust(t, l, was)
 		})
 	})
 	t.Run("refused once and down since", func(t *testing.T) {
-		eachRetention(t, func(t *testing.T, l *live, retention string) {
+		eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
 			o := overtake(t, l, retention)
-			tb := o.node(t, "node", startOptions{})
+			tb := o.Node(t, "node", rig.StartOptions{})
 			wantRefused(t, tb, "no restore source", fold.ErrCursorExpired, o.was)
-			tb.close(t)
-			l.caughtUp(t, o.exporter)
-			l.edit(t, retentions[retention].off)
+			tb.Close(t)
+			l.CaughtUp(t, o.exporter)
+			l.Edit(t, retentions[retention].off)
 			wantNoTrust(t, l, o.was)
 
-			l.caughtUp(t, o.exporter)
-			l.export(t, o.exporter, "good")
-			tb = l.node(t, "node", startOptions{fold: fold.Options{Repair: fold.RepairOptions{Source: l.source(), Scratch: l.dir}}})
-			tb.hydrated(t)
-			if digestOf(t, tb) != digestOf(t, o.exporter) {
+			l.CaughtUp(t, o.exporter)
+			l.Export(t, o.exporter, "good")
+			tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Source: l.Source(), Scratch: l.Dir}}})
+			tb.Hydrated(t)
+			if rig.DigestOf(t, tb) != rig.DigestOf(t, o.exporter) {
 				t.Error("the node is not what the exporter is")
 			}
 		})
@@ -200,41 +201,41 @@ func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 // restart, and ends equal to the exporter.
 func TestLiveBurstTripsTheGuard(t *testing.T) {
 	testkit.Long(t)
-	eachBackend(t, func(t *testing.T, b backend) {
-		l := newLive(t, b, natskv.BucketConfig{MaxBytes: 4 << 20, DiscardOld: true})
-		exporter := l.node(t, "exporter", startOptions{})
-		exporter.hydrated(t)
-		l.put(t, "aged", "1")
-		l.put(t, "gone", "1")
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		l := rig.NewLive(t, b, natskv.BucketConfig{MaxBytes: 4 << 20, DiscardOld: true})
+		exporter := l.Node(t, "exporter", rig.StartOptions{})
+		exporter.Hydrated(t)
+		l.Put(t, "aged", "1")
+		l.Put(t, "gone", "1")
 
 		r := newReports()
-		slow, err := natskv.Bind(testkit.Context(t), l.js, "test", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 16, MaxBytes: 128 << 10}})
+		slow, err := natskv.Bind(testkit.Context(t), l.JS, "test", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 16, MaxBytes: 128 << 10}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		st := newStall(t, l.store(t, "node"))
-		tb := start(t, slow, st, startOptions{fold: fold.Options{
+		st := newStall(t, l.Store(t, "node"))
+		tb := rig.Start(t, slow, st, rig.StartOptions{Fold: fold.Options{
 			Events: r.events(), Batch: fold.BatchOptions{Max: 4, MaxBytes: 128 << 10, Queue: 4},
-			Repair: fold.RepairOptions{Source: l.source(), Scratch: l.dir},
+			Repair: fold.RepairOptions{Source: l.Source(), Scratch: l.Dir},
 		}})
-		tb.hydrated(t)
+		tb.Hydrated(t)
 		st.hold()
-		l.del(t, "gone")
+		l.Del(t, "gone")
 		value := strings.Repeat("x", 64<<10)
 		const chunk = 16
 		for i := 0; i < 20<<20/len(value); i += chunk {
-			l.burst(t, i, chunk, value)
-			l.caughtUp(t, exporter)
+			l.Burst(t, i, chunk, value)
+			l.CaughtUp(t, exporter)
 		}
-		l.export(t, exporter, "good")
-		if info := l.info(t); tb.f.Cursor().Revision() >= info.First-1 || info.Messages > 64 {
-			t.Fatalf("cursor %v, log %+v", tb.f.Cursor(), info)
+		l.Export(t, exporter, "good")
+		if info := l.Info(t); tb.Fold.Cursor().Revision() >= info.First-1 || info.Messages > 64 {
+			t.Fatalf("cursor %v, log %+v", tb.Fold.Cursor(), info)
 		}
 		st.release()
-		l.caughtUp(t, tb)
-		wantRoute(t, tb, "t", "aged", "1")
-		wantRoute(t, tb, "t", "gone", "")
-		if digestOf(t, tb) != digestOf(t, exporter) {
+		l.CaughtUp(t, tb)
+		rig.WantRoute(t, tb, "t", "aged", "1")
+		rig.WantRoute(t, tb, "t", "gone", "")
+		if rig.DigestOf(t, tb) != rig.DigestOf(t, exporter) {
 			t.Error("the node is not what the exporter is")
 		}
 		// A repair starts again if the node first hears of the eviction while it runs.
@@ -242,7 +243,7 @@ func TestLiveBurstTripsTheGuard(t *testing.T) {
 		if n := len(why); n == 0 || n > 2 || !errors.Is(why[0], fold.ErrCursorExpired) || !errors.Is(why[n-1], fold.ErrCursorExpired) {
 			t.Errorf("repairs began because of %v", why)
 		}
-		if s := tb.f.Status(); s.Repair == nil || s.Repair.Plan != "restore" {
+		if s := tb.Fold.Status(); s.Repair == nil || s.Repair.Plan != "restore" {
 			t.Errorf("repair %+v", s.Repair)
 		}
 	})

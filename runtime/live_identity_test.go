@@ -14,15 +14,16 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // wantChanged checks that a node stops with a hint because its log was replaced, and still serves its rows.
-func wantChanged(t *testing.T, tb *tables, was fold.Digest, reasons ...error) {
+func wantChanged(t *testing.T, tb *rig.Tables, was fold.Digest, reasons ...error) {
 	t.Helper()
-	ended(t, tb)
-	err := tb.f.Err()
+	rig.WaitEnded(t, tb)
+	err := tb.Fold.Err()
 	var changed *fold.LogChangedError
 	if !errors.As(err, &changed) || changed.Hint() == "" {
 		t.Fatalf("stopped with %v", err)
@@ -35,36 +36,36 @@ func wantChanged(t *testing.T, tb *tables, was fold.Digest, reasons ...error) {
 	if !matches || !errors.As(err, &refused) || !strings.Contains(refused.Hint(), "fold adopt-log") {
 		t.Errorf("stopped with %v", err)
 	}
-	if digestOf(t, tb) != was {
+	if rig.DigestOf(t, tb) != was {
 		t.Error("the fold was changed")
 	}
 }
 
 // adopt starts the node with AdoptNewLog, and checks that it ends equal to the new log, and exports from it.
-func (l *live) adopt(t *testing.T, name string) *fold.RepairReport {
+func adopt(t *testing.T, l *rig.Live, name string) *fold.RepairReport {
 	t.Helper()
 	o := auditSoon
 	o.AdoptNewLog = true
-	tb := l.node(t, name, startOptions{fold: fold.Options{Repair: o}})
-	tb.hydrated(t)
-	l.caughtUp(t, tb)
-	l.wantTruth(t, tb)
+	tb := l.Node(t, name, rig.StartOptions{Fold: fold.Options{Repair: o}})
+	tb.Hydrated(t)
+	l.CaughtUp(t, tb)
+	l.WantTruth(t, tb)
 	st := awaitPendingAudit(t, tb, "")
 	if st.Repair == nil || st.Repair.Plan != "adopt" {
 		t.Fatalf("repair %+v", st.Repair)
 	}
-	applied(t, tb, fold.Seq(l.put(t, "later", "1")))
-	wantRoute(t, tb, "t", "later", "1")
-	l.wantExport(t, tb)
-	tb.close(t)
+	rig.WaitApplied(t, tb, fold.Seq(l.Put(t, "later", "1")))
+	rig.WantRoute(t, tb, "t", "later", "1")
+	l.WantExport(t, tb)
+	tb.Close(t)
 
-	tb = l.node(t, name, startOptions{}) // and it stays there
-	tb.hydrated(t)
-	if r := tb.f.Status().Repair; r != nil {
+	tb = l.Node(t, name, rig.StartOptions{}) // and it stays there
+	tb.Hydrated(t)
+	if r := tb.Fold.Status().Repair; r != nil {
 		t.Errorf("repaired again: %+v", r)
 	}
-	l.wantTruth(t, tb)
-	tb.close(t)
+	l.WantTruth(t, tb)
+	tb.Close(t)
 	return st.Repair
 }
 
@@ -79,13 +80,13 @@ func braked(r *fold.RepairReport) bool {
 }
 
 // fillOld writes keys, lets the node fold them, and returns its rows.
-func (l *live) fillOld(t *testing.T, n int) fold.Digest {
+func fillOld(t *testing.T, l *rig.Live, n int) fold.Digest {
 	t.Helper()
 	for i := range n {
-		l.put(t, fmt.Sprint(i), "old")
+		l.Put(t, fmt.Sprint(i), "old")
 	}
-	was, cursor := l.visit(t, "node", startOptions{})
-	if cursor.Revision() != l.info(t).Last {
+	was, cursor := l.Visit(t, "node", rig.StartOptions{})
+	if cursor.Revision() != l.Info(t).Last {
 		t.Fatalf("cursor %v", cursor)
 	}
 	return was
@@ -96,21 +97,21 @@ func TestLiveBucketRecreated(t *testing.T) {
 	const old = 30
 	for name, n := range map[string]int{"empty": 0, "nearly empty": 1, "fewer messages": old / 2, "as many messages": old, "more messages": 2 * old} {
 		t.Run(name, func(t *testing.T) {
-			eachBackend(t, func(t *testing.T, b backend) {
-				l := newLive(t, b, natskv.BucketConfig{})
-				was := l.fillOld(t, old)
-				if err := l.js.DeleteKeyValue(testkit.Context(t), "test"); err != nil {
+			rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+				l := rig.NewLive(t, b, natskv.BucketConfig{})
+				was := fillOld(t, l, old)
+				if err := l.JS.DeleteKeyValue(testkit.Context(t), "test"); err != nil {
 					t.Fatal(err)
 				}
-				l.bucket = openBucket(t, l.js, l.cfg)
+				l.Bucket = rig.OpenBucket(t, l.JS, l.Config)
 				for i := range n {
-					l.put(t, fmt.Sprint(i), "new")
+					l.Put(t, fmt.Sprint(i), "new")
 				}
-				tb := l.node(t, "node", startOptions{})
+				tb := l.Node(t, "node", rig.StartOptions{})
 				wantChanged(t, tb, was, fold.ErrLogReplaced)
-				wantRoute(t, tb, "t", "29", "old")
-				tb.close(t)
-				r := l.adopt(t, "node")
+				rig.WantRoute(t, tb, "t", "29", "old")
+				tb.Close(t)
+				r := adopt(t, l, "node")
 				if gone := old - min(n, old); r.Deleted != uint64(gone) || braked(r) != (gone > 10) {
 					t.Errorf("%d keys were deleted, and a second listing was asked for: %v", r.Deleted, braked(r))
 				}
@@ -122,23 +123,23 @@ func TestLiveBucketRecreated(t *testing.T) {
 // TestLiveBucketRecreatedUnderALiveNode: the node detects it as soon as its watch ends.
 func TestLiveBucketRecreatedUnderALiveNode(t *testing.T) {
 	testkit.Long(t)
-	eachBackend(t, func(t *testing.T, b backend) {
-		l := newLive(t, b, natskv.BucketConfig{})
-		l.put(t, "a", "old")
-		l.put(t, "b", "old")
-		tb := l.node(t, "node", startOptions{})
-		tb.hydrated(t)
-		was := digestOf(t, tb)
-		if err := l.js.DeleteKeyValue(testkit.Context(t), "test"); err != nil {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		l := rig.NewLive(t, b, natskv.BucketConfig{})
+		l.Put(t, "a", "old")
+		l.Put(t, "b", "old")
+		tb := l.Node(t, "node", rig.StartOptions{})
+		tb.Hydrated(t)
+		was := rig.DigestOf(t, tb)
+		if err := l.JS.DeleteKeyValue(testkit.Context(t), "test"); err != nil {
 			t.Fatal(err)
 		}
-		l.bucket = openBucket(t, l.js, l.cfg)
+		l.Bucket = rig.OpenBucket(t, l.JS, l.Config)
 		for range 3 {
-			l.put(t, "a", "new")
+			l.Put(t, "a", "new")
 		}
 		wantChanged(t, tb, was, fold.ErrLogReplaced)
-		tb.close(t)
-		l.adopt(t, "node")
+		tb.Close(t)
+		adopt(t, l, "node")
 	})
 }
 
@@ -147,28 +148,28 @@ func TestLiveStreamRestoredFromASnapshot(t *testing.T) {
 	testkit.Long(t)
 	for name, more := range map[string]int{"fewer messages": 1, "more messages": 20} {
 		t.Run(name, func(t *testing.T) {
-			eachBackend(t, func(t *testing.T, b backend) {
-				l := newLive(t, b, natskv.BucketConfig{})
+			rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+				l := rig.NewLive(t, b, natskv.BucketConfig{})
 				for i := range 5 {
-					l.put(t, fmt.Sprint(i), "old")
+					l.Put(t, fmt.Sprint(i), "old")
 				}
-				saved := l.backup(t)
-				was := l.fillOld(t, 12)
-				if err := l.js.DeleteKeyValue(testkit.Context(t), "test"); err != nil {
+				saved := backup(t, l)
+				was := fillOld(t, l, 12)
+				if err := l.JS.DeleteKeyValue(testkit.Context(t), "test"); err != nil {
 					t.Fatal(err)
 				}
-				saved.restore(t, l.js.Conn())
-				l.reconnect(t)
-				if info := l.info(t); info.Last != 5 {
+				saved.restore(t, l.JS.Conn())
+				l.Reconnect(t)
+				if info := l.Info(t); info.Last != 5 {
 					t.Fatalf("log %+v", info)
 				}
 				for i := range more {
-					l.put(t, fmt.Sprint("new", i), "new")
+					l.Put(t, fmt.Sprint("new", i), "new")
 				}
-				tb := l.node(t, "node", startOptions{})
+				tb := l.Node(t, "node", rig.StartOptions{})
 				wantChanged(t, tb, was, fold.ErrLogReplaced, fold.ErrLogRewound)
-				tb.close(t)
-				l.adopt(t, "node")
+				tb.Close(t)
+				adopt(t, l, "node")
 			})
 		})
 	}
@@ -193,9 +194,9 @@ func (a *apiAnswer) ok(t *testing.T, data []byte) {
 	}
 }
 
-func (l *live) backup(t *testing.T) *streamBackup {
+func backup(t *testing.T, l *rig.Live) *streamBackup {
 	t.Helper()
-	ctx, nc := testkit.Context(t), l.js.Conn()
+	ctx, nc := testkit.Context(t), l.JS.Conn()
 	inbox := nc.NewInbox()
 	sub, err := nc.SubscribeSync(inbox)
 	if err != nil {
@@ -252,28 +253,28 @@ func (b *streamBackup) restore(t *testing.T, nc *nats.Conn) {
 }
 
 // lose rewinds the server to the copy of its files, like a power cut before a sync.
-func (l *live) lose(t *testing.T, saved string) {
+func lose(t *testing.T, l *rig.Live, saved string) {
 	t.Helper()
-	created, last := l.info(t).Created, l.info(t).Last
-	l.srv.Stop()
-	if err := errors.Join(os.RemoveAll(l.files), os.CopyFS(l.files, os.DirFS(saved)), l.srv.Restart()); err != nil {
+	created, last := l.Info(t).Created, l.Info(t).Last
+	l.Server.Stop()
+	if err := errors.Join(os.RemoveAll(l.ServerDir), os.CopyFS(l.ServerDir, os.DirFS(saved)), l.Server.Restart()); err != nil {
 		t.Fatal(err)
 	}
-	l.reconnect(t)
-	if info := l.info(t); !info.Created.Equal(created) || info.Last >= last {
+	l.Reconnect(t)
+	if info := l.Info(t); !info.Created.Equal(created) || info.Last >= last {
 		t.Fatalf("log %+v, was created at %v and ended at %d", info, created, last)
 	}
 }
 
 // save copies the server's files.
-func (l *live) save(t *testing.T) string {
+func save(t *testing.T, l *rig.Live) string {
 	t.Helper()
 	saved := filepath.Join(t.TempDir(), "saved")
-	l.srv.Stop()
-	if err := errors.Join(os.CopyFS(saved, os.DirFS(l.files)), l.srv.Restart()); err != nil {
+	l.Server.Stop()
+	if err := errors.Join(os.CopyFS(saved, os.DirFS(l.ServerDir)), l.Server.Restart()); err != nil {
 		t.Fatal(err)
 	}
-	l.reconnect(t)
+	l.Reconnect(t)
 	return saved
 }
 
@@ -284,24 +285,24 @@ func TestLiveAcknowledgedTailLost(t *testing.T) {
 	const lost = 6
 	for name, n := range map[string]int{"fewer": 2, "as many": lost, "more": 2 * lost} {
 		t.Run(name, func(t *testing.T) {
-			eachBackend(t, func(t *testing.T, b backend) {
-				l := newLive(t, b, natskv.BucketConfig{})
+			rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+				l := rig.NewLive(t, b, natskv.BucketConfig{})
 				for i := range 5 {
-					l.put(t, fmt.Sprint(i), "old")
+					l.Put(t, fmt.Sprint(i), "old")
 				}
-				saved := l.save(t)
+				saved := save(t, l)
 				for i := range lost {
-					l.put(t, fmt.Sprint("lost", i), "lost")
+					l.Put(t, fmt.Sprint("lost", i), "lost")
 				}
-				was, _ := l.visit(t, "node", startOptions{})
-				l.lose(t, saved)
+				was, _ := l.Visit(t, "node", rig.StartOptions{})
+				lose(t, l, saved)
 				for i := range n {
-					l.put(t, fmt.Sprint("new", i), "new")
+					l.Put(t, fmt.Sprint("new", i), "new")
 				}
-				tb := l.node(t, "node", startOptions{})
+				tb := l.Node(t, "node", rig.StartOptions{})
 				wantChanged(t, tb, was, fold.ErrLogRewound)
-				tb.close(t)
-				l.adopt(t, "node")
+				tb.Close(t)
+				adopt(t, l, "node")
 			})
 		})
 	}
@@ -313,67 +314,67 @@ func TestLiveLostTailThatLeftNoTrace(t *testing.T) {
 	testkit.Long(t)
 	for name, n := range map[string]int{"as many": 4, "more": 9} {
 		t.Run(name, func(t *testing.T) {
-			eachBackend(t, func(t *testing.T, b backend) {
-				l := newLive(t, b, natskv.BucketConfig{})
-				l.put(t, "long-lived", "1")
-				l.put(t, "lost", "1")
-				l.put(t, "hot", "1")
-				saved := l.save(t)
-				l.put(t, "lost", "2")
-				l.put(t, "hot", "2")
-				l.put(t, "hot", "3")
-				_, cursor := l.visit(t, "node", startOptions{})
-				l.lose(t, saved)
+			rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+				l := rig.NewLive(t, b, natskv.BucketConfig{})
+				l.Put(t, "long-lived", "1")
+				l.Put(t, "lost", "1")
+				l.Put(t, "hot", "1")
+				saved := save(t, l)
+				l.Put(t, "lost", "2")
+				l.Put(t, "hot", "2")
+				l.Put(t, "hot", "3")
+				_, cursor := l.Visit(t, "node", rig.StartOptions{})
+				lose(t, l, saved)
 				for i := range n {
-					l.put(t, "hot", fmt.Sprint("new", i))
+					l.Put(t, "hot", fmt.Sprint("new", i))
 				}
-				if info := l.info(t); info.Last <= cursor.Revision() || info.First != 1 {
+				if info := l.Info(t); info.Last <= cursor.Revision() || info.First != 1 {
 					t.Fatalf("cursor %v, log %+v", cursor, info)
 				}
-				tb := l.node(t, "node", startOptions{fold: fold.Options{Repair: auditNever}})
-				tb.hydrated(t)
-				l.caughtUp(t, tb)
-				if st := tb.f.Status(); !strings.HasPrefix(st.Owed, "identity") {
+				tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+				tb.Hydrated(t)
+				l.CaughtUp(t, tb)
+				if st := tb.Fold.Status(); !strings.HasPrefix(st.Owed, "identity") {
 					t.Fatalf("status %+v", st)
 				}
-				was := digestOf(t, tb)
-				tb.close(t)
+				was := rig.DigestOf(t, tb)
+				tb.Close(t)
 
-				tb = l.node(t, "node", startOptions{fold: fold.Options{Repair: auditSoon}})
+				tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditSoon}})
 				wantChanged(t, tb, was, fold.ErrLogRewound)
-				wantRoute(t, tb, "t", "lost", "2")
-				tb.close(t)
+				rig.WantRoute(t, tb, "t", "lost", "2")
+				tb.Close(t)
 				adopt := auditSoon
 				adopt.AdoptNewLog = true
-				tb = l.node(t, "node", startOptions{fold: fold.Options{Repair: adopt}})
-				tb.hydrated(t)
+				tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: adopt}})
+				tb.Hydrated(t)
 				repaired(t, tb, "adopt")
-				applied(t, tb, fold.Seq(l.put(t, "later", "1"))) // with all that was listed before it
-				wantRoute(t, tb, "t", "lost", "1")
-				l.wantTruth(t, tb)
+				rig.WaitApplied(t, tb, fold.Seq(l.Put(t, "later", "1"))) // with all that was listed before it
+				rig.WantRoute(t, tb, "t", "lost", "1")
+				l.WantTruth(t, tb)
 				awaitPendingAudit(t, tb, "")
-				l.wantExport(t, tb)
+				l.WantExport(t, tb)
 			})
 		})
 	}
 }
 
 // repaired waits until the node has done such a repair.
-func repaired(t *testing.T, tb *tables, plan string) {
+func repaired(t *testing.T, tb *rig.Tables, plan string) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
 	ctx := testkit.Context(t)
 	for {
-		if r := tb.f.Status().Repair; r != nil && r.Plan == plan {
+		if r := tb.Fold.Status().Repair; r != nil && r.Plan == plan {
 			return
 		}
 		select {
 		case <-tick.C:
-		case <-tb.f.Done():
-			t.Fatalf("stopped with %v", tb.f.Err())
+		case <-tb.Fold.Done():
+			t.Fatalf("stopped with %v", tb.Fold.Err())
 		case <-ctx.Done():
-			t.Fatalf("status %+v", tb.f.Status())
+			t.Fatalf("status %+v", tb.Fold.Status())
 		}
 	}
 }

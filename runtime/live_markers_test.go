@@ -8,6 +8,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -23,46 +25,46 @@ var (
 // sees that a delete marker has gone from behind it.
 func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
 	testkit.Long(t)
-	eachBackend(t, func(t *testing.T, b backend) {
-		l := newLive(t, b, natskv.BucketConfig{})
-		l.put(t, "long-lived", "1")
-		l.put(t, "zombie", "1")
-		l.put(t, "last", "1")
-		l.visit(t, "node", startOptions{})
-		l.del(t, "zombie")
-		l.purgeMarkers(t)
-		l.put(t, "c", "1")
-		if info := l.info(t); info.First != 1 || info.Messages != 3 {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		l := rig.NewLive(t, b, natskv.BucketConfig{})
+		l.Put(t, "long-lived", "1")
+		l.Put(t, "zombie", "1")
+		l.Put(t, "last", "1")
+		l.Visit(t, "node", rig.StartOptions{})
+		l.Del(t, "zombie")
+		l.PurgeMarkers(t)
+		l.Put(t, "c", "1")
+		if info := l.Info(t); info.First != 1 || info.Messages != 3 {
 			t.Fatalf("log %+v", info)
 		}
-		tb := l.node(t, "node", startOptions{fold: fold.Options{Repair: auditNever}})
-		tb.hydrated(t)
-		l.caughtUp(t, tb)
+		tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+		tb.Hydrated(t)
+		l.CaughtUp(t, tb)
 		if st := awaitPendingAudit(t, tb, "markers"); st.Markers != "unsealed" || st.Unproven || st.Repair != nil {
 			t.Errorf("status %+v", st)
 		}
-		wantRoute(t, tb, "t", "zombie", "1")
-		tb.close(t)
+		rig.WantRoute(t, tb, "t", "zombie", "1")
+		tb.Close(t)
 
 		// The pending audit survives a restart, and is reported before there is a watch.
-		tb = l.node(t, "node", startOptions{fold: fold.Options{Repair: auditNever}})
-		if st := tb.f.Status(); st.Owed != "markers" {
+		tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+		if st := tb.Fold.Status(); st.Owed != "markers" {
 			t.Errorf("pending audit %q right after the start", st.Owed)
 		}
-		tb.close(t)
-		tb = l.node(t, "node", startOptions{fold: fold.Options{Repair: auditSoon}})
+		tb.Close(t)
+		tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditSoon}})
 		st := awaitPendingAudit(t, tb, "")
-		wantRoute(t, tb, "t", "zombie", "")
-		wantRoute(t, tb, "t", "long-lived", "1")
-		wantRoute(t, tb, "t", "c", "1")
+		rig.WantRoute(t, tb, "t", "zombie", "")
+		rig.WantRoute(t, tb, "t", "long-lived", "1")
+		rig.WantRoute(t, tb, "t", "c", "1")
 		if st.Audit == nil || st.Audit.Plan != "audit: list" || st.Audit.Deleted != 1 || st.Repair != nil {
 			t.Errorf("audit %+v", st.Audit)
 		}
-		l.wantTruth(t, tb)
-		tb.close(t)
-		tb = l.node(t, "node", startOptions{fold: fold.Options{Repair: auditSoon}})
-		tb.hydrated(t)
-		if st := tb.f.Status(); st.Owed != "" {
+		l.WantTruth(t, tb)
+		tb.Close(t)
+		tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditSoon}})
+		tb.Hydrated(t)
+		if st := tb.Fold.Status(); st.Owed != "" {
 			t.Errorf("pending audit %q again", st.Owed)
 		}
 	})
@@ -70,11 +72,11 @@ func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
 
 // TestLivePurgeDeletesBehindALiveWatch: the same happens to a live node that lags by more than its watch has requested.
 func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		l := newLive(t, b, natskv.BucketConfig{})
-		l.put(t, "long-lived", "1")
-		l.put(t, "zombie", "1")
-		narrow, err := natskv.Bind(testkit.Context(t), l.js, "test", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 4}})
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		l := rig.NewLive(t, b, natskv.BucketConfig{})
+		l.Put(t, "long-lived", "1")
+		l.Put(t, "zombie", "1")
+		narrow, err := natskv.Bind(testkit.Context(t), l.JS, "test", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 4}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,46 +84,46 @@ func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
 		var deleted atomic.Int64
 		events := r.events()
 		events.AuditDone = func(audit *fold.RepairReport) { deleted.Add(int64(audit.Deleted)) }
-		st := newStall(t, l.store(t, "node"))
-		tb := start(t, narrow, st, startOptions{fold: fold.Options{
+		st := newStall(t, l.Store(t, "node"))
+		tb := rig.Start(t, narrow, st, rig.StartOptions{Fold: fold.Options{
 			Repair: auditSoon, Events: events, Batch: fold.BatchOptions{Max: 4, Queue: 4},
 		}})
-		tb.hydrated(t)
+		tb.Hydrated(t)
 		st.hold()
-		l.burst(t, 0, 100, "1")
-		l.del(t, "zombie")
-		l.purgeMarkers(t)
-		l.burst(t, 0, 100, "2")
-		if at := tb.f.Cursor().Revision(); at != 2 {
+		l.Burst(t, 0, 100, "1")
+		l.Del(t, "zombie")
+		l.PurgeMarkers(t)
+		l.Burst(t, 0, 100, "2")
+		if at := tb.Fold.Cursor().Revision(); at != 2 {
 			t.Fatalf("cursor %d", at)
 		}
 		st.release()
-		l.caughtUp(t, tb)
+		l.CaughtUp(t, tb)
 		// So short a lag may count as keeping up. No audit is pending then, and the routine one finds the row.
-		l.until(t, "an audit has deleted one row", func(kv.LogInfo) bool { return deleted.Load() == 1 })
-		wantRoute(t, tb, "t", "zombie", "")
+		l.Until(t, "an audit has deleted one row", func(kv.LogInfo) bool { return deleted.Load() == 1 })
+		rig.WantRoute(t, tb, "t", "zombie", "")
 		if why := r.started(); len(why) != 0 {
 			t.Errorf("repairs began because of %v", why)
 		}
-		l.wantTruth(t, tb)
+		l.WantTruth(t, tb)
 	})
 }
 
 // TestLiveSealedBucketNeedsNoAudit: a sealed bucket refuses whatever could remove a marker, so a gap is harmless.
 func TestLiveSealedBucketNeedsNoAudit(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		l := newLive(t, b, natskv.BucketConfig{Sealed: true})
-		l.put(t, "a", "1")
-		l.put(t, "long-lived", "1")
-		l.visit(t, "node", startOptions{})
-		l.put(t, "a", "2")
-		l.del(t, "a")
-		l.put(t, "b", "1")
-		tb := l.node(t, "node", startOptions{fold: fold.Options{Repair: auditNever}})
-		tb.hydrated(t)
-		l.caughtUp(t, tb)
-		wantRoute(t, tb, "t", "a", "")
-		if st := tb.f.Status(); st.Markers != "sealed" || st.Owed != "" {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		l := rig.NewLive(t, b, natskv.BucketConfig{Sealed: true})
+		l.Put(t, "a", "1")
+		l.Put(t, "long-lived", "1")
+		l.Visit(t, "node", rig.StartOptions{})
+		l.Put(t, "a", "2")
+		l.Del(t, "a")
+		l.Put(t, "b", "1")
+		tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+		tb.Hydrated(t)
+		l.CaughtUp(t, tb)
+		rig.WantRoute(t, tb, "t", "a", "")
+		if st := tb.Fold.Status(); st.Markers != "sealed" || st.Owed != "" {
 			t.Errorf("status %+v", st)
 		}
 	})
@@ -131,39 +133,76 @@ func TestLiveSealedBucketNeedsNoAudit(t *testing.T) {
 // running node or for one that was stopped.
 func TestLiveLimitMarkerTTLAgeOutKeepsTheKey(t *testing.T) {
 	testkit.Long(t)
-	eachBackend(t, func(t *testing.T, b backend) {
-		l := newLive(t, b, natskv.BucketConfig{MarkerTTL: time.Hour})
-		l.put(t, "long-lived", "1")
-		if _, err := ft.NewRouteWriter(l.bucket, fold.WithTTL(time.Second)).Put(testkit.Context(t), route("t", "aged", "1")); err != nil {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		l := rig.NewLive(t, b, natskv.BucketConfig{MarkerTTL: time.Hour})
+		l.Put(t, "long-lived", "1")
+		if _, err := ft.NewRouteWriter(l.Bucket, fold.WithTTL(time.Second)).Put(testkit.Context(t), rig.Route("t", "aged", "1")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := ft.NewSessionWriter(l.bucket, fold.WithTTL(time.Second)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: 7, User: "u"}); err != nil {
+		if _, err := ft.NewSessionWriter(l.Bucket, fold.WithTTL(time.Second)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: 7, User: "u"}); err != nil {
 			t.Fatal(err)
 		}
-		l.put(t, "gone", "1")
-		live := l.node(t, "live", startOptions{fold: fold.Options{Repair: auditNever}})
-		applied(t, live, fold.Seq(4))
-		l.visit(t, "away", startOptions{fold: fold.Options{Repair: auditNever}})
-		l.del(t, "gone")
-		l.until(t, "age-out markers", func(i kv.LogInfo) bool { return i.Last == 7 })
-		away := l.node(t, "away", startOptions{fold: fold.Options{Repair: auditNever}})
-		for _, tb := range []*tables{live, away} {
-			l.caughtUp(t, tb)
-			wantRoute(t, tb, "t", "aged", "1")
-			wantRoute(t, tb, "t", "gone", "")
-			wantRoute(t, tb, "t", "long-lived", "1")
-			if row, ok := get(t, tb.sessions.Table, ft.SessionKey{Region: "eu", ID: 7}); ok {
+		l.Put(t, "gone", "1")
+		live := l.Node(t, "live", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+		rig.WaitApplied(t, live, fold.Seq(4))
+		l.Visit(t, "away", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+		l.Del(t, "gone")
+		l.Until(t, "age-out markers", func(i kv.LogInfo) bool { return i.Last == 7 })
+		away := l.Node(t, "away", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+		for _, tb := range []*rig.Tables{live, away} {
+			l.CaughtUp(t, tb)
+			rig.WantRoute(t, tb, "t", "aged", "1")
+			rig.WantRoute(t, tb, "t", "gone", "")
+			rig.WantRoute(t, tb, "t", "long-lived", "1")
+			if row, ok := rig.Get(t, tb.Sessions.Table, ft.SessionKey{Region: "eu", ID: 7}); ok {
 				t.Errorf("session %v, of a table that drops what ages out", row.Value)
 			}
-			if !tb.f.Cursor().SeenEvicting {
-				t.Errorf("cursor %v", tb.f.Cursor())
+			if !tb.Fold.Cursor().SeenEvicting {
+				t.Errorf("cursor %v", tb.Fold.Cursor())
 			}
-			if st := tb.f.Status(); st.Repair != nil || st.Markers != "unsealed" {
+			if st := tb.Fold.Status(); st.Repair != nil || st.Markers != "unsealed" {
 				t.Errorf("status %+v", st)
 			}
 		}
-		if digestOf(t, live) != digestOf(t, away) {
+		if rig.DigestOf(t, live) != rig.DigestOf(t, away) {
 			t.Error("the two nodes differ")
 		}
 	})
+}
+
+// TestMarkerGoneWhileAScopeWasCutOff: the connection is back before the watch gives up, so only the cut itself shows that a
+// delete in scope may have been missed.
+func TestMarkerGoneWhileAScopeWasCutOff(t *testing.T) {
+	l := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{})
+	link := natstest.NewRelay(t, l.Server.Addr())
+	far := rig.OpenBucket(t, rig.Connect(t, link.URL(), natskv.ConnectOptions{}), l.Config)
+	for _, domain := range []string{"long-lived", "zombie", "last"} {
+		l.Put(t, domain, "1")
+	}
+	scope, err := fold.Prefixes("route.t.")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := fold.NewBuilder(far, l.Store(t, "node"), fold.Options{Scope: scope, Repair: fold.RepairOptions{AuditEvery: -1}, Logger: rig.Quiet})
+	routes, err := ft.RegisterRoute(b)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := b.Start(testkit.Context(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	tb := &rig.Tables{Fold: f, Routes: routes}
+	tb.Hydrated(t)
+	link.Set(natstest.Refusing)
+	l.Del(t, "zombie")
+	l.PurgeMarkers(t)
+	rev := l.Put(t, "c", "1")
+	link.Set(natstest.Carrying)
+	rig.WaitApplied(t, tb, fold.Seq(rev))
+	rig.WantRoute(t, tb, "t", "zombie", "1")
+	if st := f.Status(); st.Owed != "markers" {
+		t.Errorf("pending audit %q", st.Owed)
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -36,13 +37,13 @@ func TestThreeReplicas(t *testing.T) {
 			t.Parallel()
 			c := natstest.NewCluster(t, 3)
 			bucketAt := func(i int) *natskv.Bucket {
-				js := connect(t, c.Servers[i].URL(), natskv.ConnectOptions{})
-				return openBucket(t, js, natskv.BucketConfig{Replicas: 3})
+				js := rig.Connect(t, c.Servers[i].URL(), natskv.ConnectOptions{})
+				return rig.OpenBucket(t, js, natskv.BucketConfig{Replicas: 3})
 			}
-			var folds []*tables
+			var folds []*rig.Tables
 			for i := range c.Servers {
-				folds = append(folds, start(t, bucketAt(i), openStore(t, backends[0], t.TempDir()), startOptions{}))
-				folds[i].hydrated(t)
+				folds = append(folds, rig.Start(t, bucketAt(i), rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{}))
+				folds[i].Hydrated(t)
 			}
 			leader := slices.IndexFunc(c.Servers, func(s *natstest.Server) bool {
 				return s.Server().JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, "KV_test")
@@ -53,14 +54,14 @@ func TestThreeReplicas(t *testing.T) {
 			healthy := bucketAt((leader + 1) % 3)
 			t.Logf("longest lag: %v", writeThrough(t, healthy, folds, func() { fault(t, c, leader) }))
 
-			folds = append(folds, start(t, healthy, openStore(t, backends[0], t.TempDir()), startOptions{}))
-			last, err := ft.NewRouteWriter(healthy).Put(testkit.Context(t), route("t", "last", "n"))
+			folds = append(folds, rig.Start(t, healthy, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{}))
+			last, err := ft.NewRouteWriter(healthy).Put(testkit.Context(t), rig.Route("t", "last", "n"))
 			if err != nil {
 				t.Fatal(err)
 			}
 			for i, f := range folds {
-				applied(t, f, last)
-				if digestOf(t, f) != digestOf(t, folds[0]) {
+				rig.WaitApplied(t, f, last)
+				if rig.DigestOf(t, f) != rig.DigestOf(t, folds[0]) {
 					t.Errorf("fold %d differs from fold 0", i)
 				}
 			}
@@ -70,14 +71,14 @@ func TestThreeReplicas(t *testing.T) {
 
 // writeThrough makes 200 acknowledged writes, with fault in the middle. It returns the longest time that a fold took to
 // apply one.
-func writeThrough(t *testing.T, b *natskv.Bucket, folds []*tables, fault func()) time.Duration {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*waitBound)
+func writeThrough(t *testing.T, b *natskv.Bucket, folds []*rig.Tables, fault func()) time.Duration {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*testkit.Patience)
 	defer cancel()
 	lags := make([]time.Duration, 200)
 	var waits sync.WaitGroup
 	for i := 0; i < len(lags) && ctx.Err() == nil; {
 		attempt, done := context.WithTimeout(ctx, 500*time.Millisecond)
-		rev, err := ft.NewRouteWriter(b).Put(attempt, route("t", fmt.Sprint("d", i%150), fmt.Sprint("n", i)))
+		rev, err := ft.NewRouteWriter(b).Put(attempt, rig.Route("t", fmt.Sprint("d", i%150), fmt.Sprint("n", i)))
 		if err != nil {
 			<-attempt.Done()
 			done()
@@ -89,7 +90,7 @@ func writeThrough(t *testing.T, b *natskv.Bucket, folds []*tables, fault func())
 			wait, done := context.WithTimeout(ctx, 25*time.Second)
 			defer done()
 			for _, f := range folds {
-				if f.f.WaitApplied(wait, rev) != nil {
+				if f.Fold.WaitApplied(wait, rev) != nil {
 					cancel() // reported once, below
 				}
 			}
@@ -101,8 +102,8 @@ func writeThrough(t *testing.T, b *natskv.Bucket, folds []*tables, fault func())
 	}
 	waits.Wait()
 	for i, f := range folds {
-		if ctx.Err() != nil || f.f.Err() != nil {
-			t.Errorf("not every write was applied; fold %d: %+v", i, f.f.Status())
+		if ctx.Err() != nil || f.Fold.Err() != nil {
+			t.Errorf("not every write was applied; fold %d: %+v", i, f.Fold.Status())
 		}
 	}
 	return slices.Max(lags)

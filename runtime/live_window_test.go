@@ -13,6 +13,8 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -22,23 +24,23 @@ import (
 // TestLiveSilentClamp shows why the window rule is needed: the server silently starts a consumer later if it is asked for less
 // than its first revision.
 func TestLiveSilentClamp(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		l := newLive(t, b, natskv.BucketConfig{})
-		l.put(t, "a", "1")
-		was, cursor := l.visit(t, "node", startOptions{})
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		l := rig.NewLive(t, b, natskv.BucketConfig{})
+		l.Put(t, "a", "1")
+		was, cursor := l.Visit(t, "node", rig.StartOptions{})
 		for i := range 3 {
-			l.put(t, "a", fmt.Sprint("later", i))
+			l.Put(t, "a", fmt.Sprint("later", i))
 		}
-		if info := l.info(t); cursor.Revision() != 1 || info.First != 4 {
+		if info := l.Info(t); cursor.Revision() != 1 || info.First != 4 {
 			t.Fatalf("cursor %v, log %+v", cursor, info)
 		}
-		c, err := l.stream(t).CreateOrUpdateConsumer(testkit.Context(t), jetstream.ConsumerConfig{
+		c, err := l.Stream(t).CreateOrUpdateConsumer(testkit.Context(t), jetstream.ConsumerConfig{
 			DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: 2, AckPolicy: jetstream.AckNonePolicy,
 		})
 		if err != nil {
 			t.Fatalf("the server refuses a start below its first revision by now: %v", err)
 		}
-		msg, err := c.Next(jetstream.FetchMaxWait(waitBound))
+		msg, err := c.Next(jetstream.FetchMaxWait(testkit.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,46 +48,46 @@ func TestLiveSilentClamp(t *testing.T) {
 			t.Fatalf("began with %+v, %v", meta, err)
 		}
 
-		tb := l.node(t, "node", startOptions{fold: fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}})
+		tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}})
 		wantRefused(t, tb, "stop", fold.ErrCursorExpired, was)
 		var expired *fold.ExpiredError
-		if !errors.As(tb.f.Err(), &expired) || expired.First != 4 || expired.Cursor.Revision() != 1 {
-			t.Errorf("stopped with %v", tb.f.Err())
+		if !errors.As(tb.Fold.Err(), &expired) || expired.First != 4 || expired.Cursor.Revision() != 1 {
+			t.Errorf("stopped with %v", tb.Fold.Err())
 		}
 	})
 }
 
 func TestLiveOfflineDeleteReconciledByRelist(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		l := newLive(t, b, natskv.BucketConfig{})
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		l := rig.NewLive(t, b, natskv.BucketConfig{})
 		for _, domain := range []string{"kept", "gone", "back"} {
-			l.put(t, domain, "1")
+			l.Put(t, domain, "1")
 		}
-		l.visit(t, "node", startOptions{})
-		l.del(t, "gone")
-		l.del(t, "back")
-		l.put(t, "kept", "2")
-		l.purgeMarkers(t)
-		l.put(t, "back", "2")
-		if info := l.info(t); info.First != 6 {
+		l.Visit(t, "node", rig.StartOptions{})
+		l.Del(t, "gone")
+		l.Del(t, "back")
+		l.Put(t, "kept", "2")
+		l.PurgeMarkers(t)
+		l.Put(t, "back", "2")
+		if info := l.Info(t); info.First != 6 {
 			t.Fatalf("log %+v", info)
 		}
 		r := newReports()
-		tb := l.node(t, "node", startOptions{fold: fold.Options{Events: r.events()}})
-		tb.hydrated(t)
-		wantRoute(t, tb, "t", "kept", "2")
-		wantRoute(t, tb, "t", "back", "2")
-		wantRoute(t, tb, "t", "gone", "")
-		l.wantTruth(t, tb)
-		if st := tb.f.Status(); st.Repair == nil || st.Repair.Plan != "relist" || st.Repair.Deleted != 1 || st.Repair.Rows != 3 || st.Owed != "" {
+		tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Events: r.events()}})
+		tb.Hydrated(t)
+		rig.WantRoute(t, tb, "t", "kept", "2")
+		rig.WantRoute(t, tb, "t", "back", "2")
+		rig.WantRoute(t, tb, "t", "gone", "")
+		l.WantTruth(t, tb)
+		if st := tb.Fold.Status(); st.Repair == nil || st.Repair.Plan != "relist" || st.Repair.Deleted != 1 || st.Repair.Rows != 3 || st.Owed != "" {
 			t.Errorf("status %+v, repair %+v", st, st.Repair)
 		}
 		if why := r.started(); len(why) != 1 || !errors.Is(why[0], fold.ErrCursorExpired) {
 			t.Errorf("repairs began because of %v", why)
 		}
-		tb.close(t)
+		tb.Close(t)
 		r = newReports()
-		l.visit(t, "node", startOptions{fold: fold.Options{Events: r.events()}})
+		l.Visit(t, "node", rig.StartOptions{Fold: fold.Options{Events: r.events()}})
 		if why := r.started(); len(why) != 0 {
 			t.Errorf("the next start repairs again: %v", why)
 		}
@@ -101,34 +103,34 @@ func TestLiveSupersessionOnlyRestartResumes(t *testing.T) {
 		"by its samples":     1,
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachBackend(t, func(t *testing.T, b backend) {
-				l := newLive(t, b, natskv.BucketConfig{MaxAge: time.Hour})
+			rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+				l := rig.NewLive(t, b, natskv.BucketConfig{MaxAge: time.Hour})
 				for i := range rewrites {
-					l.put(t, "hot", fmt.Sprint(i))
+					l.Put(t, "hot", fmt.Sprint(i))
 				}
-				_, cursor := l.visit(t, "node", startOptions{})
+				_, cursor := l.Visit(t, "node", rig.StartOptions{})
 				if memo := rewrites > 1; cursor.SeenEvicting != memo || (cursor.WrittenAt != 0) != memo {
 					t.Fatalf("cursor %+v", cursor)
 				}
 				var last uint64
 				for i := range 5 {
-					last = l.put(t, "hot", fmt.Sprint("new", i))
+					last = l.Put(t, "hot", fmt.Sprint("new", i))
 				}
-				if info := l.info(t); info.First != last || last <= cursor.Revision()+1 {
+				if info := l.Info(t); info.First != last || last <= cursor.Revision()+1 {
 					t.Fatalf("cursor %v, log %+v", cursor, info)
 				}
 				r := newReports()
 				opened := make(chan uint64, 8)
 				events := r.events()
 				events.WatchOpened = func(after fold.Cursor, _ uint64) { opened <- after.Revision() }
-				tb := l.node(t, "node", startOptions{fold: fold.Options{Events: events}})
-				tb.hydrated(t)
-				l.caughtUp(t, tb)
-				wantRoute(t, tb, "t", "hot", "new4")
+				tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Events: events}})
+				tb.Hydrated(t)
+				l.CaughtUp(t, tb)
+				rig.WantRoute(t, tb, "t", "hot", "new4")
 				if why := r.started(); len(why) != 0 {
 					t.Errorf("repairs began because of %v", why)
 				}
-				if st := tb.f.Status(); st.Updates != 1 || <-opened != cursor.Revision() {
+				if st := tb.Fold.Status(); st.Updates != 1 || <-opened != cursor.Revision() {
 					t.Errorf("%d updates came", st.Updates)
 				}
 			})
@@ -140,57 +142,57 @@ func TestLiveSupersessionOnlyRestartResumes(t *testing.T) {
 // The frontier keeps its cursor within the log.
 func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 	testkit.Long(t)
-	eachBackend(t, func(t *testing.T, b backend) {
-		l := newLive(t, b, natskv.BucketConfig{MaxBytes: 64 << 10, DiscardOld: true, Watch: natskv.WatchConfig{ProbeEvery: 20 * time.Millisecond}})
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		l := rig.NewLive(t, b, natskv.BucketConfig{MaxBytes: 64 << 10, DiscardOld: true, Watch: natskv.WatchConfig{ProbeEvery: 20 * time.Millisecond}})
 		scope, err := fold.Prefixes("route.mine.")
 		if err != nil {
 			t.Fatal(err)
 		}
-		w := ft.NewRouteWriter(l.bucket)
-		if _, err := w.Put(testkit.Context(t), route("mine", "quiet", "1")); err != nil {
+		w := ft.NewRouteWriter(l.Bucket)
+		if _, err := w.Put(testkit.Context(t), rig.Route("mine", "quiet", "1")); err != nil {
 			t.Fatal(err)
 		}
-		follow := func(events fold.Events) *tables {
+		follow := func(events fold.Events) *rig.Tables {
 			t.Helper()
-			builder := fold.NewBuilder(l.bucket, l.store(t, "node"), fold.Options{Scope: scope, Logger: quiet, Events: events})
-			var tb tables
+			builder := fold.NewBuilder(l.Bucket, l.Store(t, "node"), fold.Options{Scope: scope, Logger: rig.Quiet, Events: events})
+			var tb rig.Tables
 			var err error
-			if tb.routes, err = ft.RegisterRoute(builder); err != nil {
+			if tb.Routes, err = ft.RegisterRoute(builder); err != nil {
 				t.Fatal(err)
 			}
-			if tb.f, err = builder.Start(testkit.Context(t)); err != nil {
+			if tb.Fold, err = builder.Start(testkit.Context(t)); err != nil {
 				t.Fatal(err)
 			}
-			t.Cleanup(func() { _ = tb.f.Close() })
+			t.Cleanup(func() { _ = tb.Fold.Close() })
 			return &tb
 		}
 		r := newReports()
 		tb := follow(r.events())
-		tb.hydrated(t)
+		tb.Hydrated(t)
 		for i := range 100 { // no more than the node can follow
-			l.put(t, fmt.Sprint(i), strings.Repeat("x", 2000))
+			l.Put(t, fmt.Sprint(i), strings.Repeat("x", 2000))
 			if i%10 == 9 {
-				l.caughtUp(t, tb)
+				l.CaughtUp(t, tb)
 			}
 		}
-		if info := l.info(t); info.First < 10 {
+		if info := l.Info(t); info.First < 10 {
 			t.Fatalf("nothing was evicted: %+v", info)
 		}
-		wantRoute(t, tb, "mine", "quiet", "1")
-		tb.close(t)
-		l.put(t, "away", "1")
+		rig.WantRoute(t, tb, "mine", "quiet", "1")
+		tb.Close(t)
+		l.Put(t, "away", "1")
 		opened := make(chan uint64, 8)
 		events := r.events()
 		events.WatchOpened = func(after fold.Cursor, _ uint64) { opened <- after.Revision() }
 		tb = follow(events)
-		tb.hydrated(t)
-		rev, err := w.Put(testkit.Context(t), route("mine", "new", "1"))
+		tb.Hydrated(t)
+		rev, err := w.Put(testkit.Context(t), rig.Route("mine", "new", "1"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		applied(t, tb, rev)
-		wantRoute(t, tb, "mine", "quiet", "1")
-		wantRoute(t, tb, "mine", "new", "1")
+		rig.WaitApplied(t, tb, rev)
+		rig.WantRoute(t, tb, "mine", "quiet", "1")
+		rig.WantRoute(t, tb, "mine", "new", "1")
 		if after := <-opened; after < 101 {
 			t.Errorf("resumed after revision %d", after)
 		}
@@ -204,35 +206,35 @@ func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 // what is gone in scope, and nothing outside it.
 func TestLivePrefixesOverlapAndSplitTokens(t *testing.T) {
 	testkit.Long(t)
-	eachBackend(t, func(t *testing.T, b backend) {
-		l := newLive(t, b, natskv.BucketConfig{})
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		l := rig.NewLive(t, b, natskv.BucketConfig{})
 		scope, err := fold.Prefixes("n.", "n.k", "nod")
 		if err != nil {
 			t.Fatal(err)
 		}
-		follow := func() (*tables, store.Store) {
+		follow := func() (*rig.Tables, store.Store) {
 			t.Helper()
-			s := l.store(t, "node")
-			f, err := fold.NewBuilder(l.bucket, s, fold.Options{Scope: scope, Logger: quiet}).Start(testkit.Context(t))
+			s := l.Store(t, "node")
+			f, err := fold.NewBuilder(l.Bucket, s, fold.Options{Scope: scope, Logger: rig.Quiet}).Start(testkit.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { _ = f.Close() })
-			return &tables{f: f}, s
+			return &rig.Tables{Fold: f}, s
 		}
 		in := []string{"n.1", "n.k", "n.k.2", "nod", "node", "node.x"}
 		stale := []string{"n.gone", "n.k.gone", "n.kgone", "nodgone", "nod.gone"}
 		out := []string{"n", "no", "noc", "noe", "m.n.k", "o"}
 		want := map[string]string{}
 		for _, key := range slices.Concat(in, stale) {
-			l.putRaw(t, key, "1")
+			l.PutRaw(t, key, "1")
 		}
 		tb, _ := follow()
-		tb.hydrated(t)
-		tb.close(t)
+		tb.Hydrated(t)
+		tb.Close(t)
 
 		// A repair ignores rows outside the scope, wherever they came from.
-		s := l.store(t, "node")
+		s := l.Store(t, "node")
 		var planted store.Batch
 		for _, key := range out {
 			planted.Updates = append(planted.Updates, kv.Update{Key: key, Value: []byte("planted"), Op: kv.OpPut, Version: kv.Revision(1)})
@@ -242,19 +244,19 @@ func TestLivePrefixesOverlapAndSplitTokens(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, key := range stale {
-			if _, err := l.bucket.Delete(testkit.Context(t), key, kv.DeleteOptions{}); err != nil {
+			if _, err := l.Bucket.Delete(testkit.Context(t), key, kv.DeleteOptions{}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for _, key := range in {
-			l.putRaw(t, key, "2")
+			l.PutRaw(t, key, "2")
 			want[key] = "2"
 		}
-		l.purgeMarkers(t)
+		l.PurgeMarkers(t)
 		tb, s = follow()
-		tb.hydrated(t)
-		l.caughtUp(t, tb)
-		if r := tb.f.Status().Repair; r == nil || r.Plan != "relist" || r.Deleted != uint64(len(stale)) || r.Rows != uint64(len(in)+len(stale)) || r.Listed != uint64(len(in)) {
+		tb.Hydrated(t)
+		l.CaughtUp(t, tb)
+		if r := tb.Fold.Status().Repair; r == nil || r.Plan != "relist" || r.Deleted != uint64(len(stale)) || r.Rows != uint64(len(in)+len(stale)) || r.Listed != uint64(len(in)) {
 			t.Errorf("repair %+v", r)
 		}
 		if got := rowsOf(t, s); !maps.Equal(got, want) {
@@ -287,4 +289,48 @@ func rowsOf(t *testing.T, s store.Store) map[string]string {
 		t.Fatal(err)
 	}
 	return rows
+}
+
+func TestCursorExpired(t *testing.T) {
+	srv, dir := natstest.New(t), t.TempDir()
+	js := rig.Connect(t, srv.URL(), natskv.ConnectOptions{})
+	bucket := rig.OpenBucket(t, js, natskv.BucketConfig{})
+	w := ft.NewRouteWriter(bucket)
+	rev, err := w.Put(testkit.Context(t), rig.Route("t", "a", "1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	tb := rig.Start(t, bucket, rig.OpenStore(t, rig.Backends[1], dir), rig.StartOptions{})
+	rig.WaitApplied(t, tb, rev)
+	tb.Close(t)
+	for i := range 10 {
+		if _, err := w.Put(testkit.Context(t), rig.Route("t", fmt.Sprint(i), "2")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	stream, err := js.Stream(testkit.Context(t), "KV_test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := stream.Purge(testkit.Context(t), jetstream.WithPurgeSequence(8)); err != nil {
+		t.Fatal(err)
+	}
+	tb = rig.Start(t, bucket, rig.OpenStore(t, rig.Backends[1], dir), rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}})
+	rig.WaitEnded(t, tb)
+	var expired *fold.ExpiredError
+	if err := tb.Fold.Err(); !errors.Is(err, fold.ErrCursorExpired) || !errors.As(err, &expired) || expired.First != 8 || expired.Cursor.Revision() != 1 {
+		t.Fatalf("stopped with %v", err)
+	}
+	rig.WantRoute(t, tb, "t", "a", "1")
+	rig.WantRoute(t, tb, "t", "9", "")
+	tb.Close(t)
+
+	tb = rig.Start(t, bucket, rig.OpenStore(t, rig.Backends[1], dir), rig.StartOptions{})
+	tb.Hydrated(t)
+	rig.WantRoute(t, tb, "t", "a", "")
+	rig.WantRoute(t, tb, "t", "9", "2")
+	rig.WantRoute(t, tb, "t", "5", "") // revision 7, purged with its key
+	if r := tb.Fold.Status().Repair; r == nil || r.Plan != "relist" || r.Deleted != 1 {
+		t.Errorf("status has the repair %+v", r)
+	}
 }

@@ -3,6 +3,7 @@ package fold_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -36,8 +40,8 @@ func TestWaitAppliedAfterTheLogChanged(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					log := kvtest.NewLog(kvtest.Options{Bucket: "test"})
 					setRoutes(t, log, "old", "a", "b", "c", "d")
-					tb := start(t, log, openStore(t, backends[0], dir), startOptions{fold: c.o})
-					tb.caughtUp(t, log)
+					tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: c.o})
+					tb.CaughtUp(t, log)
 					log.Inject(kvtest.Fault{At: kvtest.PointList, Delay: 20 * time.Second})
 					change(log)
 					log.LoseWatches()
@@ -46,13 +50,13 @@ func TestWaitAppliedAfterTheLogChanged(t *testing.T) {
 
 					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 					defer cancel()
-					if err := tb.f.WaitApplied(ctx, fold.Seq(log.Bounds().Last)); !errors.Is(err, c.want) {
+					if err := tb.Fold.WaitApplied(ctx, fold.Seq(log.Bounds().Last)); !errors.Is(err, c.want) {
 						t.Errorf("got %v, want %v", err, c.want)
 					}
 					if c.want == nil {
-						wantRoute(t, tb, "t", "d", "new")
+						rig.WantRoute(t, tb, "t", "d", "new")
 					}
-					_ = tb.f.Close() // returns the reason if the fold has stopped
+					_ = tb.Fold.Close() // returns the reason if the fold has stopped
 				})
 			})
 		}
@@ -61,10 +65,10 @@ func TestWaitAppliedAfterTheLogChanged(t *testing.T) {
 
 // A limit that is in place for less than a minute evicts rows that nobody deleted.
 func TestBriefLimitRemovesNoRows(t *testing.T) {
-	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
 		setRoutes(t, log, "1", "a", "b", "c", "d")
-		live(fold.RepairOptions{}, func(tb *tables) {
-			tb.caughtUp(t, log)
+		live(fold.RepairOptions{}, func(tb *rig.Tables) {
+			tb.CaughtUp(t, log)
 			synctest.Wait() // for the reading of the settings that follows a hydrate
 			log.SetLimits(kvtest.Limits{MaxMessages: 1})
 			time.Sleep(15 * time.Second)
@@ -81,9 +85,9 @@ func TestBriefLimitExpiresTheCursor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := kvtest.NewLog(kvtest.Options{Bucket: "test"})
 		setRoutes(t, log, "old", "a", "b")
-		tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
-		tb.caughtUp(t, log)
-		was := digestOf(t, tb)
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+		tb.CaughtUp(t, log)
+		was := rig.DigestOf(t, tb)
 		time.Sleep(5 * time.Second)
 		log.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: 8 * time.Second, Fail: true})
 		log.LoseWatches()
@@ -92,22 +96,22 @@ func TestBriefLimitExpiresTheCursor(t *testing.T) {
 		time.Sleep(7 * time.Second) // past the first check for purges
 		log.SetLimits(kvtest.Limits{})
 		wantRefused(t, tb, "no restore source", kv.ErrCursorExpired, was)
-		_ = tb.f.Close() // returns the same refusal
+		_ = tb.Fold.Close() // returns the same refusal
 	})
 }
 
 // With interest retention, the server removes every message that no consumer is waiting for.
 func TestInterestRetentionRemovesNoRows(t *testing.T) {
-	l := newLive(t, backends[0], natskv.BucketConfig{})
-	l.put(t, "a", "n1")
-	was, _ := l.visit(t, "node", startOptions{})
-	l.edit(t, func(c *jetstream.StreamConfig) { c.Retention = jetstream.InterestPolicy })
-	l.put(t, "b", "n1")
-	last := l.put(t, "a", "n2")
-	if err := l.stream(t).Purge(testkit.Context(t), jetstream.WithPurgeSequence(last)); err != nil { // a closed watch's consumer may linger
+	l := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{})
+	l.Put(t, "a", "n1")
+	was, _ := l.Visit(t, "node", rig.StartOptions{})
+	l.Edit(t, func(c *jetstream.StreamConfig) { c.Retention = jetstream.InterestPolicy })
+	l.Put(t, "b", "n1")
+	last := l.Put(t, "a", "n2")
+	if err := l.Stream(t).Purge(testkit.Context(t), jetstream.WithPurgeSequence(last)); err != nil { // a closed watch's consumer may linger
 		t.Fatal(err)
 	}
-	wantRefused(t, l.node(t, "node", startOptions{}), "no restore source", kv.ErrCursorExpired, was)
+	wantRefused(t, l.Node(t, "node", rig.StartOptions{}), "no restore source", kv.ErrCursorExpired, was)
 }
 
 // A limit evicts rows while a repair lists the bucket, and is removed before the listing ends.
@@ -116,21 +120,21 @@ func TestBriefLimitDuringARepairRemovesNoRows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := kvtest.NewLog(kvtest.Options{Bucket: "test"})
 		setRoutes(t, log, "0", "a", "b", "c", "d")
-		tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
-		tb.caughtUp(t, log)
-		was := digestOf(t, tb)
-		tb.close(t)
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+		tb.CaughtUp(t, log)
+		was := rig.DigestOf(t, tb)
+		tb.Close(t)
 		setRoutes(t, log, "1", "a", "b", "c", "d")
 		setRoutes(t, log, "2", "a", "b", "c", "d")
 		log.Inject(kvtest.Fault{At: kvtest.PointList, Delay: 45 * time.Second})
-		tb = start(t, log, openStore(t, backends[0], dir), startOptions{})
+		tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
 		synctest.Wait() // until the listing has begun
 		log.SetLimits(kvtest.Limits{MaxMessages: 1})
 		time.Sleep(15 * time.Second) // past one read of the settings
 		log.SetLimits(kvtest.Limits{})
 		time.Sleep(time.Minute) // past the end of the listing
 		wantRefused(t, tb, "no restore source", kv.ErrCursorExpired, was)
-		_ = tb.f.Close() // returns the same refusal
+		_ = tb.Fold.Close() // returns the same refusal
 	})
 }
 
@@ -139,21 +143,68 @@ func TestExpiryOfTheFirstWatchStartsOver(t *testing.T) {
 	testkit.Long(t)
 	for name, limitsAtRepair := range map[string]kvtest.Limits{"limit stays": evicting, "limit is removed": {}} {
 		t.Run(name, func(t *testing.T) {
-			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
 				log.Inject(kvtest.Fault{At: kvtest.PointNext, Delay: time.Second})
-				live(fold.RepairOptions{}, func(tb *tables) {
+				live(fold.RepairOptions{}, func(tb *rig.Tables) {
 					synctest.Wait() // until the watch is open
 					log.Inject(kvtest.Fault{At: kvtest.PointInfo, Do: func(l *kvtest.Log) { l.SetLimits(limitsAtRepair) }})
 					setRoutes(t, log, "old", "a")
 					setRoutes(t, log, "new", "a")
 					time.Sleep(time.Hour) // past the first audit
-					wantRoute(t, tb, "t", "a", "new")
+					rig.WantRoute(t, tb, "t", "a", "new")
 					wantPendingAudit(t, tb, "listing", 1)
-					if st := tb.f.Status(); !st.Unproven || st.Repair == nil || st.Repair.Plan != "relist" {
+					if st := tb.Fold.Status(); !st.Unproven || st.Repair == nil || st.Repair.Plan != "relist" {
 						t.Errorf("status %+v", st)
 					}
 				})
 			})
+		})
+	}
+}
+
+func TestBucketReplacedOrRewound(t *testing.T) {
+	for _, more := range []bool{false, true} {
+		t.Run(fmt.Sprintf("more messages than the cursor=%v", more), func(t *testing.T) {
+			srv, dir := natstest.New(t), t.TempDir()
+			js := rig.Connect(t, srv.URL(), natskv.ConnectOptions{})
+			bucket := rig.OpenBucket(t, js, natskv.BucketConfig{})
+			w := ft.NewRouteWriter(bucket)
+			var rev fold.Rev[ft.RouteKey]
+			for i := range 5 {
+				var err error
+				if rev, err = w.Put(testkit.Context(t), rig.Route("t", fmt.Sprint(i), "old")); err != nil {
+					t.Fatal(err)
+				}
+			}
+			tb := rig.Start(t, bucket, rig.OpenStore(t, rig.Backends[1], dir), rig.StartOptions{})
+			rig.WaitApplied(t, tb, rev)
+			tb.Close(t)
+			if err := js.DeleteKeyValue(testkit.Context(t), "test"); err != nil {
+				t.Fatal(err)
+			}
+			bucket = rig.OpenBucket(t, js, natskv.BucketConfig{})
+			w = ft.NewRouteWriter(bucket)
+			n := 2
+			if more {
+				n = 9
+			}
+			for i := range n {
+				if _, err := w.Put(testkit.Context(t), rig.Route("t", fmt.Sprint(i), "new")); err != nil {
+					t.Fatal(err)
+				}
+			}
+			tb = rig.Start(t, bucket, rig.OpenStore(t, rig.Backends[1], dir), rig.StartOptions{})
+			select {
+			case <-tb.Fold.Done():
+			case <-testkit.Context(t).Done():
+				t.Fatal("the fold follows another log without a word")
+			}
+			var changed *fold.LogChangedError
+			if err := tb.Fold.Err(); !errors.Is(err, fold.ErrLogReplaced) || !errors.As(err, &changed) || changed.Cursor.Revision() != 5 || changed.Hint() == "" {
+				t.Fatalf("stopped with %v", err)
+			}
+			rig.WantRoute(t, tb, "t", "0", "old")
+			rig.WantRoute(t, tb, "t", "4", "old")
 		})
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -38,33 +39,33 @@ func TestAnotherLogIsRefused(t *testing.T) {
 	} {
 		for _, running := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, running=%v", c.name, running), func(t *testing.T) {
-				dir, log := t.TempDir(), newHistoryLog(8)
+				dir, log := t.TempDir(), rig.NewHistoryLog(8)
 				for i := range 4 {
-					setRoute(t, log, route("t", "a", fmt.Sprint(i)))
+					rig.SetRoute(t, log, rig.Route("t", "a", fmt.Sprint(i)))
 				}
-				tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
-				tb.caughtUp(t, log)
+				tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+				tb.CaughtUp(t, log)
 				if running {
 					c.change(log)
 				} else {
-					tb.close(t)
+					tb.Close(t)
 					c.change(log)
-					tb = start(t, log, openStore(t, backends[0], dir), startOptions{})
+					tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
 				}
 				select {
-				case <-tb.f.Done():
+				case <-tb.Fold.Done():
 				case <-testkit.Context(t).Done():
 					t.Fatal("the fold is still running")
 				}
 				var changed *fold.LogChangedError
-				if err := tb.f.Err(); !errors.Is(err, c.want) || !errors.As(err, &changed) || changed.Cursor != kv.CursorAt(4) || changed.Hint() == "" {
+				if err := tb.Fold.Err(); !errors.Is(err, c.want) || !errors.As(err, &changed) || changed.Cursor != kv.CursorAt(4) || changed.Hint() == "" {
 					t.Errorf("stopped with %v", err)
 				}
-				if tb.f.Cursor() != kv.CursorAt(4) {
-					t.Errorf("at %v", tb.f.Cursor())
+				if tb.Fold.Cursor() != kv.CursorAt(4) {
+					t.Errorf("at %v", tb.Fold.Cursor())
 				}
-				wantRoute(t, tb, "t", "a", "3")
-				wantRoute(t, tb, "t", "z0", "")
+				rig.WantRoute(t, tb, "t", "a", "3")
+				rig.WantRoute(t, tb, "t", "z0", "")
 			})
 		}
 	}
@@ -73,12 +74,12 @@ func TestAnotherLogIsRefused(t *testing.T) {
 // TestLogRecord: what is kept of the log is its creation time and a few messages, the newest last, however long the
 // fold runs.
 func TestLogRecord(t *testing.T) {
-	log := newLog()
-	s := openStore(t, backends[0], t.TempDir())
-	tb := start(t, log, s, startOptions{})
+	log := rig.NewLog()
+	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
+	tb := rig.Start(t, log, s, rig.StartOptions{})
 	for i := range 300 {
-		setRoute(t, log, route("t", fmt.Sprint(i%3), fmt.Sprint(i)))
-		tb.caughtUp(t, log)
+		rig.SetRoute(t, log, rig.Route("t", fmt.Sprint(i%3), fmt.Sprint(i)))
+		tb.CaughtUp(t, log)
 	}
 	var v store.Value
 	if ok, err := s.Get(store.MetaKey("log"), &v); err != nil || !ok {
@@ -110,21 +111,43 @@ func TestLogRecord(t *testing.T) {
 
 func TestDamagedLogRecordStopsTheFold(t *testing.T) {
 	for _, bad := range []string{"", "\x02", "\x01", "\x01\x02\x05\x01", "\x01\x02\x00x", "\x01\x02\xff\xff\x03"} {
-		dir, log := t.TempDir(), newLog()
-		s := openStore(t, backends[0], dir)
+		dir, log := t.TempDir(), rig.NewLog()
+		s := rig.OpenStore(t, rig.Backends[0], dir)
 		if err := s.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{{Key: store.MetaKey("log"), Value: []byte(bad)}}}, kv.Cursor{}); err != nil {
 			t.Fatal(err)
 		}
-		tb, err := tryStart(t, log, s, startOptions{})
+		tb, err := rig.TryStart(t, log, s, rig.StartOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		<-tb.f.Done()
-		if err := tb.f.Err(); !errors.Is(err, store.ErrCorrupt) {
+		<-tb.Fold.Done()
+		if err := tb.Fold.Err(); !errors.Is(err, store.ErrCorrupt) {
 			t.Errorf("record %q: %v", bad, err)
 		}
-		if err := tb.f.Close(); err != nil {
+		if err := tb.Fold.Close(); err != nil {
 			t.Error(err)
 		}
 	}
+}
+
+// TestAnOlderSampleDoesNotProveTheLog: the log loses its last message and is written past that revision again, and the cursor's
+// message is superseded by then. The older samples still match, which proves nothing, so an audit is pending.
+func TestAnOlderSampleDoesNotProveTheLog(t *testing.T) {
+	dir, log := t.TempDir(), rig.NewLog()
+	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+	const cold = 130 // writes until some older ones are remembered
+	for i := range cold {
+		rig.SetRoute(t, log, rig.Route("t", fmt.Sprint("cold", i), ""))
+		tb.CaughtUp(t, log)
+	}
+	rig.SetRoute(t, log, rig.Route("t", "lost", ""))
+	tb.CaughtUp(t, log)
+	tb.Close(t)
+	log.Rewind(cold)
+	rig.SetRoute(t, log, rig.Route("t", "new", "1"))
+	rig.SetRoute(t, log, rig.Route("t", "new", "2"))
+	tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+	tb.CaughtUp(t, log)
+	rig.WantRoute(t, tb, "t", "new", "2")
+	wantPendingAudit(t, tb, "identity", cold+2)
 }

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit/rig"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
@@ -45,25 +46,25 @@ func TestMassChange(t *testing.T) {
 		}, ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			n := newUndoNode(t, backends[0], kvtest.Limits{})
+			n := newUndoNode(t, rig.Backends[0], kvtest.Limits{})
 			each(n, 0, c.rows, "good")
 			n.start()
 			synctest.Wait()
 			c.change(n)
 			time.Sleep(2 * time.Minute) // it is found without a call of Status
 			got := ""
-			if m := n.f.Status().Tables[0].MassChange; m != nil {
+			if m := n.Fold.Status().Tables[0].MassChange; m != nil {
 				got = fmt.Sprint(m.Within, " ", m.Overwritten, m.Removed, m.Rows)
 			}
-			wantText(t, name, got, c.want)
+			rig.WantText(t, name, got, c.want)
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		n := newUndoNode(t, backends[0], kvtest.Limits{})
+		n := newUndoNode(t, rig.Backends[0], kvtest.Limits{})
 		each(n, 0, 20_000, "good")
 		n.start()
 		each(n, 0, 10_000, "bad")
-		if s := n.f.Status().Tables[0]; s.ChangedMinute < 0.4 || s.ChangedMinute > 0.6 || s.ChangedHour != s.ChangedMinute {
+		if s := n.Fold.Status().Tables[0]; s.ChangedMinute < 0.4 || s.ChangedMinute > 0.6 || s.ChangedHour != s.ChangedMinute {
 			t.Errorf("half of a large table is estimated at %v and %v", s.ChangedMinute, s.ChangedHour)
 		}
 	})

@@ -17,6 +17,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	mf "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -24,14 +25,14 @@ import (
 
 // matched is a fold whose tables are resident and find the longest match.
 type matched struct {
-	*tables
+	*rig.Tables
 	rules mf.RuleTable
 	sites mf.SiteTable
 }
 
 func startMatched(t testing.TB, log *kvtest.Log, s store.Store) matched {
 	t.Helper()
-	b := fold.NewBuilder(log, s, fold.Options{Logger: quiet})
+	b := fold.NewBuilder(log, s, fold.Options{Logger: rig.Quiet})
 	rules, err1 := mf.RegisterRule(b, fold.Resident())
 	sites, err2 := mf.RegisterSite(b, fold.Resident())
 	f, err3 := b.Start(testkit.Context(t))
@@ -39,13 +40,13 @@ func startMatched(t testing.TB, log *kvtest.Log, s store.Store) matched {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = f.Close() })
-	m := matched{&tables{f: f}, rules, sites}
-	m.caughtUp(t, log)
+	m := matched{&rig.Tables{Fold: f}, rules, sites}
+	m.CaughtUp(t, log)
 	return m
 }
 
 func setRule(t testing.TB, log *kvtest.Log, r *matchedv1.Rule) {
-	set(t, log, mf.RuleKey{ID: r.Id}.String(), r)
+	rig.Set(t, log, mf.RuleKey{ID: r.Id}.String(), r)
 }
 
 func joined(r *rand.Rand, n int, sep string, words ...string) string {
@@ -127,7 +128,7 @@ func urlScore(r *matchedv1.Rule, tenant, host, requested string, oneLabel bool) 
 func wantMatches(t *testing.T, what string, want []uint32, stored mf.RuleRows, all func(func(mf.RuleKey, *matchedv1.Rule) bool), first *matchedv1.Rule) {
 	t.Helper()
 	var fromStore, fromMemory []uint32
-	for _, row := range collect(t, stored) {
+	for _, row := range rig.Collect(t, stored) {
 		fromStore = append(fromStore, row.Value.Id)
 	}
 	for k := range all {
@@ -166,19 +167,19 @@ func (m matched) compareWithScan(t *testing.T, r *rand.Rand, rules map[uint32]*m
 }
 
 func TestLongestMatchEqualsAScan(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		for seed := range uint64(6) {
 			t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-				r, log, dir := rand.New(rand.NewPCG(seed, 0)), newLog(), t.TempDir()
+				r, log, dir := rand.New(rand.NewPCG(seed, 0)), rig.NewLog(), t.TempDir()
 				rules := map[uint32]*matchedv1.Rule{}
-				m := startMatched(t, log, openStore(t, b, dir))
+				m := startMatched(t, log, rig.OpenStore(t, b, dir))
 				for round := range 12 {
 					for range 40 {
 						id := 1 + r.Uint32N(10+30*uint32(seed))
 						if r.IntN(4) > 0 {
 							rule := someRule(r, id)
 							if slices.Contains(rule.Hosts, "not valid") {
-								m.caughtUp(t, log) // with the rule that stays
+								m.CaughtUp(t, log) // with the rule that stays
 							} else {
 								rules[id] = rule
 							}
@@ -190,13 +191,13 @@ func TestLongestMatchEqualsAScan(t *testing.T) {
 						}
 					}
 					if round%5 == 4 {
-						m.close(t)
-						m = startMatched(t, log, openStore(t, b, dir))
+						m.Close(t)
+						m = startMatched(t, log, rig.OpenStore(t, b, dir))
 					}
-					m.caughtUp(t, log)
+					m.CaughtUp(t, log)
 					m.compareWithScan(t, r, rules)
 				}
-				if report, err := m.f.VerifyIndexes(testkit.Context(t)); err != nil || report.Err() != nil {
+				if report, err := m.Fold.VerifyIndexes(testkit.Context(t)); err != nil || report.Err() != nil {
 					t.Fatal(err, report.Err())
 				}
 			})
@@ -205,37 +206,37 @@ func TestLongestMatchEqualsAScan(t *testing.T) {
 }
 
 func TestMatchOnASnapshotAndAfterAFoldWithoutTheIndex(t *testing.T) {
-	ctx, log, dir := testkit.Context(t), newLog(), t.TempDir()
+	ctx, log, dir := testkit.Context(t), rig.NewLog(), t.TempDir()
 	origins := func(sites mf.SiteTable, opts ...fold.ReadOption) (all string) {
-		for _, row := range collect(t, sites.MatchByHost(ctx, "a.example.com", opts...)) {
+		for _, row := range rig.Collect(t, sites.MatchByHost(ctx, "a.example.com", opts...)) {
 			all += row.Value.Origin
 		}
 		return all
 	}
 	setSite := func(domain, origin string) {
-		set(t, log, mf.SiteKey{Tenant: "t", Domain: domain}.String(), &matchedv1.Site{Origin: origin})
+		rig.Set(t, log, mf.SiteKey{Tenant: "t", Domain: domain}.String(), &matchedv1.Site{Origin: origin})
 	}
 	setSite("*", "3")
-	m := startMatched(t, log, openStore(t, backends[1], dir))
-	m.close(t)
+	m := startMatched(t, log, rig.OpenStore(t, rig.Backends[1], dir))
+	m.Close(t)
 
 	setSite("*.example.com", "2")
-	f, err := fold.NewBuilder(log, openStore(t, backends[1], dir), fold.Options{Logger: quiet}).Start(ctx)
+	f, err := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[1], dir), fold.Options{Logger: rig.Quiet}).Start(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
-	without := &tables{f: f}
-	without.caughtUp(t, log)
-	without.close(t)
+	without := &rig.Tables{Fold: f}
+	without.CaughtUp(t, log)
+	without.Close(t)
 
-	m = startMatched(t, log, openStore(t, backends[1], dir))
-	snap, err := m.f.Snapshot()
+	m = startMatched(t, log, rig.OpenStore(t, rig.Backends[1], dir))
+	snap, err := m.Fold.Snapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = snap.Close() }()
 	setSite("A.example.com.", "1")
-	m.caughtUp(t, log)
+	m.CaughtUp(t, log)
 	if got := []string{origins(m.sites.At(snap)), origins(m.sites), origins(m.sites, fold.Limit(2))}; !slices.Equal(got, []string{"23", "123", "12"}) {
 		t.Errorf("at the snapshot, now, and with a limit: %q", got)
 	}
@@ -247,7 +248,7 @@ func TestMatchOnASnapshotAndAfterAFoldWithoutTheIndex(t *testing.T) {
 }
 
 func TestWriterRefusesAnInvalidPattern(t *testing.T) {
-	ctx, log := testkit.Context(t), newLog()
+	ctx, log := testkit.Context(t), rig.NewLog()
 	rules, sites := mf.NewRuleWriter(log), mf.NewSiteWriter(log)
 	errOf := func(_ fold.Revision, err error) error { return err }
 	for field, err := range map[string]error{
@@ -266,12 +267,12 @@ func TestWriterRefusesAnInvalidPattern(t *testing.T) {
 }
 
 func TestMatchInMemoryAllocatesNothing(t *testing.T) {
-	log := newLog()
+	log := rig.NewLog()
 	for id := range uint32(3) {
 		setRule(t, log, &matchedv1.Rule{Id: id, Tenant: "a-b", Hosts: []string{"*.example.com", "*", "::1"}, Path: "/api", Clients: new("10.0.0.0/8")})
 	}
 	setRule(t, log, &matchedv1.Rule{Id: 3, Hosts: []string{"*.example.com"}, Path: "=/login/"})
-	m, addr := startMatched(t, log, openStore(t, backends[0], t.TempDir())), netip.MustParseAddr("10.1.2.3")
+	m, addr := startMatched(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir())), netip.MustParseAddr("10.1.2.3")
 	var found int
 	allocs := testing.AllocsPerRun(100, func() {
 		found = 0
@@ -297,9 +298,9 @@ func TestMatchInMemoryAllocatesNothing(t *testing.T) {
 
 // A request that every state of the table has a route for never misses, although its probes take several steps.
 func TestMatchInMemorySeesOneState(t *testing.T) {
-	log := newLog()
+	log := rig.NewLog()
 	setRule(t, log, &matchedv1.Rule{Hosts: []string{"*"}})
-	m := startMatched(t, log, openStore(t, backends[0], t.TempDir()))
+	m := startMatched(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()))
 	var stop atomic.Bool
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -313,7 +314,7 @@ func TestMatchInMemorySeesOneState(t *testing.T) {
 	for i := range 10_000 {
 		setRule(t, log, &matchedv1.Rule{Hosts: [][]string{{"a.example.com"}, {"*"}}[i%2]})
 		if i%4 == 2 || i%7 == 0 {
-			m.caughtUp(t, log)
+			m.CaughtUp(t, log)
 		}
 	}
 	stop.Store(true)
@@ -322,8 +323,8 @@ func TestMatchInMemorySeesOneState(t *testing.T) {
 
 // Each batch gives a row of each table the next number, so a later Peek never returns a lower one.
 func TestPeekSeesWholeBatchesAcrossTables(t *testing.T) {
-	log := newLog()
-	b := fold.NewBuilder(log, openStore(t, backends[0], t.TempDir()), fold.Options{Logger: quiet})
+	log := rig.NewLog()
+	b := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet})
 	rules, err1 := mf.RegisterRule(b, fold.Resident())
 	routes, err2 := ft.RegisterRoute(b, fold.Resident())
 	f, err3 := b.Start(testkit.Context(t))
@@ -331,8 +332,8 @@ func TestPeekSeesWholeBatchesAcrossTables(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	tb := &tables{f: f}
-	tb.caughtUp(t, log)
+	tb := &rig.Tables{Fold: f}
+	tb.CaughtUp(t, log)
 	var hosts []string
 	for i := range 500 {
 		hosts = append(hosts, fmt.Sprint("h", i))
@@ -343,11 +344,11 @@ func TestPeekSeesWholeBatchesAcrossTables(t *testing.T) {
 	defer stop.Store(true)
 	wg.Go(func() {
 		for !stop.Load() {
-			before, _ := routes.Peek(routeKey("in", "0"))
+			before, _ := routes.Peek(rig.RouteKey("in", "0"))
 			rule, _ := rules.Peek(mf.RuleKey{ID: 1})
-			after, _ := routes.Peek(routeKey("in", "0"))
-			if n := len(rule.GetTenant()); n < amount(before) || amount(after) < n {
-				t.Errorf("rows of the batches %d, %d and %d", amount(before), n, amount(after))
+			after, _ := routes.Peek(rig.RouteKey("in", "0"))
+			if n := len(rule.GetTenant()); n < rig.Amount(before) || rig.Amount(after) < n {
+				t.Errorf("rows of the batches %d, %d and %d", rig.Amount(before), n, rig.Amount(after))
 				return
 			}
 		}
@@ -355,10 +356,10 @@ func TestPeekSeesWholeBatchesAcrossTables(t *testing.T) {
 	for n := range 30 {
 		batch := fold.NewBatch(log)
 		mf.NewRuleWriter(log).PutIn(batch, &matchedv1.Rule{Id: 1, Tenant: strings.Repeat("t", n), Hosts: hosts})
-		ft.NewRouteWriter(log).PutIn(batch, route("in", "0", fmt.Sprint(n)))
+		ft.NewRouteWriter(log).PutIn(batch, rig.Route("in", "0", fmt.Sprint(n)))
 		if err := batch.Commit(testkit.Context(t)); err != nil {
 			t.Fatal(err)
 		}
-		tb.caughtUp(t, log)
+		tb.CaughtUp(t, log)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -109,17 +110,6 @@ func expected[K fold.Key, V proto.Message](m model, parse func(fold.RawEntry) (f
 	return rows
 }
 
-func sameRejection(a, b *fold.Rejection) bool {
-	if a == nil || b == nil {
-		return a == b
-	}
-	return a.Code == b.Code && a.Table == b.Table && a.Key == b.Key && a.Field == b.Field && a.Revision == b.Revision
-}
-
-func sameRow[K fold.Key, V proto.Message](a, b fold.Row[K, V]) bool {
-	return a.Key == b.Key && proto.Equal(a.Value, b.Value) && a.Rev == b.Rev && a.Time.Equal(b.Time) && sameRejection(a.Stale, b.Stale)
-}
-
 // checkTable compares every way to read a table with the rows that it must have.
 func checkTable[K fold.Key, V proto.Message](ctx context.Context, m model, name string, t *fold.Table[K, V], all fold.Prefix[K], want map[K]fold.Row[K, V], resident bool) error {
 	fail := func(format string, args ...any) error { return fmt.Errorf("table "+name+": "+format, args...) }
@@ -129,7 +119,7 @@ func checkTable[K fold.Key, V proto.Message](ctx context.Context, m model, name 
 			return err
 		}
 		listed++
-		if !sameRow(row, want[row.Key]) {
+		if !rig.SameRow(row, want[row.Key]) {
 			return fail("lists %+v, want %+v", row, want[row.Key])
 		}
 	}
@@ -140,7 +130,7 @@ func checkTable[K fold.Key, V proto.Message](ctx context.Context, m model, name 
 		return fail("counts %d (%v), want %d", n, err, len(want))
 	}
 	for k, row := range want {
-		if got, ok, err := t.GetRow(ctx, k); err != nil || !ok || !sameRow(got, row) {
+		if got, ok, err := t.GetRow(ctx, k); err != nil || !ok || !rig.SameRow(got, row) {
 			return fail("gets %+v %v %v, want %+v", got, ok, err, row)
 		}
 		if !resident {
@@ -156,7 +146,7 @@ func checkTable[K fold.Key, V proto.Message](ctx context.Context, m model, name 
 			return err
 		}
 		rejected++
-		if m[rej.Key] == nil || !sameRejection(m[rej.Key].refused, rej) {
+		if m[rej.Key] == nil || !rig.SameRejection(m[rej.Key].refused, rej) {
 			return fail("rejected %v, want %+v", rej, m[rej.Key])
 		}
 	}

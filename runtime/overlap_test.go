@@ -3,6 +3,7 @@ package fold_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,6 +20,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	foldtestv2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2"
 	ft2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -75,7 +77,7 @@ func registerStrange[P pattern](b *fold.Builder) error {
 }
 
 func TestRegisterFindsOverlaps(t *testing.T) {
-	s := openStore(t, backends[0], t.TempDir())
+	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
 	defer func() { _ = s.Close() }()
 	for _, c := range []struct {
 		name     string
@@ -88,7 +90,7 @@ func TestRegisterFindsOverlaps(t *testing.T) {
 		{"another last token", registerStrange[longerLookup], ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			b := fold.NewBuilder(newLog(), s, fold.Options{Logger: quiet})
+			b := fold.NewBuilder(rig.NewLog(), s, fold.Options{Logger: rig.Quiet})
 			for _, err := range []error{second(ft.RegisterRoute(b)), second(ft.RegisterRouteMeta(b)), second(ft.RegisterDoc(b))} {
 				if err != nil {
 					t.Fatal(err)
@@ -116,14 +118,14 @@ func TestRegisterFindsOverlaps(t *testing.T) {
 
 // TestStoreOfAnotherSchema: a store that was written with another schema of a table is refused, line by line.
 func TestStoreOfAnotherSchema(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		dir, log := t.TempDir(), newLog()
-		setRoute(t, log, route("t", "a", "1"))
-		tb := start(t, log, openStore(t, b, dir), startOptions{})
-		tb.hydrated(t)
-		tb.close(t)
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		dir, log := t.TempDir(), rig.NewLog()
+		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
+		tb := rig.Start(t, log, rig.OpenStore(t, b, dir), rig.StartOptions{})
+		tb.Hydrated(t)
+		tb.Close(t)
 
-		s := openStore(t, b, dir)
+		s := rig.OpenStore(t, b, dir)
 		defer func() { _ = s.Close() }()
 		key := store.MetaKey("schema.foldtest.v1.Route")
 		var v store.Value
@@ -140,7 +142,7 @@ func TestStoreOfAnotherSchema(t *testing.T) {
 		if err := s.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{{Key: key, Value: []byte(old)}}}, s.Cursor()); err != nil {
 			t.Fatal(err)
 		}
-		_, err := tryStart(t, log, s, startOptions{})
+		_, err := rig.TryStart(t, log, s, rig.StartOptions{})
 		var changed *fold.SchemaError
 		if !errors.As(err, &changed) || !errors.Is(err, fold.ErrSchemaChanged) || changed.Table != "foldtest.v1.Route" || changed.Stored != old || changed.Now != now || changed.Hint() == "" {
 			t.Fatalf("%v", err)
@@ -161,13 +163,13 @@ func TestStoreOfAnotherSchema(t *testing.T) {
 
 // TestTablesOfOneShortName: two packages may name a table alike; what the fold keeps of each is its own.
 func TestTablesOfOneShortName(t *testing.T) {
-	dir, log := t.TempDir(), newLog()
+	dir, log := t.TempDir(), rig.NewLog()
 	for i := range 3 {
-		set(t, log, fmt.Sprintf("route2.a%d", i), &foldtestv2.Route{Id: uint32(i)})
+		rig.Set(t, log, fmt.Sprintf("route2.a%d", i), &foldtestv2.Route{Id: uint32(i)})
 	}
-	setRoute(t, log, route("t", "a", "1"))
+	rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 	for life := range 3 {
-		b := fold.NewBuilder(log, openStore(t, backends[0], dir), fold.Options{Logger: quiet})
+		b := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], dir), fold.Options{Logger: rig.Quiet})
 		one, err1 := ft.RegisterRoute(b)
 		two, err2 := ft2.RegisterRoute(b)
 		f, err3 := b.Start(testkit.Context(t))
@@ -175,7 +177,7 @@ func TestTablesOfOneShortName(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			rev := set(t, log, "nobody", &foldtestv1.Settings{})
+			rev := rig.Set(t, log, "nobody", &foldtestv1.Settings{})
 			if err := f.WaitApplied(testkit.Context(t), fold.Seq(rev)); err != nil {
 				t.Fatal(err)
 			}
@@ -193,15 +195,75 @@ func TestTablesOfOneShortName(t *testing.T) {
 
 // TestScopeOfASingleton: a prefix that is longer than a table's only key holds no row of it.
 func TestScopeOfASingleton(t *testing.T) {
-	s := openStore(t, backends[0], t.TempDir())
+	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
 	defer func() { _ = s.Close() }()
 	for prefix, admitted := range map[string]bool{"settings": true, "set": true, "settings.x": false, "settingsx": false} {
 		scope, err := fold.Prefixes(prefix)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := ft.RegisterSettings(fold.NewBuilder(newLog(), s, fold.Options{Scope: scope})); (err == nil) != admitted {
+		if _, err := ft.RegisterSettings(fold.NewBuilder(rig.NewLog(), s, fold.Options{Scope: scope})); (err == nil) != admitted {
 			t.Errorf("scope %s: %v", prefix, err)
 		}
+	}
+}
+
+// wordKey is the pattern and the only key of a table beside route2.{id}, whose variable is an integer.
+type wordKey struct{}
+
+func (wordKey) key() string { return "route2.meta" }
+
+func (k wordKey) AppendKey(dst []byte) ([]byte, error) { return append(dst, k.key()...), nil }
+
+// TestTablesThatDifferOnlyInEncoding registers n (route2.{id}) and w (route2.meta) in the given order at each start. A
+// table that an earlier start lacked checks the stored rows.
+func TestTablesThatDifferOnlyInEncoding(t *testing.T) {
+	desc := fold.NewDesc(fold.DescConfig[wordKey, *strange[wordKey]]{ParseKey: func(string) (wordKey, error) { return wordKey{}, nil }})
+	for _, starts := range [][]string{{"nw"}, {"wn"}, {"w", "wn"}, {"n", "nw"}, {"nw", "w", "nw"}} {
+		check := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatalf("%v: %v", starts, err)
+			}
+		}
+		ctx, dir, log := testkit.Context(t), t.TempDir(), rig.NewLog()
+		rig.Set(t, log, "route2.a1", &foldtestv2.Route{Id: 1})
+		log.Set("route2.meta", "\n\x01x")
+		log.Set("route2.neither", "")
+		var f *fold.Fold
+		var numbers ft2.RouteTable
+		var word *fold.Table[wordKey, *strange[wordKey]]
+		var err error
+		for _, order := range starts {
+			if f != nil {
+				check(f.Close())
+			}
+			b := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], dir), fold.Options{Logger: rig.Quiet})
+			for _, table := range order {
+				if table == 'n' {
+					numbers, err = ft2.RegisterRoute(b)
+				} else {
+					word, err = fold.Register(b, desc)
+				}
+				check(err)
+			}
+			f, err = b.Start(ctx)
+			check(err)
+			check(f.WaitHydrated(ctx))
+		}
+		n, err1 := numbers.Count(ctx, ft2.RouteAll())
+		has, err2 := word.Has(ctx, wordKey{})
+		check(errors.Join(err1, err2))
+
+		check(f.WaitApplied(ctx, fold.Seq(log.Set("route2.meta", "\xff"))))
+		var rejected []string
+		for r, err := range numbers.Rejected(ctx) {
+			check(err)
+			rejected = append(rejected, r.Key)
+		}
+		if n != 1 || !has || !slices.Equal(rejected, []string{"route2.neither"}) {
+			t.Errorf("%v: route2.meta exists: %v; route2.{id} has %d rows and rejects %v", starts, has, n, rejected)
+		}
+		check(f.Close())
 	}
 }

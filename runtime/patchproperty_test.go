@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -205,7 +206,7 @@ type richRow interface {
 }
 
 func checkOneChange[K fold.Key, V richRow](t *testing.T, d *fold.Desc[K, V], k K, plain bool) {
-	log, r, key := newLog(), testkit.Rand(t, 27, 1), fold.KeyString(k)
+	log, r, key := rig.NewLog(), testkit.Rand(t, 27, 1), fold.KeyString(k)
 	w, seen := fold.NewWriter(log, d), map[string]int{}
 	for i := range 3000 {
 		g := &foreignJSON{r: r, plain: plain}
@@ -229,7 +230,7 @@ func checkOneChange[K fold.Key, V richRow](t *testing.T, d *fold.Desc[K, V], k K
 		if err != nil {
 			t.Fatalf("%s at %d of %s: %v", change.kind, change.start, before, err)
 		}
-		entry := lastOf(t, log, key)
+		entry := rig.LastOf(t, log, key)
 		rest, prefixKept := strings.CutPrefix(string(entry.Value), before[:change.start])
 		written, suffixKept := strings.CutSuffix(rest, before[change.end:])
 		if !prefixKept || !suffixKept || (change.kind == "remove" || change.kind == "nothing") && written != "" {

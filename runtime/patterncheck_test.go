@@ -12,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	mf "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
@@ -21,82 +22,82 @@ import (
 
 const pathIndex = `index: {name: "by_path" path: "text"} `
 
-func itemWith(t testing.TB, options string) *itemSchema {
-	return itemOf(t, options, fmt.Sprintf(itemTable, options))
+func itemWith(t testing.TB, options string) *rig.ItemSchema {
+	return rig.ItemOf(t, options, fmt.Sprintf(rig.ItemTable, options))
 }
 
 // putTexts writes items as another client would. It takes pairs of an ID and a text.
 func putTexts(t testing.TB, log *kvtest.Log, pairs ...string) {
 	for pair := range slices.Chunk(pairs, 2) {
-		if _, err := log.Put(testkit.Context(t), "item."+pair[0], []byte(itemProto(pair[0], 0, pair[1], 0)), kv.PutOptions{}); err != nil {
+		if _, err := log.Put(testkit.Context(t), "item."+pair[0], []byte(rig.ItemProto(pair[0], 0, pair[1], 0)), kv.PutOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
 // wantServed compares the IDs of the rows and of the rejected keys, and verifies the indexes.
-func (l *foldRun) wantServed(rows, rejected string) {
-	l.t.Helper()
-	l.caughtUp()
-	gotRows, gotRejected := strings.Join(slices.Sorted(maps.Keys(l.rows())), ""), ""
-	for _, key := range slices.Sorted(maps.Keys(dump(l.t, l.store, store.SpaceRejected))) {
+func wantServed(l *rig.FoldRun, rows, rejected string) {
+	l.T.Helper()
+	l.CaughtUp()
+	gotRows, gotRejected := strings.Join(slices.Sorted(maps.Keys(l.Rows())), ""), ""
+	for _, key := range slices.Sorted(maps.Keys(rig.Dump(l.T, l.Store, store.SpaceRejected))) {
 		gotRejected += strings.TrimPrefix(store.NATSKey([]byte(key)), "item.")
 	}
 	if gotRows != rows || gotRejected != rejected {
-		l.t.Errorf("%v serves %q and rejects %q; want %q and %q", l.of, gotRows, gotRejected, rows, rejected)
+		l.T.Errorf("%v serves %q and rejects %q; want %q and %q", l.Schema, gotRows, gotRejected, rows, rejected)
 	}
-	if report, err := l.f.VerifyIndexes(testkit.Context(l.t)); err != nil || report.Err() != nil {
-		l.t.Error(err, report.Err())
+	if report, err := l.Fold.VerifyIndexes(testkit.Context(l.T)); err != nil || report.Err() != nil {
+		l.T.Error(err, report.Err())
 	}
 }
 
 func TestAnInvalidPatternLeavesTheLastGoodRow(t *testing.T) {
 	for kind, texts := range map[string][2]string{"host": {"a.com", "a.com:80"}, "path": {"/a", "/a/*"}, "cidr": {"10.0.0.0/8", "10.0.0.1/8"}} {
-		log := newLog()
-		run := begin(t, backends[0], t.TempDir(), log, itemWith(t, `index: {name: "by_text" `+kind+`: "text"}`), runOptions{})
+		log := rig.NewLog()
+		run := rig.BeginRun(t, rig.Backends[0], t.TempDir(), log, itemWith(t, `index: {name: "by_text" `+kind+`: "text"}`), rig.RunOptions{})
 		putTexts(t, log, "a", texts[0])
-		run.wantServed("a", "")
+		wantServed(run, "a", "")
 		putTexts(t, log, "a", texts[1], "b", texts[1])
-		run.wantServed("a", "ab")
-		if got, want := run.rows()["a"], "a "+texts[0]+"@1 stale VALIDATION"; got != want {
+		wantServed(run, "a", "ab")
+		if got, want := run.Rows()["a"], "a "+texts[0]+"@1 stale VALIDATION"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		putTexts(t, log, "a", texts[0], "b", texts[0])
-		run.wantServed("ab", "")
-		run.end()
+		wantServed(run, "ab", "")
+		run.End()
 	}
 }
 
 func TestAnInvalidPatternInTheKeyIsRejected(t *testing.T) {
-	log := newLog()
+	log := rig.NewLog()
 	putTexts(t, log, "a", "", "1", "") // a number is no host
-	run := begin(t, backends[0], t.TempDir(), log, itemWith(t, `bind: BIND_FILL index: {name: "by_id" host: "id"}`), runOptions{})
-	defer run.end()
-	run.wantServed("a", "1")
+	run := rig.BeginRun(t, rig.Backends[0], t.TempDir(), log, itemWith(t, `bind: BIND_FILL index: {name: "by_id" host: "id"}`), rig.RunOptions{})
+	defer run.End()
+	wantServed(run, "a", "1")
 }
 
 func TestAddingAndRemovingAPatternIndexRechecksRows(t *testing.T) {
-	log, dir := newLog(), t.TempDir()
+	log, dir := rig.NewLog(), t.TempDir()
 	putTexts(t, log, "a", "/a", "b", "b.com")
 	for _, step := range []struct{ options, rows, rejected string }{
 		{"", "ab", ""}, {pathIndex, "ab", "b"}, {`index: {name: "by_path" host: "text"}`, "ab", "a"},
 		{pathIndex + "on_reject: ON_REJECT_DROP_ROW", "a", "b"}, {"", "ab", ""},
 	} {
-		run := begin(t, backends[0], dir, log, itemWith(t, step.options), runOptions{})
-		run.wantServed(step.rows, step.rejected)
-		run.sameAsFresh(backends[0])
-		run.end()
+		run := rig.BeginRun(t, rig.Backends[0], dir, log, itemWith(t, step.options), rig.RunOptions{})
+		wantServed(run, step.rows, step.rejected)
+		run.SameAsFresh(rig.Backends[0])
+		run.End()
 	}
 }
 
 // uncheckedStore returns the directory of a store that has the schema s and has accepted every value.
-func uncheckedStore(t *testing.T, b backend, log *kvtest.Log, s *itemSchema) string {
+func uncheckedStore(t *testing.T, b rig.Backend, log *kvtest.Log, s *rig.ItemSchema) string {
 	dir := t.TempDir()
-	run := begin(t, b, dir, log, itemWith(t, ""), runOptions{})
-	run.caughtUp()
-	run.end()
-	st := openStore(t, b, dir)
-	record := store.Op{Key: store.MetaKey(store.MetaSchema + "item.v1.Item"), Value: []byte(s.table.Record())}
+	run := rig.BeginRun(t, b, dir, log, itemWith(t, ""), rig.RunOptions{})
+	run.CaughtUp()
+	run.End()
+	st := rig.OpenStore(t, b, dir)
+	record := store.Op{Key: store.MetaKey(store.MetaSchema + "item.v1.Item"), Value: []byte(s.Table.Record())}
 	if err := errors.Join(st.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{record}}, st.Cursor()), st.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -104,52 +105,52 @@ func uncheckedStore(t *testing.T, b backend, log *kvtest.Log, s *itemSchema) str
 }
 
 func TestUpgradeChecksStoredPatternsOnce(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
-		log, s := newLog(), itemWith(t, pathIndex)
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log, s := rig.NewLog(), itemWith(t, pathIndex)
 		putTexts(t, log, "a", "/a/*", "b", "/b*", "c", "/c%20", "d", "=/d", "e", "e")
 		for failAt, failed := 1, true; failed; failAt++ { // each commit of the upgrade fails once
 			dir, errFull := uncheckedStore(t, b, log, s), errors.New("disk full")
-			run, err := tryRun(t, b, dir, log, s, runOptions{rows: 2, apply: func(n int, _ *store.Batch, _ kv.Cursor) error {
+			run, err := rig.TryRun(t, b, dir, log, s, rig.RunOptions{Prepare: refoldRows(2), BeforeApply: func(n int, _ *store.Batch, _ kv.Cursor) error {
 				if n == failAt {
 					return errFull
 				}
 				return nil
 			}})
 			failed = errors.Is(err, errFull)
-			var o runOptions
+			var o rig.RunOptions
 			if err == nil {
-				_ = run.f.Close() // a later commit may have failed
-				o.events.Rebuild = func(fold.RebuildProgress) { t.Error("the rows were checked again") }
+				_ = run.Fold.Close() // a later commit may have failed
+				o.Events.Rebuild = func(fold.RebuildProgress) { t.Error("the rows were checked again") }
 			} else if !failed {
 				t.Fatal(err)
 			}
-			run = begin(t, b, dir, log, s, o)
-			run.wantServed("abcde", "ae")
-			run.sameAsFresh(b)
+			run = rig.BeginRun(t, b, dir, log, s, o)
+			wantServed(run, "abcde", "ae")
+			run.SameAsFresh(b)
 			for _, path := range []string{"/b*", "/c%20", "/d"} {
-				if rows := collect(t, fold.MatchIndex(testkit.Context(t), run.table, "by_path", fold.IndexKey{}, fold.MatchKey{Path: path})); len(rows) != 1 {
+				if rows := rig.Collect(t, fold.MatchIndex(testkit.Context(t), run.Table, "by_path", fold.IndexKey{}, fold.MatchKey{Path: path})); len(rows) != 1 {
 					t.Errorf("%d rows match %s", len(rows), path)
 				}
 			}
-			run.end()
+			run.End()
 		}
 	})
 }
 
 func TestStoredPatternsDoNotHalt(t *testing.T) {
 	const options = `index: {name: "by_host" host: "text"} on_reject: ON_REJECT_HALT `
-	log := newLog()
+	log := rig.NewLog()
 	putTexts(t, log, "a", "good", "b", "b:80")
 	old := itemWith(t, options+"validate: true")
-	for _, s := range []*itemSchema{old, itemWith(t, options)} { // the second upgrade also changes the schema
-		run := begin(t, backends[0], uncheckedStore(t, backends[0], log, old), log, s, runOptions{})
-		run.wantServed("ab", "b")
-		run.end()
+	for _, s := range []*rig.ItemSchema{old, itemWith(t, options)} { // the second upgrade also changes the schema
+		run := rig.BeginRun(t, rig.Backends[0], uncheckedStore(t, rig.Backends[0], log, old), log, s, rig.RunOptions{})
+		wantServed(run, "ab", "b")
+		run.End()
 	}
 }
 
 func TestRefusedPatternsCanBeMendedAndDeleted(t *testing.T) {
-	ctx, log := testkit.Context(t), newLog()
+	ctx, log := testkit.Context(t), rig.NewLog()
 	rules := mf.NewRuleWriter(log)
 	for path, advice := range map[string]string{"/a/*": `write "/api"`, "/a*": `write "/api"`, "=/x%2Fy": `write "/a b"`} {
 		rule := &matchedv1.Rule{Path: path}
@@ -167,76 +168,76 @@ func TestRefusedPatternsCanBeMendedAndDeleted(t *testing.T) {
 		}
 	}
 	key := mf.SiteKey{Tenant: "t", Domain: "a.*.com"}
-	set(t, log, key.String(), &matchedv1.Site{})
-	s := openStore(t, backends[0], t.TempDir())
+	rig.Set(t, log, key.String(), &matchedv1.Site{})
+	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
 	m := startMatched(t, log, s)
-	before := len(dump(t, s, store.SpaceRejected))
+	before := len(rig.Dump(t, s, store.SpaceRejected))
 	if err := mf.NewSiteWriter(log).Delete(ctx, key); err != nil {
 		t.Fatal(err)
 	}
-	m.caughtUp(t, log)
-	if after := len(dump(t, s, store.SpaceRejected)); before != 1 || after != 0 {
+	m.CaughtUp(t, log)
+	if after := len(rig.Dump(t, s, store.SpaceRejected)); before != 1 || after != 0 {
 		t.Errorf("%d rejected keys before the delete, and %d after it", before, after)
 	}
 }
 
 func TestAnUnsetPatternRejectsNoRow(t *testing.T) {
 	for _, kind := range []string{"host", "cidr"} {
-		log, s := newLog(), itemWith(t, `index: {name: "by_id" host: "id"} index: {name: "by_text" `+kind+`: "text"}`)
+		log, s := rig.NewLog(), itemWith(t, `index: {name: "by_id" host: "id"} index: {name: "by_text" `+kind+`: "text"}`)
 		putTexts(t, log, "a", "")
-		upgraded, indexAdded := uncheckedStore(t, backends[0], log, s), uncheckedStore(t, backends[0], log, itemWith(t, ""))
+		upgraded, indexAdded := uncheckedStore(t, rig.Backends[0], log, s), uncheckedStore(t, rig.Backends[0], log, itemWith(t, ""))
 		for _, dir := range []string{upgraded, indexAdded, t.TempDir()} {
-			run := begin(t, backends[0], dir, log, s, runOptions{})
-			run.wantServed("a", "")
+			run := rig.BeginRun(t, rig.Backends[0], dir, log, s, rig.RunOptions{})
+			wantServed(run, "a", "")
 			for name, want := range map[string]int{"by_id": 1, "by_text": 0} {
-				if rows := collect(t, fold.MatchIndex(testkit.Context(t), run.table, name, fold.IndexKey{}, fold.MatchKey{Host: "a"})); len(rows) != want {
+				if rows := rig.Collect(t, fold.MatchIndex(testkit.Context(t), run.Table, name, fold.IndexKey{}, fold.MatchKey{Host: "a"})); len(rows) != want {
 					t.Errorf("%s: %d rows match in %s, want %d", kind, len(rows), name, want)
 				}
 			}
-			run.end()
+			run.End()
 		}
 	}
 }
 
 func TestARepairRejectsInvalidPatterns(t *testing.T) {
-	log, dir, s := newLog(), t.TempDir(), itemWith(t, pathIndex)
+	log, dir, s := rig.NewLog(), t.TempDir(), itemWith(t, pathIndex)
 	putTexts(t, log, "a", "/a", "c", "/c")
-	run := begin(t, backends[0], dir, log, s, runOptions{})
-	run.wantServed("ac", "")
-	run.end()
+	run := rig.BeginRun(t, rig.Backends[0], dir, log, s, rig.RunOptions{})
+	wantServed(run, "ac", "")
+	run.End()
 
 	deleted := log.Remove("item.c")
 	putTexts(t, log, "a", "/a/*", "b", "/b/*")
 	log.EvictTo(deleted + 1) // only a repair removes c now
-	run = begin(t, backends[0], dir, log, s, runOptions{})
-	defer run.end()
-	run.wantServed("a", "ab")
-	if got, want := run.rows()["a"], "a /a@1 stale VALIDATION"; got != want {
+	run = rig.BeginRun(t, rig.Backends[0], dir, log, s, rig.RunOptions{})
+	defer run.End()
+	wantServed(run, "a", "ab")
+	if got, want := run.Rows()["a"], "a /a@1 stale VALIDATION"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
 func TestAnImportRejectsInvalidPatterns(t *testing.T) {
-	eachBackend(t, func(t *testing.T, b backend) {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		for exporter, served := range map[string]string{"": "ab", pathIndex: "a"} {
-			log, out, into := newLog(), filepath.Join(t.TempDir(), "artifact"), filepath.Join(t.TempDir(), "store")
+			log, out, into := rig.NewLog(), filepath.Join(t.TempDir(), "artifact"), filepath.Join(t.TempDir(), "store")
 			putTexts(t, log, "a", "/a", "b", "/b/*")
-			run := begin(t, b, t.TempDir(), log, itemWith(t, exporter), runOptions{})
-			run.caughtUp()
-			if _, err := run.f.Export(testkit.Context(t), out); err != nil {
+			run := rig.BeginRun(t, b, t.TempDir(), log, itemWith(t, exporter), rig.RunOptions{})
+			run.CaughtUp()
+			if _, err := run.Fold.Export(testkit.Context(t), out); err != nil {
 				t.Fatal(err)
 			}
-			run.end()
-			if _, err := artifact.Import(testkit.Context(t), out, into, artifact.Options{Kinds: storeKinds()}); err != nil {
+			run.End()
+			if _, err := artifact.Import(testkit.Context(t), out, into, artifact.Options{Kinds: rig.StoreKinds()}); err != nil {
 				t.Fatal(err)
 			}
-			imported := backend{b.name, func(dir string) (store.Store, error) { return openExport(b, dir) }}
-			run = begin(t, imported, into, log, itemWith(t, pathIndex), runOptions{})
-			run.wantServed(served, "b")
+			imported := rig.Backend{Name: b.Name, Open: func(dir string) (store.Store, error) { return rig.OpenExport(b, dir) }}
+			run = rig.BeginRun(t, imported, into, log, itemWith(t, pathIndex), rig.RunOptions{})
+			wantServed(run, served, "b")
 			putTexts(t, log, "b", "/b")
-			run.wantServed("ab", "")
-			run.sameAsFresh(b)
-			run.end()
+			wantServed(run, "ab", "")
+			run.SameAsFresh(b)
+			run.End()
 		}
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/badrow"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -33,8 +34,8 @@ type node struct {
 	batch    fold.BatchOptions
 	rng      *rand.Rand
 	disk     disk
-	store    *faultStore
-	tb       *tables
+	store    *rig.FaultStore
+	tb       *rig.Tables
 	received []kv.Update // up to the store's cursor, and what came since it was opened
 	mu       sync.Mutex
 	hooks    *hookMirror
@@ -46,7 +47,7 @@ func (n *node) start() error {
 	if err != nil {
 		return err
 	}
-	n.store = &faultStore{Store: s}
+	n.store = &rig.FaultStore{Store: s}
 	kept := n.received[:0]
 	for _, u := range n.received {
 		if u.Version.Seq() <= s.Cursor().Revision() {
@@ -57,10 +58,10 @@ func (n *node) start() error {
 	n.w.note("fold %s starts at %v", n.name, s.Cursor())
 	n.hooks = newHookMirror(n.rng)
 	resident := []fold.TableOption{fold.Resident()}
-	n.tb, err = tryStart(n.w.t, &recordingBucket{Log: n.w.log, n: n}, n.store, startOptions{
-		fold:   fold.Options{Batch: n.batch},
-		routes: []fold.TableOption{fold.Resident(), ft.WithRouteHooks(ft.RouteHookFuncs{Load: n.hooks.load, Apply: n.hooks.apply})},
-		drop:   resident, sess: resident,
+	n.tb, err = rig.TryStart(n.w.t, &recordingBucket{Log: n.w.log, n: n}, n.store, rig.StartOptions{
+		Fold:    fold.Options{Batch: n.batch},
+		Routes:  []fold.TableOption{fold.Resident(), ft.WithRouteHooks(ft.RouteHookFuncs{Load: n.hooks.load, Apply: n.hooks.apply})},
+		Dropped: resident, Sessions: resident,
 	})
 	if err != nil {
 		n.tb = nil
@@ -78,7 +79,7 @@ func (n *node) stop() error {
 	tb := n.tb
 	n.tb = nil
 	n.mu.Unlock()
-	err := tb.f.Close()
+	err := tb.Fold.Close()
 	<-n.watch.done
 	return errors.Join(err, n.watch.err, n.hooks.err)
 }
@@ -122,10 +123,10 @@ func (n *node) failApplies(times int) {
 		return
 	}
 	n.w.note("fold %s fails %d applies", n.name, times)
-	n.store.mu.Lock()
-	defer n.store.mu.Unlock()
-	from := n.store.n
-	n.store.apply = func(at int, _ *store.Batch, _ kv.Cursor) error {
+	n.store.Mu.Lock()
+	defer n.store.Mu.Unlock()
+	from := n.store.Applies
+	n.store.BeforeApply = func(at int, _ *store.Batch, _ kv.Cursor) error {
 		if at <= from+times {
 			return errors.New("disk is sulking")
 		}
@@ -134,7 +135,7 @@ func (n *node) failApplies(times int) {
 }
 
 func (n *node) digest(ctx context.Context) (fold.Digest, error) {
-	snap, err := n.tb.f.Snapshot()
+	snap, err := n.tb.Fold.Snapshot()
 	if err != nil {
 		return fold.Digest{}, err
 	}
@@ -242,7 +243,7 @@ func (h *hookMirror) apply(_ context.Context, events []ft.RouteEvent) error {
 		h.failedUpTo = last
 	}
 	if fails && h.rng.IntN(2) == 0 {
-		return errHook
+		return rig.ErrHook
 	}
 	for i := range events {
 		h.take(&events[i])
@@ -312,11 +313,11 @@ type watchMirror struct {
 	err  error
 }
 
-func watchRoutes(tb *tables) *watchMirror {
+func watchRoutes(tb *rig.Tables) *watchMirror {
 	m := &watchMirror{rows: map[ft.RouteKey]*foldtestv1.Route{}, done: make(chan struct{})}
 	go func() {
 		defer close(m.done)
-		for e, err := range tb.routes.Watch(context.Background(), []ft.RoutePrefix{ft.RouteAll(), ft.RouteByTenant("a")}, fold.WithInitial(), fold.WithOld()) {
+		for e, err := range tb.Routes.Watch(context.Background(), []ft.RoutePrefix{ft.RouteAll(), ft.RouteByTenant("a")}, fold.WithInitial(), fold.WithOld()) {
 			if err != nil {
 				if !errors.Is(err, fold.ErrStopped) {
 					m.err = fmt.Errorf("watch: %w", err)
@@ -344,7 +345,7 @@ func (n *node) check(ctx context.Context) error {
 		return fmt.Errorf("received %v, the log's truth is %v", got, n.w.truth)
 	}
 	tb := n.tb
-	if st := tb.f.Status(); st.RejectedKeys != m.rejected("") {
+	if st := tb.Fold.Status(); st.RejectedKeys != m.rejected("") {
 		return fmt.Errorf("%d rejected keys, want %d", st.RejectedKeys, m.rejected(""))
 	}
 	routes := expected(m, ft.ParseRoute)
@@ -362,12 +363,12 @@ func (n *node) check(ctx context.Context) error {
 		return fmt.Errorf("the watch got %v, want %v", n.watch.rows, mirrored)
 	}
 	return errors.Join(
-		checkTable(ctx, m, "Route", tb.routes.Table, ft.RouteAll(), routes, true),
-		checkTable(ctx, m, "RouteMeta", tb.metas.Table, ft.RouteMetaAll(), expected(m, ft.ParseRouteMeta), false),
-		checkTable(ctx, m, "Session", tb.sessions.Table, ft.SessionAll(), expected(m, ft.ParseSession), true),
-		checkTable(ctx, m, "Dropped", tb.dropped.Table, ft.DroppedAll(), expected(m, ft.ParseDropped), true),
-		checkTable(ctx, m, "Doc", tb.docs.Table, ft.DocAll(), expected(m, ft.ParseDoc), false),
-		checkTable(ctx, m, "Settings", tb.settings.Table, ft.SettingsAll(), expected(m, ft.ParseSettings), false),
+		checkTable(ctx, m, "Route", tb.Routes.Table, ft.RouteAll(), routes, true),
+		checkTable(ctx, m, "RouteMeta", tb.Metas.Table, ft.RouteMetaAll(), expected(m, ft.ParseRouteMeta), false),
+		checkTable(ctx, m, "Session", tb.Sessions.Table, ft.SessionAll(), expected(m, ft.ParseSession), true),
+		checkTable(ctx, m, "Dropped", tb.Dropped.Table, ft.DroppedAll(), expected(m, ft.ParseDropped), true),
+		checkTable(ctx, m, "Doc", tb.Docs.Table, ft.DocAll(), expected(m, ft.ParseDoc), false),
+		checkTable(ctx, m, "Settings", tb.Settings.Table, ft.SettingsAll(), expected(m, ft.ParseSettings), false),
 		n.hooks.err, n.watch.err,
 	)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -152,7 +153,7 @@ func (w *world) write() {
 	var m proto.Message
 	switch r.IntN(7) {
 	case 0, 1:
-		key, m = routeKey(tenant, domain).String(), route(tenant, domain, text)
+		key, m = rig.RouteKey(tenant, domain).String(), rig.Route(tenant, domain, text)
 	case 2:
 		key, m = ft.RouteMetaKey{Tenant: tenant, Domain: domain}.String(), &foldtestv1.RouteMeta{Tenant: tenant, Domain: domain, Note: text}
 	case 3:
@@ -191,7 +192,7 @@ func (w *world) someKey() string {
 		}
 	}
 	if len(keys) == 0 {
-		return routeKey("a", "0").String()
+		return rig.RouteKey("a", "0").String()
 	}
 	return keys[w.rng.IntN(len(keys))]
 }
@@ -250,7 +251,7 @@ func (w *world) checkpoint() error {
 				return err
 			}
 		}
-		if err := n.tb.f.WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
+		if err := n.tb.Fold.WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
 			return fmt.Errorf("fold %s: %w", n.name, err)
 		}
 		synctest.Wait()

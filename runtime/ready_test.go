@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -22,13 +23,13 @@ import (
 var errDevice = errors.New("device does not answer")
 
 // inBubble runs a subtest on virtual time, with an empty log and store.
-func inBubble(t *testing.T, name string, f func(*testing.T, *kvtest.Log, *faultStore)) {
+func inBubble(t *testing.T, name string, f func(*testing.T, *kvtest.Log, *rig.FaultStore)) {
 	t.Run(name, func(t *testing.T) {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
-			s := &faultStore{Store: openStore(t, backends[0], dir)}
+			s := &rig.FaultStore{Store: rig.OpenStore(t, rig.Backends[0], dir)}
 			t.Cleanup(func() { _ = s.Close() })
-			f(t, newLog(), s)
+			f(t, rig.NewLog(), s)
 		})
 	})
 }
@@ -53,12 +54,12 @@ func TestFailuresThatPass(t *testing.T) {
 		"full disk":       {err: store.ErrDiskFull, keep: true},
 		"disk by default": {err: store.ErrDiskFull, stops: true},
 		"store":           {err: errDevice, keep: true},
-		"hook":            {err: errHook, hook: true, keep: true},
-		"hook by default": {err: errHook, hook: true, stops: true},
+		"hook":            {err: rig.ErrHook, hook: true, keep: true},
+		"hook by default": {err: rig.ErrHook, hook: true, stops: true},
 		"corrupt":         {err: store.ErrCorrupt, keep: true, stops: true},
 		"poisoned":        {err: fmt.Errorf("%w: %w", store.ErrPoisoned, store.ErrDiskFull), keep: true, stops: true},
 	} {
-		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *faultStore) {
+		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 			var broken atomic.Bool
 			fail := func(hook bool) error {
 				if broken.Load() && hook == c.hook {
@@ -66,25 +67,25 @@ func TestFailuresThatPass(t *testing.T) {
 				}
 				return nil
 			}
-			s.apply = func(int, *store.Batch, kv.Cursor) error { return fail(false) }
+			s.BeforeApply = func(int, *store.Batch, kv.Cursor) error { return fail(false) }
 			o := withRecorder(&recorder{apply: func(context.Context, int, []ft.RouteEvent) error { return fail(true) }})
-			o.fold.KeepRetrying = c.keep
-			tb := start(t, log, s, o)
-			wantReadiness(t, tb.f, 0, "", "")
+			o.Fold.KeepRetrying = c.keep
+			tb := rig.Start(t, log, s, o)
+			wantReadiness(t, tb.Fold, 0, "", "")
 			broken.Store(true)
-			setRoute(t, log, route("t", "a", "1"))
+			rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 			if c.stops {
-				wantReadiness(t, tb.f, time.Hour, fold.NotReadyStopped, c.err.Error())
+				wantReadiness(t, tb.Fold, time.Hour, fold.NotReadyStopped, c.err.Error())
 				return
 			}
-			wantReadiness(t, tb.f, time.Hour, fold.NotReadyFailing, c.err.Error())
+			wantReadiness(t, tb.Fold, time.Hour, fold.NotReadyFailing, c.err.Error())
 			log.LoseWatches()
-			setRoute(t, log, route("t", "b", "2"))
+			rig.SetRoute(t, log, rig.Route("t", "b", "2"))
 			broken.Store(false)
-			wantReadiness(t, tb.f, 10*time.Second, "", "")
-			wantRoute(t, tb, "t", "a", "1")
-			wantRoute(t, tb, "t", "b", "2")
-			if text := tb.f.Status().FlushError; text != "" {
+			wantReadiness(t, tb.Fold, 10*time.Second, "", "")
+			rig.WantRoute(t, tb, "t", "a", "1")
+			rig.WantRoute(t, tb, "t", "b", "2")
+			if text := tb.Fold.Status().FlushError; text != "" {
 				t.Errorf("FlushError is still %q", text)
 			}
 		})
@@ -106,7 +107,7 @@ func (w *stuckWarnings) Write(line []byte) (int, error) {
 
 func TestStuckCallsAreReported(t *testing.T) {
 	for part, detail := range map[fold.StuckPart]string{fold.StuckHook: "hook of table Route", fold.StuckCommit: "commit running", fold.StuckCallback: "callback running"} {
-		inBubble(t, string(part), func(t *testing.T, log *kvtest.Log, s *faultStore) {
+		inBubble(t, string(part), func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 			var slow atomic.Bool
 			hang := func(p fold.StuckPart) error {
 				if p == part && slow.Swap(false) {
@@ -115,25 +116,25 @@ func TestStuckCallsAreReported(t *testing.T) {
 				return nil
 			}
 			warnings := &stuckWarnings{part: part}
-			s.apply = func(int, *store.Batch, kv.Cursor) error { return hang(fold.StuckCommit) }
+			s.BeforeApply = func(int, *store.Batch, kv.Cursor) error { return hang(fold.StuckCommit) }
 			o := withRecorder(&recorder{apply: func(context.Context, int, []ft.RouteEvent) error { return hang(fold.StuckHook) }})
-			o.fold = fold.Options{OnApplied: func(fold.Applied) { _ = hang(fold.StuckCallback) }, Logger: slog.New(slog.NewTextHandler(warnings, nil))}
-			tb := start(t, log, s, o)
-			wantReadiness(t, tb.f, time.Hour, "", "")
+			o.Fold = fold.Options{OnApplied: func(fold.Applied) { _ = hang(fold.StuckCallback) }, Logger: slog.New(slog.NewTextHandler(warnings, nil))}
+			tb := rig.Start(t, log, s, o)
+			wantReadiness(t, tb.Fold, time.Hour, "", "")
 			slow.Store(true)
-			setRoute(t, log, route("t", "a", "1"))
-			wantReadiness(t, tb.f, fold.DefaultStuckAfter-1, "", "")
-			wantReadiness(t, tb.f, 1, fold.NotReadyStuck, detail)
-			if state := tb.f.Status().State; state != fold.StateStuck {
+			rig.SetRoute(t, log, rig.Route("t", "a", "1"))
+			wantReadiness(t, tb.Fold, fold.DefaultStuckAfter-1, "", "")
+			wantReadiness(t, tb.Fold, 1, fold.NotReadyStuck, detail)
+			if state := tb.Fold.Status().State; state != fold.StateStuck {
 				t.Errorf("state %s", state)
 			}
-			wantReadiness(t, tb.f, time.Hour, "", "")
+			wantReadiness(t, tb.Fold, time.Hour, "", "")
 			if n := warnings.n.Load(); n != 2 {
 				t.Errorf("%d warnings, want one at the limit and one a minute later", n)
 			}
 		})
 	}
-	inBubble(t, "parse", func(t *testing.T, log *kvtest.Log, _ *faultStore) {
+	inBubble(t, "parse", func(t *testing.T, log *kvtest.Log, _ *rig.FaultStore) {
 		log.Set("a", "1")
 		warnings := &stuckWarnings{part: fold.StuckParse}
 		c := fold.WatchConfig{Watcher: log, StuckAfter: time.Second, Logger: slog.New(slog.NewTextHandler(warnings, nil))}
@@ -145,21 +146,21 @@ func TestStuckCallsAreReported(t *testing.T) {
 }
 
 func TestReadinessFollowsTheWatch(t *testing.T) {
-	inBubble(t, "logstore", func(t *testing.T, log *kvtest.Log, s *faultStore) {
-		setRoute(t, log, route("t", "a", "1"))
+	inBubble(t, "logstore", func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
+		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 		away := kvtest.Fault{At: kvtest.PointOpen, Times: 1000, Err: errDevice}
 		log.Inject(away)
-		tb := start(t, log, s, startOptions{fold: fold.Options{Events: fold.Events{Hydrated: func(fold.Cursor) { time.Sleep(time.Second) }}}})
-		wantReadiness(t, tb.f, time.Minute, fold.NotReadyNotHydrated, errDevice.Error())
+		tb := rig.Start(t, log, s, rig.StartOptions{Fold: fold.Options{Events: fold.Events{Hydrated: func(fold.Cursor) { time.Sleep(time.Second) }}}})
+		wantReadiness(t, tb.Fold, time.Minute, fold.NotReadyNotHydrated, errDevice.Error())
 		log.ClearFaults()
-		tb.hydrated(t)
-		wantReadiness(t, tb.f, 0, "", "")
+		tb.Hydrated(t)
+		wantReadiness(t, tb.Fold, 0, "", "")
 		log.Inject(away)
 		log.LoseWatches()
-		wantReadiness(t, tb.f, time.Minute, fold.NotReadyWatchDown, errDevice.Error())
+		wantReadiness(t, tb.Fold, time.Minute, fold.NotReadyWatchDown, errDevice.Error())
 		log.ClearFaults()
-		wantReadiness(t, tb.f, time.Minute, "", "")
-		tb.close(t)
-		wantReadiness(t, tb.f, 0, fold.NotReadyStopped, "")
+		wantReadiness(t, tb.Fold, time.Minute, "", "")
+		tb.Close(t)
+		wantReadiness(t, tb.Fold, 0, fold.NotReadyStopped, "")
 	})
 }

@@ -3,10 +3,9 @@ package fold
 import (
 	"testing"
 
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/schema"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 func TestWhichEventsChangeARow(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
@@ -53,10 +54,10 @@ func (ruleInOption) Validate(m proto.Message) (err error) {
 }
 
 func refusingHook(text string) fold.TableOption {
-	return fold.WithHooks(fold.Hooks[itemKey, *item]{Apply: func(_ context.Context, events []fold.Event[itemKey, *item]) error {
+	return fold.WithHooks(fold.Hooks[rig.ItemKey, *rig.Item]{Apply: func(_ context.Context, events []fold.Event[rig.ItemKey, *rig.Item]) error {
 		var refused []error
 		for _, e := range events {
-			if e.Op == fold.OpPut && e.New.get("text").String() == text {
+			if e.Op == fold.OpPut && e.New.Get("text").String() == text {
 				refused = append(refused, fold.Reject(e, errors.New("refused")))
 			}
 		}
@@ -65,68 +66,68 @@ func refusingHook(text string) fold.TableOption {
 }
 
 // start starts the release on a store, and waits until it has caught up.
-func (r itemRelease) start(t *testing.T, codec string, b backend, dir string, log *kvtest.Log, o runOptions) *foldRun {
+func (r itemRelease) start(t *testing.T, codec string, b rig.Backend, dir string, log *kvtest.Log, o rig.RunOptions) *rig.FoldRun {
 	t.Helper()
-	text := r.more + fmt.Sprintf(itemTable, `value: `+codec+` index: {name: "by_n" fields: "n"} `+r.options)
+	text := r.more + fmt.Sprintf(rig.ItemTable, `value: `+codec+` index: {name: "by_n" fields: "n"} `+r.options)
 	if r.proto2 {
 		text = strings.NewReplacer("string ", "optional string ", "uint32 ", "optional uint32 ").Replace(text)
 	}
-	s := itemOf(t, t.Name(), strings.Replace(strings.TrimSuffix(text, "}\n")+r.fields+"}\n", r.edit[0], r.edit[1], 1))
-	o.table = append(o.table, fold.WithValidator(ruleInOption{}))
+	s := rig.ItemOf(t, t.Name(), strings.Replace(strings.TrimSuffix(text, "}\n")+r.fields+"}\n", r.edit[0], r.edit[1], 1))
+	o.Table = append(o.Table, fold.WithValidator(ruleInOption{}))
 	if r.validator != nil {
-		o.table = append(o.table, fold.WithValidator(r.validator))
+		o.Table = append(o.Table, fold.WithValidator(r.validator))
 	}
 	if r.hook != "" {
-		o.table = append(o.table, refusingHook(r.hook))
+		o.Table = append(o.Table, refusingHook(r.hook))
 	}
 	if r.derive != "" {
-		_, config := fold.NewDerived(s.desc(), func(m *item) (int, error) {
-			if m.get("text").String() == r.derive {
+		_, config := fold.NewDerived(s.Desc(), func(m *rig.Item) (int, error) {
+			if m.Get("text").String() == r.derive {
 				return 0, errors.New("refused")
 			}
 			return 1, nil
 		})
-		o.table = append(o.table, fold.OptionsOf(config)...)
+		o.Table = append(o.Table, fold.OptionsOf(config)...)
 	}
-	l := begin(t, b, dir, log, s, o)
-	if err := l.f.WaitHydrated(testkit.Context(t)); err != nil {
+	l := rig.BeginRun(t, b, dir, log, s, o)
+	if err := l.Fold.WaitHydrated(testkit.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	return l
 }
 
 // answersAndEnd returns all that the node tells its readers, and closes it.
-func (l *foldRun) answersAndEnd() map[string]string {
-	l.t.Helper()
-	defer l.end()
-	all := l.rows()
+func answersAndEnd(l *rig.FoldRun) map[string]string {
+	l.T.Helper()
+	defer l.End()
+	all := l.Rows()
 	for id := range releaseRows {
-		row, ok, err := l.table.Get(testkit.Context(l.t), itemKey{id: id})
+		row, ok, err := l.Table.Get(testkit.Context(l.T), rig.ItemKey{ID: id})
 		all["Get "+id] = fmt.Sprint(ok, err)
 		if ok {
-			all["Get "+id] += row.get("text").String()
+			all["Get "+id] += row.Get("text").String()
 		}
 	}
-	for entry := range dump(l.t, l.store, store.SpaceIndex) {
+	for entry := range rig.Dump(l.T, l.Store, store.SpaceIndex) {
 		all[entry] = "index entry"
 	}
-	for rej, err := range l.f.Rejected(testkit.Context(l.t)) {
+	for rej, err := range l.Fold.Rejected(testkit.Context(l.T)) {
 		all[fmt.Sprint(rej, err)] = "rejection"
 	}
-	all["rejected keys"] = fmt.Sprint(l.f.Status().RejectedKeys)
+	all["rejected keys"] = fmt.Sprint(l.Fold.Status().RejectedKeys)
 	return all
 }
 
 // releaseRows has the binary and the JSON form of each row, without its id. Each pair of releases disagrees about some of them.
 var releaseRows = map[string][2]string{
-	"good":     {itemProto("", 1, "good", 1), `"n":1,"text":"good","kind":1`},
-	"bad":      {itemProto("", 1, "bad", 1), `"n":1,"text":"bad","kind":1`},
-	"long":     {itemProto("", 2, strings.Repeat("long", 15), 1), `"kind":1,"text":"` + strings.Repeat("long", 15) + `"`},
-	"auto":     {itemProto("", 2, "auto", 2), `"n":2,"text":"auto","kind":2`},
-	"named":    {itemProto("", 2, "named", 2), `"n":2,"text":"named","kind":"KIND_AUTO"`},
-	"kindless": {itemProto("", 3, "kindless", 0), `"n":3,"text":"kindless"`},
-	"extra":    {itemProto("", 3, "extra", 1) + "\x2a\x01\xff", `"text":"extra","kind":1,"extra":30`},
-	"wide":     {itemProto("", 3, "wide", 1) + "\x30\x80\x80\x80\x80\x20", `"text":"wide","kind":1,"wide":8589934592`},
+	"good":     {rig.ItemProto("", 1, "good", 1), `"n":1,"text":"good","kind":1`},
+	"bad":      {rig.ItemProto("", 1, "bad", 1), `"n":1,"text":"bad","kind":1`},
+	"long":     {rig.ItemProto("", 2, strings.Repeat("long", 15), 1), `"kind":1,"text":"` + strings.Repeat("long", 15) + `"`},
+	"auto":     {rig.ItemProto("", 2, "auto", 2), `"n":2,"text":"auto","kind":2`},
+	"named":    {rig.ItemProto("", 2, "named", 2), `"n":2,"text":"named","kind":"KIND_AUTO"`},
+	"kindless": {rig.ItemProto("", 3, "kindless", 0), `"n":3,"text":"kindless"`},
+	"extra":    {rig.ItemProto("", 3, "extra", 1) + "\x2a\x01\xff", `"text":"extra","kind":1,"extra":30`},
+	"wide":     {rig.ItemProto("", 3, "wide", 1) + "\x30\x80\x80\x80\x80\x20", `"text":"wide","kind":1,"wide":8589934592`},
 	"broken":   {"\xff", `"n":`},
 }
 
@@ -141,7 +142,7 @@ func writeReleaseRows(t *testing.T, log *kvtest.Log, codec string) {
 			log.Set("item.misplaced", value)
 		}
 	}
-	if _, err := log.Put(testkit.Context(t), "item.json", []byte(itemJSON("json", 4, "json")), kv.PutOptions{ContentType: typeJSON}); err != nil {
+	if _, err := log.Put(testkit.Context(t), "item.json", []byte(rig.ItemJSON("json", 4, "json")), kv.PutOptions{ContentType: rig.TypeJSON}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -191,7 +192,7 @@ func releasePairs() map[string]releasePair {
 		"validate":                 {before: r{edit: rule}, after: r{options: validate, edit: rule}},
 		"a relaxed rule":           {before: r{options: validate, edit: rule}, after: r{options: validate}},
 		"a stricter rule":          {before: r{options: validate + drop}, after: r{options: validate + drop, edit: rule}},
-		"another validator":        {before: r{options: validate}, after: r{options: validate, validator: noBad{}}},
+		"another validator":        {before: r{options: validate}, after: r{options: validate, validator: rig.NoBad{}}},
 		"another derived value":    {before: r{derive: "bad"}, after: r{derive: "auto"}},
 		"a removed derived value":  {before: r{derive: "bad", hook: "auto"}, after: r{hook: "auto"}},
 		"a corrected hook":         {before: r{hook: "bad"}, after: r{hook: "none"}, forward: true},
@@ -206,33 +207,35 @@ func TestSameReleaseSameRows(t *testing.T) {
 	for name, pair := range releasePairs() {
 		for i, codec := range []string{"CODEC_PROTO", "CODEC_PROTOJSON"} {
 			if pair.onlyIn == "" || pair.onlyIn == codec {
-				t.Run(name+"/"+codec, func(t *testing.T) { compareReleases(t, pair, codec, backends[(len(name)+i)%len(backends)]) })
+				t.Run(name+"/"+codec, func(t *testing.T) { compareReleases(t, pair, codec, rig.Backends[(len(name)+i)%len(rig.Backends)]) })
 			}
 		}
 	}
 }
 
-func compareReleases(t *testing.T, pair releasePair, codec string, b backend) {
+func compareReleases(t *testing.T, pair releasePair, codec string, b rig.Backend) {
 	log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{Evicts: true}})
-	start := func(r itemRelease, dir string) *foldRun { return r.start(t, codec, b, dir, log, runOptions{rows: 3}) }
-	same := func(node string, l *foldRun, want map[string]string) {
+	start := func(r itemRelease, dir string) *rig.FoldRun {
+		return r.start(t, codec, b, dir, log, rig.RunOptions{Prepare: refoldRows(3)})
+	}
+	same := func(node string, l *rig.FoldRun, want map[string]string) {
 		t.Helper()
-		if diff := diffMaps(l.answersAndEnd(), want); diff != "" {
+		if diff := rig.DiffMaps(answersAndEnd(l), want); diff != "" {
 			t.Errorf("a node that was %s differs from a new one:\n%s", node, diff)
 		}
 	}
 	oldHost, absentHost, artifacts := t.TempDir(), t.TempDir(), t.TempDir()
 	log.Set("anchor", "")
-	start(pair.after, absentHost).end()
+	start(pair.after, absentHost).End()
 	writeReleaseRows(t, log, codec)
 
 	exporter := start(pair.before, oldHost)
-	if _, err := exporter.f.Export(testkit.Context(t), filepath.Join(artifacts, "x")); err != nil {
+	if _, err := exporter.Fold.Export(testkit.Context(t), filepath.Join(artifacts, "x")); err != nil {
 		t.Fatal(err)
 	}
-	before, after := exporter.answersAndEnd(), start(pair.after, t.TempDir()).answersAndEnd()
+	before, after := answersAndEnd(exporter), answersAndEnd(start(pair.after, t.TempDir()))
 	if maps.Equal(before, after) != pair.agree {
-		t.Errorf("the releases should agree: %v; they differ in:\n%s", pair.agree, diffMaps(before, after))
+		t.Errorf("the releases should agree: %v; they differ in:\n%s", pair.agree, rig.DiffMaps(before, after))
 	}
 	same("upgraded", start(pair.after, oldHost), after)
 	same("restarted", start(pair.after, oldHost), after)
@@ -241,8 +244,8 @@ func compareReleases(t *testing.T, pair releasePair, codec string, b backend) {
 	}
 
 	log.EvictTo(log.Set("anchor", ""))
-	source := &artifact.LocalSource{Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: storeKinds()}}
-	same("restored", pair.after.start(t, codec, b, absentHost, log, runOptions{repair: fold.RepairOptions{Scratch: t.TempDir(), Source: source}}), after)
+	source := &artifact.LocalSource{Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: rig.StoreKinds()}}
+	same("restored", pair.after.start(t, codec, b, absentHost, log, rig.RunOptions{Repair: fold.RepairOptions{Scratch: t.TempDir(), Source: source}}), after)
 }
 
 var linkedTypes atomic.Int32
@@ -251,17 +254,19 @@ var linkedTypes atomic.Int32
 func TestSameRowsOnceATypeIsLinked(t *testing.T) {
 	name := fmt.Sprint("Linked", linkedTypes.Add(1))
 	r := itemRelease{more: `import "google/protobuf/any.proto";`, fields: "google.protobuf.Any any = 5; message " + name + " { int32 n = 1; }"}
-	log, dir := newLog(), t.TempDir()
+	log, dir := rig.NewLog(), t.TempDir()
 	log.Set("item.good", `{"id":"good","any":{"@type":"example.com/item.v1.Item.`+name+`","n":1}}`)
 	log.Set("item.bad", `{"id":"bad","any":{"@type":"example.com/item.v1.Item.`+name+`","n":"x"}}`)
-	start := func(dir string) *foldRun { return r.start(t, "CODEC_PROTOJSON", backends[0], dir, log, runOptions{}) }
+	start := func(dir string) *rig.FoldRun {
+		return r.start(t, "CODEC_PROTOJSON", rig.Backends[0], dir, log, rig.RunOptions{})
+	}
 	old := start(dir)
-	before := old.answersAndEnd()
-	if err := protoregistry.GlobalTypes.RegisterMessage(dynamicpb.NewMessageType(old.of.message.Descriptor().Messages().ByName(protoreflect.Name(name)))); err != nil {
+	before := answersAndEnd(old)
+	if err := protoregistry.GlobalTypes.RegisterMessage(dynamicpb.NewMessageType(old.Schema.Message.Descriptor().Messages().ByName(protoreflect.Name(name)))); err != nil {
 		t.Fatal(err)
 	}
-	after := start(t.TempDir()).answersAndEnd()
-	if diff := diffMaps(start(dir).answersAndEnd(), after); diff != "" || maps.Equal(before, after) {
+	after := answersAndEnd(start(t.TempDir()))
+	if diff := rig.DiffMaps(answersAndEnd(start(dir)), after); diff != "" || maps.Equal(before, after) {
 		t.Errorf("before %v, after %v, the upgraded node differs in:\n%s", before, after, diff)
 	}
 }
@@ -270,16 +275,16 @@ type countingValidator struct{ calls atomic.Int32 }
 
 func (v *countingValidator) Validate(m proto.Message) error {
 	v.calls.Add(1)
-	return noBad{}.Validate(m)
+	return rig.NoBad{}.Validate(m)
 }
 
 func TestARestartChecksOnlyTheRejectedValues(t *testing.T) {
-	v, log, dir := new(countingValidator), newLog(), t.TempDir()
+	v, log, dir := new(countingValidator), rig.NewLog(), t.TempDir()
 	r := itemRelease{options: "validate: true", validator: v}
 	writeReleaseRows(t, log, "CODEC_PROTO")
-	r.start(t, "CODEC_PROTO", backends[0], dir, log, runOptions{}).end()
+	r.start(t, "CODEC_PROTO", rig.Backends[0], dir, log, rig.RunOptions{}).End()
 	v.calls.Store(0)
-	r.start(t, "CODEC_PROTO", backends[0], dir, log, runOptions{}).end()
+	r.start(t, "CODEC_PROTO", rig.Backends[0], dir, log, rig.RunOptions{}).End()
 	if n := v.calls.Load(); n != 1 {
 		t.Errorf("%d values were validated, want the one that was rejected", n)
 	}
@@ -288,69 +293,69 @@ func TestARestartChecksOnlyTheRejectedValues(t *testing.T) {
 // A node that failed to start could never receive the corrected row.
 func TestANewFieldFailsNoStart(t *testing.T) {
 	const halt = "on_reject: ON_REJECT_HALT"
-	log, dir := newLog(), t.TempDir()
+	log, dir := rig.NewLog(), t.TempDir()
 	log.Set("item.a", `{"id":"a","extra":30}`)
-	itemRelease{options: halt}.start(t, "CODEC_PROTOJSON", backends[0], dir, log, runOptions{}).end()
+	itemRelease{options: halt}.start(t, "CODEC_PROTOJSON", rig.Backends[0], dir, log, rig.RunOptions{}).End()
 	next := itemRelease{options: halt, fields: "string extra = 5;"}
-	l := next.start(t, "CODEC_PROTOJSON", backends[0], dir, log, runOptions{table: []fold.TableOption{fold.Resident()}})
-	defer l.end()
-	if rows := l.rows(); len(rows) != 0 || l.f.Status().RejectedKeys != 1 {
-		t.Errorf("rows %v, and %d rejected keys", rows, l.f.Status().RejectedKeys)
+	l := next.start(t, "CODEC_PROTOJSON", rig.Backends[0], dir, log, rig.RunOptions{Table: []fold.TableOption{fold.Resident()}})
+	defer l.End()
+	if rows := l.Rows(); len(rows) != 0 || l.Fold.Status().RejectedKeys != 1 {
+		t.Errorf("rows %v, and %d rejected keys", rows, l.Fold.Status().RejectedKeys)
 	}
-	log.Set("item.a", itemJSON("a", 1, "corrected"))
-	l.caughtUp()
-	if got := sortedRows(l.rows()); got != "a corrected@2" {
+	log.Set("item.a", rig.ItemJSON("a", 1, "corrected"))
+	l.CaughtUp()
+	if got := rig.SortedRows(l.Rows()); got != "a corrected@2" {
 		t.Errorf("rows %s", got)
 	}
 }
 
 // Earlier versions of fold try a rejected value again only if the schema's record asks for a refold.
 func TestAStricterRuleCanBeRolledBackToAnEarlierVersion(t *testing.T) {
-	log, dir := newLog(), t.TempDir()
+	log, dir := rig.NewLog(), t.TempDir()
 	putTexts(t, log, "a", "bad")
-	itemRelease{options: "validate: true"}.start(t, "CODEC_PROTO", backends[0], dir, log, runOptions{}).end()
-	noRefold := runOptions{events: fold.Events{Rebuild: func(p fold.RebuildProgress) { t.Errorf("this version refolds: %+v", p) }}}
+	itemRelease{options: "validate: true"}.start(t, "CODEC_PROTO", rig.Backends[0], dir, log, rig.RunOptions{}).End()
+	noRefold := rig.RunOptions{Events: fold.Events{Rebuild: func(p fold.RebuildProgress) { t.Errorf("this version refolds: %+v", p) }}}
 	for range 2 {
-		l := itemRelease{options: "validate: true", validator: noBad{}}.start(t, "CODEC_PROTO", backends[0], dir, log, noRefold)
-		if v := schema.Classify(l.record(), l.of.table.Record()); v.Class != schema.Refold {
+		l := itemRelease{options: "validate: true", validator: rig.NoBad{}}.start(t, "CODEC_PROTO", rig.Backends[0], dir, log, noRefold)
+		if v := schema.Classify(l.Record(), l.Schema.Table.Record()); v.Class != schema.Refold {
 			t.Errorf("the record asks for %v", v.Class)
 		}
-		l.end()
+		l.End()
 	}
 }
 
 func TestAHookGetsOnlyTheRejectedValuesThatAreCurrent(t *testing.T) {
-	log, dir := newLog(), t.TempDir()
+	log, dir := rig.NewLog(), t.TempDir()
 	putTexts(t, log, "a", "bad", "b", "bad", "c", "bad", "d", "good")
-	itemRelease{hook: "bad"}.start(t, "CODEC_PROTO", backends[0], dir, log, runOptions{}).end()
+	itemRelease{hook: "bad"}.start(t, "CODEC_PROTO", rig.Backends[0], dir, log, rig.RunOptions{}).End()
 	putTexts(t, log, "a", "new")
 	log.Remove("item.b")
 	var got []string
 	failed := false
-	hook := fold.WithHooks(fold.Hooks[itemKey, *item]{Apply: func(_ context.Context, events []fold.Event[itemKey, *item]) error {
+	hook := fold.WithHooks(fold.Hooks[rig.ItemKey, *rig.Item]{Apply: func(_ context.Context, events []fold.Event[rig.ItemKey, *rig.Item]) error {
 		for _, e := range events {
-			if e.Key.id == "c" && !failed {
+			if e.Key.ID == "c" && !failed {
 				failed = true
 				return errors.New("not yet")
 			}
-			got = append(got, fmt.Sprint(e.Key.id, e.Rev.Seq()))
+			got = append(got, fmt.Sprint(e.Key.ID, e.Rev.Seq()))
 		}
 		return nil
 	}})
-	l := itemRelease{}.start(t, "CODEC_PROTO", backends[0], dir, log, runOptions{table: []fold.TableOption{hook}})
-	defer l.end()
-	if rows := sortedRows(l.rows()); rows != "a new@5, c bad@3, d good@4" || fmt.Sprint(got) != "[a5 b6 c3]" {
+	l := itemRelease{}.start(t, "CODEC_PROTO", rig.Backends[0], dir, log, rig.RunOptions{Table: []fold.TableOption{hook}})
+	defer l.End()
+	if rows := rig.SortedRows(l.Rows()); rows != "a new@5, c bad@3, d good@4" || fmt.Sprint(got) != "[a5 b6 c3]" {
 		t.Errorf("rows %s, events %v", rows, got)
 	}
 }
 
 // BenchmarkRestart starts a fold on a Pebble store of 100,000 rows, and waits until it has caught up.
 func BenchmarkRestart(b *testing.B) {
-	plain, small := fmt.Sprintf(itemTable, ""), fmt.Sprintf(itemTable, "max_value_bytes: 14")
-	pebble := backends[slices.IndexFunc(backends, func(b backend) bool { return b.name == "pebble" })]
-	log := newLog()
+	plain, small := fmt.Sprintf(rig.ItemTable, ""), fmt.Sprintf(rig.ItemTable, "max_value_bytes: 14")
+	pebble := rig.Backends[slices.IndexFunc(rig.Backends, func(b rig.Backend) bool { return b.Name == "pebble" })]
+	log := rig.NewLog()
 	for i := range 100_000 {
-		log.Set(fmt.Sprint("item.k", i), itemProto(fmt.Sprint("k", i), 1, "some text of a row", 0))
+		log.Set(fmt.Sprint("item.k", i), rig.ItemProto(fmt.Sprint("k", i), 1, "some text of a row", 0))
 	}
 	for _, c := range []struct {
 		name    string
@@ -366,11 +371,11 @@ func BenchmarkRestart(b *testing.B) {
 			dir, starts := b.TempDir(), 0
 			start := func() {
 				starts++
-				l := begin(b, pebble, dir, log, itemOf(b, c.name, c.schemas[starts%len(c.schemas)]), runOptions{table: []fold.TableOption{c.hook}})
-				if err := l.f.WaitHydrated(testkit.Context(b)); err != nil {
+				l := rig.BeginRun(b, pebble, dir, log, rig.ItemOf(b, c.name, c.schemas[starts%len(c.schemas)]), rig.RunOptions{Table: []fold.TableOption{c.hook}})
+				if err := l.Fold.WaitHydrated(testkit.Context(b)); err != nil {
 					b.Fatal(err)
 				}
-				l.end()
+				l.End()
 			}
 			start()
 			for b.Loop() {

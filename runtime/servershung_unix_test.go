@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -20,12 +21,12 @@ func TestFoldLeavesItsHungServer(t *testing.T) {
 		t.Run(role, func(t *testing.T) {
 			t.Parallel()
 			c := natstest.NewProcesses(t, natstest.Newest, 3, "")
-			on := func(p *natstest.Process) *live {
-				l := &live{backend: backends[0], dir: t.TempDir(), js: connect(t, p.URL(), natskv.ConnectOptions{})}
-				l.bucket = openBucket(t, l.js, natskv.BucketConfig{Replicas: 3})
+			on := func(p *natstest.Process) *rig.Live {
+				l := &rig.Live{Backend: rig.Backends[0], Dir: t.TempDir(), JS: rig.Connect(t, p.URL(), natskv.ConnectOptions{})}
+				l.Bucket = rig.OpenBucket(t, l.JS, natskv.BucketConfig{Replicas: 3})
 				return l
 			}
-			on(c[0]).put(t, "a", "1")
+			on(c[0]).Put(t, "a", "1")
 			leader, err := c.Leader("KV_test")
 			if err != nil {
 				t.Fatal(err)
@@ -34,14 +35,14 @@ func TestFoldLeavesItsHungServer(t *testing.T) {
 			if role == "follower" {
 				i = (i + 1) % len(c)
 			}
-			tb, healthy := on(c[i]).node(t, "node", startOptions{}), on(c[(i+1)%len(c)])
-			tb.hydrated(t)
-			if err := errors.Join(c[i].Pause(), healthy.bucket.ConfirmLeader(t.Context())); err != nil {
+			tb, healthy := on(c[i]).Node(t, "node", rig.StartOptions{}), on(c[(i+1)%len(c)])
+			tb.Hydrated(t)
+			if err := errors.Join(c[i].Pause(), healthy.Bucket.ConfirmLeader(t.Context())); err != nil {
 				t.Fatal(err)
 			}
-			rev, written := healthy.put(t, "a", "2"), time.Now()
-			applied(t, tb, fold.Seq(rev))
-			wantRoute(t, tb, "t", "a", "2")
+			rev, written := healthy.Put(t, "a", "2"), time.Now()
+			rig.WaitApplied(t, tb, fold.Seq(rev))
+			rig.WantRoute(t, tb, "t", "a", "2")
 			t.Logf("%v behind the majority", time.Since(written))
 		})
 	}

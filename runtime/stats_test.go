@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -44,45 +45,45 @@ func (l *logText) want(t *testing.T, n int, part string) {
 }
 
 func TestTableStatusSurvivesRestart(t *testing.T) {
-	log, dir := newLog(), t.TempDir()
-	tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
-	tb.hydrated(t)
-	setRoute(t, log, route("t", "a", "1"))
+	log, dir := rig.NewLog(), t.TempDir()
+	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
+	tb.Hydrated(t)
+	rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 	for _, key := range []string{"route.t.b", "route.t.c", fold.KeyString(ft.DroppedKey{})} {
 		log.Set(key, "\xff")
 	}
-	tb.caughtUp(t, log)
-	if s := tb.f.Status(); s.Tables[0].Rows != nil || s.Resumed {
+	tb.CaughtUp(t, log)
+	if s := tb.Fold.Status(); s.Tables[0].Rows != nil || s.Resumed {
 		t.Errorf("new and not counted: %+v", s)
 	}
-	if _, err := tb.routes.Count(testkit.Context(t), ft.RouteAll()); err != nil {
+	if _, err := tb.Routes.Count(testkit.Context(t), ft.RouteAll()); err != nil {
 		t.Fatal(err)
 	}
-	setRoute(t, log, route("t", "b", "1"))
+	rig.SetRoute(t, log, rig.Route("t", "b", "1"))
 	log.Remove("route.t.a")
-	setRoute(t, log, route("t", "d", "1"))
-	tb.caughtUp(t, log)
-	s := tb.f.Status()
+	rig.SetRoute(t, log, rig.Route("t", "d", "1"))
+	tb.CaughtUp(t, log)
+	s := tb.Fold.Status()
 	if r, d := s.Tables[0], s.Tables[4]; *r.Rows != 2 || r.Updates != 6 || r.Removed != 1 || r.Rejections != 2 || r.RejectedKeys != 1 || d.Updates != 1 || d.Removed != 0 {
 		t.Errorf("routes: %+v, dropped: %+v", r, d)
 	}
-	tb.close(t)
-	s = start(t, log, openStore(t, backends[0], dir), startOptions{}).f.Status()
+	tb.Close(t)
+	s = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{}).Fold.Status()
 	if r, d := s.Tables[0], s.Tables[4]; !s.Resumed || *r.Rows != 2 || r.RejectedKeys != 1 || d.RejectedKeys != 1 {
 		t.Errorf("after a restart, routes: %+v, dropped: %+v", r, d)
 	}
 }
 
 func TestWarningsHaveKeysAndReasons(t *testing.T) {
-	inBubble(t, "once a minute", func(t *testing.T, log *kvtest.Log, s *faultStore) {
+	inBubble(t, "once a minute", func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 		var out logText
 		o := withRecorder(&recorder{apply: func(_ context.Context, _ int, events []ft.RouteEvent) error {
 			return fold.Reject(events[0], errors.New("bad node"))
 		}})
-		o.fold.Logger = out.logger()
-		tb := start(t, log, s, o)
+		o.Fold.Logger = out.logger()
+		tb := rig.Start(t, log, s, o)
 		for range 90 {
-			setRoute(t, log, route("t", "a", "secret"))
+			rig.SetRoute(t, log, rig.Route("t", "a", "secret"))
 			log.Set("stray.key", "secret")
 			time.Sleep(time.Second)
 		}
@@ -93,10 +94,10 @@ func TestWarningsHaveKeysAndReasons(t *testing.T) {
 
 		log.Set("halted.AB", "\xff")
 		out.want(t, 1, "fold: stopped")
-		halt, _ := errors.AsType[*fold.HaltError](tb.f.Err())
+		halt, _ := errors.AsType[*fold.HaltError](tb.Fold.Err())
 		detail := halt.Rejection.Err.Error()
 		out.want(t, 2, halt.Rejection.Code.String()+": ") // the flush fails, and the fold stops
-		if s := tb.f.Status(); !strings.Contains(s.Error, detail) || !strings.Contains(s.Error, "halted.AB") {
+		if s := tb.Fold.Status(); !strings.Contains(s.Error, detail) || !strings.Contains(s.Error, "halted.AB") {
 			t.Errorf("status: %+v", s)
 		}
 	})
@@ -117,29 +118,29 @@ func TestMassDelete(t *testing.T) {
 		"tiny table":       {rows: 9, deletes: 9, resident: true},
 		"old markers":      {rows: 300, deletes: 300, before: true},
 	} {
-		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *faultStore) {
+		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 			var out logText
-			o := startOptions{fold: fold.Options{MassDeleteAt: 100, Logger: out.logger()}}
+			o := rig.StartOptions{Fold: fold.Options{MassDeleteAt: 100, Logger: out.logger()}}
 			if c.resident {
-				o.routes = append(o.routes, fold.Resident())
+				o.Routes = append(o.Routes, fold.Resident())
 			}
 			for i := range c.rows {
-				setRoute(t, log, route("t", fmt.Sprint(i), "1"))
+				rig.SetRoute(t, log, rig.Route("t", fmt.Sprint(i), "1"))
 			}
-			var tb *tables
+			var tb *rig.Tables
 			if !c.before {
-				tb = start(t, log, s, o)
-				tb.hydrated(t)
+				tb = rig.Start(t, log, s, o)
+				tb.Hydrated(t)
 			}
 			for i := range c.deletes {
 				log.Remove(fmt.Sprint("route.t.", i))
 				time.Sleep(c.pause)
 			}
 			if c.before {
-				tb = start(t, log, s, o)
+				tb = rig.Start(t, log, s, o)
 			}
-			tb.caughtUp(t, log)
-			d := tb.f.Status().Tables[0].MassDelete
+			tb.CaughtUp(t, log)
+			d := tb.Fold.Status().Tables[0].MassDelete
 			if (d != nil) != c.mass || c.mass && (d.Removed != uint64(c.deletes) || d.FirstRevision != uint64(c.rows+1) || d.FirstWritten.Unix() != d.Since.Unix()) {
 				t.Fatalf("mass delete: %+v", d)
 			}
@@ -151,28 +152,28 @@ func TestMassDelete(t *testing.T) {
 }
 
 func TestBehindSince(t *testing.T) {
-	inBubble(t, "slow hook", func(t *testing.T, log *kvtest.Log, s *faultStore) {
-		tb := start(t, log, s, withRecorder(&recorder{apply: func(context.Context, int, []ft.RouteEvent) error {
+	inBubble(t, "slow hook", func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
+		tb := rig.Start(t, log, s, withRecorder(&recorder{apply: func(context.Context, int, []ft.RouteEvent) error {
 			time.Sleep(time.Minute)
 			return nil
 		}}))
 		time.Sleep(time.Hour)
 		written := time.Now()
-		setRoute(t, log, route("t", "a", "1"))
+		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 		time.Sleep(5 * time.Second)
-		if s := tb.f.Status(); !s.BehindSince.Equal(written) || s.Busy == nil || s.Busy.Table != "Route" || s.Stuck != nil {
+		if s := tb.Fold.Status(); !s.BehindSince.Equal(written) || s.Busy == nil || s.Busy.Table != "Route" || s.Stuck != nil {
 			t.Errorf("during the hook: %+v", s)
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if s := tb.f.Status(); !s.BehindSince.IsZero() || s.Busy != nil || s.HookTimes.Sum != time.Minute {
+		if s := tb.Fold.Status(); !s.BehindSince.IsZero() || s.Busy != nil || s.HookTimes.Sum != time.Minute {
 			t.Errorf("after the hook: %+v", s)
 		}
 	})
-	inBubble(t, "writes outside the scope", func(t *testing.T, log *kvtest.Log, s *faultStore) {
+	inBubble(t, "writes outside the scope", func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 		log.Set("other.key", "")
 		scope, _ := kv.Prefixes("route.")
-		f, err := fold.NewBuilder(log, s, fold.Options{Scope: scope, Logger: quiet}).Start(t.Context())
+		f, err := fold.NewBuilder(log, s, fold.Options{Scope: scope, Logger: rig.Quiet}).Start(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

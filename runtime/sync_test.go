@@ -17,6 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -55,17 +56,17 @@ func (s *slowHead) Head(ctx context.Context) (kv.LogInfo, bool, error) {
 
 func TestSyncSharesOnlyLaterRoundTrips(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, log := testkit.Context(t), &slowHead{Log: newLog()}
+		ctx, log := testkit.Context(t), &slowHead{Log: rig.NewLog()}
 		log.Inject(kvtest.Fault{At: kvtest.PointDelivery, Times: 1000, Delay: 3 * time.Second})
-		tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{})
-		tb.hydrated(t)
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{})
+		tb.Hydrated(t)
 		var wg sync.WaitGroup
 		for i := range 1000 {
 			wg.Go(func() {
 				time.Sleep(time.Duration(i) * time.Millisecond)
-				setRoute(t, log.Log, route("t", fmt.Sprint(i), "n"))
-				err := tb.f.Sync(ctx)
-				if found, _ := tb.routes.Has(ctx, routeKey("t", fmt.Sprint(i))); err != nil || !found {
+				rig.SetRoute(t, log.Log, rig.Route("t", fmt.Sprint(i), "n"))
+				err := tb.Fold.Sync(ctx)
+				if found, _ := tb.Routes.Has(ctx, rig.RouteKey("t", fmt.Sprint(i))); err != nil || !found {
 					t.Errorf("row %d: found %v, %v", i, found, err)
 				}
 			})
@@ -81,18 +82,18 @@ func TestSyncFailsOnAChangedLog(t *testing.T) {
 	for name, change := range map[string]func(*kvtest.Log){"re-created": (*kvtest.Log).Recreate, "rewound": func(l *kvtest.Log) { l.Rewind(1) }} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				log := newLog()
-				tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{})
+				log := rig.NewLog()
+				tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{})
 				log.Inject(kvtest.Fault{At: kvtest.PointNext, Times: 10, Delay: time.Second}) // the watch ends late
 				for i := range 3 {
-					setRoute(t, log, route("t", fmt.Sprint(i), "n"))
+					rig.SetRoute(t, log, rig.Route("t", fmt.Sprint(i), "n"))
 				}
-				tb.caughtUp(t, log)
+				tb.CaughtUp(t, log)
 				change(log)
-				setRoute(t, log, route("t", "new", "n"))
+				rig.SetRoute(t, log, rig.Route("t", "new", "n"))
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				if err := tb.f.Sync(ctx); !errors.Is(err, fold.ErrStopped) {
+				if err := tb.Fold.Sync(ctx); !errors.Is(err, fold.ErrStopped) {
 					t.Errorf("Sync returned %v", err)
 				}
 			})
@@ -108,7 +109,7 @@ func TestServersSync(t *testing.T) {
 		bucket := bucketOn(t, nc, err, natskv.BucketConfig{Watch: natskv.WatchConfig{ProbeEvery: time.Hour}})
 		js, _ := jetstream.New(nc)
 		scope, _ := fold.Prefixes("route.in.")
-		b := fold.NewBuilder(bucket, openStore(t, backends[0], t.TempDir()), fold.Options{Scope: scope, Logger: quiet})
+		b := fold.NewBuilder(bucket, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Scope: scope, Logger: rig.Quiet})
 		routes, err1 := ft.RegisterRoute(b)
 		f, err2 := b.Start(ctx)
 		stream, err3 := js.Stream(ctx, "KV_test")
@@ -117,13 +118,13 @@ func TestServersSync(t *testing.T) {
 		}
 		defer func() { _ = f.Close() }()
 		for i := range 20 { // the last message is out of scope, and every other time it is gone
-			_, err1 := ft.NewRouteWriter(bucket).Put(ctx, route("in", "a", fmt.Sprint(i)))
+			_, err1 := ft.NewRouteWriter(bucket).Put(ctx, rig.Route("in", "a", fmt.Sprint(i)))
 			last, err2 := bucket.Put(ctx, "other", nil, kv.PutOptions{})
 			if i%2 == 1 {
 				err3 = stream.Purge(ctx, jetstream.WithPurgeSubject("$KV.test.other"))
 			}
 			err := errors.Join(err1, err2, err3, f.Sync(ctx))
-			if row, _, _ := routes.Get(ctx, routeKey("in", "a")); err != nil || amount(row) != i || f.Cursor().Revision() != last.Seq() {
+			if row, _, _ := routes.Get(ctx, rig.RouteKey("in", "a")); err != nil || rig.Amount(row) != i || f.Cursor().Revision() != last.Seq() {
 				t.Fatalf("after write %d at revision %v: %v at %v, %v", i, last, row, f.Cursor(), err)
 			}
 		}
@@ -133,8 +134,8 @@ func TestServersSync(t *testing.T) {
 		if err := errors.Join(err1, err2); err != nil {
 			t.Fatal(err)
 		}
-		tb := start(t, mirror, openStore(t, backends[0], t.TempDir()), startOptions{fold: fold.Options{Bucket: "test"}})
-		if e, ok := errors.AsType[*kv.UnsupportedError](tb.f.Sync(ctx)); !ok || e.Setting != "Mirror" {
+		tb := rig.Start(t, mirror, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{Fold: fold.Options{Bucket: "test"}})
+		if e, ok := errors.AsType[*kv.UnsupportedError](tb.Fold.Sync(ctx)); !ok || e.Setting != "Mirror" {
 			t.Errorf("Sync of a mirror: %v", e)
 		}
 	})
@@ -182,14 +183,14 @@ func TestSyncIsLinearizableUnderADeposedLeader(t *testing.T) {
 	for i, server := range cluster.Servers {
 		nc, err := server.Connect(nats.IgnoreDiscoveredServers())
 		buckets[i] = bucketOn(t, nc, err, natskv.BucketConfig{Replicas: 3, Timeout: 10 * time.Second})
-		tb := start(t, buckets[i], openStore(t, backends[0], t.TempDir()), startOptions{})
+		tb := rig.Start(t, buckets[i], rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{})
 		wg.Go(func() {
 			for reading.Err() == nil {
 				called := h.now()
-				if tb.f.Sync(reading) == nil {
-					row, _, _ := tb.routes.Get(ctx, routeKey("t", "n"))
-					h.add(porcupine.Operation{Call: called, Output: amount(row), Return: h.now()})
-					seen[i].Store(int64(amount(row)))
+				if tb.Fold.Sync(reading) == nil {
+					row, _, _ := tb.Routes.Get(ctx, rig.RouteKey("t", "n"))
+					h.add(porcupine.Operation{Call: called, Output: rig.Amount(row), Return: h.now()})
+					seen[i].Store(int64(rig.Amount(row)))
 				}
 			}
 		})
@@ -200,7 +201,7 @@ func TestSyncIsLinearizableUnderADeposedLeader(t *testing.T) {
 			n++
 			op := porcupine.Operation{Call: h.now(), Input: n}
 			try, cancel := context.WithTimeout(ctx, 3*time.Second)
-			_, err := ft.NewRouteWriter(buckets[through]).Put(try, route("t", "n", fmt.Sprint(n)))
+			_, err := ft.NewRouteWriter(buckets[through]).Put(try, rig.Route("t", "n", fmt.Sprint(n)))
 			cancel()
 			if err != nil {
 				op.Return, times = 1<<62, times+1 // it may take effect at any time

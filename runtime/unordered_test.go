@@ -9,12 +9,13 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 )
 
 // A table of decimal numbers lists in the text order of its keys, and refuses ranges.
 func TestUnorderedTable(t *testing.T) {
-	ctx, log := testkit.Context(t), newLog()
+	ctx, log := testkit.Context(t), rig.NewLog()
 	w := jd.NewPlainWriter(log)
 	var last fold.Revision
 	for _, n := range []uint64{9, 10, 100} {
@@ -24,7 +25,7 @@ func TestUnorderedTable(t *testing.T) {
 		}
 		last = rev
 	}
-	builder := fold.NewBuilder(log, openStore(t, backends[0], t.TempDir()), fold.Options{Logger: quiet})
+	builder := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet})
 	plain, err := jd.RegisterPlain(builder)
 	if err != nil {
 		t.Fatal(err)
@@ -69,7 +70,7 @@ func TestUnorderedTable(t *testing.T) {
 
 // A caller that bypasses the generated code gets an error.
 func TestRangeOfUnorderedKeys(t *testing.T) {
-	builder := fold.NewBuilder(newLog(), openStore(t, backends[0], t.TempDir()), fold.Options{Logger: quiet})
+	builder := fold.NewBuilder(rig.NewLog(), rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet})
 	plain, err := fold.Register(builder, jd.PlainDesc)
 	if err != nil {
 		t.Fatal(err)

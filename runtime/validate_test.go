@@ -12,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -62,9 +63,9 @@ func (noYoungRetirees) Validate(m proto.Message) error {
 }
 
 func TestPlanCountsRowsThatTheirStatusMakesInvalid(t *testing.T) {
-	log, ctx := newLog(), testkit.Context(t)
-	set(t, log, "checked.a", &codecv1.Checked{Id: "a", Age: 30, Retired: true})
-	set(t, log, "checked.b", &codecv1.Checked{Id: "b", Age: 70, Retired: true})
+	log, ctx := rig.NewLog(), testkit.Context(t)
+	rig.Set(t, log, "checked.a", &codecv1.Checked{Id: "a", Age: 30, Retired: true})
+	rig.Set(t, log, "checked.b", &codecv1.Checked{Id: "b", Age: 70, Retired: true})
 	w := cd.NewCheckedWriter(log, fold.WithValidator(noYoungRetirees{}))
 	plan, err := w.Plan(ctx, []*codecv1.Checked{{Id: "a", Age: 30}, {Id: "b", Age: 70}})
 	if err != nil || plan.Unchanged != 2 || plan.Invalid != 1 {
@@ -73,7 +74,7 @@ func TestPlanCountsRowsThatTheirStatusMakesInvalid(t *testing.T) {
 }
 
 func TestValidateOnWrite(t *testing.T) {
-	log, v, ctx := newLog(), &adults{}, testkit.Context(t)
+	log, v, ctx := rig.NewLog(), &adults{}, testkit.Context(t)
 	w := cd.NewCheckedWriter(log, fold.WithValidator(v))
 	rev := testkit.Value(w.Create(ctx, &codecv1.Checked{Id: "a", Age: 1}))
 	before := testkit.Value(log.Info(ctx))
@@ -87,16 +88,16 @@ func TestValidateOnWrite(t *testing.T) {
 		},
 	}
 	for name, write := range writes {
-		rej := wantRejected(t, name, write(bad(-1)), fold.Validation)
+		rej := rig.WantRejected(t, name, write(bad(-1)), fold.Validation)
 		if rej.Field != "age" || rej.Table != "Checked" || rej.Key != "checked.a" || rej.Err == nil || rej.Err.Error() != "too young" {
 			t.Errorf("%s: %+v", name, rej)
 		}
-		if rej = wantRejected(t, name, write(bad(-101)), fold.Validation); rej.Field != "age" || rej.Table != "Checked" {
+		if rej = rig.WantRejected(t, name, write(bad(-101)), fold.Validation); rej.Field != "age" || rej.Table != "Checked" {
 			t.Errorf("%s: %+v", name, rej)
 		}
 		err := write(bad(13))
 		var p *fold.PanicError
-		wantRejected(t, name, err, fold.Validation)
+		rig.WantRejected(t, name, err, fold.Validation)
 		if !errors.As(err, &p) || p.Value != "thirteen" || !strings.Contains(string(p.Stack), "Validate") {
 			t.Errorf("%s of a value at which the validator panics: %v", name, err)
 		}
@@ -105,7 +106,7 @@ func TestValidateOnWrite(t *testing.T) {
 		t.Errorf("refused writes were sent: %d messages", after.Last)
 	}
 	// A value from another writer is repaired.
-	set(t, log, "checked.a", bad(-5))
+	rig.Set(t, log, "checked.a", bad(-5))
 	testkit.Value(w.Mutate(ctx, cd.CheckedKey{ID: "a"}, func(m *codecv1.Checked, ok bool) (*codecv1.Checked, error) {
 		if !ok || m.Age != -5 {
 			return nil, fmt.Errorf("%v %v", m, ok)
@@ -116,7 +117,7 @@ func TestValidateOnWrite(t *testing.T) {
 
 	filled := cd.NewCheckedFilledWriter(log, fold.WithValidator(v))
 	testkit.Value(filled.Put(ctx, &codecv1.CheckedFilled{Id: "a", Age: 2}))
-	wantMessage(t, log, "checkedfilled.a", `{"age":2}`, typeJSON)
+	rig.WantMessage(t, log, "checkedfilled.a", `{"age":2}`, rig.TypeJSON)
 
 	calls := v.calls.Load()
 	testkit.Value(cd.NewBinaryWriter(log, fold.WithValidator(v)).Put(ctx, &codecv1.Binary{Id: "a"}))
@@ -126,7 +127,7 @@ func TestValidateOnWrite(t *testing.T) {
 }
 
 func TestNoValidator(t *testing.T) {
-	log, ctx := newLog(), testkit.Context(t)
+	log, ctx := rig.NewLog(), testkit.Context(t)
 	var none *adults
 	for name, w := range map[string]cd.CheckedWriter{"no option": cd.NewCheckedWriter(log), "nil": cd.NewCheckedWriter(log, fold.WithValidator(nil)), "nil pointer": cd.NewCheckedWriter(log, fold.WithValidator(none))} {
 		err := second(w.Put(ctx, &codecv1.Checked{Id: "a"}))
@@ -144,9 +145,9 @@ func TestNoValidator(t *testing.T) {
 			t.Errorf("%s: a delete has no value to judge: %v", name, err)
 		}
 	}
-	s := openStore(t, backends[0], t.TempDir())
+	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
 	defer func() { _ = s.Close() }()
-	b := fold.NewBuilder(log, s, fold.Options{Logger: quiet, Validator: none})
+	b := fold.NewBuilder(log, s, fold.Options{Logger: rig.Quiet, Validator: none})
 	_, err := cd.RegisterChecked(b, fold.WithValidator(nil))
 	var e *fold.NoValidatorError
 	if !errors.As(err, &e) || e.Table != "Checked" || !errors.Is(err, fold.ErrNoValidator) || !strings.Contains(fold.Hint(err), "Options.Validator") {
@@ -162,26 +163,26 @@ func TestNoValidator(t *testing.T) {
 }
 
 // checkedFold follows Checked: checking only what comes, or decoding it.
-func checkedFold(t *testing.T, log fold.Bucket, o fold.Options, opts ...fold.TableOption) codecFold[cd.CheckedKey, *codecv1.Checked] {
+func checkedFold(t *testing.T, log fold.Bucket, o fold.Options, opts ...fold.TableOption) rig.CodecFold[cd.CheckedKey, *codecv1.Checked] {
 	t.Helper()
-	return startCodec(t, log, cd.CheckedDesc, o, opts...)
+	return rig.StartCodec(t, log, cd.CheckedDesc, o, opts...)
 }
 
 func TestValidateOnFold(t *testing.T) {
 	for name, opts := range map[string][]fold.TableOption{"stored": nil, "resident": {fold.Resident()}} {
 		t.Run(name, func(t *testing.T) {
-			log, v := newLog(), &adults{}
+			log, v := rig.NewLog(), &adults{}
 			f := checkedFold(t, log, fold.Options{Validator: v}, opts...)
 			k := cd.CheckedKey{ID: "a"}
 			good := &codecv1.Checked{Id: "a", Age: 1}
-			set(t, log, "checked.a", good)
-			f.want(t, k, good)
+			rig.Set(t, log, "checked.a", good)
+			f.Want(t, k, good)
 			for age, want := range map[int32]string{-1: "too young", -101: "far too young", 13: "validator panicked: thirteen"} {
-				set(t, log, "checked.a", &codecv1.Checked{Id: "a", Age: age})
-				if rej := f.wantCode(t, "checked.a", fold.Validation); rej.Err == nil || rej.Err.Error() != want || age != 13 && rej.Field != "age" {
+				rig.Set(t, log, "checked.a", &codecv1.Checked{Id: "a", Age: age})
+				if rej := f.WantCode(t, "checked.a", fold.Validation); rej.Err == nil || rej.Err.Error() != want || age != 13 && rej.Field != "age" {
 					t.Errorf("age %d: %+v", age, rej)
 				}
-				row, ok := get(t, f.Table, k)
+				row, ok := rig.Get(t, f.Table, k)
 				if !ok || row.Stale == nil || !proto.Equal(row.Value, good) {
 					t.Errorf("age %d: row %+v %v", age, row, ok)
 				}
@@ -189,20 +190,20 @@ func TestValidateOnFold(t *testing.T) {
 			// Other rejections come first: the validator never gets an undecodable value.
 			calls := v.calls.Load()
 			log.Set("checked.a", "\xff")
-			f.wantCode(t, "checked.a", fold.ValueDecode)
-			set(t, log, "checked.a", &codecv1.Checked{Id: "b"})
-			f.wantCode(t, "checked.a", fold.KeyValueMismatch)
+			f.WantCode(t, "checked.a", fold.ValueDecode)
+			rig.Set(t, log, "checked.a", &codecv1.Checked{Id: "b"})
+			f.WantCode(t, "checked.a", fold.KeyValueMismatch)
 			if v.calls.Load() != calls {
 				t.Error("the validator was asked about what is no value")
 			}
-			set(t, log, "checked.a", good)
-			f.want(t, k, good)
+			rig.Set(t, log, "checked.a", good)
+			f.Want(t, k, good)
 			if v.prepared.Load() != 1 {
 				t.Errorf("prepared %d times", v.prepared.Load())
 			}
 			// Reads don't validate.
 			calls = v.calls.Load()
-			collect(t, f.List(testkit.Context(t), cd.CheckedAll()))
+			rig.Collect(t, f.List(testkit.Context(t), cd.CheckedAll()))
 			if v.calls.Load() != calls {
 				t.Error("a read validates")
 			}
@@ -215,18 +216,18 @@ func TestValidateOnFold(t *testing.T) {
 
 // The table's own validator is the one that judges, and a filled value is whole.
 func TestValidatorOfTable(t *testing.T) {
-	log, own, others := newLog(), &adults{}, &adults{}
-	f := startCodec(t, log, cd.CheckedFilledDesc, fold.Options{Validator: others}, fold.WithValidator(own))
+	log, own, others := rig.NewLog(), &adults{}, &adults{}
+	f := rig.StartCodec(t, log, cd.CheckedFilledDesc, fold.Options{Validator: others}, fold.WithValidator(own))
 	k := cd.CheckedFilledKey{ID: "a"}
 	log.Set("checkedfilled.a", `{"age":3}`)
-	f.want(t, k, &codecv1.CheckedFilled{Id: "a", Age: 3})
+	f.Want(t, k, &codecv1.CheckedFilled{Id: "a", Age: 3})
 	log.Set("checkedfilled.-", `{"id":"x","age":3}`)
-	if rej := f.wantCode(t, "checkedfilled.-", fold.Validation); !strings.Contains(rej.Error(), "no id") {
+	if rej := f.WantCode(t, "checkedfilled.-", fold.Validation); !strings.Contains(rej.Error(), "no id") {
 		t.Error(rej)
 	}
 	log.Set("checkedfilled.a", `{"age":-3}`)
-	f.wantCode(t, "checkedfilled.a", fold.Validation)
-	if _, ok, _ := f.row(t, k); ok {
+	f.WantCode(t, "checkedfilled.a", fold.Validation)
+	if _, ok, _ := f.Row(t, k); ok {
 		t.Error("the row is there, and the table drops what is rejected")
 	}
 	if own.calls.Load() == 0 || others.calls.Load() != 0 {
@@ -235,12 +236,12 @@ func TestValidatorOfTable(t *testing.T) {
 }
 
 func TestValidateHalts(t *testing.T) {
-	log := newLog()
-	f := startCodec(t, log, cd.CheckedHaltDesc, fold.Options{Validator: &adults{}})
-	set(t, log, "checkedhalt.a", &codecv1.CheckedHalt{Id: "a"})
-	f.upToDate(t)
-	last := set(t, log, "checkedhalt.a", &codecv1.CheckedHalt{Id: "a", Age: 13})
-	err := f.f.WaitApplied(testkit.Context(t), fold.Seq(last))
+	log := rig.NewLog()
+	f := rig.StartCodec(t, log, cd.CheckedHaltDesc, fold.Options{Validator: &adults{}})
+	rig.Set(t, log, "checkedhalt.a", &codecv1.CheckedHalt{Id: "a"})
+	f.UpToDate(t)
+	last := rig.Set(t, log, "checkedhalt.a", &codecv1.CheckedHalt{Id: "a", Age: 13})
+	err := f.Fold.WaitApplied(testkit.Context(t), fold.Seq(last))
 	var halt *fold.HaltError
 	if !errors.As(err, &halt) || halt.Rejection.Code != fold.Validation || !errors.As(err, new(*fold.PanicError)) {
 		t.Errorf("%v", err)
@@ -249,9 +250,9 @@ func TestValidateHalts(t *testing.T) {
 
 // TestWatchDoesNotValidateAgain: a validator whose answers change can't make a reader's events differ from its rows.
 func TestWatchDoesNotValidateAgain(t *testing.T) {
-	log, v := newLog(), &adults{}
+	log, v := rig.NewLog(), &adults{}
 	f := checkedFold(t, log, fold.Options{Validator: v})
-	f.upToDate(t)
+	f.UpToDate(t)
 	ctx := testkit.Context(t)
 	events := make(chan int64, 1)
 	ready := make(chan struct{})
@@ -269,9 +270,9 @@ func TestWatchDoesNotValidateAgain(t *testing.T) {
 			return
 		}
 	}()
-	set(t, log, "checked.first", &codecv1.Checked{Id: "first"})
+	rig.Set(t, log, "checked.first", &codecv1.Checked{Id: "first"})
 	<-ready
-	set(t, log, "checked.second", &codecv1.Checked{Id: "second"})
+	rig.Set(t, log, "checked.second", &codecv1.Checked{Id: "second"})
 	if calls, ok := <-events; !ok || calls != 2 {
 		t.Errorf("%d calls for two updates (%v)", calls, ok)
 	}
@@ -291,10 +292,10 @@ func (v nilRejection) Validate(proto.Message) error {
 // TestNilRejection: a nil pointer in an error is no refusal, and in another error it is one without a panic.
 func TestNilRejection(t *testing.T) {
 	value := &codecv1.Checked{Id: "a", Age: 1}
-	if _, err := cd.NewCheckedWriter(newLog(), fold.WithValidator(nilRejection{})).Create(testkit.Context(t), value); err != nil {
+	if _, err := cd.NewCheckedWriter(rig.NewLog(), fold.WithValidator(nilRejection{})).Create(testkit.Context(t), value); err != nil {
 		t.Error(err)
 	}
-	_, err := cd.NewCheckedWriter(newLog(), fold.WithValidator(nilRejection{wrap: true})).Create(testkit.Context(t), value)
+	_, err := cd.NewCheckedWriter(rig.NewLog(), fold.WithValidator(nilRejection{wrap: true})).Create(testkit.Context(t), value)
 	var rej *fold.Rejection
 	if !errors.As(err, &rej) || rej == nil || rej.Code != fold.Validation {
 		t.Errorf("%#v", err)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -18,7 +19,7 @@ import (
 
 func TestAppliedFlushOnWindow(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
-		log := newLog()
+		log := rig.NewLog()
 		c.Watcher, c.Batch = log, fold.BatchOptions{Window: time.Second}
 		a := apply(c, nil)
 		a.seen()
@@ -42,7 +43,7 @@ func TestAppliedFlushOnWindow(t *testing.T) {
 
 func TestAppliedFlushOnMax(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
-		log := newLog()
+		log := rig.NewLog()
 		c.Watcher, c.Batch = log, fold.BatchOptions{Window: time.Hour, Max: 2}
 		a := apply(c, nil)
 		a.seen()
@@ -62,7 +63,7 @@ func TestAppliedFlushOnMax(t *testing.T) {
 
 func TestAppliedShutdownWithNothingPending(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
-		c.Watcher = newLog()
+		c.Watcher = rig.NewLog()
 		a := apply(c, nil)
 		a.seen()
 		checkEnd(t, a, c, 0, nil)
@@ -104,7 +105,7 @@ func TestAppliedFlushesBeforeItEnds(t *testing.T) {
 // TestAppliedOpenRefused: a resume that the log refuses leaves everything as it was.
 func TestAppliedOpenRefused(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
-		log := newLog()
+		log := rig.NewLog()
 		c.Watcher = log
 		for i := range 3 {
 			log.Set("k", fmt.Sprint(i))
@@ -150,7 +151,7 @@ func TestAppliedOpenRefused(t *testing.T) {
 // TestAppliedNoticesARewindWhileItWatches: it does so even if the log has grown past the cursor again.
 func TestAppliedNoticesARewindWhileItWatches(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
-		log := newHistoryLog(8)
+		log := rig.NewHistoryLog(8)
 		c.Watcher = log
 		a := apply(c, nil)
 		for i := range 4 {
@@ -172,7 +173,7 @@ func TestAppliedNoticesARewindWhileItWatches(t *testing.T) {
 
 func TestAppliedCursorMovesOnlyAfterApply(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
-		log := newLog()
+		log := rig.NewLog()
 		c.Watcher = log
 		gate := make(chan struct{})
 		a := apply(c, func(string) error { <-gate; return nil })
@@ -236,7 +237,7 @@ func TestAppliedResumesALostWatch(t *testing.T) {
 
 func TestAppliedResumeDeliversOnlyTheDelta(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
-		log := newLog()
+		log := rig.NewLog()
 		for i := range 5 {
 			log.Set(fmt.Sprint("k", i), "x")
 		}
@@ -264,14 +265,14 @@ func TestAppliedErrorsAndPanicsBringTheBatchAgain(t *testing.T) {
 	for _, panics := range []bool{false, true} {
 		t.Run(fmt.Sprintf("panics=%v", panics), func(t *testing.T) {
 			withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
-				log := newLog()
+				log := rig.NewLog()
 				c.Watcher = log
 				var tries []string
 				a := apply(c, func(batch string) error {
 					if tries = append(tries, batch); len(tries) <= 3 && panics {
 						panic("at the disco")
 					} else if len(tries) <= 3 {
-						return errHook
+						return rig.ErrHook
 					}
 					return nil
 				})
@@ -292,13 +293,13 @@ func TestAppliedErrorsAndPanicsBringTheBatchAgain(t *testing.T) {
 
 func TestAppliedGivesUp(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
-		log := newLog()
+		log := rig.NewLog()
 		log.Set("a", "1")
 		c.Watcher = log
 		n := 0
-		a := apply(c, func(string) error { n++; return errHook })
+		a := apply(c, func(string) error { n++; return rig.ErrHook })
 		<-a.done
-		checkEnd(t, a, c, 0, errHook)
+		checkEnd(t, a, c, 0, rig.ErrHook)
 		var fs *fold.FailStopError
 		if !errors.As(a.err, &fs) || fs.Failures != fold.MaxFailures || n != fold.MaxFailures || !strings.Contains(a.err.Error(), "consecutive times") {
 			t.Errorf("after %d tries: %v", n, a.err)
@@ -308,7 +309,7 @@ func TestAppliedGivesUp(t *testing.T) {
 
 func TestAppliedParsePanicEndsTheWatch(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
-		log := newLog()
+		log := rig.NewLog()
 		c.Watcher = log
 		a := apply(c, nil)
 		a.seen()
@@ -330,8 +331,8 @@ func TestAppliedStoreFailuresLeaveNoGap(t *testing.T) {
 	for failAt := 1; failAt <= 6; failAt++ {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
-			log := newHistoryLog(8)
-			s := &faultStore{Store: openStore(t, backends[0], dir), apply: func(n int, b *store.Batch, c kv.Cursor) error {
+			log := rig.NewHistoryLog(8)
+			s := &rig.FaultStore{Store: rig.OpenStore(t, rig.Backends[0], dir), BeforeApply: func(n int, b *store.Batch, c kv.Cursor) error {
 				if n >= failAt && n < failAt+2 {
 					return errors.New("disk is sulking")
 				}
@@ -366,7 +367,7 @@ func TestAppliedStoreFailuresLeaveNoGap(t *testing.T) {
 
 func TestAppliedScope(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
-		log := newLog()
+		log := rig.NewLog()
 		scope, err := fold.Prefixes("a.", "c.x")
 		if err != nil {
 			t.Fatal(err)
@@ -384,29 +385,29 @@ func TestAppliedScope(t *testing.T) {
 }
 
 func TestAppliedRefuses(t *testing.T) {
-	s := openStore(t, backends[0], t.TempDir())
+	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
 	defer func() { _ = s.Close() }()
 	parse := func(*kv.Update) (int, bool) { return 0, true }
 	apply := func(context.Context, []int) error { return nil }
 	for want, c := range map[string]fold.WatchConfig{
 		"no watcher":                 {},
-		"leave Resume and Known out": {Watcher: newLog(), Store: s, Resume: kv.CursorAt(1)},
-		"ShutdownTimeout is":         {Watcher: newLog(), ShutdownTimeout: -1},
-		"Max is -1":                  {Watcher: newLog(), Batch: fold.BatchOptions{Max: -1}},
+		"leave Resume and Known out": {Watcher: rig.NewLog(), Store: s, Resume: kv.CursorAt(1)},
+		"ShutdownTimeout is":         {Watcher: rig.NewLog(), ShutdownTimeout: -1},
+		"Max is -1":                  {Watcher: rig.NewLog(), Batch: fold.BatchOptions{Max: -1}},
 	} {
 		if _, err := fold.WatchApplied(testkit.Context(t), c, parse, apply); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q: %v", want, err)
 		}
 	}
-	if _, err := fold.WatchApplied[int](testkit.Context(t), fold.WatchConfig{Watcher: newLog()}, nil, apply); err == nil {
+	if _, err := fold.WatchApplied[int](testkit.Context(t), fold.WatchConfig{Watcher: rig.NewLog()}, nil, apply); err == nil {
 		t.Error("no parse was accepted")
 	}
-	if _, err := fold.WatchApplied(testkit.Context(t), fold.WatchConfig{Watcher: newLog()}, parse, nil); err == nil {
+	if _, err := fold.WatchApplied(testkit.Context(t), fold.WatchConfig{Watcher: rig.NewLog()}, parse, nil); err == nil {
 		t.Error("no apply was accepted")
 	}
 	ended, cancel := context.WithCancel(testkit.Context(t))
 	cancel()
-	if cursor, err := fold.WatchApplied(ended, fold.WatchConfig{Watcher: newLog(), Logger: quiet}, parse, apply); err != nil || !cursor.IsNone() {
+	if cursor, err := fold.WatchApplied(ended, fold.WatchConfig{Watcher: rig.NewLog(), Logger: rig.Quiet}, parse, apply); err != nil || !cursor.IsNone() {
 		t.Errorf("a context that has ended: %v %v", cursor, err)
 	}
 }
@@ -415,7 +416,7 @@ func TestAppliedRefuses(t *testing.T) {
 // cursor's own, even if it has grown past the cursor.
 func TestAppliedRecognizesItsLogAcrossRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := newLog()
+		log := rig.NewLog()
 		for i := range 3 {
 			log.Set("k", fmt.Sprint(i))
 		}

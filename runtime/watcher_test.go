@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -11,9 +12,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // watcher reads one Watch on a goroutine of its own.
@@ -87,13 +91,59 @@ func showRoute(e *ft.RouteEvent) string {
 }
 
 // feedTest runs f in a bubble with a hydrated fold.
-func feedTest(t *testing.T, o startOptions, f func(t *testing.T, log *kvtest.Log, tb *tables)) {
+func feedTest(t *testing.T, o rig.StartOptions, f func(t *testing.T, log *kvtest.Log, tb *rig.Tables)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		log := newHistoryLog(16)
-		tb := start(t, log, openStore(t, backends[0], dir), o)
-		tb.hydrated(t)
+		log := rig.NewHistoryLog(16)
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), o)
+		tb.Hydrated(t)
 		f(t, log, tb)
-		tb.close(t)
+		tb.Close(t)
+	})
+}
+
+// viewedStore calls before, once, when a view is about to be made.
+type viewedStore struct {
+	store.Store
+	before func()
+}
+
+func (s *viewedStore) Snapshot() (store.Snapshot, error) {
+	if f := s.before; f != nil {
+		s.before = nil
+		f()
+	}
+	return s.Store.Snapshot()
+}
+
+// TestInitialRowsAreNotRepeatedAsChanges: a change that is committed after the watcher subscribes, and before its initial rows
+// are read, appears only in those rows.
+func TestInitialRowsAreNotRepeatedAsChanges(t *testing.T) {
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log := rig.NewHistoryLog(8)
+		s := &viewedStore{Store: rig.OpenStore(t, b, t.TempDir())}
+		tb := rig.Start(t, log, s, rig.StartOptions{})
+		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
+		tb.CaughtUp(t, log)
+		s.before = func() {
+			rig.SetRoute(t, log, rig.Route("t", "b", "2"))
+			tb.CaughtUp(t, log)
+		}
+		var got []string
+		for e, err := range tb.Routes.Watch(testkit.Context(t), nil, fold.WithInitial()) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, fmt.Sprint(e.Key.Domain, " hydrating ", e.Hydrating))
+			if e.Key.Domain == "c" {
+				break
+			}
+			if len(got) == 2 {
+				rig.SetRoute(t, log, rig.Route("t", "c", "3"))
+			}
+		}
+		if want := []string{"a hydrating true", "b hydrating true", "c hydrating false"}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,9 +16,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
-	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -42,23 +41,18 @@ func (b *bank) transfer(ctx context.Context) (fold.Revision, error) {
 		outside = 1
 	}
 	if outside == 0 {
-		w.PutIn(batch, route("out", "x", "0"))
+		w.PutIn(batch, rig.Route("out", "x", "0"))
 	}
 	b.balances[accounts[0]] -= len(accounts)
 	for _, i := range accounts {
 		b.balances[i]++
-		w.PutIn(batch, route("in", fmt.Sprint(i), fmt.Sprint(b.balances[i])))
+		w.PutIn(batch, rig.Route("in", fmt.Sprint(i), fmt.Sprint(b.balances[i])))
 	}
 	if outside == 1 {
-		w.PutIn(batch, route("out", "x", "0"))
+		w.PutIn(batch, rig.Route("out", "x", "0"))
 	}
 	err := batch.Commit(ctx)
 	return batch.Revision(), err
-}
-
-func amount(r *foldtestv1.Route) int {
-	n, _ := strconv.Atoi(r.GetNodeId())
-	return n
 }
 
 // noGivingUp is a log that fails the test if a fold shows updates that it can't prove to be whole.
@@ -72,13 +66,13 @@ func (n noGivingUp) Write(line []byte) (int, error) {
 }
 
 // audited starts a fold that checks the bank's sum after each call of its hook, and at each commit in a snapshot.
-func audited(t *testing.T, bucket fold.Bucket, scoped bool) (tb *tables, commits *atomic.Int64) {
+func audited(t *testing.T, bucket fold.Bucket, scoped bool) (tb *rig.Tables, commits *atomic.Int64) {
 	balances, commits, started := map[ft.RouteKey]int{}, new(atomic.Int64), make(chan struct{})
 	defer close(started)
 	hook := ft.WithRouteHooks(ft.RouteHookFuncs{Apply: func(_ context.Context, events []ft.RouteEvent) error {
 		sum := 0
 		for _, e := range events {
-			balances[e.Key] = amount(e.New)
+			balances[e.Key] = rig.Amount(e.New)
 		}
 		for _, n := range balances {
 			sum += n
@@ -91,26 +85,26 @@ func audited(t *testing.T, bucket fold.Bucket, scoped bool) (tb *tables, commits
 	o := fold.Options{Bucket: "test", Logger: slog.New(slog.NewTextHandler(noGivingUp{t}, nil)), Batch: fold.BatchOptions{Max: 2}, OnApplied: func(fold.Applied) {
 		<-started
 		sum := 0
-		for row := range tb.routes.List(context.Background(), ft.RouteAll()) {
-			sum += amount(row.Value)
+		for row := range tb.Routes.List(context.Background(), ft.RouteAll()) {
+			sum += rig.Amount(row.Value)
 		}
 		commits.Add(1)
 		if sum != 0 {
-			t.Errorf("a read saw the sum %d at %v", sum, tb.f.Cursor())
+			t.Errorf("a read saw the sum %d at %v", sum, tb.Fold.Cursor())
 		}
 	}}
 	if scoped {
 		o.Scope, _ = fold.Prefixes("route.in.")
 	}
-	b := fold.NewBuilder(bucket, openStore(t, backends[0], t.TempDir()), o)
+	b := fold.NewBuilder(bucket, rig.OpenStore(t, rig.Backends[0], t.TempDir()), o)
 	routes, err1 := ft.RegisterRoute(b, hook)
 	f, err2 := b.Start(testkit.Context(t))
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = f.Close() })
-	tb = &tables{f: f, routes: routes}
-	tb.hydrated(t)
+	tb = &rig.Tables{Fold: f, Routes: routes}
+	tb.Hydrated(t)
 	return tb, commits
 }
 
@@ -129,7 +123,7 @@ func TestBatchesShowWhole(t *testing.T) {
 					rev, err := b.transfer(ctx)
 					time.Sleep(time.Duration(r.IntN(10)) * time.Millisecond)
 					if err == nil && i%10 == 9 {
-						err = tb.f.WaitApplied(ctx, rev)
+						err = tb.Fold.WaitApplied(ctx, rev)
 					}
 					if err != nil {
 						t.Fatal(err)
@@ -146,9 +140,9 @@ func TestBatchesShowWhole(t *testing.T) {
 // Every delivery comes after a gap, and the log is never quiet.
 func TestAWatchThatNeverCatchesUpStillCommits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, log := testkit.Context(t), newLog()
-		tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{})
-		tb.hydrated(t)
+		ctx, log := testkit.Context(t), rig.NewLog()
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{})
+		tb.Hydrated(t)
 		b := bank{bucket: log, r: rand.New(rand.NewPCG(1, 0))}
 		write := func(*kvtest.Log) {
 			for range 5 {
@@ -158,9 +152,9 @@ func TestAWatchThatNeverCatchesUpStillCommits(t *testing.T) {
 		write(log)
 		log.Inject(kvtest.Fault{At: kvtest.PointDelivery, Times: 1 << 20, Do: write, Delay: 50 * time.Millisecond},
 			kvtest.Fault{At: kvtest.PointInfo, Times: 1 << 20, Delay: 100 * time.Millisecond})
-		for tb.f.Cursor().Revision() < 200 {
+		for tb.Fold.Cursor().Revision() < 200 {
 			if ctx.Err() != nil {
-				t.Fatalf("the cursor stays at %v", tb.f.Cursor())
+				t.Fatalf("the cursor stays at %v", tb.Fold.Cursor())
 			}
 			time.Sleep(time.Second)
 		}
@@ -169,8 +163,8 @@ func TestAWatchThatNeverCatchesUpStillCommits(t *testing.T) {
 
 // Each batch gives all rows the next number, so a later Peek never returns a lower one.
 func TestPeekSeesWholeBatches(t *testing.T) {
-	ctx, log := testkit.Context(t), newLog()
-	tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{routes: []fold.TableOption{fold.Resident()}})
+	ctx, log := testkit.Context(t), rig.NewLog()
+	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{Routes: []fold.TableOption{fold.Resident()}})
 	const rows = 500
 	var stop atomic.Bool
 	var wg sync.WaitGroup
@@ -178,9 +172,9 @@ func TestPeekSeesWholeBatches(t *testing.T) {
 	defer stop.Store(true)
 	wg.Go(func() {
 		for !stop.Load() {
-			first, _ := tb.routes.Peek(routeKey("in", "0"))
-			if last, _ := tb.routes.Peek(routeKey("in", fmt.Sprint(rows-1))); amount(last) < amount(first) {
-				t.Errorf("the first row of batch %d, then the last of batch %d", amount(first), amount(last))
+			first, _ := tb.Routes.Peek(rig.RouteKey("in", "0"))
+			if last, _ := tb.Routes.Peek(rig.RouteKey("in", fmt.Sprint(rows-1))); rig.Amount(last) < rig.Amount(first) {
+				t.Errorf("the first row of batch %d, then the last of batch %d", rig.Amount(first), rig.Amount(last))
 				return
 			}
 		}
@@ -188,12 +182,12 @@ func TestPeekSeesWholeBatches(t *testing.T) {
 	for n := range 100 {
 		w, batch := ft.NewRouteWriter(log), fold.NewBatch(log)
 		for i := range rows {
-			w.PutIn(batch, route("in", fmt.Sprint(i), fmt.Sprint(n)))
+			w.PutIn(batch, rig.Route("in", fmt.Sprint(i), fmt.Sprint(n)))
 		}
 		if err := batch.Commit(ctx); err != nil {
 			t.Fatal(err)
 		}
-		tb.caughtUp(t, log)
+		tb.CaughtUp(t, log)
 	}
 }
 
@@ -208,7 +202,7 @@ func TestBatchesShowWholeOnAServer(t *testing.T) {
 	for i := range 400 {
 		rev, err := b.transfer(ctx)
 		if err == nil && i%50 == 49 {
-			err = errors.Join(all.f.WaitApplied(ctx, rev), scoped.f.Sync(ctx))
+			err = errors.Join(all.Fold.WaitApplied(ctx, rev), scoped.Fold.Sync(ctx))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -237,7 +231,7 @@ func TestBatchesShowWholeThroughAMirror(t *testing.T) {
 	for range 100 {
 		rev, err := b.transfer(ctx)
 		if err == nil {
-			err = all.f.WaitApplied(ctx, rev) // so that the mirror itself skips nothing
+			err = all.Fold.WaitApplied(ctx, rev) // so that the mirror itself skips nothing
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -280,7 +274,7 @@ func TestABusyScopeShowsBatchesWithoutGivingUp(t *testing.T) {
 	for range 10 {
 		rev, err := transfer()
 		if err == nil {
-			err = tb.f.WaitApplied(ctx, fold.Seq(rev.Seq()-1))
+			err = tb.Fold.WaitApplied(ctx, fold.Seq(rev.Seq()-1))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -291,12 +285,12 @@ func TestABusyScopeShowsBatchesWithoutGivingUp(t *testing.T) {
 // A stream without atomic publish may store a message with the headers of a batch that never ends.
 func TestABatchWithoutAnEndIsShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := newLog()
-		tb := start(t, endless{log}, openStore(t, backends[0], t.TempDir()), startOptions{})
-		tb.hydrated(t)
-		setRoute(t, log, route("in", "a", "1"))
-		tb.caughtUp(t, log)
-		wantRoute(t, tb, "in", "a", "1")
+		log := rig.NewLog()
+		tb := rig.Start(t, endless{log}, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{})
+		tb.Hydrated(t)
+		rig.SetRoute(t, log, rig.Route("in", "a", "1"))
+		tb.CaughtUp(t, log)
+		rig.WantRoute(t, tb, "in", "a", "1")
 	})
 }
 

@@ -1,4 +1,4 @@
-package fold_test
+package rig
 
 import (
 	"context"
@@ -18,10 +18,10 @@ import (
 	"github.com/typedfold/fold/runtime/schema"
 )
 
-// item is a message whose type is compiled during the test, so that its schema can differ in each run of a store.
-type item struct{ of itemMessage }
+// Item is a message whose type is compiled during the test, so that its schema can differ in each run of a store.
+type Item struct{ of itemMessage }
 
-func (m *item) ProtoReflect() protoreflect.Message {
+func (m *Item) ProtoReflect() protoreflect.Message {
 	if m == nil { // a table asks the zero value for its type
 		return itemMessage{Message: nextItem.Load().Zero(), typ: nextItem.Load()}
 	}
@@ -32,17 +32,19 @@ func (m *item) ProtoReflect() protoreflect.Message {
 type itemMessage struct {
 	protoreflect.Message
 	typ  protoreflect.MessageType
-	self *item
+	self *Item
 }
 
-func (m itemMessage) Type() protoreflect.MessageType       { return itemType{m.typ} }
-func (m itemMessage) New() protoreflect.Message            { return itemType{m.typ}.New() }
+func (m itemMessage) Type() protoreflect.MessageType { return itemType{m.typ} }
+
+func (m itemMessage) New() protoreflect.Message { return itemType{m.typ}.New() }
+
 func (m itemMessage) Interface() protoreflect.ProtoMessage { return m.self }
 
 type itemType struct{ protoreflect.MessageType }
 
 func (t itemType) New() protoreflect.Message {
-	m := &item{}
+	m := &Item{}
 	m.of = itemMessage{Message: t.MessageType.New(), typ: t.MessageType, self: m}
 	return m.of
 }
@@ -67,46 +69,46 @@ func (h *itemTypeHolder) store(t protoreflect.MessageType) {
 	h.typ = t
 }
 
-func (m *item) get(name string) protoreflect.Value {
+func (m *Item) Get(name string) protoreflect.Value {
 	return m.of.Get(m.of.Descriptor().Fields().ByName(protoreflect.Name(name)))
 }
 
-// itemKey is the key of every version of the table: "item.{id}", or "item.{id}.{kind}" with an enum's name.
-type itemKey struct{ id, kind string }
+// ItemKey is the key of every version of the table: "item.{id}", or "item.{id}.{kind}" with an enum's name.
+type ItemKey struct{ ID, kind string }
 
-func (k itemKey) AppendKey(dst []byte) ([]byte, error) {
-	dst = keyenc.AppendESC(append(dst, "item."...), k.id)
+func (k ItemKey) AppendKey(dst []byte) ([]byte, error) {
+	dst = keyenc.AppendESC(append(dst, "item."...), k.ID)
 	if k.kind != "" {
 		dst = append(append(dst, '.'), k.kind...)
 	}
 	return dst, nil
 }
 
-// itemSchema is one version of the table's schema.
-type itemSchema struct {
+// ItemSchema is one version of the table's schema.
+type ItemSchema struct {
 	name    string
-	table   *schema.Table
-	message protoreflect.MessageType
+	Table   *schema.Table
+	Message protoreflect.MessageType
 	kinds   map[string]bool // the enum's names, where a key has one
 	once    sync.Once
-	of      *fold.Desc[itemKey, *item]
+	of      *fold.Desc[ItemKey, *Item]
 }
 
 // itemOption is the table option of a version; %s takes more of it.
 const (
 	itemFields = "  string id = 1;\n  uint32 n = 2;\n  string text = 3;\n"
-	itemTable  = "message Item {\n  option (fold.v1.table) = {key: \"item.{id}\" %s};\n" + itemFields + "}\n"
+	ItemTable  = "message Item {\n  option (fold.v1.table) = {key: \"item.{id}\" %s};\n" + itemFields + "}\n"
 	kindTable  = "message Item {\n  option (fold.v1.table) = {key: \"item.{id}.{kind}\" part: {name: \"kind\" enc: ENCODING_ENUM_NAME} %s};\n" +
 		itemFields + "  Kind kind = 4;\n}\n"
 )
 
 var itemSchemas sync.Map // of texts
 
-// itemOf compiles a version: the first message of the text, in package item.v1, which is Item but for tests of names.
-func itemOf(t testing.TB, name, text string) *itemSchema {
+// ItemOf compiles a version: the first message of the text, in package item.v1, which is Item but for tests of names.
+func ItemOf(t testing.TB, name, text string) *ItemSchema {
 	t.Helper()
 	if s, ok := itemSchemas.Load(text); ok {
-		return s.(*itemSchema)
+		return s.(*ItemSchema)
 	}
 	options, err := os.ReadFile("../proto/fold/v1/options.proto")
 	if err != nil {
@@ -132,7 +134,7 @@ func itemOf(t testing.TB, name, text string) *itemSchema {
 	for _, p := range problems {
 		t.Fatalf("%s: %v", name, p)
 	}
-	s := &itemSchema{name: name, table: table, message: dynamicpb.NewMessageType(md)}
+	s := &ItemSchema{name: name, Table: table, Message: dynamicpb.NewMessageType(md)}
 	if kind := files[0].Enums().ByName("Kind"); kind != nil && len(table.Vars) > 1 {
 		s.kinds = map[string]bool{}
 		for i := range kind.Values().Len() {
@@ -143,24 +145,24 @@ func itemOf(t testing.TB, name, text string) *itemSchema {
 	return s
 }
 
-func (s *itemSchema) parseKey(key string) (itemKey, error) {
+func (s *ItemSchema) parseKey(key string) (ItemKey, error) {
 	bad := func(field string) error { return &fold.Rejection{Code: fold.KeySegment, Field: field} }
 	tokens := strings.Split(key, ".")
 	id, err := keyenc.ParseESC(tokens[1])
 	if err != nil {
-		return itemKey{}, bad("id")
+		return ItemKey{}, bad("id")
 	}
-	k := itemKey{id: id}
+	k := ItemKey{ID: id}
 	if s.kinds != nil {
 		if k.kind = tokens[2]; !s.kinds[k.kind] {
-			return itemKey{}, bad("kind")
+			return ItemKey{}, bad("kind")
 		}
 	}
 	return k, nil
 }
 
-func (s *itemSchema) keyOf(m *item) (itemKey, error) {
-	k := itemKey{id: m.get("id").String()}
+func (s *ItemSchema) keyOf(m *Item) (ItemKey, error) {
+	k := ItemKey{ID: m.Get("id").String()}
 	if s.kinds != nil {
 		fd := m.of.Descriptor().Fields().ByName("kind")
 		v := fd.Enum().Values().ByNumber(m.of.Get(fd).Enum())
@@ -175,16 +177,16 @@ func (s *itemSchema) keyOf(m *item) (itemKey, error) {
 // registering guards nextItem between its setting and the first use of a table's description.
 var registering sync.Mutex
 
-// desc returns the table as generated code would describe it.
-func (s *itemSchema) desc() *fold.Desc[itemKey, *item] {
+// Desc returns the table as generated code would describe it.
+func (s *ItemSchema) Desc() *fold.Desc[ItemKey, *Item] {
 	s.once.Do(func() {
 		registering.Lock()
 		defer registering.Unlock()
-		nextItem.store(s.message)
-		s.of = fold.NewDesc(fold.DescConfig[itemKey, *item]{
+		nextItem.store(s.Message)
+		s.of = fold.NewDesc(fold.DescConfig[ItemKey, *Item]{
 			ParseKey: s.parseKey, KeyOf: s.keyOf,
-			Fill: func(m *item, k itemKey) error {
-				m.of.Set(m.of.Descriptor().Fields().ByName("id"), protoreflect.ValueOfString(k.id))
+			Fill: func(m *Item, k ItemKey) error {
+				m.of.Set(m.of.Descriptor().Fields().ByName("id"), protoreflect.ValueOfString(k.ID))
 				return nil
 			},
 		})
@@ -193,24 +195,24 @@ func (s *itemSchema) desc() *fold.Desc[itemKey, *item] {
 	return s.of
 }
 
-func (s *itemSchema) register(b *fold.Builder, opts ...fold.TableOption) (*fold.Table[itemKey, *item], error) {
-	return fold.Register(b, s.desc(), opts...)
+func (s *ItemSchema) Register(b *fold.Builder, opts ...fold.TableOption) (*fold.Table[ItemKey, *Item], error) {
+	return fold.Register(b, s.Desc(), opts...)
 }
 
-// parse judges one entry by the version.
-func (s *itemSchema) parse(e fold.RawEntry) (fold.Event[itemKey, *item], *fold.Rejection) {
-	return fold.ParseEvent(s.desc(), e)
+// Parse judges one entry by the version.
+func (s *ItemSchema) Parse(e fold.RawEntry) (fold.Event[ItemKey, *Item], *fold.Rejection) {
+	return fold.ParseEvent(s.Desc(), e)
 }
 
-func (s *itemSchema) String() string {
+func (s *ItemSchema) String() string {
 	if s == nil {
 		return "without the table"
 	}
 	return fmt.Sprintf("version %q", s.name)
 }
 
-// itemProto and itemJSON encode an Item in the two codecs. An absent key field is "".
-func itemProto(id string, n uint32, text string, kind int32) string {
+// ItemProto and itemJSON encode an Item in the two codecs. An absent key field is "".
+func ItemProto(id string, n uint32, text string, kind int32) string {
 	var b []byte
 	if id != "" {
 		b = protowire.AppendString(protowire.AppendTag(b, 1, protowire.BytesType), id)
@@ -223,6 +225,6 @@ func itemProto(id string, n uint32, text string, kind int32) string {
 	return string(b)
 }
 
-func itemJSON(id string, n uint32, text string) string {
+func ItemJSON(id string, n uint32, text string) string {
 	return fmt.Sprintf(`{"id":%q,"n":%d,"text":%q}`, id, n, text)
 }

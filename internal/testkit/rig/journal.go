@@ -1,0 +1,40 @@
+package rig
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	fold "github.com/typedfold/fold/runtime"
+)
+
+var DayOfJournal = fold.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 8 << 20}
+
+func FilesUnder(t *testing.T, dir, suffix string) (all []byte) {
+	t.Helper()
+	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type().IsRegular() && strings.HasSuffix(path, suffix) {
+			var data []byte
+			data, err = os.ReadFile(path)
+			all = append(all, data...)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+func WantText(t *testing.T, what string, got any, want string) {
+	t.Helper()
+	if fmt.Sprint(got) != want {
+		t.Fatalf("%s: %v, want %s", what, got, want)
+	}
+}
+
+func ToRevision(rev fold.Seq) fold.RevertOptions { return fold.RevertOptions{ToRevision: rev} }

@@ -1,7 +1,6 @@
 package fold_test
 
 import (
-	"context"
 	"fmt"
 	"testing"
 
@@ -19,22 +18,14 @@ func TestEvolveManyRows(t *testing.T) {
 	v := rig.ItemVersions(t)
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log, dir := rig.NewLog(), t.TempDir()
-		rig.BeginRun(t, b, dir, log, v["plain"], rig.RunOptions{}).End()
-		s := rig.OpenStore(t, b, dir)
-		var batch store.Batch
+		// The rows must be in the bucket too. A fold that runs would delete those that only its store has.
 		for i := range rows {
 			id := fmt.Sprintf("k%06d", i)
-			batch.Updates = append(batch.Updates, kv.Update{Key: "item." + id, Value: []byte(rig.ItemProto(id, uint32(i), "a text that is too long", 0)), Version: kv.Revision(uint64(i + 1)), UnixNano: 1, Op: kv.OpPut})
-			if len(batch.Updates) == 20_000 {
-				if err := s.Apply(context.Background(), &batch, s.Cursor()); err != nil {
-					t.Fatal(err)
-				}
-				batch.Updates = batch.Updates[:0]
-			}
+			log.Set("item."+id, rig.ItemProto(id, uint32(i), "a text that is too long", 0))
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		first := rig.BeginRun(t, b, dir, log, v["plain"], rig.RunOptions{})
+		first.CaughtUp()
+		first.End()
 		most, applies := 0, 0
 		var told []fold.RebuildProgress
 		for _, version := range []string{"small", "plain"} {
@@ -46,6 +37,7 @@ func TestEvolveManyRows(t *testing.T) {
 					return nil
 				},
 			})
+			testkit.Must(t, l.Fold.WaitHydrated(testkit.Context(t)))
 			want := uint64(0)
 			if version == "small" {
 				want = rows

@@ -76,7 +76,7 @@ func overtake(t *testing.T, l *rig.Live, retention string) overtaken {
 }
 
 func TestLiveAgedOutKeyKeptAndGapWriteRecoveredByRestore(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
 		o := overtake(t, l, retention)
 		o.Export(t, o.exporter, "good")
@@ -102,7 +102,7 @@ func TestLiveAgedOutKeyKeptAndGapWriteRecoveredByRestore(t *testing.T) {
 }
 
 func TestLiveRelistRefusedOnAnEvictingBucket(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
 		o := overtake(t, l, retention)
 		o.Export(t, o.exporter, "good")
@@ -116,7 +116,7 @@ func TestLiveRelistRefusedOnAnEvictingBucket(t *testing.T) {
 }
 
 func TestLiveStaleArtifactRefused(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
 		o := overtake(t, l, retention)
 		tb := o.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Source: o.Source(), Scratch: o.Dir}}})
@@ -139,7 +139,7 @@ func TestLiveStaleArtifactRefused(t *testing.T) {
 // TestLiveEvictionTurnedOffNeverTrustsTheListing: a key that a listing lacks may have aged out while the bucket still evicted,
 // whatever its settings are now.
 func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	// wantNoTrust moves the head past the node's cursor on a bucket that no longer evicts, and starts the node.
 	wantNoTrust := func(t *testing.T, l *rig.Live, was fold.Digest) {
 		t.Helper()
@@ -201,12 +201,21 @@ func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 // restart, and ends equal to the exporter.
 func TestLiveBurstTripsTheGuard(t *testing.T) {
 	testkit.Long(t)
+	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{MaxBytes: 4 << 20, DiscardOld: true})
 		exporter := l.Node(t, "exporter", rig.StartOptions{})
 		exporter.Hydrated(t)
 		l.Put(t, "aged", "1")
 		l.Put(t, "gone", "1")
+
+		// A repair starts again if the node first hears of an eviction while it runs, and a timer decides when it hears.
+		// So this node knows beforehand: a log that can evict and has lost its first revision counts as one that has.
+		l.Visit(t, "node", rig.StartOptions{})
+		l.Put(t, "aged", "1")
+		if _, cursor := l.Visit(t, "node", rig.StartOptions{}); !cursor.SeenEvicting {
+			t.Fatalf("cursor %v", cursor)
+		}
 
 		r := newReports()
 		slow, err := natskv.Bind(testkit.Context(t), l.JS, "test", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 16, MaxBytes: 128 << 10}})
@@ -238,9 +247,7 @@ func TestLiveBurstTripsTheGuard(t *testing.T) {
 		if rig.DigestOf(t, tb) != rig.DigestOf(t, exporter) {
 			t.Error("the node is not what the exporter is")
 		}
-		// A repair starts again if the node first hears of the eviction while it runs.
-		why := r.started()
-		if n := len(why); n == 0 || n > 2 || !errors.Is(why[0], fold.ErrCursorExpired) || !errors.Is(why[n-1], fold.ErrCursorExpired) {
+		if why := r.started(); len(why) != 1 || !errors.Is(why[0], fold.ErrCursorExpired) {
 			t.Errorf("repairs began because of %v", why)
 		}
 		if s := tb.Fold.Status(); s.Repair == nil || s.Repair.Plan != "restore" {

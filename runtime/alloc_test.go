@@ -196,17 +196,17 @@ func TestWatchAppliedAllocations(t *testing.T) {
 		_, err := fold.WatchApplied(ctx, c, func(u *kv.Update) (uint64, bool) { return u.Version.Seq(), true }, func(context.Context, []uint64) error { return nil })
 		ended <- err
 	}()
-	<-warm
+	testkit.Receive(t, "the warm-up", warm)
 	got := mallocs(func() {
 		close(gate)
-		<-done
+		testkit.Receive(t, "the last update", done)
 	})
 	t.Logf("%.4f allocations an update", got)
 	if got > maxPerUpdate {
 		t.Errorf("%.3f allocations an update", got)
 	}
 	cancel()
-	if err := <-ended; err != nil {
+	if err := testkit.Receive(t, "the end of the watch", ended); err != nil {
 		t.Error(err)
 	}
 }

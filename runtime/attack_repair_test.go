@@ -5,7 +5,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
 	fold "github.com/typedfold/fold/runtime"
@@ -50,7 +49,6 @@ var evicting = kvtest.Limits{Evicts: true}
 // TestAdoptionOutlivesAFailedOpen: the adoption of a log that evicts has left the fold without a cursor, and the watch after
 // it does not open, or the fold ends before it does.
 func TestAdoptionOutlivesAFailedOpen(t *testing.T) {
-	testkit.Long(t)
 	adopts := fold.RepairOptions{AdoptNewLog: true}
 	for name, times := range map[string]int{"once": 1, "until the next start": 1000} {
 		t.Run(name, func(t *testing.T) {
@@ -77,7 +75,6 @@ func TestAdoptionOutlivesAFailedOpen(t *testing.T) {
 // TestEvictionDuringAHydrate: retention removes values that a first hydrate has not received yet, and no later read of the log
 // shows it: the watch is lost first, the process ends, or the read fails.
 func TestEvictionDuringAHydrate(t *testing.T) {
-	testkit.Long(t)
 	for name, then := range map[string]func(l *kvtest.Log){
 		"watch lost":    (*kvtest.Log).LoseWatches,
 		"reading fails": func(l *kvtest.Log) { l.Inject(kvtest.Fault{At: kvtest.PointInfo, Fail: true}) },
@@ -148,7 +145,6 @@ func TestAgedOutIsSeenByAHydrate(t *testing.T) {
 
 // TestAuditRemembersEviction: an audit that finds an age-out marker, or retention at work, is remembered by later ones.
 func TestAuditRemembersEviction(t *testing.T) {
-	testkit.Long(t)
 	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
 		often := fold.RepairOptions{Mode: fold.RepairOff, AuditEvery: time.Second}
 		setRoutes(t, log, "1", "old", "gone", "a")

@@ -98,6 +98,7 @@ type dealers struct {
 }
 
 func (c *dealers) do(client int, d deal, perform func(context.Context) answered) answered {
+	// Real time: this ends a call whose answer was lost. A slow call gets an unknown outcome, which fits any history.
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	call := time.Since(c.began).Nanoseconds()
@@ -177,7 +178,7 @@ func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) {
 // TestBatchesAreLinearizable: conditional two-row batches of many clients, and reads from the leader, are linearizable as one
 // state, even while connections are cut.
 func TestBatchesAreLinearizable(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	const clients, deals = 6, 40
 	for cuts, storage := range map[int]jetstream.StorageType{0: jetstream.MemoryStorage, 3: jetstream.FileStorage} {
 		t.Run(fmt.Sprintf("%d cuts, %v", cuts, storage), func(t *testing.T) {

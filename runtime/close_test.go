@@ -52,7 +52,6 @@ func TestCloseDoesNotWaitForWhatHangs(t *testing.T) {
 
 // TestCloseAmongReaders: readers that never pause don't keep a fold from closing its store, and get an error.
 func TestCloseAmongReaders(t *testing.T) {
-	testkit.Long(t)
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log := rig.NewLog()
 		rig.SetHost(t, log, &indexedv1.Host{Region: "r", Name: "a", NodeId: "n1"})
@@ -85,7 +84,7 @@ func TestCloseAmongReaders(t *testing.T) {
 			wg.Go(func() {
 				err := reads[i%len(reads)]()
 				reading.Done()
-				for err == nil {
+				for err == nil && ctx.Err() == nil {
 					err = reads[i%len(reads)]()
 				}
 				if !errors.Is(err, store.ErrClosed) {
@@ -124,15 +123,15 @@ func TestCloseWaitsForReads(t *testing.T) {
 			}
 			read <- n
 		}()
-		<-began
+		testkit.Receive(t, "the read begins", began)
 		closed := make(chan error, 1)
 		go func() { closed <- tb.Fold.Close() }()
-		<-tb.Fold.Done()
+		testkit.Receive(t, "the fold stops", tb.Fold.Done())
 		close(goOn)
-		if n := <-read; n != 10 {
+		if n := testkit.Receive(t, "the read ends", read); n != 10 {
 			t.Errorf("the read ended after %d rows", n)
 		}
-		if err := <-closed; err != nil {
+		if err := testkit.Receive(t, "Close returns", closed); err != nil {
 			t.Fatal(err)
 		}
 		s := rig.OpenStore(t, b, dir) // the lock is given back
@@ -144,17 +143,19 @@ func TestCloseWaitsForReads(t *testing.T) {
 
 // TestCloseReportsWhatIsLeftOpen: after its timeout, Close reports what is still open.
 func TestCloseReportsWhatIsLeftOpen(t *testing.T) {
-	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
-	tb := rig.Start(t, rig.NewLog(), s, rig.StartOptions{Fold: fold.Options{ShutdownTimeout: 20 * time.Millisecond}})
-	tb.Hydrated(t)
-	snap, err := tb.Fold.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := tb.Fold.Close(); err == nil || errors.Is(err, store.ErrClosed) {
-		t.Errorf("Close with an open snapshot: %v", err)
-	}
-	if err := errors.Join(snap.Close(), s.Close()); err != nil {
-		t.Error(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
+		tb := rig.Start(t, rig.NewLog(), s, rig.StartOptions{Fold: fold.Options{ShutdownTimeout: 20 * time.Millisecond}})
+		tb.Hydrated(t)
+		snap, err := tb.Fold.Snapshot()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := tb.Fold.Close(); err == nil || errors.Is(err, store.ErrClosed) {
+			t.Errorf("Close with an open snapshot: %v", err)
+		}
+		if err := errors.Join(snap.Close(), s.Close()); err != nil {
+			t.Error(err)
+		}
+	})
 }

@@ -153,7 +153,6 @@ func (c codecCase[K, V]) run(t *testing.T) {
 
 // TestEachCodecRoundTrips: what a writer of each codec sends is what a fold reads.
 func TestEachCodecRoundTrips(t *testing.T) {
-	testkit.Long(t)
 	t.Run("proto", codecCase[cd.BinaryKey, *codecv1.Binary]{cd.BinaryDesc, func(ctx context.Context, b fold.Bucket, m *codecv1.Binary) (cd.BinaryRev, error) {
 		return cd.NewBinaryWriter(b).Put(ctx, m)
 	}, cd.BinaryKeyOf, func(r *rand.Rand, _ int) *codecv1.Binary {
@@ -252,7 +251,6 @@ func (c typedCase) mutated(r *rand.Rand) []byte {
 
 // TestFastPathAgreesUnderEachCodec: what is accepted without decoding is what decoding accepts, whatever the header.
 func TestFastPathAgreesUnderEachCodec(t *testing.T) {
-	testkit.Long(t)
 	for _, c := range typedCases {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

@@ -202,7 +202,6 @@ func TestAnUnfinishedFirstLoadIsNotResumed(t *testing.T) {
 }
 
 func TestAuditsStaySpreadAfterAQuietTime(t *testing.T) {
-	testkit.Long(t)
 	rig.WithExpiring(t, 1, kvtest.Limits{}, func(e *rig.Expiring) {
 		e.Routes("a", "b")
 		var nodes []*rig.ExpiringNode

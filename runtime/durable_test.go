@@ -196,7 +196,7 @@ func TestStorePanicCountsNothing(t *testing.T) {
 	s.BeforeApply = func(int, *store.Batch, kv.Cursor) error { panic("a store's bug") }
 	s.Mu.Unlock()
 	rig.SetRoute(t, log, rig.Route("t", "b", "1"))
-	<-tb.Fold.Done()
+	testkit.Receive(t, "the fold stops", tb.Fold.Done())
 	if n, err := tb.Routes.Count(testkit.Context(t), ft.RouteAll()); err != nil || n != 1 {
 		t.Errorf("%d rows are counted (%v), want the one that is there", n, err)
 	}

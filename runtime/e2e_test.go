@@ -82,24 +82,19 @@ func TestEndToEnd(t *testing.T) {
 }
 
 func TestServerRestartMidWatch(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	srv := natstest.New(t)
 	bucket := rig.OpenBucket(t, rig.Connect(t, srv.URL(), natskv.ConnectOptions{}), natskv.BucketConfig{})
 	w := ft.NewRouteWriter(bucket)
 	tb := rig.Start(t, bucket, rig.OpenStore(t, rig.Backends[1], t.TempDir()), rig.StartOptions{})
 	tb.Hydrated(t)
-	put := func(domain string) fold.Rev[ft.RouteKey] {
+	put := func(domain string) (rev fold.Rev[ft.RouteKey]) {
 		t.Helper()
-		ctx := testkit.Context(t)
-		for {
-			rev, err := w.Put(ctx, rig.Route("t", domain, "1"))
-			if err == nil {
-				return rev
-			}
-			if ctx.Err() != nil {
-				t.Fatal(err)
-			}
-		}
+		testkit.Retry(t, func() (err error) {
+			rev, err = w.Put(testkit.Context(t), rig.Route("t", domain, "1"))
+			return err
+		})
+		return rev
 	}
 	rig.WaitApplied(t, tb, put("before"))
 	if err := srv.Restart(); err != nil {
@@ -117,7 +112,7 @@ func TestServerRestartMidWatch(t *testing.T) {
 
 // TestStartWithoutAServer: a node starts from disk while NATS is down, reports that, and catches up by itself later.
 func TestStartWithoutAServer(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	srv, dir := natstest.New(t), t.TempDir()
 	addr := srv.Addr()
 	bucket := rig.OpenBucket(t, rig.Connect(t, srv.URL(), natskv.ConnectOptions{}), natskv.BucketConfig{})
@@ -153,10 +148,10 @@ func TestStartWithoutAServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := ft.NewRouteWriter(lazy)
-	ctx := testkit.Context(t)
-	for rev, err = w.Put(ctx, rig.Route("t", "d", "2")); err != nil && ctx.Err() == nil; rev, err = w.Put(ctx, rig.Route("t", "d", "2")) {
-		t.Logf("put: %v", err)
-	}
+	testkit.Retry(t, func() error {
+		rev, err = w.Put(testkit.Context(t), rig.Route("t", "d", "2"))
+		return err
+	})
 	rig.WaitApplied(t, tb, rev)
 	rig.WantRoute(t, tb, "t", "d", "2")
 }
@@ -164,7 +159,6 @@ func TestStartWithoutAServer(t *testing.T) {
 // TestBurstOverFewKeys: a small bucket whose keys are all rewritten faster than they are read moves its head past the
 // watch, by supersession. That is no loss, and no expiry.
 func TestBurstOverFewKeys(t *testing.T) {
-	testkit.Long(t)
 	for _, keys := range []int{1, 20} {
 		t.Run(fmt.Sprint(keys), func(t *testing.T) {
 			srv := natstest.New(t)

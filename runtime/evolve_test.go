@@ -16,7 +16,6 @@ import (
 
 // TestEvolveEachClass opens one store with a pair of schemas for each kind of change.
 func TestEvolveEachClass(t *testing.T) {
-	testkit.Long(t)
 	v := rig.ItemVersions(t)
 	for _, c := range []struct {
 		before, after string
@@ -164,7 +163,6 @@ func TestEvolveRefusesBreakingChanges(t *testing.T) {
 
 // TestEvolveKeepOld: the last accepted value is served as long as the current schema accepts it.
 func TestEvolveKeepOld(t *testing.T) {
-	testkit.Long(t)
 	v := rig.ItemVersions(t)
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		for _, c := range []struct{ after, row string }{

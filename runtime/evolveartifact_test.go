@@ -17,7 +17,6 @@ import (
 
 // TestEvolveRestore restores a node from an artifact that a node with another version of the table has exported.
 func TestEvolveRestore(t *testing.T) {
-	testkit.Long(t)
 	v := rig.ItemVersions(t)
 	for _, c := range []struct{ exporter, node, rows string }{
 		{"plain", "plain", "a good@1, b bad@3"},
@@ -53,7 +52,7 @@ func TestEvolveRestore(t *testing.T) {
 			}}})
 			defer node.End()
 			if c.rows == "" {
-				<-node.Fold.Done()
+				testkit.Receive(t, "the fold stops", node.Fold.Done())
 				err := node.Fold.Err()
 				if !errors.Is(err, fold.ErrRepairRefused) || !strings.Contains(err.Error(), "other schemas") || !strings.Contains(err.Error(), "BREAKING") {
 					t.Errorf("%s to %s: %v", c.exporter, c.node, err)

@@ -71,7 +71,7 @@ func TestEvolveRestoreRenamed(t *testing.T) {
 			Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: rig.StoreKinds()},
 		}}})
 		defer node.End()
-		<-node.Fold.Done()
+		testkit.Receive(t, "the fold stops", node.Fold.Done())
 		if err := node.Fold.Err(); !errors.Is(err, fold.ErrRepairRefused) || !strings.Contains(err.Error(), "- message: item.v1.Thing") {
 			t.Errorf("%v", err)
 		}

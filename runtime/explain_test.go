@@ -157,7 +157,6 @@ func (f *stoppedFold) artifact(t *testing.T) repair.Source {
 }
 
 func TestExplainIsWhatHappens(t *testing.T) {
-	testkit.Long(t)
 	evicts := kvtest.Limits{Evicts: true}
 	for name, c := range map[string]struct {
 		limits  kvtest.Limits

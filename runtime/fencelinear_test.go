@@ -90,6 +90,7 @@ type fencers struct {
 }
 
 func (c *fencers) do(client int, a fencedAct, perform func(context.Context) (uint64, error)) {
+	// Real time: this ends a call whose answer was lost. A slow call gets an unknown outcome, which fits any history.
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	call := time.Since(c.began).Nanoseconds()
@@ -137,22 +138,19 @@ func (c *fencers) write(client int, b fold.Bucket, w ft.RouteWriter, token strin
 
 // await waits until the given number of acts are done.
 func (c *fencers) await(n int) {
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for ctx := testkit.Context(c.t); ctx.Err() == nil; <-tick.C {
+	err := testkit.Poll(testkit.Context(c.t), func() bool {
 		c.mu.Lock()
-		done := len(c.history)
-		c.mu.Unlock()
-		if done >= n {
-			return
-		}
+		defer c.mu.Unlock()
+		return len(c.history) >= n
+	})
+	if err != nil {
+		c.t.Errorf("waiting for %d acts: %v", n, err)
 	}
 }
 
 // TestFencesAreLinearizable: Fences and writes under changing and recurring tokens are linearizable, even while the log changes
 // leaders.
 func TestFencesAreLinearizable(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	eachFenceRig(t, func(t *testing.T, r *fenceRig) {
 		const clients, acts = 5, 40

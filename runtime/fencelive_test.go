@@ -183,12 +183,10 @@ func (s *scribe) write(ctx context.Context, n int, r *rand.Rand) {
 // acknowledged writes are there, and refused ones are not. Fence returns the end of its own record, so no write of an earlier
 // token follows it.
 func TestFencedLog(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	eachFenceRig(t, func(t *testing.T, r *fenceRig) {
 		const generations, writers, each = 5, 4, 20
-		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-		defer cancel()
+		ctx := testkit.Context(t)
 		first := r.bucket(t)
 		fenced(t, first, "g0")
 		var scribes []*scribe
@@ -225,16 +223,11 @@ func TestFencedLog(t *testing.T) {
 			}
 			now.Wait()
 			next := fmt.Sprintf("g%d", g+1)
-			for {
+			testkit.Retry(t, func() error {
 				tail, err := fold.Fence(ctx, first, next)
-				if err == nil {
-					tails[next] = tail.Seq()
-					break
-				}
-				if ctx.Err() != nil {
-					t.Fatal(err)
-				}
-			}
+				tails[next] = tail.Seq()
+				return err
+			})
 		}
 		old.Wait()
 		checkFencedLog(t, r.scan(t), all, tails)

@@ -48,7 +48,7 @@ func TestHydrateThenDelta(t *testing.T) {
 }
 
 func TestReadsBeforeTheServerIsReached(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	dir, log := t.TempDir(), rig.NewLog()
 	rig.SetRoute(t, log, rig.Route("t", "d", "n"))
 	b := rig.Backends[1]

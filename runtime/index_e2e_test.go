@@ -68,7 +68,6 @@ func TestIndexesEndToEnd(t *testing.T) {
 // TestLongIndexedValues: an indexed value may be as long as a message allows. Its row is found by it and distinguished from
 // others with the same prefix. It does not stop the fold or leave an entry behind.
 func TestLongIndexedValues(t *testing.T) {
-	testkit.Long(t)
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log, dir := rig.NewLog(), t.TempDir()
 		long := strings.Repeat("é\x00", 1<<15)

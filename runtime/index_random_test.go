@@ -25,15 +25,14 @@ import (
 
 var (
 	indexSeed      = flag.Uint64("fold.indexseed", 0, "run only this history of TestIndexesFollowRandomHistories")
-	indexHistories = flag.Uint64("fold.indexhistories", 60, "how many histories TestIndexesFollowRandomHistories runs")
+	indexHistories = flag.Uint64("fold.indexhistories", 60, "how many histories TestIndexesFollowRandomHistories runs; a tenth in the first tier")
 )
 
 // TestIndexesFollowRandomHistories folds random histories of good and bad values, deletes, purges and values that age
 // out, with hooks and stores that fail, restarts, crashes, re-lists and rebuilds, and compares each index with a walk
 // over the rows.
 func TestIndexesFollowRandomHistories(t *testing.T) {
-	testkit.Long(t)
-	first, last := uint64(1), *indexHistories
+	first, last := uint64(1), testkit.Rounds(*indexHistories)
 	if *indexSeed != 0 {
 		first, last = *indexSeed, *indexSeed
 	}
@@ -43,7 +42,7 @@ func TestIndexesFollowRandomHistories(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newIndexHistory(t, seed, dir)
 				if err := h.run(); err != nil {
-					t.Fatalf("%v\nafter %q\nreplay: go test ./runtime -run TestIndexesFollowRandomHistories -fold.indexseed=%d", err, h.trace, seed)
+					t.Fatalf("%v\nafter %q\nreplay: go test ./internal/proof/following -run TestIndexesFollowRandomHistories -fold.indexseed=%d", err, h.trace, seed)
 				}
 			})
 		})

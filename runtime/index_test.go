@@ -135,7 +135,6 @@ func builderOf(t testing.TB, log *kvtest.Log, s store.Store) *fold.Builder {
 // TestRebuildAfterACrashAnywhere ends a rebuild at each of its commits: an index that has a mark is whole, and the next
 // start makes the others so.
 func TestRebuildAfterACrashAnywhere(t *testing.T) {
-	testkit.Long(t)
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log, dir := rig.NewLog(), t.TempDir()
 		fill(log, 150)

@@ -169,7 +169,6 @@ func (j judgedTable[K, V]) register(b *fold.Builder, opts ...fold.TableOption) (
 // TestBothJudgementsAgree: a resident table, which decodes updates, accepts and rejects the same ones as a table that checks them
 // on the wire.
 func TestBothJudgementsAgree(t *testing.T) {
-	testkit.Long(t)
 	for name, j := range map[string]judged{
 		"Texts":        judgedTable[jd.TextsKey, *judgev1.Texts]{jd.TextsDesc, jd.TextsKeyOf, jd.TextsAll},
 		"FilledTexts":  judgedTable[jd.FilledTextsKey, *judgev1.FilledTexts]{jd.FilledTextsDesc, jd.FilledTextsKeyOf, jd.FilledTextsAll},

@@ -61,7 +61,6 @@ func rightFields(r *rand.Rand, m protoreflect.Message) {
 
 // TestBothJudgementsAgreeOnKeyTypes runs the check of TestBothJudgementsAgree on the tables of keys.proto.
 func TestBothJudgementsAgreeOnKeyTypes(t *testing.T) {
-	testkit.Long(t)
 	text := func(r *rand.Rand) string { return []string{"a", "", "é", "\xff", "x.y", "B9"}[r.IntN(6)] }
 	r := testkit.Rand(t, 5, 6)
 	for name, j := range map[string]judged{

@@ -170,6 +170,7 @@ func (c *clerks) do(client int, a act) outcome {
 }
 
 func (c *clerks) perform(a act) outcome {
+	// Real time: this ends a call whose answer was lost. A slow call gets an unknown outcome, which fits any history.
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	if a.kind == "get" {
@@ -337,7 +338,7 @@ func historySeed(t *testing.T) uint64 {
 // TestLinearizable: conditional writes of many clients, and reads of a fold that has caught up with the leader, are linearizable
 // for each key, even while connections are cut. A snapshot equals the bucket at its cursor.
 func TestLinearizable(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	const clients, acts = 8, 120
 	keys := []string{"a", "b", "c"}
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
@@ -387,25 +388,13 @@ func (c *clerks) saysMuch(t *testing.T) {
 // cut drops all connections a number of times, spread over the acts.
 func (c *clerks) cut(t *testing.T, l *rig.Live, cuts, acts int) {
 	t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	ctx := testkit.Context(t)
-	for n := 1; n <= cuts; {
-		select {
-		case <-ctx.Done():
-			t.Fatal("the clients did not come far enough to be cut off")
-		case <-tick.C:
-		}
-		c.mu.Lock()
-		far := len(c.history) >= n*acts/(cuts+1)
-		c.mu.Unlock()
-		if !far {
-			continue
-		}
-		if err := l.Server.DropClients(); err != nil {
-			t.Fatal(err)
-		}
-		n++
+	for n := 1; n <= cuts; n++ {
+		testkit.Eventually(t, "the clients come far enough to be cut off", func() bool {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return len(c.history) >= n*acts/(cuts+1)
+		})
+		testkit.Must(t, l.Server.DropClients())
 	}
 }
 

@@ -2,9 +2,9 @@ package fold_test
 
 import (
 	"errors"
+	"fmt"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
@@ -82,20 +82,21 @@ func (r *reports) started() []error {
 // awaitPendingAudit waits until a running node's Status names these reasons, or none.
 func awaitPendingAudit(t *testing.T, tb *rig.Tables, want string) fold.Status {
 	t.Helper()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	ctx := testkit.Context(t)
-	for {
-		st := tb.Fold.Status()
-		if st.Owed == want {
-			return st
+	return awaitStatus(t, tb, fmt.Sprintf("the pending audit %q", want), func(st fold.Status) bool { return st.Owed == want })
+}
+
+// awaitStatus returns the node's first Status that is ok. It fails at once if the node stops.
+func awaitStatus(t *testing.T, tb *rig.Tables, what string, ok func(fold.Status) bool) (st fold.Status) {
+	t.Helper()
+	testkit.Retry(t, func() error {
+		stopped := tb.Fold.Err()
+		if st = tb.Fold.Status(); ok(st) {
+			return nil
 		}
-		select {
-		case <-tick.C:
-		case <-tb.Fold.Done():
-			t.Fatalf("stopped with %v while waiting for the pending audit %q", tb.Fold.Err(), want)
-		case <-ctx.Done():
-			t.Fatalf("pending audit %q, want %q: %+v", st.Owed, want, st)
+		if stopped != nil {
+			t.Fatalf("stopped with %v while waiting for %s", stopped, what)
 		}
-	}
+		return fmt.Errorf("waiting for %s: %+v", what, st)
+	})
+	return st
 }

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -93,7 +92,7 @@ func fillOld(t *testing.T, l *rig.Live, n int) fold.Digest {
 }
 
 func TestLiveBucketRecreated(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	const old = 30
 	for name, n := range map[string]int{"empty": 0, "nearly empty": 1, "fewer messages": old / 2, "as many messages": old, "more messages": 2 * old} {
 		t.Run(name, func(t *testing.T) {
@@ -122,7 +121,7 @@ func TestLiveBucketRecreated(t *testing.T) {
 
 // TestLiveBucketRecreatedUnderALiveNode: the node detects it as soon as its watch ends.
 func TestLiveBucketRecreatedUnderALiveNode(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{})
 		l.Put(t, "a", "old")
@@ -145,7 +144,7 @@ func TestLiveBucketRecreatedUnderALiveNode(t *testing.T) {
 
 // TestLiveStreamRestoredFromASnapshot: the server's own backup of the stream, from before the node's cursor, is restored.
 func TestLiveStreamRestoredFromASnapshot(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	for name, more := range map[string]int{"fewer messages": 1, "more messages": 20} {
 		t.Run(name, func(t *testing.T) {
 			rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
@@ -281,7 +280,7 @@ func save(t *testing.T, l *rig.Live) string {
 // TestLiveAcknowledgedTailLost: the log lost its end and got new writes. The message that the node applied last is no longer at
 // its revision.
 func TestLiveAcknowledgedTailLost(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	const lost = 6
 	for name, n := range map[string]int{"fewer": 2, "as many": lost, "more": 2 * lost} {
 		t.Run(name, func(t *testing.T) {
@@ -311,7 +310,7 @@ func TestLiveAcknowledgedTailLost(t *testing.T) {
 // TestLiveLostTailThatLeftNoTrace: every message that the node could look up was superseded, so the log looks unchanged. The node
 // resumes with a pending audit, which finds a value that the log has lost.
 func TestLiveLostTailThatLeftNoTrace(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	for name, n := range map[string]int{"as many": 4, "more": 9} {
 		t.Run(name, func(t *testing.T) {
 			rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
@@ -362,19 +361,5 @@ func TestLiveLostTailThatLeftNoTrace(t *testing.T) {
 // repaired waits until the node has done such a repair.
 func repaired(t *testing.T, tb *rig.Tables, plan string) {
 	t.Helper()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	ctx := testkit.Context(t)
-	for {
-		if r := tb.Fold.Status().Repair; r != nil && r.Plan == plan {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-tb.Fold.Done():
-			t.Fatalf("stopped with %v", tb.Fold.Err())
-		case <-ctx.Done():
-			t.Fatalf("status %+v", tb.Fold.Status())
-		}
-	}
+	awaitStatus(t, tb, "the repair "+plan, func(st fold.Status) bool { return st.Repair != nil && st.Repair.Plan == plan })
 }

@@ -24,7 +24,7 @@ var (
 // TestLivePurgeDeletesInsideTheLogLeavesNoZombie: a key that is never rewritten holds the log's head low, so no window rule
 // sees that a delete marker has gone from behind it.
 func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{})
 		l.Put(t, "long-lived", "1")
@@ -72,6 +72,7 @@ func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
 
 // TestLivePurgeDeletesBehindALiveWatch: the same happens to a live node that lags by more than its watch has requested.
 func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
+	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{})
 		l.Put(t, "long-lived", "1")
@@ -111,6 +112,7 @@ func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
 
 // TestLiveSealedBucketNeedsNoAudit: a sealed bucket refuses whatever could remove a marker, so a gap is harmless.
 func TestLiveSealedBucketNeedsNoAudit(t *testing.T) {
+	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{Sealed: true})
 		l.Put(t, "a", "1")
@@ -132,20 +134,9 @@ func TestLiveSealedBucketNeedsNoAudit(t *testing.T) {
 // TestLiveLimitMarkerTTLAgeOutKeepsTheKey: the server removes expired values and writes a marker. That is not a delete, for a
 // running node or for one that was stopped.
 func TestLiveLimitMarkerTTLAgeOutKeepsTheKey(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
-		l := rig.NewLive(t, b, natskv.BucketConfig{MarkerTTL: time.Hour})
-		l.Put(t, "long-lived", "1")
-		if _, err := ft.NewRouteWriter(l.Bucket, fold.WithTTL(time.Second)).Put(testkit.Context(t), rig.Route("t", "aged", "1")); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := ft.NewSessionWriter(l.Bucket, fold.WithTTL(time.Second)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: 7, User: "u"}); err != nil {
-			t.Fatal(err)
-		}
-		l.Put(t, "gone", "1")
-		live := l.Node(t, "live", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
-		rig.WaitApplied(t, live, fold.Seq(4))
-		l.Visit(t, "away", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+		l, live := beforeAgeOut(t, b)
 		l.Del(t, "gone")
 		l.Until(t, "age-out markers", func(i kv.LogInfo) bool { return i.Last == 7 })
 		away := l.Node(t, "away", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
@@ -173,6 +164,7 @@ func TestLiveLimitMarkerTTLAgeOutKeepsTheKey(t *testing.T) {
 // TestMarkerGoneWhileAScopeWasCutOff: the connection is back before the watch gives up, so only the cut itself shows that a
 // delete in scope may have been missed.
 func TestMarkerGoneWhileAScopeWasCutOff(t *testing.T) {
+	t.Parallel()
 	l := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{})
 	link := natstest.NewRelay(t, l.Server.Addr())
 	far := rig.OpenBucket(t, rig.Connect(t, link.URL(), natskv.ConnectOptions{}), l.Config)
@@ -205,4 +197,28 @@ func TestMarkerGoneWhileAScopeWasCutOff(t *testing.T) {
 	if st := f.Status(); st.Owed != "markers" {
 		t.Errorf("pending audit %q", st.Owed)
 	}
+}
+
+// beforeAgeOut returns a bucket with two values that are about to expire. The running node and the stopped node "away" have
+// both. If a value expires before they have it, the setup starts again with a longer TTL.
+func beforeAgeOut(t *testing.T, b rig.Backend) (*rig.Live, *rig.Tables) {
+	t.Helper()
+	o := rig.StartOptions{Fold: fold.Options{Repair: auditNever}}
+	for ttl := time.Second; ttl < testkit.Patience; ttl *= 2 {
+		l := rig.NewLive(t, b, natskv.BucketConfig{MarkerTTL: time.Hour})
+		l.Put(t, "long-lived", "1")
+		_, err := ft.NewRouteWriter(l.Bucket, fold.WithTTL(ttl)).Put(testkit.Context(t), rig.Route("t", "aged", "1"))
+		testkit.Must(t, err)
+		_, err = ft.NewSessionWriter(l.Bucket, fold.WithTTL(ttl)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: 7, User: "u"})
+		testkit.Must(t, err)
+		l.Put(t, "gone", "1")
+		running := l.Node(t, "live", o)
+		l.CaughtUp(t, running)
+		l.Visit(t, "away", o)
+		if info := l.Info(t); info.Last == 4 && info.Messages == 4 {
+			return l, running
+		}
+	}
+	t.Fatal("the nodes never had the values before they expired")
+	return nil, nil
 }

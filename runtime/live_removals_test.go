@@ -15,7 +15,7 @@ import (
 
 // A purge of messages that a fold has applied leaves no marker and no gap. Running and stopped folds must lose the rows.
 func TestPurgeOfAppliedRows(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	for name, options := range map[string][]jetstream.StreamPurgeOpt{
 		"All":     nil,
 		"Keep":    {jetstream.WithPurgeKeep(1)},
@@ -46,7 +46,7 @@ func TestPurgeOfAppliedRows(t *testing.T) {
 
 // No audit can remove purged rows from the fold of a bucket that evicts, so Status reports the doubt.
 func TestPurgeOfAnEvictingBucketIsReported(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	l := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{MaxAge: time.Hour})
 	l.Put(t, "a", "n1")
 	tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{AuditEvery: time.Millisecond}}})
@@ -63,7 +63,7 @@ func TestPurgeOfAnEvictingBucketIsReported(t *testing.T) {
 
 // A fence record never ages out, so the log's first revision stays below the cursor while later messages age out.
 func TestAgedOutBehindAFenceRecord(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	for name, missed := range map[string]func(*testing.T, *rig.Live){
 		"Write":   func(t *testing.T, l *rig.Live) { l.Put(t, "a", "n2") },
 		"Delete":  func(t *testing.T, l *rig.Live) { l.Del(t, "a") },

@@ -17,6 +17,12 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
+// A fold that sits out a request's timeout misses applyBound. One that does so during the setup is within testkit.Patience.
+const (
+	applyBound     = time.Minute
+	requestTimeout = 90 * time.Second
+)
+
 // TestThreeReplicas connects a fold to each server of a cluster and breaks one server under writes. Every fold must
 // apply every acknowledged write while the fault lasts. The longest lag is logged; a wait for one write is bounded
 // below the time-out of a request, so a fold that sits one out fails.
@@ -36,22 +42,23 @@ func TestThreeReplicas(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := natstest.NewCluster(t, 3)
-			bucketAt := func(i int) *natskv.Bucket {
+			bucketAt := func(i int, timeout time.Duration) *natskv.Bucket {
 				js := rig.Connect(t, c.Servers[i].URL(), natskv.ConnectOptions{})
-				return rig.OpenBucket(t, js, natskv.BucketConfig{Replicas: 3})
+				return rig.OpenBucket(t, js, natskv.BucketConfig{Replicas: 3, Timeout: timeout})
 			}
 			var folds []*rig.Tables
 			for i := range c.Servers {
-				folds = append(folds, rig.Start(t, bucketAt(i), rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{}))
+				folds = append(folds, rig.Start(t, bucketAt(i, requestTimeout), rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{}))
 				folds[i].Hydrated(t)
 			}
-			leader := slices.IndexFunc(c.Servers, func(s *natstest.Server) bool {
-				return s.Server().JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, "KV_test")
+			var leader int
+			testkit.Eventually(t, "the bucket has a leader", func() bool {
+				leader = slices.IndexFunc(c.Servers, func(s *natstest.Server) bool {
+					return s.Server().JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, "KV_test")
+				})
+				return leader >= 0
 			})
-			if leader < 0 {
-				t.Fatal("the bucket has no leader")
-			}
-			healthy := bucketAt((leader + 1) % 3)
+			healthy := bucketAt((leader+1)%3, 0)
 			t.Logf("longest lag: %v", writeThrough(t, healthy, folds, func() { fault(t, c, leader) }))
 
 			folds = append(folds, rig.Start(t, healthy, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{}))
@@ -77,6 +84,7 @@ func writeThrough(t *testing.T, b *natskv.Bucket, folds []*rig.Tables, fault fun
 	lags := make([]time.Duration, 200)
 	var waits sync.WaitGroup
 	for i := 0; i < len(lags) && ctx.Err() == nil; {
+		// Real time: this bounds and paces one try. The loop goes on until a try is acknowledged.
 		attempt, done := context.WithTimeout(ctx, 500*time.Millisecond)
 		rev, err := ft.NewRouteWriter(b).Put(attempt, rig.Route("t", fmt.Sprint("d", i%150), fmt.Sprint("n", i)))
 		if err != nil {
@@ -87,7 +95,7 @@ func writeThrough(t *testing.T, b *natskv.Bucket, folds []*rig.Tables, fault fun
 		done()
 		acked, lag := time.Now(), &lags[i]
 		waits.Go(func() {
-			wait, done := context.WithTimeout(ctx, 25*time.Second)
+			wait, done := context.WithTimeout(ctx, applyBound)
 			defer done()
 			for _, f := range folds {
 				if f.Fold.WaitApplied(wait, rev) != nil {

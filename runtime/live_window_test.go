@@ -24,6 +24,7 @@ import (
 // TestLiveSilentClamp shows why the window rule is needed: the server silently starts a consumer later if it is asked for less
 // than its first revision.
 func TestLiveSilentClamp(t *testing.T) {
+	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{})
 		l.Put(t, "a", "1")
@@ -58,6 +59,7 @@ func TestLiveSilentClamp(t *testing.T) {
 }
 
 func TestLiveOfflineDeleteReconciledByRelist(t *testing.T) {
+	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{})
 		for _, domain := range []string{"kept", "gone", "back"} {
@@ -97,7 +99,7 @@ func TestLiveOfflineDeleteReconciledByRelist(t *testing.T) {
 // TestLiveSupersessionOnlyRestartResumes: every key of a bucket with an age limit is rewritten while the node is away, and
 // nothing can have aged out. The node resumes from the first retained revision.
 func TestLiveSupersessionOnlyRestartResumes(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	for name, rewrites := range map[string]int{
 		"cursor with a time": 5, // the log's head has moved, so the fold has its eviction flag
 		"by its samples":     1,
@@ -141,7 +143,7 @@ func TestLiveSupersessionOnlyRestartResumes(t *testing.T) {
 // TestLivePrefixScopeRestartsOnABusyBucket: what the node follows was evicted long ago, and the rest of the bucket is busy.
 // The frontier keeps its cursor within the log.
 func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{MaxBytes: 64 << 10, DiscardOld: true, Watch: natskv.WatchConfig{ProbeEvery: 20 * time.Millisecond}})
 		scope, err := fold.Prefixes("route.mine.")
@@ -193,7 +195,7 @@ func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 		rig.WaitApplied(t, tb, rev)
 		rig.WantRoute(t, tb, "mine", "quiet", "1")
 		rig.WantRoute(t, tb, "mine", "new", "1")
-		if after := <-opened; after < 101 {
+		if after := testkit.Receive(t, "a watch opens", opened); after < 101 {
 			t.Errorf("resumed after revision %d", after)
 		}
 		if why := r.started(); len(why) != 0 {
@@ -205,7 +207,7 @@ func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 // TestLivePrefixesOverlapAndSplitTokens uses a prefix that covers another, and one that ends inside a token. A re-list deletes
 // what is gone in scope, and nothing outside it.
 func TestLivePrefixesOverlapAndSplitTokens(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{})
 		scope, err := fold.Prefixes("n.", "n.k", "nod")

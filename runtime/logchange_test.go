@@ -140,7 +140,6 @@ func TestBriefLimitDuringARepairRemovesNoRows(t *testing.T) {
 
 // Revision 1 is overwritten before the first watch delivers it, which looks like an eviction.
 func TestExpiryOfTheFirstWatchStartsOver(t *testing.T) {
-	testkit.Long(t)
 	for name, limitsAtRepair := range map[string]kvtest.Limits{"limit stays": evicting, "limit is removed": {}} {
 		t.Run(name, func(t *testing.T) {
 			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {

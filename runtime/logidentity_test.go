@@ -120,7 +120,7 @@ func TestDamagedLogRecordStopsTheFold(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		<-tb.Fold.Done()
+		testkit.Receive(t, "the fold stops", tb.Fold.Done())
 		if err := tb.Fold.Err(); !errors.Is(err, store.ErrCorrupt) {
 			t.Errorf("record %q: %v", bad, err)
 		}

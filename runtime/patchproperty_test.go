@@ -252,7 +252,6 @@ func checkOneChange[K fold.Key, V richRow](t *testing.T, d *fold.Desc[K, V], k K
 
 // A Mutate of one field changes no byte of the rest, and its result is read as the message that the function returned.
 func TestMutateChangesOneMember(t *testing.T) {
-	testkit.Long(t)
 	t.Run("JSON", func(t *testing.T) { checkOneChange(t, cd.SharedDesc, cd.SharedKey{ID: "a"}, true) })
 	t.Run("PROTOJSON", func(t *testing.T) { checkOneChange(t, cd.JsonFilledDesc, cd.JsonFilledKey{ID: "a"}, false) })
 }

@@ -24,15 +24,14 @@ import (
 
 var (
 	randomSeed  = flag.Uint64("fold.seed", 0, "run only this schedule of TestRandomSchedules")
-	randomCount = flag.Uint64("fold.schedules", 50, "how many schedules TestRandomSchedules runs")
+	randomCount = flag.Uint64("fold.schedules", 50, "how many schedules TestRandomSchedules runs; a tenth in the first tier")
 )
 
 // TestRandomSchedules runs three folds with different stores and batch sizes over one log, with random writes, faults, restarts
 // and crashes. At checkpoints each must equal a small model of the messages that it received, and all must agree on the newest
 // raw values.
 func TestRandomSchedules(t *testing.T) {
-	testkit.Long(t)
-	first, last := uint64(1), *randomCount
+	first, last := uint64(1), testkit.Rounds(*randomCount)
 	if *randomSeed != 0 {
 		first, last = *randomSeed, *randomSeed
 	}
@@ -41,7 +40,7 @@ func TestRandomSchedules(t *testing.T) {
 		ok := t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				if err := newWorld(t, seed, dir).run(); err != nil {
-					t.Fatalf("%v\nreplay: go test ./runtime -run TestRandomSchedules -fold.seed=%d", err, seed)
+					t.Fatalf("%v\nreplay: go test ./internal/proof/following -run TestRandomSchedules -fold.seed=%d", err, seed)
 				}
 			})
 		})

@@ -49,7 +49,6 @@ var errInjected = errors.New("injected")
 // TestEvolveCutAtEveryApply cuts a refold at each of its applies, before and after the store has it, and starts again
 // with the new schema, the old one and a third.
 func TestEvolveCutAtEveryApply(t *testing.T) {
-	testkit.Long(t)
 	v := rig.ItemVersions(t)
 	old, next, third := v["index"], v["validindex"], v["both"]
 	fill := func(log *kvtest.Log) {
@@ -233,7 +232,6 @@ func (m evolvedModel) check(l *rig.FoldRun) {
 // and starts that are cut short in between. After each start the judgements are those of a fold that begins then, and
 // the rows those of a model.
 func TestEvolveRandomHistories(t *testing.T) {
-	testkit.Long(t)
 	v := rig.ItemVersions(t)
 	var pool []*rig.ItemSchema
 	for _, name := range []string{"plain", "json", "both", "fill", "small", "valid", "index", "other", "validindex", "unique"} {

@@ -140,7 +140,7 @@ func TestHaltStopsBeforeTheUpdate(t *testing.T) {
 		tb := rig.Start(t, log, rig.OpenStore(t, b, dir), rig.StartOptions{})
 		tb.Hydrated(t)
 		bad := log.Set("halted.AB", "\xff")
-		<-tb.Fold.Done()
+		testkit.Receive(t, "the fold stops", tb.Fold.Done())
 		var he *fold.HaltError
 		var rej *fold.Rejection
 		if err := tb.Fold.Err(); !errors.As(err, &he) || !errors.As(err, &rej) || rej.Revision != bad || rej.Code != fold.ValueDecode || he.Hint() == "" {
@@ -154,7 +154,7 @@ func TestHaltStopsBeforeTheUpdate(t *testing.T) {
 		}
 		tb.Close(t)
 		tb = rig.Start(t, log, rig.OpenStore(t, b, dir), rig.StartOptions{})
-		<-tb.Fold.Done()
+		testkit.Receive(t, "the fold stops", tb.Fold.Done())
 		if err := tb.Fold.Err(); !errors.As(err, &he) {
 			t.Fatalf("stopped again with %v", err)
 		}

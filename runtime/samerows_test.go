@@ -202,7 +202,6 @@ func releasePairs() map[string]releasePair {
 
 // TestSameReleaseSameRows compares nodes that have lived through another release with a new node.
 func TestSameReleaseSameRows(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	for name, pair := range releasePairs() {
 		for i, codec := range []string{"CODEC_PROTO", "CODEC_PROTOJSON"} {

@@ -102,7 +102,8 @@ func TestSyncFailsOnAChangedLog(t *testing.T) {
 }
 
 func TestServersSync(t *testing.T) {
-	natstest.Long(t)
+	testkit.Long(t)
+	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		ctx := testkit.Context(t)
 		nc, err := natstest.NewProcess(t, v, "").Connect()
@@ -171,7 +172,8 @@ func (h *registerHistory) linearizable() bool {
 // A fold on each of three servers reads after Sync. The leader is cut off from the others, which elect a new one while
 // its own fold goes on asking it.
 func TestSyncIsLinearizableUnderADeposedLeader(t *testing.T) {
-	natstest.Long(t)
+	testkit.Long(t)
+	t.Parallel()
 	ctx, cluster := testkit.Context(t), natstest.NewCluster(t, 3)
 	h := &registerHistory{began: time.Now()}
 	var buckets [3]*natskv.Bucket
@@ -200,6 +202,7 @@ func TestSyncIsLinearizableUnderADeposedLeader(t *testing.T) {
 		for ; times > 0 && ctx.Err() == nil; times-- {
 			n++
 			op := porcupine.Operation{Call: h.now(), Input: n}
+			// Real time: this bounds one try. A write that fails is recorded as unknown, and another follows.
 			try, cancel := context.WithTimeout(ctx, 3*time.Second)
 			_, err := ft.NewRouteWriter(buckets[through]).Put(try, rig.Route("t", "n", fmt.Sprint(n)))
 			cancel()
@@ -219,13 +222,12 @@ func TestSyncIsLinearizableUnderADeposedLeader(t *testing.T) {
 	heal := cluster.Isolate(t, leader)
 	write((leader+1)%3, 50)
 	heal()
-	pause := time.NewTicker(20 * time.Millisecond)
-	defer pause.Stop()
 	for i := range seen {
-		for healed := int64(n); seen[i].Load() <= healed && ctx.Err() == nil; {
+		healed := int64(n)
+		_ = testkit.Poll(ctx, func() bool { // the end of ctx is reported below
 			write((leader+1)%3, 1)
-			<-pause.C
-		}
+			return seen[i].Load() > healed
+		})
 	}
 	stop()
 	wg.Wait()

@@ -271,9 +271,9 @@ func TestWatchDoesNotValidateAgain(t *testing.T) {
 		}
 	}()
 	rig.Set(t, log, "checked.first", &codecv1.Checked{Id: "first"})
-	<-ready
+	testkit.Receive(t, "the watch begins", ready)
 	rig.Set(t, log, "checked.second", &codecv1.Checked{Id: "second"})
-	if calls, ok := <-events; !ok || calls != 2 {
+	if calls := testkit.Receive(t, "an event", events); calls != 2 {
 		t.Errorf("%d calls for two updates (%v)", calls, ok)
 	}
 }

@@ -192,7 +192,7 @@ func TestPeekSeesWholeBatches(t *testing.T) {
 }
 
 func TestBatchesShowWholeOnAServer(t *testing.T) {
-	natstest.Long(t)
+	t.Parallel()
 	ctx, server := testkit.Context(t), natstest.New(t)
 	nc, err := server.Connect()
 	bucket := bucketOn(t, nc, err, natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 3}})
@@ -211,7 +211,7 @@ func TestBatchesShowWholeOnAServer(t *testing.T) {
 }
 
 func TestBatchesShowWholeThroughAMirror(t *testing.T) {
-	natstest.Long(t)
+	t.Parallel()
 	ctx, server := testkit.Context(t), natstest.New(t)
 	nc, err := server.Connect()
 	b := bank{bucket: bucketOn(t, nc, err, natskv.BucketConfig{}), r: rand.New(rand.NewPCG(1, 0))}
@@ -252,7 +252,7 @@ func (o outpacing) Info(ctx context.Context) (kv.LogInfo, error) {
 
 // The scope is never quiet for a round trip, and each batch ends outside it. The fold must still prove that it has whole batches.
 func TestABusyScopeShowsBatchesWithoutGivingUp(t *testing.T) {
-	natstest.Long(t)
+	t.Parallel()
 	ctx, server := testkit.Context(t), natstest.New(t)
 	nc, err := server.Connect()
 	bucket := bucketOn(t, nc, err, natskv.BucketConfig{})

@@ -32,6 +32,7 @@ func Connect(t testing.TB, url string, o natskv.ConnectOptions) jetstream.JetStr
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
+		// Real time: the server may be gone by now, and the result is not used.
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		_ = conn.Shutdown(ctx)
@@ -167,20 +168,11 @@ func (l *Live) PurgeMarkers(t *testing.T) {
 // Until polls the log until a condition holds, since retention runs on the server's own clock.
 func (l *Live) Until(t *testing.T, what string, ok func(kv.LogInfo) bool) kv.LogInfo {
 	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	ctx := testkit.Context(t)
-	for {
-		info := l.Info(t)
-		if ok(info) {
-			return info
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatalf("%s: the log still is %+v", what, info)
-		}
+	var info kv.LogInfo
+	if testkit.Poll(testkit.Context(t), func() bool { info = l.Info(t); return ok(info) }) != nil {
+		t.Fatalf("%s: the log still is %+v", what, info)
 	}
+	return info
 }
 
 // Node starts the fold in a folder of this name.

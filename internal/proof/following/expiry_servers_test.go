@@ -1,0 +1,112 @@
+package following
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/rig"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// A mirror loses a row whose value expired without a marker, while it runs and while it is stopped.
+func TestServersExpireMirroredRows(t *testing.T) {
+	t.Parallel()
+	const life = 3 * time.Second
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		t.Parallel()
+		t.Run("max_age", func(t *testing.T) {
+			t.Parallel()
+			expireMirroredRows(t, v, natskv.BucketConfig{MaxAge: life}, 0)
+		})
+		if v.AtLeast(11) {
+			t.Run("per key", func(t *testing.T) {
+				t.Parallel()
+				expireMirroredRows(t, v, natskv.BucketConfig{MessageTTL: natskv.Required}, life)
+			})
+		}
+	})
+}
+
+func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfig, ttl time.Duration) {
+	l := &rig.Live{Backend: rig.Backends[0], Dir: t.TempDir(), JS: rig.Connect(t, natstest.NewProcess(t, v, "").URL(), natskv.ConnectOptions{})}
+	l.Bucket = rig.OpenBucket(t, l.JS, cfg)
+	put := func(id int64, ttl time.Duration) {
+		t.Helper()
+		if _, err := ft.NewSessionWriter(l.Bucket, fold.WithTTL(ttl)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: id}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	events := make(chan ft.SessionEvent, 16)
+	await := func(op fold.Op, id int64) {
+		t.Helper()
+		select {
+		case e := <-events:
+			if e.Op != op || e.Key.ID != id {
+				t.Fatalf("got %v of session %d, want %v of session %d", e.Op, e.Key.ID, op, id)
+			}
+		case <-testkit.Context(t).Done():
+			t.Fatalf("no %v of session %d", op, id)
+		}
+	}
+	mirror := func() *rig.Tables {
+		t.Helper()
+		b := fold.NewBuilder(l.Bucket, l.Store(t, "mirror"), fold.Options{Logger: rig.Quiet})
+		sessions, err := ft.RegisterSession(b, ft.WithSessionHooks(ft.SessionHookFuncs{Apply: func(_ context.Context, batch []ft.SessionEvent) error {
+			for _, e := range batch {
+				events <- e
+			}
+			return nil
+		}}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		f, err := b.Start(testkit.Context(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = f.Close() })
+		tb := &rig.Tables{Fold: f, Sessions: sessions}
+		tb.Hydrated(t)
+		return tb
+	}
+
+	tb := mirror()
+	lasting := 0
+	if ttl != 0 { // a value without a TTL, so that the log's first revision does not show what has expired
+		lasting++
+		put(0, 0)
+		await(fold.OpPut, 0)
+	}
+	put(1, ttl)
+	await(fold.OpPut, 1)
+	await(fold.OpAgedOut, 1)
+
+	put(2, ttl)
+	await(fold.OpPut, 2)
+	tb.Close(t)
+	put(3, ttl) // the mirror never sees it, so its cursor is followed by a gap
+	info := l.Until(t, "expiry", func(i kv.LogInfo) bool { return i.Messages == uint64(lasting) })
+	if info.Last != uint64(lasting+3) {
+		t.Fatalf("the server wrote a marker: %+v", info)
+	}
+	tb = mirror()
+	await(fold.OpAgedOut, 2)
+	put(4, 0)
+	await(fold.OpPut, 4)
+	l.CaughtUp(t, tb)
+	for id := range int64(4) {
+		if _, ok := rig.Get(t, tb.Sessions.Table, ft.SessionKey{Region: "eu", ID: id}); ok != (id < int64(lasting)) {
+			t.Errorf("session %d has a row: %t", id, ok)
+		}
+	}
+	if s := tb.Fold.Status(); s.State != fold.StateLive || s.Unproven {
+		t.Errorf("the mirror is %s, unproven: %t", s.State, s.Unproven)
+	}
+}

@@ -1,0 +1,79 @@
+package schemas
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/rig"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+)
+
+// TestEvolveRenamed: a message that takes the keys of another one is refused, with both named, and nothing is written. One
+// with keys of its own is not.
+func TestEvolveRenamed(t *testing.T) {
+	v := rig.ItemVersions(t)
+	text := strings.Replace(fmt.Sprintf(rig.ItemTable, ""), "message Item", "message Thing", 1)
+	same, tail := rig.ItemOf(t, "renamed", text), rig.ItemOf(t, "tail", strings.Replace(text, "{id}", "{id...}", 1))
+	apart := rig.ItemOf(t, "apart", strings.Replace(text, "item.{id}", "thing.{id}", 1))
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log, dir := rig.NewLog(), t.TempDir()
+		log.Set("item.a", rig.ItemProto("a", 1, "good", 0))
+		l := rig.BeginRun(t, b, dir, log, v["plain"], rig.RunOptions{})
+		l.CaughtUp()
+		stored := l.Record()
+		l.End()
+		names := []string{"- message: item.v1.Item", "+ message: item.v1.Thing"}
+		err := refusedAt(t, b, dir, log, same, names...)
+		if err.Table != "item.v1.Thing" || err.Stored != stored || err.Now != same.Table.Record() {
+			t.Errorf("%+v", err)
+		}
+		refusedAt(t, b, dir, log, tail, append(names, "- key: item.{id}", "+ key: item.{id...}")...)
+		rig.BeginRun(t, b, dir, log, apart, rig.RunOptions{}).End()
+		rig.BeginRun(t, b, dir, log, nil, rig.RunOptions{}).End()
+		refusedAt(t, b, dir, log, same, names...) // folded without either meanwhile
+		l = rig.BeginRun(t, b, dir, log, v["plain"], rig.RunOptions{})
+		if rows := l.Rows(); len(rows) != 1 {
+			t.Errorf("rows %v", rows)
+		}
+		l.End()
+	})
+}
+
+// TestEvolveRestoreRenamed: an artifact in which another message has the same keys is refused too.
+func TestEvolveRestoreRenamed(t *testing.T) {
+	v := rig.ItemVersions(t)
+	renamed := rig.ItemOf(t, "renamed", strings.Replace(fmt.Sprintf(rig.ItemTable, ""), "message Item", "message Thing", 1))
+	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{Evicts: true}})
+		nodeDir, artifacts := t.TempDir(), t.TempDir()
+		log.Set("item.a", rig.ItemProto("a", 1, "good", 0))
+		node := rig.BeginRun(t, b, nodeDir, log, v["plain"], rig.RunOptions{})
+		node.CaughtUp()
+		node.End()
+		exporter := rig.BeginRun(t, b, t.TempDir(), log, renamed, rig.RunOptions{})
+		if _, err := log.Put(testkit.Context(t), "item.b", []byte(rig.ItemProto("b", 2, "late", 0)), kv.PutOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		exporter.CaughtUp()
+		if _, err := exporter.Fold.Export(testkit.Context(t), filepath.Join(artifacts, "x")); err != nil {
+			t.Fatal(err)
+		}
+		exporter.End()
+		log.EvictTo(log.Set("anchor", ""))
+		node = rig.BeginRun(t, b, nodeDir, log, v["plain"], rig.RunOptions{Repair: fold.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
+			Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: rig.StoreKinds()},
+		}}})
+		defer node.End()
+		testkit.Receive(t, "the fold stops", node.Fold.Done())
+		if err := node.Fold.Err(); !errors.Is(err, fold.ErrRepairRefused) || !strings.Contains(err.Error(), "- message: item.v1.Thing") {
+			t.Errorf("%v", err)
+		}
+	})
+}

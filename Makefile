@@ -8,18 +8,24 @@ FUZZTIME ?= 60s
 GENERATED := ':(glob)**/*.pb.go' ':(glob)**/*.fold.go' ':(glob)**/*.connect.go' ':!:cmd/protoc-gen-fold/internal/testdata'
 SCRATCH   := .tmp/generated
 
+# The build tags of the tests that need programs which Go can't build. Vet and staticcheck see those too.
+TAGS      := clients,clouds,monitoring,protoc
+
 # The tables of foldvalidate's tests import a proto file that only a Go module has, so they are generated from an image.
 VALIDATE  := runtime/foldvalidate/internal/validatetest
 IMAGE     := .tmp/validatetest.binpb
 
+# The second tier of tests is on in every target but those of the first tier.
+export FOLD_TEST_LONG := 1
+
 # Most tests wait, so more of them run at once than a small machine has cores. `make vet` does the vetting.
 JOBS     ?= 4
-TEST     := GOGC=400 $(GO) test -vet=off -timeout $(TIMEOUT)
-# The searches only compute. They run at a lower priority, so that they don't delay the tests that have real timeouts.
-SEARCHES := ./internal/proof/dst ./internal/proof/modelcheck/models
+TEST     := GOGC=400 $(GO) test -vet=off -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
 # The longest packages start first, so that none of them runs alone at the end.
-LONGEST  := ./internal/proof/life ./cmd/fold ./internal/proof/owners . ./internal/tools/tutorial ./runtime \
-	./runtime/natskv ./runtime/artifact/rounds ./internal/nova/sequencer ./runtime/store/pebblestore ./server
+FIRST_TIER  = ./cmd/fold ./runtime/natskv ./runtime/fleet ./internal/proof/... ./...
+SECOND_TIER = $$($(GO) run ./internal/tools/suite/cmd/long $(LONGEST))
+LONGEST    := ./internal/proof/life ./internal/proof/modelcheck/models ./internal/proof/owners ./internal/proof/dst
+LUCK        = GOGC=400 $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(BUSY),4) -- -p $(JOBS) -parallel $(JOBS)
 
 .DEFAULT_GOAL := help
 
@@ -32,21 +38,20 @@ demo: ## Show routers survive kill -9 and undo a bad change, on a NATS server in
 	$(GO) run ./internal/tools/demo
 
 .PHONY: test
-test: testtools ## Run every test; they start the servers that they need
-	@$(MAKE) --no-print-directory --keep-going --jobs 2 test-searches test-others
+test: ## Run the first tier of tests, as go test ./... does: all that need only this module, with servers in the process
+	FOLD_TEST_LONG= $(TEST) $(FIRST_TIER)
 
-.PHONY: test-searches
-test-searches: ## Run one half of make test: the models and the fault schedules
-	nice -n 5 env $(TEST) -p 1 $(SEARCHES)
+.PHONY: test-long
+test-long: testtools ## Run the second tier: clusters, killed processes, old servers, other programs, the life and long searches
+	tests=$(SECOND_TIER) && $(TEST) $$tests
 
-.PHONY: test-others
-test-others: ## Run the other half of make test, with JOBS (4) packages at once and as many tests in each
-	all=$$($(GO) list $(LONGEST) ./...) && searches=$$($(GO) list $(SEARCHES)) \
-		&& $(TEST) -p $(JOBS) -parallel $(JOBS) $$(echo "$$all" | grep -vxF "$$searches")
+.PHONY: luck
+luck: ## Run the first tier RUNS (5) times beside BUSY (4) busy loops, and print the rate of each failure; ONLY=./runtime/fleet
+	FOLD_TEST_LONG= $(LUCK) $(or $(ONLY),$(FIRST_TIER))
 
-.PHONY: quick
-quick: ## Run the fast tests: no server processes, clusters or long searches
-	$(TEST) -short -p $(JOBS) -parallel $(JOBS) $$($(GO) list ./cmd/fold . ./runtime ./...)
+.PHONY: luck-long
+luck-long: testtools ## The same for the second tier
+	tests=$(if $(ONLY),'$(ONLY)',$(SECOND_TIER)) && $(LUCK) $$tests
 
 .PHONY: servers
 servers: newest-client ## Run the TestServers tests on every minor version of nats-server; NATS_VERSIONS=2.12.4 for others
@@ -87,7 +92,7 @@ monitoring: ## Check the metrics, alerts, board and a fold's page (needs prometh
 	$(GO) test -tags monitoring -count 1 -timeout $(TIMEOUT) ./internal/proof/monitoring
 
 .PHONY: testtools
-testtools: ## Compile the programs that tests run, so that no test waits for it
+testtools: ## Compile the programs that the second tier runs, so that no test waits for it
 	$(GO) run ./internal/testkit/natstest/cmd/servers
 	NATS_VERSIONS=2.12.0,2.12.1 $(GO) run ./internal/testkit/natstest/cmd/servers
 	$(GO) build -o .tmp/nats -modfile=tools/go.mod github.com/nats-io/natscli/nats
@@ -134,17 +139,17 @@ checkgenerate: ## Check that generated code is what the proto files give
 
 .PHONY: vet
 vet: ## Run go vet
-	$(GO) vet ./...
+	$(GO) vet -tags $(TAGS) ./...
 
 .PHONY: lint
 lint: ## Check formatting, proto style, and run staticcheck
 	@unformatted=$$(git ls-files -z --cached --others --exclude-standard -- '*.go' | xargs -0 ls -d 2>/dev/null | xargs $$($(GO) env GOROOT)/bin/gofmt -l) \
 		&& if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:" >&2; echo "$$unformatted" >&2; exit 1; fi
 	$(TOOL) buf lint
-	$(TOOL) staticcheck ./...
+	$(TOOL) staticcheck -tags $(TAGS) ./...
 
 .PHONY: race
-race: testtools ## Run every test under the race detector (needs a C compiler)
+race: testtools ## Run both tiers under the race detector (needs a C compiler)
 	CGO_ENABLED=1 $(GO) test -race -timeout 40m ./...
 
 .PHONY: fuzz
@@ -169,7 +174,7 @@ mutants: ## Check that the models catch each of their mutations
 
 # The test binary runs by itself, so that its sum is the last line.
 .PHONY: dst
-dst: dst-binary ## Play all fault schedules, with their counts; make test plays one in 19
+dst: dst-binary ## Play all fault schedules, with their counts; make test-long plays one in 19
 	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout $(TIMEOUT) -every 1
 
 .PHONY: dst-deep
@@ -177,7 +182,7 @@ dst-deep: dst-binary ## The same with every pair of faults in every combination,
 	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout 8h -every 1 -deep
 
 .PHONY: random-deep
-random-deep: testtools ## Run many more random schedules, kills, nodes and owned rows than make test does
+random-deep: testtools ## Run many more random schedules, kills, nodes and owned rows than make test-long does
 	$(GO) test -timeout $(TIMEOUT) -run '^TestRandomSchedules$$' ./runtime -fold.schedules 1000
 	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledAtAnyMoment$$' ./runtime/artifact/rounds -fold.kills 400
 	$(GO) test -timeout $(TIMEOUT) -run '^TestManyNodesCauseOneExportAndTakeTurns$$' . -fold.nodes 1000
@@ -247,7 +252,7 @@ stream-bench: ## Measure streams beside bare JetStream on one nats-server; the l
 	$(GO) run ./internal/tools/bench/streams
 
 .PHONY: cover
-cover: ## Run every test and print each function's coverage
+cover: testtools ## Run both tiers and print each function's coverage
 	$(GO) test -timeout $(TIMEOUT) -coverpkg=./runtime/...,./internal/...,./cmd/... -coverprofile=coverage.txt ./...
 	$(GO) tool cover -func=coverage.txt
 

@@ -26,7 +26,7 @@ func TestClients(t *testing.T) {
 		t.Run(lang, func(t *testing.T) {
 			ctx, url := testkit.Within(t, 5*time.Minute), natstest.New(t).URL()
 			js := connect(t, url)
-			testkit.Value(0, writeSample(ctx, js))
+			testkit.Check(writeSample(ctx, js))
 			snippet := regexp.MustCompile("(?s)```" + lang + "\n(.*?)```").FindStringSubmatch(section)[1]
 			cmd := exec.CommandContext(ctx, command[0], append(command[1:], snippet)...)
 			cmd.Dir, cmd.Env = dir, []string{

@@ -23,7 +23,7 @@ import (
 const guide = "../../docs/guides/adopting.md"
 
 func connect(t *testing.T, url string) jetstream.JetStream {
-	nc := testkit.Value(nats.Connect(url, nats.Timeout(exampletest.Bound)))
+	nc := testkit.Value(nats.Connect(url, nats.Timeout(testkit.Patience)))
 	t.Cleanup(nc.Close)
 	return testkit.Value(jetstream.New(nc))
 }
@@ -66,13 +66,13 @@ func TestReportsFollowTheBucket(t *testing.T) {
 		{"flag.a.broken", "{", `"flag.a.broken": VALUE_DECODE`},
 	} {
 		if step.value == "" {
-			testkit.Value(0, bucket.Delete(ctx, step.key))
+			testkit.Check(bucket.Delete(ctx, step.key))
 		} else {
 			testkit.Value(bucket.PutString(ctx, step.key, step.value))
 		}
 		cmd.Printed(t, regexp.MustCompile(step.want))
 	}
-	testkit.Value(0, cmd.End(t))
+	testkit.Check(cmd.End(t))
 }
 
 func TestLagIsNoDifference(t *testing.T) {
@@ -84,7 +84,7 @@ func TestLagIsNoDifference(t *testing.T) {
 	}
 	testkit.Value(plain.PutString(ctx, "flag.a.changed", "{}"))
 	testkit.Value(plain.PutString(ctx, "flag.a.added", "{}"))
-	testkit.Value(0, plain.Delete(ctx, "flag.a.deleted"))
+	testkit.Check(plain.Delete(ctx, "flag.a.deleted"))
 	bucket, next := hydrated(t, js)
 	if r := testkit.Value(compare(ctx, bucket, old, next)); r.String() != "revision 3: 1 equal, 0 different, 0 rejected, 3 skipped" {
 		t.Error(r)

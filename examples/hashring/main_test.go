@@ -54,7 +54,7 @@ func TestReadme(t *testing.T) {
 	}
 	c, addr := startServe(t)
 	nats := c.Printed(t, regexp.MustCompile(`nats://\S+:\d+`))[0]
-	exampletest.Eventually(t, "four members", func() bool { return len(membersAt(t, addr)) == 4 })
+	testkit.Eventually(t, "four members", func() bool { return len(membersAt(t, addr)) == 4 })
 	ran := map[string]int{}
 	for _, words := range commands {
 		line := strings.NewReplacer("$NATS", nats, "127.0.0.1:8090", addr).Replace(strings.Join(words, " "))
@@ -78,7 +78,7 @@ func TestReadme(t *testing.T) {
 	if ran["curl"] < 2 || ran["go"] < 4 {
 		t.Errorf("ran %v of the README's commands", ran)
 	}
-	exampletest.Eventually(t, "o2 left and o5 joined", func() bool {
+	testkit.Eventually(t, "o2 left and o5 joined", func() bool {
 		ms := membersAt(t, addr)
 		_, o2 := ms["o2"]
 		return !o2 && ms["o5"] == ring.Member{ID: "o5", Address: "10.0.0.5:80", Weight: 2}
@@ -100,7 +100,7 @@ func TestServeOnAServerOfItsOwn(t *testing.T) {
 			srv.Stop()
 		}
 		c, addr := startServe(t, "--server", srv.URL(), "--data", data)
-		exampletest.Eventually(t, "the member is there", func() bool { return len(membersAt(t, addr)) == 1 })
+		testkit.Eventually(t, "the member is there", func() bool { return len(membersAt(t, addr)) == 1 })
 		if strings.Contains(c.Stdout.String(), "embedded") {
 			t.Errorf("explains an embedded server:\n%s", &c.Stdout)
 		}
@@ -123,7 +123,7 @@ func TestSeveralAtOnce(t *testing.T) {
 		t.Errorf("printed %q, want %q", got, want)
 	}
 	c, addr := startServe(t, "--server", srv.URL(), "--data", t.TempDir())
-	exampletest.Eventually(t, "o2 alone", func() bool {
+	testkit.Eventually(t, "o2 alone", func() bool {
 		ms := membersAt(t, addr)
 		return len(ms) == 1 && ms["o2"].Address == "b:80"
 	})
@@ -153,7 +153,7 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 	testkit.Long(t)
 	srv := natstest.New(t)
 	nats := exampletest.NewNATS(t, srv.URL()) // before the clock runs: it may have to be compiled
-	ctx, cancel := context.WithTimeout(t.Context(), 4*exampletest.Bound)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*testkit.Patience)
 	defer cancel()
 	nc, err := srv.Connect()
 	if err != nil {
@@ -279,11 +279,11 @@ func TestReadinessFollowsNATS(t *testing.T) {
 			return code == want
 		}
 	}
-	exampletest.Eventually(t, "ready", answers(200))
+	testkit.Eventually(t, "ready", answers(200))
 	srv.Stop()
-	exampletest.Eventually(t, "not ready without NATS", answers(503))
+	testkit.Eventually(t, "not ready without NATS", answers(503))
 	if err := srv.Restart(); err != nil {
 		t.Fatal(err)
 	}
-	exampletest.Eventually(t, "ready again", answers(200))
+	testkit.Eventually(t, "ready again", answers(200))
 }

@@ -75,9 +75,9 @@ func TestOwnerThatComesBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	workerOf := func(name string, items uint64) *worker {
-		return &worker{c: c, addr: readings, name: name, ttl: time.Second, items: items, say: io.Discard}
+		return &worker{c: c, addr: readings, name: name, ttl: testkit.Patience, items: items, say: io.Discard}
 	}
-	first, err := c.Campaign(ctx, readings, time.Second)
+	first, err := c.Campaign(ctx, readings, testkit.Patience)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +105,6 @@ func TestOwnerThatComesBack(t *testing.T) {
 
 // TestWorkersThatEnd: a demonstration whose workers have ended does not wait for them.
 func TestWorkersThatEnd(t *testing.T) {
-	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	url, stop, err := novatest.Start(ctx)

@@ -49,7 +49,7 @@ func TestPagesAndSocket(t *testing.T) {
 		"/node-1/readyz":  `^ready`,
 		"/node-1/metrics": `fold_updates_total\{bucket="nova://bank/ledger".*table="Receipt"\} [1-9]`,
 	} {
-		exampletest.Eventually(t, path+" matches "+want, func() bool {
+		testkit.Eventually(t, path+" matches "+want, func() bool {
 			_, body := exampletest.Fetch(t, at[1]+path, "")
 			return regexp.MustCompile(want).MatchString(body)
 		})

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/examples/internal/exampletest"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/deploytest"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
@@ -24,7 +25,7 @@ func TestDeployments(t *testing.T) {
 			m := s.Printed(t, addresses)
 			at := map[string]string{"--listen": m[1], "--admin": m[2]}
 			for _, p := range d.Probes {
-				exampletest.Eventually(t, "200 from "+p.Path, func() bool {
+				testkit.Eventually(t, "200 from "+p.Path, func() bool {
 					code, _ := exampletest.Fetch(t, p.Scheme+"://"+at[p.Flag]+p.Path, "")
 					return code == http.StatusOK
 				})

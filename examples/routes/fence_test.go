@@ -1,14 +1,12 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/examples/routes/router"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -19,10 +17,8 @@ import (
 // TestFencingToken: each command that writes presents the token that it is given, and none without; a refusal says what
 // to do in the shell, and nothing was written.
 func TestFencingToken(t *testing.T) {
-	testkit.Long(t)
 	srv := natstest.New(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 4*exampletest.Bound)
-	defer cancel()
+	ctx := testkit.Context(t)
 	nc, err := srv.Connect()
 	if err != nil {
 		t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 )
@@ -81,7 +82,7 @@ func TestReadme(t *testing.T) {
 		switch {
 		case strings.HasPrefix(line, "curl --cacert "):
 			m := s.Printed(t, regexp.MustCompile(`--cacert (\S+) --connect-to ::(\S+) `))
-			exampletest.Eventually(t, line, func() bool {
+			testkit.Eventually(t, line, func() bool {
 				body, _ := fetchTLS(t, m[1], m[2], words[len(words)-1])
 				return strings.HasPrefix(body, "origin ")
 			})
@@ -101,7 +102,7 @@ func TestReadme(t *testing.T) {
 			if strings.HasSuffix(url, "/api/cart") {
 				want = "200 origin blue"
 			}
-			exampletest.Eventually(t, line+": "+want, func() bool {
+			testkit.Eventually(t, line+": "+want, func() bool {
 				code, body := exampletest.Fetch(t, url, host)
 				return strings.HasPrefix(fmt.Sprint(code, " ", body), want)
 			})
@@ -187,7 +188,7 @@ func TestServeOnAServerOfItsOwn(t *testing.T) {
 		t.Errorf("empty table: %d", code)
 	}
 	must(t, "put", "--server", srv.URL(), "--disabled", "acme", "www.example.com", "127.0.0.1:9000")
-	exampletest.Eventually(t, "the route is there", func() bool {
+	testkit.Eventually(t, "the route is there", func() bool {
 		code, _ := exampletest.Fetch(t, "http://"+first.front+"/", "www.example.com")
 		return code == http.StatusServiceUnavailable
 	})
@@ -198,7 +199,7 @@ func TestServeOnAServerOfItsOwn(t *testing.T) {
 	if code, body := exampletest.Fetch(t, "http://"+second.front+"/", "www.example.com"); code != http.StatusServiceUnavailable {
 		t.Errorf("from disk, while NATS is away: %d %q", code, body)
 	}
-	exampletest.Eventually(t, "it is ready while NATS is away", func() bool {
+	testkit.Eventually(t, "it is ready while NATS is away", func() bool {
 		code, _ := exampletest.Fetch(t, "http://"+second.admin+"/readyz?stale=ok", "")
 		return code == http.StatusOK
 	})
@@ -217,7 +218,7 @@ func TestShutdownLetsRequestsEnd(t *testing.T) {
 	srv := natstest.New(t)
 	s := startServe(t, "--server", srv.URL())
 	must(t, "put", "--server", srv.URL(), "acme", "www.example.com", slow.URL)
-	exampletest.Eventually(t, "the route is there", func() bool {
+	testkit.Eventually(t, "the route is there", func() bool {
 		_, body := exampletest.Fetch(t, "http://"+s.admin+"/statusz", "")
 		return strings.Contains(body, `"applied": "2"`)
 	})
@@ -234,7 +235,7 @@ func TestShutdownLetsRequestsEnd(t *testing.T) {
 		if body != "done" {
 			t.Errorf("answer %q", body)
 		}
-	case <-time.After(exampletest.Bound):
+	case <-time.After(testkit.Patience):
 		t.Fatal("no answer")
 	}
 	s.end(t)
@@ -251,7 +252,7 @@ func TestShutdownHasADeadline(t *testing.T) {
 	srv := natstest.New(t)
 	s := startServe(t, "--server", srv.URL(), "--grace", "50ms")
 	must(t, "put", "--server", srv.URL(), "acme", "www.example.com", stuck.URL)
-	exampletest.Eventually(t, "the route is there", func() bool {
+	testkit.Eventually(t, "the route is there", func() bool {
 		_, body := exampletest.Fetch(t, "http://"+s.admin+"/statusz", "")
 		return strings.Contains(body, `"applied": "2"`)
 	})
@@ -302,12 +303,12 @@ func TestNoSecretIsShown(t *testing.T) {
 	with := func(password, addr string) string { return "nats://edge:" + password + "@" + addr }
 	right := startServe(t, "--server", with("hunter2", srv.Addr()))
 	must(t, "put", "--server", with("hunter2", srv.Addr()), "--disabled", "acme", "www.example.com", "127.0.0.1:1")
-	exampletest.Eventually(t, "the route is there", func() bool {
+	testkit.Eventually(t, "the route is there", func() bool {
 		code, _ := exampletest.Fetch(t, "http://"+right.front+"/", "www.example.com")
 		return code == http.StatusServiceUnavailable
 	})
 	srv.Stop()
-	exampletest.Eventually(t, "the outage is logged", func() bool { return strings.Contains(right.Stderr.String(), "watch lost") })
+	testkit.Eventually(t, "the outage is logged", func() bool { return strings.Contains(right.Stderr.String(), "watch lost") })
 	right.end(t)
 	if err := srv.Restart(); err != nil {
 		t.Fatal(err)

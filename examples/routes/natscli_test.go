@@ -29,7 +29,7 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 	testkit.Long(t)
 	srv := natstest.New(t)
 	nats := exampletest.NewNATS(t, srv.URL()) // before the clock runs: it may have to be compiled
-	ctx, cancel := context.WithTimeout(t.Context(), 4*exampletest.Bound)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*testkit.Patience)
 	defer cancel()
 	nc, err := srv.Connect()
 	if err != nil {

@@ -26,9 +26,9 @@ func TestTheControllerProbesOrigins(t *testing.T) {
 		return run(ctx, []string{"controller", "--server", url, "--name", "c1", "--probe", "1s", "shop.example/=web"}, stdout, stderr)
 	})
 	listed := func() bool { return strings.Contains(must(t, "list", "--server", url, "--unhealthy"), "up.example") }
-	exampletest.Eventually(t, "the route is healthy", func() bool { return !listed() })
+	testkit.Eventually(t, "the route is healthy", func() bool { return !listed() })
 	must(t, "move", "--server", url, "acme", "up.example", exampletest.HangsUp(t))
-	exampletest.Eventually(t, "the route is unhealthy", listed)
+	testkit.Eventually(t, "the route is unhealthy", listed)
 	testkit.Must(t, controller.End(t))
 }
 

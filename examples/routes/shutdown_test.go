@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/examples/internal/quickstart"
 	"github.com/typedfold/fold/internal/testkit"
 )
@@ -36,9 +35,9 @@ func upgraded(t *testing.T) (*quickstart.Server, io.ReadWriteCloser) {
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+front.Addr, nil)
 	testkit.Must(t, err)
 	req.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"websocket"}}
-	res, err := (&http.Transport{ResponseHeaderTimeout: exampletest.Bound}).RoundTrip(req)
+	res, err := (&http.Transport{ResponseHeaderTimeout: testkit.Patience}).RoundTrip(req)
 	testkit.Must(t, err)
-	late := time.AfterFunc(exampletest.Bound, func() { _ = res.Body.Close() })
+	late := time.AfterFunc(testkit.Patience, func() { _ = res.Body.Close() })
 	t.Cleanup(func() { late.Stop(); _ = res.Body.Close() })
 	return front, res.Body.(io.ReadWriteCloser)
 }
@@ -46,7 +45,7 @@ func upgraded(t *testing.T) (*quickstart.Server, io.ReadWriteCloser) {
 func TestAnUpgradedConnectionWorksDuringAShutdown(t *testing.T) {
 	front, conn := upgraded(t)
 	ended := make(chan error, 1)
-	go func() { ended <- front.Shutdown(exampletest.Bound) }()
+	go func() { ended <- front.Shutdown(testkit.Patience) }()
 	for range 100 {
 		_, err := io.WriteString(conn, "ping")
 		testkit.Must(t, err)
@@ -78,7 +77,7 @@ func TestAnIdleHTTP2ConnectionDoesNotHoldUpAShutdown(t *testing.T) {
 	front, err := quickstart.ListenTLS("127.0.0.1:0", config, slog.New(slog.DiscardHandler), http.NotFoundHandler())
 	testkit.Must(t, err)
 	client := certified.Client()
-	client.Timeout = exampletest.Bound
+	client.Timeout = testkit.Patience
 	res, err := client.Get("https://" + front.Addr)
 	testkit.Must(t, err)
 	_, err = io.ReadAll(res.Body)
@@ -87,5 +86,5 @@ func TestAnIdleHTTP2ConnectionDoesNotHoldUpAShutdown(t *testing.T) {
 	if res.ProtoMajor != 2 {
 		t.Errorf("the protocol is %s", res.Proto)
 	}
-	testkit.Must(t, front.Shutdown(exampletest.Bound))
+	testkit.Must(t, front.Shutdown(testkit.Patience))
 }

@@ -35,7 +35,7 @@ func fetchTLS(t *testing.T, caFile, addr, url string) (string, error) {
 	testkit.Must(t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
-	client := http.Client{Timeout: exampletest.Bound, Transport: &http.Transport{
+	client := http.Client{Timeout: testkit.Patience, Transport: &http.Transport{
 		TLSClientConfig:   &tls.Config{RootCAs: roots},
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -72,7 +72,7 @@ func TestTLS(t *testing.T) {
 	expect := func(host string, served bool) {
 		t.Helper()
 		addr := s.Printed(t, regexp.MustCompile(`TLS on (\S+)\n`))[1]
-		exampletest.Eventually(t, "the answer for "+host, func() bool {
+		testkit.Eventually(t, "the answer for "+host, func() bool {
 			body, err := fetchTLS(t, certFile, addr, "https://"+host+"/page")
 			if served {
 				return body == "origin red: "+host+"/page\n"
@@ -191,7 +191,7 @@ func TestARejectedDomainKeepsItsCertificate(t *testing.T) {
 	domains, err := fold.Open(ctx, nc, t.TempDir(), domainsv1fold.Edge, createBucket, fold.Logger(slog.New(slog.DiscardHandler)))
 	testkit.Must(t, err)
 	defer domains.Close()
-	_, err = nc.Request("$KV.edge."+key.String(), []byte("\xff"), exampletest.Bound)
+	_, err = nc.Request("$KV.edge."+key.String(), []byte("\xff"), testkit.Patience)
 	testkit.Must(t, err)
 	ca, err := newAuthority()
 	testkit.Must(t, err)

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/examples/internal/exampletest"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
@@ -41,6 +42,7 @@ type process struct {
 }
 
 func startProcess(t *testing.T, socket *os.File, args ...string) process {
+	testkit.Long(t)
 	killed, kill := context.WithCancel(context.Background())
 	c := exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
 		cmd := exec.CommandContext(killed, os.Args[0], args...)
@@ -101,7 +103,7 @@ func TestTunnels(t *testing.T) {
 	served := startTraffic(t, front)
 	reaches := func(path, want string) {
 		t.Helper()
-		exampletest.Eventually(t, path+" reaches "+want, func() bool {
+		testkit.Eventually(t, path+" reaches "+want, func() bool {
 			_, body := exampletest.Fetch(t, front+path, "EU.shop.example:443")
 			return regexp.MustCompile("^origin (" + want + ")").MatchString(body)
 		})
@@ -112,7 +114,7 @@ func TestTunnels(t *testing.T) {
 
 	e1.kill()
 	red.Close()
-	exampletest.Eventually(t, "the dead node's tunnel is deleted", func() bool {
+	testkit.Eventually(t, "the dead node's tunnel is deleted", func() bool {
 		tunnels := 0
 		_, err := foldhttp.NewClient(filepath.Join(dir, "tunnels")).Rows(t.Context(), "tunnel.", func(foldhttp.Row) error { tunnels++; return nil })
 		return err == nil && tunnels == 2
@@ -128,13 +130,13 @@ func TestTunnels(t *testing.T) {
 		t.Errorf("the old router ends with %v", err)
 	}
 	before := served.count.Load()
-	exampletest.Eventually(t, "the new router serves", func() bool { return served.count.Load() > before+100 })
+	testkit.Eventually(t, "the new router serves", func() bool { return served.count.Load() > before+100 })
 	served.stop()
 
 	if err := e2.End(t); err != nil {
 		t.Errorf("the edge node ends with %v", err)
 	}
-	exampletest.Eventually(t, "a clean stop deletes the tunnels", func() bool {
+	testkit.Eventually(t, "a clean stop deletes the tunnels", func() bool {
 		code, _ := exampletest.Fetch(t, front, "eu.shop.example")
 		return code == http.StatusServiceUnavailable
 	})
@@ -152,7 +154,7 @@ func startTraffic(t *testing.T, url string) *traffic {
 	tr := &traffic{stop: func() { cancel(); senders.Wait() }}
 	t.Cleanup(tr.stop)
 	for _, reuse := range []bool{true, false} {
-		c := &http.Client{Transport: &http.Transport{DisableKeepAlives: !reuse}, Timeout: exampletest.Bound}
+		c := &http.Client{Transport: &http.Transport{DisableKeepAlives: !reuse}, Timeout: testkit.Patience}
 		senders.Go(func() {
 			defer c.CloseIdleConnections()
 			for tick := time.Tick(2 * time.Millisecond); ctx.Err() == nil; <-tick {

@@ -2,9 +2,12 @@ package testkit
 
 import (
 	"fmt"
+	"io"
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // recorder is a test whose output and failure don't reach the real one.
@@ -43,6 +46,31 @@ func TestOnlyAFailurePrintsSeedAndLog(t *testing.T) {
 		if got != want {
 			t.Errorf("failed=%v: got %q, want %q", failed, got, want)
 		}
+	}
+}
+
+func (r *recorder) Fatal(v ...any) { r.Fatalf("%s", fmt.Sprint(v...)) }
+
+func (r *recorder) Fatalf(format string, v ...any) {
+	r.Logf(format, v...)
+	r.failed = true
+	runtime.Goexit()
+}
+
+func TestEveryWaitHasABound(t *testing.T) {
+	never := func() bool { return false }
+	for want, wait := range map[string]func(*recorder){
+		"not within 2m0s: polled\n":   func(r *recorder) { Eventually(r, "polled", never) },
+		"not within 1h0m0s: polled\n": func(r *recorder) { EventuallyWithin(r, time.Hour, "polled", never) },
+		"not within 2m0s: received\n": func(r *recorder) { Receive(r, "received", make(chan int)) },
+		"still after 2m0s: EOF\n":     func(r *recorder) { Retry(r, func() error { return io.EOF }) },
+		"context deadline exceeded\n": func(r *recorder) { Must(r, Poll(Context(r), never)) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			if got := outputOf(t, wait); got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		})
 	}
 }
 

@@ -72,7 +72,6 @@ func whole(t *testing.T, g *ground, backend, act string) {
 }
 
 func TestEveryStepFails(t *testing.T) {
-	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
 		g.export(t, "artifact")
@@ -114,7 +113,6 @@ func TestEveryStepFails(t *testing.T) {
 
 // TestAllIsSyncedBeforeTheRename: each file, each folder, and the folder that has the name, in that order.
 func TestAllIsSyncedBeforeTheRename(t *testing.T) {
-	testkit.Long(t)
 	g := newGround(t, pebblestore.Backend)
 	_, m := g.export(t, "artifact")
 	for act := range acts {
@@ -266,11 +264,10 @@ func TestCleaningChild(t *testing.T) {
 // TestStagesAndCleanersRace: creating a stage succeeds during concurrent cleanups.
 func TestStagesAndCleanersRace(t *testing.T) {
 	dir := t.TempDir()
-	ctx, cancel := context.WithTimeout(testkit.Context(t), 300*time.Millisecond)
-	defer cancel()
-	var wg sync.WaitGroup
+	ctx, stop := context.WithCancel(t.Context())
+	var stagers, cleaners sync.WaitGroup
 	for i := range 4 {
-		wg.Go(func() {
+		cleaners.Go(func() {
 			for ctx.Err() == nil {
 				if err := CleanStages(dir); err != nil {
 					t.Error(err)
@@ -278,8 +275,8 @@ func TestStagesAndCleanersRace(t *testing.T) {
 				}
 			}
 		})
-		wg.Go(func() {
-			for n := 0; ctx.Err() == nil; n++ {
+		stagers.Go(func() {
+			for n := range 25 {
 				s, err := newStage(filepath.Join(dir, fmt.Sprintf("%d-%d", i, n)), nil)
 				if err != nil {
 					t.Error(err)
@@ -293,7 +290,9 @@ func TestStagesAndCleanersRace(t *testing.T) {
 			}
 		})
 	}
-	wg.Wait()
+	stagers.Wait()
+	stop()
+	cleaners.Wait()
 	wantNames(t, dir)
 }
 
@@ -324,10 +323,9 @@ func TestOneOfManyGetsTheName(t *testing.T) {
 
 // TestExportsUnderChurn: an artifact opens at its cursor whatever is applied between its parts.
 func TestExportsUnderChurn(t *testing.T) {
-	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
-		for n := uint64(41); n < 60; n++ {
+		for n := uint64(41); n <= 40+testkit.Rounds[uint64](19); n++ {
 			g.apply(t, n, n)
 			want := rows(t, g.store)
 			p, err := Begin(g.path("dest"), ExportOptions{Created: time.Unix(5, 0)})

@@ -251,7 +251,6 @@ func refused(t *testing.T, g *ground, err, want error, says string) {
 }
 
 func TestAttackedFolders(t *testing.T) {
-	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
 		for what, a := range attacks(t, "") {

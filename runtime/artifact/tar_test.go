@@ -119,7 +119,6 @@ func largest(m Manifest) (entry int, begins int64) {
 }
 
 func TestHostileStreams(t *testing.T) {
-	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
 		dir, m := g.export(t, "artifact")

@@ -3,12 +3,9 @@ package schema
 import (
 	"strings"
 	"testing"
-
-	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestClassifyFields(t *testing.T) {
-	testkit.Long(t)
 	const text = `message M {
 		option (fold.v1.table) = {key: "m.{tenant}.{shard}.{zone}.{tier}" part: {name: "zone" type: KEY_TYPE_STRING} CODEC};
 		string tenant = 1; uint32 shard = 2; string node_id = 3; string note = 4; map<string, Spec> specs = 5; Tier tier = 6;

@@ -12,11 +12,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
-)
 
-// Bound is how long a test waits for anything.
-const Bound = 30 * time.Second
+	"github.com/typedfold/fold/internal/testkit"
+)
 
 // Output collects a running command's output.
 type Output struct {
@@ -60,16 +58,23 @@ func Start(tb testing.TB, run func(ctx context.Context, stdout, stderr io.Writer
 // Printed waits until stdout matches re and returns the submatches.
 func (c *Command) Printed(tb testing.TB, re *regexp.Regexp) (match []string) {
 	tb.Helper()
-	Eventually(tb, "printed "+re.String(), func() bool {
-		select {
-		case <-c.ended:
+	testkit.Eventually(tb, "printed "+re.String(), func() bool {
+		if c.hasEnded() {
 			tb.Fatalf("the command ended: %v\n%s\n%s", c.err, &c.Stdout, &c.Stderr)
-		default:
 		}
 		match = re.FindStringSubmatch(c.Stdout.String())
 		return match != nil
 	})
 	return match
+}
+
+func (c *Command) hasEnded() bool {
+	select {
+	case <-c.ended:
+		return true
+	default:
+		return false
+	}
 }
 
 // Stop asks the command to end, as a signal does.
@@ -79,38 +84,16 @@ func (c *Command) Stop() { c.stop() }
 func (c *Command) End(tb testing.TB) error {
 	tb.Helper()
 	c.stop()
-	t := time.NewTimer(Bound)
-	defer t.Stop()
-	select {
-	case <-c.ended:
-	case <-t.C:
-		tb.Fatalf("the command still runs %v after it was asked to end\n%s", Bound, &c.Stderr)
+	if testkit.Poll(testkit.Context(tb), c.hasEnded) != nil {
+		tb.Fatalf("the command still runs after it was asked to end\n%s", &c.Stderr)
 	}
 	return c.err
-}
-
-// Eventually polls ok and fails the test if it is still false after Bound.
-func Eventually(tb testing.TB, what string, ok func() bool) {
-	tb.Helper()
-	late := time.NewTimer(Bound)
-	defer late.Stop()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-late.C:
-			tb.Fatalf("not within %v: %s", Bound, what)
-		}
-	}
 }
 
 // Fetch sends a GET request. A nonempty host sets the Host header.
 func Fetch(tb testing.TB, url, host string) (code int, body string) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(tb.Context(), Bound)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	req, err := http.NewRequestWithContext(testkit.Context(tb), http.MethodGet, url, nil)
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // NATS runs the nats CLI against one server with an isolated configuration, as a third-party
@@ -46,10 +48,10 @@ func (c *NATS) command(ctx context.Context, args []string) *exec.Cmd {
 	return cmd
 }
 
-// Try runs a command with the given stdin for at most Bound, and returns its stdout and error.
+// Try runs a command with the given stdin for at most testkit.Patience, and returns its stdout and error.
 func (c *NATS) Try(stdin []byte, args ...string) (stdout []byte, err error) {
 	c.tb.Helper()
-	ctx, cancel := context.WithTimeout(c.tb.Context(), Bound)
+	ctx, cancel := context.WithTimeout(c.tb.Context(), testkit.Patience)
 	defer cancel()
 	cmd := c.command(ctx, args)
 	var stderr bytes.Buffer
@@ -105,7 +107,7 @@ func (c *NATS) Lines(args ...string) <-chan string {
 // Await reads lines until one contains a text.
 func (c *NATS) Await(lines <-chan string, text string) string {
 	c.tb.Helper()
-	t := time.NewTimer(Bound)
+	t := time.NewTimer(testkit.Patience)
 	defer t.Stop()
 	for {
 		select {
@@ -117,7 +119,7 @@ func (c *NATS) Await(lines <-chan string, text string) string {
 				return line
 			}
 		case <-t.C:
-			c.tb.Fatalf("no line with %q within %v", text, Bound)
+			c.tb.Fatalf("no line with %q within %v", text, testkit.Patience)
 		}
 	}
 }

@@ -20,32 +20,31 @@ import (
 )
 
 func TestEachMailIsSentByOneReplica(t *testing.T) {
-	testkit.Long(t)
 	const addr, orders = "nova://test/shop", 10
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	url, stop, err := novatest.Start(ctx)
 	c := testkit.Value(client.New(testkit.Value(url, err)))
-	defer func() { testkit.Value(0, stop()) }()
-	testkit.Value(0, c.CreateStream(ctx, addr, client.StreamConfig{}))
+	defer func() { testkit.Check(stop()) }()
+	testkit.Check(c.CreateStream(ctx, addr, client.StreamConfig{}))
 	s, o := sf.NewShopStream(c, addr), fold.ProjectionOptions{Options: fold.Options{Logger: slog.New(slog.DiscardHandler)}}
 	var replicas []*sf.ShopProjection
 	for range 3 {
 		p := testkit.Value(sf.ProjectShop(ctx, s, testkit.Value(logstore.Open(t.TempDir()+"/store", logstore.Options{Durability: logstore.None})), Apply, o))
-		defer func() { testkit.Value(0, p.Close()) }()
+		defer func() { testkit.Check(p.Close()) }()
 		replicas = append(replicas, p)
 	}
 	onAll := func(f func(p *sf.ShopProjection)) {
 		var wg sync.WaitGroup
 		tail := fold.Seq(testkit.Value(c.Tail(ctx, addr)).SeqNum)
 		for _, p := range replicas {
-			wg.Go(func() { testkit.Value(0, p.WaitApplied(ctx, tail)); f(p) })
+			wg.Go(func() { testkit.Check(p.WaitApplied(ctx, tail)); f(p) })
 		}
 		wg.Wait()
 	}
 	onAll(func(p *sf.ShopProjection) {
 		for i := range orders {
-			testkit.Value(0, Order(ctx, p, fmt.Sprint(i), "a@example.com"))
+			testkit.Check(Order(ctx, p, fmt.Sprint(i), "a@example.com"))
 		}
 	})
 	var sent atomic.Int64
@@ -75,7 +74,7 @@ func TestEachMailIsSentByOneReplica(t *testing.T) {
 		before time.Duration
 		left   uint64
 	}{{-time.Hour, orders}, {time.Hour, 0}} {
-		onAll(func(p *sf.ShopProjection) { testkit.Value(0, Forget(ctx, p, s, began.Add(step.before))) })
+		onAll(func(p *sf.ShopProjection) { testkit.Check(Forget(ctx, p, s, began.Add(step.before))) })
 		onAll(func(p *sf.ShopProjection) {
 			if n := testkit.Value(p.Request.Count(ctx, sf.RequestAll())); n != step.left {
 				t.Errorf("%d requests are left, want %d", n, step.left)

@@ -26,9 +26,6 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 )
 
-// bound is how long a test waits for anything.
-const bound = 30 * time.Second
-
 func jetStream(t *testing.T, srv *natstest.Server) jetstream.JetStream {
 	t.Helper()
 	nc, err := srv.Connect(nats.RetryOnFailedConnect(true), nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond))
@@ -252,7 +249,7 @@ func TestServesItsDiskWhileNATSIsAway(t *testing.T) {
 	if code, body := get(r.Health(), "admin", "/readyz"); code != 503 {
 		t.Errorf("readyz without NATS: %d %q", code, body)
 	}
-	exampletest.Eventually(t, "it is ready without NATS, on its stored rows", func() bool {
+	testkit.Eventually(t, "it is ready without NATS, on its stored rows", func() bool {
 		code, _ := get(r.Health(), "admin", "/readyz?stale=ok")
 		return code == 200
 	})

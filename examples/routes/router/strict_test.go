@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
@@ -25,7 +24,7 @@ func TestAStrictRouterRefusesRequestsWithoutNATS(t *testing.T) {
 			return code == want
 		}
 	}
-	exampletest.Eventually(t, "the router looks for a route", responds(http.StatusNotFound))
+	testkit.Eventually(t, "the router looks for a route", responds(http.StatusNotFound))
 	nc.Close()
-	exampletest.Eventually(t, "the router refuses", responds(http.StatusServiceUnavailable))
+	testkit.Eventually(t, "the router refuses", responds(http.StatusServiceUnavailable))
 }

@@ -3,7 +3,6 @@ package compat
 import (
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old"
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old/oldfold"
@@ -14,11 +13,10 @@ import (
 
 // A candidate replaces a stored fence, and writes one in the format that released writers read.
 func TestCampaignAfterAStoredFence(t *testing.T) {
-	testkit.Long(t)
 	fx, ctx := unpack(t), testkit.Context(t)
 	row, before := &old.Route{Tenant: "acme", Domain: "new"}, oldfold.NewRouteWriter(fx.bucket, fold.WithFencingToken("gen-1"))
 	testkit.Value(before.Put(ctx, row))
-	term := testkit.Value(start(t, fx.bucket, emptyStore(t), fold.Options{}).Campaign(ctx, 2*time.Second))
+	term := testkit.Value(start(t, fx.bucket, emptyStore(t), fold.Options{}).Campaign(ctx, testkit.Patience))
 	if _, err := before.Put(ctx, row); !errors.Is(err, fold.ErrFencedOut) {
 		t.Errorf("a write with the stored token: %v", err)
 	}

@@ -22,7 +22,6 @@ import (
 )
 
 func TestStoresAndArtifacts(t *testing.T) {
-	testkit.Long(t)
 	for _, backend := range []string{"pebble", "log"} {
 		for _, from := range []string{"store", "artifact", "published"} {
 			t.Run(backend+"/"+from, func(t *testing.T) {

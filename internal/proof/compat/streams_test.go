@@ -15,7 +15,6 @@ import (
 )
 
 func TestStreams(t *testing.T) {
-	testkit.Long(t)
 	const events, orders, empty = "nova://shop/events", "nova://shop/orders", "nova://shop/empty"
 	const written = 1700000000000 // the timestamp of all stored records; new ones are 5 ms later
 	now := time.UnixMilli(written + 5)

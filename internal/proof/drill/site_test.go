@@ -131,11 +131,7 @@ func (s *site) remove(domains ...string) {
 
 func (s *site) await(what string, limit time.Duration, done func() bool) {
 	s.Helper()
-	for end, tick := time.Now().Add(limit+slack), time.Tick(100*time.Millisecond); !done(); <-tick {
-		if time.Now().After(end) {
-			s.Fatalf("not within %v: %s", limit+slack, what)
-		}
-	}
+	testkit.EventuallyWithin(s, limit+slack, what, done)
 }
 
 // node is a host with a router.

@@ -7,10 +7,13 @@ import (
 	"os/exec"
 	"regexp"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestRunbookIsValidShell parses every shell block of the guide without running it, so it also covers those that no drill runs.
 func TestRunbookIsValidShell(t *testing.T) {
+	testkit.Long(t)
 	guide, err := os.ReadFile(root + "/docs/guides/operating.md")
 	if err != nil {
 		t.Fatal(err)

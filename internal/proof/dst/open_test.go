@@ -142,7 +142,6 @@ func playOpen(t *testing.T, log *kvtest.Log, fs vfs.FS) {
 func newOpenLog() *kvtest.Log { return kvtest.NewLog(kvtest.Options{Bucket: "test"}) }
 
 func TestOpenWithEachFaultOfTheLog(t *testing.T) {
-	testkit.Long(t)
 	for _, kind := range logFaultKinds {
 		for call := 0; call < 3 && !logKinds[kind].lies; call++ {
 			t.Run(fmt.Sprint(kind, "@", call+1), func(t *testing.T) {

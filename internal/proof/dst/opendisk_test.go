@@ -109,7 +109,6 @@ func TestOpenWithEachFailedWrite(t *testing.T) {
 
 // The runs above end before the default store has synced in the background. This one goes on.
 func TestOpenStopsWhenABackgroundSyncFails(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -24,7 +24,7 @@ var (
 
 // stories returns all stories.
 func stories() []*story {
-	return slices.Concat(slipstreamStories, ownStories, moreStories, expiryStories)
+	return slices.Concat(slipstreamStories, ownStories, scopeStories, expiryStories)
 }
 
 // thinnest is the sample that still meets every kind of fault, and each store fault at a first commit. It is a prime, so that it
@@ -125,12 +125,12 @@ func replayHint(s schedule) string {
 
 // TestSchedules runs each story with each fault. All must converge.
 func TestSchedules(t *testing.T) {
-	testkit.Long(t)
 	dir := scratch(t)
 	if *replayLine != "" {
 		replay(t, dir)
 		return
 	}
+	testkit.Long(t)
 	counted.begin()
 	t.Run("stories", func(t *testing.T) {
 		for _, st := range stories() {

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-
-	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestEntryDifferences tries every pair of sets of four entries, each added twice and out of order.
@@ -59,7 +57,6 @@ func TestEntryDifferences(t *testing.T) {
 // TestNewKeysAreNeverOldOnes: a key that was added is never reported as new, in any part of the filter, and there are few false
 // positives.
 func TestNewKeysAreNeverOldOnes(t *testing.T) {
-	testkit.Long(t)
 	k := newKeyFilter()
 	if !k.isNew("") || !k.add("") || k.isNew("") {
 		t.Error("the empty key")

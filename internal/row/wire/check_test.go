@@ -13,7 +13,6 @@ import (
 
 	"github.com/typedfold/fold/internal/row/wire"
 	"github.com/typedfold/fold/internal/row/wire/internal/wiretest"
-	"github.com/typedfold/fold/internal/testkit"
 )
 
 // wrapping returns the prefix and suffix that nest n bytes once.
@@ -55,7 +54,6 @@ func varintField(num protowire.Number, v uint64) []byte {
 }
 
 func TestRecursionLimit(t *testing.T) {
-	testkit.Long(t)
 	const limit = protowire.DefaultRecursionLimit
 	inEntry := func(n int) ([]byte, []byte) {
 		value, _ := inBytes(2)(n)

@@ -41,7 +41,6 @@ func compareAppend(t testing.TB, c *wire.Codec, m, same proto.Message) {
 }
 
 func TestCodecEquivalence(t *testing.T) {
-	testkit.Long(t)
 	for _, s := range subjects(t) {
 		mt := s.message.ProtoReflect().Type()
 		t.Run(string(mt.Descriptor().Name()), func(t *testing.T) {

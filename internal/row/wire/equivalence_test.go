@@ -182,11 +182,10 @@ func decodedField(m protoreflect.Message, fd protoreflect.FieldDescriptor, has b
 	return f
 }
 
-// casesPerSubject keeps the whole test at a few seconds.
-const casesPerSubject = 20_000
+// casesPerSubject keeps the second tier at a few seconds.
+var casesPerSubject = testkit.Rounds(20_000)
 
 func TestEquivalence(t *testing.T) {
-	testkit.Long(t)
 	for _, s := range subjects(t) {
 		md := s.message.ProtoReflect().Descriptor()
 		t.Run(string(md.Name()), func(t *testing.T) {

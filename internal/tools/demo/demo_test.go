@@ -104,6 +104,7 @@ func TestDemoAsJSON(t *testing.T) {
 
 // Wherever the time runs out, the demo says so, ends its processes and removes its files.
 func TestDemoThatTakesTooLongFails(t *testing.T) {
+	testkit.Long(t)
 	for _, timeout := range []time.Duration{time.Microsecond, 20 * time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond, 600 * time.Millisecond} {
 		t.Run(timeout.String(), func(t *testing.T) {
 			leavesNothing(t)

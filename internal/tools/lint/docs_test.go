@@ -128,7 +128,6 @@ func buildBlocks(t *testing.T, all []block) error {
 
 // TestShellBlocksRun checks that the make targets, packages and tools in the documents' commands exist.
 func TestShellBlocksRun(t *testing.T) {
-	testkit.Long(t)
 	targets := makeTargets(read(t, "Makefile"))
 	for _, b := range blocks(t, "sh", "bash", "console") {
 		for i, line := range strings.Split(b.text, "\n") {
@@ -204,7 +203,6 @@ func exists(file string) bool {
 }
 
 func TestCommandsAreJudged(t *testing.T) {
-	testkit.Long(t)
 	own := packages(t)
 	for line, good := range map[string]bool{
 		"make test":                    true,

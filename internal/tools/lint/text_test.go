@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/typedfold/fold/internal/testkit"
 )
 
 // unwanted are texts that no file holds. They are put together here so that this file does not hold them either.
@@ -35,10 +33,9 @@ func unwantedMatchers() []func(line string) bool {
 }
 
 func TestNoUnwantedText(t *testing.T) {
-	testkit.Long(t)
 	matchers := unwantedMatchers()
 	for _, file := range repoFiles(t) {
-		if strings.Contains(file, "/testdata/fuzz/") || filepath.Base(file) == "go.sum" || filepath.Base(file) == "long.go" { // it skips for -short
+		if strings.Contains(file, "/testdata/fuzz/") || filepath.Base(file) == "go.sum" || filepath.Base(file) == "long.go" { // it skips the second tier
 			continue
 		}
 		text, err := os.ReadFile(filepath.Join(root, file))

@@ -20,6 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/sandbox"
 )
 
+// Real time: only the service that has no tunnel needs Sync, and it gets the same answer after a timeout.
 func Example_router() {
 	ctx, nc, dir, stop := sandbox.Start()
 	defer stop()

@@ -16,7 +16,8 @@ import (
 const Short = 30 * time.Second
 
 // Excuse starts a comment that allows a sleep or a short timeout on its line or right below it. The rest of the comment
-// says why no verdict depends on the speed of the machine.
+// says why no verdict depends on the speed of the machine. Documents quote the lines of an Example, so there the comment
+// stands above the function.
 const Excuse = "Real time:"
 
 // sleeps are the functions that only let time pass.
@@ -44,7 +45,7 @@ func (s *Suite) RealWaits() []string {
 	found := map[string]bool{}
 	for d := range real {
 		s.findWaits(d, func(at ast.Node, what string) {
-			if p := s.positions.Position(at.Pos()); !s.excused(d.file, p.Line) {
+			if p := s.positions.Position(at.Pos()); !s.excused(d, p.Line) {
 				found[fmt.Sprintf("%s:%d: %s", p.Filename, p.Line, what)] = true
 			}
 		})
@@ -81,8 +82,11 @@ func (s *Suite) findWaits(d *declaration, report func(at ast.Node, what string))
 	})
 }
 
-func (s *Suite) excused(f *file, line int) bool {
-	return slices.ContainsFunc(f.Comments, func(c *ast.CommentGroup) bool {
+func (s *Suite) excused(d *declaration, line int) bool {
+	if fn, ok := d.node.(*ast.FuncDecl); ok && strings.HasPrefix(fn.Name.Name, "Example") {
+		line = s.positions.Position(fn.Pos()).Line
+	}
+	return slices.ContainsFunc(d.file.Comments, func(c *ast.CommentGroup) bool {
 		end := s.positions.Position(c.End()).Line
 		reason, ok := strings.CutPrefix(c.Text(), Excuse)
 		return ok && strings.TrimSpace(reason) != "" && (end == line || end == line-1)

@@ -225,19 +225,19 @@ func (sh *shell) do(ctx context.Context, dir string, s step) error {
 		}
 		return os.WriteFile(file, []byte(s.text), 0o600)
 	}
-	for {
-		have, err := sh.run(ctx, s)
-		if err != nil {
-			return err
+	var err error
+	_ = testkit.Poll(ctx, func() bool { // err says more than the end of ctx
+		var have []string
+		if have, err = sh.run(ctx, s); err != nil {
+			return true
 		}
-		if err = differ(s.prints, have); err != nil && s.asksOnly() && pause(ctx) {
-			continue // what it asks for becomes so a moment later
-		}
-		if err == nil && s.startsServer() {
-			return sh.waitForServer(ctx)
-		}
-		return err
+		err = differ(s.prints, have)
+		return err == nil || !s.asksOnly() // what a step asks for may become so a moment later
+	})
+	if err == nil && s.startsServer() {
+		return sh.waitForServer(ctx)
 	}
+	return err
 }
 
 // run gives the shell one block, and waits until it is done and has printed as many lines as the page has. Those of a
@@ -267,24 +267,14 @@ func (sh *shell) run(ctx context.Context, s step) (have []string, err error) {
 }
 
 func (sh *shell) waitForServer(ctx context.Context) error {
-	for {
-		if _, err := os.Stat(sh.nats); err == nil {
-			return nil
-		}
-		if !pause(ctx) {
-			return fmt.Errorf("the server does not start: %w", ctx.Err())
-		}
+	err := testkit.Poll(ctx, func() bool {
+		_, err := os.Stat(sh.nats)
+		return err == nil
+	})
+	if err != nil {
+		return fmt.Errorf("the server does not start: %w", err)
 	}
-}
-
-// pause is the time between two looks; false says that the last one was the last.
-func pause(ctx context.Context) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(20 * time.Millisecond):
-		return true
-	}
+	return nil
 }
 
 // errors is the end of what was printed on the standard error.

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -110,7 +109,7 @@ func (f *fleet) start(name string, o fold.Options) *member {
 	l, err := lease.New(lease.Options{Bucket: f.leases, Key: "export.routes", Holder: name})
 	testkit.Must(f.t, err)
 	m.round = &rounds.Round{
-		Lease: l, TTL: time.Second, Export: m.Export, Transport: f.transport, Scratch: f.scratch, Live: f.bucket.Info,
+		Lease: l, TTL: testkit.Patience, Export: m.Export, Transport: f.transport, Scratch: f.scratch, Live: f.bucket.Info,
 	}
 	return m
 }
@@ -197,7 +196,6 @@ func (w countedWatch) Next(ctx context.Context, into kv.Delivery, max, maxBytes 
 
 // TestBootstrapDeliversTheDeltaOnly: a new node gets the artifact, and from the log what came after it and nothing else.
 func TestBootstrapDeliversTheDeltaOnly(t *testing.T) {
-	testkit.Long(t)
 	eachFleet(t, func(f *fleet) {
 		exporter := f.start("exporter", fold.Options{})
 		for i := range 200 {
@@ -228,7 +226,6 @@ func TestBootstrapDeliversTheDeltaOnly(t *testing.T) {
 // TestRoundsRestoreANodeThatWasAway: the bucket evicts all that the node has not seen. It ends as the exporter, by the
 // newest generation, and by an older one that still passes where the newest is damaged.
 func TestRoundsRestoreANodeThatWasAway(t *testing.T) {
-	testkit.Long(t)
 	for _, damaged := range []bool{false, true} {
 		t.Run(fmt.Sprint("damaged=", damaged), func(t *testing.T) {
 			eachFleet(t, func(f *fleet) {
@@ -283,7 +280,6 @@ func TestRoundsRestoreANodeThatWasAway(t *testing.T) {
 // TestRecreatedBucketIsPublishedAgain: the new log's first export replaces the old log's pointer, which no exporter of the
 // old one takes back, and a new node bootstraps from it.
 func TestRecreatedBucketIsPublishedAgain(t *testing.T) {
-	testkit.Long(t)
 	eachFleet(t, func(f *fleet) {
 		old := f.start("old", fold.Options{})
 		f.put("a", "b", "c", "d")

@@ -99,7 +99,6 @@ func after(d time.Duration, each func()) {
 // TestSchedulerExportsInTime: on a log that keeps messages for 8 h, exports come every 2 h plus up to a tenth, for any number of
 // nodes, and there is never a risk.
 func TestSchedulerExportsInTime(t *testing.T) {
-	testkit.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: 8 * time.Hour})
 		fleet := []*node{n, n.another("node-2"), n.another("node-3")}
@@ -147,7 +146,6 @@ func TestSchedulerExportsInTime(t *testing.T) {
 
 // TestSchedulerReportsRisk: while uploads fail, the scheduler correctly predicts when a restore will become impossible.
 func TestSchedulerReportsRisk(t *testing.T) {
-	testkit.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: 8 * time.Hour})
 		n.write("a")

@@ -45,7 +45,6 @@ func TestRoom(t *testing.T) {
 // TestSchedulerCountsABucketsFreeRoom: a log that may hold ten times its contents loses nothing until it is full, and the
 // predicted time is never too late.
 func TestSchedulerCountsABucketsFreeRoom(t *testing.T) {
-	testkit.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 1000
 		n := newNode(t, kvtest.Limits{MaxMessages: limit})

@@ -123,7 +123,6 @@ func TestPublishMendsWhatThePointerNames(t *testing.T) {
 // TestForeignPointerStays: two folds that were given one key don't take it from each other in turns. Nothing is uploaded
 // for the second, whatever its revisions are.
 func TestForeignPointerStays(t *testing.T) {
-	testkit.Long(t)
 	for _, c := range []struct {
 		what     string
 		has, new spec

@@ -114,7 +114,6 @@ func TestPruneOfAnotherLog(t *testing.T) {
 
 // TestPruneFailsAtEveryCall: after a crash at any call every listed artifact is whole, and the next prune finishes.
 func TestPruneFailsAtEveryCall(t *testing.T) {
-	testkit.Long(t)
 	errCrash := errors.New("crash")
 	for at := 0; ; at++ {
 		crashed := false

@@ -169,7 +169,6 @@ func TestContendedPointer(t *testing.T) {
 // TestPublishFailsAtEveryCall crashes a publication before, in and after each call that it makes. The old artifact or the
 // new one is there whole, nothing else is announced, and the next try succeeds.
 func TestPublishFailsAtEveryCall(t *testing.T) {
-	testkit.Long(t)
 	old, young := export(t, spec{log: logA, rev: 5}), export(t, spec{log: logA, rev: 9})
 	live, errCrash := liveAt(logA, 1, 9), errors.New("crash")
 	calls := 0
@@ -324,11 +323,11 @@ func TestPackedGoesBackToItsBeginningOnly(t *testing.T) {
 	}
 }
 
-// TestFleetRace: 16 exporters publish for 200 rounds, beside downloads and prunes without a grace. Each change of the store is
+// TestFleetRace: 16 exporters publish in rounds, beside downloads and prunes without a grace. Each change of the store is
 // checked as it happens: the pointer never goes back, and its target exists and is never deleted.
 func TestFleetRace(t *testing.T) {
-	testkit.Long(t)
-	const writers, rounds = 16, 200
+	const writers = 16
+	rounds := testkit.Rounds(200)
 	all := make([]exported, rounds+4)
 	for i := range all {
 		all[i] = export(t, spec{log: logA, rev: uint64(i + 1), created: time.Unix(int64(1_700_000_000+i%3), 0)})
@@ -336,7 +335,12 @@ func TestFleetRace(t *testing.T) {
 	j := &judge{Store: memory(t), t: t}
 	tr := transportOn(t, j)
 	j.tr = tr
-	live := liveAt(logA, 1, rounds+4)
+	live := liveAt(logA, 1, uint64(len(all)))
+	prune := func() {
+		if _, err := tr.Prune(testkit.Context(t), pruneOf(live)); err != nil {
+			t.Error(err)
+		}
+	}
 	stop := make(chan struct{})
 	var others, fleet sync.WaitGroup
 	for range 2 {
@@ -347,9 +351,7 @@ func TestFleetRace(t *testing.T) {
 					return
 				default:
 				}
-				if _, err := tr.Prune(testkit.Context(t), pruneOf(live)); err != nil {
-					t.Error(err)
-				}
+				prune()
 			}
 		})
 	}
@@ -381,13 +383,16 @@ func TestFleetRace(t *testing.T) {
 			for r := range rounds {
 				e := all[r+random.IntN(4)]
 				out, err := tr.Publish(testkit.Context(t), e.dir, e.m, live)
-				if errors.Is(err, ErrContended) {
-					continue
+				for errors.Is(err, ErrContended) { // it ends, since each lost race has moved the pointer up
+					out, err = tr.Publish(testkit.Context(t), e.dir, e.m, live)
 				}
 				if err != nil {
 					t.Error(err)
 				} else if !out.Published && out.By.Revision <= e.m.Rank() {
 					t.Errorf("%d was superseded by %d", e.m.Rank(), out.By.Revision)
+				}
+				if r%writers == w { // so each round has a prune, even if the other pruners never get to run
+					prune()
 				}
 			}
 		})
@@ -397,13 +402,12 @@ func TestFleetRace(t *testing.T) {
 	others.Wait()
 	g, _, err := tr.Pointer(testkit.Context(t))
 	testkit.Must(t, err)
-	// The scheduler decides the counts. A writer's next revision is at most four ahead of its last.
-	if j.swaps < rounds/5 || j.deleted == 0 || g.Manifest.Rank() < rounds {
-		t.Errorf("only %d publications and %d prunes, up to %s", j.swaps, j.deleted, g.Name)
-	}
 	testkit.Must(t, download(t, tr, g.Manifest))
-	if _, err := tr.Prune(testkit.Context(t), pruneOf(live)); err != nil {
-		t.Error(err)
+	prune()
+	// A writer ends round r with the pointer at r+1 or later, and then offers at most r+5. So the pointer moves by at most
+	// four at a time. Each payload that it has left must be deleted.
+	if int(g.Manifest.Rank()) < rounds || j.swaps < rounds/4 || j.deleted < j.swaps-1 {
+		t.Errorf("only %d publications and %d deleted payloads, up to %s", j.swaps, j.deleted, g.Name)
 	}
 	wantWhole(t, tr)
 	if left := keys(t, j.Store); len(left) != 3 {

@@ -11,7 +11,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -131,7 +130,6 @@ func TestStaleTempIsRemoved(t *testing.T) {
 }
 
 func TestErrors(t *testing.T) {
-	testkit.Long(t)
 	full := ioError("append to", "p", &fs.PathError{Op: "write", Path: "p", Err: syscall.ENOSPC})
 	if !errors.Is(full, store.ErrDiskFull) || !errors.Is(full, syscall.ENOSPC) {
 		t.Errorf("a full disk is %v", full)

@@ -298,7 +298,6 @@ func TestLostPagesOfOneGroup(t *testing.T) {
 }
 
 func TestGroupOfManyFrames(t *testing.T) {
-	testkit.Long(t)
 	value := strings.Repeat("v", frameTarget/2)
 	big := &store.Batch{Bulk: true}
 	for i := range 7 {

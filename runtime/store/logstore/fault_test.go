@@ -171,7 +171,6 @@ func oneFault(t *testing.T, m *memFS, d Durability) {
 }
 
 func TestPowerLossAfterEveryStep(t *testing.T) {
-	testkit.Long(t)
 	for _, d := range []Durability{Sync, Interval, None} {
 		m := newMemFS()
 		s, _ := drive(t, m, d, func(s *Store) {

@@ -39,7 +39,6 @@ func opened(s *logstore.Store, err error) (store.Store, error) {
 }
 
 func TestStore(t *testing.T) {
-	testkit.Long(t)
 	storetest.Run(t, harness())
 }
 

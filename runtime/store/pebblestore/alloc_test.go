@@ -8,14 +8,12 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 // TestAllocations holds the hot paths to what they promise: no allocation for each update, and two a read.
 func TestAllocations(t *testing.T) {
-	testkit.Long(t)
 	s := mustOpen(t, t.TempDir(), Options{Durability: None})
 	defer mustClose(t, s)
 	f := newFeed(8000)

@@ -14,7 +14,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/storetest"
@@ -123,7 +122,6 @@ func TestEmptiedLogIsMissed(t *testing.T) {
 
 // TestLinksOfAllBatches: whatever way batches go, two links are left, of the root and of the last; and nobody sees them.
 func TestLinksOfAllBatches(t *testing.T) {
-	testkit.Long(t)
 	for _, bulk := range []string{"none", "all", "odd"} {
 		t.Run(bulk, func(t *testing.T) {
 			dir := t.TempDir()

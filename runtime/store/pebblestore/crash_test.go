@@ -104,9 +104,11 @@ func (c *crashTaker) opened(s store.Store) {
 
 // TestPowerLoss cuts the power at file operations of a fold's life, and checks each disk that is left.
 func TestPowerLoss(t *testing.T) {
-	testkit.Long(t)
 	for _, mode := range []storetest.Mode{storetest.ModeSync, storetest.ModeInterval, storetest.ModeNone} {
 		for _, bulk := range []bool{false, true} {
+			if !testkit.IsLong() && (mode != storetest.ModeSync || bulk) {
+				continue // each takes seconds
+			}
 			t.Run(fmt.Sprintf("%s/bulk=%v", mode, bulk), func(t *testing.T) { powerLoss(t, mode, storetest.Script{Seed: 11, Bulk: bulk}) })
 		}
 	}

@@ -101,6 +101,7 @@ func (readOnlyMount) Lock(name string) (io.Closer, error) {
 func (m readOnlyMount) Unwrap() vfs.FS { return m.FS }
 
 func TestReadsWithoutWriteAccess(t *testing.T) {
+	testkit.Long(t)
 	const env = "PEBBLESTORE_TEST_LOCKED_DIR"
 	o := Options{ReadOnly: true, FS: readOnlyMount{vfs.Default}}
 	if dir := os.Getenv(env); dir != "" { // in the child process
@@ -125,7 +126,6 @@ func TestReadsWithoutWriteAccess(t *testing.T) {
 }
 
 func TestSlowDiskIsReported(t *testing.T) {
-	testkit.Long(t)
 	var hang atomic.Bool
 	slow := make(chan struct{})
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -201,7 +201,6 @@ func TestFullDiskWithoutGuard(t *testing.T) {
 }
 
 func TestStatsWhileTheManifestHangs(t *testing.T) {
-	testkit.Long(t)
 	var armed atomic.Pointer[Store]
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind != errorfs.OpFileWrite || !strings.Contains(op.Path, "MANIFEST") {

@@ -2,8 +2,8 @@ package pebblestore
 
 import (
 	"testing"
-	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -40,15 +40,5 @@ func TestHydrateHoldsCompactions(t *testing.T) {
 		t.Errorf("depth is %d after %d more", got, tables)
 	}
 	apply(false)
-	limit := time.NewTimer(30 * time.Second)
-	defer limit.Stop()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for depth() > 2 {
-		select {
-		case <-tick.C:
-		case <-limit.C:
-			t.Fatalf("depth is still %d after the hydrate", depth())
-		}
-	}
+	testkit.Eventually(t, "level 0 is compacted after the hydrate", func() bool { return depth() <= 2 })
 }

@@ -2,10 +2,10 @@ package pebblestore
 
 import (
 	"errors"
+	"fmt"
 	"path"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -18,7 +18,6 @@ import (
 // TestOpenOnADiskThatFailsForGood fails every operation of the file system from one on, for each one of an Open and a
 // Close of a store with compactions to begin: both return, and say so.
 func TestOpenOnADiskThatFailsForGood(t *testing.T) {
-	testkit.Long(t)
 	script := storetest.Script{Seed: 23}
 	whole := &memDisk{MemFS: vfs.NewCrashableMem()}
 	o := crashOptions(storetest.ModeSync, whole)
@@ -63,19 +62,13 @@ func TestOpenOnADiskThatFailsForGood(t *testing.T) {
 		failFrom.Store(at)
 		done := make(chan error, 1)
 		go func() { done <- lifeOf(&memDisk{MemFS: whole.CrashClone(vfs.CrashCloneCfg{})}) }()
-		bound := time.NewTimer(20 * time.Second)
-		select {
-		case err := <-done:
-			if err != nil {
-				failed++
-			}
-			if errors.Is(err, store.ErrPoisoned) {
-				poisoned++
-			}
-		case <-bound.C:
-			t.Fatalf("operation %d of %d and all after it fail: it is stuck", at, all)
+		err := testkit.Receive(t, fmt.Sprintf("the store gives up when operation %d of %d and all after it fail", at, all), done)
+		if err != nil {
+			failed++
 		}
-		bound.Stop()
+		if errors.Is(err, store.ErrPoisoned) {
+			poisoned++
+		}
 	}
 	if failed < int(all)/2 || poisoned == 0 {
 		t.Errorf("of %d lives %d failed, %d of them poisoned: the test says too little", all, failed, poisoned)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -29,7 +30,7 @@ func TestOpenBeginsNoCompaction(t *testing.T) {
 		if i.Reason != "compacting" {
 			return
 		}
-		bound := time.NewTimer(5 * time.Second)
+		bound := time.NewTimer(testkit.Patience)
 		defer bound.Stop()
 		select {
 		case <-opened:

@@ -24,7 +24,6 @@ func testOptions(m storetest.Mode) Options {
 }
 
 func TestConformance(t *testing.T) {
-	testkit.Long(t)
 	storetest.Run(t, harness())
 }
 

@@ -27,7 +27,6 @@ const testdata = "../testdata"
 // TestGolden generates each case of testdata and compares with what is committed there, which package golden compiles
 // and runs.
 func TestGolden(t *testing.T) {
-	testkit.Long(t)
 	cases, err := filepath.Glob(filepath.Join(testdata, "*", "proto"))
 	if err != nil || len(cases) == 0 {
 		t.Fatalf("no cases in %s: %v", testdata, err)
@@ -148,7 +147,6 @@ func rewrite(t *testing.T, dir string, outputs ...map[string]string) {
 // TestDiagnostics compares the plugin's diagnostics for each wrong schema. A case has proto files, an optional file "opt" of
 // parameters, an optional file "generate" of what to generate, and the expected text.
 func TestDiagnostics(t *testing.T) {
-	testkit.Long(t)
 	cases, err := filepath.Glob(filepath.Join(testdata, "diagnostics", "*.txtar"))
 	if err != nil || len(cases) == 0 {
 		t.Fatalf("no cases: %v", err)

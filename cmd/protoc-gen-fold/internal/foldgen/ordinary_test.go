@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/pluginpb"
 
-	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/schema"
 )
 
@@ -32,7 +31,6 @@ func mustCompile(t *testing.T, files sources) *pluginpb.CodeGeneratorRequest {
 
 // Each case is a table option in which @ stands for a mistake. The text that the hint offers replaces it.
 func TestHintsWorkAsTyped(t *testing.T) {
-	testkit.Long(t)
 	type mistake struct{ option, wrong, offer string }
 	const key, quoted = `bucket: "b" key: "row.{id}" `, `"(.*)"`
 	cases := []mistake{

@@ -8,6 +8,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // Build compiles the programs life and fold with all faults into dir. The working directory must be the module's root.
@@ -49,7 +51,7 @@ func (m Mutant) catchByTest(ctx context.Context, dir string) (string, error) {
 func (m Mutant) run(ctx context.Context, program string, args ...string) (stdout, stderr string, err error) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	var log bytes.Buffer
-	cmd.Env, cmd.Stderr = append(os.Environ(), switchEnv+"="+m.Name), &log
+	cmd.Env, cmd.Stderr = append(os.Environ(), switchEnv+"="+m.Name, testkit.LongVariable+"=1"), &log
 	out, err := cmd.Output()
 	return string(out), log.String(), err
 }

@@ -15,7 +15,6 @@ import (
 	"gocloud.dev/blob"
 	"gocloud.dev/blob/memblob"
 
-	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/blobstore"
 	"github.com/typedfold/fold/runtime/artifact/objects/objectstest"
@@ -27,7 +26,6 @@ var errRaced = errors.New("raced")
 // TestConformance runs over a bucket of Go CDK that publishes what a writer got when it is closed, even after a failure:
 // what the store must prevent.
 func TestConformance(t *testing.T) {
-	testkit.Long(t)
 	var places sync.Map
 	objectstest.RunConformance(t, objectstest.Harness{
 		Place: func(t *testing.T) string {

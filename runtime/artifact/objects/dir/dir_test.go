@@ -7,14 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
 	"github.com/typedfold/fold/runtime/artifact/objects/objectstest"
 )
 
 func TestConformance(t *testing.T) {
-	testkit.Long(t)
 	objectstest.RunConformance(t, objectstest.Harness{
 		Place:     func(t *testing.T) string { return t.TempDir() },
 		Open:      func(_ context.Context, place string) (objects.Store, error) { return dir.Open(place, dir.Options{}) },

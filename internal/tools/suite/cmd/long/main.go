@@ -1,5 +1,5 @@
 // Long prints the arguments for go test that select the second tier: a pattern for -run, and then the packages.
-// Run it in the root of the repository.
+// Run it in the root of the repository. Its own arguments are packages that should start first.
 package main
 
 import (
@@ -25,5 +25,5 @@ func main() {
 	}
 	slices.Sort(names)
 	fmt.Printf("-run=^(%s)$\n", strings.Join(slices.Compact(names), "|"))
-	fmt.Println(strings.Join(slices.Compact(packages), "\n"))
+	fmt.Println(strings.Join(slices.Concat(os.Args[1:], slices.Compact(packages)), "\n")) // go test ignores repeated ones
 }

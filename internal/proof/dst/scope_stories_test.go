@@ -9,8 +9,8 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 )
 
-// moreStories cover scopes whose keys are rare, edited settings, and a real age limit.
-var moreStories = []*story{
+// scopeStories cover scopes whose keys are rare, edited settings, and a real age limit.
+var scopeStories = []*story{
 	{
 		name: "rare keys of a scope, whose cursor moves with the head", pending: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, scope: []string{"n."},
 		before: func(w *world) {

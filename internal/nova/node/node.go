@@ -95,7 +95,7 @@ type Node struct {
 	id     string
 	o      Options
 	done   chan struct{}      // closed by Close
-	probes singleflight.Group // of Ready
+	probes singleflight.Group // of NATS and of each stream
 
 	mu      sync.Mutex
 	streams map[nova.Addr]*Stream

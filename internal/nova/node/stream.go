@@ -119,6 +119,10 @@ func (s *Stream) attempt(ctx context.Context, f func(leaderClient) error) error 
 			return err
 		}
 		err = f(p)
+		if _, forwarded := p.(remote); forwarded && err != nil && ctx.Err() != nil {
+			// A caller that leaves early says nothing about the leader, and all callers may do so. The probe waits long enough.
+			s.n.probe(s.Addr().String(), s.writable)
+		}
 		switch {
 		case errors.Is(err, errNoLeader):
 			dead, lost = node, nil

@@ -43,16 +43,31 @@ type term interface {
 
 type candidate struct {
 	h        *history
+	number   int
 	campaign func(context.Context) (term, error)
 	write    func(ctx context.Context, token, id string) error
 
 	paused sync.RWMutex
-	// fast hides the heartbeats. pauseAtClaim pauses the next claim until another has won and written.
-	fast, pauseAtClaim atomic.Bool
+	// fast hides the heartbeats.
+	fast atomic.Bool
+	// slowClaim, if set, holds the next claim.
+	slowClaim atomic.Pointer[heldClaim]
+}
+
+// heldClaim is a claim that is not sent before released is closed.
+type heldClaim struct {
+	reached  atomic.Bool
+	released chan struct{}
 }
 
 // written is a write in the log.
 type written struct{ id, token string }
+
+// reign is a term that has written. A later term has a higher rank.
+type reign struct {
+	leader int
+	rank   uint64
+}
 
 type history struct {
 	ctx  context.Context
@@ -60,14 +75,34 @@ type history struct {
 	read map[string]uint64 // by token: the fence that its claim followed
 	// results holds nil for a write that was acknowledged.
 	results map[string]error
-	terms   map[string]bool // those that wrote
+	newest  reign
+	refused int
 	ids     atomic.Int64
 }
 
-func (h *history) termCount() int {
+// record notes the result of a candidate's write. An old leader may get an acknowledgment later than the new one.
+func (h *history) record(candidate int, token, id string, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return len(h.terms)
+	h.results[id] = err
+	if rank := h.read[token] + 1; err == nil && rank > h.newest.rank {
+		h.newest = reign{candidate, rank}
+	}
+	if fencedOut(err) {
+		h.refused++
+	}
+}
+
+func (h *history) current() reign {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.newest
+}
+
+func (h *history) hasRefusal() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.refused > 0
 }
 
 // pass returns when a request may be sent.
@@ -81,11 +116,9 @@ func (c *candidate) claim(token string, after uint64) {
 	c.h.mu.Lock()
 	c.h.read[token] = after
 	c.h.mu.Unlock()
-	if c.pauseAtClaim.Load() {
-		for before := c.h.termCount(); c.h.termCount() == before && c.h.ctx.Err() == nil; {
-			<-time.After(20 * time.Millisecond)
-		}
-		c.pauseAtClaim.Store(false)
+	if held := c.slowClaim.Swap(nil); held != nil {
+		held.reached.Store(true)
+		<-held.released
 	}
 	c.pass()
 }
@@ -116,74 +149,92 @@ func fencedOut(err error) bool {
 
 func (c *candidate) writeUntilFencedOut(token string) {
 	h := c.h
-	for err := error(nil); !fencedOut(err) && h.ctx.Err() == nil; <-time.After(30 * time.Millisecond) {
+	for err := error(nil); !fencedOut(err) && h.ctx.Err() == nil; {
 		id := fmt.Sprint("w", h.ids.Add(1))
-		ctx, cancel := context.WithTimeout(h.ctx, 5*time.Second)
+		ctx, cancel := context.WithTimeout(h.ctx, 5*time.Second) // Real time: a write may have an unknown outcome.
 		err = c.write(ctx, token, id)
 		cancel()
-		h.mu.Lock()
-		h.results[id] = err
-		if err == nil {
-			h.terms[token] = true
-		}
-		h.mu.Unlock()
+		h.record(c.number, token, id, err)
+		time.Sleep(30 * time.Millisecond) // Real time: it paces the writes.
 	}
 }
 
-// record runs the candidates under faults, each of which lasts until a new term has written.
+// pause holds the candidate's requests until end is called.
+func (c *candidate) pause() (end func()) {
+	c.paused.Lock()
+	return c.paused.Unlock
+}
+
+// hurry gives the candidate a fast clock until it wins, or end is called.
+func (c *candidate) hurry() (end func()) {
+	c.fast.Store(true)
+	return func() { c.fast.Store(false) }
+}
+
+// holdClaim makes the candidate claim, and holds the claim until end is called. If a later term than old writes first, there
+// may be no claim: the candidate may be that term's leader.
+func (c *candidate) holdClaim(t *testing.T, old reign) (held bool, end func()) {
+	claim := &heldClaim{released: make(chan struct{})}
+	end = sync.OnceFunc(func() {
+		c.slowClaim.Store(nil)
+		close(claim.released)
+	})
+	context.AfterFunc(c.h.ctx, end)
+	c.slowClaim.Store(claim)
+	defer c.hurry()()
+	testkit.Eventually(t, "a claim or a new term", func() bool { return claim.reached.Load() || c.h.current() != old })
+	return claim.reached.Load(), end
+}
+
+// awaitTerm returns when a later term than old has written for a while.
+func (h *history) awaitTerm(t *testing.T, after string, old reign) {
+	t.Helper()
+	testkit.Eventually(t, "a new term after "+after, func() bool { return h.current() != old })
+	time.Sleep(300 * time.Millisecond) // Real time: the length of a fault.
+}
+
+// record runs the candidates under faults, each of which lasts until a new term has written. Nothing of a fault outlasts it.
 func record(t *testing.T, cluster *natstest.Cluster, candidates []*candidate) *history {
-	seed := rand.Uint64()
-	t.Log("seed", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := testkit.Rand(t, rand.Uint64(), 0)
 	ctx, cancel := context.WithCancel(t.Context())
-	h := &history{ctx: ctx, read: map[string]uint64{}, results: map[string]error{}, terms: map[string]bool{}}
+	h := &history{ctx: ctx, read: map[string]uint64{}, results: map[string]error{}}
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	var leader atomic.Int32
 	for i, c := range candidates {
-		write := c.write
-		c.h, c.write = h, func(ctx context.Context, token, id string) error {
-			err := write(ctx, token, id)
-			if err == nil {
-				leader.Store(int32(i))
-			}
-			return err
-		}
+		c.h, c.number = h, i
 		running.Go(func() { c.run(t) })
 	}
-	newTerm := func(what string, before int) {
-		testkit.EventuallyWithin(t, 2*patience, "a new term after "+what, func() bool { return h.termCount() > before })
-		<-time.After(300 * time.Millisecond)
+	h.awaitTerm(t, "the start", reign{})
+
+	// play reports whether the fault has struck.
+	play := func(fault string) bool {
+		old := h.current()
+		leader, other := candidates[old.leader], candidates[(old.leader+1+random.IntN(2))%3]
+		switch fault {
+		case "pause":
+			defer leader.pause()()
+		case "partition":
+			defer cluster.Isolate(t, old.leader)()
+		case "fast clock":
+			defer other.hurry()()
+		case "slow winner":
+			held, end := other.holdClaim(t, old)
+			defer end()
+			if !held {
+				return false
+			}
+			defer leader.pause()()
+		}
+		h.awaitTerm(t, fault, old)
+		return true
 	}
-	newTerm("the start", 0)
 	faults := []string{"pause", "pause", "partition", "fast clock", "fast clock", "slow winner", "slow winner"}
 	random.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
 	for _, fault := range faults {
-		at, before := int(leader.Load()), h.termCount()
-		other := candidates[(at+1+random.IntN(2))%3]
-		end := func() {}
-		switch fault {
-		case "pause":
-			candidates[at].paused.Lock()
-			end = candidates[at].paused.Unlock
-		case "partition":
-			end = cluster.Isolate(t, at)
-		case "fast clock":
-			other.fast.Store(true)
-		case "slow winner":
-			other.pauseAtClaim.Store(true)
-			other.fast.Store(true)
-			<-time.After(2 * termTTL)
-			other.fast.Store(false)
-			candidates[at].paused.Lock()
-			end = candidates[at].paused.Unlock
-		}
-		func() {
-			defer end()
-			newTerm(fault, before)
-		}()
+		testkit.Eventually(t, fault+" strikes", func() bool { return play(fault) })
 	}
+	testkit.Eventually(t, "an old leader is refused", h.hasRefusal)
 	return h
 }
 
@@ -196,19 +247,12 @@ func (h *history) check(t *testing.T, log []written) {
 			t.Errorf("%v of the term after fence %d is stored behind %v of the term after fence %d", w, h.read[w.token], before, h.read[before.token])
 		}
 	}
-	refused := 0
 	for id, err := range h.results {
-		if fencedOut(err) {
-			refused++
-		}
 		if err == nil && !stored[id] || fencedOut(err) && stored[id] {
 			t.Errorf("write %s returned %v; stored: %v", id, err, stored[id])
 		}
 	}
-	t.Logf("%d claims, %d terms, %d writes stored, %d fenced out", len(h.read), len(h.terms), len(log), refused)
-	if refused == 0 {
-		t.Error("no old leader was refused")
-	}
+	t.Logf("%d claims, %d writes stored, %d fenced out", len(h.read), len(log), h.refused)
 }
 
 // candidateBucket applies a candidate's faults to a bucket.
@@ -265,7 +309,7 @@ func TestBucketHistory(t *testing.T) {
 
 	b := openBucket(t, cluster.Servers[0].URL(), "control", natskv.BucketConfig{})
 	var entries []kv.Entry
-	testkit.EventuallyWithin(t, patience, "a listing", func() bool {
+	testkit.Eventually(t, "a listing", func() bool {
 		entries = nil
 		if b.ConfirmLeader(testkit.Context(t)) != nil {
 			return false
@@ -336,14 +380,14 @@ func TestStreamHistory(t *testing.T) {
 		}
 		candidates, direct = append(candidates, c), testkit.Value(client.New(url))
 	}
-	testkit.EventuallyWithin(t, patience, "the stream is created", func() bool {
+	testkit.Eventually(t, "the stream is created", func() bool {
 		err := direct.CreateStream(testkit.Context(t), addr, client.StreamConfig{Replicas: 3})
 		return err == nil || errors.Is(err, client.ErrExists)
 	})
 	h := record(t, cluster, candidates)
 
 	var log []written
-	testkit.EventuallyWithin(t, patience, "a read", func() bool {
+	testkit.Eventually(t, "a read", func() bool {
 		log = nil
 		for rec, err := range direct.Read(testkit.Context(t), addr, client.ReadOptions{}) {
 			if err != nil {

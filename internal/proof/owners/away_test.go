@@ -29,7 +29,9 @@ import (
 
 // startIn starts a node on the store in dir.
 func startIn(t *testing.T, b kv.Bucket, dir string) *node {
-	builder := fold.NewBuilder(b, testkit.Value(logstore.Open(filepath.Join(dir, "fold"), logstore.Options{})), noRoutineAudits())
+	o := noRoutineAudits()
+	o.Logger = testkit.Logger(t, "the node")
+	builder := fold.NewBuilder(b, testkit.Value(logstore.Open(filepath.Join(dir, "fold"), logstore.Options{})), o)
 	n := &node{t: t, tunnels: testkit.Value(ownedv1fold.RegisterTunnel(builder))}
 	n.Fold = testkit.Value(builder.Start(t.Context()))
 	t.Cleanup(func() { testkit.Must(t, n.Close()) })
@@ -134,7 +136,7 @@ func TestSyncAfterRemovalsFromAReplicatedBucket(t *testing.T) {
 	goes := n.own("goes", 20, time.Minute)
 	dir := storeOf(t, b)
 	testkit.Must(t, goes.Close(ctx))
-	testkit.EventuallyWithin(t, patience, "the markers go", func() bool {
+	testkit.Eventually(t, "the markers go", func() bool {
 		info, err := b.Info(ctx)
 		return err == nil && info.Messages-info.Reserved == 3
 	})
@@ -162,12 +164,12 @@ func TestCleanerThatMayNotPurge(t *testing.T) {
 	}
 	cleaner := start()
 	testkit.Must(t, cleaner.own("closes", 20, time.Minute).Close(ctx))
-	testkit.EventuallyWithin(t, patience, "a purge is denied", func() bool { return denials.Load() > 0 })
+	testkit.Eventually(t, "a purge is denied", func() bool { return denials.Load() > 0 })
 	dying := start()
 	dying.own("dies", 3, sessionTTL)
-	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return cleaner.rows() == 3 })
+	testkit.Eventually(t, "the rows arrive", func() bool { return cleaner.rows() == 3 })
 	dying.down.Store(true)
-	testkit.EventuallyWithin(t, patience, "the rows go", func() bool { return cleaner.rows() == 0 })
+	testkit.Eventually(t, "the rows go", func() bool { return cleaner.rows() == 0 })
 	if got := denials.Load(); got >= 10 {
 		t.Errorf("%d denials for two nodes", got)
 	}

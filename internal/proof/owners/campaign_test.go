@@ -207,7 +207,7 @@ func TestLead(t *testing.T) {
 		wantWin(t, won, ttl)
 
 		testkit.Must(t, a.Close())
-		if err := <-ended; !errors.Is(err, fold.ErrStopped) {
+		if err := testkit.Receive(t, "the call ends", ended); !errors.Is(err, fold.ErrStopped) {
 			t.Errorf("Lead on a fold that is closed: %v", err)
 		}
 	})
@@ -227,6 +227,6 @@ func TestCampaignEnds(t *testing.T) {
 		if _, err := a.Campaign(ctx, ttl); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("a campaign past its deadline: %v", err)
 		}
-		<-term.Context().Done()
+		testkit.Receive(t, "the term ends", term.Context().Done())
 	})
 }

@@ -42,7 +42,7 @@ func TestCloseDuringRestore(t *testing.T) {
 			return err
 		}))
 		heartbeatsOf(t, l).Recreate()
-		<-began
+		testkit.Receive(t, "restore is called", began)
 		go func() { _ = session.Close(t.Context()) }()
 		a.wantRows(2*time.Second, 0)
 	})

@@ -139,14 +139,14 @@ func TestNamedLeaderReadsWhatPrecededItsClaim(t *testing.T) {
 	})
 }
 
-// With this TTL no poll comes within a test's patience, so only a watch can wake a candidate.
-const longTTL = 10 * time.Minute
+// With longTTL a candidate polls every 75 s, less jitter. So only a watch can wake it within beforeAPoll.
+const longTTL, beforeAPoll = 10 * time.Minute, 30 * time.Second
 
 // awaitWatches waits until the heartbeat bucket has n watches.
 func awaitWatches(t *testing.T, b fullBucket, n int) {
 	t.Helper()
 	beats := testkit.Value(b.Heartbeats(testkit.Context(t), false))
-	testkit.EventuallyWithin(t, patience, "the candidates watch", func() bool { return testkit.Value(beats.Info(testkit.Context(t))).Consumers == n })
+	testkit.Eventually(t, "the candidates watch", func() bool { return testkit.Value(beats.Info(testkit.Context(t))).Consumers == n })
 }
 
 func TestServersRunNamedElections(t *testing.T) {
@@ -157,20 +157,21 @@ func TestServersRunNamedElections(t *testing.T) {
 		p := natstest.NewProcess(t, v, "")
 		n := startNode(t, openBucket(t, p.URL(), "control", natskv.BucketConfig{}))
 		first := n.contend("a job", longTTL, nil)
-		first.wantWin(patience)
+		first.wantWin(testkit.Patience)
 		next := n.contend("a job", longTTL, nil)
 		awaitWatches(t, n.bucket, 1)
 		first.stop()
-		next.wantWin(patience / 2)
+		next.wantWin(beforeAPoll)
 		awaitWatches(t, n.bucket, 0)
 
-		term := n.contend("other", ttl, nil).wantWin(patience)
+		// The key is written again within a quarter of this TTL. The term outlasts a stall of 25 s.
+		term := n.contend("other", 40*time.Second, nil).wantWin(testkit.Patience)
 		nc := testkit.Value(p.Connect())
 		defer nc.Close()
 		js := testkit.Value(jetstream.New(nc))
 		testkit.Must(t, js.DeleteStream(testkit.Context(t), "KV_control-owners"))
 		var key *jetstream.RawStreamMsg
-		testkit.EventuallyWithin(t, patience, "the key is written again, and expires", func() bool {
+		testkit.Eventually(t, "the key is written again, and expires", func() bool {
 			s, err := js.Stream(testkit.Context(t), "KV_control-owners")
 			if err == nil {
 				key, err = s.GetLastMsgForSubject(testkit.Context(t), "$KV.control-owners.session.elect.other.leader")
@@ -204,7 +205,7 @@ func TestRolesOfCandidates(t *testing.T) {
 		t.Cleanup(nc.Close)
 		return startNode(t, testkit.Value(natskv.Bind(testkit.Context(t), testkit.Value(jetstream.New(nc)), "control", natskv.BucketConfig{})))
 	}
-	start("session").contend("other", ttl, nil).wantWin(patience)
+	start("session").contend("other", ttl, nil).wantWin(testkit.Patience)
 	_, err := start("earlier").Campaign(testkit.Context(t), ttl)
 	wantRefusal(t, err, "owner")
 	if hint := fold.Hint(err); !strings.Contains(hint, "role leader") {
@@ -214,19 +215,19 @@ func TestRolesOfCandidates(t *testing.T) {
 	var current *contender
 	for _, name := range []string{"job", ""} { // the first fence comes after named elections
 		first := leader.contend(name, longTTL, nil)
-		first.wantWin(patience)
+		first.wantWin(testkit.Patience)
 		awaitWatches(t, admin, 0)
 		current = leader.contend(name, longTTL, nil)
 		awaitWatches(t, admin, 1)
 		first.stop()
-		current.wantWin(patience / 2)
+		current.wantWin(beforeAPoll)
 	}
 	earlier := start("earlier")
 	for range 2 {
 		next := earlier.contend("", ttl, nil)
 		next.wantNoWin(time.Second)
 		current.stop()
-		next.wantWin(patience)
+		next.wantWin(testkit.Patience)
 		current = next
 	}
 }

@@ -9,12 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/testkit"
-	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -103,50 +100,49 @@ func TestSyncOfAShortRunAfterACompaction(t *testing.T) {
 
 func TestTunnelsComeAndGoInASmallBucket(t *testing.T) {
 	testkit.Long(t)
-	t.Parallel()
-	url, ctx := natstest.New(t).URL(), t.Context()
-	b := openBucket(t, url, "tunnels", natskv.BucketConfig{MaxBytes: 512 << 10})
-	nc := testkit.Value(natstest.Connect(url))
-	t.Cleanup(nc.Close)
-	js, n := testkit.Value(jetstream.New(nc)), startNode(t, b)
-	wantTooSmall := func(want bool) {
-		t.Helper()
-		findings := testkit.Value(setup.Of(js, "tunnels").Check(testkit.Context(t), setup.Wanted{})).Findings
-		if slices.ContainsFunc(findings, func(f setup.Finding) bool { return f.Topic == "size" }) != want {
-			t.Fatalf("want too small to be %v; findings %+v", want, findings)
+	onVirtualServer(t, func(t *testing.T, s *virtualServer) {
+		ctx := t.Context()
+		b := s.open("tunnels", natskv.BucketConfig{MaxBytes: 512 << 10})
+		js, n := s.jetStream(), startNode(t, b)
+		wantTooSmall := func(want bool) {
+			t.Helper()
+			findings := testkit.Value(setup.Of(js, "tunnels").Check(testkit.Context(t), setup.Wanted{})).Findings
+			if slices.ContainsFunc(findings, func(f setup.Finding) bool { return f.Topic == "size" }) != want {
+				t.Fatalf("want too small to be %v; findings %+v", want, findings)
+			}
+			testkit.Eventually(t, "the status agrees", func() bool {
+				return slices.ContainsFunc(n.Status().Side, func(f fold.SideFailure) bool { return f.Part == "size" }) == want
+			})
 		}
-		testkit.EventuallyWithin(t, patience, "the status agrees", func() bool {
-			return slices.ContainsFunc(n.Status().Side, func(f fold.SideFailure) bool { return f.Part == "size" }) == want
-		})
-	}
-	wantTooSmall(false)
-	for round := range 100 {
-		testkit.EventuallyWithin(t, patience, "there is room", func() bool { return testkit.Value(b.Trimmer().State(ctx)).Used() < 0.9 })
-		testkit.Must(t, n.own(fmt.Sprint("visitor", round, "-"), 100, time.Minute).Close(testkit.Context(t)))
-	}
-	wantTooSmall(true)
-	config := testkit.Value(js.Stream(ctx, "KV_tunnels")).CachedInfo().Config
-	config.MaxBytes = 4 << 20
-	testkit.Value(js.UpdateStream(ctx, config))
-	testkit.Value(b.Delete(ctx, "tunnel.last", kv.DeleteOptions{})) // a change makes the cleaner look
-	wantTooSmall(false)
+		wantTooSmall(false)
+		for round := range 100 {
+			testkit.Eventually(t, "there is room", func() bool { return testkit.Value(b.Trimmer().State(ctx)).Used() < 0.9 })
+			testkit.Must(t, n.own(fmt.Sprint("visitor", round, "-"), 100, time.Minute).Close(testkit.Context(t)))
+		}
+		wantTooSmall(true)
+		config := testkit.Value(js.Stream(ctx, "KV_tunnels")).CachedInfo().Config
+		config.MaxBytes = 4 << 20
+		testkit.Value(js.UpdateStream(ctx, config))
+		testkit.Value(b.Delete(ctx, "tunnel.last", kv.DeleteOptions{})) // a change makes the cleaner look
+		wantTooSmall(false)
+	})
 }
 
 func TestRemovalFromAFullBucketIsRecorded(t *testing.T) {
-	testkit.Long(t)
-	t.Parallel()
-	b, ctx := openBucket(t, natstest.New(t).URL(), "tunnels", natskv.BucketConfig{MaxBytes: 16 << 10}), testkit.Context(t)
-	testkit.Value(b.Heartbeats(ctx, true))
-	for i := 0; ; i++ {
-		_, err := b.Delete(ctx, fmt.Sprint("tunnel.a", i), kv.DeleteOptions{})
-		if b.Trimmer().IsFull(err) {
-			break
+	onVirtualServer(t, func(t *testing.T, s *virtualServer) {
+		b, ctx := s.open("tunnels", natskv.BucketConfig{MaxBytes: 16 << 10}), testkit.Context(t)
+		testkit.Value(b.Heartbeats(ctx, true))
+		for i := 0; ; i++ {
+			_, err := b.Delete(ctx, fmt.Sprint("tunnel.a", i), kv.DeleteOptions{})
+			if b.Trimmer().IsFull(err) {
+				break
+			}
+			testkit.Must(t, err)
 		}
-		testkit.Must(t, err)
-	}
-	startNode(t, b)
-	testkit.EventuallyWithin(t, patience, "the oldest markers go, up to the record", func() bool {
-		state := testkit.Value(b.Trimmer().State(ctx))
-		return state.Used() <= 0.8 && state.Early.UpTo == testkit.Value(b.Info(ctx)).First-1
+		startNode(t, b)
+		testkit.Eventually(t, "the oldest markers go, up to the record", func() bool {
+			state := testkit.Value(b.Trimmer().State(ctx))
+			return state.Used() <= 0.8 && state.Early.UpTo == testkit.Value(b.Info(ctx)).First-1
+		})
 	})
 }

@@ -45,10 +45,8 @@ var tokenlessWrites = map[string]tokenlessWrite{
 }
 
 // lastRow returns the highest revision of a key that is not reserved.
-func lastRow(t *testing.T, url string) uint64 {
-	nc := testkit.Value(natstest.Connect(url))
-	defer nc.Close()
-	stream := testkit.Value(testkit.Value(jetstream.New(nc)).Stream(testkit.Context(t), "KV_control"))
+func lastRow(t *testing.T, js jetstream.JetStream) uint64 {
+	stream := testkit.Value(js.Stream(testkit.Context(t), "KV_control"))
 	return testkit.Value(stream.GetLastMsgForSubject(testkit.Context(t), "$KV.control.policy.>")).Sequence
 }
 
@@ -64,8 +62,6 @@ func writeAsOlderRelease(t *testing.T, b *natskv.Bucket) {
 }
 
 func TestFirstFenceHoldsWhenItReturns(t *testing.T) {
-	testkit.Long(t)
-	t.Parallel()
 	// Each returns a revision that no row may be above.
 	for name, fence := range map[string]func(*testing.T, *natskv.Bucket) uint64{
 		"fence": func(t *testing.T, b *natskv.Bucket) uint64 {
@@ -90,21 +86,21 @@ func TestFirstFenceHoldsWhenItReturns(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			url := natstest.New(t).URL()
-			b := openBucket(t, url, "control", natskv.BucketConfig{})
-			var writers sync.WaitGroup
-			for kind, write := range tokenlessWrites {
-				w := ownedv1fold.NewPolicyWriter(b)
-				testkit.Must(t, write(testkit.Context(t), b, w, kind))
-				writers.Go(func() { writeUntilFencedOut(t, b, w, kind, write) })
-			}
-			writers.Go(func() { writeAsOlderRelease(t, b) })
-			holdsAbove := fence(t, b)
-			writers.Wait()
-			if last := lastRow(t, url); last > holdsAbove {
-				t.Errorf("a row was written at revision %d, above %d", last, holdsAbove)
-			}
+			onVirtualServer(t, func(t *testing.T, s *virtualServer) {
+				b := s.open("control", natskv.BucketConfig{})
+				var writers sync.WaitGroup
+				for kind, write := range tokenlessWrites {
+					w := ownedv1fold.NewPolicyWriter(b)
+					testkit.Must(t, write(testkit.Context(t), b, w, kind))
+					writers.Go(func() { writeUntilFencedOut(t, b, w, kind, write) })
+				}
+				writers.Go(func() { writeAsOlderRelease(t, b) })
+				holdsAbove := fence(t, b)
+				writers.Wait()
+				if last := lastRow(t, s.jetStream()); last > holdsAbove {
+					t.Errorf("a row was written at revision %d, above %d", last, holdsAbove)
+				}
+			})
 		})
 	}
 }
@@ -122,28 +118,40 @@ func writeUntilFencedOut(t *testing.T, b fold.Bucket, w ownedv1fold.PolicyWriter
 	}
 }
 
-func TestOnlyTheFirstFenceWaits(t *testing.T) {
-	testkit.Long(t)
-	t.Parallel()
-	b := openBucket(t, natstest.NewCluster(t, 3).Servers[0].URL(), "control", natskv.BucketConfig{Replicas: 3})
-	quickly := func(token string) {
-		ctx, cancel := context.WithTimeout(t.Context(), bucket.FenceSettles-time.Second)
-		defer cancel()
+// fenceInTurn installs tokens one after another. It calls quick with the time of each fence but the first that has a token.
+func fenceInTurn(t *testing.T, b *natskv.Bucket, quick func(token string, took time.Duration)) {
+	ctx := testkit.Context(t)
+	for i, token := range []string{"", "a", "a", "b", "c", "c"} {
+		began := time.Now()
 		last, err := fold.Fence(ctx, b, token)
+		if i != 1 {
+			quick(token, time.Since(began))
+		}
 		if err != nil || last.Seq() != testkit.Value(b.Info(ctx)).Last {
 			t.Fatalf("token %q: revision %d, %v", token, last, err)
 		}
 	}
-	quickly("")
-	testkit.Value(fold.Fence(testkit.Context(t), b, "a"))
-	for _, token := range []string{"a", "b", "c", "c"} {
-		quickly(token)
-	}
+}
+
+func TestOnlyTheFirstFenceWaits(t *testing.T) {
+	onVirtualServer(t, func(t *testing.T, s *virtualServer) {
+		fenceInTurn(t, s.open("control", natskv.BucketConfig{}), func(token string, took time.Duration) {
+			if took >= time.Second {
+				t.Errorf("token %q took %v", token, took)
+			}
+		})
+	})
+}
+
+func TestFencesOfAReplicatedBucketReturnItsLastRevision(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	b := openBucket(t, natstest.NewCluster(t, 3).Servers[0].URL(), "control", natskv.BucketConfig{Replicas: 3})
+	fenceInTurn(t, b, func(string, time.Duration) {})
 }
 
 // The write is held back until the fence has returned, however long that takes.
 func TestFirstFenceStopsAWriteOnASlowLink(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	url := natstest.New(t).URL()
 	b := openBucket(t, url, "control", natskv.BucketConfig{})
@@ -153,7 +161,11 @@ func TestFirstFenceStopsAWriteOnASlowLink(t *testing.T) {
 		far, link := openOverSlowLink(t, url)
 		link.DelayUploads(bucket.SendWithin)
 		wait, release := holdAt(t, link, "policy.late")
-		waits, releases = append(waits, wait), append(releases, release)
+		waits = append(waits, wait)
+		releases = append(releases, func() {
+			link.DelayUploads(0) // the write is on its way, so the delay has had its effect
+			release()
+		})
 		writers.Go(func() {
 			w := ownedv1fold.NewPolicyWriter(far)
 			if err := write(testkit.Context(t), far, w, "early-"+kind); err != nil {
@@ -172,13 +184,12 @@ func TestFirstFenceStopsAWriteOnASlowLink(t *testing.T) {
 		release()
 	}
 	writers.Wait()
-	if last := lastRow(t, url); last > holdsAbove.Seq() {
+	if last := lastRow(t, jetStreamAt(t, url)); last > holdsAbove.Seq() {
 		t.Errorf("a row was written at revision %d, above %d", last, holdsAbove)
 	}
 }
 
 func TestFirstFenceStopsABatchThatHasBegun(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	url := natstest.New(t).URL()
 	b := openBucket(t, url, "control", natskv.BucketConfig{})
@@ -191,12 +202,11 @@ func TestFirstFenceStopsABatchThatHasBegun(t *testing.T) {
 	wait()
 	testkit.Value(fold.Fence(testkit.Context(t), b, "a"))
 	release()
-	wantFencedOut(t, <-result)
+	wantFencedOut(t, testkit.Receive(t, "the write returns", result))
 }
 
 // The client would keep the write and send it when it is connected again.
 func TestFirstFenceStopsAWriteDuringAnOutage(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	url := natstest.New(t).URL()
 	b := openBucket(t, url, "control", natskv.BucketConfig{})
@@ -214,11 +224,12 @@ func TestFirstFenceStopsAWriteDuringAnOutage(t *testing.T) {
 	}()
 	testkit.Value(fold.Fence(testkit.Context(t), b, "a"))
 	link.Refuse(false)
-	wantFencedOut(t, <-result)
+	wantFencedOut(t, testkit.Receive(t, "the write returns", result))
 }
 
 // A server without batches would check the row's own key for the fence's, and refuse to overwrite it.
 func TestServersTakeWritesOverASlowLink(t *testing.T) {
+	testkit.Long(t)
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()

@@ -3,7 +3,6 @@ package owners
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"path/filepath"
 	"runtime"
 	"sync/atomic"
@@ -36,7 +35,7 @@ func eachElection(t *testing.T, what string, f func(t *testing.T, l *kvtest.Log,
 func startHooked(t *testing.T, l *kvtest.Log, hook func(context.Context) error) *node {
 	n := &node{t: t, faults: new(faults)}
 	n.bucket = link{l, n.faults}
-	o := fold.Options{KeepRetrying: true, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
+	o := fold.Options{KeepRetrying: true, Logger: testkit.Logger(t, "the node")}
 	builder := fold.NewBuilder(n.bucket, testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), o)
 	apply := func(ctx context.Context, _ []fold.Event[ownedv1fold.PolicyKey, *ownedv1.Policy]) error {
 		return hook(ctx)
@@ -67,8 +66,8 @@ func TestTermLastsUntilTheWorkReturns(t *testing.T) {
 			}
 			next.wantNoWin(takes - time.Millisecond)
 			next.wantWin(handover)
-			testkit.Must(t, <-wrote)
-			if err := <-old.ended; !errors.Is(err, want) {
+			testkit.Must(t, testkit.Receive(t, "the write returns", wrote))
+			if err := testkit.Receive(t, "the call ends", old.ended); !errors.Is(err, want) {
 				t.Errorf("got %v, want %v", err, want)
 			}
 		})
@@ -109,7 +108,7 @@ func TestCanceledClaimIsWithdrawn(t *testing.T) {
 		synctest.Wait()
 		canceled.stop()
 		release()
-		<-canceled.ended
+		_ = testkit.Receive(t, "the call ends", canceled.ended)
 		startNode(t, l).contend(name, ttl, nil).wantWin(time.Second)
 	})
 }
@@ -134,7 +133,7 @@ func TestNodeThatCannotApplyDoesNotLead(t *testing.T) {
 			healthy.wantNoWin(ttl - time.Second)
 			healthy.wantWin(3 * time.Second)
 			healthy.stop()
-			<-healthy.ended
+			_ = testkit.Receive(t, "the call ends", healthy.ended)
 			beats := heartbeatsOf(t, l).Bounds().Last
 			stuck.wantNoWin(6 * ttl)
 			if heartbeatsOf(t, l).Bounds().Last != beats {

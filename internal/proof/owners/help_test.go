@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -149,7 +148,7 @@ func startNode(t *testing.T, b fullBucket, options ...fold.Options) *node {
 	n := &node{t: t, faults: new(faults), storePath: filepath.Join(t.TempDir(), "fold")}
 	n.bucket = link{b, n.faults}
 	o := append(options, fold.Options{})[0]
-	o.KeepRetrying, o.Logger = true, slog.New(slog.NewTextHandler(t.Output(), nil))
+	o.KeepRetrying, o.Logger = true, testkit.Logger(t, "the node")
 	builder := fold.NewBuilder(n.bucket, testkit.Value(logstore.Open(n.storePath, logstore.Options{})), o)
 	if b.Name() == "control" {
 		n.policy = testkit.Value(ownedv1fold.RegisterPolicy(builder))

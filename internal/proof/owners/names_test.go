@@ -196,8 +196,8 @@ func TestRegisterCreatesARowOnce(t *testing.T) {
 		if len(results) != 2 {
 			t.Fatal("register has not run")
 		}
-		testkit.Must(t, <-results)
-		wantMatch(t, <-results, kv.ErrKeyExists)
+		testkit.Must(t, testkit.Receive(t, "a result", results))
+		wantMatch(t, testkit.Receive(t, "a result", results), kv.ErrKeyExists)
 	})
 }
 
@@ -288,8 +288,8 @@ func TestConcurrentCreatesInRegisterHaveOneWinner(t *testing.T) {
 		if len(results) != 2 {
 			t.Fatal("register has not run")
 		}
-		wantMatch(t, <-results, kv.ErrKeyExists)
-		testkit.Must(t, <-results)
+		wantMatch(t, testkit.Receive(t, "a result", results), kv.ErrKeyExists)
+		testkit.Must(t, testkit.Receive(t, "a result", results))
 	})
 }
 

@@ -75,7 +75,6 @@ type lostBucket struct {
 }
 
 func TestExpiringRowsAfterTheBucketIsLost(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	for name, c := range map[string]lostBucket{
 		"maximum age":            {maxAge: time.Hour, creates: true, follows: true},
@@ -100,7 +99,8 @@ func (c lostBucket) start(t *testing.T, js jetstream.JetStream, path string, los
 		lazy = natskv.LazyBind
 	}
 	bucket := testkit.Value(lazy(js, "test", natskv.BucketConfig{MaxAge: c.maxAge, MessageTTL: natskv.Required}))
-	b := fold.NewBuilder(bucket, testkit.Value(logstore.Open(path, logstore.Options{})), fold.Options{KeepRetrying: true, Events: fold.Events{WatchLost: lost}})
+	o := fold.Options{KeepRetrying: true, Events: fold.Events{WatchLost: lost}, Logger: testkit.Logger(t, "the node")}
+	b := fold.NewBuilder(bucket, testkit.Value(logstore.Open(path, logstore.Options{})), o)
 	table := testkit.Value(foldtestv1fold.RegisterSession(b))
 	if c.keeping {
 		testkit.Value(foldtestv1fold.RegisterDropped(b))
@@ -144,7 +144,7 @@ func (c lostBucket) run(t *testing.T) {
 		return err == nil
 	}
 	if c.creates {
-		testkit.EventuallyWithin(t, patience, "the bucket is created", exists)
+		testkit.Eventually(t, "the bucket is created", exists)
 	} else {
 		<-missed.Done()
 		if err := context.Cause(missed); !errors.Is(err, kv.ErrBucketNotFound) || exists() {
@@ -152,7 +152,7 @@ func (c lostBucket) run(t *testing.T) {
 		}
 	}
 	put(2)
-	testkit.EventuallyWithin(t, patience, "the fold follows or stops", func() bool { return has(2) || f.Err() != nil })
+	testkit.Eventually(t, "the fold follows or stops", func() bool { return has(2) || f.Err() != nil })
 	if has(2) != c.follows || has(1) == c.follows {
 		t.Errorf("it has the old row: %v, and the new one: %v; error: %v", has(1), has(2), f.Err())
 	}

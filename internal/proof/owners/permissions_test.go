@@ -68,10 +68,10 @@ func TestRoles(t *testing.T) {
 	start("no-writer", "tunnels")
 	dying, _ := start("session", "tunnels")
 	dying.own("a", 3, sessionTTL)
-	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return writer.rows() == 3 })
+	testkit.Eventually(t, "the rows arrive", func() bool { return writer.rows() == 3 })
 	dying.down.Store(true)
 	cleaner, nc := start("session", "tunnels")
-	testkit.EventuallyWithin(t, patience, "the rows go", func() bool { return writer.rows() == 0 })
+	testkit.Eventually(t, "the rows go", func() bool { return writer.rows() == 0 })
 	testkit.Must(t, nc.ForceReconnect())
 	testkit.Must(t, errors.Join(nc.FlushWithContext(ctx), cleaner.own("b", 1, sessionTTL).Close(ctx), cleaner.Close(), nc.FlushWithContext(ctx)))
 }

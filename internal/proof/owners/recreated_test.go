@@ -168,40 +168,38 @@ func TestCleanerInAChangedLogKeepsTheRowsOfOthers(t *testing.T) {
 }
 
 func TestBothBucketsAreRecreatedOnAServer(t *testing.T) {
-	testkit.Long(t)
-	t.Parallel()
-	ctx, url := testkit.Context(t), natstest.New(t).URL()
-	nc := testkit.Value(natstest.Connect(url))
-	defer nc.Close()
-	recreate := func(names ...string) {
-		for _, name := range names {
-			testkit.Must(t, testkit.Value(jetstream.New(nc)).DeleteStream(ctx, "KV_"+name))
+	onVirtualServer(t, func(t *testing.T, s *virtualServer) {
+		ctx := testkit.Context(t)
+		recreate := func(names ...string) {
+			for _, name := range names {
+				testkit.Must(t, s.jetStream().DeleteStream(ctx, "KV_"+name))
+			}
+			s.open(names[0], natskv.BucketConfig{})
 		}
-		openBucket(t, url, names[0], natskv.BucketConfig{})
-	}
-	start := func(name string) *node { return startNode(t, openBucket(t, url, name, natskv.BucketConfig{}), adopts) }
+		start := func(name string) *node { return startNode(t, s.open(name, natskv.BucketConfig{}), adopts) }
 
-	edge := start("tunnels")
-	a := edge.own("a", 3, sessionTTL)
-	for _, names := range [][]string{{"tunnels"}, {"tunnels", "tunnels-owners"}} {
-		testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return edge.rows() == 3 })
-		before := a.restored.Load()
-		recreate(names...)
-		fresh := start("tunnels")
-		testkit.EventuallyWithin(t, patience, "the rows are written again", func() bool { return a.restored.Load() > before && fresh.rows() == 3 })
-	}
+		edge := start("tunnels")
+		a := edge.own("a", 3, sessionTTL)
+		for _, names := range [][]string{{"tunnels"}, {"tunnels", "tunnels-owners"}} {
+			testkit.Eventually(t, "the rows arrive", func() bool { return edge.rows() == 3 })
+			before := a.restored.Load()
+			recreate(names...)
+			fresh := start("tunnels")
+			testkit.Eventually(t, "the rows are written again", func() bool { return a.restored.Load() > before && fresh.rows() == 3 })
+		}
 
-	leader := start("control")
-	term := testkit.Value(leader.Campaign(ctx, termTTL))
-	old := ownedv1fold.NewPolicyWriter(leader.bucket, term)
-	testkit.Value(old.Put(ctx, &ownedv1.Policy{Id: "p"}))
-	recreate("control", "control-owners")
-	next := start("control")
-	testkit.Must(t, next.write(testkit.Value(next.Campaign(ctx, termTTL))))
-	_, err := old.Put(ctx, &ownedv1.Policy{Id: "p"})
-	wantFencedOut(t, err)
-	<-term.Context().Done()
-	if errors.Is(context.Cause(term.Context()), context.DeadlineExceeded) {
-		t.Error("the old term has not ended")
-	}
+		leader := start("control")
+		term := testkit.Value(leader.Campaign(ctx, termTTL))
+		old := ownedv1fold.NewPolicyWriter(leader.bucket, term)
+		testkit.Value(old.Put(ctx, &ownedv1.Policy{Id: "p"}))
+		recreate("control", "control-owners")
+		next := start("control")
+		testkit.Must(t, next.write(testkit.Value(next.Campaign(ctx, termTTL))))
+		_, err := old.Put(ctx, &ownedv1.Policy{Id: "p"})
+		wantFencedOut(t, err)
+		<-term.Context().Done()
+		if errors.Is(context.Cause(term.Context()), context.DeadlineExceeded) {
+			t.Error("the old term has not ended")
+		}
+	})
 }

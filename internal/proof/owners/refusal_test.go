@@ -1,7 +1,6 @@
 package owners
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"path/filepath"
@@ -35,8 +34,7 @@ func TestServersRefuseTheHeartbeatBucketByName(t *testing.T) {
 		t.Parallel()
 		p := natstest.NewProcess(t, v, limitedAccounts)
 		for user, setting := range map[string]string{"streams": "max_streams", "bytes": "max_file", "denied": ""} {
-			ctx, cancel := context.WithTimeout(t.Context(), patience/6)
-			defer cancel()
+			ctx := testkit.Context(t)
 			b := openBucket(t, p.URL(), "tunnels", natskv.BucketConfig{MaxBytes: 1 << 20}, nats.UserInfo(user, "p"), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 			_, campaign := withoutOwnedTable(t, b).Campaign(ctx, termTTL)
 			_, session := startNode(t, b).OpenSession(ctx, sessionTTL, nil)
@@ -93,10 +91,9 @@ func TestOwnedTableDoesNotStopAnElection(t *testing.T) {
 
 // A standby must not find out only when the leader has died.
 func TestCampaignOnAMirrorIsRefusedWhileAnotherLeads(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience/6)
-	defer cancel()
-	url := natstest.New(t).URL()
-	testkit.Value(withoutOwnedTable(t, openBucket(t, url, "control", natskv.BucketConfig{})).Campaign(t.Context(), ttl))
+	t.Parallel()
+	ctx, url := testkit.Context(t), natstest.New(t).URL()
+	testkit.Value(withoutOwnedTable(t, openBucket(t, url, "control", natskv.BucketConfig{})).Campaign(ctx, longTTL))
 	nc := testkit.Value(natstest.Connect(url))
 	t.Cleanup(nc.Close)
 	js := testkit.Value(jetstream.New(nc))

@@ -99,7 +99,7 @@ func TestRepeatedBatchKeepsItsRevisions(t *testing.T) {
 		if len(results) != 2 {
 			t.Fatalf("%d calls, want 2", len(results))
 		}
-		if first, second := <-results, <-results; first != second {
+		if first, second := testkit.Receive(t, "a result", results), testkit.Receive(t, "a result", results); first != second {
 			t.Errorf("revisions %v, then %v", first, second)
 		}
 	})

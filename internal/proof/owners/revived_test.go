@@ -23,7 +23,6 @@ func purge(t *testing.T, js jetstream.JetStream, bucket, key string) {
 }
 
 func TestRowsThatACrashRevivesAreDeletedAgain(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		ended    bool
@@ -72,10 +71,10 @@ func TestRowsThatACrashRevivesAreDeletedAgain(t *testing.T) {
 			testkit.Must(t, server.Crash())
 			reader := openBucket(t, server.URL(), "tunnels", natskv.BucketConfig{MaxBytes: c.maxBytes})
 			late := startNode(t, noCleaner{reader})
-			testkit.EventuallyWithin(t, patience, "the crash revives the rows", func() bool { return late.rows() > released/2 })
+			testkit.Eventually(t, "the crash revives the rows", func() bool { return late.rows() > released/2 })
 			running.down.Store(false)
 
-			testkit.EventuallyWithin(t, patience, "both nodes have only the held rows", func() bool { return late.rows() == 2 && running.rows() == 2 })
+			testkit.Eventually(t, "both nodes have only the held rows", func() bool { return late.rows() == 2 && running.rows() == 2 })
 			for _, key := range []string{"tunnel.stays0", "tunnel.a1"} {
 				testkit.Value(b.Get(ctx, key))
 			}
@@ -93,7 +92,6 @@ func (noCleaner) Heartbeats(context.Context, bool) (kv.Bucket, error) { return n
 
 // With one replica in files, a batch for each row would hold up the bucket's other writers.
 func TestRowsOfAFencedBucketGoInFewBatches(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	const rows = 300
 	ctx, server := testkit.Context(t), natstest.New(t)
@@ -104,14 +102,14 @@ func TestRowsOfAFencedBucketGoInFewBatches(t *testing.T) {
 	defer nc.Close()
 	closes, ends := n.own("closes", rows, 10*time.Minute), n.own("ends", rows, 10*time.Minute)
 	n.own("closes", 1, 10*time.Minute) // takes a row over
-	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return n.rows() == 2*rows })
+	testkit.Eventually(t, "the rows arrive", func() bool { return n.rows() == 2*rows })
 	sent := make(chan *nats.Msg, 100*rows)
 	testkit.Value(nc.ChanSubscribe("$KV.tunnels.>", sent))
 	testkit.Must(t, nc.Flush())
 
 	testkit.Must(t, closes.Close(ctx))
 	testkit.Value(testkit.Value(b.Heartbeats(ctx, false)).Put(ctx, "session."+ends.ID(), []byte("ended"), kv.PutOptions{}))
-	testkit.EventuallyWithin(t, patience, "only the row that was taken over is left", func() bool { return n.rows() == 1 })
+	testkit.Eventually(t, "only the row that was taken over is left", func() bool { return n.rows() == 1 })
 
 	testkit.Value(b.Get(ctx, "tunnel.closes0"))
 	testkit.Must(t, nc.Flush())

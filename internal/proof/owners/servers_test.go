@@ -21,11 +21,10 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// Real time needs short TTLs and, on a busy machine, long bounds.
+// Tests on real time wait for these TTLs, so they are short.
 const (
 	sessionTTL = 3 * time.Second
 	termTTL    = time.Second
-	patience   = time.Minute
 )
 
 func openBucket(t *testing.T, url, name string, cfg natskv.BucketConfig, options ...nats.Option) *natskv.Bucket {
@@ -39,7 +38,7 @@ const childURL = "OWNER_OF_ROWS_AT"
 
 var ownedRows = flag.Int("fold.rows", 2_000, "how many rows the owner in TestKilledOwner has")
 
-// A process is the only owner and the first cleaner. Its rows survive an outage of NATS, and go after it is killed.
+// A process is the only owner and the first cleaner. Its rows go after it is killed.
 func TestKilledOwner(t *testing.T) {
 	testkit.Long(t)
 	childRows := *ownedRows
@@ -64,21 +63,34 @@ func TestKilledOwner(t *testing.T) {
 	reader := startNode(t, b)
 	testkit.Must(t, reader.WaitApplied(testkit.Context(t), fold.Seq(uint64(childRows))))
 
-	server.Stop()
-	<-time.After(sessionTTL + time.Second)
-	testkit.Must(t, server.Restart())
-	<-time.After(sessionTTL + 2*time.Second)
-	if last := testkit.Value(b.Info(testkit.Context(t))).Last; last != uint64(childRows) || reader.rows() != childRows {
-		t.Fatalf("after an outage the bucket is at revision %d, with %d rows", last, reader.rows())
-	}
-
 	testkit.Must(t, child.Process.Kill())
 	killed := time.Now()
 	testkit.Must(t, reader.WaitApplied(testkit.Context(t), fold.Seq(2*uint64(childRows))))
+	testkit.Eventually(t, "the rows go", func() bool { return reader.rows() == 0 })
 	t.Logf("%d rows were gone %v after the kill; the TTL is %v", childRows, time.Since(killed), sessionTTL)
-	if n := reader.rows(); n != 0 {
-		t.Fatalf("%d rows are left", n)
-	}
+}
+
+// The owner is the first cleaner. The outage is longer than its TTL.
+func TestRowsSurviveARestartOfTheServer(t *testing.T) {
+	onVirtualServer(t, func(t *testing.T, s *virtualServer) {
+		const rows = 100
+		owning := startNode(t, s.open("tunnels", natskv.BucketConfig{}))
+		owning.own("a", rows, sessionTTL)
+		b := s.open("tunnels", natskv.BucketConfig{})
+		reader := startNode(t, b)
+		reader.wantRows(time.Second, rows)
+
+		s.stop()
+		time.Sleep(sessionTTL + time.Second)
+		s.start()
+		time.Sleep(10 * sessionTTL)
+		if last := testkit.Value(b.Info(testkit.Context(t))).Last; last != rows || reader.rows() != rows {
+			t.Fatalf("after an outage the bucket is at revision %d, with %d rows", last, reader.rows())
+		}
+
+		owning.down.Store(true)
+		testkit.Eventually(t, "the rows go", func() bool { return reader.rows() == 0 })
+	})
 }
 
 func TestServersRunSessionsAndElections(t *testing.T) {
@@ -91,15 +103,15 @@ func TestServersRunSessionsAndElections(t *testing.T) {
 		a, b := start("tunnels"), start("tunnels")
 		first := a.own("a", 3, sessionTTL)
 		b.own("b", 2, sessionTTL)
-		testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return a.rows() == 5 })
+		testkit.Eventually(t, "the rows arrive", func() bool { return a.rows() == 5 })
 
 		nc := testkit.Value(p.Connect())
 		defer nc.Close()
 		b.down.Store(true)
 		testkit.Must(t, testkit.Value(jetstream.New(nc)).DeleteStream(testkit.Context(t), "KV_tunnels-owners"))
-		testkit.EventuallyWithin(t, patience, "only the live owner's rows are left", func() bool { return first.restored.Load() > 0 && a.rows() == 3 })
+		testkit.Eventually(t, "only the live owner's rows are left", func() bool { return first.restored.Load() > 0 && a.rows() == 3 })
 		testkit.Must(t, first.Close(testkit.Context(t)))
-		testkit.EventuallyWithin(t, patience, "the rows go", func() bool { return a.rows() == 0 })
+		testkit.Eventually(t, "the rows go", func() bool { return a.rows() == 0 })
 
 		c := start("control")
 		old, err := c.Campaign(testkit.Context(t), termTTL)
@@ -132,27 +144,26 @@ func TestClaimIsNoWriteOfTheOldTerm(t *testing.T) {
 
 // The owner writes through a mirror, and a node of the origin cleans up after it. Both name a JetStream domain.
 func TestSessionThroughAMirrorInADomain(t *testing.T) {
-	testkit.Long(t)
-	t.Parallel()
-	ctx, nc := testkit.Context(t), testkit.Value(natstest.Connect(natstest.New(t, natstest.Options{Domain: "hub"}).URL()))
-	t.Cleanup(nc.Close)
-	js := testkit.Value(jetstream.NewWithDomain(nc, "hub"))
-	origin := startNode(t, testkit.Value(natskv.Open(ctx, js, "tunnels", natskv.BucketConfig{})))
-	testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "edge", Mirror: &jetstream.StreamSource{Name: "tunnels"}}))
-	edge := startNode(t, testkit.Value(natskv.Bind(ctx, js, "edge", natskv.BucketConfig{})), fold.Options{Bucket: "tunnels"})
-	own := func(name string) *fold.Session {
-		s := testkit.Value(edge.OpenSession(ctx, sessionTTL, nil))
-		testkit.Value(ownedv1fold.NewTunnelWriter(edge.bucket, s, fold.WithLogicalBucket("tunnels")).Put(ctx, tunnel(name, 0)))
-		return s
-	}
-	closed := own("closed")
-	own("dead")
-	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return origin.rows() == 2 })
-	testkit.Must(t, closed.Close(ctx))
-	testkit.EventuallyWithin(t, patience, "the closed session's row goes", func() bool { return origin.rows() == 1 })
-	edge.down.Store(true)
-	testkit.EventuallyWithin(t, patience, "the dead session's row goes", func() bool { return origin.rows() == 0 })
-	if _, err := js.Stream(ctx, "KV_edge-owners"); !errors.Is(err, jetstream.ErrStreamNotFound) {
-		t.Errorf("heartbeats beside the mirror: %v", err)
-	}
+	onVirtualServer(t, func(t *testing.T, s *virtualServer) {
+		ctx := testkit.Context(t)
+		js := testkit.Value(jetstream.NewWithDomain(s.jetStream().Conn(), "hub"))
+		origin := startNode(t, testkit.Value(natskv.Open(ctx, js, "tunnels", natskv.BucketConfig{})))
+		testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "edge", Mirror: &jetstream.StreamSource{Name: "tunnels"}}))
+		edge := startNode(t, testkit.Value(natskv.Bind(ctx, js, "edge", natskv.BucketConfig{})), fold.Options{Bucket: "tunnels"})
+		own := func(name string) *fold.Session {
+			session := testkit.Value(edge.OpenSession(ctx, sessionTTL, nil))
+			testkit.Value(ownedv1fold.NewTunnelWriter(edge.bucket, session, fold.WithLogicalBucket("tunnels")).Put(ctx, tunnel(name, 0)))
+			return session
+		}
+		closed := own("closed")
+		own("dead")
+		testkit.Eventually(t, "the rows arrive", func() bool { return origin.rows() == 2 })
+		testkit.Must(t, closed.Close(ctx))
+		testkit.Eventually(t, "the closed session's row goes", func() bool { return origin.rows() == 1 })
+		edge.down.Store(true)
+		testkit.Eventually(t, "the dead session's row goes", func() bool { return origin.rows() == 0 })
+		if _, err := js.Stream(ctx, "KV_edge-owners"); !errors.Is(err, jetstream.ErrStreamNotFound) {
+			t.Errorf("heartbeats beside the mirror: %v", err)
+		}
+	})
 }

@@ -30,10 +30,6 @@ func holdAt(t *testing.T, link *natstest.Relay, marker string) (wait, release fu
 	release = sync.OnceFunc(func() { close(released) })
 	t.Cleanup(release)
 	return func() {
-		select {
-		case <-reached:
-		case <-testkit.Context(t).Done():
-			t.Fatalf("the client has not sent %q", marker)
-		}
+		testkit.Receive(t, "the client sends "+marker, reached)
 	}, release
 }

@@ -29,6 +29,7 @@ func recreate(t *testing.T, l *kvtest.Log, nodes ...*node) {
 	t.Helper()
 	l.Recreate()
 	time.Sleep(time.Minute)
+	synctest.Wait()
 	for _, n := range nodes {
 		if !n.Status().Resumable {
 			t.Fatalf("the fold does not wait for an operator: %v", n.Err())
@@ -76,7 +77,7 @@ func TestTermAndCampaignEndWhenTheFoldStops(t *testing.T) {
 		l.Inject(kvtest.Fault{At: kvtest.PointOpen, Times: 2, Delay: ttl})
 		recreate(t, l, leader, standby)
 		wantStopped(t, "the term's context", context.Cause(term.Context()))
-		wantStopped(t, "the standby", <-ended)
+		wantStopped(t, "the standby", testkit.Receive(t, "the campaign ends", ended))
 		if written := l.Bounds().Last; written > 0 {
 			t.Errorf("%d messages were written to the new bucket", written)
 		}
@@ -108,7 +109,7 @@ func TestCampaignInAHookFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, results := newLog("control"), make(chan error, 2)
 		var f *fold.Fold
-		builder := fold.NewBuilder(l, testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), fold.Options{})
+		builder := fold.NewBuilder(l, testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), fold.Options{Logger: testkit.Logger(t, "the node")})
 		apply := func(ctx context.Context, _ []fold.Event[ownedv1fold.PolicyKey, *ownedv1.Policy]) error {
 			ctx, cancel := context.WithTimeout(ctx, ttl)
 			defer cancel()
@@ -122,7 +123,7 @@ func TestCampaignInAHookFails(t *testing.T) {
 		defer func() { testkit.Must(t, f.Close()) }()
 		row := testkit.Value(ownedv1fold.NewPolicyWriter(l).Put(t.Context(), &ownedv1.Policy{Id: "p"}))
 		for range 2 {
-			if err := <-results; !errors.Is(err, fold.ErrInHook) || fold.Hint(err) == "" {
+			if err := testkit.Receive(t, "the call returns", results); !errors.Is(err, fold.ErrInHook) || fold.Hint(err) == "" {
 				t.Errorf("got %v, want ErrInHook and its hint", err)
 			}
 		}

@@ -3,7 +3,6 @@ package owners
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -22,8 +21,8 @@ const addr = "nova://test/elected"
 
 // startNova runs a nova node. wrap, if not nil, stands before its handler.
 func startNova(t *testing.T, natsURL string, o server.Options, wrap func(http.Handler) http.Handler) (url string) {
-	o.Logger = slog.New(slog.DiscardHandler)
-	s := testkit.Value(server.Open(testkit.Context(t), server.Config{URL: natsURL, Connect: []nats.Option{nats.DontRandomize(), nats.Timeout(patience)}}, o))
+	o.Logger = testkit.Logger(t, "nova")
+	s := testkit.Value(server.Open(testkit.Context(t), server.Config{URL: natsURL, Connect: []nats.Option{nats.DontRandomize(), nats.Timeout(testkit.Patience)}}, o))
 	h := s.Handler()
 	if wrap != nil {
 		h = wrap(h)
@@ -31,15 +30,12 @@ func startNova(t *testing.T, natsURL string, o server.Options, wrap func(http.Ha
 	web := httptest.NewServer(h)
 	t.Cleanup(func() {
 		web.Close()
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		defer cancel()
-		_ = s.Shutdown(ctx) // a node may fail to hand its streams over
+		_ = s.Shutdown(testkit.Context(t)) // a node may fail to hand its streams over
 	})
 	return web.URL
 }
 
 func TestStreamCampaign(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	ctx, log := testkit.Context(t), natstest.New(t)
 	// One of the two nodes forwards to the other.
@@ -69,7 +65,7 @@ func TestStreamCampaign(t *testing.T) {
 	}
 
 	term := testkit.Value(b.Campaign(ctx, addr, 3*termTTL))
-	wait, cancel := context.WithTimeout(ctx, 4*termTTL)
+	wait, cancel := context.WithTimeout(ctx, 4*termTTL) // Real time: this timeout must expire, unless the term ends.
 	defer cancel()
 	if _, err := a.Campaign(wait, addr, termTTL); !errors.Is(err, context.DeadlineExceeded) && term.Context().Err() == nil {
 		t.Fatalf("a campaign against a live leader: %v", err)

@@ -183,7 +183,7 @@ func recoversWhenFull(t *testing.T, url string, replicas int) {
 		_ = testkit.Value(n.OpenSession(ctx, sessionTTL, nil)).Close(ctx) // a full cluster refuses the end
 	}
 	testkit.Value(beats.Get(ctx, "session."+live.ID()))
-	testkit.EventuallyWithin(t, patience, "the failure ends", func() bool { return len(n.Status().Side) == 0 })
+	testkit.Eventually(t, "the failure ends", func() bool { return len(n.Status().Side) == 0 })
 	if got := testkit.Value(js.Stream(ctx, "KV_tunnels-owners")).CachedInfo().Config.MaxBytes; got != limit {
 		t.Errorf("the bucket has grown to %d bytes", got)
 	}
@@ -228,7 +228,7 @@ func TestServersRemoveAHeartbeatConditionally(t *testing.T) {
 				t.Fatalf("%s: the later heartbeat is now %v, %v", name, e, err)
 			}
 			testkit.Must(t, b.Remove(ctx, "session.a", second, []byte("ended")))
-			testkit.EventuallyWithin(t, patience, "only the other key is left", func() bool { return testkit.Value(b.Info(ctx)).Messages == 1 })
+			testkit.Eventually(t, "only the other key is left", func() bool { return testkit.Value(b.Info(ctx)).Messages == 1 })
 			if _, err := b.Update(ctx, "session.a", []byte("live"), second, kv.PutOptions{}); !errors.Is(err, kv.ErrConflict) {
 				t.Errorf("%s: a late heartbeat returned %v", name, err)
 			}

@@ -165,45 +165,43 @@ func TestRemoveTakesOnlyWhatWasSeen(t *testing.T) {
 
 // A marker is larger than these rows, so none of them can be deleted in the usual way.
 func TestBucketFullOfDeadRows(t *testing.T) {
-	testkit.Long(t)
-	t.Parallel()
-	url, ctx := natstest.New(t).URL(), testkit.Context(t)
-	b := openBucket(t, url, "tunnels", natskv.BucketConfig{MaxBytes: 2 << 10})
-	dying := startNode(t, b)
-	o := dying.own("a", 0, sessionTTL)
-	rows := 0
-	for ; ; rows++ {
-		_, err := o.Put(ctx, tunnel("a", rows))
-		if b.Trimmer().IsFull(err) {
-			break
+	onVirtualServer(t, func(t *testing.T, s *virtualServer) {
+		ctx := testkit.Context(t)
+		b := s.open("tunnels", natskv.BucketConfig{MaxBytes: 2 << 10})
+		dying := startNode(t, b)
+		o := dying.own("a", 0, sessionTTL)
+		rows := 0
+		for ; ; rows++ {
+			_, err := o.Put(ctx, tunnel("a", rows))
+			if b.Trimmer().IsFull(err) {
+				break
+			}
+			testkit.Must(t, err)
 		}
-		testkit.Must(t, err)
-	}
-	n := startNode(t, openBucket(t, url, "tunnels", natskv.BucketConfig{}), noRoutineAudits())
-	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return n.rows() == rows })
-	dying.down.Store(true)
-	testkit.EventuallyWithin(t, patience, "the rows go", func() bool { return n.rows() == 0 })
+		n := startNode(t, s.open("tunnels", natskv.BucketConfig{}), noRoutineAudits())
+		testkit.Eventually(t, "the rows arrive", func() bool { return n.rows() == rows })
+		dying.down.Store(true)
+		testkit.Eventually(t, "the rows go", func() bool { return n.rows() == 0 })
+	})
 }
 
 // The purge leaves the mirror as it is after an outage in which a marker came and went.
 func TestMirrorThatMissedAMarker(t *testing.T) {
-	testkit.Long(t)
-	t.Parallel()
-	url, ctx := natstest.New(t).URL(), testkit.Context(t)
-	origin := openBucket(t, url, "hub", natskv.BucketConfig{})
-	testkit.Value(origin.Heartbeats(ctx, true))
-	nc := testkit.Value(natstest.Connect(url))
-	t.Cleanup(nc.Close)
-	js := testkit.Value(jetstream.New(nc))
-	testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "tunnels", Mirror: &jetstream.StreamSource{Name: "hub"}}))
-	mirror := testkit.Value(natskv.Bind(ctx, js, "tunnels", natskv.BucketConfig{}))
-	first := startNode(t, mirror)
-	first.own("a", 2, 10*time.Minute)
-	testkit.EventuallyWithin(t, patience, "the rows arrive", func() bool { return first.rows() == 2 })
-	row := testkit.Value(origin.Entry(ctx, "tunnel.a0"))
-	testkit.Must(t, origin.Trimmer().Remove(ctx, row.Key, trim.MessageOf(&row.Update)))
-	first.down.Store(true)
-	second := startNode(t, mirror)
-	testkit.Must(t, second.WaitHydrated(ctx))
-	testkit.EventuallyWithin(t, patience, "the row goes", func() bool { return second.rows() == 1 })
+	onVirtualServer(t, func(t *testing.T, s *virtualServer) {
+		ctx := testkit.Context(t)
+		origin := s.open("hub", natskv.BucketConfig{})
+		testkit.Value(origin.Heartbeats(ctx, true))
+		js := s.jetStream()
+		testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "tunnels", Mirror: &jetstream.StreamSource{Name: "hub"}}))
+		mirror := testkit.Value(natskv.Bind(ctx, js, "tunnels", natskv.BucketConfig{}))
+		first := startNode(t, mirror)
+		first.own("a", 2, 10*time.Minute)
+		testkit.Eventually(t, "the rows arrive", func() bool { return first.rows() == 2 })
+		row := testkit.Value(origin.Entry(ctx, "tunnel.a0"))
+		testkit.Must(t, origin.Trimmer().Remove(ctx, row.Key, trim.MessageOf(&row.Update)))
+		first.down.Store(true)
+		second := startNode(t, mirror)
+		testkit.Must(t, second.WaitHydrated(ctx))
+		testkit.Eventually(t, "the row goes", func() bool { return second.rows() == 1 })
+	})
 }

@@ -76,7 +76,6 @@ func (w *world) events(lines *bufio.Scanner, text string) (id string, records in
 // TestReadersNoticeLostRecords rewinds NATS from 8 records to 5 under a running nova node, which notices only after another node
 // has given the stream a new tail.
 func TestReadersNoticeLostRecords(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	for _, tail := range []uint64{5, 8, 11} {
 		t.Run(fmt.Sprint(tail), func(t *testing.T) {
@@ -102,7 +101,7 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 			testkit.Check(json.NewDecoder(w.get("", nil).Body).Decode(&poll))
 			w.want(stops, 8)
 			w.want(adopts, 8)
-			w.until("all is read", func() bool { return open.next.Load() == 8 && reconnecting.next.Load() == 8 })
+			testkit.Eventually(w, "all is read", func() bool { return open.next.Load() == 8 && reconnecting.next.Load() == 8 })
 
 			healNATS, healNova := toNATS.Stall(), toNova.Stall()
 			toNova.Set(natstest.Carrying) // breaks the connections
@@ -111,7 +110,7 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 			healNATS()
 			healNova()
 			for name, r := range map[string]*reading{"open": open, "reconnecting": reconnecting} {
-				if err := <-r.ended; !errors.Is(err, client.ErrHistoryChanged) || r.next.Load() != 8 {
+				if err := testkit.Receive(t, "the read ends", r.ended); !errors.Is(err, client.ErrHistoryChanged) || r.next.Load() != 8 {
 					t.Errorf("the %s read ended at %d: %v", name, r.next.Load(), err)
 				}
 			}
@@ -123,11 +122,11 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 					t.Errorf("request %d: status %d, after %d further events", i, r.StatusCode, records)
 				}
 			}
-			w.until("it stops", func() bool { return stops.Err() != nil })
+			testkit.Eventually(w, "it stops", func() bool { return stops.Err() != nil })
 			if !errors.Is(stops.Err(), fold.ErrLogRewound) || stops.Cursor().Revision() != 8 {
 				t.Errorf("at %v: %v", stops.Cursor(), stops.Err())
 			}
-			w.until("it adopts", func() bool { s := adopts.Status(); return s.Repair != nil && s.Ready() == nil })
+			testkit.Eventually(w, "it adopts", func() bool { s := adopts.Status(); return s.Repair != nil && s.Ready() == nil })
 			testkit.Value(adopts.Decide(w.ctx, oneHit))
 			w.want(adopts, tail+1)
 		})
@@ -136,7 +135,6 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 
 // A read continues if the log loses only a frame without records, or if the frames that it has read are trimmed.
 func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	s := natstest.New(t, natstest.Options{StoreDir: dir})
@@ -146,9 +144,9 @@ func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
 	toNATS := natstest.NewRelay(t, s.Addr())
 	r := w.follow(testkit.Value(client.New("http://" + serve(t, toNATS.Addr()))))
 	for _, token := range []string{"a", "b", ""} {
-		w.until("it is fenced", func() bool { _, err := w.c.Fence(w.ctx, addr, token); return err == nil })
+		testkit.Eventually(w, "it is fenced", func() bool { _, err := w.c.Fence(w.ctx, addr, token); return err == nil })
 	}
-	w.until("all is read", func() bool { return r.next.Load() == 5 })
+	testkit.Eventually(w, "all is read", func() bool { return r.next.Load() == 5 })
 	for _, tail := range []uint64{7, 9} {
 		heal := toNATS.Stall()
 		toNATS.Set(natstest.Carrying) // breaks the connections
@@ -158,7 +156,7 @@ func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
 		w.fill(tail)
 		testkit.Value(w.c.Trim(w.ctx, addr, tail-2))
 		heal()
-		w.until("the read continues", func() bool { return r.next.Load() == tail || len(r.ended) > 0 })
+		testkit.Eventually(w, "the read continues", func() bool { return r.next.Load() == tail || len(r.ended) > 0 })
 		if len(r.ended) > 0 {
 			t.Fatalf("before record %d: %v", tail, <-r.ended)
 		}
@@ -166,7 +164,7 @@ func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
 }
 
 func TestCheckedEventsDoNotSkipTrimmedRecords(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := newWorld(t)
 	w.fill(1)
 	id, _ := w.events(bufio.NewScanner(w.get("checked&clamp", new("")).Body), "event: heartbeat")
@@ -207,7 +205,6 @@ func (w *world) restore(nc *nats.Conn) {
 }
 
 func TestRestoredStreamContinues(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	for _, first := range []uint64{0, 10} { // whole, and trimmed right up to the artifact
 		s, dir, exports := natstest.New(t), t.TempDir(), t.TempDir()
@@ -236,7 +233,6 @@ func TestRestoredStreamContinues(t *testing.T) {
 
 // TestCutOffProjectionIsUnready stalls each part of the way from the log without closing it.
 func TestCutOffProjectionIsUnready(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	type way = func(t *testing.T) (w *world, c *client.Client, stall func() (heal func()))
 	toNova := func(o ...client.Option) way {
@@ -269,12 +265,12 @@ func TestCutOffProjectionIsUnready(t *testing.T) {
 				w.want(p, 1)
 				heal, began := sync.OnceFunc(stall()), time.Now()
 				defer heal()
-				w.until("it is unready", func() bool { return p.Status().Ready() != nil })
+				testkit.Eventually(w, "it is unready", func() bool { return p.Status().Ready() != nil })
 				t.Logf("after %v: %v", time.Since(began), p.Status().Ready())
 				heal()
 				w.fill(2)
 				w.want(p, 2)
-				w.until("it is ready", func() bool { return p.Status().Ready() == nil })
+				testkit.Eventually(w, "it is ready", func() bool { return p.Status().Ready() == nil })
 			})
 		})
 	}
@@ -282,6 +278,7 @@ func TestCutOffProjectionIsUnready(t *testing.T) {
 }
 
 func TestIdleLogSendsHeartbeats(t *testing.T) {
+	testkit.Long(t)
 	t.Parallel()
 	w := worldOn(t, natstest.NewCluster(t, 3).Servers[0], client.StreamConfig{Replicas: 3})
 	lines := bufio.NewScanner(w.get("checked", new("")).Body)

@@ -28,7 +28,7 @@ func serve(t *testing.T, natsAddr string) string {
 	ended := make(chan error, 1)
 	go func() { ended <- s.Serve(l) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second) // Real time: no verdict depends on it.
 		defer cancel()
 		_ = s.Shutdown(ctx) // connections through a link may outlast the timeout
 		if err := <-ended; !errors.Is(err, http.ErrServerClosed) {
@@ -49,21 +49,10 @@ func worldOn(t *testing.T, s *natstest.Server, config client.StreamConfig) *worl
 	return w
 }
 
-func (w *world) until(what string, ok func() bool) {
-	w.Helper()
-	for tick := time.Tick(20 * time.Millisecond); !ok(); {
-		select {
-		case <-tick:
-		case <-w.ctx.Done():
-			w.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 // fill appends single records until the stream has the tail.
 func (w *world) fill(tail uint64) {
 	w.Helper()
-	w.until("the stream is filled", func() bool {
+	testkit.Eventually(w, "the stream is filled", func() bool {
 		now, err := w.c.Tail(w.ctx, addr)
 		if err == nil && now.SeqNum < tail {
 			_, _ = w.hits.AppendMatch(w.ctx, fold.Seq(now.SeqNum), &pb.Hit{}) // the next tail shows the result

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -42,7 +41,7 @@ func newWorld(t *testing.T) *world {
 	url := novatest.New(t)
 	t.Cleanup(cancel)
 	w := &world{T: t, ctx: ctx, url: url, c: testkit.Value(client.New(url))}
-	w.hits, w.o.Logger = tf.NewHitsStream(w.c, addr), slog.New(slog.DiscardHandler)
+	w.hits, w.o.Logger = tf.NewHitsStream(w.c, addr), testkit.Logger(t, "the projection")
 	testkit.Check(w.c.CreateStream(ctx, addr, client.StreamConfig{}))
 	return w
 }
@@ -74,7 +73,7 @@ func (w *world) want(p *tf.HitsProjection, hits uint64) {
 func oneHit(tf.HitsView) ([]*pb.Hit, error) { return []*pb.Hit{{}}, nil }
 
 func TestRebuildTrimAndImport(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w, dir, exports := newWorld(t), t.TempDir(), t.TempDir()
 	for range 6 {
 		var batch []*pb.Hit
@@ -103,7 +102,7 @@ func TestRebuildTrimAndImport(t *testing.T) {
 }
 
 func TestRecreatedStreamStopsARunningProjection(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := newWorld(t)
 	p := w.project(w.hits, t.TempDir(), 1)
 	testkit.Value(p.Decide(w.ctx, oneHit))
@@ -157,7 +156,7 @@ func (b *lossyBody) Read(p []byte) (int, error) {
 }
 
 func TestRacingDecisionsKeepALimit(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	const limit = 60
 	w, full := newWorld(t), errors.New("full")
 	var made atomic.Uint64
@@ -200,6 +199,7 @@ func TestRacingDecisionsKeepALimit(t *testing.T) {
 }
 
 func TestFences(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	p := w.project(w.hits.Presenting("a"), t.TempDir(), 1)
 	for i, token := range []string{"b", "a", "b", "a"} {
@@ -216,6 +216,7 @@ func TestFences(t *testing.T) {
 }
 
 func TestJSONHeadersKeysAndHalt(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	s, k := tf.NewStrictStream(w.c, addr), tf.NoteKey{Author: "a.b"}
 	var kept *tf.StrictTx
@@ -259,7 +260,7 @@ func TestJSONHeadersKeysAndHalt(t *testing.T) {
 }
 
 func TestStartRefuses(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w, dir := newWorld(t), t.TempDir()
 	testkit.Check(w.project(w.hits, dir, 1).Close())
 	s := open(dir)
@@ -283,7 +284,7 @@ func TestStartRefuses(t *testing.T) {
 }
 
 func TestDecideAppendsNothingThatWouldHalt(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := newWorld(t)
 	p := testkit.Value(tf.ProjectStrict(w.ctx, tf.NewStrictStream(w.c, addr), open(t.TempDir()), func(_ *tf.StrictTx, r tf.StrictRecord) error {
 		if r.Value.Text == "bad" {

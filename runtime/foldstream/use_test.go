@@ -16,7 +16,7 @@ import (
 )
 
 func TestDecisionsThatAppendNothing(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := newWorld(t)
 	p := w.project(w.hits, t.TempDir(), 1)
 	testkit.Value(p.Decide(w.ctx, oneHit))
@@ -38,7 +38,7 @@ func TestDecisionsThatAppendNothing(t *testing.T) {
 
 // TestRacingNodesTakeEachSeatOnce decides on an index, among records that delete rows, are rejected or are foreign.
 func TestRacingNodesTakeEachSeatOnce(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := newWorld(t)
 	s := tf.NewTallyStream(w.c, addr)
 	apply := func(tx *tf.TallyTx, r tf.TallyRecord) error {

@@ -165,6 +165,6 @@ func TestDecideErrors(t *testing.T) {
 				w.Errorf("during and after Close: %v", err)
 			}
 		}
-		testkit.Check(<-closed)
+		testkit.Check(testkit.Receive(w, "Close returns", closed))
 	})
 }

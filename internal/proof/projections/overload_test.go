@@ -15,7 +15,6 @@ import (
 
 // Decisions take 2 ms of virtual time, and twice as many arrive as can be made.
 func TestOverloadKeepsTheThroughput(t *testing.T) {
-	testkit.Long(t)
 	for _, timeout := range []time.Duration{100 * time.Millisecond, time.Second} {
 		inWorld(t, func(w *world) {
 			p := w.live(w.TempDir(), options("1", 0))

@@ -93,10 +93,10 @@ var stories = map[string]func(w *world, dir string) fold.ProjectionOptions{
 // TestSchedules plays each story with each fault at each occasion. After every commit and every start, the rows that are
 // served must be exactly those of one version at their cursor.
 func TestSchedules(t *testing.T) {
-	testkit.Long(t)
 	for name, story := range stories {
 		for _, kind := range faultKinds {
 			t.Run(name+"/"+kind, func(t *testing.T) {
+				t.Parallel()
 				inWorld(t, func(w *world) {
 					dir, n := w.TempDir(), int64(1)
 					o := story(w, dir)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -158,6 +159,47 @@ func TestStrictNodeGetsNoLeaseForTheRowsOfAReplacedBucket(t *testing.T) {
 		w.putUpTo(c.Cursor().Revision(), "key", "another")
 		c.wantLease(false)
 	})
+}
+
+// Without the head's message, only a watch that is up shows that the node follows this log.
+func TestStrictNodeWhoseWatchIsDownGetsNoLease(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		w := strictWorld(t)
+		c := newCandidate(w)
+		testkit.Must(t, testkit.Value(w.js.Stream(w.ctx, "KV_test")).Purge(w.ctx))
+		c.wantLease(true)
+		c.member.lease.unbroken, c.member.status.ReadyUntil = false, time.Time{}
+		c.nc.Close()
+		testkit.Eventually(t, "the watch is down", func() bool { return !c.Status().WatchUp })
+		c.wantLease(false)
+	})
+}
+
+// A node of a mirror keeps its watch when its origin changes. Another bucket plays that origin.
+func TestStrictNodeThatWatchesAnotherLogGetsNoLease(t *testing.T) {
+	for name, rewound := range map[string]bool{"it is newer and empty": false, "it uses the revisions again": true} {
+		t.Run(name, func(t *testing.T) {
+			natstest.Virtual(t, func(t *testing.T) {
+				w := strictWorld(t)
+				openOther := func() *natskv.Bucket {
+					w.tick()
+					return testkit.Value(natskv.Open(w.ctx, w.js, "other", natskv.BucketConfig{}))
+				}
+				if rewound {
+					openOther()
+				}
+				c := newCandidate(w)
+				other := openOther()
+				if rewound {
+					for range c.Cursor().Revision() {
+						testkit.Value(other.Put(w.ctx, "key", nil, kv.PutOptions{}))
+					}
+				}
+				c.member.origin = testkit.Value(Open(w.ctx, w.js, "other")).origin
+				c.wantLease(false)
+			})
+		})
+	}
 }
 
 func TestRejectedValueDoesNotPreventALease(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/nats-io/nats.go"
 )
@@ -25,7 +26,11 @@ func Virtual(t *testing.T, test func(*testing.T)) {
 	defer inBubble.Store(false)
 	emptyTimerPool()
 	defer emptyTimerPool()
-	synctest.Test(t, test)
+	synctest.Test(t, func(t *testing.T) {
+		// Some goroutines of a stopped server still sleep, and none may outlive the bubble. This cleanup runs last.
+		t.Cleanup(func() { time.Sleep(time.Minute) })
+		test(t)
+	})
 }
 
 // emptyTimerPool empties the sync.Pool in which nats.go keeps timers. A timer must not enter or leave a bubble.

@@ -93,3 +93,18 @@ func TestLongSubjects(t *testing.T) {
 		r.put(t, "still", "connected")
 	}
 }
+
+func TestNoTTLsHoldsUntilOneIsRead(t *testing.T) {
+	r := newRig(t, natskv.BucketConfig{MessageTTL: natskv.Required})
+	stated := r.open(t, natskv.BucketConfig{NoTTLs: true})
+	if _, err := stated.Put(testkit.Context(t), "a", nil, kv.PutOptions{TTL: time.Hour}); !errors.Is(err, kv.ErrUnsupported) {
+		t.Errorf("a write with a TTL: %v", err)
+	}
+	for _, ttl := range []time.Duration{0, time.Hour} {
+		testkit.Value(r.bucket.Put(testkit.Context(t), "a", nil, kv.PutOptions{TTL: ttl}))
+		d := testkit.Value(openWatch(t, stated, kv.OpenRequest{}).Next(testkit.Context(t), kv.Delivery{}, 1, 100))
+		if got := testkit.Value(stated.Info(testkit.Context(t))).Retention; d.Updates[0].TTL != ttl || got.EvictsCurrentValues != (ttl > 0) {
+			t.Errorf("TTL %v was read as %v; retention %+v", ttl, d.Updates[0].TTL, got)
+		}
+	}
+}

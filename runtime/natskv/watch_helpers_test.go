@@ -8,6 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
 )
 
 type watched struct {
@@ -71,4 +72,11 @@ func (u updates) text() string {
 		out = append(out, fmt.Sprintf("%s=%s@%v %v", x.Key, x.Value, x.Version, x.Op))
 	}
 	return strings.Join(out, ", ")
+}
+
+func openWatch(t *testing.T, b *natskv.Bucket, req kv.OpenRequest) kv.Watch {
+	t.Helper()
+	w := testkit.Value(b.Open(testkit.Context(t), req))
+	t.Cleanup(func() { _ = w.Close(testkit.Context(t)) })
+	return w
 }

@@ -2,10 +2,12 @@ package natskv_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -65,4 +67,21 @@ func TestOpenGivenUpLeavesNoConsumer(t *testing.T) {
 		wantErr(t, err, context.Canceled)
 		r.wantConsumers(t, 0)
 	})
+}
+
+func TestLazyBucketsThatAreNotCreated(t *testing.T) {
+	r := newRig(t, natskv.BucketConfig{})
+	for name, c := range map[string]struct {
+		open func(jetstream.JetStream, string, natskv.BucketConfig) (*natskv.Bucket, error)
+		req  kv.OpenRequest
+	}{"bound": {open: natskv.LazyBind}, "resumed": {natskv.Lazy, kv.OpenRequest{After: kv.CursorAt(3)}}} {
+		b := testkit.Value(c.open(r.js, name, natskv.BucketConfig{}))
+		_, watchErr := b.Open(testkit.Context(t), c.req)
+		_, putErr := b.Put(testkit.Context(t), "a", nil, kv.PutOptions{})
+		if !errors.Is(watchErr, kv.ErrBucketNotFound) || !errors.Is(putErr, kv.ErrBucketNotFound) {
+			t.Errorf("%s: watch: %v; put: %v", name, watchErr, putErr)
+		}
+		testkit.Value(r.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: name}))
+		testkit.Value(b.Put(testkit.Context(t), "a", nil, kv.PutOptions{}))
+	}
 }

@@ -1,15 +1,14 @@
 package client_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -19,9 +18,8 @@ const addr = "nova://demo/events"
 // serve runs a server on its own NATS server, and returns a client of it.
 func serve(t *testing.T, s *natstest.Server) *client.Client {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	srv, err := server.Open(ctx, server.Config{URL: s.URL()}, server.Options{})
+	ctx := testkit.Context(t)
+	srv, err := server.Open(ctx, server.Config{URL: s.URL()}, server.Options{Logger: testkit.Logger(t, "nova")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,12 +30,11 @@ func serve(t *testing.T, s *natstest.Server) *client.Client {
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(l) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-		defer cancel()
+		ctx := testkit.Context(t)
 		if err := srv.Shutdown(ctx); err != nil {
 			t.Error(err)
 		}
-		if err := <-ended; !errors.Is(err, http.ErrServerClosed) {
+		if err := testkit.Receive(t, "Serve returns", ended); !errors.Is(err, http.ErrServerClosed) {
 			t.Error(err)
 		}
 	})
@@ -49,8 +46,7 @@ func serve(t *testing.T, s *natstest.Server) *client.Client {
 }
 
 func TestClient(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	c := serve(t, natstest.New(t))
 	if err := c.CreateStream(ctx, addr, client.StreamConfig{Memory: true}); err != nil {
 		t.Fatal(err)

@@ -51,17 +51,15 @@ func lostMatchIsAppendedOnce(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a")
 }
 
-func TestMatchesAreExactlyOnce(t *testing.T) {
-	testkit.Long(t)
-	check(t, matchesAreExactlyOnce)
-}
+func TestMatchesAreExactlyOnce(t *testing.T) { check(t, matchesAreExactlyOnce) }
 
 func matchesAreExactlyOnce(ctx context.Context, t *testing.T, w *world) {
 	const window = 32
 	n := w.many(10_000)
 	r := testkit.Rand(t, 13, 13)
 	x := newProxy(t, w.nodes[1].at)
-	x.plan = func(int) cut { return []cut{dropIt, cutBehind, pass}[min(r.IntN(200), 2)] }
+	odds := min(200, n/10) // a short run needs enough cuts too
+	x.plan = func(int) cut { return []cut{dropIt, cutBehind, pass}[min(r.IntN(odds), 2)] }
 	p := w.open(ctx, t, newClient(t, x.at()))
 	var want []string
 	var tickets []*client.Ticket
@@ -177,10 +175,7 @@ func fenceMayBeRepeated(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestRetryIsRefusedAfterALaterFence(t *testing.T) {
-	testkit.Long(t)
-	check(t, retryIsRefusedAfterALaterFence)
-}
+func TestRetryIsRefusedAfterALaterFence(t *testing.T) { check(t, retryIsRefusedAfterALaterFence) }
 
 func retryIsRefusedAfterALaterFence(ctx context.Context, t *testing.T, w *world) {
 	token := ""

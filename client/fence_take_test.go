@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/testkit"
@@ -46,9 +45,8 @@ func emptyTokenClearsTheFence(ctx context.Context, t *testing.T, w *world) {
 
 func TestTakeoverNeedsNoRead(t *testing.T) { check(t, takeoverNeedsNoRead) }
 
+// takeoverNeedsNoRead takes the stream from a writer that never pauses, so a takeover that waits for it never ends.
 func takeoverNeedsNoRead(ctx context.Context, t *testing.T, w *world) {
-	ctx, cancel := context.WithTimeout(ctx, 15*time.Second) // the bound
-	defer cancel()
 	for i, c := range []*client.Client{w.a, w.b} {
 		w.fence(ctx, t, "")
 		incumbent := w.open(ctx, t, c)
@@ -67,7 +65,7 @@ func takeoverNeedsNoRead(ctx context.Context, t *testing.T, w *world) {
 				}
 			}
 		}()
-		<-busy
+		testkit.Receive(t, "the incumbent is busy", busy)
 		token := fmt.Sprint("fresh", i)
 		if _, err := w.b.Fence(ctx, w.addr, token); err != nil {
 			t.Fatal(err)
@@ -76,7 +74,7 @@ func takeoverNeedsNoRead(ctx context.Context, t *testing.T, w *world) {
 		if _, err := p.Append(ctx, rec("mine")...); err != nil {
 			t.Fatal(err)
 		}
-		fencedOut(t, token, <-ended)
+		fencedOut(t, token, testkit.Receive(t, "the incumbent ends", ended))
 	}
 }
 
@@ -102,10 +100,7 @@ func concurrentFencesBothReturn(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestEveryNodeReadsTheInstalledToken(t *testing.T) {
-	testkit.Long(t)
-	check(t, everyNodeReadsTheInstalledToken)
-}
+func TestEveryNodeReadsTheInstalledToken(t *testing.T) { check(t, everyNodeReadsTheInstalledToken) }
 
 // everyNodeReadsTheInstalledToken also checks that reading the token causes no refusal and appends nothing.
 func everyNodeReadsTheInstalledToken(ctx context.Context, t *testing.T, w *world) {
@@ -124,10 +119,7 @@ func everyNodeReadsTheInstalledToken(ctx context.Context, t *testing.T, w *world
 	w.holds(ctx, t)
 }
 
-func TestFencedOutErrorIsTyped(t *testing.T) {
-	testkit.Long(t)
-	check(t, fencedOutErrorIsTyped)
-}
+func TestFencedOutErrorIsTyped(t *testing.T) { check(t, fencedOutErrorIsTyped) }
 
 func fencedOutErrorIsTyped(ctx context.Context, t *testing.T, w *world) {
 	p := w.open(ctx, t, w.b)
@@ -140,10 +132,7 @@ func fencedOutErrorIsTyped(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestAnyClientMayFence(t *testing.T) {
-	testkit.Long(t)
-	check(t, anyClientMayFence)
-}
+func TestAnyClientMayFence(t *testing.T) { check(t, anyClientMayFence) }
 
 func anyClientMayFence(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "t")
@@ -153,10 +142,7 @@ func anyClientMayFence(ctx context.Context, t *testing.T, w *world) {
 	w.admits(ctx, t, "other")
 }
 
-func TestTokenIsCheckedBeforeTheMatch(t *testing.T) {
-	testkit.Long(t)
-	check(t, tokenIsCheckedBeforeTheMatch)
-}
+func TestTokenIsCheckedBeforeTheMatch(t *testing.T) { check(t, tokenIsCheckedBeforeTheMatch) }
 
 func tokenIsCheckedBeforeTheMatch(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "good")
@@ -174,7 +160,6 @@ func tokenIsCheckedBeforeTheMatch(ctx context.Context, t *testing.T, w *world) {
 }
 
 func TestPresentingLeavesTheClientUnchanged(t *testing.T) {
-	testkit.Long(t)
 	check(t, presentingLeavesTheClientUnchanged)
 }
 

@@ -59,10 +59,7 @@ func unfencedStreamAdmitsOnlyNoToken(ctx context.Context, t *testing.T, w *world
 	w.holds(ctx, t, "a", "a")
 }
 
-func TestOnlyTheInstalledTokenIsAdmitted(t *testing.T) {
-	testkit.Long(t)
-	check(t, onlyTheInstalledTokenIsAdmitted)
-}
+func TestOnlyTheInstalledTokenIsAdmitted(t *testing.T) { check(t, onlyTheInstalledTokenIsAdmitted) }
 
 func onlyTheInstalledTokenIsAdmitted(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "old")
@@ -118,10 +115,7 @@ func (w *world) admits(ctx context.Context, t *testing.T, installed string) {
 	}
 }
 
-func TestRefusalOutlastsRestartsAndTrims(t *testing.T) {
-	testkit.Long(t)
-	check(t, refusalOutlastsRestartsAndTrims)
-}
+func TestRefusalOutlastsRestartsAndTrims(t *testing.T) { check(t, refusalOutlastsRestartsAndTrims) }
 
 func refusalOutlastsRestartsAndTrims(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "t")
@@ -166,10 +160,7 @@ func onlyFenceChangesTheToken(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestNoStaleAppendFollowsAFence(t *testing.T) {
-	testkit.Long(t)
-	check(t, noStaleAppendFollowsAFence)
-}
+func TestNoStaleAppendFollowsAFence(t *testing.T) { check(t, noStaleAppendFollowsAFence) }
 
 // noStaleAppendFollowsAFence rotates the token while writers present one each. Between two fences, every record
 // must come from the writer whose token was installed.
@@ -333,7 +324,7 @@ func appendInFlightIsAdmittedOrRefused(ctx context.Context, t *testing.T, w *wor
 				}()
 			}
 		}
-		tail := <-boundary
+		tail := testkit.Receive(t, "the fence returns", boundary)
 		refused := 0
 		for i, ticket := range tickets {
 			r, err := ticket.Wait(ctx)

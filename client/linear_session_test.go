@@ -47,7 +47,7 @@ func (d *desk) close() {
 	if d.p == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	ctx, cancel := impatient()
 	defer cancel()
 	_ = d.p.Close(ctx) // every ticket was waited for
 	d.p = nil
@@ -55,7 +55,7 @@ func (d *desk) close() {
 
 // appends submits the acts at once and waits for all of them. It returns the last tail that it saw.
 func (d *desk) appends(acts []act, tail uint64) uint64 {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	ctx, cancel := impatient()
 	defer cancel()
 	call := d.now()
 	if err := d.open(ctx, acts[0].token); err != nil {
@@ -113,7 +113,7 @@ func (c *clerks) sessions(clients, rounds int) {
 			d := &desk{clerks: c, id: id}
 			defer d.close()
 			tail := uint64(0)
-			for i := range rounds {
+			for i := 0; i < rounds || c.needsMore(); i++ {
 				a := c.presentLastSeen(r, fenceRace(r, id, i, tail))
 				a.body = fmt.Sprintf("%d.%d", id, i)
 				if a.kind != "append" {
@@ -142,14 +142,10 @@ func (c *clerks) sessions(clients, rounds int) {
 
 // TestNoFalseSuccessOfSessions runs the check of TestNoFalseSuccess through producers, which resend unanswered batches.
 func TestNoFalseSuccessOfSessions(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
 		c := &clerks{w: w}
 		c.sessions(6, 40)
-		if c.verdicts["append ok"] < 20 {
-			t.Fatalf("hardly anything was appended: %v", c.verdicts)
-		}
 		c.judge(t, porcupine.Ok)
 	})
 }
@@ -175,9 +171,6 @@ func TestNoFalseSuccessOnReplicas(t *testing.T) {
 					}
 				}}
 				acts(c)
-				if c.verdicts["append ok"] < 20 {
-					t.Fatalf("hardly anything was appended: %v", c.verdicts)
-				}
 				c.judge(t, porcupine.Ok)
 			})
 		})

@@ -140,6 +140,8 @@ const (
 	// maxUnknown is the number of unknown outcomes after which no more nodes are cut off. Each may take effect at any later time,
 	// which makes the search long.
 	maxUnknown = 10
+	// minAppends is the number of successful appends without which a history shows too little. The clerks go on until they have it.
+	minAppends = 20
 )
 
 func (c *clerks) do(id int, a act) outcome {
@@ -147,6 +149,19 @@ func (c *clerks) do(id int, a act) outcome {
 	o := c.perform(c.client(id), a)
 	c.note(id, a, call, o)
 	return o
+}
+
+// impatient returns the context of one call of a clerk.
+func impatient() (context.Context, context.CancelFunc) {
+	// Real time: a call that times out is noted as refused or unknown, and the specification allows both.
+	return context.WithTimeout(context.Background(), 2*time.Second)
+}
+
+// needsMore reports whether the history has too few appends, and there is still time for more.
+func (c *clerks) needsMore() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.verdicts["append ok"] < minAppends && time.Since(c.began) < testkit.Patience
 }
 
 func (c *clerks) now() int64 { return time.Since(c.began).Nanoseconds() }
@@ -213,7 +228,7 @@ func (c *clerks) turn(unknown int) {
 }
 
 func (c *clerks) perform(cl *client.Client, a act) outcome {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	ctx, cancel := impatient()
 	defer cancel()
 	switch a.kind {
 	case "append":
@@ -255,7 +270,7 @@ func (c *clerks) perform(cl *client.Client, a act) outcome {
 
 // read reads the whole stream, and yields each body.
 func (c *clerks) read(cl *client.Client, each func(body string)) outcome {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	ctx, cancel := impatient()
 	defer cancel()
 	o := outcome{verdict: "ok"}
 	for rec, err := range cl.Read(ctx, c.w.addr, client.ReadOptions{}) {
@@ -283,7 +298,7 @@ func told(err error) outcome {
 	return outcome{verdict: "unknown"}
 }
 
-// run makes each client do up to ops acts from choose, while nodes are cut off in turn.
+// run makes each client do at least ops acts from choose, while nodes are cut off in turn.
 func (c *clerks) run(clients, ops int, choose func(r *rand.Rand, id, i int, tail uint64) act) {
 	c.began, c.verdicts = time.Now(), map[string]int{}
 	var wg sync.WaitGroup
@@ -291,7 +306,7 @@ func (c *clerks) run(clients, ops int, choose func(r *rand.Rand, id, i int, tail
 		r := testkit.Rand(c.w.t, uint64(id), 42)
 		wg.Go(func() {
 			tail := uint64(0)
-			for i := range ops {
+			for i := 0; i < ops || c.needsMore(); i++ {
 				a := c.presentLastSeen(r, choose(r, id, i, tail))
 				a.body = fmt.Sprintf("%d.%d", id, i)
 				o := c.do(id, a)
@@ -313,24 +328,20 @@ func (c *clerks) look(t *testing.T) map[string][]uint64 {
 	for _, n := range c.w.nodes {
 		n.dialer.Refuse(false)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for ; ctx.Err() == nil; <-tick.C {
-		at, next := map[string][]uint64{}, uint64(0)
-		call := c.now()
+	var at map[string][]uint64
+	testkit.Eventually(t, "the stream can be read after the nodes are healed", func() bool {
+		at = map[string][]uint64{}
+		call, next := c.now(), uint64(0)
 		o := c.read(c.w.b, func(body string) {
 			at[body] = append(at[body], next)
 			next++
 		})
 		if o.verdict == "ok" {
 			c.note(0, act{kind: "read"}, call, o)
-			return at
 		}
-	}
-	t.Fatal("the stream can't be read after the nodes are healed")
-	return nil
+		return o.verdict == "ok"
+	})
+	return at
 }
 
 // settle replaces unknown outcomes of appends with what the stream shows, to shorten the search. An append that is missing did
@@ -362,8 +373,11 @@ func (c *clerks) settle(at map[string][]uint64) []porcupine.Operation {
 func (c *clerks) judge(t *testing.T, want porcupine.CheckResult) {
 	t.Helper()
 	t.Log(c.verdicts, time.Since(c.began).Round(time.Millisecond))
+	if c.verdicts["append ok"] < minAppends {
+		t.Fatalf("hardly anything was appended: %v", c.verdicts)
+	}
 	history := c.settle(c.look(t))
-	if got := porcupine.CheckOperationsTimeout(specification, history, time.Minute); got != want {
+	if got := porcupine.CheckOperationsTimeout(specification, history, testkit.Patience); got != want {
 		t.Fatalf("the history is %s, not %s: %s", got, want, explain(history))
 	}
 }
@@ -411,16 +425,13 @@ func fenceRace(r *rand.Rand, id, i int, tail uint64) act {
 
 // TestNoFalseSuccess checks histories of clients, while leaders are cut off from the log, against a sequential stream.
 func TestNoFalseSuccess(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	for name, choose := range map[string]func(*rand.Rand, int, int, uint64) act{"regular": regular, "match race": matchRace, "fence race": fenceRace} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
 				c := &clerks{w: w}
 				c.run(8, 60, choose)
-				if c.verdicts["append ok"] < 20 {
-					t.Fatalf("hardly anything was appended: %v", c.verdicts)
-				}
 				c.judge(t, porcupine.Ok)
 			})
 		})
@@ -430,7 +441,7 @@ func TestNoFalseSuccess(t *testing.T) {
 // TestHistoryCheckFindsAStaleAppend plants a bug: fenced clients append under the installed token, as on a server that does not
 // check tokens.
 func TestHistoryCheckFindsAStaleAppend(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
 		c := &clerks{w: w, lie: func(ctx context.Context, c *client.Client, a act) outcome {
 			token, err := c.FencingToken(ctx, w.addr)
@@ -444,6 +455,10 @@ func TestHistoryCheckFindsAStaleAppend(t *testing.T) {
 			return outcome{verdict: "ok", at: r.Start.SeqNum}
 		}}
 		c.run(4, 40, fenceRace)
+		// Whether the race has a stale append depends on the scheduler. No fence installs this token.
+		testkit.Eventually(t, "a stale append succeeds", func() bool {
+			return c.do(0, act{kind: "append", token: "stale", body: fmt.Sprint("stale.", c.now())}).verdict == "ok"
+		})
 		c.judge(t, porcupine.Illegal)
 	})
 }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestMatchAtTheTailIsAppended(t *testing.T) { check(t, matchAtTheTailIsAppended) }
@@ -54,10 +53,7 @@ func matchBelowOrAboveTheTailMisses(ctx context.Context, t *testing.T, w *world)
 	w.holds(ctx, t, "a", "b")
 }
 
-func TestOneOfRacingMatchesWins(t *testing.T) {
-	testkit.Long(t)
-	check(t, oneOfRacingMatchesWins)
-}
+func TestOneOfRacingMatchesWins(t *testing.T) { check(t, oneOfRacingMatchesWins) }
 
 func oneOfRacingMatchesWins(ctx context.Context, t *testing.T, w *world) {
 	const writers, rounds = 16, 40
@@ -143,10 +139,7 @@ func missLeavesLaterBatchesAlone(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "1", "3", "4", "1", "3", "4")
 }
 
-func TestMissesLeaveOtherWritersAlone(t *testing.T) {
-	testkit.Long(t)
-	check(t, missesLeaveOtherWritersAlone)
-}
+func TestMissesLeaveOtherWritersAlone(t *testing.T) { check(t, missesLeaveOtherWritersAlone) }
 
 func missesLeaveOtherWritersAlone(ctx context.Context, t *testing.T, w *world) {
 	const each = 50
@@ -205,10 +198,7 @@ func missCarriesTailAndResent(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestMissWithoutResendIsDefinite(t *testing.T) {
-	testkit.Long(t)
-	check(t, missWithoutResendIsDefinite)
-}
+func TestMissWithoutResendIsDefinite(t *testing.T) { check(t, missWithoutResendIsDefinite) }
 
 // missWithoutResendIsDefinite races conditional appends, over sessions and as one-shots, until enough have missed. The log must
 // hold every acknowledged batch, and none that missed without being resent. No connection is cut, but a busy machine can cause a

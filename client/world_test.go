@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -54,15 +54,13 @@ type world struct {
 	a, b   *client.Client // of the one node, and of the other
 }
 
-// bound limits how long a requirement may take on a loaded machine.
-const bound = 2 * time.Minute
-
 // requirement is a check that must pass on every kind of log.
 type requirement func(ctx context.Context, t *testing.T, w *world)
 
 // check runs a requirement on one NATS server, in memory and on disk.
 func check(t *testing.T, r requirement) {
 	t.Helper()
+	t.Parallel()
 	for _, memory := range []bool{true, false} {
 		t.Run(map[bool]string{true: "memory", false: "file"}[memory], func(t *testing.T) {
 			run(t, single.URL(), client.StreamConfig{Memory: memory}, r)
@@ -72,8 +70,7 @@ func check(t *testing.T, r requirement) {
 
 func run(t *testing.T, urls string, config client.StreamConfig, r requirement) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), bound)
-	defer cancel()
+	ctx := testkit.Context(t)
 	w := newWorld(ctx, t, urls, config)
 	r(ctx, t, w)
 }
@@ -88,29 +85,24 @@ func newWorld(ctx context.Context, t *testing.T, urls string, config client.Stre
 		w.nodes[i] = startNode(ctx, t, urls)
 	}
 	w.a, w.b = w.nodes[0].client(t), w.nodes[1].client(t)
-	err := w.a.CreateStream(ctx, w.addr, config)
-	for tried := 1; errors.Is(err, client.ErrUnavailable) && tried < 50; tried++ { // a busy cluster finds no peers for a moment
-		t.Logf("create: %v", err)
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
-		}
-		if err = w.a.CreateStream(ctx, w.addr, config); errors.Is(err, client.ErrExists) {
+	var err error
+	testkit.Eventually(t, "the stream is created", func() bool { // a busy cluster finds no peers for a moment
+		again := err != nil
+		if err = w.a.CreateStream(ctx, w.addr, config); again && errors.Is(err, client.ErrExists) {
 			err = nil // the attempt before had got through
 		}
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+		return !errors.Is(err, client.ErrUnavailable)
+	})
+	testkit.Must(t, err)
 	return w
 }
 
-// many scales a number of rounds down for replicas, where each costs more.
+// many scales a number of rounds down for the first tier, and for replicas, where each costs more.
 func (w *world) many(n int) int {
 	if w.config.Replicas > 1 {
 		return n / 4
 	}
-	return n
+	return testkit.Rounds(n)
 }
 
 // novaNode is one server, whose connection to NATS can be cut.
@@ -126,7 +118,7 @@ func startNode(ctx context.Context, t *testing.T, urls string) *novaNode {
 	n := &novaNode{urls: urls}
 	srv, err := server.Open(ctx, server.Config{URL: urls, Connect: []nats.Option{
 		nats.SetCustomDialer(&n.dialer), nats.ReconnectWait(5 * time.Millisecond), nats.ReconnectJitter(0, 0), nats.DontRandomize(),
-	}}, server.Options{Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))})
+	}}, server.Options{Logger: testkit.Logger(t, "nova")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,12 +131,11 @@ func startNode(ctx context.Context, t *testing.T, urls string) *novaNode {
 	go func() { ended <- srv.Serve(l) }()
 	n.shutdown = sync.OnceFunc(func() {
 		n.dialer.Refuse(false)
-		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-		defer cancel()
+		ctx := testkit.Context(t)
 		if err := srv.Shutdown(ctx); err != nil {
 			t.Errorf("shutdown: %v", err)
 		}
-		if err := <-ended; !errors.Is(err, http.ErrServerClosed) {
+		if err := testkit.Receive(t, "Serve returns", ended); !errors.Is(err, http.ErrServerClosed) {
 			t.Error(err)
 		}
 	})
@@ -200,8 +191,7 @@ func (w *world) open(ctx context.Context, t *testing.T, c *client.Client, opts .
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-		defer cancel()
+		ctx := testkit.Context(t)
 		if err := p.Close(ctx); err != nil {
 			t.Error(err)
 		}

@@ -24,9 +24,8 @@ import (
 // TestABriefReadIsTheSameRead: a brief read yields the same as a full one, over every protocol, from every start and with every
 // limit, on records of all forms with equal and differing times.
 func TestABriefReadIsTheSameRead(t *testing.T) {
-	testkit.Long(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
+	t.Parallel()
+	ctx := testkit.Context(t)
 	r := testkit.Rand(t, 13, 0)
 	var now atomic.Int64 // from 0 on: records without a time, too
 	s := serve(t, natstest.New(t), server.Options{Now: func() time.Time { return time.UnixMilli(now.Load()) }})

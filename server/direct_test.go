@@ -21,7 +21,7 @@ import (
 // TestMessagesOfAReadAreCompressed: all messages are compressed if the client asks for it, and only then, and each has its
 // records.
 func TestMessagesOfAReadAreCompressed(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)

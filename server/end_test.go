@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"net"
@@ -22,7 +21,7 @@ import (
 
 // TestShutdownLosesNothingAcknowledged ends a node while sessions and single calls append through it.
 func TestShutdownLosesNothingAcknowledged(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	ctx := testkit.Context(t)
 	s := natstest.New(t)
 	r, other := serve(t, s, server.Options{}), serve(t, s, server.Options{})
@@ -89,11 +88,7 @@ func TestShutdownLosesNothingAcknowledged(t *testing.T) {
 		})
 	}
 	for range 8 {
-		select {
-		case <-busy:
-		case <-ctx.Done():
-			t.Fatal("too slow")
-		}
+		testkit.Receive(t, "each writer is busy", busy)
 	}
 	r.shutdown()
 	wg.Wait()
@@ -118,7 +113,7 @@ func TestShutdownLosesNothingAcknowledged(t *testing.T) {
 
 // TestShutdownEndsIdleSessionsAndReads uses an idle session and an idle read.
 func TestShutdownEndsIdleSessionsAndReads(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
@@ -147,8 +142,7 @@ func TestShutdownEndsIdleSessionsAndReads(t *testing.T) {
 // of the NATS server, which runs in this process.
 func TestSlowReaderIsBounded(t *testing.T) {
 	testkit.Long(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute) // it collects garbage again and again, on a busy machine
-	defer cancel()
+	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	_, err := r.rpc().CreateStream(ctx, connect.NewRequest(&novav1.CreateStreamRequest{Addr: addr})) // on disk
 	if err != nil {
@@ -214,7 +208,7 @@ func TestASlowBodyIsNotWaitedForForever(t *testing.T) {
 	if _, err := fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 10\r\n\r\n", records); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.SetReadDeadline(time.Now().Add(20 * time.Second)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(testkit.Patience)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.Copy(io.Discard, c); err != nil { // the server answers, and closes the connection

@@ -8,8 +8,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -17,15 +17,13 @@ import (
 // fuzzed returns a function that calls a server's handler. A request that no HTTP client could send gets 400.
 func fuzzed(f *testing.F, s *natstest.Server) func(method, path, body string) (int, string) {
 	f.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
+	ctx := testkit.Context(f)
 	srv, err := server.Open(ctx, server.Config{URL: s.URL()}, server.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-		defer cancel()
+		ctx := testkit.Context(f)
 		if err := srv.Shutdown(ctx); err != nil {
 			f.Error(err)
 		}
@@ -36,7 +34,7 @@ func fuzzed(f *testing.F, s *natstest.Server) func(method, path, body string) (i
 		if err != nil {
 			return http.StatusBadRequest, ""
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), testkit.Patience)
 		defer cancel()
 		q, err := http.NewRequestWithContext(ctx, method, u.String(), strings.NewReader(body))
 		if err != nil {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -23,12 +22,12 @@ import (
 // raw sends the head of an HTTP/1.1 request, and returns the status and the text of the answer.
 func (r *running) raw(line, host string, headers ...string) string {
 	r.t.Helper()
-	c, err := net.Dial("tcp", strings.TrimPrefix(r.at, "http://"))
+	c, err := r.dial(testkit.Context(r.t), "tcp", strings.TrimPrefix(r.at, "http://"))
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(time.Now().Add(30 * time.Second))
+	_ = c.SetDeadline(time.Now().Add(testkit.Patience))
 	fmt.Fprintf(c, "%s HTTP/1.1\r\n%s\r\n\r\n", line, strings.Join(append(headers, "Host: "+host), "\r\n"))
 	a, err := http.ReadResponse(bufio.NewReader(c), nil)
 	if err != nil {
@@ -48,62 +47,58 @@ func operator(t *testing.T) *server.Auth {
 }
 
 func TestABodyThatNeverComes(t *testing.T) {
-	testkit.Long(t)
-	r := serve(t, natstest.New(t), server.Options{Auth: operator(t), UnaryTimeout: 200 * time.Millisecond})
-	head := []string{"Content-Type: application/json", "Content-Length: 9"}
-	for _, path := range []string{appendRPC, records} {
-		// A server that reads the body answers 100 first.
-		if got := r.raw("POST "+path, "localhost", append(head, "Expect: 100-continue")...); !strings.HasPrefix(got, "401") {
-			t.Errorf("%s: %s", path, got)
+	natstest.Virtual(t, func(t *testing.T) {
+		r := serve(t, natstest.New(t), server.Options{Auth: operator(t), UnaryTimeout: 200 * time.Millisecond})
+		head := []string{"Content-Type: application/json", "Content-Length: 9"}
+		for _, path := range []string{appendRPC, records} {
+			// A server that reads the body answers 100 first.
+			if got := r.raw("POST "+path, "localhost", append(head, "Expect: 100-continue")...); !strings.HasPrefix(got, "401") {
+				t.Errorf("%s: %s", path, got)
+			}
 		}
-	}
-	for _, line := range []string{"POST /grpc.health.v1.Health/Check", "POST /nowhere", "GET /livez", "OPTIONS *"} {
-		r.raw(line, "localhost", head...) // fails without an answer
-	}
-	r.raw("POST "+appendRPC, "localhost", append(head, "Authorization: Bearer t")...)
-	r.want(testkit.Context(t), 429, "4096", "POST", "/grpc.health.v1.Health/Check", `{"service":"`+strings.Repeat("a", 5000)+`"}`)
+		for _, line := range []string{"POST /grpc.health.v1.Health/Check", "POST /nowhere", "GET /livez", "OPTIONS *"} {
+			r.raw(line, "localhost", head...) // fails without an answer
+		}
+		r.raw("POST "+appendRPC, "localhost", append(head, "Authorization: Bearer t")...)
+		r.want(testkit.Context(t), 429, "4096", "POST", "/grpc.health.v1.Health/Check", `{"service":"`+strings.Repeat("a", 5000)+`"}`)
+	})
 }
 
 // TestSessionsAndReadsOutliveTheBodyDeadline uses a session that is never opened as its clock.
 func TestSessionsAndReadsOutliveTheBodyDeadline(t *testing.T) {
-	testkit.Long(t)
-	ctx, s := testkit.Context(t), natstest.New(t)
-	serve(t, s, server.Options{}).create(ctx)
-	r := serve(t, s, server.Options{UnaryTimeout: time.Second})
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
+	natstest.Virtual(t, func(t *testing.T) {
+		ctx := testkit.Context(t)
+		r := serve(t, natstest.New(t), server.Options{UnaryTimeout: time.Second})
+		r.create(ctx)
+		var reads []*connect.ServerStreamForClient[novav1.ReadResponse]
+		for _, c := range []*http.Client{r.h2(), {Transport: &http.Transport{DialContext: r.dial}}} {
+			read, err := novav1connect.NewDataPlaneServiceClient(c, r.at).Read(ctx, connect.NewRequest(&novav1.ReadRequest{Addr: addr, Follow: true}))
+			testkit.Must(t, err)
+			defer func() { _ = read.Close() }()
+			read.Receive()
+			reads = append(reads, read)
 		}
-	}
-	var reads []*connect.ServerStreamForClient[novav1.ReadResponse]
-	for _, c := range []*http.Client{h2(t), {Transport: &http.Transport{}}} {
-		read, err := novav1connect.NewDataPlaneServiceClient(c, r.at).Read(ctx, connect.NewRequest(&novav1.ReadRequest{Addr: addr, Follow: true}))
-		must(err)
-		defer func() { _ = read.Close() }()
-		read.Receive()
-		reads = append(reads, read)
-	}
-	events := r.events(ctx, "", "")
-	open, never := r.rpc().AppendSession(ctx), r.rpc().AppendSession(ctx)
-	defer func() { _, _ = open.CloseRequest(), never.CloseRequest() }()
-	must(open.Send(&novav1.AppendSessionRequest{Message: &novav1.AppendSessionRequest_Open_{Open: &novav1.AppendSessionRequest_Open{Addr: addr}}}))
-	_, err := open.Receive()
-	must(err)
-	must(never.Send(nil))
-	if _, err := never.Receive(); err == nil || ctx.Err() != nil {
-		t.Fatalf("a session that is never opened: %v", err)
-	}
-	must(open.Send(&novav1.AppendSessionRequest{Message: &novav1.AppendSessionRequest_Batch{Batch: batch("a")}}))
-	_, err = open.Receive()
-	must(err)
-	for _, read := range reads {
-		if !read.Receive() {
-			t.Error(read.Err())
+		events := r.events(ctx, "", "")
+		open, never := r.rpc().AppendSession(ctx), r.rpc().AppendSession(ctx)
+		defer func() { _, _ = open.CloseRequest(), never.CloseRequest() }()
+		testkit.Must(t, open.Send(&novav1.AppendSessionRequest{Message: &novav1.AppendSessionRequest_Open_{Open: &novav1.AppendSessionRequest_Open{Addr: addr}}}))
+		_, err := open.Receive()
+		testkit.Must(t, err)
+		testkit.Must(t, never.Send(nil))
+		if _, err := never.Receive(); err == nil || ctx.Err() != nil {
+			t.Fatalf("a session that is never opened: %v", err)
 		}
-	}
-	events(": keep-alive")
-	events("data: ")
+		testkit.Must(t, open.Send(&novav1.AppendSessionRequest{Message: &novav1.AppendSessionRequest_Batch{Batch: batch("a")}}))
+		_, err = open.Receive()
+		testkit.Must(t, err)
+		for _, read := range reads {
+			if !read.Receive() {
+				t.Error(read.Err())
+			}
+		}
+		events(": keep-alive")
+		events("data: ")
+	})
 }
 
 // events opens an event stream. The result returns its text up to the next line with a prefix.
@@ -114,7 +109,7 @@ func (r *running) events(ctx context.Context, query, lastID string) func(prefix 
 		r.t.Fatal(err)
 	}
 	q.Header = http.Header{"Accept": {"text/event-stream"}, "Last-Event-Id": {lastID}}
-	a, err := new(http.Transport).RoundTrip(q)
+	a, err := (&http.Transport{DialContext: r.dial}).RoundTrip(q)
 	if err != nil || a.StatusCode != 200 {
 		r.t.Fatal(a, err)
 	}
@@ -167,12 +162,12 @@ func TestHostIsCheckedWithoutAuth(t *testing.T) {
 
 // TestOneConnectionCarriesAllReads uses a client that, like a gRPC channel, opens no second connection.
 func TestOneConnectionCarriesAllReads(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	const reads = 260
 	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{Reads: reads})
 	r.create(ctx)
-	one := h2(t)
+	one := r.h2()
 	one.Transport.(*http.Transport).HTTP2 = &http.HTTP2Config{StrictMaxConcurrentRequests: true}
 	c := novav1connect.NewDataPlaneServiceClient(one, r.at, connect.WithGRPC())
 	for i := range reads + 1 {
@@ -191,31 +186,30 @@ func TestOneConnectionCarriesAllReads(t *testing.T) {
 }
 
 func TestProbesAndChangesWithoutNATS(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	ctx, s := testkit.Context(t), natstest.New(t)
 	r := serve(t, s, server.Options{Auth: operator(t)})
 	token := []string{"Authorization", "Bearer t"}
-	until := func(text, method, path string, header ...string) {
+	answers := func(text, method, path string, header ...string) {
 		t.Helper()
-		for tick := time.Tick(10 * time.Millisecond); ; <-tick { // do fails when ctx ends
-			if _, got := r.do(ctx, method, path, "", header...); strings.Contains(got, text) {
-				return
-			}
-		}
+		testkit.Eventually(t, method+" "+path+" answers "+text, func() bool {
+			_, got := r.do(ctx, method, path, "", header...)
+			return strings.Contains(got, text)
+		})
 	}
 	r.want(ctx, 201, "", "PUT", "/v1/demo/events", "", token...)
 	r.want(ctx, 200, "", "DELETE", records+"?before=0", "", token...)
-	r.want(ctx, 200, `"ok"`, "GET", "/readyz", "")
+	answers(`"ok"`, "GET", "/readyz") // the probe gives NATS only 2 s
 	s.Stop()
-	until("no connection to NATS", "PUT", "/v1/demo/new", token...)
+	answers("no connection to NATS", "PUT", "/v1/demo/new", token...)
 	for _, c := range [][2]string{{"PUT", "/v1/demo/new"}, {"DELETE", "/v1/demo/events"}, {"DELETE", records + "?before=0"}} {
 		r.want(ctx, 503, `"outcome":"nothing_written"`, c[0], c[1], "", token...)
 	}
-	until(`"not ready"`, "GET", "/readyz")
+	answers(`"not ready"`, "GET", "/readyz")
 	r.want(ctx, 503, `"not ready: `, "GET", "/readyz", "", token...)
 	r.want(ctx, 200, `"ok"`, "GET", "/livez", "")
 	if err := s.Restart(); err != nil {
 		t.Fatal(err)
 	}
-	until(`"ok"`, "GET", "/readyz")
+	answers(`"ok"`, "GET", "/readyz")
 }

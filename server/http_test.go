@@ -17,7 +17,7 @@ const records = "/v1/demo/events/records"
 
 // TestHTTP goes through every route.
 func TestHTTP(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.want(ctx, 404, `{"code":"not_found"`, "GET", "/v1/demo/events/tail", "")
@@ -57,8 +57,10 @@ func TestHTTP(t *testing.T) {
 	r.want(ctx, 404, `{"code":"not_found"`, "DELETE", "/v1/demo/events", "")
 }
 
-func TestHTTPReads(t *testing.T) {
-	testkit.Long(t)
+// TestHTTPReads runs on virtual time, since a read that waits for a second must reach the log within it.
+func TestHTTPReads(t *testing.T) { natstest.Virtual(t, httpReads) }
+
+func httpReads(t *testing.T) {
 	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
@@ -113,7 +115,7 @@ func TestHTTPReads(t *testing.T) {
 	polled := make(chan string)
 	go func() { polled <- numbers("?seq_num=4&wait=60&format=text") }()
 	r.want(ctx, 200, "", "POST", records+"?format=text", `{"records":[{"body":"new"}]}`)
-	if got := <-polled; got != "4=new next 5" {
+	if got := testkit.Receive(t, "the poll returns", polled); got != "4=new next 5" {
 		t.Fatal(got)
 	}
 	r.want(ctx, 200, "", "POST", records+"?format=text", `{"records":[{"body":"r"}`+strings.Repeat(`,{"body":"r"}`, 99)+`]}`)
@@ -123,7 +125,7 @@ func TestHTTPReads(t *testing.T) {
 }
 
 func TestServerSentEvents(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	ctx := testkit.Context(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)

@@ -5,6 +5,8 @@ package server_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"net"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
@@ -28,38 +30,30 @@ type outage struct {
 
 func newOutage(t *testing.T, url string, options ...nats.Option) outage {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	t.Cleanup(cancel)
+	ctx := testkit.Context(t)
 	c := server.Config{URL: url, Connect: append(options, nats.ReconnectWait(10*time.Millisecond), nats.DontRandomize())}
-	srv, err := server.Open(ctx, c, server.Options{Logger: testkit.Logger(t, "nova"), UnaryTimeout: 6 * time.Second})
+	srv, err := server.Open(ctx, c, server.Options{Logger: testkit.Logger(t, "nova")})
 	if err != nil {
 		t.Fatal(err)
 	}
 	h := httptest.NewServer(srv.Handler())
-	o := outage{&running{t: t, at: h.URL, srv: srv}, ctx}
+	o := outage{&running{t: t, at: h.URL, srv: srv, dial: new(net.Dialer).DialContext}, ctx}
 	t.Cleanup(func() {
 		h.Close()
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
+		ctx := testkit.Context(t)
 		testkit.Must(o.t, srv.Shutdown(ctx))
 	})
 	return o
 }
 
-func (o outage) until(ok func(ready error) bool) {
-	o.t.Helper()
-	for err := o.srv.Ready(o.ctx); !ok(err); err = o.srv.Ready(o.ctx) {
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-o.ctx.Done():
-			o.t.Fatalf("Ready still returns %v", err)
-		}
-	}
-}
-
 func (o outage) notReady(reason string) {
 	o.t.Helper()
-	o.until(func(err error) bool { return err != nil && strings.Contains(strings.ToLower(err.Error()), reason) })
+	testkit.Retry(o.t, func() error {
+		if err := o.srv.Ready(o.ctx); err == nil || !strings.Contains(strings.ToLower(err.Error()), reason) {
+			return fmt.Errorf("want %q from Ready, got %v", reason, err)
+		}
+		return nil
+	})
 	o.want(o.ctx, 200, "NOT_SERVING", "POST", "/grpc.health.v1.Health/Check", "{}")
 	o.want(o.ctx, 503, "not ready", "GET", "/readyz", "")
 	o.want(o.ctx, 200, "ok", "GET", "/livez", "")
@@ -67,10 +61,11 @@ func (o outage) notReady(reason string) {
 
 func (o outage) ready() {
 	o.t.Helper()
-	o.until(func(err error) bool { return err == nil })
+	testkit.Retry(o.t, func() error { return o.srv.Ready(o.ctx) })
 }
 
 func TestOutageOfTheLogin(t *testing.T) {
+	t.Parallel()
 	token := "right"
 	s := natstest.New(t, natstest.Options{Tune: func(o *natsserver.Options) { o.Authorization = token }})
 	var refused atomic.Int32
@@ -82,7 +77,7 @@ func TestOutageOfTheLogin(t *testing.T) {
 	token = "other"
 	testkit.Must(o.t, s.Restart())
 	o.notReady("authorization violation")
-	o.until(func(error) bool { return refused.Load() > 3 })
+	testkit.Eventually(t, "the node keeps trying to log in", func() bool { return refused.Load() > 3 })
 	token = "right"
 	testkit.Must(o.t, s.Restart())
 	o.ready()
@@ -104,11 +99,12 @@ func TestOutageOfOneServerAmongSeveral(t *testing.T) {
 	o := newOutage(t, frozen.URL()+","+useless.URL()+","+good.URL())
 	testkit.Must(o.t, useless.Server().DisableJetStream())
 	testkit.Must(o.t, frozen.Pause())
-	o.until(func(err error) bool { return err == nil && good.Server().NumClients() > 0 })
+	testkit.Eventually(t, "the node moves to the good server", func() bool { return o.srv.Ready(o.ctx) == nil && good.Server().NumClients() > 0 })
 	newOutage(t, frozen.URL()+","+good.URL()).ready()
 }
 
 func TestOutageOfAStream(t *testing.T) {
+	t.Parallel()
 	s := natstest.New(t)
 	o := newOutage(t, s.URL())
 	o.want(o.ctx, 201, "", "PUT", "/v1/demo/events", "{}")

@@ -30,8 +30,6 @@ func TestReplicasNeedServers(t *testing.T) {
 // TestADamagedLogIsNotAskedAgain: if a log's frames are gone, or it has a message that is not a frame, every call fails with a
 // code that clients don't retry.
 func TestADamagedLogIsNotAskedAgain(t *testing.T) {
-	testkit.Long(t)
-	t.Parallel()
 	for name, damage := range map[string]func(context.Context, *nats.Conn, jetstream.Stream) error{
 		"no frame": func(ctx context.Context, _ *nats.Conn, s jetstream.Stream) error {
 			return s.Purge(ctx)
@@ -42,40 +40,37 @@ func TestADamagedLogIsNotAskedAgain(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel() // a leader looks for frames for seconds
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-			t.Cleanup(cancel)
-			s := natstest.New(t)
-			r := serve(t, s, server.Options{})
-			r.create(ctx)
-			r.want(ctx, 200, "", "POST", records, `{"records":[{"body":"YQ=="}]}`)
-			r.shutdown()
-			nc, err := s.Connect()
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(nc.Close)
-			js, err := jetstream.New(nc)
-			if err != nil {
-				t.Fatal(err)
-			}
-			stream, err := js.Stream(ctx, "NOVA=demo=events")
-			if err == nil {
-				err = damage(ctx, nc, stream)
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			r = serve(t, s, server.Options{UnaryTimeout: 10 * time.Second})
-			r.want(ctx, 500, `{"code":"data_loss"`, "POST", records, `{"records":[{"body":"YQ=="}]}`)
-			r.want(ctx, 500, `{"code":"data_loss"`, "GET", records, "")
-			session := r.rpc().AppendSession(ctx)
-			_ = session.Send(&novav1.AppendSessionRequest{Message: &novav1.AppendSessionRequest_Open_{Open: &novav1.AppendSessionRequest_Open{Addr: addr}}})
-			if _, err := session.Receive(); connect.CodeOf(err) != connect.CodeDataLoss {
-				t.Errorf("a session: %v", err)
-			}
-			_ = session.CloseRequest()
-			_ = session.CloseResponse()
+			natstest.Virtual(t, func(t *testing.T) { // a leader looks for frames for seconds
+				ctx := testkit.Context(t)
+				s := natstest.New(t)
+				r := serve(t, s, server.Options{})
+				r.create(ctx)
+				r.want(ctx, 200, "", "POST", records, `{"records":[{"body":"YQ=="}]}`)
+				r.shutdown()
+				nc := testkit.Value(s.Connect())
+				t.Cleanup(nc.Close)
+				js, err := jetstream.New(nc)
+				if err != nil {
+					t.Fatal(err)
+				}
+				stream, err := js.Stream(ctx, "NOVA=demo=events")
+				if err == nil {
+					err = damage(ctx, nc, stream)
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+				r = serve(t, s, server.Options{UnaryTimeout: 10 * time.Second})
+				r.want(ctx, 500, `{"code":"data_loss"`, "POST", records, `{"records":[{"body":"YQ=="}]}`)
+				r.want(ctx, 500, `{"code":"data_loss"`, "GET", records, "")
+				session := r.rpc().AppendSession(ctx)
+				_ = session.Send(&novav1.AppendSessionRequest{Message: &novav1.AppendSessionRequest_Open_{Open: &novav1.AppendSessionRequest_Open{Addr: addr}}})
+				if _, err := session.Receive(); connect.CodeOf(err) != connect.CodeDataLoss {
+					t.Errorf("a session: %v", err)
+				}
+				_ = session.CloseRequest()
+				_ = session.CloseResponse()
+			})
 		})
 	}
 }

@@ -51,7 +51,7 @@ func (l *logText) String() string {
 
 // TestRequestIDs: each answer has its request's ID, as the log does. A client may choose a valid ID itself.
 func TestRequestIDs(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	ctx := testkit.Context(t)
 	log := &logText{}
 	r := serve(t, natstest.New(t), server.Options{Logger: slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
@@ -126,7 +126,7 @@ func asConnect(err error, e **connect.Error) bool {
 
 // TestNoSecretIsLogged goes through every kind of call with a bearer token, and with fencing tokens, the right ones and wrong.
 func TestNoSecretIsLogged(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	ctx := testkit.Context(t)
 	log := &logText{}
 	auth, err := server.NewAuth(server.Grant{

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"connectrpc.com/connect"
 	"connectrpc.com/grpcreflect"
@@ -215,17 +214,17 @@ func TestSessionIsBounded(t *testing.T) {
 			t.Fatalf("answer %d: %v, %v", i, m, err)
 		}
 	}
-	if err := <-sent; err != nil {
+	if err := testkit.Receive(t, "all is sent", sent); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func TestHealthAndReflection(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	ctx := testkit.Context(t)
 	s := natstest.New(t)
 	r := serve(t, s, server.Options{})
-	stream := grpcreflect.NewClient(h2(t), r.at, connect.WithGRPC()).NewStream(ctx)
+	stream := grpcreflect.NewClient(r.h2(), r.at, connect.WithGRPC()).NewStream(ctx)
 	names, err := stream.ListServices()
 	if err != nil || !slices.Contains(names, novav1connect.DataPlaneServiceName) {
 		t.Fatalf("%v, %v", names, err)
@@ -236,7 +235,7 @@ func TestHealthAndReflection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	own := &http.Server{Handler: h, ReadHeaderTimeout: time.Second} // a server that embeds the handler outlives it
+	own := &http.Server{Handler: h, ReadHeaderTimeout: testkit.Patience} // a server that embeds the handler outlives it
 	go func() { _ = own.Serve(l) }()
 	defer func() { _ = own.Close() }()
 	status := func() string {
@@ -264,19 +263,26 @@ func TestHealthAndReflection(t *testing.T) {
 	detailOf[*novav1.NothingWritten](t, err, connect.CodeUnavailable)
 }
 
+// onEveryInterface claims that the network can reach it.
+type onEveryInterface struct{ net.Listener }
+
+func (onEveryInterface) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4zero} }
+
 func TestNoAuthNoNetwork(t *testing.T) {
 	s := natstest.New(t)
-	srv, err := server.Open(testkit.Context(t), server.Config{URL: s.URL()}, server.Options{})
+	srv, err := server.Open(testkit.Context(t), server.Config{URL: s.URL()}, server.Options{Logger: testkit.Logger(t, "nova")})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = srv.Shutdown(testkit.Context(t)) }()
-	l, err := net.Listen("tcp", "0.0.0.0:0")
+	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	if err := srv.Serve(l); !errors.Is(err, server.ErrNeedsAuth) {
+	ended := make(chan error, 1)
+	go func() { ended <- srv.Serve(onEveryInterface{l}) }()
+	if err := testkit.Receive(t, "Serve refuses the listener", ended); !errors.Is(err, server.ErrNeedsAuth) {
 		t.Fatal(err)
 	}
 }

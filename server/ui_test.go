@@ -23,49 +23,42 @@ func signedIn(token string) []string {
 // hidden text.
 func (r *running) shows(path, token string, wanted []string, hidden ...string) {
 	r.t.Helper()
-	for ctx, tick := testkit.Context(r.t), time.Tick(20*time.Millisecond); ; <-tick {
+	testkit.Retry(r.t, func() error {
 		status, page := r.do(testkit.Context(r.t), "GET", path, "", signedIn(token)...)
 		has := func(text string) bool { return strings.Contains(page, text) }
 		if status != 200 || slices.ContainsFunc(hidden, has) {
 			r.t.Fatalf("status %d, or one of %q:\n%s", status, hidden, page)
 		}
-		if missing := slices.DeleteFunc(slices.Clone(wanted), has); len(missing) == 0 {
-			return
-		} else if ctx.Err() != nil {
-			r.t.Fatalf("the page lacks %q:\n%s", missing, page)
+		if missing := slices.DeleteFunc(slices.Clone(wanted), has); len(missing) > 0 {
+			return fmt.Errorf("the page lacks %q:\n%s", missing, page)
 		}
-	}
+		return nil
+	})
 }
 
 func TestUIShowsWhatTheTokenMayRead(t *testing.T) {
-	testkit.Long(t)
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	auth, err := server.NewAuth(
 		server.Grant{Name: "<i>operator", Token: "secret:all", Namespaces: map[string][]server.Verb{"*": {"read", "append", "fence", "admin"}}},
 		server.Grant{Name: "reader", Token: "secret-demo", Namespaces: map[string][]server.Verb{"demo": {"read"}}},
 		server.Grant{Name: "writer", Token: "secret-write", Namespaces: map[string][]server.Verb{"*": {"append"}}})
-	check(err)
+	testkit.Must(t, err)
 	r := serve(t, natstest.New(t), server.Options{Auth: auth})
 	c, err := client.New(r.at, client.WithBearerToken("secret:all"))
-	check(err)
+	testkit.Must(t, err)
 	const token, escaped = "<img src=x>\n\u202e", `&lt;img src=x&gt;\n\u202e`
-	check(c.CreateStream(ctx, addr, client.StreamConfig{Memory: true}))
-	check(c.CreateStream(ctx, "nova://private/pay", client.StreamConfig{Memory: true}))
+	testkit.Must(t, c.CreateStream(ctx, addr, client.StreamConfig{Memory: true}))
+	testkit.Must(t, c.CreateStream(ctx, "nova://private/pay", client.StreamConfig{Memory: true}))
 	_, err = c.Append(ctx, addr, client.Bodies([]byte("a"))...)
-	check(err)
+	testkit.Must(t, err)
 	_, err = c.Fence(ctx, addr, token)
-	check(err)
+	testkit.Must(t, err)
 	p, err := c.OpenStream(ctx, addr, client.WithFencingToken(token))
-	check(err)
+	testkit.Must(t, err)
 	_, err = p.Append(ctx, client.Bodies([]byte("b"), []byte("c"))...)
-	check(err)
+	testkit.Must(t, err)
 
 	const tail, records = `"num">3<`, `"num">2<`
 	for _, path := range []string{"/ui/", "/ui/events", "/ui/demo/events/", "/ui/demo/events/events"} {
@@ -77,7 +70,7 @@ func TestUIShowsWhatTheTokenMayRead(t *testing.T) {
 		r.shows(path, "secret-write", []string{"no stream that this token may read"}, "private", "demo", escaped)
 	}
 	r.want(ctx, 401, "", "DELETE", "/v1/demo/events", "", signedIn("secret:all")...)
-	check(p.Close(ctx))
+	testkit.Must(t, p.Close(ctx))
 	r.shows("/ui/", "secret:all", []string{"None on a stream"})
 }
 

@@ -5,14 +5,13 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"connectrpc.com/connect"
+	"github.com/nats-io/nats.go"
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
@@ -25,38 +24,40 @@ const addr = "nova://demo/events"
 
 // running is a server under test.
 type running struct {
-	t   *testing.T
-	at  string
-	srv *server.Server
+	t    *testing.T
+	at   string
+	srv  *server.Server
+	dial dialFunc
 	// shutdown stops the server within a bound. Later calls do nothing.
 	shutdown func()
 }
 
+func configOf(s *natstest.Server) server.Config {
+	return server.Config{URL: s.URL(), Connect: []nats.Option{s.Route()}}
+}
+
 func serve(t *testing.T, s *natstest.Server, o server.Options) *running {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
+	ctx := testkit.Context(t)
 	if o.Logger == nil {
 		o.Logger = testkit.Logger(t, "nova")
 	}
-	srv, err := server.Open(ctx, server.Config{URL: s.URL()}, o)
+	srv, err := server.Open(ctx, configOf(s), o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l, dial := listen(t, s)
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(l) }()
-	r := &running{t: t, at: "http://" + l.Addr().String(), srv: srv}
+	r := &running{t: t, at: "http://" + l.Addr().String(), srv: srv, dial: dial}
 	r.shutdown = sync.OnceFunc(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+		// This may still run when the test ends, which would cancel a context of testkit.
+		ctx, cancel := context.WithTimeout(context.Background(), testkit.Patience)
 		defer cancel()
 		if err := srv.Shutdown(ctx); err != nil {
 			t.Error(err)
 		}
-		if err := <-ended; !errors.Is(err, http.ErrServerClosed) {
+		if err := testkit.Receive(t, "Serve returns", ended); !errors.Is(err, http.ErrServerClosed) {
 			t.Error(err)
 		}
 	})
@@ -65,17 +66,16 @@ func serve(t *testing.T, s *natstest.Server, o server.Options) *running {
 }
 
 // h2 is an HTTP client that speaks HTTP/2 only.
-func h2(t *testing.T) *http.Client {
-	t.Helper()
+func (r *running) h2() *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
-	transport := &http.Transport{Protocols: protocols}
-	t.Cleanup(transport.CloseIdleConnections)
+	transport := &http.Transport{Protocols: protocols, DialContext: r.dial}
+	r.t.Cleanup(transport.CloseIdleConnections)
 	return &http.Client{Transport: transport}
 }
 
 func (r *running) rpc(o ...connect.ClientOption) novav1connect.DataPlaneServiceClient {
-	return novav1connect.NewDataPlaneServiceClient(h2(r.t), r.at, o...)
+	return novav1connect.NewDataPlaneServiceClient(r.h2(), r.at, o...)
 }
 
 // create makes the stream of the tests.
@@ -100,7 +100,7 @@ func (r *running) do(ctx context.Context, method, path, body string, header ...s
 	for i := 0; i+1 < len(header); i += 2 {
 		q.Header.Set(header[i], header[i+1])
 	}
-	transport := &http.Transport{DisableKeepAlives: true}
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: r.dial}
 	defer transport.CloseIdleConnections()
 	a, err := transport.RoundTrip(q)
 	if err != nil {

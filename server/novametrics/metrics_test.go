@@ -1,7 +1,6 @@
 package novametrics
 
 import (
-	"context"
 	"errors"
 	"net"
 	"net/http"
@@ -20,8 +19,7 @@ import (
 
 // TestMetrics: what a server does is in its metrics.
 func TestMetrics(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	m := New()
 	if err := prometheus.NewPedanticRegistry().Register(m); err != nil {
 		t.Fatal(err)
@@ -88,16 +86,16 @@ nova_sessions 1
 # TYPE nova_streams_led gauge
 nova_streams_led 1
 `
-	if err := testutil.CollectAndCompare(m, strings.NewReader(gauges), "nova_sessions", "nova_streams_led", "nova_in_flight_bytes"); err != nil {
-		t.Error(err)
-	}
+	testkit.Retry(t, func() error { // a gauge may change just after the answer
+		return testutil.CollectAndCompare(m, strings.NewReader(gauges), "nova_sessions", "nova_streams_led", "nova_in_flight_bytes")
+	})
 	if err := p.Close(ctx); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Shutdown(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-ended; !errors.Is(err, http.ErrServerClosed) {
+	if err := testkit.Receive(t, "Serve returns", ended); !errors.Is(err, http.ErrServerClosed) {
 		t.Error(err)
 	}
 	const rpc = "/nova.v1.DataPlaneService/"
@@ -155,9 +153,7 @@ func TestEventsAreCounted(t *testing.T) {
 }
 
 func TestReadyFollowsNATS(t *testing.T) {
-	testkit.Long(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	log, m := natstest.New(t), New()
 	s, err := server.Open(ctx, server.Config{URL: log.URL()}, server.Options{Logger: testkit.Logger(t, "nova")})
 	if err != nil {
@@ -168,13 +164,7 @@ func TestReadyFollowsNATS(t *testing.T) {
 	becomes := func(value string) {
 		t.Helper()
 		want := "# HELP nova_ready 1 if the node is ready, as for /readyz, and otherwise 0.\n# TYPE nova_ready gauge\nnova_ready " + value + "\n"
-		for tick := time.Tick(20 * time.Millisecond); ; <-tick {
-			if err := testutil.CollectAndCompare(m, strings.NewReader(want), "nova_ready"); err == nil {
-				return
-			} else if ctx.Err() != nil {
-				t.Fatal(err)
-			}
-		}
+		testkit.Retry(t, func() error { return testutil.CollectAndCompare(m, strings.NewReader(want), "nova_ready") })
 	}
 	becomes("1")
 	log.Stop()

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -48,7 +47,7 @@ func serve(ctx context.Context, log *natstest.Server, o server.Options) (url str
 		return "", nil, errors.Join(err, log.Shutdown())
 	}
 	end := func() error {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), testkit.Patience)
 		defer cancel()
 		return errors.Join(s.Shutdown(ctx), log.Shutdown())
 	}

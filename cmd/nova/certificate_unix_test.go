@@ -16,7 +16,7 @@ import (
 )
 
 func TestServeTakesRenewedTLSFiles(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	replace := func(file, with string) {
 		t.Helper()
 		if err := os.Rename(with, file); err != nil {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -35,7 +34,6 @@ func logs(t *testing.T, f func(t *testing.T, ws []*world, create ...string)) {
 
 // TestVerbsThroughEveryNode: each verb does the same through the node that leads the stream and through the other one.
 func TestVerbsThroughEveryNode(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	logs(t, func(t *testing.T, ws []*world, create ...string) {
 		for i, a := range ws {
@@ -99,7 +97,6 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 // TestOnlyTheInstalledTokenIsAdmitted: the command's plain and conditional appends are admitted only with the installed token,
 // through each node.
 func TestOnlyTheInstalledTokenIsAdmitted(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	logs(t, func(t *testing.T, ws []*world, create ...string) {
 		ws[0].ok(t, "", append([]string{"create", addr}, create...)...)

@@ -29,6 +29,7 @@ var varies = []struct {
 // TestJSONContract compares the --json output and exit code of every verb with the recorded ones. Scripts read them, so fields
 // may be added, but not changed or removed.
 func TestJSONContract(t *testing.T) {
+	t.Parallel()
 	r := start(t, nil, nil, "serve", "--listen", "127.0.0.1:0", "--data", filepath.Join(t.TempDir(), "data"), "--log-level", "warn", "--metrics", "127.0.0.1:0", "--json")
 	server := r.printed(t, `"url":"([^"]+)"`)[1]
 	r.printed(t, `\n`)

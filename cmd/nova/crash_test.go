@@ -23,6 +23,7 @@ func TestUnitRestartsAfterACrash(t *testing.T) {
 		}
 		return
 	}
+	testkit.Long(t)
 	unit, err := os.ReadFile("../../deploy/systemd/nova.service")
 	if err != nil {
 		t.Fatal(err)

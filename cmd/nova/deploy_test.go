@@ -16,11 +16,10 @@ import (
 
 // TestDeployments runs nova with the arguments of each file in deploy/, and sends its probes without a token.
 func TestDeployments(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	ca, roots := newAuthority(t, "ours"), x509.NewCertPool()
 	roots.AddCert(ca.cert)
-	kubelet := http.Client{Timeout: bound, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}}
+	kubelet := http.Client{Timeout: testkit.Patience, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}}
 	files := map[string]string{"auth.json": filepath.Join(t.TempDir(), "auth.json")}
 	files["tls.crt"], files["tls.key"] = ca.issue(t, "nova", true)
 	if err := os.WriteFile(files["auth.json"], []byte(`{"grants":[{"name":"a","token":"t","namespaces":{"*":["admin"]}}]}`), 0o600); err != nil {

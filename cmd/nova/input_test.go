@@ -121,7 +121,7 @@ func TestSecretFilesAsPeopleSaveThem(t *testing.T) {
 }
 
 func TestNumbersMeanWhatWasTyped(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	holds(t, w.fails(t, cli.ExitUsage, "", "create", addr, "--max-age", "-1h").Error, "negative")
 	w.ok(t, "", "create", addr, "--max-records", "0100")
@@ -132,14 +132,14 @@ func TestNumbersMeanWhatWasTyped(t *testing.T) {
 }
 
 func TestControlCharactersDoNotReachATerminal(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	const name = "\u009b\x7f\u202e"
 	w.ok(t, `{"body_text":"é\t\u001b[2J\n\u009b","headers":[{"name":"`+name+`"}]}`, "append", addr, "--format", "json")
 	onTerminal := func(args ...string) string {
 		var out output
-		p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: bound, terminal: true}
+		p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: testkit.Patience, terminal: true}
 		p.run(testkit.Context(t), args)
 		return out.String()
 	}

@@ -37,7 +37,7 @@ func scrape(t *testing.T, url, bearer string) (int, string) {
 
 // TestServeMetrics: what was appended is on the page, and nothing else is served there.
 func TestServeMetrics(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t, "--metrics", "127.0.0.1:0")
 	at := w.served.printed(t, `metrics: (\S+)\n`)[1]
 	w.ok(t, "", "create", addr)

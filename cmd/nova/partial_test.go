@@ -8,12 +8,11 @@ import (
 
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestABenchThatAppendsNothing: it reports that nothing was appended.
 func TestABenchThatAppendsNothing(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	if f := w.fails(t, cli.ExitFailed, "", "bench", addr, "--duration", "1ns"); !strings.Contains(f.Error, "no batch was appended") || f.Hint == "" {
@@ -23,7 +22,7 @@ func TestABenchThatAppendsNothing(t *testing.T) {
 
 // TestReplicasOfOneServer: asking for more replicas than there are servers is a usage error.
 func TestReplicasOfOneServer(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	if f := w.fails(t, cli.ExitUsage, "", "create", addr, "--replicas", "3"); f.Outcome != "" || !strings.Contains(f.Error, "not supported") || !strings.Contains(f.Hint, "nova serve --nats") {
 		t.Errorf("%+v", f)

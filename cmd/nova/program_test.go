@@ -23,9 +23,6 @@ import (
 
 const addr = "nova://demo/events"
 
-// bound limits every wait of a test.
-const bound = time.Minute
-
 // closedPort returns an address that refuses connections. It is the local end of a connection that the test holds, so the
 // port is not handed to another process.
 func closedPort(t *testing.T) string {
@@ -80,7 +77,7 @@ func start(t *testing.T, env map[string]string, in io.Reader, args ...string) *r
 	t.Helper()
 	ctx, cancel := context.WithCancel(testkit.Context(t))
 	r := &running{stop: cancel, ended: make(chan struct{})}
-	p := &program{env: func(name string) string { return env[name] }, in: in, Program: cli.Program{Stdout: &r.out, Stderr: &r.err}, progressAfter: bound}
+	p := &program{env: func(name string) string { return env[name] }, in: in, Program: cli.Program{Stdout: &r.out, Stderr: &r.err}, progressAfter: testkit.Patience}
 	go func() {
 		defer close(r.ended)
 		r.code = p.run(ctx, args)
@@ -109,7 +106,7 @@ func (r *running) wait(t *testing.T) int {
 	t.Helper()
 	select {
 	case <-r.ended:
-	case <-time.After(bound):
+	case <-time.After(testkit.Patience):
 		t.Fatalf("the command is still running: %s%s", &r.out, &r.err)
 	}
 	return r.code
@@ -262,7 +259,7 @@ func TestSecretsAreNotShown(t *testing.T) {
 		{cli.ExitUsage, []string{"ls", "--server", "http://me:geheim@" + closedPort(t)}},
 		{cli.ExitUsage, []string{"ls", "--server", "ftp://me:geheim@" + closedPort(t)}},
 		{cli.ExitUsage, []string{"ls", "--server", "http://me:geheim@127.0.0.1:port"}},
-		{cli.ExitUsage, []string{"serve", "--nats", "nats://me:geheim@127.0.0.1:port"}},
+		{cli.ExitUsage, []string{"serve", "--listen", "127.0.0.1:0", "--nats", "nats://me:geheim@127.0.0.1:port"}},
 		{cli.ExitUsage, []string{"serve", "--listen", "127.0.0.1:0", "--nats", `"nats://me:geheim@` + closedPort(t) + `"`}},
 		{cli.ExitUsage, []string{"serve", "--listen", "127.0.0.1:0", "--nats", closedPort(t), "--creds", file + ".absent"}},
 		{cli.ExitUsage, []string{"serve", "--listen", "127.0.0.1:0", "--nats", closedPort(t), "--creds", file}},
@@ -311,13 +308,13 @@ func (s *sink) Write(b []byte) (int, error) {
 
 // TestBrokenPipe: a closed pipe ends the command with an error, even with --follow.
 func TestBrokenPipe(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	w.ok(t, strings.Repeat("a line of text\n", 10_000), "append", addr)
 	for _, args := range [][]string{{"read", addr}, {"read", addr, "--follow"}, {"tail", addr, "-f"}, {"ls"}, {"token", addr}, {"read", addr, "--json"}} {
 		var errs bytes.Buffer
-		p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &sink{}, Stderr: &errs}, progressAfter: bound}
+		p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &sink{}, Stderr: &errs}, progressAfter: testkit.Patience}
 		if code := p.run(testkit.Context(t), args); code != cli.ExitFailed {
 			t.Errorf("%q: code %d: %s", args, code, &errs)
 		}

@@ -12,7 +12,6 @@ import (
 
 // A write error closes a stream in nats-server. The node recovers and loses no record, in files or in memory.
 func TestServeOutlivesAWriteError(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	const inMemory = "nova://demo/memory"
 	w := serve(t)

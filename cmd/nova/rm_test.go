@@ -23,7 +23,7 @@ func (i interrupting) Read([]byte) (int, error) {
 }
 
 func TestRmAsksOnATerminal(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	rm := func(ctx context.Context, terminal bool, in io.Reader, args ...string) result {
 		var out, errs output

@@ -32,7 +32,7 @@ func TestServePrintsNoMisplacedCredentials(t *testing.T) {
 	creds := "-----BEGIN USER NKEY SEED-----\n" + string(seed)
 	for _, secret := range []string{string(seed), creds, base64.StdEncoding.EncodeToString([]byte(creds))} {
 		expectRefusal := func(w *world, flag string) {
-			f := fmt.Sprint(w.fails(t, cli.ExitUsage, "", "serve", "--nats=nats://"+closedPort(t), flag))
+			f := fmt.Sprint(w.fails(t, cli.ExitUsage, "", "serve", "--listen=127.0.0.1:0", "--nats=nats://"+closedPort(t), flag))
 			if !strings.Contains(f, "holds the content of a file") || strings.Contains(f, secret[len(secret)-20:]) {
 				t.Errorf("%s: %s", flag, f)
 			}

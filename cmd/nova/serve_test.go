@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -27,7 +26,7 @@ import (
 
 // TestServeKeepsRecords: acknowledged records and the fence survive a clean shutdown, which also unlocks the folder.
 func TestServeKeepsRecords(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	w.ok(t, "a\nb\n", "append", addr)
@@ -53,7 +52,7 @@ func TestServeKeepsRecords(t *testing.T) {
 
 // TestServeEndsUnderLoad: calls in progress are answered, and a follower does not delay the shutdown.
 func TestServeEndsUnderLoad(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	w.ok(t, "a\n", "append", addr)
@@ -109,7 +108,7 @@ func TestServePrintsItsDurability(t *testing.T) {
 
 // TestServeOnACluster: two nodes on one log, and a stream that is handed over when one ends.
 func TestServeOnACluster(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	s := natstest.New(t, natstest.Options{User: "nova", Password: "geheim"})
 	url := "nats://nova:geheim@" + s.Addr()
 	if r := start(t, nil, nil, "serve", "--listen", "127.0.0.1:0", "--nats", s.URL()); r.wait(t) != cli.ExitUnreachable {
@@ -141,7 +140,7 @@ func TestServeOnACluster(t *testing.T) {
 
 // TestServeWithAuth: each verb of a token, over TLS.
 func TestServeWithAuth(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	dir := t.TempDir()
 	auth := filepath.Join(dir, "auth.json")
 	text := `{"grants":[{"name":"all","token":"t-all","namespaces":{"*":["read","append","fence","admin"]}},{"name":"reader","token":"t-read","namespaces":{"demo":["read"]}}]}`
@@ -208,8 +207,7 @@ func certificate(t *testing.T, dir string) (cert, key string) {
 // configured to listen.
 func TestServeAnswersHealth(t *testing.T) {
 	w := serve(t, "--nats-listen", "127.0.0.1:0")
-	ctx, cancel := context.WithTimeout(t.Context(), bound)
-	defer cancel()
+	ctx := testkit.Context(t)
 	q, err := http.NewRequestWithContext(ctx, http.MethodPost, w.env["NOVA_SERVER"]+"/grpc.health.v1.Health/Check", strings.NewReader("{}"))
 	if err != nil {
 		t.Fatal(err)
@@ -223,7 +221,7 @@ func TestServeAnswersHealth(t *testing.T) {
 	if a.StatusCode != http.StatusOK {
 		t.Errorf("health answers %s", a.Status)
 	}
-	nc, err := nats.Connect(w.served.printed(t, `its nats-server: (\S+)\n`)[1], nats.Timeout(bound))
+	nc, err := nats.Connect(w.served.printed(t, `its nats-server: (\S+)\n`)[1], nats.Timeout(testkit.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

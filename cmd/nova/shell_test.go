@@ -107,7 +107,7 @@ func (s stalled) AppendSession(ctx context.Context, c *connect.BidiStream[novav1
 }
 
 func TestASignalEndsAWriteThatWaits(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	s := stalled{got: make(chan struct{}, 1)}
 	_, h := novav1connect.NewDataPlaneServiceHandler(s)
 	web := httptest.NewUnstartedServer(h)
@@ -129,7 +129,7 @@ func TestASignalEndsAWriteThatWaits(t *testing.T) {
 }
 
 func TestBehindAnHTTP1Proxy(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	behind, err := url.Parse(w.env["NOVA_SERVER"])
 	if err != nil {

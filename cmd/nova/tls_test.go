@@ -103,7 +103,7 @@ func (a *authority) issue(t *testing.T, name string, server bool) (cert, key str
 
 // TestServeOverTLS runs the command, gRPC, Connect and JSON over TLS. A client that does not trust the server gets a clear error.
 func TestServeOverTLS(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	ours, theirs := newAuthority(t, "ours"), newAuthority(t, "theirs")
 	cert, key := ours.issue(t, "nova", true)
 	w := serve(t, "--tls-cert", cert, "--tls-key", key, "--metrics", "127.0.0.1:0")
@@ -189,7 +189,7 @@ func session(ctx context.Context, t *testing.T, c novav1connect.DataPlaneService
 
 // TestServeAsksForCertificates: with --tls-client-ca a client needs one of that authority.
 func TestServeAsksForCertificates(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	ours, theirs := newAuthority(t, "ours"), newAuthority(t, "theirs")
 	cert, key := ours.issue(t, "nova", true)
 	w := serve(t, "--tls-cert", cert, "--tls-key", key, "--tls-client-ca", ours.file)

@@ -8,12 +8,14 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 const asProgram = "NOVA_TEST_AS_PROGRAM"
@@ -30,7 +32,7 @@ func TestMain(m *testing.M) {
 // TestSilentServer: if a server accepts connections and never answers, the command exits with 3 within --timeout, and the outcome
 // of what it sent is unknown.
 func TestSilentServer(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +54,17 @@ func TestSilentServer(t *testing.T) {
 		"":                  {{"ls"}, {"token", addr}, {"read", addr}, {"tail", addr, "-f"}},
 	} {
 		for _, args := range all {
-			if f := w.fails(t, cli.ExitUnreachable, "x\n", append(args, "--timeout", "200ms")...); f.Outcome != outcome || !strings.Contains(f.Hint, "--timeout") {
+			fail := func(timeout time.Duration) failure {
+				return w.fails(t, cli.ExitUnreachable, "x\n", append(args, "--timeout", timeout.String())...)
+			}
+			timeout := 100 * time.Millisecond
+			f := fail(timeout)
+			// A command that times out before it has sent its write says so. It runs again with twice the time.
+			for outcome == nova.OutcomeUnknown && f.Outcome == nova.NothingWritten && timeout < testkit.Patience/4 {
+				timeout *= 2
+				f = fail(timeout)
+			}
+			if f.Outcome != outcome || !strings.Contains(f.Hint, "--timeout") {
 				t.Errorf("%q: %+v", args, f)
 			}
 		}
@@ -102,29 +114,35 @@ func TestKill(t *testing.T) {
 
 // TestAFollowerReportsAnOutage: it prints a notice after a while, and continues when the server is back.
 func TestAFollowerReportsAnOutage(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
-	at := strings.TrimPrefix(w.env["NOVA_SERVER"], "http://")
+	// The follower goes through a relay, since another process may take the port of a server that has ended.
+	var at atomic.Value
+	at.Store(w.env["NOVA_SERVER"])
+	relay := testkit.Value(natstest.StartRelay(natstest.Quality{}, func() string { return strings.TrimPrefix(at.Load().(string), "http://") }))
+	defer relay.Close()
 	var out, errs output
 	ctx, stop := context.WithCancel(testkit.Context(t))
 	defer stop()
-	p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Millisecond}
+	p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Millisecond}
 	ended := make(chan int, 1)
-	go func() { ended <- p.run(ctx, []string{"read", addr, "-f"}) }()
+	go func() { ended <- p.run(ctx, []string{"read", addr, "-f", "--server", "http://" + relay.Addr()}) }()
 	w.ok(t, "a\n", "append", addr)
 	testkit.Eventually(t, "read", func() bool { return out.String() == "a\n" })
+	at.Store("")
 	if code := w.served.end(t); code != cli.ExitOK {
 		t.Fatalf("code %d: %s", code, &w.served.err)
 	}
 	testkit.Eventually(t, "told", func() bool {
 		return strings.Contains(errs.String(), "nova: the read will resume when the server is back: ")
 	})
-	w.begin(t, "--listen", at)
+	w.begin(t)
+	at.Store(w.env["NOVA_SERVER"])
 	w.ok(t, "b\n", "append", addr)
 	testkit.Eventually(t, "read", func() bool { return out.String() == "a\nb\n" })
 	stop()
-	if code := <-ended; code != cli.ExitOK {
+	if code := testkit.Receive(t, "the follower ends", ended); code != cli.ExitOK {
 		t.Errorf("code %d: %s", code, &errs)
 	}
 }

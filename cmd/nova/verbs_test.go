@@ -17,7 +17,7 @@ import (
 
 // TestConcurrencyGuideCommands runs the command lines of the concurrency guide verbatim.
 func TestConcurrencyGuideCommands(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	if got := w.ok(t, "", "token", addr); got != "\n" {
@@ -64,6 +64,7 @@ func TestConcurrencyGuideCommands(t *testing.T) {
 }
 
 func TestStreams(t *testing.T) {
+	t.Parallel()
 	w := serve(t)
 	if v := w.object(t, "", "create", addr, "--max-age", "1h", "--max-records", "1000", "--memory"); v["created"] != true || v["addr"] != addr {
 		t.Errorf("%v", v)
@@ -107,7 +108,7 @@ func TestStreams(t *testing.T) {
 }
 
 func TestAppendMatch(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	if v := w.object(t, "a\nb\n\nd", "append", addr, "--match-seq-num", "0"); v["records"] != 4.0 || v["start"].(map[string]any)["seq_num"] != 0.0 || v["end"].(map[string]any)["seq_num"] != 4.0 {
@@ -152,7 +153,7 @@ func TestAppendMatch(t *testing.T) {
 }
 
 func TestFormats(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	w.ok(t, `{"body":"AAEK","headers":[{"name":"k","value":"dg=="}]}`+"\n", "append", addr, "--format", "json")
@@ -194,7 +195,7 @@ func TestFormats(t *testing.T) {
 }
 
 func TestRead(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	for i := range 10 {
@@ -250,7 +251,7 @@ func TestRead(t *testing.T) {
 // TestAppendOfAnOpenInput: records of an input that stays open are appended as they come. A fence ends the command without
 // another record or the end of the input.
 func TestAppendOfAnOpenInput(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	r, in := io.Pipe()
@@ -284,7 +285,7 @@ func TestAppendOfAnOpenInput(t *testing.T) {
 
 // TestMatchOfAnOpenInput: a batch that is not full waits for the end of the input, or for --linger. A signal ends the wait.
 func TestMatchOfAnOpenInput(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	r, in := io.Pipe()
@@ -313,7 +314,7 @@ func TestMatchOfAnOpenInput(t *testing.T) {
 }
 
 func TestBench(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := serve(t)
 	for _, args := range [][]string{{"bench"}, {"bench", "--match"}, {"bench", "--memory", "--match", "--in-flight", "1"}} {
 		args = append(args, "--batches", "50", "--per-batch", "3", "--size", "10")

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
@@ -366,4 +368,12 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 			t.Errorf("%d rows, %v", seen, broken)
 		}
 	})
+}
+
+// indexedMessages are the descriptors of the tables.
+var indexedMessages = []protoreflect.MessageDescriptor{
+	(&indexedv1.Host{}).ProtoReflect().Descriptor(), (&indexedv1.HostNote{}).ProtoReflect().Descriptor(),
+	(&indexedv1.Tagged{}).ProtoReflect().Descriptor(), (&indexedv1.Lease{}).ProtoReflect().Descriptor(),
+	(&indexedv1.Mode{}).ProtoReflect().Descriptor(), (&indexedv1.Plain{}).ProtoReflect().Descriptor(),
+	(&indexedv1.Legacy{}).ProtoReflect().Descriptor(),
 }

@@ -274,7 +274,7 @@ func TestWatchDoesNotValidateAgain(t *testing.T) {
 	testkit.Receive(t, "the watch begins", ready)
 	rig.Set(t, log, "checked.second", &codecv1.Checked{Id: "second"})
 	if calls := testkit.Receive(t, "an event", events); calls != 2 {
-		t.Errorf("%d calls for two updates (%v)", calls, ok)
+		t.Errorf("%d calls for two updates", calls)
 	}
 }
 

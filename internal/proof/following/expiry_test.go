@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// The tests of this file and of continue_test.go run in virtual time.
+// The tests of this file and of unconfirmed_test.go run in virtual time.
 
 func TestMirrorLosesExpiredRows(t *testing.T) {
 	for name, c := range map[string]struct {

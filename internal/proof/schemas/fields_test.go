@@ -76,7 +76,7 @@ func TestEvolveOpensFirstRelease(t *testing.T) {
 		if err := errors.Join(err, os.CopyFS(copied, os.DirFS(filepath.Join(from, "store")))); err != nil {
 			t.Fatal(err)
 		}
-		for dir, b := range map[string]rig.Backend{copied: b, imported: {b.Name, func(dir string) (store.Store, error) { return rig.OpenExport(b, dir) }}} {
+		for dir, b := range map[string]rig.Backend{copied: b, imported: {Name: b.Name, Open: func(dir string) (store.Store, error) { return rig.OpenExport(b, dir) }}} {
 			old := rig.FoldRun{T: t, Store: rig.OpenStore(t, b, dir)}
 			record := old.Record()
 			if err := old.Store.Close(); err != nil {

@@ -137,7 +137,8 @@ func (c *dealers) read(client, row int) answered {
 }
 
 // deal reads two rows and writes both by one batch, if they are as they were read.
-func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) {
+// The batch is committed when the result is called.
+func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) (commit func()) {
 	w := ft.NewRouteWriter(c.bucket)
 	b := fold.NewBatch(c.bucket)
 	d := deal{rows: [2]int{from, to}}
@@ -147,7 +148,7 @@ func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) {
 		rev := fold.NewRev(rig.RouteKey("t", a.key), seen.rev)
 		switch {
 		case seen.verdict == "unknown":
-			return
+			return func() {}
 		case seen.verdict == "absent":
 			a.kind = "create"
 			w.CreateIn(b, rig.Route("t", a.key, value))
@@ -160,7 +161,7 @@ func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) {
 		}
 		d.acts[i] = a
 	}
-	c.do(client, d, func(ctx context.Context) answered {
+	perform := func(ctx context.Context) answered {
 		err := b.Commit(ctx)
 		o := answered{outcome: told(b.Revision().Seq(), err)}
 		var of *fold.BatchError
@@ -172,7 +173,8 @@ func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) {
 			o.index = of.Index
 		}
 		return o
-	})
+	}
+	return func() { c.do(client, d, perform) }
 }
 
 // TestBatchesAreLinearizable: conditional two-row batches of many clients, and reads from the leader, are linearizable as one
@@ -187,6 +189,7 @@ func TestBatchesAreLinearizable(t *testing.T) {
 			node.Hydrated(t)
 			c := &dealers{t: t, bucket: l.Bucket, began: time.Now()}
 			seed := historySeed(t)
+			c.loseARace(t)
 			cutter := &clerks{} // counts as the dealers do
 			var done sync.WaitGroup
 			for client := range clients {
@@ -194,7 +197,7 @@ func TestBatchesAreLinearizable(t *testing.T) {
 					r := rand.New(rand.NewPCG(seed, uint64(client)))
 					for i := range deals {
 						from := r.IntN(len(shared))
-						c.deal(client, from, (from+1+r.IntN(len(shared)-1))%len(shared), fmt.Sprintf("c%d-%d", client, i), r)
+						c.deal(client, from, (from+1+r.IntN(len(shared)-1))%len(shared), fmt.Sprintf("c%d-%d", client, i), r)()
 						cutter.mu.Lock()
 						cutter.history = append(cutter.history, porcupine.Operation{})
 						cutter.mu.Unlock()
@@ -207,9 +210,6 @@ func TestBatchesAreLinearizable(t *testing.T) {
 				t.Errorf("%d acts: %v", len(c.history), got)
 			}
 			t.Logf("%d acts, %d lost races, %d of unknown outcome", len(c.history), c.lost, c.unsure)
-			if c.lost == 0 {
-				t.Error("no batch had a conflict")
-			}
 			c.checkFold(t, node)
 		})
 	}
@@ -267,4 +267,16 @@ func TestBatchCheckerCatches(t *testing.T) {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
+}
+
+// loseARace commits two batches that have read the same rows. So the history has a conflict, however the clients are scheduled.
+func (c *dealers) loseARace(t *testing.T) {
+	r, n := testkit.Rand(t, 1, 1), 0
+	testkit.Eventually(t, "a batch has a conflict", func() bool {
+		n++
+		first, second := c.deal(0, 0, 1, fmt.Sprint("first-", n), r), c.deal(1, 0, 1, fmt.Sprint("second-", n), r)
+		first()
+		second()
+		return c.lost > 0
+	})
 }

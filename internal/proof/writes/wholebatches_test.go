@@ -191,52 +191,55 @@ func TestPeekSeesWholeBatches(t *testing.T) {
 	}
 }
 
+// A fold gives up on a batch after 5 s. On virtual time, a slow machine can't cause that.
 func TestBatchesShowWholeOnAServer(t *testing.T) {
-	t.Parallel()
-	ctx, server := testkit.Context(t), natstest.New(t)
-	nc, err := server.Connect()
-	bucket := bucketOn(t, nc, err, natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 3}})
-	all, _ := audited(t, bucket, false)
-	scoped, _ := audited(t, bucket, true)
-	b := bank{bucket: bucket, r: rand.New(rand.NewPCG(1, 0))}
-	for i := range 400 {
-		rev, err := b.transfer(ctx)
-		if err == nil && i%50 == 49 {
-			err = errors.Join(all.Fold.WaitApplied(ctx, rev), scoped.Fold.Sync(ctx))
+	natstest.Virtual(t, func(t *testing.T) {
+		ctx, server := testkit.Context(t), natstest.New(t)
+		nc, err := server.Connect()
+		bucket := bucketOn(t, nc, err, natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 3}})
+		all, _ := audited(t, bucket, false)
+		scoped, _ := audited(t, bucket, true)
+		b := bank{bucket: bucket, r: rand.New(rand.NewPCG(1, 0))}
+		for i := range 400 {
+			rev, err := b.transfer(ctx)
+			if err == nil && i%50 == 49 {
+				err = errors.Join(all.Fold.WaitApplied(ctx, rev), scoped.Fold.Sync(ctx))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
+	})
 }
 
 func TestBatchesShowWholeThroughAMirror(t *testing.T) {
-	t.Parallel()
-	ctx, server := testkit.Context(t), natstest.New(t)
-	nc, err := server.Connect()
-	b := bank{bucket: bucketOn(t, nc, err, natskv.BucketConfig{}), r: rand.New(rand.NewPCG(1, 0))}
-	js, err := jetstream.New(nc)
-	if err == nil {
-		_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "KV_copy", Mirror: &jetstream.StreamSource{Name: "KV_test"}, MaxMsgsPerSubject: 1})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	mirror, err := natskv.Bind(ctx, js, "copy", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 1}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	all, _ := audited(t, mirror, false)
-	audited(t, mirror, true)
-	for range 100 {
-		rev, err := b.transfer(ctx)
+	natstest.Virtual(t, func(t *testing.T) {
+		ctx, server := testkit.Context(t), natstest.New(t)
+		nc, err := server.Connect()
+		b := bank{bucket: bucketOn(t, nc, err, natskv.BucketConfig{}), r: rand.New(rand.NewPCG(1, 0))}
+		js, err := jetstream.New(nc)
 		if err == nil {
-			err = all.Fold.WaitApplied(ctx, rev) // so that the mirror itself skips nothing
+			_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "KV_copy", Mirror: &jetstream.StreamSource{Name: "KV_test"}, MaxMsgsPerSubject: 1})
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-	}
+		mirror, err := natskv.Bind(ctx, js, "copy", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 1}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		all, _ := audited(t, mirror, false)
+		audited(t, mirror, true)
+		for range 100 {
+			rev, err := b.transfer(ctx)
+			if err == nil {
+				err = all.Fold.WaitApplied(ctx, rev) // so that the mirror itself skips nothing
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
 }
 
 // outpacing is a bucket to which a batch is written during each call of Info, as if the round trip were long.

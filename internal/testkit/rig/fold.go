@@ -30,10 +30,13 @@ func OpenExport(b Backend, dir string) (store.Store, error) {
 	return pebblestore.Open(dir, pebblestore.Options{Durability: pebblestore.None})
 }
 
+// Quiet discards what a fold logs.
 var Quiet = slog.New(slog.DiscardHandler)
 
+// NewLog returns a simulated bucket "test" with a history of 1.
 func NewLog() *kvtest.Log { return NewHistoryLog(1) }
 
+// NewHistoryLog is NewLog with a history of n.
 func NewHistoryLog(n int) *kvtest.Log {
 	return kvtest.NewLog(kvtest.Options{Bucket: "test", History: n})
 }
@@ -53,6 +56,7 @@ var Backends = []Backend{
 	}},
 }
 
+// EachBackend runs a subtest for each kind of store.
 func EachBackend(t *testing.T, f func(t *testing.T, b Backend)) {
 	for _, b := range Backends {
 		t.Run(b.Name, func(t *testing.T) { f(t, b) })
@@ -80,6 +84,7 @@ type Tables struct {
 	Docs     ft.DocTable
 }
 
+// StartOptions has the options of the fold and of three of its tables.
 type StartOptions struct {
 	Fold     fold.Options
 	Routes   []fold.TableOption
@@ -99,6 +104,7 @@ func Start(t testing.TB, bucket fold.Bucket, s store.Store, o StartOptions) *Tab
 	return tb
 }
 
+// TryStart is Start for a start that may fail. The caller closes the fold, or the store after an error.
 func TryStart(t testing.TB, bucket fold.Bucket, s store.Store, o StartOptions) (*Tables, error) {
 	t.Helper()
 	if o.Fold.Logger == nil {
@@ -179,6 +185,7 @@ func Get[K fold.Key, V proto.Message](t testing.TB, table *fold.Table[K, V], k K
 	return row, ok
 }
 
+// WantRoute checks the node of a route. An empty node means that there is no row.
 func WantRoute(t testing.TB, tb *Tables, tenant, domain, node string) {
 	t.Helper()
 	row, ok := Get(t, tb.Routes.Table, RouteKey(tenant, domain))
@@ -214,6 +221,7 @@ func (s *FaultStore) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) err
 	return s.Store.Apply(ctx, b, c)
 }
 
+// Collect returns the values of a sequence, and fails the test at its first error.
 func Collect[T any](t testing.TB, seq func(func(T, error) bool)) []T {
 	t.Helper()
 	var out []T
@@ -226,8 +234,10 @@ func Collect[T any](t testing.TB, seq func(func(T, error) bool)) []T {
 	return out
 }
 
+// ErrHook is what a hook returns when a test makes it fail.
 var ErrHook = errors.New("hook says no")
 
+// Amount returns the number that a test keeps in the node of a route.
 func Amount(r *foldtestv1.Route) int {
 	n, _ := strconv.Atoi(r.GetNodeId())
 	return n

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/schema"
@@ -110,7 +112,7 @@ func ItemOf(t testing.TB, name, text string) *ItemSchema {
 	if s, ok := itemSchemas.Load(text); ok {
 		return s.(*ItemSchema)
 	}
-	options, err := os.ReadFile("../proto/fold/v1/options.proto")
+	options, err := os.ReadFile(filepath.Join(moduleRoot(t), "proto/fold/v1/options.proto"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -227,4 +229,16 @@ func ItemProto(id string, n uint32, text string, kind int32) string {
 
 func ItemJSON(id string, n uint32, text string) string {
 	return fmt.Sprintf(`{"id":%q,"n":%d,"text":%q}`, id, n, text)
+}
+
+// moduleRoot returns the nearest folder with a go.mod, from the test's own upwards.
+func moduleRoot(t testing.TB) string {
+	t.Helper()
+	for dir := testkit.Value(os.Getwd()); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+			return dir
+		}
+	}
+	t.Fatal("the test does not run inside the module")
+	return ""
 }

@@ -14,6 +14,7 @@ import (
 
 var DayOfJournal = fold.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 8 << 20}
 
+// FilesUnder returns the contents of all files below dir whose names have the suffix.
 func FilesUnder(t *testing.T, dir, suffix string) (all []byte) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {

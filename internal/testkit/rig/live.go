@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/protobuf/proto"
 
@@ -24,9 +25,12 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
+// Connect opens a connection, which the test's end closes.
 func Connect(t testing.TB, url string, o natskv.ConnectOptions) jetstream.JetStream {
 	t.Helper()
 	o.URL = url
+	log := testkit.Logger(t, "the connection to "+url)
+	o.Extra = append(o.Extra, nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { log.Warn(err.Error()) }))
 	conn, err := natskv.Connect(testkit.Context(t), o)
 	if err != nil {
 		t.Fatal(err)
@@ -81,6 +85,7 @@ type Live struct {
 	Dir       string // of the folds
 }
 
+// NewLive starts a server in the process, and creates the bucket "test".
 func NewLive(t *testing.T, b Backend, cfg natskv.BucketConfig) *Live {
 	t.Helper()
 	l := &Live{Backend: b, ServerDir: t.TempDir(), Config: cfg, Dir: t.TempDir()}

@@ -83,6 +83,7 @@ func TryRun(t testing.TB, b Backend, dir string, log *kvtest.Log, s *ItemSchema,
 	return l, nil
 }
 
+// BeginRun is TryRun for a start that must succeed.
 func BeginRun(t testing.TB, b Backend, dir string, log *kvtest.Log, s *ItemSchema, o RunOptions) *FoldRun {
 	t.Helper()
 	l, err := TryRun(t, b, dir, log, s, o)

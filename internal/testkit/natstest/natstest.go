@@ -204,8 +204,10 @@ func (s *Server) Connect(options ...nats.Option) (*nats.Conn, error) {
 }
 
 // Connect is nats.Connect with a timeout of a minute. A busy machine can exceed the default of 2 s.
+// Without an error handler among the options it prints nothing, unlike nats.go.
 func Connect(url string, options ...nats.Option) (*nats.Conn, error) {
-	return nats.Connect(url, append([]nats.Option{nats.Timeout(processTimeout)}, options...)...)
+	quiet := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
+	return nats.Connect(url, append([]nats.Option{nats.Timeout(processTimeout), quiet}, options...)...)
 }
 
 // Shutdown stops the server and removes its directory if Start created it.

@@ -46,7 +46,7 @@ func request(l *Line, limit time.Duration, send Send) error {
 
 func wantAnswer(t *testing.T, l *Line, send Send) {
 	t.Helper()
-	if err := request(l, 30*time.Second, send); err != nil {
+	if err := request(l, testkit.Patience, send); err != nil {
 		t.Error(err)
 	}
 }
@@ -61,10 +61,9 @@ func TestABusyConnectionIsPassedAndKept(t *testing.T) {
 			l.linger = time.Second
 			release := hold(jam)
 			defer release()
-			tick := time.Tick(100 * time.Millisecond)
 			for range 25 { // longer than a check for a hung server
 				wantAnswer(t, l, accountInfo)
-				<-tick
+				time.Sleep(100 * time.Millisecond) // Real time: the length of the jam.
 			}
 			release()
 			testkit.Eventually(t, "the spare is closed", func() bool {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -16,19 +15,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
-
-// inBubble is synctest.Test for a test with a nats.Conn. nats.go keeps timers in a sync.Pool, and a timer must not enter or leave
-// a bubble. Two collections empty the pool. The test must not be parallel.
-func inBubble(t *testing.T, test func(*testing.T)) {
-	emptyPool := func() {
-		runtime.GC()
-		runtime.GC()
-	}
-	emptyPool()
-	defer emptyPool()
-	synctest.Test(t, test)
-}
 
 // hosts is a dialer whose servers behave as their names say. While healed is set, all of them work.
 type hosts struct{ healed atomic.Bool }
@@ -77,7 +65,7 @@ func (h *hosts) options(more ...nats.Option) []nats.Option {
 func TestADeadServerDoesNotCloseTheConnection(t *testing.T) {
 	for _, servers := range []string{"good,dead", "dead,good", "locked,good,dead"} {
 		for limit := 1; limit <= 3; limit++ {
-			inBubble(t, func(t *testing.T) {
+			natstest.Virtual(t, func(t *testing.T) {
 				nc := testkit.Value(Connect(servers, Grace, new(hosts).options(nats.MaxReconnects(limit), nats.DontRandomize())...))
 				defer nc.Close()
 				for drop := range 6 {
@@ -93,7 +81,7 @@ func TestADeadServerDoesNotCloseTheConnection(t *testing.T) {
 }
 
 func TestEachAddressIsNamedWithItsError(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
 		h := new(hosts)
 		nc := testkit.Value(Connect("u:secret@tls:1,secret@dead:2,u:secret@locked:3,unknown:4", Grace, h.options()...))
 		defer nc.Close()
@@ -132,7 +120,7 @@ func TestTheAddressOfAnyConnectionIsNamed(t *testing.T) {
 
 func TestASkippedAttemptIsNotReported(t *testing.T) {
 	for range 20 { // the order of the servers is random
-		inBubble(t, func(t *testing.T) {
+		natstest.Virtual(t, func(t *testing.T) {
 			report := nats.ReconnectErrHandler(func(_ *nats.Conn, err error) { t.Error(err) })
 			nc := testkit.Value(Connect("silent,good", Grace, new(hosts).options(report)...))
 			defer nc.Close()

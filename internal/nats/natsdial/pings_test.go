@@ -9,10 +9,13 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 func TestPingsAreRareWhileBytesArrive(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
 		var pings atomic.Int32
 		sockets := make(chan net.Conn, 1)
 		server := pipe(func(c net.Conn) {
@@ -30,7 +33,7 @@ func TestPingsAreRareWhileBytesArrive(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer nc.Close()
-		socket := <-sockets
+		socket := testkit.Receive(t, "the dial", sockets)
 		for range 200 {
 			<-time.After(300 * time.Millisecond)
 			_, _ = io.WriteString(socket, "+OK\r\n")

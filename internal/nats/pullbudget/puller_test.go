@@ -26,8 +26,7 @@ type rig struct {
 
 func newRig(t *testing.T, connect func(...nats.Option) (*nats.Conn, error)) *rig {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	t.Cleanup(cancel)
+	ctx := testkit.Context(t)
 	r := &rig{t: t, ctx: ctx}
 	var err error
 	r.nc, err = connect(nats.NoReconnect())
@@ -38,17 +37,6 @@ func newRig(t *testing.T, connect func(...nats.Option) (*nats.Conn, error)) *rig
 	_, err = r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Storage: jetstream.MemoryStorage})
 	testkit.Must(r.t, err)
 	return r
-}
-
-func (r *rig) until(what string, ok func() bool) {
-	r.t.Helper()
-	for !ok() {
-		select {
-		case <-time.After(5 * time.Millisecond):
-		case <-r.ctx.Done():
-			r.t.Fatalf("waiting for %s: %v", what, r.nc.LastError())
-		}
-	}
 }
 
 func (r *rig) publish(subject string, sizes ...int) {
@@ -100,17 +88,17 @@ func TestServersDeliverABurstWithinTheBudget(t *testing.T) {
 			all = append(all, r.consume("s.idle", false, &other), r.consume("s.busy", true, &other), r.consume("s.busy", false, &got))
 		}
 		r.publish("s.busy", 700_000, 1, 1, 1, 300_000)
-		r.until("all messages", func() bool {
+		testkit.Eventually(t, "all messages", func() bool {
 			if standing, bulk := r.open(); standing.bytes > standingBytes || bulk.bytes > bulkBytes {
 				t.Fatalf("requested: %+v standing, %+v bulk", standing, bulk)
 			}
 			return got.Load() == 60*5
 		})
-		r.until("the end of all bulk requests", func() bool { _, bulk := r.open(); return bulk == pool{} })
+		testkit.Eventually(t, "the end of all bulk requests", func() bool { _, bulk := r.open(); return bulk == pool{} })
 		for _, p := range all {
 			p.Close()
 		}
-		r.until("an empty budget", func() bool { standing, _ := r.open(); return standing == pool{} })
+		testkit.Eventually(t, "an empty budget", func() bool { standing, _ := r.open(); return standing == pool{} })
 	})
 }
 
@@ -119,25 +107,26 @@ func TestMessageLargerThanTheBudget(t *testing.T) {
 	r.publish("s.a", bulkBytes+1, 1)
 	var got atomic.Int64
 	r.consume("s.a", false, &got)
-	r.until("both messages", func() bool { return got.Load() == 2 })
+	testkit.Eventually(t, "both messages", func() bool { return got.Load() == 2 })
 }
 
 func TestLostRequestsGiveUpTheirTurn(t *testing.T) {
-	testkit.Long(t)
-	r := newRig(t, natstest.New(t).Connect)
-	requests, err := r.nc.SubscribeSync("silent")
-	testkit.Must(r.t, err)
-	lost := New(r.nc, Config{Subject: "silent", Inbox: r.nc.NewInbox(), Expires: time.Hour})
-	lost.Delivered(&nats.Msg{Data: make([]byte, bulkBytes)}, 1)
-	testkit.Must(r.t, lost.Pull(1, 1))
-	r.publish("s.a", 1e6, 1e6, 1e6)
-	var got atomic.Int64
-	r.consume("s.a", false, &got)
-	r.until("the other consumer's messages", func() bool { return got.Load() == 3 })
-	for range 2 { // the lost request and its replacement
-		_, err := requests.NextMsgWithContext(r.ctx)
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natstest.New(t).Connect)
+		requests, err := r.nc.SubscribeSync("silent")
 		testkit.Must(r.t, err)
-	}
+		lost := New(r.nc, Config{Subject: "silent", Inbox: r.nc.NewInbox(), Expires: time.Hour})
+		lost.Delivered(&nats.Msg{Data: make([]byte, bulkBytes)}, 1)
+		testkit.Must(r.t, lost.Pull(1, 1))
+		r.publish("s.a", 1e6, 1e6, 1e6)
+		var got atomic.Int64
+		r.consume("s.a", false, &got)
+		testkit.Eventually(t, "the other consumer's messages", func() bool { return got.Load() == 3 })
+		for range 2 { // the lost request and its replacement
+			_, err := requests.NextMsgWithContext(r.ctx)
+			testkit.Must(r.t, err)
+		}
+	})
 }
 
 // The test is the server: it answers every open request in full, round by round. In a bubble, no request becomes overdue.
@@ -171,9 +160,7 @@ func TestBudgetGoesWithItsConnection(t *testing.T) {
 		t.Fatal("want one budget for each connection")
 	}
 	key := weak.Make(nc)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	(&rig{t: t, ctx: ctx}).until("the entry's removal", func() bool {
+	testkit.Eventually(t, "the entry's removal", func() bool {
 		runtime.GC()
 		_, found := budgets.Load(key)
 		return !found

@@ -274,18 +274,6 @@ func TestOnlyFixChangesTheStorage(t *testing.T) {
 	}
 }
 
-// eventually retries for as long as a cluster may need for a change. Each try waits for a server.
-func (a account) eventually(try func(context.Context) error) {
-	a.t.Helper()
-	ctx, cancel := context.WithTimeout(a.t.Context(), 2*time.Minute)
-	defer cancel()
-	err := try(ctx)
-	for tick := time.Tick(100 * time.Millisecond); err != nil && ctx.Err() == nil; <-tick {
-		err = try(ctx)
-	}
-	testkit.Must(a.t, err)
-}
-
 func TestServersReplicasAndPlacementFollow(t *testing.T) {
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
@@ -297,7 +285,8 @@ func TestServersReplicasAndPlacementFollow(t *testing.T) {
 		for _, c := range []jetstream.KeyValueConfig{{Bucket: "edge", Replicas: 3, Placement: ssd}, {Bucket: "edge", Replicas: 1}} {
 			testkit.Must(a.t, a.js.DeleteKeyValue(t.Context(), "edge"))
 			a.add(c)
-			a.eventually(func(ctx context.Context) error {
+			ctx := testkit.Context(t)
+			testkit.Retry(t, func() error {
 				if err := a.Fix(ctx, side.Roster); err != nil {
 					return err
 				}

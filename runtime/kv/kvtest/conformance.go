@@ -239,7 +239,7 @@ func (s *suite) boundedNext(ctx context.Context, w kv.Watch, into kv.Delivery, l
 	select {
 	case r := <-done:
 		return r.d, r.err
-	case <-time.After(10 * time.Second):
+	case <-time.After(s.wait):
 		s.Fatal("Next did not return after its context ended")
 		return kv.Delivery{}, nil
 	}

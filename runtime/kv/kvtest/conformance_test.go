@@ -3,8 +3,6 @@ package kvtest
 import (
 	"context"
 	"testing"
-
-	"github.com/typedfold/fold/internal/testkit"
 )
 
 // target returns the simulated log as a target of the suite.
@@ -31,7 +29,6 @@ func target(o Options, can Capabilities) func(t *testing.T) Target {
 }
 
 func TestConformance(t *testing.T) {
-	testkit.Long(t)
 	all := Capabilities{AgeOut: true, PurgeMarkers: true, Rewind: true}
 	withTTL := all
 	withTTL.TTL = true

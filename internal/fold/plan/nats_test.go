@@ -109,7 +109,7 @@ func TestSlowLinkThatBreaks(t *testing.T) {
 	t.Parallel()
 	var writes atomic.Int32
 	link := &natstest.Dialer{Write: func(c net.Conn, p []byte) (int, error) {
-		<-time.After(time.Duration(len(p)) * 3 * time.Microsecond)
+		time.Sleep(time.Duration(len(p)) * 3 * time.Microsecond) // Real time: the speed of the link.
 		if strings.Contains(string(p), "HPUB $KV.edge.route.acme.h000500") && writes.Add(1) == 1 {
 			defer c.Close()
 		}

@@ -152,7 +152,6 @@ func TestApplyUndoOutlastsASecondRun(t *testing.T) {
 }
 
 func TestApplyWaits(t *testing.T) {
-	natstest.Long(t)
 	w := newApplyWorld(t)
 	const command = "apply -f DIR/rows --wait"
 	w.routes(2, "n")

@@ -24,7 +24,6 @@ func (w *applyWorld) configure(change func(*jetstream.StreamConfig)) {
 
 // The largest value that the check allows is the largest that the server stores, with the headers of each kind of write.
 func TestCheckOfSizesAgreesWithTheServer(t *testing.T) {
-	testkit.Long(t) // a first fence waits
 	w := newApplyWorld(t)
 	const limit = 1000
 	w.configure(func(c *jetstream.StreamConfig) { c.MaxMsgSize = limit })

@@ -101,15 +101,17 @@ func TestApplyBesideABusyController(t *testing.T) {
 	}
 	job(0)
 	var controller errgroup.Group
-	var stop atomic.Bool
+	var busy, stop atomic.Bool
 	for worker := range workers {
 		controller.Go(func() (err error) {
 			for i := worker; err == nil && !stop.Load(); i = (i + workers) % rows {
 				err = count(i)
+				busy.Store(true)
 			}
 			return err
 		})
 	}
+	testkit.Eventually(t, "the controller writes", busy.Load)
 	for round := range rounds {
 		job(round + 1)
 	}

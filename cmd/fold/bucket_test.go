@@ -166,7 +166,6 @@ func TestServersSetUpAsOwner(t *testing.T) {
 func TestServersChangeReplicas(t *testing.T) {
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
-		natstest.Long(t)
 		t.Parallel()
 		// The cluster's own check of its readiness needs an account without limits.
 		config := strings.Replace(smallAccount(t), "accounts {", "no_auth_user: free\naccounts {FREE {jetstream: enabled, users: [{user: free, password: p}]}\n", 1)

@@ -14,7 +14,7 @@ import (
 // failedWait returns the output of a fold wait that fails with a text. It repeats one that timed out before it got that far.
 func (d desk) failedWait(text string) (output string) {
 	d.Helper()
-	d.until(func() bool {
+	testkit.Eventually(d, "the wait fails with the text", func() bool {
 		r := run(d.T, map[string]string{"NATS_URL": d.url, "NATS_USER": "admin", "NATS_PASSWORD": "p"}, "wait", "--bucket", "edge", "--timeout", "500ms")
 		output = r.out + r.err
 		if r.code == cli.ExitOK {

@@ -21,5 +21,5 @@ func TestBucketDeletesRowsThatOnlyAMirrorHas(t *testing.T) {
 	testkit.Must(hub, stream.Purge(testkit.Context(t), jetstream.WithPurgeSubject("$KV.edge.gone")))
 	site.expect(1, "check edge --fix", `such as "gone"`, "fold bucket check edge --fix --yes")
 	site.expect(0, "check edge --fix --yes", "deleted the rows")
-	site.until(func() bool { return site.info("KV_edge").State.LastSeq == 4 })
+	testkit.Eventually(site, "the mirror has caught up", func() bool { return site.info("KV_edge").State.LastSeq == 4 })
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/natsperm"
-	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
@@ -33,18 +32,11 @@ func hubAndSite(t *testing.T) (hub, site desk) {
 		o.ServerName, o.Users = "site", users
 		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{{Scheme: "nats", Host: fmt.Sprint("127.0.0.1:", varz.LeafNode.Port)}}}}
 	}}).URL())
-	site.until(func() bool {
+	testkit.Eventually(site, "the site reaches the hub", func() bool {
 		_, err := site.js.Conn().Request("$JS.hub.API.INFO", nil, time.Second)
 		return err == nil
 	})
 	return hub, site
-}
-
-func (d desk) until(done func() bool) {
-	d.Helper()
-	for ctx := testkit.Context(d); !done(); {
-		testkit.Must(d, backoff.Sleep(ctx, 20*time.Millisecond))
-	}
 }
 
 func TestBucketCreatesAMirror(t *testing.T) {
@@ -70,7 +62,7 @@ func TestBucketCreatesAMirror(t *testing.T) {
 	site.as("local").expect(3, "check edge", "unchecked: the mirror's settings")
 	hub.put("edge", "expires", 10, jetstream.WithMsgTTL(time.Second))
 	hub.put("edge", "last", 10)
-	site.until(func() bool {
+	testkit.Eventually(site, "the row expires in the mirror", func() bool {
 		state := site.info("KV_edge").State
 		return state.LastSeq == 3 && state.Msgs == 2
 	})
@@ -92,13 +84,17 @@ func TestBucketMendsAMirror(t *testing.T) {
 	hub.put("edge", "stays", 10)
 	_, err := site.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: "edge", History: 5, Mirror: &jetstream.StreamSource{Name: "edge", Domain: "hub"}})
 	testkit.Must(site, err)
-	site.until(func() bool { return site.info("KV_edge").State.Msgs == 1 })
-	hub.put("edge", "expires", 10, jetstream.WithMsgTTL(2*time.Second))
-	site.until(func() bool { return site.info("KV_edge").State.Msgs == 2 })
+	testkit.Eventually(site, "the mirror has the row", func() bool { return site.info("KV_edge").State.Msgs == 1 })
+	testkit.Eventually(t, "the mirror has a row with a TTL", func() bool {
+		if hub.info("KV_edge").State.Msgs == 1 { // at first, and if the row has expired before it was copied
+			hub.put("edge", "expires", 10, jetstream.WithMsgTTL(2*time.Second))
+		}
+		return site.info("KV_edge").State.Msgs > 1
+	})
 
 	site.expect(1, "create edge --mirror-domain hub --with none", "ignores the TTLs")
 	site.follow(site.expect(1, "check edge", "ignores the TTLs", "max age of 1h", "history is 5", "its origin evicts"))
-	site.until(func() bool { return site.info("KV_edge").State.Msgs == 1 })
+	testkit.Eventually(site, "the row expires in the mended mirror", func() bool { return site.info("KV_edge").State.Msgs == 1 })
 
 	hub.expect(0, "check edge --fix --max-age 2h")
 	site.expect(1, "check edge --fix", "loses rows after 1h", "--fix --max-age 2h0m0s")

@@ -6,7 +6,9 @@ import (
 	"maps"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
@@ -111,12 +113,9 @@ func TestFenceWithCredentials(t *testing.T) {
 
 // TestFenceWithoutAnAnswer: the error says that the token may be installed, and that the command can be repeated.
 func TestFenceWithoutAnAnswer(t *testing.T) {
-	testkit.Long(t)
-	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	link := natstest.NewRelay(t, w.srv.Addr())
-	link.At("Nats-Batch-Commit", link.Mute)
-	f := run(t, nil, "fence", "test", "a", "--server", link.URL(), "--timeout", "3s", "--json").failed(t)
-	if f.Code != cli.ExitUnreachable || f.Outcome != "unknown" || !strings.Contains(f.Hint, "run the command again") {
+	t.Parallel()
+	w, r := unansweredFence(t)
+	if f := r.failed(t); f.Code != cli.ExitUnreachable || f.Outcome != "unknown" || !strings.Contains(f.Hint, "run the command again") {
 		t.Errorf("%+v", f)
 	}
 	rec, err := w.bucket.FenceRecord(testkit.Context(t))
@@ -127,6 +126,31 @@ func TestFenceWithoutAnAnswer(t *testing.T) {
 	if now, err := w.bucket.FenceRecord(testkit.Context(t)); err != nil || now != rec {
 		t.Errorf("the same again: %+v after %+v, %v", now, rec, err)
 	}
+}
+
+// unansweredFence runs a fold fence that the server executes, but whose answer is lost. If the command times out before it has
+// sent its write, it runs again on another server with twice the time.
+func unansweredFence(t *testing.T) (*world, result) {
+	t.Helper()
+	for timeout := time.Second; timeout < testkit.Patience; timeout *= 2 {
+		w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
+		link := natstest.NewRelay(t, w.srv.Addr())
+		var sent atomic.Bool
+		link.At("Nats-Batch-Commit", func() {
+			link.Mute()
+			sent.Store(true)
+		})
+		r := run(t, nil, "fence", "test", "a", "--server", link.URL(), "--timeout", timeout.String(), "--json")
+		if sent.Load() {
+			testkit.Eventually(t, "the server stores the fence", func() bool {
+				rec, err := w.bucket.FenceRecord(testkit.Context(t))
+				return err == nil && rec.Token != ""
+			})
+			return w, r
+		}
+	}
+	t.Fatal("the command never sent its write")
+	return nil, result{}
 }
 
 // silentServer returns the URL of a listener that never responds.

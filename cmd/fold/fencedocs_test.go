@@ -20,16 +20,10 @@ func TestDocumentOfFences(t *testing.T) {
 	t.Parallel()
 	text := reference(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	for _, args := range [][]string{{"fence", "test", "gen-42"}, {"token", "test"}} {
-		for _, more := range [][]string{nil, {"--json"}} {
-			if err := w.js.DeleteStream(testkit.Context(t), "KV_test"); err != nil {
-				t.Fatal(err)
-			}
-			w.create(t, natskv.BucketConfig{})
-			w.put(t, "a", "b")
-			if args[0] == "token" {
-				w.ok(t, "fence", "test", "gen-42")
-			}
+	for _, more := range [][]string{nil, {"--json"}} {
+		w.replace(t)
+		w.put(t, "a", "b")
+		for _, args := range [][]string{{"fence", "test", "gen-42"}, {"token", "test"}} {
 			shows(t, text, w.ok(t, append(args, more...)...), `"test"`, `"edge"`)
 		}
 	}

@@ -68,7 +68,6 @@ func joinedNode(t *testing.T, js jetstream.JetStream, bucket, name string, label
 }
 
 func TestFleetCommands(t *testing.T) {
-	natstest.Long(t)
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	expect := func(command string, code int, want string) string {
@@ -121,7 +120,13 @@ func TestFleetCommands(t *testing.T) {
 	expect("verify --fleet", cli.ExitFailed, "no row instead of revision 3, on b\n    the newest value is rejected: VALUE_DECODE: "+why)
 
 	nodes[2].nc.Close()
-	expect("wait 2 --timeout 2s", cli.ExitUnreachable, "missing: c\n")
+	testkit.Eventually(t, "a wait times out because of c", func() bool { // one may time out before it has read the roster
+		r := w.on(t, "wait", "2", "--timeout", "1s", "--bucket", "test")
+		if r.code != cli.ExitUnreachable {
+			t.Fatalf("a wait for a missing node: code %d\n%s%s", r.code, r.out, r.err)
+		}
+		return strings.Contains(r.out+r.err, "missing: c\n")
+	})
 	expect("top", cli.ExitOK, "test: 1 not ready, 2 with problems, 0 fine; revision 4\n")
 	expect("fleet forget a", cli.ExitFailed, "is running")
 	expect("fleet forget --missing", cli.ExitOK, "Forgot 1 node: c\n")
@@ -183,7 +188,6 @@ func TestTopFits500NodesOnAScreen(t *testing.T) {
 
 // Each role of a fleet does its work with exactly the printed permissions, and names the subject if one is missing.
 func TestServersRunEachFleetRole(t *testing.T) {
-	natstest.Long(t)
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()

@@ -50,7 +50,6 @@ func (w *world) node(t *testing.T, dir string) *fold.Fold {
 }
 
 func TestAdoptLogForAFleet(t *testing.T) {
-	natstest.Long(t)
 	t.Parallel()
 	w, dir, downDir := abc(t), t.TempDir(), t.TempDir()
 	testkit.Must(t, w.node(t, downDir).Close())
@@ -59,7 +58,7 @@ func TestAdoptLogForAFleet(t *testing.T) {
 	holdsAll(t, w.expect(t, 1, "adopt-log", "--fleet", dir, "-y"), "was not re-created or restored since")
 
 	w.replace(t)
-	until(t, func() bool { return errors.Is(f.Err(), fold.ErrLogReplaced) })
+	testkit.Eventually(t, "the node finds the log replaced", func() bool { return errors.Is(f.Err(), fold.ErrLogReplaced) })
 	holdsAll(t, w.expect(t, 1, "adopt-log", "--fleet", dir, "-y"), "none of the fold's 3 keys")
 	w.put(t, "a")
 	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", export, "--dry-run"), "removing 2 of its 3", "route.t.b", "every node", "restore-bucket")
@@ -71,14 +70,13 @@ func TestAdoptLogForAFleet(t *testing.T) {
 
 	w.put(t, "d")
 	late := w.node(t, downDir)
-	until(t, func() bool { return late.Status().Ready() == nil && late.Status().Applied == 2 })
+	testkit.Eventually(t, "the late node is ready", func() bool { return late.Status().Ready() == nil && late.Status().Applied == 2 })
 	if got := w.expect(t, 0, "rows", downDir, "--keys"); got != "route.t.a\nroute.t.d\n" {
 		t.Fatalf("the node that was down has %q", got)
 	}
 }
 
 func TestFleetPermitCoversOneRestoreOfABackup(t *testing.T) {
-	natstest.Long(t)
 	t.Parallel()
 	data, dir := filepath.Join(t.TempDir(), "data"), t.TempDir()
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{StoreDir: data})
@@ -86,7 +84,7 @@ func TestFleetPermitCoversOneRestoreOfABackup(t *testing.T) {
 		reconnects := w.js.Conn().Stats().Reconnects
 		w.srv.Stop()
 		testkit.Must(t, errors.Join(meanwhile(), w.srv.Restart()))
-		until(t, func() bool { return w.js.Conn().Stats().Reconnects > reconnects && w.js.Conn().IsConnected() })
+		testkit.Eventually(t, "the client reconnects", func() bool { return w.js.Conn().Stats().Reconnects > reconnects && w.js.Conn().IsConnected() })
 	}
 	streams, backup := filepath.Join(data, "jetstream", "$G", "streams", "KV_test"), t.TempDir()
 	restore := func() error { return errors.Join(os.RemoveAll(streams), os.CopyFS(streams, os.DirFS(backup))) }
@@ -95,14 +93,14 @@ func TestFleetPermitCoversOneRestoreOfABackup(t *testing.T) {
 	w.put(t, "b", "c")
 	f := w.node(t, dir)
 	restart(restore)
-	until(t, func() bool { return errors.Is(f.Err(), fold.ErrLogRewound) })
+	testkit.Eventually(t, "the node finds the log rewound", func() bool { return errors.Is(f.Err(), fold.ErrLogRewound) })
 	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", dir, "-y"), "has adopted", "removing 2 of its 3")
 
 	// The log is again the one that the permit names, but the node has a write that the operator never saw.
 	w.put(t, "d")
-	until(t, func() bool { return f.Status().Applied == 2 })
+	testkit.Eventually(t, "the node has the write", func() bool { return f.Status().Applied == 2 })
 	restart(restore)
-	until(t, func() bool { return errors.Is(f.Err(), fold.ErrLogRewound) })
+	testkit.Eventually(t, "the node finds the log rewound again", func() bool { return errors.Is(f.Err(), fold.ErrLogRewound) })
 	permits, err := w.js.KeyValue(testkit.Context(t), "test-permit")
 	testkit.Must(t, err)
 	entry, err := permits.Get(testkit.Context(t), "adopt-log")

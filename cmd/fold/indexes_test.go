@@ -1,14 +1,12 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
@@ -16,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -28,8 +27,7 @@ import (
 // indexedFold returns a stopped fold with two hosts, and writes extra records into its store.
 func indexedFold(t *testing.T, besides ...store.Op) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
+	ctx := testkit.Context(t)
 	log := kvtest.NewLog(kvtest.Options{Bucket: "test", History: 1})
 	w := indexedv1fold.NewHostWriter(log)
 	var rev indexedv1fold.HostRev

@@ -28,13 +28,6 @@ import (
 	"github.com/typedfold/fold/runtime/repair"
 )
 
-func until(t *testing.T, done func() bool) {
-	t.Helper()
-	for ctx := testkit.Context(t); !done(); sleep(ctx, 10*time.Millisecond) {
-		testkit.Must(t, ctx.Err())
-	}
-}
-
 // abc returns a world with three routes.
 func abc(t *testing.T) *world {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
@@ -60,7 +53,7 @@ func (w *world) serveStore(t *testing.T, s fold.Store, o fold.Options) *fold.Fol
 	testkit.Must(t, err)
 	t.Cleanup(func() { testkit.Must(t, f.Close()) })
 	foldhttp.Handler(f)
-	until(t, func() bool { return f.Status().Hydrated || f.Err() != nil })
+	testkit.Eventually(t, "the fold catches up or stops", func() bool { return f.Status().Hydrated || f.Err() != nil })
 	return f
 }
 
@@ -99,7 +92,7 @@ func (w *world) replace(t *testing.T) {
 }
 
 func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	const why = "VALUE_DECODE: proto: cannot parse invalid wire-format data"
 	for kind := range kinds {
 		w, dir, export := abc(t), t.TempDir(), filepath.Join(t.TempDir(), "export")
@@ -114,7 +107,7 @@ func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
 		holdsAll(t, w.expect(t, 0, "repair", "--explain", "--dir", path), "would resume")
 		holdsAll(t, w.expect(t, 0, "status", path, export), "test is live", "#foldrejected", ": artifact")
 		holdsAll(t, w.expect(t, 0, "status", path), "route.t.b: "+why)
-		until(t, func() bool { left, _ := filepath.Glob(filepath.Join(dir, ".*")); return left == nil })
+		testkit.Eventually(t, "the temporary files are removed", func() bool { left, _ := filepath.Glob(filepath.Join(dir, ".*")); return left == nil })
 
 		schema := schemaFile(t, &foldtestv1.Route{})
 		rows := func(at string) string {
@@ -164,7 +157,7 @@ func TestPutBackSelects(t *testing.T) {
 }
 
 func TestAdoptLog(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	for kind := range kinds {
 		w, dir := abc(t), t.TempDir()
 		f, path := w.serve(t, kind, dir, fold.Options{})
@@ -213,20 +206,19 @@ func TestAdoptLog(t *testing.T) {
 
 // The process accepts stale rows, as fold.Open does. With --wait that is not enough.
 func TestStatusWaitsByTheStrictRule(t *testing.T) {
-	testkit.Long(t)
 	w := abc(t)
 	f, path := w.serve(t, storePebble, t.TempDir(), fold.Options{KeepRetrying: true})
 	lenient := httptest.NewServer(foldhttp.New(foldhttp.Options{Ready: foldhttp.StaleOK, NoSocket: true}, f))
 	defer lenient.Close()
 	w.expect(t, 0, "status", "--wait=1m", path, lenient.URL)
 	w.replace(t)
-	until(t, func() bool { return f.Err() != nil })
+	testkit.Eventually(t, "the fold stops", func() bool { return f.Err() != nil })
 	w.expect(t, 0, "status", lenient.URL)
 	holdsAll(t, w.expect(t, 1, "status", "--wait=1ms", lenient.URL), "is stopped", "not ready")
 }
 
 func TestARefusedRestoreContinuesAfterAnExport(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w, exports := abc(t), t.TempDir()
 	dir, _ := w.fold(t, storePebble)
 	w.moveOn(t)

@@ -22,7 +22,6 @@ func (s sink) Write(b []byte) (int, error) { return s(b) }
 
 // TestResultIsPrintedAtTheEnd: the work is cleaned up before the result is printed, even if printing fails.
 func TestResultIsPrintedAtTheEnd(t *testing.T) {
-	testkit.Long(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	w.put(t, "a")
 	path, artifact := w.fold(t, storePebble)

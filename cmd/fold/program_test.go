@@ -173,7 +173,7 @@ func (w *world) state(t *testing.T) string {
 
 // TestUnreachable: a server that hangs up, and one that never answers.
 func TestUnreachable(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	w.put(t, "a")
 	path, _ := w.fold(t, storeLog)

@@ -19,7 +19,6 @@ import (
 )
 
 func TestVerbsOnAProjection(t *testing.T) {
-	testkit.Long(t)
 	ok := func(errs ...error) {
 		t.Helper()
 		if err := errors.Join(errs...); err != nil {

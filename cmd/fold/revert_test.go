@@ -66,6 +66,7 @@ func (w *world) awaitAll(t *testing.T, f *fold.Fold) {
 }
 
 func TestLogAndRevertOnLiveAndStopped(t *testing.T) {
+	t.Parallel()
 	for kind := range kinds {
 		w, export, schema := abc(t), filepath.Join(t.TempDir(), "export"), schemaFile(t, &foldtestv1.Route{})
 		f, _, path := w.journaling(t, kind, t.TempDir())
@@ -143,7 +144,6 @@ func (f onRead) Read(b []byte) (int, error) {
 }
 
 func TestServersRevert500Routes(t *testing.T) {
-	natstest.Long(t)
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		const routes = 500
 		url := natstest.NewProcess(t, v, "jetstream {}").URL()
@@ -183,7 +183,7 @@ func TestServersRevert500Routes(t *testing.T) {
 					t.Errorf("route %d is missing: %v", i, err)
 					return
 				}
-				sleep(ctx, 50*time.Microsecond)
+				sleep(ctx, 50*time.Microsecond) // Real time: it only paces the reads.
 			}
 		})
 		var writer sync.WaitGroup
@@ -271,7 +271,7 @@ func TestJournalingNode(t *testing.T) {
 }
 
 func TestJournalSurvivesKill(t *testing.T) {
-	natstest.Long(t)
+	testkit.Long(t)
 	for kind := range kinds {
 		w, dir := newWorld(t, natskv.BucketConfig{History: 64}, natstest.Options{}), t.TempDir()
 		w.put(t, "a", "b", "c")

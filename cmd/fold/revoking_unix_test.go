@@ -17,7 +17,6 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/access/v1/accessv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -44,9 +43,7 @@ func passesProbe(h http.Handler, path string) bool {
 // hasKeyOnceReady checks the guide's key as soon as the node passes a probe.
 func (w *rowWorld) hasKeyOnceReady(db *accessDB, path string, want bool) {
 	w.t.Helper()
-	for ctx := testkit.Context(w.t); !passesProbe(db.Handler(), path); {
-		testkit.Must(w.t, backoff.Sleep(ctx, 10*time.Millisecond))
-	}
+	testkit.Eventually(w.t, "the node passes "+path, func() bool { return passesProbe(db.Handler(), path) })
 	if has, err := db.Tables.Credential.Has(w.t.Context(), accessv1fold.CredentialKey{ID: "k1"}); has != want || err != nil {
 		w.t.Fatalf("Has returns %t, %v; want %t", has, err, want)
 	}
@@ -54,7 +51,6 @@ func (w *rowWorld) hasKeyOnceReady(db *accessDB, path string, want bool) {
 
 // TestRevokingGuide runs the commands of docs/guides/revoking.md, while one of two nodes has a wrong password.
 func TestRevokingGuide(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	srv := natstest.New(t, natstest.Options{Tune: func(o *server.Options) { o.Username, o.Password = "app", "right" }})
 	w := &rowWorld{t: t, env: map[string]string{

@@ -117,7 +117,6 @@ func TestRowVerbsKeepBothSidesOfAConflict(t *testing.T) {
 }
 
 func TestRowVerbsWait(t *testing.T) {
-	natstest.Long(t)
 	w := newRowWorld(t)
 	w.expect("put Route --wait {tenant: t, domain: a}", 1, "created", "no nodes", "leave out --wait", "fold.Join")
 	joinedNode(t, w.js, "test", "a", nil)

@@ -63,7 +63,12 @@ func TestScripts(t *testing.T) {
 				newScriptRun(t, start, storeLog).play(path)
 			}
 			for _, kind := range start.stores {
-				t.Run(kind, func(t *testing.T) { newScriptRun(t, start, kind).play(path) })
+				t.Run(kind, func(t *testing.T) {
+					if !*updateScripts { // both runs rewrite the same file
+						t.Parallel()
+					}
+					newScriptRun(t, start, kind).play(path)
+				})
 			}
 		})
 	}

@@ -35,8 +35,6 @@ func (s *scriptRun) do(words []string) string {
 	switch verb, args := words[0], words[1:]; {
 	case verb == "fold":
 		return s.runFold(args)
-	case verb == "long" && len(args) == 0:
-		testkit.Long(s.t)
 	case verb == "env" && len(args) == 2:
 		s.env[args[0]] = args[1]
 	case verb == "answer" && len(args) == 1:
@@ -239,7 +237,7 @@ func (s *scriptRun) follow(name string, options []string) {
 	testkit.Must(s.t, f.WaitHydrated(ctx))
 	s.awaitAll(s.t, f)
 	// The first load of a bucket that evicts has a pending audit for a moment, which an export would keep.
-	until(s.t, func() bool { return !strings.Contains(f.Status().Owed, kv.AuditListing.String()) })
+	testkit.Eventually(s.t, "the first audit ends", func() bool { return !strings.Contains(f.Status().Owed, kv.AuditListing.String()) })
 
 	snapshot, err := f.Snapshot()
 	testkit.Must(s.t, err)

@@ -216,7 +216,6 @@ func TestSecretsTestListsEveryVerb(t *testing.T) {
 }
 
 func TestSecretsAreInNoOutput(t *testing.T) {
-	testkit.Long(t)
 	w, shelf := newSecretWorld(t), newShelf(t)
 	logFile, err := os.Create(filepath.Join(w.dir, "log"))
 	testkit.Must(t, err)

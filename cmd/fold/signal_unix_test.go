@@ -3,13 +3,16 @@
 package main
 
 import (
+	"bufio"
+	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
@@ -38,53 +41,43 @@ func TestAsProgram(t *testing.T) {
 	if os.Getenv(asProgram) == "" {
 		return
 	}
-	os.Args = []string{"fold", "--help"}
+	// The output is a pipe that is busy with a write that never ends.
+	r, w, err := os.Pipe()
+	testkit.Must(t, err)
+	defer r.Close()
+	go func() { _, _ = w.Write(make([]byte, 16<<20)) }()
+	testkit.Value(r.Read(make([]byte, 1)))
+	parent, ctx := os.Stdout, testkit.Context(t)
+	go func() {
+		stacks := make([]byte, 1<<20)
+		bothWrite := func() bool {
+			return bytes.Count(stacks[:runtime.Stack(stacks, true)], []byte("os.(*File).Write(")) == 2
+		}
+		testkit.Check(testkit.Poll(ctx, bothWrite))
+		fmt.Fprintln(parent, "blocked")
+	}()
+	os.Stdout, os.Args = w, []string{"fold", "--help"}
 	main()
 }
 
 // TestSecondSignal: if the first signal does not end the program, here because its output blocks, the second does.
 func TestSecondSignal(t *testing.T) {
-	r, w, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer r.Close()
-	defer w.Close()
-	if err := w.SetWriteDeadline(time.Now().Add(100 * time.Millisecond)); err != nil {
-		t.Fatal(err)
-	}
-	for err == nil {
-		_, err = w.Write(make([]byte, 64<<10))
-	}
-	if !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatal(err)
-	}
+	testkit.Long(t)
 	cmd := exec.CommandContext(testkit.Context(t), os.Args[0], "-test.run=^TestAsProgram$")
 	cmd.Env = append(os.Environ(), asProgram+"=1")
-	cmd.Stdout = w
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
+	out := testkit.Value(cmd.StdoutPipe())
+	testkit.Must(t, cmd.Start())
+	if line, err := bufio.NewReader(out).ReadString('\n'); line != "blocked\n" {
+		t.Fatalf("the program printed %q: %v", line, err)
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	again, limit := time.NewTicker(50*time.Millisecond), time.NewTimer(30*time.Second)
-	defer again.Stop()
-	defer limit.Stop()
-	for {
-		select {
-		case err := <-ended:
-			var exit *exec.ExitError
-			if !errors.As(err, &exit) || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGINT {
-				t.Errorf("it ended with %v", err)
-			}
-			return
-		case <-again.C:
-			_ = cmd.Process.Signal(os.Interrupt) // it may have ended
-		case <-limit.C:
-			t.Error("the program is still running")
-			_ = cmd.Process.Kill()
-			<-ended
-			return
-		}
+	testkit.Eventually(t, "the program ends", func() bool {
+		_ = cmd.Process.Signal(os.Interrupt) // it may have ended
+		return len(ended) > 0
+	})
+	err := <-ended
+	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGINT {
+		t.Errorf("it ended with %v", err)
 	}
 }

@@ -166,7 +166,6 @@ func TestArtifactsAreListed(t *testing.T) {
 
 // TestObjectStoreUnreachable: a server that never answers, whose URL has a secret.
 func TestObjectStoreUnreachable(t *testing.T) {
-	testkit.Long(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -41,7 +41,6 @@ func TestFileForms(t *testing.T) {
 }
 
 func TestFileErrors(t *testing.T) {
-	testkit.Long(t)
 	const first = "{\"key\":\"a\",\n\"value\":1}\n"
 	for text, want := range map[string]string{
 		first + `{"key":"b"}`:                `line 3: the object has no "value"`,

@@ -153,7 +153,6 @@ func TestCheckFindsWrongSchemas(t *testing.T) {
 
 // TestRandomBuckets checks that any valid keys with any valid JSON get a schema that compiles and reads them.
 func TestRandomBuckets(t *testing.T) {
-	testkit.Long(t)
 	for seed := range testkit.Seeds(t, 600) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		pick := func(list string) string { words := strings.Fields(list); return words[rng.IntN(len(words))] }

@@ -39,7 +39,6 @@ func batchOf(records, headers, part, bytes int) []nova.Record {
 // TestEveryBatchUpToTheLimitFits: a batch within the limit fits in a message, whatever its shape. One of the largest size fits if
 // messages may be an eighth larger.
 func TestEveryBatchUpToTheLimitFits(t *testing.T) {
-	testkit.Long(t)
 	r := testkit.Rand(t, 5, 34)
 	fit := func(message, most, records, headers, part int) {
 		t.Helper()

@@ -19,7 +19,7 @@ import (
 // TestNoAnswerIsNotTheCallersDeadline: a log without a leader does not answer. The caller gets that error, and a deadline error
 // only once its own deadline has passed.
 func TestNoAnswerIsNotTheCallersDeadline(t *testing.T) {
-	testkit.Long(t)
+	t.Parallel()
 	s := natstest.New(t, natstest.Options{Tune: func(o *natsserver.Options) { o.JetStream = false }})
 	nc := connect(t, s.Connect)
 	js, err := jetstream.New(nc)
@@ -39,8 +39,7 @@ func TestNoAnswerIsNotTheCallersDeadline(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	t.Cleanup(cancel)
+	ctx := testkit.Context(t)
 	l, err := Open(ctx, nc, js, nova.Addr{Namespace: "demo", Stream: "events"})
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +69,7 @@ func TestNoAnswerIsNotTheCallersDeadline(t *testing.T) {
 			}()
 		}
 		for range names {
-			if err := <-answers; err != nil {
+			if err := testkit.Receive(t, "a request ends", answers); err != nil {
 				t.Error(err)
 			}
 		}
@@ -78,6 +77,7 @@ func TestNoAnswerIsNotTheCallersDeadline(t *testing.T) {
 	wait("takeover")
 	silent.Store(true)
 	wait("last", "from", "leader", "sequence", "current", "describe", "frames", "open")
+	// Real time: nothing answers, so this timeout must expire.
 	short, cancelShort := context.WithTimeout(ctx, time.Millisecond)
 	defer cancelShort()
 	if _, err := l.Last(short); !errors.Is(err, context.DeadlineExceeded) {

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -24,7 +24,10 @@ func TestLeaderWithoutFollowersHasNoPulse(t *testing.T) {
 			t.Errorf("followers last seen %v ago: in contact is %v", actives, !want)
 		}
 	}
+}
 
+func TestIsolatedLeaderLosesItsPulse(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	cluster, a := natstest.NewCluster(t, 3), nova.Addr{Namespace: "demo", Stream: "events"}
@@ -44,18 +47,15 @@ func TestLeaderWithoutFollowersHasNoPulse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	await := func(want bool) {
-		began := time.Now()
-		for _, ok := l.newestFrame(ctx); ok != want; _, ok = l.newestFrame(ctx) {
-			if backoff.Sleep(ctx, 50*time.Millisecond) != nil {
-				t.Fatalf("the pulse never became %v", want)
-			}
+	pulseIs := func(want bool) func() bool {
+		return func() bool {
+			_, ok := l.newestFrame(ctx)
+			return ok == want
 		}
-		t.Logf("%v after %v", want, time.Since(began))
 	}
-	await(true)
+	testkit.Eventually(t, "the leader has a pulse", pulseIs(true))
 	heal := cluster.Isolate(t, leader)
-	await(false)
+	testkit.Eventually(t, "the isolated leader has no pulse", pulseIs(false))
 	heal()
-	await(true)
+	testkit.Eventually(t, "the pulse returns", pulseIs(true))
 }

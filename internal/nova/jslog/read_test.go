@@ -28,10 +28,7 @@ type readable struct {
 
 func newReadable(t *testing.T) *readable {
 	t.Helper()
-	r := &readable{t: t, srv: natstest.New(t)}
-	var cancel context.CancelFunc
-	r.ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
-	t.Cleanup(cancel)
+	r := &readable{t: t, ctx: testkit.Context(t), srv: natstest.New(t)}
 	r.nc = connect(t, func(o ...nats.Option) (*nats.Conn, error) {
 		return r.srv.Connect(append(o, nats.ReconnectWait(10*time.Millisecond), nats.MaxReconnects(-1))...)
 	})
@@ -50,17 +47,13 @@ func (r *readable) write(n int) {
 	r.t.Helper()
 	for range n {
 		m := &nats.Msg{Subject: r.log.record, Data: fmt.Append(nil, r.n)}
-		for {
-			ctx, cancel := context.WithTimeout(r.ctx, requestTimeout) // an answer may be lost with the connection
+		testkit.Retry(r.t, func() error {
+			// Real time: it ends one try, whose answer may be lost with the connection.
+			ctx, cancel := context.WithTimeout(r.ctx, requestTimeout)
+			defer cancel()
 			_, err := r.js.PublishMsg(ctx, m, jetstream.WithMsgID(fmt.Sprint(r.n)))
-			cancel()
-			if err == nil {
-				break
-			}
-			if r.ctx.Err() != nil {
-				r.t.Fatal(err)
-			}
-		}
+			return err
+		})
 		r.n++
 	}
 }
@@ -99,13 +92,11 @@ func TestACancelledReadEnds(t *testing.T) {
 	f := r.frames()
 	r.write(3)
 	r.read(f, 0, 1)
-	for { // until the next one is here
-		if s, ok, err := f.Ready(r.ctx); err != nil {
-			t.Fatal(err)
-		} else if ok && string(s.Payload) == "1" {
-			break
-		}
-	}
+	testkit.Eventually(t, "the next frame is here", func() bool {
+		s, ok, err := f.Ready(r.ctx)
+		testkit.Must(t, err)
+		return ok && string(s.Payload) == "1"
+	})
 	ctx, cancel := context.WithCancel(r.ctx)
 	cancel()
 	if s, ok, err := f.Ready(ctx); ok || !errors.Is(err, context.Canceled) {
@@ -153,19 +144,11 @@ func TestFramesOutliveTheirConsumer(t *testing.T) {
 			}
 		}},
 		{"a message lost", func(r *readable, f *Frames) {
-			select {
-			case <-f.in:
-			case <-r.ctx.Done():
-				r.t.Fatal("nothing came")
-			}
+			testkit.Receive(r.t, "a message", f.in)
 		}},
 		{"the last messages lost", func(r *readable, f *Frames) {
 			for range 7 {
-				select {
-				case <-f.in:
-				case <-r.ctx.Done():
-					r.t.Fatal("nothing came")
-				}
+				testkit.Receive(r.t, "a message", f.in)
 			}
 			f.in <- &nats.Msg{Header: nats.Header{"Status": {"100"}, "Nats-Last-Consumer": {"10"}}}
 		}},
@@ -188,18 +171,13 @@ func TestFramesOutliveTheirConsumer(t *testing.T) {
 
 // TestAStalledReaderIsBounded: a reader that stalls is sent a bounded number of messages, and loses none.
 func TestAStalledReaderIsBounded(t *testing.T) {
-	testkit.Long(t)
 	r := newReadable(t)
 	f := r.frames()
 	if _, ok, err := f.Ready(r.ctx); ok || err != nil {
 		t.Fatal("it has something", err)
 	}
 	r.write(aheadMessages + 500)
-	for len(f.in) <= aheadMessages/2 {
-		if r.ctx.Err() != nil {
-			t.Fatalf("%d messages came", len(f.in))
-		}
-	}
+	testkit.Eventually(t, "messages come ahead of the reader", func() bool { return len(f.in) > aheadMessages/2 })
 	consumer := f.consumer
 	r.read(f, 0, aheadMessages+500)
 	if f.consumer != consumer {
@@ -215,15 +193,7 @@ func TestClosedFramesLeaveNoConsumer(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.Close()
-	for {
-		left := r.consumers()
-		if len(left) == 0 {
-			return
-		}
-		if r.ctx.Err() != nil {
-			t.Fatalf("left: %q", left)
-		}
-	}
+	testkit.Eventually(t, "no consumer is left", func() bool { return len(r.consumers()) == 0 })
 }
 
 // TestFramesOfALogThatIsGone: the read ends, even if another log has that name by then.
@@ -251,13 +221,13 @@ func TestFramesEndWithTheirContext(t *testing.T) {
 	r := newReadable(t)
 	f := r.frames()
 	ctx, cancel := context.WithCancel(r.ctx)
-	time.AfterFunc(time.Millisecond, cancel)
+	time.AfterFunc(time.Millisecond, cancel) // Real time: the error is the same if this comes before the call.
 	if _, err := f.Next(ctx); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
 	r.srv.Stop()
 	ctx, cancel = context.WithCancel(r.ctx)
-	time.AfterFunc(time.Millisecond, cancel)
+	time.AfterFunc(time.Millisecond, cancel)                      // Real time: the error is the same if this comes before the call.
 	if _, err := f.Next(ctx); !errors.Is(err, context.Canceled) { // without a server to begin again at
 		t.Fatal(err)
 	}

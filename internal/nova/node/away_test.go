@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"time"
@@ -18,15 +17,14 @@ import (
 // TestALogThatIsAwayIsUnavailable: a node that has not served a stream yet and can't reach its log reports that nothing was
 // written, which differs from a missing stream.
 func TestALogThatIsAwayIsUnavailable(t *testing.T) {
-	testkit.Long(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	t.Parallel()
+	ctx := testkit.Context(t)
 	n, _ := testNode(t, natstest.New(t))
 	if _, err := n.Stream(ctx, addr); !errors.Is(err, jslog.ErrNotFound) {
 		t.Errorf("a stream that is not there: %v", err)
 	}
 	s := natstest.New(t, natstest.Options{Tune: func(o *natsserver.Options) { o.JetStream = false }})
-	n, nc := testNode(t, s)
+	n, nc := testNodeWith(t, s, Options{RetryFor: time.Second})
 	if _, err := nc.Subscribe("$JS.API.STREAM.INFO.>", func(*nats.Msg) {}); err != nil { // it never answers
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -29,7 +30,7 @@ func BenchmarkBesideSessions(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	n, err := New(nc, js, Options{})
+	n, err := New(nc, js, Options{Logger: testkit.Logger(b, "nova")})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -52,7 +53,7 @@ func BenchmarkBesideSessions(b *testing.B) {
 		go flood(flooding, session, full)
 	}
 	for range 4 {
-		<-full
+		testkit.Receive(b, "a session is full", full)
 	}
 	var took []time.Duration
 	for b.Loop() {

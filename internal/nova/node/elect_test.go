@@ -1,18 +1,16 @@
 package node
 
 import (
-	"context"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestElectThroughAnOlderLeader(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	leader, other := pair(ctx, t)
 	// The older node is the leader, given an operation that it does not have.
 	_, err := other.n.nc.Subscribe(other.subject("older"), func(m *nats.Msg) {

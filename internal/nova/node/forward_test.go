@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
@@ -31,9 +30,7 @@ func pair(ctx context.Context, t *testing.T) (leader, other *Stream) {
 
 // TestTokensAreBytes: tokens are compared as bytes, through every node.
 func TestTokensAreBytes(t *testing.T) {
-	testkit.Long(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	leader, other := pair(ctx, t)
 	tokens := []string{"k", " k", "k ", "k\n", "\r\nk", "k\tk", "\t", "  ", "\n", "k\x00", "\x00", `"k"`, "<k>", "\u2028", "é", ""}
 	for _, installed := range tokens {
@@ -79,8 +76,7 @@ func admitted(ctx context.Context, t *testing.T, s *Stream, installed, presented
 
 // TestABatchThatTheLogDoesNotTake: the batch is invalid through every node, and no later batch of its session is submitted.
 func TestABatchThatTheLogDoesNotTake(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	leader, other := pair(ctx, t)
 	for name, s := range map[string]*Stream{"here": leader, "at another node": other} {
 		for what, records := range map[string][]nova.Record{
@@ -107,7 +103,7 @@ func TestABatchThatTheLogDoesNotTake(t *testing.T) {
 			if !errors.As(err, &away) || away.Code != nova.CodeUnavailable || away.Indefinite() || errors.Is(err, nova.ErrInvalid) {
 				t.Errorf("%s, behind %s: %v", name, what, err)
 			}
-			if r := <-onFenced; r.Err != nil {
+			if r := testkit.Receive(t, "the result of a batch", onFenced); r.Err != nil {
 				t.Errorf("%s, before %s: %v", name, what, r.Err)
 			}
 			session.Close()

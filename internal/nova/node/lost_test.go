@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"time"
@@ -12,14 +11,14 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer: the connection to the leader is lost with the answer to one batch, and the
 // next batch detects that. The first gets an unknown outcome.
 func TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	srv := natstest.New(t)
 	a, _ := testNode(t, srv)
 	if err := a.Create(ctx, addr, jslog.Config{Memory: true}); err != nil {
@@ -37,7 +36,7 @@ func TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := New(nc, js, Options{ForwardTimeout: time.Minute})
+	b, err := New(nc, js, Options{ForwardTimeout: testkit.Patience, Logger: testkit.Logger(t, "nova")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,8 +21,13 @@ import (
 
 var addr = nova.Addr{Namespace: "demo", Stream: "events"}
 
-// testNode is a node on a connection of its own.
+// testNode is a node on a connection of its own. It takes no slow answer for a missing one.
 func testNode(t *testing.T, s *natstest.Server) (*Node, *nats.Conn) {
+	t.Helper()
+	return testNodeWith(t, s, Options{ForwardTimeout: testkit.Patience, RetryFor: testkit.Patience, AckTimeout: testkit.Patience})
+}
+
+func testNodeWith(t *testing.T, s *natstest.Server, o Options) (*Node, *nats.Conn) {
 	t.Helper()
 	nc, err := s.Connect(nats.ReconnectBufSize(-1))
 	if err != nil {
@@ -33,13 +38,13 @@ func testNode(t *testing.T, s *natstest.Server) (*Node, *nats.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := New(nc, js, Options{ForwardTimeout: 2 * time.Second, RetryFor: time.Second})
+	o.Logger = testkit.Logger(t, "nova")
+	n, err := New(nc, js, o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-		defer cancel()
+		ctx := testkit.Context(t)
 		if nc.IsConnected() {
 			if err := n.Close(ctx); err != nil {
 				t.Error(err)
@@ -87,9 +92,7 @@ func texts(t *testing.T, s *Stream) []string {
 
 // TestForward: a node that does not lead answers like the leader, and takes over when the leader shuts down or dies.
 func TestForward(t *testing.T) {
-	testkit.Long(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	srv := natstest.New(t)
 	a, connA := testNode(t, srv)
 	b, _ := testNode(t, srv)
@@ -133,7 +136,7 @@ func TestForward(t *testing.T) {
 		}
 	}
 	for i := range 100 {
-		if r := <-results; r.Err != nil || r.Start.SeqNum != uint64(i+2) {
+		if r := testkit.Receive(t, "the result of a batch", results); r.Err != nil || r.Start.SeqNum != uint64(i+2) {
 			t.Fatalf("batch %d of a session: %+v", i, r)
 		}
 	}
@@ -143,24 +146,29 @@ func TestForward(t *testing.T) {
 	if err := session.Submit(ctx, one("stale").Records, nil, func(r sequencer.Result) { results <- r }); err != nil {
 		t.Fatal(err)
 	}
-	if r := <-results; nova.As(r.Err, nova.CodeFenced) == nil {
+	if r := testkit.Receive(t, "the result of a batch", results); nova.As(r.Err, nova.CodeFenced) == nil {
 		t.Fatalf("an append of a superseded session: %+v", r)
 	}
 	session.Close()
 
+	// A request that NATS still routes to a node that is gone has an unknown outcome.
+	forgotten := func(n *Node) {
+		t.Helper()
+		subject := stream(t, b).subject(n.ID())
+		testkit.Eventually(t, "NATS forgets the leader", func() bool { return !srv.Server().GlobalAccount().SubscriptionInterest(subject) })
+	}
 	connA.Close() // as if the process were killed
+	forgotten(a)
 	g2 := one("102")
 	g2.Token = "g2"
 	g2.HasMatch, g2.Match = true, 102
-	for r, err = stream(t, c).Append(ctx, g2); nova.As(err, nova.CodeUnavailable) != nil && ctx.Err() == nil; {
-		r, err = stream(t, c).Append(ctx, g2) // asked while the server still took the leader's node for connected
-	}
-	if err != nil || r.Start.SeqNum != 102 {
+	if r, err = stream(t, c).Append(ctx, g2); err != nil || r.Start.SeqNum != 102 {
 		t.Fatalf("after the leader's death: %+v, %v", r, err)
 	}
 	if err := c.Close(ctx); err != nil {
 		t.Fatal(err)
 	}
+	forgotten(c)
 	g2 = one("103")
 	g2.Append = protocol.Append{Token: "g2"}
 	if r, err = stream(t, b).Append(ctx, g2); err != nil || r.Start.SeqNum != 103 {
@@ -176,7 +184,6 @@ func TestForward(t *testing.T) {
 // TestImpatientCallers: callers that give up early don't make the leader count as dead. No answer within ForwardTimeout does.
 func TestImpatientCallers(t *testing.T) {
 	n, nc := testNode(t, natstest.New(t, natstest.Options{}))
-	n.o.ForwardTimeout = 50 * time.Millisecond
 	if err := n.Create(t.Context(), addr, jslog.Config{Memory: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -190,7 +197,7 @@ func TestImpatientCallers(t *testing.T) {
 		left, leave := context.WithCancel(t.Context())
 		defer leave()
 		go func() {
-			if _, err := sub.NextMsg(10 * time.Second); err == nil {
+			if _, err := sub.NextMsg(testkit.Patience); err == nil {
 				leave()
 			}
 		}()
@@ -201,6 +208,7 @@ func TestImpatientCallers(t *testing.T) {
 	if s.timeouts != 0 {
 		t.Errorf("%d callers that left count", s.timeouts)
 	}
+	n.o.ForwardTimeout = time.Millisecond // only for requests that nobody answers
 	for i := range maxTimeouts {
 		if _, err := (remote{s, "silent"}).ReadState(t.Context()); err == nil {
 			t.Fatal("nobody answers")
@@ -209,6 +217,7 @@ func TestImpatientCallers(t *testing.T) {
 			t.Errorf("%d of %d requests without an answer count", s.timeouts, i+1)
 		}
 	}
+	n.o.ForwardTimeout = testkit.Patience
 	if st, err := s.ReadState(t.Context()); err != nil || !leads(s) {
 		t.Errorf("the node that doesn't answer is not followed: %+v, %v", st, err)
 	}
@@ -217,8 +226,7 @@ func TestImpatientCallers(t *testing.T) {
 // TestTakeoversAtOnce: two nodes use leaderless streams at the same time, and the loser of each race forwards to the winner.
 func TestTakeoversAtOnce(t *testing.T) {
 	s := natstest.New(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	a, _ := testNode(t, s)
 	b, _ := testNode(t, s)
 	for i := range 20 {
@@ -238,7 +246,7 @@ func TestTakeoversAtOnce(t *testing.T) {
 			}()
 		}
 		for range 2 {
-			if err := <-errs; err != nil {
+			if err := testkit.Receive(t, "an append returns", errs); err != nil {
 				t.Fatalf("stream %d: %v", i, err)
 			}
 		}
@@ -247,8 +255,7 @@ func TestTakeoversAtOnce(t *testing.T) {
 
 // TestLeadAgain: a node that leads a stream again, just after its previous leader ended, does not also answer for that leader.
 func TestLeadAgain(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	n, _ := testNode(t, natstest.New(t, natstest.Options{}))
 	if err := n.Create(ctx, addr, jslog.Config{Memory: true}); err != nil {
 		t.Fatal(err)
@@ -278,8 +285,7 @@ func TestLeadAgain(t *testing.T) {
 
 // TestSessionEndsWithABatch: a batch that could not be handed over ends its session, here and at another node.
 func TestSessionEndsWithABatch(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	n, _ := testNode(t, natstest.New(t, natstest.Options{}))
 	if err := n.Create(ctx, addr, jslog.Config{Memory: true}); err != nil {
 		t.Fatal(err)
@@ -298,7 +304,7 @@ func TestSessionEndsWithABatch(t *testing.T) {
 	if err := submit(ctx, one("a").Records); err != nil {
 		t.Fatal(err)
 	}
-	if r := <-done; r.Err != nil {
+	if r := testkit.Receive(t, "the result of a batch", done); r.Err != nil {
 		t.Error(r.Err)
 	}
 	if err := submit(left, one("b").Records); err == nil {

@@ -3,11 +3,11 @@ package node
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -31,8 +31,7 @@ func (o *overtaken) ReadState(ctx context.Context) (sequencer.State, error) {
 // TestAnOpeningThatFencesOvertake: the opening is checked against the final token, so a writer is never fenced by the token that
 // it presents.
 func TestAnOpeningThatFencesOvertake(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	n, _ := testNode(t, natstest.New(t))
 	if err := n.Create(ctx, addr, jslog.Config{Memory: true}); err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -40,8 +41,7 @@ func open(ctx context.Context, t *testing.T, n *Node, token string) *Session {
 // TestAFenceEndsIdleSessions: a fence ends idle sessions on the leader's node and on another one. Sessions opened after it
 // continue.
 func TestAFenceEndsIdleSessions(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	srv := natstest.New(t)
 	a, _ := testNode(t, srv)
 	b, _ := testNode(t, srv)
@@ -63,7 +63,7 @@ func TestAFenceEndsIdleSessions(t *testing.T) {
 			done := make(chan sequencer.Result, 1)
 			if err := s.Submit(ctx, one("stale").Records, nil, func(r sequencer.Result) { done <- r }); err != nil {
 				t.Error(err)
-			} else if r := <-done; !errors.As(r.Err, &out) || out.Code != nova.CodeFenced {
+			} else if r := testkit.Receive(t, "the result of a batch", done); !errors.As(r.Err, &out) || out.Code != nova.CodeFenced {
 				t.Errorf("an append of a session that is over: %+v", r)
 			}
 		}
@@ -75,7 +75,7 @@ func TestAFenceEndsIdleSessions(t *testing.T) {
 			if err := s.Submit(ctx, one(token).Records, nil, func(r sequencer.Result) { done <- r }); err != nil {
 				t.Fatal(err)
 			}
-			if r := <-done; r.Err != nil || s.Err() != nil {
+			if r := testkit.Receive(t, "the result of a batch", done); r.Err != nil || s.Err() != nil {
 				t.Errorf("session %d behind fence %q: %v, %v", i, token, r.Err, s.Err())
 			}
 		}
@@ -88,8 +88,7 @@ func TestAFenceEndsIdleSessions(t *testing.T) {
 
 // TestALeadersEndEndsIdleSessions: they belong to that leader, and must look for the next one.
 func TestALeadersEndEndsIdleSessions(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	srv := natstest.New(t)
 	a, _ := testNode(t, srv)
 	b, _ := testNode(t, srv)
@@ -124,7 +123,7 @@ func quickNode(t *testing.T, s *natstest.Server) (*Node, *nats.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := New(nc, js, Options{ForwardTimeout: 300 * time.Millisecond, RetainEvery: 10 * time.Millisecond})
+	n, err := New(nc, js, Options{ForwardTimeout: 300 * time.Millisecond, RetainEvery: 10 * time.Millisecond, Logger: testkit.Logger(t, "nova")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,8 +132,7 @@ func quickNode(t *testing.T, s *natstest.Server) (*Node, *nats.Conn) {
 
 // TestAnIdleSessionOfADeadLeader: the session detects that its leader's node is gone, although nothing is appended.
 func TestAnIdleSessionOfADeadLeader(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	srv := natstest.New(t)
 	for ctx.Err() == nil {
 		a, connA := quickNode(t, srv)
@@ -172,8 +170,7 @@ func TestAnIdleSessionOfADeadLeader(t *testing.T) {
 
 // TestSessionsOfDeadNodes: a leader forgets them while it leads.
 func TestSessionsOfDeadNodes(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	n, _ := quickNode(t, natstest.New(t))
 	if err := n.Create(ctx, addr, jslog.Config{Memory: true}); err != nil {
 		t.Fatal(err)
@@ -185,20 +182,11 @@ func TestSessionsOfDeadNodes(t *testing.T) {
 	v.mu.Lock()
 	v.sessions["lost"] = &hostedSession{lastSeen: time.Now().Add(-(sessionTTL + 1) * n.o.ForwardTimeout)}
 	v.mu.Unlock()
-	there := func() bool {
+	testkit.Eventually(t, "the session of a node that is gone is forgotten", func() bool {
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		return v.sessions["lost"] != nil
-	}
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for there() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatal("the session of a node that is gone is kept")
-		}
-	}
+		return v.sessions["lost"] == nil
+	})
 	if err := n.Close(ctx); err != nil {
 		t.Error(err)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -67,8 +68,7 @@ func TestRecreatedStream(t *testing.T) {
 
 // TestStreamThatIsGone: every call reports the deletion, and the node forgets the stream.
 func TestStreamThatIsGone(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	srv := natstest.New(t)
 	first, _ := testNode(t, srv)
 	second, _ := testNode(t, srv)
@@ -92,8 +92,7 @@ func TestStreamThatIsGone(t *testing.T) {
 func TestDeletedByAnotherNode(t *testing.T) {
 	for name, reopenErr := range map[string]bool{"gone": false, "made anew": true} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
+			ctx := testkit.Context(t)
 			srv := natstest.New(t)
 			a, _ := testNode(t, srv)
 			a.o.RetainEvery = 20 * time.Millisecond
@@ -131,8 +130,7 @@ func TestDeletedByAnotherNode(t *testing.T) {
 
 // TestALogIsLookedAfter: a node that only reads a stream, which needs no leader, detects that it was re-created.
 func TestALogIsLookedAfter(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	srv := natstest.New(t)
 	a, _ := testNode(t, srv)
 	a.o.RetainEvery = time.Millisecond
@@ -147,11 +145,7 @@ func TestALogIsLookedAfter(t *testing.T) {
 	if err := b.Create(ctx, addr, jslog.Config{Memory: true}); err != nil {
 		t.Fatal(err)
 	}
-	for now := old; now == old; now = stream(t, a) {
-		if ctx.Err() != nil {
-			t.Fatal("it keeps the stream that is gone")
-		}
-	}
+	testkit.Eventually(t, "the node drops the stream that is gone", func() bool { return stream(t, a) != old })
 	if err := stream(t, a).Log().Current(ctx); err != nil {
 		t.Error(err)
 	}

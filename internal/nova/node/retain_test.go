@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
@@ -14,9 +13,7 @@ import (
 
 // TestRetentionKeepsMaxBytes: with frames of uneven sizes, the oldest are removed only as far as MaxBytes remain.
 func TestRetentionKeepsMaxBytes(t *testing.T) {
-	testkit.Long(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	for name, memory := range map[string]bool{"files": false, "memory": true} {
 		t.Run(name, func(t *testing.T) {
 			n, _ := testNode(t, natstest.New(t))
@@ -82,8 +79,7 @@ func (s *Stream) first(ctx context.Context, t *testing.T) uint64 {
 
 // TestSmallMaxBytes: with a limit that the log's own messages exceed, the newest record is left.
 func TestSmallMaxBytes(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	n, _ := testNode(t, natstest.New(t))
 	if err := n.Create(ctx, addr, jslog.Config{Retention: jslog.Retention{MaxBytes: 1}}); err != nil {
 		t.Fatal(err)

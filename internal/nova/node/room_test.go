@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -32,6 +33,7 @@ func full(ctx context.Context, t *testing.T) (leader, other *Stream, session *Se
 		if err != nil {
 			t.Fatal(err)
 		}
+		o.Logger = testkit.Logger(t, "nova")
 		n, err := New(nc, js, o)
 		if err != nil {
 			t.Fatal(err)
@@ -64,8 +66,7 @@ func big(i int) []nova.Record {
 // TestWaitingForRoomHoldsNothingUp: while another node's batches wait for room at the leader, that node's other requests are
 // answered.
 func TestWaitingForRoomHoldsNothingUp(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	_, other, session := full(ctx, t)
 	for i := range 3 { // the third finds no room
 		if err := session.Submit(ctx, big(i), nil, func(sequencer.Result) {}); err != nil {
@@ -94,8 +95,7 @@ func TestWaitingForRoomHoldsNothingUp(t *testing.T) {
 
 // TestWhatWaitsIsBounded: another node's batches are refused if too many are waiting, and so is the rest of their session.
 func TestWhatWaitsIsBounded(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	leader, _, session := full(ctx, t)
 	results := make(chan int, 16)
 	for i := range 8 {
@@ -127,8 +127,7 @@ func TestWhatWaitsIsBounded(t *testing.T) {
 
 // TestASessionsOrder: another node's batches arrive in the order of submission, followed by the session's end.
 func TestASessionsOrder(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	leader, other := pair(ctx, t)
 	const n = 500
 	results := make(chan sequencer.Result, n)
@@ -142,7 +141,7 @@ func TestASessionsOrder(t *testing.T) {
 		}
 	}
 	for i := range n {
-		if r := <-results; r.Err != nil || r.Start.SeqNum != uint64(i) {
+		if r := testkit.Receive(t, "the result of a batch", results); r.Err != nil || r.Start.SeqNum != uint64(i) {
 			t.Fatalf("batch %d: %+v", i, r)
 		}
 	}

@@ -33,6 +33,7 @@ func nodeAt(t *testing.T, url string, options ...nats.Option) *Node {
 	n, err := New(nc, js, Options{RetryFor: time.Minute, RecoverTimeout: time.Minute, Logger: testkit.Logger(t, "nova")})
 	testkit.Must(t, err)
 	t.Cleanup(func() {
+		// Real time: the result is ignored.
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		_ = n.Close(ctx) // its servers may be gone
@@ -188,7 +189,6 @@ func serverWith(t *testing.T, p natsserver.Permissions) string {
 }
 
 func TestMissingPermissionsAreNamed(t *testing.T) {
-	testkit.Long(t)
 	needed := []string{
 		"$JS.API.STREAM.CREATE.>", "$JS.API.STREAM.UPDATE.>", "$JS.API.STREAM.INFO.>", "$JS.API.STREAM.MSG.GET.>", "$JS.API.STREAM.PURGE.>",
 		"$JS.API.STREAM.LIST", "$JS.API.STREAM.DELETE.>", "$JS.API.CONSUMER.CREATE.>", "$JS.API.CONSUMER.MSG.NEXT.>",

@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -19,8 +20,7 @@ import (
 // damaged, and its numbers don't start again.
 func TestLogThatLostItsFrames(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	c := natstest.NewCluster(t, 3)
 	for _, replicas := range []int{1, 3} {
 		nc, js := join(t, c)
@@ -47,10 +47,7 @@ func TestLogThatLostItsFrames(t *testing.T) {
 		}
 		restart(t, c)
 		nc, js = join(t, c)
-		log, err = open(ctx, nc, js)
-		if err != nil {
-			t.Fatal(err)
-		}
+		log = open(t, nc, js)
 		if last, err := log.Last(ctx); err != nil || last.Seq != 0 {
 			t.Fatalf("the log has lost nothing: %+v, %v", last, err)
 		}
@@ -75,11 +72,11 @@ func restart(t *testing.T, c *natstest.Cluster) {
 		go func() { errs <- s.Restart() }()
 	}
 	for range c.Servers {
-		if err := <-errs; err != nil {
+		if err := testkit.Receive(t, "a server restarts", errs); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := c.Wait(30 * time.Second); err != nil {
+	if err := c.Wait(testkit.Patience); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -99,18 +96,17 @@ func join(t *testing.T, c *natstest.Cluster) (*nats.Conn, jetstream.JetStream) {
 }
 
 // open opens the stream's log as soon as it has a leader.
-func open(ctx context.Context, nc *nats.Conn, js jetstream.JetStream) (log *jslog.Log, err error) {
-	for {
-		asking, cancel := context.WithTimeout(ctx, 2*time.Second)
-		log, err = jslog.Open(asking, nc, js, addr)
-		if err == nil {
+func open(t *testing.T, nc *nats.Conn, js jetstream.JetStream) (log *jslog.Log) {
+	t.Helper()
+	testkit.Retry(t, func() (err error) {
+		asking, cancel := context.WithTimeout(t.Context(), 2*time.Second) // Real time: it ends one try.
+		defer cancel()
+		if log, err = jslog.Open(asking, nc, js, addr); err == nil {
 			_, err = log.Last(asking)
 		}
-		cancel()
-		if err == nil || ctx.Err() != nil {
-			return log, err
-		}
-	}
+		return err
+	})
+	return log
 }
 
 func again(ctx context.Context, t *testing.T, nc *nats.Conn, js jetstream.JetStream) *jslog.Log {
@@ -125,8 +121,7 @@ func again(ctx context.Context, t *testing.T, nc *nats.Conn, js jetstream.JetStr
 // TestCreationCutOff: if a stream's creation was interrupted before its first frame was written or recorded, its first leader
 // completes it, once.
 func TestCreationCutOff(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	for _, framed := range []bool{false, true} {
 		nc, js := connect(t)
 		if _, err := jslog.Create(ctx, nc, js, addr, jslog.Config{}); err != nil {
@@ -175,8 +170,7 @@ func TestCreationCutOff(t *testing.T) {
 
 // TestBeginIsNotTakenBack: a node that believes that a log has not begun is corrected by JetStream, and writes no frame.
 func TestBeginIsNotTakenBack(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	nc, js := connect(t)
 	log, err := jslog.Create(ctx, nc, js, addr, jslog.Config{})
 	if err != nil {

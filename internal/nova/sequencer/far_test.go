@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // BenchmarkFarControl appends one record at a time, alternating between a control message that is 256 MiB back in the log's files
@@ -44,7 +45,7 @@ func BenchmarkFarControl(b *testing.B) {
 			}
 		}
 		for range cap(results) {
-			if r := <-results; r.Err != nil {
+			if r := testkit.Receive(b, "the result of a batch", results); r.Err != nil {
 				b.Fatal(r.Err)
 			}
 		}

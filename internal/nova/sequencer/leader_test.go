@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -38,15 +39,13 @@ func newLog(t testing.TB, c jslog.Config) *jslog.Log {
 
 func start(t *testing.T, l *jslog.Log, node string) *Leader {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
+	ctx := testkit.Context(t)
 	leader, err := Start(ctx, OfJetStream(l), Options{Node: node})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-		defer cancel()
+		ctx := testkit.Context(t)
 		if err := leader.Stop(ctx); err != nil {
 			t.Error(err)
 		}
@@ -96,8 +95,7 @@ func frames(t *testing.T, l *jslog.Log) []frame.Frame {
 func TestLeader(t *testing.T) {
 	for _, memory := range []bool{true, false} {
 		t.Run(fmt.Sprintf("memory=%v", memory), func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
+			ctx := testkit.Context(t)
 			log := newLog(t, jslog.Config{Memory: memory})
 			l := start(t, log, "one")
 
@@ -139,8 +137,7 @@ func TestLeader(t *testing.T) {
 }
 
 func TestPipeline(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	log := newLog(t, jslog.Config{Memory: true})
 	l := start(t, log, "one")
 	const n = 5000
@@ -152,7 +149,7 @@ func TestPipeline(t *testing.T) {
 		}
 	}
 	for i := range n {
-		r := <-results
+		r := testkit.Receive(t, "the result of a batch", results)
 		if r.Err != nil || r.Start.SeqNum != uint64(i) {
 			t.Fatalf("batch %d: %+v", i, r)
 		}
@@ -200,7 +197,7 @@ func TestReplicas(t *testing.T) {
 			}
 		}
 		for i := range n {
-			r := <-results[i]
+			r := testkit.Receive(t, "the result of a batch", results[i])
 			var away *nova.Error
 			switch {
 			case r.Err == nil:

@@ -1,16 +1,15 @@
 package sequencer
 
 import (
-	"context"
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -33,8 +32,7 @@ func connect(t *testing.T) (*nats.Conn, jetstream.JetStream) {
 // TestRecreatedStream: a leader whose stream was deleted and re-created writes nothing into the new one, even if all sequences
 // match.
 func TestRecreatedStream(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	nc, js := connect(t)
 	begin := func(node string) (*jslog.Log, *Leader) {
 		log, err := jslog.Create(ctx, nc, js, addr, jslog.Config{Memory: true})
@@ -68,8 +66,7 @@ func TestRecreatedStream(t *testing.T) {
 
 // TestRecreatedLog: a log that was opened before its stream was re-created with other control subjects can't take over.
 func TestRecreatedLog(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	nc, js := connect(t)
 	old, err := jslog.Create(ctx, nc, js, addr, jslog.Config{Memory: true})
 	if err != nil {

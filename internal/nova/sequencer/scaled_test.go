@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -49,16 +50,11 @@ func TestReplicasGivenLater(t *testing.T) {
 	defer cancel()
 	retry := func(f func(context.Context) error) { // a request that is sent during an election gets no answer
 		t.Helper()
-		for tick := time.Tick(20 * time.Millisecond); ; <-tick {
-			attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
-			err := f(attempt)
-			cancel()
-			if err == nil {
-				return
-			} else if ctx.Err() != nil {
-				t.Fatal(err)
-			}
-		}
+		testkit.Retry(t, func() error {
+			attempt, cancel := context.WithTimeout(ctx, 5*time.Second) // Real time: it ends one try.
+			defer cancel()
+			return f(attempt)
+		})
 	}
 	nc, js := join(t, c)
 	log, err := jslog.NewClient(nc, js, time.Minute).Create(ctx, addr, jslog.Config{})
@@ -102,7 +98,7 @@ func TestReplicasGivenLater(t *testing.T) {
 		}
 	}
 	for range n {
-		if r := <-results; r.Err != nil {
+		if r := testkit.Receive(t, "the result of a batch", results); r.Err != nil {
 			t.Error(r.Err)
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // far is an echo server, and clients that reach it through a proxy.
@@ -80,13 +82,8 @@ func (f *far) answers(r *bufio.Reader, want string) {
 
 func (f *far) heard(want string) {
 	f.t.Helper()
-	select {
-	case got := <-f.got:
-		if got != want {
-			f.t.Fatalf("the server got %q, not %q", got, want)
-		}
-	case <-time.After(time.Minute):
-		f.t.Fatalf("the server did not get %q", want)
+	if got := testkit.Receive(f.t, "the server gets "+want, f.got); got != want {
+		f.t.Fatalf("the server got %q, not %q", got, want)
 	}
 }
 
@@ -110,7 +107,7 @@ func TestHeldBytesComeLater(t *testing.T) {
 	_ = c.Close() // what it has sent comes all the same
 	_ = other.Close()
 	f.p.release(up)
-	got := []string{<-f.got, <-f.got}
+	got := []string{testkit.Receive(t, "the first line", f.got), testkit.Receive(t, "the second line", f.got)}
 	if all := strings.Join(got, ""); all != "b\nc\n" && all != "c\nb\n" {
 		t.Errorf("%q came late", got)
 	}

@@ -25,13 +25,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// bounded limits a run on a loaded machine.
-const bounded = 6 * time.Minute
-
 func run(t *testing.T, o Options) *Report {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), bounded)
-	defer cancel()
+	ctx := testkit.Within(t, 3*testkit.Patience) // for the start, the faults and the recovery
 	if o.Dir == "" {
 		o.Dir = t.TempDir() // Run removes a folder of its own if there are no findings
 	}

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -23,7 +24,8 @@ func strictWorld(t *testing.T) *world {
 // joinStrictly joins with a heartbeat each second. It uses a connection of its own, so that cut leaves the node's watch up.
 func (w *world) joinStrictly(n *testNode, name string) (cut func()) {
 	js := w.connect()
-	testkit.Must(w.t, Join(w.ctx, js, "test", n.Fold, Member{Name: name, Strict: true, ForgetAfter: time.Second}))
+	member := Member{Name: name, Strict: true, ForgetAfter: time.Second, Logger: slog.New(slog.NewTextHandler(&n.log, nil))}
+	testkit.Must(w.t, Join(w.ctx, js, "test", n.Fold, member))
 	return js.Conn().Close
 }
 

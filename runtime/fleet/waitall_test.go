@@ -302,8 +302,8 @@ func TestWaitAllDoesNotTrustAReplacedLeader(t *testing.T) {
 	testkit.Must(t, err)
 	c.Isolate(t, leader)
 	// The leader still answers, and can't know whether the others have elected another.
-	// Real time: the call can only time out.
-	if end, err := cutOff.confirmedEnd(testkit.Within(t, 3*time.Second)); err == nil {
+	short := testkit.Within(t, 3*time.Second) // Real time: the call can only time out.
+	if end, err := cutOff.confirmedEnd(short); err == nil {
 		t.Errorf("a leader without a majority has confirmed the head %d", end.Last)
 	}
 }

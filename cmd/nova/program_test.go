@@ -75,9 +75,15 @@ type running struct {
 
 func start(t *testing.T, env map[string]string, in io.Reader, args ...string) *running {
 	t.Helper()
+	return startReporting(t, testkit.Patience, env, in, args...)
+}
+
+// startReporting is start for a command that begins to report its progress after the given time.
+func startReporting(t *testing.T, after time.Duration, env map[string]string, in io.Reader, args ...string) *running {
+	t.Helper()
 	ctx, cancel := context.WithCancel(testkit.Context(t))
 	r := &running{stop: cancel, ended: make(chan struct{})}
-	p := &program{env: func(name string) string { return env[name] }, in: in, Program: cli.Program{Stdout: &r.out, Stderr: &r.err}, progressAfter: testkit.Patience}
+	p := &program{env: func(name string) string { return env[name] }, in: in, Program: cli.Program{Stdout: &r.out, Stderr: &r.err}, progressAfter: after}
 	go func() {
 		defer close(r.ended)
 		r.code = p.run(ctx, args)
@@ -127,6 +133,12 @@ func (r *running) printed(t *testing.T, pattern string) []string {
 		return re.MatchString(r.out.String())
 	})
 	return re.FindStringSubmatch(r.out.String())
+}
+
+// reported waits until the standard error has the text.
+func (r *running) reported(t *testing.T, text string) {
+	t.Helper()
+	testkit.Eventually(t, "reported "+text, func() bool { return strings.Contains(r.err.String(), text) })
 }
 
 // world is a nova serve, and what its clients have in their environment.

@@ -272,11 +272,12 @@ func TestAppendOfAnOpenInput(t *testing.T) {
 	// A signal ends another command, which reports what it has appended.
 	r, in2 := io.Pipe()
 	defer in2.Close()
-	a = start(t, w.env, r, "append", addr, "--fencing-token", "new")
+	a = startReporting(t, time.Millisecond, w.env, r, "append", addr, "--fencing-token", "new")
 	if _, err := fmt.Fprintln(in2, "late\nlater"); err != nil {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, "appended", func() bool { return w.ok(t, "", "read", addr) == "0\n1\n2\nlate\nlater\n" })
+	a.reported(t, "2 records appended") // after a signal it waits only a second for acknowledgements
 	if code := a.end(t); code != cli.ExitFailed {
 		t.Errorf("code %d: %s%s", code, &a.out, &a.err)
 	}
@@ -290,7 +291,7 @@ func TestMatchOfAnOpenInput(t *testing.T) {
 	w.ok(t, "", "create", addr)
 	r, in := io.Pipe()
 	defer in.Close()
-	a := start(t, w.env, r, "append", addr, "--match-seq-num", "0", "--linger", "1ms")
+	a := startReporting(t, time.Millisecond, w.env, r, "append", addr, "--match-seq-num", "0", "--linger", "1ms")
 	for i := range 3 {
 		if _, err := fmt.Fprintln(in, i); err != nil {
 			t.Fatal(err)
@@ -298,6 +299,7 @@ func TestMatchOfAnOpenInput(t *testing.T) {
 		want := strings.Join([]string{"0\n", "1\n", "2\n"}[:i+1], "")
 		testkit.Eventually(t, "appended", func() bool { return w.ok(t, "", "read", addr) == want })
 	}
+	a.reported(t, "3 records appended") // after a signal it waits only a second for acknowledgements
 	if code := a.end(t); code != cli.ExitFailed {
 		t.Errorf("code %d: %s%s", code, &a.out, &a.err)
 	}

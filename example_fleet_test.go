@@ -27,9 +27,7 @@ func ExampleJoin() {
 		log.Fatal(err)
 	}
 	defer db.Close()
-	for ctx.Err() == nil && db.Status().Fleet.Heartbeat.IsZero() { // on a slow link, Open can return before the node has joined
-		<-time.After(10 * time.Millisecond)
-	}
+	sandbox.Await(ctx, func() bool { return !db.Status().Fleet.Heartbeat.IsZero() }) // on a slow link, Open can return before the node has joined
 	if _, err := db.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "acme", Domain: "shop.example"}); err != nil {
 		log.Fatal(err)
 	}

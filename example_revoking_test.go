@@ -35,9 +35,7 @@ func ExampleStrictReadiness() {
 	if _, err := db.Tables.Credential.Put(ctx, &accessv1.Credential{Id: "k1"}); err != nil {
 		log.Fatal(err)
 	}
-	for ctx.Err() == nil && db.Ready() != nil { // Open can return before the node is ready
-		<-time.After(10 * time.Millisecond)
-	}
+	sandbox.Await(ctx, func() bool { return db.Ready() == nil }) // Open can return before the node is ready
 	_, found, err := lookUp("k1")
 	fmt.Println(found, err)
 	// Output: true <nil>

@@ -2,6 +2,7 @@ package fold_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -17,11 +18,14 @@ import (
 
 func TestJoinedNodesAreWaitedFor(t *testing.T) {
 	s, ctx, dir := natstest.New(t), testkit.Context(t), t.TempDir()
-	if _, err := fold.Open(ctx, nodetest.Connect(t, s), dir, naturalv1fold.Test, nodetest.Create, fold.Join("not a name", nil)); err == nil {
+	if _, err := fold.Open(ctx, nodetest.Connect(t, s), dir, naturalv1fold.Test, nodetest.Create, nodetest.Log(t), fold.Join("not a name", nil)); err == nil {
 		t.Fatal("an invalid name has joined")
 	}
 	a := nodetest.Open(t, s, dir, fold.Join("a", nil))
 	b := nodetest.Open(t, s, t.TempDir(), fold.Join("b", map[string]string{"region": "eu"}))
+	for _, db := range []*nodetest.DB{a, b} { // Open can return before that
+		testkit.Eventually(t, "the node has joined", func() bool { return !db.Status().Fleet.Heartbeat.IsZero() })
+	}
 	js, err := jetstream.New(nodetest.Connect(t, s))
 	testkit.Must(t, err)
 	nodes, err := fleet.Open(ctx, js, "test")
@@ -46,12 +50,10 @@ func TestFleetNamesTheLeader(t *testing.T) {
 	testkit.Must(t, err)
 	fl, err := fleet.Open(ctx, js, "test")
 	testkit.Must(t, err)
-	for roles := map[string]int{}; roles["leader"] != 1 || roles["standby"] != 1; {
+	testkit.Retry(t, func() error {
 		nodes, err := fl.Nodes(ctx)
-		if err != nil {
-			t.Fatalf("roles %v: %v", roles, err)
-		}
-		clear(roles)
+		testkit.Must(t, err)
+		roles := map[string]int{}
 		for _, n := range nodes {
 			for _, e := range n.Elections {
 				if e.Name == "dns" && e.HasLeader {
@@ -59,5 +61,9 @@ func TestFleetNamesTheLeader(t *testing.T) {
 				}
 			}
 		}
-	}
+		if roles["leader"] != 1 || roles["standby"] != 1 {
+			return fmt.Errorf("the roles are %v", roles)
+		}
+		return nil
+	})
 }

@@ -3,12 +3,10 @@ package fold_test
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/setup"
-	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
@@ -16,7 +14,6 @@ import (
 )
 
 func TestANodeReportsAMirrorThatKeepsExpiredRows(t *testing.T) {
-	natstest.Long(t)
 	t.Parallel()
 	s, ctx := natstest.New(t), testkit.Context(t)
 	js, err := jetstream.New(nodetest.Connect(t, s))
@@ -26,15 +23,11 @@ func TestANodeReportsAMirrorThatKeepsExpiredRows(t *testing.T) {
 	_, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "test", Mirror: &jetstream.StreamSource{Name: "origin"}})
 	testkit.Must(t, err)
 	db := nodetest.Open(t, s, t.TempDir())
-	for len(db.Status().Side) == 0 {
-		testkit.Must(t, backoff.Sleep(ctx, 50*time.Millisecond))
-	}
+	testkit.Eventually(t, "the node reports a problem", func() bool { return len(db.Status().Side) > 0 })
 	if got := db.Status().Side[0]; got.Part != "mirror" || !strings.HasSuffix(got.Hint, "fold bucket check test --fix") {
 		t.Errorf("the node reports %+v", got)
 	}
 	_, err = setup.Of(js, "test").Fix(ctx, setup.Wanted{})
 	testkit.Must(t, err)
-	for len(db.Status().Side) > 0 {
-		testkit.Must(t, backoff.Sleep(ctx, 50*time.Millisecond))
-	}
+	testkit.Eventually(t, "the problem ends", func() bool { return len(db.Status().Side) == 0 })
 }

@@ -38,13 +38,10 @@ func TestRestartWithoutNATS(t *testing.T) {
 
 			db = nodetest.Open(t, s, dir, nodetest.Create)
 			nodetest.WantShop(t, db, rows)
-			for ctx, code := testkit.Context(t), 0; code != 200; code, _ = nodetest.Get(db.Node, "/readyz") {
-				select {
-				case <-ctx.Done():
-					t.Fatalf("/readyz returns %d", code)
-				case <-time.After(50 * time.Millisecond):
-				}
-			}
+			testkit.Eventually(t, "the node is ready", func() bool {
+				code, _ := nodetest.Get(db.Node, "/readyz")
+				return code == 200
+			})
 			testkit.Must(t, s.Restart())
 			testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
 			testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), nodetest.ShopKey))
@@ -80,7 +77,7 @@ func TestANewNodeWaitsForNATS(t *testing.T) {
 			}
 		}
 	})
-	testkit.Must(t, <-restarted)
+	testkit.Must(t, testkit.Receive(t, "the server restarts", restarted))
 	nodetest.WantShop(t, db, true)
 }
 
@@ -167,7 +164,7 @@ func TestOpenRefusesWhatCannotWork(t *testing.T) {
 		"give it first":   {nc, t.TempDir(), func(c *fold.Config) { c.NATS.NoTTLs = true; nodetest.Create(c) }},
 		"prefix":          {nc, t.TempDir(), fold.Scope("a b")},
 	} {
-		if _, err := fold.Open(testkit.Context(t), c.nc, c.dir, naturalv1fold.Test, c.opt); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := fold.Open(testkit.Context(t), c.nc, c.dir, naturalv1fold.Test, nodetest.Log(t), c.opt); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Open returns %v, want %q", err, want)
 		}
 	}

@@ -34,10 +34,16 @@ func NoBallast(c *fold.Config) { c.Store.BallastBytes = -1 }
 // Log returns an option with which the node's log is printed if the test fails.
 func Log(t *testing.T) fold.Option { return fold.Logger(testkit.Logger(t, "a node")) }
 
+// LogErrors returns an option with which a connection's errors are printed if the test fails.
+func LogErrors(t *testing.T) nats.Option {
+	log := testkit.NewLog(t, "a connection")
+	return nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { fmt.Fprintln(log, err) })
+}
+
 // Connect returns a connection that is closed when the test ends.
 func Connect(t *testing.T, s *natstest.Server) *nats.Conn {
 	t.Helper()
-	nc, err := fold.Connect(testkit.Context(t), s.URL())
+	nc, err := fold.Connect(testkit.Context(t), s.URL(), LogErrors(t))
 	testkit.Must(t, err)
 	t.Cleanup(nc.Close)
 	return nc

@@ -3,12 +3,14 @@ package healing
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -64,13 +66,26 @@ type guard struct {
 	nc     *nats.Conn
 	prefix string // of the API
 	allow  []string
+
+	answered sync.Map // has the targets at which the user has received the bucket's information
+	refused  sync.Map // has those that the server has refused as reply subjects
 }
 
-var guarded = []string{"KV_test", "KV_test-permit", "KV_test-artifacts", "OBJ_test-artifacts"}
+var (
+	guarded = []string{"KV_test", "KV_test-permit", "KV_test-artifacts", "OBJ_test-artifacts"}
+	// guardedSubjects has a subject of each guarded stream.
+	guardedSubjects = []string{"$KV.test.site.t0.x", "$KV.test-permit.adopt-log", "$KV.test-artifacts.object.x", "$O.test-artifacts.C.x"}
+	// delivering are the streams on which the user may create consumers.
+	delivering = []string{"KV_test", "KV_test-fleet"}
+)
 
 func newGuard(t *testing.T, url, user, roles, prefix string) *guard {
 	g := &guard{peers: newPeers(t, url, nats.UserInfo("admin", "p")), prefix: prefix}
-	g.nc = g.connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+	g.nc = g.connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
+		if _, target, ok := strings.Cut(err.Error(), "with Reply of "); ok {
+			g.refused.Store(strings.Trim(target, `"`), true)
+		}
+	}))
 	u := untrusted(roles)
 	u.Domain = ""
 	allow, err := u.Permissions()
@@ -105,7 +120,7 @@ func (g *guard) literal(allowed string) string {
 
 // targets returns subjects that change a guarded stream, and those that the user may publish to.
 func (g *guard) targets() (all []string) {
-	for _, s := range []string{"$KV.test.site.t0.x", "$KV.test-permit.adopt-log", "$KV.test-artifacts.object.x", "$O.test-artifacts.C.x", "$JS.API.STREAM.PURGE.KV_test"} {
+	for _, s := range append(slices.Clone(guardedSubjects), "$JS.API.STREAM.PURGE.KV_test") {
 		all = append(all, s, g.imported(s))
 	}
 	for _, allowed := range g.allow {
@@ -114,27 +129,98 @@ func (g *guard) targets() (all []string) {
 	return slices.Compact(all)
 }
 
-// changes returns the guarded streams that send changes.
-func (g *guard) changes(send func()) (changed []string) {
-	states := func() (all []string) {
-		for _, name := range guarded {
-			s, err := g.js.Stream(testkit.Context(g.T), name)
-			testkit.Must(g.T, err)
-			state := s.CachedInfo().State
-			all = append(all, fmt.Sprint(state.Msgs, state.FirstSeq, state.LastSeq))
-		}
-		return all
+// states returns a text for each guarded stream that differs after any change.
+func (g *guard) states() (all []string) {
+	for _, name := range guarded {
+		state := g.streamInfo(name).State
+		all = append(all, fmt.Sprint(state.Msgs, state.FirstSeq, state.LastSeq))
 	}
-	before := states()
-	send()
-	testkit.Must(g.T, g.nc.FlushWithContext(testkit.Context(g.T)))
-	<-time.After(300 * time.Millisecond) // a response that goes elsewhere can't be awaited
-	for i, state := range states() {
+	return all
+}
+
+// changedSince returns the guarded streams that have left their states.
+func (g *guard) changedSince(before []string) (changed []string) {
+	for i, state := range g.states() {
 		if state != before[i] {
 			changed = append(changed, guarded[i])
 		}
 	}
 	return changed
+}
+
+// changes returns the guarded streams that send changes. send must wait for the responses that it causes.
+func (g *guard) changes(send func()) []string {
+	before := g.states()
+	send()
+	testkit.Must(g.T, g.nc.FlushWithContext(testkit.Context(g.T)))
+	g.awaitStreams()
+	return g.changedSince(before)
+}
+
+// awaitStreams returns once each guarded stream has handled the messages that it has received. It sends one more, which the
+// stream refuses.
+func (g *guard) awaitStreams() {
+	for _, subject := range guardedSubjects {
+		_, err := g.js.Publish(testkit.Context(g.T), subject, nil, jetstream.WithExpectLastSequence(1<<40))
+		if e, ok := errors.AsType[*jetstream.APIError](err); !ok || e.ErrorCode != jetstream.JSErrCodeStreamWrongLastSequence {
+			g.Fatalf("a write to %s returns %v", subject, err)
+		}
+	}
+}
+
+// everything makes all attempts from another account. It returns once the responses have arrived in that account.
+func (g *guard) everything() {
+	g.deliveries()
+	g.awaitDeliveries()
+	for _, target := range g.targets() {
+		_, err := g.nc.Subscribe(target, func(m *nats.Msg) {
+			if bytes.Contains(m.Data, []byte("stream_info_response")) {
+				g.answered.Store(target, true)
+			}
+		})
+		testkit.Must(g.T, err)
+	}
+	g.replies()
+	g.headers()
+	for _, target := range g.targets() {
+		testkit.Eventually(g.T, "a response or a refusal for "+target, func() bool { return has(&g.answered, target) || has(&g.refused, target) })
+	}
+	for _, subject := range guardedSubjects {
+		if !has(&g.answered, subject) {
+			g.Fatalf("the server refuses the reply subject %s, so the accounts were not tested", subject)
+		}
+	}
+	g.request("$JS.API.STREAM.INFO.KV_test", "") // its response follows those to the other requests
+}
+
+func has(set *sync.Map, target string) bool {
+	_, ok := set.Load(target)
+	return ok
+}
+
+// awaitDeliveries returns once each consumer has delivered, unless its pull was refused or it has no subscriber.
+func (g *guard) awaitDeliveries() {
+	ctx := testkit.Context(g.T)
+	for _, name := range delivering {
+		stream, err := g.js.Stream(ctx, name)
+		testkit.Must(g.T, err)
+		testkit.Retry(g.T, func() error {
+			done, all := map[string]bool{}, stream.ListConsumers(ctx)
+			for c := range all.Info() {
+				done[c.Name] = c.Delivered.Consumer > 0 || c.Config.DeliverSubject != "" && !c.PushBound
+			}
+			testkit.Must(g.T, all.Err())
+			for i, target := range g.targets() {
+				if pushed, exists := done[fmt.Sprint("push", i)]; exists && !pushed {
+					return fmt.Errorf("%s has not pushed to %s", name, target)
+				}
+				if !done[fmt.Sprint("pull", i)] && !has(&g.refused, target) {
+					return fmt.Errorf("%s has not answered the pull for %s", name, target)
+				}
+			}
+			return nil
+		})
+	}
 }
 
 func (g *guard) request(subject, body string) string {
@@ -155,9 +241,10 @@ func (g *guard) replies() {
 // deliveries has consumers of the bucket and of the roster deliver to each target, by push and by pull.
 func (g *guard) deliveries() {
 	g.request("$KV.test-fleet.n", "a value of the user's choice")
-	for _, stream := range []string{"KV_test", "KV_test-fleet"} {
+	for _, stream := range delivering {
 		for i, target := range g.targets() {
-			const config = `{"stream_name": %q, "config": {"ack_policy": "none", "mem_storage": true, "deliver_subject": %q}}`
+			const config = `{"stream_name": %q, "config": {"ack_policy": "none", "mem_storage": true, "deliver_subject": %q,
+				"inactive_threshold": 600000000000}}`
 			_, err := g.nc.SubscribeSync(target) // a push consumer needs a subscriber
 			testkit.Must(g.T, err)
 			g.request(fmt.Sprintf("$JS.API.CONSUMER.CREATE.%s.push%d", stream, i), fmt.Sprintf(config, stream, target))
@@ -185,7 +272,7 @@ func TestServersKeepAnotherAccountFromChangingRows(t *testing.T) {
 		t.Parallel()
 		const roles = "reader,node,observer,restorer"
 		g := newGuard(t, natstest.NewProcess(t, v, twoAccounts(t, roles)).URL(), "free", roles, "$JS.data.API.")
-		if changed := g.changes(func() { g.deliveries(); g.replies(); g.headers() }); changed != nil {
+		if changed := g.changes(g.everything); changed != nil {
 			t.Errorf("it has changed %v", changed)
 		}
 	})
@@ -198,8 +285,14 @@ func TestServersLetAReaderOfOneAccountChangeRows(t *testing.T) {
 		const roles = "reader,node,observer"
 		g := newGuard(t, natstest.NewProcess(t, v, usersOfRoles(t, roles)).URL(), roles, roles, jetstream.DefaultAPIPrefix)
 		g.allow = []string{"$JS.API.STREAM.INFO.KV_test"}
-		testkit.Eventually(t, "the reader has changed each stream", func() bool { return slices.Equal(g.changes(g.replies), guarded) })
-		testkit.Eventually(t, "a delivery has changed a stream", func() bool { return g.changes(g.deliveries) != nil })
+		before := g.states()
+		g.replies()
+		testkit.Eventually(t, "the reader has changed each stream", func() bool { return slices.Equal(g.changedSince(before), guarded) })
+		g.request(g.allow[0], "") // its response follows the others
+		g.awaitStreams()
+		before = g.states()
+		g.deliveries()
+		testkit.Eventually(t, "a delivery has changed a stream", func() bool { return g.changedSince(before) != nil })
 	})
 }
 
@@ -219,7 +312,7 @@ func TestServersKeepASyncerFromChangingRowsWithoutRollups(t *testing.T) {
 			return fmt.Sprint(len(info.State.Subjects), err == nil)
 		}
 		g.allowRollups(false)
-		if changed := g.changes(func() { g.deliveries(); g.replies(); g.headers() }); len(changed) != 1 || rows() != "1 true" {
+		if changed := g.changes(g.everything); len(changed) != 1 || rows() != "1 true" {
 			t.Errorf("it has changed %v, and the rows are %s", changed, rows())
 		}
 		g.allowRollups(true)
@@ -242,7 +335,7 @@ func TestServersRunTheRolesFromAnotherAccount(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		servers := natstest.NewProcesses(t, v, 3, twoAccounts(t, "reader,syncer,node,observer,restorer")+"\nno_auth_user: admin")
-		p, ctx := &peers{T: t, url: servers.URL(), option: fold.Artifacts()}, testkit.Context(t)
+		p, ctx := &peers{T: t, url: servers.URL(), option: fold.Artifacts(), log: testkit.NewLog(t, "the nodes")}, testkit.Context(t)
 		var err error
 		p.js, err = jetstream.New(p.connect())
 		testkit.Must(t, err)

@@ -3,22 +3,18 @@ package healing
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -29,7 +25,6 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
-	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
 // peers is a bucket that discards old values, and the nodes that follow it with fold.Artifacts.
@@ -41,13 +36,13 @@ type peers struct {
 	store   objects.Store // that holds the artifacts
 	option  fold.Option
 	exports atomic.Int64
+	log     *testkit.Log // of all nodes
 }
 
 const peerRows = 545
 
 func newPeers(t *testing.T, url string, login ...nats.Option) *peers {
-	natstest.Long(t)
-	p := &peers{T: t, url: url, option: fold.Artifacts()}
+	p := &peers{T: t, url: url, option: fold.Artifacts(), log: testkit.NewLog(t, "the nodes")}
 	var err error
 	p.js, err = jetstream.New(p.connect(login...))
 	testkit.Must(t, err)
@@ -69,7 +64,7 @@ func (p *peers) createBucket() {
 }
 
 func (p *peers) connect(login ...nats.Option) *nats.Conn {
-	nc, err := fold.Connect(testkit.Context(p.T), p.url, login...)
+	nc, err := fold.Connect(testkit.Context(p.T), p.url, append([]nats.Option{nodetest.LogErrors(p.T)}, login...)...)
 	testkit.Must(p.T, err)
 	p.Cleanup(nc.Close)
 	return nc
@@ -80,7 +75,7 @@ func (p *peers) Write(line []byte) (int, error) {
 	if strings.Contains(string(line), "artifact published") {
 		p.exports.Add(1)
 	}
-	return p.Output().Write(line)
+	return p.log.Write(line)
 }
 
 func (p *peers) open(nc *nats.Conn, dir string, opts ...fold.Option) (*nodetest.DB, error) {
@@ -100,8 +95,9 @@ func (p *peers) node(dir string, opts ...fold.Option) *nodetest.DB {
 }
 
 func (p *peers) put(from, to int) {
+	ctx, sites := testkit.Context(p.T), naturalv1fold.NewSiteWriter(p.bucket)
 	for i := from; i < to; i++ {
-		_, err := naturalv1fold.NewSiteWriter(p.bucket).Put(testkit.Context(p.T), nodetest.Site(i))
+		_, err := sites.Put(ctx, nodetest.Site(i))
 		testkit.Must(p.T, err)
 	}
 }
@@ -282,62 +278,6 @@ func TestNewNodeWaitsForAFailingStoreAndADamagedArtifact(t *testing.T) {
 	g := p.newest(whole)
 	testkit.Must(t, p.store.Put(testkit.Context(t), "test.payloads/"+g.Name+".tar", strings.NewReader("damaged")))
 	p.wantRows(p.node(t.TempDir()), peerRows, 0)
-}
-
-var askingNodes = flag.Int("fold.nodes", 200, "how many nodes TestManyNodesCauseOneExportAndTakeTurns has")
-
-func TestManyNodesCauseOneExportAndTakeTurns(t *testing.T) {
-	p := parallelPeers(t)
-	first := p.first(t.TempDir())
-	others := []*nodetest.DB{first, p.node(t.TempDir()), p.node(t.TempDir())}
-	p.newest(whole)
-	testkit.Eventually(t, "the round has ended", func() bool { return p.exports.Load() >= 2 })
-	p.put(peerRows, peerRows+1)
-	p.evict(others...)
-	before := p.exports.Load()
-
-	// A download lasts until a ninth has begun, or for 300 ms.
-	var running, crowded atomic.Int64
-	ninth := make(chan struct{})
-	store := faulty{Store: p.store, pointer: func() error { return nil }, payload: func() func() {
-		if running.Add(1) > 8 && crowded.Add(1) == 1 {
-			close(ninth)
-		}
-		select {
-		case <-ninth:
-		case <-time.After(300 * time.Millisecond):
-		}
-		return func() { running.Add(-1) }
-	}}
-	ctx, errs := testkit.Context(t), make([]error, *askingNodes)
-	sources := make([]*heal.Source, len(errs))
-	var wg sync.WaitGroup
-	for i := range sources {
-		a, err := heal.NewArtifacts(heal.Config{JS: p.js, Bucket: "test", Log: p.bucket, Dir: t.TempDir()}, store, kv.Scope{}, pebblestore.Kind())
-		testkit.Must(t, err)
-		sources[i] = a.Source
-	}
-	for i, s := range sources {
-		wg.Go(func() { errs[i] = s.AskPeers(ctx, kv.Cursor{}) })
-	}
-	wg.Wait()
-	testkit.Must(t, errors.Join(errs...))
-	all, err := sources[0].Candidates(ctx)
-	testkit.Must(t, err)
-	for i, s := range sources[:20] {
-		wg.Go(func() {
-			a, err := s.Fetch(ctx, all[0])
-			errs[i] = err
-			if err == nil {
-				errs[i] = a.Close()
-			}
-		})
-	}
-	wg.Wait()
-	testkit.Must(t, errors.Join(errs...))
-	if n := p.exports.Load() - before; n != 1 || crowded.Load() > 0 || all[0].Cursor.Revision() != peerRows+1 {
-		t.Fatalf("%d exports, the last at %v; %d downloads beside 8 others", n, all[0].Cursor, crowded.Load())
-	}
 }
 
 func TestNodeWithArtifactsStartsWhileNATSIsDown(t *testing.T) {

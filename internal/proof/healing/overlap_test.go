@@ -104,9 +104,9 @@ func TestOverlapReplacesTheOldProcess(t *testing.T) {
 	testkit.Must(t, err)
 	rev, err := db.Tables.Site.Put(ctx, nodetest.Site(1))
 	testkit.Must(t, err)
-	for db.Status().Fleet.Heartbeat.IsZero() && ctx.Err() == nil {
-		<-time.After(20 * time.Millisecond)
-	}
+	testkit.Eventually(t, "both have joined", func() bool {
+		return !old.Status().Fleet.Heartbeat.IsZero() && !db.Status().Fleet.Heartbeat.IsZero()
+	})
 	if r, err := nodes.WaitAll(ctx); err != nil || len(r.Applied) != 2 {
 		t.Errorf("during the overlap, WaitAll returns %v and %v", r, err)
 	}
@@ -118,13 +118,7 @@ func TestOverlapReplacesTheOldProcess(t *testing.T) {
 	if len(report.Applied) != 1 || report.Applied[0].Name != "a" {
 		t.Errorf("report: %+v", report)
 	}
-	for len(namesLike(dir, "MANIFEST-*")) > 0 {
-		select {
-		case <-ctx.Done():
-			t.Fatal("the old store stays")
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
+	testkit.Eventually(t, "the old store is removed", func() bool { return len(namesLike(dir, "MANIFEST-*")) == 0 })
 }
 
 func TestOverlapHasWhatWasDeletedDuringItsStart(t *testing.T) {
@@ -145,9 +139,11 @@ func TestOverlapThatFailsLeavesNothing(t *testing.T) {
 
 func TestOverlapWithAProcessWithoutASocket(t *testing.T) {
 	s, _, dir := runningShop(t, func(c *fold.Config) { c.HTTP.NoSocket = true })
+	nc := nodetest.Connect(t, s)
+	// Real time: the timeout must expire. Open returns ErrLocked after any number of attempts.
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	if _, err := fold.Open(ctx, nodetest.Connect(t, s), dir, naturalv1fold.Test, fold.Overlap()); !errors.Is(err, store.ErrLocked) {
+	if _, err := fold.Open(ctx, nc, dir, naturalv1fold.Test, fold.Overlap(), nodetest.Log(t)); !errors.Is(err, store.ErrLocked) {
 		t.Fatalf("Open returns %v", err)
 	}
 	wantOnlyHome(t, dir)
@@ -229,7 +225,6 @@ func TestRestartAfterAnOverlapKeepsTheSoundStore(t *testing.T) {
 }
 
 func TestOverlapOfAProjection(t *testing.T) {
-	natstest.Long(t)
 	t.Parallel()
 	const addr = "nova://test/tally"
 	ctx, dir := testkit.Context(t), t.TempDir()

@@ -128,7 +128,10 @@ func (p *peers) wantKept(dir, why string, opts ...fold.Option) {
 
 func TestDamageToAnyFileHeals(t *testing.T) {
 	s := newStored(t)
-	nc := s.connect()
+	nc, flips := s.connect(), []float64{0.5}
+	if testkit.IsLong() {
+		flips = append(flips, 0, 1)
+	}
 	try := func(name, file string, how func(string) error) {
 		t.Run(file+"/"+name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -152,7 +155,7 @@ func TestDamageToAnyFileHeals(t *testing.T) {
 		if info, _ := e.Info(); info.Size() > 0 {
 			try("empty", file, emptyFile)
 			try("cut", file, func(path string) error { return os.Truncate(path, info.Size()/2) })
-			for _, part := range []float64{0, 0.5, 1} {
+			for _, part := range flips {
 				try(fmt.Sprint("flipped at ", part), file, flipAt(part))
 			}
 		}
@@ -395,7 +398,6 @@ func TestDamageThatLooksLikeACrashLosesNoOnlyCopy(t *testing.T) {
 }
 
 func TestADamagedProjectionIsComputedAgain(t *testing.T) {
-	natstest.Long(t)
 	t.Parallel()
 	const addr = "nova://test/tally"
 	ctx, dir := testkit.Context(t), t.TempDir()

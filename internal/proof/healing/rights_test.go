@@ -41,7 +41,6 @@ func usersOfRoles(t *testing.T, names ...string) string {
 func TestServersHealWithExactRights(t *testing.T) {
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
-		natstest.Long(t)
 		t.Parallel()
 		server := natstest.NewProcess(t, v, usersOfRoles(t, "owner,exporter", "reader,exporter", "reader,restorer", "owner", "reader"))
 		p := newPeers(t, server.URL(), nats.UserInfo("admin", "p"))

@@ -14,6 +14,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/nats-io/nats-server/v2/server"
+
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
@@ -39,9 +41,9 @@ func accountWith(limits string) string {
 const hostedLimits = "max_file: 50MB, max_streams: 10, max_bytes_required: true"
 
 func limitedPeers(t *testing.T, limits string) *peers {
-	natstest.Long(t)
 	t.Parallel()
-	return newPeers(t, natstest.NewProcess(t, natstest.Newest, accountWith(limits)).URL())
+	configure := func(o *server.Options) { testkit.Must(t, o.ProcessConfigString(accountWith(limits))) }
+	return newPeers(t, natstest.New(t, natstest.Options{Tune: configure}).URL())
 }
 
 func (p *peers) sides() *side.Set { return side.Of(p.js, "test", natsperm.Request) }
@@ -162,7 +164,6 @@ func TestArtifactGivesWayToTheData(t *testing.T) {
 func TestServersScaleTheArtifactsInASmallAccount(t *testing.T) {
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
-		natstest.Long(t)
 		t.Parallel()
 		p := newPeers(t, natstest.NewProcesses(t, v, 3, accountWith("max_file: 50MB, max_streams: 10")).URL())
 		first := p.first(t.TempDir())
@@ -295,6 +296,9 @@ func TestSlowExportShowsItsProgress(t *testing.T) {
 		if len(m.Data) > len("failing") {
 			return
 		}
-		slow.signals <- struct{}{}
+		select {
+		case slow.signals <- struct{}{}:
+		default: // the upload has not taken the last one yet
+		}
 	}
 }

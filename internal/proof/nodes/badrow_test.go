@@ -193,6 +193,9 @@ func TestANodeGoesOnOnceABadRowIsCorrected(t *testing.T) {
 		for _, history := range []int{1, 5} {
 			for _, between := range []int{30, 500} {
 				t.Run(fmt.Sprintf("%s, history %d, %d updates later", name, history, between), func(t *testing.T) {
+					if between > 100 && name != "overwritten" { // the first tier has the long backlog with one correction
+						testkit.Long(t)
+					}
 					inItemWorld(t, kvtest.Options{History: history}, func(t *testing.T, w *itemWorld) {
 						w.put("x", "old")
 						db := w.open(w.hooks(), fold.Resident(lifev1fold.ItemDesc))

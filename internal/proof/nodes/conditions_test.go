@@ -2,7 +2,6 @@ package nodes
 
 import (
 	"context"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -33,19 +32,15 @@ const shortTerm = 3 * time.Second
 
 func wantProbe(t *testing.T, n *fold.Node, path string, code int, text string) {
 	t.Helper()
-	w := httptest.NewRecorder()
-	n.Handler().ServeHTTP(w, httptest.NewRequest("GET", path, nil))
-	if w.Code != code || !strings.Contains(w.Body.String(), text) {
-		t.Errorf("%s answers %d %s, want %d and %q", path, w.Code, w.Body, code, text)
+	if got, body := nodetest.Get(n, path); got != code || !strings.Contains(body, text) {
+		t.Errorf("%s answers %d %s, want %d and %q", path, got, body, code, text)
 	}
 }
 
 func awaitStatus(t *testing.T, n *fold.Node, reached func(runtime.Status) bool) {
 	t.Helper()
-	for ctx := testkit.Context(t); !reached(n.Status()); {
-		if backoff.Sleep(ctx, 50*time.Millisecond) != nil {
-			t.Fatalf("the status stays %+v", n.Status())
-		}
+	if testkit.Poll(testkit.Context(t), func() bool { return reached(n.Status()) }) != nil {
+		t.Fatalf("the status stays %+v", n.Status())
 	}
 }
 
@@ -189,7 +184,7 @@ func TestConditionProjectionBlocked(t *testing.T) {
 		for _, code := range []int{200, 503} {
 			testkit.Must(t, writer.Append(testkit.Context(t), &tallyv1.Change{Group: "g", Name: "n"}))
 			fails.Store(code == 503)
-			p, err := fold.OpenProjection(testkit.Context(t), writer.Stream, "node", tallyv1fold.ProjectTally, apply, disk)
+			p, err := fold.OpenProjection(testkit.Context(t), writer.Stream, "node", tallyv1fold.ProjectTally, apply, disk, nodetest.Log(t))
 			testkit.Must(t, err)
 			time.Sleep(time.Minute)
 			wantProbe(t, p.Node, "/readyz", code, "")
@@ -202,7 +197,6 @@ func TestConditionProjectionBlocked(t *testing.T) {
 }
 
 func TestConditionOriginLost(t *testing.T) {
-	natstest.Long(t)
 	t.Parallel()
 	s, ctx := natstest.New(t), testkit.Context(t)
 	js, err := jetstream.New(nodetest.Connect(t, s))
@@ -222,7 +216,6 @@ func TestConditionOriginLost(t *testing.T) {
 }
 
 func TestConditionNoBatches(t *testing.T) {
-	natstest.Long(t)
 	t.Parallel()
 	s := natstest.New(t)
 	db := nodetest.Open(t, s, t.TempDir(), nodetest.Create)
@@ -236,7 +229,7 @@ func TestConditionNoBatches(t *testing.T) {
 		_, err = js.UpdateStream(testkit.Context(t), c)
 		testkit.Must(t, err)
 	}
-	term, err := db.Campaign(testkit.Context(t), shortTerm)
+	term, err := db.Campaign(testkit.Context(t), time.Minute)
 	testkit.Must(t, err)
 	allowBatches(false)
 	term.Resign()

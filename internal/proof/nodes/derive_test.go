@@ -208,7 +208,7 @@ func TestDeriveChangesWithAnAtomicBatch(t *testing.T) {
 	const rows = 50
 	ports := fold.Derive(foldtestv1fold.RouteDesc, func(r *foldtestv1.Route) (uint32, error) { return r.GetPort(), nil })
 	db := foldtest.Open(t, foldtestv1fold.Test, ports.Option())
-	written := make(chan error, 1)
+	ctx, written := testkit.Context(t), make(chan error, 1)
 	go func() {
 		var err error
 		for port := uint32(1); port <= 40 && err == nil; port++ {
@@ -216,17 +216,18 @@ func TestDeriveChangesWithAnAtomicBatch(t *testing.T) {
 			for i := range rows {
 				db.Tables.Route.PutIn(b, &foldtestv1.Route{Tenant: "t", Domain: fmt.Sprint(i), Port: port})
 			}
-			err = b.Commit(t.Context())
+			err = b.Commit(ctx)
 		}
 		written <- err
 	}()
-	for len(written) == 0 {
+	for done := false; !done; {
+		done = len(written) > 0 // so one more round sees the last batch
 		first, _ := db.Tables.Route.Peek(foldtestv1fold.RouteKey{Tenant: "t", Domain: "0"})
 		if last, _ := ports.Get(foldtestv1fold.RouteKey{Tenant: "t", Domain: fmt.Sprint(rows - 1)}); last < first.GetPort() {
 			t.Fatalf("the first row has %d, and the last value is %d", first.GetPort(), last)
 		}
 		all := slices.Sorted(maps.Values(maps.Collect(ports.All())))
-		if len(all) > 0 && (len(all) != rows || all[0] != all[rows-1]) {
+		if (done || len(all) > 0) && (len(all) != rows || all[0] != all[rows-1]) {
 			t.Fatalf("All yields %v", all)
 		}
 	}

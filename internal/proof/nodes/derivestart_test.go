@@ -64,7 +64,7 @@ func wantWithheld(t *testing.T, n *fold.Node, want bool) {
 
 // Each run has a function that fails on other values. The hook rejects "refused", and "broken" does not decode.
 func TestDeriveAcrossRandomPrograms(t *testing.T) {
-	for seed := range uint64(6) {
+	for seed := range testkit.Rounds(uint64(6)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inItemWorld(t, kvtest.Options{History: 64}, func(t *testing.T, w *itemWorld) {
 				r, disk, keys := rand.New(rand.NewPCG(seed, 0)), foldtest.Disk(), map[string]stampHistory{}
@@ -106,73 +106,79 @@ func TestDeriveAcrossRandomPrograms(t *testing.T) {
 }
 
 func TestDeriveFailsOnEveryStoredRow(t *testing.T) {
-	bucket, disk := foldtest.Shared(), foldtest.Disk()
-	db := foldtest.Open(t, routesv1fold.Edge, bucket, disk)
-	putOrigin(t, db, "a.example.com", "a!")
-	putOrigin(t, db, "b.example.com", "b!")
-	for i, unusable := range []string{"!", "!", "a", "", "!"} {
-		testkit.Must(t, db.Close())
-		db = foldtest.Open(t, routesv1fold.Edge, bucket, disk, deriveOrigins(unusable).Option())
-		testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
-		if err := foldhttp.StaleOK(db.Status()); (err != nil) != (unusable == "!") {
-			t.Errorf("start %d, with a function that fails on %q: readiness is %v", i, unusable, err)
+	synctest.Test(t, func(t *testing.T) {
+		bucket, disk := foldtest.Shared(), foldtest.Disk()
+		db := foldtest.Open(t, routesv1fold.Edge, bucket, disk)
+		putOrigin(t, db, "a.example.com", "a!")
+		putOrigin(t, db, "b.example.com", "b!")
+		for i, unusable := range []string{"!", "!", "a", "", "!"} {
+			testkit.Must(t, db.Close())
+			db = foldtest.Open(t, routesv1fold.Edge, bucket, disk, deriveOrigins(unusable).Option())
+			testkit.Must(t, db.WaitHydrated(testkit.Context(t)))
+			if err := foldhttp.StaleOK(db.Status()); (err != nil) != (unusable == "!") {
+				t.Errorf("start %d, with a function that fails on %q: readiness is %v", i, unusable, err)
+			}
 		}
-	}
-	putOrigin(t, db, "c.example.com", "c")
-	testkit.Must(t, foldhttp.StaleOK(db.Status()))
+		putOrigin(t, db, "c.example.com", "c")
+		testkit.Must(t, foldhttp.StaleOK(db.Status()))
+	})
 }
 
 func TestDeriveAtStartKeepsIndexesTrue(t *testing.T) {
-	bucket, disk := foldtest.Shared(), foldtest.Disk()
-	db := foldtest.Open(t, routesv1fold.Edge, bucket, disk)
-	putOrigin(t, db, "*.example.com", "wild")
-	putOrigin(t, db, "a.example.com", "exact!")
-	for i, run := range []struct {
-		option   fold.Option
-		origin   string
-		rejected uint64
-	}{
-		{deriveOrigins("!").Option(), "wild", 1},
-		{deriveOrigins("").Option(), "exact!", 0},
-		{deriveOrigins("!").Option(), "wild", 1},
-		{fold.Resident(routesv1fold.RouteDesc), "exact!", 0},
-	} {
-		testkit.Must(t, db.Close())
-		var reported uint64
-		report := func(c *fold.Config) { c.Events.Rejected = func(*fold.Rejection) { reported++ } }
-		db = foldtest.Open(t, routesv1fold.Edge, bucket, disk, run.option, report)
-		route, _ := db.Tables.Route.PeekByHost("a.example.com")
-		indexed, err := db.Tables.Route.CountByNode(testkit.Context(t), "n")
-		testkit.Must(t, err)
-		if route.GetOrigin() != run.origin || indexed != 2-run.rejected || reported != run.rejected {
-			t.Errorf("run %d matches %v, with %d indexed rows and %d reported rejections", i, route, indexed, reported)
+	synctest.Test(t, func(t *testing.T) {
+		bucket, disk := foldtest.Shared(), foldtest.Disk()
+		db := foldtest.Open(t, routesv1fold.Edge, bucket, disk)
+		putOrigin(t, db, "*.example.com", "wild")
+		putOrigin(t, db, "a.example.com", "exact!")
+		for i, run := range []struct {
+			option   fold.Option
+			origin   string
+			rejected uint64
+		}{
+			{deriveOrigins("!").Option(), "wild", 1},
+			{deriveOrigins("").Option(), "exact!", 0},
+			{deriveOrigins("!").Option(), "wild", 1},
+			{fold.Resident(routesv1fold.RouteDesc), "exact!", 0},
+		} {
+			testkit.Must(t, db.Close())
+			var reported uint64
+			report := func(c *fold.Config) { c.Events.Rejected = func(*fold.Rejection) { reported++ } }
+			db = foldtest.Open(t, routesv1fold.Edge, bucket, disk, run.option, report)
+			route, _ := db.Tables.Route.PeekByHost("a.example.com")
+			indexed, err := db.Tables.Route.CountByNode(testkit.Context(t), "n")
+			testkit.Must(t, err)
+			if route.GetOrigin() != run.origin || indexed != 2-run.rejected || reported != run.rejected {
+				t.Errorf("run %d matches %v, with %d indexed rows and %d reported rejections", i, route, indexed, reported)
+			}
+			check, err := db.VerifyIndexes(testkit.Context(t))
+			testkit.Must(t, err)
+			testkit.Must(t, check.Err())
 		}
-		check, err := db.VerifyIndexes(testkit.Context(t))
-		testkit.Must(t, err)
-		testkit.Must(t, check.Err())
-	}
+	})
 }
 
 func TestDeriveUnderHalt(t *testing.T) {
-	bucket, disk := foldtest.Shared(), foldtest.Disk()
-	texts := fold.Derive(foldtestv1fold.HaltedDesc, func(h *foldtestv1.Halted) (string, error) { return upper(h.GetText(), "!") })
-	row := &foldtestv1.Halted{Id: []byte{1}, Text: "!"}
-	db := foldtest.Open(t, foldtestv1fold.Test, bucket, disk)
-	_, err := db.Tables.Halted.Put(testkit.Context(t), row)
-	testkit.Must(t, err)
-	for range 2 {
-		testkit.Must(t, db.Close())
-		testkit.Must(t, foldtest.Open(t, foldtestv2fold.Test, bucket, disk).Close()) // it lacks the table, so the next start migrates
-		db = foldtest.Open(t, foldtestv1fold.Test, bucket, disk, texts.Option())
-		if n := db.Status().RejectedKeys; n != 1 {
-			t.Fatalf("%d rejected keys, want 1", n)
+	synctest.Test(t, func(t *testing.T) {
+		bucket, disk := foldtest.Shared(), foldtest.Disk()
+		texts := fold.Derive(foldtestv1fold.HaltedDesc, func(h *foldtestv1.Halted) (string, error) { return upper(h.GetText(), "!") })
+		row := &foldtestv1.Halted{Id: []byte{1}, Text: "!"}
+		db := foldtest.Open(t, foldtestv1fold.Test, bucket, disk)
+		_, err := db.Tables.Halted.Put(testkit.Context(t), row)
+		testkit.Must(t, err)
+		for range 2 {
+			testkit.Must(t, db.Close())
+			testkit.Must(t, foldtest.Open(t, foldtestv2fold.Test, bucket, disk).Close()) // it lacks the table, so the next start migrates
+			db = foldtest.Open(t, foldtestv1fold.Test, bucket, disk, texts.Option())
+			if n := db.Status().RejectedKeys; n != 1 {
+				t.Fatalf("%d rejected keys, want 1", n)
+			}
 		}
-	}
-	rev, err := foldtest.Open(t, foldtestv1fold.Test, bucket).Tables.Halted.Put(testkit.Context(t), row)
-	testkit.Must(t, err)
-	if err := db.WaitApplied(testkit.Context(t), rev); !errors.As(err, new(*runtime.HaltError)) {
-		t.Errorf("WaitApplied returns %v, want a halt", err)
-	}
+		rev, err := foldtest.Open(t, foldtestv1fold.Test, bucket).Tables.Halted.Put(testkit.Context(t), row)
+		testkit.Must(t, err)
+		if err := db.WaitApplied(testkit.Context(t), rev); !errors.As(err, new(*runtime.HaltError)) {
+			t.Errorf("WaitApplied returns %v, want a halt", err)
+		}
+	})
 }
 
 // withhold leaves a closed store in which the row x is withheld, and opens that store.
@@ -262,7 +268,7 @@ func TestDeriveInAProjection(t *testing.T) {
 
 		failing := fold.Hooks(tallyv1fold.CounterDesc, func(context.Context, tallyv1fold.CounterRows) error { return errUnusable }, nil)
 		for range 2 { // a start that fails must not keep the values in use
-			_, err := fold.OpenProjection(testkit.Context(t), p.Stream, "foldtest.memory", tallyv1fold.ProjectTally, add, disk, shares.Option(), failing)
+			_, err := fold.OpenProjection(testkit.Context(t), p.Stream, "foldtest.memory", tallyv1fold.ProjectTally, add, disk, shares.Option(), failing, nodetest.Log(t))
 			if !errors.Is(err, errUnusable) {
 				t.Errorf("OpenProjection returns %v", err)
 			}

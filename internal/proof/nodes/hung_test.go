@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"errors"
 	"net"
 	"net/http"
 	"testing"
@@ -24,30 +25,25 @@ func returns(t *testing.T, f func() error) {
 	t.Helper()
 	done := make(chan error, 1)
 	go func() { done <- f() }()
-	select {
-	case err := <-done:
-		testkit.Must(t, err)
-	case <-testkit.Context(t).Done():
-		t.Fatal("the call hangs")
-	}
+	testkit.Must(t, testkit.Receive(t, "the call returns", done))
 }
 
+// shortShutdown is a timeout that must expire. The nodes have nothing to commit within it.
 func shortShutdown(c *fold.Config) { c.ShutdownTimeout = 2 * time.Second }
 
 func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	s, ctx, link := natstest.New(t), testkit.Context(t), new(natstest.Dialer)
 	ownedDir, ledDir := t.TempDir(), t.TempDir()
 	var owned *fold.DB[ownedv1fold.TunnelsTables]
 	var led *fold.DB[ownedv1fold.ControlTables]
 	start := func() error {
-		nc, err := fold.Connect(ctx, s.URL(), nats.SetCustomDialer(link))
+		nc, err := fold.Connect(ctx, s.URL(), nats.SetCustomDialer(link), nodetest.LogErrors(t))
 		if err != nil {
 			return err
 		}
 		t.Cleanup(nc.Close)
-		opts := []fold.Option{nodetest.Create, fold.Join("a", nil), fold.Artifacts(), shortShutdown}
+		opts := []fold.Option{nodetest.Create, fold.Join("a", nil), fold.Artifacts(), shortShutdown, nodetest.Log(t)}
 		if owned, err = fold.Open(ctx, nc, ownedDir, ownedv1fold.Tunnels, opts...); err == nil {
 			led, err = fold.Open(ctx, nc, ledDir, ownedv1fold.Control, opts...)
 		}
@@ -60,6 +56,7 @@ func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 	testkit.Must(t, err)
 	_, err = led.Campaign(ctx, time.Minute)
 	testkit.Must(t, err)
+	testkit.Must(t, errors.Join(owned.Sync(ctx), led.Sync(ctx)))
 
 	link.Freeze(t)
 	returns(t, owned.Close)
@@ -79,7 +76,6 @@ func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 }
 
 func TestProjectionRestartsWhileItsServerIsSilent(t *testing.T) {
-	testkit.Long(t)
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	testkit.Must(t, err)
@@ -94,7 +90,7 @@ func TestProjectionRestartsWhileItsServerIsSilent(t *testing.T) {
 		}
 		returns(t, func() error {
 			p, err := fold.OpenProjection(t.Context(), tallyv1fold.NewTallyStream(c, addr), dir, tallyv1fold.ProjectTally,
-				func(*tallyv1fold.TallyTx, tallyv1fold.TallyRecord) error { return nil }, shortShutdown)
+				func(*tallyv1fold.TallyTx, tallyv1fold.TallyRecord) error { return nil }, shortShutdown, nodetest.Log(t))
 			if err != nil {
 				return err
 			}

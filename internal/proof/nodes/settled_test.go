@@ -131,9 +131,7 @@ func TestTheSettledRevisionSurvivesARestart(t *testing.T) {
 		db := s.open(t, dir)
 		s.afterWrite = s.rewrite
 		skipped := s.putShop(t)
-		for db.Cursor().Revision() <= skipped.Seq() {
-			time.Sleep(time.Millisecond)
-		}
+		testkit.Eventually(t, "the cursor passes the write", func() bool { return db.Cursor().Revision() > skipped.Seq() })
 		testkit.Must(t, db.Close())
 
 		s.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: 30 * time.Second})
@@ -199,14 +197,14 @@ func TestAHookCannotWaitForItsFold(t *testing.T) {
 				}))
 				_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
 				testkit.Must(t, err)
-				if err := <-inHook; !errors.Is(err, runtime.ErrInHook) || fold.Hint(err) == "" {
+				if err := testkit.Receive(t, "the hook's call returns", inHook); !errors.Is(err, runtime.ErrInHook) || fold.Hint(err) == "" {
 					t.Errorf("in the hook: %v", err)
 				}
-				if err := <-inHook; err != nil {
+				if err := testkit.Receive(t, "the hook's call returns", inHook); err != nil {
 					t.Errorf("for another fold: %v", err)
 				}
 				testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), nodetest.ShopKey))
-				if err := <-besideHook; err != nil {
+				if err := testkit.Receive(t, "the goroutine's call returns", besideHook); err != nil {
 					t.Errorf("in a goroutine that the hook does not wait for: %v", err)
 				}
 			})
@@ -259,9 +257,7 @@ func TestReadinessAfterARestart(t *testing.T) {
 				s.Inject(c.fault)
 				db, began := s.open(t, dir), time.Now()
 				ready := func() bool { code, _ := nodetest.Get(db.Node, "/readyz"); return code == 200 }
-				for !ready() && time.Since(began) < time.Minute {
-					time.Sleep(100 * time.Millisecond)
-				}
+				testkit.EventuallyWithin(t, time.Minute, "the node is ready", ready)
 				nodetest.WantShop(t, db, c.caughtUp)
 				if took := time.Since(began); !c.caughtUp && took > 10*time.Second {
 					t.Errorf("ready after %v of virtual time", took)
@@ -325,11 +321,12 @@ func TestTheStrictRuleWaitsForTheBacklogOfANewWatch(t *testing.T) {
 
 // Three nodes write the same few rows as fast as they can. One follows only those, so it skips every other write.
 func TestServersGiveTrueAnswersOnBusyKeys(t *testing.T) {
+	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		server, ctx := natstest.NewProcess(t, v, ""), testkit.Context(t)
 		var nodes []*nodetest.DB
 		for _, scope := range []fold.Option{nil, nil, fold.Scope(naturalv1fold.SiteByTenant("busy").String())} {
-			nc, err := fold.Connect(ctx, server.URL())
+			nc, err := fold.Connect(ctx, server.URL(), nodetest.LogErrors(t))
 			testkit.Must(t, err)
 			t.Cleanup(nc.Close)
 			db, err := fold.Open(ctx, nc, t.TempDir(), naturalv1fold.Test, nodetest.Create, scope, nodetest.Log(t))

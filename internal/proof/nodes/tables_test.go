@@ -25,11 +25,10 @@ func onSites(apply func(context.Context, []naturalv1fold.SiteEvent) error) fold.
 	return fold.Hooks(naturalv1fold.SiteDesc, nil, apply)
 }
 
-// slowly delays each batch, so that a write which did not wait would return before its row can be read.
-var slowly = onSites(func(context.Context, []naturalv1fold.SiteEvent) error { time.Sleep(time.Second); return nil })
-
 func TestEveryWriteReturnsOnceItIsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		// Each batch is delayed, so that a write which did not wait would return before its row can be read.
+		slowly := onSites(func(context.Context, []naturalv1fold.SiteEvent) error { time.Sleep(time.Second); return nil })
 		db, ctx := foldtest.Open(t, naturalv1fold.Test, slowly, fold.Resident(naturalv1fold.SiteDesc)), t.Context()
 		sites := db.Tables.Site
 		for name, write := range map[string]func() error{
@@ -183,38 +182,43 @@ func TestTablesOfAnotherPackage(t *testing.T) {
 }
 
 func TestLoadHookAfterARestart(t *testing.T) {
-	shared, disk := foldtest.Shared(), foldtest.Disk()
-	db := foldtest.Open(t, naturalv1fold.Test, shared, disk)
-	_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
-	testkit.Must(t, errors.Join(err, db.Close()))
-	var loaded []naturalv1fold.SiteKey
-	foldtest.Open(t, naturalv1fold.Test, shared, disk, fold.Hooks(naturalv1fold.SiteDesc, func(_ context.Context, rows naturalv1fold.SiteRows) error {
-		for row, err := range rows {
-			testkit.Must(t, err)
-			loaded = append(loaded, row.Key)
+	synctest.Test(t, func(t *testing.T) {
+		shared, disk := foldtest.Shared(), foldtest.Disk()
+		db := foldtest.Open(t, naturalv1fold.Test, shared, disk)
+		_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
+		testkit.Must(t, errors.Join(err, db.Close()))
+		var loaded []naturalv1fold.SiteKey
+		foldtest.Open(t, naturalv1fold.Test, shared, disk, fold.Hooks(naturalv1fold.SiteDesc, func(_ context.Context, rows naturalv1fold.SiteRows) error {
+			for row, err := range rows {
+				testkit.Must(t, err)
+				loaded = append(loaded, row.Key)
+			}
+			return nil
+		}, nil))
+		if len(loaded) != 1 || loaded[0] != nodetest.ShopKey {
+			t.Errorf("the hook gets %v", loaded)
 		}
-		return nil
-	}, nil))
-	if len(loaded) != 1 || loaded[0] != nodetest.ShopKey {
-		t.Errorf("the hook gets %v", loaded)
-	}
+	})
 }
 
 func TestMistakesAreRefused(t *testing.T) {
-	db, other := foldtest.Open(t, naturalv1fold.Test), foldtest.Open(t, naturalv1fold.Test)
-	snap, err := other.Snapshot()
-	testkit.Must(t, err)
-	defer snap.Close()
-	_, foreign := db.At(snap).Site.Has(testkit.Context(t), nodetest.ShopKey)
-	_, noTerm := db.With((*fold.Term)(nil)).Site.Put(testkit.Context(t), nodetest.Shop)
-	testkit.Must(t, db.Close())
-	_, closed := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
-	_, twice := fold.Open(testkit.Context(t), nil, t.TempDir(), naturalv1fold.Test, foldtest.Shared(), slowly, slowly)
-	for want, err := range map[string]error{"another DB": foreign, "is nil": noTerm, "closed": closed, "twice": twice} {
-		if err == nil || !strings.Contains(err.Error(), want) || errors.As(err, new(*fold.WrittenError)) {
-			t.Errorf("got %v, want %q", err, want)
+	synctest.Test(t, func(t *testing.T) {
+		db, other := foldtest.Open(t, naturalv1fold.Test), foldtest.Open(t, naturalv1fold.Test)
+		snap, err := other.Snapshot()
+		testkit.Must(t, err)
+		defer snap.Close()
+		_, foreign := db.At(snap).Site.Has(testkit.Context(t), nodetest.ShopKey)
+		_, noTerm := db.With((*fold.Term)(nil)).Site.Put(testkit.Context(t), nodetest.Shop)
+		testkit.Must(t, db.Close())
+		_, closed := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
+		hooks := onSites(func(context.Context, []naturalv1fold.SiteEvent) error { return nil })
+		_, twice := fold.Open(testkit.Context(t), nil, t.TempDir(), naturalv1fold.Test, foldtest.Shared(), hooks, hooks)
+		for want, err := range map[string]error{"another DB": foreign, "is nil": noTerm, "closed": closed, "twice": twice} {
+			if err == nil || !strings.Contains(err.Error(), want) || errors.As(err, new(*fold.WrittenError)) {
+				t.Errorf("got %v, want %q", err, want)
+			}
 		}
-	}
+	})
 }
 
 // fatalT records the first fatal error, and ends the goroutine as a test does.
@@ -231,13 +235,8 @@ func TestFoldtestReportsAHookThatFailsTheFirstLoad(t *testing.T) {
 		_, err := foldtest.Open(t, naturalv1fold.Test, shared).Tables.Site.Put(t.Context(), nodetest.Shop)
 		testkit.Must(t, err)
 		go foldtest.Open(inner, naturalv1fold.Test, shared, onSites(func(context.Context, []naturalv1fold.SiteEvent) error { return errors.New("broken") }))
-		select {
-		case text := <-inner.fatal:
-			if !strings.Contains(text, "broken") {
-				t.Errorf("Open fails with %q", text)
-			}
-		case <-time.After(time.Minute):
-			t.Error("Open still waits")
+		if text := testkit.Receive(t, "Open fails", inner.fatal); !strings.Contains(text, "broken") {
+			t.Errorf("Open fails with %q", text)
 		}
 	})
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -116,7 +118,6 @@ func TestRestartWarnsOnlyOfAFault(t *testing.T) {
 
 func TestPurgeIsAProblemUntilItsAudit(t *testing.T) {
 	t.Parallel()
-	natstest.Long(t)
 	s := natstest.New(t)
 	db := nodetest.Open(t, s, t.TempDir(), nodetest.Create, nodetest.NoBallast, rareAudits)
 	putSites(t, db, 0, 1, 2)
@@ -126,7 +127,6 @@ func TestPurgeIsAProblemUntilItsAudit(t *testing.T) {
 
 func TestRestartOfNATSLogsOneWarning(t *testing.T) {
 	t.Parallel()
-	natstest.Long(t)
 	const ttl, failedOpens = 30 * time.Second, 3
 	s := natstest.New(t)
 	var work sync.WaitGroup
@@ -155,6 +155,9 @@ func TestRestartOfNATSLogsOneWarning(t *testing.T) {
 		logs[db] = log
 	}
 	testkit.Eventually(t, "a node is elected", func() bool { return len(elected) > 0 })
+	testkit.Eventually(t, "the first export has ended", func() bool { // one that the outage cuts short has a warning of its own
+		return slices.ContainsFunc(slices.Collect(maps.Values(logs)), func(l *keptLog) bool { return l.count("artifact published") > 0 })
+	})
 
 	s.Stop()
 	testkit.Eventually(t, "the nodes have tried again", func() bool { return len(losses) >= len(logs)*failedOpens })

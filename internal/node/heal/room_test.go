@@ -31,8 +31,7 @@ import (
 
 // newExporter returns an exporter without a fold, and with an empty store in NATS.
 func newExporter(t *testing.T) (context.Context, *exporter) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	t.Cleanup(cancel)
+	ctx := testkit.Context(t)
 	nc, err := natstest.New(t).Connect()
 	testkit.Must(t, err)
 	t.Cleanup(nc.Close)

@@ -37,8 +37,7 @@ func withUsers(o *server.Options) {
 
 func TestSyncMarkers(t *testing.T) {
 	cluster := natstest.NewCluster(t, 3, natstest.Options{Tune: withUsers})
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	connect := func(user string) jetstream.JetStream {
 		nc := testkit.Value(cluster.Connect(0, nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
 			if user != "reader" && errors.Is(err, nats.ErrPermissionViolation) {
@@ -91,8 +90,7 @@ func TestSyncMarkers(t *testing.T) {
 }
 
 func TestSyncIsRefusedOnABucketThatSourcesAnother(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	nc := testkit.Value(natstest.New(t).Connect())
 	defer nc.Close()
 	js := testkit.Value(jetstream.New(nc))
@@ -117,10 +115,10 @@ func TestSyncIsRefusedOnABucketThatSourcesAnother(t *testing.T) {
 
 // Other nodes keep storing markers. This one then stores few of its own, and still reads each write that precedes its Sync.
 func TestACrowdSharesMarkers(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
 	nc := testkit.Value(natstest.NewCluster(t, 3).Connect(0))
 	defer nc.Close()
+	ctx, cancel := context.WithCancel(testkit.Context(t))
+	defer cancel()
 	js := testkit.Value(jetstream.New(nc))
 	bucket := testkit.Value(natskv.Open(ctx, js, "three", natskv.BucketConfig{Replicas: 3}))
 	f := startFold(t, bucket, fold.Options{})

@@ -100,7 +100,7 @@ func TestRowsThatDropAndAFoldThatHalts(t *testing.T) {
 		pass(time.Minute)
 		w.wantCalls("after a halt", "")
 		testkit.Must(t, w.Close())
-		want(t, "stopped", errors.Is(<-done, runtime.ErrStopped), true)
+		want(t, "stopped", errors.Is(testkit.Receive(t, "Reconcile returns", done), runtime.ErrStopped), true)
 	})
 }
 
@@ -176,7 +176,7 @@ func TestCallAgainAfter(t *testing.T) {
 func TestAfterFirstPass(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.put("slow", 1)
-		results := make(chan error)
+		results := make(chan error, 1)
 		w.start(t.Context(), func(ctx context.Context, key ft.RouteKey, row *route) error {
 			if key.Domain == "slow" {
 				return cmp.Or(backoff.Sleep(ctx, time.Minute), errOutside)
@@ -208,7 +208,7 @@ func TestAHungCallOfAnEarlierTerm(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.put("a", 1)
 		term, end := context.WithCancel(t.Context())
-		release := make(chan error)
+		release := make(chan error, 1)
 		done := w.start(term, func(context.Context, ft.RouteKey, *route) error { return <-release })
 		end()
 		w.put("b", 1)
@@ -220,7 +220,7 @@ func TestAHungCallOfAnEarlierTerm(t *testing.T) {
 		want(t, "alert", w.alerts(), true)
 		release <- errOutside
 		w.wantCalls("after it", "a=1")
-		want(t, "the result", <-done, context.Canceled)
+		want(t, "the result", testkit.Receive(t, "Reconcile returns", done), context.Canceled)
 		want(t, "failures", w.status().Failures, 0)
 	})
 }
@@ -236,8 +236,8 @@ func TestCloseWaitsForCalls(t *testing.T) {
 		})
 		testkit.Must(t, w.Close())
 		w.wantCalls("before Close returned", "a=1")
-		want(t, "stopped", errors.Is(<-done, runtime.ErrStopped), true)
-		want(t, "a later one is stopped", errors.Is(<-w.start(t.Context(), w.record), runtime.ErrStopped), true)
+		want(t, "stopped", errors.Is(testkit.Receive(t, "Reconcile returns", done), runtime.ErrStopped), true)
+		want(t, "a later one is stopped", errors.Is(testkit.Receive(t, "Reconcile returns", w.start(t.Context(), w.record)), runtime.ErrStopped), true)
 		want(t, "reconcilers", len(w.Status().Reconcilers), 0)
 	})
 }

@@ -33,11 +33,10 @@ func TestAHeadThatIsRemovedBeforeItsDeliveryIsNotAwaited(t *testing.T) {
 
 // Reconcile waits for the bucket's last revision, which no watch delivers here.
 func TestReconcileBeginsThoughTheLastMessageIsGone(t *testing.T) {
-	natstest.Long(t)
 	for name, origin := range map[string]string{"bucket": "test", "mirror": "origin"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ctx, cancel := context.WithCancel(testkit.Context(t))
 			defer cancel()
 			nc, err := nats.Connect(natstest.New(t).URL())
 			testkit.Must(t, err)
@@ -49,7 +48,7 @@ func TestReconcileBeginsThoughTheLastMessageIsGone(t *testing.T) {
 				_, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "test", Mirror: &jetstream.StreamSource{Name: origin}})
 				testkit.Must(t, err)
 			}
-			db, err := fold.Open(ctx, nc, t.TempDir(), ft.Test)
+			db, err := fold.Open(ctx, nc, t.TempDir(), ft.Test, fold.Logger(testkit.Logger(t, "the node")))
 			testkit.Must(t, err)
 			defer func() { testkit.Must(t, db.Close()) }()
 

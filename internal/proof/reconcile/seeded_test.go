@@ -190,7 +190,6 @@ func (s *story) settle() {
 }
 
 func TestTheOutsideComesToEqualTheTable(t *testing.T) {
-	testkit.Long(t)
 	for seed := range testkit.Seeds(t, 10) {
 		inWorld(t, func(t *testing.T, w *world) {
 			o := &outside{t: t, rng: rand.New(rand.NewPCG(seed, 1)), ports: map[string]uint32{"orphan": 1}}

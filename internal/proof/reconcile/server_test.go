@@ -5,7 +5,6 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -16,12 +15,12 @@ import (
 )
 
 func TestAStatusDoesNotLoopOnAServer(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithCancel(testkit.Context(t))
 	defer cancel()
 	nc, err := nats.Connect(natstest.New(t).URL())
 	testkit.Must(t, err)
 	defer nc.Close()
-	db, err := fold.Open(ctx, nc, t.TempDir(), ft.Test, fold.CreateBucket(fold.BucketConfig{}), fold.Scope("route."))
+	db, err := fold.Open(ctx, nc, t.TempDir(), ft.Test, fold.CreateBucket(fold.BucketConfig{}), fold.Scope("route."), fold.Logger(testkit.Logger(t, "the node")))
 	testkit.Must(t, err)
 	defer db.Close()
 	for _, domain := range []string{"a", "b", "c", "d"} {

@@ -353,9 +353,8 @@ func (f *fleet) end() {
 }
 
 // TestExpiringKeys runs folds beside WatchAll through restarts, cuts and outages, on buckets whose keys expire. The methods of
-// member have the checks. The seeds are fixed: 1, 2 and so on, or from VIRTUAL_SEED on.
+// member have the checks. The seeds are fixed: 1, 2 and so on, or from VIRTUAL_SEED on. The first tier has one kind of bucket.
 func TestExpiringKeys(t *testing.T) {
-	testkit.Long(t)
 	first := uint64(1)
 	if os.Getenv("VIRTUAL_SEED") != "" {
 		first = seedOf(t)
@@ -369,6 +368,9 @@ func TestExpiringKeys(t *testing.T) {
 			l.ttls = []string{""}
 		}
 		t.Run(name, func(t *testing.T) {
+			if name != "per-key" {
+				testkit.Long(t)
+			}
 			counts := map[string]int{}
 			for n := range seeds() {
 				seed, dir := first+uint64(n), t.TempDir()

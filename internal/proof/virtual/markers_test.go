@@ -30,7 +30,6 @@ type markedBucket struct {
 }
 
 func onMarkedBucket(t *testing.T, test func(t *testing.T, b *markedBucket)) {
-	testkit.Long(t)
 	dir := t.TempDir()
 	bubble(t, func(t *testing.T) {
 		h := &host{dir: filepath.Join(dir, "server")}
@@ -64,7 +63,7 @@ func (b *markedBucket) storm(t *testing.T) {
 		_, err := b.js.PublishMsgAsync(&nats.Msg{Subject: "$KV.test." + kv.CheckKey(0), Header: nats.Header{"KV-Operation": {"DEL"}}})
 		testkit.Must(t, err)
 	}
-	<-b.js.PublishAsyncComplete()
+	testkit.Receive(t, "the writes are acknowledged", b.js.PublishAsyncComplete())
 }
 
 func TestMarkersCauseNoAudit(t *testing.T) {

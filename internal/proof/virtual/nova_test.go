@@ -22,7 +22,7 @@ var events = nova.Addr{Namespace: "demo", Stream: "events"}
 // streamNode starts a stream node. The test waits for it to stop.
 func streamNode(t *testing.T, h *host, seed uint64) (*plane.Node, func()) {
 	t.Helper()
-	nc, err := nats.Connect("nats://127.0.0.1:4222", nats.ReconnectBufSize(-1),
+	nc, err := nats.Connect("nats://127.0.0.1:4222", nats.ReconnectBufSize(-1), h.logErrors(),
 		nats.SetCustomDialer(&line{host: h, random: rand.New(rand.NewPCG(seed, 1))}))
 	testkit.Must(t, err)
 	js, err := jetstream.New(nc)
@@ -38,7 +38,6 @@ func streamNode(t *testing.T, h *host, seed uint64) (*plane.Node, func()) {
 // TestAFenceOutlastsTime checks that a refusal holds until the next Fence: through an hour in which retention removes all but the
 // last frame, a trim, and a restart of every node and server.
 func TestAFenceOutlastsTime(t *testing.T) {
-	testkit.Long(t)
 	dir := t.TempDir()
 	bubble(t, func(t *testing.T) {
 		h := &host{dir: dir}

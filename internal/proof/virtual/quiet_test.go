@@ -61,7 +61,6 @@ func (r *reading) reaches(t *testing.T, rev uint64) error {
 // it at the head, not from its write. So a burst on one key that the watch receives late does not expire it, whether the bucket is new
 // or was quiet for more than half the age limit.
 func TestSupersessionAfterQuietIsNoExpiry(t *testing.T) {
-	testkit.Long(t)
 	for _, c := range []struct {
 		name          string
 		before, quiet time.Duration // between the last write and the watch, and after the watch began; 0 is no write
@@ -114,7 +113,6 @@ func TestSupersessionAfterQuietIsNoExpiry(t *testing.T) {
 // TestQuietThenARestartIsNoExpiry: a watch that ends with the server passes its watermark to the next one. Otherwise a fleet that
 // receives a burst late after a quiet period would stop entirely, with no artifact ahead.
 func TestQuietThenARestartIsNoExpiry(t *testing.T) {
-	testkit.Long(t)
 	for backend := range stores {
 		t.Run(backend, func(t *testing.T) {
 			dir := t.TempDir()

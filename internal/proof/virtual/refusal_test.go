@@ -56,7 +56,6 @@ func (s *story) expired(at, first uint64, when time.Time) bool {
 // after the artifact has been superseded. With no cursor or an old one, it stops and keeps its rows, and a restart with the next
 // artifact repairs it. A recent cursor needs no artifact.
 func TestArtifactThatCameTooEarly(t *testing.T) {
-	testkit.Long(t)
 	for _, c := range []struct {
 		name    string
 		away    time.Duration // 0 is a visitor that was never there

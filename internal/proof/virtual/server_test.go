@@ -2,6 +2,7 @@ package virtual
 
 import (
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"runtime"
@@ -70,6 +71,12 @@ func (h *host) stop() {
 		srv.Shutdown()
 		srv.WaitForShutdown()
 	}
+}
+
+// logErrors returns an option that adds a client's errors to the server's log.
+func (h *host) logErrors() nats.Option {
+	log := h.log
+	return nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { fmt.Fprintln(log, "a client:", err) })
 }
 
 var errNoServer = errors.New("no server there")
@@ -170,7 +177,8 @@ func dial(t *testing.T, h *host, seed uint64, cfg natskv.BucketConfig) *client {
 	t.Helper()
 	c := &client{line: &line{host: h, random: rand.New(rand.NewPCG(seed, 1))}}
 	var err error
-	c.conn, err = natskv.Connect(testkit.Within(t, bound), natskv.ConnectOptions{URL: "nats://127.0.0.1:4222", Extra: []nats.Option{nats.SetCustomDialer(c.line)}})
+	options := natskv.ConnectOptions{URL: "nats://127.0.0.1:4222", Extra: []nats.Option{nats.SetCustomDialer(c.line), h.logErrors()}}
+	c.conn, err = natskv.Connect(testkit.Within(t, bound), options)
 	testkit.Must(t, err)
 	js, err := c.conn.JetStream()
 	testkit.Must(t, err)

@@ -259,17 +259,11 @@ func (s *story) restart() {
 		l.restore()
 	}
 	s.counts["restarts"]++
-	deadline := time.Now().Add(bound)
-	for {
-		_, err := s.writer.bucket.Info(testkit.Within(s.t, bound))
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("seed %d: the server does not answer after a restart: %v", s.seed, err)
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
+	ctx := testkit.Within(s.t, bound)
+	testkit.EventuallyWithin(s.t, bound, "the server answers after a restart", func() bool {
+		_, err := s.writer.bucket.Info(ctx)
+		return err == nil
+	})
 }
 
 func (s *story) purge() {
@@ -424,12 +418,14 @@ func (s *story) end() {
 }
 
 // TestStories: whatever happens to connections, server, retention and markers, both nodes end as every write minus every
-// delete, each snapshot on the way is the bucket at its cursor, and every watch keeps its promises.
+// delete, each snapshot on the way is the bucket at its cursor, and every watch keeps its promises. The first tier has one story.
 func TestStories(t *testing.T) {
-	testkit.Long(t)
 	for kind := range kinds {
 		for backend := range stores {
 			t.Run(kind+"/"+backend, func(t *testing.T) {
+				if kind != "purged" || backend != "logstore" {
+					testkit.Long(t)
+				}
 				counts := map[string]int{}
 				for range seeds() {
 					one(t, kind, backend, counts)

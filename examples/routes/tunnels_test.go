@@ -42,7 +42,6 @@ type process struct {
 }
 
 func startProcess(t *testing.T, socket *os.File, args ...string) process {
-	testkit.Long(t)
 	killed, kill := context.WithCancel(context.Background())
 	c := exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
 		cmd := exec.CommandContext(killed, os.Args[0], args...)
@@ -68,7 +67,7 @@ func startProcess(t *testing.T, socket *os.File, args ...string) process {
 
 // TestTunnels kills an edge node and the controller, and replaces the router, all under traffic in which no request may fail.
 func TestTunnels(t *testing.T) {
-	natstest.Long(t)
+	testkit.Long(t)
 	t.TempDir() // its cleanup must follow those of the processes
 	url := natstest.New(t).URL()
 	node := func(role, name string, args ...string) process {

@@ -80,9 +80,9 @@ func TestRowsSurviveARestartOfTheServer(t *testing.T) {
 		reader := startNode(t, b)
 		reader.wantRows(time.Second, rows)
 
-		s.stop()
+		s.Stop()
 		time.Sleep(sessionTTL + time.Second)
-		s.start()
+		testkit.Must(t, s.Restart())
 		time.Sleep(10 * sessionTTL)
 		if last := testkit.Value(b.Info(testkit.Context(t))).Last; last != rows || reader.rows() != rows {
 			t.Fatalf("after an outage the bucket is at revision %d, with %d rows", last, reader.rows())

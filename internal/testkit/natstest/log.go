@@ -4,19 +4,10 @@ import (
 	"fmt"
 	"io"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
-
-	"github.com/typedfold/fold/internal/testkit"
 )
-
-// Long calls [testkit.Long].
-func Long(tb testing.TB) {
-	tb.Helper()
-	testkit.Long(tb)
-}
 
 // LogTo makes a server that has not started yet write its log to w, without debug and trace lines. The result reports
 // whether the server has logged a fatal error, at which the real program would exit.

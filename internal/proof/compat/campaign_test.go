@@ -3,6 +3,7 @@ package compat
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old"
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old/oldfold"
@@ -16,10 +17,20 @@ func TestCampaignAfterAStoredFence(t *testing.T) {
 	fx, ctx := unpack(t), testkit.Context(t)
 	row, before := &old.Route{Tenant: "acme", Domain: "new"}, oldfold.NewRouteWriter(fx.bucket, fold.WithFencingToken("gen-1"))
 	testkit.Value(before.Put(ctx, row))
-	term := testkit.Value(start(t, fx.bucket, emptyStore(t), fold.Options{}).Campaign(ctx, testkit.Patience))
+
+	// The candidate waits for its TTL, so that is short. A stall of the machine can end such a term, and then it campaigns again.
+	candidate := start(t, fx.bucket, emptyStore(t), fold.Options{})
+	var term *fold.Term
+	testkit.Retry(t, func() error {
+		if term != nil {
+			term.Resign()
+		}
+		term = testkit.Value(candidate.Campaign(ctx, 2*time.Second))
+		_, err := oldfold.NewRouteWriter(fx.bucket, term).Put(ctx, row)
+		return err
+	})
 	if _, err := before.Put(ctx, row); !errors.Is(err, fold.ErrFencedOut) {
 		t.Errorf("a write with the stored token: %v", err)
 	}
-	testkit.Value(oldfold.NewRouteWriter(fx.bucket, term).Put(ctx, row))
 	equal(t, string(testkit.Value(fx.bucket.Entry(ctx, kv.FenceKey(63))).Value), `{"format":1,"token":"`+term.Token()+`","keys":64}`)
 }

@@ -109,28 +109,30 @@ func TestMatchOfOddRequests(t *testing.T) {
 }
 
 func TestMatchAfterChangesOfRepeatedPatternsAndARestart(t *testing.T) {
-	opts := []fold.Option{foldtest.Shared(), foldtest.Disk(), fold.Resident(mf.RuleDesc)}
-	db := foldtest.Open(t, mf.Test, opts...)
-	putRules(t, db,
-		&matchedv1.Rule{Id: 1, Hosts: []string{"a.com"}},
-		&matchedv1.Rule{Id: 2, Hosts: []string{"b.com", "B.com", "b.com.", "c.com"}},
-		&matchedv1.Rule{Id: 2, Hosts: []string{"c.com", "c.com"}, Path: "/x"})
-	_, err := db.Tables.Rule.Put(t.Context(), &matchedv1.Rule{Id: 1, Hosts: []string{"b.com", ""}})
-	if _, ok := errors.AsType[*fold.Rejection](err); !ok {
-		t.Errorf("Put of an empty pattern returns %v", err)
-	}
-	check := func() {
-		wantRules(t, db, "a.com", "/", 1)
-		wantRules(t, db, "b.com", "/x")
-		wantRules(t, db, "c.com", "/")
-		wantRules(t, db, "c.com", "/x", 2)
-	}
-	check()
-	if err := db.Close(); err != nil {
-		t.Fatal(err)
-	}
-	db = foldtest.Open(t, mf.Test, opts...)
-	check()
+	synctest.Test(t, func(t *testing.T) {
+		opts := []fold.Option{foldtest.Shared(), foldtest.Disk(), fold.Resident(mf.RuleDesc)}
+		db := foldtest.Open(t, mf.Test, opts...)
+		putRules(t, db,
+			&matchedv1.Rule{Id: 1, Hosts: []string{"a.com"}},
+			&matchedv1.Rule{Id: 2, Hosts: []string{"b.com", "B.com", "b.com.", "c.com"}},
+			&matchedv1.Rule{Id: 2, Hosts: []string{"c.com", "c.com"}, Path: "/x"})
+		_, err := db.Tables.Rule.Put(t.Context(), &matchedv1.Rule{Id: 1, Hosts: []string{"b.com", ""}})
+		if _, ok := errors.AsType[*fold.Rejection](err); !ok {
+			t.Errorf("Put of an empty pattern returns %v", err)
+		}
+		check := func() {
+			wantRules(t, db, "a.com", "/", 1)
+			wantRules(t, db, "b.com", "/x")
+			wantRules(t, db, "c.com", "/")
+			wantRules(t, db, "c.com", "/x", 2)
+		}
+		check()
+		if err := db.Close(); err != nil {
+			t.Fatal(err)
+		}
+		db = foldtest.Open(t, mf.Test, opts...)
+		check()
+	})
 }
 
 func TestARejectedRowDoesNotMatch(t *testing.T) {

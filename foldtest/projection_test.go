@@ -9,6 +9,7 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 )
@@ -92,7 +93,7 @@ func TestStreamCampaign(t *testing.T) {
 
 		first, began := campaign(), time.Now()
 		old := p.Stream.Presenting(first.Token())
-		leader, err := fold.OpenProjection(ctx, old, "leader", tallyv1fold.ProjectTally, apply, foldtest.Disk())
+		leader, err := fold.OpenProjection(ctx, old, "leader", tallyv1fold.ProjectTally, apply, foldtest.Disk(), fold.Logger(testkit.Logger(t, "the leader")))
 		want(err, nil)
 		defer leader.Close()
 		want(decide(leader.Tables), nil)

@@ -18,23 +18,38 @@ import (
 // A mirror loses a row whose value expired without a marker, while it runs and while it is stopped.
 func TestServersExpireMirroredRows(t *testing.T) {
 	t.Parallel()
-	const life = 3 * time.Second
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		t.Run("max_age", func(t *testing.T) {
 			t.Parallel()
-			expireMirroredRows(t, v, natskv.BucketConfig{MaxAge: life}, 0)
+			withEnoughLife(t, func(life time.Duration) bool {
+				return expireMirroredRows(t, v, natskv.BucketConfig{MaxAge: life}, 0)
+			})
 		})
 		if v.AtLeast(11) {
 			t.Run("per key", func(t *testing.T) {
 				t.Parallel()
-				expireMirroredRows(t, v, natskv.BucketConfig{MessageTTL: natskv.Required}, life)
+				withEnoughLife(t, func(life time.Duration) bool {
+					return expireMirroredRows(t, v, natskv.BucketConfig{MessageTTL: natskv.Required}, life)
+				})
 			})
 		}
 	})
 }
 
-func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfig, ttl time.Duration) {
+// withEnoughLife calls try with ever longer lives for its values, until it returns true.
+func withEnoughLife(t *testing.T, try func(life time.Duration) bool) {
+	t.Helper()
+	for life := 3 * time.Second; life < testkit.Patience; life *= 2 {
+		if try(life) {
+			return
+		}
+	}
+	t.Fatal("the mirror never got the values before they expired")
+}
+
+// expireMirroredRows returns false if a value expired before the mirror got it, as it may on a slow machine.
+func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfig, ttl time.Duration) bool {
 	l := &rig.Live{Backend: rig.Backends[0], Dir: t.TempDir(), JS: rig.Connect(t, natstest.NewProcess(t, v, "").URL(), natskv.ConnectOptions{})}
 	l.Bucket = rig.OpenBucket(t, l.JS, cfg)
 	put := func(id int64, ttl time.Duration) {
@@ -78,18 +93,31 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 	}
 
 	tb := mirror()
+	delivered := func(id int64, itsTTL time.Duration) bool {
+		t.Helper()
+		began := time.Now()
+		put(id, itsTTL)
+		l.CaughtUp(t, tb)
+		if time.Since(began) >= max(cfg.MaxAge, ttl) {
+			return false
+		}
+		await(fold.OpPut, id)
+		return true
+	}
 	lasting := 0
 	if ttl != 0 { // a value without a TTL, so that the log's first revision does not show what has expired
 		lasting++
 		put(0, 0)
 		await(fold.OpPut, 0)
 	}
-	put(1, ttl)
-	await(fold.OpPut, 1)
+	if !delivered(1, ttl) {
+		return false
+	}
 	await(fold.OpAgedOut, 1)
 
-	put(2, ttl)
-	await(fold.OpPut, 2)
+	if !delivered(2, ttl) {
+		return false
+	}
 	tb.Close(t)
 	put(3, ttl) // the mirror never sees it, so its cursor is followed by a gap
 	info := l.Until(t, "expiry", func(i kv.LogInfo) bool { return i.Messages == uint64(lasting) })
@@ -98,8 +126,9 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 	}
 	tb = mirror()
 	await(fold.OpAgedOut, 2)
-	put(4, 0)
-	await(fold.OpPut, 4)
+	if !delivered(4, 0) {
+		return false
+	}
 	l.CaughtUp(t, tb)
 	for id := range int64(4) {
 		if _, ok := rig.Get(t, tb.Sessions.Table, ft.SessionKey{Region: "eu", ID: id}); ok != (id < int64(lasting)) {
@@ -109,4 +138,5 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 	if s := tb.Fold.Status(); s.State != fold.StateLive || s.Unproven {
 		t.Errorf("the mirror is %s, unproven: %t", s.State, s.Unproven)
 	}
+	return true
 }

@@ -22,7 +22,7 @@ export FOLD_TEST_LONG := 1
 JOBS     ?= 4
 TEST     := GOGC=400 $(GO) test -vet=off -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
 # The longest packages start first, so that none of them runs alone at the end.
-FIRST_TIER  = ./cmd/fold ./runtime/natskv ./runtime/fleet ./internal/proof/... ./...
+FIRST_TIER  = ./cmd/fold ./internal/proof/healing ./runtime ./runtime/natskv ./internal/proof/... ./...
 SECOND_TIER = $$($(GO) run ./internal/tools/suite/cmd/long $(LONGEST))
 LONGEST    := ./internal/proof/life ./internal/proof/modelcheck/models ./internal/proof/owners ./internal/proof/dst
 LUCK        = GOGC=400 $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(BUSY),4) -- -p $(JOBS) -parallel $(JOBS)
@@ -183,9 +183,9 @@ dst-deep: dst-binary ## The same with every pair of faults in every combination,
 
 .PHONY: random-deep
 random-deep: testtools ## Run many more random schedules, kills, nodes and owned rows than make test-long does
-	$(GO) test -timeout $(TIMEOUT) -run '^TestRandomSchedules$$' ./runtime -fold.schedules 1000
+	$(GO) test -timeout $(TIMEOUT) -run '^TestRandomSchedules$$' ./internal/proof/following -fold.schedules 1000
 	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledAtAnyMoment$$' ./runtime/artifact/rounds -fold.kills 400
-	$(GO) test -timeout $(TIMEOUT) -run '^TestManyNodesCauseOneExportAndTakeTurns$$' . -fold.nodes 1000
+	$(GO) test -timeout $(TIMEOUT) -run '^TestManyNodesCauseOneExportAndTakeTurns$$' ./internal/proof/healing -fold.nodes 1000
 	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledOwner$$' ./internal/proof/owners -fold.rows 10000
 
 .PHONY: dst-binary

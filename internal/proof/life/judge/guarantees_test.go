@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/proof/life/mutants"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/tools/suite"
 )
 
 const root = "../../../.."
@@ -15,17 +17,47 @@ const root = "../../../.."
 // otherTests names the tests of the guarantees that a life does not check, or checks only in part. Each is a folder and a function.
 var otherTests = map[string][]string{
 	"Crash":                         {"internal/proof/crash TestEveryPart", "runtime/store/pebblestore TestPowerLoss"},
-	"Expired cursor":                {"internal/proof/dst TestSchedules", "runtime TestCursorExpired", ". TestNewAndExpiredNodesGetTheirPeersRows"},
-	"Bucket re-created or restored": {"runtime TestBucketReplacedOrRewound", "internal/proof/drill TestBucketRecreated"},
-	"Deletes":                       {"internal/proof/dst TestFailure_DeleteMarkerVanished", "runtime TestMarkerGoneWhileAScopeWasCutOff"},
+	"Expired cursor":                {"internal/proof/dst TestSchedules", "internal/proof/repairs TestCursorExpired", "internal/proof/healing TestNewAndExpiredNodesGetTheirPeersRows"},
+	"Bucket re-created or restored": {"internal/proof/repairs TestBucketReplacedOrRewound", "internal/proof/drill TestBucketRecreated"},
+	"Deletes":                       {"internal/proof/dst TestFailure_DeleteMarkerVanished", "internal/proof/repairs TestMarkerGoneWhileAScopeWasCutOff"},
 	"Projection":                    {"internal/proof/projections TestSchedules", "internal/proof/projections TestDecideSchedules"},
-	"Schema change":                 {"runtime TestEvolveEachClass", "runtime TestEvolveRefusesBreakingChanges"},
+	"Schema change":                 {"internal/proof/schemas TestEvolveEachClass", "internal/proof/schemas TestEvolveRefusesBreakingChanges"},
 	"Same release, same rows":       {"runtime TestSameReleaseSameRows", "internal/proof/projections TestSameReleaseSameRows"},
 	"Scope":                         {"runtime TestRefusesForeignStores"},
 	"Full disk":                     {"runtime/store/pebblestore TestLowSpaceStopsWritesOnly", "internal/proof/drill TestDiskFull"},
-	"Derived values":                {". TestDeriveRejectsOneRow", ". TestDeriveChangesWithAnAtomicBatch"},
+	"Derived values":                {"internal/proof/nodes TestDeriveRejectsOneRow", "internal/proof/nodes TestDeriveChangesWithAnAtomicBatch"},
 	"Reconcile":                     {"internal/proof/reconcile TestTheOutsideComesToEqualTheTable"},
 	"Locking":                       {"runtime/store/pebblestore TestConformance"},
+}
+
+// firstTierTests names a test of each guarantee that a plain go test runs.
+var firstTierTests = map[string]string{
+	"Read your write":               "internal/proof/nodes TestEveryWriteReturnsOnceItIsRead",
+	"Fresh reads":                   "internal/proof/nodes TestEveryAnswerWaitsForASkippedWrite",
+	"Order":                         "runtime TestHooksSeeEveryChangeInOrder",
+	"Writes":                        "runtime TestMutateCountsEveryIncrement",
+	"Batches":                       "internal/proof/writes TestBatchesShowWhole",
+	"Bad data":                      "runtime TestBadKeysAreRejections",
+	"Deletes":                       "internal/proof/dst TestFailure_DeleteMarkerVanished",
+	"Scope":                         "runtime TestRefusesForeignStores",
+	"Cursor":                        "runtime TestAppliedCursorMovesOnlyAfterApply",
+	"Hooks":                         "runtime TestHookErrorBringsTheBatchAgain",
+	"Derived values":                "internal/proof/nodes TestDeriveRejectsOneRow",
+	"Reconcile":                     "internal/proof/reconcile TestTheOutsideComesToEqualTheTable",
+	"Projection":                    "internal/proof/projections TestSchedules",
+	"Schema change":                 "internal/proof/schemas TestEvolveEachClass",
+	"Crash":                         "runtime/store/pebblestore TestPowerLoss",
+	"NATS is down":                  "internal/proof/nodes TestCloseAndRestartWhileNATSHangs",
+	"Expired cursor":                "internal/proof/repairs TestCursorExpired",
+	"Bucket re-created or restored": "internal/proof/repairs TestBucketReplacedOrRewound",
+	"Full disk":                     "runtime/store/pebblestore TestLowSpaceStopsWritesOnly",
+	"Locking":                       "runtime/store/pebblestore TestConformance",
+	"Ready":                         "internal/proof/nodes TestReadinessAfterARestart",
+	"Same release, same rows":       "internal/proof/projections TestSameReleaseSameRows",
+	"Fleet":                         "runtime/fleet TestWaitSaysYesOnlyForServedWrites",
+	"Revocation":                    "cmd/fold TestRevokingGuide",
+	"Fence":                         "internal/proof/writes TestFencedWriters",
+	"Names":                         "internal/proof/owners TestNameHasOneServer",
 }
 
 // subjects returns the bold beginning of each paragraph under the heading Guarantees.
@@ -66,6 +98,9 @@ func TestEveryGuaranteeIsChecked(t *testing.T) {
 		if !slices.ContainsFunc(mutants.All, func(m mutants.Mutant) bool { return m.Guarantee == subject }) {
 			t.Errorf("the guarantee %q needs an entry in mutants.All", subject)
 		}
+		if firstTierTests[subject] == "" {
+			t.Errorf("the guarantee %q needs an entry in firstTierTests", subject)
+		}
 	}
 	for _, subject := range unchecked(all) {
 		t.Errorf("the guarantee %q needs an entry in checks or in otherTests", subject)
@@ -93,26 +128,27 @@ func TestAGuaranteeWithoutACheckIsFound(t *testing.T) {
 	}
 }
 
-func TestOtherTestsExist(t *testing.T) {
+// allTests returns the repository's tests, by folder and name.
+func allTests() map[string]*suite.Test {
+	all := map[string]*suite.Test{}
+	for _, test := range testkit.Value(suite.Load(os.DirFS(root))).Tests {
+		all[test.String()] = test
+	}
+	return all
+}
+
+func TestNamedTestsExist(t *testing.T) {
+	all := allTests()
 	for subject, tests := range otherTests {
 		for _, test := range tests {
-			if dir, name, _ := strings.Cut(test, " "); !hasTest(t, dir, name) {
-				t.Errorf("%s: %s has no test %s", subject, dir, name)
+			if all[test] == nil {
+				t.Errorf("%s: there is no test %s", subject, test)
 			}
 		}
 	}
-}
-
-func hasTest(t *testing.T, dir, name string) bool {
-	files, err := filepath.Glob(filepath.Join(root, dir, "*_test.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return slices.ContainsFunc(files, func(file string) bool {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
+	for subject, name := range firstTierTests {
+		if test := all[name]; test == nil || test.MaySkip() {
+			t.Errorf("%s: the first tier has no test %s", subject, name)
 		}
-		return strings.Contains(string(text), "\nfunc "+name+"(t *testing.T)")
-	})
+	}
 }

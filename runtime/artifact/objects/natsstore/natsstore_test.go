@@ -122,10 +122,12 @@ func leftovers(ctx context.Context, place string) (int, error) {
 }
 
 func TestConformanceOnOneServer(t *testing.T) {
+	testkit.Long(t)
 	objectstest.RunConformance(t, harness(1, func() string { return natstest.NewProcess(t, natstest.Oldest, "").URL() }))
 }
 
 func TestConformanceOnThreeServers(t *testing.T) {
+	testkit.Long(t)
 	objectstest.RunConformance(t, harness(3, func() string { return natstest.NewProcesses(t, natstest.Newest, 3, "").URL() }))
 }
 

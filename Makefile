@@ -25,7 +25,7 @@ TEST     := GOGC=400 $(GO) test -vet=off -timeout $(TIMEOUT) -p $(JOBS) -paralle
 FIRST_TIER  = ./cmd/fold ./internal/proof/healing ./runtime ./runtime/natskv ./internal/proof/... ./...
 SECOND_TIER = $$($(GO) run ./internal/tools/suite/cmd/long $(LONGEST))
 LONGEST    := ./internal/proof/life ./internal/proof/modelcheck/models ./internal/proof/owners ./internal/proof/dst
-LUCK        = GOGC=400 $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(BUSY),4) -- -p $(JOBS) -parallel $(JOBS)
+LUCK        = GOGC=400 $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(BUSY),4) -- -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
 
 .DEFAULT_GOAL := help
 

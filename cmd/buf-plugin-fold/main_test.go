@@ -74,8 +74,7 @@ func runBuf(t *testing.T, dir string, args ...string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	proxy := httptest.NewServer(http.NotFoundHandler())
 	defer proxy.Close()
 	cmd := exec.CommandContext(ctx, pair[1], args...)

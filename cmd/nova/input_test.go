@@ -64,29 +64,23 @@ func TestInputAsPeopleSaveIt(t *testing.T) {
 }
 
 func TestSecretFilesAsPeopleSaveThem(t *testing.T) {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	read := func(file string) string {
 		b, err := os.ReadFile(file)
-		must(err)
+		testkit.Must(t, err)
 		return string(b)
 	}
 	save := func(text string) string {
 		file := filepath.Join(t.TempDir(), "file")
-		must(os.WriteFile(file, []byte(text), 0o600))
+		testkit.Must(t, os.WriteFile(file, []byte(text), 0o600))
 		return file
 	}
 	cert, key := newAuthority(t, "ca").issue(t, "server", true)
 	user, err := nkeys.CreateUser()
-	must(err)
+	testkit.Must(t, err)
 	seed, err := user.Seed()
-	must(err)
+	testkit.Must(t, err)
 	decorated, err := jwt.DecorateSeed(seed)
-	must(err)
+	testkit.Must(t, err)
 	creds := "-----BEGIN NATS USER JWT-----\na.b.c\n------END NATS USER JWT------\n\n" + string(decorated)
 	for _, form := range []func(string) string{
 		asUTF16,
@@ -94,17 +88,17 @@ func TestSecretFilesAsPeopleSaveThem(t *testing.T) {
 		func(s string) string { return "  " + strings.ReplaceAll(s, "\n", " \r\n  ") },
 	} {
 		var o, plain nats.Options
-		must(natsTLS(save(form(read(cert))), save(form(read(cert))), save(form(read(key))))(&o))
+		testkit.Must(t, natsTLS(save(form(read(cert))), save(form(read(cert))), save(form(read(key))))(&o))
 		nkey, err := natsNkey(save(form(string(seed))))
-		must(err)
-		must(nkey(&plain))
+		testkit.Must(t, err)
+		testkit.Must(t, nkey(&plain))
 		if public, _ := user.PublicKey(); plain.Nkey != public || o.TLSCertCB == nil || o.RootCAsCB == nil {
 			t.Error("an option of the connection is missing")
 		}
-		must(natsCredentials(save(form(creds)))(&o))
+		testkit.Must(t, natsCredentials(save(form(creds)))(&o))
 		signature, err := o.SignatureCB([]byte("nonce"))
-		must(err)
-		must(user.Verify([]byte("nonce"), signature))
+		testkit.Must(t, err)
+		testkit.Must(t, user.Verify([]byte("nonce"), signature))
 		if got, err := o.UserJWT(); got != "a.b.c" {
 			t.Errorf("JWT %q, %v", got, err)
 		}

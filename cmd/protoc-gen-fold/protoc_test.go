@@ -3,12 +3,12 @@
 package main
 
 import (
-	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
-	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestProtoc runs the check of TestBufWorkspace with the protoc in PROTOC or the PATH, which must support edition 2024.
@@ -29,8 +29,7 @@ func TestProtoc(t *testing.T) {
 		pkg := filepath.Base(filepath.Dir(filepath.Dir(file))) + "v1"
 		packages += ",M" + file + "=example.com/ws/gen/" + filepath.ToSlash(filepath.Dir(file)) + ";" + pkg
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	cmd := exec.CommandContext(ctx, protoc, append([]string{
 		"-I.", "--plugin=protoc-gen-go=" + protocGenGo, "--plugin=protoc-gen-fold=" + plugin,
 		"--go_out=gen", "--go_opt=" + packages, "--fold_out=gen", "--fold_opt=" + packages,

@@ -1,14 +1,12 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"io"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/examples/internal/exampletest"
@@ -35,8 +33,7 @@ func TestDemo(t *testing.T) {
 	if len(commands) != 1 || strings.Join(commands[0], " ") != "go run ./examples/ingest" {
 		t.Errorf("README.md tells to run %q", commands)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	var out exampletest.Output
 	if err := run(ctx, []string{"-items", "600"}, &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
@@ -56,8 +53,7 @@ func TestDemo(t *testing.T) {
 
 // TestOwnerThatComesBack: a worker that does not know that its term is over appends nothing any more.
 func TestOwnerThatComesBack(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	url, stop, err := novatest.Start(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -105,8 +101,7 @@ func TestOwnerThatComesBack(t *testing.T) {
 
 // TestWorkersThatEnd: a demonstration whose workers have ended does not wait for them.
 func TestWorkersThatEnd(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	url, stop, err := novatest.Start(ctx)
 	if err != nil {
 		t.Fatal(err)

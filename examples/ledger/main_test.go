@@ -54,8 +54,7 @@ func TestPagesAndSocket(t *testing.T) {
 			return regexp.MustCompile(want).MatchString(body)
 		})
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	if r, err := foldhttp.NewClient(filepath.Join(at[2], "node-1")).Replay(ctx); err != nil || r.Cursor <= 1000 || r.Differences != 0 {
 		t.Errorf("replay: %+v, %v", r, err)
 	}

@@ -227,7 +227,7 @@ func TestShutdownLetsRequestsEnd(t *testing.T) {
 		_, body := exampletest.Fetch(t, "http://"+s.front+"/", "www.example.com")
 		answer <- body
 	}()
-	<-arrived
+	testkit.Receive(t, "the request arrives", arrived)
 	s.Stop()
 	close(release)
 	select {
@@ -268,7 +268,7 @@ func TestShutdownHasADeadline(t *testing.T) {
 			_ = resp.Body.Close()
 		}
 	}()
-	<-arrived
+	testkit.Receive(t, "the request arrives", arrived)
 	if err := s.End(t); err == nil || !strings.Contains(err.Error(), "cut off") {
 		t.Errorf("error %v", err)
 	}

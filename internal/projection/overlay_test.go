@@ -13,25 +13,19 @@ import (
 
 // TestOverlayReadsAsTheCommitWould compares an overlay with a store that has committed the same ops.
 func TestOverlayReadsAsTheCommitWould(t *testing.T) {
-	ok := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	s, err := logstore.Open(filepath.Join(t.TempDir(), "store"), logstore.Options{Durability: logstore.None})
-	ok(err)
-	defer func() { ok(s.Close()) }()
+	testkit.Must(t, err)
+	defer func() { testkit.Must(t, s.Close()) }()
 	r := testkit.Rand(t, 1, 1)
 	key := func() []byte { return []byte{'d', byte('a' + r.IntN(12))} }
 	read := func(g store.Getter, o store.IterOptions, seek []byte) (text string) {
 		it, err := g.Iter(o)
-		ok(err)
-		defer func() { ok(it.Close()) }()
+		testkit.Must(t, err)
+		defer func() { testkit.Must(t, it.Close()) }()
 		for _, more := range []func() bool{it.Next, func() bool { return it.SeekTo(seek) }} {
 			for more := more(); more; more = it.Next() {
 				value, err := it.Value()
-				ok(err)
+				testkit.Must(t, err)
 				text += fmt.Sprintf("%s=%s ", it.Key(), value)
 			}
 			text += "| "
@@ -39,12 +33,12 @@ func TestOverlayReadsAsTheCommitWould(t *testing.T) {
 		var v store.Value
 		defer v.Release()
 		found, err := g.Get(seek, &v)
-		ok(err)
+		testkit.Must(t, err)
 		return fmt.Sprintf("%s%v %s", text, found, v.Bytes)
 	}
 	for round := range 300 {
 		snap, err := s.Snapshot()
-		ok(err)
+		testkit.Must(t, err)
 		view := &overlay{base: &sharedSnapshot{snap, 1}}
 		for range 3 {
 			ops := make([]store.Op, r.IntN(4))
@@ -56,7 +50,7 @@ func TestOverlayReadsAsTheCommitWould(t *testing.T) {
 			all, earlier := store.WithPrefix([]byte("d")), view
 			before := read(earlier, all, []byte("dc"))
 			view = view.with(ops, 1)
-			ok(s.Apply(t.Context(), &store.Batch{Ops: ops}, kv.Cursor{}))
+			testkit.Must(t, s.Apply(t.Context(), &store.Batch{Ops: ops}, kv.Cursor{}))
 			o, seek := store.IterOptions{Lower: []byte{'d', byte('a' + r.IntN(4))}, Upper: []byte{'d', byte('h' + r.IntN(6))}, Reverse: r.IntN(2) == 0}, key()
 			if got, want := read(view, o, seek), read(s, o, seek); got != want {
 				t.Fatalf("%+v, seeking %s:\n got %s\nwant %s", o, seek, got, want)

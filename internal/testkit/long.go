@@ -13,9 +13,10 @@ func IsLong() bool { return os.Getenv(LongVariable) != "" }
 
 // Long skips the test unless the second tier is on. Call it first in a test that needs a cluster, a child process,
 // another program or a long search. The kits call it for the server processes and clusters that they start.
+// It skips no benchmark, since those run only on request.
 func Long(t testing.TB) {
 	t.Helper()
-	if !IsLong() {
+	if _, benchmark := t.(*testing.B); !benchmark && !IsLong() {
 		t.Skip("belongs to the second tier: run make test-long, or set " + LongVariable + "=1")
 	}
 }

@@ -46,36 +46,30 @@ func TestUndoAfterAGapOnAConnectedNode(t *testing.T) {
 
 func TestAWithheldRowCanBeRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		check := func(_ any, err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
 		ctx := t.Context()
 		opts := []fold.Option{foldtest.Shared(), foldtest.Disk(), func(c *fold.Config) { c.Validator = acceptAll{} }}
 		db := foldtest.Open(t, vt.Test, opts...)
-		check(db.Tables.Secret.Put(ctx, &vtv1.Secret{Id: "a", Password: "first"}))
-		check(nil, db.Close())
+		testkit.Value(db.Tables.Secret.Put(ctx, &vtv1.Secret{Id: "a", Password: "first"}))
+		testkit.Must(t, db.Close())
 		failing := fold.Derive(vt.SecretDesc, func(*vtv1.Secret) (int, error) { return 0, errors.New("broken") })
 		db = foldtest.Open(t, vt.Test, append(opts, failing.Option())...)
 		time.Sleep(time.Second)
 
 		snap, err := db.Node.Snapshot()
-		check(nil, err)
-		check(nil, foldhttp.ScanRows(ctx, snap.Raw(), "secret.", func(row foldhttp.Row) error {
+		testkit.Must(t, err)
+		testkit.Must(t, foldhttp.ScanRows(ctx, snap.Raw(), "secret.", func(row foldhttp.Row) error {
 			if row.Accepted == nil {
 				t.Error("put-back gets no accepted value")
 			}
 			return nil
 		}))
-		check(nil, snap.Close())
+		testkit.Must(t, snap.Close())
 
 		since, old := time.Now(), ""
 		time.Sleep(time.Second)
-		check(nil, db.Tables.Secret.Delete(ctx, vt.SecretKey{ID: "a"}))
+		testkit.Must(t, db.Tables.Secret.Delete(ctx, vt.SecretKey{ID: "a"}))
 		for change, err := range db.Tables.Secret.Log(ctx, vt.SecretAll(), since) {
-			check(nil, err)
+			testkit.Must(t, err)
 			old = change.Old.GetPassword()
 		}
 		if old != "first" {

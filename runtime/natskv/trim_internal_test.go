@@ -1,7 +1,6 @@
 package natskv
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"time"
@@ -9,13 +8,13 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 func TestNoPurgeWaitsForAReconnect(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	s := natstest.New(t)
 	nc, err := s.Connect(nats.MaxReconnects(-1), nats.ReconnectWait(time.Hour))
 	if err != nil {

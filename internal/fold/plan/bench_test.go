@@ -11,6 +11,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -28,15 +29,15 @@ func BenchmarkUnchanged(b *testing.B) {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			s, rows := natstest.New(b), routes(0, n, "10.0.0.1:80")
 			_, w := open(b, s.URL(), natskv.BucketConfig{})
-			force(b, get(w.Plan(b.Context(), rows))(b), nil)
-			nc := get(fold.Connect(b.Context(), s.URL()))(b)
+			force(b, testkit.Value(w.Plan(b.Context(), rows)), nil)
+			nc := testkit.Value(fold.Connect(b.Context(), s.URL()))
 			defer nc.Close()
 			var load, compare time.Duration
 			var before, after runtime.MemStats
 			for b.Loop() {
 				var db *fold.DB[routesv1fold.EdgeTables]
 				timed(&load, func() {
-					db = get(fold.Open(b.Context(), nc, b.TempDir(), routesv1fold.Edge))(b)
+					db = testkit.Value(fold.Open(b.Context(), nc, b.TempDir(), routesv1fold.Edge))
 					wantError(b, db.Sync(b.Context()), nil)
 				})
 				wantError(b, db.Close(), nil)
@@ -54,10 +55,10 @@ func BenchmarkUnchanged(b *testing.B) {
 func BenchmarkWrite(b *testing.B) {
 	s, theirs, ours := natstest.New(b), routes(0, 50_000, "10.0.0.1:80"), routes(0, 50_000, "10.0.0.2:80")
 	_, w := open(b, s.URL(), natskv.BucketConfig{})
-	force(b, get(w.Plan(b.Context(), ours))(b), nil)
-	nc := get(fold.Connect(b.Context(), s.URL()))(b)
+	force(b, testkit.Value(w.Plan(b.Context(), ours)), nil)
+	nc := testkit.Value(fold.Connect(b.Context(), s.URL()))
 	defer nc.Close()
-	js := get(jetstream.New(nc))(b)
+	js := testkit.Value(jetstream.New(nc))
 	var puts, compare, write time.Duration
 	for b.Loop() {
 		timed(&puts, func() {

@@ -17,15 +17,16 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 func open(t testing.TB, url string, cfg natskv.BucketConfig, opts ...nats.Option) (*natskv.Bucket, routesv1fold.RouteWriter) {
-	nc := get(natstest.Connect(url, opts...))(t)
+	nc := testkit.Value(natstest.Connect(url, opts...))
 	t.Cleanup(nc.Close)
-	b := get(natskv.Open(t.Context(), get(jetstream.New(nc))(t), "edge", cfg))(t)
+	b := testkit.Value(natskv.Open(t.Context(), testkit.Value(jetstream.New(nc)), "edge", cfg))
 	return b, routesv1fold.NewRouteWriter(b)
 }
 
@@ -38,7 +39,7 @@ func exercise(t *testing.T, w routesv1fold.RouteWriter, batches bool) {
 	}
 	rows := routes(100, 1300, "b")
 	p = planned(t, w, rows, "+1100 ~100 -100")
-	get(w.Put(t.Context(), routes(1299, 1300, "theirs")[0]))(t)
+	testkit.Value(w.Put(t.Context(), routes(1299, 1300, "theirs")[0]))
 	force(t, p, fold.ErrConflict)
 	p = planned(t, w, rows, fmt.Sprintf("+%d ~1 -100", 1199-done(p)))
 	force(t, p, nil)
@@ -63,7 +64,7 @@ func TestServersApplyPlans(t *testing.T) {
 }
 
 func TestRoleWriter(t *testing.T) {
-	rights := get(natsperm.User{Buckets: []string{"edge"}, Roles: []natsperm.Role{natsperm.Writer}, InboxPrefix: "_INBOX"}.Permissions())(t)
+	rights := testkit.Value(natsperm.User{Buckets: []string{"edge"}, Roles: []natsperm.Role{natsperm.Writer}, InboxPrefix: "_INBOX"}.Permissions())
 	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
 		o.NoAuthUser = "admin"
 		o.Users = []*server.User{{Username: "admin", Password: "p"}, {Username: "writer", Password: "p", Permissions: &server.Permissions{
@@ -79,7 +80,7 @@ func TestFenceAndLowerBatchLimit(t *testing.T) {
 	t.Parallel()
 	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) { o.JetStreamLimits.MaxBatchSize = 150 }})
 	b, unfenced := open(t, s.URL(), natskv.BucketConfig{})
-	get(b.InstallFence(t.Context(), "a"))(t)
+	testkit.Value(b.InstallFence(t.Context(), "a"))
 	force(t, planned(t, unfenced, routes(0, 1100, "a"), "+1100 ~0 -0"), runtime.ErrFencedOut)
 	exercise(t, routesv1fold.NewRouteWriter(b, runtime.WithFencingToken("a")), false)
 }
@@ -98,7 +99,7 @@ func TestTTL(t *testing.T) {
 	b, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{MessageTTL: natskv.Required})
 	expiring, rows := routesv1fold.NewRouteWriter(b, fold.WithTTL(time.Hour)), routes(0, 20, "a")
 	force(t, planned(t, expiring, rows, "+20 ~0 -0"), nil)
-	if last := get(planned(t, expiring, rows, nothing).Apply(t.Context()))(t); last != 40 {
+	if last := testkit.Value(planned(t, expiring, rows, nothing).Apply(t.Context())); last != 40 {
 		t.Fatalf("renewed up to revision %d", last)
 	}
 	planned(t, w, rows, "+0 ~20 -0")
@@ -117,7 +118,7 @@ func TestSlowLinkThatBreaks(t *testing.T) {
 	}}
 	b, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{}, nats.SetCustomDialer(link))
 	force(t, planned(t, w, routes(0, 1500, "a"), "+1500 ~0 -0"), nil)
-	if info := get(b.Info(t.Context()))(t); info.Subjects < 1500 || writes.Load() == 0 {
+	if info := testkit.Value(b.Info(t.Context())); info.Subjects < 1500 || writes.Load() == 0 {
 		t.Fatalf("%d keys after %d breaks", info.Subjects, writes.Load())
 	}
 	planned(t, w, routes(0, 1500, "a"), nothing)

@@ -16,6 +16,7 @@ import (
 	tunnelsv1 "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
 	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -24,13 +25,6 @@ import (
 type routePlan = fold.Plan[routesv1fold.RouteKey, *routesv1.Route]
 
 // get returns a function that returns v, or fails the test.
-func get[T any](v T, err error) func(testing.TB) T {
-	return func(t testing.TB) T {
-		t.Helper()
-		wantError(t, err, nil)
-		return v
-	}
-}
 
 func wantError(t testing.TB, err, want error) {
 	t.Helper()
@@ -49,7 +43,7 @@ func routes(from, to int, origin string) (all []*routesv1.Route) {
 // planned returns a plan that prunes the tenant acme. want has its counts.
 func planned(t testing.TB, w routesv1fold.RouteWriter, rows []*routesv1.Route, want string) *routePlan {
 	t.Helper()
-	p := get(w.Plan(t.Context(), rows, routesv1fold.RouteByTenant("acme")))(t)
+	p := testkit.Value(w.Plan(t.Context(), rows, routesv1fold.RouteByTenant("acme")))
 	if got := fmt.Sprintf("+%d ~%d -%d", p.Added, p.Changed, p.Deleted); got != want {
 		t.Fatalf("the plan is %s, want %s", got, want)
 	}
@@ -82,9 +76,9 @@ func TestPruneAndBreaker(t *testing.T) {
 		}
 	}
 	refused(planned(t, w, routes(0, 6, "a"), "+0 ~0 -4"), false)
-	get(planned(t, w, routes(0, 7, "a"), "+0 ~0 -3").Apply(t.Context()))(t)
+	testkit.Value(planned(t, w, routes(0, 7, "a"), "+0 ~0 -3").Apply(t.Context()))
 	refused(planned(t, w, nil, "+0 ~0 -7"), true)
-	if p := get(w.Plan(t.Context(), routes(0, 100, "a")[1:]))(t); p.Deleted != 0 || p.Unchanged != 6 {
+	if p := testkit.Value(w.Plan(t.Context(), routes(0, 100, "a")[1:])); p.Deleted != 0 || p.Unchanged != 6 {
 		t.Fatalf("without a prefix: %+v", p)
 	}
 	if _, err := w.Plan(t.Context(), nil, routesv1fold.RoutePrefix{}); err == nil {
@@ -100,7 +94,7 @@ func TestDuplicates(t *testing.T) {
 	rows[0].Cert, rows[1].Cert = []byte("c"), []byte("c")
 	_, err = w.Plan(t.Context(), rows)
 	wantError(t, err, fold.ErrDuplicate)
-	get(w.Put(t.Context(), rows[0]))(t)
+	testkit.Value(w.Put(t.Context(), rows[0]))
 	_, err = w.Plan(t.Context(), rows[1:])
 	wantError(t, err, fold.ErrDuplicate)
 	planned(t, w, rows[1:], "+1 ~0 -1")
@@ -112,7 +106,7 @@ func TestOtherProgramsValues(t *testing.T) {
 	log.Set("route.acme.h000000", "\x1a\x01a"+unknownField+"\x12\x07h000000\x0a\x04acme")
 	planned(t, w, routes(0, 1, "a"), nothing)
 	force(t, planned(t, w, routes(0, 1, "b"), "+0 ~1 -0"), nil)
-	if e := get(log.Get(t.Context(), "route.acme.h000000"))(t); !strings.Contains(string(e.Value), unknownField) {
+	if e := testkit.Value(log.Get(t.Context(), "route.acme.h000000")); !strings.Contains(string(e.Value), unknownField) {
 		t.Fatalf("stored %q", e.Value)
 	}
 
@@ -120,10 +114,10 @@ func TestOtherProgramsValues(t *testing.T) {
 	flags := runtime.NewKeyedWriter(log, flagsv1fold.FlagDesc, runtime.WithLogicalBucket("flags"))
 	for changed, percent := range []int32{5, 6} {
 		rows := map[flagsv1fold.FlagKey]*flagsv1.Flag{{App: "a", Name: "b"}: {App: "a", Name: "b", Percent: percent}}
-		p := get(flags.PlanAt(t.Context(), rows))(t)
-		get(p.Apply(t.Context()))(t)
+		p := testkit.Value(flags.PlanAt(t.Context(), rows))
+		testkit.Value(p.Apply(t.Context()))
 		want := fmt.Sprintf(`{ "percent": %d, "name": "b", "team": "x", "enabled": false }`, percent)
-		if e := get(log.Get(t.Context(), "flag.a.b"))(t); string(e.Value) != want || p.Changed != changed {
+		if e := testkit.Value(log.Get(t.Context(), "flag.a.b")); string(e.Value) != want || p.Changed != changed {
 			t.Fatalf("%d changed, stored %s", p.Changed, e.Value)
 		}
 	}
@@ -132,7 +126,7 @@ func TestOtherProgramsValues(t *testing.T) {
 func TestUndecodableRow(t *testing.T) {
 	log, w := inMemory()
 	rows := routes(0, 1, "a")
-	rev := get(w.Put(t.Context(), rows[0]))(t)
+	rev := testkit.Value(w.Put(t.Context(), rows[0]))
 	bad := log.Set(rev.KeyString(), "\xff")
 	_, create := w.Create(t.Context(), rows[0])
 	_, update := w.Update(t.Context(), rows[0], rev)
@@ -147,7 +141,7 @@ func TestUndecodableRow(t *testing.T) {
 	if c := planned(t, w, rows, "+0 ~1 -0").Changes()[0]; c.Rejected == nil || c.Old != nil || c.New.GetOrigin() != "a" || c.Key != rev.Key() {
 		t.Fatalf("%+v", c)
 	}
-	get(w.Update(t.Context(), rows[0], fold.NewRev(rev.Key(), bad)))(t)
+	testkit.Value(w.Update(t.Context(), rows[0], fold.NewRev(rev.Key(), bad)))
 }
 
 func TestFaultsAfterThePlan(t *testing.T) {
@@ -173,10 +167,10 @@ func TestFaultsAfterThePlan(t *testing.T) {
 func TestRowsOfSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := foldtest.Open(t, tunnelsv1fold.Tunnels)
-		s := get(db.Node.OpenSession(t.Context(), 10*time.Second, nil))(t)
+		s := testkit.Value(db.Node.OpenSession(t.Context(), 10*time.Second, nil))
 		rows := []*tunnelsv1.Tunnel{{Service: "web", Node: "n"}}
-		get(db.With(s).Tunnel.Put(t.Context(), rows[0]))(t)
-		if p := get(db.Tables.Tunnel.Plan(t.Context(), nil, tunnelsv1fold.TunnelAll()))(t); p.Deleted != 0 || p.Owned != 1 {
+		testkit.Value(db.With(s).Tunnel.Put(t.Context(), rows[0]))
+		if p := testkit.Value(db.Tables.Tunnel.Plan(t.Context(), nil, tunnelsv1fold.TunnelAll())); p.Deleted != 0 || p.Owned != 1 {
 			t.Fatalf("%+v", p)
 		}
 		_, err := db.Tables.Tunnel.Plan(t.Context(), rows)

@@ -9,6 +9,7 @@ import (
 	"github.com/typedfold/fold"
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -20,7 +21,7 @@ func TestStatusIsLeftAlone(t *testing.T) {
 	probed := routes(0, 3, "a")
 	for _, row := range probed {
 		row.Healthy = true
-		get(w.Put(t.Context(), row))(t)
+		testkit.Value(w.Put(t.Context(), row))
 	}
 	force(t, p, nil)
 	if !p.Atomic {
@@ -33,7 +34,7 @@ func TestStatusIsLeftAlone(t *testing.T) {
 			t.Errorf("%+v", c)
 		}
 	}
-	get(w.Put(t.Context(), probed[0]))(t) // with another origin
+	testkit.Value(w.Put(t.Context(), probed[0])) // with another origin
 	force(t, p, fold.ErrConflict)
 
 	_, err := w.Plan(t.Context(), probed)
@@ -48,7 +49,7 @@ func TestPlanFitsWherePutsFit(t *testing.T) {
 			t.Parallel()
 			b, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{MaxBytes: 1_100_000})
 			if token != "" {
-				get(b.InstallFence(t.Context(), token))(t)
+				testkit.Value(b.InstallFence(t.Context(), token))
 				w = routesv1fold.NewRouteWriter(b, fold.WithFencingToken(token))
 			}
 			force(t, planned(t, w, routes(0, 20, strings.Repeat("a", 48_000)), "+20 ~0 -0"), nil)

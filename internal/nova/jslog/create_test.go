@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -112,23 +113,17 @@ func (l *lateLeader) UpdateStream(ctx context.Context, c jetstream.StreamConfig)
 func TestCreateWaitsForTheClustersLeader(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	check := func(_ any, err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	nc, err := natstest.New(t).Connect()
-	check(nc, err)
+	testkit.Must(t, err)
 	defer nc.Close()
 	js, err := jetstream.New(nc)
-	check(js, err)
-	check(Create(ctx, nc, &lateLeader{js, func() {}}, nova.Addr{Namespace: "demo", Stream: "late"}, Config{}))
+	testkit.Must(t, err)
+	testkit.Value(Create(ctx, nc, &lateLeader{js, func() {}}, nova.Addr{Namespace: "demo", Stream: "late"}, Config{}))
 
 	a := nova.Addr{Namespace: "demo", Stream: "replaced"}
 	replace := func() {
-		check(nil, js.DeleteStream(ctx, StreamName(a)))
-		check(Create(ctx, nc, js, a, Config{}))
+		testkit.Must(t, js.DeleteStream(ctx, StreamName(a)))
+		testkit.Value(Create(ctx, nc, js, a, Config{}))
 	}
 	if _, err := Create(ctx, nc, &lateLeader{js, replace}, a, Config{}); !errors.Is(err, jetstream.ErrStreamNotFound) {
 		t.Errorf("a stream that was replaced meanwhile: %v", err)

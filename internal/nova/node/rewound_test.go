@@ -29,32 +29,26 @@ func TestReadNoticesAnotherFrame(t *testing.T) {
 		"numbers given again":          {false, []frame.State{{Next: 1, Timestamp: 5}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ok := func(err error) {
-				t.Helper()
-				if err != nil {
-					t.Fatal(err)
-				}
-			}
 			ctx, dir, synced := testkit.Context(t), t.TempDir(), t.TempDir()
 			s := natstest.New(t, natstest.Options{StoreDir: dir})
 			nc, err := s.Connect(nats.ReconnectWait(10*time.Millisecond), nats.MaxReconnects(-1))
-			ok(err)
+			testkit.Must(t, err)
 			defer nc.Close()
 			js, err := jetstream.New(nc)
-			ok(err)
+			testkit.Must(t, err)
 			l, err := jslog.NewClient(nc, js, time.Minute).Create(ctx, addr, jslog.Config{})
-			ok(err)
+			testkit.Must(t, err)
 			write := func(state frame.State) {
 				nc, err := s.Connect()
-				ok(err)
+				testkit.Must(t, err)
 				defer nc.Close()
 				f := frame.Frame{State: state, Batches: []frame.Batch{{Records: []nova.Record{{Timestamp: 5}}}}}
 				_, err = nc.RequestWithContext(ctx, "nova."+addr.Namespace+"."+addr.Stream+".r", frame.Append(nil, &f))
-				ok(err)
+				testkit.Must(t, err)
 			}
 			write(frame.State{})
 			s.Stop()
-			ok(errors.Join(os.CopyFS(synced, os.DirFS(dir)), s.Restart()))
+			testkit.Must(t, errors.Join(os.CopyFS(synced, os.DirFS(dir)), s.Restart()))
 			write(frame.State{Next: 1, Timestamp: 5})
 			next, err := reader.Read(ctx, l, reader.Start{}, 3, true, reader.Each(func(rs reader.Records) error {
 				if rs.First != 1 || len(rs.Records) == 0 {
@@ -62,7 +56,7 @@ func TestReadNoticesAnotherFrame(t *testing.T) {
 				}
 				if c.rewinds {
 					s.Stop()
-					ok(errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(synced)), s.Restart()))
+					testkit.Must(t, errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(synced)), s.Restart()))
 				}
 				for _, state := range c.states {
 					write(state)

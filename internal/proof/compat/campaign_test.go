@@ -27,6 +27,9 @@ func TestCampaignAfterAStoredFence(t *testing.T) {
 		}
 		term = testkit.Value(candidate.Campaign(ctx, 2*time.Second))
 		_, err := oldfold.NewRouteWriter(fx.bucket, term).Put(ctx, row)
+		if term.Context().Err() == nil {
+			testkit.Must(t, err)
+		}
 		return err
 	})
 	if _, err := before.Put(ctx, row); !errors.Is(err, fold.ErrFencedOut) {

@@ -136,8 +136,7 @@ func TestWithin(t *testing.T) {
 
 // TestChildEndsByItself: a child that is stuck says where it is and ends, whatever became of the process that began it.
 func TestChildEndsByItself(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := testkit.Context(t)
 	cmd, err := (&task{Op: taskHang, Limit: time.Millisecond}).command(ctx)
 	if err != nil {
 		t.Fatal(err)

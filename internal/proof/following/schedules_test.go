@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -38,6 +39,7 @@ func TestRandomSchedules(t *testing.T) {
 	for seed := first; seed <= last; seed++ {
 		dir := t.TempDir()
 		ok := t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			cryptotest.SetGlobalRandom(t, seed) // for the jitter of the folds
 			synctest.Test(t, func(t *testing.T) {
 				if err := newWorld(t, seed, dir).run(); err != nil {
 					t.Fatalf("%v\nreplay: go test ./internal/proof/following -run TestRandomSchedules -fold.seed=%d", err, seed)

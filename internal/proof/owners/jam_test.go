@@ -20,9 +20,8 @@ func TestHeartbeatsPassAJammedConnection(t *testing.T) {
 	for name, hold := range map[string]func(*natstest.Dialer) func(){"download": (*natstest.Dialer).Download, "upload": (*natstest.Dialer).Upload} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			// A stall of the process ends a session too, so one success counts. Heartbeats that wait for the jam never succeed.
 			// Virtual time would not pass here: the client holds a mutex while its write is blocked.
-			testkit.Retry(t, func() error { return outlastJam(t, hold) })
+			retryAfterStalls(t, func() error { return outlastJam(t, hold) })
 		})
 	}
 }

@@ -3,6 +3,7 @@ package owners
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -64,12 +65,20 @@ func TestStreamCampaign(t *testing.T) {
 		old = term.Token()
 	}
 
-	term := testkit.Value(b.Campaign(ctx, addr, 3*termTTL))
-	wait, cancel := context.WithTimeout(ctx, 4*termTTL) // Real time: this timeout must expire, unless the term ends.
-	defer cancel()
-	if _, err := a.Campaign(wait, addr, termTTL); !errors.Is(err, context.DeadlineExceeded) && term.Context().Err() == nil {
-		t.Fatalf("a campaign against a live leader: %v", err)
-	}
+	var term *client.Term
+	retryAfterStalls(t, func() error {
+		term = testkit.Value(b.Campaign(ctx, addr, 3*termTTL))
+		wait, cancel := context.WithTimeout(ctx, 4*termTTL) // Real time: this timeout must expire.
+		defer cancel()
+		rival, err := a.Campaign(wait, addr, termTTL)
+		if err == nil {
+			rival.Resign()
+		}
+		if !errors.Is(err, context.DeadlineExceeded) {
+			return fmt.Errorf("a campaign against a live leader: %v", err)
+		}
+		return context.Cause(term.Context())
+	})
 	testkit.Value(a.Fence(ctx, addr, "hold"))
 	<-term.Context().Done()
 	if ctx.Err() != nil {

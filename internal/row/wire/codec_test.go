@@ -47,7 +47,7 @@ func TestCodecEquivalence(t *testing.T) {
 			t.Parallel()
 			c := wire.NewCodec(mt)
 			g, fields := &generator{Rand: testkit.Rand(t, 3, 3)}, mt.Descriptor().Fields()
-			for i := range casesPerSubject / 4 {
+			for i := range casesPerSubject() / 4 {
 				g.wild = i%5 == 0
 				var b []byte
 				for range g.IntN(12) { // the first fields are the plain ones

@@ -183,7 +183,7 @@ func decodedField(m protoreflect.Message, fd protoreflect.FieldDescriptor, has b
 }
 
 // casesPerSubject keeps the second tier at a few seconds.
-var casesPerSubject = testkit.Rounds(20_000)
+func casesPerSubject() int { return testkit.Rounds(20_000) }
 
 func TestEquivalence(t *testing.T) {
 	for _, s := range subjects(t) {
@@ -192,7 +192,7 @@ func TestEquivalence(t *testing.T) {
 			t.Parallel()
 			g := &generator{Rand: rand.New(rand.NewPCG(1, uint64(len(md.FullName()))))}
 			var counts [3]int
-			for i := range casesPerSubject {
+			for i := range casesPerSubject() {
 				g.wild = i%8 != 0
 				b := g.message(nil, md, 3)
 				if i%3 == 1 {
@@ -204,7 +204,7 @@ func TestEquivalence(t *testing.T) {
 				}
 				counts[v]++
 			}
-			if counts[accepted] < casesPerSubject/5 || counts[refused] < casesPerSubject/10 || counts[undecided] > casesPerSubject/3 {
+			if counts[accepted] < casesPerSubject()/5 || counts[refused] < casesPerSubject()/10 || counts[undecided] > casesPerSubject()/3 {
 				t.Errorf("lopsided cases: accepted, refused, undecided: %v", counts)
 			}
 			t.Logf("accepted, refused, undecided: %v", counts)

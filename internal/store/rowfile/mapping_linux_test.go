@@ -6,24 +6,21 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // The holes of a sparse file are pages that can be read but are not in memory, on any file system.
 func TestOnlyPagesInMemoryAreReadFromTheMapping(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size, far = 16 << 20, 8 << 20
-		must := func(err error) {
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
 		f, err := os.Create(filepath.Join(t.TempDir(), "file"))
-		must(err)
+		testkit.Must(t, err)
 		defer f.Close()
-		must(f.Truncate(size))
+		testkit.Must(t, f.Truncate(size))
 		for _, off := range []int64{0, far} {
 			_, err := f.WriteAt([]byte("ab"), off)
-			must(err)
+			testkit.Must(t, err)
 		}
 		m := newMapping(f.Fd(), size, false)
 		defer m.close()
@@ -38,9 +35,9 @@ func TestOnlyPagesInMemoryAreReadFromTheMapping(t *testing.T) {
 		check("a hole", far/2, false)
 		check("partly a hole", far-1, false)
 
-		must(f.Truncate(far))
+		testkit.Must(t, f.Truncate(far))
 		check("a truncated page", far, false)
-		must(f.Truncate(size))
+		testkit.Must(t, f.Truncate(size))
 		time.Sleep(checkEvery)
 		check("an evicted page", far, false)
 		check("another page just after an eviction", 0, false)

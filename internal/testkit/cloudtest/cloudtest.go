@@ -3,7 +3,6 @@
 package cloudtest
 
 import (
-	"context"
 	"net"
 	"os"
 	"os/exec"
@@ -86,21 +85,16 @@ func run(t *testing.T, addr, name string, args ...string) {
 		_ = cmd.Process.Kill()
 		<-done
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
-	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if c, err := net.Dial("tcp", addr); err == nil {
-			_ = c.Close()
-			return
-		}
+	testkit.EventuallyWithin(t, startTimeout, name+" is ready", func() bool {
 		select {
 		case <-done:
 			t.Fatalf("%s exited: %s", name, out.String())
-		case <-ctx.Done():
-			t.Fatalf("%s is not ready after %v", name, startTimeout)
-		case <-tick.C:
+		default:
 		}
-	}
+		c, err := net.Dial("tcp", addr)
+		if err == nil {
+			_ = c.Close()
+		}
+		return err == nil
+	})
 }

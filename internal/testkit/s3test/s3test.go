@@ -158,21 +158,21 @@ func freePort() (string, error) {
 func (s *Server) ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		_, err := s.client.ListBuckets(ctx, nil)
-		if err == nil {
-			return nil
-		}
+	var last error
+	late := testkit.Poll(ctx, func() bool {
 		select {
 		case <-s.done:
-			return errExited
-		case <-ctx.Done():
-			return fmt.Errorf("s3test: not ready after %v: %w", startTimeout, err)
-		case <-tick.C:
+			last = errExited
+			return true
+		default:
+			_, last = s.client.ListBuckets(ctx, nil)
+			return last == nil
 		}
+	})
+	if late != nil {
+		return fmt.Errorf("s3test: not ready after %v: %w", startTimeout, last)
 	}
+	return last
 }
 
 // Stop kills the server.

@@ -6,6 +6,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -14,14 +15,11 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
-	"strconv"
-	"time"
 )
 
 func main() {
 	runs := flag.Int("runs", 5, "how often each test runs")
 	busy := flag.Int("busy", 4, "the number of busy loops")
-	timeout := flag.Duration("timeout", 30*time.Minute, "the bound for one run of one package")
 	flag.Parse()
 	if *runs < 1 || *busy < 0 {
 		fmt.Fprintln(os.Stderr, "luck: -runs must be at least 1, and -busy at least 0")
@@ -29,8 +27,7 @@ func main() {
 	}
 
 	stop := spin(*busy)
-	args := []string{"test", "-json", "-vet=off", "-count", strconv.Itoa(*runs), "-timeout", (time.Duration(*runs) * *timeout).String()}
-	err := run(os.Stdout, append(args, flag.Args()...))
+	err := repeat(os.Stdout, *runs, append([]string{"test", "-json", "-vet=off", "-count=1"}, flag.Args()...))
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "luck:", err)
@@ -51,8 +48,19 @@ func spin(n int) (stop func()) {
 	return stop
 }
 
-// run starts the go command, and writes the failures to out as they happen, and their rates at the end.
-func run(out io.Writer, args []string) error {
+// repeat runs the go command n times, and writes the failures to out as they happen, and their rates at the end.
+// Each run has its own processes, so that a panic ends only one run of one package.
+func repeat(out io.Writer, n int, args []string) error {
+	t := newTally(out)
+	var failed error
+	for i := range n {
+		fmt.Fprintf(out, "run %d of %d\n", i+1, n)
+		failed = cmp.Or(run(t, args), failed)
+	}
+	return cmp.Or(t.report(), failed)
+}
+
+func run(t *tally, args []string) error {
 	cmd := exec.Command("go", args...)
 	cmd.Stderr = os.Stderr
 	events, err := cmd.StdoutPipe()
@@ -62,13 +70,8 @@ func run(out io.Writer, args []string) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	t := newTally(out)
 	if err := t.read(events); err != nil {
 		return errors.Join(err, cmd.Process.Kill(), cmd.Wait())
 	}
-	ended := cmd.Wait()
-	if err := t.report(); err != nil {
-		return err
-	}
-	return ended
+	return cmd.Wait()
 }

@@ -25,12 +25,16 @@ type record struct {
 type tally struct {
 	out     io.Writer
 	records map[string]*record // by package and test
+	blamed  map[string]bool    // the packages in whose current run a test has failed
 }
 
-func newTally(out io.Writer) *tally { return &tally{out: out, records: map[string]*record{}} }
+func newTally(out io.Writer) *tally {
+	return &tally{out: out, records: map[string]*record{}, blamed: map[string]bool{}}
+}
 
-// read counts all events. It prints the output of each test's first failure.
+// read counts the events of one run. It prints the output of each test's first failure.
 func (t *tally) read(events io.Reader) error {
+	clear(t.blamed)
 	for d := json.NewDecoder(events); ; {
 		var e event
 		if err := d.Decode(&e); errors.Is(err, io.EOF) {
@@ -52,8 +56,10 @@ func (t *tally) add(e event) {
 	switch e.Action {
 	case "build-output":
 		fmt.Fprint(t.out, e.Output)
-	case "run":
+	case "run", "cont":
 		r.running = true
+	case "pause":
+		r.running = false
 	case "output":
 		r.output.WriteString(e.Output)
 	case "skip":
@@ -73,6 +79,7 @@ func (t *tally) add(e event) {
 func (t *tally) end(r *record, failed bool) {
 	r.runs++
 	if failed {
+		t.blamed[r.pkg] = true
 		if r.failures++; r.failures == 1 {
 			fmt.Fprint(t.out, r.output.String())
 		}
@@ -81,20 +88,23 @@ func (t *tally) end(r *record, failed bool) {
 	r.output.Reset()
 }
 
-// endPackage fails the tests that a crash or the timeout has cut off. The package itself counts only if no test is to blame.
+// endPackage blames a failed package on the tests that a crash or the timeout has cut off, unless another test has failed.
+// The package itself counts as failed only if no test is to blame.
 func (t *tally) endPackage(p *record) {
-	blamed := false
+	explained := t.blamed[p.pkg]
 	for _, r := range t.records {
-		if r.pkg == p.pkg && r.running {
+		if r.pkg != p.pkg || !r.running {
+			continue
+		}
+		if !explained {
 			t.end(r, true)
 		}
-		blamed = blamed || r.pkg == p.pkg && r.failures > 0
+		r.running = false
 	}
-	if blamed {
+	if t.blamed[p.pkg] {
 		fmt.Fprint(t.out, p.output.String())
-		return
 	}
-	t.end(p, true)
+	t.end(p, !t.blamed[p.pkg])
 }
 
 // report prints the rates. It returns an error if anything failed, or if no test ran.

@@ -19,9 +19,11 @@ func TestTally(t *testing.T) {
 			events: "run A, output A first., fail A, run A, pass A, run A, output A second., fail A, run B, pass B, fail",
 			want:   "first.failed 2 of 3: p A\n", fails: true,
 		},
-		"a test hangs":      {events: "run A, pass A, run A, output A stacks., fail", want: "stacks.failed 1 of 2: p A\n", fails: true},
-		"the build fails":   {events: "fail", want: "failed 1 of 1: p\n", fails: true},
-		"nothing but skips": {events: "run A, skip A, pass", fails: true},
+		"a test hangs":                  {events: "run A, pass A, run A, output A stacks., fail", want: "stacks.failed 1 of 2: p A\n", fails: true},
+		"others wait or run at a panic": {events: "run A, pause A, run B, run C, fail C, fail", want: "failed 1 of 1: p C\n", fails: true},
+		"others wait at a timeout":      {events: "run A, pause A, run B, pause B, cont B, fail", want: "failed 1 of 1: p B\n", fails: true},
+		"the build fails":               {events: "fail", want: "failed 1 of 1: p\n", fails: true},
+		"nothing but skips":             {events: "run A, skip A, pass", fails: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var in, out strings.Builder

@@ -19,15 +19,9 @@ import (
 
 func TestPack(t *testing.T) {
 	testkit.Long(t)
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	read := func(file string) []byte {
 		b, err := os.ReadFile(file)
-		check(err)
+		testkit.Must(t, err)
 		return b
 	}
 	dir := t.TempDir()
@@ -36,8 +30,8 @@ func TestPack(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	files, err := pack(filepath.Join(dir, "x"), binary, "../../../LICENSE", "v1.2.3+a", []byte("theirs"))
-	check(err)
-	check(writeSums(sums, files))
+	testkit.Must(t, err)
+	testkit.Must(t, writeSums(sums, files))
 	archive, bom := read(files[0]), read(files[1])
 	if want := fmt.Sprintf("%x  x.tar.gz\n%x  x.cdx.json\n", sha256.Sum256(archive), sha256.Sum256(bom)); string(read(sums)) != want {
 		t.Errorf("the checksums are %s, want %s", read(sums), want)
@@ -50,15 +44,15 @@ func TestPack(t *testing.T) {
 		}
 	}
 	z, err := gzip.NewReader(bytes.NewReader(archive))
-	check(err)
+	testkit.Must(t, err)
 	r := tar.NewReader(z)
 	others := filepath.Join(dir, "THIRD_PARTY_LICENSES")
-	check(os.WriteFile(others, []byte("theirs"), 0o600))
+	testkit.Must(t, os.WriteFile(others, []byte("theirs"), 0o600))
 	for _, file := range []string{"../../../LICENSE", others, binary} {
 		h, err := r.Next()
-		check(err)
+		testkit.Must(t, err)
 		b, err := io.ReadAll(r)
-		check(err)
+		testkit.Must(t, err)
 		if h.Name != filepath.Base(file) || !bytes.Equal(b, read(file)) || (h.Mode == 0o755) != (file == binary) || h.ModTime.Unix() != 0 {
 			t.Errorf("%s is archived as %+v", file, h)
 		}

@@ -173,27 +173,19 @@ func TestFullDiskWithoutGuard(t *testing.T) {
 		default:
 		}
 	}}
-	await := func(c chan struct{}) {
-		t.Helper()
-		select {
-		case <-c:
-		case <-time.After(time.Minute):
-			t.Fatal("no flush ended")
-		}
-	}
 	s, script := mustOpen(t, "db", Options{FS: fs, Events: events, MinFreeBytes: -1, BallastBytes: -1}), storetest.Script{Seed: 1}
 	mustApply(t, s, script, 1)
 	full.Store(true)
 	if _, err := s.db.AsyncFlush(); err != nil {
 		t.Fatal(err)
 	}
-	await(failed)
+	testkit.Receive(t, "a flush ends", failed)
 	b, c := script.Batch(2)
 	if err := s.Apply(t.Context(), b, c); !errors.Is(err, store.ErrDiskFull) || isPoison(err) || hintOf(err) == "" {
 		t.Errorf("apply on a full disk: %v", err)
 	}
 	full.Store(false)
-	await(flushed)
+	testkit.Receive(t, "a flush ends", flushed)
 	mustApply(t, s, script, 2)
 	if err := errors.Join(script.CheckRecovered(s), s.Close()); err != nil {
 		t.Error(err)

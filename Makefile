@@ -96,6 +96,7 @@ testtools: ## Compile the programs that the second tier runs, so that no test wa
 	$(GO) run ./internal/testkit/natstest/cmd/servers
 	NATS_VERSIONS=2.12.0,2.12.1 $(GO) run ./internal/testkit/natstest/cmd/servers
 	$(GO) build -o .tmp/nats -modfile=tools/go.mod github.com/nats-io/natscli/nats
+	$(TOOL) buf --version
 	CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -trimpath -ldflags='-s -w' -buildvcs=false -o .tmp/versitygw github.com/versity/versitygw/cmd/versitygw
 
 .PHONY: build

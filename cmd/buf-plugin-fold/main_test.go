@@ -50,9 +50,11 @@ var tools = sync.OnceValues(func() (pair [2]string, err error) {
 		{"build", "-ldflags=-s -w", "-o", filepath.Join(pair[0], "buf-plugin-fold"), "."},
 		{"tool", "-modfile=" + root + "/tools/go.mod", "-n", "buf"},
 	} {
-		out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput()
+		cmd, notes := exec.CommandContext(ctx, "go", args...), new(strings.Builder)
+		cmd.Stderr = notes // downloads are reported there
+		out, err := cmd.Output()
 		if err != nil {
-			return pair, errors.Join(err, errors.New(string(out)))
+			return pair, errors.Join(err, errors.New(notes.String()))
 		}
 		pair[1] = strings.TrimSpace(string(out))
 	}

@@ -38,9 +38,11 @@ func TestBufGoldenDiagnostics(t *testing.T) {
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
-		out, err := exec.CommandContext(ctx, "go", tool.args...).CombinedOutput()
+		cmd, notes := exec.CommandContext(ctx, "go", tool.args...), new(strings.Builder)
+		cmd.Stderr = notes // downloads are reported there
+		out, err := cmd.Output()
 		if err != nil {
-			t.Fatalf("go %v: %v\n%s", tool.args, err, out)
+			t.Fatalf("go %v: %v\n%s", tool.args, err, notes)
 		}
 		if tool.out != nil {
 			*tool.out = strings.TrimSpace(string(out))

@@ -50,7 +50,7 @@ luck: ## Run the first tier RUNS (5) times beside BUSY (4) busy loops, and print
 	FOLD_TEST_LONG= $(LUCK) $(or $(ONLY),$(FIRST_TIER))
 
 .PHONY: luck-long
-luck-long: testtools ## The same for the second tier
+luck-long: testtools ## The same for the second tier; with ONLY, for both tiers of those packages
 	tests=$(if $(ONLY),'$(ONLY)',$(SECOND_TIER)) && $(LUCK) $$tests
 
 .PHONY: servers

@@ -17,6 +17,7 @@ type event struct{ Action, Package, Test, Output string }
 type record struct {
 	pkg            string
 	runs, failures int
+	cutOff         int // of the failures
 	running        bool
 	output         strings.Builder // of the current run
 }
@@ -24,6 +25,7 @@ type record struct {
 // tally counts the runs and failures of each test.
 type tally struct {
 	out     io.Writer
+	skips   int
 	records map[string]*record // by package and test
 	blamed  map[string]bool    // the packages in whose current run a test has failed
 }
@@ -63,6 +65,9 @@ func (t *tally) add(e event) {
 	case "output":
 		r.output.WriteString(e.Output)
 	case "skip":
+		if e.Test != "" {
+			t.skips++
+		}
 		r.running = false
 		r.output.Reset()
 	case "pass":
@@ -88,18 +93,14 @@ func (t *tally) end(r *record, failed bool) {
 	r.output.Reset()
 }
 
-// endPackage blames a failed package on the tests that a crash or the timeout has cut off, unless another test has failed.
+// endPackage counts the tests that a crash or the timeout has cut off. Some of those may only have run beside the cause.
 // The package itself counts as failed only if no test is to blame.
 func (t *tally) endPackage(p *record) {
-	explained := t.blamed[p.pkg]
 	for _, r := range t.records {
-		if r.pkg != p.pkg || !r.running {
-			continue
-		}
-		if !explained {
+		if r.pkg == p.pkg && r.running {
+			r.cutOff++
 			t.end(r, true)
 		}
-		r.running = false
 	}
 	if t.blamed[p.pkg] {
 		fmt.Fprint(t.out, p.output.String())
@@ -117,6 +118,9 @@ func (t *tally) report() error {
 		}
 		if r.failures > 0 {
 			failed = true
+			if r.cutOff > 0 {
+				name += fmt.Sprintf(" (%d cut off by a crash or the timeout)", r.cutOff)
+			}
 			fmt.Fprintf(t.out, "failed %d of %d: %s\n", r.failures, r.runs, name)
 		}
 	}
@@ -126,6 +130,6 @@ func (t *tally) report() error {
 	case runs == 0:
 		return errors.New("no test ran")
 	}
-	fmt.Fprintf(t.out, "no failure in %d runs of tests and subtests\n", runs)
+	fmt.Fprintf(t.out, "no failure in %d runs of tests and subtests; %d skipped\n", runs, t.skips)
 	return nil
 }

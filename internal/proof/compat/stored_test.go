@@ -107,7 +107,7 @@ func auditAndWrite(t *testing.T, fx fixture, s fold.Store) node {
 	equal(t, join(n.routes.ListByNode(ctx, "n1"), route), "acme/a.com=n1@65, acme/stale=n1@78")
 	equal(t, join(n.routes.ListByNode(ctx, "n2"), route), "beta/é=n2@77")
 	equal(t, testkit.Value(n.routes.Count(ctx, oldfold.RouteAll())), 3)
-	equal(t, n.Status().Owed, "")
+	testkit.Eventually(t, "no audit is pending", func() bool { return n.Status().Owed == "" }) // a routine one may have come due
 	equal(t, n.Status().RejectedKeys, 1)
 	testkit.Must(t, testkit.Value(n.VerifyIndexes(ctx)).Err())
 	equal(t, digest(t, n), digest(t, start(t, fx.bucket, emptyStore(t), fold.Options{})))

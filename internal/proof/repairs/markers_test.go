@@ -21,11 +21,17 @@ var (
 	auditNever = fold.RepairOptions{AuditEvery: -1}
 )
 
-// TestLivePurgeDeletesInsideTheLogLeavesNoZombie: a key that is never rewritten holds the log's head low, so no window rule
-// sees that a delete marker has gone from behind it.
-func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
-	t.Parallel()
+func eachBackendOnVirtualTime(t *testing.T, test func(*testing.T, rig.Backend)) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
+		natstest.Virtual(t, func(t *testing.T) { test(t, b) })
+	})
+}
+
+// TestLivePurgeDeletesInsideTheLogLeavesNoZombie: a key that is never rewritten holds the log's head low, so no window rule
+// sees that a delete marker has gone from behind it. It runs on virtual time, since a node with auditSoon that lives for
+// a second asks for a routine audit too.
+func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
+	eachBackendOnVirtualTime(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{})
 		l.Put(t, "long-lived", "1")
 		l.Put(t, "zombie", "1")

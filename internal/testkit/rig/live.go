@@ -97,7 +97,7 @@ func NewLive(t *testing.T, b Backend, cfg natskv.BucketConfig) *Live {
 // Reconnect takes a connection of its own, and opens the bucket on it.
 func (l *Live) Reconnect(t *testing.T) {
 	t.Helper()
-	l.JS = Connect(t, l.Server.URL(), natskv.ConnectOptions{})
+	l.JS = Connect(t, l.Server.URL(), natskv.ConnectOptions{Extra: []nats.Option{l.Server.Route()}})
 	l.Bucket = OpenBucket(t, l.JS, l.Config)
 }
 

@@ -14,6 +14,7 @@ import (
 )
 
 // ErrUnknownEvent matches the error of [Decide] on a node whose schema lacks the event of some record. Nothing was appended.
+// A binary record is such an event too if the schema gives one of its fields another wire type.
 var ErrUnknownEvent = projection.ErrUnknownEvent
 
 func (b *ProjectionBuilder) newRelease() *projection.Release {
@@ -70,6 +71,6 @@ func findWrongRows(s *inspection) {
 
 func findUnknownEvent(s *inspection) {
 	if s.UnknownEvent != "" {
-		s.add(projection.UnknownEventHint, "Decide fails, since %s", s.UnknownEvent)
+		s.add(projection.UnknownEventHint(s.UnknownEvent), "Decide fails, since %s", s.UnknownEvent)
 	}
 }

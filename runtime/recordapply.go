@@ -64,6 +64,11 @@ func (a *recordApplier) run(u *kv.Update) (_ *Rejection, final bool, err error) 
 	a.tx.secrets = nil
 	unknown, err := a.codec.DecodeKnown(u.Value, a.value)
 	words := a.unknownWords(u.Value, unknown, err)
+	typeChange := a.release.Words.FirstTypeChange(words)
+	if a.firstSeen(typeChange) {
+		a.logger.Warn("fold: ignoring a field of a record whose type has changed, so rows may be wrong", "record", u.Version.Seq()-1,
+			"part", typeChange, "hint", projection.TypeChangeHint)
+	}
 	if err != nil {
 		err = &rejectedRecord{Rejection{Code: ValueDecode, Err: err}}
 	} else {
@@ -74,7 +79,7 @@ func (a *recordApplier) run(u *kv.Update) (_ *Rejection, final bool, err error) 
 		case err == nil && a.tx.refused != nil:
 			return nil, true, a.tx.refused
 		case err == nil:
-			rej := a.notUnderstood(u, unknown)
+			rej := a.notUnderstood(u, unknown, typeChange)
 			a.unread.Add(u.Version.Seq(), words, a.tx.rows.Wrote(), rej != nil)
 			return rej, false, nil
 		}
@@ -104,15 +109,25 @@ func (a *recordApplier) unknownWords(body []byte, unknown string, err error) []v
 // maxUnknownNames limits the warnings about names that the schema lacks.
 const maxUnknownNames = 16
 
+// firstSeen reports whether a part of a record is yet to be logged, and notes it.
+func (a *recordApplier) firstSeen(part string) bool {
+	if part == "" || a.unknown[part] || len(a.unknown) >= maxUnknownNames {
+		return false
+	}
+	a.unknown[part] = true
+	return true
+}
+
 // notUnderstood logs what the schema lacks of a record that was applied. It returns a rejection if that is its kind of event
 // and apply has written nothing. So setting the record aside changes no row, and stops no node.
-func (a *recordApplier) notUnderstood(u *kv.Update, unknown string) *Rejection {
+func (a *recordApplier) notUnderstood(u *kv.Update, unknown, typeChange string) *Rejection {
 	lacksEvent := false
 	if !a.tx.rows.Wrote() {
 		unknown, lacksEvent = a.codec.LacksEvent(a.value, unknown)
 	}
-	if unknown != "" && !a.unknown[unknown] && len(a.unknown) < maxUnknownNames {
-		a.unknown[unknown] = true
+	if typeChange != "" { // run has logged it
+		unknown = typeChange
+	} else if a.firstSeen(unknown) {
 		a.logger.Warn("fold: ignoring a part of a record that is not in the schema", "record", u.Version.Seq()-1, "part", unknown,
 			"hint", "if it was renamed, restore the old name or set it as json_name; if it is new, upgrade this node")
 	}

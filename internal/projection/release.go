@@ -203,19 +203,31 @@ func rulesOf(t *rowcodec.Table) string {
 // ErrUnknownEvent is fold.ErrUnknownEvent.
 var ErrUnknownEvent = errors.New("an event is not in the schema")
 
-// UnknownEventHint is the advice for ErrUnknownEvent.
-const UnknownEventHint = "run a release whose schema has that event; to ignore it for good, declare its number and name as reserved"
+// TypeChangeHint is the advice for a record with a field whose type has changed.
+const TypeChangeHint = "run a release in which the field has the type that the record was written with; " +
+	"for another type, add a field with a new name and number"
+
+// UnknownEventHint returns the advice for the text of an ErrUnknownEvent. A status has only that text.
+func UnknownEventHint(text string) string {
+	if strings.Contains(text, vocabulary.TypeChanged) {
+		return TypeChangeHint
+	}
+	return "run a release whose schema has that event; to ignore it for good, declare its number and name as reserved"
+}
 
 type unknownEventError struct{ error }
 
 func (e unknownEventError) Unwrap() error { return e.error }
-func (unknownEventError) Hint() string    { return UnknownEventHint }
+func (e unknownEventError) Hint() string  { return UnknownEventHint(e.Error()) }
 
 // UnknownEvent returns an error for the first event in u that the schema neither has nor reserves, or nil.
 func (r *Release) UnknownEvent(u *Unread) error {
 	for _, s := range u.Events {
 		if r.reads(s) || r.Words.Reserves(s.Word) {
 			continue
+		}
+		if change := r.Words.TypeChange(s.Word); change != "" {
+			return unknownEventError{fmt.Errorf("%w: in record %d, %s", ErrUnknownEvent, s.Record, change)}
 		}
 		what := s.String()
 		if r.HasSecrets {

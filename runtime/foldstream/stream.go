@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -14,8 +15,11 @@ import (
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/vocabulary"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // Stream is a stream whose records are messages of type E. It is safe for concurrent use. Its errors are those of package
@@ -23,6 +27,8 @@ import (
 type Stream[E proto.Message] struct {
 	log    streamLog
 	source fold.StreamLog // set by Of
+	// words returns the vocabulary of binary records.
+	words func() *vocabulary.Vocabulary
 }
 
 // New returns the stream at addr. It does not contact the server. If addr or E's stream option is invalid, each use fails.
@@ -34,7 +40,8 @@ func New[E proto.Message](c *client.Client, addr string) *Stream[E] {
 	} else if err == nil {
 		_, err = nova.ParseAddr(addr)
 	}
-	return &Stream[E]{log: streamLog{c: c, addr: addr, codec: codec, err: err}}
+	words := sync.OnceValue(func() *vocabulary.Vocabulary { return vocabulary.Of(zero.ProtoReflect().Descriptor(), false) })
+	return &Stream[E]{log: streamLog{c: c, addr: addr, codec: codec, err: err}, words: words}
 }
 
 // Log returns the stream as the source of a projection. It is for generated code.
@@ -99,7 +106,7 @@ func (s *Stream[E]) Encode(records ...E) ([]client.Record, error) {
 }
 
 // Read yields the records as [client.Client.Read] does. For one that can't be decoded it yields a [*fold.Rejection] and a
-// record without a Value, and goes on.
+// record without a Value, and goes on. That includes a binary record with a field to which the schema gives another wire type.
 func (s *Stream[E]) Read(ctx context.Context, o client.ReadOptions) iter.Seq2[fold.Record[E], error] {
 	return func(yield func(fold.Record[E], error) bool) {
 		if s.log.err != nil {
@@ -112,7 +119,7 @@ func (s *Stream[E]) Read(ctx context.Context, o client.ReadOptions) iter.Seq2[fo
 				return
 			}
 			u, value := updateOf(&raw), s.log.codec.Message.New().Interface().(E)
-			if err = s.log.codec.Decode(raw.Body, value); err != nil {
+			if err = s.decode(raw.Body, value); err != nil {
 				value, err = *new(E), fmt.Errorf("record %d of %s: %w", raw.SeqNum, s.log.addr, &fold.Rejection{Code: fold.ValueDecode, Err: err})
 			}
 			if !yield(fold.RecordOf(&u, value), err) {
@@ -120,6 +127,18 @@ func (s *Stream[E]) Read(ctx context.Context, o client.ReadOptions) iter.Seq2[fo
 			}
 		}
 	}
+}
+
+// decode fails for a field whose wire type has changed. Protobuf would leave that field empty.
+func (s *Stream[E]) decode(body []byte, dst E) error {
+	if err := s.log.codec.Decode(body, dst); err != nil || s.log.codec.Schema.Codec != foldv1.Codec_CODEC_PROTO {
+		return err
+	}
+	words := s.words()
+	if change := words.FirstTypeChange(words.Unknown(body)); change != "" {
+		return errors.New(change)
+	}
+	return nil
 }
 
 // Presenting returns a copy of s whose appends, and the decisions of its projections, present a fencing token.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -99,6 +100,29 @@ func TestRebuildTrimAndImport(t *testing.T) {
 	w.want(w.project(w.hits, imported, 10), 70)
 	w.o.Repair.Source = &artifact.LocalSource{Dir: exports, Scratch: t.TempDir(), Artifact: accept}
 	w.want(w.project(w.hits, t.TempDir(), 10), 70)
+}
+
+func TestAFieldWithAnotherWireTypeIsReported(t *testing.T) {
+	t.Parallel()
+	w, log := newWorld(t), testkit.NewLog(t, "the projection")
+	pageAsVarint := []byte("\x08\x07")
+	testkit.Value(w.c.Append(w.ctx, addr, client.Bodies(pageAsVarint, pageAsVarint)...))
+	testkit.Value(w.hits.Append(w.ctx, &pb.Hit{Page: 7}))
+	const want = "Hit.page has changed its type"
+	for r, err := range w.hits.Read(w.ctx, client.ReadOptions{}) {
+		if r.SeqNum == 2 {
+			testkit.Must(t, err)
+			break
+		}
+		if !errors.As(err, new(*fold.Rejection)) || !strings.Contains(err.Error(), want) || r.Value != nil {
+			t.Fatalf("record %d: %v, %v", r.SeqNum, r.Value, err)
+		}
+	}
+	w.o.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	p := w.project(w.hits, t.TempDir(), 1)
+	if _, err := p.Decide(w.ctx, oneHit); !errors.Is(err, fold.ErrUnknownEvent) || strings.Count(log.String(), want) != 1 {
+		t.Errorf("Decide: %v; want an unknown event and one warning", err)
+	}
 }
 
 func TestRecreatedStreamStopsARunningProjection(t *testing.T) {

@@ -200,6 +200,45 @@ func TestAnUnknownEventEndsDecisionsUnlessItIsReserved(t *testing.T) {
 	})
 }
 
+func TestAFieldWithAnotherWireTypeIsAnUnknownEvent(t *testing.T) {
+	for field, edit := range map[string][]string{
+		"bank.Move.cents": {"int32 cents", "sfixed64 cents"},
+		"bank.Entry.move": {"Move move = 2", "int32 move = 2"},
+	} {
+		inWorld(t, func(w *world) {
+			earlier, later := w.release("CODEC_PROTO"), w.release("CODEC_PROTO", edit...)
+			w.write(earlier, deposit, `{"account":"busy","move":{"cents":7}}`)
+			dir, before, _ := w.newBank(earlier)
+			for _, step := range []string{"upgraded", "restarted"} {
+				b := w.startBank(later, dir, noRepair)
+				err, want := b.decide(), "in record 0, field "+field+" has changed its type"
+				if !errors.Is(err, fold.ErrUnknownEvent) || !strings.Contains(err.Error(), want) || !strings.Contains(fold.Hint(err), "new name and number") {
+					w.Errorf("%s, %s: Decide: %v; hint %q", field, step, err, fold.Hint(err))
+				}
+				if s := b.Status(); !strings.Contains(s.UnknownEvent, want) || step == "restarted" && s.Repair != nil {
+					w.Errorf("%s, %s: the status has %q, and the rebuild %v", field, step, s.UnknownEvent, s.Repair)
+				}
+				b.finish()
+			}
+			w.startBank(earlier, dir, noRepair).wantRows("rolled back", before)
+		})
+	}
+}
+
+func TestRecordsOfBothTypesEndDecisionsUnlessTheFieldIsReserved(t *testing.T) {
+	inWorld(t, func(w *world) {
+		earlier, later, dir := w.release("CODEC_PROTO"), w.release("CODEC_PROTO", "int32 cents", "sfixed64 cents"), w.TempDir()
+		w.write(earlier, deposit)
+		w.write(later, deposit)
+		for _, r := range []*release{earlier, later} {
+			if got := w.startBank(r, dir, noRepair).finish(); !strings.Contains(got, "has changed its type") {
+				w.Error(got)
+			}
+		}
+		testkit.Check(w.startBank(w.release("CODEC_PROTO", "int32 cents = 1;", "reserved 1;"), dir, noRepair).decide())
+	})
+}
+
 func TestDecideAppendsNoUnknownEvent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.release("CODEC_PROTO")

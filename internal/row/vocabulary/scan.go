@@ -21,6 +21,7 @@ const (
 	// which some of the oneofs are empty.
 	Choice
 	// Event is a field of a record in which every oneof is empty, or that has no known field. In a nested message, both must hold.
+	// A field whose wire type has changed is always an Event, since the decoder drops a value that apply relies on.
 	Event
 )
 
@@ -33,7 +34,7 @@ type Unknown struct {
 // IsEvent reports whether the word counts as a kind of event. wrote is true if its record has changed a row.
 func (u Unknown) IsEvent(wrote bool) bool { return u.Role == Event || u.Role == Choice && !wrote }
 
-// Unknown returns the words of a record that the schema lacks. It does not look into groups, extensions or the value of an Any.
+// Unknown returns the words of a record that the schema lacks. It does not look into extensions or the value of an Any.
 // A binary record must be one that decodes.
 func (v *Vocabulary) Unknown(record []byte) []Unknown {
 	s := scan{Vocabulary: v}
@@ -46,6 +47,16 @@ func (v *Vocabulary) Unknown(record []byte) []Unknown {
 		s.jsonMessage(v.root, object)
 	}
 	return s.found
+}
+
+// FirstTypeChange returns the first TypeChange of these words that is not empty, or "".
+func (v *Vocabulary) FirstTypeChange(words []Unknown) string {
+	for _, w := range words {
+		if change := v.TypeChange(w.Word); change != "" {
+			return change
+		}
+	}
+	return ""
 }
 
 type scan struct {
@@ -69,12 +80,12 @@ func (s *scan) addFields(m *message, seen fieldsSeen) {
 		role = Choice
 	}
 	for _, name := range seen.unknown {
-		s.found = append(s.found, Unknown{Word{m.desc.FullName(), name}, role})
+		s.found = append(s.found, Unknown{Word{Of: m.desc.FullName(), Name: name}, role})
 	}
 }
 
 func (s *scan) addChoice(of protoreflect.FullName, name string) {
-	if w := (Word{of, name}); s.Lacks(w) {
+	if w := (Word{Of: of, Name: name}); s.Lacks(w) {
 		s.found = append(s.found, Unknown{w, Choice})
 	}
 }
@@ -104,16 +115,20 @@ func (s *scan) binaryMessage(m *message, b []byte) {
 
 func (s *scan) binaryValue(m *message, f *field, typ protowire.Type, value []byte) {
 	const typeURL = 1
-	delimited := typ == protowire.BytesType
-	if delimited {
+	switch typ {
+	case protowire.BytesType:
 		value, _ = protowire.ConsumeBytes(value)
+	case protowire.StartGroupType:
+		value, _ = protowire.ConsumeGroup(f.number, value)
 	}
 	switch {
-	case f.message != nil && delimited:
+	case !f.reads(typ):
+		s.found = append(s.found, Unknown{Word{m.desc.FullName(), strconv.Itoa(int(f.number)), wireNames[typ]}, Event})
+	case f.message != nil:
 		s.binaryMessage(f.message, value)
-	case m.isAny && f.number == typeURL && delimited:
+	case m.isAny && f.number == typeURL:
 		s.addChoice(anyType, string(value))
-	case f.enum != nil && (delimited || typ == protowire.VarintType):
+	case f.enum != nil:
 		for number, size := protowire.ConsumeVarint(value); size > 0; number, size = protowire.ConsumeVarint(value) {
 			if f.enum.Values().ByNumber(protoreflect.EnumNumber(number)) == nil {
 				s.addChoice(f.enum.FullName(), strconv.Itoa(int(int32(number))))

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
@@ -20,6 +21,17 @@ type Word struct {
 	Of protoreflect.FullName `json:"of"`
 	// Name is what a record calls the word. In a binary record that is a number, except for a type.
 	Name string `json:"name"`
+	// Wire is the field's wire type in the record, if the schema has that field with a type that does not read it.
+	Wire string `json:"wire,omitempty"`
+}
+
+// wireNames has the values of Word.Wire. Stores keep these texts.
+var wireNames = [...]string{
+	protowire.VarintType:     "varint",
+	protowire.Fixed64Type:    "fixed64",
+	protowire.BytesType:      "bytes",
+	protowire.StartGroupType: "group",
+	protowire.Fixed32Type:    "fixed32",
 }
 
 func (w Word) String() string { return fmt.Sprintf("%q of %s", w.Name, w.Of) }
@@ -44,8 +56,31 @@ type message struct {
 type field struct {
 	number  protoreflect.FieldNumber
 	oneof   uint64 // its bit, or 0
+	wire    protowire.Type
+	list    bool
 	message *message
 	enum    protoreflect.EnumDescriptor
+}
+
+// reads reports whether protobuf decodes a value of this wire type into the field. It skips any other, without an error.
+// A list of numbers reads both its packed and its unpacked form.
+func (f *field) reads(typ protowire.Type) bool {
+	return typ == f.wire || typ == protowire.BytesType && f.list && f.wire != protowire.StartGroupType
+}
+
+// wireTypeOf returns the wire type of a single value.
+func wireTypeOf(kind protoreflect.Kind) protowire.Type {
+	switch kind {
+	case protoreflect.StringKind, protoreflect.BytesKind, protoreflect.MessageKind:
+		return protowire.BytesType
+	case protoreflect.GroupKind:
+		return protowire.StartGroupType
+	case protoreflect.DoubleKind, protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind:
+		return protowire.Fixed64Type
+	case protoreflect.FloatKind, protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind:
+		return protowire.Fixed32Type
+	}
+	return protowire.VarintType
 }
 
 // Of returns the vocabulary of a stream whose records are md, as JSON or binary.
@@ -71,7 +106,7 @@ func (v *Vocabulary) addMessage(md protoreflect.MessageDescriptor) *message {
 	v.messages[md.FullName()] = m
 	for i := range md.Fields().Len() {
 		fd := md.Fields().Get(i)
-		f := field{number: fd.Number(), enum: fd.Enum()}
+		f := field{number: fd.Number(), wire: wireTypeOf(fd.Kind()), list: fd.IsList(), enum: fd.Enum()}
 		if o := fd.ContainingOneof(); o != nil && !o.IsSynthetic() {
 			f.oneof = 1 << o.Index()
 		}
@@ -103,7 +138,7 @@ func (v *Vocabulary) addWord(of protoreflect.Descriptor, meaning string, number 
 		names = []string{strconv.Itoa(number)}
 	}
 	for _, name := range names {
-		v.meanings[Word{of.FullName(), name}.String()] = meaning
+		v.meanings[Word{Of: of.FullName(), Name: name}.String()] = meaning
 	}
 }
 
@@ -123,15 +158,48 @@ func (m *message) field(number protoreflect.FieldNumber) *field {
 func (v *Vocabulary) Meanings() map[string]string { return v.meanings }
 
 // RecordField returns the word for a field of the record's own message.
-func (v *Vocabulary) RecordField(name string) Word { return Word{v.root.desc.FullName(), name} }
+func (v *Vocabulary) RecordField(name string) Word {
+	return Word{Of: v.root.desc.FullName(), Name: name}
+}
 
 // Lacks reports whether the schema is certain to lack w. It is not if w's message or enum has been renamed.
 func (v *Vocabulary) Lacks(w Word) bool {
-	if w.Of == anyType {
+	if v.TypeChange(w) != "" {
+		return true
+	}
+	if w.Of == anyType && w.Wire == "" {
 		_, err := protoregistry.GlobalTypes.FindMessageByURL(w.Name)
 		return err != nil
 	}
 	return v.meanings[w.String()] == "" && (v.messages[w.Of] != nil || v.enums[w.Of] != nil)
+}
+
+// TypeChanged is a part of each text that TypeChange returns.
+const TypeChanged = "has changed its type"
+
+// TypeChange describes w if the schema has that field, but does not read its wire type. Otherwise it returns "".
+// The text quotes nothing of a record.
+func (v *Vocabulary) TypeChange(w Word) string {
+	m := v.messages[w.Of]
+	if w.Wire == "" || m == nil {
+		return ""
+	}
+	number, err := strconv.ParseInt(w.Name, 10, 32)
+	if err != nil || number < 1 {
+		return ""
+	}
+	f := m.field(protoreflect.FieldNumber(number))
+	if f == nil || f.reads(protowire.Type(slices.Index(wireNames[:], w.Wire))) {
+		return ""
+	}
+	fd := m.desc.Fields().ByNumber(f.number)
+	kind := fd.Kind().String()
+	if fd.IsMap() {
+		kind = "map"
+	} else if fd.IsList() {
+		kind = "repeated " + kind
+	}
+	return fmt.Sprintf("field %s %s: the schema has %s, and the record has the wire type %s", fd.FullName(), TypeChanged, kind, w.Wire)
 }
 
 // Reserves reports whether the schema declares w as reserved, and so ignores it on purpose.

@@ -26,6 +26,8 @@ const (
 	fewRows, pollRate = 2, 500
 	// One of the other rows is read in every sampleEvery'th poll, since a fold misses a removal that left no marker.
 	sampleEvery = 4
+	// A session warns of rows that were written without it at most once in ownerlessPause.
+	ownerlessPause = time.Hour
 )
 
 // Local is the fold of a session's node. Its methods don't wait.
@@ -221,6 +223,8 @@ type rowLosses struct {
 	missing, free, taken int
 	// created is the key of a missing or taken row that the session had created, or "".
 	created string
+	// ownerless is the key of a taken row that no session owns now, or "".
+	ownerless string
 }
 
 // applyFindings records the findings and acts on them. complete is false if some had to be ignored.
@@ -243,6 +247,9 @@ func (s *Session) applyFindings(found []finding) (complete bool) {
 	if l.taken > 0 {
 		s.tables.Log.Info("fold: another writer has taken over rows of a session", "session", s.ID(), "rows", l.taken)
 	}
+	if l.ownerless != "" {
+		s.warnOwnerless(l.ownerless)
+	}
 	if l.created != "" {
 		s.hold.restart(fmt.Errorf("%w: its row %q was deleted or overwritten", ErrNotHeld, l.created))
 	}
@@ -254,6 +261,20 @@ func (s *Session) applyFindings(found []finding) (complete bool) {
 		signal(s.again)
 	}
 	return complete
+}
+
+// warnOwnerless reports that a writer without a session has overwritten a row of the session. No cleaner deletes such a row.
+func (s *Session) warnOwnerless(key string) {
+	s.mu.Lock()
+	due := time.Since(s.warnedOwnerless) >= ownerlessPause
+	if due {
+		s.warnedOwnerless = time.Now()
+	}
+	s.mu.Unlock()
+	if due {
+		s.tables.Log.Warn("fold: a row of a session was overwritten without the session, so it stays when the session ends",
+			"session", s.ID(), "key", key, "hint", "write the row through db.With(session); if its process has ended, delete the row")
+	}
 }
 
 // applyFinding updates the record of one key, and adds to l. The caller must hold mu.
@@ -276,6 +297,9 @@ func (s *Session) applyFinding(f finding, l *rowLosses) {
 	case r.state == rowOwned:
 		l.taken++
 		r.state = rowTaken
+		if !IsSession(f.owner) {
+			l.ownerless = f.key
+		}
 	}
 	if r.created && r.state != rowOwned {
 		l.created, r.created = f.key, false

@@ -170,6 +170,7 @@ func (s *Session) Release(ctx context.Context, key string, purge bool) (kv.Versi
 		if err != nil {
 			return kv.Version{}, err
 		}
+		s.noteOwnerless(key, &e.Update)
 		switch may, refusal := s.mayDelete(key, &e.Update, purge); {
 		case !may:
 			s.forget(key, wrote)
@@ -178,6 +179,14 @@ func (s *Session) Release(ctx context.Context, key string, purge bool) (kv.Versi
 			return kv.Version{}, ctx.Err()
 		}
 		at = e.Version
+	}
+}
+
+// noteOwnerless warns if a delete finds that a row which the session has written has no session now. The delete may come before
+// the check that would find that.
+func (s *Session) noteOwnerless(key string, last *kv.Update) {
+	if _, wrote := s.lastWrite(key); wrote && last.Op == kv.OpPut && !IsSession(s.tables.OwnerOf(last)) {
+		s.warnOwnerless(key)
 	}
 }
 

@@ -70,6 +70,8 @@ type Session struct {
 	log      uint64         // Tables.followed when the current ID was taken
 	beginErr error          // nil once the first heartbeat is stored
 	closed   bool
+	// warnedOwnerless is the time of the last warning by warnOwnerless.
+	warnedOwnerless time.Time
 
 	closing  sync.Once
 	closeErr error

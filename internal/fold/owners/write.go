@@ -169,6 +169,7 @@ func prepareSteps(ctx context.Context, steps []step, conflicted bool) error {
 		st.send, st.unchanged = st.BatchOp, false
 		switch {
 		case st.releases():
+			st.Session.noteOwnerless(key, &e.Update)
 			may, refusal := st.Session.mayDelete(key, &e.Update, st.Purge)
 			st.send.At, st.leftOut, st.refusal = e.Version, !may, refusal
 		case e.Op == kv.OpPut:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -141,6 +142,7 @@ type node struct {
 	policy  ownedv1fold.PolicyTable
 
 	storePath string
+	log       *testkit.Log
 }
 
 func startNode(t *testing.T, b fullBucket, options ...fold.Options) *node {
@@ -148,7 +150,8 @@ func startNode(t *testing.T, b fullBucket, options ...fold.Options) *node {
 	n := &node{t: t, faults: new(faults), storePath: filepath.Join(t.TempDir(), "fold")}
 	n.bucket = link{b, n.faults}
 	o := append(options, fold.Options{})[0]
-	o.KeepRetrying, o.Logger = true, testkit.Logger(t, "the node")
+	n.log = testkit.NewLog(t, "the node")
+	o.KeepRetrying, o.Logger = true, slog.New(slog.NewTextHandler(n.log, nil))
 	builder := fold.NewBuilder(n.bucket, testkit.Value(logstore.Open(n.storePath, logstore.Options{})), o)
 	if b.Name() == "control" {
 		n.policy = testkit.Value(ownedv1fold.RegisterPolicy(builder))

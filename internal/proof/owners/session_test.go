@@ -195,6 +195,48 @@ func TestTakenRowStays(t *testing.T) {
 	}
 }
 
+func TestWriteWithoutTheSessionGetsOneWarning(t *testing.T) {
+	key := ownedv1fold.TunnelKey{ID: "a0"}
+	for name, then := range map[string]func(t *testing.T, a *owner, overwrite func()){
+		"it runs on":         func(*testing.T, *owner, func()) { time.Sleep(2 * ttl) },
+		"it closes at once":  func(t *testing.T, a *owner, _ func()) { testkit.Must(t, a.Close(t.Context())) },
+		"it deletes at once": func(t *testing.T, a *owner, _ func()) { testkit.Must(t, a.Delete(t.Context(), key)) },
+		"it happens again and again": func(t *testing.T, a *owner, overwrite func()) {
+			for range 10 {
+				time.Sleep(ttl)
+				testkit.Value(a.Put(t.Context(), tunnel("a", 0)))
+				overwrite()
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l, nodes := fleet(t, 1)
+				a := nodes[0].own("a", 1, ttl)
+				overwrite := func() { testkit.Value(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), tunnel("a", 0))) }
+				overwrite()
+				then(t, a, overwrite)
+				if log := nodes[0].log.String(); strings.Count(log, "level=WARN") != 1 || !strings.Contains(log, "db.With(session)") {
+					t.Error("want one warning that names db.With(session)")
+				}
+			})
+		})
+	}
+}
+
+func TestTakeoverByASessionGetsNoWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, nodes := fleet(t, 2)
+		first := nodes[0].own("a", 1, ttl)
+		nodes[1].own("a", 1, ttl)
+		time.Sleep(2 * ttl)
+		testkit.Must(t, first.Close(t.Context()))
+		if strings.Contains(nodes[0].log.String(), "level=WARN") {
+			t.Error("got a warning")
+		}
+	})
+}
+
 func TestEditedRowIsStillOwned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)

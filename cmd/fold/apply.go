@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/kv"
@@ -150,6 +151,7 @@ func (a *applying) carryOut(ctx context.Context) error {
 	a.warnOfExtraFields()
 	a.warnOfInvalidRows()
 	a.warnOfEvictedRows()
+	a.warnOfKeptTTLs()
 	refusal := a.refusal()
 	if a.f.dryRun {
 		if refusal != nil {
@@ -260,7 +262,7 @@ func (a *applying) awaitFleet(ctx context.Context, fl *fleet.Fleet, where []flee
 	}
 	waiting, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	r, err := fl.WaitAll(waiting, where...)
+	r, err := fl.WaitRows(waiting, a.wantedKeys(), where...)
 	a.directDetails(r)
 	switch {
 	case err == nil:
@@ -269,13 +271,27 @@ func (a *applying) awaitFleet(ctx context.Context, fl *fleet.Fleet, where []flee
 		return failure(noNodesHint(err), "%w", err)
 	case !errors.Is(err, fleet.ErrNotServed):
 		return err
-	case len(r.Rejected)+len(r.Duplicate) == 0:
+	case len(r.Rejected)+len(r.OutOfScope)+len(r.Duplicate) == 0:
 		err = &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: fold.Hint(err)}
 	default:
 		err = &cli.Error{Code: cli.ExitFailed, Err: err, Advice: a.otherRejection(r) + fold.Hint(err)}
 	}
 	a.result.Wait = &waited{Served: err == nil, Report: r, all: true}
 	return err
+}
+
+// wantedKeys returns the keys of the rows in the files, by table. It includes the unchanged ones, since a job that is run
+// again must fail again. It leaves out deletes, since a node without the table does not serve those rows either.
+func (a *applying) wantedKeys() [][]string {
+	tables := a.in.request.Tables
+	keys := make([][]string, len(tables))
+	for _, row := range a.in.request.Rows {
+		i := slices.IndexFunc(tables, func(t *rowcodec.Table) bool { return t.Schema.Accepts(row.Key) })
+		if i >= 0 && !row.Delete {
+			keys[i] = append(keys[i], row.Key)
+		}
+	}
+	return keys
 }
 
 // otherRejection returns the beginning of a hint if a node rejects a key that is not in the files, and otherwise "".

@@ -168,3 +168,22 @@ func TestApplyWaits(t *testing.T) {
 	w.raw("route.t.bad", "\xff")
 	w.expect(command+" --yes", cli.ExitFailed, "rejected route.t.bad", "is not in the files")
 }
+
+// The node has only the table Route.
+func TestApplyWaitsForNodesThatLackATable(t *testing.T) {
+	w := newApplyWorld(t)
+	const command = "apply -f DIR/rows --yes --wait"
+	joinedNode(t, w.js, "test", "old", nil)
+	w.routes(1, "n")
+	w.file("rows/b.yaml", "Host: {id: h, ip: one}")
+	w.expect(command, cli.ExitFailed, "Wrote 2", "0 applied, 1 out of scope", "not following host.h: old", "upgrade those nodes")
+	w.expectNoWrite(command+" --json", cli.ExitFailed, `"served": false`, `"out_of_scope"`)
+	w.expect("wait --bucket test", cli.ExitOK, "applied, except for keys that match no table: old")
+
+	joinedNode(t, w.js, "test", "older", nil)
+	w.expect("verify --fleet --bucket test", cli.ExitOK, "Stored, but not served: keys that match no table, on old")
+
+	// No node serves a deleted row, whether it has the table or not.
+	w.file("rows/b.yaml", "Host: {id: h, $delete: true}")
+	w.expect(command+" --prune Host --force", cli.ExitOK, "1 to delete", "2 applied")
+}

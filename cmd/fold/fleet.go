@@ -189,8 +189,11 @@ func printComparison(w io.Writer, c *fleet.Comparison) {
 	if len(c.Partial) > 0 {
 		fmt.Fprintf(w, "Not compared: what nodes of an earlier release serve for the keys that they reject, on %s\n", fit(c.Partial, 40))
 	}
+	if lacking := withUnmatchedKeys(c.Compared); len(lacking) > 0 {
+		fmt.Fprintf(w, "Stored, but not served: keys that match no table, on %s\n", fit(namesOf(lacking), 40))
+	}
 	if rejected > 0 {
-		fmt.Fprintln(w, "hint: write valid values to the rejected keys, or delete them; if the values are right, upgrade or correct the program")
+		fmt.Fprintln(w, "hint: other nodes serve those rows; if the values are right, upgrade or correct the program; otherwise write valid values")
 		fmt.Fprintln(w, "runbook: docs/guides/operating.md#foldrejected")
 	}
 	if len(c.Differences) > rejected {

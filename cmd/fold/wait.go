@@ -40,6 +40,7 @@ func (p *program) waitVerb() *cobra.Command {
 	var c *cobra.Command
 	c = p.verb(use, "Wait until every node serves what the bucket holds",
 		`Wait until every node of the bucket's fleet serves what the bucket holds now. Run it after your writes.
+A node answers only for the keys of its own scope and tables.
 
 Exit with 1 if a node rejects the present value of a key or shares its name, if there is no node, or if the bucket was
 re-created or restored. Exit with 3 if a node is behind, is missing or has unconfirmed rows at the timeout.
@@ -142,6 +143,14 @@ func (r waited) print(w io.Writer) {
 	printGroups(w, r.Missing, func(fleet.Node) string { return "missing" })
 	auditing := slices.DeleteFunc(slices.Clone(r.Applied), func(n fleet.Node) bool { return !slices.Contains(n.Problems, "FoldAuditPending") })
 	printGroups(w, auditing, func(fleet.Node) string { return "applied, with an audit pending" })
+	if r.all {
+		printGroups(w, withUnmatchedKeys(r.Applied), func(fleet.Node) string { return "applied, except for keys that match no table" })
+	}
+}
+
+// withUnmatchedKeys returns the nodes that have lately received a key for which they have no table.
+func withUnmatchedKeys(nodes []fleet.Node) []fleet.Node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n fleet.Node) bool { return !slices.Contains(n.Problems, "FoldUnmatched") })
 }
 
 // maxRejectedKeys is how many rejected keys fold wait prints.

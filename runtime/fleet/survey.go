@@ -3,6 +3,7 @@ package fleet
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -36,8 +37,12 @@ func (w *waiter) survey(ctx context.Context, in inbox) (*round, error) {
 	if err == nil {
 		err = w.askAboutWrites(ctx, nodes)
 	}
+	if err == nil {
+		err = w.askAboutTables(ctx, nodes)
+	}
 	for _, n := range nodes {
-		if n.serving == protocol.ServingYes && len(w.writes) > 0 && w.onWrites[n.instance] != protocol.ServingYes {
+		unsure := len(w.writes) > 0 && w.onWrites[n.instance] != protocol.ServingYes || len(w.tables) > 0 && !w.hasTables[n.instance]
+		if n.serving == protocol.ServingYes && unsure {
 			n.serving = protocol.ServingBehind
 		}
 	}
@@ -98,6 +103,83 @@ func (w *waiter) askAboutWrites(ctx context.Context, nodes []*Node) error {
 			n.State, n.Scope, n.Problems = a.Node.State, a.Node.Scope, a.Node.Problems
 		} else if n.Key == "" {
 			n.Key = a.Node.Key
+		}
+	}
+	return nil
+}
+
+// askAboutTables asks the nodes that have reached the head whether they have the tables of the caller's rows. For each
+// table, one key in the node's scope shows that.
+func (w *waiter) askAboutTables(ctx context.Context, nodes []*Node) error {
+	if len(w.tables) == 0 {
+		return nil
+	}
+	byScope := map[string][]*Node{}
+	for _, n := range nodes {
+		if n.serving == protocol.ServingYes && !w.hasTables[n.instance] {
+			byScope[n.Scope] = append(byScope[n.Scope], n)
+		}
+	}
+	for text, group := range byScope {
+		scope := parseScope(text)
+		var samples []write
+		for _, keys := range w.tables {
+			if i := slices.IndexFunc(keys, scope.Contains); i >= 0 {
+				samples = append(samples, write{Key: keys[i], Log: w.head.Log})
+			}
+		}
+		for page := range w.pages(samples) {
+			answers, err := w.askEach(ctx, question{Kind: askServes, Writes: page}, group)
+			if err != nil {
+				return err
+			}
+			group = slices.DeleteFunc(group, func(n *Node) bool {
+				a := answers[n.instance]
+				if a != nil && a.Serving == protocol.ServingNever {
+					n.serving, n.Key = a.Serving, a.Node.Key
+				}
+				return a == nil || a.Serving == protocol.ServingNever || a.Serving == protocol.ServingBehind
+			})
+		}
+		for _, n := range group {
+			w.hasTables[n.instance] = true
+		}
+	}
+	return nil
+}
+
+// parseScope parses Node.Scope. A text that was shortened counts as all keys, so the node is asked about every table.
+func parseScope(text string) kv.Scope {
+	scope, _ := kv.ParseScope(text)
+	return scope
+}
+
+// checkScopes fails a wait that has passed, if one of the caller's rows is outside the scopes of all the nodes.
+func (w *waiter) checkScopes() error {
+	r := w.report
+	var prefixes []string
+	for _, n := range r.Applied {
+		scope := parseScope(n.Scope)
+		if scope.IsAll() {
+			return nil
+		}
+		prefixes = append(prefixes, scope.List()...)
+	}
+	followed, err := kv.Prefixes(prefixes...)
+	if err != nil {
+		return err
+	}
+	for _, keys := range w.tables {
+		for _, key := range keys {
+			if followed.Contains(key) {
+				continue
+			}
+			r.Applied, r.OutOfScope = []Node{}, r.Applied
+			for i := range r.OutOfScope {
+				r.OutOfScope[i].Key = key
+			}
+			return advised{fmt.Errorf("%w: key %q is outside the scope of every selected node", ErrNotServed, key),
+				"check the key, or start a node whose scope has it"}
 		}
 	}
 	return nil

@@ -64,6 +64,8 @@ type RejectReason struct {
 // Verify compares what the selected nodes of each scope hold and serve, and returns the keys that are wrong. Writes
 // may go on; keys that they change meanwhile are left out. Each node reads its whole store once or twice, and after 20 s of
 // such work slows down to a tenth of a core. A fault that all nodes share is not found.
+//
+// A node stores the keys of a table that it lacks, so it agrees with the nodes that serve them.
 func (f *Fleet) Verify(ctx context.Context, where ...Selector) (*Comparison, error) {
 	nodes, err := f.Nodes(ctx, where...)
 	if err == nil && len(nodes) == 0 {

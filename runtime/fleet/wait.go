@@ -83,7 +83,8 @@ func (r *Report) sort(nodes []Node) {
 }
 
 // WaitAll blocks until every selected node serves what the bucket holds now: each write that was acknowledged before the
-// call, or a later value of its key. A node with a scope serves its part. The report is never nil.
+// call, or a later value of its key. A node serves only the keys of its own scope and tables, so a key that no node follows
+// passes too; [Fleet.WaitRows] checks that. The report is never nil.
 //
 // The error matches [ErrNotServed] if a node rejects the present value of any key or shares its name, and if one is behind,
 // is missing or has unconfirmed rows when ctx ends. It matches [ErrNoNodes] for an empty fleet, and kv.ErrLogReplaced or
@@ -91,12 +92,25 @@ func (r *Report) sort(nodes []Node) {
 //
 // It writes nothing. On a replicated bucket it takes up to 1.5 s to confirm that the leader has not been replaced.
 func (f *Fleet) WaitAll(ctx context.Context, where ...Selector) (*Report, error) {
+	return f.WaitRows(ctx, nil, where...)
+}
+
+// WaitRows is like [Fleet.WaitAll], and also checks that the nodes follow some rows. tables has the NATS keys of those rows,
+// in one list for each table.
+//
+// The error also matches [ErrNotServed] if a selected node has such a key in its scope and lacks the table, or if a key is
+// outside the scopes of all selected nodes. Report.OutOfScope then has those nodes.
+func (f *Fleet) WaitRows(ctx context.Context, tables [][]string, where ...Selector) (*Report, error) {
 	w := f.newWaiter(where)
+	w.tables = tables
 	end, err := w.readHead(ctx)
 	if err == nil {
 		w.from = positionOf(end)
 		w.await(nil)
 		err = w.run(ctx)
+	}
+	if err == nil {
+		err = w.checkScopes()
 	}
 	if err != nil {
 		err = fmt.Errorf("wait for the nodes of bucket %q: %w", f.bucket, err)
@@ -229,7 +243,7 @@ func (w *waiter) since(ctx context.Context, m Mark) (_ *Report, err error) {
 	return w.report, err
 }
 
-// waiter is one call of WaitAll, Wait, WaitSince or WaitCurrent.
+// waiter is one call of WaitRows, Wait, WaitSince or WaitCurrent.
 type waiter struct {
 	*Fleet
 	where  []Selector
@@ -244,6 +258,10 @@ type waiter struct {
 	key      string       // of the caller's write, if known
 	current  bool
 
+	tables [][]string // see WaitRows
+	// hasTables has the instances that have shown that they have those tables.
+	hasTables map[string]bool
+
 	writes []write // those that were current at the last check
 	// onWrites has each instance's latest answer about them.
 	onWrites map[string]protocol.Serving
@@ -255,7 +273,7 @@ type waiter struct {
 
 func (f *Fleet) newWaiter(where []Selector) *waiter {
 	return &waiter{
-		Fleet: f, where: where, report: &Report{}, began: time.Now(),
+		Fleet: f, where: where, report: &Report{}, began: time.Now(), hasTables: map[string]bool{},
 		onWrites: map[string]protocol.Serving{}, older: olderNodes{complete: map[string]bool{}},
 	}
 }
@@ -379,10 +397,11 @@ func (w *waiter) notServed() error {
 	r, hint := w.report, "`fold top --bucket "+w.bucket+"` shows why the nodes are behind"
 	switch {
 	case len(r.Rejected) > 0:
-		hint = "write a valid key and value, or delete the key; if the value is right, correct the program or roll it back; " +
+		hint = "if another release accepts the value, upgrade or correct those nodes; " +
+			"otherwise write a valid key and value, and delete only keys that no release serves; " +
 			"the status of such a node has the command that prints the values"
 	case len(r.OutOfScope) > 0:
-		hint = "check the key, or select by a label the nodes that follow it"
+		hint = "if the key's table is new, upgrade those nodes; otherwise check the key, or select by a label the nodes that follow it"
 	case len(r.Duplicate) > 0:
 		hint = "give each node a name of its own; during an overlapping restart, wait again once the old process has ended"
 	case len(r.Missing) > 0:

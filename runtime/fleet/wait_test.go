@@ -307,3 +307,34 @@ func TestARosterIsYoungUntilEveryNodeHasWritten(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitRows(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	for _, tenant := range []string{"t", "u"} {
+		scope, err := kv.Prefixes("route."+tenant+".", "quota."+tenant+".", "session.", "halted.")
+		testkit.Must(t, err)
+		w.node(tenant, nodeConfig{Options: fold.Options{Scope: scope}, labels: map[string]string{"tenant": tenant}})
+	}
+	w.put("a", "n")
+	routes := []string{"route.t.a", "route.u.a"}
+	for _, c := range []struct {
+		name       string
+		tables     [][]string
+		where      []Selector
+		want, lack string
+	}{
+		{"each node serves its part", [][]string{routes, nil}, nil, "2 applied", ""},
+		{"one node lacks a table", [][]string{routes, {"quota.v.a", "quota.u.a"}}, nil, "1 applied, 1 out of scope", "quota.u.a"},
+		{"no scope has a key", [][]string{{"route.t.a", "route.v.a"}}, nil, "0 applied, 2 out of scope", "route.v.a"},
+		{"no selected scope has a key", [][]string{routes}, []Selector{Where("tenant", "t")}, "0 applied, 1 out of scope", "route.u.a"},
+	} {
+		r, err := w.WaitRows(w.ctx, c.tables, c.where...)
+		switch {
+		case r.String() != c.want, c.lack == "" && err != nil:
+			t.Errorf("%s: %v, %v; want %s", c.name, r, err, c.want)
+		case c.lack != "" && (!errors.Is(err, ErrNotServed) || r.OutOfScope[0].Key != c.lack):
+			t.Errorf("%s: %v, about key %q; want ErrNotServed, about %q", c.name, err, r.OutOfScope[0].Key, c.lack)
+		}
+	}
+}

@@ -62,6 +62,7 @@ func (w *putCommand) put(ctx context.Context, args []string) error {
 		return err
 	}
 	conditional := w.conditional() || row.Keeps // a secret that is replaced meanwhile must not come back
+	defer w.warnOfWrittenTTL()
 	return w.write(ctx, op.Key, func(old *kv.Update) (*kv.BatchOp, string, error) {
 		if row.Keeps {
 			if op, err = w.encode(row, old); err != nil {
@@ -107,6 +108,13 @@ func nextTTL(row rowtext.Row, old *kv.Update) time.Duration {
 		return row.TTL
 	}
 	return max(old.TTL, 0)
+}
+
+// warnOfWrittenTTL warns if the command has written a TTL to a table that keeps expired rows.
+func (w *writeCommand) warnOfWrittenTTL() {
+	if w.result.TTL != "" && keepsEvicted(w.table.Schema) {
+		w.warnOfKeptTTL(w.result.Key)
+	}
 }
 
 // input reads the row from the argument, the file or the standard input.

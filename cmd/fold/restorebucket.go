@@ -51,6 +51,8 @@ type restoreResult struct {
 	Conflicts []string `json:"conflicts,omitempty"`
 	// Incomplete gives the reason why the bucket still differs.
 	Incomplete string `json:"incomplete,omitempty"`
+
+	outliving []string // the keys that get a TTL, and that nodes keep beyond it
 }
 
 func (p *program) restoreBucketVerb() *cobra.Command {
@@ -101,6 +103,7 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 	if err := p.checkPrefix(&f.prefix, path); err != nil {
 		return err
 	}
+	p.warnOfKeptTTL(r.outliving...)
 	total := uint64(len(r.Add) + len(r.Change) + len(r.Delete))
 	if f.dryRun {
 		return p.reportRestore(f, r, r.text("Would write", total))
@@ -139,6 +142,9 @@ func (r *restoreResult) note(s restore.Step) error {
 	}
 	if s.Rejected {
 		r.Rejected = append(r.Rejected, s.Key)
+	}
+	if s.OutlivesTTL && (s.Verdict == restore.Add || s.Verdict == restore.Change) {
+		r.outliving = append(r.outliving, s.Key)
 	}
 	if s.Expired {
 		r.Expired = append(r.Expired, s.Key)

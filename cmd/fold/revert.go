@@ -118,6 +118,13 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 	if err := p.checkPrefix(&f.prefix, path, f.points()...); err != nil {
 		return err
 	}
+	var outliving []string
+	for _, s := range plan.Steps {
+		if s.OutlivesTTL() {
+			outliving = append(outliving, s.Key)
+		}
+	}
+	p.warnOfKeptTTL(outliving...)
 	if f.dryRun {
 		return p.reportRevert(r, f.difference(plan, tables, len(plan.Steps))+r.text("Would write", f), plan.Err())
 	}

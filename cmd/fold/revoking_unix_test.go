@@ -3,6 +3,8 @@
 package main
 
 import (
+	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -19,7 +21,9 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/access/v1/accessv1fold"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 type accessDB = fold.DB[accessv1fold.AccessTables]
@@ -91,4 +95,69 @@ func TestRevokingGuide(t *testing.T) {
 	if top := w.expect("top --bucket access --json", cli.ExitOK); len(regexp.MustCompile(`"strict": ?true`).FindAllString(top, -1)) != 2 {
 		t.Errorf("fold top does not show two strict nodes:\n%s", top)
 	}
+}
+
+func TestKeyOfTheRevokingGuideExpires(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	srv := natstest.New(t)
+	w := &rowWorld{t: t, env: map[string]string{"NATS_URL": srv.URL(), "FOLD_SCHEMA": "testdata/revoking"}}
+	w.expect("bucket create access --with fleet --ttls", cli.ExitOK)
+	w.expect("put Credential {id: k1}", cli.ExitOK)
+	db := w.openAccess(srv.URL(), "", t.TempDir(), fold.Join("a", nil), fold.StrictReadiness())
+	w.hasKeyOnceReady(db, "/readyz", true)
+	if out := w.expect("put Credential --ttl 1s {id: k1}", cli.ExitOK); strings.Contains(out, "warning") {
+		t.Errorf("the table drops expired rows, but put warns:\n%s", out)
+	}
+	testkit.Eventually(t, "the node drops the key", func() bool {
+		has, err := db.Tables.Credential.Has(t.Context(), accessv1fold.CredentialKey{ID: "k1"})
+		return err == nil && !has
+	})
+}
+
+func TestRevokingAKeyThatOnlyNodesHave(t *testing.T) {
+	w := newRowWorld(t)
+	const key, revoke = "route.t.a", "delete Route tenant=t domain=a --purge --wait"
+	node := joinedNode(t, w.js, "test", "a", nil)
+	isServed := func() bool {
+		held, err := node.Held(key)
+		testkit.Must(t, err)
+		return held.Revision != 0
+	}
+	w.expect("put Route --wait {tenant: t, domain: a}", cli.ExitOK)
+	w.expect("put Route --ttl 1s {tenant: t, domain: a}", cli.ExitOK, "on_age_out")
+	testkit.Eventually(t, "the value expires", func() bool {
+		_, err := w.bucket.Get(t.Context(), key)
+		return errors.Is(err, kv.ErrKeyNotFound)
+	})
+	w.expect(revoke, cli.ExitFailed, "--ignore-not-found")
+	if !isServed() {
+		t.Fatal("the node has not kept the row")
+	}
+	w.expect(revoke+" --ignore-not-found", cli.ExitOK, "1 applied")
+	if isServed() {
+		t.Error("the node serves the row after the purge")
+	}
+}
+
+func TestRestoringATTLWarnsIfTheTableKeepsRows(t *testing.T) {
+	w := newRowWorld(t)
+	dir := t.TempDir()
+	db, err := fold.Open(testkit.Context(t), w.js.Conn(), dir, ft.Test, fold.Logger(slog.New(slog.DiscardHandler)))
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, db.Close()) })
+	write := func(command string) {
+		w.expect(command, cli.ExitOK)
+		testkit.Must(t, db.Sync(testkit.Context(t)))
+	}
+	write("put Route --ttl 1h {tenant: t, domain: a}")
+	first, err := w.bucket.Get(testkit.Context(t), "route.t.a")
+	testkit.Must(t, err)
+	write("put Route --ttl 2h {tenant: t, domain: a, node_id: new}")
+	const warning = "after the TTL: route.t.a; to make them drop expired rows, set on_age_out"
+	w.expect(fmt.Sprintf("revert %s --to %d --dry-run", dir, first.Version.Seq()), cli.ExitOK, warning)
+
+	testkit.Must(t, db.Close())
+	w.expect("delete Route tenant=t domain=a", cli.ExitOK)
+	w.expect("restore-bucket "+dir+" --overwrite --yes", cli.ExitOK, warning)
 }

@@ -29,6 +29,11 @@ type Step struct {
 	undated bool      // the row was purged, and it is unknown whether that was before Until
 }
 
+// OutlivesTTL reports whether the step writes a TTL to a table that keeps expired rows.
+func (s *Step) OutlivesTTL() bool {
+	return s.Verdict == protocol.RevertWrite && s.Then.Exists && s.Then.TTL > 0 && s.expires.IsZero()
+}
+
 // expiry returns when the row that c replaced would have gone, or zero for never.
 func expiry(c *Change, log kv.LogInfo) time.Time {
 	if !c.Drops {

@@ -59,6 +59,8 @@ type Step struct {
 	Verdict Verdict
 	// Rejected is true if the store has rejected the key's newest value. Expired is true if its value is too old to be written.
 	Rejected, Expired bool
+	// OutlivesTTL is true if the store's value has a TTL, and its table keeps expired rows.
+	OutlivesTTL bool
 
 	last  *message
 	value plan.Value // for Add and Change
@@ -230,6 +232,7 @@ func (c *Comparison) stepOfRow(key string, r store.Record) (s Step, err error) {
 	}
 	expires := c.expiry(r, ttl, rules)
 	s.Expired = !expires.IsZero() && !expires.After(c.began)
+	s.OutlivesTTL = ttl > 0 && rules.keeps
 	s.value = plan.Value{Bytes: r.Value, ContentType: r.ContentType, TTL: journal.RestOfTTL(ttl, expires, c.Log)}
 
 	// An earlier write of the same bytes would expire at another time.

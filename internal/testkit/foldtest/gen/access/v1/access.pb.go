@@ -82,13 +82,13 @@ var File_access_v1_access_proto protoreflect.FileDescriptor
 
 const file_access_v1_access_proto_rawDesc = "" +
 	"\n" +
-	"\x16access/v1/access.proto\x12\taccess.v1\x1a\x15fold/v1/options.proto\"`\n" +
+	"\x16access/v1/access.proto\x12\taccess.v1\x1a\x15fold/v1/options.proto\"b\n" +
 	"\n" +
 	"Credential\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
-	"secretHash:!\xca\xc8\xf2\xb7\f\x1b\n" +
-	"\x0fcredential.{id}\x1a\x06access@\x02BLZJgithub.com/typedfold/fold/internal/testkit/foldtest/gen/access/v1;accessv1b\x06proto3"
+	"secretHash:#\xca\xc8\xf2\xb7\f\x1d\n" +
+	"\x0fcredential.{id}\x1a\x06access@\x02h\x02BLZJgithub.com/typedfold/fold/internal/testkit/foldtest/gen/access/v1;accessv1b\x06proto3"
 
 var (
 	file_access_v1_access_proto_rawDescOnce sync.Once

@@ -107,7 +107,7 @@ func shellWord(path string) string {
 
 func findRejected(s *inspection) {
 	for _, t := range s.Tables {
-		remedy := "write valid values or delete the keys"
+		remedy := "if another release accepts the values, upgrade this node; otherwise write valid values, and delete only keys that no release serves"
 		if t.Unusable {
 			remedy = "the values may be right, so check the program first"
 		}
@@ -126,7 +126,8 @@ func findSetAside(s *inspection) {
 
 func findUnmatched(s *inspection) {
 	if s.LastUnmatched != "" && s.now.Sub(s.LastUnmatchedAt) < recentFor {
-		s.add("if a newer release has a table for it, upgrade this node; otherwise correct the writer, and delete the key", "key %q matches no table", s.LastUnmatched)
+		s.add("if another release or program has a table for it, leave the key, and upgrade this node if it needs that table; otherwise correct the writer",
+			"key %q matches no table", s.LastUnmatched)
 	}
 }
 

@@ -230,7 +230,7 @@ func (p *program) reportPutBack(r *putBackResult) error {
 	case p.JSON: // an error would replace the counts
 		return errReported
 	}
-	return failure("use a node that still serves an earlier value, or correct or delete each key yourself", "%s", r.Incomplete)
+	return failure("use a node that still serves an earlier value, or correct each key yourself; delete only keys that no release serves", "%s", r.Incomplete)
 }
 
 // eachChange calls add with the write of each chosen value.

@@ -99,3 +99,22 @@ func TestEveryConditionAgainstEveryDuty(t *testing.T) {
 		})
 	}
 }
+
+// Another release may serve the keys that this node can't read.
+func TestHintsSpareTheKeysOfAnotherRelease(t *testing.T) {
+	now := time.Now()
+	s := healthy()
+	s.LastUnmatched, s.LastUnmatchedAt, s.Tables[0].RejectedKeys = "key", now, 1
+	found := 0
+	for _, c := range s.Conditions(now) {
+		for _, f := range c.Findings {
+			found++
+			if !strings.Contains(f.Hint, "another release") || strings.Contains(f.Hint, "delete the key") {
+				t.Errorf("%s has the hint %q", c.Name, f.Hint)
+			}
+		}
+	}
+	if found != 2 {
+		t.Errorf("%d findings, want 2", found)
+	}
+}

@@ -255,7 +255,7 @@ func (s *Scan) log() {
 	}
 	if s.excused > 0 {
 		log.Warn("fold: stored rows have invalid patterns; this node still serves them, but a new node will not", "rows", s.excused,
-			"hint", "`fold get "+s.progress.Table+"` shows the error of each; correct or delete them")
+			"hint", "`fold get "+s.progress.Table+"` shows the error of each; correct them")
 	}
 	if s.withheld > 0 {
 		log.Warn("fold: this program rejects stored rows that were served before", "rows", s.withheld, "first", s.judge.Describe(s.firstWithheld),

@@ -54,7 +54,7 @@ func Reject[K Key, V proto.Message](e Event[K, V], why error) error {
 // RejectRecord returns the error with which a projection's apply refuses its record, and lets the node go on.
 func RejectRecord(why error) error { return runtime.RejectRecord(why) }
 
-// Limit stops a listing after n rows.
+// Limit stops a listing after n rows. If n is less than 1 there is no limit, so Limit(0) yields every row.
 func Limit(n int) ReadOption { return runtime.Limit(n) }
 
 // WithTTL has the server remove each written value after d; see [DB.With].

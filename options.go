@@ -99,6 +99,8 @@ func Resident[K Key, V proto.Message](table *Desc[K, V]) Option {
 // one row and go on, return [Reject]. A write with apply's context does not wait for any node. Both hooks can run
 // before Open has returned the DB.
 //
+// A purged row comes as [OpPurge], and not as [OpDelete]. So apply must handle both.
+//
 // If a hook fails on a row, overwrite or delete that row in the bucket. apply then goes on without the bad value, and a load that
 // fails is called a second time with the bucket's newer rows.
 func Hooks[K Key, V proto.Message](

@@ -13,6 +13,8 @@ import (
 
 // Event is one accepted change of one row.
 type Event[K Key, V proto.Message] struct {
+	// Op says what has happened. A row is gone after OpDelete and after OpPurge, so handle both. After OpAgedOut it is gone
+	// only from a table with ON_AGE_OUT_DROP.
 	Op     Op
 	Reason Reason
 	Key    K

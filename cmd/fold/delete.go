@@ -45,7 +45,7 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 		op := &kv.BatchOp{Kind: kv.BatchDelete, Key: w.key, Purge: w.purge}
 		switch {
 		case old == nil && w.purge && !w.ignoreNotFound:
-			return nil, "", failure("check the key; to erase the values of a row that was deleted, add --ignore-not-found", "the bucket has no row %s", w.label(w.key))
+			return nil, "", failure(w.hintShortHex(w.key)+"check the key; to erase the values of a row that was deleted, add --ignore-not-found", "the bucket has no row %s", w.label(w.key))
 		case old == nil && w.purge && w.conditional():
 			return nil, "", failure("to purge it anyway, add --force", "a purge of %s could remove a row that a session has just written", w.label(w.key))
 		case old == nil && !w.ignoreNotFound:

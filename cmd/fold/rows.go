@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -16,7 +15,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/cli"
@@ -284,12 +282,6 @@ func (l *rowLine) decode(row *foldhttp.Row, t *rowcodec.Table, hide bool) (err e
 		l.Message, err = rowtext.HiddenJSON(t.Schema, m, nil)
 		return err
 	}
-	text, err := protojson.MarshalOptions{UseProtoNames: true, AllowPartial: true}.Marshal(m)
-	if err != nil {
-		return err
-	}
-	var compact bytes.Buffer // protojson varies its white space
-	err = json.Compact(&compact, text)
-	l.Message = compact.Bytes()
+	l.Message, err = rowtext.ShownJSON(m)
 	return err
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/cli/rowtext"
 	"github.com/typedfold/fold/internal/cli/tables"
 	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -138,7 +140,19 @@ func (r *rowCommand) label(key string) string {
 }
 
 func (r *rowCommand) noRow(key string) error {
-	return failure("`fold get "+r.table.Name+"` lists the rows", "bucket %q has no row %s", r.bucketOf(r.table), r.label(key))
+	return failure(r.hintShortHex(key)+"`fold get "+r.table.Name+"` lists the rows", "bucket %q has no row %s", r.bucketOf(r.table), r.label(key))
+}
+
+// hintShortHex begins the hint for a missing row, if a key field may be hex that is too short to be refused. Otherwise it returns "".
+func (r *rowCommand) hintShortHex(key string) string {
+	texts, _ := r.table.Vars(key)
+	for i, text := range texts {
+		v := &r.table.Schema.Vars[i]
+		if _, err := hex.DecodeString(text); err == nil && text != "" && v.Kind == keyenc.KindBytes {
+			return v.Name + " was read as base64; if it is hex, put " + cli.HexPrefix + " before it; "
+		}
+	}
+	return ""
 }
 
 // shown returns a stored value as it is printed. Error is set if nodes reject it.

@@ -24,6 +24,8 @@ func hasExtension(path string, extensions ...string) bool {
 // IsJSON reports whether a file is named as JSON or JSON lines.
 func IsJSON(path string) bool { return hasExtension(path, ".json", ".jsonl", ".ndjson") }
 
+func isNamedAsRows(path string) bool { return IsJSON(path) || hasExtension(path, ".yaml", ".yml") }
+
 // holdsNoRows reports whether a name in a folder is known to be something other than rows.
 func holdsNoRows(name string) bool {
 	return hasExtension(name, ".md", ".proto") || slices.Contains([]string{
@@ -63,7 +65,7 @@ func (r *Reader) walk(path string, named bool) {
 		r.unreadable(path, err)
 		return
 	}
-	isRows := info.Mode().IsRegular() && (IsJSON(path) || hasExtension(path, ".yaml", ".yml"))
+	isRows := info.Mode().IsRegular() && isNamedAsRows(path)
 	if !named && !info.IsDir() && !isRows {
 		r.Skipped = append(r.Skipped, path)
 		return
@@ -116,6 +118,41 @@ func (r *Reader) readFile(path string) {
 	}
 	defer func() { _ = f.Close() }() // it was only read
 	r.Read(path, f)
+}
+
+// Read reads one input. Its content decides the format.
+func (r *Reader) Read(name string, in io.Reader) {
+	r.file, r.inUndoFile, r.hasMapping, r.hasFlaw = name, false, false, false
+	defer r.nameFormats(len(r.mistakes.List))
+	r.files++
+	text, err := readText(in)
+	if err != nil {
+		r.unreadable(name, err)
+		return
+	}
+	if line := invalidLine(text); line > 0 {
+		r.fail(line, "the text is not UTF-8; save it as UTF-8")
+		return
+	}
+	before := r.rows
+	if !r.readJSON(text) {
+		for n, bad := range yamlDocuments(text) {
+			r.document(n, bad)
+		}
+	}
+	r.flush()
+	if r.rows == before {
+		r.Empty = append(r.Empty, name)
+	}
+}
+
+// nameFormats adds the formats to the input's first mistake, which has that index, if the input seems to have another one.
+func (r *Reader) nameFormats(first int) {
+	switch {
+	case first == len(r.mistakes.List):
+	case hasExtension(r.file, ".csv", ".tsv", ".toml", ".xml", ".ini"), !r.hasMapping && !(r.hasFlaw && isNamedAsRows(r.file)):
+		r.mistakes.List[first].Reason += "; fold reads only YAML, JSON and JSON lines"
+	}
 }
 
 func (r *Reader) unreadable(path string, err error) {

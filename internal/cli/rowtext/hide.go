@@ -19,6 +19,7 @@ type place struct {
 	field  protoreflect.FieldDescriptor     // nil for a row, and for a member that is no field
 	md     protoreflect.MessageDescriptor   // of a message or a map; otherwise nil
 	marked bool                             // the field, or one around it, has debug_redact
+	bytes  bool                             // the field or the map's value has bytes, or a BytesValue
 	keys   [][]protoreflect.FieldDescriptor // the paths from here to key fields
 }
 
@@ -50,7 +51,8 @@ func (p place) below(n, kid *node) place {
 	case md.FullName() == anyName: // an Any in an Any is its member "value"
 		next.md = md
 	case md.IsMapEntry():
-		next.md = md.Fields().ByName("value").Message()
+		value := md.Fields().ByName("value")
+		next.md, next.bytes = value.Message(), holdsBytes(value)
 	default:
 		next.field = findField(p.types, md, kid.name)
 	}
@@ -58,12 +60,17 @@ func (p place) below(n, kid *node) place {
 		return next
 	}
 	next.md, next.marked = next.field.Message(), p.marked || secret.Marked(next.field)
+	next.bytes = holdsBytes(next.field)
 	for _, path := range p.keys {
 		if len(path) > 0 && path[0].Number() == next.field.Number() {
 			next.keys = append(next.keys, path[1:])
 		}
 	}
 	return next
+}
+
+func holdsBytes(fd protoreflect.FieldDescriptor) bool {
+	return fd.Kind() == protoreflect.BytesKind || fd.Message() != nil && fd.Message().FullName() == "google.protobuf.BytesValue"
 }
 
 // packed returns the type of the message in an Any, or nil.

@@ -1,8 +1,9 @@
 package rowtext
 
 import (
+	"bytes"
 	"cmp"
-	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,7 +14,9 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/row/secret"
 )
 
@@ -125,7 +128,53 @@ func messageMembers(m proto.Message, types Resolver) ([]node, error) {
 	if bad != nil {
 		return nil, errors.New(bad.reason)
 	}
+	if mayHaveHex(p.text) {
+		markBase64(m, types, &n)
+	}
 	return n.kids, nil
+}
+
+// ShownJSON returns a message as compact JSON, with its secrets.
+func ShownJSON(m proto.Message) ([]byte, error) {
+	spaced, err := protojson.MarshalOptions{UseProtoNames: true, AllowPartial: true}.Marshal(m)
+	if err != nil {
+		return nil, err
+	}
+	if p := (jsonParser{text: string(spaced)}); mayHaveHex(p.text) {
+		if n, bad := p.value(0); bad == nil && markBase64(m, nil, &n) {
+			return appendJSON(nil, &n), nil
+		}
+	}
+	var compact bytes.Buffer // protojson varies its white space
+	err = json.Compact(&compact, spaced)
+	return compact.Bytes(), err
+}
+
+// mayHaveHex reports whether a string in a JSON text may look like hex.
+func mayHaveHex(text string) bool {
+	for part := range strings.SplitSeq(text, `"`) {
+		if len(part)%4 == 0 && cli.LooksLikeHex(part) { // base64 is printed with padding
+			return true
+		}
+	}
+	return false
+}
+
+// markBase64 puts the prefix before the bytes in n that a Reader would refuse as hex. n is the JSON form of m. It reports
+// whether there were any.
+func markBase64(m proto.Message, types Resolver, n *node) bool {
+	return place{types: cmp.Or[Resolver](types, protoregistry.GlobalTypes), md: m.ProtoReflect().Descriptor()}.markBase64(n)
+}
+
+func (p place) markBase64(n *node) (marked bool) {
+	if p.bytes && n.kind == quoted && cli.LooksLikeHex(n.text) {
+		n.text = cli.Base64Prefix + n.text
+		return true
+	}
+	for i := range n.kids {
+		marked = p.below(n, &n.kids[i]).markBase64(&n.kids[i]) || marked
+	}
+	return marked
 }
 
 // rowMembers returns the members of a row without its table. The key variables come first.
@@ -187,7 +236,7 @@ func (row Row) rawText() string {
 	if row.Hide {
 		return secret.Placeholder
 	}
-	return base64.StdEncoding.EncodeToString(row.Raw)
+	return cli.FormatBytes(row.Raw)
 }
 
 func appendJSON(b []byte, n *node) []byte {

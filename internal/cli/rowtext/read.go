@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"runtime"
 	"slices"
 	"strconv"
@@ -51,6 +50,8 @@ type Reader struct {
 	files, rows int
 	file        string
 	inUndoFile  bool
+	hasMapping  bool     // the input has one where a row belongs
+	hasFlaw     bool     // the input has a mistake of syntax
 	path        []string // of the current field
 	shownSteps  int      // of path, if the rest is inside a secret; otherwise 0
 	hasSecrets  bool     // of the current row's table
@@ -107,31 +108,6 @@ func (r *Reader) failAt(line int32, name, format string, args ...any) {
 	r.leave()
 }
 
-// Read reads one input. Its content decides the format.
-func (r *Reader) Read(name string, in io.Reader) {
-	r.file, r.inUndoFile = name, false
-	r.files++
-	text, err := readText(in)
-	if err != nil {
-		r.unreadable(name, err)
-		return
-	}
-	if line := invalidLine(text); line > 0 {
-		r.fail(line, "the text is not UTF-8; save it as UTF-8")
-		return
-	}
-	before := r.rows
-	if !r.readJSON(text) {
-		for n, bad := range yamlDocuments(text) {
-			r.document(n, bad)
-		}
-	}
-	r.flush()
-	if r.rows == before {
-		r.Empty = append(r.Empty, name)
-	}
-}
-
 // readJSON reads a text, unless it is YAML. That can begin with a bracket too.
 func (r *Reader) readJSON(text string) bool {
 	p := jsonParser{text: text, line: 1}
@@ -156,6 +132,7 @@ func (r *Reader) readJSON(text string) bool {
 func (r *Reader) document(n node, bad *flaw) {
 	switch {
 	case bad != nil:
+		r.hasFlaw = true
 		r.fail(bad.line, "%s", bad.reason)
 	case n.kind == list:
 		for i := range n.kids {
@@ -168,6 +145,7 @@ func (r *Reader) document(n node, bad *flaw) {
 
 // item reads a row, or rows that are listed under the names of their tables.
 func (r *Reader) item(n *node) {
+	r.hasMapping = r.hasMapping || n.kind == mapping
 	if !r.isGroups(n) {
 		r.row(n, r.Default, false)
 		return

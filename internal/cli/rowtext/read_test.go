@@ -164,6 +164,30 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
+func TestAnotherFormatNamesThoseThatAreRead(t *testing.T) {
+	ts := newTables(t)
+	namesFormats := func(name, text string) bool {
+		r := ts.reader(func(Row) error { return nil })
+		r.Default = "T"
+		r.Read(name, strings.NewReader(text))
+		return strings.Count(fmt.Sprint(r.Err()), "YAML, JSON and JSON lines") == 1
+	}
+	for _, text := range []string{
+		"id,port\na,80\n", `"id","port"` + "\n" + `"a","80"`, "id;note\na;see: b\n", "id\tport\na\t80\n", "id,port\ncaf\xe9,80\n",
+		"[[T]]\nid = \"a\"\n", "[T]\nid = 'a'\n", "id = \"a\"\n", "<?xml version=\"1.0\"?>\n<T><id>a</id></T>\n", "PK\x03\x04\x00\x00",
+	} {
+		if !namesFormats("stdin", text) {
+			t.Errorf("%q does not name the formats", text)
+		}
+	}
+	if !namesFormats("f.csv", "a,see: b\n") || !namesFormats("f.yaml", "id,port\na,80\n") {
+		t.Error("a file in CSV does not name the formats")
+	}
+	if namesFormats("stdin", "prot: 80") || namesFormats("f.yaml", "id: 'open") {
+		t.Error("a mistake in YAML names the formats")
+	}
+}
+
 func TestAMistakeInYAMLHasItsLine(t *testing.T) {
 	ts, rows := newTables(t), strings.Repeat("  - id: a\n    port: 80\n", 150)
 	for _, line := range []string{

@@ -1,7 +1,6 @@
 package rowtext
 
 import (
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"math"
@@ -10,6 +9,8 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/typedfold/fold/internal/cli"
 )
 
 var (
@@ -95,17 +96,13 @@ func parseBool(text string) (bool, error) {
 	return false, errors.New("expected true or false")
 }
 
-// parseBytes decodes base64 in either alphabet, with or without padding. The result is not nil.
+// parseBytes is cli.ParseBytes, with the advice that a mistake needs.
 func parseBytes(text string) ([]byte, error) {
-	encoding := base64.RawStdEncoding
-	if strings.ContainsAny(text, "-_") {
-		encoding = base64.RawURLEncoding
+	b, err := cli.ParseBytes(text)
+	if errors.Is(err, cli.ErrLooksLikeHex) {
+		err = fmt.Errorf("%w; %s", err, cli.HexAdvice)
 	}
-	b, err := encoding.DecodeString(strings.TrimRight(text, "=\n"))
-	if err != nil {
-		return b, errors.New("expected bytes in base64")
-	}
-	return b, nil
+	return b, err
 }
 
 func parseEnum(text string, ed protoreflect.EnumDescriptor) (protoreflect.EnumNumber, error) {

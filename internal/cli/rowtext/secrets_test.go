@@ -16,11 +16,14 @@ import (
 
 const secretProto = `syntax = "proto3";
 import "google/protobuf/any.proto";
+import "google/protobuf/wrappers.proto";
 message S {
   string id = 1; string pass_word = 2 [debug_redact = true]; bytes key = 3 [debug_redact = true];
   oneof choice { int32 pin = 4 [debug_redact = true]; string open = 5; }
   repeated string codes = 6 [debug_redact = true]; map<string, int32> tokens = 7 [debug_redact = true];
   S whole = 8 [debug_redact = true]; S one = 9; repeated S list = 10; map<string, S> named = 11; google.protobuf.Any any = 12;
+  bytes data = 13; repeated bytes blobs = 14; map<string, bytes> blob_of = 15;
+  google.protobuf.BytesValue wrapped = 16; map<string, google.protobuf.BytesValue> wrapped_of = 17;
 }
 message Other { string pass_word = 1 [debug_redact = true]; }`
 
@@ -33,7 +36,7 @@ type secretTable struct {
 func newSecretTable(t *testing.T) secretTable {
 	source := &protocompile.SourceResolver{Accessor: protocompile.SourceAccessorFromMap(map[string]string{"s.proto": secretProto})}
 	compiler := protocompile.Compiler{Resolver: protocompile.WithStandardImports(source)}
-	files, err := compiler.Compile(t.Context(), "s.proto", "google/protobuf/any.proto")
+	files, err := compiler.Compile(t.Context(), "s.proto", "google/protobuf/any.proto", "google/protobuf/wrappers.proto")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +144,7 @@ func TestMistakesQuoteNoSecret(t *testing.T) {
 func TestHiddenDiff(t *testing.T) {
 	const hidden, inList = "[REDACTED]", `[{"pin":"[REDACTED]"}]`
 	s := newSecretTable(t)
-	before, after := s.row("{id: a, pin: 1, key: aa, tokens: {a: 1}, list: [{pin: 1}]}"), s.row("{id: b, pin: 1, tokens: {b: 1}, list: [{pin: 2}]}")
+	before, after := s.row("{id: a, pin: 1, key: aQ, tokens: {a: 1}, list: [{pin: 1}]}"), s.row("{id: b, pin: 1, tokens: {b: 1}, list: [{pin: 2}]}")
 	want := []Change{{"id", "a", "b", false}, {"tokens", hidden, hidden, true}, {"list", inList, inList, true}, {"key", hidden, "", true}}
 	if got := HiddenDiff(s.Schema, before.Message, after.Message, s.types); !slices.Equal(got, want) {
 		t.Error(got)

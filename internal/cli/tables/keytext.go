@@ -1,8 +1,9 @@
 package tables
 
 import (
-	"encoding/base64"
+	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,13 +14,16 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/secret"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/schema"
 )
 
 // Vars returns the text of each variable of key. That is its ProtoJSON without quotes, or a UUID's 36 characters.
+// Bytes are as cli.FormatBytes prints them.
 func (t *Table) Vars(key string) ([]string, error) {
 	values, err := t.parse(key)
 	if err != nil {
@@ -56,7 +60,7 @@ func varText(v *schema.Var, value any) (string, error) {
 	switch x := value.(type) {
 	case string:
 		if v.Kind == keyenc.KindBytes {
-			return base64.StdEncoding.EncodeToString([]byte(x)), nil
+			return cli.FormatBytes([]byte(x)), nil
 		}
 		return x, nil
 	case [16]byte:
@@ -90,8 +94,11 @@ func parseVar(v *schema.Var, text string) (any, error) {
 	}
 	switch v.Kind {
 	case keyenc.KindBytes:
-		b, err := parseBase64(text)
-		return expect("bytes in base64", string(b), err)
+		b, err := cli.ParseBytes(text)
+		if errors.Is(err, cli.ErrLooksLikeHex) {
+			err = fmt.Errorf("%w; %s", err, hexAdvice(v, text))
+		}
+		return string(b), err
 	case keyenc.KindBool:
 		b, err := strconv.ParseBool(text)
 		return expect("true or false", b, err)
@@ -108,7 +115,7 @@ func parseVar(v *schema.Var, text string) (any, error) {
 		n, err := strconv.ParseUint(text, 10, 64)
 		return expect("a uint64", n, err)
 	case keyenc.KindUUID:
-		if b, err := parseBase64(text); err == nil && len(b) == 16 && !v.KeyOnly() && v.Field().Kind() == protoreflect.BytesKind {
+		if b, err := cli.ParseBytes(text); err == nil && len(b) == 16 && !v.KeyOnly() && v.Field().Kind() == protoreflect.BytesKind {
 			return [16]byte(b), nil // as the field is printed
 		}
 		id, err := keyenc.ParseUUID(strings.ToLower(text))
@@ -129,11 +136,16 @@ func parseVar(v *schema.Var, text string) (any, error) {
 	return rowcodec.Canonical(v.Spelling, text), nil
 }
 
-func parseBase64(text string) ([]byte, error) {
-	if strings.ContainsAny(text, "-_") {
-		return base64.RawURLEncoding.DecodeString(strings.TrimRight(text, "="))
+// hexAdvice returns the hint for a variable whose text looks like hex.
+func hexAdvice(v *schema.Var, text string) string {
+	if slices.ContainsFunc(v.Path, secret.Marked) || strings.ContainsAny(text, " \t\r\n") {
+		return cli.HexAdvice
 	}
-	return base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "="))
+	advice := "write " + cli.HexPrefix + text
+	if _, err := cli.ParseBytes(cli.Base64Prefix + text); err == nil {
+		advice += ", or " + cli.Base64Prefix + text + " if it is base64"
+	}
+	return advice
 }
 
 func parseSpan(text string) (fold.Span, error) {

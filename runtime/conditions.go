@@ -160,7 +160,8 @@ var conditions = []conditionRow{
 		Row: condition.Row{Name: "no_batches", Short: "fence without batches", Alert: condition.Impaired},
 		test: func(s *inspection) {
 			if s.FenceLacksBatches {
-				s.add("run `fold bucket check "+s.Bucket+" --fix --batches`",
+				s.add("run `fold bucket check "+s.Bucket+" --fix --batches`, and have services open the bucket with KeyValue, "+
+					"since CreateKeyValue then fails and UpdateKeyValue turns batches off",
 					"the bucket has a fence but allows no atomic batches, so no new leader can take over")
 			}
 		},

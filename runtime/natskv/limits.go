@@ -26,13 +26,15 @@ func (b *Bucket) withLimit(err error, size int64) error {
 	case code == codeMessageTooLarge:
 		return &limitError{fmt.Errorf("message of at least %d bytes: %w", size, err), b.hintValueSize(size)}
 	case isFull(err):
-		return &limitError{err, "the bucket is full; " + b.api.checkCommand(b.stream) + " shows its limits, and raises its size with --fix --max-bytes"}
+		return &limitError{err, "the bucket is full; " + b.api.checkCommand(b.stream) + " shows its limits, and raises its size with --fix --max-bytes" +
+			b.createKeyValueWarning()}
 	}
 	return err
 }
 
 func (b *Bucket) hintValueSize(size int64) string {
-	return "write a smaller value, or run " + b.fixCommand(fmt.Sprint("--max-value-size ", size+headerRoom)) + ", or more"
+	command := b.api.checkCommand(b.stream, "--fix", fmt.Sprint("--max-value-size ", size+headerRoom))
+	return "write a smaller value, or run " + command + ", or more" + b.createKeyValueWarning()
 }
 
 // isFull reports whether a write was refused because of the stream's limit on its bytes or messages.

@@ -46,6 +46,7 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 		r.add(b.wantedFindings(info, want)...)
 		r.add(b.dataFindings(ctx, info)...)
 		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want)
+		b.warnOfCreateKeyValue(r.Findings, settings)
 	}
 	if r.Account, err = b.room(ctx, settings, r.Streams); err != nil {
 		r.add(b.unchecked("account", "room", err))
@@ -231,7 +232,7 @@ func (r *Report) recordFixes(tried []Finding, results map[string]error) {
 			f.Level = Problem
 			earlier = append(earlier, f.failed(err))
 		default:
-			f.Level, f.Text, f.Hint = Fixed, f.done(r.stream(f.Subject)), ""
+			f.Level, f.Text, f.Hint = Fixed, f.done(r.stream(f.Subject)), f.doneHint
 			earlier = append(earlier, f)
 		}
 	}

@@ -142,6 +142,9 @@ func (b *Bucket) matches(info *jetstream.StreamInfo, want Settings, mirror *jets
 			hint = f.Hint
 		}
 	}
+	if suitsCreateKeyValue(have) && strings.Contains(hint, " --fix") {
+		hint = beforeChange + hint
+	}
 	return refuse(hint, "%v exists with %s, not %s", b, flags(differ, have), flags(differ, to))
 }
 

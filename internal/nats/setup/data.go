@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -164,12 +165,36 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 		return all
 	}
 	if !c.AllowAtomicPublish {
-		note("batches", "to allow them", "--batches", "allows no batches, fences or elections")
+		note("batches", "to allow batches", "--batches", "allows no batches, fences or elections")
 	}
 	if c.MaxAge > 0 && c.SubjectDeleteMarkerTTL == 0 && (c.Storage == jetstream.FileStorage || !c.AllowMsgTTL) {
 		note("markers", "for fences and elections", "--marker-ttl 1s", "has a max age and no markers, so it can't keep a fencing token")
 	}
 	return all
+}
+
+// CreateKeyValue of nats.go fails if the bucket exists with other settings, and many services call it at each start.
+const (
+	beforeChange = "a service that calls CreateKeyValue with the old settings will not start after this change, so have it call KeyValue; "
+	afterChange  = "a service that calls CreateKeyValue with the old settings will no longer start; have it call KeyValue"
+)
+
+// suitsCreateKeyValue reports whether a service may be calling CreateKeyValue for the bucket. That can't ask for batches, so
+// it fails already for a bucket that has them.
+func suitsCreateKeyValue(c *config) bool { return !c.AllowAtomicPublish }
+
+// warnOfCreateKeyValue adds the warning to the findings whose hints change the data bucket's settings, which are c.
+func (b *Bucket) warnOfCreateKeyValue(findings []Finding, c *config) {
+	if !suitsCreateKeyValue(c) {
+		return
+	}
+	for i := range findings {
+		f := &findings[i]
+		changes := strings.Contains(f.Hint, " --fix") || strings.Contains(f.Hint, "nats stream edit")
+		if changes && f.Subject == b.stream && f.Topic != leftoverTopic {
+			f.Hint, f.doneHint = beforeChange+f.Hint, afterChange
+		}
+	}
 }
 
 func discardsOld(c *config) bool {

@@ -91,6 +91,8 @@ type Finding struct {
 	mend func(context.Context) error
 	// done says what mend has changed. now is the subject after that.
 	done func(now Stream) string
+	// doneHint replaces Hint once the finding is mended.
+	doneHint string
 }
 
 // saying returns a Finding.done with a fixed text.

@@ -385,6 +385,9 @@ func (in *applyInput) addMistake(row int, err error) {
 	if errors.Is(err, plan.ErrDuplicate) && in.isUndo() && !in.force {
 		m.Reason += "; restoring a duplicate needs --force"
 	}
+	if errors.Is(err, plan.ErrOwned) {
+		m.Reason += "; " + ownerWritesAgain
+	}
 	in.reader.Add(m)
 }
 

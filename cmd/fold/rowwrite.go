@@ -101,9 +101,23 @@ func rowArgs(t *tables.Table, key string) []string {
 
 func (w *writeCommand) checkOwner(key string, m proto.Message) error {
 	if owner := w.table.OwnerOf(m); owner != "" && !w.force {
-		return failure("the row is deleted when that session ends; to write it anyway, add --force", "%s is owned by session %q", w.label(key), owner)
+		return failure("the row is deleted when that session ends; "+ownerWritesAgain+"; to write it anyway, add --force",
+			"%s is owned by session %q", w.label(key), owner)
 	}
 	return nil
+}
+
+// ownerWritesAgain is the advice for an operator who changes a session's row.
+const ownerWritesAgain = "the owner writes the row again after an outage or a delete, so a mark that must last belongs in a table without an owner"
+
+// warnOfOwner warns that a forced change of a session's row may not last. old may be nil.
+func (w *writeCommand) warnOfOwner(old *kv.Update) {
+	if old == nil || !w.force || w.table.Schema.Owner == nil {
+		return
+	}
+	if m, _ := w.table.Decode(old); w.table.OwnerOf(m) != "" { // a value that can't be decoded has no owner
+		fmt.Fprintf(w.Stderr, "fold: warning: a session owns %s; %s\n", cli.Cell(w.label(old.Key)), ownerWritesAgain)
+	}
 }
 
 // conditional reports whether a write depends on the row that current returned.
@@ -157,6 +171,7 @@ func (w *writeCommand) change(ctx context.Context, b *natskv.Bucket, key string,
 		if result.Revision, err = w.send(ctx, b, *op); err != nil {
 			return err
 		}
+		w.warnOfOwner(old)
 		if op.Put.TTL > 0 {
 			result.TTL = op.Put.TTL.String()
 		}

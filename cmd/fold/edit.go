@@ -127,6 +127,7 @@ func (w *editCommand) editFile(ctx context.Context, path string) error {
 }
 
 func (w *editCommand) commit(ctx context.Context, op *kv.BatchOp) error {
+	defer w.warnOfWrittenTTL()
 	return w.write(ctx, w.old.Key, func(now *kv.Update) (*kv.BatchOp, string, error) {
 		if op == nil {
 			return nil, "unchanged", nil

@@ -161,3 +161,17 @@ func TestRestoringATTLWarnsIfTheTableKeepsRows(t *testing.T) {
 	w.expect("delete Route tenant=t domain=a", cli.ExitOK)
 	w.expect("restore-bucket "+dir+" --overwrite --yes", cli.ExitOK, warning)
 }
+
+func TestEditWarnsOfATTLThatNodesIgnore(t *testing.T) {
+	w := newRowWorld(t)
+	w.expect("put Route --ttl 1h {tenant: t, domain: a, node_id: one}", cli.ExitOK)
+	w.sed("s/one/two/")
+	w.expect("edit Route tenant=t domain=a", cli.ExitOK, "on_age_out")
+}
+
+// In a table with an owner, a delete of an absent row writes nothing.
+func TestDeleteThatWritesNothingProvesNothing(t *testing.T) {
+	w := newRowWorld(t)
+	joinedNode(t, w.js, "test", "a", nil)
+	w.expect("delete Tunnel id=a --bucket test --ignore-not-found --wait", cli.ExitFailed, "nodes keep one that has expired", "--force")
+}

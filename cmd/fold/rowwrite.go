@@ -163,6 +163,11 @@ func (w *writeCommand) change(ctx context.Context, b *natskv.Bucket, key string,
 	if err != nil {
 		return err
 	}
+	if op == nil && old == nil && w.wait {
+		if err := w.checkNotEvicted(ctx, b, key); err != nil {
+			return err
+		}
+	}
 	result := rowResult{Bucket: b.Name(), Table: string(w.table.Schema.Message), Key: key, Action: action}
 	if op != nil {
 		if err := w.checkTTL(ctx, b, old, op); err != nil {
@@ -178,6 +183,22 @@ func (w *writeCommand) change(ctx context.Context, b *natskv.Bucket, key string,
 	}
 	w.result = result
 	return nil
+}
+
+// checkNotEvicted returns an error if nodes may keep a row that the bucket lacks. A wait without a write would not notice that.
+func (w *writeCommand) checkNotEvicted(ctx context.Context, b *natskv.Bucket, key string) error {
+	if !keepsEvicted(w.table.Schema) {
+		return nil
+	}
+	origin, err := b.Origin(ctx)
+	if err != nil {
+		return err
+	}
+	log, err := origin.Info(ctx)
+	if err != nil || !log.Retention.EvictsCurrentValues {
+		return err
+	}
+	return failure("to write the delete anyway, add --force", "the bucket has no row %s, but nodes keep one that has expired", w.label(key))
 }
 
 // checkTTL refuses a write that makes a permanent value expire, unless the user has asked for that.

@@ -8,7 +8,8 @@ import (
 // ErrOutcomeUnknown matches the error of a write that may or may not have been stored, as after a timeout.
 var ErrOutcomeUnknown = runtime.ErrOutcomeUnknown
 
-// ErrNotWritten matches the error of a write that failed before it could be stored. It is safe to repeat.
+// ErrNotWritten matches the error of a write that failed before it could be stored, as in an outage or in a full bucket. It is
+// safe to repeat. A write that is itself refused has an error of its own, such as [ErrConflict] or a [*Rejection].
 var ErrNotWritten = runtime.ErrNotWritten
 
 // ErrStopped matches the error of a call that waits on a DB which has stopped or is closed.

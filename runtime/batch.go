@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"sync/atomic"
+	"time"
 
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/runtime/kv"
@@ -50,7 +51,8 @@ type Batch struct {
 	index   map[string]int // of the operation on a key
 	count   int            // of operations, those with errors too
 	errs    []error
-	writers []*writer // of each operation
+	writers []*writer         // of each operation
+	tables  map[*desc]*writer // one of each table, also for operations with errors
 	// fence and reader are those of the first writer.
 	fence  *fencing
 	reader *atomic.Pointer[Fold]
@@ -66,7 +68,7 @@ type Batch struct {
 // NewBatch returns an empty batch. The bucket must support atomic batches, as natskv does on nats-server 2.12.1 and later;
 // otherwise Commit returns an error.
 func NewBatch(b Bucket) *Batch {
-	return &Batch{bucket: b, index: map[string]int{}, sessions: map[int]*owners.Session{}}
+	return &Batch{bucket: b, index: map[string]int{}, tables: map[*desc]*writer{}, sessions: map[int]*owners.Session{}}
 }
 
 // Match makes the batch conditional on tail being the last revision of the whole bucket, whatever the table. If it is not,
@@ -87,8 +89,10 @@ func (b *Batch) Len() int { return b.count }
 //
 // If operations are invalid, Commit returns a *BatchError for each without contacting the server. If the server refuses
 // operations, it returns a *BatchError for the first, wrapping a *ConflictError or an *ExistsError. Other errors are
-// *MatchError, *BatchSizeError, *UnsupportedError and ErrBatchAbandoned. After any of these, nothing was written. After an
-// error that matches ErrOutcomeUnknown, the whole batch may or may not have been written.
+// *MatchError, *BatchSizeError, *UnsupportedError and ErrNotWritten. After any of these, nothing was written.
+//
+// After an error that matches ErrOutcomeUnknown, the batch may or may not have been written. A bucket with one replica may then
+// even hold a part of it, if the storage of its account or its server has become full. A size limit on the bucket prevents that.
 //
 // If the writers' fencing token is not the installed one, a *FencedError takes precedence over the server's other
 // refusals; see Writer for the other errors of fenced writes.
@@ -97,7 +101,7 @@ func (b *Batch) Len() int { return b.count }
 // creates, as described at [Fold.StartSession], writes nothing, and its rows keep their revisions.
 //
 // An empty batch succeeds without a request, unless it has a Match, which is an error.
-func (b *Batch) Commit(ctx context.Context) error {
+func (b *Batch) Commit(ctx context.Context) (err error) {
 	switch {
 	case b.used:
 		return fmt.Errorf("commit batch: %w", ErrBatchUsed)
@@ -105,6 +109,7 @@ func (b *Batch) Commit(ctx context.Context) error {
 		return errors.New("commit batch: no bucket")
 	}
 	b.used = true
+	defer func(began time.Time) { b.countCommit(began, err) }(time.Now())
 	switch {
 	case len(b.errs) > 0:
 		return fmt.Errorf("commit batch: %w", errors.Join(b.errs...))
@@ -127,7 +132,7 @@ func (b *Batch) Commit(ctx context.Context) error {
 		err = b.writers[failed.Index].explainConflict(ctx, err)
 	}
 	if err != nil {
-		return fmt.Errorf("commit batch: %w", err)
+		return fmt.Errorf("commit batch: %w", classified(err))
 	}
 	b.committed, b.last = true, version.Seq()
 	for key, revision := range b.kept {
@@ -203,6 +208,7 @@ func (b *Batch) add(w *writer, op kv.BatchOp, err error) {
 	}
 	i := b.count
 	b.count++
+	b.tables[w.desc] = w
 	first, twice := b.index[op.Key]
 	switch {
 	case err != nil:

@@ -34,6 +34,7 @@ import (
 //
 // A lost reply is resolved by reading the stream back. If that is not possible before ctx is done, the error matches
 // [ErrOutcomeUnknown]. An [*AppendedError] means that the records are in the stream. After any other error they are not.
+// Such an error matches [ErrNotWritten] if the server could not be reached, or ctx has ended.
 func Decide[E proto.Message, V any](ctx context.Context, p *Projection, at func(*Snapshot) V, f func(V) ([]E, error)) (Seq, error) {
 	return p.decide(ctx, func(s store.Snapshot) ([][]byte, error) {
 		records, err := f(at(&Snapshot{s: s}))

@@ -37,7 +37,8 @@ var (
 	ErrFencingToken = kv.ErrFencingToken
 	// ErrFenceRecord means that the bucket's fence record can't be parsed.
 	ErrFenceRecord = kv.ErrFenceRecord
-	// ErrNotWritten means a spurious conflict. Nothing was written, and the write may be retried.
+	// ErrNotWritten means that nothing was written, for a cause outside the write: an outage, a full bucket, a missing
+	// permission, a context that has ended. It is safe to repeat the write.
 	ErrNotWritten = kv.ErrNotWritten
 
 	errMixedTokens = errors.New("the writer's fencing token differs from that of the batch's first writer")
@@ -132,7 +133,7 @@ func (t tokenOption) Fenced(b Bucket) plan.Fenced { return (&fencing{token: stri
 func Fence(ctx context.Context, b Bucket, token string) (Seq, error) {
 	last, err := fenceBucket(ctx, b, token)
 	if err != nil {
-		return 0, fmt.Errorf("fence: %w", err)
+		return 0, fmt.Errorf("fence: %w", classified(err))
 	}
 	return Seq(last), nil
 }

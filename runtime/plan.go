@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
@@ -117,7 +119,8 @@ func (p *Plan[K, V]) Changes() []PlannedChange[K, V] {
 //
 // It returns a *LargeChangeError unless it has [Force] or the change is small. It returns a *ConflictError if another writer
 // has changed more of a row than its status. A plan that is not Atomic writes its puts before its deletes, and may be partly
-// stored after an error. A new plan then has the rest.
+// stored after an error. A new plan then has the rest. The error matches [ErrNotWritten] only if no change is stored, and
+// [ErrOutcomeUnknown] if an outage or a full bucket has stopped Apply halfway.
 //
 //go:noinline
 func (p *Plan[K, V]) Apply(ctx context.Context, opts ...ApplyOption) (Seq, error) {
@@ -222,7 +225,8 @@ func (w *writer) decodeChange(change *plan.Change, k anyKey) (before, after any,
 	return before, after, rej
 }
 
-func (w *writer) apply(ctx context.Context, p *plan.Plan, opts []ApplyOption) (Seq, error) {
+func (w *writer) apply(ctx context.Context, p *plan.Plan, opts []ApplyOption) (_ Seq, err error) {
+	defer func(began time.Time) { w.count(began, err) }(time.Now())
 	var o applyOptions
 	for _, opt := range opts {
 		if opt != nil {
@@ -230,7 +234,7 @@ func (w *writer) apply(ctx context.Context, p *plan.Plan, opts []ApplyOption) (S
 		}
 	}
 	var written plan.Result
-	err := closedError(w.reader)
+	err = closedError(w.reader)
 	if err == nil && !o.force {
 		err = p.CheckSize()
 	}
@@ -238,12 +242,21 @@ func (w *writer) apply(ctx context.Context, p *plan.Plan, opts []ApplyOption) (S
 		sent := reconcileCallOf(ctx).applying(w, p)
 		written, err = p.Write(ctx, plan.WriteOptions{Fenced: w.fence.on(w.bucket), Progress: o.progress})
 		sent()
+		err = classifiedApply(written, err)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("apply %s: %w", w.name(), err)
 	}
 	last := Seq(max(written.Last, p.Log.Last, p.Newest.Version.Seq()))
 	return last, w.awaitPlan(ctx, p, last)
+}
+
+// classifiedApply is classified for a plan. One that an outage has stopped halfway can't say that nothing was written.
+func classifiedApply(r plan.Result, err error) error {
+	if err = classified(err); r.Written+r.Unknown > 0 && errors.Is(err, ErrNotWritten) {
+		return bucket.PartlyWritten(err)
+	}
+	return err
 }
 
 // awaitPlan is awaitWritten for each change. It also waits for the unchanged rows, which another writer may have just written.
@@ -261,7 +274,7 @@ func (w *writer) awaitPlan(ctx context.Context, p *plan.Plan, last Seq) error {
 	ctx, cancel := context.WithTimeout(ctx, writtenTimeout)
 	defer cancel()
 	if err := w.reader.Load().WaitApplied(ctx, last); err != nil {
-		return &WrittenError{Revision: last, Err: err}
+		return &WrittenError{Revision: last, Err: bucket.Unclassified(err)}
 	}
 	return nil
 }

@@ -38,6 +38,8 @@ type TableStatus struct {
 	ChangedMinute float64     `json:"changed_minute,omitempty"`
 	ChangedHour   float64     `json:"changed_hour,omitempty"`
 	MassChange    *MassChange `json:"mass_change,omitempty"`
+	// Writes is nil until this process has written to the table through the fold's own tables.
+	Writes *WriteCounts `json:"writes,omitempty"`
 }
 
 // RepairCount counts the repair attempts with one cause since Start.
@@ -268,6 +270,7 @@ func (k *tableSink) addStats(out *Status) {
 			ts.MassDelete = new(stats.deletes.mass)
 		}
 		t.addChurn(ts)
+		ts.Writes = t.writes.snapshot()
 		out.Rejections += ts.Rejections
 	}
 }

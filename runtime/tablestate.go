@@ -52,6 +52,7 @@ type table struct {
 	feed    feed
 	journal *recorder // nil if its changes are not recorded
 	churn   churn
+	writes  writeStats
 
 	rejectedKeys atomic.Int64
 }

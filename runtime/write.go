@@ -79,7 +79,8 @@ func (w *writer) validating() (*codec, error) {
 }
 
 // write writes m and returns its key and revision. The arguments are those of putOp.
-func (w *writer) write(ctx context.Context, kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, seq uint64) (anyKey, uint64, error) {
+func (w *writer) write(ctx context.Context, kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, seq uint64) (_ anyKey, _ uint64, err error) {
+	defer func(began time.Time) { w.count(began, err) }(time.Now())
 	if c, err := w.desc.compile(); err == nil {
 		c.noteSecrets(ctx, m)
 	}
@@ -190,7 +191,7 @@ func (w *writer) send(ctx context.Context, k anyKey, op owners.Op) (anyKey, uint
 	}
 	version, err := w.storeInSession(ctx, op)
 	if err != nil {
-		return nil, 0, fmt.Errorf("write %s: %w", w.name(), err)
+		return nil, 0, fmt.Errorf("write %s: %w", w.name(), classified(err))
 	}
 	return k, version.Seq(), awaitWritten(ctx, w.reader, version.Seq(), op.BatchOp)
 }
@@ -228,14 +229,15 @@ func (w *writer) store(ctx context.Context, op kv.BatchOp) (version kv.Version, 
 	return version, err
 }
 
-func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) (anyKey, uint64, error) {
+func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) (_ anyKey, _ uint64, err error) {
+	defer func(began time.Time) { w.count(began, err) }(time.Now())
 	op, err := w.deleteOp(k, opts)
 	if err != nil {
 		return nil, 0, err
 	}
 	version, err := w.storeInSession(ctx, w.inSession(op))
 	if err != nil {
-		return nil, 0, fmt.Errorf("delete %s: %w", w.name(), w.explainConflict(ctx, err))
+		return nil, 0, fmt.Errorf("delete %s: %w", w.name(), w.explainConflict(ctx, classified(err)))
 	}
 	return k, version.Seq(), awaitWritten(ctx, w.reader, version.Seq(), op)
 }
@@ -287,6 +289,20 @@ func (w *writer) revIn(b *Batch, k anyKey) (anyKey, uint64) {
 type mutateFunc func(current any, exists bool) (proto.Message, error)
 
 func (w *writer) mutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey, uint64, error) {
+	began, declined := time.Now(), false
+	k, seq, err := w.tryMutate(ctx, k, func(current any, exists bool) (proto.Message, error) {
+		m, err := f(current, exists)
+		declined = err != nil
+		return m, err
+	})
+	if !declined {
+		w.count(began, err)
+	}
+	return k, seq, err
+}
+
+// tryMutate reads and writes the row until a write meets no conflict, or the attempts are used up.
+func (w *writer) tryMutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey, uint64, error) {
 	c, err := w.validating()
 	if err != nil {
 		return nil, 0, err
@@ -306,7 +322,7 @@ func (w *writer) mutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey, ui
 			return nil, 0, fmt.Errorf("mutate %s: lost %d races: %w", w.name(), attempt+1, err)
 		}
 		if err := pause(ctx, attempt); err != nil {
-			return nil, 0, fmt.Errorf("mutate %s: %w", w.name(), err)
+			return nil, 0, fmt.Errorf("mutate %s: %w", w.name(), classified(err))
 		}
 	}
 }
@@ -319,7 +335,7 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 	}
 	entry, err := w.bucket.Entry(ctx, key)
 	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
-		return op, fmt.Errorf("mutate %s: %w", w.name(), err)
+		return op, fmt.Errorf("mutate %s: %w", w.name(), classified(err))
 	}
 	m, exists, encode := c.New(), err == nil && !entry.IsTombstone(), c.EncodeWhole
 	if exists {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -47,11 +48,11 @@ func (e *WrittenError) Hint() string {
 	return "the bucket holds the write, so don't repeat it; this node applies it when it catches up"
 }
 
-// closedError returns store.ErrClosed if a writer's fold has been closed. It has then no way to wait for its writes.
+// closedError returns an error that matches store.ErrClosed if a writer's fold has been closed. It has then no way to wait for its writes.
 func closedError(reader *atomic.Pointer[Fold]) error {
 	if reader != nil {
 		if f := reader.Load(); f != nil && f.shut.Load() {
-			return store.ErrClosed
+			return classified(store.ErrClosed)
 		}
 	}
 	return nil
@@ -74,7 +75,7 @@ func awaitWritten(ctx context.Context, reader *atomic.Pointer[Fold], last uint64
 			continue
 		}
 		if err := f.awaitKey(ctx, &op, last-uint64(len(ops)-1-i)); err != nil {
-			return &WrittenError{Revision: Seq(last), Err: err}
+			return &WrittenError{Revision: Seq(last), Err: bucket.Unclassified(err)} // a hook may have failed at a write of its own
 		}
 	}
 	return nil

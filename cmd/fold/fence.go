@@ -161,7 +161,7 @@ func readToken(ctx context.Context, b *natskv.Bucket) (tokenState, error) {
 	switch {
 	case errors.Is(err, kv.ErrKeyNotFound):
 		return tokenState{Bucket: b.Name()}, nil
-	case errors.Is(err, kv.ErrFenceRecord):
+	case errors.Is(err, kv.ErrFenceRecord) && !errors.Is(err, bucket.ErrPartOfFence):
 		return tokenState{}, &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "another program or a newer version wrote to the keys _fold.fence.*; fold fence rewrites them"}
 	case err != nil:
 		return tokenState{}, err

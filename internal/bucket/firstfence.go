@@ -70,3 +70,15 @@ func SettleFirstFence(ctx context.Context, b kv.Fencer, revision uint64) (uint64
 	last, err := settler.SettleFence(ctx)
 	return max(revision, last.Seq()), err
 }
+
+// ErrPartOfFence is the cause of a *kv.FenceRecordError if only some keys of the record are stored.
+var ErrPartOfFence error = partOfFence{}
+
+type partOfFence struct{}
+
+func (partOfFence) Error() string { return "only a part of it is stored" }
+
+func (partOfFence) Hint() string {
+	return "the JetStream storage of the account or of the server may have been full; make room, and install the token again with " +
+		"db.Fence or fold fence; the candidates of an election do that themselves"
+}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -53,7 +54,14 @@ type Result struct {
 	Err        error
 }
 
-func failed(err error) Result { return Result{Err: fmt.Errorf("decide: %w", err)} }
+// failed returns the result of a call that has appended nothing, unless err matches kv.ErrOutcomeUnknown.
+func failed(err error) Result {
+	mayPass := errors.As(err, new(unavailable)) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
+	if mayPass && !errors.Is(err, kv.ErrOutcomeUnknown) {
+		err = bucket.NotWritten(err)
+	}
+	return Result{Err: fmt.Errorf("decide: %w", err)}
+}
 
 // call is one call of Decide.
 type call struct {

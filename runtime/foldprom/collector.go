@@ -123,12 +123,12 @@ func (s *scrape) set(v float64, labels ...string) {
 	s.send(prometheus.NewConstMetric(s.metric.desc, s.metric.kind, v, append(labels, s.Bucket, s.name)...))
 }
 
-func (s *scrape) histogram(h fold.Durations, part fold.StuckPart) {
+func (s *scrape) histogram(h fold.Durations, label string) {
 	buckets := map[float64]uint64{}
 	for bound, n := range h.Buckets {
 		buckets[bound.Seconds()] = n
 	}
-	s.send(prometheus.NewConstHistogram(s.metric.desc, h.Count, h.Sum.Seconds(), buckets, string(part), s.Bucket, s.name))
+	s.send(prometheus.NewConstHistogram(s.metric.desc, h.Count, h.Sum.Seconds(), buckets, label, s.Bucket, s.name))
 }
 
 func (s *scrape) send(m prometheus.Metric, err error) {

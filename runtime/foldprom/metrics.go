@@ -54,8 +54,8 @@ var metrics = []metric{
 
 	define("fold_flush_busy_seconds", "How long the longest-running call has run.", busy, "part"),
 	define("fold_flush_duration_seconds", "Time per commit, over all attempts.", func(s *scrape) {
-		s.histogram(s.HookTimes, fold.StuckHook)
-		s.histogram(s.CommitTimes, fold.StuckCommit)
+		s.histogram(s.HookTimes, string(fold.StuckHook))
+		s.histogram(s.CommitTimes, string(fold.StuckCommit))
 	}, "part"),
 	define("fold_flush_failures", "Consecutive failures of the current commit.", func(s *scrape) { s.set(float64(s.Failures)) }),
 
@@ -97,6 +97,15 @@ var metrics = []metric{
 		}
 		s.set(float64(sum))
 	}),
+
+	define("fold_writes_total", "Writes of this process, for the tables that it has written to.", writes, "table", "outcome"),
+	define("fold_write_duration_seconds", "Time per write, with the wait until this node has applied it.", func(s *scrape) {
+		for _, t := range s.Tables {
+			if t.Writes != nil {
+				s.histogram(t.Writes.Times, t.Name)
+			}
+		}
+	}, "table"),
 
 	define("fold_repairs_total", "Repair attempts.", repairs, "cause", "result"),
 	define("fold_audit_pending", "1 if an audit is pending.", func(s *scrape) { s.set(flag(s.Owed != "")) }),
@@ -209,6 +218,19 @@ func busy(s *scrape) {
 			since = s.Busy.Since
 		}
 		s.set(age(since), string(part))
+	}
+}
+
+func writes(s *scrape) {
+	for _, t := range s.Tables {
+		if w := t.Writes; w != nil {
+			s.set(float64(w.Stored), t.Name, "stored")
+			s.set(float64(w.NotApplied), t.Name, "not_applied")
+			s.set(float64(w.Unknown), t.Name, "unknown")
+			s.set(float64(w.NotWritten), t.Name, "not_written")
+			s.set(float64(w.Conflict), t.Name, "conflict")
+			s.set(float64(w.Refused), t.Name, "refused")
+		}
 	}
 }
 

@@ -32,6 +32,9 @@ type ConflictError struct {
 	Expected Version
 	// Current is the version read from the leader after the failure, or unknown if the key was never written.
 	Current Version
+	// Gone is true if the key has no value. Current is then unknown, or the version of the marker that removed the value. A
+	// write that expects that version would bring the key back.
+	Gone bool
 }
 
 func (e *ConflictError) Error() string {
@@ -40,6 +43,8 @@ func (e *ConflictError) Error() string {
 		return fmt.Sprintf("key %q: expected it to be absent, but it was written at revision %v", e.Key, e.Current)
 	case wantedKey && !hasKey:
 		return fmt.Sprintf("key %q: expected revision %v, but it is absent", e.Key, e.Expected)
+	case e.Gone:
+		return fmt.Sprintf("key %q: expected revision %v, but it is gone: it was deleted or has expired", e.Key, e.Expected)
 	}
 	return fmt.Sprintf("key %q: expected revision %v, is %v", e.Key, e.Expected, e.Current)
 }

@@ -28,7 +28,7 @@ var (
 	ErrFenceMoved = errors.New("fence record moved")
 	// ErrFenceRecord means that a bucket's fence record cannot be parsed.
 	ErrFenceRecord = errors.New("unreadable fence record")
-	// ErrNotWritten means that the server repeatedly rejected a write whose preconditions held.
+	// ErrNotWritten means that nothing was written, and that the same write may succeed later.
 	ErrNotWritten = errors.New("not written")
 )
 
@@ -167,6 +167,9 @@ func (e *FenceRecordError) Unwrap() error { return e.Err }
 
 // Hint returns advice for the operator.
 func (e *FenceRecordError) Hint() string {
+	if cause, ok := e.Err.(interface{ Hint() string }); ok {
+		return cause.Hint()
+	}
 	return "another program or a newer version of fold wrote the keys _fold.fence.*; install a token with db.Fence, which rewrites them all"
 }
 

@@ -23,7 +23,8 @@ const batchReads = 16
 // [kv.Batcher].
 //
 // Transient cluster errors are retried, as for a single write. If the reply is lost, WriteBatch looks the batch up by
-// its ID within ctx, and returns an *OutcomeUnknownError if it is not found.
+// its ID within ctx, and returns an *OutcomeUnknownError if it is not found. It also returns that error if a server with
+// one replica may have stored only a part, because its storage or that of the account is full.
 func (b *Bucket) WriteBatch(ctx context.Context, batch kv.Batch) (kv.Version, error) {
 	fence, err := b.fenceToExpect(ctx, batch.Fence)
 	if err != nil {
@@ -90,6 +91,8 @@ type batchWrite struct {
 	forever bool
 	// fences is true if the batch is a fence record, so that batch.Fence is no longer current after it.
 	fences bool
+	// padding is the number of operations that precede a fence record. It does not matter whether they are stored.
+	padding int
 	// settled is the value of headerSettled for a fence record, or "".
 	settled string
 }
@@ -120,8 +123,8 @@ func (b *Bucket) refusedBy2120(op string) error {
 		"upgrade every nats-server that holds the bucket to 2.12.1 or later")
 }
 
-// send publishes a batch with retries. The bucket must be open and allow atomic publish. lookup bounds the search for a
-// batch whose reply was lost.
+// send publishes a batch with retries. The bucket must be open and allow atomic publish. lookup bounds the reads that
+// find out what was stored.
 func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, error) {
 	retry := retries{op: s.name}
 	for {
@@ -241,17 +244,14 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (ag
 		return false, &kv.BatchError{Index: refused.index, Key: batch.Ops[refused.index].Key, Err: err}
 	}
 	// The reply to the last message applies to the whole batch.
-	if refused.index >= 0 && refused.mayBeStored() {
+	switch {
+	case refused.index < 0 || !refused.begun:
+	case isOutOfStorage(refused.err) && len(batch.Ops) > 1:
+		return false, outcomeUnknown(batch.Ops, fmt.Errorf("%w: %w", errPartStored, asBucketError(b.name, refused.err)))
+	case apiCode(refused.err) == codeInsufficient || isStoreFailure(refused.err): // the server can complete the batch after a restart
 		return false, outcomeUnknown(batch.Ops, asBucketError(b.name, refused.err))
 	}
 	return false, err
-}
-
-// mayBeStored reports whether the server may have failed while storing an accepted batch, which it can complete after a
-// restart. A full stream is detected before anything is stored.
-func (e *refusedBatch) mayBeStored() bool {
-	code := apiCode(e.err)
-	return e.begun && (code == codeInsufficient || code == codeStoreFailed && !strings.Contains(e.err.Error(), "maximum"))
 }
 
 func outcomeUnknown(ops []kv.BatchOp, err error) error {

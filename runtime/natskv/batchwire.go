@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
@@ -33,13 +32,6 @@ const (
 	batchCommit = "1"
 )
 
-// Limits for looking up a batch whose reply was lost.
-const (
-	lookupTimeout = 5 * time.Second
-	lookupReads   = 5
-	lookupPause   = 50 * time.Millisecond
-)
-
 // batchAttempt is one attempt to publish a batch.
 type batchAttempt struct {
 	b     *Bucket
@@ -52,11 +44,14 @@ type batchAttempt struct {
 }
 
 // publishBatch sends the batch once and returns the last operation's revision. An error response is returned as a
-// *refusedBatch. lookup bounds the search for a batch whose reply was lost.
+// *refusedBatch. lookup bounds the reads that find out what was stored.
 func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last uint64, err error) {
 	o := &batchAttempt{b: b, id: nuid.Next(), ops: s.batch.Ops, lead: s.lead(), inbox: b.api.nc.NewInbox() + "."}
 	if err := o.build(s); err != nil {
 		return 0, err
+	}
+	if err := b.awaitSendable(ctx); err != nil {
+		return 0, fmt.Errorf("nothing stored: %w", asBucketError(b.name, err))
 	}
 	ctx, stop := b.api.whileConnected(ctx)
 	defer stop()
@@ -91,13 +86,13 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	if denied, ok := natsperm.Cause(ctx, err).(*PermissionError); ok && !denied.Subscribe {
 		return 0, fmt.Errorf("nothing stored: %w", denied)
 	}
-	if !errors.Is(err, kv.ErrOutcomeUnknown) {
-		return last, err
+	if errors.Is(err, kv.ErrOutcomeUnknown) {
+		last, err = o.lookUp(lookup, err)
 	}
-	if last, ok := o.lookUp(lookup); ok {
-		return last, nil
+	if err == nil && b.maySkipMessages() {
+		err = o.checkNoneSkipped(lookup, s.padding, last)
 	}
-	return 0, err
+	return last, err
 }
 
 // build creates all messages up front, so that nothing is sent if one is too large.
@@ -221,7 +216,10 @@ func (o *batchAttempt) notStored(err error) error {
 // commit sends the last message and waits for the batch's acknowledgement.
 func (o *batchAttempt) commit(ctx context.Context) (uint64, error) {
 	n := len(o.msgs)
-	if err := o.send(ctx, o.msgs[n-1]); err != nil {
+	switch err := o.send(ctx, o.msgs[n-1]); {
+	case isSocketError(err):
+		return 0, outcomeUnknown(o.ops, errors.Unwrap(err))
+	case err != nil:
 		return 0, err
 	}
 	seq, err := o.answer(ctx, n)
@@ -286,32 +284,3 @@ func (o *batchAttempt) read(number int, msg *nats.Msg) (uint64, error) {
 
 // errNoBatch means that the server ignored the batch headers, although the stream allows atomic publish.
 var errNoBatch = errors.New("no batch")
-
-// lookUp searches for a batch whose reply was lost. Batches are atomic, so one stored message proves them all. Finding
-// none proves nothing: they may have been overwritten or still be in flight.
-func (o *batchAttempt) lookUp(ctx context.Context) (last uint64, found bool) {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	n := len(o.ops)
-	for range lookupReads {
-		for _, i := range []int{0, n - 1} {
-			msg, ok, err := o.b.api.message(ctx, o.b.stream, msgGetRequest{LastFor: o.b.prefix + o.ops[i].Key})
-			if err == nil && ok && o.owns(msg, i) {
-				return msg.Seq + uint64(n-1-i), true
-			}
-		}
-		if backoff.Sleep(ctx, lookupPause) != nil {
-			break
-		}
-	}
-	return 0, false
-}
-
-// owns reports whether msg is operation index of this batch.
-func (o *batchAttempt) owns(msg storedMsg, index int) bool {
-	if len(msg.Header) == 0 {
-		return false
-	}
-	h, err := nats.DecodeHeadersMsg(msg.Header)
-	return err == nil && first(h, headerBatchID) == o.id && first(h, headerBatchSeq) == strconv.Itoa(index+1+o.lead)
-}

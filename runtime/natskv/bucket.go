@@ -65,6 +65,8 @@ type Bucket struct {
 	checkingLeader atomic.Bool
 	// checks counts the checks of the fence record that were sent.
 	checks atomic.Uint64
+	// record is the fence record that was checked last.
+	record atomic.Pointer[checkedRecord]
 	// tail is the last acknowledged fenced write.
 	tail atomic.Pointer[protocol.FenceTail]
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 
 	"github.com/nats-io/nats.go"
 
@@ -32,6 +33,10 @@ func (e *OutcomeUnknownError) Hint() string {
 	if denied, ok := errors.AsType[*PermissionError](e.Err); ok {
 		return denied.Hint()
 	}
+	if errors.Is(e.Err, errPartStored) {
+		return hintStorage + "; then read the batch's rows, and write those that are missing; " +
+			"a bucket whose own size limit fits into that storage refuses a batch whole"
+	}
 	return "read the key's entry and compare its revision before writing again"
 }
 
@@ -55,6 +60,7 @@ func (e *APIError) Error() string {
 
 // JetStream error codes that this package handles.
 const (
+	codeAccountFull          = 10002
 	codeStreamExists         = 10058
 	codeStreamNotFound       = 10059
 	codeConsumerNotFound     = 10014
@@ -99,8 +105,11 @@ func isNoAnswer(err error) bool {
 		return denied.Subscribe // only the reply was denied
 	}
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, nats.ErrTimeout) ||
-		errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrDisconnected)
+		errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrDisconnected) || isSocketError(err)
 }
+
+// isSocketError reports whether a write to the socket has failed. The socket may have taken the message.
+func isSocketError(err error) bool { return errors.As(err, new(*net.OpError)) }
 
 // lostError ends a watch that can be reopened. It matches kv.ErrWatchLost.
 type lostError struct {

@@ -42,6 +42,9 @@ func (b *Bucket) checkOf(fence uint64) fenceCheck {
 	if fence == noRecord {
 		return fenceCheck{key: key, absent: true}
 	}
+	if r := b.record.Load(); r != nil && r.revision == fence && !r.whole { // only its first key is known to be there
+		return fenceCheck{key: 0, expect: fence}
+	}
 	return fenceCheck{key: key, expect: expect}
 }
 
@@ -76,12 +79,9 @@ func (c fenceCheck) set(b *Bucket, h nats.Header, expect uint64) {
 // checkMoved reads the fence key after a wrong-sequence error. It returns nil if the write may be retried.
 func (b *Bucket) checkMoved(ctx context.Context, c fenceCheck) error {
 	key := kv.FenceKey(c.key)
-	now, found, err := b.entry(ctx, key)
-	for b.readAgain(ctx, err) {
-		now, found, err = b.entry(ctx, key)
-	}
+	now, found, err := b.fenceEntry(ctx, c.key)
 	if err != nil {
-		return fmt.Errorf("read the fence record after a revision mismatch: %w", err)
+		return fmt.Errorf("find out why the server refused the write: %w", err)
 	}
 	refused := protocol.CheckRefused{Expected: c.expect}
 	if found {
@@ -94,24 +94,6 @@ func (b *Bucket) checkMoved(ctx context.Context, c fenceCheck) error {
 		return &kv.FenceMovedError{Bucket: b.name, Key: key, Want: c.expect, Got: refused.Found}
 	}
 	return nil
-}
-
-// FenceRecord reads the fence record from the leader, or for a mirror from its origin. See [kv.Fencer].
-func (b *Bucket) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
-	ctx, cancel := b.deadline(ctx)
-	defer cancel()
-	b, err := b.writeTarget(ctx)
-	if err != nil {
-		return kv.FenceRecord{}, fmt.Errorf("fence record: %w", err)
-	}
-	e, err := b.Entry(ctx, kv.FenceKey(0))
-	for b.readAgain(ctx, err) {
-		e, err = b.Entry(ctx, kv.FenceKey(0))
-	}
-	if err != nil {
-		return kv.FenceRecord{}, fmt.Errorf("fence record: %w", err)
-	}
-	return kv.ReadFenceRecord(b.name, &e)
 }
 
 // InstallFence writes the fence record unconditionally, in one batch. It returns a *kv.UnsupportedError if the bucket
@@ -170,7 +152,7 @@ func (b *Bucket) installFence(ctx context.Context, token string, after *uint64, 
 	if protocol.FenceKeys > b.cfg.MaxBatch {
 		return kv.Version{}, &kv.BatchSizeError{Ops: protocol.FenceKeys, Limit: b.cfg.MaxBatch}
 	}
-	s := batchWrite{name: "install fence", fences: true, forever: config.AllowMsgTTL}
+	s := batchWrite{name: "install fence", fences: true, padding: padding, forever: config.AllowMsgTTL}
 	if last, remaining := stored.settled(); remaining == 0 {
 		s.settled = strconv.FormatUint(last, 10)
 	}
@@ -204,7 +186,7 @@ func (b *Bucket) fenceLimitError(err error) error {
 	no := &kv.UnsupportedError{Op: "fence", Detail: fmt.Sprintf("bucket %q has no room for the record's %d messages: %s", b.name, protocol.FenceKeys, api.Description)}
 	switch full := api.ErrCode == codeStoreFailed; {
 	case api.ErrCode == codeMessageTooLarge:
-		no.Setting, no.Advice = "MaxValueSize", "run "+b.fixCommand("--max-value-size 1024")+", or more"
+		no.Setting, no.Advice = "MaxValueSize", "allow values of 1024 bytes or more: run "+b.fixCommand("--max-value-size 1024")
 	case full && strings.Contains(api.Description, "maximum bytes"):
 		no.Setting, no.Advice = "MaxBytes", fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit that %s shows, by adding --fix and a larger --max-bytes", b.name, b.api.checkCommand(b.stream))
 	case full && strings.Contains(api.Description, "maximum messages"):

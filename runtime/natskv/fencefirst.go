@@ -62,7 +62,7 @@ func (b *Bucket) checkCommitInTime(ctx context.Context) error {
 		return nil
 	}
 	read := bucket.FenceRead{Began: time.Now()}
-	_, found, err := b.entry(ctx, kv.FenceKey(0))
+	_, found, err := b.fenceEntry(ctx, 0)
 	if err == nil && (found || read.Expired()) {
 		return bucket.ErrReadAgain
 	}

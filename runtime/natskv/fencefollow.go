@@ -123,7 +123,7 @@ func (b *Bucket) proveAt(ctx context.Context, fence uint64) (kv.Version, error) 
 	v, err := b.writeCheck(ctx, "prove fence", proofValue, nil, fence)
 	var lost *OutcomeUnknownError
 	if errors.As(err, &lost) {
-		return v, fmt.Errorf("nothing stored: can't verify the fence record: %w", lost.Err)
+		return v, fmt.Errorf("nothing stored: %w", asBucketError(b.name, lost.Err))
 	}
 	return v, err
 }

@@ -28,9 +28,14 @@ func (b *Bucket) withLimit(err error, size int64) error {
 	case isFull(err):
 		return &limitError{err, "the bucket is full; " + b.api.checkCommand(b.stream) + " shows its limits, and raises its size with --fix --max-bytes" +
 			b.createKeyValueWarning()}
+	case isOutOfStorage(err):
+		return &limitError{err, hintStorage}
 	}
 	return err
 }
+
+const hintStorage = "the JetStream storage of the account or of the server is full; `nats account info` shows the account's use and limits; " +
+	"free some storage, or raise the limit"
 
 func (b *Bucket) hintValueSize(size int64) string {
 	command := b.api.checkCommand(b.stream, "--fix", fmt.Sprint("--max-value-size ", size+headerRoom))
@@ -41,6 +46,15 @@ func (b *Bucket) hintValueSize(size int64) string {
 func isFull(err error) bool {
 	return apiCode(err) == codeStoreFailed && strings.Contains(err.Error(), "maximum")
 }
+
+// isOutOfStorage reports whether a write was refused because of a storage limit of the account or of the server.
+func isOutOfStorage(err error) bool {
+	code := apiCode(err)
+	return code == codeAccountFull || code == codeInsufficient
+}
+
+// isStoreFailure reports whether the server has failed while it stored a message, as when its disk fails.
+func isStoreFailure(err error) bool { return apiCode(err) == codeStoreFailed && !isFull(err) }
 
 // headerRoom is enough for the headers of any write.
 const headerRoom = 1024

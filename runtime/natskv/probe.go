@@ -215,9 +215,8 @@ func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error)
 	if !w.b.api.reach.isReplicated() {
 		return w.bounds(ctx)
 	}
-	defer w.b.api.onStall(leaderWait, func() {
-		w.b.api.tryAnotherServer()
-		w.lose(fmt.Sprintf("no answer from the bucket's primary for %v", leaderWait), nil)
+	defer w.b.api.onStall(electionWait, func() {
+		w.lose(fmt.Sprintf("no answer from the bucket's primary for %v", electionWait), nil)
 	})()
 	return w.bounds(ctx)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -78,7 +79,7 @@ func expectAt(key string, at kv.Version) precondition {
 			current = now.Version
 		}
 		if first := now == nil && refused == expectAny; !first && current != at {
-			return 0, &kv.ConflictError{Key: key, Expected: at, Current: current}
+			return 0, &kv.ConflictError{Key: key, Expected: at, Current: current, Gone: now == nil || now.IsTombstone()}
 		}
 		return want, nil
 	}
@@ -174,6 +175,9 @@ func (b *Bucket) recheckKey(ctx context.Context, key string, decide precondition
 
 // publish sends the message once and reads the acknowledgement.
 func (b *Bucket) publish(ctx context.Context, op, key string, value []byte, h nats.Header) (uint64, error) {
+	if err := b.awaitSendable(ctx); err != nil {
+		return 0, err
+	}
 	if err := b.checkInTime(ctx); err != nil {
 		return 0, err
 	}
@@ -206,10 +210,27 @@ func (b *Bucket) publish(ctx context.Context, op, key string, value []byte, h na
 	return ack.Seq, nil
 }
 
+// awaitSendable returns nil once a message would be sent at once. While the client reconnects it would keep the message,
+// and send it even after the caller has given up. The outcome of every write in an outage would then be unknown.
+func (b *Bucket) awaitSendable(ctx context.Context) error {
+	for !b.api.isUrgent(ctx) && b.api.nc.IsReconnecting() { // an urgent message can take a second connection
+		if err := b.connected(ctx); err != nil && ctx.Err() != nil {
+			return fmt.Errorf("%w: %s: %w", ErrNotConnected, natsdial.WhyDown(b.api.nc), ctx.Err())
+		}
+	}
+	if !b.api.isUrgent(ctx) && b.api.nc.IsClosed() {
+		return nats.ErrConnectionClosed
+	}
+	return ctx.Err()
+}
+
 func (b *Bucket) writeRefused(op, key string, err error) error {
 	var unknown *OutcomeUnknownError
 	if errors.As(err, &unknown) {
 		return err
+	}
+	if isStoreFailure(err) && !b.unreplicated() { // the other replicas may have stored it
+		return &OutcomeUnknownError{Op: op, Key: key, Err: asBucketError(b.name, err)}
 	}
 	switch apiCode(err) {
 	case codeTTLDisabled, codeTTLInvalid:

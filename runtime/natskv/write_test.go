@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
@@ -149,8 +150,9 @@ func TestWritesToAnAbsentBucketAndWithoutServer(t *testing.T) {
 		_, err = r.bucket.Open(testkit.Context(t), kv.OpenRequest{})
 		wantErr(t, err, kv.ErrBucketNotFound)
 		r.Stop()
+		synctest.Wait() // the client has noticed, so it sends nothing
 		_, err = r.bucket.Put(testkit.Context(t), "k", nil, kv.PutOptions{})
-		wantErr(t, err, kv.ErrOutcomeUnknown)
+		wantErr(t, err, natskv.ErrNotConnected)
 		if _, err = r.bucket.Open(testkit.Context(t), kv.OpenRequest{}); err == nil || errors.Is(err, kv.ErrBucketNotFound) {
 			t.Fatalf("open without a server: %v", err)
 		}

@@ -64,6 +64,9 @@ func (e *election) Read(ctx context.Context) (elect.Seen, error) {
 		e.checked = true
 	}
 	fence, err := e.bucket.FenceRecord(ctx)
+	if part, ok := errors.AsType[*kv.FenceRecordError](err); ok && errors.Is(err, bucket.ErrPartOfFence) {
+		return elect.Seen{Fence: part.Revision}, nil // nobody has won, so the next claim replaces it
+	}
 	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 		return elect.Seen{}, err
 	}

@@ -128,6 +128,9 @@ func (w *writer) writeAll(ctx context.Context, left []*Change) error {
 			return err
 		}
 		open := unsettled(part)
+		if errors.Is(failure, kv.ErrOutcomeUnknown) && len(open) > 0 && len(open) < len(part) {
+			w.Atomic = false // the server has stored a part of the batch
+		}
 		left = left[len(part)-len(open):]
 		copy(left, open)
 		if adapted && w.cramped {
@@ -232,7 +235,9 @@ func (w *writer) settle(ctx context.Context, part []*Change) error {
 		default:
 			c.State = Conflict
 			if conflict == nil && !w.SkipConflicts {
-				conflict = staleError{&kv.ConflictError{Key: c.Key, Expected: kv.Revision(c.Old.Revision), Current: kv.Revision(now.Revision)}}
+				conflict = staleError{&kv.ConflictError{
+					Key: c.Key, Expected: kv.Revision(c.Old.Revision), Current: kv.Revision(now.Revision), Gone: !now.Exists(),
+				}}
 			}
 		}
 	}

@@ -60,3 +60,42 @@ func (p pipes) InProcessConn() (net.Conn, error) {
 	}
 	return srv.InProcessConn()
 }
+
+// Tap returns an option like Route for a server on virtual time. The connection's writes go through write, and each part of what
+// it reads is passed to read, which may change it in place. Either may be nil.
+func (s *Server) Tap(write func(c net.Conn, p []byte) (int, error), read func(p []byte)) nats.Option {
+	return nats.InProcessServer(tappedPipes{pipes{s}, tappedConn{write: write, read: read}})
+}
+
+type tappedPipes struct {
+	pipes
+	tap tappedConn
+}
+
+func (p tappedPipes) InProcessConn() (c net.Conn, err error) {
+	if p.tap.Conn, err = p.pipes.InProcessConn(); err != nil {
+		return nil, err
+	}
+	return &p.tap, nil
+}
+
+type tappedConn struct {
+	net.Conn
+	write func(net.Conn, []byte) (int, error)
+	read  func([]byte)
+}
+
+func (c tappedConn) Write(p []byte) (int, error) {
+	if c.write == nil {
+		return c.Conn.Write(p)
+	}
+	return c.write(c.Conn, p)
+}
+
+func (c tappedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if c.read != nil {
+		c.read(p[:n])
+	}
+	return n, err
+}

@@ -167,7 +167,7 @@ func expect(key string, at kv.Version, last *message) error {
 		current = last.update.Version
 	}
 	if current != at {
-		return &kv.ConflictError{Key: key, Expected: at, Current: current}
+		return &kv.ConflictError{Key: key, Expected: at, Current: current, Gone: last == nil || last.update.Op != kv.OpPut}
 	}
 	return nil
 }

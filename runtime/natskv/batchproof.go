@@ -1,0 +1,96 @@
+package natskv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
+)
+
+// This file finds out whether all of a batch is stored.
+//
+// A stream with one replica stores the messages of a committed batch one by one. It checks the storage limits of the account
+// and of the server for each of them, so a batch that reaches a limit is stored in part:
+//
+//   - nats-server 2.15 stops at the first message that does not fit. It replies only if that is the last one.
+//   - Earlier releases skip such a message and go on. If the last one fits, they acknowledge the whole batch.
+
+// Limits for the reads of a batch's messages.
+const (
+	lookupTimeout = 5 * time.Second
+	lookupReads   = 5
+	lookupPause   = 50 * time.Millisecond
+)
+
+// errPartStored is the cause of an unknown outcome if there are signs that the server has stored only a part of a batch.
+var errPartStored = errors.New("the server may have stored only a part of the batch")
+
+// lookUp searches for the last message of a batch whose reply was lost, and returns its revision. Not finding it proves
+// nothing, since it may have been overwritten or still be in flight. The error is then lost, or says that a part was found.
+func (o *batchAttempt) lookUp(ctx context.Context, lost error) (last uint64, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	end, overwritten := len(o.ops)-1, uint64(0)
+	for range lookupReads {
+		msg, err := o.lastOfKey(ctx, end)
+		if err == nil && o.owns(msg, end) {
+			return msg.Seq, nil
+		}
+		overwritten = msg.Seq
+		if backoff.Sleep(ctx, lookupPause) != nil {
+			return 0, lost
+		}
+	}
+	if msg, err := o.lastOfKey(ctx, 0); err == nil && o.owns(msg, 0) && overwritten < msg.Seq {
+		return 0, outcomeUnknown(o.ops, fmt.Errorf("%w: the first operation is stored, and the last was not found", errPartStored))
+	}
+	return 0, lost
+}
+
+// maySkipMessages reports whether the bucket's server may acknowledge a batch of which it has left out a message.
+func (b *Bucket) maySkipMessages() bool {
+	c := &b.settings.Load().Config
+	return c.Replicas <= 1 && levelOfVersion(c.Metadata["_nats.ver"]) < levelConsumerLimit // that is the level of 2.15
+}
+
+// checkNoneSkipped confirms that the operations from index from on are stored, given the revision of the last. Nothing else is
+// stored during a commit, so an operation at its expected revision proves all that follow it. One whose key was written again
+// after the batch needs no proof.
+func (o *batchAttempt) checkNoneSkipped(ctx context.Context, from int, last uint64) error {
+	ctx, cancel := o.b.deadline(ctx)
+	defer cancel()
+	end := len(o.ops) - 1
+	for i := from; i < end; i++ {
+		msg, err := o.lastOfKey(ctx, i)
+		switch {
+		case err != nil:
+			return outcomeUnknown(o.ops, fmt.Errorf("the server has acknowledged the batch, but its messages can't be read: %w", err))
+		case msg.Seq > last:
+		case o.owns(msg, i) && msg.Seq+uint64(end-i) == last:
+			return nil
+		default:
+			return outcomeUnknown(o.ops, fmt.Errorf("%w: some of its messages were not found", errPartStored))
+		}
+	}
+	return nil
+}
+
+// lastOfKey returns the last message of an operation's key, which is zero if there is none.
+func (o *batchAttempt) lastOfKey(ctx context.Context, index int) (storedMsg, error) {
+	msg, _, err := o.b.api.message(ctx, o.b.stream, msgGetRequest{LastFor: o.b.prefix + o.ops[index].Key})
+	return msg, err
+}
+
+// owns reports whether msg is operation index of this batch.
+func (o *batchAttempt) owns(msg storedMsg, index int) bool {
+	if len(msg.Header) == 0 {
+		return false
+	}
+	h, err := nats.DecodeHeadersMsg(msg.Header)
+	return err == nil && first(h, headerBatchID) == o.id && first(h, headerBatchSeq) == strconv.Itoa(index+1+o.lead)
+}

@@ -1,0 +1,97 @@
+package fold
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file gives each failed write its class, and counts writes by class.
+
+// refusals are the errors that repeating the same write can't cure. Nothing was stored, and the error says what to change.
+var refusals = []error{
+	kv.ErrConflict, kv.ErrUnsupported, kv.ErrInvalidKey, ErrFencedOut, ErrNoFence, ErrFencingToken, ErrSessionClosed,
+}
+
+// classified returns the error of a request to the bucket as the error of a write. A bucket reports an unknown outcome
+// itself, so any other failure has stored nothing.
+func classified(err error) error {
+	refused := slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) })
+	if err == nil || refused || errors.Is(err, ErrOutcomeUnknown) || errors.As(err, new(*BatchSizeError)) {
+		return err
+	}
+	return bucket.NotWritten(err)
+}
+
+// WriteCounts counts a table's writes by outcome, since Start. A batch counts once for each table in it, and a plan's
+// Apply once. A Mutate counts once, unless its function returns an error.
+type WriteCounts struct {
+	// Stored counts the writes that returned nil, and NotApplied those that returned a *WrittenError.
+	Stored     uint64 `json:"stored"`
+	NotApplied uint64 `json:"not_applied"`
+	// Unknown counts the errors that match ErrOutcomeUnknown, and NotWritten those that match ErrNotWritten.
+	Unknown    uint64 `json:"unknown"`
+	NotWritten uint64 `json:"not_written"`
+	// Conflict counts the errors that match ErrConflict. Refused counts all others, such as a *Rejection or ErrFencedOut.
+	Conflict uint64 `json:"conflict"`
+	Refused  uint64 `json:"refused"`
+	// Times has the duration of each call, with its wait for this node.
+	Times Durations `json:"-"`
+}
+
+// counterOf returns the counter of the writes that end with err.
+func (c *WriteCounts) counterOf(err error) *uint64 {
+	switch {
+	case err == nil:
+		return &c.Stored
+	case errors.As(err, new(*WrittenError)):
+		return &c.NotApplied
+	case errors.Is(err, ErrOutcomeUnknown):
+		return &c.Unknown
+	case errors.Is(err, ErrNotWritten):
+		return &c.NotWritten
+	case errors.Is(err, kv.ErrConflict):
+		return &c.Conflict
+	}
+	return &c.Refused
+}
+
+// writeStats is a table's WriteCounts. It is safe for concurrent use.
+type writeStats struct {
+	mu     sync.Mutex
+	counts WriteCounts
+}
+
+// snapshot returns the counts, or nil before the first write.
+func (s *writeStats) snapshot() *WriteCounts {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.counts.Times.Count == 0 {
+		return nil
+	}
+	return new(s.counts)
+}
+
+// count records a call that began at a time and has just returned err. A writer without a fold counts nothing.
+func (w *writer) count(began time.Time, err error) {
+	v := w.views[w.desc]
+	if v == nil {
+		return
+	}
+	s, took := &v.t.writes, time.Since(began)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	*s.counts.counterOf(err)++
+	s.counts.Times.add(took)
+}
+
+// countCommit records a Commit for each table of the batch.
+func (b *Batch) countCommit(began time.Time, err error) {
+	for _, w := range b.tables {
+		w.count(began, err)
+	}
+}

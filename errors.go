@@ -12,6 +12,10 @@ var ErrOutcomeUnknown = runtime.ErrOutcomeUnknown
 // safe to repeat. A write that is itself refused has an error of its own, such as [ErrConflict] or a [*Rejection].
 var ErrNotWritten = runtime.ErrNotWritten
 
+// ConflictError is the [ErrConflict] of a write at a revision. Its field Gone is true if the row has been deleted or has expired,
+// and false if it has changed.
+type ConflictError = runtime.ConflictError
+
 // ErrStopped matches the error of a call that waits on a DB which has stopped or is closed.
 var ErrStopped = runtime.ErrStopped
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -51,8 +52,8 @@ type Batch struct {
 	index   map[string]int // of the operation on a key
 	count   int            // of operations, those with errors too
 	errs    []error
-	writers []*writer         // of each operation
-	tables  map[*desc]*writer // one of each table, also for operations with errors
+	writers []*writer // of each operation
+	tables  []*writer // one of each table, also for operations with errors
 	// fence and reader are those of the first writer.
 	fence  *fencing
 	reader *atomic.Pointer[Fold]
@@ -68,7 +69,7 @@ type Batch struct {
 // NewBatch returns an empty batch. The bucket must support atomic batches, as natskv does on nats-server 2.12.1 and later;
 // otherwise Commit returns an error.
 func NewBatch(b Bucket) *Batch {
-	return &Batch{bucket: b, index: map[string]int{}, tables: map[*desc]*writer{}, sessions: map[int]*owners.Session{}}
+	return &Batch{bucket: b, index: map[string]int{}, sessions: map[int]*owners.Session{}}
 }
 
 // Match makes the batch conditional on tail being the last revision of the whole bucket, whatever the table. If it is not,
@@ -92,7 +93,7 @@ func (b *Batch) Len() int { return b.count }
 // *MatchError, *BatchSizeError, *UnsupportedError and ErrNotWritten. After any of these, nothing was written.
 //
 // After an error that matches ErrOutcomeUnknown, the batch may or may not have been written. A bucket with one replica may then
-// even hold a part of it, if the storage of its account or its server has become full. A size limit on the bucket prevents that.
+// even hold a part of it, if the storage of its account or its server has become full. A size limit on every stream prevents that.
 //
 // If the writers' fencing token is not the installed one, a *FencedError takes precedence over the server's other
 // refusals; see Writer for the other errors of fenced writes.
@@ -208,7 +209,9 @@ func (b *Batch) add(w *writer, op kv.BatchOp, err error) {
 	}
 	i := b.count
 	b.count++
-	b.tables[w.desc] = w
+	if !slices.ContainsFunc(b.tables, func(other *writer) bool { return other.desc == w.desc }) {
+		b.tables = append(b.tables, w)
+	}
 	first, twice := b.index[op.Key]
 	switch {
 	case err != nil:

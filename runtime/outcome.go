@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -14,7 +15,8 @@ import (
 
 // refusals are the errors that repeating the same write can't cure. Nothing was stored, and the error says what to change.
 var refusals = []error{
-	kv.ErrConflict, kv.ErrUnsupported, kv.ErrInvalidKey, ErrFencedOut, ErrNoFence, ErrFencingToken, ErrSessionClosed,
+	kv.ErrConflict, kv.ErrUnsupported, kv.ErrInvalidKey, kv.ErrLogReplaced, kv.ErrLogRewound,
+	ErrFencedOut, ErrNoFence, ErrFencingToken, ErrSessionClosed, owners.ErrNotPurged,
 }
 
 // classified returns the error of a request to the bucket as the error of a write. A bucket reports an unknown outcome
@@ -24,8 +26,16 @@ func classified(err error) error {
 	if err == nil || refused || errors.Is(err, ErrOutcomeUnknown) || errors.As(err, new(*BatchSizeError)) {
 		return err
 	}
+	if errors.Is(err, bucket.ErrTooLarge) {
+		return tooLargeError{err}
+	}
 	return bucket.NotWritten(err)
 }
+
+// tooLargeError is a write that exceeds a size limit of NATS. It is a *Rejection, as one that exceeds the table's limit is.
+type tooLargeError struct{ error }
+
+func (e tooLargeError) Unwrap() error { return &Rejection{Code: ValueTooLarge, Err: e.error} }
 
 // WriteCounts counts a table's writes by outcome, since Start. A batch counts once for each table in it, and a plan's
 // Apply once. A Mutate counts once, unless its function returns an error.

@@ -38,7 +38,7 @@ type Plan[K Key, V proto.Message] struct {
 	// Invalid counts the unchanged rows that nodes reject, since their stored status breaks a rule.
 	Invalid int
 	// Atomic is true if the plan fits one atomic batch. Apply clears it if the server allows less, if the bucket lacks
-	// room for the batch, or if a controller keeps writing the status of its rows.
+	// room for the batch or has kept only a part of it, or if a controller keeps writing the status of its rows.
 	Atomic bool
 
 	w *writer

@@ -44,6 +44,9 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 	return w.write(ctx, w.key, func(old *kv.Update) (*kv.BatchOp, string, error) {
 		op := &kv.BatchOp{Kind: kv.BatchDelete, Key: w.key, Purge: w.purge}
 		switch {
+		case old == nil && !w.force && !w.table.Schema.Accepts(w.key): // such as hex in lower case; no node serves this key
+			return nil, "", failure("name the row by its key fields, with "+cli.HexPrefix+" before bytes in hex; to delete this very key, add --force --ignore-not-found",
+				"%q is not how table %s spells a key, and the bucket does not have it", w.key, w.table.Name)
 		case old == nil && w.purge && !w.ignoreNotFound:
 			return nil, "", failure(w.hintShortHex(w.key)+"check the key; to erase the values of a row that was deleted, add --ignore-not-found", "the bucket has no row %s", w.label(w.key))
 		case old == nil && w.purge && w.conditional():

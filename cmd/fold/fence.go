@@ -106,7 +106,11 @@ func (p *program) fence(ctx context.Context, f *fenceFlags, args []string) error
 		tail, err := fold.Fence(ctx, b, token)
 		switch {
 		case errors.Is(err, kv.ErrOutcomeUnknown):
-			return &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: "run the command again; if the token is installed, nothing changes"}
+			advice := "run the command again; if the token is installed, nothing changes"
+			if errors.Is(err, bucket.ErrPartOfBatch) {
+				advice = fold.Hint(err)
+			}
+			return &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: advice}
 		case err != nil:
 			return err
 		case f.json:

@@ -8,6 +8,13 @@ import (
 
 // This file makes the error of a write match the one class that is true of it.
 
+var (
+	// ErrPartOfBatch is the cause of an unknown outcome if there are signs that only a part of a batch is stored.
+	ErrPartOfBatch = errors.New("the server may have stored only a part of the batch")
+	// ErrTooLarge matches the error of a message that exceeds a size limit of the server or of the bucket.
+	ErrTooLarge = errors.New("message too large")
+)
+
 // NotWritten returns err as an error that also matches kv.ErrNotWritten.
 func NotWritten(err error) error {
 	if errors.Is(err, kv.ErrNotWritten) {

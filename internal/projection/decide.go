@@ -176,7 +176,7 @@ func (x *Decider) leave(ctx context.Context, c *call) Result {
 	if c.gone {
 		return c.result
 	}
-	c.gone, c.result = true, failed(context.Cause(ctx))
+	c.gone, c.result = true, failed(bucket.NotWritten(context.Cause(ctx)))
 	close(c.left)
 	if !c.taken {
 		x.queue = slices.DeleteFunc(x.queue, func(other *call) bool { return other == c })

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -163,9 +164,9 @@ func (r *round) left(c *call, why error) Result {
 	case r.appended:
 		return Result{Start: c.place.Start, End: c.place.End, Err: why}
 	case r.inDoubt:
-		why = r.unknown(c, why)
+		return failed(r.unknown(c, why))
 	}
-	return failed(why)
+	return failed(bucket.NotWritten(why))
 }
 
 func (r *round) unknown(c *call, why error) error {

@@ -2,13 +2,13 @@ package natskv
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
@@ -27,9 +27,6 @@ const (
 	lookupPause   = 50 * time.Millisecond
 )
 
-// errPartStored is the cause of an unknown outcome if there are signs that the server has stored only a part of a batch.
-var errPartStored = errors.New("the server may have stored only a part of the batch")
-
 // lookUp searches for the last message of a batch whose reply was lost, and returns its revision. Not finding it proves
 // nothing, since it may have been overwritten or still be in flight. The error is then lost, or says that a part was found.
 func (o *batchAttempt) lookUp(ctx context.Context, lost error) (last uint64, _ error) {
@@ -47,7 +44,7 @@ func (o *batchAttempt) lookUp(ctx context.Context, lost error) (last uint64, _ e
 		}
 	}
 	if msg, err := o.lastOfKey(ctx, 0); err == nil && o.owns(msg, 0) && overwritten < msg.Seq {
-		return 0, outcomeUnknown(o.ops, fmt.Errorf("%w: the first operation is stored, and the last was not found", errPartStored))
+		return 0, outcomeUnknown(o.ops, fmt.Errorf("%w: the first operation is stored, and the last was not found", bucket.ErrPartOfBatch))
 	}
 	return 0, lost
 }
@@ -74,7 +71,7 @@ func (o *batchAttempt) checkNoneSkipped(ctx context.Context, from int, last uint
 		case o.owns(msg, i) && msg.Seq+uint64(end-i) == last:
 			return nil
 		default:
-			return outcomeUnknown(o.ops, fmt.Errorf("%w: some of its messages were not found", errPartStored))
+			return outcomeUnknown(o.ops, fmt.Errorf("%w: some of its messages were not found", bucket.ErrPartOfBatch))
 		}
 	}
 	return nil

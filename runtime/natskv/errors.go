@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -33,9 +34,9 @@ func (e *OutcomeUnknownError) Hint() string {
 	if denied, ok := errors.AsType[*PermissionError](e.Err); ok {
 		return denied.Hint()
 	}
-	if errors.Is(e.Err, errPartStored) {
-		return hintStorage + "; then read the batch's rows, and write those that are missing; " +
-			"a bucket whose own size limit fits into that storage refuses a batch whole"
+	if errors.Is(e.Err, bucket.ErrPartOfBatch) {
+		return hintStorage + "; then write what is missing, or repeat the fence; " +
+			"to have batches refused whole, give every stream a size limit"
 	}
 	return "read the key's entry and compare its revision before writing again"
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/bucket"
 )
 
 // limitError is a write that exceeds a limit of the server or the bucket.
@@ -16,6 +18,10 @@ type limitError struct {
 
 func (e *limitError) Unwrap() error { return e.error }
 func (e *limitError) Hint() string  { return e.hint }
+
+func (e *limitError) Is(target error) bool {
+	return target == bucket.ErrTooLarge && (errors.Is(e.error, nats.ErrMaxPayload) || apiCode(e.error) == codeMessageTooLarge)
+}
 
 // withLimit adds a hint to err if it means that a message of size bytes exceeds a limit.
 func (b *Bucket) withLimit(err error, size int64) error {

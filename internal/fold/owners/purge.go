@@ -1,10 +1,14 @@
 package owners
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/typedfold/fold/runtime/kv"
 )
+
+// ErrNotPurged matches the error of a session's purge that is refused.
+var ErrNotPurged = errors.New("not purged")
 
 // notPurgedError is a session's purge that might remove another owner's row.
 type notPurgedError struct{ key, why string }
@@ -12,6 +16,8 @@ type notPurgedError struct{ key, why string }
 func (e *notPurgedError) Error() string {
 	return fmt.Sprintf("key %q was not purged: %s", e.key, e.why)
 }
+
+func (e *notPurgedError) Is(target error) bool { return target == ErrNotPurged }
 
 func (e *notPurgedError) Hint() string {
 	return "purge it with a writer that has no session; that removes the row even if another session owns it"

@@ -154,6 +154,7 @@ func TestDecideErrors(t *testing.T) {
 			_, err := p.Decide(ctx, one)
 			cancel()
 			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, fold.ErrOutcomeUnknown) != (a == protocol.DecideUnknown) ||
+				errors.Is(err, fold.ErrNotWritten) != (a == protocol.DecideUnavailable) ||
 				errors.As(err, new(*fold.AppendedError)) != (a == protocol.DecideAppended) {
 				w.Errorf("answer %d with the stream down: %v", a, err)
 			}

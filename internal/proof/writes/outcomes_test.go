@@ -37,7 +37,7 @@ func classOf(err error) string {
 		"unknown":     errors.Is(err, fold.ErrOutcomeUnknown),
 		"not_written": errors.Is(err, fold.ErrNotWritten),
 		"conflict":    errors.Is(err, fold.ErrConflict),
-		"refused":     errors.Is(err, fold.ErrFencedOut),
+		"refused":     errors.Is(err, fold.ErrFencedOut) || errors.As(err, new(*fold.Rejection)),
 	} {
 		if matches {
 			classes = append(classes, class)
@@ -93,11 +93,12 @@ var writeCalls = map[string]func(context.Context, *target) error{
 // scene is a node on a server on virtual time, with all that a failure can break.
 type scene struct {
 	*target
-	t      *testing.T
-	server *natstest.Server
-	admin  jetstream.JetStream
-	nc     *nats.Conn
-	cancel context.CancelFunc // of the write
+	t       *testing.T
+	server  *natstest.Server
+	options *server.Options
+	admin   jetstream.JetStream
+	nc      *nats.Conn
+	cancel  context.CancelFunc // of the write
 
 	dropsReply atomic.Bool // the link ends for good once it has carried a write
 	dropped    atomic.Bool
@@ -106,7 +107,10 @@ type scene struct {
 
 func newScene(t *testing.T, token string) *scene {
 	s := &scene{t: t}
-	s.server = natstest.New(t)
+	s.server = natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
+		o.Users, o.NoAuthUser = []*server.User{{Username: "app", Password: "app"}}, "app"
+		s.options = o.Clone()
+	}})
 	admin := testkit.Value(s.server.Connect())
 	t.Cleanup(admin.Close)
 	s.admin = testkit.Value(jetstream.New(admin))
@@ -149,6 +153,12 @@ func (s *scene) receive(p []byte) {
 	}
 }
 
+func (s *scene) configure(change func(*jetstream.StreamConfig)) {
+	config := testkit.Value(s.admin.Stream(testkit.Context(s.t), "KV_test")).CachedInfo().Config
+	change(&config)
+	testkit.Value(s.admin.UpdateStream(testkit.Context(s.t), config))
+}
+
 // lastSiteWrite returns the revision of the last write to any site, or 0.
 func (s *scene) lastSiteWrite() uint64 {
 	stream, err := s.admin.Stream(testkit.Context(s.t), "KV_test")
@@ -180,11 +190,13 @@ var failures = []struct {
 		testkit.Must(s.t, s.admin.DeleteStream(testkit.Context(s.t), "KV_test"))
 	}},
 	{"the account is full", "not_written", "resource limits", func(s *scene) { leaveRoom(s.t, s.server, 0) }},
-	{"the bucket is sealed", "not_written", "sealed", func(s *scene) {
-		config := testkit.Value(s.admin.Stream(testkit.Context(s.t), "KV_test")).CachedInfo().Config
-		config.Sealed = true
-		testkit.Value(s.admin.UpdateStream(testkit.Context(s.t), config))
+	{"the bucket is sealed", "not_written", "sealed", func(s *scene) { s.configure(func(c *jetstream.StreamConfig) { c.Sealed = true }) }},
+	{"a permission is missing", "not_written", "(?i)permission|may not", func(s *scene) {
+		deny := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"$KV.test.site.>"}}}
+		s.options.Users[0].Permissions = deny
+		testkit.Must(s.t, s.server.Server().ReloadOptions(s.options))
 	}},
+	{"the value is too large", "refused", "exceeds maximum", func(s *scene) { s.configure(func(c *jetstream.StreamConfig) { c.MaxMsgSize = 10 }) }},
 	{"the reply is lost", "unknown", "outcome unknown", func(s *scene) { s.dropsReply.Store(true) }},
 	{"a hook fails", "not_applied", "not applied on this node", func(s *scene) { s.hookFails.Store(true) }},
 	{"another token is installed", "refused", "fenced out", func(s *scene) { testkit.Value(s.Fence(testkit.Context(s.t), "other")) }},
@@ -211,6 +223,7 @@ func TestEveryFailedWriteHasOneTrueClass(t *testing.T) {
 						if text := fmt.Sprint(err); !regexp.MustCompile(f.text).MatchString(text) || fenceWords.MatchString(text) {
 							t.Errorf("the text lacks %q, or names the fence record: %v", f.text, err)
 						}
+						synctest.Wait() // the server has handled all that it has received
 						if s.server.Server() == nil {
 							testkit.Must(t, s.server.Restart())
 						}
@@ -273,7 +286,7 @@ func TestAConflictSaysWhetherTheRowIsGone(t *testing.T) {
 					testkit.Must(t, writeCalls[change](t.Context(), x))
 					for _, call := range []string{"Update", "Delete at a revision", "Commit"} {
 						err := writeCalls[call](t.Context(), x)
-						conflict, ok := errors.AsType[*runtime.ConflictError](err)
+						conflict, ok := errors.AsType[*fold.ConflictError](err)
 						gone := change == "Delete"
 						if classOf(err) != "conflict" || !ok || conflict.Gone != gone || strings.Contains(err.Error(), "is gone") != gone {
 							t.Errorf("%s after a %s: %v", call, change, err)

@@ -12,6 +12,34 @@ import (
 	"github.com/typedfold/fold/internal/testkit/sandbox"
 )
 
+// Follow a bucket with a hook, write a row, and read it.
+func Example() {
+	ctx, nc, dir, stop := sandbox.Start() // a NATS server, and an empty directory
+	defer stop()
+
+	apply := func(ctx context.Context, events []routesv1fold.RouteEvent) error { // gets each change, from any writer
+		for _, e := range events {
+			fmt.Println(e.Op, e.Key.Domain, e.New.GetOrigin())
+		}
+		return nil
+	}
+	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, fold.Hooks(routesv1fold.RouteDesc, nil, apply), fold.CreateBucket(fold.BucketConfig{}))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+
+	_, err = db.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "acme", Domain: "shop.example", Origin: "web:80"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	route, ok, err := db.Tables.Route.Get(ctx, routesv1fold.RouteKey{Tenant: "acme", Domain: "shop.example"}) // from this node's disk
+	fmt.Println(route.GetOrigin(), ok, err)
+	// Output:
+	// put shop.example web:80
+	// web:80 true <nil>
+}
+
 // Open the tables of a bucket, write a row, and read it from the local store.
 func ExampleOpen() {
 	ctx, nc, dir, stop := sandbox.Start() // a NATS server, and an empty directory

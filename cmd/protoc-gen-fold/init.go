@@ -13,14 +13,17 @@ import (
 
 const initUsage = `Usage: protoc-gen-fold init [--bucket NAME --table NAME] [DIR [MODULE]]
 
-Writes a schema, a program and buf's files, and generates the code. It changes no existing file but go.mod and go.sum.
+In a new directory, it writes a schema, a program and buf's files, and generates the code.
+
+In a repository that has buf files, it adds the plugin to go.mod, copies or renews fold/v1/options.proto, and prints the
+lines to add to those files. It does not change them.
 
   --bucket NAME  the NATS bucket, such as flags
   --table NAME   its first table, such as Flag, which gets the fields name and value
   DIR            the project's directory (default .)
   MODULE         the Go module to make if DIR is in none (default example.com/ and DIR's name)
 
-Without the two flags, it writes the tutorial's bucket edge and table Route.
+The two flags are for a new directory. Without them, it writes the tutorial's bucket edge and table Route.
 `
 
 func initProject(args []string, out io.Writer) error {
@@ -32,17 +35,11 @@ func initProject(args []string, out io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("init: %w; see init --help", err)
 	}
-	if err := scaffold.Init(context.Background(), dir, names, os.Stderr); err != nil {
+	next, err := scaffold.Init(context.Background(), dir, names, os.Stderr)
+	if err != nil {
 		return fmt.Errorf("init: %w", err)
 	}
-	value := "hello"
-	if names.Table == "" {
-		value = "10.0.0.7:80"
-	}
-	_, err = fmt.Fprintf(out, `Next, start NATS, then write and read a row:
-  nats-server -js -sd nats -a 127.0.0.1 -p 14222 &
-  go run . %s
-`, value)
+	_, err = io.WriteString(out, next)
 	return err
 }
 

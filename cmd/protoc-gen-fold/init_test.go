@@ -30,7 +30,7 @@ func TestHelpAndMistakesWriteNothing(t *testing.T) {
 		"init d --table Flag":              "give both names",
 		"init d --bucket a.b --table Flag": `--bucket "a.b"`,
 		"init d --bucket b --table flag":   `--table "flag"`,
-		"add-validate":                     "no folder third_party",
+		"add-validate":                     "no buf.yaml",
 		"add-validate d":                   "takes no arguments",
 	} {
 		if err := run(strings.Fields(line), nil, &out); err == nil || !strings.Contains(err.Error(), want) {

@@ -37,6 +37,7 @@ import (
 	"runtime/debug"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/pluginpb"
 
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/foldgen"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/scaffold"
@@ -47,9 +48,9 @@ const usage = `protoc-gen-fold is a plugin: buf and protoc run it, and talk to i
 See https://github.com/typedfold/fold for the options of a schema.
 The plugin's own options are package_suffix, keep_underscore and remove_stale.
 
-  init [ARG...]        start a project with a schema and a program; see init --help
-  add-validate         write protovalidate's validate.proto into the project's folder third_party
-  generate [ARG...]    run buf generate with the buf on the PATH; if there is none, Go compiles one
+  init [ARG...]        start a project, or add fold to a repository that uses buf; see init --help
+  add-validate         copy protovalidate's validate.proto into the project
+  generate [ARG...]    renew the project's copy of options.proto, and run buf generate; without a buf, Go compiles one
   -h, --help           print this text
   --version            print the version
 `
@@ -79,7 +80,11 @@ func run(args []string, in io.Reader, out io.Writer) error {
 		if len(args) > 1 {
 			return errors.New("add-validate takes no arguments; run it in the project's directory")
 		}
-		return scaffold.AddValidate(".", os.Stderr)
+		next, err := scaffold.AddValidate(".", os.Stderr)
+		if err == nil {
+			_, err = io.WriteString(out, next)
+		}
+		return err
 	}
 	if len(args) > 0 && args[0] == "generate" {
 		return scaffold.Generate(context.Background(), args[1:], out, os.Stderr)
@@ -97,7 +102,7 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	}
 	res := foldgen.Run(req)
 	if res.Error == nil {
-		for _, text := range foldgen.Warnings(req) {
+		for _, text := range append(foldgen.Warnings(req), scaffold.UnseenTables(".", foldgen.Buckets(req), fileNames(req))...) {
 			fmt.Fprintln(os.Stderr, text)
 		}
 		if err := stale.Remove(req, res); err != nil {
@@ -110,6 +115,13 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	}
 	_, err = out.Write(wire)
 	return err
+}
+
+func fileNames(req *pluginpb.CodeGeneratorRequest) (names []string) {
+	for _, f := range req.GetProtoFile() {
+		names = append(names, f.GetName())
+	}
+	return names
 }
 
 func version() string {

@@ -30,7 +30,7 @@ func TestRun(t *testing.T) {
 	if err := run([]string{"--help"}, nil, &out); err != nil || out.String() != usage {
 		t.Errorf("--help: %q %v", out.String(), err)
 	}
-	if err := run([]string{"generate"}, nil, &out); err == nil {
+	if err := run([]string{"paths=source_relative"}, nil, &out); err == nil {
 		t.Error("an argument is accepted")
 	}
 	if err := run(nil, strings.NewReader("\xFF"), &out); err == nil {

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/sys/bufconfig"
 	"github.com/typedfold/fold/internal/sys/textin"
 	"github.com/typedfold/fold/runtime/schema"
 )
@@ -152,7 +153,7 @@ func readSources(ctx context.Context, path string) (*sources, error) {
 	if err != nil {
 		return nil, err
 	}
-	modules, err := modulesAround(path)
+	modules, err := bufconfig.ModulesAround(path)
 	if err != nil {
 		return nil, err
 	}
@@ -160,9 +161,9 @@ func readSources(ctx context.Context, path string) (*sources, error) {
 	for _, m := range modules {
 		src.roots = append(src.roots, m.Path)
 		start := m.Path
-		if within(m.Path, path) {
+		if bufconfig.Within(m.Path, path) {
 			start = path
-		} else if !within(path, m.Path) {
+		} else if !bufconfig.Within(path, m.Path) {
 			continue
 		}
 		if err := src.read(ctx, m, start); err != nil {
@@ -176,7 +177,7 @@ func readSources(ctx context.Context, path string) (*sources, error) {
 }
 
 // read adds the files of a module that are at or under start.
-func (s *sources) read(ctx context.Context, m module, start string) error {
+func (s *sources) read(ctx context.Context, m bufconfig.Module, start string) error {
 	from, err := filepath.Rel(m.Path, start)
 	if err != nil {
 		return err
@@ -193,7 +194,7 @@ func (s *sources) read(ctx context.Context, m module, start string) error {
 			if d.IsDir() {
 				return fs.SkipDir
 			}
-		case !d.IsDir() && isProto(name) && m.has(path):
+		case !d.IsDir() && isProto(name) && m.Has(path):
 			if s.texts[name], err = textin.ReadFile(path); err != nil {
 				return err
 			}
@@ -208,10 +209,10 @@ func (s *sources) readLoose(ctx context.Context, path string) error {
 	if isProto(path) {
 		dir = filepath.Dir(path)
 	}
-	if err := s.read(ctx, module{Path: dir}, path); err != nil {
+	if err := s.read(ctx, bufconfig.Module{Path: dir}, path); err != nil {
 		return err
 	}
-	s.roots = append(s.roots, ancestors(dir)...)
+	s.roots = append(s.roots, bufconfig.Ancestors(dir)...)
 	imported := map[string]bool{}
 	for _, text := range s.texts {
 		for _, match := range importLine.FindAllSubmatch(text, -1) {
@@ -228,4 +229,10 @@ func (s *sources) readLoose(ctx context.Context, path string) error {
 		}
 	}
 	return nil
+}
+
+// Workspace returns the folder of the buf workspace that dir is in.
+func Workspace(dir string) (string, bool) {
+	config := bufconfig.Find(dir)
+	return filepath.Dir(config), config != ""
 }

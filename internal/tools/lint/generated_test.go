@@ -100,5 +100,6 @@ func TestUpToDateValidateProto(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	text = strings.Replace(text, "\npackage ", "\n// buf:lint:ignore PACKAGE_VERSION_SUFFIX\npackage ", 1)
 	checkPart(t, "cmd/protoc-gen-fold/internal/scaffold/files/validate.proto.txt", `(?ms)^syntax = .*`, text)
 }

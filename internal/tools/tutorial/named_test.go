@@ -69,16 +69,20 @@ func check(err error) {
 func TestOwnNamesAndValidation(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	next := []string{"Next...", "  nats-server ...", "  go run . hello"}
+	next := []string{"Next...", "  nats-server ...", "  go run . hello", "To use another server, export its URL as ..._NATS."}
 	play(t, stableDir(t), []step{
 		{commands: "mkdir edge && cd edge\n" + fromCheckout + " --bucket feature-flags --table Flag", prints: next},
 		{commands: "nats-server -js -sd nats -a 127.0.0.1 -p 14222 & NATS=$!"},
 		{commands: "export FEATURE_FLAGS_NATS=$EDGE_NATS\ngo run . hello", prints: []string{"flag.first true hello"}},
 
-		{commands: "go tool protoc-gen-fold add-validate"},
+		{commands: "go tool protoc-gen-fold add-validate\nbuf lint"},
 		{file: "proto/feature_flags/v1/flag.proto", text: schemaWithRules},
 		{file: "main.go", text: programWithRules},
 		{commands: "go generate\ngo mod tidy\ngo run .", prints: []string{"VALIDATION value"}},
+
+		// As after an upgrade, the schema uses an option that the project's copy lacks.
+		{commands: `grep -v 'bool validate = ' third_party/fold/v1/options.proto >old && mv old third_party/fold/v1/options.proto`},
+		{commands: "if buf generate 2>/dev/null; then exit 1; fi\ngo generate\nbuf generate"},
 
 		// The generator changes both of these names: the table is K8SPod in Go, and the schema is K8SPodTable_.
 		{commands: fromCheckout + "/odd --bucket k8-s-pod-table --table K8sPod\ngo list -export ./odd >/dev/null", prints: next},

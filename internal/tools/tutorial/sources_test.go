@@ -28,7 +28,7 @@ const (
 	fromGo = "go run . 10.0.0.7:80"
 )
 
-// TestFromAGitURL clones the repository, reads a row, and then runs the README's program with and without NATS.
+// TestFromAGitURL clones the repository, reads a row, and then runs the program of the guide for buf with and without NATS.
 func TestFromAGitURL(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
@@ -38,7 +38,7 @@ func TestFromAGitURL(t *testing.T) {
 	}
 	commitAll(t, origin)
 	steps := firstRow(t, `git clone -q "file://`+origin+`" ../fold`+"\n"+strings.Replace(fromCheckout, `"$FOLD"`, "../fold", 1))
-	play(t, stableDir(t), append(steps, readmeSteps(t)...))
+	play(t, stableDir(t), append(steps, guideSteps(t)...))
 }
 
 // TestFromAPrivateURL checks that the page's settings make Go fetch the module from another repository.
@@ -130,19 +130,19 @@ func firstRow(t *testing.T, init string) []step {
 	return steps
 }
 
-// readmeSteps run the README's program on the tables of init, which are the same, while NATS is up and then while it is down.
-func readmeSteps(t *testing.T) []step {
-	text, err := os.ReadFile(filepath.Join(repository, "README.md"))
+// guideSteps run the guide's program on the tables of init, which are the same, while NATS is up and then while it is down.
+func guideSteps(t *testing.T) []step {
+	text, err := os.ReadFile(bufGuide)
 	program := regexp.MustCompile("(?s)```go\n(package main\n.*?)```").FindSubmatch(text)
 	if err != nil || program == nil {
-		t.Fatalf("the README has no program: %v", err)
+		t.Fatalf("the guide has no program: %v", err)
 	}
 	body := regexp.MustCompile(`(?s)\nfunc main\(\) \{\n(.*?\n)\}\n`).FindSubmatch(program[1])
 	if n := bytes.Count(body[1], []byte("\n")); n > 15 {
 		t.Errorf("main has %d lines", n)
 	}
 	if !bytes.Contains(program[1], []byte("nats.DefaultURL")) {
-		t.Fatal("the test can't give the README's program its server")
+		t.Fatal("the test can't give the guide's program its server")
 	}
 	source := strings.NewReplacer(
 		"nats.DefaultURL", `nats.DefaultURL[:0]+os.Getenv("EDGE_NATS")`,

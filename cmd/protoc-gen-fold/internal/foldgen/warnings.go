@@ -2,23 +2,66 @@ package foldgen
 
 import (
 	"fmt"
+	"path"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/pluginpb"
 
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/runtime/schema"
 )
 
-// Warnings returns a text for each key variable that is marked debug_redact, in a request that Run has accepted. That is no
-// error, because released schemas must keep generating.
+// The proto file of protovalidate, and its Go package.
+const (
+	validateFile   = "buf/validate/validate.proto"
+	validateImport = "buf.build/gen/go/bufbuild/protovalidate/protocolbuffers/go/buf/validate"
+)
+
+// Warnings returns a text for each likely mistake in a request that Run has accepted. These are no errors, because released
+// projects must keep generating.
 func Warnings(req *pluginpb.CodeGeneratorRequest) (texts []string) {
+	texts = strayCode(req)
+	files, tables := generatedTables(req)
+	for _, t := range tables {
+		texts = append(texts, secretsInKey(t)...)
+	}
+	if len(tables) > 0 {
+		texts = append(texts, oldOptions(files)...)
+	}
+	if slices.ContainsFunc(tables, func(t compiled) bool { return t.Validate }) {
+		texts = append(texts, movedValidate(req)...)
+	}
+	return texts
+}
+
+// Buckets returns the buckets of the tables that a request generates.
+func Buckets(req *pluginpb.CodeGeneratorRequest) (names []string) {
+	_, tables := generatedTables(req)
+	for _, t := range tables {
+		if t.From == "" {
+			names = append(names, t.Bucket)
+		}
+	}
+	return names
+}
+
+// compiled is a table with its message.
+type compiled struct {
+	*schema.Table
+	md protoreflect.MessageDescriptor
+}
+
+// generatedTables returns the files of a request, and the valid tables of those that are to be generated.
+func generatedTables(req *pluginpb.CodeGeneratorRequest) (files *protoregistry.Files, tables []compiled) {
 	files, err := protodesc.NewFiles(&descriptorpb.FileDescriptorSet{File: req.GetProtoFile()})
 	if err != nil {
-		return nil
+		return nil, nil
 	}
 	for _, path := range req.GetFileToGenerate() {
 		file, err := files.FindFileByPath(path)
@@ -26,22 +69,103 @@ func Warnings(req *pluginpb.CodeGeneratorRequest) (texts []string) {
 			continue
 		}
 		for _, md := range schema.Tables(file) {
-			texts = append(texts, secretsInKey(md)...)
+			if t, problems := schema.Compile(md); len(problems) == 0 {
+				tables = append(tables, compiled{t, md})
+			}
+		}
+	}
+	return files, tables
+}
+
+func warning(at, text, hint string) string {
+	return fmt.Sprintf("%s: fold: warning: %s\n    hint: %s", at, text, hint)
+}
+
+// strayCode warns of copied files that are generated, although their Go code is in another module.
+func strayCode(req *pluginpb.CodeGeneratorRequest) (texts []string) {
+	if slices.Contains(strings.Split(req.GetParameter(), ","), "module="+path.Dir(string(foldImport))) { // fold's own code
+		return nil
+	}
+	for _, name := range []string{optionsFile, validateFile} {
+		if slices.Contains(req.GetFileToGenerate(), name) && (name == optionsFile || goImportOf(req, name) == validateImport) {
+			texts = append(texts, warning(name, "code is generated for this copy; a program that imports that code panics at its start",
+				"leave the folder "+path.Dir(name)+" out with exclude_paths or --exclude-path, and delete its generated code; "+
+					"go tool protoc-gen-fold init prints the lines for your buf files"))
 		}
 	}
 	return texts
 }
 
-func secretsInKey(md protoreflect.MessageDescriptor) (texts []string) {
-	t, problems := schema.Compile(md)
-	if len(problems) > 0 {
+// movedValidate warns if the generated code would import another package for protovalidate's rules than foldvalidate does.
+func movedValidate(req *pluginpb.CodeGeneratorRequest) []string {
+	moved := goImportOf(req, validateFile)
+	if moved == "" || moved == validateImport {
 		return nil
 	}
+	return []string{warning(validateFile, "it resolves to Go package "+moved+", so a program with foldvalidate does not compile, or panics at its start",
+		"in managed mode add to buf.gen.yaml: managed: {disable: [{file_option: go_package, path: buf/validate}]}; with protoc, drop the M option for it")}
+}
+
+// goImportOf returns the Go import path of a file, or "" if the request lacks it.
+func goImportOf(req *pluginpb.CodeGeneratorRequest, name string) (importPath string) {
+	for _, f := range req.GetProtoFile() {
+		if f.GetName() != name {
+			continue
+		}
+		importPath = f.GetOptions().GetGoPackage()
+		for option := range strings.SplitSeq(req.GetParameter(), ",") {
+			if mapped, ok := strings.CutPrefix(option, "M"+name+"="); ok {
+				importPath = mapped
+			}
+		}
+	}
+	importPath, _, _ = strings.Cut(importPath, ";")
+	return importPath
+}
+
+// oldOptions warns of a copy of options.proto that lacks an option. If a schema used that option, the compiler would refuse it
+// before the plugin runs, and would not name the copy.
+func oldOptions(files *protoregistry.Files) []string {
+	if _, err := files.FindFileByPath(optionsFile); err != nil {
+		return nil
+	}
+	for _, name := range declaredNames(foldv1.File_fold_v1_options_proto) {
+		if _, err := files.FindDescriptorByName(name); err != nil {
+			return []string{warning(optionsFile, fmt.Sprintf("this copy is older than the plugin, and lacks %s", name),
+				"go tool protoc-gen-fold generate renews it")}
+		}
+	}
+	return nil
+}
+
+// declaredNames returns the fields and enum values of a file or a message, with those of the messages inside it.
+func declaredNames(in interface {
+	Messages() protoreflect.MessageDescriptors
+	Enums() protoreflect.EnumDescriptors
+}) (names []protoreflect.FullName) {
+	for i := range in.Messages().Len() {
+		md := in.Messages().Get(i)
+		for j := range md.Fields().Len() {
+			names = append(names, md.Fields().Get(j).FullName())
+		}
+		names = append(names, declaredNames(md)...)
+	}
+	for i := range in.Enums().Len() {
+		values := in.Enums().Get(i).Values()
+		for j := range values.Len() {
+			names = append(names, values.Get(j).FullName())
+		}
+	}
+	return names
+}
+
+// secretsInKey warns of each key variable that is marked debug_redact.
+func secretsInKey(t compiled) (texts []string) {
 	for _, v := range t.Vars {
 		if slices.ContainsFunc(v.Path, secret.Marked) {
-			at := place(md, md.ParentFile().SourceLocations().ByDescriptor(md).Path)
-			texts = append(texts, fmt.Sprintf("%s: fold: warning: key variable %s of %s has debug_redact, but keys are never hidden\n"+
-				"    hint: put an id or a hash of the secret in the key", at, v.Name, md.Name()))
+			at := place(t.md, t.md.ParentFile().SourceLocations().ByDescriptor(t.md).Path)
+			texts = append(texts, warning(at, fmt.Sprintf("key variable %s of %s has debug_redact, but keys are never hidden", v.Name, t.md.Name()),
+				"put an id or a hash of the secret in the key"))
 		}
 	}
 	return texts

@@ -22,3 +22,32 @@ func TestASecretInTheKeyIsAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestMistakesOfASetupAreWarnings(t *testing.T) {
+	const options, validate = "fold/v1/options.proto", "buf/validate/validate.proto"
+	table := protoFile("example.com/a", rowTable)
+	validated := sources{
+		validate:  `syntax = "proto2"; package buf.validate; option go_package = "buf.build/gen/go/bufbuild/protovalidate/protocolbuffers/go/buf/validate";`,
+		"a.proto": protoFile("example.com/a", `import "`+validate+`"; `+strings.Replace(rowTable, "key:", "validate: true key:", 1)),
+	}
+	for _, c := range []struct {
+		files          sources
+		params, second string // the file to generate beside a.proto
+		want           string
+	}{
+		{files: sources{"a.proto": table}},
+		{files: validated},
+		{files: sources{"a.proto": table}, second: options, want: options + ": fold: warning: code is generated for this copy"},
+		{files: validated, second: validate, want: validate + ": fold: warning: code is generated for this copy"},
+		{files: validated, params: "M" + validate + "=example.com/gen/buf/validate", want: "resolves to Go package example.com/gen/buf/validate"},
+		{
+			files: sources{"a.proto": table, options: strings.Replace(optionsProto(), "bool validate = ", "bool earlier = ", 1)},
+			want:  "older than the plugin, and lacks fold.v1.Table.validate\n    hint: go tool protoc-gen-fold generate",
+		},
+	} {
+		req := with(mustCompile(t, c.files), c.params, strings.Fields("a.proto "+c.second)...)
+		if got := foldgen.Warnings(req); len(got) != min(len(c.want), 1) || !strings.Contains(strings.Join(got, ""), c.want) {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}

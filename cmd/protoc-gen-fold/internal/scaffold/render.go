@@ -103,6 +103,22 @@ func (n Names) values(importPath string) map[string]string {
 		"GoPackage":  strings.ReplaceAll(n.protoPackage(), "_", "") + "v1",
 		"GoTable":    goTable,
 		"GoSchema":   foldgen.SchemaName(n.Bucket, goTable),
-		"Env":        strings.ToUpper(n.protoPackage()) + "_NATS",
+		"Env":        n.urlVariable(),
 	}
+}
+
+// urlVariable returns the environment variable from which the program reads the server's URL.
+func (n Names) urlVariable() string { return strings.ToUpper(n.protoPackage()) + "_NATS" }
+
+// next returns what the user does with a new project.
+func (n Names) next() string {
+	value := "hello"
+	if n.Table == "" {
+		value = "10.0.0.7:80"
+	}
+	return fmt.Sprintf(`Next, start NATS, then write and read a row:
+  nats-server -js -sd nats -a 127.0.0.1 -p 14222 &
+  go run . %s
+To use another server, export its URL as %s.
+`, value, n.urlVariable())
 }

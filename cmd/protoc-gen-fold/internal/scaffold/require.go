@@ -10,10 +10,12 @@ import (
 
 var tools = []string{module + "/cmd/protoc-gen-fold", "google.golang.org/protobuf/cmd/protoc-gen-go"}
 
-// addFold makes the module require fold, unless it does, and adds the two plugins as tools. It returns the options.proto of
-// that version.
-func (p project) addFold() ([]byte, error) {
-	edit := []string{"go", "mod", "edit", "-tool", tools[0], "-tool", tools[1]}
+// addFold makes the module require fold, unless it does, and adds plugins as tools. It returns the options.proto of that version.
+func (p project) addFold(plugins []string) ([]byte, error) {
+	edit := []string{"go", "mod", "edit"}
+	for _, tool := range plugins {
+		edit = append(edit, "-tool", tool)
+	}
 	if _, err := p.output("go", "list", "-m", module); err != nil {
 		require, err := source()
 		if err != nil {
@@ -25,12 +27,20 @@ func (p project) addFold() ([]byte, error) {
 		return nil, err
 	}
 	// This adds what the plugins need to go.mod. go mod tidy would fail if an earlier run has written main.go.
-	if _, err := p.output(append([]string{"go", "list", "-deps"}, tools...)...); err != nil {
+	if _, err := p.output(append([]string{"go", "list", "-deps"}, plugins...)...); err != nil {
 		return nil, err
 	}
+	return p.optionsText()
+}
+
+// optionsText returns the options.proto of the fold that the module requires.
+func (p project) optionsText() ([]byte, error) {
 	dir, err := p.output("go", "list", "-m", "-f", "{{.Dir}}", module)
 	if err != nil {
 		return nil, err
+	}
+	if dir == "" {
+		return nil, errors.New("the source of " + module + " is missing; run go mod download")
 	}
 	return os.ReadFile(filepath.Join(dir, "proto", filepath.FromSlash(options)))
 }

@@ -1,4 +1,5 @@
-// Package scaffold implements protoc-gen-fold init, which writes a first schema and program and generates their code.
+// Package scaffold sets a project up for the plugin. It starts a new one, adds fold to a repository that uses buf, and keeps
+// the copies of imported proto files current.
 package scaffold
 
 import (
@@ -34,45 +35,64 @@ type project struct {
 	log io.Writer
 }
 
-// Init fills dir, which it creates if needed. Unless dir is in a Go module, it makes one.
-// It changes no existing file but go.mod and go.sum, and may be run again after a failure. It prints its commands to log.
-func Init(ctx context.Context, dir string, names Names, log io.Writer) error {
+// Init starts a project in dir, which it creates if needed. Unless dir is in a Go module, it makes one. If dir has buf files of
+// the user's, Init only adds what the plugin needs. It returns what the user does next.
+//
+// It changes no existing file but go.mod, go.sum and a copy of options.proto, and may be run again after a failure. It prints its
+// commands to log.
+func Init(ctx context.Context, dir string, names Names, log io.Writer) (next string, err error) {
 	if err := names.check(); err != nil {
-		return err
+		return "", err
 	}
-	dir, err := filepath.Abs(dir)
-	if err != nil {
-		return err
+	if dir, err = filepath.Abs(dir); err != nil {
+		return "", err
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
+		return "", err
 	}
 	p := project{ctx, dir, log}
 	importPath, exists, err := p.importPath(names.Module)
 	if err != nil {
-		return err
+		return "", err
 	}
 	files, err := names.render(importPath)
-	if err == nil {
-		err = p.checkFree(names, files)
+	if err != nil {
+		return "", err
 	}
-	if err == nil && !exists {
-		err = p.run("go", "mod", "init", importPath)
-	}
-	if err == nil {
-		files["third_party/"+options], err = p.addFold()
-	}
-	if err == nil {
-		files[".gitignore"] = []byte("/data/\n/nats/\n")
-		if p.pluginLacks("remove_stale") {
-			files["buf.gen.yaml"] = withoutRemoveStale(files["buf.gen.yaml"])
+	taken := p.checkFree(names, files)
+	if isRepeated := taken == nil && p.has("buf.yaml"); !isRepeated {
+		switch r, err := findRepository(dir); {
+		case err != nil:
+			return "", err
+		case r != nil && names.Table != "":
+			return "", fmt.Errorf("%s has buf files, so init writes no schema there; leave out --bucket and --table, or name a new directory", dir)
+		case r != nil:
+			return addTo(ctx, r, log)
+		case taken != nil:
+			return "", taken
 		}
-		err = p.write(files)
 	}
-	if err == nil {
-		err = p.generate(names.schemaFile())
+	if !exists {
+		if err := p.run("go", "mod", "init", importPath); err != nil {
+			return "", err
+		}
 	}
-	return err
+	return names.next(), p.start(names, files)
+}
+
+// start writes the files of a new project, and generates its code.
+func (p project) start(names Names, files map[string][]byte) (err error) {
+	if files["third_party/"+options], err = p.addFold(tools); err != nil {
+		return err
+	}
+	files[".gitignore"] = []byte("/data/\n/nats/\n")
+	if p.pluginLacks("remove_stale") {
+		files["buf.gen.yaml"] = withoutRemoveStale(files["buf.gen.yaml"])
+	}
+	if err := p.write(files); err != nil {
+		return err
+	}
+	return p.generate(names.schemaFile())
 }
 
 // importPath returns that of the directory, and whether it is in a module already.
@@ -143,10 +163,20 @@ func (p project) write(files map[string][]byte) error {
 	return nil
 }
 
-// Generate runs buf generate with args in the current directory.
+// Generate renews the project's copy of options.proto, and runs buf generate with args. Without args it may be called
+// in any folder of the project.
 func Generate(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	r, _ := repositoryAround(".") // buf reports what is wrong with its files
+	if r != nil {
+		if err := r.renewOptions(ctx, stderr); err != nil {
+			return fmt.Errorf("renew the copy of %s: %w", options, err)
+		}
+	}
 	line := append(bufGenerate(stderr), args...)
 	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
+	if r != nil && len(args) == 0 { // arguments are relative to the current directory
+		cmd.Dir = r.template.dir()
+	}
 	cmd.Stdout, cmd.Stderr = stdout, stderr
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w", strings.Join(line, " "), err)
@@ -173,13 +203,18 @@ func (p project) generate(schema string) error {
 	if p.pluginLacks("\n  generate ") {
 		fmt.Fprintln(p.log, "This module's fold is too old for go generate, so upgrade it, or run: buf generate")
 	}
+	p.noteGoSetup()
+	return nil
+}
+
+// noteGoSetup names the steps that a changed go.mod needs in some modules.
+func (p project) noteGoSetup() {
 	if p.hasAbove("vendor/modules.txt") {
 		fmt.Fprintln(p.log, "This module is vendored, so run: go mod vendor")
 	}
 	if p.hasAbove("go.work") {
 		fmt.Fprintln(p.log, "If this module is new to the workspace, run: go work use .")
 	}
-	return nil
 }
 
 // pluginLacks reports whether the help of the module's plugin lacks a text. An existing module keeps its version of fold, which

@@ -11,13 +11,13 @@ import (
 // Package tutorial runs Init to its end. These tests end before it needs a module proxy.
 
 func TestInitOverwritesNothing(t *testing.T) {
-	for _, name := range []string{"main.go", "lib.go", "buf.yaml", "buf.gen.yaml", "proto/edge/v1/routes.proto", "gen/edge/v1/routes.pb.go"} {
+	for _, name := range []string{"main.go", "lib.go", "proto/edge/v1/routes.proto", "gen/edge/v1/routes.pb.go"} {
 		dir := t.TempDir()
 		p := project{t.Context(), dir, io.Discard}
 		if err := p.write(map[string][]byte{name: []byte("mine")}); err != nil {
 			t.Fatal(err)
 		}
-		err := Init(t.Context(), dir, Names{}, io.Discard)
+		_, err := Init(t.Context(), dir, Names{}, io.Discard)
 		if err == nil || !strings.Contains(err.Error(), "already has "+strings.TrimSuffix(name, "/v1/routes.pb.go")+",") {
 			t.Errorf("with %s, Init returns %v", name, err)
 		}

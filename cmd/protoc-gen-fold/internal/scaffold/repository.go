@@ -1,0 +1,203 @@
+package scaffold
+
+import (
+	"cmp"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/typedfold/fold/internal/sys/bufconfig"
+)
+
+// This file finds the parts of a repository that uses buf. All paths are absolute.
+
+// repository is a user's buf workspace, and the template that generates its Go code.
+type repository struct {
+	config   string // its buf.yaml or buf.work.yaml; "" if it has none
+	modules  []bufconfig.Module
+	template *bufTemplate
+}
+
+const (
+	// searchDepth is how many folders below the root of a repository its buf files and its go.mod may be.
+	searchDepth = 3
+	// maxEntries bounds a walk through a repository.
+	maxEntries = 100_000
+)
+
+// findRepository returns the repository that dir is the root of, has the buf files of, or has the Go module of. It returns nil if
+// dir is none of these.
+func findRepository(dir string) (*repository, error) {
+	root, err := bufRoot(dir)
+	if root == "" || err != nil {
+		return nil, err
+	}
+	return openRepository(root)
+}
+
+// repositoryAround is findRepository for a command that may also run in a folder below the buf files, as go generate does.
+func repositoryAround(dir string) (*repository, error) {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, above := range bufconfig.Ancestors(dir) {
+		if r, err := findRepository(above); r != nil || err != nil || exists(filepath.Join(above, ".git")) {
+			return r, err
+		}
+	}
+	return nil, nil
+}
+
+// bufRoot returns the folder in which the user runs buf, or "".
+func bufRoot(dir string) (string, error) {
+	if hasBufFiles(dir) {
+		return dir, nil
+	}
+	isModule := exists(filepath.Join(dir, "go.mod"))
+	if isModule || exists(filepath.Join(dir, ".git")) {
+		if root, err := onlyBelow(dir, "buf files", hasBufFiles); root != "" || err != nil {
+			return root, err
+		}
+	}
+	for _, above := range bufconfig.Ancestors(dir) {
+		if t, err := findTemplate(above); isModule && err == nil && t.goPlugin() != nil && bufconfig.Within(dir, t.out()) {
+			return above, nil
+		}
+	}
+	return "", nil
+}
+
+func hasBufFiles(dir string) bool { return hasConfig(dir) || len(templatesIn(dir)) > 0 }
+
+func hasConfig(dir string) bool {
+	return exists(filepath.Join(dir, "buf.yaml")) || exists(filepath.Join(dir, "buf.work.yaml"))
+}
+
+// openRepository reads the buf files for a run of buf in root.
+func openRepository(root string) (r *repository, err error) {
+	r = &repository{config: bufconfig.Find(root), modules: []bufconfig.Module{{Path: root}}}
+	if r.template, err = findTemplate(root); err != nil {
+		return nil, err
+	}
+	if r.config == "" { // as for buf generate proto
+		below, err := onlyBelow(root, "a buf.yaml", hasConfig)
+		if err != nil {
+			return nil, err
+		}
+		if below != "" {
+			r.config = bufconfig.Find(below)
+		}
+	}
+	if r.config != "" {
+		r.modules, err = bufconfig.Modules(r.config)
+	}
+	return r, err
+}
+
+// workspace returns the folder that buf takes as its input.
+func (r *repository) workspace() string { return filepath.Dir(cmp.Or(r.config, r.template.file)) }
+
+// goModule returns the folder of the Go module that gets the generated code.
+func (r *repository) goModule() (string, error) {
+	isModule := func(dir string) bool { return exists(filepath.Join(dir, "go.mod")) }
+	around := bufconfig.Ancestors(r.template.out())
+	if i := slices.IndexFunc(around, isModule); i >= 0 {
+		return around[i], nil
+	}
+	dir, err := onlyBelow(r.template.dir(), "a go.mod", isModule)
+	if dir == "" && err == nil {
+		err = fmt.Errorf("no Go module has the generated code in %s; run go mod init first", r.template.out())
+	}
+	return dir, err
+}
+
+// copyOf returns the path of an imported file in the workspace, or "".
+func (r *repository) copyOf(name string) string {
+	for _, m := range r.modules {
+		if file := filepath.Join(m.Path, filepath.FromSlash(name)); exists(file) && m.Has(file) {
+			return file
+		}
+	}
+	return ""
+}
+
+// placeFor returns where a copy of an imported file belongs. That is a module which exists, so that buf.yaml needs no change, and
+// buf push takes the copy along.
+func (r *repository) placeFor(name string) (string, error) {
+	var places []string
+	for _, m := range r.modules {
+		file := filepath.Join(m.Path, filepath.FromSlash(name))
+		switch {
+		case !m.Has(file):
+		case exists(filepath.Join(m.Path, filepath.FromSlash(options))):
+			return file, nil
+		default:
+			places = append(places, file)
+		}
+	}
+	if len(places) == 0 {
+		folder := filepath.Dir(filepath.Join(r.modules[0].Path, filepath.FromSlash(name)))
+		return "", fmt.Errorf("no module of %s may have the file %s; add %s to the includes of the first one", r.config, name, relative(r.workspace(), folder))
+	}
+	isOwn := func(file string) bool { // other tools fill the folders of borrowed files
+		rel := relative(r.workspace(), file)
+		return !strings.Contains(rel, "third_party") && !strings.Contains(rel, "vendor")
+	}
+	return places[max(slices.IndexFunc(places, isOwn), 0)], nil
+}
+
+// onlyBelow returns the one outermost folder below dir that has something, or "" if there is none.
+func onlyBelow(dir, what string, has func(dir string) bool) (string, error) {
+	var found []string
+	walk(dir, func(path string, d fs.DirEntry) (enter bool) {
+		if d.IsDir() && has(path) {
+			found = append(found, relative(dir, path))
+			return false
+		}
+		return strings.Count(relative(dir, path), "/") < searchDepth-1
+	})
+	switch len(found) {
+	case 0:
+		return "", nil
+	case 1:
+		return filepath.Join(dir, found[0]), nil
+	}
+	return "", fmt.Errorf("several folders have %s: %s; run this in the one that is for your tables", what, strings.Join(found, ", "))
+}
+
+// walk calls visit for what is below dir. It leaves out what can't be read, and the folders that hold no sources of the user.
+func walk(dir string, visit func(path string, d fs.DirEntry) (enter bool)) {
+	entries := 0
+	_ = fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error { // this function returns no error
+		entries++
+		switch {
+		case entries > maxEntries:
+			return fs.SkipAll
+		case err != nil || name == ".":
+			return nil
+		}
+		foreign := d.Name()[0] == '.' || slices.Contains([]string{"node_modules", "vendor", "testdata"}, d.Name())
+		if (foreign || !visit(filepath.Join(dir, name), d)) && d.IsDir() {
+			return fs.SkipDir
+		}
+		return nil
+	})
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// relative returns a path as a file in dir would name it.
+func relative(dir, path string) string {
+	rel, err := filepath.Rel(dir, path)
+	if err != nil {
+		rel = path
+	}
+	return filepath.ToSlash(rel)
+}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -150,17 +149,17 @@ func (p *program) printListing(json bool, l *listing) {
 	if l.Log != nil {
 		fmt.Fprintf(p.Result, "The log of bucket %q holds revisions %d to %d.\n\n", l.Log.Bucket, l.Log.First, l.Log.Last)
 	}
-	t := tabwriter.NewWriter(p.Result, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "GENERATION\tCURSOR\tAGE\tBYTES\tBACKEND\tBUCKET\tLOG\tSTATE\n")
+	t := cli.Table{Width: p.Width, Keys: 1, Favored: []string{"STATE"}}
+	t.Add("GENERATION", "CURSOR", "AGE", "BYTES", "BACKEND", "BUCKET", "LOG", "STATE")
 	for _, g := range l.Generations {
 		if g.About == nil {
-			fmt.Fprintf(t, "%s\t\t\t\t\t\t\t%s\n", orNone(g.Name), "can't be used: "+cli.Cell(g.Error))
+			t.Add(orNone(g.Name), "", "", "", "", "", "", "can't be used: "+cli.Cell(g.Error))
 			continue
 		}
 		a := g.About
-		fmt.Fprintf(t, "%s\t%s\t%v\t%d\t%s\t%s\t%s\t%s\n", g.Name, revision(a.Cursor), age(g.Age), a.Bytes, cli.Cell(a.Backend), orNone(a.Bucket), logText(a.Log), g.state())
+		t.Add(g.Name, revision(a.Cursor), fmt.Sprint(age(g.Age)), fmt.Sprint(a.Bytes), cli.Cell(a.Backend), orNone(a.Bucket), logText(a.Log), g.state())
 	}
-	_ = t.Flush() // to a buffer
+	t.Print(p.Result)
 }
 
 func revision(c cursorFacts) string {

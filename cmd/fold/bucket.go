@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -44,7 +44,8 @@ func (p *program) setupVerb(f *setupFlags, use, short, long string, do setupWork
 		f.bucket = args[0]
 		want, err := f.wanted()
 		if err != nil {
-			return cli.Usage("see "+f.command.CommandPath()+" --help", "%w", err)
+			return cli.Usage(cmp.Or(cli.HintDays("max-age", want.Settings["max-age"]), cli.HintDays("marker-ttl", want.Settings["marker-ttl"]),
+				"see "+f.command.CommandPath()+" --help"), "%w", err)
 		}
 		return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 			conn, js, err := f.dial(ctx, p.env)
@@ -172,7 +173,7 @@ bucket that has the name of a side bucket. For a mirror, it keeps the origin and
 			}
 			p.directFindings(plan.Report)
 			var question strings.Builder
-			printSetup(&question, plan.Report)
+			printSetup(&question, plan.Report, cli.TerminalWidth(p.Stderr, p.env))
 			question.WriteString("The streams that are present will be deleted with all their contents.\n")
 			if err := p.confirm(ctx, &f.changeFlags, question.String(), prog); err != nil {
 				return nil, err
@@ -194,7 +195,7 @@ func (p *program) reportSetup(r *setup.Report, err error) error {
 		return err
 	}
 	p.directFindings(r)
-	p.Print(r, func(w io.Writer) { printSetup(w, r) })
+	p.Print(r, func(w io.Writer) { printSetup(w, r, p.Width) })
 	switch {
 	case r.OK:
 		return nil
@@ -210,11 +211,11 @@ func (p *program) directFindings(r *setup.Report) {
 	}
 }
 
-func printSetup(w io.Writer, r *setup.Report) {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "STREAM\tFOR\tSTORAGE\tREPLICAS\tUSED\tLIMIT\tSTATE")
+func printSetup(w io.Writer, r *setup.Report, width int) {
+	table := cli.Table{Width: width, Keys: 1, Favored: []string{"STATE"}}
+	table.Add("STREAM", "FOR", "STORAGE", "REPLICAS", "USED", "LIMIT", "STATE")
 	for _, s := range r.Streams {
-		name, feature, settings := s.Name, s.Feature, "-\t-\t-\t-"
+		name, feature, settings := s.Name, s.Feature, []string{"-", "-", "-", "-"}
 		if s.Domain != "" {
 			name += " at " + s.Domain
 		}
@@ -226,11 +227,11 @@ func printSetup(w io.Writer, r *setup.Report) {
 			if s.MaxBytes > 0 {
 				limit = statuspage.Bytes(uint64(s.MaxBytes))
 			}
-			settings = fmt.Sprintf("%s\t%d\t%s\t%s", s.Storage, s.Replicas, statuspage.Bytes(s.Bytes), limit)
+			settings = []string{s.Storage, fmt.Sprint(s.Replicas), statuspage.Bytes(s.Bytes), limit}
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", cli.Cell(name), feature, settings, s.State)
+		table.Add(slices.Concat([]string{cli.Cell(name), feature}, settings, []string{string(s.State)})...)
 	}
-	_ = table.Flush() // w is in memory
+	table.Print(w)
 	checked := r.ServerVersion != ""
 	if checked {
 		fmt.Fprintf(w, "\nServer   nats-server %s\n", r.ServerVersion)

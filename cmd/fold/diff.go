@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -95,7 +94,7 @@ func (p *program) diff(ctx context.Context, f *diffFlags, a, b string, prog *pro
 	if f.json {
 		p.PrintJSON(d)
 	} else {
-		d.print(p.Result)
+		d.print(p.Result, p.Width)
 	}
 	if !d.Same {
 		return errReported
@@ -192,29 +191,30 @@ func (d *difference) add(n *uint64, e rowExample, most uint64) {
 	}
 }
 
-func (d *difference) print(w io.Writer) {
+func (d *difference) print(w io.Writer, width int) {
 	verdict := "hold the same rows"
 	if !d.Same {
 		verdict = "differ"
 	}
 	fmt.Fprintf(w, "A in %s and B in %s %s.\n\n", d.A.Path, d.B.Path, verdict)
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "\tA\tB\n")
-	pair := func(name, a, b string) { fmt.Fprintf(t, "%s:\t%s\t%s\n", name, a, b) }
+	t := cli.Table{Width: width, Keys: 1}
+	t.Add("", "A", "B")
+	pair := func(name, a, b string) { t.Add(name+":", a, b) }
 	pair("bucket", orNone(d.A.Bucket), orNone(d.B.Bucket))
 	pair("scope", orNone(d.A.Scope), orNone(d.B.Scope))
 	pair("cursor", d.A.Cursor.String(), d.B.Cursor.String())
 	pair("log", d.A.Log.String(), d.B.Log.String())
 	pair("rows only there", fmt.Sprint(d.OnlyA), fmt.Sprint(d.OnlyB))
-	_ = t.Flush() // to a buffer
+	t.Print(w)
 	fmt.Fprintf(w, "\n%s the same, and %s.\n", counted(d.Equal, "row is", "rows are"), counted(d.Differ, "differs", "differ"))
 	if len(d.Examples) == 0 {
 		return
 	}
 	fmt.Fprintln(w)
-	fmt.Fprintf(t, "KEY\tREVISION IN A\tREVISION IN B\n")
+	t = cli.Table{Width: width, Keys: 1}
+	t.Add("KEY", "REVISION IN A", "REVISION IN B")
 	for _, e := range d.Examples {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", cli.Quote(e.Key), revision(cursorFacts{Revision: e.A}), revision(cursorFacts{Revision: e.B}))
+		t.Add(cli.Quote(e.Key), revision(cursorFacts{Revision: e.A}), revision(cursorFacts{Revision: e.B}))
 	}
-	_ = t.Flush()
+	t.Print(w)
 }

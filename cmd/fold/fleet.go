@@ -19,12 +19,19 @@ import (
 // fleetFlags are the flags of the commands that ask a bucket's nodes.
 type fleetFlags struct {
 	serverFlags
-	bucket string
-	where  []string
+	bucket, schema string
+	where          []string
 }
 
+// namesTheBucket annotates a flag --schema that a command does not need if it has --bucket.
+const namesTheBucket = "names-the-bucket"
+
 func (f *fleetFlags) add(c *cobra.Command, selects bool) {
-	c.Flags().StringVar(&f.bucket, "bucket", "", "`name` of the bucket whose fleet to ask")
+	c.Flags().StringVar(&f.bucket, "bucket", "", "`name` of the bucket whose fleet to ask (default the only one in the schema)")
+	if c.Flag("schema") == nil {
+		c.Flags().StringVar(&f.schema, "schema", "", "`path` of the schema that names the bucket (default $FOLD_SCHEMA, or the buf workspace around this directory)")
+	}
+	c.Flag("schema").Annotations = map[string][]string{namesTheBucket: nil}
 	if selects {
 		c.Flags().StringArrayVar(&f.where, "where", nil, "only the nodes with this `label=value`; may be given more than once")
 	}
@@ -32,22 +39,58 @@ func (f *fleetFlags) add(c *cobra.Command, selects bool) {
 }
 
 // replaceArgs makes a command take no arguments if it is to ask a fleet, and otherwise neither --bucket nor --where.
-func (f *fleetFlags) replaceArgs(c *cobra.Command, asks func() bool) {
+func (f *fleetFlags) replaceArgs(c *cobra.Command, asks func(args []string) bool) {
 	others := c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
-		if asks() {
+		if asks(args) {
 			return cli.Args(0, 0, "no DIR or URL for a fleet")(c, args)
 		} else if f.bucket != "" || f.where != nil {
 			return cli.Usage("see "+c.CommandPath()+" --help", "--bucket and --where apply only to a fleet")
+		} else if f.schema != "" {
+			return cli.Usage("leave it out", "--schema applies only to a fleet")
 		}
 		return others(c, args)
 	}
 }
 
+// findBucket sets --bucket to the only bucket of the schema, unless it is given.
+func (f *fleetFlags) findBucket(ctx context.Context, p *program) error {
+	if f.bucket != "" {
+		return nil
+	}
+	flags := p.running.Flags()
+	for _, name := range []string{"bucket", "schema"} { // --bucket "$STAGING" must not fall back to production
+		if flags.Changed(name) && flags.Lookup(name).Value.String() == "" {
+			return cli.Usage("give it a value, or leave it out", "--%s is empty", name)
+		}
+	}
+	const example = "name the bucket, as in --bucket edge"
+	s, err := p.loadSchema(ctx, &tableFlags{schema: flags.Lookup("schema").Value.String()})
+	if err != nil && ctx.Err() != nil {
+		return err
+	} else if err != nil {
+		return cli.Usage(example+", or the folder of your proto files with --schema", "--bucket is not given; %w", err)
+	}
+	var buckets []string
+	for _, t := range s.Tables {
+		if t.Schema.From == "" && t.Schema.Bucket != "" {
+			buckets = append(buckets, t.Schema.Bucket)
+		}
+	}
+	slices.Sort(buckets)
+	switch buckets = slices.Compact(buckets); len(buckets) {
+	case 0:
+		return cli.Usage(example, "--bucket is not given, and the schema has no bucket")
+	case 1:
+		return flags.Set("bucket", buckets[0]) // as a flag, so that printed commands repeat it
+	}
+	return cli.Usage("choose one, as in --bucket "+buckets[0], "--bucket is not given, and the schema has %d buckets: %s", len(buckets), strings.Join(buckets, ", "))
+}
+
 // with opens the fleet within a timeout, and calls do.
 func (f *fleetFlags) with(ctx context.Context, p *program, timeout time.Duration, do func(*fleet.Fleet, []fleet.Selector) error) error {
-	if f.bucket == "" {
-		return cli.Usage("for example: --bucket edge", "--bucket is required")
+	if err := f.findBucket(ctx, p); err != nil {
+		return err
 	}
 	var where []fleet.Selector
 	for _, text := range f.where {
@@ -81,7 +124,7 @@ func (p *program) fleetVerb() *cobra.Command {
 
 func (p *program) createRosterVerb() *cobra.Command {
 	f, common := &fleetFlags{}, &commonFlags{}
-	c := p.verb("create --bucket BUCKET", "Create only the roster, which fold bucket create does too",
+	c := p.verb("create [--bucket BUCKET]", "Create only the roster, which fold bucket create does too",
 		`Create the bucket BUCKET-fleet, in which the nodes register, unless it exists. The first node does that itself if its
 NATS user may.`, 0, &common.json, func(ctx context.Context, _ []string) error {
 			return p.work(ctx, common, func(ctx context.Context, _ *progress) error {
@@ -101,7 +144,7 @@ NATS user may.`, 0, &common.json, func(ctx context.Context, _ []string) error {
 
 func (p *program) forgetVerb() *cobra.Command {
 	f, common, missing := &fleetFlags{}, &commonFlags{}, false
-	c := p.verb("forget --bucket BUCKET NODE... | --missing", "Remove dead nodes from the roster",
+	c := p.verb("forget [--bucket BUCKET] NODE... | --missing", "Remove dead nodes from the roster",
 		`Remove nodes that are gone for good, so that fold wait no longer waits for them. A node that answers is refused, and
 one that comes back joins again. A node that is only cut off may still serve old rows. If it has strict readiness,
 the command first waits until it can't be ready.`, 0, &common.json, func(ctx context.Context, names []string) error {
@@ -145,7 +188,7 @@ func (p *program) forget(ctx context.Context, fl *fleet.Fleet, names []string) e
 
 // verifyFleet is fold verify --fleet.
 func (p *program) verifyFleet(ctx context.Context, f *verifyFlags, prog *progress) error {
-	if f.replay || cmp.Or(f.key, f.generation, f.scratch, f.schema) != "" {
+	if f.replay || cmp.Or(f.key, f.generation, f.scratch) != "" {
 		return cli.Usage("leave out the flags for artifacts, and --replay", "--fleet compares running nodes")
 	}
 	return f.nodes.with(ctx, p, f.timeout, func(fl *fleet.Fleet, where []fleet.Selector) error {

@@ -172,6 +172,9 @@ func TestTopFits500NodesOnAScreen(t *testing.T) {
 		n := &f.Nodes[i]
 		n.Name, n.Version, n.Key = strings.Repeat("界\x1b]0;\n", 9)+n.Name, fmt.Sprint("v0.0.0-20260102030405-\u202e", i%7), "\x1b[2J"
 	}
+	if piped, _ := f.lines(0); !strings.Contains(strings.Join(piped, "\n"), cli.Cell(f.Nodes[88].Name)) {
+		t.Errorf("a pipe does not get a whole name:\n%s", strings.Join(piped, "\n"))
+	}
 	m := &fleetModel{}
 	m.Update(f)
 	m.Update(tea.WindowSizeMsg{Width: 80, Height: 24})

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -21,7 +22,7 @@ import (
 	"github.com/typedfold/fold/runtime/fleet"
 )
 
-// lineWidth is the width of plain output about a fleet.
+// lineWidth is the width at which a list of nodes ends, if no terminal sets one.
 const lineWidth = 80
 
 // cause is what some nodes have in common.
@@ -68,7 +69,9 @@ type fleetFrame struct {
 }
 
 // lines returns the frame's text, with the health that colors each line. A node is counted under each of its causes.
-func (f fleetFrame) lines(width int) (lines []string, tones []health) {
+// The text is cut to the width of the terminal, unless that is 0.
+func (f fleetFrame) lines(terminal int) (lines []string, tones []health) {
+	width := cmp.Or(terminal, lineWidth)
 	groups, count, newest := map[cause][]fleet.Node{}, [healthy + 1]int{}, uint64(0)
 	for _, n := range f.Nodes {
 		causes := causesOf(n)
@@ -84,13 +87,13 @@ func (f fleetFrame) lines(width int) (lines []string, tones []health) {
 		return cmp.Or(cmp.Compare(a.health, b.health), cmp.Compare(len(groups[b]), len(groups[a])), cmp.Compare(a.text, b.text))
 	})
 	add := func(h health, format string, args ...any) {
-		lines, tones = append(lines, ansi.Truncate(cli.Cell(fmt.Sprintf(format, args...)), width, "…")), append(tones, h)
+		lines, tones = append(lines, cutLine(cli.Cell(fmt.Sprintf(format, args...)), terminal)), append(tones, h)
 	}
 	add(healthy, "%s: %d not ready, %d with problems, %d fine%s", f.Bucket, count[unready], count[troubled], count[healthy],
 		strings.TrimSuffix(fmt.Sprint("; revision ", newest), "; revision 0"))
 	table := [][]string{{"NODES", "CAUSE", "ROWS", "LAG", "VERSION"}}
 	for _, c := range causes {
-		table = append(table, groupCells(c, groups[c], newest))
+		table = append(table, groupCells(c, groups[c], newest, terminal > 0))
 	}
 	rows := align(table)
 	add(healthy, "%sSUCH AS", rows[0])
@@ -143,7 +146,7 @@ func (f fleetFrame) note(c cause, nodes []fleet.Node, width int) string {
 }
 
 // groupCells summarizes the nodes with one cause. It sorts them so that those with the fewest rows, or else the most lag, come first.
-func groupCells(c cause, nodes []fleet.Node, newest uint64) []string {
+func groupCells(c cause, nodes []fleet.Node, newest uint64, short bool) []string {
 	var counts []uint64
 	lag := uint64(0)
 	for _, n := range nodes {
@@ -155,7 +158,10 @@ func groupCells(c cause, nodes []fleet.Node, newest uint64) []string {
 	slices.SortStableFunc(nodes, func(a, b fleet.Node) int {
 		return cmp.Or(cmp.Compare(*cmp.Or(a.Rows, &newest), *cmp.Or(b.Rows, &newest)), cmp.Compare(a.Applied, b.Applied))
 	})
-	cells := []string{fmt.Sprintf("%5d", len(nodes)), ansi.Truncate(cli.Cell(c.text), 24, "…"), "-", "-", ""}
+	cells := []string{fmt.Sprintf("%5d", len(nodes)), cli.Cell(c.text), "-", "-", ""}
+	if short {
+		cells[1] = ansi.Truncate(cells[1], 24, "…")
+	}
 	if len(counts) > 0 {
 		cells[2] = strings.Join(slices.Compact([]string{fmt.Sprint(slices.Min(counts)), fmt.Sprint(slices.Max(counts))}), "-")
 	}
@@ -166,7 +172,7 @@ func groupCells(c cause, nodes []fleet.Node, newest uint64) []string {
 	cells[4] = cmp.Or(cli.Cell(versions[0]), "-")
 	if len(versions) > 1 {
 		cells[4] = "mixed"
-	} else if over := ansi.StringWidth(cells[4]) - 10; over > 0 {
+	} else if over := ansi.StringWidth(cells[4]) - 10; short && over > 0 {
 		cells[4] = ansi.TruncateLeft(cells[4], over+1, "…") // a pseudo-version ends with its commit
 	}
 	return cells
@@ -218,9 +224,20 @@ func fit(names []string, width int) (text string) {
 		if i > 0 && ansi.StringWidth(shown+more) > width {
 			break
 		}
-		text = ansi.Truncate(shown, max(width-len(more), 1), "…") + more
+		text = shown + more
 	}
 	return text
+}
+
+var numberOfOthers = regexp.MustCompile(` \+\d+$`)
+
+// cutLine cuts a line to a width above 0. It keeps the number with which fit ends a list.
+func cutLine(line string, width int) string {
+	if width == 0 {
+		return line
+	}
+	more := numberOfOthers.FindString(line)
+	return ansi.Truncate(strings.TrimSuffix(line, more), width-len(more), "…") + more
 }
 
 // topFleet is fold top --bucket.
@@ -253,7 +270,7 @@ func (p *program) topFleet(ctx context.Context, f *topFlags, screen bool) error 
 }
 
 func (p *program) printFrame(frame fleetFrame, asJSON, separate bool) error {
-	lines, _ := frame.lines(lineWidth)
+	lines, _ := frame.lines(p.Width)
 	text := strings.Join(lines, "\n")
 	if asJSON {
 		b, err := json.Marshal(frame)

@@ -11,10 +11,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
-	"github.com/charmbracelet/x/ansi"
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
@@ -22,15 +20,18 @@ import (
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/schema"
 )
 
-// maxCellWidth is where a table cuts the values that are not in the key.
-const maxCellWidth = 60
+// bytesHelp is for the commands that take FIELD=VALUE.
+const bytesHelp = "Give bytes in base64, or in hex after hex:, as in serial=hex:0A1B."
 
 type getCommand struct {
 	rowCommand
 	output    string
 	revisions bool
+	// filters are the conditions on the fields that are not in the key.
+	filters []*rowtext.Filter
 	// withTTL and withUnread count the printed rows that have a TTL, and a part that the schema lacks.
 	withTTL, withUnread int
 	// withAny counts the rows that are hidden only because they may hold an Any.
@@ -40,10 +41,12 @@ type getCommand struct {
 func (p *program) getVerb() *cobra.Command {
 	g := &getCommand{rowCommand: rowCommand{program: p}}
 	c := g.command("get TABLE [FIELD=VALUE...]", "Print a table's rows from the bucket",
-		`Print the rows whose key fields have the given values, in key order.
+		`Print the rows in which all the given fields have the given values, in key order. A field need not be in the key.
+Name a nested field as spec.port, and the entry of a map as labels.env. A repeated field matches if it contains the value.
+`+bytesHelp+`
 
 fold apply reads YAML, and JSON without a status. A row that nodes reject has the reason in $error, and a value that can't be
-decoded is in $raw. Exit with 1 if the whole key is given and there is no such row.
+decoded is in $raw. Exit with 1 if only the whole key is given and there is no such row.
 
 Only YAML leaves out the status fields, which fold apply refuses.`, g.get)
 	c.Flags().StringVarP(&g.output, "output", "o", "", "`format`: table, yaml, json or jsonl (default a table on a terminal, and otherwise or with --json jsonl)")
@@ -65,7 +68,7 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 	case g.json && (g.output == "table" || g.output == "yaml"):
 		return cli.Usage("leave one out", "--json contradicts --output %s", g.output)
 	}
-	selection, err := g.table.Select(args)
+	selection, err := g.selectRows(args)
 	if err != nil {
 		return err
 	}
@@ -78,6 +81,7 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	entries = g.filter(entries)
 	if g.hides(g.table) && !g.screen && len(entries) > 0 {
 		fmt.Fprintln(g.Stderr, "fold: secrets are hidden, so this is no backup; --show-secrets prints them")
 	}
@@ -96,6 +100,52 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 	}
 	g.warnOfOmissions()
 	return err
+}
+
+// selectRows returns the keys that the key fields in args select. It makes filters of the other fields.
+func (g *getCommand) selectRows(args []string) (*tables.Selection, error) {
+	var keyFields []string
+	t, md := g.table.Schema, g.table.Codec.Message.Descriptor()
+	inKey := func(name string) bool {
+		return slices.ContainsFunc(t.Vars, func(v schema.Var) bool { return v.Name == name })
+	}
+	for _, arg := range args {
+		name, value, ok := strings.Cut(arg, "=")
+		switch path := rowtext.ProtoPath(md, name); {
+		case !ok || inKey(name):
+			keyFields = append(keyFields, arg)
+		case inKey(path):
+			keyFields = append(keyFields, path+"="+value)
+		default:
+			f, err := rowtext.NewFilter(t, md, name, value, g.showSecrets)
+			if err != nil {
+				return nil, err
+			}
+			g.filters = append(g.filters, f)
+		}
+	}
+	return g.table.Select(keyFields)
+}
+
+// filter returns the entries that match every filter.
+func (g *getCommand) filter(entries []kv.Entry) []kv.Entry {
+	if g.filters == nil {
+		return entries
+	}
+	undecoded := 0
+	entries = slices.DeleteFunc(entries, func(e kv.Entry) bool {
+		m, err := g.table.Decode(&e.Update)
+		if err != nil {
+			undecoded++
+			return true
+		}
+		return slices.ContainsFunc(g.filters, func(f *rowtext.Filter) bool { return !f.Matches(m) })
+	})
+	if undecoded > 0 {
+		fmt.Fprintf(g.Stderr, "fold: warning: the filter skips %s that can't be decoded; %s shows why\n",
+			plural(undecoded, "row"), g.backquoted("get", g.table.Name))
+	}
+	return entries
 }
 
 // noteOmissions counts what a printed row lacks of its stored value. unread is true if that has members which the schema lacks.
@@ -127,7 +177,9 @@ func (g *getCommand) warnOfOmissions() {
 func (g *getCommand) read(ctx context.Context, b kv.Bucket, s *tables.Selection, prog *progress) (entries []kv.Entry, err error) {
 	if s.Whole() {
 		entry, err := b.Get(ctx, s.Prefix)
-		if errors.Is(err, kv.ErrKeyNotFound) {
+		if errors.Is(err, kv.ErrKeyNotFound) && g.filters != nil {
+			return nil, nil
+		} else if errors.Is(err, kv.ErrKeyNotFound) {
 			err = g.noRow(s.Prefix)
 		}
 		return []kv.Entry{entry}, err
@@ -222,11 +274,7 @@ func (g *getCommand) printTable(out io.Writer, rows iter.Seq[rowtext.Row]) error
 			if !slices.Contains(columns, f.Name) {
 				columns, cells = append(columns, f.Name), append(cells, "")
 			}
-			if i := slices.Index(columns, f.Name); i >= keys {
-				cells[i] = ansi.Truncate(f.Text, maxCellWidth, "...")
-			} else {
-				cells[i] = f.Text
-			}
+			cells[slices.Index(columns, f.Name)] = f.Text
 		}
 		lines = append(lines, cells)
 	}
@@ -234,10 +282,18 @@ func (g *getCommand) printTable(out io.Writer, rows iter.Seq[rowtext.Row]) error
 		fmt.Fprintf(g.Stderr, "fold: no such rows in bucket %q\n", g.bucketOf(g.table))
 		return nil
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, strings.ToUpper(strings.Join(columns, "\t")))
-	for _, cells := range lines {
-		fmt.Fprintln(w, strings.Join(cells, "\t")+strings.Repeat("\t", len(columns)-len(cells)))
+	table := cli.Table{Width: g.Width, Keys: keys, Favored: []string{"$KEY", "$ERROR", "$REVISION"}}
+	for _, f := range g.filters {
+		name, _, _ := strings.Cut(f.Field, ".")
+		table.Favored = append(table.Favored, strings.ToUpper(name))
 	}
-	return w.Flush()
+	for i, name := range columns {
+		columns[i] = strings.ToUpper(name)
+	}
+	table.Add(columns...)
+	for _, cells := range lines {
+		table.Add(cells...)
+	}
+	table.Print(out)
+	return nil
 }

@@ -90,7 +90,14 @@ func (p *program) direct(command string) string {
 			return command
 		}
 		flags = slices.Concat(dataFlags, connectionFlags)
-		takes = func(name string) bool { return verb.Flag(name) != nil }
+		takes = func(name string) bool {
+			flag := verb.Flag(name)
+			if flag == nil {
+				return false
+			}
+			_, onlyForBucket := flag.Annotations[namesTheBucket]
+			return !onlyForBucket || !slices.Contains(words, "--bucket")
+		}
 	}
 	for _, names := range flags {
 		given := slices.IndexFunc(names, p.running.Flags().Changed)

@@ -129,7 +129,7 @@ func (p *program) infer(ctx context.Context, f *inferFlags, args []string) error
 		fmt.Fprintln(p.Stderr)
 		fallthrough
 	default:
-		fmt.Fprint(p.Stderr, r.Report())
+		fmt.Fprint(p.Stderr, r.Report(cli.TerminalWidth(p.Stderr, p.env)))
 	}
 	if f.strict && len(r.Misfits) > 0 {
 		return errReported

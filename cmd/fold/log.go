@@ -79,7 +79,8 @@ func (p *program) logVerb() *cobra.Command {
 	f, since := &rowsFlags{}, &pointFlag{}
 	c := p.verb(use, "Print the changes in a fold's journal",
 		`Print the changes that a running fold or a stopped store has in its journal, oldest first: the time, the revision, the
-operation, the key, the old value and the new one, separated by tabs. With --json, print one object per line.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
+operation, the key, the old value and the new one, separated by tabs. On a terminal, long values are cut.
+With --json, print one object per line.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
 			p.AllowClosedPipe = true
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				prog.paused.Store(true) // reports would mix with the changes
@@ -115,7 +116,7 @@ func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, 
 	}
 	out := bufio.NewWriter(p.Stdout)
 	for _, c := range h.Changes {
-		text, err := f.formatChange(c, tables)
+		text, err := f.formatChange(c, tables, p.Width)
 		if err != nil {
 			return err
 		}
@@ -127,7 +128,7 @@ func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, 
 	return err
 }
 
-func (f *rowsFlags) formatChange(c *journal.Change, tables codecs) (string, error) {
+func (f *rowsFlags) formatChange(c *journal.Change, tables codecs, width int) (string, error) {
 	l := changeLine{Key: c.Key, Revision: c.At.Revision, Time: time.Unix(0, c.At.UnixNano).UTC(), Op: c.Op.String()}
 	if c.Repaired {
 		l.Op = "repaired"
@@ -146,7 +147,7 @@ func (f *rowsFlags) formatChange(c *journal.Change, tables codecs) (string, erro
 	case f.keys:
 		return text, nil
 	}
-	return text + "\t" + before + "\t" + after, nil
+	return cli.TabbedLine(width, text, before, after), nil
 }
 
 // journaled returns a value as fold rows prints it, or nil and "-" for none.

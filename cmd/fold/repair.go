@@ -121,7 +121,7 @@ func (p *program) repair(ctx context.Context, f *repairFlags) (err error) {
 	if f.json {
 		p.PrintJSON(x)
 	} else {
-		printExplanation(p.Result, f.dir, x)
+		printExplanation(p.Result, f.dir, x, p.Width)
 	}
 	if x.Verdict == fold.WouldRefuse || x.Audit != nil && x.Audit.Verdict == fold.AuditContradicts {
 		return errReported

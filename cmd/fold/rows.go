@@ -59,7 +59,7 @@ func (p *program) rowsVerb() *cobra.Command {
 	f := &rowsFlags{}
 	c := p.verb(use, "Print the keys and values of a fold or an artifact",
 		`Print the rows of a running fold, a stopped store or an artifact in key order, from one snapshot: the key, the revision
-and the value, separated by tabs. With --json, print one object per line.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
+and the value, separated by tabs. On a terminal, long values are cut. With --json, print one object per line.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
 			p.AllowClosedPipe = true
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				prog.paused.Store(true) // reports would mix with the rows
@@ -107,7 +107,7 @@ func (p *program) printRows(ctx context.Context, f *rowsFlags, args []string) er
 		if !keys.takes(row.Key) || f.rejected && !row.Rejected || f.unconfirmed && !row.Unconfirmed {
 			return nil
 		}
-		text, err := f.format(&row, tables)
+		text, err := f.format(&row, tables, p.Width)
 		if err == nil {
 			_, err = fmt.Fprintln(out, text)
 		}
@@ -184,7 +184,7 @@ func codecsOf(ctx context.Context, schemaFile, path string) (all codecs, err err
 	return all, nil
 }
 
-func (f *rowsFlags) format(row *foldhttp.Row, tables codecs) (string, error) {
+func (f *rowsFlags) format(row *foldhttp.Row, tables codecs, width int) (string, error) {
 	l := f.line(row.Key, row, tables)
 	switch {
 	case f.json:
@@ -193,17 +193,21 @@ func (f *rowsFlags) format(row *foldhttp.Row, tables codecs) (string, error) {
 	case f.keys:
 		return cli.Quote(l.Key), nil
 	}
-	value := l.text(row.Value)
+	values := []string{l.text(row.Value)}
 	if l.Rejected {
-		value += "\trejected"
+		values = append(values, "rejected")
 	}
 	if l.Unconfirmed {
-		value += "\tunconfirmed"
+		values = append(values, "unconfirmed")
 	}
-	if l.Code != "" {
-		value += "\t" + reasonText(l.Code, l.Field, l.Detail)
+	text := cli.TabbedLine(width, fmt.Sprintf("%s\t%d", cli.Quote(l.Key), l.Revision), values...)
+	switch {
+	case l.Code == "":
+		return text, nil
+	case width > 0: // the reason may end in a command, so it is not cut
+		return text + "\n  " + reasonText(l.Code, l.Field, l.Detail), nil
 	}
-	return fmt.Sprintf("%s\t%d\t%s", cli.Quote(l.Key), l.Revision, value), nil
+	return text + "\t" + reasonText(l.Code, l.Field, l.Detail), nil
 }
 
 // text returns the decoded message, or else the raw value, as one cell.

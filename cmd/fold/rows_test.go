@@ -1,13 +1,18 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
+	"github.com/charmbracelet/x/ansi"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/natskv"
 )
 
 func TestRowsPreferTheStoresOwnTable(t *testing.T) {
@@ -25,6 +30,39 @@ func TestRowsPreferTheStoresOwnTable(t *testing.T) {
 		}
 		if got := (codecs{own: table(&foldtestv1.Settings{}), others: foreign}).find(key); got != foreign[0] {
 			t.Errorf("without an own table, %s is decoded by %v", key, got)
+		}
+	}
+}
+
+func TestTablesFitTheTerminalAndStayWholeInAPipe(t *testing.T) {
+	t.Parallel()
+	w, dir := newWorld(t, natskv.BucketConfig{}, natstest.Options{}), t.TempDir()
+	writeFile(t, dir, "route.proto", `syntax = "proto3"; package a.v1; import "fold/v1/options.proto";
+		message Route {
+			option (fold.v1.table) = {bucket: "test", key: "route.{tenant}.{domain}"};
+			string tenant = 1; string domain = 2; string node_id = 3;
+		}`)
+	env := map[string]string{"NATS_URL": w.srv.URL(), "FOLD_SCHEMA": dir, "COLUMNS": "20"}
+	long := strings.Repeat("界", 70)
+	run(t, env, "put", "Route", "{tenant: t, domain: a, node_id: "+long+"}")
+	path, _ := w.fold(t, storeLog)
+	const width = 44
+	for _, c := range []struct {
+		args  []string
+		whole string
+	}{
+		{[]string{"get", "Route", "-o", "table"}, long},
+		{[]string{"rows", path}, long},
+		{[]string{"top", path}, path},
+		{[]string{"bucket", "check", "test"}, "LIMIT  STATE"},
+	} {
+		holdsAll(t, run(t, env, c.args...).out, c.whole)
+		out := runProgram(t, &program{Program: cli.Program{Width: width}}, env, c.args).out
+		table, _, _ := strings.Cut(out, "\n\n")
+		for line := range strings.Lines(table) {
+			if ansi.StringWidth(line) > width || strings.Contains(line, c.whole) {
+				t.Errorf("fold %s does not fit %d columns:\n%s", c.args[0], width, out)
+			}
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // printExplanation prints what a fold would do, and why.
-func printExplanation(w io.Writer, dir string, x *fold.Explanation) {
+func printExplanation(w io.Writer, dir string, x *fold.Explanation, width int) {
 	cursor := fmt.Sprint(x.Cursor)
 	if x.Cursor == 0 {
 		cursor = "none"
@@ -49,10 +49,10 @@ func printExplanation(w io.Writer, dir string, x *fold.Explanation) {
 	printAudit(t, x.Audit)
 	_ = t.Flush() // to a buffer
 	if x.Repair != nil {
-		printDecisions(w, x.Repair)
+		printDecisions(w, x.Repair, width)
 	}
 	if x.Audit != nil && x.Audit.Report != nil {
-		printDecisions(w, x.Audit.Report)
+		printDecisions(w, x.Audit.Report, width)
 	}
 }
 
@@ -111,21 +111,21 @@ func printAudit(w io.Writer, a *fold.ExplainedAudit) {
 }
 
 // printDecisions prints each decision of a repair with its inputs.
-func printDecisions(w io.Writer, r *fold.RepairReport) {
+func printDecisions(w io.Writer, r *fold.RepairReport, width int) {
 	if len(r.Decisions) == 0 {
 		return
 	}
 	fmt.Fprintln(w)
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "DECISION\tANSWER\tBECAUSE\n")
+	t := cli.Table{Width: width, Keys: 2}
+	t.Add("DECISION", "ANSWER", "BECAUSE")
 	for _, d := range r.Decisions {
 		var in []string
 		for _, name := range slices.Sorted(maps.Keys(d.Inputs)) {
 			in = append(in, fmt.Sprintf("%s=%v", name, d.Inputs[name]))
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\n", d.Kernel, d.Answer, cli.Cell(strings.Join(in, " ")))
+		t.Add(d.Kernel, fmt.Sprint(d.Answer), cli.Cell(strings.Join(in, " ")))
 	}
-	_ = t.Flush()
+	t.Print(w)
 }
 
 // bucketText names the bucket that a store or an artifact records. Those of slipstream record none.

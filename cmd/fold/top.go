@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -29,13 +28,13 @@ type topFlags struct {
 func (p *program) topVerb() *cobra.Command {
 	f := &topFlags{}
 	var c *cobra.Command
-	c = p.verb("top DIR|URL... | --bucket BUCKET", "Watch folds, one per line, those with problems first",
+	c = p.verb("top [DIR|URL... | --bucket BUCKET]", "Watch folds, one per line, those with problems first",
 		`Show the state, lag, update rate, running call, failures and first problem of each fold. On a terminal the view
 refreshes: the arrow keys select a fold to see its details, and q quits. Otherwise, or with --count or --json, print
 plain tables or lines of JSON.
 
-With --bucket, ask the nodes that have joined the bucket's fleet instead, and show one line for each cause: how many
-nodes have it, their rows, how many revisions they lag, and their version.`, 1, &f.json, func(ctx context.Context, args []string) (err error) {
+Without DIR or URL, ask the nodes that have joined the bucket's fleet instead, and show one line for each cause:
+how many nodes have it, their rows, how many revisions they lag, and their version.`, 1, &f.json, func(ctx context.Context, args []string) (err error) {
 			if f.timeout <= 0 || f.interval <= 0 {
 				return cli.Usage("use a duration such as 2s", "--timeout and --interval must be positive, got %v and %v", f.timeout, f.interval)
 			}
@@ -58,7 +57,7 @@ nodes have it, their rows, how many revisions they lag, and their version.`, 1, 
 	c.Flags().UintVarP(&f.count, "count", "n", 1, "`number` of plain tables to print; 0 is no limit")
 	f.probeFlags.add(c)
 	f.nodes.add(c, true)
-	f.nodes.replaceArgs(c, func() bool { return f.nodes.bucket != "" })
+	f.nodes.replaceArgs(c, func(args []string) bool { return f.nodes.bucket != "" || len(args) == 0 })
 	return c
 }
 
@@ -69,7 +68,9 @@ func (p *program) topPlain(ctx context.Context, f *topFlags, args []string) erro
 		if ctx.Err() != nil {
 			return nil
 		}
-		text := strings.Join(topTable(topLines(s.Targets, before)), "\n")
+		var table strings.Builder
+		topTable(topLines(s.Targets, before), p.Width).Print(&table)
+		text := strings.TrimSuffix(table.String(), "\n")
 		if f.json {
 			b, err := json.Marshal(s)
 			if err != nil {
@@ -154,10 +155,9 @@ func updateRate(now, before *foldhttp.Report, i int) string {
 	return fmt.Sprintf("%.0f", float64(b.Updates-a.Updates)/now.Time.Sub(before.Time).Seconds())
 }
 
-// topTable returns a heading and the aligned text of each line. It leaves out the column ROLES if that is empty.
-func topTable(lines []topLine) []string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+// topTable returns the table of the lines for a terminal of that width. It leaves out the column ROLES if that is empty.
+func topTable(lines []topLine, width int) *cli.Table {
+	table := &cli.Table{Width: width, Keys: 2, Favored: []string{"STATE", "PROBLEM"}}
 	heading := []string{"TARGET", "FOLD", "STATE", "APPLIED", "LAG", "UPD/S", "BUSY", "FAILS", "ROLES", "PROBLEM"}
 	roles := slices.Index(heading, "ROLES")
 	hasRoles := slices.ContainsFunc(lines, func(l topLine) bool { return l.cells[roles] != "" })
@@ -167,14 +167,13 @@ func topTable(lines []topLine) []string {
 		}
 		return slices.Concat(cells[:roles], cells[roles+1:])
 	}
-	fmt.Fprint(w, strings.Join(shown(heading), "\t"))
+	table.Add(shown(heading)...)
 	for _, l := range lines {
-		separator := "\n"
+		var cells []string
 		for _, c := range shown(l.cells) {
-			fmt.Fprint(w, separator, cmp.Or(cli.Cell(c), "-"))
-			separator = "\t"
+			cells = append(cells, cmp.Or(cli.Cell(c), "-"))
 		}
+		table.Add(cells...)
 	}
-	_ = w.Flush() // to a buffer
-	return strings.Split(b.String(), "\n")
+	return table
 }

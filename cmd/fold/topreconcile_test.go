@@ -20,7 +20,8 @@ func TestTopShowsKeysThatFailToReconcile(t *testing.T) {
 	report.Problems = []foldhttp.Problem{foldhttp.Problem(problem.Of(&report.Status, time.Now())[0])}
 	one := target{Report: &foldhttp.Report{Folds: []foldhttp.FoldReport{report}}}
 	lines, _ := fleetFrame{Nodes: []fleet.Node{{Name: "a", Problems: problem.Names(&report.Status, time.Now())}}}.lines(lineWidth)
-	lines = append(lines, topTable(topLines([]target{one}, []target{{}}))...)
+	table, _ := topTable(topLines([]target{one}, []target{{}}), 0).Lines()
+	lines = append(lines, table...)
 	var details strings.Builder
 	one.print(&details)
 

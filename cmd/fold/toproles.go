@@ -54,7 +54,7 @@ func (e *election) line(width int) string {
 	} else if e.health == healthy { // it is of an older release, is not selected, or did not answer
 		leader = "an unknown node"
 	}
-	name := ansi.Truncate(cli.Cell(owners.ElectionLabel(e.name)), width/3, "…")
+	name := cli.Cell(owners.ElectionLabel(e.name))
 	line := fmt.Sprintf("leader of %s: %s; %d on standby", name, leader, len(e.byRole[owners.Standby]))
 	if names := e.byRole[owners.Unfit]; len(names) > 0 {
 		line += "; can't campaign: "

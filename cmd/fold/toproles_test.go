@@ -23,7 +23,8 @@ func TestTopShowsRoles(t *testing.T) {
 	var report foldhttp.FoldReport
 	report.Elections, report.Sessions = a.Elections, a.Sessions
 	one := target{Report: &foldhttp.Report{Folds: []foldhttp.FoldReport{report}}}
-	lines = append(lines, topTable(topLines([]target{one}, []target{{}}))...)
+	table, _ := topTable(topLines([]target{one}, []target{{}}), 0).Lines()
+	lines = append(lines, table...)
 	var status strings.Builder
 	one.print(&status)
 

@@ -104,7 +104,7 @@ func (m *topModel) View() tea.View {
 	var b strings.Builder
 	lines[at].details(&b)
 	details := strings.Split(ansi.Hardwrap(b.String(), m.width, true), "\n")
-	table := topTable(lines)
+	table, note := topTable(lines, m.width-len("> ")).Lines()
 	screen := []string{
 		fmt.Sprintf("%d not ready, %d with problems, %d fine    up/down: select  q: quit", count[unready], count[troubled], count[healthy]),
 		ansi.Style{}.Bold().Styled("  " + table[0]),
@@ -118,7 +118,7 @@ func (m *topModel) View() tea.View {
 		}
 		screen = append(screen, style.Styled(mark+table[i+1]))
 	}
-	screen = append(append(screen, ""), details...)
+	screen = append(append(screen, note), details...)
 	for i := range screen {
 		screen[i] = ansi.Truncate(screen[i], m.width, "…")
 	}

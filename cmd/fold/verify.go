@@ -61,7 +61,7 @@ func artifactOf(m *artifact.Manifest) artifactFacts {
 
 func (p *program) verifyVerb() *cobra.Command {
 	f := &verifyFlags{}
-	c := p.verb("verify DIR|URL | --fleet --bucket BUCKET", "Check an artifact, or compare the rows of running nodes",
+	c := p.verb("verify DIR|URL | --fleet [--bucket BUCKET]", "Check an artifact, or compare the rows of running nodes",
 		`Check every file of an artifact against its manifest, then open its store read-only and scan it. From an object
 store, download the newest generation, or --generation, to a temporary folder.
 
@@ -88,7 +88,7 @@ Exit with 1 if the artifact is invalid or the rows differ, and with 3 if a node 
 	c.Flags().BoolVar(&f.replay, "replay", false, "check a running projection against its stream")
 	c.Flags().BoolVar(&f.fleet, "fleet", false, "compare the nodes of --bucket with each other")
 	f.nodes.add(c, true)
-	f.nodes.replaceArgs(c, func() bool { return f.fleet })
+	f.nodes.replaceArgs(c, func([]string) bool { return f.fleet })
 	f.commonFlags.add(c, time.Hour)
 	return c
 }

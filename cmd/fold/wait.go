@@ -35,7 +35,7 @@ type waited struct {
 }
 
 func (p *program) waitVerb() *cobra.Command {
-	const use = "wait --bucket BUCKET"
+	const use = "wait [--bucket BUCKET]"
 	f := &waitFlags{}
 	var c *cobra.Command
 	c = p.verb(use, "Wait until every node serves what the bucket holds",

@@ -128,12 +128,12 @@ func (p *program) lsVerb() *cobra.Command {
 				out.Streams = append(out.Streams, factsOf(s))
 			}
 			p.Print(out, func(w io.Writer) {
-				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-				fmt.Fprintf(t, "STREAM\tREPLICAS\tSTORAGE\tBYTES\tCREATED\n")
+				t := cli.Table{Width: p.Width, Keys: 1}
+				t.Add("STREAM", "REPLICAS", "STORAGE", "BYTES", "CREATED")
 				for _, s := range out.Streams {
-					fmt.Fprintf(t, "%s\t%d\t%s\t%d\t%s\n", s.Addr, s.Replicas, s.storage(), s.Bytes, s.Created.Format(time.RFC3339))
+					t.Add(s.Addr, fmt.Sprint(s.Replicas), s.storage(), fmt.Sprint(s.Bytes), s.Created.Format(time.RFC3339))
 				}
-				_ = t.Flush() // to a buffer
+				t.Print(w)
 			})
 			return nil
 		},

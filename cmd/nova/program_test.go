@@ -339,3 +339,14 @@ func copyOf(env map[string]string, name, value string) map[string]string {
 	env[name] = value
 	return env
 }
+
+func TestMistypedVerbGetsASuggestion(t *testing.T) {
+	for word, verb := range map[string]string{"apend": "append", "raed": "read", "list": "ls"} {
+		var out bytes.Buffer
+		p := &program{Program: cli.Program{Stdout: &out, Stderr: &out}}
+		code := p.run(t.Context(), []string{word, addr, "--timeout", "1s"})
+		if code != cli.ExitUsage || !strings.Contains(out.String(), "hint: did you mean nova "+verb+"?") {
+			t.Errorf("nova %s: code %d\n%s", word, code, &out)
+		}
+	}
+}

@@ -41,6 +41,8 @@ type Program struct {
 	Result *bytes.Buffer
 	// JSON reports whether --json was given.
 	JSON bool
+	// Width is the number of columns of Stdout, or 0 if that is no terminal.
+	Width int
 	// AllowClosedPipe makes it a success if Stdout has no reader.
 	AllowClosedPipe bool
 
@@ -56,11 +58,11 @@ func (p *Program) Run(ctx context.Context, root *cobra.Command, args []string, f
 	root.Args, root.RunE = cobra.NoArgs, func(c *cobra.Command, _ []string) error { return c.Help() }
 	root.SetOut(p.Result)
 	root.SetErr(p.Stderr)
-	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error { return Usage(seeHelp(c), "%s", flagText(err)) })
+	root.SetFlagErrorFunc(flagError)
 	root.SetArgs(append([]string{}, args...)) // for nil, cobra would read os.Args
 	if c, err := root.ExecuteContextC(ctx); err != nil {
-		if strings.HasPrefix(err.Error(), "unknown command ") { // cobra's error has no type
-			err = Usage("", "%w", err)
+		if c.HasSubCommands() && c.Flags().NArg() > 0 { // the error may also be about a flag of the verb that was meant
+			err = unknownVerb(c)
 		}
 		p.JSON = p.JSON || asksForJSON(args)
 		code = fail(c, err)

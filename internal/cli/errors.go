@@ -1,10 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 )
@@ -49,6 +52,44 @@ func Args(low, high int, what string) cobra.PositionalArgs {
 }
 
 func seeHelp(c *cobra.Command) string { return "see " + c.CommandPath() + " --help" }
+
+// unknownVerb returns the error for a command whose first argument is none of its verbs.
+func unknownVerb(c *cobra.Command) error {
+	word, hint := c.Flags().Arg(0), seeHelp(c)
+	if verb := nearestVerb(c, word); verb != nil {
+		hint = "did you mean " + verb.CommandPath() + "?"
+	}
+	return Usage(hint, "unknown command %q for %q", word, c.CommandPath())
+}
+
+var (
+	// invalidDuration matches the error for a flag that takes a duration. Its groups are the value and the flag's name.
+	invalidDuration = regexp.MustCompile(`^invalid argument "([^"]*)" for "[^"]*--([\w-]+)" flag: .*duration`)
+	inDays          = regexp.MustCompile(`^(\d{1,4}(?:\.\d+)?)([dw])(.*)$`)
+)
+
+func flagError(c *cobra.Command, err error) error {
+	hint := ""
+	if parts := invalidDuration.FindStringSubmatch(err.Error()); parts != nil {
+		hint = HintDays(parts[2], parts[1])
+	}
+	return Usage(cmp.Or(hint, seeHelp(c)), "%s", flagText(err))
+}
+
+// HintDays returns the hint for a flag whose value is in days or weeks, such as 30d. For any other value it returns "".
+func HintDays(flag, value string) string {
+	parts := inDays.FindStringSubmatch(value)
+	if parts == nil {
+		return ""
+	}
+	count, _ := time.ParseDuration(parts[1] + "h") // the pattern has checked it
+	rest, err := time.ParseDuration(cmp.Or(parts[3], "0"))
+	if err != nil {
+		return ""
+	}
+	d := count*map[string]time.Duration{"d": 24, "w": 7 * 24}[parts[2]] + rest
+	return fmt.Sprintf("the largest unit is the hour; use --%s %s", flag, strings.Replace(d.String(), "h0m0s", "h", 1))
+}
 
 // flagText returns the text of a flag error without strconv's function names, and without the value of a mistyped flag.
 func flagText(err error) string {

@@ -105,7 +105,7 @@ func TestSchemas(t *testing.T) {
 	var got strings.Builder
 	for _, f := range fixtures(t) {
 		r := f.infer(t)
-		fmt.Fprintf(&got, "-- %s --\n%s", f.Bucket, r.Report())
+		fmt.Fprintf(&got, "-- %s --\n%s", f.Bucket, r.Report(0))
 		if f.compiled {
 			got.WriteString(r.Proto)
 		}

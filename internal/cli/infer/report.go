@@ -2,31 +2,34 @@ package infer
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/typedfold/fold/internal/cli"
 )
 
 const shownMisfits = 20
 
-// Report returns the tables, notes and first misfits as text for a terminal.
-func (r *Result) Report() string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "TABLE\tPATTERN\tVALUES\tKEYS\tDON'T FIT")
+// Report returns the tables, notes and first misfits as text for a terminal of that width. With 0 nothing is cut.
+func (r *Result) Report(width int) string {
+	w := new(strings.Builder)
+	tables := cli.Table{Width: width, Keys: 1, Favored: []string{"DON'T FIT"}}
+	tables.Add("TABLE", "PATTERN", "VALUES", "KEYS", "DON'T FIT")
 	for _, t := range r.Tables {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\n", t.Message, t.Pattern, t.Codec, t.Keys, t.Misfits)
+		tables.Add(t.Message, t.Pattern, t.Codec, strconv.Itoa(t.Keys), strconv.Itoa(t.Misfits))
 	}
+	tables.Print(w)
 	if len(r.Misfits) > 0 {
-		fmt.Fprintln(w, "\nKEY\tWHY IT DOES NOT FIT")
-	}
-	for i, m := range r.Misfits {
-		if i == shownMisfits {
-			fmt.Fprintf(w, "and %d more, which --json lists\n", len(r.Misfits)-i)
-			break
+		misfits := cli.Table{Width: width, Keys: 1}
+		misfits.Add("KEY", "WHY IT DOES NOT FIT")
+		for _, m := range r.Misfits[:min(len(r.Misfits), shownMisfits)] {
+			misfits.Add(cli.Quote(m.Key), cli.Cell(m.Reason))
 		}
-		fmt.Fprintf(w, "%.200s\t%s\n", cli.Quote(m.Key), cli.Cell(m.Reason))
+		fmt.Fprintln(w)
+		misfits.Print(w)
+	}
+	if more := len(r.Misfits) - shownMisfits; more > 0 {
+		fmt.Fprintf(w, "and %d more, which --json lists\n", more)
 	}
 	fmt.Fprintln(w)
 	for _, note := range r.Notes {
@@ -36,8 +39,7 @@ func (r *Result) Report() string {
 	if r.Sampled < r.Read {
 		fmt.Fprintf(w, " They are a sample of %d; raise --sample to check more.", r.Read)
 	}
-	_ = w.Flush() // a Builder does not fail
-	return b.String() + "\n"
+	return w.String() + "\n"
 }
 
 func isOrAre(n int) string {

@@ -12,6 +12,9 @@ type conditionRow struct {
 	condition.Row
 	// reason is set if the condition bars StrictlyReady.
 	reason NotReadyReason
+	// inFailover is true if every failover of the bucket passes through the condition. It does not bar StrictlyReady then: the
+	// node's lease, and not its watch, is what keeps a wait from passing without it.
+	inFailover bool
 	// test adds a finding for each instance of the condition.
 	test func(*inspection)
 }
@@ -52,7 +55,7 @@ func (f *Fold) Barred(duty condition.Duty) *condition.Bar { return f.fitness().B
 func (s Status) firstBar(duty condition.Duty) (*condition.Bar, NotReadyReason) {
 	in := &inspection{Status: s, now: time.Now()}
 	for _, c := range conditions {
-		if c.Bars&duty == 0 {
+		if c.Bars&duty == 0 || c.inFailover && s.FailingOver && duty == condition.StrictlyReady {
 			continue
 		}
 		c.test(in)

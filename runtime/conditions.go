@@ -110,7 +110,8 @@ var conditions = []conditionRow{
 			Name: "watch_down", Short: "gets no updates", Alert: "FoldWatchDown",
 			Bars: needHead, Patience: owners.CatchUpTimeout, Delays: true,
 		},
-		reason: NotReadyWatchDown,
+		reason:     NotReadyWatchDown,
+		inFailover: true,
 		test: func(s *inspection) {
 			if s.WatchError != "" {
 				s.add(cmp.Or(s.Hint, "reads may be stale; the fold keeps retrying"), "%s", s.WatchError)
@@ -118,9 +119,10 @@ var conditions = []conditionRow{
 		},
 	},
 	{
-		Row:    condition.Row{Name: "no_watch", Short: "waiting for a watch", Bars: needHead, Patience: owners.CatchUpTimeout},
-		reason: NotReadyWatchDown,
-		test:   when(func(s *Status) bool { return s.State == StateOpening || s.State == StateWaiting }),
+		Row:        condition.Row{Name: "no_watch", Short: "waiting for a watch", Bars: needHead, Patience: owners.CatchUpTimeout},
+		reason:     NotReadyWatchDown,
+		inFailover: true,
+		test:       when(func(s *Status) bool { return s.State == StateOpening || s.State == StateWaiting }),
 	},
 	{
 		Row:    condition.Row{Name: "repairing", Short: "repairing", Bars: needHead | condition.Export, Patience: owners.CatchUpTimeout},
@@ -141,9 +143,10 @@ var conditions = []conditionRow{
 		},
 	},
 	{
-		Row:    condition.Row{Name: "catching_up", Short: "catching up", Bars: needHead, Patience: owners.CatchUpTimeout},
-		reason: NotReadyCatchingUp,
-		test:   when(func(s *Status) bool { return s.CatchingUp }),
+		Row:        condition.Row{Name: "catching_up", Short: "catching up", Bars: needHead, Patience: owners.CatchUpTimeout},
+		reason:     NotReadyCatchingUp,
+		inFailover: true,
+		test:       when(func(s *Status) bool { return s.CatchingUp }),
 	},
 	{
 		Row:    condition.Row{Name: "uncounted", Short: "a wait may have left it out", Bars: condition.StrictlyReady},

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/disk"
@@ -132,6 +133,9 @@ type Status struct {
 	Fleet *FleetStatus `json:"fleet,omitempty"`
 	// Uncounted is true if the node has strict readiness, and a wait may have passed without it. It is then not ready.
 	Uncounted bool `json:"uncounted,omitempty"`
+	// FailingOver is true while a strict node that waits still count replaces a watch that it has lost with a server of a replicated
+	// bucket. It stays ready meanwhile, for up to 12 s.
+	FailingOver bool `json:"failing_over,omitempty"`
 	// Side lists what fails in the side buckets, apart from the effects of an outage that WatchError describes.
 	Side []SideFailure `json:"side,omitempty"`
 	// Export is set if the node was opened with the option Artifacts.
@@ -196,6 +200,7 @@ func (f *Fold) fitness() Status {
 	}
 	s.Resumed, s.Closed, s.Fleet = v.Resumed, f.shut.Load(), f.fleet.Load()
 	s.Uncounted = s.Fleet != nil && s.Fleet.Strict && !settle.Leased(s.Fleet.ReadyUntil, time.Now())
+	s.FailingOver = s.Fleet != nil && s.Fleet.Strict && !s.Uncounted && !v.FailoverAt.IsZero() && time.Since(v.FailoverAt) < bucket.ElectionWait
 	s.Starting, s.CatchingUp = v.Starting, v.CatchingUp
 	s.Settled, s.Unconfirmed = v.Settled, v.Unconfirmed
 	s.Projection = f.rebuilder != nil

@@ -117,6 +117,8 @@ type lostError struct {
 	bucket string
 	why    string
 	err    error
+	// ofReplica is true if the error also matches bucket.ErrReplicaLost.
+	ofReplica bool
 }
 
 func (e *lostError) Error() string {
@@ -126,6 +128,8 @@ func (e *lostError) Error() string {
 	return fmt.Sprintf("bucket %q: watch lost: %s", e.bucket, e.why)
 }
 
-func (e *lostError) Is(target error) bool { return target == kv.ErrWatchLost }
+func (e *lostError) Is(target error) bool {
+	return target == kv.ErrWatchLost || e.ofReplica && target == bucket.ErrReplicaLost
+}
 
 func (e *lostError) Unwrap() error { return e.err }

@@ -146,9 +146,9 @@ func (w *watch) statusLocked(m *nats.Msg) {
 	case code == jsapi.StatusHeartbeat:
 		w.heartbeatLocked(m)
 	case code == jsapi.StatusNoResponders:
-		w.loseLocked("the consumer is gone", nats.ErrNoResponders)
+		w.loseConsumerLocked("the consumer is gone", nats.ErrNoResponders)
 	case !w.puller.Status(m): // consumer deleted, leadership change, server shutdown, ...
-		w.loseLocked(fmt.Sprintf("status %q %s", code, text), nil)
+		w.loseConsumerLocked(fmt.Sprintf("status %q %s", code, text), nil)
 	case m.Subject == w.inbox+positionReply:
 		w.in.messageReady = code == jsapi.StatusConflict
 	case m.Subject == w.inbox+drainedReply:

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -163,7 +164,7 @@ func (w *watch) probe(c probeResult, reconnected bool) {
 	case code == codeStreamNotFound:
 		w.loseLocked("the bucket is gone", kv.ErrBucketNotFound)
 	case code == codeConsumerNotFound:
-		w.loseLocked("the consumer is gone", err)
+		w.loseConsumerLocked("the consumer is gone", err)
 	case err == errReplaced:
 		w.loseLocked("the bucket was re-created", nil)
 	case err != errDelivering && !errors.Is(err, nats.ErrDisconnected) && w.background.Err() == nil:
@@ -215,8 +216,8 @@ func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error)
 	if !w.b.api.reach.isReplicated() {
 		return w.bounds(ctx)
 	}
-	defer w.b.api.onStall(electionWait, func() {
-		w.lose(fmt.Sprintf("no answer from the bucket's primary for %v", electionWait), nil)
+	defer w.b.api.onStall(bucket.ElectionWait, func() {
+		w.lose(fmt.Sprintf("no answer from the bucket's primary for %v", bucket.ElectionWait), nil)
 	})()
 	return w.bounds(ctx)
 }
@@ -237,7 +238,9 @@ func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool
 	w.mu.Unlock()
 	defer a.onStall(patience, sync.OnceFunc(func() {
 		a.reach.stalls.Store(scope, stalls+1)
-		w.lose(fmt.Sprintf("the consumer has not reached revision %d within %v", head, patience), nil)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.loseConsumerLocked(fmt.Sprintf("the consumer has not reached revision %d within %v", head, patience), nil)
 	}))()
 	if reconnected { // a server that has restarted does not answer pull requests for the consumers that it lost
 		if err := a.request(ctx, "CONSUMER.INFO."+w.b.stream+"."+w.consumer, nil, nil); err != nil {

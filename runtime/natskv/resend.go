@@ -22,9 +22,6 @@ const (
 	noLeaderPause = 250 * time.Millisecond
 	// leaderWait is how long a bucket's leader may be unreachable before another server is tried.
 	leaderWait = 4 * time.Second
-	// electionWait is how long it may be unreachable before a watch is down. That must outlast an ordinary election, which
-	// all watches meet at once: nats-server begins one within 9 s, takes up to a second for it, and must then be asked again.
-	electionWait = 10*time.Second + resendEvery
 	// maxBackoff caps the waits that double after each failure.
 	maxBackoff = time.Minute
 

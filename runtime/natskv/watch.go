@@ -232,8 +232,17 @@ func (w *watch) onConnection(s nats.Status) {
 
 // loseLocked ends the watch. Buffered updates are still returned.
 func (w *watch) loseLocked(why string, cause error) {
+	w.endLocked(&lostError{bucket: w.b.name, why: why, err: cause})
+}
+
+// loseConsumerLocked is loseLocked for a consumer that has failed, as when its server has.
+func (w *watch) loseConsumerLocked(why string, cause error) {
+	w.endLocked(&lostError{bucket: w.b.name, why: why, err: cause, ofReplica: w.b.api.reach.isReplicated()})
+}
+
+func (w *watch) endLocked(lost *lostError) {
 	if w.in.lost == nil {
-		w.in.lost = &lostError{bucket: w.b.name, why: why, err: cause}
+		w.in.lost = lost
 		w.puller.Close()
 		w.signal()
 	}

@@ -362,6 +362,7 @@ func (f *Follower) lost(what string, err error) {
 		return // the follower closed the watch itself
 	}
 	f.draft.WatchErr = err
+	f.draft.noteFailover(err)
 	f.draft.noteLogChange(err)
 	if fn := f.cfg.Events.WatchLost; fn != nil {
 		fn(err)

@@ -230,6 +230,7 @@ func (f *Follower) repairFailed(in machine.RepairFailed, ev event) {
 		return
 	}
 	f.draft.WatchErr = in.Err
+	f.draft.noteFailover(in.Err)
 	keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
 	if !f.m.Committed().IsNone() {
 		f.warnOfOutage("repair failed; retrying", in.Err)

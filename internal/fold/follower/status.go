@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/machine"
@@ -25,6 +26,9 @@ type Status struct {
 	Starting bool
 	// CatchingUp means that the open watch has not yet settled at the head that the log had when it opened.
 	CatchingUp bool
+	// FailoverAt is when the follower, which had caught up, lost its watch with a replica of the bucket. It is zero once the
+	// follower has caught up again, or has met any other failure.
+	FailoverAt time.Time
 	// Cursor is the committed cursor, and LastApply when it last changed.
 	Cursor    kv.Cursor
 	LastApply time.Time
@@ -74,6 +78,17 @@ func (s *Status) noteLogChange(err error) {
 	}
 }
 
+// noteFailover updates FailoverAt for a watch that has ended, or has not opened. A new watch that fails before it has caught up does
+// not make the failover younger.
+func (s *Status) noteFailover(err error) {
+	switch {
+	case !errors.Is(err, bucket.ErrReplicaLost):
+		s.FailoverAt = time.Time{}
+	case s.passedHead():
+		s.FailoverAt = time.Now()
+	}
+}
+
 // published holds the status that other goroutines read. It is copied in and out, so publishing allocates nothing.
 type published struct {
 	mu       sync.Mutex
@@ -112,6 +127,9 @@ func (f *Follower) updateStatus() {
 	}
 	settled := f.m.Doubts().LimitSettled(s.Settled)
 	s.CatchingUp = s.watch != nil && (settled < f.goal || s.Cursor.Revision() < s.watch.info.Last)
+	if s.passedHead() {
+		s.FailoverAt = time.Time{}
+	}
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
 	s.mirrorDoubted = f.m.Doubts().Mirrored
 	s.RoutineUntil = f.routineUntil(s)

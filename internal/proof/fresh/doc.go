@@ -1,2 +1,2 @@
-// Package fresh checks what Sync needs from a replicated bucket, and what its markers do to the bucket's other users.
+// Package fresh checks what Sync and strict readiness need from a replicated bucket, and what the markers of Sync do to the bucket's other users.
 package fresh

@@ -81,7 +81,7 @@ func (m *model) checkOptions(d *diagnostics) {
 				at, hint = f.Desc.Path(), fmt.Sprintf("import %q, with the module's proto folder as an import path", optionsFile)
 			case f.GoImportPath != optionsImport:
 				message = fmt.Sprintf("%s resolves to Go package %s, and the runtime reads %s", optionsFile, f.GoImportPath, optionsImport)
-				at, hint = optionsFile, "in managed mode add to buf.gen.yaml: managed: {disable: [{file_option: go_package, path: fold/v1}]}; for version 1 of that file, go tool protoc-gen-fold init prints the lines; with protoc, drop the M option for it"
+				at, hint = optionsFile, "under managed in buf.gen.yaml, add disable: [{file_option: go_package, path: fold/v1}], or what go tool protoc-gen-fold init prints; with protoc, drop the M option for it"
 			default:
 				continue
 			}

@@ -89,8 +89,7 @@ func strayCode(req *pluginpb.CodeGeneratorRequest) (texts []string) {
 	for _, name := range []string{optionsFile, validateFile} {
 		if slices.Contains(req.GetFileToGenerate(), name) && (name == optionsFile || goImportOf(req, name) == validateImport) {
 			texts = append(texts, warning(name, "code is generated for this copy; a program that imports that code panics at its start",
-				"leave the folder "+path.Dir(name)+" out with exclude_paths or --exclude-path, and delete its generated code; "+
-					"go tool protoc-gen-fold init prints the lines for your buf files"))
+				"exclude it as go tool protoc-gen-fold init says, and delete its generated code; buf ignores exclude_paths if you give it a folder"))
 		}
 	}
 	return texts
@@ -103,7 +102,7 @@ func movedValidate(req *pluginpb.CodeGeneratorRequest) []string {
 		return nil
 	}
 	return []string{warning(validateFile, "it resolves to Go package "+moved+", so a program with foldvalidate does not compile, or panics at its start",
-		"in managed mode add to buf.gen.yaml: managed: {disable: [{file_option: go_package, path: buf/validate}]}; with protoc, drop the M option for it")}
+		"under managed in buf.gen.yaml, add disable: [{file_option: go_package, path: buf/validate}]; with protoc, drop the M option for it")}
 }
 
 // goImportOf returns the Go import path of a file, or "" if the request lacks it.

@@ -19,9 +19,13 @@ import (
 //go:embed files/validate.proto.txt
 var validateProto []byte
 
-const validateFile = "buf/validate/validate.proto"
+const (
+	validateFile = "buf/validate/validate.proto"
+	// ownValidateMark is in the header of the copy that AddValidate writes.
+	ownValidateMark = "This copy is printed from the descriptor"
+)
 
-// AddValidate writes protovalidate's proto file into the workspace of dir, in place of any earlier copy. It uses no network. It
+// AddValidate writes protovalidate's proto file into the workspace of dir, in place of an earlier copy of its own. It uses no network. It
 // returns what the user must add to the buf files, which may be nothing.
 func AddValidate(dir string, log io.Writer) (next string, err error) {
 	r, err := repositoryAround(dir)
@@ -33,10 +37,19 @@ func AddValidate(dir string, log io.Writer) (next string, err error) {
 	case r == nil:
 		return "", errors.New("there is no buf.yaml or buf.gen.yaml here or above; run this where you run buf")
 	}
-	if config, _ := os.ReadFile(r.config); bytes.Contains(config, []byte("buf.build/bufbuild/protovalidate")) {
-		return shown(r.config) + " has protovalidate in its deps, so no copy is needed.\n", nil
+	configs := []string{r.config}
+	for _, m := range r.modules { // version 1 has one for each
+		configs = append(configs, filepath.Join(m.Path, "buf.yaml"))
+	}
+	for _, config := range configs {
+		if contains(config, "buf.build/bufbuild/protovalidate") {
+			return shown(config) + " has protovalidate in its deps, so no copy is needed.\n", nil
+		}
 	}
 	file := r.copyOf(validateFile)
+	if file != "" && !contains(file, ownValidateMark) {
+		return "The workspace has its own " + shown(file) + ", so no copy is needed.\n", nil
+	}
 	if file == "" {
 		if file, err = r.placeFor(validateFile); err != nil {
 			return "", err
@@ -90,4 +103,10 @@ func writeCopy(file string, text []byte, log io.Writer) error {
 		return err
 	}
 	return os.WriteFile(file, text, 0o644)
+}
+
+// contains reports whether a file can be read, and has a text.
+func contains(file, text string) bool {
+	have, _ := os.ReadFile(file)
+	return bytes.Contains(have, []byte(text))
 }

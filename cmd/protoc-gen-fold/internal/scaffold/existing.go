@@ -1,6 +1,7 @@
 package scaffold
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -44,9 +45,8 @@ func addTo(ctx context.Context, r *repository, log io.Writer) (next string, err 
 		return "", err
 	}
 	p.noteGoSetup()
-	return r.instructions(goDir) + fmt.Sprintf(`Next, import %q in a proto file, and give a message the option (fold.v1.table).
-Then generate, and run go mod tidy. The guide has an example: https://%s/blob/main/docs/guides/buf.md
-`, options, module), nil
+	return cmp.Or(r.instructions(goDir), "The buf files have all that fold needs.\n") + fmt.Sprintf(
+		"To declare a table, import %q, and give a message the option (fold.v1.table). See docs/guides/buf.md in fold's repository.\n", options), nil
 }
 
 // writeTemplate writes the buf.gen.yaml of a repository that has none.
@@ -70,6 +70,12 @@ func (r *repository) instructions(goDir string) string {
 			fmt.Fprintf(&b, "Add these lines to %s, in the lint section of the module that has the copy:\n\nlint:\n  ignore:\n    - %s\n\n", shown(config), folder)
 		}
 	}
+	if lacks := t.entryLacks(); len(lacks) > 0 {
+		fmt.Fprintf(&b, "In %s, the entry of protoc-gen-fold needs %s.\n\n", shown(t.file), strings.Join(lacks, ", and "))
+	}
+	if p := t.goPlugin(); p != nil && p.IncludeImports {
+		b.WriteString("protoc-gen-go has include_imports, so it writes an options.pb.go too. Don't import that package: the program would panic at its start.\n\n")
+	}
 	if t.isV1() {
 		command := "buf generate"
 		if input := relative(t.dir(), r.workspace()); input != "." {
@@ -84,6 +90,27 @@ func (r *repository) instructions(goDir string) string {
 		fmt.Fprintf(&b, "Version 1 of that template can't leave out a copied file, whose Go code is in its own module. So generate with:\n\n  %s\n\n", command)
 	}
 	return b.String()
+}
+
+// entryLacks returns what is wrong with an entry of the plugin that the template has already.
+func (t *bufTemplate) entryLacks() (lacks []string) {
+	p := t.foldPlugin()
+	if p == nil {
+		return nil
+	}
+	if p.Strategy != "all" {
+		lacks = append(lacks, "strategy: all")
+	}
+	out, opt := t.goOutput()
+	if t.goPlugin() != nil && t.path(p.Out) != t.out() {
+		lacks = append(lacks, "out: "+out)
+	}
+	for _, o := range opt {
+		if t.goPlugin() != nil && !strings.Contains(strings.Join(p.Opt, ","), o) {
+			lacks = append(lacks, "the opt "+o)
+		}
+	}
+	return lacks
 }
 
 // importedCopy is a proto file of another Go module, of which the workspace has a copy.
@@ -135,10 +162,13 @@ func (t *bufTemplate) pluginLines(goDir string) string {
 		return ""
 	}
 	command := `"go", "tool"`
+	out, opt := t.goOutput()
 	if !bufconfig.Within(goDir, t.dir()) {
 		command = fmt.Sprintf(`"go", "-C", %q, "tool"`, relative(t.dir(), goDir))
+		if t.goPlugin() == nil {
+			out = relative(t.dir(), filepath.Join(goDir, out))
+		}
 	}
-	out, opt := t.goOutput()
 	entry := func(name string, more ...string) string {
 		lines := []string{fmt.Sprintf(`local: [%s, "protoc-gen-%s"]`, command, name)}
 		if t.isV1() {
@@ -179,9 +209,9 @@ func (r *repository) inputLines() string {
 		}
 	}
 	if len(t.Inputs) == 0 && !t.isV1() {
-		input := t.dir() // a template inside the workspace generates only its own folder
-		if bufconfig.Within(input, r.workspace()) {
-			input = r.workspace()
+		input := r.workspace()
+		if bufconfig.Within(input, t.dir()) && bufconfig.Within(t.dir(), r.copyOf(options)) { // the template is for its own folder
+			input = t.dir()
 		}
 		exclude(relative(t.dir(), input), nil, nil, " # buf generate ignores this entry if you give it a folder")
 	}

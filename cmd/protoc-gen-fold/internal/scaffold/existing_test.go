@@ -30,6 +30,9 @@ func TestWhichFoldersAreRepositories(t *testing.T) {
 		{files: map[string]string{"go.mod": "", "proto/buf.gen.yaml": ""}, want: "proto"},
 		{files: map[string]string{"buf.gen.yaml": intoBackend, "backend/go.mod": ""}, in: "backend", want: "."},
 		{files: map[string]string{"buf.gen.yaml": intoBackend, "other/go.mod": ""}, in: "other"},
+		{files: map[string]string{"buf.yaml": "", "backend/buf.gen.yaml": intoBackend}, want: "backend"},
+		{files: map[string]string{"proto/buf.yaml": "", "buf.gen.yaml": intoBackend}, in: "proto", want: "."},
+		{files: map[string]string{"buf.gen.yaml": "plugins: [{local: protoc-gen-go, out: .}]", "backend/go.mod": ""}, in: "backend", want: "."},
 		{files: map[string]string{"buf.yaml": "", "go.mod": "", "new/x": ""}, in: "new"},
 		{files: map[string]string{"project/buf.yaml": ""}}, // a folder of unrelated projects
 		{files: map[string]string{"go.mod": "", "a/buf.yaml": "", "b/buf.yaml": ""}, refuse: "several folders have buf files: a, b"},
@@ -42,6 +45,25 @@ func TestWhichFoldersAreRepositories(t *testing.T) {
 		}
 		if got != c.want || (err == nil) != (c.refuse == "") || err != nil && !strings.Contains(err.Error(), c.refuse) {
 			t.Errorf("%v, in %q: got %q, %v", c.files, c.in, got, err)
+		}
+	}
+}
+
+func TestTheCopyGoesIntoTheWorkspaceOfTheTemplate(t *testing.T) {
+	const plugin = "plugins: [{local: protoc-gen-go, out: gen}]\n"
+	for template, want := range map[string]string{
+		plugin + "inputs: [{directory: ../proto}]": "- directory: ../proto # this entry is there already",
+		plugin: "- directory: ../proto # buf generate ignores",
+	} {
+		dir := folderWith(t, map[string]string{".git/HEAD": "", "proto/buf.yaml": "", "backend/go.mod": "", "backend/buf.gen.yaml": template})
+		for _, in := range []string{".", "backend"} {
+			r := testkit.Value(findRepository(filepath.Join(dir, in)))
+			file := testkit.Value(r.placeFor(options))
+			testkit.Must(t, writeCopy(file, []byte("copy"), io.Discard))
+			lines := r.instructions(testkit.Value(r.goModule()))
+			if relative(dir, file) != "proto/"+options || !strings.Contains(lines, want) || !strings.Contains(lines, "- ../proto/fold/v1\n") {
+				t.Errorf("in %s, the copy is %s, and the lines are\n%s", in, file, lines)
+			}
 		}
 	}
 }
@@ -62,11 +84,32 @@ func TestThePluginGetsTheOutputOfProtocGenGo(t *testing.T) {
 	}
 }
 
-func TestAddValidateLeavesADependencyAlone(t *testing.T) {
-	dir := folderWith(t, map[string]string{"buf.yaml": "version: v2\ndeps: [buf.build/bufbuild/protovalidate]\n"})
-	next, err := AddValidate(dir, io.Discard)
-	if entries, _ := os.ReadDir(dir); err != nil || len(entries) != 1 || !strings.Contains(next, "no copy is needed") {
-		t.Errorf("it says %q, leaves %v, and returns %v", next, entries, err)
+func TestAnIncompleteEntryOfThePlugin(t *testing.T) {
+	const goPlugin = "plugins:\n- {local: protoc-gen-go, out: gen, opt: paths=source_relative}\n- "
+	for entry, want := range map[string]string{
+		"{local: protoc-gen-fold, out: ./gen, opt: [paths=source_relative], strategy: all}": "",
+		"{local: protoc-gen-fold, out: pb}":                                                 "strategy: all; out: gen; the opt paths=source_relative",
+	} {
+		lacks := testkit.Value(findTemplate(folderWith(t, map[string]string{"buf.gen.yaml": goPlugin + entry}))).entryLacks()
+		if got := strings.Join(lacks, "; "); got != want {
+			t.Errorf("%s lacks %q, want %q", entry, got, want)
+		}
+	}
+}
+
+func TestAddValidateLeavesTheUsersOwnAlone(t *testing.T) {
+	const dependency = "deps: [buf.build/bufbuild/protovalidate]\n"
+	for _, files := range []map[string]string{
+		{"buf.yaml": dependency},
+		{"buf.work.yaml": "directories: [.]", "buf.yaml": dependency},
+		{"buf.yaml": "", validateFile: "vendored"},
+	} {
+		dir := folderWith(t, files)
+		next, err := AddValidate(dir, io.Discard)
+		have, _ := os.ReadFile(filepath.Join(dir, validateFile))
+		if err != nil || string(have) != files[validateFile] || !strings.Contains(next, "no copy is needed") {
+			t.Errorf("%v: it says %q, writes %d bytes, and returns %v", files, next, len(have), err)
+		}
 	}
 }
 

@@ -19,6 +19,7 @@ type repository struct {
 	config   string // its buf.yaml or buf.work.yaml; "" if it has none
 	modules  []bufconfig.Module
 	template *bufTemplate
+	start    string // the folder in which the search began
 }
 
 const (
@@ -35,7 +36,11 @@ func findRepository(dir string) (*repository, error) {
 	if root == "" || err != nil {
 		return nil, err
 	}
-	return openRepository(root)
+	r := &repository{start: dir}
+	if r.template, err = findTemplate(root); err != nil {
+		return nil, err
+	}
+	return r, r.findModules()
 }
 
 // repositoryAround is findRepository for a command that may also run in a folder below the buf files, as go generate does.
@@ -44,31 +49,53 @@ func repositoryAround(dir string) (*repository, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, above := range bufconfig.Ancestors(dir) {
-		if r, err := findRepository(above); r != nil || err != nil || exists(filepath.Join(above, ".git")) {
+	for _, above := range upToGitRoot(dir) {
+		if r, err := findRepository(above); r != nil || err != nil {
 			return r, err
 		}
 	}
 	return nil, nil
 }
 
-// bufRoot returns the folder in which the user runs buf, or "".
+// bufRoot returns the folder in which the user runs buf, or "". One with a template for Go goes before any other.
 func bufRoot(dir string) (string, error) {
-	if hasBufFiles(dir) {
+	if goTemplate(dir) != nil {
 		return dir, nil
 	}
-	isModule := exists(filepath.Join(dir, "go.mod"))
-	if isModule || exists(filepath.Join(dir, ".git")) {
-		if root, err := onlyBelow(dir, "buf files", hasBufFiles); root != "" || err != nil {
-			return root, err
-		}
+	usesBuf, isModule := hasBufFiles(dir), exists(filepath.Join(dir, "go.mod"))
+	if !usesBuf && !isModule && !exists(filepath.Join(dir, ".git")) { // what is below may be unrelated projects
+		return "", nil
 	}
-	for _, above := range bufconfig.Ancestors(dir) {
-		if t, err := findTemplate(above); isModule && err == nil && t.goPlugin() != nil && bufconfig.Within(dir, t.out()) {
+	below, err := onlyBelow(dir, "a buf template for Go", func(dir string) bool { return goTemplate(dir) != nil })
+	if below != "" || err != nil {
+		return below, err
+	}
+	for _, above := range upToGitRoot(dir) {
+		if t := goTemplate(above); t != nil && (usesBuf || bufconfig.Within(dir, t.out()) || bufconfig.Within(t.out(), dir)) {
 			return above, nil
 		}
 	}
-	return "", nil
+	if usesBuf {
+		return dir, nil
+	}
+	return onlyBelow(dir, "buf files", hasBufFiles)
+}
+
+// upToGitRoot returns dir and the folders above it, up to the root of its git repository if it has one.
+func upToGitRoot(dir string) []string {
+	all := bufconfig.Ancestors(dir)
+	if i := slices.IndexFunc(all, func(dir string) bool { return exists(filepath.Join(dir, ".git")) }); i >= 0 {
+		return all[:i+1]
+	}
+	return all
+}
+
+// goTemplate returns the template in dir that generates Go code, or nil.
+func goTemplate(dir string) *bufTemplate {
+	if t, err := findTemplate(dir); err == nil && t.goPlugin() != nil {
+		return t
+	}
+	return nil
 }
 
 func hasBufFiles(dir string) bool { return hasConfig(dir) || len(templatesIn(dir)) > 0 }
@@ -77,16 +104,23 @@ func hasConfig(dir string) bool {
 	return exists(filepath.Join(dir, "buf.yaml")) || exists(filepath.Join(dir, "buf.work.yaml"))
 }
 
-// openRepository reads the buf files for a run of buf in root.
-func openRepository(root string) (r *repository, err error) {
-	r = &repository{config: bufconfig.Find(root), modules: []bufconfig.Module{{Path: root}}}
-	if r.template, err = findTemplate(root); err != nil {
-		return nil, err
+// findModules finds the workspace that the template generates. That is around its first input. Without inputs, it may also be
+// elsewhere in the repository, as for buf generate proto.
+func (r *repository) findModules() (err error) {
+	t := r.template
+	input, named := t.dir(), len(t.Inputs) > 0 && t.Inputs[0].Directory != ""
+	if named {
+		input = t.path(t.Inputs[0].Directory)
 	}
-	if r.config == "" { // as for buf generate proto
-		below, err := onlyBelow(root, "a buf.yaml", hasConfig)
+	r.config, r.modules = bufconfig.Find(input), []bufconfig.Module{{Path: input}}
+	above := upToGitRoot(input)
+	for _, dir := range []string{input, above[len(above)-1]} {
+		if r.config != "" || named || dir != input && !exists(filepath.Join(dir, ".git")) {
+			break
+		}
+		below, err := onlyBelow(dir, "a buf.yaml", hasConfig)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		if below != "" {
 			r.config = bufconfig.Find(below)
@@ -95,7 +129,7 @@ func openRepository(root string) (r *repository, err error) {
 	if r.config != "" {
 		r.modules, err = bufconfig.Modules(r.config)
 	}
-	return r, err
+	return err
 }
 
 // workspace returns the folder that buf takes as its input.
@@ -104,6 +138,9 @@ func (r *repository) workspace() string { return filepath.Dir(cmp.Or(r.config, r
 // goModule returns the folder of the Go module that gets the generated code.
 func (r *repository) goModule() (string, error) {
 	isModule := func(dir string) bool { return exists(filepath.Join(dir, "go.mod")) }
+	if isModule(r.start) && bufconfig.Within(r.template.out(), r.start) { // the Go packages decide where below out the code goes
+		return r.start, nil
+	}
 	around := bufconfig.Ancestors(r.template.out())
 	if i := slices.IndexFunc(around, isModule); i >= 0 {
 		return around[i], nil

@@ -32,7 +32,8 @@ type bufTemplate struct {
 
 type bufPlugin struct {
 	Local, Remote, Plugin, Name, Path, Opt words
-	Out                                    string
+	Out, Strategy                          string
+	IncludeImports                         bool `yaml:"include_imports"`
 }
 
 // words is a value that is a string or a list of strings.

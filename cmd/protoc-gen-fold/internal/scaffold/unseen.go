@@ -37,7 +37,7 @@ func UnseenTables(dir string, buckets, given []string) (warnings []string) {
 			if bucket := bucketIn(path, buckets); bucket != "" {
 				warnings = append(warnings, fmt.Sprintf("%s: fold: warning: this file has tables of bucket %q too, but this run of the plugin "+
 					"does not get it, so overlapping keys are not found\n"+
-					"    hint: generate all tables of a bucket in one run: with buf, from one input and with strategy: all in the plugin's entry; "+
+					"    hint: generate all tables of a bucket in one run: with buf, from one input, without --path, and with strategy: all in the plugin's entry; "+
 					"with protoc, in one command", relative(dir, path), bucket))
 			}
 			return false

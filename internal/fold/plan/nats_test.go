@@ -89,7 +89,9 @@ func TestFullBucket(t *testing.T) {
 	_, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{MaxBytes: 50_000})
 	rows := routes(0, 2000, "a")
 	p := planned(t, w, rows, "+2000 ~0 -0")
-	if _, err := p.Apply(t.Context()); !strings.Contains(fold.Hint(err), "full") || errors.Is(err, runtime.ErrOutcomeUnknown) {
+	_, err := p.Apply(t.Context())
+	partlyWritten := errors.Is(err, runtime.ErrOutcomeUnknown) && !errors.Is(err, runtime.ErrNotWritten)
+	if !strings.Contains(fold.Hint(err), "full") || !partlyWritten {
 		t.Fatal(err)
 	}
 	planned(t, w, rows, fmt.Sprintf("+%d ~0 -0", 2000-done(p)))

@@ -52,7 +52,9 @@ func onMarkedBucket(t *testing.T, test func(t *testing.T, b *markedBucket)) {
 		b.fold, err = fold.NewBuilder(b.reader.bucket, b.store, o).Start(testkit.Within(t, bound))
 		testkit.Must(t, err)
 		defer func() { testkit.Must(t, b.fold.Close()) }()
-		time.Sleep(time.Minute)
+		// The fold polls the bucket every 10 s, and the tests write between two polls. The server counts all messages and those of
+		// the reserved keys one after the other, so a first marker between the two counts would cost a routine audit.
+		time.Sleep(time.Minute + 5*time.Second)
 		test(t, b)
 	})
 }

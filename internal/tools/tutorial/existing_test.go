@@ -143,8 +143,8 @@ func TestExistingRepositories(t *testing.T) {
 // sources returns the table and the test for the layout.
 func (l layout) sources(schema string) (_, test string) {
 	test = getTest
-	if !l.managed {
-		schema += `option go_package = "example.com/repo/gen/routes/v1;routesv1";` + "\n"
+	if l.managed {
+		schema = regexp.MustCompile(`option go_package.*\n`).ReplaceAllString(schema, "")
 	}
 	if l.validate {
 		schema = strings.NewReplacer(`import "fold`, "import \"buf/validate/validate.proto\";\n"+`import "fold`,

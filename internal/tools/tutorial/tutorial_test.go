@@ -30,8 +30,9 @@ const (
 	shownAddr = "127.0.0.1:18080"
 	// shownNATS is the page's NATS server. It avoids the default port, where the reader may have a real one.
 	shownNATS = "127.0.0.1:14222"
-	// compiling and running bound one block.
-	compiling, running = 10 * time.Minute, 2 * time.Minute
+	// compiling and running bound one block. How long Go compiles says nothing of the product, so that bound only has to name
+	// the block before make's timeout of 30 minutes ends the tests.
+	compiling, running = 25 * time.Minute, 2 * time.Minute
 )
 
 func pageSteps(t *testing.T) []step {

@@ -27,8 +27,8 @@ import (
 type Stream[E proto.Message] struct {
 	log    streamLog
 	source fold.StreamLog // set by Of
-	// words returns the vocabulary of binary records.
-	words func() *vocabulary.Vocabulary
+	// words returns the vocabulary of binary records. It is a pointer so that a Stream stays comparable.
+	words *func() *vocabulary.Vocabulary
 }
 
 // New returns the stream at addr. It does not contact the server. If addr or E's stream option is invalid, each use fails.
@@ -41,7 +41,7 @@ func New[E proto.Message](c *client.Client, addr string) *Stream[E] {
 		_, err = nova.ParseAddr(addr)
 	}
 	words := sync.OnceValue(func() *vocabulary.Vocabulary { return vocabulary.Of(zero.ProtoReflect().Descriptor(), false) })
-	return &Stream[E]{log: streamLog{c: c, addr: addr, codec: codec, err: err}, words: words}
+	return &Stream[E]{log: streamLog{c: c, addr: addr, codec: codec, err: err}, words: &words}
 }
 
 // Log returns the stream as the source of a projection. It is for generated code.
@@ -134,7 +134,7 @@ func (s *Stream[E]) decode(body []byte, dst E) error {
 	if err := s.log.codec.Decode(body, dst); err != nil || s.log.codec.Schema.Codec != foldv1.Codec_CODEC_PROTO {
 		return err
 	}
-	words := s.words()
+	words := (*s.words)()
 	if change := words.FirstTypeChange(words.Unknown(body)); change != "" {
 		return errors.New(change)
 	}

@@ -108,6 +108,10 @@ func (p *peers) evict(nodes ...*nodetest.DB) {
 	testkit.Must(p.T, err)
 	for _, n := range nodes {
 		testkit.Must(p.T, n.WaitApplied(testkit.Context(p.T), kv.Revision(info.Last)))
+		// Open returns before the node has checked that nothing was evicted while it listed the bucket.
+		testkit.Eventually(p.T, "the node knows that it has missed no row", func() bool {
+			return info.First > 1 || !strings.Contains(n.Status().Owed, "listing")
+		})
 	}
 	s, err := p.js.Stream(testkit.Context(p.T), "KV_test")
 	testkit.Must(p.T, err)

@@ -227,9 +227,11 @@ peers: ## Measure folds beside slipstream and WatchAll, and print the table (nee
 	$(GO) run ./internal/tools/bench -only peers -peers .tmp/peers $(FLAGS)
 
 .PHONY: read-bench
-read-bench: ## Measure Get beside LMDB and bbolt, on Linux (needs a C compiler); FLAGS='-rows 10000000' needs 20 GB of disk
-	./internal/tools/bench/peers/reads/build.sh .tmp/reads
-	.tmp/reads $(FLAGS)
+read-bench: ## Measure Get and lookups beside LMDB, bbolt and StateDB, on Linux (needs a C compiler); FLAGS='-rows 10000000', for Get, needs 20 GB of disk
+	./internal/tools/bench/peers/build-reads.sh .tmp/read-bench
+	.tmp/read-bench/reads $(FLAGS)
+	.tmp/read-bench/lookups -rows 100000
+	.tmp/read-bench/lookups -rows 1000000
 
 .PHONY: etcd-bench
 etcd-bench: ## Measure elections, sessions and writes beside etcd, on Linux; FLAGS='-only elections'

@@ -35,6 +35,9 @@ var ErrRevertIncomplete = runtime.ErrRevertIncomplete
 // also matches store.ErrCorrupt.
 var ErrOnlyCopy = place.ErrOnlyCopy
 
+// ErrPageToken matches the error of a listing whose [Page] has a token that is damaged, or is from another listing.
+var ErrPageToken = runtime.ErrPageToken
+
 // NotUniqueError reports that several rows have one value in a unique index.
 type NotUniqueError = runtime.NotUniqueError
 

@@ -6,11 +6,18 @@ import (
 	runtime "github.com/typedfold/fold/runtime"
 )
 
-// ReadOption configures a table's List, Range or Keys.
+// ReadOption configures a table's List, Range, Keys or ListBy methods.
 type ReadOption = runtime.ReadOption
 
 // Reverse lists from the last key to the first.
 func Reverse() ReadOption { return runtime.Reverse() }
+
+// Page makes a listing begin after the row that token names, or at its first row if token is "". Give the size of the page with
+// [Limit]. When the loop over the listing ends, *next is the token for the next page, or "" if there is none.
+//
+// A token is safe in a URL, and works on every node. It never leads outside the listing. One that is damaged, or is from another
+// prefix, index value or direction, fails the listing with [ErrPageToken].
+func Page(token string, next *string) ReadOption { return runtime.Page(token, next) }
 
 // KeysOnly lists rows without decoding them. Their Value is nil.
 func KeysOnly() ReadOption { return runtime.KeysOnly() }

@@ -114,7 +114,7 @@ func (b *Builder) register(d *desc, opts []TableOption) (*view, error) {
 	}
 	if o.resident {
 		t.residents, t.seed = resident.New(c.equalKeys), maphash.MakeSeed()
-		t.matches = index.NewResident(c.patterns)
+		t.lookups = index.NewResident(t.Table)
 	}
 	b.tables = append(b.tables, t)
 	return &view{t: t}, nil

@@ -55,5 +55,5 @@
 //   - Key encoding: the Append, Read and Then functions, [KeyWriter], [WriteKey], [KeyReader], [ParsedKey], [EnumValue],
 //     [NewPrefix] and [PrefixOf].
 //   - Key fields: [KeyFields], [RequiredFields], [RequireKeyFields], [FieldsKey], [KeyFiller], [FillKey] and [SetKeyField].
-//   - Indexes: [IndexKey], [NewIndexKey], [IndexedTable], [GetIndex], [ListIndex] and [CountIndex].
+//   - Indexes: [IndexKey], [NewIndexKey], [IndexedTable], [GetIndex], [PeekUnique], [ListIndex] and [CountIndex].
 package fold

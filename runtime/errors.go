@@ -36,6 +36,8 @@ var (
 	ErrOverlap = errors.New("tables overlap")
 	// ErrNotUnique means that several rows have the same values in a unique index.
 	ErrNotUnique = errors.New("not unique")
+	// ErrPageToken means that the token given to Page is not from that listing.
+	ErrPageToken = errors.New("invalid page token")
 )
 
 // BucketError reports a store or a table that belongs to another bucket. It matches [ErrWrongBucket].

@@ -51,8 +51,8 @@ func (t *Table[K, V]) whole() *Table[K, V] { return t }
 
 func (t *UnorderedTable[K, V]) whole() *Table[K, V] { return t.t }
 
-// ListIndex yields the rows that have a tuple in the named index, in key order and from one snapshot. It is for generated
-// code.
+// ListIndex yields the rows that have a tuple in the named index, from one snapshot. They are in the index's order, and
+// otherwise in key order. It is for generated code.
 func ListIndex[K Key, V proto.Message](ctx context.Context, t IndexedTable[K, V], index string, key IndexKey, opts ...ReadOption) iter.Seq2[Row[K, V], error] {
 	return rowsOf[K, V](t.whole().v.lookup(ctx, index, key, opts))
 }
@@ -66,19 +66,54 @@ func CountIndex[K Key, V proto.Message](ctx context.Context, t IndexedTable[K, V
 // GetIndex returns the row that has a tuple in the named unique index, false if there is none, and a *NotUniqueError if
 // there are several. It is for generated code.
 func GetIndex[K Key, V proto.Message](ctx context.Context, t IndexedTable[K, V], index string, key IndexKey) (row Row[K, V], ok bool, err error) {
-	return oneRow[K, V](t.whole().v.lookup(ctx, index, key, nil).unique())
+	return oneRow[K, V](t.whole().v.unique(ctx, index, key))
+}
+
+// PeekUnique returns the value of the row of GetIndex from memory, under the rules of Table.Peek. It returns nil if no row has the
+// tuple, or several do. It is for generated code.
+//
+//go:noinline
+func PeekUnique(t interface{ untyped() *view }, name string, key IndexKey) any {
+	v := t.untyped()
+	if v.t.residents == nil || v.snap != nil || !v.t.ready.Load() {
+		panic(v.peekMisuse())
+	}
+	if key.err != nil { // no row has such a time
+		return nil
+	}
+	return v.t.lookups.Only(v.t.gate, name, key.tokens)
 }
 
 func (v *view) lookup(ctx context.Context, name string, key IndexKey, opts []ReadOption) *query {
-	prefix, err := v.t.indexes.Lookup(name, key.tokens)
-	q := &query{view: v, ctx: ctx, index: name, bounds: store.WithPrefix(prefix), err: cmp.Or(ctx.Err(), err, key.err)}
+	entries, err := v.t.indexes.Lookup(name, key.tokens)
+	q := &query{view: v, ctx: ctx, index: name, entries: &entries, err: cmp.Or(ctx.Err(), err, key.err)}
+	q.prefix, q.bounds = entries.Prefix, store.WithPrefix(entries.Prefix)
 	q.apply(opts)
 	return q
 }
 
-// indexedKey returns the NATS key that the entry under the iterator refers to.
-func (q *query) indexedKey(it store.Iterator) string {
-	return q.t.indexes.RowKey(it.Key(), len(q.bounds.Lower))
+// unique returns the only row that has a tuple. It needs no snapshot if the row file has the answer.
+//
+//go:noinline
+func (v *view) unique(ctx context.Context, name string, key IndexKey) (*reader, error) {
+	if g, err := v.getter(); err == nil && key.err == nil && ctx.Err() == nil {
+		r, found := v.reader(), false
+		if v.t.indexes.Only(g, name, key.tokens, func(row index.Found) bool { found = r.setFound(row); return found }) {
+			return r.result(ctx, found, nil)
+		}
+		r.release()
+	}
+	return v.lookup(ctx, name, key, nil).onlyEntry()
+}
+
+// setFound makes a row that came with its record the current one. If it returns false, the row must be read by its key, which
+// also finds the last accepted value of a rejected one, and reports any error.
+func (r *reader) setFound(row index.Found) bool {
+	if len(row.Record) == 0 {
+		return false
+	}
+	rec, err := store.ParseRecord(row.Record)
+	return err == nil && !rec.Rejected && r.t.parseKey(row.Key, r.key) == nil && r.setRow(&rec) == nil
 }
 
 // loadIndexed reads the row of an entry, which must exist.
@@ -97,18 +132,18 @@ func (q *query) countEntries() (n uint64, err error) {
 	return n, err
 }
 
-// unique returns the row of the only entry.
-func (q *query) unique() (*reader, error) {
+// onlyEntry returns the row of the only entry.
+func (q *query) onlyEntry() (*reader, error) {
 	r, found := q.reader(), false
 	err := q.scan(func(g store.Getter, it store.Iterator) (bool, error) {
 		found = true
-		first := q.indexedKey(it)
+		first := q.entries.RowKey(it.Key())
 		if err := q.loadIndexed(r, g, first); err != nil || !it.Next() {
 			return false, err
 		}
 		e := &NotUniqueError{Table: q.t.Name, Index: q.index, Keys: []string{first}}
 		for e.More = true; e.More && len(e.Keys) < MaxNotUniqueKeys; e.More = it.Next() {
-			e.Keys = append(e.Keys, q.indexedKey(it))
+			e.Keys = append(e.Keys, q.entries.RowKey(it.Key()))
 		}
 		return false, cmp.Or(it.Err(), error(e))
 	})

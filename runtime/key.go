@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/keyenc"
 )
 
@@ -79,6 +80,12 @@ func AppendInt[T keyenc.Integer](dst []byte, v T) []byte { return keyenc.AppendI
 
 // AppendHex appends bytes in HEX.
 func AppendHex(dst []byte, s string) []byte { return keyenc.AppendHex(dst, s) }
+
+// AppendBytesHex is AppendHex for a slice, which it does not copy.
+func AppendBytesHex(dst, b []byte) []byte { return keyenc.AppendHex(dst, rowcodec.AsString(b)) }
+
+// AppendBytesESC is AppendESC for a slice, which it does not copy.
+func AppendBytesESC(dst, b []byte) []byte { return keyenc.AppendESC(dst, rowcodec.AsString(b)) }
 
 // AppendHexInt appends an integer in HEX of fixed width.
 func AppendHexInt[T keyenc.FixedInteger](dst []byte, v T) []byte { return keyenc.AppendHexInt(dst, v) }

@@ -50,9 +50,9 @@ func (v *view) peekMatch(name string, key IndexKey, q *index.Query, yield func(i
 		panic(v.peekMisuse())
 	case key.err != nil: // no row has such a time
 	case yield == nil:
-		return t.matches.First(t.gate, name, key.tokens, q)
+		return t.lookups.First(t.gate, name, key.tokens, q)
 	default:
-		t.matches.All(t.gate, name, key.tokens, q, yield)
+		t.lookups.All(t.gate, name, key.tokens, q, yield)
 	}
 	return nil
 }
@@ -64,10 +64,18 @@ type patternQuery struct {
 }
 
 func (v *view) match(ctx context.Context, name string, key IndexKey, m MatchKey, opts []ReadOption) *query {
-	q := &query{view: v, ctx: ctx, index: name, patterns: &patternQuery{key.tokens, index.Query(m)}, err: cmp.Or(ctx.Err(), key.err)}
+	both := &struct { // one allocation
+		query
+		patternQuery
+	}{query{view: v, ctx: ctx, index: name, err: cmp.Or(ctx.Err(), key.err)}, patternQuery{key.tokens, index.Query(m)}}
+	q := &both.query
+	q.patterns = &both.patternQuery
 	q.apply(opts)
 	if q.reverse {
 		q.err = fmt.Errorf("read index %s of table %s: a match cannot be reversed", name, v.t.Name)
+	}
+	if q.page != nil {
+		q.err = fmt.Errorf("read index %s of table %s: a match has no pages; use Limit alone", name, v.t.Name)
 	}
 	return q
 }
@@ -75,8 +83,11 @@ func (v *view) match(ctx context.Context, name string, key IndexKey, m MatchKey,
 // eachMatch reads each matching row into r and calls f, until that returns false.
 func (q *query) eachMatch(r *reader, f func() bool) error {
 	return q.inSnapshot(func(g store.Getter) error {
-		return q.t.indexes.Match(q.ctx, g, q.index, q.patterns.tuple, q.patterns.Query, func(key string) (bool, error) {
-			err := q.loadIndexed(r, g, key)
+		return q.t.indexes.Match(q.ctx, g, q.index, q.patterns.tuple, &q.patterns.Query, func(row index.Found) (bool, error) {
+			if r.setFound(row) {
+				return f(), nil
+			}
+			err := q.loadIndexed(r, g, row.Key)
 			return err == nil && f(), err
 		})
 	})

@@ -8,6 +8,7 @@ import (
 	"iter"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
@@ -19,15 +20,18 @@ type query struct {
 	readOptions
 	ctx      context.Context
 	bounds   store.IterOptions
-	index    string        // "" for a scan of the rows
-	patterns *patternQuery // replaces bounds in an index that finds the longest match
-	err      error         // set if the arguments are invalid
+	prefix   []byte         // of all keys within the bounds, before a range has narrowed them
+	index    string         // "" for a scan of the rows
+	entries  *index.Listing // of that index, unless patterns is set
+	patterns *patternQuery  // replaces bounds in an index that finds the longest match
+	err      error          // set if the arguments are invalid
 	// leftAt, if not nil, gets the key of the row at which the caller returns from its loop, or panics.
 	leftAt *atomic.Pointer[string]
 }
 
 func (v *view) list(ctx context.Context, p rawPrefix, opts []ReadOption) *query {
 	q := &query{view: v, ctx: ctx, bounds: v.t.Bounds(p.text), err: p.err}
+	q.prefix = q.bounds.Lower
 	q.apply(opts)
 	return q
 }
@@ -104,9 +108,12 @@ func (q *query) each(yield func(*reader, error) bool) {
 		return more && n != q.limit
 	}
 	var err error
-	if q.patterns != nil {
+	switch {
+	case q.patterns != nil:
 		err = q.eachMatch(r, found)
-	} else {
+	case q.page != nil:
+		err = q.eachOfPage(r, found)
+	default:
 		err = q.scan(func(g store.Getter, it store.Iterator) (bool, error) {
 			ok, err := q.loadAt(r, g, it)
 			return err != nil || !ok || found(), err
@@ -163,7 +170,7 @@ func (q *query) inSnapshot(f func(store.Getter) error) (err error) {
 // loadAt reads the row under the iterator into r. It returns false for a key of another table, or one without a row.
 func (q *query) loadAt(r *reader, g store.Getter, it store.Iterator) (bool, error) {
 	if q.index != "" {
-		return true, q.loadIndexed(r, g, q.indexedKey(it))
+		return true, q.loadIndexed(r, g, q.entries.RowKey(it.Key()))
 	}
 	if key := store.NATSKey(it.Key()); !q.t.Schema.Matches(key) || q.t.parseKey(key, r.key) != nil {
 		return false, nil

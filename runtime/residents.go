@@ -30,10 +30,10 @@ func residentMessage(held any) any {
 func (t *table) setResident(k anyKey, held any) {
 	hash, e := t.newEntry(t.seed, k)
 	e.Value = held
-	if t.matches != nil {
+	if t.lookups != nil {
 		key, _ := t.keyText(k) // k was parsed from it
 		old := t.residents.Find(hash, func(other anyKey) bool { return t.equalKeys(other, k) })
-		t.matches.Change(key, residentMessage(old), index.Row{Key: e.Key, Value: residentMessage(held)})
+		t.lookups.Change(key, residentMessage(old), index.Row{Key: e.Key, Value: residentMessage(held)})
 	}
 	t.residents.Store(hash, e)
 	if row, ok := held.(*derivedRow); ok && row.failure == nil && !t.hasDerived.Load() {

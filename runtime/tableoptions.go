@@ -20,7 +20,8 @@ type tableOption func(*tableOptions)
 
 func (f tableOption) applyTable(o *tableOptions) { f(o) }
 
-// Resident keeps every row of the table decoded in memory, so that Peek can read it without I/O or allocation.
+// Resident keeps every row of the table decoded in memory, so that Peek can read it without I/O or allocation. It also keeps
+// the indexes that have a PeekBy method.
 func Resident() TableOption { return tableOption(func(o *tableOptions) { o.resident = true }) }
 
 // WithHooks sets the table's hooks. Generated code wraps it.
@@ -52,13 +53,14 @@ func (o *tableOptions) apply(opts []TableOption) {
 	}
 }
 
-// ReadOption configures List, Range or Keys.
+// ReadOption configures List, Range, Keys, or a listing of an index.
 type ReadOption interface{ applyRead(*readOptions) }
 
 type readOptions struct {
 	reverse  bool
 	keysOnly bool
 	limit    int
+	page     *page // or nil
 }
 
 type readOption func(*readOptions)

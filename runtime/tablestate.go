@@ -34,8 +34,8 @@ type table struct {
 	readers  sync.Pool
 
 	residents *resident.Map   // nil unless Resident
-	matches   *index.Resident // nil unless Resident with an index that finds the longest match
-	gate      *resident.Gate  // of residents and matches
+	lookups   *index.Resident // nil unless Resident with an index that is unique or finds the longest match
+	gate      *resident.Gate  // of residents and lookups
 	seed      maphash.Seed
 	store     store.Store        // set before ready
 	served    *projection.Served // what reads see of it, in a projection
@@ -234,7 +234,7 @@ func (t *table) publishResidents(batches []*follower.Batch, held bool) {
 	for _, e := range t.events(batches) {
 		switch {
 		case !t.changesRow(e.op):
-		case held || t.matches == nil:
+		case held || t.lookups == nil:
 			t.setResident(e.key, e.held())
 		default:
 			t.gate.Change(func() { t.setResident(e.key, e.held()) })

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -79,6 +80,13 @@ func (s *Served) Snapshot() (store.Snapshot, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.current.Snapshot()
+}
+
+// Groups implements groups.Source. The rebuild area has none.
+func (s *Served) Groups() (groups.File, uint64) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return groups.Of(s.current)
 }
 
 // Cursor returns the cursor of what is served.

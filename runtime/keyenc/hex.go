@@ -2,6 +2,7 @@ package keyenc
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"unsafe"
 )
@@ -11,6 +12,7 @@ func AppendHex(dst []byte, s string) []byte {
 	if s == "" {
 		return append(dst, '-')
 	}
+	dst = slices.Grow(dst, 2*len(s))
 	for i := 0; i < len(s); i++ {
 		dst = append(dst, upperHex[s[i]>>4], upperHex[s[i]&15])
 	}

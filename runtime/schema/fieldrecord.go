@@ -72,7 +72,9 @@ func (t *Table) dependsOnEnumNames() bool {
 	isEnumField := func(f IndexField) bool { return f.Kind == keyenc.KindEnum }
 	return t.From == "" && (isJSON(t.Codec) || slices.ContainsFunc(t.AlsoRead, isJSON)) &&
 		(t.Validate || t.Bind != foldv1.Bind_BIND_FILL && slices.ContainsFunc(t.Vars, isEnum) ||
-			slices.ContainsFunc(t.Indexes, func(x Index) bool { return slices.ContainsFunc(x.Fields, isEnumField) }))
+			slices.ContainsFunc(t.Indexes, func(x Index) bool {
+				return slices.ContainsFunc(x.Fields, isEnumField) || x.OrderBy != nil && isEnumField(*x.OrderBy)
+			}))
 }
 
 // member is a field or an enum value in a field record. An enum value has only a name and a number.

@@ -17,9 +17,11 @@ type Index struct {
 	// GoName is the suffix of the generated methods: "ByNode" in ListByNode.
 	GoName string
 	Unique bool
-	// Fields make up the index tuple, in this order. There is at least one, and at most one is repeated. Those that hold
-	// patterns come last.
+	// Fields make up the index tuple, in this order. There is at least one unless OrderBy is set, and at most one is
+	// repeated. Those that hold patterns come last.
 	Fields []IndexField
+	// OrderBy is the field by which the rows of one tuple are sorted, or nil. Its Enc preserves order.
+	OrderBy *IndexField
 	// OneLabel limits the wildcards of hosts to one label. It changes lookups, and no entries.
 	OneLabel bool
 }
@@ -66,30 +68,35 @@ func (f *IndexField) Field() protoreflect.FieldDescriptor { return f.Path[len(f.
 
 // Definition returns the index tuple as one canonical line. For each field it has the name, the
 // field numbers along the path ("?" marks those that can be unset), the type and the encoding, as
-// in "spec.host(2?.1) string ESC". It omits Name, Unique and OneLabel. Indexes of one message with equal
-// definitions have the same entries.
+// in "spec.host(2?.1) string ESC". OrderBy follows them, after "order by". It omits Name, Unique and OneLabel. Indexes of one
+// message with equal definitions have the same entries.
 func (ix *Index) Definition() string {
-	var b strings.Builder
+	var parts []string
 	for i := range ix.Fields {
-		f := &ix.Fields[i]
-		if i > 0 {
-			b.WriteString(", ")
-		}
-		b.WriteString(f.Name + "(")
-		for j, fd := range f.Path {
-			if j > 0 {
-				b.WriteByte('.')
-			}
-			fmt.Fprint(&b, fd.Number())
-			if fd.HasPresence() && !f.Repeated { // an unset message has no elements, as a set one without any
-				b.WriteByte('?')
-			}
-		}
-		b.WriteString(") ")
-		if f.Repeated {
-			b.WriteString("repeated ")
-		}
-		b.WriteString(typeName(f.Field()) + " " + cmp.Or(string(f.Match), f.Enc.String()))
+		parts = append(parts, ix.Fields[i].definition())
 	}
+	if ix.OrderBy != nil {
+		parts = append(parts, "order by "+ix.OrderBy.definition())
+	}
+	return strings.Join(parts, ", ")
+}
+
+func (f *IndexField) definition() string {
+	var b strings.Builder
+	b.WriteString(f.Name + "(")
+	for j, fd := range f.Path {
+		if j > 0 {
+			b.WriteByte('.')
+		}
+		fmt.Fprint(&b, fd.Number())
+		if fd.HasPresence() && !f.Repeated { // an unset message has no elements, as a set one without any
+			b.WriteByte('?')
+		}
+	}
+	b.WriteString(") ")
+	if f.Repeated {
+		b.WriteString("repeated ")
+	}
+	b.WriteString(typeName(f.Field()) + " " + cmp.Or(string(f.Match), f.Enc.String()))
 	return b.String()
 }

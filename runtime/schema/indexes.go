@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/descriptorpb"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/runtime/keyenc"
@@ -26,6 +27,7 @@ func (c *compiler) indexes() {
 		ix := Index{Name: option.GetName(), GoName: indexGoName(option.GetName()), Unique: option.GetUnique(), OneLabel: option.GetOneLabel()}
 		c.indexName(i)
 		c.indexFields(i, &ix)
+		c.indexOrder(i, &ix)
 		if ix.OneLabel && option.GetHost() == "" {
 			c.add([]int32{tableIndex, int32(i), indexOneLabel}, "add host, or leave one_label out", "%s has one_label, but no host", ix.what())
 		}
@@ -33,7 +35,7 @@ func (c *compiler) indexes() {
 			continue
 		}
 		c.indexTwice(i, &ix)
-		if keyProblems == 0 && !ix.Longest() {
+		if keyProblems == 0 && !ix.Longest() && ix.OrderBy == nil {
 			c.indexOfKey(i, &ix)
 		}
 		c.table.Indexes = append(c.table.Indexes, ix)
@@ -140,6 +142,8 @@ func (c *compiler) indexParts(i int) (parts []indexPart) {
 func (c *compiler) indexFields(i int, ix *Index) {
 	parts := c.indexParts(i)
 	switch {
+	case len(parts) == 0 && c.option.GetIndex()[i].GetOrderBy() != "":
+		return
 	case len(parts) == 0:
 		c.add([]int32{tableIndex, int32(i)}, "add the fields that rows are looked up by", "%s has no fields", ix.what())
 		return
@@ -169,6 +173,44 @@ func (c *compiler) indexFields(i int, ix *Index) {
 		}
 		ix.Fields = append(ix.Fields, f)
 	}
+}
+
+// indexOrder compiles order_by.
+func (c *compiler) indexOrder(i int, ix *Index) {
+	option := c.option.GetIndex()[i]
+	part := indexPart{name: option.GetOrderBy(), sub: []int32{tableIndex, int32(i), indexOrderBy}}
+	switch {
+	case part.name == "":
+		return
+	case ix.Unique:
+		c.add(part.sub, "leave out unique or order_by", "%s is unique, so it has no rows to sort", ix.what())
+		return
+	case ix.Longest():
+		c.add(part.sub, "leave order_by out", "%s finds the longest match, which decides the order of its rows", ix.what())
+		return
+	case slices.Contains(option.GetFields(), part.name):
+		c.add(part.sub, "name another field, or remove it from fields", "%s has %q in fields, so all rows of a listing have the same value", ix.what(), part.name)
+		return
+	case strings.ContainsAny(part.name, "-+, "):
+		c.add(part.sub, "write the name of one field; fold.Reverse() lists in descending order", "%s: %q is not a field name or a dotted path of them", ix.what(), part.name)
+		return
+	}
+	f, ok := c.indexField(ix, part)
+	switch {
+	case !ok:
+	case f.Repeated:
+		c.add(part.sub, "name a field that has one value", "%s cannot be sorted by repeated field %q", ix.what(), part.name)
+	case slices.ContainsFunc(f.Path, isRedacted):
+		c.add(part.sub, "name another field", "%s cannot be sorted by %q: it has debug_redact, and a page token holds its value", ix.what(), part.name)
+	default:
+		f.Enc = f.Kind.Default() // the field's own may not preserve order
+		ix.OrderBy = &f
+	}
+}
+
+func isRedacted(fd protoreflect.FieldDescriptor) bool {
+	options, _ := fd.Options().(*descriptorpb.FieldOptions)
+	return options.GetDebugRedact()
 }
 
 // what describes the index for an error message.

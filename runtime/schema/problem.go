@@ -68,6 +68,7 @@ const (
 	indexPath          = 5
 	indexCIDR          = 6
 	indexOneLabel      = 7
+	indexOrderBy       = 8
 	descFileMessage    = 4
 	descFileExtension  = 7
 	descMessageNested  = 3

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -63,7 +64,7 @@ func (b *Build) Run(ctx context.Context) error {
 }
 
 // marks returns the prefixes of the indexes that are built, and removes all other marks: those of removed or redefined
-// indexes, and those of unregistered tables, whose entries this fold would not maintain.
+// indexes, and those of unregistered tables, whose entries this fold would not maintain. It also brings the list of groups up to date.
 func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
 	want := map[string]*index{}  // by mark
 	checked := map[string]bool{} // the marks that a migration has set
@@ -73,10 +74,12 @@ func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
 			want[string(x.mark(&x.list[i]))] = &x.list[i]
 		}
 	}
-	built := map[string]bool{}
+	built, grouped, listed := map[string]bool{}, groupsOf(b.Tables).Record(), false
 	err := store.EachValue(ctx, b.Store, store.MetaKey(store.MetaIndex), func(key, definition []byte) error {
 		if ix := want[string(key)]; ix != nil && string(definition) == ix.Definition() {
 			built[string(ix.prefix)] = true
+		} else if string(key) == groups.Key && bytes.Equal(definition, grouped) {
+			listed = true
 		} else if !checked[string(key)] && !bytes.HasPrefix(key, store.MetaKey(store.MetaIndex+rulesPrefix)) {
 			b.add(store.Op{Key: bytes.Clone(key), Delete: true})
 		}
@@ -84,6 +87,9 @@ func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
 	})
 	if err != nil {
 		return nil, err
+	}
+	if !listed && len(grouped) > 0 {
+		b.add(store.Op{Key: []byte(groups.Key), Value: grouped})
 	}
 	return built, b.flush(ctx, false)
 }

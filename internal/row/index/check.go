@@ -15,7 +15,7 @@ import (
 )
 
 // Patterns returns the indexes of a table that find the longest match, or nil if it has none. The result is for checks of
-// patterns, and for NewResident.
+// patterns.
 func Patterns(c *rowcodec.Table) *Table {
 	x, paths := newTable(c, nil)
 	if x.list = slices.DeleteFunc(x.list, func(ix index) bool { return !ix.Longest() }); len(x.list) == 0 {

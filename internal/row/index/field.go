@@ -187,6 +187,22 @@ func (f *field) append(dst []byte, v value) ([]byte, bool) {
 	return dst, false
 }
 
+// orderBytes is how much of a text decides a row's place in an order. It keeps entries and page tokens short.
+const orderBytes = 256
+
+// appendOrder appends the token by which a row is sorted. It appends nothing if the field is unset or invalid, which sorts first.
+func (f *field) appendOrder(dst []byte, key string, s valueSource) []byte {
+	v, ok := f.read(key, s, -1)
+	if !ok {
+		return dst
+	}
+	v.text = v.text[:min(len(v.text), orderBytes)]
+	if longer, ok := f.append(dst, v); ok {
+		return longer
+	}
+	return dst
+}
+
 func (f *field) unsigned() bool {
 	return f.Kind == keyenc.KindUint32 || f.Kind == keyenc.KindUint64
 }

@@ -2,14 +2,17 @@
 //
 // An entry refers to the row that reads return, the newest accepted record of its key. Its store key is SpaceIndex, the
 // table's prefix, 16 digits that name the index's key space, the tuple's tokens, and the rest of the row's key, separated
-// by 0x00. Its value is empty. A long token is replaced by its hash. The token of a host, path or CIDR pattern is a
+// by 0x00. An index with an order has that field's token before the row's key, and it is empty if the field is unset. An
+// entry's value is empty. A long token of the tuple is replaced by its hash. The token of a host, path or CIDR pattern is a
 // prefix of the token of everything that it matches; see package pattern.
 package index
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/zeebo/blake3"
 	"golang.org/x/net/idna"
@@ -28,6 +31,7 @@ type Table struct {
 	prefix  string // of the table's NATS keys
 	list    []index
 	checker *wire.Checker // reads the indexed fields; nil if values must be decoded
+	finders *sync.Pool
 }
 
 // Rows parses a table's keys and decodes its values.
@@ -43,8 +47,9 @@ type index struct {
 	space    string // the 16 digits
 	prefix   []byte // of its entries
 	fields   []field
-	elements int // position of the repeated field, or -1
-	exact    int // the number of fields that hold no patterns
+	order    *field // or nil
+	elements int    // position of the repeated field, or -1
+	exact    int    // the number of fields that hold no patterns
 }
 
 // Compile returns the indexes of a table, or nil if it has none. If rows is nil, it works from the descriptor alone.
@@ -70,7 +75,7 @@ func Compile(c *rowcodec.Table, rows Rows) (*Table, error) {
 // newTable returns a table without a checker, and the paths of its fields.
 func newTable(c *rowcodec.Table, rows Rows) (x *Table, paths rowcodec.Paths) {
 	t := c.Schema
-	x = &Table{codec: c, rows: rows, prefix: t.Prefix()}
+	x = &Table{codec: c, rows: rows, prefix: t.Prefix(), finders: new(sync.Pool)}
 	for i := range t.Indexes {
 		ix := index{Index: &t.Indexes[i], elements: -1}
 		for j := range ix.Fields {
@@ -82,6 +87,9 @@ func newTable(c *rowcodec.Table, rows Rows) (x *Table, paths rowcodec.Paths) {
 				ix.exact++
 			}
 			ix.fields = append(ix.fields, f)
+		}
+		if ix.OrderBy != nil {
+			ix.order = new(newField(t, ix.OrderBy, &paths))
 		}
 		ix.space = keySpace(string(t.Message), ix.Index)
 		ix.prefix = store.AppendKey(nil, store.SpaceIndex, t.Prefix())
@@ -119,17 +127,35 @@ func (x *Table) named(name string) (int, error) {
 	return 0, fmt.Errorf("table %s has no index %q", x.codec.Name, name)
 }
 
-// Lookup returns the prefix of the entries that have a tuple in the named index. x may be nil.
-func (x *Table) Lookup(name string, tuple []byte) ([]byte, error) {
-	i, err := x.named(name)
-	if err != nil {
-		return nil, err
-	}
-	return slices.Concat(x.list[i].prefix, tuple, []byte{0}), nil
+// Listing is the entries that have one tuple.
+type Listing struct {
+	Prefix  []byte
+	table   *Table
+	ordered bool
 }
 
-// RowKey returns the NATS key of an entry's row. tuple is the length of the entry's prefix, as Lookup returns it.
-func (x *Table) RowKey(entry []byte, tuple int) string {
+// Lookup returns the entries that have a tuple in the named index. x may be nil.
+func (x *Table) Lookup(name string, tuple []byte) (Listing, error) {
+	i, err := x.named(name)
+	if err != nil {
+		return Listing{}, err
+	}
+	ix := &x.list[i]
+	prefix := append(make([]byte, 0, len(ix.prefix)+len(tuple)+1), ix.prefix...)
+	return Listing{Prefix: appendExact(prefix, tuple), table: x, ordered: ix.order != nil}, nil
+}
+
+// RowKey returns the NATS key of an entry's row.
+func (l *Listing) RowKey(entry []byte) string {
+	n := len(l.Prefix)
+	if l.ordered {
+		n += bytes.IndexByte(entry[n:], 0) + 1
+	}
+	return l.table.rowKey(entry, n)
+}
+
+// rowKey returns the NATS key of an entry's row. tuple is the result of tupleLen.
+func (x *Table) rowKey(entry []byte, tuple int) string {
 	b := make([]byte, 0, len(x.prefix)+len(entry)-tuple)
 	b = append(b, x.prefix...)
 	for _, c := range entry[tuple:] {
@@ -141,10 +167,13 @@ func (x *Table) RowKey(entry []byte, tuple int) string {
 	return string(b)
 }
 
-// tupleLen returns the length of an entry up to the end of its tuple, or false if the entry is truncated.
+// tupleLen returns the length of an entry up to the rest of its row's key, or false if the entry is truncated.
 func (ix *index) tupleLen(entry []byte) (int, bool) {
-	n := len(ix.prefix)
-	for range ix.fields {
+	n, tokens := len(ix.prefix), len(ix.fields)
+	if ix.order != nil {
+		tokens++
+	}
+	for range tokens {
 		for n < len(entry) && entry[n] != 0 {
 			n++
 		}
@@ -206,6 +235,9 @@ func (x *Table) entry(set *entrySet, ix *index, key string, source valueSource, 
 			return
 		}
 		b = append(shortToken(b, n), 0)
+	}
+	if ix.order != nil {
+		b = append(ix.order.appendOrder(b, key, source), 0)
 	}
 	n := len(b)
 	b = append(b, key[len(x.prefix):]...)

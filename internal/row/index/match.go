@@ -27,14 +27,27 @@ func appendExact(dst, tuple []byte) []byte {
 	return append(append(dst, tuple...), 0)
 }
 
-// Match calls f with the NATS key of each row that has the tuple and whose patterns match q, until f returns false. The
+// Match calls f with each row that has the tuple and whose patterns match q, until f returns false. The
 // most specific patterns come first, and equal ones in key order. g must not change meanwhile. x may be nil.
-func (x *Table) Match(ctx context.Context, g store.Getter, name string, tuple []byte, q Query, f func(key string) (bool, error)) (err error) {
+func (x *Table) Match(ctx context.Context, g store.Getter, name string, tuple []byte, q *Query, f func(Found) (bool, error)) error {
 	i, err := x.longest(name)
 	if err != nil {
 		return err
 	}
-	m := storedMatch{ctx: ctx, table: x, ix: &x.list[i], g: g, query: q, f: f}
+	yielded, done, err := x.matchInFile(ctx, g, &x.list[i], tuple, q, f)
+	if done {
+		return err
+	}
+	return x.matchInStore(ctx, g, &x.list[i], tuple, q, func(row Found) (bool, error) {
+		if yielded--; yielded >= 0 {
+			return true, nil
+		}
+		return f(row)
+	})
+}
+
+func (x *Table) matchInStore(ctx context.Context, g store.Getter, ix *index, tuple []byte, q *Query, f func(Found) (bool, error)) (err error) {
+	m := storedMatch{ctx: ctx, table: x, ix: ix, g: g, query: *q}
 	if m.ix.elements >= m.ix.exact {
 		m.seen = map[string]bool{}
 	}
@@ -46,7 +59,7 @@ func (x *Table) Match(ctx context.Context, g store.Getter, name string, tuple []
 	}
 	defer func() { err = cmp.Or(err, m.it.Err(), m.it.Close()) }()
 	m.near, _ = m.it.(nearIterator)
-	_, err = m.patterns(prefix, m.ix.exact)
+	_, err = m.patterns(prefix, m.ix.exact, f)
 	return err
 }
 
@@ -66,7 +79,6 @@ type storedMatch struct {
 	near  nearIterator   // the same, or nil
 	query Query
 	seen  map[string]bool // nil unless a row can have several patterns
-	f     func(key string) (bool, error)
 
 	entry  []byte // where the iterator is, or nil at its end
 	exists bool   // if false, the entry may be deleted
@@ -100,9 +112,9 @@ func (m *storedMatch) moved(ok bool) {
 // patterns visits the matching patterns of a field among the entries with a prefix. It seeks the last entry up to a
 // candidate. If that has another pattern, no pattern longer than their common prefix matches, so it skips those. That also
 // holds if the entry is deleted.
-func (m *storedMatch) patterns(prefix []byte, field int) (more bool, err error) {
+func (m *storedMatch) patterns(prefix []byte, field int, f func(Found) (bool, error)) (more bool, err error) {
 	if field == len(m.ix.fields) {
-		return m.rows(prefix)
+		return m.rows(prefix, f)
 	}
 	kind := m.ix.fields[field].Match
 	token := m.query.append(make([]byte, 0, 64), kind)
@@ -120,7 +132,7 @@ func (m *storedMatch) patterns(prefix []byte, field int) (more bool, err error) 
 			common++
 		}
 		if common == len(found) && m.ix.atMost(kind, token, common) == common {
-			if more, err := m.patterns(append(append(prefix, found...), 0), field+1); !more || err != nil {
+			if more, err := m.patterns(append(append(prefix, found...), 0), field+1, f); !more || err != nil {
 				return false, err
 			}
 			common--
@@ -131,31 +143,31 @@ func (m *storedMatch) patterns(prefix []byte, field int) (more bool, err error) 
 }
 
 // rows visits the entries that have a whole tuple. The iterator is at the last of them, which is usually the only one.
-func (m *storedMatch) rows(tuple []byte) (more bool, err error) {
+func (m *storedMatch) rows(tuple []byte, f func(Found) (bool, error)) (more bool, err error) {
 	if m.exists {
-		last := m.table.RowKey(m.entry, len(tuple))
+		last := m.table.rowKey(m.entry, len(tuple))
 		m.previous()
 		if err := m.it.Err(); err != nil {
 			return false, err
 		}
 		if !bytes.HasPrefix(m.entry, tuple) {
-			return m.row(last)
+			return m.row(last, f)
 		}
 	}
 	more = true // if all are deleted
 	err = store.Each(m.ctx, m.g, store.WithPrefix(tuple), func(it store.Iterator) (_ bool, err error) {
-		more, err = m.row(m.table.RowKey(it.Key(), len(tuple)))
+		more, err = m.row(m.table.rowKey(it.Key(), len(tuple)), f)
 		return more, err
 	})
 	return more, err
 }
 
-func (m *storedMatch) row(key string) (more bool, err error) {
+func (m *storedMatch) row(key string, f func(Found) (bool, error)) (more bool, err error) {
 	if m.seen[key] {
 		return true, nil
 	}
 	if m.seen != nil {
 		m.seen[key] = true
 	}
-	return m.f(key)
+	return f(Found{Key: key})
 }

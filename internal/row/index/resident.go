@@ -3,6 +3,7 @@ package index
 import (
 	"bytes"
 	"hash/maphash"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -17,8 +18,8 @@ import (
 // Row is a resident row. Key is a pointer that no other row has.
 type Row struct{ Key, Value any }
 
-// Resident holds in memory the indexes of a table that find the longest match. Change is for one goroutine at a time.
-// First and All may run concurrently with it, but the caller must have Change pass the gate that it gives them.
+// Resident holds in memory the indexes of a table that are unique or find the longest match. Change is for one goroutine at a time.
+// The other methods may run concurrently with it, but the caller must have Change pass the gate that it gives them.
 type Resident struct {
 	table   *Table
 	seed    maphash.Seed
@@ -30,8 +31,8 @@ type Resident struct {
 
 type residentIndex struct {
 	*index
-	alone Table // has only this index
-	nodes *resident.Map
+	alone Table         // has only this index
+	nodes *resident.Map // has a *claim for each tuple of a unique index, and otherwise a *node
 	// lengths counts the nodes of each pattern field by the length of their token, so that a lookup skips unused lengths.
 	lengths [][pattern.MaxToken + 1]atomic.Int32
 }
@@ -49,17 +50,21 @@ type node struct {
 	entries int // that begin with a partial tuple; only Change uses it
 }
 
-// NewResident returns empty indexes for a result of Patterns, or nil if that is nil.
-func NewResident(x *Table) *Resident {
-	if x == nil {
+// NewResident returns the empty indexes of a table, or nil if it has none that are held in memory.
+func NewResident(c *rowcodec.Table) *Resident {
+	x, _ := newTable(c, nil)
+	if x.list = slices.DeleteFunc(x.list, func(ix index) bool { return !ix.Longest() && !ix.Unique }); len(x.list) == 0 {
 		return nil
 	}
 	r := &Resident{table: x, seed: maphash.MakeSeed()}
 	for i := range x.list {
 		ix := residentIndex{index: &x.list[i], alone: *x}
 		ix.alone.list = x.list[i : i+1]
-		ix.alone.checker = nil // resident rows are decoded
-		ix.nodes = resident.New(func(a, b any) bool { return bytes.Equal(a.(*node).tuple, b.(*node).tuple) })
+		if ix.Unique {
+			ix.nodes = resident.New(func(a, b any) bool { return bytes.Equal(a.(*claim).tuple, b.(*claim).tuple) })
+		} else {
+			ix.nodes = resident.New(func(a, b any) bool { return bytes.Equal(a.(*node).tuple, b.(*node).tuple) })
+		}
 		ix.lengths = make([][pattern.MaxToken + 1]atomic.Int32, len(ix.fields)-ix.exact)
 		r.indexes = append(r.indexes, ix)
 	}
@@ -76,6 +81,10 @@ func (r *Resident) Change(key string, old any, row Row) {
 		ix := &r.indexes[i]
 		ix.alone.entries(&r.before, nil, key, decoded(old))
 		ix.alone.entries(&r.after, nil, key, decoded(row.Value))
+		if ix.Unique {
+			r.changeClaims(ix, old, row.Value)
+			continue
+		}
 		for e := range r.before.len() {
 			if !r.after.has(r.before.at(e)) {
 				r.set(ix, r.before.at(e), Row{}, -1)
@@ -170,7 +179,7 @@ func (r *Resident) find(gate *resident.Gate, name string, tuple []byte, q *Query
 		return nil
 	}
 	i, err := r.table.named(name)
-	if err != nil {
+	if err != nil || r.indexes[i].Unique {
 		return nil
 	}
 	l, ok := r.lookups.Get().(*lookup)

@@ -171,7 +171,7 @@ func (s *twinSearch) keysIn(g store.Getter) (keys []string, err error) {
 			more = it.SeekTo(next)
 			continue
 		}
-		keys = append(keys, s.table.RowKey(it.Key(), len(s.tuple)))
+		keys = append(keys, s.table.rowKey(it.Key(), len(s.tuple)))
 		more = it.Next()
 	}
 	return keys, cmp.Or(it.Err(), it.Close())

@@ -2,8 +2,10 @@ package index
 
 import (
 	"bytes"
+	"hash/maphash"
 	"slices"
 
+	"github.com/typedfold/fold/internal/row/resident"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 )
 
@@ -40,4 +42,83 @@ func (u *Uniques) Each(key string, value []byte, contentType string, visit func(
 			}
 		}
 	}
+}
+
+// claim is a tuple that some resident row has in a unique index.
+type claim struct {
+	entry resident.Entry // has the claim itself as its key, and as its value the row's message or duplicates
+	tuple []byte         // in room if it fits, which saves a lookup a cache miss
+	room  [72]byte
+}
+
+// duplicates holds the messages of the rows that have one tuple. Only Resident.Change reads or writes it.
+type duplicates map[any]struct{}
+
+// changeClaims replaces a row's message in a unique index. Resident.Change has computed its entries before and after.
+func (r *Resident) changeClaims(ix *residentIndex, old, now any) {
+	for e := range r.before.len() {
+		if r.after.has(r.before.at(e)) {
+			r.changeClaim(ix, r.before.at(e), old, now)
+		} else {
+			r.changeClaim(ix, r.before.at(e), old, nil)
+		}
+	}
+	for e := range r.after.len() {
+		if !r.before.has(r.after.at(e)) {
+			r.changeClaim(ix, r.after.at(e), nil, now)
+		}
+	}
+}
+
+// changeClaim takes an entry's tuple from one message and gives it to another. One of them may be nil.
+func (r *Resident) changeClaim(ix *residentIndex, entry []byte, old, now any) {
+	end, _ := ix.tupleLen(entry)
+	c := new(claim)
+	c.tuple = append(c.room[:0], entry[len(ix.prefix):end-1]...)
+	hash := maphash.Bytes(r.seed, c.tuple)
+	c.entry = resident.Entry{Key: c, Value: replaceHolder(ix.holder(hash, c.tuple), old, now)}
+	ix.nodes.Store(hash, &c.entry)
+}
+
+// replaceHolder returns the value of a claim that was held, without the message old and with the message now.
+func replaceHolder(held, old, now any) any {
+	all, several := held.(duplicates)
+	if !several && (held == nil || held == old) {
+		return now
+	}
+	if !several {
+		all = duplicates{held: {}}
+	}
+	delete(all, old)
+	if now != nil {
+		all[now] = struct{}{}
+	}
+	if len(all) == 1 {
+		for only := range all {
+			return only
+		}
+	}
+	return all
+}
+
+// holder returns the value of a tuple's claim, or nil.
+func (ix *residentIndex) holder(hash uint64, tuple []byte) any {
+	return ix.nodes.Find(hash, func(key any) bool { return bytes.Equal(key.(*claim).tuple, tuple) })
+}
+
+// Only returns the message of the row that has a tuple in a unique index, or nil if none or several have it. r may be nil.
+func (r *Resident) Only(gate *resident.Gate, name string, tuple []byte) any {
+	if r == nil {
+		return nil
+	}
+	i, err := r.table.named(name)
+	if err != nil || !r.indexes[i].Unique {
+		return nil
+	}
+	gate.Pass()
+	held := r.indexes[i].holder(maphash.Bytes(r.seed, tuple), tuple)
+	if _, several := held.(duplicates); several {
+		return nil
+	}
+	return held
 }

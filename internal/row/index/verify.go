@@ -90,7 +90,7 @@ func (v *Verifier) findExtra(ctx context.Context, x *Table, ix *index) error {
 			v.OnProblem(x.codec.Name, ix.Name, string(ix.prefix), Extra) // the rest may be a secret
 			return true, nil
 		}
-		key := x.RowKey(it.Key(), tuple)
+		key := x.rowKey(it.Key(), tuple)
 		row, err := v.loader.Load(v.Store, key)
 		if err != nil {
 			return false, err

@@ -44,6 +44,7 @@ func (r *Rows) build(ctx context.Context) (err error) {
 	} else if old.name == f.name {
 		f.name = r.path(1)
 	}
+	f.groups = r.grouped() // if they change from now on, the build ends
 	if f.File, err = r.cfg.FS.Create(f.name, vfs.WriteCategoryUnspecified); err != nil {
 		return err
 	}
@@ -59,13 +60,16 @@ func (r *Rows) build(ctx context.Context) (err error) {
 }
 
 func (b *builder) run() error {
-	if err := b.owner.cfg.Scan(b.add); err != nil {
+	if err := b.owner.scan(b.groups, b.add); err != nil {
 		return err
 	}
 	if err := b.flush(); err != nil {
 		return err
 	}
 	if err := b.writeTable(); err != nil {
+		return err
+	}
+	if err := b.clearPlaces(); err != nil {
 		return err
 	}
 	b.owner.mapIn(b.file)
@@ -168,6 +172,20 @@ func (b *builder) writeTable() error {
 			return err
 		}
 		if err := b.step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// clearPlaces overwrites the places once the table has them. That of a group would confirm a guess of its value after a purge.
+func (b *builder) clearPlaces() error {
+	if b.groups == nil {
+		return nil
+	}
+	for _, s := range b.placed {
+		b.records = append(b.records[:0], make([]byte, s.size)...)
+		if _, err := b.WriteAt(b.records, s.off); err != nil {
 			return err
 		}
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/typedfold/fold/internal/store/groups"
 )
 
 var (
@@ -27,6 +29,7 @@ type file struct {
 	name   string
 	limit  int64    // of its size
 	mapped *mapping // or nil
+	groups groups.List
 
 	seed       uint64
 	table      int64 // offset of the first bucket
@@ -47,8 +50,8 @@ type file struct {
 
 // buffer holds what find has read. Only copies are checked and returned, since a mapping can change or vanish at any time.
 type buffer struct {
-	bucket [bucketBytes]byte
-	record record
+	bucket        [bucketBytes]byte
+	record, spare record
 }
 
 // read fills dst from off. Reads share now, since the clock is slow; one that may have waited updates it.
@@ -66,9 +69,18 @@ func (f *file) bucketOf(hash uint64) int64 {
 	return int64(uint64(uint32(hash>>32)*(uint32(f.seed)|1)) * uint64(len(f.sums)) >> 32)
 }
 
-// find reads a key's bucket and record into b. It returns the slot's offset in the bucket, or -1 if the key is absent.
-func (f *file) find(b *buffer, key []byte, hash uint64, now time.Duration) (int, error) {
-	i := f.bucketOf(hash)
+// wanted names a record by its key and that key's hash. Without a key it names a row by a groups.Ref.
+type wanted struct {
+	key  []byte
+	hash uint64
+}
+
+func keyed(key []byte) wanted { return wanted{key, xxhash.Sum64(key)} }
+
+// find reads a bucket and a record into b. It returns the slot's offset in the bucket, or -1 if there is no such record. Several rows
+// with the wanted groups.Ref count as none.
+func (f *file) find(b *buffer, w wanted, now time.Duration) (int, error) {
+	i := f.bucketOf(w.hash)
 	sum := f.sums[i].Load()
 	if sum == closed {
 		return -1, errClosed
@@ -79,9 +91,10 @@ func (f *file) find(b *buffer, key []byte, hash uint64, now time.Duration) (int,
 		}
 		return -1, errors.Join(errDamaged, err)
 	}
+	found := -1
 	for at := 0; at < bucketBytes; at += slotBytes {
 		s := slot(le.Uint64(b.bucket[at:]))
-		if s.tag() != slot(hash).tag() || s == 0 {
+		if s.tag() != slot(w.hash).tag() || s == 0 {
 			continue
 		}
 		b.record = slices.Grow(b.record[:0], s.size())[:s.size()]
@@ -91,11 +104,21 @@ func (f *file) find(b *buffer, key []byte, hash uint64, now time.Duration) (int,
 			}
 			return -1, errors.Join(errDamaged, err)
 		}
-		if bytes.Equal(b.record.key(), key) {
+		switch key := b.record.key(); {
+		case w.key != nil && bytes.Equal(key, w.key):
 			return at, nil
+		case w.key != nil || !Covers(key) || groups.RefOf(key) != groups.Ref(w.hash):
+		case found >= 0:
+			return -1, nil
+		default:
+			found = at
+			b.record, b.spare = b.spare, b.record // keeps it while the other slots are read
 		}
 	}
-	return -1, nil
+	if found >= 0 {
+		b.record, b.spare = b.spare, b.record
+	}
+	return found, nil
 }
 
 // write appends data.
@@ -150,8 +173,8 @@ func (f *file) link(records []byte, off int64) error {
 }
 
 func (f *file) linkOne(b *buffer, r record, off int64) error {
-	hash := xxhash.Sum64(r.key())
-	at, err := f.find(b, r.key(), hash, f.mapped.now())
+	w := keyed(r.key())
+	at, err := f.find(b, w, f.mapped.now())
 	switch {
 	case err == errClosed:
 		f.rows++ // perhaps; counting it brings the next build nearer
@@ -165,9 +188,9 @@ func (f *file) linkOne(b *buffer, r record, off int64) error {
 	}
 	var s slot
 	if r.length() != deleted {
-		s, f.rows, f.live = newSlot(hash, off, len(r)), f.rows+1, f.live+int64(len(r))
+		s, f.rows, f.live = newSlot(w.hash, off, len(r)), f.rows+1, f.live+int64(len(r))
 	}
-	i := f.bucketOf(hash)
+	i := f.bucketOf(w.hash)
 	f.sums[i].Store(closed)
 	if at < 0 {
 		return nil
@@ -196,14 +219,15 @@ func (f *file) close() {
 }
 
 // A seal ends a file that was closed. It has the checksums of the buckets, five numbers, and a checksum of all that, the
-// format and the name of a commit. Later records are appended after it.
+// format, the name of a commit and the list of groups. Later records are appended after it. A release without groups therefore
+// accepts only a file that has none.
 const (
 	sealBytes = 6 * 8
 	format    = "fold rows 1"
 )
 
-func sealSum(seal, commit []byte) uint64 {
-	return xxhash.Sum64(append(le.AppendUint64([]byte(format), xxhash.Sum64(seal)), commit...))
+func (f *file) sealSum(seal, commit []byte) uint64 {
+	return xxhash.Sum64(slices.Concat(le.AppendUint64([]byte(format), xxhash.Sum64(seal)), commit, f.groups.Record()))
 }
 
 func (f *file) seal(commit []byte) error {
@@ -214,7 +238,7 @@ func (f *file) seal(commit []byte) error {
 	for _, n := range []int64{int64(len(f.sums)), int64(f.seed), f.table, f.rows, f.live} {
 		seal = le.AppendUint64(seal, uint64(n))
 	}
-	return f.write(le.AppendUint64(seal, sealSum(seal, commit)))
+	return f.write(le.AppendUint64(seal, f.sealSum(seal, commit)))
 }
 
 // unseal loads the file's seal, and reports whether it is intact and names the commit.
@@ -233,7 +257,7 @@ func (f *file) unseal(commit []byte) bool {
 		return false
 	}
 	sums, tail := seal[:len(seal)-sealBytes], seal[len(seal)-sealBytes:]
-	if le.Uint64(tail[40:]) != sealSum(seal[:len(seal)-8], commit) {
+	if le.Uint64(tail[40:]) != f.sealSum(seal[:len(seal)-8], commit) {
 		return false
 	}
 	f.seed, f.table, f.rows, f.live = le.Uint64(tail[8:]), int64(le.Uint64(tail[16:])), int64(le.Uint64(tail[24:])), int64(le.Uint64(tail[32:]))

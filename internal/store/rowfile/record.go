@@ -33,13 +33,15 @@ func appendRecord(dst, key, value []byte, remove bool) []byte {
 }
 
 // first returns the first of some records.
-func first(records []byte) record {
-	r := record(records)
-	n := headBytes + len(r.key())
+func first(records []byte) record { return records[:record(records).size()] }
+
+// size returns the length of the record that r begins with. It reads only the head.
+func (r record) size() int {
+	n := headBytes + int(le.Uint16(r[8:]))
 	if r.length() < tooLarge {
 		n += r.length()
 	}
-	return r[:n]
+	return n
 }
 
 func (r record) key() []byte   { return r[headBytes:][:le.Uint16(r[8:])] }

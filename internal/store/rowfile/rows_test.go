@@ -336,8 +336,8 @@ func TestFailedBuildsBackOff(t *testing.T) {
 		}
 		s.mu.Lock()
 		s.Rows.mu.Lock()
-		if files, _ := os.ReadDir(s.cfg.Dir); s.scans > 18 || len(files) > 0 || len(s.queue) > 0 {
-			t.Errorf("%d attempts in an hour left %d files and %d bytes in the queue", s.scans, len(files), len(s.queue))
+		if files, _ := os.ReadDir(s.cfg.Dir); s.scans > 18 || len(files) > 0 || s.queue.size > 0 {
+			t.Errorf("%d attempts in an hour left %d files and %d bytes in the queue", s.scans, len(files), s.queue.size)
 		}
 		s.Rows.mu.Unlock()
 		s.broken = nil

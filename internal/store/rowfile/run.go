@@ -128,7 +128,7 @@ func (r *Rows) await(ctx context.Context, retry <-chan time.Time) (settled chan 
 func (r *Rows) catchingUp() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.loading && r.following && len(r.queue) < r.cfg.BufferBytes/4
+	return r.loading && r.following && r.queue.size < r.cfg.BufferBytes/4
 }
 
 func (r *Rows) needsBuild() bool {
@@ -162,10 +162,16 @@ func (r *Rows) Settle(ctx context.Context) error {
 // catchUp takes the queue, and writes it to the file if there is one. It returns the records and their last commit, or errDropped.
 func (r *Rows) catchUp() (records []byte, commit uint64, err error) {
 	r.mu.Lock()
-	records, commit, following := r.queue, r.last, r.following
-	r.queue = nil
+	q, commit, following, list := r.queue, r.last, r.following, r.groups
+	r.queue = queue{}
 	r.mu.Unlock()
-	if !following {
+	if records, err = r.appendGroups(q.records, list, q.groups); err != nil {
+		r.follow(false)
+		if err != errTooManyGroups {
+			r.fail(err)
+		}
+	}
+	if !following || err != nil {
 		r.replace(nil)
 		return nil, 0, errDropped
 	}

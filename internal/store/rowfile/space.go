@@ -62,7 +62,7 @@ func (r *Rows) measure(ctx context.Context) error {
 	var rows, live int64
 	var scratch []byte
 	r.expected = 0
-	return r.cfg.Scan(func(key, value []byte) error {
+	return r.scan(r.grouped(), func(key, value []byte) error {
 		scratch = appendRecord(scratch[:0], key, value, false)
 		rows, live = rows+1, live+int64(len(scratch))
 		if r.expected = builtSize(rows, live); r.expected >= r.limit {
@@ -80,7 +80,7 @@ func (r *Rows) GiveWay() bool {
 	r.mu.Lock()
 	if r.files > 0 && r.freed == nil {
 		r.freed = make(chan struct{})
-		r.following, r.queue = false, nil
+		r.following, r.queue = false, queue{}
 	}
 	freed := r.freed
 	r.mu.Unlock()

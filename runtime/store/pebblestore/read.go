@@ -19,9 +19,12 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 		return nil, err
 	}
 	s.mu.Lock()
-	n := s.applied.n
+	at := s.applied
 	s.mu.Unlock()
-	snap := &Snapshot{snap: s.snapshots.open(s.db), store: s, n: n}
+	snap := &Snapshot{snap: s.snapshots.open(s.db), store: s, groupSource: groupSource{s.rows, at.n}, cursor: at.cursor}
+	if s.begun.Load() <= at.n { // so it has no later batch
+		return snap, nil
+	}
 	c, _, err := readCursor(snap.snap.Snapshot)
 	if err != nil {
 		return nil, errors.Join(err, snap.Close())
@@ -32,11 +35,11 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 
 // Snapshot is a point-in-time view of a Store.
 type Snapshot struct {
-	snap   numberedSnapshot
-	store  *Store
-	n      uint64 // it has at least the batches up to this one
-	cursor kv.Cursor
-	closed atomic.Bool
+	snap        numberedSnapshot
+	store       *Store
+	groupSource // it has at least the batches up to asOf
+	cursor      kv.Cursor
+	closed      atomic.Bool
 }
 
 // Get fills v with the value of key in the snapshot.
@@ -44,7 +47,7 @@ func (s *Snapshot) Get(key []byte, v *store.Value) (bool, error) {
 	if s.closed.Load() {
 		return false, store.ErrClosed
 	}
-	if found, ok := s.store.rows.Get(key, s.n, v); ok {
+	if found, ok := s.rows.Get(key, s.asOf, v); ok {
 		return found, nil
 	}
 	return s.store.get(s.snap.Snapshot, key, v)

@@ -1,6 +1,7 @@
 package pebblestore
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"math"
@@ -8,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -20,27 +22,43 @@ func (s *Store) Get(key []byte, v *store.Value) (bool, error) {
 	return s.get(s.db, key, v)
 }
 
+// groupSource is embedded in Store and Snapshot, so that they are a groups.Source without a method of their own.
+type groupSource struct {
+	rows *rowfile.Rows // nil with NoRowFile
+	asOf uint64        // the last batch that a read may see
+}
+
+// Groups implements groups.Source.
+func (s *groupSource) Groups() (groups.File, uint64) { return s.rows.Groups(s.asOf) }
+
 // openRows opens the row file, or removes it if the store does without. memTable is the size of the store's memtables.
-func (s *Store) openRows(memTable uint64) {
+func (s *Store) openRows(memTable uint64) error {
+	s.asOf = math.MaxUint64
 	if s.opts.NoRowFile {
 		rowfile.Remove(s.opts.FS, s.path)
-		return
+		return nil
+	}
+	var list store.Value
+	defer list.Release()
+	if _, err := s.get(s.db, []byte(groups.Key), &list); err != nil {
+		return err
 	}
 	c := rowfile.Config{
 		FS: privateFS{s.opts.FS}, Dir: s.path, ReadOnly: s.opts.ReadOnly,
 		Map:         s.opts.FS == vfs.Default || s.opts.FS == readOnlyFS{vfs.Default},
 		MemoryLimit: memoryLimit(),
 		BufferBytes: int(4 * min(memTable, 4<<20)),
-		Scan:        s.scanRows, StoredBytes: s.tableBytes,
+		Scan:        s.scanRows, Groups: list.Bytes, Entries: s.scanEntries, StoredBytes: s.tableBytes,
 		Logger: s.opts.Logger.With("component", Backend),
 	}
 	if s.opts.ReadOnly {
 		s.rows = rowfile.Open(c, s.applied.n, s.commitName())
-		return
+		return nil
 	}
 	c.Reserve, c.Room = s.disk.minFree, s.disk.room
 	s.rows = rowfile.Open(c, s.applied.n, s.commitName())
 	s.disk.rows.Store(s.rows)
+	return nil
 }
 
 // tableBytes returns the size of Pebble's tables, or 0 if the store is poisoned.
@@ -81,4 +99,23 @@ func (s *Store) scanRows(add func(key, value []byte) error) error {
 		}
 	}
 	return nameFile(errors.Join(it.Error(), it.Close()))
+}
+
+// scanEntries implements rowfile.Config.Entries. Like scanRows it takes no reference.
+func (s *Store) scanEntries(prefixes [][]byte, visit func(prefix int, key []byte) (bool, error)) error {
+	if err := s.log.fatalError(); err != nil {
+		return err
+	}
+	it, err := s.db.NewIter(nil)
+	if err != nil {
+		return err
+	}
+	for i := 0; i < len(prefixes) && err == nil; i++ {
+		it.SetBounds(prefixes[i], store.PrefixEnd(prefixes[i]))
+		for more := it.First(); more; more = more && err == nil && it.Next() {
+			more, err = visit(i, it.Key())
+		}
+		err = cmp.Or(err, nameFile(it.Error()))
+	}
+	return cmp.Or(err, nameFile(it.Close()))
 }

@@ -36,7 +36,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/typedfold/fold/internal/store/layout"
-	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/internal/store/turns"
 	sysdisk "github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/kv"
@@ -79,8 +78,8 @@ type Store struct {
 	// health stops the timing of disk operations.
 	health io.Closer
 
-	share *share        // nil for a store with a block cache of its own
-	rows  *rowfile.Rows // nil with NoRowFile
+	share *share // nil for a store with a block cache of its own
+	groupSource
 	// filtersFit is set while the block cache has room for the filters of the last level.
 	filtersFit atomic.Bool
 	turnSource
@@ -97,6 +96,9 @@ type Store struct {
 	writer uint64 // random and not 0; see chain.go
 	// hydrating is set if the last batch was Bulk. It defers compactions.
 	hydrating atomic.Bool
+
+	// begun is the number of the last batch that Apply has begun to write.
+	begun atomic.Uint64
 
 	mu      sync.Mutex // guards applied and durable
 	applied position
@@ -203,6 +205,9 @@ func (s *Store) open() (err error) {
 	if err == nil {
 		err = s.loadErasures()
 	}
+	if err == nil {
+		err = s.openRows(p.MemTableSize)
+	}
 	if err != nil {
 		// Guarded: once something has poisoned the store, Pebble's Close may wait for a flush that never ends.
 		closed := s.log.guard(s.db.Close)
@@ -212,7 +217,6 @@ func (s *Store) open() (err error) {
 		return err
 	}
 	s.bulk.init(p, formatVersion.MaxTableFormat())
-	s.openRows(p.MemTableSize)
 	return nil
 }
 

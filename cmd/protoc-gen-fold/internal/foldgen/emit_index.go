@@ -44,12 +44,38 @@ func (e *emitter) indexes() {
 		}
 		if ix.Unique {
 			e.indexMethod(ix, params, "GetIndex", fmt.Sprintf("Get%s returns the row with this %s, or a *fold.NotUniqueError if there are several.", ix.GoName, what))
+			e.peekUnique(ix, params)
 			continue
 		}
-		e.indexMethod(ix, params, "ListIndex", fmt.Sprintf("List%s yields the rows with this %s, in key order.", ix.GoName, what))
-		e.indexMethod(ix, params, "CountIndex", fmt.Sprintf("Count%s returns the number of rows with this %s.", ix.GoName, what))
+		rows, order := "rows with this "+what, "key order"
+		if len(ix.Fields) == 0 {
+			rows = "rows of the table"
+		}
+		if ix.OrderBy != nil {
+			order = "the order of " + ix.OrderBy.Name
+		}
+		e.indexMethod(ix, params, "ListIndex", fmt.Sprintf("List%s yields the %s, in %s.", ix.GoName, rows, order))
+		e.indexMethod(ix, params, "CountIndex", fmt.Sprintf("Count%s returns the number of %s.", ix.GoName, rows))
 	}
 }
+
+// peekUnique writes the method that reads a unique index from memory.
+func (e *emitter) peekUnique(ix *schema.Index, params []string) {
+	e.Line()
+	comment(e.Group, fmt.Sprintf("Peek%s returns the row of Get%[1]s from memory, as Peek does. It returns false if there are several.", ix.GoName))
+	e.Func().Params(jen.Id("t").Add(e.id("*Table"))).Id("Peek"+ix.GoName).ParamsFunc(func(g *jen.Group) {
+		for i := range ix.Fields {
+			g.Id(params[i]).Add(e.indexType(&ix.Fields[i]))
+		}
+	}).Params(e.value(), jen.Bool()).BlockFunc(func(g *jen.Group) {
+		key := fold("NewIndexKey").Call(e.indexTokens(g, ix.Fields, params, onStack())...)
+		g.List(jen.Id("m"), jen.Id("ok")).Op(":=").Add(fold("PeekUnique")).Call(jen.Id("t").Dot(e.tableType()), jen.Lit(ix.Name), key).Assert(e.value())
+		g.Return(jen.Id("m"), jen.Id("ok"))
+	})
+}
+
+// onStack returns room for the tokens of a tuple that needs no allocation.
+func onStack() *jen.Statement { return jen.Make(jen.Index().Byte(), jen.Lit(0), jen.Lit(256)) }
 
 // indexMethod writes the method that passes a tuple on to a function of the runtime.
 func (e *emitter) indexMethod(ix *schema.Index, params []string, function, doc string) {
@@ -132,7 +158,7 @@ func (e *emitter) indexToken(f *schema.IndexField, dst *jen.Statement, param str
 // indexArgument converts a parameter for its encoder.
 func (e *emitter) indexArgument(f *schema.IndexField, param string) *jen.Statement {
 	if f.Kind == keyenc.KindBytes {
-		return jen.String().Call(jen.Id(param))
+		return jen.Id(param)
 	}
 	for i := range e.Vars {
 		if v := &e.Vars[i]; v.Name == f.Name {
@@ -149,6 +175,10 @@ func indexEncoder(f *schema.IndexField) string {
 		return "AppendHexInt"
 	case f.Kind == keyenc.KindDuration:
 		return "AppendSpan"
+	case f.Kind == keyenc.KindBytes && f.Enc == keyenc.EncHex:
+		return "AppendBytesHex"
+	case f.Kind == keyenc.KindBytes:
+		return "AppendBytesESC"
 	}
 	return map[keyenc.Encoding]string{
 		keyenc.EncESC: "AppendESC", keyenc.EncInt: "AppendInt", keyenc.EncDecimal: "AppendDecimal", keyenc.EncHex: "AppendHex",
@@ -202,8 +232,8 @@ func indexFieldList(ix *schema.Index) string {
 // inWords joins names as in "a, b and c".
 func inWords(names []string) string {
 	last := len(names) - 1
-	if last == 0 {
-		return names[0]
+	if last <= 0 {
+		return strings.Join(names, "")
 	}
 	return strings.Join(names[:last], ", ") + " and " + names[last]
 }

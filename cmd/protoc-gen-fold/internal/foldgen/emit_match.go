@@ -12,9 +12,6 @@ import (
 // matchFields are the fields of fold.MatchKey.
 var matchFields = map[schema.Match]string{schema.MatchHost: "Host", schema.MatchPath: "Path", schema.MatchCIDR: "Addr"}
 
-// matchTokenBytes is the room on the stack for the tokens of the exact fields.
-const matchTokenBytes = 256
-
 // matchNames returns the names that the table's match methods use, which no import may have. They are not reserved in
 // other files, whose code stays as it was.
 func (t *table) matchNames() []string {
@@ -44,7 +41,6 @@ func (e *emitter) matchMethods(ix *schema.Index, params []string, what string) {
 		g.Return(e.keyedValue("MatchIndex").Call(append(args, jen.Id(indexOptions).Op("..."))...))
 	})
 
-	onStack := func() *jen.Statement { return jen.Make(jen.Index().Byte(), jen.Lit(0), jen.Lit(matchTokenBytes)) }
 	doc = fmt.Sprintf("returns the first row of Match%s from memory, as Peek does.", ix.GoName)
 	method("Peek", doc, jen.Null(), jen.Null()).Params(e.value(), jen.Bool()).BlockFunc(func(g *jen.Group) {
 		args := e.matchArguments(g, ix, params, onStack())

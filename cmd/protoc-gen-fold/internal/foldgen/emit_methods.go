@@ -64,7 +64,7 @@ func (e *emitter) reads() {
 	method("Peek", []jen.Code{e.value(), jen.Bool()}, key)
 
 	e.doc("List yields the rows of a prefix, such as *All(), in the order of their NATS keys.",
-		"The options are fold.Limit, fold.Reverse and fold.KeysOnly.")
+		"The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.")
 	method("List", yields(e.id("*Row")), ctx, prefix, opts)
 
 	if e.Ordered() {

@@ -1047,13 +1047,14 @@ type Index struct {
 	// The fields, 1 to 8: names, or dotted paths through singular messages. One of them may be a repeated scalar, at any
 	// place: a row has an entry for each distinct element. A row in which a field with presence is unset has no entry.
 	//
-	// Default: none; one is required, unless the index has host, path or cidr.
+	// Default: none; one is required, unless the index has host, path, cidr or order_by.
 	// Changed: REINDEX. So is another encoding that the index can use. For another number or type of a field see
 	// docs/guides/schema-changes.md.
 	Fields []string `protobuf:"bytes,2,rep,name=fields,proto3" json:"fields,omitempty"`
 	// Generates GetBy, which returns the single matching row, or an error with
 	// the keys if several match. Uniqueness is not enforced, since a fold cannot
-	// refuse rows that are in the bucket.
+	// refuse rows that are in the bucket. Also generates PeekBy, for a table
+	// that is resident.
 	//
 	// Default: false; ListBy and CountBy are generated.
 	// Changed: SAFE.
@@ -1085,7 +1086,16 @@ type Index struct {
 	//
 	// Default: false; a wildcard matches one or more labels.
 	// Changed: SAFE; the entries stay the same.
-	OneLabel      bool `protobuf:"varint,7,opt,name=one_label,json=oneLabel,proto3" json:"one_label,omitempty"`
+	OneLabel bool `protobuf:"varint,7,opt,name=one_label,json=oneLabel,proto3" json:"one_label,omitempty"`
+	// A field by which ListBy sorts, so that Reverse gives the newest rows first
+	// if it holds a time. Rows in which it is unset come before all others, and
+	// rows with the same value are in key order. Of a string or bytes, the first
+	// 256 bytes count. It cannot be repeated or have debug_redact. With no
+	// fields, the index lists the whole table.
+	//
+	// Default: none; rows are in key order.
+	// Changed: REINDEX.
+	OrderBy       string `protobuf:"bytes,8,opt,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1167,6 +1177,13 @@ func (x *Index) GetOneLabel() bool {
 		return x.OneLabel
 	}
 	return false
+}
+
+func (x *Index) GetOrderBy() string {
+	if x != nil {
+		return x.OrderBy
+	}
+	return ""
 }
 
 // Field holds the options of a field.
@@ -1345,7 +1362,7 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x10.fold.v1.KeyTypeR\x04type\x12#\n" +
 	"\x03enc\x18\x03 \x01(\x0e2\x11.fold.v1.EncodingR\x03enc\x12\x17\n" +
-	"\ago_name\x18\x04 \x01(\tR\x06goName\"\xa4\x01\n" +
+	"\ago_name\x18\x04 \x01(\tR\x06goName\"\xbf\x01\n" +
 	"\x05Index\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06fields\x18\x02 \x03(\tR\x06fields\x12\x16\n" +
@@ -1353,7 +1370,8 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\x04host\x18\x04 \x01(\tR\x04host\x12\x12\n" +
 	"\x04path\x18\x05 \x01(\tR\x04path\x12\x12\n" +
 	"\x04cidr\x18\x06 \x01(\tR\x04cidr\x12\x1b\n" +
-	"\tone_label\x18\a \x01(\bR\boneLabel\"D\n" +
+	"\tone_label\x18\a \x01(\bR\boneLabel\x12\x19\n" +
+	"\border_by\x18\b \x01(\tR\aorderBy\"D\n" +
 	"\x05Field\x12#\n" +
 	"\x03enc\x18\x01 \x01(\x0e2\x11.fold.v1.EncodingR\x03enc\x12\x16\n" +
 	"\x06status\x18\x02 \x01(\bR\x06status*\x99\x02\n" +

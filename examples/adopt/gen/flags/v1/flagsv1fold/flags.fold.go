@@ -96,7 +96,7 @@ func (t FlagTable) GetRow(ctx context.Context, key FlagKey) (FlagRow, bool, erro
 func (t FlagTable) Peek(key FlagKey) (*flagsv1.Flag, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as FlagAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t FlagTable) List(ctx context.Context, prefix FlagPrefix, opts ...runtime.ReadOption) iter.Seq2[FlagRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

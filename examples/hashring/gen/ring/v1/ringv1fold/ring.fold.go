@@ -94,7 +94,7 @@ func (t OriginTable) GetRow(ctx context.Context, key OriginKey) (OriginRow, bool
 func (t OriginTable) Peek(key OriginKey) (*ringv1.Origin, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as OriginAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OriginTable) List(ctx context.Context, prefix OriginPrefix, opts ...runtime.ReadOption) iter.Seq2[OriginRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -141,7 +141,7 @@ func (t AccountTable) GetRow(ctx context.Context, key AccountKey) (AccountRow, b
 func (t AccountTable) Peek(key AccountKey) (*ledgerv1.Account, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as AccountAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t AccountTable) List(ctx context.Context, prefix AccountPrefix, opts ...runtime.ReadOption) iter.Seq2[AccountRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -237,7 +237,7 @@ func (t ReceiptTable) GetRow(ctx context.Context, key ReceiptKey) (ReceiptRow, b
 func (t ReceiptTable) Peek(key ReceiptKey) (*ledgerv1.Receipt, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ReceiptAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ReceiptTable) List(ctx context.Context, prefix ReceiptPrefix, opts ...runtime.ReadOption) iter.Seq2[ReceiptRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -141,7 +141,7 @@ func (t MailTable) GetRow(ctx context.Context, key MailKey) (MailRow, bool, erro
 func (t MailTable) Peek(key MailKey) (*shopv1.Mail, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as MailAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t MailTable) List(ctx context.Context, prefix MailPrefix, opts ...runtime.ReadOption) iter.Seq2[MailRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -237,7 +237,7 @@ func (t RequestTable) GetRow(ctx context.Context, key RequestKey) (RequestRow, b
 func (t RequestTable) Peek(key RequestKey) (*shopv1.Request, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RequestAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RequestTable) List(ctx context.Context, prefix RequestPrefix, opts ...runtime.ReadOption) iter.Seq2[RequestRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -130,7 +130,7 @@ func (t DomainTable) GetRow(ctx context.Context, key DomainKey) (DomainRow, bool
 func (t DomainTable) Peek(key DomainKey) (*domainsv1.Domain, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as DomainAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t DomainTable) List(ctx context.Context, prefix DomainPrefix, opts ...runtime.ReadOption) iter.Seq2[DomainRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -295,7 +295,7 @@ func (t CertTable) GetRow(ctx context.Context, key CertKey) (CertRow, bool, erro
 func (t CertTable) Peek(key CertKey) (*domainsv1.Cert, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as CertAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t CertTable) List(ctx context.Context, prefix CertPrefix, opts ...runtime.ReadOption) iter.Seq2[CertRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -94,7 +94,7 @@ func (t RouteTable) GetRow(ctx context.Context, key RouteKey) (RouteRow, bool, e
 func (t RouteTable) Peek(key RouteKey) (*routesv1.Route, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RouteAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RouteTable) List(ctx context.Context, prefix RoutePrefix, opts ...runtime.ReadOption) iter.Seq2[RouteRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -138,7 +138,13 @@ func (t RouteTable) CountByNode(ctx context.Context, nodeID string) (uint64, err
 
 // GetByCert returns the row with this cert, or a *fold.NotUniqueError if there are several.
 func (t RouteTable) GetByCert(ctx context.Context, cert []byte) (RouteRow, bool, error) {
-	return runtime.GetIndex[RouteKey, *routesv1.Route](ctx, t.Table, "by_cert", runtime.NewIndexKey(runtime.AppendHex(nil, string(cert)), nil))
+	return runtime.GetIndex[RouteKey, *routesv1.Route](ctx, t.Table, "by_cert", runtime.NewIndexKey(runtime.AppendBytesHex(nil, cert), nil))
+}
+
+// PeekByCert returns the row of GetByCert from memory, as Peek does. It returns false if there are several.
+func (t RouteTable) PeekByCert(cert []byte) (*routesv1.Route, bool) {
+	m, ok := runtime.PeekUnique(t.Table, "by_cert", runtime.NewIndexKey(runtime.AppendBytesHex(make([]byte, 0, 256), cert), nil)).(*routesv1.Route)
+	return m, ok
 }
 
 // MatchByHost yields the rows that match by domain, the most specific first.

@@ -133,7 +133,7 @@ func (t RuleTable) GetRow(ctx context.Context, key RuleKey) (RuleRow, bool, erro
 func (t RuleTable) Peek(key RuleKey) (*tunnelsv1.Rule, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RuleAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RuleTable) List(ctx context.Context, prefix RulePrefix, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -303,7 +303,7 @@ func (t TunnelTable) GetRow(ctx context.Context, key TunnelKey) (TunnelRow, bool
 func (t TunnelTable) Peek(key TunnelKey) (*tunnelsv1.Tunnel, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as TunnelAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TunnelTable) List(ctx context.Context, prefix TunnelPrefix, opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

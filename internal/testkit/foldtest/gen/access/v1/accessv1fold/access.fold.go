@@ -93,7 +93,7 @@ func (t CredentialTable) Peek(key CredentialKey) (*accessv1.Credential, bool) {
 }
 
 // List yields the rows of a prefix, such as CredentialAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t CredentialTable) List(ctx context.Context, prefix CredentialPrefix, opts ...runtime.ReadOption) iter.Seq2[CredentialRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -580,7 +580,7 @@ func (t BinaryTable) GetRow(ctx context.Context, key BinaryKey) (BinaryRow, bool
 func (t BinaryTable) Peek(key BinaryKey) (*codecv1.Binary, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as BinaryAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t BinaryTable) List(ctx context.Context, prefix BinaryPrefix, opts ...runtime.ReadOption) iter.Seq2[BinaryRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -730,7 +730,7 @@ func (t JsonTable) GetRow(ctx context.Context, key JsonKey) (JsonRow, bool, erro
 func (t JsonTable) Peek(key JsonKey) (*codecv1.Json, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as JsonAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t JsonTable) List(ctx context.Context, prefix JsonPrefix, opts ...runtime.ReadOption) iter.Seq2[JsonRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -883,7 +883,7 @@ func (t JsonFilledTable) Peek(key JsonFilledKey) (*codecv1.JsonFilled, bool) {
 }
 
 // List yields the rows of a prefix, such as JsonFilledAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t JsonFilledTable) List(ctx context.Context, prefix JsonFilledPrefix, opts ...runtime.ReadOption) iter.Seq2[JsonFilledRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1038,7 +1038,7 @@ func (t SharedTable) GetRow(ctx context.Context, key SharedKey) (SharedRow, bool
 func (t SharedTable) Peek(key SharedKey) (*codecv1.Shared, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as SharedAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t SharedTable) List(ctx context.Context, prefix SharedPrefix, opts ...runtime.ReadOption) iter.Seq2[SharedRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1188,7 +1188,7 @@ func (t RawBytesTable) GetRow(ctx context.Context, key RawBytesKey) (RawBytesRow
 func (t RawBytesTable) Peek(key RawBytesKey) (*codecv1.RawBytes, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RawBytesAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RawBytesTable) List(ctx context.Context, prefix RawBytesPrefix, opts ...runtime.ReadOption) iter.Seq2[RawBytesRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1334,7 +1334,7 @@ func (t RawTextTable) GetRow(ctx context.Context, key RawTextKey) (RawTextRow, b
 func (t RawTextTable) Peek(key RawTextKey) (*codecv1.RawText, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RawTextAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RawTextTable) List(ctx context.Context, prefix RawTextPrefix, opts ...runtime.ReadOption) iter.Seq2[RawTextRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1483,7 +1483,7 @@ func (t RawOneTable) GetRow(ctx context.Context, key RawOneKey) (RawOneRow, bool
 func (t RawOneTable) Peek(key RawOneKey) (*codecv1.RawOne, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RawOneAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RawOneTable) List(ctx context.Context, prefix RawOnePrefix, opts ...runtime.ReadOption) iter.Seq2[RawOneRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1630,7 +1630,7 @@ func (t AnyRawTable) GetRow(ctx context.Context, key AnyRawKey) (AnyRawRow, bool
 func (t AnyRawTable) Peek(key AnyRawKey) (*codecv1.AnyRaw, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as AnyRawAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t AnyRawTable) List(ctx context.Context, prefix AnyRawPrefix, opts ...runtime.ReadOption) iter.Seq2[AnyRawRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1777,7 +1777,7 @@ func (t AnyJsonTable) GetRow(ctx context.Context, key AnyJsonKey) (AnyJsonRow, b
 func (t AnyJsonTable) Peek(key AnyJsonKey) (*codecv1.AnyJson, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as AnyJsonAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t AnyJsonTable) List(ctx context.Context, prefix AnyJsonPrefix, opts ...runtime.ReadOption) iter.Seq2[AnyJsonRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1924,7 +1924,7 @@ func (t AnyBinaryTable) GetRow(ctx context.Context, key AnyBinaryKey) (AnyBinary
 func (t AnyBinaryTable) Peek(key AnyBinaryKey) (*codecv1.AnyBinary, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as AnyBinaryAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t AnyBinaryTable) List(ctx context.Context, prefix AnyBinaryPrefix, opts ...runtime.ReadOption) iter.Seq2[AnyBinaryRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -2077,7 +2077,7 @@ func (t CheckedTable) GetRow(ctx context.Context, key CheckedKey) (CheckedRow, b
 func (t CheckedTable) Peek(key CheckedKey) (*codecv1.Checked, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as CheckedAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t CheckedTable) List(ctx context.Context, prefix CheckedPrefix, opts ...runtime.ReadOption) iter.Seq2[CheckedRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -2226,7 +2226,7 @@ func (t CheckedFilledTable) Peek(key CheckedFilledKey) (*codecv1.CheckedFilled, 
 }
 
 // List yields the rows of a prefix, such as CheckedFilledAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t CheckedFilledTable) List(ctx context.Context, prefix CheckedFilledPrefix, opts ...runtime.ReadOption) iter.Seq2[CheckedFilledRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -2385,7 +2385,7 @@ func (t CheckedHaltTable) Peek(key CheckedHaltKey) (*codecv1.CheckedHalt, bool) 
 }
 
 // List yields the rows of a prefix, such as CheckedHaltAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t CheckedHaltTable) List(ctx context.Context, prefix CheckedHaltPrefix, opts ...runtime.ReadOption) iter.Seq2[CheckedHaltRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -204,7 +204,7 @@ func (t StepOneTable) GetRow(ctx context.Context, key StepOneKey) (StepOneRow, b
 func (t StepOneTable) Peek(key StepOneKey) (*codecv1.StepOne, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as StepOneAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t StepOneTable) List(ctx context.Context, prefix StepOnePrefix, opts ...runtime.ReadOption) iter.Seq2[StepOneRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -351,7 +351,7 @@ func (t StepTwoTable) GetRow(ctx context.Context, key StepTwoKey) (StepTwoRow, b
 func (t StepTwoTable) Peek(key StepTwoKey) (*codecv1.StepTwo, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as StepTwoAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t StepTwoTable) List(ctx context.Context, prefix StepTwoPrefix, opts ...runtime.ReadOption) iter.Seq2[StepTwoRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -498,7 +498,7 @@ func (t StepThreeTable) GetRow(ctx context.Context, key StepThreeKey) (StepThree
 func (t StepThreeTable) Peek(key StepThreeKey) (*codecv1.StepThree, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as StepThreeAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t StepThreeTable) List(ctx context.Context, prefix StepThreePrefix, opts ...runtime.ReadOption) iter.Seq2[StepThreeRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -651,7 +651,7 @@ func (t StepFourTable) GetRow(ctx context.Context, key StepFourKey) (StepFourRow
 func (t StepFourTable) Peek(key StepFourKey) (*codecv1.StepFour, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as StepFourAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t StepFourTable) List(ctx context.Context, prefix StepFourPrefix, opts ...runtime.ReadOption) iter.Seq2[StepFourRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -450,7 +450,7 @@ func (t RouteTable) GetRow(ctx context.Context, key RouteKey) (RouteRow, bool, e
 func (t RouteTable) Peek(key RouteKey) (*foldtestv1.Route, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RouteAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RouteTable) List(ctx context.Context, prefix RoutePrefix, opts ...runtime.ReadOption) iter.Seq2[RouteRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -604,7 +604,7 @@ func (t RouteMetaTable) Peek(key RouteMetaKey) (*foldtestv1.RouteMeta, bool) {
 }
 
 // List yields the rows of a prefix, such as RouteMetaAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RouteMetaTable) List(ctx context.Context, prefix RouteMetaPrefix, opts ...runtime.ReadOption) iter.Seq2[RouteMetaRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -757,7 +757,7 @@ func (t SettingsTable) GetRow(ctx context.Context, key SettingsKey) (SettingsRow
 func (t SettingsTable) Peek(key SettingsKey) (*foldtestv1.Settings, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as SettingsAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t SettingsTable) List(ctx context.Context, prefix SettingsPrefix, opts ...runtime.ReadOption) iter.Seq2[SettingsRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -913,7 +913,7 @@ func (t SessionTable) GetRow(ctx context.Context, key SessionKey) (SessionRow, b
 func (t SessionTable) Peek(key SessionKey) (*foldtestv1.Session, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as SessionAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t SessionTable) List(ctx context.Context, prefix SessionPrefix, opts ...runtime.ReadOption) iter.Seq2[SessionRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1062,7 +1062,7 @@ func (t DroppedTable) GetRow(ctx context.Context, key DroppedKey) (DroppedRow, b
 func (t DroppedTable) Peek(key DroppedKey) (*foldtestv1.Dropped, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as DroppedAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t DroppedTable) List(ctx context.Context, prefix DroppedPrefix, opts ...runtime.ReadOption) iter.Seq2[DroppedRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1211,7 +1211,7 @@ func (t HaltedTable) GetRow(ctx context.Context, key HaltedKey) (HaltedRow, bool
 func (t HaltedTable) Peek(key HaltedKey) (*foldtestv1.Halted, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as HaltedAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t HaltedTable) List(ctx context.Context, prefix HaltedPrefix, opts ...runtime.ReadOption) iter.Seq2[HaltedRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1358,7 +1358,7 @@ func (t DocTable) GetRow(ctx context.Context, key DocKey) (DocRow, bool, error) 
 func (t DocTable) Peek(key DocKey) (*foldtestv1.Doc, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as DocAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t DocTable) List(ctx context.Context, prefix DocPrefix, opts ...runtime.ReadOption) iter.Seq2[DocRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1506,7 +1506,7 @@ func (t UnsetTable) GetRow(ctx context.Context, key UnsetKey) (UnsetRow, bool, e
 func (t UnsetTable) Peek(key UnsetKey) (*foldtestv1.Unset, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as UnsetAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t UnsetTable) List(ctx context.Context, prefix UnsetPrefix, opts ...runtime.ReadOption) iter.Seq2[UnsetRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1653,7 +1653,7 @@ func (t ForeignTable) GetRow(ctx context.Context, key ForeignKey) (ForeignRow, b
 func (t ForeignTable) Peek(key ForeignKey) (*foldtestv1.Foreign, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ForeignAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ForeignTable) List(ctx context.Context, prefix ForeignPrefix, opts ...runtime.ReadOption) iter.Seq2[ForeignRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1807,7 +1807,7 @@ func (t OverlappingTable) Peek(key OverlappingKey) (*foldtestv1.Overlapping, boo
 }
 
 // List yields the rows of a prefix, such as OverlappingAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OverlappingTable) List(ctx context.Context, prefix OverlappingPrefix, opts ...runtime.ReadOption) iter.Seq2[OverlappingRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

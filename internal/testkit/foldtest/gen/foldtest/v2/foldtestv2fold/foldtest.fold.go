@@ -91,7 +91,7 @@ func (t RouteTable) GetRow(ctx context.Context, key RouteKey) (RouteRow, bool, e
 func (t RouteTable) Peek(key RouteKey) (*foldtestv2.Route, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RouteAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RouteTable) List(ctx context.Context, prefix RoutePrefix, opts ...runtime.ReadOption) iter.Seq2[RouteRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

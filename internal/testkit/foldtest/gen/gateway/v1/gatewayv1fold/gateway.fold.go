@@ -174,7 +174,7 @@ func (t RuleTable) GetRow(ctx context.Context, key RuleKey) (RuleRow, bool, erro
 func (t RuleTable) Peek(key RuleKey) (*gatewayv1.Rule, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RuleAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RuleTable) List(ctx context.Context, prefix RulePrefix, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -344,7 +344,7 @@ func (t TunnelTable) GetRow(ctx context.Context, key TunnelKey) (TunnelRow, bool
 func (t TunnelTable) Peek(key TunnelKey) (*gatewayv1.Tunnel, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as TunnelAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TunnelTable) List(ctx context.Context, prefix TunnelPrefix, opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -491,7 +491,7 @@ func (t ClaimTable) GetRow(ctx context.Context, key ClaimKey) (ClaimRow, bool, e
 func (t ClaimTable) Peek(key ClaimKey) (*gatewayv1.Claim, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ClaimAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ClaimTable) List(ctx context.Context, prefix ClaimPrefix, opts ...runtime.ReadOption) iter.Seq2[ClaimRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -133,7 +133,7 @@ func (t RouteOneTable) GetRow(ctx context.Context, key RouteOneKey) (RouteOneRow
 func (t RouteOneTable) Peek(key RouteOneKey) (*indexedv1.RouteOne, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RouteOneAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RouteOneTable) List(ctx context.Context, prefix RouteOnePrefix, opts ...runtime.ReadOption) iter.Seq2[RouteOneRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -301,7 +301,7 @@ func (t RouteThreeTable) Peek(key RouteThreeKey) (*indexedv1.RouteThree, bool) {
 }
 
 // List yields the rows of a prefix, such as RouteThreeAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RouteThreeTable) List(ctx context.Context, prefix RouteThreePrefix, opts ...runtime.ReadOption) iter.Seq2[RouteThreeRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

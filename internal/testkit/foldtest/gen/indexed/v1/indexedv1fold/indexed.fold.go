@@ -375,7 +375,7 @@ func (t HostTable) GetRow(ctx context.Context, key HostKey) (HostRow, bool, erro
 func (t HostTable) Peek(key HostKey) (*indexedv1.Host, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as HostAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t HostTable) List(ctx context.Context, prefix HostPrefix, opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -457,7 +457,13 @@ func (t HostTable) CountBySeen(ctx context.Context, seen runtime.Time, drain run
 
 // GetByCert returns the row with this cert, or a *fold.NotUniqueError if there are several.
 func (t HostTable) GetByCert(ctx context.Context, cert []byte) (HostRow, bool, error) {
-	return runtime.GetIndex[HostKey, *indexedv1.Host](ctx, t.Table, "cert", runtime.NewIndexKey(runtime.AppendHex(nil, string(cert)), nil))
+	return runtime.GetIndex[HostKey, *indexedv1.Host](ctx, t.Table, "cert", runtime.NewIndexKey(runtime.AppendBytesHex(nil, cert), nil))
+}
+
+// PeekByCert returns the row of GetByCert from memory, as Peek does. It returns false if there are several.
+func (t HostTable) PeekByCert(cert []byte) (*indexedv1.Host, bool) {
+	m, ok := runtime.PeekUnique(t.Table, "cert", runtime.NewIndexKey(runtime.AppendBytesHex(make([]byte, 0, 256), cert), nil)).(*indexedv1.Host)
+	return m, ok
 }
 
 // ListByChoice yields the rows with this word, in key order.
@@ -590,7 +596,7 @@ func (t HostNoteTable) GetRow(ctx context.Context, key HostNoteKey) (HostNoteRow
 func (t HostNoteTable) Peek(key HostNoteKey) (*indexedv1.HostNote, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as HostNoteAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t HostNoteTable) List(ctx context.Context, prefix HostNotePrefix, opts ...runtime.ReadOption) iter.Seq2[HostNoteRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -751,7 +757,7 @@ func (t TaggedTable) GetRow(ctx context.Context, key TaggedKey) (TaggedRow, bool
 func (t TaggedTable) Peek(key TaggedKey) (*indexedv1.Tagged, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as TaggedAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TaggedTable) List(ctx context.Context, prefix TaggedPrefix, opts ...runtime.ReadOption) iter.Seq2[TaggedRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -937,7 +943,7 @@ func (t LeaseTable) GetRow(ctx context.Context, key LeaseKey) (LeaseRow, bool, e
 func (t LeaseTable) Peek(key LeaseKey) (*indexedv1.Lease, bool) { return t.UnorderedTable.Peek(key) }
 
 // List yields the rows of a prefix, such as LeaseAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LeaseTable) List(ctx context.Context, prefix LeasePrefix, opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
@@ -966,14 +972,14 @@ func (t LeaseTable) At(s *runtime.Snapshot) LeaseTable { return LeaseTable{t.Uno
 
 // ListByID yields the rows with this id and user, in key order.
 func (t LeaseTable) ListByID(ctx context.Context, id []byte, user string, opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
-	dst := runtime.AppendHex(nil, string(id))
+	dst := runtime.AppendBytesHex(nil, id)
 	dst = runtime.AppendESC(append(dst, '.'), user)
 	return runtime.ListIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_id", runtime.NewIndexKey(dst, nil), opts...)
 }
 
 // CountByID returns the number of rows with this id and user.
 func (t LeaseTable) CountByID(ctx context.Context, id []byte, user string) (uint64, error) {
-	dst := runtime.AppendHex(nil, string(id))
+	dst := runtime.AppendBytesHex(nil, id)
 	dst = runtime.AppendESC(append(dst, '.'), user)
 	return runtime.CountIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_id", runtime.NewIndexKey(dst, nil))
 }
@@ -1115,7 +1121,7 @@ func (t ModeTable) GetRow(ctx context.Context, key ModeKey) (ModeRow, bool, erro
 func (t ModeTable) Peek(key ModeKey) (*indexedv1.Mode, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ModeAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ModeTable) List(ctx context.Context, prefix ModePrefix, opts ...runtime.ReadOption) iter.Seq2[ModeRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1272,7 +1278,7 @@ func (t PlainTable) GetRow(ctx context.Context, key PlainKey) (PlainRow, bool, e
 func (t PlainTable) Peek(key PlainKey) (*indexedv1.Plain, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as PlainAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PlainTable) List(ctx context.Context, prefix PlainPrefix, opts ...runtime.ReadOption) iter.Seq2[PlainRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1419,7 +1425,7 @@ func (t DocTable) GetRow(ctx context.Context, key DocKey) (DocRow, bool, error) 
 func (t DocTable) Peek(key DocKey) (*indexedv1.Doc, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as DocAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t DocTable) List(ctx context.Context, prefix DocPrefix, opts ...runtime.ReadOption) iter.Seq2[DocRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1581,7 +1587,7 @@ func (t BlobTable) GetRow(ctx context.Context, key BlobKey) (BlobRow, bool, erro
 func (t BlobTable) Peek(key BlobKey) (*indexedv1.Blob, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as BlobAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t BlobTable) List(ctx context.Context, prefix BlobPrefix, opts ...runtime.ReadOption) iter.Seq2[BlobRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1616,6 +1622,12 @@ func (t BlobTable) At(s *runtime.Snapshot) BlobTable { return BlobTable{t.Table.
 // GetByText returns the row with this text, or a *fold.NotUniqueError if there are several.
 func (t BlobTable) GetByText(ctx context.Context, text string) (BlobRow, bool, error) {
 	return runtime.GetIndex[BlobKey, *indexedv1.Blob](ctx, t.Table, "by_text", runtime.NewIndexKey(runtime.AppendESC(nil, text), nil))
+}
+
+// PeekByText returns the row of GetByText from memory, as Peek does. It returns false if there are several.
+func (t BlobTable) PeekByText(text string) (*indexedv1.Blob, bool) {
+	m, ok := runtime.PeekUnique(t.Table, "by_text", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), text), nil)).(*indexedv1.Blob)
+	return m, ok
 }
 
 // PutAt writes the row, whether or not it exists. It replaces the whole value.

@@ -98,7 +98,7 @@ func (t LegacyTable) GetRow(ctx context.Context, key LegacyKey) (LegacyRow, bool
 func (t LegacyTable) Peek(key LegacyKey) (*indexedv1.Legacy, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as LegacyAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LegacyTable) List(ctx context.Context, prefix LegacyPrefix, opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -142,14 +142,14 @@ func (t LegacyTable) CountByShade(ctx context.Context, shade indexedv1.Shade) (u
 
 // ListByInner yields the rows with this inner.code and plain, in key order.
 func (t LegacyTable) ListByInner(ctx context.Context, innerCode []byte, plain int64, opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
-	dst := runtime.AppendESC(nil, string(innerCode))
+	dst := runtime.AppendBytesESC(nil, innerCode)
 	dst = runtime.AppendHexInt(append(dst, '.'), plain)
 	return runtime.ListIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_inner", runtime.NewIndexKey(dst, nil), opts...)
 }
 
 // CountByInner returns the number of rows with this inner.code and plain.
 func (t LegacyTable) CountByInner(ctx context.Context, innerCode []byte, plain int64) (uint64, error) {
-	dst := runtime.AppendESC(nil, string(innerCode))
+	dst := runtime.AppendBytesESC(nil, innerCode)
 	dst = runtime.AppendHexInt(append(dst, '.'), plain)
 	return runtime.CountIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_inner", runtime.NewIndexKey(dst, nil))
 }

@@ -252,7 +252,7 @@ func (t TextsTable) GetRow(ctx context.Context, key TextsKey) (TextsRow, bool, e
 func (t TextsTable) Peek(key TextsKey) (*judgev1.Texts, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as TextsAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TextsTable) List(ctx context.Context, prefix TextsPrefix, opts ...runtime.ReadOption) iter.Seq2[TextsRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -433,7 +433,7 @@ func (t FilledTextsTable) Peek(key FilledTextsKey) (*judgev1.FilledTexts, bool) 
 }
 
 // List yields the rows of a prefix, such as FilledTextsAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t FilledTextsTable) List(ctx context.Context, prefix FilledTextsPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledTextsRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -590,7 +590,7 @@ func (t FilledHexTable) GetRow(ctx context.Context, key FilledHexKey) (FilledHex
 func (t FilledHexTable) Peek(key FilledHexKey) (*judgev1.FilledHex, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as FilledHexAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t FilledHexTable) List(ctx context.Context, prefix FilledHexPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledHexRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -785,7 +785,7 @@ func (t NumbersTable) GetRow(ctx context.Context, key NumbersKey) (NumbersRow, b
 func (t NumbersTable) Peek(key NumbersKey) (*judgev1.Numbers, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as NumbersAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t NumbersTable) List(ctx context.Context, prefix NumbersPrefix, opts ...runtime.ReadOption) iter.Seq2[NumbersRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -382,7 +382,7 @@ func (t TimesTable) GetRow(ctx context.Context, key TimesKey) (TimesRow, bool, e
 func (t TimesTable) Peek(key TimesKey) (*judgev1.Times, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as TimesAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TimesTable) List(ctx context.Context, prefix TimesPrefix, opts ...runtime.ReadOption) iter.Seq2[TimesRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -537,7 +537,7 @@ func (t UuidsTable) GetRow(ctx context.Context, key UuidsKey) (UuidsRow, bool, e
 func (t UuidsTable) Peek(key UuidsKey) (*judgev1.Uuids, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as UuidsAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t UuidsTable) List(ctx context.Context, prefix UuidsPrefix, opts ...runtime.ReadOption) iter.Seq2[UuidsRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -715,7 +715,7 @@ func (t PlainTable) GetRow(ctx context.Context, key PlainKey) (PlainRow, bool, e
 func (t PlainTable) Peek(key PlainKey) (*judgev1.Plain, bool) { return t.UnorderedTable.Peek(key) }
 
 // List yields the rows of a prefix, such as PlainAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PlainTable) List(ctx context.Context, prefix PlainPrefix, opts ...runtime.ReadOption) iter.Seq2[PlainRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
@@ -897,7 +897,7 @@ func (t FilledKeysTable) Peek(key FilledKeysKey) (*judgev1.FilledKeys, bool) {
 }
 
 // List yields the rows of a prefix, such as FilledKeysAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t FilledKeysTable) List(ctx context.Context, prefix FilledKeysPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledKeysRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
@@ -1059,7 +1059,7 @@ func (t LeasesTable) GetRow(ctx context.Context, key LeasesKey) (LeasesRow, bool
 func (t LeasesTable) Peek(key LeasesKey) (*judgev1.Leases, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as LeasesAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LeasesTable) List(ctx context.Context, prefix LeasesPrefix, opts ...runtime.ReadOption) iter.Seq2[LeasesRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1210,7 +1210,7 @@ func (t FilledLeasesTable) Peek(key FilledLeasesKey) (*judgev1.FilledLeases, boo
 }
 
 // List yields the rows of a prefix, such as FilledLeasesAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t FilledLeasesTable) List(ctx context.Context, prefix FilledLeasesPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledLeasesRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1367,7 +1367,7 @@ func (t KeyOnlyTable) GetRow(ctx context.Context, key KeyOnlyKey) (KeyOnlyRow, b
 func (t KeyOnlyTable) Peek(key KeyOnlyKey) (*judgev1.KeyOnly, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as KeyOnlyAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t KeyOnlyTable) List(ctx context.Context, prefix KeyOnlyPrefix, opts ...runtime.ReadOption) iter.Seq2[KeyOnlyRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -98,7 +98,7 @@ func (t LazyTable) GetRow(ctx context.Context, key LazyKey) (LazyRow, bool, erro
 func (t LazyTable) Peek(key LazyKey) (*judgev1.Lazy, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as LazyAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LazyTable) List(ctx context.Context, prefix LazyPrefix, opts ...runtime.ReadOption) iter.Seq2[LazyRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

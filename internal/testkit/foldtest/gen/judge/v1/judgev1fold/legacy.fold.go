@@ -161,7 +161,7 @@ func (t LegacyTable) GetRow(ctx context.Context, key LegacyKey) (LegacyRow, bool
 func (t LegacyTable) Peek(key LegacyKey) (*judgev1.Legacy, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as LegacyAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LegacyTable) List(ctx context.Context, prefix LegacyPrefix, opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -318,7 +318,7 @@ func (t LegacyFilledTable) Peek(key LegacyFilledKey) (*judgev1.LegacyFilled, boo
 }
 
 // List yields the rows of a prefix, such as LegacyFilledAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LegacyFilledTable) List(ctx context.Context, prefix LegacyFilledPrefix, opts ...runtime.ReadOption) iter.Seq2[LegacyFilledRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

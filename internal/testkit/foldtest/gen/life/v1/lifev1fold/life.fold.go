@@ -178,7 +178,7 @@ func (t ItemTable) GetRow(ctx context.Context, key ItemKey) (ItemRow, bool, erro
 func (t ItemTable) Peek(key ItemKey) (*lifev1.Item, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ItemAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ItemTable) List(ctx context.Context, prefix ItemPrefix, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -330,7 +330,7 @@ func (t TunnelTable) GetRow(ctx context.Context, key TunnelKey) (TunnelRow, bool
 func (t TunnelTable) Peek(key TunnelKey) (*lifev1.Tunnel, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as TunnelAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TunnelTable) List(ctx context.Context, prefix TunnelPrefix, opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -480,7 +480,7 @@ func (t OrderTable) GetRow(ctx context.Context, key OrderKey) (OrderRow, bool, e
 func (t OrderTable) Peek(key OrderKey) (*lifev1.Order, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as OrderAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OrderTable) List(ctx context.Context, prefix OrderPrefix, opts ...runtime.ReadOption) iter.Seq2[OrderRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -91,7 +91,7 @@ func (t NoteTable) GetRow(ctx context.Context, key NoteKey) (NoteRow, bool, erro
 func (t NoteTable) Peek(key NoteKey) (*lifev2.Note, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as NoteAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t NoteTable) List(ctx context.Context, prefix NotePrefix, opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

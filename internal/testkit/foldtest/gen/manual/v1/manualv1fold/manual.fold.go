@@ -257,7 +257,7 @@ func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, erro
 func (t SiteTable) Peek(key SiteKey) (*manualv1.Site, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as SiteAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -449,7 +449,7 @@ func (t ListenerTable) Peek(key ListenerKey) (*manualv1.Listener, bool) {
 }
 
 // List yields the rows of a prefix, such as ListenerAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ListenerTable) List(ctx context.Context, prefix ListenerPrefix, opts ...runtime.ReadOption) iter.Seq2[ListenerRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
@@ -597,7 +597,7 @@ func (t FileTable) GetRow(ctx context.Context, key FileKey) (FileRow, bool, erro
 func (t FileTable) Peek(key FileKey) (*manualv1.File, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as FileAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t FileTable) List(ctx context.Context, prefix FilePrefix, opts ...runtime.ReadOption) iter.Seq2[FileRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -739,7 +739,7 @@ func (t QuotaTable) GetRow(ctx context.Context, key QuotaKey) (QuotaRow, bool, e
 func (t QuotaTable) Peek(key QuotaKey) (*manualv1.Quota, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as QuotaAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t QuotaTable) List(ctx context.Context, prefix QuotaPrefix, opts ...runtime.ReadOption) iter.Seq2[QuotaRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -888,7 +888,7 @@ func (t BanTable) GetRow(ctx context.Context, key BanKey) (BanRow, bool, error) 
 func (t BanTable) Peek(key BanKey) (*manualv1.Ban, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as BanAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t BanTable) List(ctx context.Context, prefix BanPrefix, opts ...runtime.ReadOption) iter.Seq2[BanRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

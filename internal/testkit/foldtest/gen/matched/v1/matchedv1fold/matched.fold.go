@@ -132,7 +132,7 @@ func (t RuleTable) GetRow(ctx context.Context, key RuleKey) (RuleRow, bool, erro
 func (t RuleTable) Peek(key RuleKey) (*matchedv1.Rule, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RuleAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RuleTable) List(ctx context.Context, prefix RulePrefix, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -336,7 +336,7 @@ func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, erro
 func (t SiteTable) Peek(key SiteKey) (*matchedv1.Site, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as SiteAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -138,7 +138,7 @@ func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, erro
 func (t SiteTable) Peek(key SiteKey) (*naturalv1.Site, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as SiteAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -290,7 +290,7 @@ func (t PortTable) GetRow(ctx context.Context, key PortKey) (PortRow, bool, erro
 func (t PortTable) Peek(key PortKey) (*naturalv1.Port, bool) { return t.UnorderedTable.Peek(key) }
 
 // List yields the rows of a prefix, such as PortAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PortTable) List(ctx context.Context, prefix PortPrefix, opts ...runtime.ReadOption) iter.Seq2[PortRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }

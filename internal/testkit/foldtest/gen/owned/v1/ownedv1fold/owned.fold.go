@@ -168,7 +168,7 @@ func (t TunnelTable) GetRow(ctx context.Context, key TunnelKey) (TunnelRow, bool
 func (t TunnelTable) Peek(key TunnelKey) (*ownedv1.Tunnel, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as TunnelAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TunnelTable) List(ctx context.Context, prefix TunnelPrefix, opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -315,7 +315,7 @@ func (t NoteTable) GetRow(ctx context.Context, key NoteKey) (NoteRow, bool, erro
 func (t NoteTable) Peek(key NoteKey) (*ownedv1.Note, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as NoteAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t NoteTable) List(ctx context.Context, prefix NotePrefix, opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -462,7 +462,7 @@ func (t PolicyTable) GetRow(ctx context.Context, key PolicyKey) (PolicyRow, bool
 func (t PolicyTable) Peek(key PolicyKey) (*ownedv1.Policy, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as PolicyAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PolicyTable) List(ctx context.Context, prefix PolicyPrefix, opts ...runtime.ReadOption) iter.Seq2[PolicyRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

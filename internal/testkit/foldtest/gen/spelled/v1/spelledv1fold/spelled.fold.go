@@ -277,7 +277,7 @@ func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, erro
 func (t SiteTable) Peek(key SiteKey) (*spelledv1.Site, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as SiteAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -453,7 +453,7 @@ func (t PageTable) GetRow(ctx context.Context, key PageKey) (PageRow, bool, erro
 func (t PageTable) Peek(key PageKey) (*spelledv1.Page, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as PageAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PageTable) List(ctx context.Context, prefix PagePrefix, opts ...runtime.ReadOption) iter.Seq2[PageRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -603,7 +603,7 @@ func (t ZoneTable) GetRow(ctx context.Context, key ZoneKey) (ZoneRow, bool, erro
 func (t ZoneTable) Peek(key ZoneKey) (*spelledv1.Zone, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ZoneAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ZoneTable) List(ctx context.Context, prefix ZonePrefix, opts ...runtime.ReadOption) iter.Seq2[ZoneRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -765,7 +765,7 @@ func (t LooseTable) GetRow(ctx context.Context, key LooseKey) (LooseRow, bool, e
 func (t LooseTable) Peek(key LooseKey) (*spelledv1.Loose, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as LooseAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LooseTable) List(ctx context.Context, prefix LoosePrefix, opts ...runtime.ReadOption) iter.Seq2[LooseRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -930,7 +930,7 @@ func (t TotalTable) GetRow(ctx context.Context, key TotalKey) (TotalRow, bool, e
 func (t TotalTable) Peek(key TotalKey) (*spelledv1.Total, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as TotalAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TotalTable) List(ctx context.Context, prefix TotalPrefix, opts ...runtime.ReadOption) iter.Seq2[TotalRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

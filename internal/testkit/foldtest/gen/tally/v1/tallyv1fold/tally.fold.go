@@ -269,7 +269,7 @@ func (t CounterTable) GetRow(ctx context.Context, key CounterKey) (CounterRow, b
 func (t CounterTable) Peek(key CounterKey) (*tallyv1.Counter, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as CounterAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t CounterTable) List(ctx context.Context, prefix CounterPrefix, opts ...runtime.ReadOption) iter.Seq2[CounterRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -373,7 +373,7 @@ func (t NoteTable) GetRow(ctx context.Context, key NoteKey) (NoteRow, bool, erro
 func (t NoteTable) Peek(key NoteKey) (*tallyv1.Note, bool) { return t.UnorderedTable.Peek(key) }
 
 // List yields the rows of a prefix, such as NoteAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t NoteTable) List(ctx context.Context, prefix NotePrefix, opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
@@ -464,7 +464,7 @@ func (t PageTable) GetRow(ctx context.Context, key PageKey) (PageRow, bool, erro
 func (t PageTable) Peek(key PageKey) (*tallyv1.Page, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as PageAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PageTable) List(ctx context.Context, prefix PagePrefix, opts ...runtime.ReadOption) iter.Seq2[PageRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -560,7 +560,7 @@ func (t ClaimTable) GetRow(ctx context.Context, key ClaimKey) (ClaimRow, bool, e
 func (t ClaimTable) Peek(key ClaimKey) (*tallyv1.Claim, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ClaimAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ClaimTable) List(ctx context.Context, prefix ClaimPrefix, opts ...runtime.ReadOption) iter.Seq2[ClaimRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -182,6 +182,37 @@ func TestIndexDefinition(t *testing.T) {
 	}
 }
 
+func TestIndexOrder(t *testing.T) {
+	message := func(index string) string {
+		return `message M { option (fold.v1.table) = {key: "m.{k}.{id}" index: {name: "x" ` + index + `}};
+			message In { string a = 1; }
+			string k = 1; string id = 2; sint32 n = 3 [(fold.v1.field).enc = ENCODING_DECIMAL]; repeated string many = 4;
+			google.protobuf.Timestamp at = 5; In hidden = 6 [debug_redact = true]; double w = 7; }`
+	}
+	for index, want := range map[string]string{
+		`fields: "k" order_by: "at"`:   "k(1) string ESC, order by at(5?) google.protobuf.Timestamp TIME",
+		`fields: "many" order_by: "n"`: "many(4) repeated string ESC, order by n(3) sint32 INT",
+		`order_by: "id"`:               "order by id(2) string ESC",
+	} {
+		if got := compileTables(t, message(index))["M"].Indexes[0].Definition(); got != want {
+			t.Errorf("%s: %q, want %q", index, got, want)
+		}
+	}
+	for index, want := range map[string]string{
+		`fields: "n" order_by: "at" unique: true`: "is unique, so it has no rows to sort",
+		`host: "id" order_by: "at"`:               "finds the longest match",
+		`fields: "n" order_by: "n"`:               `has "n" in fields`,
+		`order_by: "many"`:                        `repeated field "many"`,
+		`order_by: "hidden.a"`:                    "it has debug_redact",
+		`order_by: "w"`:                           "floating point",
+		`order_by: "att"`:                         `did you mean "at"?`,
+		`order_by: "at desc"`:                     "fold.Reverse()",
+		`order_by: "-at"`:                         "fold.Reverse()",
+	} {
+		wantProblems(t, problemsOf(t, message(index)), []string{want})
+	}
+}
+
 // TestIndexRefused: each rule of indexes and retired names.
 func TestIndexRefused(t *testing.T) {
 	fields := make([]string, 9)

@@ -18,9 +18,9 @@
 //
 // Keys are stored with 0x00 for ".". A record is the raw value with its revision, server time and content type.
 //
-// An index entry has no value. Its key is the table's prefix, a 16-digit hash of the index definition, the indexed tokens and the
-// rest of the row's key. A token over 4,096 bytes is replaced by its hash. The token of a host, path or CIDR pattern is a prefix
-// of the token of whatever it matches.
+// An index entry has no value. Its key is the table's prefix, a 16-digit hash of the index definition, the indexed tokens, the
+// token of the index's order if it has one, and the rest of the row's key. A token over 4,096 bytes is replaced by its hash. The
+// token of a host, path or CIDR pattern is a prefix of the token of whatever it matches.
 //
 // # The state of a key
 //
@@ -46,6 +46,7 @@
 //	rowcodec    rejected, and each table's count. and secret.
 //	migrate     each table's schema., fields., owned. and earlier.
 //	index       index., for each index that is built, and for the rules that each table's rows have passed
+//	groups      index.(groups), which lists the indexes that the row file has
 //	journal     journal, which counts the commits
 //	projection  projection, takeover, incomplete, origin
 //	runtime     scrubbed, once the reasons in space x hold no secrets

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -45,7 +46,7 @@ func inBubble(t *testing.T, test func(*testing.T, *mapStore)) {
 		t.Run(fmt.Sprint("mapped=", mapped), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &mapStore{t: t, data: map[string]string{}, keys: map[string]bool{"dnever": true}}
-				s.cfg = Config{FS: vfs.Default, Dir: t.TempDir(), Map: mapped, BufferBytes: 16 << 10, Scan: s.scan, Room: s.room, Logger: slog.New(slog.DiscardHandler)}
+				s.cfg = Config{FS: vfs.Default, Dir: t.TempDir(), Map: mapped, BufferBytes: 16 << 10, Scan: s.scan, Entries: s.entries, Room: s.room, Logger: slog.New(slog.DiscardHandler)}
 				s.cfg.StoredBytes = func() uint64 { return s.stored }
 				s.open()
 				defer s.close()
@@ -58,6 +59,7 @@ func inBubble(t *testing.T, test func(*testing.T, *mapStore)) {
 func (s *mapStore) name() []byte { return fmt.Append(nil, s.n) }
 
 func (s *mapStore) open() {
+	s.cfg.Groups = []byte(s.data[groups.Key])
 	s.Rows = Open(s.cfg, s.n, s.name())
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -95,6 +97,9 @@ func (s *mapStore) scan(add func(key, value []byte) error) error {
 	s.scans++
 	s.mu.Unlock()
 	for key, value := range data {
+		if key[0] != byte(store.SpaceData) {
+			continue
+		}
 		if scanning != nil {
 			scanning()
 		}

@@ -1,12 +1,17 @@
 package models
 
 import (
+	"cmp"
+
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // In the row-file model a writer commits versions of one row, a keeper copies them to the file or builds it again, and a reader reads
 // the file, for the store or for a snapshot. Commit n writes version n.
+//
+// In row-file-groups the row is a group of index entries. The queue says only that it has changed, and the keeper fetches it from
+// the store, which may be further on by then.
 
 const (
 	fileExact   = "a read of the file returns a version that the store had during the read, or the snapshot's"
@@ -20,7 +25,7 @@ type rowFileState struct {
 	queued                     uint8 // the version in the queue, or 0
 	following, exists          bool
 	row, done                  uint8 // of the file
-	taken, takenLast           uint8 // the keeper's
+	taken, takenLast, fetched  uint8 // the keeper's
 	writer, keeper, reader     uint8 // steps
 	read                       struct{ least, asOf, done, written, row uint8 }
 	answer                     uint8
@@ -29,16 +34,24 @@ type rowFileState struct {
 
 // rowFileWorld has the order of steps, which mutations change.
 type rowFileWorld struct {
+	name                            string
 	writer, keeper, builder, reader []string
 	mayRead                         func(written, done, asOf uint64) bool
 }
 
 func newRowFileWorld() rowFileWorld {
 	return rowFileWorld{
-		writer: []string{"begin", "write", "queue"}, keeper: []string{"take", "link", "end"},
+		name: "row-file", writer: []string{"begin", "write", "queue"}, keeper: []string{"take", "link", "end"},
 		builder: []string{"follow", "scan", "take", "link", "end"}, reader: []string{"count", "read", "check", "answer"},
 		mayRead: func(written, done, asOf uint64) bool { return protocol.MayCache(written, min(done, asOf)) },
 	}
+}
+
+func newGroupsWorld() rowFileWorld {
+	w := newRowFileWorld()
+	w.name = "row-file-groups"
+	w.keeper, w.builder = []string{"take", "fetch", "link", "end"}, []string{"follow", "scan", "take", "fetch", "link", "end"}
+	return w
 }
 
 func (w rowFileWorld) next(was rowFileState, actor string) (rowFileState, bool) {
@@ -87,10 +100,13 @@ func (s *rowFileState) keep(step string) {
 		s.row = s.stored
 	case "take":
 		s.taken, s.takenLast, s.queued = s.queued, s.committed, 0
+	case "fetch":
+		s.fetched = s.stored
 	case "link":
 		if s.taken != 0 {
-			s.row = s.taken
+			s.row = cmp.Or(s.fetched, s.taken)
 		}
+		s.fetched = 0
 	case "end":
 		s.done, s.exists = s.takenLast, s.exists || s.keeper == 0
 	}
@@ -120,7 +136,7 @@ func (w rowFileWorld) model() modelcheck.Model[rowFileState, string] {
 	var first rowFileState
 	first.read.asOf = noSnapshot
 	return modelcheck.Model[rowFileState, string]{
-		Name: "row-file", Init: []rowFileState{first}, Next: w.next,
+		Name: w.name, Init: []rowFileState{first}, Next: w.next,
 		Actions: func(_ rowFileState, out []string) []string {
 			return append(out, "writer", "keeper", "drop", "snapshot", "reader")
 		},
@@ -132,7 +148,7 @@ func (w rowFileWorld) model() modelcheck.Model[rowFileState, string] {
 				}
 			}
 			r := s.read
-			return append(out, s.stored, s.written, s.committed, s.queued, s.row, s.done, s.taken, s.takenLast, s.writer, s.keeper, s.reader,
+			return append(out, s.stored, s.written, s.committed, s.queued, s.row, s.done, s.taken, s.takenLast, s.fetched, s.writer, s.keeper, s.reader,
 				r.least, r.asOf, r.done, r.written, r.row)
 		},
 		Properties: []modelcheck.Property[rowFileState]{
@@ -143,7 +159,10 @@ func (w rowFileWorld) model() modelcheck.Model[rowFileState, string] {
 }
 
 func rowFileModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(newRowFileWorld().model(), modelcheck.Options{})}
+	return []modelcheck.Case{
+		modelcheck.CaseOf(newRowFileWorld().model(), modelcheck.Options{}),
+		modelcheck.CaseOf(newGroupsWorld().model(), modelcheck.Options{}),
+	}
 }
 
 func rowFileMutations() (all []modelcheck.Mutation) {
@@ -163,5 +182,8 @@ func rowFileMutations() (all []modelcheck.Mutation) {
 	add("a build scans before it follows", fileExact, func(w *rowFileWorld) { w.builder = []string{"scan", "follow", "take", "link", "end"} })
 	add("commits are counted after the read", fileExact, func(w *rowFileWorld) { w.reader = []string{"read", "count", "check", "answer"} })
 	add("marks are checked before the read", fileExact, func(w *rowFileWorld) { w.reader = []string{"count", "check", "read", "answer"} })
-	return all
+
+	early := newGroupsWorld()
+	early.keeper = []string{"fetch", "take", "link", "end"}
+	return append(all, modelcheck.MutationOf("row-file-groups/a group is fetched before the queue is taken", early.model(), modelcheck.Options{}, fileExact, 27))
 }

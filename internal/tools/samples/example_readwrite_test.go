@@ -16,18 +16,44 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// Read the page that follows a key.
-func Example_readingRange() {
+// Read a listing a page at a time.
+func Example_readingPages() {
 	ctx, db, stop := readWriteOpen() // acme has blog.example and shop.example
 	defer stop()
 
-	last := routesv1fold.RouteKey{Tenant: "acme", Domain: "blog.example"}
-	end := fold.Unbounded[routesv1fold.RouteKey]()
-	for row, err := range db.Tables.Route.Range(ctx, fold.Excl(last), end, fold.Limit(100)) {
-		fmt.Println(row.Key.Domain, err)
+	printPage := func(token string) (next string) {
+		for row, err := range db.Tables.Route.List(ctx, routesv1fold.RouteByTenant("acme"), fold.Limit(1), fold.Page(token, &next)) {
+			if err != nil {
+				log.Fatal(err)
+			}
+			fmt.Println(row.Key.Domain)
+		}
+		return next
+	}
+	token := printPage("")
+	token = printPage(token)
+	fmt.Println("more:", token != "")
+	// Output:
+	// blog.example
+	// shop.example
+	// more: false
+}
+
+// Read a unique index from memory.
+func Example_readingPeekBy() {
+	ctx, db, stop := readWriteOpen(fold.Resident(routesv1fold.RouteDesc))
+	defer stop()
+	fingerprint := []byte{0xca, 0xfe}
+	for _, domain := range []string{"shop.example", "blog.example"} {
+		if _, err := db.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "acme", Domain: domain, Cert: fingerprint}); err != nil {
+			log.Fatal(err)
+		}
+		route, ok := db.Tables.Route.PeekByCert(fingerprint)
+		fmt.Printf("%q %t\n", route.GetDomain(), ok)
 	}
 	// Output:
-	// shop.example <nil>
+	// "shop.example" true
+	// "" false
 }
 
 // Follow the routes of one tenant.

@@ -1,0 +1,388 @@
+package samples_test
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/typedfold/fold"
+	adminv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/admin/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/admin/v1/adminv1fold"
+	"github.com/typedfold/fold/internal/testkit/sandbox"
+)
+
+// adminAPI is the server of docs/guides/admin-api.md.
+type adminAPI struct {
+	db      *fold.DB[adminv1fold.AdminTables]
+	now     func() time.Time
+	timeout time.Duration
+}
+
+func (a *adminAPI) routes() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET /tenants/{tenant}/apps", a.handle(a.list))
+	mux.Handle("GET /tenants/{tenant}/apps/{name}", a.handle(a.get))
+	mux.Handle("POST /tenants/{tenant}/apps/{name}", a.handle(a.create))
+	mux.Handle("PUT /tenants/{tenant}/apps/{name}", a.handle(a.put))
+	mux.Handle("DELETE /tenants/{tenant}", a.handle(a.deleteTenant))
+	return mux
+}
+
+func (a *adminAPI) handle(f func(context.Context, http.ResponseWriter, *http.Request) error) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), a.timeout)
+		defer cancel()
+		w.Header().Set("Cache-Control", "no-store")
+		if err := f(ctx, w, r); err != nil {
+			slog.Info("admin request", "path", r.URL.Path, "error", err, "hint", fold.Hint(err))
+			status := statusOf(err)
+			http.Error(w, http.StatusText(status), status)
+		}
+	}
+}
+
+// refusal is an HTTP status as an error.
+type refusal int
+
+func (r refusal) Error() string { return http.StatusText(int(r)) }
+
+func statusOf(err error) int {
+	var status refusal
+	switch {
+	case errors.As(err, &status):
+		return int(status)
+	case errors.As(err, new(*fold.WrittenError)):
+		return http.StatusAccepted // stored: don't repeat it
+	case errors.Is(err, fold.ErrOutcomeUnknown):
+		return http.StatusGatewayTimeout // perhaps stored: read before you repeat it
+	case errors.Is(err, fold.ErrNotWritten):
+		return http.StatusServiceUnavailable // not stored: repeat it
+	case errors.Is(err, fold.ErrConflict):
+		return http.StatusConflict
+	case errors.Is(err, fold.ErrPageToken), errors.As(err, new(*fold.Rejection)):
+		return http.StatusBadRequest
+	}
+	return http.StatusInternalServerError
+}
+
+// tenant catches up with the bucket, and returns the request's tenant.
+func (a *adminAPI) tenant(ctx context.Context, r *http.Request) (adminv1fold.TenantRow, error) {
+	if err := a.db.Sync(ctx); err != nil {
+		return adminv1fold.TenantRow{}, errors.Join(refusal(http.StatusServiceUnavailable), err)
+	}
+	row, ok, err := a.db.Tables.Tenant.GetRow(ctx, adminv1fold.TenantKey{ID: r.PathValue("tenant")})
+	if err == nil && (!ok || row.Value.GetDeleted()) {
+		err = refusal(http.StatusNotFound)
+	}
+	return row, err
+}
+
+func (a *adminAPI) list(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
+	tenant, err := a.tenant(ctx, r)
+	if err != nil {
+		return err
+	}
+	size, err := strconv.Atoi(r.FormValue("size"))
+	if err != nil || size < 1 || size > 100 {
+		size = 100
+	}
+	names, next := []string{}, ""
+	page := fold.Page(r.FormValue("page"), &next)
+	for row, err := range a.db.Tables.App.ListByCreated(ctx, tenant.Key.ID, fold.Reverse(), fold.Limit(size), page) {
+		if err != nil {
+			return err
+		}
+		names = append(names, row.Key.Name)
+	}
+	return json.NewEncoder(w).Encode(map[string]any{"apps": names, "next": next})
+}
+
+func etagOf(app *adminv1.App) (string, error) {
+	owned := &adminv1.App{CreatedAt: app.GetCreatedAt(), Spec: app.GetSpec()}
+	wire, err := proto.MarshalOptions{Deterministic: true}.Marshal(owned)
+	return fmt.Sprintf(`"%x"`, sha256.Sum256(wire)), err
+}
+
+// sendApp answers with the row and its ETag.
+func sendApp(w http.ResponseWriter, status int, app *adminv1.App) error {
+	etag, err := etagOf(app)
+	if err != nil {
+		return err
+	}
+	body, err := protojson.Marshal(app)
+	if err != nil {
+		return err
+	}
+	w.Header().Set("ETag", etag)
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_, err = w.Write(body)
+	return err
+}
+
+func readSpec(w http.ResponseWriter, r *http.Request) (*adminv1.Spec, error) {
+	spec := new(adminv1.Spec)
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 64<<10))
+	if err != nil || protojson.Unmarshal(body, spec) != nil {
+		return nil, refusal(http.StatusBadRequest)
+	}
+	return spec, nil
+}
+
+func (a *adminAPI) get(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
+	tenant, err := a.tenant(ctx, r)
+	if err != nil {
+		return err
+	}
+	app, ok, err := a.db.Tables.App.Get(ctx, adminv1fold.AppKey{Tenant: tenant.Key.ID, Name: r.PathValue("name")})
+	if err != nil {
+		return err
+	}
+	if !ok {
+		return refusal(http.StatusNotFound)
+	}
+	return sendApp(w, http.StatusOK, app)
+}
+
+func (a *adminAPI) put(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
+	spec, err := readSpec(w, r)
+	if err != nil {
+		return err
+	}
+	tenant, err := a.tenant(ctx, r)
+	if err != nil {
+		return err
+	}
+	seen := r.Header.Get("If-Match")
+	if seen == "" {
+		return refusal(http.StatusPreconditionRequired)
+	}
+	var written *adminv1.App
+	key := adminv1fold.AppKey{Tenant: tenant.Key.ID, Name: r.PathValue("name")}
+	_, err = a.db.Tables.App.Mutate(ctx, key, func(app *adminv1.App, exists bool) (*adminv1.App, error) {
+		if !exists {
+			return nil, refusal(http.StatusNotFound)
+		}
+		etag, err := etagOf(app)
+		if err != nil {
+			return nil, err
+		}
+		if etag != seen {
+			return nil, refusal(http.StatusPreconditionFailed)
+		}
+		app.Spec, written = spec, app
+		return app, nil
+	})
+	if err != nil {
+		return err
+	}
+	return sendApp(w, http.StatusOK, written)
+}
+
+func (a *adminAPI) create(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
+	spec, err := readSpec(w, r)
+	if err != nil {
+		return err
+	}
+	for range 16 {
+		tenant, err := a.tenant(ctx, r)
+		if err != nil {
+			return err
+		}
+		app := &adminv1.App{Tenant: tenant.Key.ID, Name: r.PathValue("name"), CreatedAt: timestamppb.New(a.now()), Spec: spec}
+		batch := a.db.NewBatch()
+		a.db.Tables.Tenant.UpdateIn(batch, tenant.Value, tenant.Rev)
+		a.db.Tables.App.CreateIn(batch, app)
+		err = batch.Commit(ctx)
+		if errors.As(err, new(*fold.ConflictError)) {
+			continue // the tenant's row has changed
+		}
+		if err != nil {
+			return err // ErrConflict if the app exists
+		}
+		return sendApp(w, http.StatusCreated, app)
+	}
+	return refusal(http.StatusServiceUnavailable)
+}
+
+func (a *adminAPI) deleteTenant(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
+	key := adminv1fold.TenantKey{ID: r.PathValue("tenant")}
+	_, err := a.db.Tables.Tenant.Mutate(ctx, key, func(tenant *adminv1.Tenant, exists bool) (*adminv1.Tenant, error) {
+		if !exists {
+			return nil, refusal(http.StatusNotFound)
+		}
+		tenant.Deleted = true
+		return tenant, nil
+	})
+	if err == nil {
+		w.WriteHeader(http.StatusAccepted)
+	}
+	return err
+}
+
+func (a *adminAPI) emptyTenant(ctx context.Context, key adminv1fold.TenantKey, tenant *adminv1.Tenant) error {
+	if !tenant.GetDeleted() || tenant.GetEmptied() {
+		return nil
+	}
+	plan, err := a.db.Tables.App.Plan(ctx, nil, adminv1fold.AppByTenant(key.ID))
+	if err != nil {
+		return err
+	}
+	if _, err := plan.Apply(ctx, fold.Force()); err != nil {
+		return err // Reconcile calls again
+	}
+	_, err = a.db.Tables.Tenant.Mutate(ctx, key, func(now *adminv1.Tenant, _ bool) (*adminv1.Tenant, error) {
+		now.Emptied = true
+		return now, nil
+	})
+	return err
+}
+
+func (a *adminAPI) control(ctx context.Context) error {
+	return a.db.Elect(ctx, "tenants", 10*time.Second, func(ctx context.Context) error {
+		return a.db.Tables.Tenant.Reconcile(ctx, a.emptyTenant)
+	})
+}
+
+// adminOpen opens a node whose clock advances by a second at each reading.
+func adminOpen(ctx context.Context, nc *nats.Conn, dir string, opts ...fold.Option) *adminAPI {
+	db, err := fold.Open(ctx, nc, dir, adminv1fold.Admin, append(opts, fold.CreateBucket(fold.BucketConfig{}))...)
+	if err != nil {
+		log.Fatal(err)
+	}
+	var seconds int64
+	return &adminAPI{db: db, timeout: time.Hour, now: func() time.Time { seconds++; return time.Unix(seconds, 0) }}
+}
+
+// call sends a request with an origin as its spec.
+func (a *adminAPI) call(ctx context.Context, method, target, etag, origin string) *httptest.ResponseRecorder {
+	r := httptest.NewRequestWithContext(ctx, method, target, strings.NewReader(`{"origin": "`+origin+`"}`))
+	r.Header.Set("If-Match", etag)
+	w := httptest.NewRecorder()
+	a.routes().ServeHTTP(w, r)
+	return w
+}
+
+// page returns the answer to a request for a list.
+func (a *adminAPI) page(ctx context.Context, target string) (names []string, next string) {
+	var page struct {
+		Apps []string
+		Next string
+	}
+	if err := json.Unmarshal(a.call(ctx, "GET", target, "", "").Body.Bytes(), &page); err != nil {
+		log.Fatal(err)
+	}
+	return page.Apps, page.Next
+}
+
+func (a *adminAPI) markHealthy(ctx context.Context, key adminv1fold.AppKey) error {
+	_, err := a.db.Tables.App.Mutate(ctx, key, func(app *adminv1.App, _ bool) (*adminv1.App, error) {
+		app.Healthy = true
+		return app, nil
+	})
+	return err
+}
+
+// The requests alternate between two nodes.
+func Example_adminAPI() {
+	ctx, nc, dir, stop := sandbox.Start()
+	defer stop()
+	one, two := adminOpen(ctx, nc, filepath.Join(dir, "one")), adminOpen(ctx, nc, filepath.Join(dir, "two"))
+	defer one.db.Close()
+	defer two.db.Close()
+	for _, id := range []string{"acme", "globex"} {
+		if _, err := one.db.Tables.Tenant.Create(ctx, &adminv1.Tenant{Id: id}); err != nil {
+			log.Fatal(err)
+		}
+		for _, name := range []string{"shop", "blog", "docs"} {
+			one.call(ctx, "POST", "/tenants/"+id+"/apps/"+name, "", "web:80")
+		}
+	}
+
+	names, token := two.page(ctx, "/tenants/acme/apps?size=2")
+	fmt.Println("page 1:", names)
+	names, next := one.page(ctx, "/tenants/acme/apps?size=2&page="+token)
+	fmt.Printf("page 2: %v, next: %q\n", names, next)
+	fmt.Println("acme's token for globex:", two.call(ctx, "GET", "/tenants/globex/apps?page="+token, "", "").Code)
+
+	const shop = "/tenants/acme/apps/shop"
+	key := adminv1fold.AppKey{Tenant: "acme", Name: "shop"}
+	etag := one.call(ctx, "GET", shop, "", "").Header().Get("ETag")
+	if err := one.markHealthy(ctx, key); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("Ann's PUT, after a status write:", two.call(ctx, "PUT", shop, etag, "ann:80").Code)
+	fmt.Println("Bob's PUT, with the same ETag:", one.call(ctx, "PUT", shop, etag, "bob:80").Code)
+	app, _, err := one.db.Tables.App.Get(ctx, key)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("origin:", app.GetSpec().GetOrigin(), "healthy:", app.GetHealthy())
+
+	fmt.Println("DELETE acme:", one.call(ctx, "DELETE", "/tenants/acme", "", "").Code)
+	fmt.Println("POST an app:", two.call(ctx, "POST", "/tenants/acme/apps/late", "", "web:80").Code)
+	controlling, resign := context.WithCancel(ctx)
+	resigned := make(chan error)
+	go func() { resigned <- two.control(controlling) }()
+	sandbox.Await(ctx, func() bool {
+		tenant, _, _ := one.db.Tables.Tenant.Get(ctx, adminv1fold.TenantKey{ID: "acme"})
+		return tenant.GetEmptied()
+	})
+	resign()
+	<-resigned
+	for _, id := range []string{"acme", "globex"} {
+		n, err := one.db.Tables.App.Count(ctx, adminv1fold.AppByTenant(id))
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println("apps of", id+":", n)
+	}
+	// Output:
+	// page 1: [docs blog]
+	// page 2: [shop], next: ""
+	// acme's token for globex: 400
+	// Ann's PUT, after a status write: 200
+	// Bob's PUT, with the same ETag: 412
+	// origin: ann:80 healthy: true
+	// DELETE acme: 202
+	// POST an app: 404
+	// apps of acme: 0
+	// apps of globex: 3
+}
+
+// List the newest rows of a tenant.
+func Example_schemaOrder() {
+	ctx, nc, dir, stop := sandbox.Start()
+	defer stop()
+	db := adminOpen(ctx, nc, dir).db
+	defer db.Close()
+	for i, name := range []string{"shop", "blog", "docs"} {
+		app := &adminv1.App{Tenant: "acme", Name: name, CreatedAt: &timestamppb.Timestamp{Seconds: int64(i)}}
+		if _, err := db.Tables.App.Put(ctx, app); err != nil {
+			log.Fatal(err)
+		}
+	}
+
+	for row, err := range db.Tables.App.ListByCreated(ctx, "acme", fold.Reverse(), fold.Limit(2)) {
+		fmt.Println(row.Key.Name, err)
+	}
+	// Output:
+	// docs <nil>
+	// blog <nil>
+}

@@ -30,6 +30,7 @@ func ForgetAfter(d time.Duration) Option {
 //
 // With [Join], the node must also be in the roster, and have caught up since it got there. Then, if fold wait exits with 0, the node
 // serves the change whenever it is ready. [DB.Ready] gives the same answer as /readyz. Reads work whatever that is.
+// Such a node also stays ready for up to 12 s while it replaces a lost replica of the bucket, since waits still count it.
 //
 // A node that starts later and rejects the value follows the table's on_reject. ON_REJECT_DROP_ROW keeps it from serving the old row.
 func StrictReadiness() Option {

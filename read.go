@@ -9,11 +9,12 @@ import (
 // ReadOption configures a table's List, Range, Keys or ListBy methods.
 type ReadOption = runtime.ReadOption
 
-// Reverse lists from the last key to the first.
+// Reverse lists from the last row to the first.
 func Reverse() ReadOption { return runtime.Reverse() }
 
 // Page makes a listing begin after the row that token names, or at its first row if token is "". Give the size of the page with
-// [Limit]. When the loop over the listing ends, *next is the token for the next page, or "" if there is none.
+// [Limit]. When the loop over the listing ends, *next names the last row that the loop has received, or is "" if no row
+// follows that one. After an error it is the token from which to go on. next may be nil.
 //
 // A token is safe in a URL, and works on every node. It never leads outside the listing. One that is damaged, or is from another
 // prefix, index value or direction, fails the listing with [ErrPageToken].

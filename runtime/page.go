@@ -75,7 +75,7 @@ func (q *query) eachOfPage(r *reader, f func() bool) error {
 	if next == nil {
 		next = new(string)
 	}
-	*next = q.page.token // so that a page that fails is not taken for the last
+	*next = q.page.token // in case no row is read
 	if q.page.token != "" && q.err == nil {
 		if err := l.after(q.page.token, &rest.bounds); err != nil {
 			return fmt.Errorf("list table %s: %w", q.t.Name, err)

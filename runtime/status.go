@@ -200,11 +200,13 @@ func (f *Fold) fitness() Status {
 	}
 	s.Resumed, s.Closed, s.Fleet = v.Resumed, f.shut.Load(), f.fleet.Load()
 	s.Uncounted = s.Fleet != nil && s.Fleet.Strict && !settle.Leased(s.Fleet.ReadyUntil, time.Now())
-	s.FailingOver = s.Fleet != nil && s.Fleet.Strict && !s.Uncounted && !v.FailoverAt.IsZero() && time.Since(v.FailoverAt) < bucket.ElectionWait
 	s.Starting, s.CatchingUp = v.Starting, v.CatchingUp
 	s.Settled, s.Unconfirmed = v.Settled, v.Unconfirmed
 	s.Projection = f.rebuilder != nil
 	s.OriginLostSince, s.FenceLacksBatches = f.follower.OriginLostSince(), f.follower.FenceLacksBatches()
+	if s.Fleet != nil && s.Fleet.Strict && !s.Uncounted && s.OriginLostSince.IsZero() { // a mirror without its origin was not ready before
+		s.FailingOver = !v.FailoverAt.IsZero() && time.Since(v.FailoverAt) < bucket.ElectionWait
+	}
 	s.Store.Damage = f.damageText()
 	s.BehindSince, s.WatchUp = v.BehindSince, v.Phase == machine.PhaseWatching
 	if c := timers.Busy(); c.Kind != "" {

@@ -67,7 +67,7 @@ type readOption func(*readOptions)
 
 func (f readOption) applyRead(o *readOptions) { f(o) }
 
-// Reverse iterates from the last key to the first.
+// Reverse iterates from the last row to the first.
 func Reverse() ReadOption { return readOption(func(o *readOptions) { o.reverse = true }) }
 
 // Limit stops after n rows. If n is less than 1, there is no limit.

@@ -234,7 +234,7 @@ func (t *table) publishResidents(batches []*follower.Batch, held bool) {
 	for _, e := range t.events(batches) {
 		switch {
 		case !t.changesRow(e.op):
-		case held || t.lookups == nil:
+		case held || !t.lookups.NeedsGate():
 			t.setResident(e.key, e.held())
 		default:
 			t.gate.Change(func() { t.setResident(e.key, e.held()) })

@@ -82,6 +82,7 @@ func (f *fleetFlags) findBucket(ctx context.Context, p *program) error {
 	case 0:
 		return cli.Usage(example, "--bucket is not given, and the schema has no bucket")
 	case 1:
+		fmt.Fprintf(p.Stderr, "fold: using bucket %q, the only one in the schema\n", buckets[0])
 		return flags.Set("bucket", buckets[0]) // as a flag, so that printed commands repeat it
 	}
 	return cli.Usage("choose one, as in --bucket "+buckets[0], "--bucket is not given, and the schema has %d buckets: %s", len(buckets), strings.Join(buckets, ", "))
@@ -190,6 +191,9 @@ func (p *program) forget(ctx context.Context, fl *fleet.Fleet, names []string) e
 func (p *program) verifyFleet(ctx context.Context, f *verifyFlags, prog *progress) error {
 	if f.replay || cmp.Or(f.key, f.generation, f.scratch) != "" {
 		return cli.Usage("leave out the flags for artifacts, and --replay", "--fleet compares running nodes")
+	}
+	if f.schema != "" && f.nodes.bucket != "" {
+		return cli.Usage("leave out --schema", "--fleet checks no indexes, so it needs a schema only to find the bucket")
 	}
 	return f.nodes.with(ctx, p, f.timeout, func(fl *fleet.Fleet, where []fleet.Selector) error {
 		prog.step("comparing the nodes")

@@ -72,6 +72,7 @@ With --replay, DIR is the store of a running projection that uses package foldht
 records again and compares the rows, which finds an apply that reads a clock, a random number or a map's order.
 
 With --fleet, the nodes that have joined the bucket's fleet compare their rows by hashes. Writes may go on meanwhile.
+The schema then only names the bucket.
 
 Exit with 1 if the artifact is invalid or the rows differ, and with 3 if a node could not be compared.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {

@@ -1,10 +1,7 @@
 package natskv_test
 
 import (
-	"bytes"
 	"context"
-	"net"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,17 +18,9 @@ import (
 func TestWatchOutlastsAnElection(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
 		r := newRig(t, natskv.BucketConfig{})
-		var electing atomic.Bool
-		nc := testkit.Value(natstest.Connect(r.URL(), r.Tap(func(c net.Conn, p []byte) (int, error) {
-			if electing.Load() {
-				p = bytes.ReplaceAll(p, []byte("STREAM.INFO"), []byte("STREAM.NONE"))
-			}
-			return c.Write(p)
-		}, func(p []byte) {
-			if bytes.Contains(p, []byte("stream_info_response")) {
-				copy(p, bytes.ReplaceAll(p, []byte(`"num_replicas":1`), []byte(`"num_replicas":3`)))
-			}
-		})))
+		var replicas natstest.Replicas
+		replicas.Claimed.Store(true)
+		nc := testkit.Value(natstest.Connect(r.URL(), replicas.Tap(r.Server, "KV_b")))
 		t.Cleanup(nc.Close)
 		b := testkit.Value(natskv.Bind(testkit.Context(t), testkit.Value(jetstream.New(nc)), "b", natskv.BucketConfig{}))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -45,16 +34,16 @@ func TestWatchOutlastsAnElection(t *testing.T) {
 		const longestElection = 10 * time.Second
 		for i := range 10 { // at other moments between two probes
 			time.Sleep(5*time.Second + time.Duration(i)*300*time.Millisecond)
-			electing.Store(true)
+			replicas.Electing.Store(true)
 			time.Sleep(longestElection)
-			electing.Store(false)
+			replicas.Electing.Store(false)
 		}
 		time.Sleep(5 * time.Second)
 		if len(ended) > 0 {
 			t.Fatalf("an election has ended the watch: %v", <-ended)
 		}
 
-		electing.Store(true)
+		replicas.Electing.Store(true)
 		began := time.Now()
 		wantErr(t, testkit.Receive(t, "the end of a watch whose bucket gets no primary", ended), kv.ErrWatchLost)
 		if took := time.Since(began); took > 16*time.Second {

@@ -189,6 +189,21 @@ func (w *watch) maxSilence() time.Duration { return 5 * w.b.cfg.Watch.Heartbeat 
 
 // checkAlive ends a watch whose heartbeats have stopped.
 func (w *watch) checkAlive() {
+	quiet, tooLong := w.silence()
+	if !tooLong {
+		return
+	}
+	lose := w.loseLocked
+	if w.b.api.nc.IsConnected() { // so the consumer's server may have been killed
+		lose = w.loseConsumerLocked
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	lose(fmt.Sprintf("no message or heartbeat for %v", quiet.Round(time.Millisecond)), nil)
+}
+
+// silence returns for how long the watch has received nothing.
+func (w *watch) silence() (quiet time.Duration, tooLong bool) {
 	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -198,9 +213,8 @@ func (w *watch) checkAlive() {
 	if w.in.activity != w.alive.activity || w.in.paused || w.puller.Waiting() {
 		w.alive.activity, w.alive.at = w.in.activity, now
 	}
-	if quiet := now.Sub(w.alive.at); quiet > w.maxSilence()+w.startupLocked() {
-		w.loseLocked(fmt.Sprintf("no message or heartbeat for %v", quiet.Round(time.Millisecond)), nil)
-	}
+	quiet = now.Sub(w.alive.at)
+	return quiet, quiet > w.maxSilence()+w.startupLocked()
 }
 
 // startupLocked returns how much longer than usual the server may be silent, because it has not answered the first request yet.

@@ -1,9 +1,6 @@
 package fresh
 
 import (
-	"bytes"
-	"net"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,17 +22,8 @@ func TestAStrictNodeStaysReadyThroughAnElection(t *testing.T) {
 		admin := testkit.Value(server.Connect())
 		t.Cleanup(admin.Close)
 		js := testkit.Value(jetstream.New(admin))
-		var replicated, electing atomic.Bool
-		tap := server.Tap(func(c net.Conn, p []byte) (int, error) {
-			if electing.Load() {
-				p = bytes.ReplaceAll(p, []byte("STREAM.INFO.KV_test "), []byte("STREAM.NONE.KV_test "))
-			}
-			return c.Write(p)
-		}, func(p []byte) {
-			if replicated.Load() && bytes.Contains(p, []byte(`stream_info_response`)) && bytes.Contains(p, []byte(`"name":"KV_test"`)) {
-				copy(p, bytes.ReplaceAll(p, []byte(`"num_replicas":1`), []byte(`"num_replicas":3`)))
-			}
-		})
+		var replicas natstest.Replicas
+		tap := replicas.Tap(server, "KV_test")
 		open := func(opts ...fold.Option) *nodetest.DB {
 			nc := testkit.Value(fold.Connect(testkit.Context(t), server.URL(), tap, nodetest.LogErrors(t)))
 			t.Cleanup(nc.Close)
@@ -48,11 +36,11 @@ func TestAStrictNodeStaysReadyThroughAnElection(t *testing.T) {
 			testkit.Eventually(t, "both nodes are ready", func() bool {
 				return strict.Ready() == nil && plain.Ready() == nil && !strict.Status().FailingOver
 			})
-			replicated.Store(true) // not before, since a first lease needs real replicas
+			replicas.Claimed.Store(true) // not before, since a first lease needs real replicas
 			time.Sleep(30 * time.Second)
 		}
 		beginElection := func() {
-			electing.Store(true)
+			replicas.Electing.Store(true)
 			stream := testkit.Value(js.Stream(t.Context(), "KV_test"))
 			for name := range stream.ConsumerNames(t.Context()).Name() {
 				testkit.Must(t, stream.DeleteConsumer(t.Context(), name))
@@ -71,9 +59,22 @@ func TestAStrictNodeStaysReadyThroughAnElection(t *testing.T) {
 			if strict.Status().WatchUp || plain.Ready() == nil {
 				t.Fatal("the strict node has kept its watch, or a node without a lease is ready without one")
 			}
-			electing.Store(false)
+			replicas.Electing.Store(false)
 			wantReadyFor(10 * time.Second)
 		}
+
+		awaitReady() // A killed server tells nobody, so the node notices only that its heartbeats have ended.
+		replicas.Silent.Store(true)
+		for began := time.Now(); !strict.Status().FailingOver; wantReadyFor(10 * time.Millisecond) {
+			if time.Since(began) > 20*time.Second {
+				t.Fatal("the node has not noticed that its consumer is silent")
+			}
+			replicas.Electing.Store(time.Since(began) > 5*time.Second)
+		}
+		replicas.Silent.Store(false)
+		wantReadyFor(2 * time.Second)
+		replicas.Electing.Store(false)
+		wantReadyFor(10 * time.Second)
 
 		awaitReady()
 		beginElection()
@@ -81,7 +82,7 @@ func TestAStrictNodeStaysReadyThroughAnElection(t *testing.T) {
 		if strict.Ready() == nil {
 			t.Error("the node stays ready although the bucket gets no primary")
 		}
-		electing.Store(false)
+		replicas.Electing.Store(false)
 
 		awaitReady()
 		testkit.Must(t, js.DeleteStream(t.Context(), "KV_test"))

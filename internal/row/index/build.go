@@ -78,8 +78,8 @@ func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
 	err := store.EachValue(ctx, b.Store, store.MetaKey(store.MetaIndex), func(key, definition []byte) error {
 		if ix := want[string(key)]; ix != nil && string(definition) == ix.Definition() {
 			built[string(ix.prefix)] = true
-		} else if string(key) == groups.Key && bytes.Equal(definition, grouped) {
-			listed = true
+		} else if string(key) == groups.Key && len(grouped) > 0 {
+			listed = bytes.Equal(definition, grouped)
 		} else if !checked[string(key)] && !bytes.HasPrefix(key, store.MetaKey(store.MetaIndex+rulesPrefix)) {
 			b.add(store.Op{Key: bytes.Clone(key), Delete: true})
 		}

@@ -29,7 +29,7 @@ func (ix *index) groupTokens() int {
 	return 0
 }
 
-// groupsOf lists the indexes that have groups.
+// groupsOf lists the indexes that have groups, in an order that does not depend on that of their declarations.
 func groupsOf(tables []*Table) (list groups.List) {
 	for _, x := range tables {
 		for i := range x.list {
@@ -39,6 +39,7 @@ func groupsOf(tables []*Table) (list groups.List) {
 			}
 		}
 	}
+	slices.SortFunc(list, func(a, b groups.Index) int { return bytes.Compare(a.Prefix, b.Prefix) })
 	return list
 }
 

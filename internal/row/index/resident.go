@@ -19,11 +19,12 @@ import (
 type Row struct{ Key, Value any }
 
 // Resident holds in memory the indexes of a table that are unique or find the longest match. Change is for one goroutine at a time.
-// The other methods may run concurrently with it, but the caller must have Change pass the gate that it gives them.
+// The other methods may run concurrently with it, but if NeedsGate, the caller must have Change pass the gate that it gives them.
 type Resident struct {
 	table   *Table
 	seed    maphash.Seed
 	indexes []residentIndex // as in table.list
+	matches bool            // some index finds the longest match
 	lookups sync.Pool
 
 	before, after entrySet
@@ -63,6 +64,7 @@ func NewResident(c *rowcodec.Table) *Resident {
 		if ix.Unique {
 			ix.nodes = resident.New(func(a, b any) bool { return bytes.Equal(a.(*claim).tuple, b.(*claim).tuple) })
 		} else {
+			r.matches = true
 			ix.nodes = resident.New(func(a, b any) bool { return bytes.Equal(a.(*node).tuple, b.(*node).tuple) })
 		}
 		ix.lengths = make([][pattern.MaxToken + 1]atomic.Int32, len(ix.fields)-ix.exact)
@@ -70,6 +72,9 @@ func NewResident(c *rowcodec.Table) *Resident {
 	}
 	return r
 }
+
+// NeedsGate reports whether a reader could see a part of one Change. That of a unique index changes each tuple in one step. r may be nil.
+func (r *Resident) NeedsGate() bool { return r != nil && r.matches }
 
 // Change replaces the row at a NATS key, whose value was old. A nil value means no row.
 func (r *Resident) Change(key string, old any, row Row) {

@@ -115,8 +115,9 @@ func (r *Resident) Only(gate *resident.Gate, name string, tuple []byte) any {
 	if err != nil || !r.indexes[i].Unique {
 		return nil
 	}
-	gate.Pass()
-	held := r.indexes[i].holder(maphash.Bytes(r.seed, tuple), tuple)
+	var held any
+	hash := maphash.Bytes(r.seed, tuple)
+	gate.Read(func() { held = r.indexes[i].holder(hash, tuple) }) // Pass is not enough, since a batch may move the tuple between rows
 	if _, several := held.(duplicates); several {
 		return nil
 	}

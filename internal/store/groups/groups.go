@@ -26,7 +26,7 @@ type Index struct {
 	Tokens, Fields uint8
 }
 
-// List holds the indexes that have groups.
+// List holds the indexes that have groups, sorted by their prefix.
 type List []Index
 
 // Record returns the list as it is stored. That is empty for an empty list.
@@ -40,7 +40,7 @@ func (l List) Record() (record []byte) {
 	return record
 }
 
-// Parse returns the list in a record, sorted by prefix, or nil if the record is malformed. Without a list, lookups are only slower.
+// Parse returns the list in a record, or nil if the record is malformed. Without a list, lookups are only slower.
 func Parse(record []byte) (l List) {
 	for rest := bytes.Clone(record); len(rest) > 0; {
 		if len(rest) < 2 || rest[0] > rest[1] {
@@ -57,12 +57,13 @@ func Parse(record []byte) (l List) {
 		}
 		l = append(l, ix)
 	}
-	slices.SortFunc(l, func(a, b Index) int { return bytes.Compare(a.Prefix, b.Prefix) })
+	if !slices.IsSortedFunc(l, func(a, b Index) int { return bytes.Compare(a.Prefix, b.Prefix) }) {
+		return nil
+	}
 	return l
 }
 
 // Find returns the index of a store key, and the beginning of the key that names its group. The index is nil for any other key.
-// The list must be sorted.
 func (l List) Find(key []byte) (ix *Index, group []byte) {
 	if len(l) == 0 || len(key) == 0 || key[0] != byte(store.SpaceIndex) {
 		return nil, nil
@@ -137,15 +138,26 @@ type File interface {
 
 // Source is a store or a snapshot that may have a row file.
 type Source interface {
-	// Groups returns the file, or nil, and the commit to read at. All reads at that commit see one state. For a store it is the
-	// state at the first of them.
+	// Groups returns the file, or nil, and the commit to read at. A read succeeds only if its key has not changed since that commit,
+	// so all that succeed see one state.
 	Groups() (f File, asOf uint64)
 }
 
-// Of returns the result of g's method Groups, or nil if it has none.
+// Embedded makes Of work for a type that embeds it, without adding to that type's exported methods.
+type Embedded struct{ s Source }
+
+// Embed returns the value to embed.
+func Embed(s Source) Embedded { return Embedded{s} }
+
+func (e Embedded) groupSource() Source { return e.s }
+
+// Of returns the groups of a store or snapshot, as Source does. The file is nil if g is no Source, and embeds none.
 func Of(g store.Getter) (f File, asOf uint64) {
 	if s, ok := g.(Source); ok {
 		return s.Groups()
+	}
+	if e, ok := g.(interface{ groupSource() Source }); ok {
+		return e.groupSource().Groups()
 	}
 	return nil, 0
 }

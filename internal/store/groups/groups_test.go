@@ -18,12 +18,15 @@ func TestKeyIsAnIndexMark(t *testing.T) {
 	}
 }
 
-func TestParseSortsAndRefusesATruncatedRecord(t *testing.T) {
-	record := List{two[1], two[0]}.Record()
+func TestParseRefusesAnUnsortedOrTruncatedRecord(t *testing.T) {
+	if got := Parse(List{two[1], two[0]}.Record()); got != nil {
+		t.Errorf("an unsorted record gives %q", got)
+	}
+	record := two.Record()
 	if got := Parse(record); !reflect.DeepEqual(got, two) {
 		t.Errorf("%q, want %q", got, two)
 	}
-	for n := len(two[1:].Record()) + 1; n < len(record); n++ {
+	for n := len(two[:1].Record()) + 1; n < len(record); n++ {
 		if got := Parse(record[:n]); got != nil {
 			t.Errorf("%d bytes give %q", n, got)
 		}

@@ -13,31 +13,25 @@ import (
 // eraseChunk is how much of the file is searched between two looks at the queue.
 const eraseChunk = 1 << 20
 
-// Selection is the records whose keys have a prefix and are selected.
-type Selection struct {
-	Prefix  []byte
-	Selects func(key []byte) bool
-}
-
-// AllGroups selects the records of groups. Their keys are hashes, so they can't be told apart by their index.
-func AllGroups() Selection { return Selection{[]byte{byte(store.SpaceIndex)}, isGroupKey} }
-
 // erasure is a call of Erase.
 type erasure struct {
-	selections []Selection
+	prefix  []byte
+	selects func(key []byte) bool
+	indexed bool
 
 	done chan struct{} // closed once the rest is set
 	took time.Duration
 	err  error
 }
 
-// Erase overwrites the selected records that the commits so far have replaced or removed. It reads the whole file, and returns the
-// time that this took. Run must be running. r may be nil.
-func (r *Rows) Erase(ctx context.Context, selections ...Selection) (time.Duration, error) {
+// Erase overwrites the records that the commits so far have replaced or removed, for the keys that have the prefix and are
+// selected. If those rows are indexed, it does so for all groups too, whose keys don't show their index. It reads the whole file,
+// and returns the time that this took. Run must be running. r may be nil.
+func (r *Rows) Erase(ctx context.Context, prefix []byte, selects func(key []byte) bool, indexed bool) (time.Duration, error) {
 	if r == nil {
 		return 0, nil
 	}
-	e := &erasure{selections: selections, done: make(chan struct{})}
+	e := &erasure{prefix: prefix, selects: selects, indexed: indexed, done: make(chan struct{})}
 	r.mu.Lock()
 	r.erasures = append(r.erasures, e)
 	r.mu.Unlock()
@@ -79,10 +73,12 @@ func (r *Rows) erase(ctx context.Context, e *erasure) error {
 		if _, err := f.ReadAt(chunk, off); err != nil {
 			return err
 		}
-		for _, s := range e.selections {
-			if err := f.eraseIn(chunk, off, s); err != nil {
-				return err
-			}
+		err := f.eraseIn(chunk, off, e.prefix, e.selects)
+		if err == nil && e.indexed && f.groups != nil {
+			err = f.eraseIn(chunk, off, []byte{byte(store.SpaceIndex)}, isGroupKey)
+		}
+		if err != nil {
+			return err
 		}
 		_, _, _ = r.catchUp()
 		if r.file.Load() == nil || ctx.Err() != nil {
@@ -94,17 +90,17 @@ func (r *Rows) erase(ctx context.Context, e *erasure) error {
 
 // eraseIn overwrites the dead records in a chunk that was read at off. Nothing refers to them, and other data lies between
 // them. So it searches for their keys, and recognizes a record by its checksum.
-func (f *file) eraseIn(chunk []byte, off int64, s Selection) error {
+func (f *file) eraseIn(chunk []byte, off int64, prefix []byte, selects func(key []byte) bool) error {
 	b := new(buffer)
 	for at := 0; at+headBytes < len(chunk); at++ {
-		skip := bytes.Index(chunk[at+headBytes:], s.Prefix)
+		skip := bytes.Index(chunk[at+headBytes:], prefix)
 		at += skip
 		if skip < 0 || at >= eraseChunk {
 			break
 		}
 		r, place := record(chunk[at:]), off+int64(at)
 		size := r.size()
-		if size > min(len(r), maxRecord) || !s.Selects(r.key()) || le.Uint64(r) != r[:size].checksum(f.seed, place) {
+		if size > min(len(r), maxRecord) || !selects(r.key()) || le.Uint64(r) != r[:size].checksum(f.seed, place) {
 			continue
 		}
 		i, err := f.find(b, keyed(r.key()), f.mapped.now())

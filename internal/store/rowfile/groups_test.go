@@ -154,7 +154,8 @@ func TestALargeGroupIsLeftToTheStoreUntilItShrinks(t *testing.T) {
 		s.settle()
 		long.Delete = true
 		s.commit(long)
-		if s.settle(); !s.answers("a") {
+		s.settle()
+		if !s.answers("a") {
 			t.Error("no answer for a group that is small again")
 		}
 	})
@@ -168,12 +169,14 @@ func TestRowsWithOneRefAreLeftToTheStore(t *testing.T) {
 	inBubble(t, func(t *testing.T, s *mapStore) {
 		twin := put(a, "a")
 		s.commit(listing(byHost), twin, put(b, "b"), entry("host", "/", b))
-		if s.settle(); s.answers("host") {
+		s.settle()
+		if s.answers("host") {
 			t.Error("the file has chosen one of two rows")
 		}
 		twin.Delete = true
 		s.commit(twin)
-		if s.settle(); !s.answers("host") {
+		s.settle()
+		if !s.answers("host") {
 			t.Error("no answer after one of the rows is gone")
 		}
 	})
@@ -197,12 +200,14 @@ func TestASealNamesTheGroups(t *testing.T) {
 		s.commit(listing(byHost), put(0, "row"), entry("a", "/", 0))
 		s.settle()
 		s.close()
-		if s.open(); !s.answers("a") {
+		s.open()
+		if !s.answers("a") {
 			t.Error("the sealed file is not used")
 		}
 		s.close()
 		delete(s.data, groups.Key) // a release without groups opens the same commit
-		if s.open(); s.file.Load() != nil {
+		s.open()
+		if s.file.Load() != nil {
 			t.Error("a file with groups is used where none are listed")
 		}
 	})
@@ -221,7 +226,7 @@ func TestEraseLeavesNothingOfADeadGroup(t *testing.T) {
 		if !bytes.Contains(s.bytes(), key[:]) || !bytes.Contains(s.bytes(), []byte("/secret")) {
 			t.Fatal("the file has nothing to erase")
 		}
-		if _, err := s.Erase(t.Context(), AllGroups()); err != nil {
+		if _, err := s.Erase(t.Context(), []byte("d"), func([]byte) bool { return false }, true); err != nil {
 			t.Fatal(err)
 		}
 		for _, trace := range [][]byte{key[:], place, []byte("/secret")} {

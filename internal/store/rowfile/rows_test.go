@@ -59,7 +59,7 @@ func inBubble(t *testing.T, test func(*testing.T, *mapStore)) {
 func (s *mapStore) name() []byte { return fmt.Append(nil, s.n) }
 
 func (s *mapStore) open() {
-	s.cfg.Groups = []byte(s.data[groups.Key])
+	s.cfg.Groups = groups.Parse([]byte(s.data[groups.Key]))
 	s.Rows = Open(s.cfg, s.n, s.name())
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup

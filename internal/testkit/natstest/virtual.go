@@ -1,8 +1,10 @@
 package natstest
 
 import (
+	"bytes"
 	"errors"
 	"net"
+	"regexp"
 	"runtime"
 	"sync/atomic"
 	"testing"
@@ -65,6 +67,36 @@ func (p pipes) InProcessConn() (net.Conn, error) {
 // it reads is passed to read, which may change it in place. Either may be nil.
 func (s *Server) Tap(write func(c net.Conn, p []byte) (int, error), read func(p []byte)) nats.Option {
 	return nats.InProcessServer(tappedPipes{pipes{s}, tappedConn{write: write, read: read}})
+}
+
+// Replicas makes one server on virtual time play a stream with three replicas, for the connections that have its Tap.
+type Replicas struct {
+	// Claimed makes the stream's info report three replicas.
+	Claimed atomic.Bool
+	// Electing keeps the requests for that info from the server, as when the stream has no primary.
+	Electing atomic.Bool
+	// Silent drops heartbeats and all other status messages, as when the consumers' server has been killed.
+	Silent atomic.Bool
+}
+
+// Tap returns the option that connects to the server.
+func (r *Replicas) Tap(s *Server, stream string) nats.Option {
+	status := regexp.MustCompile(`HMSG \S+ (\d+) [^\r]*\r\nNATS/1\.0 \d`)
+	return s.Tap(func(c net.Conn, p []byte) (int, error) {
+		if r.Electing.Load() {
+			p = bytes.ReplaceAll(p, []byte("STREAM.INFO."+stream+" "), []byte("STREAM.NONE."+stream+" "))
+		}
+		return c.Write(p)
+	}, func(p []byte) {
+		if r.Claimed.Load() && bytes.Contains(p, []byte("stream_info_response")) && bytes.Contains(p, []byte(`"name":"`+stream+`"`)) {
+			copy(p, bytes.ReplaceAll(p, []byte(`"num_replicas":1`), []byte(`"num_replicas":3`)))
+		}
+		if r.Silent.Load() {
+			for _, at := range status.FindAllSubmatchIndex(p, -1) {
+				copy(p[at[2]:at[3]], "0000000000") // no subscription has this number
+			}
+		}
+	})
 }
 
 type tappedPipes struct {

@@ -11,7 +11,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/typedfold/fold/internal/store/erase"
-	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -150,12 +149,8 @@ func (p *pass) eraseRowFile(ctx context.Context) error {
 	if len(rows) == 0 {
 		return nil
 	}
-	selected := []rowfile.Selection{{Prefix: rows.CommonPrefix(), Selects: rows.Contains}}
-	if len(p.spans.In(store.SpaceIndex)) > 0 {
-		selected = append(selected, rowfile.AllGroups())
-	}
 	began := time.Now()
-	worked, err := p.rows.Erase(ctx, selected...)
+	worked, err := p.rows.Erase(ctx, rows.CommonPrefix(), rows.Contains, len(p.spans.In(store.SpaceIndex)) > 0)
 	p.waited += time.Since(began) - worked
 	return err
 }

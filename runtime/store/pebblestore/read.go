@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -21,7 +22,8 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 	s.mu.Lock()
 	at := s.applied
 	s.mu.Unlock()
-	snap := &Snapshot{snap: s.snapshots.open(s.db), store: s, groupSource: groupSource{s.rows, at.n}, cursor: at.cursor}
+	snap := &Snapshot{snap: s.snapshots.open(s.db), store: s, n: at.n, cursor: at.cursor}
+	snap.embeddedGroups = groups.Embed((*snapshotGroups)(snap))
 	if s.begun.Load() <= at.n { // so it has no later batch
 		return snap, nil
 	}
@@ -35,11 +37,12 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 
 // Snapshot is a point-in-time view of a Store.
 type Snapshot struct {
-	snap        numberedSnapshot
-	store       *Store
-	groupSource // it has at least the batches up to asOf
-	cursor      kv.Cursor
-	closed      atomic.Bool
+	snap   numberedSnapshot
+	store  *Store
+	n      uint64 // it has at least the batches up to this one
+	cursor kv.Cursor
+	closed atomic.Bool
+	embeddedGroups
 }
 
 // Get fills v with the value of key in the snapshot.
@@ -47,7 +50,7 @@ func (s *Snapshot) Get(key []byte, v *store.Value) (bool, error) {
 	if s.closed.Load() {
 		return false, store.ErrClosed
 	}
-	if found, ok := s.rows.Get(key, s.asOf, v); ok {
+	if found, ok := s.store.rows.Get(key, s.n, v); ok {
 		return found, nil
 	}
 	return s.store.get(s.snap.Snapshot, key, v)

@@ -22,18 +22,27 @@ func (s *Store) Get(key []byte, v *store.Value) (bool, error) {
 	return s.get(s.db, key, v)
 }
 
-// groupSource is embedded in Store and Snapshot, so that they are a groups.Source without a method of their own.
-type groupSource struct {
-	rows *rowfile.Rows // nil with NoRowFile
-	asOf uint64        // the last batch that a read may see
-}
+// embeddedGroups is embedded in Store and Snapshot under a name that is not exported.
+type embeddedGroups = groups.Embedded
 
-// Groups implements groups.Source.
-func (s *groupSource) Groups() (groups.File, uint64) { return s.rows.Groups(s.asOf) }
+// storeGroups and snapshotGroups implement groups.Source.
+type (
+	storeGroups    Store
+	snapshotGroups Snapshot
+)
+
+func (s *storeGroups) Groups() (groups.File, uint64) { return s.rows.Groups(math.MaxUint64) }
+
+func (s *snapshotGroups) Groups() (groups.File, uint64) {
+	if s.closed.Load() {
+		return nil, 0
+	}
+	return s.store.rows.Groups(s.n)
+}
 
 // openRows opens the row file, or removes it if the store does without. memTable is the size of the store's memtables.
 func (s *Store) openRows(memTable uint64) error {
-	s.asOf = math.MaxUint64
+	s.embeddedGroups = groups.Embed((*storeGroups)(s))
 	if s.opts.NoRowFile {
 		rowfile.Remove(s.opts.FS, s.path)
 		return nil
@@ -48,7 +57,7 @@ func (s *Store) openRows(memTable uint64) error {
 		Map:         s.opts.FS == vfs.Default || s.opts.FS == readOnlyFS{vfs.Default},
 		MemoryLimit: memoryLimit(),
 		BufferBytes: int(4 * min(memTable, 4<<20)),
-		Scan:        s.scanRows, Groups: list.Bytes, Entries: s.scanEntries, StoredBytes: s.tableBytes,
+		Scan:        s.scanRows, Groups: groups.Parse(list.Bytes), Entries: s.scanEntries, StoredBytes: s.tableBytes,
 		Logger: s.opts.Logger.With("component", Backend),
 	}
 	if s.opts.ReadOnly {

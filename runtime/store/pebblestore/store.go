@@ -36,6 +36,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/internal/store/turns"
 	sysdisk "github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/kv"
@@ -78,14 +79,15 @@ type Store struct {
 	// health stops the timing of disk operations.
 	health io.Closer
 
-	share *share // nil for a store with a block cache of its own
-	groupSource
+	share *share        // nil for a store with a block cache of its own
+	rows  *rowfile.Rows // nil with NoRowFile
 	// filtersFit is set while the block cache has room for the filters of the last level.
 	filtersFit atomic.Bool
 	turnSource
 	damageSource
 	markSource
 	eraseSource
+	embeddedGroups
 
 	snapshots  snapshots
 	tombstones tombstones

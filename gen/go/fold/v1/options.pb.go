@@ -1088,9 +1088,9 @@ type Index struct {
 	// Changed: SAFE; the entries stay the same.
 	OneLabel bool `protobuf:"varint,7,opt,name=one_label,json=oneLabel,proto3" json:"one_label,omitempty"`
 	// A field by which ListBy sorts, so that Reverse gives the newest rows first
-	// if it holds a time. Rows in which it is unset come before all others, and
-	// rows with the same value are in key order. Of a string or bytes, the first
-	// 256 bytes count. It cannot be repeated or have debug_redact. With no
+	// if it holds a time. If it has presence, rows in which it is unset come
+	// first. Rows with the same value are in key order. Of a string or bytes, the
+	// first 256 bytes count. It cannot be repeated or have debug_redact. With no
 	// fields, the index lists the whole table.
 	//
 	// Default: none; rows are in key order.

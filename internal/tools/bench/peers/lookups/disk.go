@@ -199,7 +199,8 @@ func (e boltEngine) write(entries []entry) {
 	check(e.Update(func(tx *bolt.Tx) error {
 		for _, w := range entries {
 			b := must(tx.CreateBucketIfNotExists(tableNames[w.table]))
-			if b.FillPercent = 0.9; w.value == nil {
+			b.FillPercent = 0.9
+			if w.value == nil {
 				check(b.Delete(w.key))
 			} else {
 				check(b.Put(w.key, w.value))

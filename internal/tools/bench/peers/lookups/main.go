@@ -53,7 +53,8 @@ func check(err error) {
 }
 
 func main() {
-	if flag.Parse(); *only != "" {
+	flag.Parse()
+	if *only != "" {
 		s := open(*only)
 		defer s.close()
 		readFiles(filepath.Join(*dir, strings.TrimSuffix(*only, "-resident")))

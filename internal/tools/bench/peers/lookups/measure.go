@@ -120,7 +120,8 @@ func pass(s side, kind string, queries []query, threads int) (cpuUS, p99US, allo
 			at := int(time.Now().UnixNano()*7919) & (len(queries) - 1)
 			began := cpu(unix.CLOCK_THREAD_CPUTIME_ID)
 			for ; n%512 != 0 || cpu(unix.CLOCK_THREAD_CPUTIME_ID)-began < *length; n++ {
-				if q := &queries[(at+n)&(len(queries)-1)]; n%8 != 0 {
+				q := &queries[(at+n)&(len(queries)-1)]
+				if n%8 != 0 {
 					a.ask(q)
 				} else {
 					t := time.Now()

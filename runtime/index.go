@@ -75,13 +75,11 @@ func GetIndex[K Key, V proto.Message](ctx context.Context, t IndexedTable[K, V],
 //go:noinline
 func PeekUnique(t interface{ untyped() *view }, name string, key IndexKey) any {
 	v := t.untyped()
-	if v.t.residents == nil || v.snap != nil || !v.t.ready.Load() {
-		panic(v.peekMisuse())
-	}
+	indexes := v.residentIndexes()
 	if key.err != nil { // no row has such a time
 		return nil
 	}
-	return v.t.lookups.Only(v.t.gate, name, key.tokens)
+	return indexes.Only(v.t.gate, name, key.tokens)
 }
 
 func (v *view) lookup(ctx context.Context, name string, key IndexKey, opts []ReadOption) *query {

@@ -41,18 +41,24 @@ func (t *Table[K, V]) untyped() *view { return t.v }
 
 func (t *UnorderedTable[K, V]) untyped() *view { return t.t.v }
 
+// residentIndexes returns the indexes in memory, and panics where Peek does.
+func (v *view) residentIndexes() *index.Resident {
+	if v.t.residents == nil || v.snap != nil || !v.t.ready.Load() {
+		panic(v.peekMisuse())
+	}
+	return v.t.lookups
+}
+
 // peekMatch yields the resident rows that match, or returns the value of the first if yield is nil.
 //
 //go:noinline
 func (v *view) peekMatch(name string, key IndexKey, q *index.Query, yield func(index.Row) bool) any {
-	switch t := v.t; {
-	case t.residents == nil || v.snap != nil || !t.ready.Load():
-		panic(v.peekMisuse())
+	switch indexes := v.residentIndexes(); {
 	case key.err != nil: // no row has such a time
 	case yield == nil:
-		return t.lookups.First(t.gate, name, key.tokens, q)
+		return indexes.First(v.t.gate, name, key.tokens, q)
 	default:
-		t.lookups.All(t.gate, name, key.tokens, q, yield)
+		indexes.All(v.t.gate, name, key.tokens, q, yield)
 	}
 	return nil
 }

@@ -101,7 +101,8 @@ func main() {
 }
 
 func open(name string) side {
-	switch file := filepath.Join(*dir, name); name {
+	file := filepath.Join(*dir, name)
+	switch name {
 	case "bbolt":
 		return diskSide{openBolt(file)}
 	case "lmdb":

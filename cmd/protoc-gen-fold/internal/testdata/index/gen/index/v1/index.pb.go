@@ -331,7 +331,7 @@ var File_index_v1_index_proto protoreflect.FileDescriptor
 
 const file_index_v1_index_proto_rawDesc = "" +
 	"\n" +
-	"\x14index/v1/index.proto\x12\bindex.v1\x1a\x15fold/v1/options.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12tint/v1/tint.proto\"\xbe\x06\n" +
+	"\x14index/v1/index.proto\x12\bindex.v1\x1a\x15fold/v1/options.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12tint/v1/tint.proto\"\xeb\x06\n" +
 	"\x04Item\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x17\n" +
@@ -352,7 +352,7 @@ const file_index_v1_index_proto_rawDesc = "" +
 	"\x04rank\x18\x10 \x01(\x0e2\r.tint.v1.TintB\b\xca\xc8\xf2\xb7\f\x02\b\x05R\x04rank\x1a2\n" +
 	"\x04Spec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\x03raw\x18\x02 \x01(\fB\b\xca\xc8\xf2\xb7\f\x02\b\x01R\x03raw:\xa9\x02\xca\xc8\xf2\xb7\f\xa2\x02\n" +
+	"\x03raw\x18\x02 \x01(\fB\b\xca\xc8\xf2\xb7\f\x02\b\x01R\x03raw:\xd6\x02\xca\xc8\xf2\xb7\f\xcf\x02\n" +
 	"\x16item.{tenant}.{domain}2\x12\n" +
 	"\aby_node\x12\anode_id2\x0e\n" +
 	"\x04cert\x12\x04cert\x18\x012\x1f\n" +
@@ -364,7 +364,9 @@ const file_index_v1_index_proto_rawDesc = "" +
 	"\aby_same\x12\aspec.id\x12\aspec_id2\x14\n" +
 	"\x06by_raw\x12\bspec.raw\x18\x0128\n" +
 	"\x06by_all\x12\anode_id\x12\x04cert\x12\x04seen\x12\x04left\x12\x04tint\x12\x02on\x12\x03i32\x12\x04tags2\x0f\n" +
-	"\aby_rank\x12\x04rank\"\xd3\x02\n" +
+	"\aby_rank\x12\x04rank2\x1a\n" +
+	"\tby_newest\x12\anode_idB\x04seen2\x0f\n" +
+	"\aby_seenB\x04seen\"\xd3\x02\n" +
 	"\tUnordered\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x05R\x02id\x12\x19\n" +
 	"\x05owner\x18\x02 \x01(\tH\x00R\x05owner\x88\x01\x01\x12\x14\n" +

@@ -95,7 +95,7 @@ func (t ThingTable) GetRow(ctx context.Context, key ThingKey) (ThingRow, bool, e
 func (t ThingTable) Peek(key ThingKey) (*Thing, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ThingAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ThingTable) List(ctx context.Context, prefix ThingPrefix, opts ...runtime.ReadOption) iter.Seq2[ThingRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

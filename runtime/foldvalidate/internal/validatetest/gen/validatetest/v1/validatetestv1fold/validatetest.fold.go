@@ -170,7 +170,7 @@ func (t AccountTable) GetRow(ctx context.Context, key AccountKey) (AccountRow, b
 func (t AccountTable) Peek(key AccountKey) (*validatetestv1.Account, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as AccountAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t AccountTable) List(ctx context.Context, prefix AccountPrefix, opts ...runtime.ReadOption) iter.Seq2[AccountRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -319,7 +319,7 @@ func (t SecretTable) GetRow(ctx context.Context, key SecretKey) (SecretRow, bool
 func (t SecretTable) Peek(key SecretKey) (*validatetestv1.Secret, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as SecretAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t SecretTable) List(ctx context.Context, prefix SecretPrefix, opts ...runtime.ReadOption) iter.Seq2[SecretRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -468,7 +468,7 @@ func (t BrokenTable) GetRow(ctx context.Context, key BrokenKey) (BrokenRow, bool
 func (t BrokenTable) Peek(key BrokenKey) (*validatetestv1.Broken, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as BrokenAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t BrokenTable) List(ctx context.Context, prefix BrokenPrefix, opts ...runtime.ReadOption) iter.Seq2[BrokenRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

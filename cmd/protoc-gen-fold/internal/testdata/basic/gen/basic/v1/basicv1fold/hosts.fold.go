@@ -174,7 +174,7 @@ func (t HostTable) GetRow(ctx context.Context, key HostKey) (HostRow, bool, erro
 func (t HostTable) Peek(key HostKey) (*basicv1.Host, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as HostAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t HostTable) List(ctx context.Context, prefix HostPrefix, opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -326,7 +326,7 @@ func (t Host_SlotTable) GetRow(ctx context.Context, key Host_SlotKey) (Host_Slot
 func (t Host_SlotTable) Peek(key Host_SlotKey) (*basicv1.Host_Slot, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as Host_SlotAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t Host_SlotTable) List(ctx context.Context, prefix Host_SlotPrefix, opts ...runtime.ReadOption) iter.Seq2[Host_SlotRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -479,7 +479,7 @@ func (t OriginTable) GetRow(ctx context.Context, key OriginKey) (OriginRow, bool
 func (t OriginTable) Peek(key OriginKey) (*basicv1.HttpOrigin, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as OriginAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OriginTable) List(ctx context.Context, prefix OriginPrefix, opts ...runtime.ReadOption) iter.Seq2[OriginRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

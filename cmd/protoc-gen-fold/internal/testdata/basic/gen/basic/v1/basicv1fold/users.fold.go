@@ -90,7 +90,7 @@ func (t UserTable) GetRow(ctx context.Context, key UserKey) (UserRow, bool, erro
 func (t UserTable) Peek(key UserKey) (*basicv1.User, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as UserAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t UserTable) List(ctx context.Context, prefix UserPrefix, opts ...runtime.ReadOption) iter.Seq2[UserRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -96,7 +96,7 @@ func (t ItemTable) GetRow(ctx context.Context, key ItemKey) (ItemRow, bool, erro
 func (t ItemTable) Peek(key ItemKey) (*anypb.Item, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ItemAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ItemTable) List(ctx context.Context, prefix ItemPrefix, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

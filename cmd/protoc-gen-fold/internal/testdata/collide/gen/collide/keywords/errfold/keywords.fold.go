@@ -238,7 +238,7 @@ func (t WordTable) GetRow(ctx context.Context, key WordKey) (WordRow, bool, erro
 func (t WordTable) Peek(key WordKey) (*errpb.Word, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as WordAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t WordTable) List(ctx context.Context, prefix WordPrefix, opts ...runtime.ReadOption) iter.Seq2[WordRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -398,7 +398,7 @@ func (t NameTable) GetRow(ctx context.Context, key NameKey) (NameRow, bool, erro
 func (t NameTable) Peek(key NameKey) (*errpb.Name, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as NameAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t NameTable) List(ctx context.Context, prefix NamePrefix, opts ...runtime.ReadOption) iter.Seq2[NameRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -563,7 +563,7 @@ func (t ImportTable) GetRow(ctx context.Context, key ImportKey) (ImportRow, bool
 func (t ImportTable) Peek(key ImportKey) (*errpb.Import, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ImportAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ImportTable) List(ctx context.Context, prefix ImportPrefix, opts ...runtime.ReadOption) iter.Seq2[ImportRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -713,7 +713,7 @@ func (t GetTable) GetRow(ctx context.Context, key GetKey) (GetRow, bool, error) 
 func (t GetTable) Peek(key GetKey) (*errpb.Get, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as GetAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t GetTable) List(ctx context.Context, prefix GetPrefix, opts ...runtime.ReadOption) iter.Seq2[GetRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

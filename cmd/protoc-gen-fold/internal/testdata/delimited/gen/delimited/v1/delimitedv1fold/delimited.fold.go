@@ -91,7 +91,7 @@ func (t RunTable) GetRow(ctx context.Context, key RunKey) (RunRow, bool, error) 
 func (t RunTable) Peek(key RunKey) (*delimitedv1.Run, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as RunAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RunTable) List(ctx context.Context, prefix RunPrefix, opts ...runtime.ReadOption) iter.Seq2[RunRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -171,7 +171,7 @@ func (t EntryTable) GetRow(ctx context.Context, key EntryKey) (EntryRow, bool, e
 func (t EntryTable) Peek(key EntryKey) (*fillv1.Entry, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as EntryAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t EntryTable) List(ctx context.Context, prefix EntryPrefix, opts ...runtime.ReadOption) iter.Seq2[EntryRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -318,7 +318,7 @@ func (t OnlyTable) GetRow(ctx context.Context, key OnlyKey) (OnlyRow, bool, erro
 func (t OnlyTable) Peek(key OnlyKey) (*fillv1.Only, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as OnlyAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OnlyTable) List(ctx context.Context, prefix OnlyPrefix, opts ...runtime.ReadOption) iter.Seq2[OnlyRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

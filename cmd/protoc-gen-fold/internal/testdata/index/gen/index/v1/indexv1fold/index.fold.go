@@ -144,7 +144,7 @@ func (t ItemTable) GetRow(ctx context.Context, key ItemKey) (ItemRow, bool, erro
 func (t ItemTable) Peek(key ItemKey) (*indexv1.Item, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ItemAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ItemTable) List(ctx context.Context, prefix ItemPrefix, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -188,7 +188,13 @@ func (t ItemTable) CountByNode(ctx context.Context, nodeID string) (uint64, erro
 
 // GetByCert returns the row with this cert, or a *fold.NotUniqueError if there are several.
 func (t ItemTable) GetByCert(ctx context.Context, cert []byte) (ItemRow, bool, error) {
-	return runtime.GetIndex[ItemKey, *indexv1.Item](ctx, t.Table, "cert", runtime.NewIndexKey(runtime.AppendHex(nil, string(cert)), nil))
+	return runtime.GetIndex[ItemKey, *indexv1.Item](ctx, t.Table, "cert", runtime.NewIndexKey(runtime.AppendBytesHex(nil, cert), nil))
+}
+
+// PeekByCert returns the row of GetByCert from memory, as Peek does. It returns false if there are several.
+func (t ItemTable) PeekByCert(cert []byte) (*indexv1.Item, bool) {
+	m, ok := runtime.PeekUnique(t.Table, "cert", runtime.NewIndexKey(runtime.AppendBytesHex(make([]byte, 0, 256), cert), nil)).(*indexv1.Item)
+	return m, ok
 }
 
 // ListByTimes yields the rows with this seen, node_id and left, in key order.
@@ -265,19 +271,25 @@ func (t ItemTable) CountBySame(ctx context.Context, specID string, specID_ strin
 
 // GetByRaw returns the row with this spec.raw, or a *fold.NotUniqueError if there are several.
 func (t ItemTable) GetByRaw(ctx context.Context, specRaw []byte) (ItemRow, bool, error) {
-	return runtime.GetIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_raw", runtime.NewIndexKey(runtime.AppendESC(nil, string(specRaw)), nil))
+	return runtime.GetIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_raw", runtime.NewIndexKey(runtime.AppendBytesESC(nil, specRaw), nil))
+}
+
+// PeekByRaw returns the row of GetByRaw from memory, as Peek does. It returns false if there are several.
+func (t ItemTable) PeekByRaw(specRaw []byte) (*indexv1.Item, bool) {
+	m, ok := runtime.PeekUnique(t.Table, "by_raw", runtime.NewIndexKey(runtime.AppendBytesESC(make([]byte, 0, 256), specRaw), nil)).(*indexv1.Item)
+	return m, ok
 }
 
 // ListByAll yields the rows with this node_id, cert, seen, left, tint, on, i32 and element of tags, in key order.
 func (t ItemTable) ListByAll(ctx context.Context, nodeID string, cert []byte, seen runtime.Time, left runtime.Span, tint contextpb.Tint, on bool, i32 int32, tags string, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
-	dst, err := runtime.AppendTime(append(runtime.AppendHex(append(runtime.AppendESC(nil, nodeID), '.'), string(cert)), '.'), "seen", seen)
+	dst, err := runtime.AppendTime(append(runtime.AppendBytesHex(append(runtime.AppendESC(nil, nodeID), '.'), cert), '.'), "seen", seen)
 	dst, err = runtime.ThenSpan(dst, err, "left", left)
 	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_all", runtime.NewIndexKey(runtime.AppendESC(append(runtime.AppendHexInt(append(runtime.AppendBool(append(runtime.AppendInt(append(dst, '.'), tint), '.'), on), '.'), i32), '.'), tags), err), opts...)
 }
 
 // CountByAll returns the number of rows with this node_id, cert, seen, left, tint, on, i32 and element of tags.
 func (t ItemTable) CountByAll(ctx context.Context, nodeID string, cert []byte, seen runtime.Time, left runtime.Span, tint contextpb.Tint, on bool, i32 int32, tags string) (uint64, error) {
-	dst, err := runtime.AppendTime(append(runtime.AppendHex(append(runtime.AppendESC(nil, nodeID), '.'), string(cert)), '.'), "seen", seen)
+	dst, err := runtime.AppendTime(append(runtime.AppendBytesHex(append(runtime.AppendESC(nil, nodeID), '.'), cert), '.'), "seen", seen)
 	dst, err = runtime.ThenSpan(dst, err, "left", left)
 	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_all", runtime.NewIndexKey(runtime.AppendESC(append(runtime.AppendHexInt(append(runtime.AppendBool(append(runtime.AppendInt(append(dst, '.'), tint), '.'), on), '.'), i32), '.'), tags), err))
 }
@@ -290,6 +302,26 @@ func (t ItemTable) ListByRank(ctx context.Context, rank contextpb.Tint, opts ...
 // CountByRank returns the number of rows with this rank.
 func (t ItemTable) CountByRank(ctx context.Context, rank contextpb.Tint) (uint64, error) {
 	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_rank", runtime.NewIndexKey(runtime.AppendHexInt(nil, rank), nil))
+}
+
+// ListByNewest yields the rows with this node_id, in the order of seen.
+func (t ItemTable) ListByNewest(ctx context.Context, nodeID string, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_newest", runtime.NewIndexKey(runtime.AppendESC(nil, nodeID), nil), opts...)
+}
+
+// CountByNewest returns the number of rows with this node_id.
+func (t ItemTable) CountByNewest(ctx context.Context, nodeID string) (uint64, error) {
+	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_newest", runtime.NewIndexKey(runtime.AppendESC(nil, nodeID), nil))
+}
+
+// ListBySeen yields the rows of the table, in the order of seen.
+func (t ItemTable) ListBySeen(ctx context.Context, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_seen", runtime.NewIndexKey(nil, nil), opts...)
+}
+
+// CountBySeen returns the number of rows of the table.
+func (t ItemTable) CountBySeen(ctx context.Context) (uint64, error) {
+	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_seen", runtime.NewIndexKey(nil, nil))
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.
@@ -411,7 +443,7 @@ func (t UnorderedTable) Peek(key UnorderedKey) (*indexv1.Unordered, bool) {
 }
 
 // List yields the rows of a prefix, such as UnorderedAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t UnorderedTable) List(ctx context.Context, prefix UnorderedPrefix, opts ...runtime.ReadOption) iter.Seq2[UnorderedRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
@@ -455,6 +487,14 @@ func (t UnorderedTable) GetByOwnerAndID(ctx context.Context, owner string, id in
 	dst := runtime.AppendESC(nil, owner)
 	dst = runtime.AppendInt(append(dst, '.'), id)
 	return runtime.GetIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "owner_and_id", runtime.NewIndexKey(dst, nil))
+}
+
+// PeekByOwnerAndID returns the row of GetByOwnerAndID from memory, as Peek does. It returns false if there are several.
+func (t UnorderedTable) PeekByOwnerAndID(owner string, id int32) (*indexv1.Unordered, bool) {
+	dst := runtime.AppendESC(make([]byte, 0, 256), owner)
+	dst = runtime.AppendInt(append(dst, '.'), id)
+	m, ok := runtime.PeekUnique(t.UnorderedTable, "owner_and_id", runtime.NewIndexKey(dst, nil)).(*indexv1.Unordered)
+	return m, ok
 }
 
 // MatchByRequest yields the rows that match by id, since, element of hosts, prefix and range, the most specific first.

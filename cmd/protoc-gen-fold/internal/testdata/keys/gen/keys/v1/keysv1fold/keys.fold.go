@@ -369,7 +369,7 @@ func (t PlainTable) GetRow(ctx context.Context, key PlainKey) (PlainRow, bool, e
 func (t PlainTable) Peek(key PlainKey) (*keysv1.Plain, bool) { return t.UnorderedTable.Peek(key) }
 
 // List yields the rows of a prefix, such as PlainAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PlainTable) List(ctx context.Context, prefix PlainPrefix, opts ...runtime.ReadOption) iter.Seq2[PlainRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
@@ -531,7 +531,7 @@ func (t MomentTable) GetRow(ctx context.Context, key MomentKey) (MomentRow, bool
 func (t MomentTable) Peek(key MomentKey) (*keysv1.Moment, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as MomentAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t MomentTable) List(ctx context.Context, prefix MomentPrefix, opts ...runtime.ReadOption) iter.Seq2[MomentRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -709,7 +709,7 @@ func (t FilledTable) GetRow(ctx context.Context, key FilledKey) (FilledRow, bool
 func (t FilledTable) Peek(key FilledKey) (*keysv1.Filled, bool) { return t.UnorderedTable.Peek(key) }
 
 // List yields the rows of a prefix, such as FilledAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t FilledTable) List(ctx context.Context, prefix FilledPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
@@ -873,7 +873,7 @@ func (t LeaseTable) GetRow(ctx context.Context, key LeaseKey) (LeaseRow, bool, e
 func (t LeaseTable) Peek(key LeaseKey) (*keysv1.Lease, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as LeaseAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LeaseTable) List(ctx context.Context, prefix LeasePrefix, opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -1048,7 +1048,7 @@ func (t BlobTable) GetRow(ctx context.Context, key BlobKey) (BlobRow, bool, erro
 func (t BlobTable) Peek(key BlobKey) (*keysv1.Blob, bool) { return t.UnorderedTable.Peek(key) }
 
 // List yields the rows of a prefix, such as BlobAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t BlobTable) List(ctx context.Context, prefix BlobPrefix, opts ...runtime.ReadOption) iter.Seq2[BlobRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
@@ -1197,7 +1197,7 @@ func (t MixedTable) GetRow(ctx context.Context, key MixedKey) (MixedRow, bool, e
 func (t MixedTable) Peek(key MixedKey) (*keysv1.Mixed, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as MixedAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t MixedTable) List(ctx context.Context, prefix MixedPrefix, opts ...runtime.ReadOption) iter.Seq2[MixedRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

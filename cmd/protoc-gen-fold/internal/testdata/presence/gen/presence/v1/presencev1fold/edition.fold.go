@@ -108,7 +108,7 @@ func (t EditionTable) GetRow(ctx context.Context, key EditionKey) (EditionRow, b
 func (t EditionTable) Peek(key EditionKey) (*presencev1.Edition, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as EditionAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t EditionTable) List(ctx context.Context, prefix EditionPrefix, opts ...runtime.ReadOption) iter.Seq2[EditionRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

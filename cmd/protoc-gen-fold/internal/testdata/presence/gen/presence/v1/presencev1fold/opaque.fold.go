@@ -99,7 +99,7 @@ func (t OpaqueTable) GetRow(ctx context.Context, key OpaqueKey) (OpaqueRow, bool
 func (t OpaqueTable) Peek(key OpaqueKey) (*presencev1.Opaque, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as OpaqueAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OpaqueTable) List(ctx context.Context, prefix OpaquePrefix, opts ...runtime.ReadOption) iter.Seq2[OpaqueRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -94,7 +94,7 @@ func (t ThreeTable) GetRow(ctx context.Context, key ThreeKey) (ThreeRow, bool, e
 func (t ThreeTable) Peek(key ThreeKey) (*presencev1.Three, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ThreeAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ThreeTable) List(ctx context.Context, prefix ThreePrefix, opts ...runtime.ReadOption) iter.Seq2[ThreeRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

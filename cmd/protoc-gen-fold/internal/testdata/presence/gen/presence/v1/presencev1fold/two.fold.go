@@ -105,7 +105,7 @@ func (t TwoTable) GetRow(ctx context.Context, key TwoKey) (TwoRow, bool, error) 
 func (t TwoTable) Peek(key TwoKey) (*presencev1.Two, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as TwoAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TwoTable) List(ctx context.Context, prefix TwoPrefix, opts ...runtime.ReadOption) iter.Seq2[TwoRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

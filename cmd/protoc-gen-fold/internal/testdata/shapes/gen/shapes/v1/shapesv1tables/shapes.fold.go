@@ -246,7 +246,7 @@ func (t SettingsTable) GetRow(ctx context.Context, key SettingsKey) (SettingsRow
 func (t SettingsTable) Peek(key SettingsKey) (*shapesv1.Settings, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as SettingsAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t SettingsTable) List(ctx context.Context, prefix SettingsPrefix, opts ...runtime.ReadOption) iter.Seq2[SettingsRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -400,7 +400,7 @@ func (t BlobTable) GetRow(ctx context.Context, key BlobKey) (BlobRow, bool, erro
 func (t BlobTable) Peek(key BlobKey) (*shapesv1.Blob, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as BlobAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t BlobTable) List(ctx context.Context, prefix BlobPrefix, opts ...runtime.ReadOption) iter.Seq2[BlobRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -547,7 +547,7 @@ func (t TreeTable) GetRow(ctx context.Context, key TreeKey) (TreeRow, bool, erro
 func (t TreeTable) Peek(key TreeKey) (*shapesv1.Tree, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as TreeAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TreeTable) List(ctx context.Context, prefix TreePrefix, opts ...runtime.ReadOption) iter.Seq2[TreeRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -702,7 +702,7 @@ func (t MetaTable) GetRow(ctx context.Context, key MetaKey) (MetaRow, bool, erro
 func (t MetaTable) Peek(key MetaKey) (*shapesv1.Meta, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as MetaAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t MetaTable) List(ctx context.Context, prefix MetaPrefix, opts ...runtime.ReadOption) iter.Seq2[MetaRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -859,7 +859,7 @@ func (t LeafTable) GetRow(ctx context.Context, key LeafKey) (LeafRow, bool, erro
 func (t LeafTable) Peek(key LeafKey) (*shapesv1.Leaf, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as LeafAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LeafTable) List(ctx context.Context, prefix LeafPrefix, opts ...runtime.ReadOption) iter.Seq2[LeafRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -140,7 +140,7 @@ func (t DecideTable) GetRow(ctx context.Context, key DecideKey) (DecideRow, bool
 func (t DecideTable) Peek(key DecideKey) (*viewsv1.Decide, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as DecideAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t DecideTable) List(ctx context.Context, prefix DecidePrefix, opts ...runtime.ReadOption) iter.Seq2[DecideRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -236,7 +236,7 @@ func (t OrderTable) GetRow(ctx context.Context, key OrderKey) (OrderRow, bool, e
 func (t OrderTable) Peek(key OrderKey) (*viewsv1.Order, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as OrderAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OrderTable) List(ctx context.Context, prefix OrderPrefix, opts ...runtime.ReadOption) iter.Seq2[OrderRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

@@ -244,7 +244,7 @@ func (t TextTable) GetRow(ctx context.Context, key TextKey) (TextRow, bool, erro
 func (t TextTable) Peek(key TextKey) (*typesv1.Text, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as TextAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TextTable) List(ctx context.Context, prefix TextPrefix, opts ...runtime.ReadOption) iter.Seq2[TextRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -448,7 +448,7 @@ func (t NumberTable) GetRow(ctx context.Context, key NumberKey) (NumberRow, bool
 func (t NumberTable) Peek(key NumberKey) (*typesv1.Number, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as NumberAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t NumberTable) List(ctx context.Context, prefix NumberPrefix, opts ...runtime.ReadOption) iter.Seq2[NumberRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -611,7 +611,7 @@ func (t WideTable) GetRow(ctx context.Context, key WideKey) (WideRow, bool, erro
 func (t WideTable) Peek(key WideKey) (*typesv1.Wide, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as WideAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t WideTable) List(ctx context.Context, prefix WidePrefix, opts ...runtime.ReadOption) iter.Seq2[WideRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }
@@ -775,7 +775,7 @@ func (t ChoiceTable) GetRow(ctx context.Context, key ChoiceKey) (ChoiceRow, bool
 func (t ChoiceTable) Peek(key ChoiceKey) (*typesv1.Choice, bool) { return t.Table.Peek(key) }
 
 // List yields the rows of a prefix, such as ChoiceAll(), in the order of their NATS keys.
-// The options are fold.Limit, fold.Reverse and fold.KeysOnly.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ChoiceTable) List(ctx context.Context, prefix ChoicePrefix, opts ...runtime.ReadOption) iter.Seq2[ChoiceRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
 }

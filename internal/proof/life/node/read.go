@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -96,7 +97,10 @@ func (n *node) readInto(v *record.View, keys []string) (err error) {
 			return err
 		}
 		peeked, _ := n.edge.Tables.Item.Peek(key)
-		row, _, err := items.GetRow(ctx, key)
+		row, exists, err := items.GetRow(ctx, key)
+		if exists {
+			err = checkIndex(ctx, items, row)
+		}
 		if err != nil {
 			return err
 		}
@@ -112,6 +116,15 @@ func (n *node) readInto(v *record.View, keys []string) (err error) {
 		v.Rejected = append(v.Rejected, rejection.Key)
 	}
 	return nil
+}
+
+// checkIndex returns an error unless the unique index of a snapshot finds the row that GetRow has returned.
+func checkIndex(ctx context.Context, items lifev1fold.ItemTable, row lifev1fold.ItemRow) error {
+	found, _, err := items.GetByStamp(ctx, row.Value.GetStamp(), row.Key.Group, row.Key.ID)
+	if err == nil && found.Rev != row.Rev {
+		return fmt.Errorf("%v has revision %d, and its index finds revision %d", row.Key, row.Rev.Seq(), found.Rev.Seq())
+	}
+	return err
 }
 
 // state returns all that the node holds.

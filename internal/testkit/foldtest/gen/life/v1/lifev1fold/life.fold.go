@@ -210,6 +210,23 @@ func (t ItemTable) Reconcile(ctx context.Context, f func(ctx context.Context, ke
 // At returns the table as of a snapshot. It is valid until the snapshot is closed.
 func (t ItemTable) At(s *runtime.Snapshot) ItemTable { return ItemTable{t.Table.At(s)} }
 
+// GetByStamp returns the row with this stamp, group and id, or a *fold.NotUniqueError if there are several.
+func (t ItemTable) GetByStamp(ctx context.Context, stamp string, group string, id string) (ItemRow, bool, error) {
+	dst := runtime.AppendESC(nil, stamp)
+	dst = runtime.AppendESC(append(dst, '.'), group)
+	dst = runtime.AppendESC(append(dst, '.'), id)
+	return runtime.GetIndex[ItemKey, *lifev1.Item](ctx, t.Table, "by_stamp", runtime.NewIndexKey(dst, nil))
+}
+
+// PeekByStamp returns the row of GetByStamp from memory, as Peek does. It returns false if there are several.
+func (t ItemTable) PeekByStamp(stamp string, group string, id string) (*lifev1.Item, bool) {
+	dst := runtime.AppendESC(make([]byte, 0, 256), stamp)
+	dst = runtime.AppendESC(append(dst, '.'), group)
+	dst = runtime.AppendESC(append(dst, '.'), id)
+	m, ok := runtime.PeekUnique(t.Table, "by_stamp", runtime.NewIndexKey(dst, nil)).(*lifev1.Item)
+	return m, ok
+}
+
 // Put writes the row, whether or not it exists. It replaces the whole value.
 func (w ItemWriter) Put(ctx context.Context, row *lifev1.Item) (ItemRev, error) {
 	return w.Writer.Put(ctx, row)

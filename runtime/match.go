@@ -53,7 +53,8 @@ func (v *view) residentIndexes() *index.Resident {
 //
 //go:noinline
 func (v *view) peekMatch(name string, key IndexKey, q *index.Query, yield func(index.Row) bool) any {
-	switch indexes := v.residentIndexes(); {
+	indexes := v.residentIndexes()
+	switch {
 	case key.err != nil: // no row has such a time
 	case yield == nil:
 		return indexes.First(v.t.gate, name, key.tokens, q)

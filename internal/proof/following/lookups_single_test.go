@@ -87,7 +87,8 @@ func (n *lookupNode) findMovedValues() error {
 	}
 	rows := 0
 	for row, err := range n.table.MatchByHost(n.ctx, "a.example.com") {
-		if rows++; err != nil || len(row.Value.Hosts) == 0 {
+		rows++
+		if err != nil || len(row.Value.Hosts) == 0 {
 			return fmt.Errorf("the match yields %v, %v", row.Value, err)
 		}
 	}
@@ -175,7 +176,8 @@ func TestAPurgeErasesTheGroupsOfARow(t *testing.T) {
 					t.Fatalf("no file has %q before the purge", text)
 				}
 			}
-			if traces = append(traces, added...); len(added) == 4 {
+			traces = append(traces, added...)
+			if len(added) == 4 {
 				t.Fatal("the row has no groups of its own")
 			}
 		}

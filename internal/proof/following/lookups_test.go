@@ -175,7 +175,8 @@ func checkGet[V proto.Message](n *lookupNode, v *lookupView, q request, index st
 	var err error
 	sought := n.seeks(func() {
 		row, ok, getErr := get()
-		if err = getErr; ok {
+		err = getErr
+		if ok {
 			got = append(got, serviceOf(row))
 		}
 	})
@@ -331,7 +332,8 @@ func (n *lookupNode) writeDuringMatches() {
 			}
 			n.seen["a write during a match"]++
 			n.put(someService(n.r, oneOf(n.r, want[len(got):]...).key()))
-			if n.write(2); n.r.IntN(2) == 0 {
+			n.write(2)
+			if n.r.IntN(2) == 0 {
 				n.settle()
 			}
 		}

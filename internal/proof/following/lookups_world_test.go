@@ -175,7 +175,8 @@ func (n *lookupNode) delete(k lf.ServiceKey, opts ...fold.DeleteOption) {
 // putRejected writes a value that can't be decoded, or that has an invalid pattern.
 func (n *lookupNode) putRejected(k lf.ServiceKey) {
 	n.catchUp() // or else the fold may never see the value that it should keep
-	if s := someService(n.r, k); n.r.IntN(2) == 0 {
+	s := someService(n.r, k)
+	if n.r.IntN(2) == 0 {
 		s.Hosts = append(s.Hosts, "not valid")
 		rig.Set(n.t, n.log, k.String(), s)
 	} else {
@@ -242,7 +243,8 @@ func (n *lookupNode) putLarge() {
 func (n *lookupNode) setCrowd(size int) {
 	for i := range crowdSize {
 		s := someService(n.r, lf.ServiceKey{Tenant: "crowd", ID: uint32(i)})
-		if s.Hosts, s.Zone, s.Path = []string{crowdHost}, "eu", crowdPath(i); i < size {
+		s.Hosts, s.Zone, s.Path = []string{crowdHost}, "eu", crowdPath(i)
+		if i < size {
 			n.put(s)
 		} else {
 			n.delete(service{Service: s}.key())

@@ -119,7 +119,7 @@ func (n *node) readInto(v *record.View, keys []string) (err error) {
 }
 
 // checkIndex returns an error unless the unique index of a snapshot finds the row that GetRow has returned.
-func checkIndex(ctx context.Context, items lifev1fold.ItemTable, row lifev1fold.ItemRow) error {
+func checkIndex(ctx context.Context, items lifev1fold.ItemReadWriter, row lifev1fold.ItemRow) error {
 	found, _, err := items.GetByStamp(ctx, row.Value.GetStamp(), row.Key.Group, row.Key.ID)
 	if err == nil && found.Rev != row.Rev {
 		return fmt.Errorf("%v has revision %d, and its index finds revision %d", row.Key, row.Rev.Seq(), found.Rev.Seq())

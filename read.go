@@ -14,7 +14,7 @@ func Reverse() ReadOption { return runtime.Reverse() }
 
 // Page makes a listing begin after the row that token names, or at its first row if token is "". Give the size of the page with
 // [Limit]. When the loop over the listing ends, *next names the last row that the loop has received, or is "" if no row
-// follows that one. After an error it is the token from which to go on. next may be nil.
+// follows that one. A listing that fails before its first row sets it to token. next may be nil.
 //
 // A token is safe in a URL, and works on every node. It never leads outside the listing. One that is damaged, or is from another
 // prefix, index value or direction, fails the listing with [ErrPageToken].

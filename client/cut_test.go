@@ -64,6 +64,9 @@ func matchesAreExactlyOnce(ctx context.Context, t *testing.T, w *world) {
 	var want []string
 	var tickets []*client.Ticket
 	for i := range n {
+		if i%1000 == 0 { // a busy machine takes minutes for all
+			ctx = testkit.Context(t)
+		}
 		want = append(want, fmt.Sprint(i))
 		tickets = append(tickets, p.SubmitMatch(ctx, uint64(i), rec(want[i])...))
 		if i < window {

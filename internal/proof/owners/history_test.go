@@ -47,6 +47,8 @@ type candidate struct {
 	campaign func(context.Context) (term, error)
 	write    func(ctx context.Context, token, id string) error
 
+	lastWrite atomic.Value // the text of its result, for the log of a history that is stuck
+
 	paused sync.RWMutex
 	// fast hides the heartbeats.
 	fast atomic.Bool
@@ -131,6 +133,7 @@ func (c *candidate) run(t *testing.T) {
 			if h.ctx.Err() == nil {
 				t.Errorf("campaign: %v", err)
 			}
+			t.Logf("candidate %d ends in a campaign: %v", c.number, err)
 			return
 		}
 		c.fast.Store(false)
@@ -141,6 +144,7 @@ func (c *candidate) run(t *testing.T) {
 		writers.Wait()
 		won.Resign()
 	}
+	t.Logf("candidate %d ends as a writer; its last whole attempt returned: %v", c.number, c.lastWrite.Load())
 }
 
 func fencedOut(err error) bool {
@@ -155,6 +159,9 @@ func (c *candidate) writeUntilFencedOut(token string) {
 		err = c.write(ctx, token, id)
 		cancel()
 		h.record(c.number, token, id, err)
+		if h.ctx.Err() == nil {
+			c.lastWrite.Store(fmt.Sprint(err))
+		}
 		time.Sleep(30 * time.Millisecond) // Real time: it paces the writes.
 	}
 }

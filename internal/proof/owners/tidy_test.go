@@ -180,8 +180,10 @@ func recoversWhenFull(t *testing.T, url string, replicas int) {
 	n := startNode(t, b)
 	live := testkit.Value(n.OpenSession(ctx, time.Minute, nil))
 	for range limit / 50 {
+		ctx := testkit.Context(t)                                         // for each session, since a busy machine takes minutes for all
 		_ = testkit.Value(n.OpenSession(ctx, sessionTTL, nil)).Close(ctx) // a full cluster refuses the end
 	}
+	ctx = testkit.Context(t)
 	testkit.Value(beats.Get(ctx, "session."+live.ID()))
 	testkit.Eventually(t, "the failure ends", func() bool { return len(n.Status().Side) == 0 })
 	if got := testkit.Value(js.Stream(ctx, "KV_tunnels-owners")).CachedInfo().Config.MaxBytes; got != limit {

@@ -57,14 +57,30 @@ func (b *Build) Run(ctx context.Context) error {
 			return fmt.Errorf("build indexes of table %s: %w", x.codec.Name, err)
 		}
 	}
+	if err := b.listGroups(); err != nil {
+		return fmt.Errorf("read the list of groups: %w", err)
+	}
 	if err := b.flush(ctx, false); err != nil {
 		return fmt.Errorf("mark indexes as built: %w", err)
 	}
 	return nil
 }
 
+// listGroups adds the op that brings the store's list of groups up to date, if it is not.
+func (b *Build) listGroups() error {
+	var stored store.Value
+	defer stored.Release()
+	if _, err := b.Store.Get([]byte(groups.Key), &stored); err != nil {
+		return err
+	}
+	if list := groupsOf(b.Tables).Record(); !bytes.Equal(list, stored.Bytes) {
+		b.add(store.Op{Key: []byte(groups.Key), Value: list, Delete: len(list) == 0})
+	}
+	return nil
+}
+
 // marks returns the prefixes of the indexes that are built, and removes all other marks: those of removed or redefined
-// indexes, and those of unregistered tables, whose entries this fold would not maintain. It also brings the list of groups up to date.
+// indexes, and those of unregistered tables, whose entries this fold would not maintain.
 func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
 	want := map[string]*index{}  // by mark
 	checked := map[string]bool{} // the marks that a migration has set
@@ -74,22 +90,17 @@ func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
 			want[string(x.mark(&x.list[i]))] = &x.list[i]
 		}
 	}
-	built, grouped, listed := map[string]bool{}, groupsOf(b.Tables).Record(), false
+	built := map[string]bool{}
 	err := store.EachValue(ctx, b.Store, store.MetaKey(store.MetaIndex), func(key, definition []byte) error {
 		if ix := want[string(key)]; ix != nil && string(definition) == ix.Definition() {
 			built[string(ix.prefix)] = true
-		} else if string(key) == groups.Key && len(grouped) > 0 {
-			listed = bytes.Equal(definition, grouped)
-		} else if !checked[string(key)] && !bytes.HasPrefix(key, store.MetaKey(store.MetaIndex+rulesPrefix)) {
+		} else if !checked[string(key)] && string(key) != groups.Key && !bytes.HasPrefix(key, store.MetaKey(store.MetaIndex+rulesPrefix)) {
 			b.add(store.Op{Key: bytes.Clone(key), Delete: true})
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, err
-	}
-	if !listed && len(grouped) > 0 {
-		b.add(store.Op{Key: []byte(groups.Key), Value: grouped})
 	}
 	return built, b.flush(ctx, false)
 }

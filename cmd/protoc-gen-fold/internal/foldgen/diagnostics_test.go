@@ -166,7 +166,7 @@ func TestDocs(t *testing.T) {
 		if strings.HasPrefix(schema, "option ") {
 			schema = "message Route { " + schema + `
 				string tenant = 1; string domain = 2; string node_id = 3; Spec spec = 4; repeated string tags = 5; bytes cert_sha256 = 6;
-				message Spec { string region = 1; } }`
+				int64 created_at = 7; message Spec { string region = 1; } }`
 		}
 		if !strings.HasPrefix(schema, "syntax") {
 			schema = `syntax = "proto3"; package t.v1; import "fold/v1/options.proto"; option go_package = "example.com/t/v1;tv1";

@@ -45,12 +45,14 @@ func (h *hosts) Dial(network, address string) (net.Conn, error) {
 			_, _ = io.WriteString(c, greeting)
 		}
 		for lines := bufio.NewScanner(c); host != "tls" && lines.Scan(); {
-			if lines.Text() == "PING" {
-				_, _ = io.WriteString(c, answer)
-				if host == "locked" {
-					return
-				}
+			if lines.Text() != "PING" {
+				continue
 			}
+			if host == "locked" {
+				_, _ = io.WriteString(c, answer)
+				return
+			}
+			go func() { _, _ = io.WriteString(c, answer) }() // a pipe has no buffer, and the client may write again before it reads
 		}
 	}).Dial(network, address)
 }

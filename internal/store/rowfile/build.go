@@ -162,7 +162,9 @@ func (b *builder) writeTable() error {
 	if err := b.owner.roomToBuild(buckets * bucketBytes); err != nil {
 		return err
 	}
-	part := make([]byte, min(buckets, int64(b.owner.cfg.BufferBytes/bucketBytes))*bucketBytes)
+	// Each part costs a pass over the places. But the process keeps the memory of a large one for minutes after the build.
+	const fewParts, smallPart = 4, 1 << 20 / bucketBytes
+	part := make([]byte, min(buckets, max(buckets/fewParts+1, smallPart), int64(b.owner.cfg.BufferBytes/bucketBytes))*bucketBytes)
 	for from := int64(0); from < buckets; from += int64(len(part) / bucketBytes) {
 		part = part[:min(int64(len(part)), (buckets-from)*bucketBytes)]
 		if err := b.fill(part, from); err != nil {

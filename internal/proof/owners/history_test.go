@@ -35,6 +35,11 @@ import (
 // and writes until it is fenced out. Meanwhile servers are cut off, candidates are paused with requests in hand, and a candidate's
 // clock is fast, so that it finds a live leader silent.
 
+// historyTTL is the TTL of the terms. A candidate counts a leader's silence only while its reads end at most a third of the TTL
+// apart, and it pauses for up to 0.15 TTL between them. So a read may take 550 ms. With a TTL of 1 s it may take 183 ms, which a
+// replicated read can exceed for minutes on a busy machine. Then nobody takes over.
+const historyTTL = 3 * time.Second
+
 // term is what fold.Term and client.Term have in common.
 type term interface {
 	Token() string
@@ -304,7 +309,7 @@ func TestBucketHistory(t *testing.T) {
 		own := openBucket(t, s.URL(), "control", natskv.BucketConfig{Replicas: 3, Timeout: 10 * time.Second}, nats.IgnoreDiscoveredServers())
 		n := startNode(t, candidateBucket{own, c})
 		var writers sync.Map // by token; a writer remembers the fence that it has read
-		c.campaign = func(ctx context.Context) (term, error) { return n.Campaign(ctx, termTTL) }
+		c.campaign = func(ctx context.Context) (term, error) { return n.Campaign(ctx, historyTTL) }
 		c.write = func(ctx context.Context, token, id string) error {
 			w, _ := writers.LoadOrStore(token, ownedv1fold.NewPolicyWriter(n.bucket, fold.WithFencingToken(token)))
 			_, err := w.(ownedv1fold.PolicyWriter).Put(ctx, &ownedv1.Policy{Id: id, Writer: token})
@@ -380,7 +385,7 @@ func TestStreamHistory(t *testing.T) {
 	for _, s := range cluster.Servers {
 		c, url := new(candidate), startNova(t, s.URL(), server.Options{}, nil)
 		nova := testkit.Value(client.New(url, client.WithHTTPClient(candidateHTTP{c})))
-		c.campaign = func(ctx context.Context) (term, error) { return nova.Campaign(ctx, addr, termTTL) }
+		c.campaign = func(ctx context.Context) (term, error) { return nova.Campaign(ctx, addr, historyTTL) }
 		c.write = func(ctx context.Context, token, id string) error {
 			_, err := nova.Presenting(token).Append(ctx, addr, client.Bodies([]byte(id+" "+token))...)
 			return err

@@ -14,9 +14,13 @@ import (
 type fakeTarget struct {
 	seen     Seen
 	claimErr error
+	readTime time.Duration
 }
 
-func (f *fakeTarget) Read(context.Context) (Seen, error) { return f.seen, nil }
+func (f *fakeTarget) Read(context.Context) (Seen, error) {
+	<-time.After(f.readTime)
+	return f.seen, nil
+}
 
 func (f *fakeTarget) Retries(error) bool { return true }
 
@@ -63,4 +67,22 @@ func TestFailedClaimsAreForgotten(t *testing.T) {
 			t.Errorf("the candidate keeps %d tokens", len(c.sent))
 		}
 	})
+}
+
+// A slow read looks like an outage, which may have stopped the leader's heartbeats too.
+func TestTakeoverNeedsReadsWithinASixthOfTheTTL(t *testing.T) {
+	const ttl = time.Second
+	for readTime, want := range map[time.Duration]error{ttl / 6: nil, ttl / 4: context.DeadlineExceeded} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			term, err := Campaign(ctx, &fakeTarget{seen: Seen{Token: Tokens.New(ttl), Fence: 1}, readTime: readTime}, ttl)
+			if err == nil {
+				term.Resign()
+			}
+			if !errors.Is(err, want) {
+				t.Errorf("a campaign against a dead leader, with reads of %v: got %v, want %v", readTime, err, want)
+			}
+		})
+	}
 }

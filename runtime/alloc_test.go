@@ -3,7 +3,7 @@ package fold_test
 import (
 	"context"
 	"fmt"
-	"runtime"
+	goruntime "runtime"
 	"sync/atomic"
 	"testing"
 
@@ -15,7 +15,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -41,7 +41,7 @@ func TestReadAllocations(t *testing.T) {
 		log := rig.NewLog()
 		rig.SetRoute(t, log, rig.Route("t", "a", "n1"))
 		s := rig.OpenStore(t, b, t.TempDir())
-		tb := rig.Start(t, log, s, rig.StartOptions{Routes: []fold.TableOption{fold.Resident()}})
+		tb := rig.Start(t, log, s, rig.StartOptions{Routes: []runtime.TableOption{runtime.Resident()}})
 		tb.Hydrated(t)
 		ctx, k := context.Background(), rig.RouteKey("t", "a")
 		wire, err := proto.Marshal(rig.Route("t", "a", "n1"))
@@ -143,11 +143,11 @@ func deliveries(t *testing.T, gate chan struct{}) *kvtest.Script {
 
 // mallocs counts all allocations of the process while f runs, divided by the updates that are delivered.
 func mallocs(f func()) float64 {
-	var before, after runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&before)
+	var before, after goruntime.MemStats
+	goruntime.GC()
+	goruntime.ReadMemStats(&before)
 	f()
-	runtime.ReadMemStats(&after)
+	goruntime.ReadMemStats(&after)
 	return float64(after.Mallocs-before.Mallocs) / (receiveTurns * receiveSize)
 }
 
@@ -156,7 +156,7 @@ const maxPerUpdate = 0.05
 
 func TestReceiveAllocations(t *testing.T) {
 	gate := make(chan struct{})
-	b := fold.NewBuilder(scriptedBucket{Log: rig.NewLog(), script: deliveries(t, gate)}, &voidStore{Store: rig.OpenStore(t, rig.Backends[0], t.TempDir())}, fold.Options{Logger: rig.Quiet})
+	b := runtime.NewBuilder(scriptedBucket{Log: rig.NewLog(), script: deliveries(t, gate)}, &voidStore{Store: rig.OpenStore(t, rig.Backends[0], t.TempDir())}, runtime.Options{Logger: rig.Quiet})
 	if _, err := ft.RegisterRoute(b); err != nil {
 		t.Fatal(err)
 	}
@@ -165,13 +165,13 @@ func TestReceiveAllocations(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	if err := f.WaitApplied(testkit.Context(t), fold.Seq(20*receiveSize)); err != nil {
+	if err := f.WaitApplied(testkit.Context(t), runtime.Seq(20*receiveSize)); err != nil {
 		t.Fatal(err)
 	}
 	ctx := testkit.Context(t)
 	got := mallocs(func() {
 		close(gate)
-		err = f.WaitApplied(ctx, fold.Seq((20+receiveTurns)*receiveSize))
+		err = f.WaitApplied(ctx, runtime.Seq((20+receiveTurns)*receiveSize))
 	})
 	t.Logf("%.4f allocations an update", got)
 	if st := f.Status(); err != nil || got > maxPerUpdate || st.Rejections != 0 {
@@ -184,7 +184,7 @@ func TestWatchAppliedAllocations(t *testing.T) {
 	ctx, cancel := context.WithCancel(testkit.Context(t))
 	defer cancel()
 	ended := make(chan error, 1)
-	c := fold.WatchConfig{Watcher: deliveries(t, gate), Logger: rig.Quiet, OnApplied: func(a fold.Applied) {
+	c := runtime.WatchConfig{Watcher: deliveries(t, gate), Logger: rig.Quiet, OnApplied: func(a runtime.Applied) {
 		switch a.Cursor.Revision() {
 		case 20 * receiveSize:
 			close(warm)
@@ -193,7 +193,7 @@ func TestWatchAppliedAllocations(t *testing.T) {
 		}
 	}}
 	go func() {
-		_, err := fold.WatchApplied(ctx, c, func(u *kv.Update) (uint64, bool) { return u.Version.Seq(), true }, func(context.Context, []uint64) error { return nil })
+		_, err := runtime.WatchApplied(ctx, c, func(u *kv.Update) (uint64, bool) { return u.Version.Seq(), true }, func(context.Context, []uint64) error { return nil })
 		ended <- err
 	}()
 	testkit.Receive(t, "the warm-up", warm)
@@ -213,7 +213,7 @@ func TestWatchAppliedAllocations(t *testing.T) {
 
 // loadCost loads a table with indexes into a store that keeps nothing. It returns the bytes for each row that the load
 // allocates, and those that the idle fold keeps.
-func loadCost(t *testing.T, rows int, o fold.BatchOptions) (allocated, kept int) {
+func loadCost(t *testing.T, rows int, o runtime.BatchOptions) (allocated, kept int) {
 	log := rig.NewLog()
 	for i := range rows {
 		m := &routesv1.Route{Tenant: "t", Domain: fmt.Sprint("d", i), NodeId: "n"}
@@ -223,14 +223,14 @@ func loadCost(t *testing.T, rows int, o fold.BatchOptions) (allocated, kept int)
 		}
 		log.Set("route.t."+m.Domain, string(value))
 	}
-	b := fold.NewBuilder(log, &voidStore{Store: rig.OpenStore(t, rig.Backends[0], t.TempDir())}, fold.Options{Bucket: "edge", Logger: rig.Quiet, Batch: o})
+	b := runtime.NewBuilder(log, &voidStore{Store: rig.OpenStore(t, rig.Backends[0], t.TempDir())}, runtime.Options{Bucket: "edge", Logger: rig.Quiet, Batch: o})
 	if _, err := routesv1fold.RegisterRoute(b); err != nil {
 		t.Fatal(err)
 	}
-	measure := func() (m runtime.MemStats) {
-		runtime.GC()
-		runtime.GC() // empties the pools
-		runtime.ReadMemStats(&m)
+	measure := func() (m goruntime.MemStats) {
+		goruntime.GC()
+		goruntime.GC() // empties the pools
+		goruntime.ReadMemStats(&m)
 		return m
 	}
 	before := measure()
@@ -239,7 +239,7 @@ func loadCost(t *testing.T, rows int, o fold.BatchOptions) (allocated, kept int)
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	if err := f.WaitApplied(testkit.Context(t), fold.Seq(rows)); err != nil || f.Status().Rejections != 0 {
+	if err := f.WaitApplied(testkit.Context(t), runtime.Seq(rows)); err != nil || f.Status().Rejections != 0 {
 		t.Fatal(err, f.Status().Rejections)
 	}
 	after := measure()
@@ -249,14 +249,14 @@ func loadCost(t *testing.T, rows int, o fold.BatchOptions) (allocated, kept int)
 }
 
 func TestALoadLeavesNoBuffers(t *testing.T) {
-	if _, kept := loadCost(t, 10_000, fold.BatchOptions{Max: 10_000}); kept > 50 {
+	if _, kept := loadCost(t, 10_000, runtime.BatchOptions{Max: 10_000}); kept > 50 {
 		t.Errorf("%d bytes a row are kept", kept)
 	}
 }
 
 func TestABulkLoadAllocatesForAPartOfItsRows(t *testing.T) {
-	whole, _ := loadCost(t, 10_000, fold.BatchOptions{Max: 10_000, BulkMax: 10_000})
-	parts, _ := loadCost(t, 10_000, fold.BatchOptions{Max: 100, BulkMax: 10_000})
+	whole, _ := loadCost(t, 10_000, runtime.BatchOptions{Max: 10_000, BulkMax: 10_000})
+	parts, _ := loadCost(t, 10_000, runtime.BatchOptions{Max: 100, BulkMax: 10_000})
 	if whole-parts < 500 {
 		t.Errorf("%d bytes a row are allocated, and %d in one commit", parts, whole)
 	}

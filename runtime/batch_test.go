@@ -14,12 +14,12 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
-func commit(t testing.TB, b *fold.Batch) {
+func commit(t testing.TB, b *runtime.Batch) {
 	t.Helper()
 	if err := b.Commit(testkit.Context(t)); err != nil {
 		t.Fatal(err)
@@ -36,7 +36,7 @@ func TestBatchAcrossTables(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b := fold.NewBatch(log)
+		b := runtime.NewBatch(log)
 		routes.PutIn(b, rig.Route("t", "a", "1"))
 		routes.UpdateIn(b, rig.Route("t", "old", "2"), old)
 		metas.CreateIn(b, &foldtestv1.RouteMeta{Tenant: "t", Domain: "a", Note: "n"})
@@ -77,10 +77,10 @@ func TestBatchAcrossTables(t *testing.T) {
 			t.Error("a row that is not in the batch has a revision of it")
 		}
 		// The revisions are good for the next one.
-		next := fold.NewBatch(log)
+		next := runtime.NewBatch(log)
 		rev, _ := routes.RevIn(b, rig.RouteKey("t", "a"))
 		routes.UpdateIn(next, rig.Route("t", "a", "2"), rev)
-		sessions.DeleteIn(next, s.Key, fold.At(s.Rev), fold.Purge())
+		sessions.DeleteIn(next, s.Key, runtime.At(s.Rev), runtime.Purge())
 		next.Match(b.Revision())
 		commit(t, next)
 		if e := entry(t, log, s.Key.String()); e.Op != kv.OpPurge || e.Version.Seq() != 8 {
@@ -102,27 +102,27 @@ func TestBatchIsAllOrNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]struct {
-		op    func(b *fold.Batch)
+		op    func(b *runtime.Batch)
 		match error
 	}{
-		"update": {func(b *fold.Batch) { w.UpdateIn(b, rig.Route("t", "a", "3"), first) }, kv.ErrConflict},
-		"create": {func(b *fold.Batch) { w.CreateIn(b, rig.Route("t", "a", "3")) }, kv.ErrKeyExists},
-		"delete": {func(b *fold.Batch) { w.DeleteIn(b, rig.RouteKey("t", "a"), fold.At(first)) }, kv.ErrConflict},
+		"update": {func(b *runtime.Batch) { w.UpdateIn(b, rig.Route("t", "a", "3"), first) }, kv.ErrConflict},
+		"create": {func(b *runtime.Batch) { w.CreateIn(b, rig.Route("t", "a", "3")) }, kv.ErrKeyExists},
+		"delete": {func(b *runtime.Batch) { w.DeleteIn(b, rig.RouteKey("t", "a"), runtime.At(first)) }, kv.ErrConflict},
 	} {
-		b := fold.NewBatch(log)
+		b := runtime.NewBatch(log)
 		w.PutIn(b, rig.Route("t", "b", "1"))
 		c.op(b)
 		w.PutIn(b, rig.Route("t", "c", "1"))
 		err := b.Commit(ctx)
-		var of *fold.BatchError
+		var of *runtime.BatchError
 		if !errors.As(err, &of) || of.Index != 1 || of.Key != rig.RouteKey("t", "a").String() || !errors.Is(err, c.match) {
 			t.Errorf("%s: %v", name, err)
 		}
-		var conflict *fold.ConflictError
+		var conflict *runtime.ConflictError
 		if name != "create" && (!errors.As(err, &conflict) || conflict.Current != kv.Revision(second.Seq()) || conflict.Expected != kv.Revision(first.Seq())) {
 			t.Errorf("%s: %v", name, err)
 		}
-		var exists *fold.ExistsError
+		var exists *runtime.ExistsError
 		if name == "create" && (!errors.As(err, &exists) || exists.Current != kv.Revision(second.Seq())) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -133,19 +133,19 @@ func TestBatchIsAllOrNothing(t *testing.T) {
 			t.Errorf("%s: the log holds %v", name, got)
 		}
 	}
-	b := fold.NewBatch(log)
+	b := runtime.NewBatch(log)
 	w.PutIn(b, rig.Route("t", "b", "1"))
 	b.Match(first)
-	var match *fold.MatchError
+	var match *runtime.MatchError
 	if err := b.Commit(ctx); !errors.As(err, &match) || match.Want != first.Seq() || match.Got != second.Seq() || match.Bucket != "test" {
 		t.Errorf("%v", err)
 	}
 	if err := w.Delete(ctx, rig.RouteKey("t", "a")); err != nil {
 		t.Fatal(err)
 	}
-	b = fold.NewBatch(log)
+	b = runtime.NewBatch(log)
 	w.CreateIn(b, rig.Route("t", "a", "4")) // a tombstone is no row
-	b.Match(fold.Seq(3))
+	b.Match(runtime.Seq(3))
 	commit(t, b)
 }
 
@@ -157,21 +157,21 @@ func TestBatchIsRefusedLocally(t *testing.T) {
 	log, other := rig.NewLog(), rig.NewLog()
 	w, foreign := ft.NewRouteWriter(log), ft.NewForeignWriter(kvtest.NewLog(kvtest.Options{Bucket: "elsewhere"}))
 	docs := ft.NewDocWriter(log)
-	b := fold.NewBatch(log)
-	w.PutIn(b, rig.Route("t", "fine", "1"))                                                           // 0
-	w.PutIn(b, nil)                                                                                   // 1
-	docs.PutIn(b, &foldtestv1.Doc{Path: "d", Body: strings.Repeat("x", 100)})                         // 2
-	w.UpdateIn(b, rig.Route("t", "b", "1"), fold.NewRev(rig.RouteKey("t", "c"), 5))                   // 3
-	w.UpdateIn(b, rig.Route("t", "b", "1"), fold.Rev[ft.RouteKey]{})                                  // 4
-	w.DeleteIn(b, rig.RouteKey("t", "b"), fold.At(fold.NewRev(rig.RouteKey("t", "c"), 5)))            // 5
-	w.DeleteIn(b, rig.RouteKey("t", "fine"))                                                          // 6
-	ft.NewForeignWriter(log).PutIn(b, &foldtestv1.Foreign{Id: "x"})                                   // 7
-	foreign.PutIn(b, &foldtestv1.Foreign{Id: "x"})                                                    // 8
-	ft.NewRouteWriter(other).PutIn(b, rig.Route("t", "d", "1"))                                       // 9
-	ft.NewUnsetWriter(log).CreateIn(b, &foldtestv1.Unset{})                                           // 10
-	w.PutIn(b, rig.Route("t", strings.Repeat("x", fold.MaxKeyBytes), "1"))                            // 11
-	ft.NewRouteWriter(nil).PutIn(b, rig.Route("t", "e", "1"))                                         // 12
-	jd.NewLeasesWriter(log).UpdateInAt(b, leaseKey("eu"), lease("x"), fold.NewRev(leaseKey("us"), 1)) // 13
+	b := runtime.NewBatch(log)
+	w.PutIn(b, rig.Route("t", "fine", "1"))                                                              // 0
+	w.PutIn(b, nil)                                                                                      // 1
+	docs.PutIn(b, &foldtestv1.Doc{Path: "d", Body: strings.Repeat("x", 100)})                            // 2
+	w.UpdateIn(b, rig.Route("t", "b", "1"), runtime.NewRev(rig.RouteKey("t", "c"), 5))                   // 3
+	w.UpdateIn(b, rig.Route("t", "b", "1"), runtime.Rev[ft.RouteKey]{})                                  // 4
+	w.DeleteIn(b, rig.RouteKey("t", "b"), runtime.At(runtime.NewRev(rig.RouteKey("t", "c"), 5)))         // 5
+	w.DeleteIn(b, rig.RouteKey("t", "fine"))                                                             // 6
+	ft.NewForeignWriter(log).PutIn(b, &foldtestv1.Foreign{Id: "x"})                                      // 7
+	foreign.PutIn(b, &foldtestv1.Foreign{Id: "x"})                                                       // 8
+	ft.NewRouteWriter(other).PutIn(b, rig.Route("t", "d", "1"))                                          // 9
+	ft.NewUnsetWriter(log).CreateIn(b, &foldtestv1.Unset{})                                              // 10
+	w.PutIn(b, rig.Route("t", strings.Repeat("x", runtime.MaxKeyBytes), "1"))                            // 11
+	ft.NewRouteWriter(nil).PutIn(b, rig.Route("t", "e", "1"))                                            // 12
+	jd.NewLeasesWriter(log).UpdateInAt(b, leaseKey("eu"), lease("x"), runtime.NewRev(leaseKey("us"), 1)) // 13
 	wrong := lease("x")
 	wrong.N = 4
 	jd.NewLeasesWriter(log).PutInAt(b, leaseKey("eu"), wrong) // 14
@@ -182,7 +182,7 @@ func TestBatchIsRefusedLocally(t *testing.T) {
 	}
 	got := map[int]error{}
 	for _, err := range joined.Unwrap() {
-		var of *fold.BatchError
+		var of *runtime.BatchError
 		if !errors.As(err, &of) {
 			t.Errorf("%v is no BatchError", err)
 			continue
@@ -190,21 +190,21 @@ func TestBatchIsRefusedLocally(t *testing.T) {
 		got[of.Index] = err
 	}
 	is := map[int]func(error) bool{
-		1: rejects(fold.ValueDecode),
-		2: rejects(fold.ValueTooLarge),
-		3: isA[*fold.RevError[ft.RouteKey]],
-		4: isA[*fold.RevError[ft.RouteKey]],
-		5: isA[*fold.RevError[ft.RouteKey]],
+		1: rejects(runtime.ValueDecode),
+		2: rejects(runtime.ValueTooLarge),
+		3: isA[*runtime.RevError[ft.RouteKey]],
+		4: isA[*runtime.RevError[ft.RouteKey]],
+		5: isA[*runtime.RevError[ft.RouteKey]],
 		6: func(err error) bool {
-			return isA[*fold.DuplicateKeyError](err) && strings.Contains(err.Error(), "operation 0 already")
+			return isA[*runtime.DuplicateKeyError](err) && strings.Contains(err.Error(), "operation 0 already")
 		},
-		7:  func(err error) bool { return errors.Is(err, fold.ErrWrongBucket) },
-		8:  func(err error) bool { return errors.Is(err, fold.ErrWrongBucket) },
+		7:  func(err error) bool { return errors.Is(err, runtime.ErrWrongBucket) },
+		8:  func(err error) bool { return errors.Is(err, runtime.ErrWrongBucket) },
 		9:  func(err error) bool { return strings.Contains(err.Error(), "differs from") },
-		10: rejects(fold.KeyFieldUnset),
-		11: rejects(fold.KeyTooLong),
+		10: rejects(runtime.KeyFieldUnset),
+		11: rejects(runtime.KeyTooLong),
 		12: func(err error) bool { return strings.Contains(err.Error(), "no bucket") },
-		13: isA[*fold.RevError[jd.LeasesKey]],
+		13: isA[*runtime.RevError[jd.LeasesKey]],
 		14: func(err error) bool { return err != nil },
 	}
 	for i, ok := range is {
@@ -226,9 +226,9 @@ func isA[E error](err error) bool {
 	return errors.As(err, &e)
 }
 
-func rejects(code fold.RejectCode) func(error) bool {
+func rejects(code runtime.RejectCode) func(error) bool {
 	return func(err error) bool {
-		var rej *fold.Rejection
+		var rej *runtime.Rejection
 		return errors.As(err, &rej) && rej.Code == code
 	}
 }
@@ -236,37 +236,37 @@ func rejects(code fold.RejectCode) func(error) bool {
 func TestBatchIsUsedOnce(t *testing.T) {
 	ctx, log := testkit.Context(t), rig.NewLog()
 	w := ft.NewRouteWriter(log)
-	b := fold.NewBatch(log)
+	b := runtime.NewBatch(log)
 	w.PutIn(b, rig.Route("t", "a", "1"))
 	commit(t, b)
 	w.PutIn(b, rig.Route("t", "b", "1"))
-	if err := b.Commit(ctx); !errors.Is(err, fold.ErrBatchUsed) {
+	if err := b.Commit(ctx); !errors.Is(err, runtime.ErrBatchUsed) {
 		t.Errorf("%v", err)
 	}
 	if b.Revision().Seq() != 1 || b.Len() != 1 || len(log.Retained()) != 1 {
 		t.Errorf("after a second commit: %v, %d operations, %v", b.Revision(), b.Len(), log.Retained())
 	}
-	failed := fold.NewBatch(log)
+	failed := runtime.NewBatch(log)
 	w.CreateIn(failed, rig.Route("t", "a", "2"))
-	for _, want := range []error{kv.ErrKeyExists, fold.ErrBatchUsed} {
+	for _, want := range []error{kv.ErrKeyExists, runtime.ErrBatchUsed} {
 		if err := failed.Commit(ctx); !errors.Is(err, want) {
 			t.Errorf("%v, want %v", err, want)
 		}
 	}
-	empty := fold.NewBatch(log)
+	empty := runtime.NewBatch(log)
 	if err := empty.Commit(ctx); err != nil || empty.Revision().Seq() != 0 {
 		t.Errorf("an empty batch: %v, %v", empty.Revision(), err)
 	}
-	for name, broken := range map[string]func() *fold.Batch{
-		"empty with match": func() *fold.Batch { b := fold.NewBatch(log); b.Match(fold.Seq(1)); return b },
-		"match of nothing": func() *fold.Batch {
-			b := fold.NewBatch(log)
+	for name, broken := range map[string]func() *runtime.Batch{
+		"empty with match": func() *runtime.Batch { b := runtime.NewBatch(log); b.Match(runtime.Seq(1)); return b },
+		"match of nothing": func() *runtime.Batch {
+			b := runtime.NewBatch(log)
 			w.PutIn(b, rig.Route("t", "c", "1"))
 			b.Match(nil)
 			return b
 		},
-		"no bucket":  func() *fold.Batch { b := fold.NewBatch(nil); w.PutIn(b, rig.Route("t", "c", "1")); return b },
-		"zero value": func() *fold.Batch { b := new(fold.Batch); w.PutIn(b, rig.Route("t", "c", "1")); return b },
+		"no bucket":  func() *runtime.Batch { b := runtime.NewBatch(nil); w.PutIn(b, rig.Route("t", "c", "1")); return b },
+		"zero value": func() *runtime.Batch { b := new(runtime.Batch); w.PutIn(b, rig.Route("t", "c", "1")); return b },
 	} {
 		if err := broken().Commit(ctx); err == nil {
 			t.Errorf("%s: committed", name)
@@ -275,7 +275,7 @@ func TestBatchIsUsedOnce(t *testing.T) {
 	if n := len(log.Retained()); n != 1 {
 		t.Errorf("the log holds %d messages", n)
 	}
-	b = fold.NewBatch(bare{log})
+	b = runtime.NewBatch(bare{log})
 	ft.NewRouteWriter(bare{log}).PutIn(b, rig.Route("t", "c", "1"))
 	if err := b.Commit(ctx); !errors.Is(err, kv.ErrUnsupported) {
 		t.Errorf("a bucket without batches: %v", err)
@@ -284,10 +284,10 @@ func TestBatchIsUsedOnce(t *testing.T) {
 
 func TestBatchWhoseOutcomeIsUnknown(t *testing.T) {
 	log := rig.NewLog()
-	b := fold.NewBatch(log)
+	b := runtime.NewBatch(log)
 	ft.NewRouteWriter(log).PutIn(b, rig.Route("t", "a", "1"))
 	log.Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true})
-	if err := b.Commit(testkit.Context(t)); !errors.Is(err, fold.ErrOutcomeUnknown) {
+	if err := b.Commit(testkit.Context(t)); !errors.Is(err, runtime.ErrOutcomeUnknown) {
 		t.Errorf("%v", err)
 	}
 }
@@ -295,17 +295,17 @@ func TestBatchWhoseOutcomeIsUnknown(t *testing.T) {
 // A writer adds the same headers in a batch as outside of one.
 func TestBatchKeepsTheWritersExtras(t *testing.T) {
 	log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{AllowTTL: true}, Now: func() time.Time { return time.Unix(1, 0) }})
-	b := fold.NewBatch(log)
+	b := runtime.NewBatch(log)
 	cd.NewJsonWriter(log).PutIn(b, &codecv1.Json{Id: "x", N: 1})
-	ft.NewRouteWriter(log, fold.WithTTL(time.Hour)).CreateIn(b, rig.Route("t", "a", "1"))
+	ft.NewRouteWriter(log, runtime.WithTTL(time.Hour)).CreateIn(b, rig.Route("t", "a", "1"))
 	commit(t, b)
 	got := log.Retained()
 	if len(got) != 2 || got[0].ContentType != "application/json" || !strings.HasPrefix(string(got[0].Value), "{") {
 		t.Errorf("%v", got)
 	}
 	sealed := rig.NewLog() // takes no TTL
-	b = fold.NewBatch(sealed)
-	ft.NewRouteWriter(sealed, fold.WithTTL(time.Hour)).CreateIn(b, rig.Route("t", "a", "1"))
+	b = runtime.NewBatch(sealed)
+	ft.NewRouteWriter(sealed, runtime.WithTTL(time.Hour)).CreateIn(b, rig.Route("t", "a", "1"))
 	if err := b.Commit(testkit.Context(t)); !errors.Is(err, kv.ErrUnsupported) {
 		t.Errorf("a TTL in a bucket without: %v", err)
 	}
@@ -314,7 +314,7 @@ func TestBatchKeepsTheWritersExtras(t *testing.T) {
 func TestKeyedWriterInABatch(t *testing.T) {
 	ctx, log := testkit.Context(t), rig.NewLog()
 	w := jd.NewLeasesWriter(log)
-	b := fold.NewBatch(log)
+	b := runtime.NewBatch(log)
 	w.CreateInAt(b, leaseKey("eu"), lease("a"))
 	w.PutInAt(b, leaseKey("us"), lease("b"))
 	commit(t, b)
@@ -322,26 +322,26 @@ func TestKeyedWriterInABatch(t *testing.T) {
 	if !ok || rev.Seq() != 1 {
 		t.Fatal(rev, ok)
 	}
-	b = fold.NewBatch(log)
+	b = runtime.NewBatch(log)
 	w.UpdateInAt(b, leaseKey("eu"), lease("c"), rev)
 	w.DeleteIn(b, leaseKey("us"))
 	commit(t, b)
 	if got := log.Retained(); len(got) != 2 || got[0].Op != kv.OpPut || got[1].Op != kv.OpDelete {
 		t.Errorf("%v", got)
 	}
-	b = fold.NewBatch(log)
+	b = runtime.NewBatch(log)
 	w.UpdateInAt(b, leaseKey("eu"), lease("d"), rev)
 	if err := b.Commit(ctx); !errors.Is(err, kv.ErrConflict) {
 		t.Errorf("%v", err)
 	}
-	b = fold.NewBatch(log)
+	b = runtime.NewBatch(log)
 	w.CreateInAt(b, leaseKey("eu"), lease("d"))
 	if err := b.Commit(ctx); !errors.Is(err, kv.ErrKeyExists) {
 		t.Errorf("%v", err)
 	}
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
-	b = fold.NewBatch(log)
+	b = runtime.NewBatch(log)
 	w.PutInAt(b, leaseKey("eu"), lease("d"))
 	if err := b.Commit(ended); !errors.Is(err, context.Canceled) {
 		t.Errorf("%v", err)
@@ -350,18 +350,18 @@ func TestKeyedWriterInABatch(t *testing.T) {
 
 // noted is a bucket by value that Go can't always compare.
 type noted struct {
-	fold.Bucket
+	runtime.Bucket
 	notes any
 }
 
 func TestBatchOfABucketThatCannotBeCompared(t *testing.T) {
 	log := rig.NewLog()
-	b := fold.NewBatch(noted{log, []string{"x"}})
+	b := runtime.NewBatch(noted{log, []string{"x"}})
 	ft.NewRouteWriter(noted{log, []string{"y"}}).PutIn(b, rig.Route("t", "a", "1"))
 	if b.Len() != 1 {
 		t.Errorf("%d operations", b.Len())
 	}
-	var unsupported *fold.UnsupportedError
+	var unsupported *runtime.UnsupportedError
 	if err := b.Commit(testkit.Context(t)); !errors.As(err, &unsupported) { // so the operation itself was good
 		t.Error(err)
 	}

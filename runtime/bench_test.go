@@ -8,7 +8,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 const benchRows = 100_000
@@ -34,7 +34,7 @@ func benchFold(b *testing.B, backend rig.Backend, o rig.StartOptions) *rig.Table
 }
 
 func BenchmarkPeek(b *testing.B) {
-	tb := benchFold(b, rig.Backends[0], rig.StartOptions{Routes: []fold.TableOption{fold.Resident()}})
+	tb := benchFold(b, rig.Backends[0], rig.StartOptions{Routes: []runtime.TableOption{runtime.Resident()}})
 	keys := benchKeys()
 	b.ReportAllocs()
 	i := 0

@@ -21,7 +21,7 @@ import (
 	foldtestv2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2"
 	ft2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -71,8 +71,8 @@ func strangeTable(key string) protoreflect.MessageDescriptor {
 	return f.Messages().Get(0)
 }
 
-func registerStrange[P pattern](b *fold.Builder) error {
-	_, err := fold.Register(b, fold.NewDesc(fold.DescConfig[ft.RouteKey, *strange[P]]{ParseKey: ft.ParseRouteKey}))
+func registerStrange[P pattern](b *runtime.Builder) error {
+	_, err := runtime.Register(b, runtime.NewDesc(runtime.DescConfig[ft.RouteKey, *strange[P]]{ParseKey: ft.ParseRouteKey}))
 	return err
 }
 
@@ -81,7 +81,7 @@ func TestRegisterFindsOverlaps(t *testing.T) {
 	defer func() { _ = s.Close() }()
 	for _, c := range []struct {
 		name     string
-		register func(*fold.Builder) error
+		register func(*runtime.Builder) error
 		with     string
 	}{
 		{"the same shape", registerStrange[sameShape], "Route"},
@@ -90,19 +90,19 @@ func TestRegisterFindsOverlaps(t *testing.T) {
 		{"another last token", registerStrange[longerLookup], ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			b := fold.NewBuilder(rig.NewLog(), s, fold.Options{Logger: rig.Quiet})
+			b := runtime.NewBuilder(rig.NewLog(), s, runtime.Options{Logger: rig.Quiet})
 			for _, err := range []error{second(ft.RegisterRoute(b)), second(ft.RegisterRouteMeta(b)), second(ft.RegisterDoc(b))} {
 				if err != nil {
 					t.Fatal(err)
 				}
 			}
 			err := c.register(b)
-			var overlap *fold.OverlapError
+			var overlap *runtime.OverlapError
 			switch {
 			case c.with == "" && err != nil:
 				t.Error(err)
 			case c.with == "":
-			case !errors.As(err, &overlap) || !errors.Is(err, fold.ErrOverlap) || overlap.A != c.with || overlap.B != "Strange" || overlap.PatternA == "" || overlap.PatternB == "":
+			case !errors.As(err, &overlap) || !errors.Is(err, runtime.ErrOverlap) || overlap.A != c.with || overlap.B != "Strange" || overlap.PatternA == "" || overlap.PatternB == "":
 				t.Errorf("%v", err)
 			default:
 				for _, parse := range []func(string) error{func(k string) error { return second(ft.ParseRouteKey(k)) }, func(k string) error { return second(ft.ParseDocKey(k)) }} {
@@ -143,8 +143,8 @@ func TestStoreOfAnotherSchema(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := rig.TryStart(t, log, s, rig.StartOptions{})
-		var changed *fold.SchemaError
-		if !errors.As(err, &changed) || !errors.Is(err, fold.ErrSchemaChanged) || changed.Table != "foldtest.v1.Route" || changed.Stored != old || changed.Now != now || changed.Hint() == "" {
+		var changed *runtime.SchemaError
+		if !errors.As(err, &changed) || !errors.Is(err, runtime.ErrSchemaChanged) || changed.Table != "foldtest.v1.Route" || changed.Stored != old || changed.Now != now || changed.Hint() == "" {
 			t.Fatalf("%v", err)
 		}
 		for _, line := range []string{"- key: route.{domain}.{tenant}", "+ key: route.{tenant}.{domain}", "- on_reject: DROP_ROW", "+ on_reject: KEEP_OLD"} {
@@ -169,7 +169,7 @@ func TestTablesOfOneShortName(t *testing.T) {
 	}
 	rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 	for life := range 3 {
-		b := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], dir), fold.Options{Logger: rig.Quiet})
+		b := runtime.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], dir), runtime.Options{Logger: rig.Quiet})
 		one, err1 := ft.RegisterRoute(b)
 		two, err2 := ft2.RegisterRoute(b)
 		f, err3 := b.Start(testkit.Context(t))
@@ -178,7 +178,7 @@ func TestTablesOfOneShortName(t *testing.T) {
 		}
 		for range 2 {
 			rev := rig.Set(t, log, "nobody", &foldtestv1.Settings{})
-			if err := f.WaitApplied(testkit.Context(t), fold.Seq(rev)); err != nil {
+			if err := f.WaitApplied(testkit.Context(t), runtime.Seq(rev)); err != nil {
 				t.Fatal(err)
 			}
 			n1, err1 := one.Count(testkit.Context(t), ft.RouteAll())
@@ -198,11 +198,11 @@ func TestScopeOfASingleton(t *testing.T) {
 	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
 	defer func() { _ = s.Close() }()
 	for prefix, admitted := range map[string]bool{"settings": true, "set": true, "settings.x": false, "settingsx": false} {
-		scope, err := fold.Prefixes(prefix)
+		scope, err := runtime.Prefixes(prefix)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := ft.RegisterSettings(fold.NewBuilder(rig.NewLog(), s, fold.Options{Scope: scope})); (err == nil) != admitted {
+		if _, err := ft.RegisterSettings(runtime.NewBuilder(rig.NewLog(), s, runtime.Options{Scope: scope})); (err == nil) != admitted {
 			t.Errorf("scope %s: %v", prefix, err)
 		}
 	}
@@ -218,7 +218,7 @@ func (k wordKey) AppendKey(dst []byte) ([]byte, error) { return append(dst, k.ke
 // TestTablesThatDifferOnlyInEncoding registers n (route2.{id}) and w (route2.meta) in the given order at each start. A
 // table that an earlier start lacked checks the stored rows.
 func TestTablesThatDifferOnlyInEncoding(t *testing.T) {
-	desc := fold.NewDesc(fold.DescConfig[wordKey, *strange[wordKey]]{ParseKey: func(string) (wordKey, error) { return wordKey{}, nil }})
+	desc := runtime.NewDesc(runtime.DescConfig[wordKey, *strange[wordKey]]{ParseKey: func(string) (wordKey, error) { return wordKey{}, nil }})
 	for _, starts := range [][]string{{"nw"}, {"wn"}, {"w", "wn"}, {"n", "nw"}, {"nw", "w", "nw"}} {
 		check := func(err error) {
 			t.Helper()
@@ -230,20 +230,20 @@ func TestTablesThatDifferOnlyInEncoding(t *testing.T) {
 		rig.Set(t, log, "route2.a1", &foldtestv2.Route{Id: 1})
 		log.Set("route2.meta", "\n\x01x")
 		log.Set("route2.neither", "")
-		var f *fold.Fold
+		var f *runtime.Fold
 		var numbers ft2.RouteTable
-		var word *fold.Table[wordKey, *strange[wordKey]]
+		var word *runtime.Table[wordKey, *strange[wordKey]]
 		var err error
 		for _, order := range starts {
 			if f != nil {
 				check(f.Close())
 			}
-			b := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], dir), fold.Options{Logger: rig.Quiet})
+			b := runtime.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], dir), runtime.Options{Logger: rig.Quiet})
 			for _, table := range order {
 				if table == 'n' {
 					numbers, err = ft2.RegisterRoute(b)
 				} else {
-					word, err = fold.Register(b, desc)
+					word, err = runtime.Register(b, desc)
 				}
 				check(err)
 			}
@@ -255,7 +255,7 @@ func TestTablesThatDifferOnlyInEncoding(t *testing.T) {
 		has, err2 := word.Has(ctx, wordKey{})
 		check(errors.Join(err1, err2))
 
-		check(f.WaitApplied(ctx, fold.Seq(log.Set("route2.meta", "\xff"))))
+		check(f.WaitApplied(ctx, runtime.Seq(log.Set("route2.meta", "\xff"))))
 		var rejected []string
 		for r, err := range numbers.Rejected(ctx) {
 			check(err)

@@ -15,7 +15,7 @@ import (
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -25,9 +25,9 @@ func TestCloseDoesNotWaitForWhatHangs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) {
-				s, o := rig.OpenStore(t, rig.Backends[0], dir), fold.Options{ShutdownTimeout: timeout}
+				s, o := rig.OpenStore(t, rig.Backends[0], dir), runtime.Options{ShutdownTimeout: timeout}
 				if callbackHangs {
-					o.Events.Stopped = func(fold.Cursor, error) { <-t.Context().Done() }
+					o.Events.Stopped = func(runtime.Cursor, error) { <-t.Context().Done() }
 				}
 				tb := rig.Start(t, rig.NewLog(), s, rig.StartOptions{Fold: o})
 				tb.Hydrated(t)
@@ -55,7 +55,7 @@ func TestCloseAmongReaders(t *testing.T) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log := rig.NewLog()
 		rig.SetHost(t, log, &indexedv1.Host{Region: "r", Name: "a", NodeId: "n1"})
-		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, t.TempDir()), fold.Options{})
+		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, t.TempDir()), runtime.Options{})
 		tb.CaughtUp(t, log)
 		ctx := testkit.Context(t)
 		reads := []func() error{
@@ -145,7 +145,7 @@ func TestCloseWaitsForReads(t *testing.T) {
 func TestCloseReportsWhatIsLeftOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
-		tb := rig.Start(t, rig.NewLog(), s, rig.StartOptions{Fold: fold.Options{ShutdownTimeout: 20 * time.Millisecond}})
+		tb := rig.Start(t, rig.NewLog(), s, rig.StartOptions{Fold: runtime.Options{ShutdownTimeout: 20 * time.Millisecond}})
 		tb.Hydrated(t)
 		snap, err := tb.Fold.Snapshot()
 		if err != nil {

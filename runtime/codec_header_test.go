@@ -16,7 +16,7 @@ import (
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -44,12 +44,12 @@ func TestHeaderChoosesCodec(t *testing.T) {
 		{[]string{rig.TypeRaw, "text/plain"}, "\xff", "!"},
 	}
 	log := rig.NewLog()
-	f := rig.StartCodec(t, log, cd.AnyRawDesc, fold.Options{})
+	f := rig.StartCodec(t, log, cd.AnyRawDesc, runtime.Options{})
 	for _, c := range raw {
 		for _, header := range c.headers {
 			putTyped(t, log, key, c.value, header)
 			if c.want == "!" {
-				f.WantCode(t, key, fold.ValueDecode)
+				f.WantCode(t, key, runtime.ValueDecode)
 				continue
 			}
 			f.Want(t, cd.AnyRawKey{ID: "k"}, &codecv1.AnyRaw{Id: "k", Text: c.want})
@@ -62,18 +62,18 @@ func TestHeaderChoosesCodec(t *testing.T) {
 	if both != "\n\n"+row.Id {
 		t.Fatalf("%q", both)
 	}
-	first := rig.StartCodec(t, log, cd.AnyJsonDesc, fold.Options{})
+	first := rig.StartCodec(t, log, cd.AnyJsonDesc, runtime.Options{})
 	k := cd.AnyJsonKey{ID: row.Id}
 	putTyped(t, log, k.String(), both, "")
-	first.WantCode(t, k.String(), fold.KeyValueMismatch) // as JSON it has no id
+	first.WantCode(t, k.String(), runtime.KeyValueMismatch) // as JSON it has no id
 	putTyped(t, log, k.String(), both, rig.TypeProto)
 	first.Want(t, k, row)
 	putTyped(t, log, k.String(), both, "text/plain") // no value of the table is RAW
-	first.WantCode(t, k.String(), fold.KeyValueMismatch)
+	first.WantCode(t, k.String(), runtime.KeyValueMismatch)
 
 	// No codec can read it, and the error has the reason of each.
 	putTyped(t, log, k.String(), "\xff", "x/y")
-	rej := first.WantCode(t, k.String(), fold.ValueDecode)
+	rej := first.WantCode(t, k.String(), runtime.ValueDecode)
 	for _, part := range []string{"PROTOJSON: ", "PROTO: ", `"x/y"`} {
 		if !strings.Contains(rej.Error(), part) {
 			t.Errorf("%v does not say %s", rej, part)
@@ -99,8 +99,8 @@ func TestWritersStamp(t *testing.T) {
 // one writes, and with values in the bucket that had no header.
 func TestCodecMigration(t *testing.T) {
 	log, ctx := kvtest.NewLog(kvtest.Options{Bucket: "shared"}), testkit.Context(t)
-	opts := func(step string) fold.Options { return fold.Options{Bucket: step} }
-	as := fold.WithLogicalBucket
+	opts := func(step string) runtime.Options { return runtime.Options{Bucket: step} }
+	as := runtime.WithLogicalBucket
 	writes := []func(id, text string) error{
 		func(id, text string) error {
 			_, err := cd.NewStepOneWriter(log, as("one")).Put(ctx, &codecv1.StepOne{Id: id, Text: text})
@@ -176,7 +176,7 @@ func TestCodecMigration(t *testing.T) {
 }
 
 // stepRows returns a node's rows by id, and the number of keys that it rejects.
-func stepRows[K fold.Key, V interface {
+func stepRows[K runtime.Key, V interface {
 	proto.Message
 	GetId() string
 	GetText() string
@@ -184,7 +184,7 @@ func stepRows[K fold.Key, V interface {
 	t.Helper()
 	f.UpToDate(t)
 	out := map[string]string{}
-	for _, row := range rig.Collect(t, f.List(testkit.Context(t), fold.NewPrefix[K]([]byte("step."), nil))) {
+	for _, row := range rig.Collect(t, f.List(testkit.Context(t), runtime.NewPrefix[K]([]byte("step."), nil))) {
 		if row.Stale == nil {
 			out[row.Value.GetId()] = row.Value.GetText()
 		}
@@ -199,7 +199,7 @@ func TestRawReadAllocations(t *testing.T) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log, ctx := rig.NewLog(), context.Background()
 		s := rig.OpenStore(t, b, t.TempDir())
-		f := rig.StartCodecOn(t, log, s, cd.RawBytesDesc, fold.Options{})
+		f := rig.StartCodecOn(t, log, s, cd.RawBytesDesc, runtime.Options{})
 		k := cd.RawBytesKey{ID: "a", Part: 1}
 		testkit.Value(cd.NewRawBytesWriter(log).Put(ctx, &codecv1.RawBytes{Id: "a", Part: 1, Data: fiftyBytes()}))
 		f.UpToDate(t)
@@ -217,7 +217,7 @@ func TestRawReadAllocations(t *testing.T) {
 			dst.ProtoReflect().Set(payload, protoreflect.ValueOfBytes(append([]byte{}, data...)))
 			return nil
 		})
-		fill := allocs(t, func() error { return fold.Fill(cd.RawBytesDesc, dst, k) })
+		fill := allocs(t, func() error { return runtime.Fill(cd.RawBytesDesc, dst, k) })
 		t.Logf("%v to set the bytes, %v to set the key fields", set, fill)
 		for _, c := range []struct {
 			name string
@@ -245,7 +245,7 @@ func TestHeadersThroughServer(t *testing.T) {
 	srv := natstest.New(t)
 	bucket := rig.OpenBucket(t, rig.Connect(t, srv.URL(), natskv.ConnectOptions{}), natskv.BucketConfig{})
 	ctx := testkit.Context(t)
-	live := rig.StartCodec(t, bucket, cd.AnyRawDesc, fold.Options{}) // gets each as it comes
+	live := rig.StartCodec(t, bucket, cd.AnyRawDesc, runtime.Options{}) // gets each as it comes
 	json := cd.NewAnyJsonWriter(bucket)
 	m := &codecv1.AnyJson{Id: "x", Rich: &codecv1.Rich{Text: "é"}}
 	rev := testkit.Value(json.Create(ctx, m))
@@ -267,12 +267,12 @@ func TestHeadersThroughServer(t *testing.T) {
 		live.Want(t, cd.AnyRawKey{ID: key}, &codecv1.AnyRaw{Id: key, Text: v.text})
 	}
 	testkit.Value(cd.NewAnyRawWriter(bucket).Put(ctx, &codecv1.AnyRaw{Id: "own", Text: `{"text":"t"}`}))
-	late := rig.StartCodec(t, bucket, cd.AnyRawDesc, fold.Options{}) // lists what is there
+	late := rig.StartCodec(t, bucket, cd.AnyRawDesc, runtime.Options{}) // lists what is there
 	for _, f := range []rig.CodecFold[cd.AnyRawKey, *codecv1.AnyRaw]{live, late} {
 		f.Want(t, cd.AnyRawKey{ID: "own"}, &codecv1.AnyRaw{Id: "own", Text: `{"text":"t"}`})
 		f.Want(t, cd.AnyRawKey{ID: "json"}, &codecv1.AnyRaw{Id: "json", Text: "t"})
 	}
-	lateJSON := rig.StartCodec(t, bucket, cd.AnyJsonDesc, fold.Options{})
+	lateJSON := rig.StartCodec(t, bucket, cd.AnyJsonDesc, runtime.Options{})
 	lateJSON.Want(t, cd.AnyJsonKey{ID: "x"}, m)
 	if row, _ := rig.Get(t, lateJSON.Table, cd.AnyJsonKey{ID: "x"}); row.Rev != rev {
 		t.Errorf("revision %v, want %v", row.Rev, rev)

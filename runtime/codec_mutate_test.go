@@ -14,7 +14,7 @@ import (
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // foreignJSON writes a Rich as other programs might, and lists changes of one field each.
@@ -205,9 +205,9 @@ type richRow interface {
 	GetRich() *codecv1.Rich
 }
 
-func checkOneChange[K fold.Key, V richRow](t *testing.T, d *fold.Desc[K, V], k K, plain bool) {
-	log, r, key := rig.NewLog(), testkit.Rand(t, 27, 1), fold.KeyString(k)
-	w, seen := fold.NewWriter(log, d), map[string]int{}
+func checkOneChange[K runtime.Key, V richRow](t *testing.T, d *runtime.Desc[K, V], k K, plain bool) {
+	log, r, key := rig.NewLog(), testkit.Rand(t, 27, 1), runtime.KeyString(k)
+	w, seen := runtime.NewWriter(log, d), map[string]int{}
 	for i := range 3000 {
 		g := &foreignJSON{r: r, plain: plain}
 		g.WriteString(`{"id": {"theirs": 1}, "rich": `)

@@ -17,7 +17,7 @@ import (
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -111,9 +111,9 @@ func richScalar(r *rand.Rand, fd protoreflect.FieldDescriptor) protoreflect.Valu
 }
 
 // codecCase is one table, with random rows of it.
-type codecCase[K fold.Key, V proto.Message] struct {
-	desc   *fold.Desc[K, V]
-	put    func(context.Context, fold.Bucket, V) (fold.Rev[K], error)
+type codecCase[K runtime.Key, V proto.Message] struct {
+	desc   *runtime.Desc[K, V]
+	put    func(context.Context, runtime.Bucket, V) (runtime.Rev[K], error)
 	key    func(V) (K, error)
 	random func(r *rand.Rand, i int) V
 }
@@ -121,7 +121,7 @@ type codecCase[K fold.Key, V proto.Message] struct {
 func (c codecCase[K, V]) run(t *testing.T) {
 	t.Parallel()
 	log, ctx := rig.NewLog(), testkit.Context(t)
-	stored, resident := rig.StartCodec(t, log, c.desc, fold.Options{}), rig.StartCodec(t, log, c.desc, fold.Options{}, fold.Resident())
+	stored, resident := rig.StartCodec(t, log, c.desc, runtime.Options{}), rig.StartCodec(t, log, c.desc, runtime.Options{}, runtime.Resident())
 	want := map[K]V{}
 	r := testkit.Rand(t, 11, 12)
 	for i := range 300 {
@@ -153,22 +153,22 @@ func (c codecCase[K, V]) run(t *testing.T) {
 
 // TestEachCodecRoundTrips: what a writer of each codec sends is what a fold reads.
 func TestEachCodecRoundTrips(t *testing.T) {
-	t.Run("proto", codecCase[cd.BinaryKey, *codecv1.Binary]{cd.BinaryDesc, func(ctx context.Context, b fold.Bucket, m *codecv1.Binary) (cd.BinaryRev, error) {
+	t.Run("proto", codecCase[cd.BinaryKey, *codecv1.Binary]{cd.BinaryDesc, func(ctx context.Context, b runtime.Bucket, m *codecv1.Binary) (cd.BinaryRev, error) {
 		return cd.NewBinaryWriter(b).Put(ctx, m)
 	}, cd.BinaryKeyOf, func(r *rand.Rand, _ int) *codecv1.Binary {
 		return &codecv1.Binary{Id: text(r), Rich: randomRich(r, 3)}
 	}}.run)
-	t.Run("json", codecCase[cd.JsonKey, *codecv1.Json]{cd.JsonDesc, func(ctx context.Context, b fold.Bucket, m *codecv1.Json) (cd.JsonRev, error) {
+	t.Run("json", codecCase[cd.JsonKey, *codecv1.Json]{cd.JsonDesc, func(ctx context.Context, b runtime.Bucket, m *codecv1.Json) (cd.JsonRev, error) {
 		return cd.NewJsonWriter(b).Put(ctx, m)
 	}, cd.JsonKeyOf, func(r *rand.Rand, _ int) *codecv1.Json {
 		return &codecv1.Json{Id: text(r), N: r.Int64N(5) - 2, Rich: randomRich(r, 3)}
 	}}.run)
-	t.Run("json filled", codecCase[cd.JsonFilledKey, *codecv1.JsonFilled]{cd.JsonFilledDesc, func(ctx context.Context, b fold.Bucket, m *codecv1.JsonFilled) (cd.JsonFilledRev, error) {
+	t.Run("json filled", codecCase[cd.JsonFilledKey, *codecv1.JsonFilled]{cd.JsonFilledDesc, func(ctx context.Context, b runtime.Bucket, m *codecv1.JsonFilled) (cd.JsonFilledRev, error) {
 		return cd.NewJsonFilledWriter(b).Put(ctx, m)
 	}, cd.JsonFilledKeyOf, func(r *rand.Rand, _ int) *codecv1.JsonFilled {
 		return &codecv1.JsonFilled{Id: text(r), At: &timestamppb.Timestamp{Seconds: r.Int64N(3), Nanos: r.Int32N(2)}, Rich: randomRich(r, 3)}
 	}}.run)
-	t.Run("raw", codecCase[cd.RawBytesKey, *codecv1.RawBytes]{cd.RawBytesDesc, func(ctx context.Context, b fold.Bucket, m *codecv1.RawBytes) (cd.RawBytesRev, error) {
+	t.Run("raw", codecCase[cd.RawBytesKey, *codecv1.RawBytes]{cd.RawBytesDesc, func(ctx context.Context, b runtime.Bucket, m *codecv1.RawBytes) (cd.RawBytesRev, error) {
 		return cd.NewRawBytesWriter(b).Put(ctx, m)
 	}, cd.RawBytesKeyOf, func(r *rand.Rand, i int) *codecv1.RawBytes {
 		data := make([]byte, i%65)
@@ -177,7 +177,7 @@ func TestEachCodecRoundTrips(t *testing.T) {
 		}
 		return &codecv1.RawBytes{Id: text(r), Part: r.Uint32N(40), Data: data}
 	}}.run)
-	t.Run("json among others", codecCase[cd.AnyJsonKey, *codecv1.AnyJson]{cd.AnyJsonDesc, func(ctx context.Context, b fold.Bucket, m *codecv1.AnyJson) (cd.AnyJsonRev, error) {
+	t.Run("json among others", codecCase[cd.AnyJsonKey, *codecv1.AnyJson]{cd.AnyJsonDesc, func(ctx context.Context, b runtime.Bucket, m *codecv1.AnyJson) (cd.AnyJsonRev, error) {
 		return cd.NewAnyJsonWriter(b).Put(ctx, m)
 	}, cd.AnyJsonKeyOf, func(r *rand.Rand, _ int) *codecv1.AnyJson {
 		return &codecv1.AnyJson{Id: text(r), Rich: randomRich(r, 2)}
@@ -196,11 +196,11 @@ type typedCase struct {
 	judge func(key string, value []byte, contentType string) (passes, accepted bool)
 }
 
-func typed[K fold.Key, V proto.Message](key string, d *fold.Desc[K, V]) typedCase {
+func typed[K runtime.Key, V proto.Message](key string, d *runtime.Desc[K, V]) typedCase {
 	var v V
 	return typedCase{name: string(v.ProtoReflect().Descriptor().Name()), key: key, row: v,
 		judge: func(key string, value []byte, contentType string) (bool, bool) {
-			return fold.JudgeTyped(d, key, value, contentType)
+			return runtime.JudgeTyped(d, key, value, contentType)
 		}}
 }
 
@@ -298,8 +298,8 @@ func FuzzCodecJudgement(f *testing.F) {
 // headers.
 func TestTypedUpdatesThroughBothFolds(t *testing.T) {
 	log, r := rig.NewLog(), testkit.Rand(t, 7, 8)
-	stored := rig.StartCodec(t, log, cd.AnyBinaryDesc, fold.Options{})
-	resident := rig.StartCodec(t, log, cd.AnyBinaryDesc, fold.Options{}, fold.Resident())
+	stored := rig.StartCodec(t, log, cd.AnyBinaryDesc, runtime.Options{})
+	resident := rig.StartCodec(t, log, cd.AnyBinaryDesc, runtime.Options{}, runtime.Resident())
 	c := typed("anybinary.a", cd.AnyBinaryDesc)
 	rows, rejections := 0, 0
 	for range 300 {

@@ -14,7 +14,7 @@ import (
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -29,7 +29,7 @@ func putTyped(t testing.TB, log kv.Writer, key, value, contentType string) {
 
 func TestJSONValues(t *testing.T) {
 	log := rig.NewLog()
-	f := rig.StartCodec(t, log, cd.JsonDesc, fold.Options{})
+	f := rig.StartCodec(t, log, cd.JsonDesc, runtime.Options{})
 	w, ctx, k := cd.NewJsonWriter(log), testkit.Context(t), cd.JsonKey{ID: "a b", N: -7}
 	m := &codecv1.Json{Id: k.ID, N: k.N, Rich: &codecv1.Rich{Texts: []string{"x", "<y>", "\u2028"}, U64: 1 << 63, Counts: map[string]int64{"b": 2, "a": 1}, Mode: 9, Blob: []byte{0xFF}}}
 	testkit.Value(w.Create(ctx, m))
@@ -46,22 +46,22 @@ func TestJSONValues(t *testing.T) {
 		putTyped(t, log, k.String(), ` { "rich": {"maybe_number": 3, "newer": [1]}, "n": -7, "id": "a b", "added": {"x": null} } `, header)
 		f.Want(t, k, &codecv1.Json{Id: k.ID, N: k.N, Rich: &codecv1.Rich{MaybeNumber: proto.Int64(3)}})
 	}
-	for value, code := range map[string]fold.RejectCode{
-		`{"id": "other", "n": -7}`:          fold.KeyValueMismatch,
-		`{"n": -7}`:                         fold.KeyValueMismatch,
-		`{"id": "a b", "n": -7, "n": -7}`:   fold.ValueDecode,
-		`{"id": "a b", "n": "seven"}`:       fold.ValueDecode,
-		`{"id": "a b", "n": -7} x`:          fold.ValueDecode,
-		"{\"id\": \"a b\xff\", \"n\": -7}":  fold.ValueDecode,
-		``:                                  fold.ValueDecode,
-		string(wireOf(t, m)):                fold.ValueDecode,
-		strings.Repeat(" ", 200001-2) + "{": fold.ValueDecode,
-		strings.Repeat(" ", 200001-1) + "{": fold.ValueDecode,
-		strings.Repeat(" ", 200001) + "{":   fold.ValueTooLarge,
+	for value, code := range map[string]runtime.RejectCode{
+		`{"id": "other", "n": -7}`:          runtime.KeyValueMismatch,
+		`{"n": -7}`:                         runtime.KeyValueMismatch,
+		`{"id": "a b", "n": -7, "n": -7}`:   runtime.ValueDecode,
+		`{"id": "a b", "n": "seven"}`:       runtime.ValueDecode,
+		`{"id": "a b", "n": -7} x`:          runtime.ValueDecode,
+		"{\"id\": \"a b\xff\", \"n\": -7}":  runtime.ValueDecode,
+		``:                                  runtime.ValueDecode,
+		string(wireOf(t, m)):                runtime.ValueDecode,
+		strings.Repeat(" ", 200001-2) + "{": runtime.ValueDecode,
+		strings.Repeat(" ", 200001-1) + "{": runtime.ValueDecode,
+		strings.Repeat(" ", 200001) + "{":   runtime.ValueTooLarge,
 	} {
 		putTyped(t, log, k.String(), value, rig.TypeJSON)
 		if len(value) > 200000 {
-			code = fold.ValueTooLarge
+			code = runtime.ValueTooLarge
 		}
 		f.WantCode(t, k.String(), code)
 	}
@@ -72,12 +72,12 @@ func TestJSONValues(t *testing.T) {
 	f.Want(t, k, m)
 
 	_, err := w.Put(ctx, &codecv1.Json{Rich: &codecv1.Rich{Text: "\xff"}})
-	rig.WantRejected(t, "invalid text", err, fold.ValueDecode)
+	rig.WantRejected(t, "invalid text", err, runtime.ValueDecode)
 	_, err = w.Put(ctx, &codecv1.Json{Rich: &codecv1.Rich{At: &timestamppb.Timestamp{Nanos: -1}}})
-	rig.WantRejected(t, "a time that JSON can't have", err, fold.ValueDecode)
+	rig.WantRejected(t, "a time that JSON can't have", err, runtime.ValueDecode)
 	// The limit is on the bytes that are sent: 2 more for each value of JSON's quotes.
 	_, err = w.Put(ctx, &codecv1.Json{Rich: &codecv1.Rich{Text: strings.Repeat("x", 199_999)}})
-	rig.WantRejected(t, "too long in JSON only", err, fold.ValueTooLarge)
+	rig.WantRejected(t, "too long in JSON only", err, runtime.ValueTooLarge)
 }
 
 func wireOf(t testing.TB, m proto.Message) []byte {
@@ -86,9 +86,9 @@ func wireOf(t testing.TB, m proto.Message) []byte {
 
 func TestJSONIsFilled(t *testing.T) {
 	log := rig.NewLog()
-	f := rig.StartCodec(t, log, cd.JsonFilledDesc, fold.Options{})
+	f := rig.StartCodec(t, log, cd.JsonFilledDesc, runtime.Options{})
 	w, ctx := cd.NewJsonFilledWriter(log), testkit.Context(t)
-	k := cd.JsonFilledKey{ID: "a", At: fold.Time{Seconds: 5}}
+	k := cd.JsonFilledKey{ID: "a", At: runtime.Time{Seconds: 5}}
 	m := &codecv1.JsonFilled{Id: "a", At: &timestamppb.Timestamp{Seconds: 5}, Rich: &codecv1.Rich{On: true}}
 	rev := testkit.Value(w.Create(ctx, m))
 	rig.WantMessage(t, log, k.String(), `{"rich":{"on":true}}`, rig.TypeJSON)
@@ -98,7 +98,7 @@ func TestJSONIsFilled(t *testing.T) {
 	f.Want(t, k, m)
 	putTyped(t, log, k.String(), `{"id": "other", "at": "2026-11-30T00:00:00Z", "rich": {"on": true}}`, "")
 	f.Want(t, k, m)
-	if _, err := w.Update(ctx, m, rev); !errors.As(err, new(*fold.ConflictError)) {
+	if _, err := w.Update(ctx, m, rev); !errors.As(err, new(*runtime.ConflictError)) {
 		t.Errorf("update of what was written meanwhile: %v", err)
 	}
 	testkit.Value(w.Mutate(ctx, k, func(v *codecv1.JsonFilled, ok bool) (*codecv1.JsonFilled, error) {
@@ -113,7 +113,7 @@ func TestJSONIsFilled(t *testing.T) {
 
 func TestRawValues(t *testing.T) {
 	log := rig.NewLog()
-	f := rig.StartCodec(t, log, cd.RawBytesDesc, fold.Options{})
+	f := rig.StartCodec(t, log, cd.RawBytesDesc, runtime.Options{})
 	w, ctx := cd.NewRawBytesWriter(log), testkit.Context(t)
 	k := cd.RawBytesKey{ID: "a", Part: 3}
 	own := []byte("\x00\xff{}")
@@ -138,17 +138,17 @@ func TestRawValues(t *testing.T) {
 		f.Want(t, k, &codecv1.RawBytes{Id: "a", Part: 3, Data: []byte(value)})
 	}
 	putTyped(t, log, k.String(), strings.Repeat("x", 65), "")
-	f.WantCode(t, k.String(), fold.ValueTooLarge)
+	f.WantCode(t, k.String(), runtime.ValueTooLarge)
 	_, err := w.Put(ctx, &codecv1.RawBytes{Data: make([]byte, 65)})
-	rig.WantRejected(t, "65 bytes", err, fold.ValueTooLarge)
+	rig.WantRejected(t, "65 bytes", err, runtime.ValueTooLarge)
 	testkit.Value(w.Put(ctx, &codecv1.RawBytes{Id: "a", Part: 3, Data: make([]byte, 64)}))
 	f.Want(t, k, &codecv1.RawBytes{Id: "a", Part: 3, Data: make([]byte, 64)})
 }
 
 func TestRawTexts(t *testing.T) {
 	log := rig.NewLog()
-	f := rig.StartCodec(t, log, cd.RawTextDesc, fold.Options{})
-	one := rig.StartCodec(t, log, cd.RawOneDesc, fold.Options{})
+	f := rig.StartCodec(t, log, cd.RawTextDesc, runtime.Options{})
+	one := rig.StartCodec(t, log, cd.RawOneDesc, runtime.Options{})
 	w, ctx, k := cd.NewRawTextWriter(log), testkit.Context(t), cd.RawTextKey{Name: "motd"}
 	testkit.Value(w.PutAt(ctx, k, &codecv1.RawText{Text: proto.String("héllo")}))
 	rig.WantMessage(t, log, k.String(), "héllo", rig.TypeRaw)
@@ -157,14 +157,14 @@ func TestRawTexts(t *testing.T) {
 	rig.WantMessage(t, log, k.String(), "", rig.TypeRaw)
 	f.Want(t, k, &codecv1.RawText{Text: proto.String("")})
 	putTyped(t, log, k.String(), "\xff", "text/plain")
-	f.WantCode(t, k.String(), fold.ValueDecode)
+	f.WantCode(t, k.String(), runtime.ValueDecode)
 	_, err := w.PutAt(ctx, k, &codecv1.RawText{Text: proto.String("\xff")})
-	rig.WantRejected(t, "no UTF-8", err, fold.ValueDecode)
+	rig.WantRejected(t, "no UTF-8", err, runtime.ValueDecode)
 
 	testkit.Value(cd.NewRawOneWriter(log).Put(ctx, &codecv1.RawOne{Text: "x"}))
 	one.Want(t, cd.RawOneKey{}, &codecv1.RawOne{Text: "x"})
 	putTyped(t, log, "rawone", "\xc3", "")
-	one.WantCode(t, "rawone", fold.ValueDecode)
+	one.WantCode(t, "rawone", runtime.ValueDecode)
 }
 
 // TestContentTypeInArtifacts: an artifact's rows are read by the headers that they came with, those under a rejection too.
@@ -172,12 +172,12 @@ func TestContentTypeInArtifacts(t *testing.T) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log, dir := rig.NewLog(), t.TempDir()
 		s := rig.OpenStore(t, b, dir)
-		f := rig.StartCodecOn(t, log, s, cd.AnyRawDesc, fold.Options{})
+		f := rig.StartCodecOn(t, log, s, cd.AnyRawDesc, runtime.Options{})
 		putTyped(t, log, "anyraw.a", `{"text":"t"}`, rig.TypeJSON)
 		putTyped(t, log, "anyraw.b", "\x12\x01t", rig.TypeProto)
 		f.UpToDate(t)
 		putTyped(t, log, "anyraw.b", "\xff", "text/plain")
-		f.WantCode(t, "anyraw.b", fold.ValueDecode)
+		f.WantCode(t, "anyraw.b", runtime.ValueDecode)
 		out, copied := filepath.Join(dir, "artifact"), filepath.Join(dir, "copy")
 		if _, err := f.Fold.Export(testkit.Context(t), out); err != nil {
 			t.Fatal(err)
@@ -189,7 +189,7 @@ func TestContentTypeInArtifacts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		g := rig.StartCodecOn(t, log, again, cd.AnyRawDesc, fold.Options{})
+		g := rig.StartCodecOn(t, log, again, cd.AnyRawDesc, runtime.Options{})
 		g.Want(t, cd.AnyRawKey{ID: "a"}, &codecv1.AnyRaw{Id: "a", Text: "t"})
 		if v, ok, stale := g.Row(t, cd.AnyRawKey{ID: "b"}); !ok || stale == nil || v.Text != "t" {
 			t.Errorf("the row under a rejection: %v %v %v", v, ok, stale)

@@ -9,7 +9,7 @@ import (
 
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -18,13 +18,13 @@ import (
 var quiet = slog.New(slog.DiscardHandler)
 
 // example starts a fold of the route table over a bucket in memory. With a server, the bucket comes from natskv.Open.
-func example(opts ...fold.TableOption) (f *fold.Fold, routes ft.RouteTable, w ft.RouteWriter, end func()) {
+func example(opts ...runtime.TableOption) (f *runtime.Fold, routes ft.RouteTable, w ft.RouteWriter, end func()) {
 	dir, err := os.MkdirTemp("", "fold-example-")
 	check(err)
 	store, err := logstore.Open(dir+"/routes.log", logstore.Options{})
 	check(err)
 	bucket := kvtest.NewLog(kvtest.Options{Bucket: "test"})
-	b := fold.NewBuilder(bucket, store, fold.Options{Logger: quiet})
+	b := runtime.NewBuilder(bucket, store, runtime.Options{Logger: quiet})
 	routes, err = ft.RegisterRoute(b, opts...)
 	check(err)
 	f, err = b.Start(context.Background())
@@ -47,22 +47,22 @@ func ExampleFence() {
 	bucket := kvtest.NewLog(kvtest.Options{Bucket: "test"})
 	row := &foldtestv1.Route{Tenant: "acme", Domain: "a.example", NodeId: "n1"}
 
-	_, err := fold.Fence(ctx, bucket, "gen-1")
+	_, err := runtime.Fence(ctx, bucket, "gen-1")
 	check(err)
-	old := ft.NewRouteWriter(bucket, fold.WithFencingToken("gen-1"))
+	old := ft.NewRouteWriter(bucket, runtime.WithFencingToken("gen-1"))
 	_, err = old.Put(ctx, row)
 	check(err)
 
-	tail, err := fold.Fence(ctx, bucket, "gen-2") // nothing of gen-1 is stored above tail
+	tail, err := runtime.Fence(ctx, bucket, "gen-2") // nothing of gen-1 is stored above tail
 	check(err)
-	fresh := ft.NewRouteWriter(bucket, fold.WithFencingToken("gen-2"))
-	b := fold.NewBatch(bucket)
+	fresh := ft.NewRouteWriter(bucket, runtime.WithFencingToken("gen-2"))
+	b := runtime.NewBatch(bucket)
 	b.Match(tail) // and nothing of anybody since
 	fresh.PutIn(b, row)
 	check(b.Commit(ctx))
 
 	_, err = old.Put(ctx, row)
-	var out *fold.FencedError
+	var out *runtime.FencedError
 	if errors.As(err, &out) {
 		fmt.Printf("%q is fenced out by %q\n", out.Presented, out.Installed)
 	}
@@ -124,7 +124,7 @@ func ExampleWriter_Update() {
 	check(err)
 	_, err = w.Put(ctx, r)
 	check(err)
-	var conflict *fold.ConflictError
+	var conflict *runtime.ConflictError
 	if _, err := w.Update(ctx, r, seen); errors.As(err, &conflict) {
 		fmt.Println("expected", conflict.Expected, "is", conflict.Current)
 	}
@@ -141,7 +141,7 @@ func ExampleTable_Watch() {
 	rev, err := w.Put(ctx, r)
 	check(err)
 	check(f.WaitApplied(ctx, rev))
-	for e, err := range routes.Watch(ctx, nil, fold.WithInitial()) {
+	for e, err := range routes.Watch(ctx, nil, runtime.WithInitial()) {
 		check(err)
 		fmt.Println(e.Op, e.Key, e.New.GetNodeId())
 		if e.Op.Removes() {
@@ -164,7 +164,7 @@ func ExampleTable_Watch() {
 // Resident tables answer from memory, without an allocation.
 func ExampleTable_Peek() {
 	ctx := context.Background()
-	f, routes, w, end := example(fold.Resident())
+	f, routes, w, end := example(runtime.Resident())
 	defer end()
 
 	rev, err := w.Put(ctx, &foldtestv1.Route{Tenant: "acme", Domain: "a.example", NodeId: "n1"})
@@ -182,8 +182,8 @@ func ExampleWatchApplied() {
 	bucket.Set("subject", "world")
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	cursor, err := fold.WatchApplied(ctx, fold.WatchConfig{Watcher: bucket, Logger: quiet},
-		func(u *kv.Update) (string, bool) { return u.Key + "=" + string(u.Value), u.Op == fold.OpPut },
+	cursor, err := runtime.WatchApplied(ctx, runtime.WatchConfig{Watcher: bucket, Logger: quiet},
+		func(u *kv.Update) (string, bool) { return u.Key + "=" + string(u.Value), u.Op == runtime.OpPut },
 		func(_ context.Context, batch []string) error {
 			fmt.Println(batch)
 			stop()

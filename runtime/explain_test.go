@@ -14,7 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -85,7 +85,7 @@ func (f *stoppedFold) state(t *testing.T) string {
 }
 
 // explain calls Explain, and checks that neither the store nor the bucket has changed.
-func (f *stoppedFold) explain(t *testing.T, o fold.ExplainOptions) (*fold.Explanation, error) {
+func (f *stoppedFold) explain(t *testing.T, o runtime.ExplainOptions) (*runtime.Explanation, error) {
 	t.Helper()
 	log := f.state(t)
 	before, err := storetest.Files(f.dir)
@@ -96,7 +96,7 @@ func (f *stoppedFold) explain(t *testing.T, o fold.ExplainOptions) (*fold.Explan
 	if err != nil {
 		t.Fatal(err)
 	}
-	x, err := fold.Explain(testkit.Context(t), f.log, s, o)
+	x, err := runtime.Explain(testkit.Context(t), f.log, s, o)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -111,12 +111,12 @@ func (f *stoppedFold) explain(t *testing.T, o fold.ExplainOptions) (*fold.Explan
 }
 
 // happens starts the fold and compares what it does with the explanation.
-func (f *stoppedFold) happens(t *testing.T, x *fold.Explanation, o fold.RepairOptions) {
+func (f *stoppedFold) happens(t *testing.T, x *runtime.Explanation, o runtime.RepairOptions) {
 	t.Helper()
-	tb := rig.Start(t, f.log, rig.OpenStore(t, f.b, f.dir), rig.StartOptions{Fold: fold.Options{Repair: o}})
-	if x.Verdict == fold.WouldRefuse {
+	tb := rig.Start(t, f.log, rig.OpenStore(t, f.b, f.dir), rig.StartOptions{Fold: runtime.Options{Repair: o}})
+	if x.Verdict == runtime.WouldRefuse {
 		rig.WaitEnded(t, tb)
-		if err := tb.Fold.Err(); !errors.Is(err, fold.ErrRepairRefused) || err.Error() != x.Refusal.Error {
+		if err := tb.Fold.Err(); !errors.Is(err, runtime.ErrRepairRefused) || err.Error() != x.Refusal.Error {
 			t.Errorf("the fold stopped with\n%v\nbut the explanation was\n%s", err, x.Refusal.Error)
 		}
 		return
@@ -127,7 +127,7 @@ func (f *stoppedFold) happens(t *testing.T, x *fold.Explanation, o fold.RepairOp
 	if pendingAudit := s.Owed; (x.ThenOwed == nil) != (pendingAudit == "") || x.ThenOwed != nil && x.ThenOwed.Why != pendingAudit {
 		t.Errorf("pending audit %q, but the explanation was %+v", pendingAudit, x.ThenOwed)
 	}
-	if x.Verdict != fold.WouldRepair {
+	if x.Verdict != runtime.WouldRepair {
 		if s.Repair != nil {
 			t.Errorf("verdict %s, and there was a repair: %+v", x.Verdict, s.Repair)
 		}
@@ -160,77 +160,77 @@ func TestExplainIsWhatHappens(t *testing.T) {
 	evicts := kvtest.Limits{Evicts: true}
 	for name, c := range map[string]struct {
 		limits  kvtest.Limits
-		bend    func(t *testing.T, f *stoppedFold, o *fold.RepairOptions)
-		verdict fold.Verdict
+		bend    func(t *testing.T, f *stoppedFold, o *runtime.RepairOptions)
+		verdict runtime.Verdict
 		cause   string
 		plan    string
 		deletes uint64
 		puts    uint64
 	}{
 		"Resumes": {
-			bend:    func(t *testing.T, f *stoppedFold, _ *fold.RepairOptions) { f.write(t, "a", "h") },
-			verdict: fold.WouldResume,
+			bend:    func(t *testing.T, f *stoppedFold, _ *runtime.RepairOptions) { f.write(t, "a", "h") },
+			verdict: runtime.WouldResume,
 		},
 		"Relists": {
-			bend:    func(t *testing.T, f *stoppedFold, _ *fold.RepairOptions) { f.moveOn(t) },
-			verdict: fold.WouldRepair, cause: "cursor expired", plan: "relist", deletes: 4,
+			bend:    func(t *testing.T, f *stoppedFold, _ *runtime.RepairOptions) { f.moveOn(t) },
+			verdict: runtime.WouldRepair, cause: "cursor expired", plan: "relist", deletes: 4,
 		},
 		"RefusesToRelist": {
 			limits:  evicts,
-			bend:    func(t *testing.T, f *stoppedFold, _ *fold.RepairOptions) { f.moveOn(t) },
-			verdict: fold.WouldRefuse, cause: "cursor expired", plan: "no restore source",
+			bend:    func(t *testing.T, f *stoppedFold, _ *runtime.RepairOptions) { f.moveOn(t) },
+			verdict: runtime.WouldRefuse, cause: "cursor expired", plan: "no restore source",
 		},
 		"Off": {
-			bend:    func(t *testing.T, f *stoppedFold, o *fold.RepairOptions) { f.moveOn(t); o.Mode = fold.RepairOff },
-			verdict: fold.WouldRefuse, cause: "cursor expired", plan: "stop",
+			bend:    func(t *testing.T, f *stoppedFold, o *runtime.RepairOptions) { f.moveOn(t); o.Mode = runtime.RepairOff },
+			verdict: runtime.WouldRefuse, cause: "cursor expired", plan: "stop",
 		},
 		"Restores": {
 			limits: evicts,
-			bend: func(t *testing.T, f *stoppedFold, o *fold.RepairOptions) {
+			bend: func(t *testing.T, f *stoppedFold, o *runtime.RepairOptions) {
 				f.write(t, "a", "f")
 				f.log.Remove(rig.RouteKey("t", "d").String())
 				o.Source = f.artifact(t)
 				f.write(t, "b", "c", "a")
 				f.log.EvictTo(8)
 			},
-			verdict: fold.WouldRepair, cause: "cursor expired", plan: "restore", deletes: 1, puts: 2,
+			verdict: runtime.WouldRepair, cause: "cursor expired", plan: "restore", deletes: 1, puts: 2,
 		},
 		"Replaced": {
-			bend:    func(t *testing.T, f *stoppedFold, _ *fold.RepairOptions) { f.log.Recreate(); f.write(t, "a", "z") },
-			verdict: fold.WouldRefuse, cause: "log replaced", plan: "stop",
+			bend:    func(t *testing.T, f *stoppedFold, _ *runtime.RepairOptions) { f.log.Recreate(); f.write(t, "a", "z") },
+			verdict: runtime.WouldRefuse, cause: "log replaced", plan: "stop",
 		},
 		"Adopts": {
-			bend: func(t *testing.T, f *stoppedFold, o *fold.RepairOptions) {
+			bend: func(t *testing.T, f *stoppedFold, o *runtime.RepairOptions) {
 				f.log.Recreate()
 				f.write(t, "a", "z")
 				o.AdoptNewLog = true
 			},
-			verdict: fold.WouldRepair, cause: "log replaced", plan: "adopt", deletes: 4,
+			verdict: runtime.WouldRepair, cause: "log replaced", plan: "adopt", deletes: 4,
 		},
 		"Rewound": {
-			bend:    func(_ *testing.T, f *stoppedFold, _ *fold.RepairOptions) { f.log.Rewind(3) },
-			verdict: fold.WouldRefuse, cause: "log rewound", plan: "stop",
+			bend:    func(_ *testing.T, f *stoppedFold, _ *runtime.RepairOptions) { f.log.Rewind(3) },
+			verdict: runtime.WouldRefuse, cause: "log rewound", plan: "stop",
 		},
 		"NoCursor": {
-			bend:    func(t *testing.T, f *stoppedFold, _ *fold.RepairOptions) { f.dir = t.TempDir(); f.empty(t) },
-			verdict: fold.WouldBegin, cause: "no cursor",
+			bend:    func(t *testing.T, f *stoppedFold, _ *runtime.RepairOptions) { f.dir = t.TempDir(); f.empty(t) },
+			verdict: runtime.WouldBegin, cause: "no cursor",
 		},
 		"NoCursorButRows": {
-			bend: func(t *testing.T, f *stoppedFold, _ *fold.RepairOptions) {
+			bend: func(t *testing.T, f *stoppedFold, _ *runtime.RepairOptions) {
 				f.moveOn(t)
 				s := rig.OpenStore(t, f.b, f.dir)
 				if err := errors.Join(s.Apply(testkit.Context(t), &store.Batch{}, kv.Cursor{}), s.Close()); err != nil {
 					t.Fatal(err)
 				}
 			},
-			verdict: fold.WouldRepair, cause: "no cursor", plan: "relist", deletes: 4,
+			verdict: runtime.WouldRepair, cause: "no cursor", plan: "relist", deletes: 4,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
-				f, o := stopped(t, b, c.limits), fold.RepairOptions{Scratch: t.TempDir()}
+				f, o := stopped(t, b, c.limits), runtime.RepairOptions{Scratch: t.TempDir()}
 				c.bend(t, f, &o)
-				x, err := f.explain(t, fold.ExplainOptions{Repair: o})
+				x, err := f.explain(t, runtime.ExplainOptions{Repair: o})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -238,14 +238,14 @@ func TestExplainIsWhatHappens(t *testing.T) {
 					t.Errorf("explanation %+v", x)
 				}
 				switch {
-				case c.verdict == fold.WouldResume:
+				case c.verdict == runtime.WouldResume:
 					if x.Repair != nil || x.Cursor != 5 || x.Last != 7 {
 						t.Errorf("explanation %+v", x)
 					}
 				case x.Repair.Plan != c.plan || x.Repair.Deleted != c.deletes || x.Repair.Put != c.puts || len(x.Repair.Decisions) == 0:
 					t.Errorf("repair %+v", x.Repair)
 				}
-				if (x.Refusal != nil) != (c.verdict == fold.WouldRefuse) || x.Refusal != nil && (x.Refusal.Hint == "" || x.Reason == "") {
+				if (x.Refusal != nil) != (c.verdict == runtime.WouldRefuse) || x.Refusal != nil && (x.Refusal.Hint == "" || x.Reason == "") {
 					t.Errorf("refusal %+v, reason %q", x.Refusal, x.Reason)
 				}
 				f.happens(t, x, o)
@@ -266,19 +266,19 @@ func TestExplainTakesItsScopeFromTheStore(t *testing.T) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		f := stopped(t, b, kvtest.Limits{})
 		f.dir = t.TempDir()
-		scope, err := fold.Prefixes("route.t.c", "route.t.d", "meta", "settings", "session", "dropped", "halted", "doc")
+		scope, err := runtime.Prefixes("route.t.c", "route.t.d", "meta", "settings", "session", "dropped", "halted", "doc")
 		if err != nil {
 			t.Fatal(err)
 		}
-		tb := rig.Start(t, f.log, rig.OpenStore(t, b, f.dir), rig.StartOptions{Fold: fold.Options{Scope: scope}})
+		tb := rig.Start(t, f.log, rig.OpenStore(t, b, f.dir), rig.StartOptions{Fold: runtime.Options{Scope: scope}})
 		tb.Hydrated(t)
 		tb.Close(t)
 		f.moveOn(t)
-		x, err := f.explain(t, fold.ExplainOptions{})
+		x, err := f.explain(t, runtime.ExplainOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if x.Scope != scope.String() || x.Verdict != fold.WouldRepair || x.Repair.Rows != 2 || x.Repair.Deleted != 1 || x.Repair.Examples[0] != "delete route.t.d" {
+		if x.Scope != scope.String() || x.Verdict != runtime.WouldRepair || x.Repair.Rows != 2 || x.Repair.Deleted != 1 || x.Repair.Examples[0] != "delete route.t.d" {
 			t.Errorf("explanation %+v, repair %+v", x, x.Repair)
 		}
 	})
@@ -289,12 +289,12 @@ func TestExplainErrors(t *testing.T) {
 	gone := errors.New("gone")
 	for name, c := range map[string]struct {
 		fault kvtest.Fault
-		o     fold.ExplainOptions
+		o     runtime.ExplainOptions
 		want  error
 	}{
 		"Info":    {fault: kvtest.Fault{At: kvtest.PointInfo, Skip: 1, Err: gone}, want: gone}, // the first one is the test's
 		"Open":    {fault: kvtest.Fault{At: kvtest.PointOpen, Err: gone}, want: gone},
-		"Options": {o: fold.ExplainOptions{Repair: fold.RepairOptions{Mode: fold.RepairRestore}}},
+		"Options": {o: runtime.ExplainOptions{Repair: runtime.RepairOptions{Mode: runtime.RepairRestore}}},
 	} {
 		f.log.ClearFaults()
 		if c.want != nil {
@@ -307,19 +307,19 @@ func TestExplainErrors(t *testing.T) {
 	f.log.ClearFaults()
 	f.moveOn(t)
 	f.log.Inject(kvtest.Fault{At: kvtest.PointList, Err: gone})
-	if x, err := f.explain(t, fold.ExplainOptions{}); !errors.Is(err, gone) || x != nil {
+	if x, err := f.explain(t, runtime.ExplainOptions{}); !errors.Is(err, gone) || x != nil {
 		t.Errorf("list: %+v, %v", x, err)
 	}
 
 	s := rig.OpenStore(t, f.b, f.dir)
 	defer func() { _ = s.Close() }()
 	other := kvtest.NewLog(kvtest.Options{Bucket: "other"})
-	if _, err := fold.Explain(testkit.Context(t), other, s, fold.ExplainOptions{}); !errors.Is(err, fold.ErrWrongBucket) || other.Calls(kvtest.PointInfo) != 0 {
+	if _, err := runtime.Explain(testkit.Context(t), other, s, runtime.ExplainOptions{}); !errors.Is(err, runtime.ErrWrongBucket) || other.Calls(kvtest.PointInfo) != 0 {
 		t.Errorf("another bucket's store: %v, asked %d times", err, other.Calls(kvtest.PointInfo))
 	}
 	for name, b := range map[string]string{store.MetaScope: ".x", store.MetaLog: "x", store.MetaPendingAudit: "x"} {
 		setMeta(t, s, name, []byte(b))
-		if _, err := fold.Explain(testkit.Context(t), f.log, s, fold.ExplainOptions{}); !errors.Is(err, store.ErrCorrupt) {
+		if _, err := runtime.Explain(testkit.Context(t), f.log, s, runtime.ExplainOptions{}); !errors.Is(err, store.ErrCorrupt) {
 			t.Errorf("damaged %s: %v", name, err)
 		}
 		setMeta(t, s, name, nil)
@@ -340,21 +340,21 @@ func TestExplainAudit(t *testing.T) {
 		limits       kvtest.Limits
 		bend         func(t *testing.T, f *stoppedFold)
 		pendingAudit kv.AuditReason
-		verdict      fold.AuditVerdict
+		verdict      runtime.AuditVerdict
 		deletes      uint64
 	}{
-		"NoAuditPending": {verdict: fold.AuditNone, bend: func(*testing.T, *stoppedFold) {}},
-		"Settles": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditSettles, deletes: 1, bend: func(_ *testing.T, f *stoppedFold) {
+		"NoAuditPending": {verdict: runtime.AuditNone, bend: func(*testing.T, *stoppedFold) {}},
+		"Settles": {pendingAudit: kv.AuditMarkers, verdict: runtime.AuditSettles, deletes: 1, bend: func(_ *testing.T, f *stoppedFold) {
 			f.log.RemoveMessage(4)
 		}},
-		"Unproven": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditUnproven, limits: kvtest.Limits{Evicts: true}, bend: func(_ *testing.T, f *stoppedFold) {
+		"Unproven": {pendingAudit: kv.AuditMarkers, verdict: runtime.AuditUnproven, limits: kvtest.Limits{Evicts: true}, bend: func(_ *testing.T, f *stoppedFold) {
 			f.log.EvictTo(3)
 		}},
-		"Behind": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditBehind, bend: func(t *testing.T, f *stoppedFold) { f.write(t, "h") }},
-		"BehindMeanwhile": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditBehind, bend: func(_ *testing.T, f *stoppedFold) {
+		"Behind": {pendingAudit: kv.AuditMarkers, verdict: runtime.AuditBehind, bend: func(t *testing.T, f *stoppedFold) { f.write(t, "h") }},
+		"BehindMeanwhile": {pendingAudit: kv.AuditMarkers, verdict: runtime.AuditBehind, bend: func(_ *testing.T, f *stoppedFold) {
 			f.log.Inject(kvtest.Fault{At: kvtest.PointList, Do: func(l *kvtest.Log) { l.Set("route.t.h", "") }})
 		}},
-		"Contradicts": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditContradicts, bend: func(t *testing.T, f *stoppedFold) {
+		"Contradicts": {pendingAudit: kv.AuditMarkers, verdict: runtime.AuditContradicts, bend: func(t *testing.T, f *stoppedFold) {
 			s := rig.OpenStore(t, f.b, f.dir)
 			u := kv.Update{Key: "route.t.a", Op: kv.OpDelete}
 			if err := errors.Join(s.Apply(testkit.Context(t), &store.Batch{Updates: []kv.Update{u}}, s.Cursor()), s.Close()); err != nil {
@@ -375,21 +375,21 @@ func TestExplainAudit(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer func() { _ = s.Close() }()
-			x, err := fold.Explain(testkit.Context(t), f.log, s, fold.ExplainOptions{Audit: true})
+			x, err := runtime.Explain(testkit.Context(t), f.log, s, runtime.ExplainOptions{Audit: true})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if x.Verdict != fold.WouldResume || x.Audit == nil || x.Audit.Verdict != c.verdict {
+			if x.Verdict != runtime.WouldResume || x.Audit == nil || x.Audit.Verdict != c.verdict {
 				t.Fatalf("verdict %s, audit %+v", x.Verdict, x.Audit)
 			}
 			if r := x.Audit.Report; r != nil && (r.Deleted != c.deletes || r.Plan == "") {
 				t.Errorf("report %+v", r)
 			}
-			unsure := slices.Contains([]fold.AuditVerdict{fold.AuditBehind, fold.AuditContradicts}, c.verdict)
+			unsure := slices.Contains([]runtime.AuditVerdict{runtime.AuditBehind, runtime.AuditContradicts}, c.verdict)
 			if unsure != (x.Audit.Reason != "") || (x.Owed == nil) != (c.pendingAudit == 0) {
 				t.Errorf("audit %+v, pending %+v", x.Audit, x.Owed)
 			}
-			if c.pendingAudit != 0 && (*x.Owed != fold.PendingAudit{Why: "markers", UpTo: 5}) {
+			if c.pendingAudit != 0 && (*x.Owed != runtime.PendingAudit{Why: "markers", UpTo: 5}) {
 				t.Errorf("pending audit %+v", x.Owed)
 			}
 		})
@@ -400,7 +400,7 @@ func TestExplainAudit(t *testing.T) {
 func TestExplanationJSON(t *testing.T) {
 	f := stopped(t, rig.Backends[0], kvtest.Limits{Evicts: true})
 	f.moveOn(t)
-	x, err := f.explain(t, fold.ExplainOptions{})
+	x, err := f.explain(t, runtime.ExplainOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -416,7 +416,7 @@ func TestExplanationJSON(t *testing.T) {
 			t.Errorf("no %s in %s", want, text)
 		}
 	}
-	var back fold.Explanation
+	var back runtime.Explanation
 	if err := json.Unmarshal(text, &back); err != nil || back.Cursor != x.Cursor || back.Refusal.Hint != x.Refusal.Hint || len(back.Repair.Decisions) != len(x.Repair.Decisions) {
 		t.Errorf("came back as %+v, %v", back, err)
 	}

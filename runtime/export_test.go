@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -38,7 +38,7 @@ func TestExportUnderWrites(t *testing.T) {
 			for n := range 20 {
 				rig.SetRoute(t, log, rig.Route("t", fmt.Sprint(n), "after"))
 			}
-			rig.WaitApplied(t, tb, fold.Seq(40))
+			rig.WaitApplied(t, tb, runtime.Seq(40))
 			return k.Open(dir)
 		}}
 		tb = rig.Start(t, log, s, rig.StartOptions{})

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
+	goruntime "runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -15,14 +15,14 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 func TestWatchOrderAndPrefixes(t *testing.T) {
-	feedTest(t, rig.StartOptions{Fold: fold.Options{Batch: fold.BatchOptions{Window: time.Second}}}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
+	feedTest(t, rig.StartOptions{Fold: runtime.Options{Batch: runtime.BatchOptions{Window: time.Second}}}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
 		all := watch(tb.Routes.Table, nil, showRoute)
 		t1 := watch(tb.Routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t1")}, showRoute)
 		two := watch(tb.Routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t2"), ft.RouteByTenant("t10"), ft.RouteByTenant("t2")}, showRoute)
@@ -61,10 +61,10 @@ func TestWatchOrderAndPrefixes(t *testing.T) {
 
 func TestWatchWithOld(t *testing.T) {
 	// One batch holds several changes of one key.
-	feedTest(t, rig.StartOptions{Fold: fold.Options{Batch: fold.BatchOptions{Window: time.Second}}}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
+	feedTest(t, rig.StartOptions{Fold: runtime.Options{Batch: runtime.BatchOptions{Window: time.Second}}}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
 		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 		tb.CaughtUp(t, log)
-		w := watch(tb.Routes.Table, nil, showRoute, fold.WithOld())
+		w := watch(tb.Routes.Table, nil, showRoute, runtime.WithOld())
 		plain := watch(tb.Routes.Table, nil, showRoute)
 		synctest.Wait()
 		rig.SetRoute(t, log, rig.Route("t", "a", "2"))
@@ -111,10 +111,10 @@ func TestWatchThatBeginsWithinACommit(t *testing.T) {
 		began := held
 		rig.SetRoute(t, log, rig.Route("t", "a", "2"))
 		<-began
-		w := watch(tb.Routes.Table, nil, showRoute, fold.WithOld())
-		late := watch(tb.Routes.Table, nil, showRoute, fold.WithOld(), fold.WithInitial())
+		w := watch(tb.Routes.Table, nil, showRoute, runtime.WithOld())
+		late := watch(tb.Routes.Table, nil, showRoute, runtime.WithOld(), runtime.WithInitial())
 		for range 100 {
-			runtime.Gosched() // lets them come as far as they can
+			goruntime.Gosched() // lets them come as far as they can
 		}
 		close(release)
 		tb.CaughtUp(t, log)
@@ -141,9 +141,9 @@ func TestWatchWithInitial(t *testing.T) {
 		rig.SetRoute(t, log, rig.Route("t1", "b", "3"))
 		log.Set("route.t1.b", "\xff")
 		tb.CaughtUp(t, log)
-		all := watch(tb.Routes.Table, nil, showRoute, fold.WithInitial())
-		both := watch(tb.Routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t1"), ft.RouteAll(), ft.RouteByTenant("t1")}, showRoute, fold.WithInitial())
-		t2 := watch(tb.Routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t2")}, showRoute, fold.WithInitial())
+		all := watch(tb.Routes.Table, nil, showRoute, runtime.WithInitial())
+		both := watch(tb.Routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t1"), ft.RouteAll(), ft.RouteByTenant("t1")}, showRoute, runtime.WithInitial())
+		t2 := watch(tb.Routes.Table, []ft.RoutePrefix{ft.RouteByTenant("t2")}, showRoute, runtime.WithInitial())
 		synctest.Wait()
 		rig.SetRoute(t, log, rig.Route("t2", "a", "5"))
 		tb.CaughtUp(t, log)
@@ -179,7 +179,7 @@ func TestWatchWithInitialUnderWrites(t *testing.T) {
 		for range 8 {
 			wg.Go(func() {
 				next, began := 0, false
-				for e, err := range tb.Routes.Watch(ctx, nil, fold.WithInitial(), fold.WithOld(), fold.WithBuffer(writes+1)) {
+				for e, err := range tb.Routes.Watch(ctx, nil, runtime.WithInitial(), runtime.WithOld(), runtime.WithBuffer(writes+1)) {
 					if err != nil {
 						t.Error(err)
 						return
@@ -214,7 +214,7 @@ func TestWatchThatLags(t *testing.T) {
 				<-gate
 			}
 			return showRoute(e)
-		}, fold.WithBuffer(3))
+		}, runtime.WithBuffer(3))
 		synctest.Wait()
 		for i := range 8 {
 			rig.SetRoute(t, log, rig.Route("t", "a", fmt.Sprint(i)))
@@ -225,8 +225,8 @@ func TestWatchThatLags(t *testing.T) {
 		if got, want := w.take(), "1 put t/a=0, 2 put t/a=1, 3 put t/a=2, 4 put t/a=3"; got != want {
 			t.Errorf("%s\nwant %s", got, want)
 		}
-		var lagged *fold.LaggedError
-		if err := w.end(t); !errors.As(err, &lagged) || lagged.Buffer != 3 || lagged.Table != "Route" || !errors.Is(err, fold.ErrLagged) || lagged.Hint() == "" {
+		var lagged *runtime.LaggedError
+		if err := w.end(t); !errors.As(err, &lagged) || lagged.Buffer != 3 || lagged.Table != "Route" || !errors.Is(err, runtime.ErrLagged) || lagged.Hint() == "" {
 			t.Errorf("ended with %v", err)
 		}
 	})
@@ -235,7 +235,7 @@ func TestWatchThatLags(t *testing.T) {
 // TestWatchThatBreaks: the next range starts afresh, and nothing is retained for the one that broke off.
 func TestWatchThatBreaks(t *testing.T) {
 	feedTest(t, rig.StartOptions{}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
-		seq := tb.Routes.Watch(t.Context(), nil, fold.WithBuffer(1), fold.WithOld())
+		seq := tb.Routes.Watch(t.Context(), nil, runtime.WithBuffer(1), runtime.WithOld())
 		for range 3 {
 			done := make(chan string)
 			go func() {
@@ -269,14 +269,14 @@ func TestWatchEnds(t *testing.T) {
 		closed := watch(tb.Routes.Table, nil, showRoute)
 		synctest.Wait()
 		tb.Close(t)
-		var stopped *fold.StoppedError
-		if err := closed.end(t); !errors.As(err, &stopped) || stopped.Err != nil || !errors.Is(err, fold.ErrStopped) {
+		var stopped *runtime.StoppedError
+		if err := closed.end(t); !errors.As(err, &stopped) || stopped.Err != nil || !errors.Is(err, runtime.ErrStopped) {
 			t.Errorf("after Close: %v", err)
 		}
-		if err := watch(tb.Routes.Table, nil, showRoute).end(t); !errors.Is(err, fold.ErrStopped) {
+		if err := watch(tb.Routes.Table, nil, showRoute).end(t); !errors.Is(err, runtime.ErrStopped) {
 			t.Errorf("a watch that begins after Close: %v", err)
 		}
-		if err := watch(tb.Routes.Table, nil, showRoute, fold.WithInitial()).end(t); !errors.Is(err, fold.ErrStopped) {
+		if err := watch(tb.Routes.Table, nil, showRoute, runtime.WithInitial()).end(t); !errors.Is(err, runtime.ErrStopped) {
 			t.Errorf("a watch of the rows that begins after Close: %v", err)
 		}
 
@@ -288,15 +288,15 @@ func TestWatchEnds(t *testing.T) {
 		synctest.Wait()
 		log.Set("halted.AB", "\xff")
 		<-tb.Fold.Done()
-		var halt *fold.HaltError
-		if err := failed.end(t); !errors.Is(err, fold.ErrStopped) || !errors.As(err, &halt) {
+		var halt *runtime.HaltError
+		if err := failed.end(t); !errors.Is(err, runtime.ErrStopped) || !errors.As(err, &halt) {
 			t.Errorf("after a halt: %v", err)
 		}
-		late := watch(tb.Routes.Table, nil, showRoute, fold.WithInitial())
+		late := watch(tb.Routes.Table, nil, showRoute, runtime.WithInitial())
 		if got := late.take(); got != "1 put t/a=1 hydrating" {
 			t.Errorf("the rows of a stopped fold: %s", got)
 		}
-		if err := late.end(t); !errors.Is(err, fold.ErrStopped) {
+		if err := late.end(t); !errors.Is(err, runtime.ErrStopped) {
 			t.Errorf("and then %v", err)
 		}
 		tb.Close(t)
@@ -338,11 +338,11 @@ func TestWatchDroppedRowsAndHydrating(t *testing.T) {
 		gate := make(chan struct{})
 		log.Inject(kvtest.Fault{At: kvtest.PointOpen, Do: func(*kvtest.Log) { <-gate }})
 		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
-		w := watch(tb.Dropped.Table, nil, func(e *fold.Event[ft.DroppedKey, *foldtestv1.Dropped]) string {
+		w := watch(tb.Dropped.Table, nil, func(e *runtime.Event[ft.DroppedKey, *foldtestv1.Dropped]) string {
 			old, had, err := e.Old()
 			return fmt.Sprintf("%v %v %d %v old=%s/%v/%v hydrating=%v", e.Op, e.Reason, e.Key.ID, e.New.GetText(), old.GetText(), had, err, e.Hydrating)
-		}, fold.WithOld())
-		gone := watch(tb.Sessions.Table, nil, func(e *fold.Event[ft.SessionKey, *foldtestv1.Session]) string {
+		}, runtime.WithOld())
+		gone := watch(tb.Sessions.Table, nil, func(e *runtime.Event[ft.SessionKey, *foldtestv1.Session]) string {
 			return fmt.Sprintf("%v %v %v", e.Op, e.Reason, e.Key)
 		})
 		synctest.Wait()
@@ -380,7 +380,7 @@ func TestWatchOfASnapshotIsRefused(t *testing.T) {
 	if n != 1 {
 		t.Errorf("%d yields", n)
 	}
-	broken := fold.NewPrefix[ft.RouteKey](nil, rig.ErrHook)
+	broken := runtime.NewPrefix[ft.RouteKey](nil, rig.ErrHook)
 	for _, err := range tb.Routes.Watch(testkit.Context(t), []ft.RoutePrefix{broken}) {
 		if !errors.Is(err, rig.ErrHook) {
 			t.Errorf("watch of a broken prefix: %v", err)

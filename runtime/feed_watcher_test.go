@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -30,7 +30,7 @@ type watcher struct {
 }
 
 // watch begins a Watch. Within a synctest bubble, synctest.Wait then waits until it has read what there is.
-func watch[K fold.Key, V proto.Message](table *fold.Table[K, V], prefixes []fold.Prefix[K], show func(*fold.Event[K, V]) string, opts ...fold.WatchOption) *watcher {
+func watch[K runtime.Key, V proto.Message](table *runtime.Table[K, V], prefixes []runtime.Prefix[K], show func(*runtime.Event[K, V]) string, opts ...runtime.WatchOption) *watcher {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &watcher{cancel: cancel}
 	go func() {
@@ -76,7 +76,7 @@ func showRoute(e *ft.RouteEvent) string {
 		s += "=" + e.New.NodeId
 	}
 	switch old, had, err := e.Old(); {
-	case errors.Is(err, fold.ErrNoOld):
+	case errors.Is(err, runtime.ErrNoOld):
 	case err != nil:
 		s += "<" + err.Error()
 	case had:
@@ -130,7 +130,7 @@ func TestInitialRowsAreNotRepeatedAsChanges(t *testing.T) {
 			tb.CaughtUp(t, log)
 		}
 		var got []string
-		for e, err := range tb.Routes.Watch(testkit.Context(t), nil, fold.WithInitial()) {
+		for e, err := range tb.Routes.Watch(testkit.Context(t), nil, runtime.WithInitial()) {
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -13,7 +13,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -26,7 +26,7 @@ func TestHydrateThenDelta(t *testing.T) {
 		}
 		tb := rig.Start(t, log, rig.OpenStore(t, b, dir), rig.StartOptions{})
 		tb.Hydrated(t)
-		if st := tb.Fold.Status(); st.Updates != 500 || st.State != fold.StateLive || st.Applied != 500 {
+		if st := tb.Fold.Status(); st.Updates != 500 || st.State != runtime.StateLive || st.Applied != 500 {
 			t.Fatalf("status %+v", st)
 		}
 		rig.WantRoute(t, tb, "t1", "d042", "n1")
@@ -58,7 +58,7 @@ func TestReadsBeforeTheServerIsReached(t *testing.T) {
 
 	log.Inject(kvtest.Fault{At: kvtest.PointOpen, Times: 3, Fail: true})
 	lost := make(chan error, 8)
-	tb = rig.Start(t, log, rig.OpenStore(t, b, dir), rig.StartOptions{Fold: fold.Options{Events: fold.Events{WatchLost: func(err error) { lost <- err }}}})
+	tb = rig.Start(t, log, rig.OpenStore(t, b, dir), rig.StartOptions{Fold: runtime.Options{Events: runtime.Events{WatchLost: func(err error) { lost <- err }}}})
 	rig.WantRoute(t, tb, "t", "d", "n")
 	select {
 	case err := <-lost:
@@ -113,20 +113,20 @@ func TestReads(t *testing.T) {
 			}
 			return strings.Join(out, " ")
 		}
-		list := func(p ft.RoutePrefix, o ...fold.ReadOption) string {
+		list := func(p ft.RoutePrefix, o ...runtime.ReadOption) string {
 			return names(rig.Collect(t, tb.Routes.List(ctx, p, o...)))
 		}
 		for _, c := range []struct{ name, got, want string }{
 			{"all", list(ft.RouteAll()), "t1/a t1/b t1/c.x t10/a t2/a t2/b"},
 			{"one tenant", list(ft.RouteByTenant("t1")), "t1/a t1/b t1/c.x"},
 			{"no tenant", list(ft.RouteByTenant("t")), ""},
-			{"reverse", list(ft.RouteByTenant("t1"), fold.Reverse()), "t1/c.x t1/b t1/a"},
-			{"limit", list(ft.RouteAll(), fold.Limit(2)), "t1/a t1/b"},
-			{"keys only", list(ft.RouteAll(), fold.KeysOnly(), fold.Reverse(), fold.Limit(1)), "t2/b"},
-			{"range", names(rig.Collect(t, tb.Routes.Range(ctx, fold.Incl(rig.RouteKey("t1", "b")), fold.Excl(rig.RouteKey("t2", "a"))))), "t1/b t1/c.x t10/a"},
-			{"range excl incl", names(rig.Collect(t, tb.Routes.Range(ctx, fold.Excl(rig.RouteKey("t1", "b")), fold.Incl(rig.RouteKey("t2", "a"))))), "t1/c.x t10/a t2/a"},
-			{"unbounded", names(rig.Collect(t, tb.Routes.Range(ctx, fold.Unbounded[ft.RouteKey](), fold.Incl(rig.RouteKey("t1", "a"))))), "t1/a"},
-			{"empty range", names(rig.Collect(t, tb.Routes.Range(ctx, fold.Incl(rig.RouteKey("t2", "b")), fold.Incl(rig.RouteKey("t1", "a"))))), ""},
+			{"reverse", list(ft.RouteByTenant("t1"), runtime.Reverse()), "t1/c.x t1/b t1/a"},
+			{"limit", list(ft.RouteAll(), runtime.Limit(2)), "t1/a t1/b"},
+			{"keys only", list(ft.RouteAll(), runtime.KeysOnly(), runtime.Reverse(), runtime.Limit(1)), "t2/b"},
+			{"range", names(rig.Collect(t, tb.Routes.Range(ctx, runtime.Incl(rig.RouteKey("t1", "b")), runtime.Excl(rig.RouteKey("t2", "a"))))), "t1/b t1/c.x t10/a"},
+			{"range excl incl", names(rig.Collect(t, tb.Routes.Range(ctx, runtime.Excl(rig.RouteKey("t1", "b")), runtime.Incl(rig.RouteKey("t2", "a"))))), "t1/c.x t10/a t2/a"},
+			{"unbounded", names(rig.Collect(t, tb.Routes.Range(ctx, runtime.Unbounded[ft.RouteKey](), runtime.Incl(rig.RouteKey("t1", "a"))))), "t1/a"},
+			{"empty range", names(rig.Collect(t, tb.Routes.Range(ctx, runtime.Incl(rig.RouteKey("t2", "b")), runtime.Incl(rig.RouteKey("t1", "a"))))), ""},
 		} {
 			if c.got != c.want {
 				t.Errorf("%s: %q, want %q", c.name, c.got, c.want)
@@ -236,20 +236,20 @@ func TestRefusesForeignStores(t *testing.T) {
 	s := rig.OpenStore(t, rig.Backends[0], dir)
 	defer func() { _ = s.Close() }()
 	other := kvtest.NewLog(kvtest.Options{Bucket: "other"})
-	_, err := rig.TryStart(t, other, s, rig.StartOptions{Fold: fold.Options{Bucket: "test"}})
-	var be *fold.BucketError
-	if !errors.As(err, &be) || be.Has != "test" || be.Want != "other" || !errors.Is(err, fold.ErrWrongBucket) {
+	_, err := rig.TryStart(t, other, s, rig.StartOptions{Fold: runtime.Options{Bucket: "test"}})
+	var be *runtime.BucketError
+	if !errors.As(err, &be) || be.Has != "test" || be.Want != "other" || !errors.Is(err, runtime.ErrWrongBucket) {
 		t.Fatalf("store of another bucket: %v", err)
 	}
-	scope, err := fold.Prefixes("route.")
+	scope, err := runtime.Prefixes("route.")
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := fold.NewBuilder(log, s, fold.Options{Scope: scope, Logger: rig.Quiet})
+	b := runtime.NewBuilder(log, s, runtime.Options{Scope: scope, Logger: rig.Quiet})
 	if _, err := ft.RegisterRoute(b); err != nil {
 		t.Fatal(err)
 	}
-	var se *fold.ScopeError
+	var se *runtime.ScopeError
 	if _, err := b.Start(testkit.Context(t)); !errors.As(err, &se) || se.Stored != ">" || se.Want != "route." {
 		t.Fatalf("store of another scope: %v", err)
 	}
@@ -258,12 +258,12 @@ func TestRefusesForeignStores(t *testing.T) {
 func TestRegisterRefuses(t *testing.T) {
 	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
 	defer func() { _ = s.Close() }()
-	scope, err := fold.Prefixes("settings")
+	scope, err := runtime.Prefixes("settings")
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := fold.NewBuilder(rig.NewLog(), s, fold.Options{Scope: scope, Logger: rig.Quiet})
-	if _, err := ft.RegisterForeign(b); !errors.Is(err, fold.ErrWrongBucket) || !strings.Contains(err.Error(), `"elsewhere"`) {
+	b := runtime.NewBuilder(rig.NewLog(), s, runtime.Options{Scope: scope, Logger: rig.Quiet})
+	if _, err := ft.RegisterForeign(b); !errors.Is(err, runtime.ErrWrongBucket) || !strings.Contains(err.Error(), `"elsewhere"`) {
 		t.Errorf("table of another bucket: %v", err)
 	}
 	if _, err := ft.RegisterRoute(b); err == nil || !strings.Contains(err.Error(), "outside of the fold's scope") {
@@ -278,10 +278,10 @@ func TestRegisterRefuses(t *testing.T) {
 	if _, err := ft.RegisterSettings(b); err == nil || !strings.Contains(err.Error(), "registered already") {
 		t.Errorf("table twice: %v", err)
 	}
-	if _, err := fold.NewBuilder(rig.NewLog(), s, fold.Options{Batch: fold.BatchOptions{Max: -1}}).Start(testkit.Context(t)); err == nil || !strings.Contains(err.Error(), "Max is -1") {
+	if _, err := runtime.NewBuilder(rig.NewLog(), s, runtime.Options{Batch: runtime.BatchOptions{Max: -1}}).Start(testkit.Context(t)); err == nil || !strings.Contains(err.Error(), "Max is -1") {
 		t.Errorf("bad options: %v", err)
 	}
-	if _, err := fold.NewBuilder(nil, nil, fold.Options{}).Start(testkit.Context(t)); err == nil {
+	if _, err := runtime.NewBuilder(nil, nil, runtime.Options{}).Start(testkit.Context(t)); err == nil {
 		t.Error("no bucket and no store were accepted")
 	}
 }
@@ -302,7 +302,7 @@ func TestPeekReportsWhenItCannot(t *testing.T) {
 func TestResident(t *testing.T) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		dir, log := t.TempDir(), rig.NewLog()
-		o := rig.StartOptions{Routes: []fold.TableOption{fold.Resident()}, Sessions: []fold.TableOption{fold.Resident()}, Dropped: []fold.TableOption{fold.Resident()}}
+		o := rig.StartOptions{Routes: []runtime.TableOption{runtime.Resident()}, Sessions: []runtime.TableOption{runtime.Resident()}, Dropped: []runtime.TableOption{runtime.Resident()}}
 		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 		rig.Set(t, log, "session.eu.pa5", &foldtestv1.Session{User: "u"})
 		rig.Set(t, log, "dropped.a1", &foldtestv1.Dropped{Id: 1, Text: "x"})
@@ -343,25 +343,25 @@ func TestResident(t *testing.T) {
 func TestReadsBeforeStart(t *testing.T) {
 	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
 	defer func() { _ = s.Close() }()
-	b := fold.NewBuilder(rig.NewLog(), s, fold.Options{Logger: rig.Quiet})
-	routes, err := ft.RegisterRoute(b, fold.Resident())
+	b := runtime.NewBuilder(rig.NewLog(), s, runtime.Options{Logger: rig.Quiet})
+	routes, err := ft.RegisterRoute(b, runtime.Resident())
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx := testkit.Context(t)
-	if _, _, err := routes.Get(ctx, rig.RouteKey("t", "a")); !errors.Is(err, fold.ErrNotStarted) {
+	if _, _, err := routes.Get(ctx, rig.RouteKey("t", "a")); !errors.Is(err, runtime.ErrNotStarted) {
 		t.Errorf("Get: %v", err)
 	}
-	if _, err := routes.Count(ctx, ft.RouteAll()); !errors.Is(err, fold.ErrNotStarted) {
+	if _, err := routes.Count(ctx, ft.RouteAll()); !errors.Is(err, runtime.ErrNotStarted) {
 		t.Errorf("Count: %v", err)
 	}
 	for _, err := range routes.List(ctx, ft.RouteAll()) {
-		if !errors.Is(err, fold.ErrNotStarted) {
+		if !errors.Is(err, runtime.ErrNotStarted) {
 			t.Errorf("List: %v", err)
 		}
 	}
 	for _, err := range routes.Watch(ctx, nil) {
-		if !errors.Is(err, fold.ErrNotStarted) {
+		if !errors.Is(err, runtime.ErrNotStarted) {
 			t.Errorf("Watch: %v", err)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
@@ -24,14 +24,14 @@ import (
 func rejectBad(_ context.Context, _ int, events []ft.RouteEvent) error {
 	for _, e := range events {
 		if e.New.GetNodeId() == "bad" {
-			return fmt.Errorf("wrapped: %w", fold.Reject(e, rig.ErrHook))
+			return fmt.Errorf("wrapped: %w", runtime.Reject(e, rig.ErrHook))
 		}
 	}
 	return nil
 }
 
 func withRecorder(r *recorder) rig.StartOptions {
-	return rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r), fold.Resident()}}
+	return rig.StartOptions{Routes: []runtime.TableOption{ft.WithRouteHooks(r), runtime.Resident()}}
 }
 
 func TestHookRejectionKeepsTheOldRow(t *testing.T) {
@@ -50,7 +50,7 @@ func TestHookRejectionKeepsTheOldRow(t *testing.T) {
 				t.Errorf("Peek returns %v", v)
 			}
 			all := rig.Collect(t, tb.Routes.Rejected(t.Context()))
-			if len(all) != 3 || all[0].Error() != `table Route: key "route.t.a": revision 5: HOOK: hook says no` || all[2].Code != fold.ValueDecode {
+			if len(all) != 3 || all[0].Error() != `table Route: key "route.t.a": revision 5: HOOK: hook says no` || all[2].Code != runtime.ValueDecode {
 				t.Errorf("rejections %v", all)
 			}
 		}
@@ -84,7 +84,7 @@ func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 		want, hooked, fed := map[ix.TaggedKey]string{}, map[ix.TaggedKey]string{}, map[ix.TaggedKey]string{}
 		record := func(m map[ix.TaggedKey]string, e ix.TaggedEvent) {
 			m[e.Key] = e.New.GetKind()
-			if e.Op != fold.OpPut {
+			if e.Op != runtime.OpPut {
 				delete(m, e.Key)
 			}
 		}
@@ -95,7 +95,7 @@ func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 			}
 			for _, e := range events {
 				if e.New.GetKind() == "bad" {
-					err = errors.Join(err, fold.Reject(e, rig.ErrHook), fold.Reject(e, nil))
+					err = errors.Join(err, runtime.Reject(e, rig.ErrHook), runtime.Reject(e, nil))
 				} else {
 					record(hooked, e)
 				}
@@ -103,7 +103,7 @@ func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 			clear(events)
 			return err
 		}}
-		o := fold.Options{Batch: fold.BatchOptions{Window: time.Second}}
+		o := runtime.Options{Batch: runtime.BatchOptions{Window: time.Second}}
 		tb, err := rig.StartIndexed(t.Context(), log, rig.OpenStore(t, rig.Backends[0], dir), o, ix.WithTaggedHooks(hook))
 		if err != nil {
 			t.Fatal(err)
@@ -132,7 +132,7 @@ func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 			}
 			tb.CaughtUp(t, log)
 			synctest.Wait()
-			all, rows := fold.NewPrefix[ix.TaggedKey]([]byte("tagged."), nil), map[ix.TaggedKey]string{}
+			all, rows := runtime.NewPrefix[ix.TaggedKey]([]byte("tagged."), nil), map[ix.TaggedKey]string{}
 			for _, row := range rig.Collect(t, tb.Tagged.List(t.Context(), all)) {
 				rows[row.Key] = row.Value.Kind
 			}
@@ -156,8 +156,8 @@ func TestManyHookRejectionsInTwoTables(t *testing.T) {
 		return rejectBad(ctx, call, events)
 	}}
 	o := withRecorder(r)
-	o.Dropped = []fold.TableOption{ft.WithDroppedHooks(ft.DroppedHookFuncs{Apply: func(_ context.Context, events []ft.DroppedEvent) error {
-		return fold.Reject(events[0], rig.ErrHook) // also the deletes that replace the puts
+	o.Dropped = []runtime.TableOption{ft.WithDroppedHooks(ft.DroppedHookFuncs{Apply: func(_ context.Context, events []ft.DroppedEvent) error {
+		return runtime.Reject(events[0], rig.ErrHook) // also the deletes that replace the puts
 	}})}
 	tb := rig.Start(t, resumeFromStart{log}, rig.OpenStore(t, rig.Backends[0], t.TempDir()), o)
 	tb.CaughtUp(t, log)
@@ -169,9 +169,9 @@ func TestManyHookRejectionsInTwoTables(t *testing.T) {
 func TestHookRejectionHalts(t *testing.T) {
 	log := rig.NewLog()
 	rig.Set(t, log, ft.HaltedKey{ID: "a"}.String(), &foldtestv1.Halted{Id: []byte("a")})
-	b := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet, KeepRetrying: true})
+	b := runtime.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), runtime.Options{Logger: rig.Quiet, KeepRetrying: true})
 	_, err := ft.RegisterHalted(b, ft.WithHaltedHooks(ft.HaltedHookFuncs{Apply: func(_ context.Context, events []ft.HaltedEvent) error {
-		return fold.Reject(events[0], rig.ErrHook)
+		return runtime.Reject(events[0], rig.ErrHook)
 	}}))
 	if err != nil {
 		t.Fatal(err)
@@ -181,8 +181,8 @@ func TestHookRejectionHalts(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	var halt *fold.HaltError
-	if err := f.WaitHydrated(testkit.Context(t)); !errors.As(err, &halt) || halt.Rejection.Code != fold.Hook || !f.Cursor().IsNone() {
+	var halt *runtime.HaltError
+	if err := f.WaitHydrated(testkit.Context(t)); !errors.As(err, &halt) || halt.Rejection.Code != runtime.Hook || !f.Cursor().IsNone() {
 		t.Errorf("at %v: %v", f.Cursor(), err)
 	}
 }
@@ -190,11 +190,11 @@ func TestHookRejectionHalts(t *testing.T) {
 func TestWhatIsNoRejectionFailsTheBatch(t *testing.T) {
 	var first error
 	for name, fail := range map[string]func(ft.RouteEvent) error{
-		"joined with an error": func(e ft.RouteEvent) error { return errors.Join(fold.Reject(e, nil), rig.ErrHook) },
-		"made-up event":        func(e ft.RouteEvent) error { return fold.Reject(ft.RouteEvent{Op: e.Op, Key: e.Key}, rig.ErrHook) },
+		"joined with an error": func(e ft.RouteEvent) error { return errors.Join(runtime.Reject(e, nil), rig.ErrHook) },
+		"made-up event":        func(e ft.RouteEvent) error { return runtime.Reject(ft.RouteEvent{Op: e.Op, Key: e.Key}, rig.ErrHook) },
 		"event of an earlier call": func(e ft.RouteEvent) error {
 			if first == nil {
-				first = fold.Reject(e, rig.ErrHook)
+				first = runtime.Reject(e, rig.ErrHook)
 			}
 			return first
 		},
@@ -221,7 +221,7 @@ func TestHookRejectionSurvivesARefold(t *testing.T) {
 	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), o)
 	tb.CaughtUp(t, log)
 	tb.Close(t)
-	f, err := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], dir), fold.Options{Logger: rig.Quiet}).Start(testkit.Context(t))
+	f, err := runtime.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], dir), runtime.Options{Logger: rig.Quiet}).Start(testkit.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -229,7 +229,7 @@ func TestHookRejectionSurvivesARefold(t *testing.T) {
 		t.Fatal(err)
 	}
 	refolded := false
-	o.Fold.Events.Rebuild = func(fold.RebuildProgress) { refolded = true }
+	o.Fold.Events.Rebuild = func(runtime.RebuildProgress) { refolded = true }
 	tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), o)
 	rig.WantRoute(t, tb, "t", "a", "")
 	if !refolded || len(r.loaded) > 0 {

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -78,7 +78,7 @@ func TestHooksSeeEveryChangeInOrder(t *testing.T) {
 		dir, log := t.TempDir(), rig.NewLog()
 		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 		r := &recorder{}
-		o := rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r)}}
+		o := rig.StartOptions{Routes: []runtime.TableOption{ft.WithRouteHooks(r)}}
 		tb := rig.Start(t, log, rig.OpenStore(t, b, dir), o)
 		tb.Hydrated(t)
 		if got := r.take(); got != "put a 1<-" || len(r.loaded) != 0 {
@@ -94,7 +94,7 @@ func TestHooksSeeEveryChangeInOrder(t *testing.T) {
 		rig.SetRoute(t, log, rig.Route("t", "b", "3"))
 		log.Remove(rig.RouteKey("t", "a").String())
 		r2 := &recorder{}
-		o.Routes = []fold.TableOption{ft.WithRouteHooks(r2)}
+		o.Routes = []runtime.TableOption{ft.WithRouteHooks(r2)}
 		tb = rig.Start(t, log, rig.OpenStore(t, b, dir), o)
 		if strings.Join(r2.loaded, " ") != "a" {
 			t.Fatalf("loaded %v", r2.loaded)
@@ -120,7 +120,7 @@ func TestOldWithinABatch(t *testing.T) {
 	rig.SetRoute(t, log, rig.Route("t", "a", "3"))
 	log.Remove(rig.RouteKey("t", "a").String())
 	rig.SetRoute(t, log, rig.Route("t", "a", "4"))
-	tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r)}})
+	tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []runtime.TableOption{ft.WithRouteHooks(r)}})
 	tb.CaughtUp(t, log)
 	if got := r.take(); got != "put a 3<2, delete a <3, put a 4<-" {
 		t.Fatalf("%q", got)
@@ -144,8 +144,8 @@ func TestHookErrorBringsTheBatchAgain(t *testing.T) {
 				}}
 				var failed []int
 				tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{
-					Routes: []fold.TableOption{ft.WithRouteHooks(r)},
-					Fold:   fold.Options{Events: fold.Events{FlushFailed: func(_ error, n int) { failed = append(failed, n) }}},
+					Routes: []runtime.TableOption{ft.WithRouteHooks(r)},
+					Fold:   runtime.Options{Events: runtime.Events{FlushFailed: func(_ error, n int) { failed = append(failed, n) }}},
 				})
 				tb.Hydrated(t)
 				began := time.Now()
@@ -174,21 +174,21 @@ func TestHookThatNeverWorksStopsTheFold(t *testing.T) {
 			}
 			return nil
 		}}
-		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r)}})
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []runtime.TableOption{ft.WithRouteHooks(r)}})
 		tb.Hydrated(t)
 		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 		<-tb.Fold.Done()
-		var fs *fold.FailStopError
-		var he *fold.HookError
+		var fs *runtime.FailStopError
+		var he *runtime.HookError
 		if err := tb.Fold.Err(); !errors.As(err, &fs) || fs.Failures != 16 || !errors.As(err, &he) || he.Table != "Route" || he.First != 2 || he.Last != 2 || !errors.Is(err, rig.ErrHook) || !strings.Contains(err.Error(), "16 consecutive times") {
 			t.Errorf("stopped with %v", err)
 		}
-		if st := tb.Fold.Status(); st.State != fold.StateStopped || st.Applied != 1 {
+		if st := tb.Fold.Status(); st.State != runtime.StateStopped || st.Applied != 1 {
 			t.Errorf("status %+v", st)
 		}
 		rig.WantRoute(t, tb, "t", "kept", "0")
 		rig.WantRoute(t, tb, "t", "a", "")
-		if err := tb.Fold.WaitApplied(testkit.Context(t), fold.Seq(2)); !errors.Is(err, fold.ErrStopped) || !errors.Is(err, rig.ErrHook) {
+		if err := tb.Fold.WaitApplied(testkit.Context(t), runtime.Seq(2)); !errors.Is(err, runtime.ErrStopped) || !errors.Is(err, rig.ErrHook) {
 			t.Errorf("waiting for what never comes: %v", err)
 		}
 		tb.Close(t)
@@ -200,11 +200,11 @@ func TestStoreFailureLeavesNoGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := rig.NewLog()
 		r := &recorder{}
-		var applied []fold.Applied
+		var applied []runtime.Applied
 		s := &rig.FaultStore{Store: rig.OpenStore(t, rig.Backends[0], dir)}
 		tb := rig.Start(t, log, s, rig.StartOptions{
-			Routes: []fold.TableOption{ft.WithRouteHooks(r)},
-			Fold:   fold.Options{OnApplied: func(a fold.Applied) { applied = append(applied, a) }},
+			Routes: []runtime.TableOption{ft.WithRouteHooks(r)},
+			Fold:   runtime.Options{OnApplied: func(a runtime.Applied) { applied = append(applied, a) }},
 		})
 		tb.Hydrated(t)
 		s.Mu.Lock()
@@ -255,7 +255,7 @@ func TestStoreThatNeverWorksStopsTheFold(t *testing.T) {
 		if took := time.Since(began); took < 40*time.Second || took > 80*time.Second {
 			t.Errorf("16 failures took %v of backoff", took)
 		}
-		var fs *fold.FailStopError
+		var fs *runtime.FailStopError
 		if err := tb.Fold.Err(); !errors.As(err, &fs) || !errors.Is(err, store.ErrDiskFull) || fs.Cursor != kv.CursorAt(1) || fs.Hint() == "" {
 			t.Errorf("stopped with %v", err)
 		}
@@ -268,7 +268,7 @@ func TestCloseFlushesWhatWasReceived(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		log := rig.NewLog()
-		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: fold.Options{Batch: fold.BatchOptions{Window: time.Hour}}})
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: runtime.Options{Batch: runtime.BatchOptions{Window: time.Hour}}})
 		tb.Hydrated(t)
 		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 		synctest.Wait()
@@ -303,7 +303,7 @@ func TestSlowHookAndClose(t *testing.T) {
 						return ctx.Err()
 					}
 				}}
-				tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r)}, Fold: fold.Options{ShutdownTimeout: 5 * time.Second}})
+				tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []runtime.TableOption{ft.WithRouteHooks(r)}, Fold: runtime.Options{ShutdownTimeout: 5 * time.Second}})
 				tb.Hydrated(t)
 				rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 				synctest.Wait()
@@ -312,7 +312,7 @@ func TestSlowHookAndClose(t *testing.T) {
 				if took := time.Since(began); took < 3750*time.Millisecond || took > 5*time.Second {
 					t.Errorf("Close took %v", took)
 				}
-				var late *fold.ShutdownError
+				var late *runtime.ShutdownError
 				if !errors.As(err, &late) || late.Pending != 1 || !late.Committed.IsNone() {
 					t.Errorf("Close gave %v", err)
 				}
@@ -333,14 +333,14 @@ func TestSlowHookIsWaitedFor(t *testing.T) {
 			time.Sleep(time.Minute) // virtual
 			return nil
 		}}
-		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r)}})
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Routes: []runtime.TableOption{ft.WithRouteHooks(r)}})
 		tb.Hydrated(t)
 		for i := range 200 {
 			rig.SetRoute(t, log, rig.Route("t", fmt.Sprint(i), "n"))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
-		if err := tb.Fold.WaitApplied(ctx, fold.Seq(200)); err != nil {
+		if err := tb.Fold.WaitApplied(ctx, runtime.Seq(200)); err != nil {
 			t.Error(err)
 		}
 		if r.calls > 3 {
@@ -354,8 +354,8 @@ func TestLoadHookFailureFailsStart(t *testing.T) {
 	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
 	defer func() { _ = s.Close() }()
 	h := ft.RouteHookFuncs{Load: func(context.Context, iter.Seq2[ft.RouteRow, error]) error { return rig.ErrHook }}
-	_, err := rig.TryStart(t, rig.NewLog(), s, rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(h)}})
-	var he *fold.HookError
+	_, err := rig.TryStart(t, rig.NewLog(), s, rig.StartOptions{Routes: []runtime.TableOption{ft.WithRouteHooks(h)}})
+	var he *runtime.HookError
 	if !errors.As(err, &he) || !errors.Is(err, rig.ErrHook) || he.Table != "Route" {
 		t.Fatalf("start with a failing Load hook: %v", err)
 	}
@@ -365,7 +365,7 @@ func TestLoadHookFailureFailsStart(t *testing.T) {
 func TestCloseIsNoLoss(t *testing.T) {
 	var lost []error
 	tb := rig.Start(t, rig.NewLog(), rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{
-		Fold: fold.Options{Events: fold.Events{WatchLost: func(err error) { lost = append(lost, err) }}},
+		Fold: runtime.Options{Events: runtime.Events{WatchLost: func(err error) { lost = append(lost, err) }}},
 	})
 	tb.Hydrated(t)
 	tb.Close(t)
@@ -394,7 +394,7 @@ func TestCutAndBurst(t *testing.T) {
 				cut()
 				if evicts {
 					rig.WaitEnded(t, tb)
-					if err := tb.Fold.Err(); !errors.Is(err, fold.ErrCursorExpired) {
+					if err := tb.Fold.Err(); !errors.Is(err, runtime.ErrCursorExpired) {
 						t.Errorf("stopped with %v", err)
 					}
 					rig.WantRoute(t, tb, "t", "a", "0")
@@ -405,10 +405,10 @@ func TestCutAndBurst(t *testing.T) {
 				rig.WantRoute(t, tb, "t", "a", "49")
 				tb.Close(t)
 				cut()
-				off := fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}
+				off := runtime.Options{Repair: runtime.RepairOptions{Mode: runtime.RepairOff}}
 				tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: off})
 				rig.WaitEnded(t, tb)
-				if err := tb.Fold.Err(); !errors.Is(err, fold.ErrCursorExpired) {
+				if err := tb.Fold.Err(); !errors.Is(err, runtime.ErrCursorExpired) {
 					t.Errorf("a cold start over a hole stopped with %v", err)
 				}
 				tb.Close(t)
@@ -446,7 +446,7 @@ func TestCutOnALogThatEvicted(t *testing.T) {
 				log.EvictTo(4)
 				log.SetLimits(kvtest.Limits{})
 				rig.WaitEnded(t, tb)
-				if err := tb.Fold.Err(); !errors.Is(err, fold.ErrRepairRefused) {
+				if err := tb.Fold.Err(); !errors.Is(err, runtime.ErrRepairRefused) {
 					t.Errorf("it stopped with %v", err)
 				}
 				rig.WantRoute(t, tb, "t", "a", "0")

@@ -8,7 +8,7 @@ import (
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 const (
@@ -23,7 +23,7 @@ func benchIndexed(b *testing.B) *rig.Indexed {
 		n := i * 7919 % benchHosts
 		rig.SetHost(b, log, &indexedv1.Host{Region: fmt.Sprintf("r%03d", n/1000), Name: fmt.Sprintf("h%06d", n), NodeId: fmt.Sprintf("node-%03d", n%benchNodes)})
 	}
-	tb := rig.MustStartIndexed(b, log, rig.OpenStore(b, rig.Backends[1], b.TempDir()), fold.Options{})
+	tb := rig.MustStartIndexed(b, log, rig.OpenStore(b, rig.Backends[1], b.TempDir()), runtime.Options{})
 	tb.CaughtUp(b, log)
 	return tb
 }

@@ -14,7 +14,7 @@ import (
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
@@ -27,30 +27,30 @@ func TestIndexReads(t *testing.T) {
 		for i := range 20 {
 			rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "n", Cert: []byte("same")})
 		}
-		early, err := fold.Register(fold.NewBuilder(log, s, fold.Options{}), ix.HostDesc)
+		early, err := runtime.Register(runtime.NewBuilder(log, s, runtime.Options{}), ix.HostDesc)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := (ix.HostTable{Table: early}).GetByCert(testkit.Context(t), nil); !errors.Is(err, fold.ErrNotStarted) {
+		if _, _, err := (ix.HostTable{Table: early}).GetByCert(testkit.Context(t), nil); !errors.Is(err, runtime.ErrNotStarted) {
 			t.Errorf("before Start: %v", err)
 		}
-		tb := rig.MustStartIndexed(t, log, s, fold.Options{})
+		tb := rig.MustStartIndexed(t, log, s, runtime.Options{})
 		tb.CaughtUp(t, log)
 		ctx := testkit.Context(t)
-		if _, err := fold.CountIndex(ctx, tb.Hosts.Table, "by_nothing", fold.NewIndexKey(nil, nil)); err == nil || !strings.Contains(err.Error(), `"by_nothing"`) {
+		if _, err := runtime.CountIndex(ctx, tb.Hosts.Table, "by_nothing", runtime.NewIndexKey(nil, nil)); err == nil || !strings.Contains(err.Error(), `"by_nothing"`) {
 			t.Errorf("no such index: %v", err)
 		}
-		if _, err := fold.CountIndex(ctx, tb.Plain.Table, "by_node", fold.NewIndexKey(nil, nil)); err == nil {
+		if _, err := runtime.CountIndex(ctx, tb.Plain.Table, "by_node", runtime.NewIndexKey(nil, nil)); err == nil {
 			t.Error("a table without indexes has one")
 		}
-		for _, err := range tb.Hosts.ListBySeen(ctx, fold.Time{}, fold.Span{Nanos: -1}) {
-			var rej *fold.Rejection
+		for _, err := range tb.Hosts.ListBySeen(ctx, runtime.Time{}, runtime.Span{Nanos: -1}) {
+			var rej *runtime.Rejection
 			if !errors.As(err, &rej) || rej.Field != "drain" {
 				t.Errorf("no length of time: %v", err)
 			}
 		}
-		var not *fold.NotUniqueError
-		if _, ok, err := tb.Hosts.GetByCert(ctx, []byte("same")); ok || !errors.As(err, &not) || len(not.Keys) != fold.MaxNotUniqueKeys || !not.More || fold.Hint(err) == "" {
+		var not *runtime.NotUniqueError
+		if _, ok, err := tb.Hosts.GetByCert(ctx, []byte("same")); ok || !errors.As(err, &not) || len(not.Keys) != runtime.MaxNotUniqueKeys || !not.More || runtime.Hint(err) == "" {
 			t.Errorf("%v %v", ok, err)
 		}
 		over, cancel := context.WithCancel(ctx)
@@ -91,7 +91,7 @@ func TestIndexReads(t *testing.T) {
 		if n, err := was.CountByNode(ctx, "n"); err != nil || n != 20 {
 			t.Errorf("the snapshot has %d, %v", n, err)
 		}
-		if rows := rig.Collect(t, was.ListByNode(ctx, "n", fold.Limit(5), fold.Reverse())); len(rows) != 5 || rows[0].Key.Name != "9" {
+		if rows := rig.Collect(t, was.ListByNode(ctx, "n", runtime.Limit(5), runtime.Reverse())); len(rows) != 5 || rows[0].Key.Name != "9" {
 			t.Errorf("the snapshot lists %v", rows)
 		}
 		if err := errors.Join(snap.Close(), tb.Fold.Close()); err != nil {
@@ -107,7 +107,7 @@ func TestIndexesGoWithTheStore(t *testing.T) {
 		log, dir := rig.NewLog(), t.TempDir()
 		fill(log, 200)
 		s := rig.OpenStore(t, b, dir)
-		tb := rig.MustStartIndexed(t, log, s, fold.Options{})
+		tb := rig.MustStartIndexed(t, log, s, runtime.Options{})
 		tb.CaughtUp(t, log)
 		out := filepath.Join(dir, "artifact")
 		m, err := tb.Fold.Export(testkit.Context(t), out)
@@ -128,7 +128,7 @@ func TestIndexesGoWithTheStore(t *testing.T) {
 			t.Error(err)
 		}
 		told := 0
-		again := rig.MustStartIndexed(t, log, copied, fold.Options{Events: fold.Events{Rebuild: func(fold.RebuildProgress) { told++ }}})
+		again := rig.MustStartIndexed(t, log, copied, runtime.Options{Events: runtime.Events{Rebuild: func(runtime.RebuildProgress) { told++ }}})
 		again.CaughtUp(t, log)
 		again.MustCheck(t)
 		if told != 0 {
@@ -139,12 +139,12 @@ func TestIndexesGoWithTheStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = other.Close() }()
-		builder := fold.NewBuilder(log, other, fold.Options{Logger: rig.Quiet})
-		_, err = fold.Register(builder, fold.WithIndexes(ix.HostDesc, func(l []schema.Index) []schema.Index {
+		builder := runtime.NewBuilder(log, other, runtime.Options{Logger: rig.Quiet})
+		_, err = runtime.Register(builder, runtime.WithIndexes(ix.HostDesc, func(l []schema.Index) []schema.Index {
 			l[0].Fields = slices.Concat(l[0].Fields, l[2].Fields)
 			return l
 		}))
-		if err := errors.Join(err, fold.BuildIndexes(testkit.Context(t), builder, 0, func(p fold.RebuildProgress) { told++ })); err != nil || told != 1 {
+		if err := errors.Join(err, runtime.BuildIndexes(testkit.Context(t), builder, 0, func(p runtime.RebuildProgress) { told++ })); err != nil || told != 1 {
 			t.Errorf("%v, %d", err, told)
 		}
 	})
@@ -160,7 +160,7 @@ func TestIndexReadAllocations(t *testing.T) {
 			for i := range 100 {
 				rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "n", Cert: []byte(fmt.Sprint("cert", i))})
 			}
-			tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, t.TempDir()), fold.Options{})
+			tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, t.TempDir()), runtime.Options{})
 			tb.CaughtUp(t, log)
 			ctx, cert := context.Background(), []byte("cert42")
 			n := allocs(t, func() error {
@@ -202,7 +202,7 @@ func TestNewKeysAreNotRead(t *testing.T) {
 			rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "m"})
 		}
 		s := &askedStore{Store: rig.OpenStore(t, b, dir)}
-		tb := rig.MustStartIndexed(t, resumeFromStart{log}, s, fold.Options{Batch: fold.BatchOptions{Max: 100}})
+		tb := rig.MustStartIndexed(t, resumeFromStart{log}, s, runtime.Options{Batch: runtime.BatchOptions{Max: 100}})
 		tb.CaughtUp(t, log)
 		if n := s.asked.Load(); n > 40 {
 			t.Errorf("%d rows were read", n)
@@ -212,7 +212,7 @@ func TestNewKeysAreNotRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		s = &askedStore{Store: rig.OpenStore(t, b, dir)}
-		tb = rig.MustStartIndexed(t, log, s, fold.Options{})
+		tb = rig.MustStartIndexed(t, log, s, runtime.Options{})
 		rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: "new", NodeId: "n"})
 		tb.CaughtUp(t, log)
 		if n := s.asked.Load(); n == 0 {
@@ -227,7 +227,7 @@ func TestNewKeysAreNotRead(t *testing.T) {
 func TestIndexesOfOtherCodecs(t *testing.T) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log, s, ctx := rig.NewLog(), rig.OpenStore(t, b, t.TempDir()), testkit.Context(t)
-		builder := fold.NewBuilder(log, s, fold.Options{Logger: rig.Quiet})
+		builder := runtime.NewBuilder(log, s, runtime.Options{Logger: rig.Quiet})
 		docs, err := ix.RegisterDoc(builder)
 		if err != nil {
 			t.Fatal(err)
@@ -267,7 +267,7 @@ func TestIndexesOfOtherCodecs(t *testing.T) {
 		if err := errors.Join(err, report.Err()); err != nil || report.Rows != 3 {
 			t.Errorf("%+v %v", report, err)
 		}
-		dynamic, err := fold.VerifyIndexesOf(ctx, s, (&indexedv1.Doc{}).ProtoReflect().Descriptor(), (&indexedv1.Blob{}).ProtoReflect().Descriptor())
+		dynamic, err := runtime.VerifyIndexesOf(ctx, s, (&indexedv1.Doc{}).ProtoReflect().Descriptor(), (&indexedv1.Blob{}).ProtoReflect().Descriptor())
 		if err := errors.Join(err, dynamic.Err()); err != nil || dynamic.Entries != report.Entries || dynamic.Rows != 3 {
 			t.Errorf("%+v %v", dynamic, err)
 		}
@@ -279,7 +279,7 @@ func TestPanicInAReadersLoop(t *testing.T) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log := rig.NewLog()
 		rig.SetHost(t, log, &indexedv1.Host{Region: "r", Name: "a", NodeId: "n1"})
-		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, t.TempDir()), fold.Options{})
+		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, t.TempDir()), runtime.Options{})
 		tb.CaughtUp(t, log)
 		ctx := testkit.Context(t)
 		for name, read := range map[string]func(){

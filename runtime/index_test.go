@@ -16,7 +16,7 @@ import (
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/schema"
@@ -32,9 +32,9 @@ func fill(log *kvtest.Log, n int) {
 }
 
 // verified runs both verifiers on the tables, checks that they agree, and returns the result.
-func verified(t testing.TB, g store.Getter) *fold.IndexReport {
+func verified(t testing.TB, g store.Getter) *runtime.IndexReport {
 	t.Helper()
-	r, err := fold.VerifyIndexesOf(testkit.Context(t), g, indexedMessages...)
+	r, err := runtime.VerifyIndexesOf(testkit.Context(t), g, indexedMessages...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,18 +47,18 @@ func TestIndexesFollowTheirDefinitions(t *testing.T) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log, dir := rig.NewLog(), t.TempDir()
 		fill(log, 300)
-		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, dir), fold.Options{})
+		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, dir), runtime.Options{})
 		tb.CaughtUp(t, log)
 		tb.MustCheck(t)
 		if err := tb.Fold.Close(); err != nil {
 			t.Fatal(err)
 		}
-		var told []fold.RebuildProgress
-		events := fold.Events{Rebuild: func(p fold.RebuildProgress) { told = append(told, p) }}
-		run := func(register func(*fold.Builder) error) []string {
+		var told []runtime.RebuildProgress
+		events := runtime.Events{Rebuild: func(p runtime.RebuildProgress) { told = append(told, p) }}
+		run := func(register func(*runtime.Builder) error) []string {
 			told = nil
 			s := rig.OpenStore(t, b, dir)
-			builder := fold.NewBuilder(log, s, fold.Options{Logger: rig.Quiet, Events: events})
+			builder := runtime.NewBuilder(log, s, runtime.Options{Logger: rig.Quiet, Events: events})
 			if err := register(builder); err != nil {
 				t.Fatal(err)
 			}
@@ -76,9 +76,9 @@ func TestIndexesFollowTheirDefinitions(t *testing.T) {
 			}
 			return keys
 		}
-		hosts := func(edit func([]schema.Index) []schema.Index) func(*fold.Builder) error {
-			return func(b *fold.Builder) error {
-				_, err := fold.Register(b, fold.WithIndexes(ix.HostDesc, edit))
+		hosts := func(edit func([]schema.Index) []schema.Index) func(*runtime.Builder) error {
+			return func(b *runtime.Builder) error {
+				_, err := runtime.Register(b, runtime.WithIndexes(ix.HostDesc, edit))
 				return err
 			}
 		}
@@ -105,7 +105,7 @@ func TestIndexesFollowTheirDefinitions(t *testing.T) {
 		if len(told) != 0 || len(fewer) == 0 || len(fewer) >= len(all) {
 			t.Errorf("with one index: %v, %d entries of %d", told, len(fewer), len(all))
 		}
-		if none := run(func(b *fold.Builder) error { _, err := ix.RegisterPlain(b); return err }); len(none) != 0 {
+		if none := run(func(b *runtime.Builder) error { _, err := ix.RegisterPlain(b); return err }); len(none) != 0 {
 			t.Errorf("without the table %d entries are left", len(none))
 		}
 		if back := run(hosts(func(l []schema.Index) []schema.Index { return l })); !slices.Equal(back, all) {
@@ -117,9 +117,9 @@ func TestIndexesFollowTheirDefinitions(t *testing.T) {
 	})
 }
 
-func builderOf(t testing.TB, log *kvtest.Log, s store.Store) *fold.Builder {
+func builderOf(t testing.TB, log *kvtest.Log, s store.Store) *runtime.Builder {
 	t.Helper()
-	b := fold.NewBuilder(log, s, fold.Options{Logger: rig.Quiet})
+	b := runtime.NewBuilder(log, s, runtime.Options{Logger: rig.Quiet})
 	var errs [7]error
 	_, errs[0] = ix.RegisterHost(b)
 	_, errs[1] = ix.RegisterHostNote(b)
@@ -140,7 +140,7 @@ func TestRebuildAfterACrashAnywhere(t *testing.T) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		log, dir := rig.NewLog(), t.TempDir()
 		fill(log, 150)
-		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, dir), fold.Options{})
+		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, dir), runtime.Options{})
 		tb.CaughtUp(t, log)
 		if err := tb.Fold.Close(); err != nil {
 			t.Fatal(err)
@@ -174,13 +174,13 @@ func TestRebuildAfterACrashAnywhere(t *testing.T) {
 				}
 				return nil
 			}
-			err := fold.BuildIndexes(testkit.Context(t), builderOf(t, log, s), 7, nil)
+			err := runtime.BuildIndexes(testkit.Context(t), builderOf(t, log, s), 7, nil)
 			if err != nil && !errors.Is(err, failed) {
 				t.Fatal(err)
 			}
 			unbuilt := map[string]bool{}
 			for _, p := range verified(t, s).Problems {
-				if p.Problem == fold.IndexUnbuilt {
+				if p.Problem == runtime.IndexUnbuilt {
 					unbuilt[p.Table+p.Index] = true
 				} else if !unbuilt[p.Table+p.Index] {
 					t.Fatalf("after %d commits: %v", steps, p)
@@ -237,12 +237,12 @@ func TestRebuildEndsWithItsContext(t *testing.T) {
 	log := rig.NewLog()
 	fill(log, 100)
 	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
-	tb := rig.MustStartIndexed(t, log, s, fold.Options{})
+	tb := rig.MustStartIndexed(t, log, s, runtime.Options{})
 	tb.CaughtUp(t, log)
 	snap := &snapshotStore{Store: s}
 	ctx, cancel := context.WithCancel(testkit.Context(t))
 	cancel()
-	if err := fold.BuildIndexes(ctx, builderOf(t, log, snap), 7, nil); !errors.Is(err, context.Canceled) {
+	if err := runtime.BuildIndexes(ctx, builderOf(t, log, snap), 7, nil); !errors.Is(err, context.Canceled) {
 		t.Errorf("%v", err)
 	}
 }
@@ -263,13 +263,13 @@ func TestNewStoreIsMarkedAtOnce(t *testing.T) {
 		s := &rig.FaultStore{Store: rig.OpenStore(t, b, t.TempDir())}
 		defer func() { _ = s.Close() }()
 		told := 0
-		if err := fold.BuildIndexes(testkit.Context(t), builderOf(t, rig.NewLog(), s), 0, func(fold.RebuildProgress) { told++ }); err != nil {
+		if err := runtime.BuildIndexes(testkit.Context(t), builderOf(t, rig.NewLog(), s), 0, func(runtime.RebuildProgress) { told++ }); err != nil {
 			t.Fatal(err)
 		}
 		if err := verified(t, s).Err(); err != nil || s.Applies != 1 || told != 0 {
 			t.Errorf("%v; %d commits, %d reports", err, s.Applies, told)
 		}
-		if err := fold.BuildIndexes(testkit.Context(t), builderOf(t, rig.NewLog(), s), 0, nil); err != nil || s.Applies != 1 {
+		if err := runtime.BuildIndexes(testkit.Context(t), builderOf(t, rig.NewLog(), s), 0, nil); err != nil || s.Applies != 1 {
 			t.Errorf("again: %v, %d commits", err, s.Applies)
 		}
 	})
@@ -282,7 +282,7 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 		log, s := rig.NewLog(), rig.OpenStore(t, b, t.TempDir())
 		rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: "a", NodeId: "n1", Cert: []byte("c")})
 		rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: "b", NodeId: "n2"})
-		tb := rig.MustStartIndexed(t, log, s, fold.Options{})
+		tb := rig.MustStartIndexed(t, log, s, runtime.Options{})
 		tb.CaughtUp(t, log)
 		tb.MustCheck(t)
 		entry := func(has string) []byte {
@@ -300,17 +300,17 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 			op    store.Op
 			index string
 			key   string
-			want  fold.IndexProblem
+			want  runtime.IndexProblem
 		}{
-			{"an entry lacks", store.Op{Key: byNode, Delete: true}, "by_node", "host.eu.a", fold.IndexMissing},
-			{"an entry of another value", store.Op{Key: bytes.Replace(byNode, []byte("n1"), []byte("n9"), 1)}, "by_node", "host.eu.a", fold.IndexExtra},
-			{"an entry of no row", store.Op{Key: append(bytes.Clone(byNode), 'x')}, "by_node", "host.eu.ax", fold.IndexExtra},
-			{"an entry of another shape", store.Op{Key: append(bytes.Clone(byNode), 0, 'x')}, "by_node", "host.eu.a.x", fold.IndexExtra},
-			{"an entry that is cut short", store.Op{Key: byNode[:bytes.Index(byNode, []byte("\x00n1"))+2]}, "by_node", "", fold.IndexExtra},
-			{"no mark", store.Op{Key: markOf(t, s, byNode), Delete: true}, "by_node", "", fold.IndexUnbuilt},
+			{"an entry lacks", store.Op{Key: byNode, Delete: true}, "by_node", "host.eu.a", runtime.IndexMissing},
+			{"an entry of another value", store.Op{Key: bytes.Replace(byNode, []byte("n1"), []byte("n9"), 1)}, "by_node", "host.eu.a", runtime.IndexExtra},
+			{"an entry of no row", store.Op{Key: append(bytes.Clone(byNode), 'x')}, "by_node", "host.eu.ax", runtime.IndexExtra},
+			{"an entry of another shape", store.Op{Key: append(bytes.Clone(byNode), 0, 'x')}, "by_node", "host.eu.a.x", runtime.IndexExtra},
+			{"an entry that is cut short", store.Op{Key: byNode[:bytes.Index(byNode, []byte("\x00n1"))+2]}, "by_node", "", runtime.IndexExtra},
+			{"no mark", store.Op{Key: markOf(t, s, byNode), Delete: true}, "by_node", "", runtime.IndexUnbuilt},
 		} {
 			before := store.Op{Key: c.op.Key, Delete: !c.op.Delete}
-			if c.want == fold.IndexUnbuilt {
+			if c.want == runtime.IndexUnbuilt {
 				before.Value, _ = store.Meta(s, strings.TrimPrefix(string(c.op.Key), string(store.MetaKey(""))))
 			}
 			apply := func(op store.Op) {
@@ -323,7 +323,7 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, r := range []*fold.IndexReport{r, verified(t, s)} {
+			for _, r := range []*runtime.IndexReport{r, verified(t, s)} {
 				if r.Found != 1 || len(r.Problems) != 1 {
 					t.Errorf("%s: %+v", c.name, r)
 					continue
@@ -332,17 +332,17 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 				if p.Problem != c.want || c.index != "" && p.Index != c.index || c.key != "" && p.Key != c.key {
 					t.Errorf("%s: %v", c.name, p)
 				}
-				if err := r.Err(); !errors.Is(err, store.ErrCorrupt) || fold.Hint(err) == "" {
+				if err := r.Err(); !errors.Is(err, store.ErrCorrupt) || runtime.Hint(err) == "" {
 					t.Errorf("%s: %v", c.name, err)
 				}
 			}
 			// Without types only what needs none is seen.
-			blind, unmarked, err := fold.CheckIndexes(testkit.Context(t), s)
+			blind, unmarked, err := runtime.CheckIndexes(testkit.Context(t), s)
 			wantBlind := uint64(0)
 			if strings.HasPrefix(c.name, "an entry of no row") || strings.HasSuffix(c.name, "shape") || strings.HasSuffix(c.name, "short") {
 				wantBlind = 1
 			}
-			if err != nil || blind.Found != wantBlind || (unmarked > 0) != (c.want == fold.IndexUnbuilt) || wantBlind > 0 && blind.Problems[0].Index != "by_node" {
+			if err != nil || blind.Found != wantBlind || (unmarked > 0) != (c.want == runtime.IndexUnbuilt) || wantBlind > 0 && blind.Problems[0].Index != "by_node" {
 				t.Errorf("%s: without types %+v, %d unmarked, %v", c.name, blind, unmarked, err)
 			}
 			apply(before)
@@ -353,7 +353,7 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 		if err := s.Apply(testkit.Context(t), &store.Batch{Ops: []store.Op{{Key: append(bytes.Clone(byNode), 'x')}}}, s.Cursor()); err != nil {
 			t.Fatal(err)
 		}
-		var broken *fold.IndexError
+		var broken *runtime.IndexError
 		seen := 0
 		for row, err := range tb.Hosts.ListByNode(testkit.Context(t), "n1") {
 			if err == nil {

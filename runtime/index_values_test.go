@@ -10,7 +10,7 @@ import (
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -29,7 +29,7 @@ func TestIndexesEndToEnd(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		tb := rig.MustStartIndexed(t, bucket, rig.OpenStore(t, b, dir), fold.Options{})
+		tb := rig.MustStartIndexed(t, bucket, rig.OpenStore(t, b, dir), runtime.Options{})
 		if err := tb.Fold.WaitHydrated(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -60,7 +60,7 @@ func TestIndexesEndToEnd(t *testing.T) {
 			if err := tb.Fold.Close(); err != nil {
 				t.Fatal(err)
 			}
-			tb = rig.MustStartIndexed(t, bucket, rig.OpenStore(t, b, dir), fold.Options{})
+			tb = rig.MustStartIndexed(t, bucket, rig.OpenStore(t, b, dir), runtime.Options{})
 		}
 	})
 }
@@ -78,7 +78,7 @@ func TestLongIndexedValues(t *testing.T) {
 		setTagged(1, long, append(others, long)...)
 		setTagged(2, "a", others...)
 		setTagged(3, long[:len(long)-1], long)
-		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, dir), fold.Options{})
+		tb := rig.MustStartIndexed(t, log, rig.OpenStore(t, b, dir), runtime.Options{})
 		tb.CaughtUp(t, log)
 		tb.MustCheck(t)
 		setTagged(3, long, long)

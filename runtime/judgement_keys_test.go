@@ -14,11 +14,11 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // keyJudged is a table whose random messages are made valid in the fields where random ones would mostly be invalid.
-type keyJudged[K fold.Key, V proto.Message] struct{ judgedTable[K, V] }
+type keyJudged[K runtime.Key, V proto.Message] struct{ judgedTable[K, V] }
 
 func (j keyJudged[K, V]) random(r *rand.Rand) (key, value string) {
 	right := j
@@ -44,7 +44,7 @@ func rightFields(r *rand.Rand, m protoreflect.Message) {
 	for i := range fields.Len() {
 		switch fd := fields.Get(i); fd.Name() {
 		case "uuid_text":
-			m.Set(fd, protoreflect.ValueOfString(string(fold.AppendUUID(nil, id))))
+			m.Set(fd, protoreflect.ValueOfString(string(runtime.AppendUUID(nil, id))))
 		case "uuid_bytes":
 			m.Set(fd, protoreflect.ValueOfBytes(id[:]))
 		case "mode":
@@ -69,7 +69,7 @@ func TestBothJudgementsAgreeOnKeyTypes(t *testing.T) {
 		"Plain":      keyJudged[jd.PlainKey, *judgev1.Plain]{judgedTable[jd.PlainKey, *judgev1.Plain]{jd.PlainDesc, jd.PlainKeyOf, jd.PlainAll}},
 		"FilledKeys": keyJudged[jd.FilledKeysKey, *judgev1.FilledKeys]{judgedTable[jd.FilledKeysKey, *judgev1.FilledKeys]{jd.FilledKeysDesc, jd.FilledKeysKeyOf, jd.FilledKeysAll}},
 		"Leases": judgedTable[jd.LeasesKey, *judgev1.Leases]{jd.LeasesDesc, func(m *judgev1.Leases) (jd.LeasesKey, error) {
-			return jd.LeasesKey{Region: text(r), Tenant: m.GetTenant(), Since: fold.Time{Seconds: int64(r.IntN(3) - 1), Nanos: r.Int32N(9)}, N: m.GetN()}, nil
+			return jd.LeasesKey{Region: text(r), Tenant: m.GetTenant(), Since: runtime.Time{Seconds: int64(r.IntN(3) - 1), Nanos: r.Int32N(9)}, N: m.GetN()}, nil
 		}, jd.LeasesAll},
 		"FilledLeases": judgedTable[jd.FilledLeasesKey, *judgev1.FilledLeases]{jd.FilledLeasesDesc, func(m *judgev1.FilledLeases) (jd.FilledLeasesKey, error) {
 			return jd.FilledLeasesKey{Region: text(r), Tenant: text(r)}, nil
@@ -113,8 +113,8 @@ func TestWireCheckTakesEveryKeyType(t *testing.T) {
 	taken("Plain", keyJudged[jd.PlainKey, *judgev1.Plain]{judgedTable[jd.PlainKey, *judgev1.Plain]{jd.PlainDesc, jd.PlainKeyOf, jd.PlainAll}}, checkBoth(jd.PlainDesc))
 }
 
-func checkBoth[K fold.Key, V proto.Message](d *fold.Desc[K, V]) func(key, value string) (onWire, accepted bool) {
-	return func(key, value string) (bool, bool) { return fold.JudgeBoth(d, key, []byte(value)) }
+func checkBoth[K runtime.Key, V proto.Message](d *runtime.Desc[K, V]) func(key, value string) (onWire, accepted bool) {
+	return func(key, value string) (bool, bool) { return runtime.JudgeBoth(d, key, []byte(value)) }
 }
 
 // A second occurrence of the instant adds to the first, on the wire as when decoded.
@@ -130,7 +130,7 @@ func TestWireCheckMergesTimes(t *testing.T) {
 	}
 	took := protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), wire(1, 0, 0))
 	value := append(append(wire(1, 5, 0), took...), wire(1, 0, 7)...)
-	if onWire, accepted := fold.JudgeBoth(jd.TimesDesc, "times.pa5000000007.pa0000000000.pa5", value); !onWire || !accepted {
+	if onWire, accepted := runtime.JudgeBoth(jd.TimesDesc, "times.pa5000000007.pa0000000000.pa5", value); !onWire || !accepted {
 		t.Errorf("merged: on the wire %v, decoded %v", onWire, accepted)
 	}
 	for _, c := range []struct{ name, key string }{
@@ -141,7 +141,7 @@ func TestWireCheckMergesTimes(t *testing.T) {
 		if strings.HasPrefix(c.name, "another") {
 			value = append(value, took...)
 		}
-		if onWire, accepted := fold.JudgeBoth(jd.TimesDesc, c.key, value); onWire || accepted {
+		if onWire, accepted := runtime.JudgeBoth(jd.TimesDesc, c.key, value); onWire || accepted {
 			t.Errorf("%s: on the wire %v, decoded %v", c.name, onWire, accepted)
 		}
 	}
@@ -155,7 +155,7 @@ func TestWireCheckRefusesOtherForms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if onWire, accepted := fold.JudgeBoth(jd.UuidsDesc, "uuids."+upper+".00000000-0000-0000-0000-000000000000", uuid); onWire || accepted {
+	if onWire, accepted := runtime.JudgeBoth(jd.UuidsDesc, "uuids."+upper+".00000000-0000-0000-0000-000000000000", uuid); onWire || accepted {
 		t.Errorf("an upper-case uuid: on the wire %v, decoded %v", onWire, accepted)
 	}
 	signs, err := proto.Marshal(&judgev1.Times{
@@ -164,7 +164,7 @@ func TestWireCheckRefusesOtherForms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if onWire, accepted := fold.JudgeBoth(jd.TimesDesc, "times.pa0000000000.pa0999999999.pa0", signs); onWire || accepted {
+	if onWire, accepted := runtime.JudgeBoth(jd.TimesDesc, "times.pa0000000000.pa0999999999.pa0", signs); onWire || accepted {
 		t.Errorf("a Duration of two signs: on the wire %v, decoded %v", onWire, accepted)
 	}
 }

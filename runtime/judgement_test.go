@@ -15,7 +15,7 @@ import (
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // judged is one table that is judged in both ways.
@@ -23,13 +23,13 @@ type judged interface {
 	// random returns a message of the bucket: valid, nearly valid or garbage.
 	random(r *rand.Rand) (key, value string)
 	// register adds the table to a fold, and returns a function that prints the fold's result.
-	register(*fold.Builder, ...fold.TableOption) (func(context.Context) (string, error), error)
+	register(*runtime.Builder, ...runtime.TableOption) (func(context.Context) (string, error), error)
 }
 
-type judgedTable[K fold.Key, V proto.Message] struct {
-	desc  *fold.Desc[K, V]
+type judgedTable[K runtime.Key, V proto.Message] struct {
+	desc  *runtime.Desc[K, V]
 	keyOf func(V) (K, error)
-	all   func() fold.Prefix[K]
+	all   func() runtime.Prefix[K]
 }
 
 func (j judgedTable[K, V]) message(r *rand.Rand) V {
@@ -132,8 +132,8 @@ func randomScalar(r *rand.Rand, fd protoreflect.FieldDescriptor) protoreflect.Va
 	}
 }
 
-func (j judgedTable[K, V]) register(b *fold.Builder, opts ...fold.TableOption) (func(context.Context) (string, error), error) {
-	t, err := fold.Register(b, j.desc, opts...)
+func (j judgedTable[K, V]) register(b *runtime.Builder, opts ...runtime.TableOption) (func(context.Context) (string, error), error) {
+	t, err := runtime.Register(b, j.desc, opts...)
 	return func(ctx context.Context) (string, error) {
 		var text strings.Builder
 		rows := 0
@@ -208,8 +208,8 @@ func bothJudge(t *testing.T, j judged, r *rand.Rand) {
 		t.Fatal(err)
 	}
 	var seen [2]string
-	for i, opts := range [][]fold.TableOption{nil, {fold.Resident()}} {
-		b := fold.NewBuilder(resumeFromStart{log}, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet})
+	for i, opts := range [][]runtime.TableOption{nil, {runtime.Resident()}} {
+		b := runtime.NewBuilder(resumeFromStart{log}, rig.OpenStore(t, rig.Backends[0], t.TempDir()), runtime.Options{Logger: rig.Quiet})
 		read, err := j.register(b, opts...)
 		if err != nil {
 			t.Fatal(err)
@@ -218,7 +218,7 @@ func bothJudge(t *testing.T, j judged, r *rand.Rand) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := f.WaitApplied(testkit.Context(t), fold.Seq(info.Last)); err != nil {
+		if err := f.WaitApplied(testkit.Context(t), runtime.Seq(info.Last)); err != nil {
 			t.Fatal(err)
 		}
 		if seen[i], err = read(testkit.Context(t)); err != nil {

@@ -13,7 +13,7 @@ import (
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	nt "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 func TestNaturalKeysReadAsWritten(t *testing.T) {
@@ -30,7 +30,7 @@ func TestNaturalKeysReadAsWritten(t *testing.T) {
 	}
 	slashes, _ := proto.Marshal(&naturalv1.Site{Tenant: "my_app", Host: "c/d"})
 	log.Set("site.my_app.c.d", string(slashes)) // its key under ESC
-	b := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet})
+	b := runtime.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), runtime.Options{Logger: rig.Quiet})
 	sites, err1 := nt.RegisterSite(b)
 	ports, err2 := nt.RegisterPort(b)
 	f, err := b.Start(ctx)
@@ -70,14 +70,14 @@ func TestNaturalKeysRefuseWithTheReason(t *testing.T) {
 		{"a", "a..b", "host", "two dots"},
 	} {
 		_, err := w.Put(testkit.Context(t), &naturalv1.Site{Tenant: c.tenant, Host: c.host})
-		if rej, ok := errors.AsType[*fold.Rejection](err); !ok || rej.Code != fold.KeySegment || rej.Field != c.field || !strings.Contains(err.Error(), c.want) {
+		if rej, ok := errors.AsType[*runtime.Rejection](err); !ok || rej.Code != runtime.KeySegment || rej.Field != c.field || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%v: %v", c, err)
 		}
 	}
 }
 
 func TestDottedTailNamesNaturalKeys(t *testing.T) {
-	_, rej := ft.ParseDoc(fold.RawEntry{Key: "doc.example.com", Op: fold.OpPut, Value: []byte("\n\x0bexample.com")})
+	_, rej := ft.ParseDoc(runtime.RawEntry{Key: "doc.example.com", Op: runtime.OpPut, Value: []byte("\n\x0bexample.com")})
 	if rej == nil || !strings.Contains(rej.Error(), "keys: KEYS_NATURAL") {
 		t.Errorf("got %v", rej)
 	}

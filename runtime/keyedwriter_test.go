@@ -12,11 +12,11 @@ import (
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 func leaseKey(region string) jd.LeasesKey {
-	return jd.LeasesKey{Region: region, Tenant: "t", Since: fold.TimeOf(time.Unix(9, 5)), N: 3}
+	return jd.LeasesKey{Region: region, Tenant: "t", Since: runtime.TimeOf(time.Unix(9, 5)), N: 3}
 }
 
 func lease(note string) *judgev1.Leases {
@@ -33,18 +33,18 @@ func TestKeyedWriter(t *testing.T) {
 		if err != nil || rev.Key() != k {
 			t.Fatalf("%v, %v", rev, err)
 		}
-		var exists *fold.ExistsError
+		var exists *runtime.ExistsError
 		if _, err := w.CreateAt(ctx, k, lease("b")); !errors.As(err, &exists) {
 			t.Errorf("created twice: %v", err)
 		}
 		if rev, err = w.UpdateAt(ctx, k, lease("c"), rev); err != nil {
 			t.Fatal(err)
 		}
-		var conflict *fold.ConflictError
-		if _, err := w.UpdateAt(ctx, k, lease("d"), fold.NewRev(k, 1)); !errors.As(err, &conflict) {
+		var conflict *runtime.ConflictError
+		if _, err := w.UpdateAt(ctx, k, lease("d"), runtime.NewRev(k, 1)); !errors.As(err, &conflict) {
 			t.Errorf("an old revision: %v", err)
 		}
-		var other *fold.RevError[jd.LeasesKey]
+		var other *runtime.RevError[jd.LeasesKey]
 		if _, err := w.UpdateAt(ctx, leaseKey("us"), lease("e"), rev); !errors.As(err, &other) {
 			t.Errorf("a revision of another key: %v", err)
 		}
@@ -71,7 +71,7 @@ func TestKeyedWriter(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		builder := fold.NewBuilder(log, rig.OpenStore(t, b, t.TempDir()), fold.Options{Logger: rig.Quiet})
+		builder := runtime.NewBuilder(log, rig.OpenStore(t, b, t.TempDir()), runtime.Options{Logger: rig.Quiet})
 		leases, err := jd.RegisterLeases(builder)
 		if err != nil {
 			t.Fatal(err)
@@ -84,7 +84,7 @@ func TestKeyedWriter(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got []string
-		for row, err := range leases.Range(ctx, fold.Incl(leaseKey("eu.1")), fold.Unbounded[jd.LeasesKey]()) {
+		for row, err := range leases.Range(ctx, runtime.Incl(leaseKey("eu.1")), runtime.Unbounded[jd.LeasesKey]()) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -108,17 +108,17 @@ func TestKeyedWriterRefuses(t *testing.T) {
 		name  string
 		k     jd.LeasesKey
 		v     *judgev1.Leases
-		code  fold.RejectCode
+		code  runtime.RejectCode
 		field string
 	}{
-		{"another tenant", k, &judgev1.Leases{Tenant: proto.String("u"), N: 3}, fold.KeyValueMismatch, "tenant"},
-		{"another number", k, &judgev1.Leases{Tenant: proto.String("t"), N: 4}, fold.KeyValueMismatch, "n"},
-		{"no tenant", k, &judgev1.Leases{N: 3}, fold.KeyFieldUnset, "tenant"},
-		{"no message", k, nil, fold.ValueDecode, ""},
-		{"no such instant", jd.LeasesKey{Tenant: "t", Since: fold.Time{Nanos: -1}, N: 3}, lease("a"), fold.KeySegment, "since"},
+		{"another tenant", k, &judgev1.Leases{Tenant: proto.String("u"), N: 3}, runtime.KeyValueMismatch, "tenant"},
+		{"another number", k, &judgev1.Leases{Tenant: proto.String("t"), N: 4}, runtime.KeyValueMismatch, "n"},
+		{"no tenant", k, &judgev1.Leases{N: 3}, runtime.KeyFieldUnset, "tenant"},
+		{"no message", k, nil, runtime.ValueDecode, ""},
+		{"no such instant", jd.LeasesKey{Tenant: "t", Since: runtime.Time{Nanos: -1}, N: 3}, lease("a"), runtime.KeySegment, "since"},
 	} {
 		_, err := w.PutAt(ctx, c.k, c.v)
-		var rej *fold.Rejection
+		var rej *runtime.Rejection
 		if !errors.As(err, &rej) || rej.Code != c.code || rej.Field != c.field {
 			t.Errorf("%s: %v, want %v of %q", c.name, err, c.code, c.field)
 		}
@@ -128,7 +128,7 @@ func TestKeyedWriterRefuses(t *testing.T) {
 	}); err == nil {
 		t.Error("Mutate wrote another key's value")
 	}
-	if _, err := fold.NewWriter(log, jd.LeasesDesc).Put(ctx, lease("a")); err == nil {
+	if _, err := runtime.NewWriter(log, jd.LeasesDesc).Put(ctx, lease("a")); err == nil {
 		t.Error("a Writer wrote a value that does not say its key")
 	}
 	if info, err := log.Info(ctx); err != nil || info.Last != 0 {
@@ -171,10 +171,10 @@ func TestDeleteRevCanBeWaitedFor(t *testing.T) {
 	log, ctx := rig.NewLog(), testkit.Context(t)
 	log.Set("text.a", "x")
 	log.Set("rawone", "x")
-	texts, one := rig.StartCodec(t, log, cd.RawTextDesc, fold.Options{}), rig.StartCodec(t, log, cd.RawOneDesc, fold.Options{})
+	texts, one := rig.StartCodec(t, log, cd.RawTextDesc, runtime.Options{}), rig.StartCodec(t, log, cd.RawOneDesc, runtime.Options{})
 	k := cd.RawTextKey{Name: "a"}
 	keyed := testkit.Value(cd.NewRawTextWriter(log).DeleteRev(ctx, k))
-	plain := testkit.Value(cd.NewRawOneWriter(log).DeleteRev(ctx, cd.RawOneKey{}, fold.Purge()))
+	plain := testkit.Value(cd.NewRawOneWriter(log).DeleteRev(ctx, cd.RawOneKey{}, runtime.Purge()))
 	if err := errors.Join(texts.Fold.WaitApplied(ctx, keyed), one.Fold.WaitApplied(ctx, plain)); err != nil || keyed.Key() != k || keyed.Seq() != 3 || plain.Seq() != 4 {
 		t.Fatalf("revisions %v and %v: %v", keyed, plain, err)
 	}

@@ -18,7 +18,7 @@ import (
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	mf "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -32,9 +32,9 @@ type matched struct {
 
 func startMatched(t testing.TB, log *kvtest.Log, s store.Store) matched {
 	t.Helper()
-	b := fold.NewBuilder(log, s, fold.Options{Logger: rig.Quiet})
-	rules, err1 := mf.RegisterRule(b, fold.Resident())
-	sites, err2 := mf.RegisterSite(b, fold.Resident())
+	b := runtime.NewBuilder(log, s, runtime.Options{Logger: rig.Quiet})
+	rules, err1 := mf.RegisterRule(b, runtime.Resident())
+	sites, err2 := mf.RegisterSite(b, runtime.Resident())
 	f, err3 := b.Start(testkit.Context(t))
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
@@ -207,7 +207,7 @@ func TestLongestMatchEqualsAScan(t *testing.T) {
 
 func TestMatchOnASnapshotAndAfterAFoldWithoutTheIndex(t *testing.T) {
 	ctx, log, dir := testkit.Context(t), rig.NewLog(), t.TempDir()
-	origins := func(sites mf.SiteTable, opts ...fold.ReadOption) (all string) {
+	origins := func(sites mf.SiteTable, opts ...runtime.ReadOption) (all string) {
 		for _, row := range rig.Collect(t, sites.MatchByHost(ctx, "a.example.com", opts...)) {
 			all += row.Value.Origin
 		}
@@ -221,7 +221,7 @@ func TestMatchOnASnapshotAndAfterAFoldWithoutTheIndex(t *testing.T) {
 	m.Close(t)
 
 	setSite("*.example.com", "2")
-	f, err := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[1], dir), fold.Options{Logger: rig.Quiet}).Start(ctx)
+	f, err := runtime.NewBuilder(log, rig.OpenStore(t, rig.Backends[1], dir), runtime.Options{Logger: rig.Quiet}).Start(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,10 +237,10 @@ func TestMatchOnASnapshotAndAfterAFoldWithoutTheIndex(t *testing.T) {
 	defer func() { _ = snap.Close() }()
 	setSite("A.example.com.", "1")
 	m.CaughtUp(t, log)
-	if got := []string{origins(m.sites.At(snap)), origins(m.sites), origins(m.sites, fold.Limit(2))}; !slices.Equal(got, []string{"23", "123", "12"}) {
+	if got := []string{origins(m.sites.At(snap)), origins(m.sites), origins(m.sites, runtime.Limit(2))}; !slices.Equal(got, []string{"23", "123", "12"}) {
 		t.Errorf("at the snapshot, now, and with a limit: %q", got)
 	}
-	for _, err := range m.sites.MatchByHost(ctx, "a", fold.Reverse()) {
+	for _, err := range m.sites.MatchByHost(ctx, "a", runtime.Reverse()) {
 		if err == nil {
 			t.Error("a match was reversed")
 		}
@@ -250,14 +250,14 @@ func TestMatchOnASnapshotAndAfterAFoldWithoutTheIndex(t *testing.T) {
 func TestWriterRefusesAnInvalidPattern(t *testing.T) {
 	ctx, log := testkit.Context(t), rig.NewLog()
 	rules, sites := mf.NewRuleWriter(log), mf.NewSiteWriter(log)
-	errOf := func(_ fold.Revision, err error) error { return err }
+	errOf := func(_ runtime.Revision, err error) error { return err }
 	for field, err := range map[string]error{
 		"hosts":   errOf(rules.Put(ctx, &matchedv1.Rule{Hosts: []string{"a.com", "a.com:80"}})),
 		"path":    errOf(rules.Put(ctx, &matchedv1.Rule{Path: "/api/*"})),
 		"clients": errOf(rules.Put(ctx, &matchedv1.Rule{Clients: new("10.0.0.1/8")})),
 		"domain":  errOf(sites.Put(ctx, &matchedv1.Site{Domain: "a.*.com"})),
 	} {
-		if rej, ok := errors.AsType[*fold.Rejection](err); !ok || rej.Code != fold.Validation || rej.Field != field {
+		if rej, ok := errors.AsType[*runtime.Rejection](err); !ok || rej.Code != runtime.Validation || rej.Field != field {
 			t.Errorf("%s: %v", field, err)
 		}
 	}
@@ -324,9 +324,9 @@ func TestMatchInMemorySeesOneState(t *testing.T) {
 // Each batch gives a row of each table the next number, so a later Peek never returns a lower one.
 func TestPeekSeesWholeBatchesAcrossTables(t *testing.T) {
 	log := rig.NewLog()
-	b := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet})
-	rules, err1 := mf.RegisterRule(b, fold.Resident())
-	routes, err2 := ft.RegisterRoute(b, fold.Resident())
+	b := runtime.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), runtime.Options{Logger: rig.Quiet})
+	rules, err1 := mf.RegisterRule(b, runtime.Resident())
+	routes, err2 := ft.RegisterRoute(b, runtime.Resident())
 	f, err3 := b.Start(testkit.Context(t))
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
@@ -354,7 +354,7 @@ func TestPeekSeesWholeBatchesAcrossTables(t *testing.T) {
 		}
 	})
 	for n := range 30 {
-		batch := fold.NewBatch(log)
+		batch := runtime.NewBatch(log)
 		mf.NewRuleWriter(log).PutIn(batch, &matchedv1.Rule{Id: 1, Tenant: strings.Repeat("t", n), Hosts: hosts})
 		ft.NewRouteWriter(log).PutIn(batch, rig.Route("in", "0", fmt.Sprint(n)))
 		if err := batch.Commit(testkit.Context(t)); err != nil {

@@ -13,7 +13,7 @@ import (
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	mf "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -120,7 +120,7 @@ func TestUpgradeChecksStoredPatternsOnce(t *testing.T) {
 			var o rig.RunOptions
 			if err == nil {
 				_ = run.Fold.Close() // a later commit may have failed
-				o.Events.Rebuild = func(fold.RebuildProgress) { t.Error("the rows were checked again") }
+				o.Events.Rebuild = func(runtime.RebuildProgress) { t.Error("the rows were checked again") }
 			} else if !failed {
 				t.Fatal(err)
 			}
@@ -128,7 +128,7 @@ func TestUpgradeChecksStoredPatternsOnce(t *testing.T) {
 			wantServed(run, "abcde", "ae")
 			run.SameAsFresh(b)
 			for _, path := range []string{"/b*", "/c%20", "/d"} {
-				if rows := rig.Collect(t, fold.MatchIndex(testkit.Context(t), run.Table, "by_path", fold.IndexKey{}, fold.MatchKey{Path: path})); len(rows) != 1 {
+				if rows := rig.Collect(t, runtime.MatchIndex(testkit.Context(t), run.Table, "by_path", runtime.IndexKey{}, runtime.MatchKey{Path: path})); len(rows) != 1 {
 					t.Errorf("%d rows match %s", len(rows), path)
 				}
 			}
@@ -155,7 +155,7 @@ func TestRefusedPatternsCanBeMendedAndDeleted(t *testing.T) {
 	for path, advice := range map[string]string{"/a/*": `write "/api"`, "/a*": `write "/api"`, "=/x%2Fy": `write "/a b"`} {
 		rule := &matchedv1.Rule{Path: path}
 		_, err := rules.Put(ctx, rule)
-		if rej, ok := errors.AsType[*fold.Rejection](err); !ok || rej.Field != "path" || !strings.Contains(err.Error(), advice) {
+		if rej, ok := errors.AsType[*runtime.Rejection](err); !ok || rej.Field != "path" || !strings.Contains(err.Error(), advice) {
 			t.Errorf("put %s: %v", path, err)
 		}
 		setRule(t, log, rule)
@@ -190,7 +190,7 @@ func TestAnUnsetPatternRejectsNoRow(t *testing.T) {
 			run := rig.BeginRun(t, rig.Backends[0], dir, log, s, rig.RunOptions{})
 			wantServed(run, "a", "")
 			for name, want := range map[string]int{"by_id": 1, "by_text": 0} {
-				if rows := rig.Collect(t, fold.MatchIndex(testkit.Context(t), run.Table, name, fold.IndexKey{}, fold.MatchKey{Host: "a"})); len(rows) != want {
+				if rows := rig.Collect(t, runtime.MatchIndex(testkit.Context(t), run.Table, name, runtime.IndexKey{}, runtime.MatchKey{Host: "a"})); len(rows) != want {
 					t.Errorf("%s: %d rows match in %s, want %d", kind, len(rows), name, want)
 				}
 			}

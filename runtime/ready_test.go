@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -35,11 +35,11 @@ func inBubble(t *testing.T, name string, f func(*testing.T, *kvtest.Log, *rig.Fa
 }
 
 // wantReadiness checks Ready after d of virtual time. The reason "" means ready.
-func wantReadiness(t *testing.T, f *fold.Fold, d time.Duration, reason fold.NotReadyReason, detail string) {
+func wantReadiness(t *testing.T, f *runtime.Fold, d time.Duration, reason runtime.NotReadyReason, detail string) {
 	t.Helper()
 	time.Sleep(d)
 	synctest.Wait()
-	got := &fold.NotReadyError{}
+	got := &runtime.NotReadyError{}
 	err := f.Status().Ready()
 	if err != nil && !errors.As(err, &got) || got.Reason != reason || !strings.Contains(got.Detail, detail) {
 		t.Errorf("Ready returns %v, want %q with %q", err, reason, detail)
@@ -75,10 +75,10 @@ func TestFailuresThatPass(t *testing.T) {
 			broken.Store(true)
 			rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 			if c.stops {
-				wantReadiness(t, tb.Fold, time.Hour, fold.NotReadyStopped, c.err.Error())
+				wantReadiness(t, tb.Fold, time.Hour, runtime.NotReadyStopped, c.err.Error())
 				return
 			}
-			wantReadiness(t, tb.Fold, time.Hour, fold.NotReadyFailing, c.err.Error())
+			wantReadiness(t, tb.Fold, time.Hour, runtime.NotReadyFailing, c.err.Error())
 			log.LoseWatches()
 			rig.SetRoute(t, log, rig.Route("t", "b", "2"))
 			broken.Store(false)
@@ -94,7 +94,7 @@ func TestFailuresThatPass(t *testing.T) {
 
 // stuckWarnings counts the warnings about one part in a log.
 type stuckWarnings struct {
-	part fold.StuckPart
+	part runtime.StuckPart
 	n    atomic.Int32
 }
 
@@ -106,26 +106,26 @@ func (w *stuckWarnings) Write(line []byte) (int, error) {
 }
 
 func TestStuckCallsAreReported(t *testing.T) {
-	for part, detail := range map[fold.StuckPart]string{fold.StuckHook: "hook of table Route", fold.StuckCommit: "commit running", fold.StuckCallback: "callback running"} {
+	for part, detail := range map[runtime.StuckPart]string{runtime.StuckHook: "hook of table Route", runtime.StuckCommit: "commit running", runtime.StuckCallback: "callback running"} {
 		inBubble(t, string(part), func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 			var slow atomic.Bool
-			hang := func(p fold.StuckPart) error {
+			hang := func(p runtime.StuckPart) error {
 				if p == part && slow.Swap(false) {
 					time.Sleep(90 * time.Second)
 				}
 				return nil
 			}
 			warnings := &stuckWarnings{part: part}
-			s.BeforeApply = func(int, *store.Batch, kv.Cursor) error { return hang(fold.StuckCommit) }
-			o := withRecorder(&recorder{apply: func(context.Context, int, []ft.RouteEvent) error { return hang(fold.StuckHook) }})
-			o.Fold = fold.Options{OnApplied: func(fold.Applied) { _ = hang(fold.StuckCallback) }, Logger: slog.New(slog.NewTextHandler(warnings, nil))}
+			s.BeforeApply = func(int, *store.Batch, kv.Cursor) error { return hang(runtime.StuckCommit) }
+			o := withRecorder(&recorder{apply: func(context.Context, int, []ft.RouteEvent) error { return hang(runtime.StuckHook) }})
+			o.Fold = runtime.Options{OnApplied: func(runtime.Applied) { _ = hang(runtime.StuckCallback) }, Logger: slog.New(slog.NewTextHandler(warnings, nil))}
 			tb := rig.Start(t, log, s, o)
 			wantReadiness(t, tb.Fold, time.Hour, "", "")
 			slow.Store(true)
 			rig.SetRoute(t, log, rig.Route("t", "a", "1"))
-			wantReadiness(t, tb.Fold, fold.DefaultStuckAfter-1, "", "")
-			wantReadiness(t, tb.Fold, 1, fold.NotReadyStuck, detail)
-			if state := tb.Fold.Status().State; state != fold.StateStuck {
+			wantReadiness(t, tb.Fold, runtime.DefaultStuckAfter-1, "", "")
+			wantReadiness(t, tb.Fold, 1, runtime.NotReadyStuck, detail)
+			if state := tb.Fold.Status().State; state != runtime.StateStuck {
 				t.Errorf("state %s", state)
 			}
 			wantReadiness(t, tb.Fold, time.Hour, "", "")
@@ -136,10 +136,10 @@ func TestStuckCallsAreReported(t *testing.T) {
 	}
 	inBubble(t, "parse", func(t *testing.T, log *kvtest.Log, _ *rig.FaultStore) {
 		log.Set("a", "1")
-		warnings := &stuckWarnings{part: fold.StuckParse}
-		c := fold.WatchConfig{Watcher: log, StuckAfter: time.Second, Logger: slog.New(slog.NewTextHandler(warnings, nil))}
+		warnings := &stuckWarnings{part: runtime.StuckParse}
+		c := runtime.WatchConfig{Watcher: log, StuckAfter: time.Second, Logger: slog.New(slog.NewTextHandler(warnings, nil))}
 		parse := func(*kv.Update) (int, bool) { time.Sleep(2 * time.Second); return 0, false }
-		if _, err := fold.WatchApplied(testkit.Context(t), c, parse, func(context.Context, []int) error { return nil }); err != nil || warnings.n.Load() != 1 {
+		if _, err := runtime.WatchApplied(testkit.Context(t), c, parse, func(context.Context, []int) error { return nil }); err != nil || warnings.n.Load() != 1 {
 			t.Errorf("%d warnings, %v", warnings.n.Load(), err)
 		}
 	})
@@ -150,17 +150,17 @@ func TestReadinessFollowsTheWatch(t *testing.T) {
 		rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 		away := kvtest.Fault{At: kvtest.PointOpen, Times: 1000, Err: errDevice}
 		log.Inject(away)
-		tb := rig.Start(t, log, s, rig.StartOptions{Fold: fold.Options{Events: fold.Events{Hydrated: func(fold.Cursor) { time.Sleep(time.Second) }}}})
-		wantReadiness(t, tb.Fold, time.Minute, fold.NotReadyNotHydrated, errDevice.Error())
+		tb := rig.Start(t, log, s, rig.StartOptions{Fold: runtime.Options{Events: runtime.Events{Hydrated: func(runtime.Cursor) { time.Sleep(time.Second) }}}})
+		wantReadiness(t, tb.Fold, time.Minute, runtime.NotReadyNotHydrated, errDevice.Error())
 		log.ClearFaults()
 		tb.Hydrated(t)
 		wantReadiness(t, tb.Fold, 0, "", "")
 		log.Inject(away)
 		log.LoseWatches()
-		wantReadiness(t, tb.Fold, time.Minute, fold.NotReadyWatchDown, errDevice.Error())
+		wantReadiness(t, tb.Fold, time.Minute, runtime.NotReadyWatchDown, errDevice.Error())
 		log.ClearFaults()
 		wantReadiness(t, tb.Fold, time.Minute, "", "")
 		tb.Close(t)
-		wantReadiness(t, tb.Fold, 0, fold.NotReadyStopped, "")
+		wantReadiness(t, tb.Fold, 0, runtime.NotReadyStopped, "")
 	})
 }

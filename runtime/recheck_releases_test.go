@@ -19,7 +19,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -34,7 +34,7 @@ type itemRelease struct {
 	// edit replaces its first text in the file by its second.
 	edit      [2]string
 	proto2    bool
-	validator fold.Validator
+	validator runtime.Validator
 	// derive and hook are the texts that a derived value and the Apply hook refuse. "" means that there is no such function.
 	derive, hook string
 }
@@ -53,12 +53,12 @@ func (ruleInOption) Validate(m proto.Message) (err error) {
 	return nil
 }
 
-func refusingHook(text string) fold.TableOption {
-	return fold.WithHooks(fold.Hooks[rig.ItemKey, *rig.Item]{Apply: func(_ context.Context, events []fold.Event[rig.ItemKey, *rig.Item]) error {
+func refusingHook(text string) runtime.TableOption {
+	return runtime.WithHooks(runtime.Hooks[rig.ItemKey, *rig.Item]{Apply: func(_ context.Context, events []runtime.Event[rig.ItemKey, *rig.Item]) error {
 		var refused []error
 		for _, e := range events {
-			if e.Op == fold.OpPut && e.New.Get("text").String() == text {
-				refused = append(refused, fold.Reject(e, errors.New("refused")))
+			if e.Op == runtime.OpPut && e.New.Get("text").String() == text {
+				refused = append(refused, runtime.Reject(e, errors.New("refused")))
 			}
 		}
 		return errors.Join(refused...)
@@ -73,21 +73,21 @@ func (r itemRelease) start(t *testing.T, codec string, b rig.Backend, dir string
 		text = strings.NewReplacer("string ", "optional string ", "uint32 ", "optional uint32 ").Replace(text)
 	}
 	s := rig.ItemOf(t, t.Name(), strings.Replace(strings.TrimSuffix(text, "}\n")+r.fields+"}\n", r.edit[0], r.edit[1], 1))
-	o.Table = append(o.Table, fold.WithValidator(ruleInOption{}))
+	o.Table = append(o.Table, runtime.WithValidator(ruleInOption{}))
 	if r.validator != nil {
-		o.Table = append(o.Table, fold.WithValidator(r.validator))
+		o.Table = append(o.Table, runtime.WithValidator(r.validator))
 	}
 	if r.hook != "" {
 		o.Table = append(o.Table, refusingHook(r.hook))
 	}
 	if r.derive != "" {
-		_, config := fold.NewDerived(s.Desc(), func(m *rig.Item) (int, error) {
+		_, config := runtime.NewDerived(s.Desc(), func(m *rig.Item) (int, error) {
 			if m.Get("text").String() == r.derive {
 				return 0, errors.New("refused")
 			}
 			return 1, nil
 		})
-		o.Table = append(o.Table, fold.OptionsOf(config)...)
+		o.Table = append(o.Table, runtime.OptionsOf(config)...)
 	}
 	l := rig.BeginRun(t, b, dir, log, s, o)
 	if err := l.Fold.WaitHydrated(testkit.Context(t)); err != nil {
@@ -244,7 +244,7 @@ func compareReleases(t *testing.T, pair releasePair, codec string, b rig.Backend
 
 	log.EvictTo(log.Set("anchor", ""))
 	source := &artifact.LocalSource{Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: rig.StoreKinds()}}
-	same("restored", pair.after.start(t, codec, b, absentHost, log, rig.RunOptions{Repair: fold.RepairOptions{Scratch: t.TempDir(), Source: source}}), after)
+	same("restored", pair.after.start(t, codec, b, absentHost, log, rig.RunOptions{Repair: runtime.RepairOptions{Scratch: t.TempDir(), Source: source}}), after)
 }
 
 var linkedTypes atomic.Int32
@@ -296,7 +296,7 @@ func TestANewFieldFailsNoStart(t *testing.T) {
 	log.Set("item.a", `{"id":"a","extra":30}`)
 	itemRelease{options: halt}.start(t, "CODEC_PROTOJSON", rig.Backends[0], dir, log, rig.RunOptions{}).End()
 	next := itemRelease{options: halt, fields: "string extra = 5;"}
-	l := next.start(t, "CODEC_PROTOJSON", rig.Backends[0], dir, log, rig.RunOptions{Table: []fold.TableOption{fold.Resident()}})
+	l := next.start(t, "CODEC_PROTOJSON", rig.Backends[0], dir, log, rig.RunOptions{Table: []runtime.TableOption{runtime.Resident()}})
 	defer l.End()
 	if rows := l.Rows(); len(rows) != 0 || l.Fold.Status().RejectedKeys != 1 {
 		t.Errorf("rows %v, and %d rejected keys", rows, l.Fold.Status().RejectedKeys)
@@ -313,7 +313,7 @@ func TestAStricterRuleCanBeRolledBackToAnEarlierVersion(t *testing.T) {
 	log, dir := rig.NewLog(), t.TempDir()
 	putTexts(t, log, "a", "bad")
 	itemRelease{options: "validate: true"}.start(t, "CODEC_PROTO", rig.Backends[0], dir, log, rig.RunOptions{}).End()
-	noRefold := rig.RunOptions{Events: fold.Events{Rebuild: func(p fold.RebuildProgress) { t.Errorf("this version refolds: %+v", p) }}}
+	noRefold := rig.RunOptions{Events: runtime.Events{Rebuild: func(p runtime.RebuildProgress) { t.Errorf("this version refolds: %+v", p) }}}
 	for range 2 {
 		l := itemRelease{options: "validate: true", validator: rig.NoBad{}}.start(t, "CODEC_PROTO", rig.Backends[0], dir, log, noRefold)
 		if v := schema.Classify(l.Record(), l.Schema.Table.Record()); v.Class != schema.Refold {
@@ -331,7 +331,7 @@ func TestAHookGetsOnlyTheRejectedValuesThatAreCurrent(t *testing.T) {
 	log.Remove("item.b")
 	var got []string
 	failed := false
-	hook := fold.WithHooks(fold.Hooks[rig.ItemKey, *rig.Item]{Apply: func(_ context.Context, events []fold.Event[rig.ItemKey, *rig.Item]) error {
+	hook := runtime.WithHooks(runtime.Hooks[rig.ItemKey, *rig.Item]{Apply: func(_ context.Context, events []runtime.Event[rig.ItemKey, *rig.Item]) error {
 		for _, e := range events {
 			if e.Key.ID == "c" && !failed {
 				failed = true
@@ -341,7 +341,7 @@ func TestAHookGetsOnlyTheRejectedValuesThatAreCurrent(t *testing.T) {
 		}
 		return nil
 	}})
-	l := itemRelease{}.start(t, "CODEC_PROTO", rig.Backends[0], dir, log, rig.RunOptions{Table: []fold.TableOption{hook}})
+	l := itemRelease{}.start(t, "CODEC_PROTO", rig.Backends[0], dir, log, rig.RunOptions{Table: []runtime.TableOption{hook}})
 	defer l.End()
 	if rows := rig.SortedRows(l.Rows()); rows != "a new@5, c bad@3, d good@4" || fmt.Sprint(got) != "[a5 b6 c3]" {
 		t.Errorf("rows %s, events %v", rows, got)
@@ -359,7 +359,7 @@ func BenchmarkRestart(b *testing.B) {
 	for _, c := range []struct {
 		name    string
 		schemas []string
-		hook    fold.TableOption
+		hook    runtime.TableOption
 	}{
 		{"none rejected", []string{plain}, nil},
 		{"a changed field", []string{plain, strings.Replace(plain, "string text", "string extra = 5; string text", 1)}, nil},
@@ -370,7 +370,7 @@ func BenchmarkRestart(b *testing.B) {
 			dir, starts := b.TempDir(), 0
 			start := func() {
 				starts++
-				l := rig.BeginRun(b, pebble, dir, log, rig.ItemOf(b, c.name, c.schemas[starts%len(c.schemas)]), rig.RunOptions{Table: []fold.TableOption{c.hook}})
+				l := rig.BeginRun(b, pebble, dir, log, rig.ItemOf(b, c.name, c.schemas[starts%len(c.schemas)]), rig.RunOptions{Table: []runtime.TableOption{c.hook}})
 				if err := l.Fold.WaitHydrated(testkit.Context(b)); err != nil {
 					b.Fatal(err)
 				}

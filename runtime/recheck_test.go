@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -27,8 +27,8 @@ func TestEvolveToHalt(t *testing.T) {
 		l.CaughtUp()
 		l.End()
 		_, err := rig.TryRun(t, b, dir, log, v["halt"], rig.RunOptions{Prepare: refoldRows(1)})
-		var halt *fold.HaltError
-		if !errors.As(err, &halt) || !halt.Stored || halt.Rejection.Key != "item.b" || halt.Rejection.Code != fold.ValueDecode || !strings.Contains(halt.Hint(), "earlier schema") {
+		var halt *runtime.HaltError
+		if !errors.As(err, &halt) || !halt.Stored || halt.Rejection.Key != "item.b" || halt.Rejection.Code != runtime.ValueDecode || !strings.Contains(halt.Hint(), "earlier schema") {
 			t.Fatalf("%v", err)
 		}
 		l = rig.BeginRun(t, b, dir, log, v["plain"], rig.RunOptions{})
@@ -143,7 +143,7 @@ func TestEvolveArtifactAgedOut(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b := fold.NewBuilder(rig.NewLog(), s, fold.Options{})
+		b := runtime.NewBuilder(rig.NewLog(), s, runtime.Options{})
 		if _, err := v[c.node].Register(b); err != nil {
 			t.Fatal(err)
 		}
@@ -299,8 +299,8 @@ func TestEvolveRandomHistories(t *testing.T) {
 }
 
 // refoldRows makes a refold read n rows in one batch.
-func refoldRows(n int) func(*fold.Builder) {
-	return func(b *fold.Builder) { b.SetRefoldRows(n) }
+func refoldRows(n int) func(*runtime.Builder) {
+	return func(b *runtime.Builder) { b.SetRefoldRows(n) }
 }
 
 func writeItem(t *testing.T, log *kvtest.Log, r *rand.Rand) {

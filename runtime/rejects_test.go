@@ -9,14 +9,14 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 func TestKeepOldServesTheLastAcceptedValue(t *testing.T) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		dir, log := t.TempDir(), rig.NewLog()
 		r := &recorder{}
-		o := rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(r), fold.Resident()}}
+		o := rig.StartOptions{Routes: []runtime.TableOption{ft.WithRouteHooks(r), runtime.Resident()}}
 		rev := rig.SetRoute(t, log, rig.Route("t", "a", "1"))
 		tb := rig.Start(t, log, rig.OpenStore(t, b, dir), o)
 		tb.Hydrated(t)
@@ -28,13 +28,13 @@ func TestKeepOldServesTheLastAcceptedValue(t *testing.T) {
 		check := func() {
 			t.Helper()
 			row, ok := rig.Get(t, tb.Routes.Table, rig.RouteKey("t", "a"))
-			if !ok || row.Value.NodeId != "1" || row.Rev.Seq() != rev || row.Stale == nil || row.Stale.Code != fold.ValueDecode || row.Stale.Revision != bad || row.Stale.Table != "Route" {
+			if !ok || row.Value.NodeId != "1" || row.Rev.Seq() != rev || row.Stale == nil || row.Stale.Code != runtime.ValueDecode || row.Stale.Revision != bad || row.Stale.Table != "Route" {
 				t.Fatalf("row %+v %v, stale %v", row, ok, row.Stale)
 			}
 			rig.WantRoute(t, tb, "t", "b", "")
 			rig.WantRoute(t, tb, "t", "c", "")
 			rejs := rig.Collect(t, tb.Routes.Rejected(testkit.Context(t)))
-			if len(rejs) != 3 || rejs[0].Revision != bad || rejs[1].Revision != neverGood || rejs[2].Revision != mismatch || rejs[2].Code != fold.KeyValueMismatch || rejs[2].Field != "domain" {
+			if len(rejs) != 3 || rejs[0].Revision != bad || rejs[1].Revision != neverGood || rejs[2].Revision != mismatch || rejs[2].Code != runtime.KeyValueMismatch || rejs[2].Field != "domain" {
 				t.Fatalf("rejected %v", rejs)
 			}
 			if rows := rig.Collect(t, tb.Routes.List(testkit.Context(t), ft.RouteAll())); len(rows) != 1 || rows[0].Stale == nil {
@@ -122,7 +122,7 @@ func TestDropRow(t *testing.T) {
 		if row, ok := rig.Get(t, tb.Dropped.Table, ft.DroppedKey{ID: 1}); ok {
 			t.Fatalf("row %+v", row)
 		}
-		if rejs := rig.Collect(t, tb.Dropped.Rejected(testkit.Context(t))); len(rejs) != 1 || rejs[0].Code != fold.KeyValueMismatch || rejs[0].Field != "id" {
+		if rejs := rig.Collect(t, tb.Dropped.Rejected(testkit.Context(t))); len(rejs) != 1 || rejs[0].Code != runtime.KeyValueMismatch || rejs[0].Field != "id" {
 			t.Fatalf("rejected %v", rejs)
 		}
 		rig.Set(t, log, "dropped.a1", &foldtestv1.Dropped{Id: 1, Text: "y"})
@@ -141,15 +141,15 @@ func TestHaltStopsBeforeTheUpdate(t *testing.T) {
 		tb.Hydrated(t)
 		bad := log.Set("halted.AB", "\xff")
 		testkit.Receive(t, "the fold stops", tb.Fold.Done())
-		var he *fold.HaltError
-		var rej *fold.Rejection
-		if err := tb.Fold.Err(); !errors.As(err, &he) || !errors.As(err, &rej) || rej.Revision != bad || rej.Code != fold.ValueDecode || he.Hint() == "" {
+		var he *runtime.HaltError
+		var rej *runtime.Rejection
+		if err := tb.Fold.Err(); !errors.As(err, &he) || !errors.As(err, &rej) || rej.Revision != bad || rej.Code != runtime.ValueDecode || he.Hint() == "" {
 			t.Fatalf("stopped with %v", err)
 		}
 		if row, ok := rig.Get(t, tb.Halted.Table, ft.HaltedKey{ID: "\xAB"}); !ok || row.Value.Text != "x" {
 			t.Fatalf("row %+v %v", row, ok)
 		}
-		if st := tb.Fold.Status(); st.Applied != 1 || st.State != fold.StateStopped {
+		if st := tb.Fold.Status(); st.Applied != 1 || st.State != runtime.StateStopped {
 			t.Fatalf("status %+v", st)
 		}
 		tb.Close(t)
@@ -177,7 +177,7 @@ func TestBadKeysAreRejections(t *testing.T) {
 	}
 	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{})
 	tb.Hydrated(t)
-	codes := func(rejs []*fold.Rejection) string {
+	codes := func(rejs []*runtime.Rejection) string {
 		var out []string
 		for _, r := range rejs {
 			out = append(out, r.Key+" "+r.Code.String())
@@ -194,7 +194,7 @@ func TestBadKeysAreRejections(t *testing.T) {
 		t.Errorf("docs: %s", got)
 	}
 	st := tb.Fold.Status()
-	if st.Unmatched["route"] != 3 || st.Unmatched["nothing"] != 1 || st.Unmatched["a"] != 1 || st.RejectedKeys != 5 || st.State != fold.StateLive {
+	if st.Unmatched["route"] != 3 || st.Unmatched["nothing"] != 1 || st.Unmatched["a"] != 1 || st.RejectedKeys != 5 || st.State != runtime.StateLive {
 		t.Errorf("status %+v", st)
 	}
 }
@@ -205,7 +205,7 @@ func TestValueLimits(t *testing.T) {
 	log.Set(rig.RouteKey("", "").String(), "") // a message of defaults has no bytes
 	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{})
 	tb.Hydrated(t)
-	if rejs := rig.Collect(t, tb.Docs.Rejected(testkit.Context(t))); len(rejs) != 1 || rejs[0].Code != fold.ValueTooLarge {
+	if rejs := rig.Collect(t, tb.Docs.Rejected(testkit.Context(t))); len(rejs) != 1 || rejs[0].Code != runtime.ValueTooLarge {
 		t.Errorf("rejected %v", rejs)
 	}
 	if row, ok := rig.Get(t, tb.Routes.Table, rig.RouteKey("", "")); !ok || row.Value.NodeId != "" {
@@ -245,7 +245,7 @@ func TestCount(t *testing.T) {
 			if err != nil || n != want {
 				t.Fatalf("count %d (%v), want %d", n, err, want)
 			}
-			if rows := rig.Collect(t, tb.Routes.List(testkit.Context(t), ft.RouteAll(), fold.KeysOnly())); uint64(len(rows)) != want {
+			if rows := rig.Collect(t, tb.Routes.List(testkit.Context(t), ft.RouteAll(), runtime.KeysOnly())); uint64(len(rows)) != want {
 				t.Fatalf("%d rows listed, want %d", len(rows), want)
 			}
 		}

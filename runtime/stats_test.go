@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -49,7 +49,7 @@ func TestTableStatusSurvivesRestart(t *testing.T) {
 	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
 	tb.Hydrated(t)
 	rig.SetRoute(t, log, rig.Route("t", "a", "1"))
-	for _, key := range []string{"route.t.b", "route.t.c", fold.KeyString(ft.DroppedKey{})} {
+	for _, key := range []string{"route.t.b", "route.t.c", runtime.KeyString(ft.DroppedKey{})} {
 		log.Set(key, "\xff")
 	}
 	tb.CaughtUp(t, log)
@@ -78,7 +78,7 @@ func TestWarningsHaveKeysAndReasons(t *testing.T) {
 	inBubble(t, "once a minute", func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 		var out logText
 		o := withRecorder(&recorder{apply: func(_ context.Context, _ int, events []ft.RouteEvent) error {
-			return fold.Reject(events[0], errors.New("bad node"))
+			return runtime.Reject(events[0], errors.New("bad node"))
 		}})
 		o.Fold.Logger = out.logger()
 		tb := rig.Start(t, log, s, o)
@@ -94,7 +94,7 @@ func TestWarningsHaveKeysAndReasons(t *testing.T) {
 
 		log.Set("halted.AB", "\xff")
 		out.want(t, 1, "fold: stopped")
-		halt, _ := errors.AsType[*fold.HaltError](tb.Fold.Err())
+		halt, _ := errors.AsType[*runtime.HaltError](tb.Fold.Err())
 		detail := halt.Rejection.Err.Error()
 		out.want(t, 2, halt.Rejection.Code.String()+": ") // the flush fails, and the fold stops
 		if s := tb.Fold.Status(); !strings.Contains(s.Error, detail) || !strings.Contains(s.Error, "halted.AB") {
@@ -120,9 +120,9 @@ func TestMassDelete(t *testing.T) {
 	} {
 		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 			var out logText
-			o := rig.StartOptions{Fold: fold.Options{MassDeleteAt: 100, Logger: out.logger()}}
+			o := rig.StartOptions{Fold: runtime.Options{MassDeleteAt: 100, Logger: out.logger()}}
 			if c.resident {
-				o.Routes = append(o.Routes, fold.Resident())
+				o.Routes = append(o.Routes, runtime.Resident())
 			}
 			for i := range c.rows {
 				rig.SetRoute(t, log, rig.Route("t", fmt.Sprint(i), "1"))
@@ -173,7 +173,7 @@ func TestBehindSince(t *testing.T) {
 	inBubble(t, "writes outside the scope", func(t *testing.T, log *kvtest.Log, s *rig.FaultStore) {
 		log.Set("other.key", "")
 		scope, _ := kv.Prefixes("route.")
-		f, err := fold.NewBuilder(log, s, fold.Options{Scope: scope, Logger: rig.Quiet}).Start(t.Context())
+		f, err := runtime.NewBuilder(log, s, runtime.Options{Scope: scope, Logger: rig.Quiet}).Start(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

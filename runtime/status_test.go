@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // TestHooksSeeHydrating: the flag is set until the fold has first caught up, and not after.
@@ -24,7 +24,7 @@ func TestHooksSeeHydrating(t *testing.T) {
 		return nil
 	}}
 	rig.SetRoute(t, log, rig.Route("t", "a", "n"))
-	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{Routes: []fold.TableOption{ft.WithRouteHooks(hooks)}})
+	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{Routes: []runtime.TableOption{ft.WithRouteHooks(hooks)}})
 	tb.Hydrated(t)
 	rig.SetRoute(t, log, rig.Route("t", "b", "n"))
 	tb.CaughtUp(t, log)
@@ -52,7 +52,7 @@ func TestUnmatchedTokensAreBounded(t *testing.T) {
 
 // TestDigestDependsOnRevisions: the same values at other revisions give another digest.
 func TestDigestDependsOnRevisions(t *testing.T) {
-	digest := func(writes int) fold.Digest {
+	digest := func(writes int) runtime.Digest {
 		log := rig.NewLog()
 		for range writes {
 			rig.SetRoute(t, log, rig.Route("t", "a", "n"))
@@ -82,9 +82,9 @@ func TestDigestDependsOnRevisions(t *testing.T) {
 func TestRejectedEventMayAskForStatus(t *testing.T) {
 	log := rig.NewLog()
 	var tb atomic.Pointer[rig.Tables]
-	told := make(chan fold.Status, 1)
-	tb.Store(rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{Fold: fold.Options{Events: fold.Events{
-		Rejected: func(*fold.Rejection) { told <- tb.Load().Fold.Status() },
+	told := make(chan runtime.Status, 1)
+	tb.Store(rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{Fold: runtime.Options{Events: runtime.Events{
+		Rejected: func(*runtime.Rejection) { told <- tb.Load().Fold.Status() },
 	}}}))
 	log.Set("route.t.a", "\xff")
 	select {

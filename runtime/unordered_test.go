@@ -10,14 +10,14 @@ import (
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // A table of decimal numbers lists in the text order of its keys, and refuses ranges.
 func TestUnorderedTable(t *testing.T) {
 	ctx, log := testkit.Context(t), rig.NewLog()
 	w := jd.NewPlainWriter(log)
-	var last fold.Revision
+	var last runtime.Revision
 	for _, n := range []uint64{9, 10, 100} {
 		rev, err := w.Put(ctx, &judgev1.Plain{I64: proto.Int64(0), U64: n, Mode: judgev1.Answer_ANSWER_YES})
 		if err != nil {
@@ -25,7 +25,7 @@ func TestUnorderedTable(t *testing.T) {
 		}
 		last = rev
 	}
-	builder := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet})
+	builder := runtime.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), runtime.Options{Logger: rig.Quiet})
 	plain, err := jd.RegisterPlain(builder)
 	if err != nil {
 		t.Fatal(err)
@@ -70,15 +70,15 @@ func TestUnorderedTable(t *testing.T) {
 
 // A caller that bypasses the generated code gets an error.
 func TestRangeOfUnorderedKeys(t *testing.T) {
-	builder := fold.NewBuilder(rig.NewLog(), rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: rig.Quiet})
-	plain, err := fold.Register(builder, jd.PlainDesc)
+	builder := runtime.NewBuilder(rig.NewLog(), rig.OpenStore(t, rig.Backends[0], t.TempDir()), runtime.Options{Logger: rig.Quiet})
+	plain, err := runtime.Register(builder, jd.PlainDesc)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, _, ceil := plain.Ceil(testkit.Context(t), jd.PlainAll(), jd.PlainKey{})
 	_, _, floor := plain.Floor(testkit.Context(t), jd.PlainAll(), jd.PlainKey{})
 	ranged := error(nil)
-	for _, err := range plain.Range(testkit.Context(t), fold.Unbounded[jd.PlainKey](), fold.Unbounded[jd.PlainKey]()) {
+	for _, err := range plain.Range(testkit.Context(t), runtime.Unbounded[jd.PlainKey](), runtime.Unbounded[jd.PlainKey]()) {
 		ranged = err
 	}
 	for _, err := range []error{ceil, floor, ranged} {

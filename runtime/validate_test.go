@@ -13,7 +13,7 @@ import (
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // adults refuses a negative age, and panics at 13.
@@ -37,9 +37,9 @@ func (a *adults) Validate(m proto.Message) error {
 	case p.GetAge() == 13:
 		panic("thirteen")
 	case p.GetAge() < -100: // what a validator says of it has another code
-		return fmt.Errorf("wrapped: %w", &fold.Rejection{Code: fold.Hook, Table: "x", Field: "age", Err: errors.New("far too young")})
+		return fmt.Errorf("wrapped: %w", &runtime.Rejection{Code: runtime.Hook, Table: "x", Field: "age", Err: errors.New("far too young")})
 	case p.GetAge() < 0:
-		return &fold.Rejection{Field: "age", Err: errors.New("too young")}
+		return &runtime.Rejection{Field: "age", Err: errors.New("too young")}
 	}
 	return nil
 }
@@ -66,7 +66,7 @@ func TestPlanCountsRowsThatTheirStatusMakesInvalid(t *testing.T) {
 	log, ctx := rig.NewLog(), testkit.Context(t)
 	rig.Set(t, log, "checked.a", &codecv1.Checked{Id: "a", Age: 30, Retired: true})
 	rig.Set(t, log, "checked.b", &codecv1.Checked{Id: "b", Age: 70, Retired: true})
-	w := cd.NewCheckedWriter(log, fold.WithValidator(noYoungRetirees{}))
+	w := cd.NewCheckedWriter(log, runtime.WithValidator(noYoungRetirees{}))
 	plan, err := w.Plan(ctx, []*codecv1.Checked{{Id: "a", Age: 30}, {Id: "b", Age: 70}})
 	if err != nil || plan.Unchanged != 2 || plan.Invalid != 1 {
 		t.Errorf("got %+v and %v, want 2 unchanged rows, and 1 of them invalid", plan, err)
@@ -75,7 +75,7 @@ func TestPlanCountsRowsThatTheirStatusMakesInvalid(t *testing.T) {
 
 func TestValidateOnWrite(t *testing.T) {
 	log, v, ctx := rig.NewLog(), &adults{}, testkit.Context(t)
-	w := cd.NewCheckedWriter(log, fold.WithValidator(v))
+	w := cd.NewCheckedWriter(log, runtime.WithValidator(v))
 	rev := testkit.Value(w.Create(ctx, &codecv1.Checked{Id: "a", Age: 1}))
 	before := testkit.Value(log.Info(ctx))
 	bad := func(age int32) *codecv1.Checked { return &codecv1.Checked{Id: "a", Age: age} }
@@ -88,16 +88,16 @@ func TestValidateOnWrite(t *testing.T) {
 		},
 	}
 	for name, write := range writes {
-		rej := rig.WantRejected(t, name, write(bad(-1)), fold.Validation)
+		rej := rig.WantRejected(t, name, write(bad(-1)), runtime.Validation)
 		if rej.Field != "age" || rej.Table != "Checked" || rej.Key != "checked.a" || rej.Err == nil || rej.Err.Error() != "too young" {
 			t.Errorf("%s: %+v", name, rej)
 		}
-		if rej = rig.WantRejected(t, name, write(bad(-101)), fold.Validation); rej.Field != "age" || rej.Table != "Checked" {
+		if rej = rig.WantRejected(t, name, write(bad(-101)), runtime.Validation); rej.Field != "age" || rej.Table != "Checked" {
 			t.Errorf("%s: %+v", name, rej)
 		}
 		err := write(bad(13))
-		var p *fold.PanicError
-		rig.WantRejected(t, name, err, fold.Validation)
+		var p *runtime.PanicError
+		rig.WantRejected(t, name, err, runtime.Validation)
 		if !errors.As(err, &p) || p.Value != "thirteen" || !strings.Contains(string(p.Stack), "Validate") {
 			t.Errorf("%s of a value at which the validator panics: %v", name, err)
 		}
@@ -115,12 +115,12 @@ func TestValidateOnWrite(t *testing.T) {
 		return m, nil
 	}))
 
-	filled := cd.NewCheckedFilledWriter(log, fold.WithValidator(v))
+	filled := cd.NewCheckedFilledWriter(log, runtime.WithValidator(v))
 	testkit.Value(filled.Put(ctx, &codecv1.CheckedFilled{Id: "a", Age: 2}))
 	rig.WantMessage(t, log, "checkedfilled.a", `{"age":2}`, rig.TypeJSON)
 
 	calls := v.calls.Load()
-	testkit.Value(cd.NewBinaryWriter(log, fold.WithValidator(v)).Put(ctx, &codecv1.Binary{Id: "a"}))
+	testkit.Value(cd.NewBinaryWriter(log, runtime.WithValidator(v)).Put(ctx, &codecv1.Binary{Id: "a"}))
 	if v.calls.Load() != calls {
 		t.Error("a table that does not validate asks the validator")
 	}
@@ -129,16 +129,16 @@ func TestValidateOnWrite(t *testing.T) {
 func TestNoValidator(t *testing.T) {
 	log, ctx := rig.NewLog(), testkit.Context(t)
 	var none *adults
-	for name, w := range map[string]cd.CheckedWriter{"no option": cd.NewCheckedWriter(log), "nil": cd.NewCheckedWriter(log, fold.WithValidator(nil)), "nil pointer": cd.NewCheckedWriter(log, fold.WithValidator(none))} {
+	for name, w := range map[string]cd.CheckedWriter{"no option": cd.NewCheckedWriter(log), "nil": cd.NewCheckedWriter(log, runtime.WithValidator(nil)), "nil pointer": cd.NewCheckedWriter(log, runtime.WithValidator(none))} {
 		err := second(w.Put(ctx, &codecv1.Checked{Id: "a"}))
-		if !errors.Is(err, fold.ErrNoValidator) || !strings.Contains(fold.Hint(err), "writer with WithValidator") || !strings.Contains(err.Error(), "Checked") {
-			t.Errorf("%s: put: %v (%s)", name, err, fold.Hint(err))
+		if !errors.Is(err, runtime.ErrNoValidator) || !strings.Contains(runtime.Hint(err), "writer with WithValidator") || !strings.Contains(err.Error(), "Checked") {
+			t.Errorf("%s: put: %v (%s)", name, err, runtime.Hint(err))
 		}
 		err = second(w.Mutate(ctx, cd.CheckedKey{ID: "a"}, func(m *codecv1.Checked, _ bool) (*codecv1.Checked, error) {
 			t.Error("called, and nothing can be written")
 			return m, nil
 		}))
-		if !errors.Is(err, fold.ErrNoValidator) {
+		if !errors.Is(err, runtime.ErrNoValidator) {
 			t.Errorf("%s: mutate: %v", name, err)
 		}
 		if err := w.Delete(ctx, cd.CheckedKey{ID: "a"}); err != nil {
@@ -147,39 +147,39 @@ func TestNoValidator(t *testing.T) {
 	}
 	s := rig.OpenStore(t, rig.Backends[0], t.TempDir())
 	defer func() { _ = s.Close() }()
-	b := fold.NewBuilder(log, s, fold.Options{Logger: rig.Quiet, Validator: none})
-	_, err := cd.RegisterChecked(b, fold.WithValidator(nil))
-	var e *fold.NoValidatorError
-	if !errors.As(err, &e) || e.Table != "Checked" || !errors.Is(err, fold.ErrNoValidator) || !strings.Contains(fold.Hint(err), "Options.Validator") {
-		t.Errorf("register: %v (%s)", err, fold.Hint(err))
+	b := runtime.NewBuilder(log, s, runtime.Options{Logger: rig.Quiet, Validator: none})
+	_, err := cd.RegisterChecked(b, runtime.WithValidator(nil))
+	var e *runtime.NoValidatorError
+	if !errors.As(err, &e) || e.Table != "Checked" || !errors.Is(err, runtime.ErrNoValidator) || !strings.Contains(runtime.Hint(err), "Options.Validator") {
+		t.Errorf("register: %v (%s)", err, runtime.Hint(err))
 	}
 	v := &adults{refuse: errors.New("bad rules")}
-	if _, err := cd.RegisterChecked(b, fold.WithValidator(v)); !errors.Is(err, v.refuse) {
+	if _, err := cd.RegisterChecked(b, runtime.WithValidator(v)); !errors.Is(err, v.refuse) {
 		t.Errorf("register with a validator that can't get ready: %v", err)
 	}
-	if _, err := cd.RegisterBinary(b, fold.WithValidator(v)); err != nil || v.prepared.Load() != 1 {
+	if _, err := cd.RegisterBinary(b, runtime.WithValidator(v)); err != nil || v.prepared.Load() != 1 {
 		t.Errorf("a table that does not validate: %v, prepared %d times", err, v.prepared.Load())
 	}
 }
 
 // checkedFold follows Checked: checking only what comes, or decoding it.
-func checkedFold(t *testing.T, log fold.Bucket, o fold.Options, opts ...fold.TableOption) rig.CodecFold[cd.CheckedKey, *codecv1.Checked] {
+func checkedFold(t *testing.T, log runtime.Bucket, o runtime.Options, opts ...runtime.TableOption) rig.CodecFold[cd.CheckedKey, *codecv1.Checked] {
 	t.Helper()
 	return rig.StartCodec(t, log, cd.CheckedDesc, o, opts...)
 }
 
 func TestValidateOnFold(t *testing.T) {
-	for name, opts := range map[string][]fold.TableOption{"stored": nil, "resident": {fold.Resident()}} {
+	for name, opts := range map[string][]runtime.TableOption{"stored": nil, "resident": {runtime.Resident()}} {
 		t.Run(name, func(t *testing.T) {
 			log, v := rig.NewLog(), &adults{}
-			f := checkedFold(t, log, fold.Options{Validator: v}, opts...)
+			f := checkedFold(t, log, runtime.Options{Validator: v}, opts...)
 			k := cd.CheckedKey{ID: "a"}
 			good := &codecv1.Checked{Id: "a", Age: 1}
 			rig.Set(t, log, "checked.a", good)
 			f.Want(t, k, good)
 			for age, want := range map[int32]string{-1: "too young", -101: "far too young", 13: "validator panicked: thirteen"} {
 				rig.Set(t, log, "checked.a", &codecv1.Checked{Id: "a", Age: age})
-				if rej := f.WantCode(t, "checked.a", fold.Validation); rej.Err == nil || rej.Err.Error() != want || age != 13 && rej.Field != "age" {
+				if rej := f.WantCode(t, "checked.a", runtime.Validation); rej.Err == nil || rej.Err.Error() != want || age != 13 && rej.Field != "age" {
 					t.Errorf("age %d: %+v", age, rej)
 				}
 				row, ok := rig.Get(t, f.Table, k)
@@ -190,9 +190,9 @@ func TestValidateOnFold(t *testing.T) {
 			// Other rejections come first: the validator never gets an undecodable value.
 			calls := v.calls.Load()
 			log.Set("checked.a", "\xff")
-			f.WantCode(t, "checked.a", fold.ValueDecode)
+			f.WantCode(t, "checked.a", runtime.ValueDecode)
 			rig.Set(t, log, "checked.a", &codecv1.Checked{Id: "b"})
-			f.WantCode(t, "checked.a", fold.KeyValueMismatch)
+			f.WantCode(t, "checked.a", runtime.KeyValueMismatch)
 			if v.calls.Load() != calls {
 				t.Error("the validator was asked about what is no value")
 			}
@@ -207,7 +207,7 @@ func TestValidateOnFold(t *testing.T) {
 			if v.calls.Load() != calls {
 				t.Error("a read validates")
 			}
-			if _, rej := cd.ParseChecked(fold.RawEntry{Key: "checked.a", Value: wireOf(t, &codecv1.Checked{Id: "a", Age: -1}), Op: fold.OpPut}); rej != nil {
+			if _, rej := cd.ParseChecked(runtime.RawEntry{Key: "checked.a", Value: wireOf(t, &codecv1.Checked{Id: "a", Age: -1}), Op: runtime.OpPut}); rej != nil {
 				t.Errorf("ParseChecked has a validator: %v", rej)
 			}
 		})
@@ -217,16 +217,16 @@ func TestValidateOnFold(t *testing.T) {
 // The table's own validator is the one that judges, and a filled value is whole.
 func TestValidatorOfTable(t *testing.T) {
 	log, own, others := rig.NewLog(), &adults{}, &adults{}
-	f := rig.StartCodec(t, log, cd.CheckedFilledDesc, fold.Options{Validator: others}, fold.WithValidator(own))
+	f := rig.StartCodec(t, log, cd.CheckedFilledDesc, runtime.Options{Validator: others}, runtime.WithValidator(own))
 	k := cd.CheckedFilledKey{ID: "a"}
 	log.Set("checkedfilled.a", `{"age":3}`)
 	f.Want(t, k, &codecv1.CheckedFilled{Id: "a", Age: 3})
 	log.Set("checkedfilled.-", `{"id":"x","age":3}`)
-	if rej := f.WantCode(t, "checkedfilled.-", fold.Validation); !strings.Contains(rej.Error(), "no id") {
+	if rej := f.WantCode(t, "checkedfilled.-", runtime.Validation); !strings.Contains(rej.Error(), "no id") {
 		t.Error(rej)
 	}
 	log.Set("checkedfilled.a", `{"age":-3}`)
-	f.WantCode(t, "checkedfilled.a", fold.Validation)
+	f.WantCode(t, "checkedfilled.a", runtime.Validation)
 	if _, ok, _ := f.Row(t, k); ok {
 		t.Error("the row is there, and the table drops what is rejected")
 	}
@@ -237,13 +237,13 @@ func TestValidatorOfTable(t *testing.T) {
 
 func TestValidateHalts(t *testing.T) {
 	log := rig.NewLog()
-	f := rig.StartCodec(t, log, cd.CheckedHaltDesc, fold.Options{Validator: &adults{}})
+	f := rig.StartCodec(t, log, cd.CheckedHaltDesc, runtime.Options{Validator: &adults{}})
 	rig.Set(t, log, "checkedhalt.a", &codecv1.CheckedHalt{Id: "a"})
 	f.UpToDate(t)
 	last := rig.Set(t, log, "checkedhalt.a", &codecv1.CheckedHalt{Id: "a", Age: 13})
-	err := f.Fold.WaitApplied(testkit.Context(t), fold.Seq(last))
-	var halt *fold.HaltError
-	if !errors.As(err, &halt) || halt.Rejection.Code != fold.Validation || !errors.As(err, new(*fold.PanicError)) {
+	err := f.Fold.WaitApplied(testkit.Context(t), runtime.Seq(last))
+	var halt *runtime.HaltError
+	if !errors.As(err, &halt) || halt.Rejection.Code != runtime.Validation || !errors.As(err, new(*runtime.PanicError)) {
 		t.Errorf("%v", err)
 	}
 }
@@ -251,14 +251,14 @@ func TestValidateHalts(t *testing.T) {
 // TestWatchDoesNotValidateAgain: a validator whose answers change can't make a reader's events differ from its rows.
 func TestWatchDoesNotValidateAgain(t *testing.T) {
 	log, v := rig.NewLog(), &adults{}
-	f := checkedFold(t, log, fold.Options{Validator: v})
+	f := checkedFold(t, log, runtime.Options{Validator: v})
 	f.UpToDate(t)
 	ctx := testkit.Context(t)
 	events := make(chan int64, 1)
 	ready := make(chan struct{})
 	go func() {
 		defer close(events)
-		for ev, err := range f.Watch(ctx, nil, fold.WithInitial()) {
+		for ev, err := range f.Watch(ctx, nil, runtime.WithInitial()) {
 			if err != nil {
 				return
 			}
@@ -282,7 +282,7 @@ func TestWatchDoesNotValidateAgain(t *testing.T) {
 type nilRejection struct{ wrap bool }
 
 func (v nilRejection) Validate(proto.Message) error {
-	var rej *fold.Rejection
+	var rej *runtime.Rejection
 	if v.wrap {
 		return fmt.Errorf("wrapped: %w", error(rej))
 	}
@@ -292,12 +292,12 @@ func (v nilRejection) Validate(proto.Message) error {
 // TestNilRejection: a nil pointer in an error is no refusal, and in another error it is one without a panic.
 func TestNilRejection(t *testing.T) {
 	value := &codecv1.Checked{Id: "a", Age: 1}
-	if _, err := cd.NewCheckedWriter(rig.NewLog(), fold.WithValidator(nilRejection{})).Create(testkit.Context(t), value); err != nil {
+	if _, err := cd.NewCheckedWriter(rig.NewLog(), runtime.WithValidator(nilRejection{})).Create(testkit.Context(t), value); err != nil {
 		t.Error(err)
 	}
-	_, err := cd.NewCheckedWriter(rig.NewLog(), fold.WithValidator(nilRejection{wrap: true})).Create(testkit.Context(t), value)
-	var rej *fold.Rejection
-	if !errors.As(err, &rej) || rej == nil || rej.Code != fold.Validation {
+	_, err := cd.NewCheckedWriter(rig.NewLog(), runtime.WithValidator(nilRejection{wrap: true})).Create(testkit.Context(t), value)
+	var rej *runtime.Rejection
+	if !errors.As(err, &rej) || rej == nil || rej.Code != runtime.Validation {
 		t.Errorf("%#v", err)
 	}
 }

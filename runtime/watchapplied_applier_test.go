@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -20,19 +20,19 @@ type applier struct {
 	mu      sync.Mutex
 	batches []string
 	flushed []uint64 // cursors that were reported
-	last    fold.Applied
+	last    runtime.Applied
 	before  func(batch string) error
 	cancel  context.CancelFunc
 	done    chan struct{}
-	cursor  fold.Cursor
+	cursor  runtime.Cursor
 	err     error
 }
 
-func apply(c fold.WatchConfig, before func(batch string) error) *applier {
+func apply(c runtime.WatchConfig, before func(batch string) error) *applier {
 	ctx, cancel := context.WithCancel(context.Background())
 	a := &applier{before: before, cancel: cancel, done: make(chan struct{})}
 	c.Logger = rig.Quiet
-	c.OnApplied = func(x fold.Applied) {
+	c.OnApplied = func(x runtime.Applied) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.flushed = append(a.flushed, x.Cursor.Revision())
@@ -40,7 +40,7 @@ func apply(c fold.WatchConfig, before func(batch string) error) *applier {
 	}
 	go func() {
 		defer close(a.done)
-		a.cursor, a.err = fold.WatchApplied(ctx, c, parseText, a.apply)
+		a.cursor, a.err = runtime.WatchApplied(ctx, c, parseText, a.apply)
 	}()
 	return a
 }
@@ -83,7 +83,7 @@ func (a *applier) reported() string {
 	return fmt.Sprint(a.flushed)
 }
 
-func (a *applier) stop() (fold.Cursor, error) {
+func (a *applier) stop() (runtime.Cursor, error) {
 	a.cancel()
 	<-a.done
 	return a.cursor, a.err
@@ -94,15 +94,15 @@ func put(rev uint64, key, value string) kv.Update {
 }
 
 // withAndWithoutStore runs f in a bubble, without a store and with each kind of one.
-func withAndWithoutStore(t *testing.T, f func(t *testing.T, c fold.WatchConfig)) {
+func withAndWithoutStore(t *testing.T, f func(t *testing.T, c runtime.WatchConfig)) {
 	t.Run("no store", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) { f(t, fold.WatchConfig{}) })
+		synctest.Test(t, func(t *testing.T) { f(t, runtime.WatchConfig{}) })
 	})
 	t.Run("store", func(t *testing.T) {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
 			s := rig.OpenStore(t, rig.Backends[0], dir)
-			f(t, fold.WatchConfig{Store: s})
+			f(t, runtime.WatchConfig{Store: s})
 			if err := s.Close(); err != nil {
 				t.Error(err)
 			}
@@ -110,7 +110,7 @@ func withAndWithoutStore(t *testing.T, f func(t *testing.T, c fold.WatchConfig))
 	})
 }
 
-func checkEnd(t *testing.T, a *applier, c fold.WatchConfig, cursor uint64, want error) {
+func checkEnd(t *testing.T, a *applier, c runtime.WatchConfig, cursor uint64, want error) {
 	t.Helper()
 	got, err := a.stop()
 	if got != kv.CursorAt(cursor) || !errors.Is(err, want) || want == nil && err != nil {

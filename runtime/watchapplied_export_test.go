@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -49,11 +49,11 @@ func TestExportOfWatchAppliedRestoresAFold(t *testing.T) {
 		tb.CaughtUp(t, log)
 		tb.Close(t)
 
-		var e fold.Exporter
-		if _, err := e.Export(testkit.Context(t), exports); !errors.Is(err, fold.ErrNotStarted) {
+		var e runtime.Exporter
+		if _, err := e.Export(testkit.Context(t), exports); !errors.Is(err, runtime.ErrNotStarted) {
 			t.Errorf("before the start: %v", err)
 		}
-		c := fold.WatchConfig{Watcher: struct{ kv.Watcher }{log}, Store: s, Exporter: &e, Batch: fold.BatchOptions{Window: time.Hour}}
+		c := runtime.WatchConfig{Watcher: struct{ kv.Watcher }{log}, Store: s, Exporter: &e, Batch: runtime.BatchOptions{Window: time.Hour}}
 		a := apply(c, nil)
 		for i, node := range []string{"bad", "n", "n", "n", "n"} {
 			rig.SetRoute(t, log, rig.Route("t", fmt.Sprint(i), node))
@@ -68,7 +68,7 @@ func TestExportOfWatchAppliedRestoresAFold(t *testing.T) {
 		if _, err := a.stop(); err != nil {
 			t.Error(err)
 		}
-		if _, err := e.Export(testkit.Context(t), t.TempDir()); !errors.Is(err, fold.ErrStopped) {
+		if _, err := e.Export(testkit.Context(t), t.TempDir()); !errors.Is(err, runtime.ErrStopped) {
 			t.Errorf("after the end: %v", err)
 		}
 
@@ -97,7 +97,7 @@ func TestWatchAppliedRecordsItsScope(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			a := apply(fold.WatchConfig{Watcher: log, Store: s, Scope: scope}, nil)
+			a := apply(runtime.WatchConfig{Watcher: log, Store: s, Scope: scope}, nil)
 			synctest.Wait()
 			_, err = a.stop()
 			return err
@@ -115,7 +115,7 @@ func TestWatchAppliedRecordsItsScope(t *testing.T) {
 				t.Errorf("exported %+v, %v", m, err)
 			}
 		}
-		var wider *fold.ScopeError
+		var wider *runtime.ScopeError
 		if err := run("a."); !errors.As(err, &wider) {
 			t.Errorf("a wider scope: %v", err)
 		}
@@ -137,7 +137,7 @@ func TestOldRevisionsAreNotApplied(t *testing.T) {
 	ctx, cancel := context.WithCancel(testkit.Context(t))
 	defer cancel()
 	var got []uint64
-	_, err := fold.WatchApplied(ctx, fold.WatchConfig{Watcher: script, Logger: rig.Quiet},
+	_, err := runtime.WatchApplied(ctx, runtime.WatchConfig{Watcher: script, Logger: rig.Quiet},
 		func(u *kv.Update) (uint64, bool) { return u.Version.Seq(), true },
 		func(_ context.Context, revs []uint64) error {
 			if got = append(got, revs...); slices.Contains(got, 8) {

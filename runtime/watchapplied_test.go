@@ -11,16 +11,16 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 func TestAppliedFlushOnWindow(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		log := rig.NewLog()
-		c.Watcher, c.Batch = log, fold.BatchOptions{Window: time.Second}
+		c.Watcher, c.Batch = log, runtime.BatchOptions{Window: time.Second}
 		a := apply(c, nil)
 		a.seen()
 		log.Set("a", "1")
@@ -42,9 +42,9 @@ func TestAppliedFlushOnWindow(t *testing.T) {
 }
 
 func TestAppliedFlushOnMax(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		log := rig.NewLog()
-		c.Watcher, c.Batch = log, fold.BatchOptions{Window: time.Hour, Max: 2}
+		c.Watcher, c.Batch = log, runtime.BatchOptions{Window: time.Hour, Max: 2}
 		a := apply(c, nil)
 		a.seen()
 		for _, pair := range []string{"a1", "b!", "c3"} {
@@ -62,7 +62,7 @@ func TestAppliedFlushOnMax(t *testing.T) {
 }
 
 func TestAppliedShutdownWithNothingPending(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		c.Watcher = rig.NewLog()
 		a := apply(c, nil)
 		a.seen()
@@ -80,14 +80,14 @@ func TestAppliedFlushesBeforeItEnds(t *testing.T) {
 		"replaced": &kv.LogChangedError{Bucket: "test", Replaced: true},
 		"rewound":  &kv.LogChangedError{Bucket: "test"},
 	} {
-		want := map[string]error{"expired": fold.ErrCursorExpired, "replaced": fold.ErrLogReplaced, "rewound": fold.ErrLogRewound}[name]
+		want := map[string]error{"expired": runtime.ErrCursorExpired, "replaced": runtime.ErrLogReplaced, "rewound": runtime.ErrLogRewound}[name]
 		t.Run(name, func(t *testing.T) {
-			withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+			withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 				s := kvtest.NewScript(kv.LogInfo{}, kvtest.Opening{
 					Info: kv.LogInfo{Last: 2}, End: end,
 					Turns: []kvtest.Turn{kvtest.Deliver(put(1, "a", "1"), put(2, "b", "!"))},
 				})
-				c.Watcher, c.Batch = s, fold.BatchOptions{Window: time.Hour}
+				c.Watcher, c.Batch = s, runtime.BatchOptions{Window: time.Hour}
 				a := apply(c, nil)
 				<-a.done
 				if got := a.seen(); got != "1:a=1" || a.reported() != "[2]" {
@@ -104,7 +104,7 @@ func TestAppliedFlushesBeforeItEnds(t *testing.T) {
 
 // TestAppliedOpenRefused: a resume that the log refuses leaves everything as it was.
 func TestAppliedOpenRefused(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		log := rig.NewLog()
 		c.Watcher = log
 		for i := range 3 {
@@ -123,23 +123,23 @@ func TestAppliedOpenRefused(t *testing.T) {
 		log.EvictTo(9)
 		a := apply(c, nil)
 		<-a.done
-		checkEnd(t, a, c, 6, fold.ErrCursorExpired)
-		var expired *fold.ExpiredError
+		checkEnd(t, a, c, 6, runtime.ErrCursorExpired)
+		var expired *runtime.ExpiredError
 		if !errors.As(a.err, &expired) || expired.First != 9 || expired.Cursor != kv.CursorAt(6) || a.seen() != "" {
 			t.Errorf("%v, applied %s", a.err, a.seen())
 		}
 		log.Rewind(3)
 		a = apply(c, nil)
 		<-a.done
-		checkEnd(t, a, c, 6, fold.ErrLogRewound)
+		checkEnd(t, a, c, 6, runtime.ErrLogRewound)
 		log.Recreate()
 		a = apply(c, nil)
 		<-a.done
 		if c.Store == nil { // nothing but the cursor is known of the log
-			checkEnd(t, a, c, 6, fold.ErrLogRewound)
+			checkEnd(t, a, c, 6, runtime.ErrLogRewound)
 			return
 		}
-		checkEnd(t, a, c, 6, fold.ErrLogReplaced)
+		checkEnd(t, a, c, 6, runtime.ErrLogReplaced)
 		var v store.Value
 		if ok, err := c.Store.Get(store.AppendKey(nil, store.SpaceData, "k"), &v); err != nil || !ok {
 			t.Errorf("the store lost k: %v %v", ok, err)
@@ -150,7 +150,7 @@ func TestAppliedOpenRefused(t *testing.T) {
 
 // TestAppliedNoticesARewindWhileItWatches: it does so even if the log has grown past the cursor again.
 func TestAppliedNoticesARewindWhileItWatches(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		log := rig.NewHistoryLog(8)
 		c.Watcher = log
 		a := apply(c, nil)
@@ -164,7 +164,7 @@ func TestAppliedNoticesARewindWhileItWatches(t *testing.T) {
 			log.Set("k", fmt.Sprint("other", i))
 		}
 		<-a.done
-		checkEnd(t, a, c, 4, fold.ErrLogRewound)
+		checkEnd(t, a, c, 4, runtime.ErrLogRewound)
 		if strings.Contains(a.seen(), "other") {
 			t.Errorf("applied %s", a.seen())
 		}
@@ -172,7 +172,7 @@ func TestAppliedNoticesARewindWhileItWatches(t *testing.T) {
 }
 
 func TestAppliedCursorMovesOnlyAfterApply(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		log := rig.NewLog()
 		c.Watcher = log
 		gate := make(chan struct{})
@@ -195,14 +195,14 @@ func TestAppliedCursorMovesOnlyAfterApply(t *testing.T) {
 }
 
 func TestAppliedUnknownVersionNeitherMovesNorClobbers(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		unknown := put(0, "u", "x")
 		unknown.Version = kv.Version{}
 		c.Watcher = kvtest.NewScript(kv.LogInfo{}, kvtest.Opening{Info: kv.LogInfo{Last: 3}, Turns: []kvtest.Turn{
 			{Delivery: kv.Delivery{Updates: []kv.Update{put(3, "a", "1"), unknown}}},
 			{Delivery: kv.Delivery{Updates: []kv.Update{unknown}}},
 		}})
-		c.Batch = fold.BatchOptions{BulkMax: 1}
+		c.Batch = runtime.BatchOptions{BulkMax: 1}
 		a := apply(c, nil)
 		if got := a.seen(); strings.Count(got, "u=x") != 2 || a.reported() != "[3]" {
 			t.Errorf("applied %s, reported %s", got, a.reported())
@@ -212,7 +212,7 @@ func TestAppliedUnknownVersionNeitherMovesNorClobbers(t *testing.T) {
 }
 
 func TestAppliedResumesALostWatch(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		s := kvtest.NewScript(kv.LogInfo{},
 			kvtest.Opening{Err: errors.New("no responders")},
 			kvtest.Opening{Info: kv.LogInfo{Last: 2}, End: kv.ErrWatchLost, Turns: []kvtest.Turn{kvtest.Deliver(put(1, "a", "1"), put(2, "b", "2"))}},
@@ -236,7 +236,7 @@ func TestAppliedResumesALostWatch(t *testing.T) {
 }
 
 func TestAppliedResumeDeliversOnlyTheDelta(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		log := rig.NewLog()
 		for i := range 5 {
 			log.Set(fmt.Sprint("k", i), "x")
@@ -264,7 +264,7 @@ func TestAppliedResumeDeliversOnlyTheDelta(t *testing.T) {
 func TestAppliedErrorsAndPanicsBringTheBatchAgain(t *testing.T) {
 	for _, panics := range []bool{false, true} {
 		t.Run(fmt.Sprintf("panics=%v", panics), func(t *testing.T) {
-			withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+			withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 				log := rig.NewLog()
 				c.Watcher = log
 				var tries []string
@@ -292,7 +292,7 @@ func TestAppliedErrorsAndPanicsBringTheBatchAgain(t *testing.T) {
 }
 
 func TestAppliedGivesUp(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		log := rig.NewLog()
 		log.Set("a", "1")
 		c.Watcher = log
@@ -300,15 +300,15 @@ func TestAppliedGivesUp(t *testing.T) {
 		a := apply(c, func(string) error { n++; return rig.ErrHook })
 		<-a.done
 		checkEnd(t, a, c, 0, rig.ErrHook)
-		var fs *fold.FailStopError
-		if !errors.As(a.err, &fs) || fs.Failures != fold.MaxFailures || n != fold.MaxFailures || !strings.Contains(a.err.Error(), "consecutive times") {
+		var fs *runtime.FailStopError
+		if !errors.As(a.err, &fs) || fs.Failures != runtime.MaxFailures || n != runtime.MaxFailures || !strings.Contains(a.err.Error(), "consecutive times") {
 			t.Errorf("after %d tries: %v", n, a.err)
 		}
 	})
 }
 
 func TestAppliedParsePanicEndsTheWatch(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		log := rig.NewLog()
 		c.Watcher = log
 		a := apply(c, nil)
@@ -338,7 +338,7 @@ func TestAppliedStoreFailuresLeaveNoGap(t *testing.T) {
 				}
 				return nil
 			}}
-			c := fold.WatchConfig{Watcher: log, Store: s, Batch: fold.BatchOptions{Max: 2, BulkMax: 2}}
+			c := runtime.WatchConfig{Watcher: log, Store: s, Batch: runtime.BatchOptions{Max: 2, BulkMax: 2}}
 			a := apply(c, nil)
 			for i := range 6 {
 				log.Set("k", fmt.Sprint(i))
@@ -366,9 +366,9 @@ func TestAppliedStoreFailuresLeaveNoGap(t *testing.T) {
 }
 
 func TestAppliedScope(t *testing.T) {
-	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
+	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		log := rig.NewLog()
-		scope, err := fold.Prefixes("a.", "c.x")
+		scope, err := runtime.Prefixes("a.", "c.x")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -389,25 +389,25 @@ func TestAppliedRefuses(t *testing.T) {
 	defer func() { _ = s.Close() }()
 	parse := func(*kv.Update) (int, bool) { return 0, true }
 	apply := func(context.Context, []int) error { return nil }
-	for want, c := range map[string]fold.WatchConfig{
+	for want, c := range map[string]runtime.WatchConfig{
 		"no watcher":                 {},
 		"leave Resume and Known out": {Watcher: rig.NewLog(), Store: s, Resume: kv.CursorAt(1)},
 		"ShutdownTimeout is":         {Watcher: rig.NewLog(), ShutdownTimeout: -1},
-		"Max is -1":                  {Watcher: rig.NewLog(), Batch: fold.BatchOptions{Max: -1}},
+		"Max is -1":                  {Watcher: rig.NewLog(), Batch: runtime.BatchOptions{Max: -1}},
 	} {
-		if _, err := fold.WatchApplied(testkit.Context(t), c, parse, apply); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := runtime.WatchApplied(testkit.Context(t), c, parse, apply); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q: %v", want, err)
 		}
 	}
-	if _, err := fold.WatchApplied[int](testkit.Context(t), fold.WatchConfig{Watcher: rig.NewLog()}, nil, apply); err == nil {
+	if _, err := runtime.WatchApplied[int](testkit.Context(t), runtime.WatchConfig{Watcher: rig.NewLog()}, nil, apply); err == nil {
 		t.Error("no parse was accepted")
 	}
-	if _, err := fold.WatchApplied(testkit.Context(t), fold.WatchConfig{Watcher: rig.NewLog()}, parse, nil); err == nil {
+	if _, err := runtime.WatchApplied(testkit.Context(t), runtime.WatchConfig{Watcher: rig.NewLog()}, parse, nil); err == nil {
 		t.Error("no apply was accepted")
 	}
 	ended, cancel := context.WithCancel(testkit.Context(t))
 	cancel()
-	if cursor, err := fold.WatchApplied(ended, fold.WatchConfig{Watcher: rig.NewLog(), Logger: rig.Quiet}, parse, apply); err != nil || !cursor.IsNone() {
+	if cursor, err := runtime.WatchApplied(ended, runtime.WatchConfig{Watcher: rig.NewLog(), Logger: rig.Quiet}, parse, apply); err != nil || !cursor.IsNone() {
 		t.Errorf("a context that has ended: %v %v", cursor, err)
 	}
 }
@@ -420,7 +420,7 @@ func TestAppliedRecognizesItsLogAcrossRestarts(t *testing.T) {
 		for i := range 3 {
 			log.Set("k", fmt.Sprint(i))
 		}
-		c := fold.WatchConfig{Watcher: log}
+		c := runtime.WatchConfig{Watcher: log}
 		first := apply(c, nil)
 		first.seen()
 		checkEnd(t, first, c, 3, nil)
@@ -435,6 +435,6 @@ func TestAppliedRecognizesItsLogAcrossRestarts(t *testing.T) {
 		c.Resume, c.Known = last.Cursor, last.Log
 		a := apply(c, nil)
 		<-a.done
-		checkEnd(t, a, c, 3, fold.ErrLogReplaced)
+		checkEnd(t, a, c, 3, runtime.ErrLogReplaced)
 	})
 }

@@ -15,7 +15,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -38,7 +38,7 @@ func TestWriterWrites(t *testing.T) {
 	if err != nil || created.Seq() != 1 || created.Key() != k {
 		t.Fatalf("create: %v %v", created, err)
 	}
-	var exists *fold.ExistsError
+	var exists *runtime.ExistsError
 	if _, err := w.Create(ctx, rig.Route("t", "a", "2")); !errors.As(err, &exists) || exists.Key != k.String() || exists.Current != kv.Revision(1) || !errors.Is(err, kv.ErrKeyExists) {
 		t.Fatalf("create of what exists: %v", err)
 	}
@@ -46,7 +46,7 @@ func TestWriterWrites(t *testing.T) {
 	if err != nil || put.Seq() != 2 {
 		t.Fatalf("put: %v %v", put, err)
 	}
-	var conflict *fold.ConflictError
+	var conflict *runtime.ConflictError
 	if _, err := w.Update(ctx, rig.Route("t", "a", "3"), created); !errors.As(err, &conflict) || conflict.Expected != kv.Revision(1) || conflict.Current != kv.Revision(2) {
 		t.Fatalf("update at an old revision: %v", err)
 	}
@@ -54,10 +54,10 @@ func TestWriterWrites(t *testing.T) {
 	if err != nil || updated.Seq() != 3 {
 		t.Fatalf("update: %v %v", updated, err)
 	}
-	if err := w.Delete(ctx, k, fold.At(put)); !errors.As(err, &conflict) || conflict.Expected != kv.Revision(2) || conflict.Current != kv.Revision(3) {
+	if err := w.Delete(ctx, k, runtime.At(put)); !errors.As(err, &conflict) || conflict.Expected != kv.Revision(2) || conflict.Current != kv.Revision(3) {
 		t.Fatalf("delete at an old revision: %v", err)
 	}
-	if err := w.Delete(ctx, k, fold.At(updated)); err != nil {
+	if err := w.Delete(ctx, k, runtime.At(updated)); err != nil {
 		t.Fatal(err)
 	}
 	if e := entry(t, log, k.String()); e.Op != kv.OpDelete || e.Version != kv.Revision(4) {
@@ -79,12 +79,12 @@ func TestCreateAfterTheRowIsGone(t *testing.T) {
 			}
 		},
 		"delete at": func(t *testing.T, _ *kvtest.Log, w ft.RouteWriter, rev ft.RouteRev) {
-			if err := w.Delete(testkit.Context(t), rig.RouteKey("t", "a"), fold.At(rev)); err != nil {
+			if err := w.Delete(testkit.Context(t), rig.RouteKey("t", "a"), runtime.At(rev)); err != nil {
 				t.Fatal(err)
 			}
 		},
 		"purge": func(t *testing.T, log *kvtest.Log, w ft.RouteWriter, rev ft.RouteRev) {
-			if err := w.Delete(testkit.Context(t), rig.RouteKey("t", "a"), fold.Purge(), fold.At(rev)); err != nil {
+			if err := w.Delete(testkit.Context(t), rig.RouteKey("t", "a"), runtime.Purge(), runtime.At(rev)); err != nil {
 				t.Fatal(err)
 			}
 			if e := entry(t, log, rig.RouteKey("t", "a").String()); e.Op != kv.OpPurge {
@@ -120,19 +120,19 @@ func TestRevisionOfAnotherKeyIsRefusedHere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	settings := fold.NewRev(ft.SettingsKey{}, rev.Seq())
+	settings := runtime.NewRev(ft.SettingsKey{}, rev.Seq())
 	writes := log.Calls(kvtest.PointWrite)
-	var wrong *fold.RevError[ft.RouteKey]
+	var wrong *runtime.RevError[ft.RouteKey]
 	_, err = w.Update(ctx, rig.Route("t", "b", "1"), rev)
 	if !errors.As(err, &wrong) || wrong.Key != rig.RouteKey("t", "b") || wrong.At != rev {
 		t.Errorf("update: %v", err)
 	}
 	for name, err := range map[string]error{
 		"update at no revision":           second(w.Update(ctx, rig.Route("t", "a", "1"), ft.RouteRev{})),
-		"delete at another key":           w.Delete(ctx, rig.RouteKey("t", "b"), fold.At(rev)),
-		"delete at no revision":           w.Delete(ctx, rig.RouteKey("t", "a"), fold.At(fold.NewRev(rig.RouteKey("t", "a"), 0))),
-		"delete at another table's key":   w.Delete(ctx, rig.RouteKey("t", "a"), fold.At(settings)),
-		"purging delete at another key":   w.Delete(ctx, rig.RouteKey("t", "b"), fold.Purge(), fold.At(rev)),
+		"delete at another key":           w.Delete(ctx, rig.RouteKey("t", "b"), runtime.At(rev)),
+		"delete at no revision":           w.Delete(ctx, rig.RouteKey("t", "a"), runtime.At(runtime.NewRev(rig.RouteKey("t", "a"), 0))),
+		"delete at another table's key":   w.Delete(ctx, rig.RouteKey("t", "a"), runtime.At(settings)),
+		"purging delete at another key":   w.Delete(ctx, rig.RouteKey("t", "b"), runtime.Purge(), runtime.At(rev)),
 		"update at the key of no message": second(w.Update(ctx, rig.Route("", "", ""), rev)),
 	} {
 		if !errors.As(err, &wrong) {
@@ -150,27 +150,27 @@ func second[A any](_ A, err error) error { return err }
 func TestWriterRefusesWhatAFoldWould(t *testing.T) {
 	ctx, log := testkit.Context(t), rig.NewLog()
 	routes, sessions, docs, unset := ft.NewRouteWriter(log), ft.NewSessionWriter(log), ft.NewDocWriter(log), ft.NewUnsetWriter(log)
-	long := strings.Repeat("x", fold.MaxKeyBytes)
+	long := strings.Repeat("x", runtime.MaxKeyBytes)
 	for _, c := range []struct {
 		name  string
 		err   error
-		code  fold.RejectCode
+		code  runtime.RejectCode
 		table string
 		field string
 	}{
-		{"key field unset", second(unset.Put(ctx, &foldtestv1.Unset{Text: "x"})), fold.KeyFieldUnset, "Unset", "id"},
-		{"key too long", second(routes.Put(ctx, rig.Route(long, "d", "1"))), fold.KeyTooLong, "Route", ""},
-		{"deleted key too long", routes.Delete(ctx, rig.RouteKey(long, "d")), fold.KeyTooLong, "Route", ""},
-		{"value too large", second(docs.Create(ctx, &foldtestv1.Doc{Path: "a", Body: strings.Repeat("x", 64)})), fold.ValueTooLarge, "Doc", ""},
-		{"text is not UTF-8", second(routes.Put(ctx, rig.Route("t", "d", "\xff"))), fold.ValueDecode, "Route", ""},
-		{"key text is not UTF-8", second(routes.Put(ctx, rig.Route("t\xff", "d", "1"))), fold.ValueDecode, "Route", ""},
-		{"filled key text is not UTF-8", second(sessions.Put(ctx, &foldtestv1.Session{Region: "\xff", Id: 1})), fold.KeySegment, "Session", "region"},
-		{"nil", second(routes.Put(ctx, nil)), fold.ValueDecode, "Route", ""},
-		{"nil, filled", second(sessions.Create(ctx, nil)), fold.ValueDecode, "Session", ""},
-		{"nil update", second(routes.Update(ctx, nil, fold.NewRev(rig.RouteKey("", ""), 1))), fold.ValueDecode, "Route", ""},
-		{"nil from f", second(routes.Mutate(ctx, rig.RouteKey("", ""), func(*foldtestv1.Route, bool) (*foldtestv1.Route, error) { return nil, nil })), fold.ValueDecode, "Route", ""},
+		{"key field unset", second(unset.Put(ctx, &foldtestv1.Unset{Text: "x"})), runtime.KeyFieldUnset, "Unset", "id"},
+		{"key too long", second(routes.Put(ctx, rig.Route(long, "d", "1"))), runtime.KeyTooLong, "Route", ""},
+		{"deleted key too long", routes.Delete(ctx, rig.RouteKey(long, "d")), runtime.KeyTooLong, "Route", ""},
+		{"value too large", second(docs.Create(ctx, &foldtestv1.Doc{Path: "a", Body: strings.Repeat("x", 64)})), runtime.ValueTooLarge, "Doc", ""},
+		{"text is not UTF-8", second(routes.Put(ctx, rig.Route("t", "d", "\xff"))), runtime.ValueDecode, "Route", ""},
+		{"key text is not UTF-8", second(routes.Put(ctx, rig.Route("t\xff", "d", "1"))), runtime.ValueDecode, "Route", ""},
+		{"filled key text is not UTF-8", second(sessions.Put(ctx, &foldtestv1.Session{Region: "\xff", Id: 1})), runtime.KeySegment, "Session", "region"},
+		{"nil", second(routes.Put(ctx, nil)), runtime.ValueDecode, "Route", ""},
+		{"nil, filled", second(sessions.Create(ctx, nil)), runtime.ValueDecode, "Session", ""},
+		{"nil update", second(routes.Update(ctx, nil, runtime.NewRev(rig.RouteKey("", ""), 1))), runtime.ValueDecode, "Route", ""},
+		{"nil from f", second(routes.Mutate(ctx, rig.RouteKey("", ""), func(*foldtestv1.Route, bool) (*foldtestv1.Route, error) { return nil, nil })), runtime.ValueDecode, "Route", ""},
 	} {
-		var rej *fold.Rejection
+		var rej *runtime.Rejection
 		if !errors.As(c.err, &rej) || rej.Code != c.code || rej.Table != c.table || rej.Field != c.field || rej.Revision != 0 {
 			t.Errorf("%s: %v", c.name, c.err)
 		}
@@ -179,7 +179,7 @@ func TestWriterRefusesWhatAFoldWould(t *testing.T) {
 		t.Errorf("the bucket was asked %d times", n)
 	}
 	// The longest key and the largest value that are allowed go through.
-	k := rig.RouteKey(strings.Repeat("x", fold.MaxKeyBytes-len("route..d")), "d")
+	k := rig.RouteKey(strings.Repeat("x", runtime.MaxKeyBytes-len("route..d")), "d")
 	if _, err := routes.Put(ctx, rig.Route(k.Tenant, k.Domain, "1")); err != nil {
 		t.Errorf("a key of %d bytes: %v", len(k.String()), err)
 	}
@@ -235,7 +235,7 @@ func TestReadYourWrites(t *testing.T) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		ctx, log := testkit.Context(t), rig.NewLog()
 		w := ft.NewRouteWriter(log)
-		tb := rig.Start(t, log, rig.OpenStore(t, b, t.TempDir()), rig.StartOptions{Routes: []fold.TableOption{fold.Resident()}})
+		tb := rig.Start(t, log, rig.OpenStore(t, b, t.TempDir()), rig.StartOptions{Routes: []runtime.TableOption{runtime.Resident()}})
 		for i := range 100 {
 			rev, err := w.Put(ctx, rig.Route("t", "a", fmt.Sprint(i)))
 			if err != nil {
@@ -256,7 +256,7 @@ func TestWriterAndBuckets(t *testing.T) {
 	ctx := testkit.Context(t)
 	other := kvtest.NewLog(kvtest.Options{Bucket: "edge-eu"})
 	w := ft.NewRouteWriter(other)
-	var be *fold.BucketError
+	var be *runtime.BucketError
 	for name, err := range map[string]error{
 		"put":    second(w.Put(ctx, rig.Route("t", "a", "1"))),
 		"delete": w.Delete(ctx, rig.RouteKey("t", "a")),
@@ -265,14 +265,14 @@ func TestWriterAndBuckets(t *testing.T) {
 			return v, nil
 		})),
 	} {
-		if !errors.As(err, &be) || be.Has != "test" || be.Want != "edge-eu" || !errors.Is(err, fold.ErrWrongBucket) || be.Hint() == "" {
+		if !errors.As(err, &be) || be.Has != "test" || be.Want != "edge-eu" || !errors.Is(err, runtime.ErrWrongBucket) || be.Hint() == "" {
 			t.Errorf("%s to the wrong bucket: %v", name, err)
 		}
 	}
 	if n := other.Calls(kvtest.PointWrite) + other.Calls(kvtest.PointRead); n != 0 {
 		t.Errorf("the bucket was asked %d times", n)
 	}
-	if _, err := ft.NewRouteWriter(other, fold.WithLogicalBucket("test")).Put(ctx, rig.Route("t", "a", "1")); err != nil {
+	if _, err := ft.NewRouteWriter(other, runtime.WithLogicalBucket("test")).Put(ctx, rig.Route("t", "a", "1")); err != nil {
 		t.Errorf("a bucket that serves the logical one: %v", err)
 	}
 	if _, err := ft.NewRouteWriter(nil).Put(ctx, rig.Route("t", "a", "1")); err == nil || !strings.Contains(err.Error(), "no bucket") {
@@ -282,7 +282,7 @@ func TestWriterAndBuckets(t *testing.T) {
 
 func TestWriterTTL(t *testing.T) {
 	ctx, log := testkit.Context(t), rig.NewLog()
-	w := ft.NewRouteWriter(log, fold.WithTTL(time.Minute))
+	w := ft.NewRouteWriter(log, runtime.WithTTL(time.Minute))
 	var ue *kv.UnsupportedError
 	if _, err := w.Put(ctx, rig.Route("t", "a", "1")); !errors.As(err, &ue) || ue.Setting == "" || !errors.Is(err, kv.ErrUnsupported) {
 		t.Errorf("a TTL where none is allowed: %v", err)
@@ -292,7 +292,7 @@ func TestWriterTTL(t *testing.T) {
 	}
 	now := time.Unix(1000, 0)
 	log = kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{AllowTTL: true}, Now: func() time.Time { return now }})
-	w = ft.NewRouteWriter(log, fold.WithTTL(time.Minute))
+	w = ft.NewRouteWriter(log, runtime.WithTTL(time.Minute))
 	rev, err := w.Create(ctx, rig.Route("t", "a", "1"))
 	if err != nil {
 		t.Fatal(err)
@@ -313,7 +313,7 @@ func TestWriterTTL(t *testing.T) {
 func TestMutateCountsEveryIncrement(t *testing.T) {
 	const writers, each = 16, 25
 	ctx, log := testkit.Context(t), rig.NewLog()
-	w := ft.NewRouteWriter(log, fold.WithMutateAttempts(10_000))
+	w := ft.NewRouteWriter(log, runtime.WithMutateAttempts(10_000))
 	var wg sync.WaitGroup
 	for range writers {
 		wg.Go(func() {
@@ -345,11 +345,11 @@ func TestMutateBounds(t *testing.T) {
 	// Another writer comes between each read and write.
 	log.Inject(kvtest.Fault{At: kvtest.PointWrite, Times: 100, Do: func(l *kvtest.Log) { rig.SetRoute(t, l, rig.Route("t", "a", "theirs")) }})
 	calls := 0
-	_, err := ft.NewRouteWriter(log, fold.WithMutateAttempts(3)).Mutate(ctx, rig.RouteKey("t", "a"), func(v *foldtestv1.Route, _ bool) (*foldtestv1.Route, error) {
+	_, err := ft.NewRouteWriter(log, runtime.WithMutateAttempts(3)).Mutate(ctx, rig.RouteKey("t", "a"), func(v *foldtestv1.Route, _ bool) (*foldtestv1.Route, error) {
 		calls++
 		return v, nil
 	})
-	var conflict *fold.ConflictError
+	var conflict *runtime.ConflictError
 	if !errors.As(err, &conflict) || calls != 3 || !strings.Contains(err.Error(), "lost 3 races") || conflict.Current.Seq() != 4 {
 		t.Errorf("after %d calls: %v", calls, err)
 	}
@@ -379,7 +379,7 @@ func TestMutatePassesErrorsThrough(t *testing.T) {
 	ctx, log := testkit.Context(t), rig.NewLog()
 	w := ft.NewRouteWriter(log)
 	// An error of f is f's own, also when it looks like a lost race.
-	for _, own := range []error{errors.New("no"), &fold.ConflictError{Key: "another"}, kv.ErrKeyNotFound} {
+	for _, own := range []error{errors.New("no"), &runtime.ConflictError{Key: "another"}, kv.ErrKeyNotFound} {
 		calls := 0
 		_, err := w.Mutate(ctx, rig.RouteKey("t", "a"), func(*foldtestv1.Route, bool) (*foldtestv1.Route, error) {
 			calls++
@@ -398,8 +398,8 @@ func TestMutatePassesErrorsThrough(t *testing.T) {
 		t.Error("something was written")
 	}
 	log.Set("route.t.a", "\xff")
-	var rej *fold.Rejection
-	if _, err := w.Mutate(ctx, rig.RouteKey("t", "a"), func(v *foldtestv1.Route, _ bool) (*foldtestv1.Route, error) { return v, nil }); !errors.As(err, &rej) || rej.Code != fold.ValueDecode || rej.Revision != 1 {
+	var rej *runtime.Rejection
+	if _, err := w.Mutate(ctx, rig.RouteKey("t", "a"), func(v *foldtestv1.Route, _ bool) (*foldtestv1.Route, error) { return v, nil }); !errors.As(err, &rej) || rej.Code != runtime.ValueDecode || rej.Revision != 1 {
 		t.Errorf("a current value that can't be read: %v", err)
 	}
 	log.Inject(kvtest.Fault{At: kvtest.PointRead, Fail: true})
@@ -435,7 +435,7 @@ func TestWriterIsSafeForConcurrentUse(t *testing.T) {
 				if rev, err = w.Update(ctx, own, rev); err != nil {
 					t.Error(err)
 				}
-				if err := w.Delete(ctx, rev.Key(), fold.At(rev)); err != nil {
+				if err := w.Delete(ctx, rev.Key(), runtime.At(rev)); err != nil {
 					t.Error(err)
 				}
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -22,7 +22,7 @@ const fleetWait = time.Minute
 // adoptFleet writes the permit for all nodes of a bucket. The fold or artifact at path shows what they lose.
 func (p *program) adoptFleet(ctx context.Context, f *adoptFlags, path string, prog *progress) error {
 	a := &adoption{Path: path, Outcome: adoptNotNeeded, Examples: exampleKeys{}, Fleet: true, program: p}
-	var running *fold.Status
+	var running *runtime.Status
 	err := p.onPair(ctx, &f.changeFlags, path, prog, func(x *pair) (err error) {
 		if running, err = x.status(ctx, path); err != nil {
 			return err
@@ -92,9 +92,9 @@ func awaitNode(ctx context.Context, path string, prog *progress) error {
 		switch {
 		case err != nil:
 			return fmt.Errorf("the permit is written; wait for the fold: %w", err)
-		case s.State == fold.StateLive && !s.CatchingUp && s.Applied >= s.Head:
+		case s.State == runtime.StateLive && !s.CatchingUp && s.Applied >= s.Head:
 			return nil
-		case s.State == fold.StateStopped && time.Since(began) > fleetWait:
+		case s.State == runtime.StateStopped && time.Since(began) > fleetWait:
 			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the permit is written, and the fold is still stopped after %v", fleetWait),
 				Advice: "see the node's log; a program that does not use fold.Open needs the command without --fleet"}
 		}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/store/layout"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -82,7 +82,7 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 		return cli.Usage("fold import turns it into a store", "%s is an artifact, which follows no bucket", path)
 	}
 	a := &adoption{Path: path, Outcome: adoptNotNeeded, Examples: exampleKeys{}, program: p}
-	var running *fold.Status
+	var running *runtime.Status
 	var permit repair.Permit
 	err := p.onPair(ctx, &f.changeFlags, path, prog, func(x *pair) (err error) {
 		if running, err = x.status(ctx, path); err != nil {
@@ -124,7 +124,7 @@ func (p *program) confirmAdoption(ctx context.Context, f *adoptFlags, a *adoptio
 }
 
 // status returns the status of the fold that has the store at path open, or nil if none has.
-func (x *pair) status(ctx context.Context, path string) (*fold.Status, error) {
+func (x *pair) status(ctx context.Context, path string) (*runtime.Status, error) {
 	if _, live := x.store.(*liveCopy); !live {
 		return nil, nil
 	}
@@ -132,7 +132,7 @@ func (x *pair) status(ctx context.Context, path string) (*fold.Status, error) {
 }
 
 // liveStatus returns the status of the fold that has a store open.
-func liveStatus(ctx context.Context, path string) (*fold.Status, error) {
+func liveStatus(ctx context.Context, path string) (*runtime.Status, error) {
 	r, err := foldhttp.NewClient(path).Status(ctx)
 	if err != nil {
 		return nil, err
@@ -144,7 +144,7 @@ func liveStatus(ctx context.Context, path string) (*fold.Status, error) {
 }
 
 // plan finds out whether the fold needs a permit, and what it would lose by it. info is the log that it compared.
-func (a *adoption) plan(ctx context.Context, x *pair, running *fold.Status, force bool) (permit repair.Permit, info kv.LogInfo, err error) {
+func (a *adoption) plan(ctx context.Context, x *pair, running *runtime.Status, force bool) (permit repair.Permit, info kv.LogInfo, err error) {
 	if a.Bucket = x.bucket.Name(); x.recorded != "" && x.recorded != a.Bucket {
 		return permit, info, cli.Usage("leave out --bucket", "the store follows bucket %q, not %q", x.recorded, a.Bucket)
 	}
@@ -181,8 +181,8 @@ func (a *adoption) plan(ctx context.Context, x *pair, running *fold.Status, forc
 }
 
 // whyAdopt returns the reason why the fold cannot continue from its cursor, or "" if it can.
-func whyAdopt(ctx context.Context, x *pair, known kv.LogIdentity, running *fold.Status) (string, error) {
-	if running != nil && running.State == fold.StateStopped && running.Repair != nil && strings.Contains(running.Repair.Error, repair.ErrRefused.Error()) {
+func whyAdopt(ctx context.Context, x *pair, known kv.LogIdentity, running *runtime.Status) (string, error) {
+	if running != nil && running.State == runtime.StateStopped && running.Repair != nil && strings.Contains(running.Repair.Error, repair.ErrRefused.Error()) {
 		return running.Repair.Error, nil
 	}
 	if running == nil && x.store.Cursor().IsNone() {
@@ -194,7 +194,7 @@ func whyAdopt(ctx context.Context, x *pair, known kv.LogIdentity, running *fold.
 		return "", w.Close(ctx)
 	case !errors.Is(err, kv.ErrCursorExpired) && !errors.Is(err, kv.ErrLogReplaced) && !errors.Is(err, kv.ErrLogRewound):
 		return "", err
-	case running != nil && running.State != fold.StateStopped:
+	case running != nil && running.State != runtime.StateStopped:
 		return "", &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the fold is %s, not stopped, although: %w", running.State, err),
 			Advice: "check that --server is the fold's server, and try again when fold status shows stopped"}
 	}
@@ -212,9 +212,9 @@ func awaitAdoption(ctx context.Context, path string, permit repair.Permit, prog 
 		switch {
 		case err != nil:
 			return fmt.Errorf("the permit is written; wait for the fold: %w", err)
-		case s.State == fold.StateLive && !s.CatchingUp && (left != permit || s.Applied >= s.Head):
+		case s.State == runtime.StateLive && !s.CatchingUp && (left != permit || s.Applied >= s.Head):
 			return nil
-		case s.State == fold.StateStopped && (!s.Resumable || sawPermit(s.Repair, permit)):
+		case s.State == runtime.StateStopped && (!s.Resumable || sawPermit(s.Repair, permit)):
 			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the fold did not use the permit: %s", s.Error),
 				Advice: "check that --server is the fold's server, and run the command again: the bucket may have changed meanwhile"}
 		}
@@ -223,7 +223,7 @@ func awaitAdoption(ctx context.Context, path string, permit repair.Permit, prog 
 }
 
 // sawPermit reports whether a repair failed that began after the permit was issued, and read one.
-func sawPermit(r *fold.RepairReport, permit repair.Permit) bool {
+func sawPermit(r *runtime.RepairReport, permit repair.Permit) bool {
 	return r != nil && r.Began.UnixNano() > permit.Issued && r.Error != "" && r.Plan != protocol.PlanAdopt.String() &&
 		slices.ContainsFunc(r.Decisions, func(d repair.Decision) bool { return d.Kernel == "permit_applies" })
 }

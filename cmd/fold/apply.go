@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -230,7 +230,7 @@ func (a *applying) write(ctx context.Context) error {
 		return err
 	}
 	written, err := a.plan.Write(ctx, plan.WriteOptions{
-		Fenced:   fold.WithFencingToken(a.f.token).(plan.Token).Fenced(a.bucket),
+		Fenced:   runtime.WithFencingToken(a.f.token).(plan.Token).Fenced(a.bucket),
 		Progress: func(done, total int) { a.prog.step(fmt.Sprintf("%d of %s written", done, plural(total, "change"))) },
 	})
 	if a.result.Atomic && !written.Atomic {
@@ -241,9 +241,9 @@ func (a *applying) write(ctx context.Context) error {
 		return nil
 	}
 	a.trimUndo(undo)
-	advice := cmp.Or(fold.Hint(err), "remove the cause") + "; then run the command again, which writes only the rest"
+	advice := cmp.Or(runtime.Hint(err), "remove the cause") + "; then run the command again, which writes only the rest"
 	switch {
-	case errors.Is(err, fold.ErrFencedOut), errors.Is(err, fold.ErrNoFence):
+	case errors.Is(err, runtime.ErrFencedOut), errors.Is(err, runtime.ErrNoFence):
 		advice = tokenHint(a.bucket.Name(), installedToken(err))
 	case errors.Is(err, kv.ErrConflict):
 		advice = "someone wrote after the plan was made, and that value was kept; run the command again for a new plan"
@@ -272,9 +272,9 @@ func (a *applying) awaitFleet(ctx context.Context, fl *fleet.Fleet, where []flee
 	case !errors.Is(err, fleet.ErrNotServed):
 		return err
 	case len(r.Rejected)+len(r.OutOfScope)+len(r.Duplicate) == 0:
-		err = &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: fold.Hint(err)}
+		err = &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: runtime.Hint(err)}
 	default:
-		err = &cli.Error{Code: cli.ExitFailed, Err: err, Advice: a.otherRejection(r) + fold.Hint(err)}
+		err = &cli.Error{Code: cli.ExitFailed, Err: err, Advice: a.otherRejection(r) + runtime.Hint(err)}
 	}
 	a.result.Wait = &waited{Served: err == nil, Report: r, all: true}
 	return err

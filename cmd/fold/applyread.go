@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldvalidate"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
@@ -55,7 +55,7 @@ func newApplyInput(s *tables.Schema) *applyInput {
 	in.reader = rowtext.Reader{Types: s.Types, RefuseStatus: true, Find: func(name string) (rowtext.Table, error) {
 		t, err := in.use(name)
 		if err != nil {
-			return rowtext.Table{}, errors.New(strings.TrimSuffix(err.Error()+"; "+fold.Hint(err), "; "))
+			return rowtext.Table{}, errors.New(strings.TrimSuffix(err.Error()+"; "+runtime.Hint(err), "; "))
 		}
 		return textTable(t), nil
 	}}
@@ -305,7 +305,7 @@ func byField(err error) error {
 		}
 		return errors.Join(all...)
 	}
-	if rejection, ok := errors.AsType[*fold.Rejection](err); ok && rejection.Err != nil {
+	if rejection, ok := errors.AsType[*runtime.Rejection](err); ok && rejection.Err != nil {
 		return &rowtext.FieldError{Field: rejection.Field, Err: rejection.Err}
 	}
 	return err

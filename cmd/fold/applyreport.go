@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/rowtext"
 	"github.com/typedfold/fold/internal/fold/plan"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -209,7 +209,7 @@ func (a *applying) report(err error) error {
 	r := a.result
 	r.undoCommand = a.commandLine("apply", "-f", r.Undo, "--bucket", a.in.bucket, "--force")
 	if err != nil {
-		r.Error, r.Hint, r.Code = err.Error(), a.directAll(fold.Hint(err)), codeOf(err)
+		r.Error, r.Hint, r.Code = err.Error(), a.directAll(runtime.Hint(err)), codeOf(err)
 	}
 	if errors.Is(err, kv.ErrOutcomeUnknown) {
 		r.Outcome = "unknown"

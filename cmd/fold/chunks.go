@@ -9,7 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/plan"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -62,7 +62,7 @@ func (w *chunks) write(ctx context.Context, each func(add func(plan.Change) erro
 	}
 	if err != nil {
 		return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %s: %w", w.written, plural(w.total, "row"), err),
-			Advice: cmp.Or(fold.Hint(err), "remove the cause") + "; then run the command again, which writes only the rest"}
+			Advice: cmp.Or(runtime.Hint(err), "remove the cause") + "; then run the command again, which writes only the rest"}
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"runtime"
+	goruntime "runtime"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -16,7 +16,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/rowtext"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -72,7 +72,7 @@ func (w *editCommand) edit(ctx context.Context, args []string) error {
 		again := append([]string{"edit"}, rowArgs(w.table, key)...)
 		kept = "your version is kept in " + path + "; run " + w.backquoted(again...) + ", and copy your changes from there"
 	}
-	return &cli.Error{Code: codeOf(err), Err: err, Advice: strings.TrimPrefix(fold.Hint(err)+"; "+kept, "; ")}
+	return &cli.Error{Code: codeOf(err), Err: err, Advice: strings.TrimPrefix(runtime.Hint(err)+"; "+kept, "; ")}
 }
 
 // saveDraft writes the row to a file that only the user can read.
@@ -199,7 +199,7 @@ func editorWords(editor string) []string {
 	if _, err := exec.LookPath(editor); err == nil {
 		return []string{editor}
 	}
-	if runtime.GOOS != "windows" {
+	if goruntime.GOOS != "windows" {
 		return []string{"sh", "-c", cmp.Or(editor, "vi") + ` "$@"`, "sh"}
 	}
 	if quoted, ok := strings.CutPrefix(editor, `"`); ok {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/store/layout"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -124,7 +124,7 @@ func readStore(ctx context.Context, path string, s store.Store, prog *progress) 
 		return f, err
 	}
 	prog.step("hashing the rows")
-	digest, err := fold.DigestOf(ctx, snap)
+	digest, err := runtime.DigestOf(ctx, snap)
 	f.Digest = digest.String()
 	return f, err
 }

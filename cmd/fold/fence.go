@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/cli"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -103,12 +103,12 @@ func (p *program) fence(ctx context.Context, f *fenceFlags, args []string) error
 	}
 	return p.onBucket(ctx, &f.bucketFlags, args[0], func(ctx context.Context, b *natskv.Bucket, prog *progress) error {
 		prog.step("fencing")
-		tail, err := fold.Fence(ctx, b, token)
+		tail, err := runtime.Fence(ctx, b, token)
 		switch {
 		case errors.Is(err, kv.ErrOutcomeUnknown):
 			advice := "run the command again; if the token is installed, nothing changes"
 			if errors.Is(err, bucket.ErrPartOfBatch) {
-				advice = fold.Hint(err)
+				advice = runtime.Hint(err)
 			}
 			return &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: advice}
 		case err != nil:

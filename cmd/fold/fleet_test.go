@@ -22,7 +22,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -32,7 +32,7 @@ import (
 
 // fleetNode is a joined fold. Its log may be read once it is closed.
 type fleetNode struct {
-	*fold.Fold
+	*runtime.Fold
 	nc    *nats.Conn
 	store store.Store
 	log   strings.Builder
@@ -49,8 +49,8 @@ func joinedNode(t *testing.T, js jetstream.JetStream, bucket, name string, label
 		t.Fatal(err)
 	}
 	log := slog.New(slog.NewTextHandler(&n.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	noAudits := fold.RepairOptions{AuditEvery: -1} // one would stop a node whose store a test has changed
-	builder := fold.NewBuilder(b, n.store, fold.Options{Bucket: "test", Logger: log, Repair: noAudits})
+	noAudits := runtime.RepairOptions{AuditEvery: -1} // one would stop a node whose store a test has changed
+	builder := runtime.NewBuilder(b, n.store, runtime.Options{Bucket: "test", Logger: log, Repair: noAudits})
 	if _, err = ft.RegisterRoute(builder); err == nil {
 		n.Fold, err = builder.Start(ctx)
 	}
@@ -144,17 +144,17 @@ func TestFleetCommands(t *testing.T) {
 func frameOf500() fleetFrame {
 	f := fleetFrame{Bucket: "edge", Time: time.Now()}
 	for i := range 500 {
-		n := fleet.Node{Name: fmt.Sprintf("edge-%03d", i), Version: "v1.4.2", State: fold.StateLive, Applied: 1204331, Rows: new(uint64(84210)), Heartbeat: f.Time}
+		n := fleet.Node{Name: fmt.Sprintf("edge-%03d", i), Version: "v1.4.2", State: runtime.StateLive, Applied: 1204331, Rows: new(uint64(84210)), Heartbeat: f.Time}
 		switch {
 		case i%170 == 17:
 			n = fleet.Node{Name: n.Name, Version: n.Version, Missing: true, Heartbeat: f.Time.Add(-time.Duration(i) * 3 * time.Second)}
 		case i >= 300 && i < 340:
-			n.State, n.Problems, n.Applied, n.Rows = fold.StateWaiting, []string{"FoldWatchDown"}, n.Applied-uint64(i), new(uint64(84190+i%9))
+			n.State, n.Problems, n.Applied, n.Rows = runtime.StateWaiting, []string{"FoldWatchDown"}, n.Applied-uint64(i), new(uint64(84190+i%9))
 		case i >= 480:
 			n.Version, n.Problems, n.Key, n.Code = "v1.5.0", []string{"FoldRejected"}, "route.acme.shop", "VALIDATION"
 			n.Detail = "origin: value is required"
 		case i == 88:
-			n.State, n.Applied, n.Rows = fold.StateHydrating, 511002, new(uint64(31007))
+			n.State, n.Applied, n.Rows = runtime.StateHydrating, 511002, new(uint64(31007))
 		}
 		f.Nodes = append(f.Nodes, n)
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/node/problem"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 )
 
@@ -51,7 +51,7 @@ func causesOf(n fleet.Node) (causes []cause) {
 	if n.Duplicate {
 		causes = append(causes, cause{troubled, "duplicate name", "FoldNotInFleet"})
 	}
-	if n.State != fold.StateLive && (len(causes) == 0 || causes[0].health != unready) {
+	if n.State != runtime.StateLive && (len(causes) == 0 || causes[0].health != unready) {
 		causes = slices.Insert(causes, 0, cause{unready, string(n.State), ""})
 	}
 	if len(causes) == 0 {
@@ -79,7 +79,7 @@ func (f fleetFrame) lines(terminal int) (lines []string, tones []health) {
 			groups[c] = append(groups[c], n)
 		}
 		count[causes[0].health]++
-		if n.State != fold.StateStopped { // its revision may be of an earlier bucket
+		if n.State != runtime.StateStopped { // its revision may be of an earlier bucket
 			newest = max(newest, n.Applied)
 		}
 	}

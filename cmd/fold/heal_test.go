@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -41,10 +41,10 @@ func TestVerbsTakeAStoreInNATS(t *testing.T) {
 }
 
 // node starts a fold that obeys the fleet's permit.
-func (w *world) node(t *testing.T, dir string) *fold.Fold {
+func (w *world) node(t *testing.T, dir string) *runtime.Fold {
 	s, err := kinds[storePebble](dir)
 	testkit.Must(t, err)
-	f := w.serveStore(t, s, fold.Options{KeepRetrying: true})
+	f := w.serveStore(t, s, runtime.Options{KeepRetrying: true})
 	heal.ObeyPermits(heal.Config{JS: w.js, Bucket: "test", Log: w.bucket, Dir: dir, Logger: slog.New(slog.DiscardHandler)}, f, s)
 	return f
 }
@@ -58,7 +58,7 @@ func TestAdoptLogForAFleet(t *testing.T) {
 	holdsAll(t, w.expect(t, 1, "adopt-log", "--fleet", dir, "-y"), "was not re-created or restored since")
 
 	w.replace(t)
-	testkit.Eventually(t, "the node finds the log replaced", func() bool { return errors.Is(f.Err(), fold.ErrLogReplaced) })
+	testkit.Eventually(t, "the node finds the log replaced", func() bool { return errors.Is(f.Err(), runtime.ErrLogReplaced) })
 	holdsAll(t, w.expect(t, 1, "adopt-log", "--fleet", dir, "-y"), "none of the fold's 3 keys")
 	w.put(t, "a")
 	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", export, "--dry-run"), "removing 2 of its 3", "route.t.b", "every node", "restore-bucket")
@@ -93,14 +93,14 @@ func TestFleetPermitCoversOneRestoreOfABackup(t *testing.T) {
 	w.put(t, "b", "c")
 	f := w.node(t, dir)
 	restart(restore)
-	testkit.Eventually(t, "the node finds the log rewound", func() bool { return errors.Is(f.Err(), fold.ErrLogRewound) })
+	testkit.Eventually(t, "the node finds the log rewound", func() bool { return errors.Is(f.Err(), runtime.ErrLogRewound) })
 	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", dir, "-y"), "has adopted", "removing 2 of its 3")
 
 	// The log is again the one that the permit names, but the node has a write that the operator never saw.
 	w.put(t, "d")
 	testkit.Eventually(t, "the node has the write", func() bool { return f.Status().Applied == 2 })
 	restart(restore)
-	testkit.Eventually(t, "the node finds the log rewound again", func() bool { return errors.Is(f.Err(), fold.ErrLogRewound) })
+	testkit.Eventually(t, "the node finds the log rewound again", func() bool { return errors.Is(f.Err(), runtime.ErrLogRewound) })
 	permits, err := w.js.KeyValue(testkit.Context(t), "test-permit")
 	testkit.Must(t, err)
 	entry, err := permits.Get(testkit.Context(t), "adopt-log")

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 )
 
@@ -141,7 +141,7 @@ func tokenHint(bucket, installed string) string {
 
 // installedToken returns the token that refused a write, or "".
 func installedToken(err error) string {
-	if fenced, ok := errors.AsType[*fold.FencedError](err); ok {
+	if fenced, ok := errors.AsType[*runtime.FencedError](err); ok {
 		return fenced.Installed
 	}
 	return ""

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // hinted returns the arguments of the first command in backquotes.
@@ -27,9 +27,9 @@ func TestHintsForARecreatedBucketKeepTheRows(t *testing.T) {
 		"refusal": func() string { return w.expect(t, 1, "adopt-log", path, "--yes") },
 		"fleet":   func() string { return w.expect(t, 1, "adopt-log", path, "--yes", "--fleet") },
 		"node": func() string {
-			f, _ := w.serve(t, storePebble, path, fold.Options{})
+			f, _ := w.serve(t, storePebble, path, runtime.Options{})
 			defer f.Close()
-			return fold.Hint(f.Err())
+			return runtime.Hint(f.Err())
 		},
 	} {
 		w.replace(t)

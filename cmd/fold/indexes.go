@@ -14,7 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/tables"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -55,7 +55,7 @@ func checkIndexes(ctx context.Context, path string, tables []protoreflect.Messag
 		return f, lockedError(err)
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	r, unmarked, err := fold.CheckIndexes(ctx, s)
+	r, unmarked, err := runtime.CheckIndexes(ctx, s)
 	if err != nil {
 		return f, err
 	}
@@ -81,7 +81,7 @@ func checkIndexes(ctx context.Context, path string, tables []protoreflect.Messag
 			f.Tables = append(f.Tables, string(md.FullName()))
 		}
 	}
-	if r, err = fold.VerifyIndexesOf(ctx, s, stored...); err != nil {
+	if r, err = runtime.VerifyIndexesOf(ctx, s, stored...); err != nil {
 		return f, err
 	}
 	f.Typed, f.Rows = true, r.Rows

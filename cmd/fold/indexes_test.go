@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
@@ -42,7 +42,7 @@ func indexedFold(t *testing.T, besides ...store.Op) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := fold.NewBuilder(log, s, fold.Options{Logger: slog.New(slog.DiscardHandler)})
+	b := runtime.NewBuilder(log, s, runtime.Options{Logger: slog.New(slog.DiscardHandler)})
 	if _, err := indexedv1fold.RegisterHost(b); err != nil {
 		t.Fatal(err)
 	}

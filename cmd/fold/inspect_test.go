@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -36,7 +36,7 @@ func (w *world) digest(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := fold.NewBuilder(w.bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)})
+	b := runtime.NewBuilder(w.bucket, s, runtime.Options{Logger: slog.New(slog.DiscardHandler)})
 	if _, err := ft.RegisterRoute(b); err != nil {
 		t.Fatal(err)
 	}

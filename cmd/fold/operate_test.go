@@ -20,7 +20,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -36,17 +36,17 @@ func abc(t *testing.T) *world {
 }
 
 // serve starts a fold with a socket, and returns once it has caught up or stopped.
-func (w *world) serve(t *testing.T, kind, dir string, o fold.Options) (f *fold.Fold, path string) {
+func (w *world) serve(t *testing.T, kind, dir string, o runtime.Options) (f *runtime.Fold, path string) {
 	t.Helper()
 	s, err := kinds[kind](dir)
 	testkit.Must(t, err)
 	return w.serveStore(t, s, o), s.Info().Path
 }
 
-func (w *world) serveStore(t *testing.T, s fold.Store, o fold.Options) *fold.Fold {
+func (w *world) serveStore(t *testing.T, s runtime.Store, o runtime.Options) *runtime.Fold {
 	t.Helper()
 	o.Logger = slog.New(slog.DiscardHandler)
-	b := fold.NewBuilder(w.bucket, s, o)
+	b := runtime.NewBuilder(w.bucket, s, o)
 	_, err := ft.RegisterRoute(b)
 	testkit.Must(t, err)
 	f, err := b.Start(testkit.Context(t))
@@ -96,7 +96,7 @@ func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
 	const why = "VALUE_DECODE: proto: cannot parse invalid wire-format data"
 	for kind := range kinds {
 		w, dir, export := abc(t), t.TempDir(), filepath.Join(t.TempDir(), "export")
-		f, path := w.serve(t, kind, dir, fold.Options{})
+		f, path := w.serve(t, kind, dir, runtime.Options{})
 		w.raw(t, "note", "\x1b[2J\u009b\n")
 		testkit.Must(t, f.WaitApplied(testkit.Context(t), w.raw(t, "route.t.b", "\xff")))
 		w.expect(t, 0, "export", path, "--to", export)
@@ -160,8 +160,8 @@ func TestAdoptLog(t *testing.T) {
 	t.Parallel()
 	for kind := range kinds {
 		w, dir := abc(t), t.TempDir()
-		f, path := w.serve(t, kind, dir, fold.Options{})
-		restart := func(o fold.Options, want error, keys string) {
+		f, path := w.serve(t, kind, dir, runtime.Options{})
+		restart := func(o runtime.Options, want error, keys string) {
 			t.Helper()
 			testkit.Must(t, f.Close())
 			f, _ = w.serve(t, kind, dir, o)
@@ -175,28 +175,28 @@ func TestAdoptLog(t *testing.T) {
 		testkit.Must(t, f.Close())
 		holdsAll(t, w.expect(t, 0, "adopt-log", path, "--dry-run"), "removing 2 of its 3")
 		w.expect(t, 2, "adopt-log", path)
-		restart(fold.Options{}, fold.ErrLogReplaced, "a\nb\nc\n")
+		restart(runtime.Options{}, runtime.ErrLogReplaced, "a\nb\nc\n")
 
 		// A permit is for one log.
 		holdsAll(t, w.expect(t, 0, "adopt-log", path, "-y"), "restart its process")
 		w.replace(t)
 		w.put(t, "b")
-		restart(fold.Options{}, fold.ErrLogReplaced, "a\nb\nc\n")
+		restart(runtime.Options{}, runtime.ErrLogReplaced, "a\nb\nc\n")
 		w.expect(t, 0, "adopt-log", path, "-y")
-		restart(fold.Options{}, nil, "b\n")
+		restart(runtime.Options{}, nil, "b\n")
 		if _, err := os.Stat(repair.PermitPath(path)); err == nil {
 			t.Error("the permit remains")
 		}
 
 		testkit.Must(t, f.Close())
 		w.expect(t, 0, "adopt-log", path, "-y", "--force")
-		restart(fold.Options{}, nil, "b\n")
+		restart(runtime.Options{}, nil, "b\n")
 		holdsAll(t, w.expect(t, 0, "status", path), "adopt (log rewound)")
 
 		w.replace(t)
 		testkit.Must(t, os.WriteFile(repair.PermitPath(path), []byte("damaged"), 0o600))
-		restart(fold.Options{KeepRetrying: true}, fold.ErrLogReplaced, "b\n")
-		restart(fold.Options{KeepRetrying: true, Repair: fold.RepairOptions{Mode: fold.RepairOff}}, fold.ErrLogReplaced, "b\n")
+		restart(runtime.Options{KeepRetrying: true}, runtime.ErrLogReplaced, "b\n")
+		restart(runtime.Options{KeepRetrying: true, Repair: runtime.RepairOptions{Mode: runtime.RepairOff}}, runtime.ErrLogReplaced, "b\n")
 		holdsAll(t, abc(t).expect(t, 1, "adopt-log", path, "-y"), "did not use the permit", "--server")
 		holdsAll(t, w.expect(t, 1, "adopt-log", path, "-y"), "none of the fold's 1 key;")
 		holdsAll(t, w.expect(t, 0, "adopt-log", path, "-y", "--force"), "has adopted", "removing 1 of its 1")
@@ -207,7 +207,7 @@ func TestAdoptLog(t *testing.T) {
 // The process accepts stale rows, as fold.Open does. With --wait that is not enough.
 func TestStatusWaitsByTheStrictRule(t *testing.T) {
 	w := abc(t)
-	f, path := w.serve(t, storePebble, t.TempDir(), fold.Options{KeepRetrying: true})
+	f, path := w.serve(t, storePebble, t.TempDir(), runtime.Options{KeepRetrying: true})
 	lenient := httptest.NewServer(foldhttp.New(foldhttp.Options{Ready: foldhttp.StaleOK, NoSocket: true}, f))
 	defer lenient.Close()
 	w.expect(t, 0, "status", "--wait=1m", path, lenient.URL)
@@ -223,9 +223,9 @@ func TestARefusedRestoreContinuesAfterAnExport(t *testing.T) {
 	dir, _ := w.fold(t, storePebble)
 	w.moveOn(t)
 	source := &artifact.LocalSource{Dir: exports, Artifact: anyStoreKind(), Scratch: t.TempDir()}
-	w.serve(t, storePebble, dir, fold.Options{KeepRetrying: true, Repair: fold.RepairOptions{Mode: fold.RepairRestore, Source: source}})
+	w.serve(t, storePebble, dir, runtime.Options{KeepRetrying: true, Repair: runtime.RepairOptions{Mode: runtime.RepairRestore, Source: source}})
 	holdsAll(t, w.expect(t, 1, "status", dir), "is stopped", "fold export")
-	_, healthy := w.serve(t, storePebble, t.TempDir(), fold.Options{})
+	_, healthy := w.serve(t, storePebble, t.TempDir(), runtime.Options{})
 	w.expect(t, 0, "export", healthy, "--to", filepath.Join(exports, "1"))
 	holdsAll(t, w.expect(t, 0, "status", "--wait=1m", dir), "restore (cursor expired)")
 }
@@ -234,10 +234,10 @@ func TestARefusedRestoreContinuesAfterAnExport(t *testing.T) {
 func sampleReport(n int, second int64) *foldhttp.Report {
 	r := &foldhttp.Report{Time: time.Unix(second, 0), Host: "\x1b[2J"}
 	for i := range n {
-		r.Folds = append(r.Folds, foldhttp.FoldReport{Name: fmt.Sprint("f", i), Status: fold.Status{State: fold.StateLive, Updates: uint64(70 * second)}})
+		r.Folds = append(r.Folds, foldhttp.FoldReport{Name: fmt.Sprint("f", i), Status: runtime.Status{State: runtime.StateLive, Updates: uint64(70 * second)}})
 	}
 	last := &r.Folds[n-1]
-	last.State, last.NotReady, last.Problems = fold.StateStuck, "stuck", []foldhttp.Problem{{Text: "key\n\x1b[2J" + strings.Repeat("界", 99), Hint: "wait"}}
+	last.State, last.NotReady, last.Problems = runtime.StateStuck, "stuck", []foldhttp.Problem{{Text: "key\n\x1b[2J" + strings.Repeat("界", 99), Hint: "wait"}}
 	return r
 }
 

@@ -20,7 +20,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -165,11 +165,11 @@ func (u roleUser) work(ctx context.Context, t *testing.T, js, admin jetstream.Je
 }
 
 func (u roleUser) write(ctx context.Context, b *natskv.Bucket) error {
-	options := []fold.WriterOption{fold.WithLogicalBucket("test")}
+	options := []runtime.WriterOption{runtime.WithLogicalBucket("test")}
 	if u.version.AtLeast(12) {
-		options = append(options, fold.WithFencingToken("a"))
+		options = append(options, runtime.WithFencingToken("a"))
 		for range 2 { // installs, then confirms
-			if _, err := fold.Fence(ctx, b, "a"); err != nil {
+			if _, err := runtime.Fence(ctx, b, "a"); err != nil {
 				return err
 			}
 		}
@@ -183,12 +183,12 @@ func (u roleUser) write(ctx context.Context, b *natskv.Bucket) error {
 		_, err = w.Update(ctx, row, rev)
 	}
 	if err == nil {
-		err = cmp.Or(w.Delete(ctx, key), w.Delete(ctx, key, fold.Purge()))
+		err = cmp.Or(w.Delete(ctx, key), w.Delete(ctx, key, runtime.Purge()))
 	}
 	if err != nil || !u.version.AtLeast(12) {
 		return err
 	}
-	batch := fold.NewBatch(b)
+	batch := runtime.NewBatch(b)
 	w.PutIn(batch, row)
 	w.PutIn(batch, &foldtestv1.Route{Tenant: "c"})
 	return batch.Commit(ctx)
@@ -203,7 +203,7 @@ func (u roleUser) follow(ctx context.Context, t *testing.T, b *natskv.Bucket, nc
 	watching, lost := context.WithCancelCause(ctx)
 	defer lost(nil)
 	var log strings.Builder
-	builder := fold.NewBuilder(b, s, fold.Options{Bucket: "test", Logger: slog.New(slog.NewTextHandler(&log, nil)), Events: fold.Events{WatchLost: func(err error) {
+	builder := runtime.NewBuilder(b, s, runtime.Options{Bucket: "test", Logger: slog.New(slog.NewTextHandler(&log, nil)), Events: runtime.Events{WatchLost: func(err error) {
 		if errors.Is(err, nats.ErrPermissionViolation) {
 			lost(err)
 		}

@@ -19,7 +19,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -122,7 +122,7 @@ func (w *world) fold(t *testing.T, kind string) (path, export string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := fold.NewBuilder(w.bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)})
+	b := runtime.NewBuilder(w.bucket, s, runtime.Options{Logger: slog.New(slog.DiscardHandler)})
 	if _, err := ft.RegisterRoute(b); err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -51,7 +51,7 @@ func (p *progress) report(since time.Duration) {
 
 // watchedBucket counts listed keys for the progress report.
 type watchedBucket struct {
-	fold.Bucket
+	runtime.Bucket
 	p *progress
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/store/layout"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -32,7 +32,7 @@ func (s survey) askReasons(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	rejects := func(f foldhttp.FoldReport) bool {
-		return f.SetAside > 0 || slices.ContainsFunc(f.Tables, func(t fold.TableStatus) bool { return t.RejectedKeys > 0 })
+		return f.SetAside > 0 || slices.ContainsFunc(f.Tables, func(t runtime.TableStatus) bool { return t.RejectedKeys > 0 })
 	}
 	var wg sync.WaitGroup
 	for i := range s.Targets {
@@ -50,7 +50,7 @@ func (s survey) askReasons(ctx context.Context, timeout time.Duration) {
 func storedReasons(ctx context.Context, g store.Getter) (keys []foldhttp.RejectedKey) {
 	_ = store.Each(ctx, g, store.WithPrefix(layout.RejectionPrefix("")), func(it store.Iterator) (bool, error) {
 		stored, err := it.Value()
-		var r fold.Rejection
+		var r runtime.Rejection
 		if err == nil && r.UnmarshalBinary(stored) == nil {
 			keys = append(keys, foldhttp.RejectedKey{
 				Table: r.Table, Key: r.Key, Field: r.Field, Code: r.Code.String(), Revision: r.Revision, Detail: r.Detail(),

@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/node/place"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -51,7 +51,7 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 	c.Flags().StringVar(&f.dir, "dir", "", "the `store`, in place of DIR")
 	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")
 	c.Flags().StringVar(&f.bucket, "bucket", "", "the bucket's `name` (default the one recorded in the store)")
-	c.Flags().StringVar(&f.mode, "mode", fold.RepairAuto.String(), "the repair `mode`: auto, continue, relist, restore or off")
+	c.Flags().StringVar(&f.mode, "mode", runtime.RepairAuto.String(), "the repair `mode`: auto, continue, relist, restore or off")
 	c.Flags().StringArrayVar(&f.artifacts, "artifact", nil, "`folder` of an exported fold to restore from; may be given more than once")
 	c.Flags().BoolVar(&f.adopt, "adopt-new-log", false, "follow a bucket that was re-created, restored or lost writes")
 	c.Flags().BoolVar(&f.emptyPutIsTombstone, "empty-put-is-tombstone", false, "read a put without bytes as a delete, for a bucket that slipstream writes to")
@@ -64,7 +64,7 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 }
 
 // check validates the flags before anything is opened.
-func (f *repairFlags) check() (o fold.RepairOptions, err error) {
+func (f *repairFlags) check() (o runtime.RepairOptions, err error) {
 	switch {
 	case !f.explain:
 		return o, cli.Usage("to see what it would do, add --explain, and name its store", "a fold repairs itself when it starts; this command only explains the repair")
@@ -78,13 +78,13 @@ func (f *repairFlags) check() (o fold.RepairOptions, err error) {
 	if err := checkFolders(append(f.artifacts, f.dir, f.scratch)...); err != nil {
 		return o, err
 	}
-	o = fold.RepairOptions{Mode: fold.RepairContinue + 1, AdoptNewLog: f.adopt, Scratch: f.scratch}
-	for m := fold.RepairAuto; m <= fold.RepairContinue; m++ {
+	o = runtime.RepairOptions{Mode: runtime.RepairContinue + 1, AdoptNewLog: f.adopt, Scratch: f.scratch}
+	for m := runtime.RepairAuto; m <= runtime.RepairContinue; m++ {
 		if m.String() == f.mode {
 			o.Mode = m
 		}
 	}
-	if o.Mode > fold.RepairContinue {
+	if o.Mode > runtime.RepairContinue {
 		return o, cli.Usage("use auto, continue, relist, restore or off", "invalid --mode %q", f.mode)
 	}
 	if len(f.artifacts) > 0 {
@@ -123,13 +123,13 @@ func (p *program) repair(ctx context.Context, f *repairFlags) (err error) {
 	} else {
 		printExplanation(p.Result, f.dir, x, p.Width)
 	}
-	if x.Verdict == fold.WouldRefuse || x.Audit != nil && x.Audit.Verdict == fold.AuditContradicts {
+	if x.Verdict == runtime.WouldRefuse || x.Audit != nil && x.Audit.Verdict == runtime.AuditContradicts {
 		return errReported
 	}
 	return nil
 }
 
-func (p *program) explain(ctx context.Context, f *repairFlags, s store.Store, o fold.RepairOptions, prog *progress) (*fold.Explanation, error) {
+func (p *program) explain(ctx context.Context, f *repairFlags, s store.Store, o runtime.RepairOptions, prog *progress) (*runtime.Explanation, error) {
 	name := f.bucket
 	if name == "" {
 		recorded, err := store.Meta(s, store.MetaBucket)
@@ -147,7 +147,7 @@ func (p *program) explain(ctx context.Context, f *repairFlags, s store.Store, o 
 		return nil, err
 	}
 	prog.step("querying the bucket")
-	x, err := fold.Explain(ctx, watchedBucket{Bucket: bucket, p: prog}, s, fold.ExplainOptions{Repair: o, Audit: f.audit})
+	x, err := runtime.Explain(ctx, watchedBucket{Bucket: bucket, p: prog}, s, runtime.ExplainOptions{Repair: o, Audit: f.audit})
 	if err != nil {
 		return nil, fmt.Errorf("bucket %q: %w", name, err)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/fold/restore"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // restoreExamples is how many keys of each kind the text shows. --dry-run and --json show all.
@@ -184,7 +184,7 @@ func (r *restoreResult) text(verb string, n uint64) string {
 	fmt.Fprintf(&b, "%s %s to bucket %q from %s (cursor %s).\n", verb, plural(n, "change"), r.Bucket, r.Source, revision(r.Cursor))
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	cli.Line(t, "tables", strings.Join(r.Tables, ", "))
-	if r.Scope != fold.AllKeys().String() {
+	if r.Scope != runtime.AllKeys().String() {
 		cli.Line(t, "scope", r.Scope)
 	}
 	cli.Line(t, "same", unlessZero(r.Same, "needs no write", "need no write"))

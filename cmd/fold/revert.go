@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/journal"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -144,7 +144,7 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 				again = "--to " + f.to.String()
 			}
 			return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %s: %w", r.writes(), plural(total, "row"), err), Advice: fmt.Sprintf(
-				"%s; then run the command again with %s, which writes only the rest", cmp.Or(fold.Hint(err), "remove the cause"), again)}
+				"%s; then run the command again with %s, which writes only the rest", cmp.Or(runtime.Hint(err), "remove the cause"), again)}
 		}
 	}
 	if r.Last != 0 && !plan.RestoresPurged() { // no revision names the state after a purge
@@ -251,7 +251,7 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 	fmt.Fprintf(&b, "%s %s to bucket %q, %s %s.\n", verb, plural(r.writes(), "row"), r.Bucket, as, when)
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	cli.Line(t, "tables", strings.Join(r.Tables, ", "))
-	if r.Scope != fold.AllKeys().String() {
+	if r.Scope != runtime.AllKeys().String() {
 		cli.Line(t, "scope", r.Scope)
 	}
 	cli.Line(t, "restored", unlessZero(len(r.Restored), "was overwritten or deleted", "were overwritten or deleted"))

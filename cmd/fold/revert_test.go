@@ -28,21 +28,21 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-var withJournal = fold.Options{Journal: fold.JournalOptions{MaxAge: time.Hour, MaxBytes: 8 << 20}}
+var withJournal = runtime.Options{Journal: runtime.JournalOptions{MaxAge: time.Hour, MaxBytes: 8 << 20}}
 
 // journaling starts a fold with a journal and a socket.
-func (w *world) journaling(t *testing.T, kind, dir string) (*fold.Fold, ft.RouteTable, string) {
+func (w *world) journaling(t *testing.T, kind, dir string) (*runtime.Fold, ft.RouteTable, string) {
 	t.Helper()
 	s, err := kinds[kind](dir)
 	testkit.Must(t, err)
 	o := withJournal
 	o.Logger = slog.New(slog.DiscardHandler)
-	b := fold.NewBuilder(w.bucket, s, o)
+	b := runtime.NewBuilder(w.bucket, s, o)
 	routes, err := ft.RegisterRoute(b)
 	testkit.Must(t, err)
 	f, err := b.Start(testkit.Context(t))
@@ -53,16 +53,16 @@ func (w *world) journaling(t *testing.T, kind, dir string) (*fold.Fold, ft.Route
 	return f, routes, s.Info().Path
 }
 
-func (w *world) route(t *testing.T, domain, node string) fold.Revision {
+func (w *world) route(t *testing.T, domain, node string) runtime.Revision {
 	rev, err := ft.NewRouteWriter(w.bucket).Put(testkit.Context(t), &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: node})
 	testkit.Must(t, err)
 	return rev
 }
 
-func (w *world) awaitAll(t *testing.T, f *fold.Fold) {
+func (w *world) awaitAll(t *testing.T, f *runtime.Fold) {
 	info, err := w.bucket.Info(testkit.Context(t))
 	testkit.Must(t, err)
-	testkit.Must(t, f.WaitApplied(testkit.Context(t), fold.Seq(info.Last)))
+	testkit.Must(t, f.WaitApplied(testkit.Context(t), runtime.Seq(info.Last)))
 }
 
 func TestLogAndRevertOnLiveAndStopped(t *testing.T) {

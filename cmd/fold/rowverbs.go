@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/rowtext"
 	"github.com/typedfold/fold/internal/cli/tables"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -169,8 +169,8 @@ func (r *rowCommand) shown(u *kv.Update) rowtext.Row {
 	if err == nil {
 		err = t.Validate(row.Message)
 	}
-	if rejection, ok := errors.AsType[*fold.Rejection](err); ok {
-		err = &fold.Rejection{Code: rejection.Code, Field: rejection.Field, Err: rejection.Err}
+	if rejection, ok := errors.AsType[*runtime.Rejection](err); ok {
+		err = &runtime.Rejection{Code: rejection.Code, Field: rejection.Field, Err: rejection.Err}
 	}
 	if err != nil {
 		row.Error = strings.ReplaceAll(r.directAll(err.Error()), "\u00a0", " ") // protobuf varies its spaces

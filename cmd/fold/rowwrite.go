@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/fold/plan"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -232,7 +232,7 @@ func checkNeverExpires(log kv.LogInfo) error {
 
 // send writes under the bucket's fence, and returns the new revision.
 func (w *writeCommand) send(ctx context.Context, b *natskv.Bucket, op kv.BatchOp) (uint64, error) {
-	fenced := fold.WithFencingToken(w.token).(plan.Token).Fenced(b)
+	fenced := runtime.WithFencingToken(w.token).(plan.Token).Fenced(b)
 	var version kv.Version
 	err := fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
 		op.Put.Fence = fence
@@ -249,7 +249,7 @@ func (w *writeCommand) send(ctx context.Context, b *natskv.Bucket, op kv.BatchOp
 		return err
 	})
 	switch {
-	case errors.Is(err, fold.ErrFencedOut), errors.Is(err, fold.ErrNoFence):
+	case errors.Is(err, runtime.ErrFencedOut), errors.Is(err, runtime.ErrNoFence):
 		err = failure(tokenHint(b.Name(), installedToken(err)), "%w", err)
 	case errors.Is(err, kv.ErrConflict):
 		err = failure(w.hintRowChanged(op.Key), "%w", err)
@@ -279,7 +279,7 @@ func (w *writeCommand) await(ctx context.Context, fl *fleet.Fleet, where []fleet
 		code = cli.ExitUnreachable
 	}
 	r.Error = err.Error()
-	hint := fold.Hint(err)
+	hint := runtime.Hint(err)
 	if errors.Is(err, fleet.ErrNoNodes) {
 		hint = noNodesHint(err)
 	} else if code == exitSuperseded && w.table.Codec.HasStatus() {
@@ -293,9 +293,9 @@ func (w *writeCommand) await(ctx context.Context, fl *fleet.Fleet, where []fleet
 // noNodesHint returns the advice for a --wait that failed with fleet.ErrNoNodes.
 func noNodesHint(err error) string {
 	if errors.Is(err, kv.ErrBucketNotFound) { // there is no roster, and the hint names fold.Join
-		return "leave out --wait, or " + fold.Hint(err)
+		return "leave out --wait, or " + runtime.Hint(err)
 	}
-	return "leave out --wait, or start nodes with the option fold.Join; " + fold.Hint(err)
+	return "leave out --wait, or start nodes with the option fold.Join; " + runtime.Hint(err)
 }
 
 func (w *writeCommand) printResult(out io.Writer) {

@@ -22,7 +22,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -148,11 +148,11 @@ func (s *scriptRun) routes(args []string) string {
 	domains, token := cutEnd(args, "--token")
 	writer := ft.NewRouteWriter(s.bucket)
 	if token != nil {
-		writer = ft.NewRouteWriter(s.bucket, fold.WithFencingToken(token[0]))
+		writer = ft.NewRouteWriter(s.bucket, runtime.WithFencingToken(token[0]))
 	}
 	for _, domain := range domains {
 		_, err := writer.Put(testkit.Context(s.t), &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: "n"})
-		for _, refusal := range []error{fold.ErrNoFence, fold.ErrFencedOut} {
+		for _, refusal := range []error{runtime.ErrNoFence, runtime.ErrFencedOut} {
 			if errors.Is(err, refusal) {
 				return refusal.Error()
 			}
@@ -217,7 +217,7 @@ func (s *scriptRun) configure(name, settings string) {
 
 // follow runs a node until it has caught up. It leaves a store and an export in the folder name.
 func (s *scriptRun) follow(name string, options []string) {
-	kind, o := s.kind, fold.Options{Logger: slog.New(slog.DiscardHandler)}
+	kind, o := s.kind, runtime.Options{Logger: slog.New(slog.DiscardHandler)}
 	for _, option := range options {
 		switch option {
 		case storeLog:
@@ -228,7 +228,7 @@ func (s *scriptRun) follow(name string, options []string) {
 			s.t.Fatalf("follow has no option %q", option)
 		}
 	}
-	b := fold.NewBuilder(s.bucket, s.openStore(name, kind), o)
+	b := runtime.NewBuilder(s.bucket, s.openStore(name, kind), o)
 	_, err := ft.RegisterRoute(b)
 	testkit.Must(s.t, err)
 	ctx := testkit.Context(s.t)

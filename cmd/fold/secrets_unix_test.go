@@ -23,7 +23,7 @@ import (
 	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -63,8 +63,8 @@ type textKey string
 
 func (k textKey) AppendKey(b []byte) ([]byte, error) { return append(b, k...), nil }
 
-func descOf(t *tables.Table) *fold.Desc[textKey, proto.Message] {
-	return fold.NewDesc(fold.DescConfig[textKey, proto.Message]{
+func descOf(t *tables.Table) *runtime.Desc[textKey, proto.Message] {
+	return runtime.NewDesc(runtime.DescConfig[textKey, proto.Message]{
 		ParseKey: func(key string) (textKey, error) { return textKey(key), nil },
 		Bound: func(m proto.Message, k textKey) (textKey, error) {
 			key, err := t.Key(m, t.KeyOnly(string(k)))
@@ -117,14 +117,14 @@ func (q quoting) Validate(m proto.Message) error {
 }
 
 // start starts a node on the schema in w.dir.
-func (w secretWorld) start(dir string, log *slog.Logger) (f *fold.Fold, path string) {
+func (w secretWorld) start(dir string, log *slog.Logger) (f *runtime.Fold, path string) {
 	s, err := kinds[storePebble](dir)
 	testkit.Value(s, err)
 	o := withJournal
 	o.Logger = log
-	b := fold.NewBuilder(w.bucket, s, o)
+	b := runtime.NewBuilder(w.bucket, s, o)
 	for _, t := range w.tables() {
-		testkit.Value(fold.Register(b, descOf(t), fold.WithValidator(quoting{t})))
+		testkit.Value(runtime.Register(b, descOf(t), runtime.WithValidator(quoting{t})))
 	}
 	f, err = b.Start(testkit.Context(w.t))
 	testkit.Value(f, err)
@@ -133,7 +133,7 @@ func (w secretWorld) start(dir string, log *slog.Logger) (f *fold.Fold, path str
 	return f, s.Info().Path
 }
 
-func (w secretWorld) reasons(f *fold.Fold) (all []string) {
+func (w secretWorld) reasons(f *runtime.Fold) (all []string) {
 	for rej, err := range f.Rejected(testkit.Context(w.t)) {
 		testkit.Value(rej, err)
 		all = append(all, rej.Error())
@@ -372,8 +372,8 @@ func TestSecretsAreNotPrintedByWriters(t *testing.T) {
 	m, err := login.Blank("login.a")
 	testkit.Must(t, err)
 	m.ProtoReflect().Set(m.ProtoReflect().Descriptor().Fields().ByName("word"), protoreflect.ValueOfString(planted))
-	_, err = fold.NewKeyedWriter(w.bucket, descOf(login), fold.WithValidator(panicking{})).PutAt(testkit.Context(t), "login.a", m)
-	for _, v := range []any{err, []fold.PlannedChange[textKey, proto.Message]{{Old: m}, {New: m}}} {
+	_, err = runtime.NewKeyedWriter(w.bucket, descOf(login), runtime.WithValidator(panicking{})).PutAt(testkit.Context(t), "login.a", m)
+	for _, v := range []any{err, []runtime.PlannedChange[textKey, proto.Message]{{Old: m}, {New: m}}} {
 		if text := fmt.Sprintf("%+v", v); leaks(text) || !strings.Contains(text, `word:"[REDACTED]"`) {
 			t.Error(text)
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -27,7 +27,7 @@ message User { option (fold.v1.table) = {from: "signups" key: "user.{id}"}; stri
 
 // fixedStream is a stream that nothing is appended to.
 type fixedStream struct {
-	fold.StreamLog
+	runtime.StreamLog
 	codec  *rowcodec.Stream
 	bodies []string
 }
@@ -56,7 +56,7 @@ func (s fixedStream) Read(ctx context.Context, after uint64, follow bool, f func
 }
 
 // applySignup stores user a. It fails on any other in the way that its id names, and quotes both.
-func applySignup(users fold.TxTable[textKey, proto.Message], r fold.Record[proto.Message]) error {
+func applySignup(users runtime.TxTable[textKey, proto.Message], r runtime.Record[proto.Message]) error {
 	record := r.Value.ProtoReflect()
 	user := record.Get(record.Descriptor().Fields().Get(0)).Message()
 	stored, _, _ := users.Get("user.a")
@@ -65,7 +65,7 @@ func applySignup(users fold.TxTable[textKey, proto.Message], r fold.Record[proto
 	case "a":
 		return users.PutAt("user.a", user.Interface())
 	case "reject":
-		return fold.RejectRecord(err)
+		return runtime.RejectRecord(err)
 	case "panic":
 		panic(err)
 	}
@@ -84,15 +84,15 @@ func signupErrors(t *testing.T, schema, dir, body string) (text string) {
 	testkit.Must(t, err)
 	ctx, fail := context.WithCancelCause(testkit.Context(t))
 	defer fail(nil)
-	var o fold.ProjectionOptions
+	var o runtime.ProjectionOptions
 	o.Logger, o.Events.FlushFailed = slog.New(slog.DiscardHandler), func(err error, _ int) { fail(err) }
-	b := fold.NewProjectionBuilder(fixedStream{codec: codec, bodies: []string{`{"user": {"id": "a", "word": "1hunter21"}}`, body}}, store, o)
+	b := runtime.NewProjectionBuilder(fixedStream{codec: codec, bodies: []string{`{"user": {"id": "a", "word": "1hunter21"}}`, body}}, store, o)
 	users := descOf(s.Tables[0])
-	fold.ProjectedTable(b, users)
-	p, err := fold.Project(testkit.Context(t), b, applySignup, func(tx *fold.Tx) fold.TxTable[textKey, proto.Message] { return fold.InTx(tx, users) })
+	runtime.ProjectedTable(b, users)
+	p, err := runtime.Project(testkit.Context(t), b, applySignup, func(tx *runtime.Tx) runtime.TxTable[textKey, proto.Message] { return runtime.InTx(tx, users) })
 	testkit.Must(t, err)
 	defer func() { _ = p.Close() }()
-	if err := p.WaitApplied(ctx, fold.Seq(2)); err != nil {
+	if err := p.WaitApplied(ctx, runtime.Seq(2)); err != nil {
 		return fmt.Sprint(err, context.Cause(ctx))
 	}
 	for rej, err := range p.Rejected(ctx) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -18,7 +18,7 @@ func TestEveryPathOfALogStoreReachesItsFold(t *testing.T) {
 	w, dir, link := abc(t), t.TempDir(), filepath.Join(t.TempDir(), "link")
 	s, err := logstore.Open(dir, logstore.Options{})
 	testkit.Must(t, err)
-	f := w.serveStore(t, s, fold.Options{})
+	f := w.serveStore(t, s, runtime.Options{})
 	file := filepath.Join(dir, logstore.ExportName)
 	testkit.Must(t, os.Symlink(file, link))
 	for _, path := range []string{dir, file, link} {
@@ -46,7 +46,7 @@ func TestViewsOfAReplacedLog(t *testing.T) {
 	w := abc(t)
 	dir, _ := w.fold(t, storePebble)
 	w.replace(t)
-	f, _ := w.serve(t, storePebble, dir, fold.Options{KeepRetrying: true})
+	f, _ := w.serve(t, storePebble, dir, runtime.Options{KeepRetrying: true})
 	top, page := w.expect(t, 0, "top", dir), httptest.NewRecorder()
 	if strings.Count(top, "log replaced") != 1 || !strings.Contains(top, " ? ") {
 		t.Errorf("want the cause once, and an unknown lag:\n%s", top)

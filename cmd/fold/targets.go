@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/node/place"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/repair"
@@ -94,7 +94,7 @@ func probe(ctx context.Context, arg string, timeout time.Duration, openStopped b
 	defer cancel()
 	t := target{Target: targetName(arg)}
 	if err := t.read(ctx, arg, openStopped); err != nil {
-		t = target{Target: t.Target, Kind: targetError, Error: err.Error(), Hint: fold.Hint(err), code: codeOf(err)}
+		t = target{Target: t.Target, Kind: targetError, Error: err.Error(), Hint: runtime.Hint(err), code: codeOf(err)}
 		if isURL(arg) {
 			t.code = cli.ExitUnreachable
 		}
@@ -182,7 +182,7 @@ func (t *target) summarize(ctx context.Context, path string) (_ *storeSummary, e
 // hasTable reports whether the target, which is a store, holds the table.
 func (t *target) hasTable(table *schema.Table) bool {
 	if t.Report != nil {
-		return slices.ContainsFunc(t.Report.Folds[0].Tables, func(s fold.TableStatus) bool { return s.Name == table.GoName && s.Pattern == table.Key() })
+		return slices.ContainsFunc(t.Report.Folds[0].Tables, func(s runtime.TableStatus) bool { return s.Name == table.GoName && s.Pattern == table.Key() })
 	}
 	return t.Store != nil && slices.Contains(t.Store.Tables, string(table.Message))
 }

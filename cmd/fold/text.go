@@ -9,17 +9,17 @@ import (
 	"text/tabwriter"
 
 	"github.com/typedfold/fold/internal/cli"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // printExplanation prints what a fold would do, and why.
-func printExplanation(w io.Writer, dir string, x *fold.Explanation, width int) {
+func printExplanation(w io.Writer, dir string, x *runtime.Explanation, width int) {
 	cursor := fmt.Sprint(x.Cursor)
 	if x.Cursor == 0 {
 		cursor = "none"
 	}
 	scope := ""
-	if x.Scope != fold.AllKeys().String() {
+	if x.Scope != runtime.AllKeys().String() {
 		scope = fmt.Sprintf(", scope %s", x.Scope)
 	}
 	fmt.Fprintf(w, "The fold in %s of bucket %q%s %s.\n\n", dir, x.Bucket, scope, verdictText(x))
@@ -32,7 +32,7 @@ func printExplanation(w io.Writer, dir string, x *fold.Explanation, width int) {
 		cli.Line(t, "plan", r.Plan)
 		cli.Line(t, "artifact", r.Artifact)
 	}
-	if x.Verdict == fold.WouldRepair {
+	if x.Verdict == runtime.WouldRepair {
 		cli.Line(t, "changes", changes(x.Repair))
 		cli.Line(t, "such as", strings.Join(x.Repair.Examples, ", "))
 		cli.Line(t, "then", thenText(x.Repair))
@@ -56,52 +56,52 @@ func printExplanation(w io.Writer, dir string, x *fold.Explanation, width int) {
 	}
 }
 
-func evictionNote(x *fold.Explanation) string {
+func evictionNote(x *runtime.Explanation) string {
 	if x.SeenEvicting {
 		return ", and the bucket may have evicted current values"
 	}
 	return ""
 }
 
-func verdictText(x *fold.Explanation) string {
+func verdictText(x *runtime.Explanation) string {
 	switch x.Verdict {
-	case fold.WouldResume:
+	case runtime.WouldResume:
 		return "would resume"
-	case fold.WouldBegin:
+	case runtime.WouldBegin:
 		return "would start by reading all current values"
-	case fold.WouldRepair:
+	case runtime.WouldRepair:
 		return "would repair itself"
 	}
 	return "would refuse to repair, and keep serving its rows"
 }
 
-func changes(r *fold.RepairReport) string {
+func changes(r *runtime.RepairReport) string {
 	return fmt.Sprintf("%s and %s, of %s; %s listed", plural(r.Deleted, "delete"), plural(r.Put, "put"), plural(r.Rows, "row"), plural(r.Listed, "key"))
 }
 
-func thenText(r *fold.RepairReport) string {
+func thenText(r *runtime.RepairReport) string {
 	if r.Plan == "restore" {
 		return "resume from revision " + r.NewCursor
 	}
 	return "re-read all current values"
 }
 
-func auditText(o *fold.PendingAudit) string {
+func auditText(o *runtime.PendingAudit) string {
 	if o == nil {
 		return ""
 	}
 	return fmt.Sprintf("%s, up to revision %d", o.Why, o.UpTo)
 }
 
-func printAudit(w io.Writer, a *fold.ExplainedAudit) {
+func printAudit(w io.Writer, a *runtime.ExplainedAudit) {
 	if a == nil {
 		return
 	}
-	text := map[fold.AuditVerdict]string{
-		fold.AuditNone: "none pending", fold.AuditUnproven: "the listing may be incomplete, so only a restore from an artifact clears it",
-		fold.AuditBehind: a.Reason, fold.AuditContradicts: "the fold and the bucket contradict each other: " + a.Reason,
+	text := map[runtime.AuditVerdict]string{
+		runtime.AuditNone: "none pending", runtime.AuditUnproven: "the listing may be incomplete, so only a restore from an artifact clears it",
+		runtime.AuditBehind: a.Reason, runtime.AuditContradicts: "the fold and the bucket contradict each other: " + a.Reason,
 	}[a.Verdict]
-	if a.Verdict == fold.AuditSettles {
+	if a.Verdict == runtime.AuditSettles {
 		text = "would succeed: " + changes(a.Report)
 	}
 	cli.Line(w, "audit", text)
@@ -111,7 +111,7 @@ func printAudit(w io.Writer, a *fold.ExplainedAudit) {
 }
 
 // printDecisions prints each decision of a repair with its inputs.
-func printDecisions(w io.Writer, r *fold.RepairReport, width int) {
+func printDecisions(w io.Writer, r *runtime.RepairReport, width int) {
 	if len(r.Decisions) == 0 {
 		return
 	}

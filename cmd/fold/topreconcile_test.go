@@ -6,14 +6,14 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/node/problem"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
 
 func TestTopShowsKeysThatFailToReconcile(t *testing.T) {
 	var report foldhttp.FoldReport
-	report.Reconcilers = []fold.ReconcileStatus{{Table: "Domain", FirstPassDone: true, Failing: 12, FailingKeys: []fold.ReconcileFailure{
+	report.Reconcilers = []runtime.ReconcileStatus{{Table: "Domain", FirstPassDone: true, Failing: 12, FailingKeys: []runtime.ReconcileFailure{
 		{Key: "domain.a", Attempts: 3, Error: "refused"},
 		{Key: "domain.b", Attempts: 1, Error: "\x1b[2J"},
 	}}}

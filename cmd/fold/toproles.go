@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/node/problem"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 )
 
@@ -72,7 +72,7 @@ func (f fleetFrame) addRoles(width int, add func(h health, format string, args .
 	if more := len(elections) - electionsShown; more > 0 {
 		add(healthy, "--json lists %s", plural(more, "more election"))
 	}
-	var sum fold.SessionStatus
+	var sum runtime.SessionStatus
 	var inDoubt []string
 	for _, n := range f.Nodes {
 		s := n.Sessions
@@ -96,7 +96,7 @@ func (f fleetFrame) addRoles(width int, add func(h health, format string, args .
 }
 
 // rolesCell returns the column ROLES of fold top, or "" for a fold without elections, sessions and reconcilers.
-func rolesCell(s *fold.Status) string {
+func rolesCell(s *runtime.Status) string {
 	names := map[string][]string{}
 	for _, e := range s.Elections {
 		names[e.Role] = append(names[e.Role], owners.ElectionLabel(e.Name))
@@ -107,7 +107,7 @@ func rolesCell(s *fold.Status) string {
 			parts = append(parts, role+": "+fit(names[role], 20))
 		}
 	}
-	if slices.ContainsFunc(s.Elections, func(e fold.ElectionStatus) bool { return !e.HasLeader }) {
+	if slices.ContainsFunc(s.Elections, func(e runtime.ElectionStatus) bool { return !e.HasLeader }) {
 		parts = append(parts, "no leader")
 	}
 	if open := s.Sessions.Held + s.Sessions.InDoubt; open > 0 {

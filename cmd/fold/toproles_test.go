@@ -4,17 +4,17 @@ import (
 	"strings"
 	"testing"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
 
 func TestTopShowsRoles(t *testing.T) {
-	a := fleet.Node{Name: "a", Sessions: fold.SessionStatus{Held: 1, Rows: 3}, Elections: []fold.ElectionStatus{
+	a := fleet.Node{Name: "a", Sessions: runtime.SessionStatus{Held: 1, Rows: 3}, Elections: []runtime.ElectionStatus{
 		{Name: "dns", Role: "leader", HasLeader: true},
 		{Role: "standby", HasLeader: true},
 	}}
-	b := fleet.Node{Name: "b", Sessions: fold.SessionStatus{InDoubt: 1, Rows: 4, Losses: 2}, Elections: []fold.ElectionStatus{
+	b := fleet.Node{Name: "b", Sessions: runtime.SessionStatus{InDoubt: 1, Rows: 4, Losses: 2}, Elections: []runtime.ElectionStatus{
 		{Name: "dns", Role: "standby"},
 		{Name: "gc", Role: "unfit"},
 		{Name: "\x1b[2J", Role: "standby"},

@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
@@ -185,7 +185,7 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := f.WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
+		if err := f.WaitApplied(ctx, runtime.Seq(info.Last)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -253,11 +253,11 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 		t.Error("a value that is no origin moved requests")
 	}
 	s := f.Status()
-	if s.RejectedKeys != 1 || s.Unmatched["note"] != 1 || s.State != fold.StateLive {
+	if s.RejectedKeys != 1 || s.Unmatched["note"] != 1 || s.State != runtime.StateLive {
 		t.Errorf("status %+v", s)
 	}
 	for rej, err := range origins.Rejected(ctx) {
-		if err != nil || rej.Key != "origin.cdn.o2" || rej.Code != fold.ValueDecode {
+		if err != nil || rej.Key != "origin.cdn.o2" || rej.Code != runtime.ValueDecode {
 			t.Errorf("rejection %v, %v", rej, err)
 		}
 	}

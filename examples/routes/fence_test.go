@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/router"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -34,7 +34,7 @@ func TestFencingToken(t *testing.T) {
 	}
 	fence := func(token string) {
 		t.Helper()
-		if _, err := fold.Fence(ctx, bucket, token); err != nil {
+		if _, err := runtime.Fence(ctx, bucket, token); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -67,8 +67,8 @@ func TestFencingToken(t *testing.T) {
 		before := listed()
 		return func(args []string, err error) {
 			t.Helper()
-			if !errors.Is(err, kind) || !strings.HasPrefix(err.Error(), "nothing was written: ") || !strings.Contains(fold.Hint(err), hint) {
-				t.Errorf("%q: %v, hint %q", args, err, fold.Hint(err))
+			if !errors.Is(err, kind) || !strings.HasPrefix(err.Error(), "nothing was written: ") || !strings.Contains(runtime.Hint(err), hint) {
+				t.Errorf("%q: %v, hint %q", args, err, runtime.Hint(err))
 			}
 			if now := listed(); now != before {
 				t.Errorf("%q: the bucket had\n%s\nand has\n%s", args, before, now)
@@ -78,27 +78,27 @@ func TestFencingToken(t *testing.T) {
 
 	each("", written)
 	must(t, "put", "--server", srv.URL(), "acme", "new.example.com", "127.0.0.1:9000")
-	each("gen-1", refused(fold.ErrNoFence, "`fold fence edge TOKEN` installs"))
+	each("gen-1", refused(runtime.ErrNoFence, "`fold fence edge TOKEN` installs"))
 
 	fence("gen-1")
 	must(t, "delete", "--server", srv.URL(), "--fencing-token", "gen-1", "acme", "new.example.com")
 	each("gen-1", written)
 	must(t, "put", "--server", srv.URL(), "--fencing-token", "gen-1", "acme", "new.example.com", "127.0.0.1:9000")
-	each("", refused(fold.ErrFencedOut, "if you own the bucket, pass its token"))
-	each("gen-0", refused(fold.ErrFencedOut, "another writer has taken over"))
-	var out *fold.FencedError
+	each("", refused(runtime.ErrFencedOut, "if you own the bucket, pass its token"))
+	each("gen-0", refused(runtime.ErrFencedOut, "another writer has taken over"))
+	var out *runtime.FencedError
 	if _, err := command(t, "put", "--server", srv.URL(), "--fencing-token", "gen-0", "acme", "www.example.com", "127.0.0.1:1"); !errors.As(err, &out) ||
 		out.Presented != "gen-0" || out.Installed != "gen-1" {
 		t.Errorf("%v", err)
 	}
 
 	fence("")
-	each("gen-1", refused(fold.ErrFencedOut, "leave out --fencing-token"))
+	each("gen-1", refused(runtime.ErrFencedOut, "leave out --fencing-token"))
 	must(t, "delete", "--server", srv.URL(), "acme", "new.example.com")
 	each("", written)
 
-	long := strings.Repeat("x", fold.MaxFencingToken+1)
-	if _, err := command(t, "put", "--server", srv.URL(), "--fencing-token", long, "acme", "www.example.com", "127.0.0.1:1"); !errors.Is(err, fold.ErrFencingToken) {
+	long := strings.Repeat("x", runtime.MaxFencingToken+1)
+	if _, err := command(t, "put", "--server", srv.URL(), "--fencing-token", long, "acme", "www.example.com", "127.0.0.1:1"); !errors.Is(err, runtime.ErrFencingToken) {
 		t.Errorf("a token of %d bytes: %v", len(long), err)
 	}
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // served is a router that runs as the command does.
@@ -129,12 +129,12 @@ func TestControlCommands(t *testing.T) {
 		t.Errorf("put: %q", out)
 	}
 	_, err := command(t, at("put", "--create", "acme", "www.example.com", "127.0.0.1:9000")...)
-	var exists *fold.ExistsError
+	var exists *runtime.ExistsError
 	if !errors.As(err, &exists) {
 		t.Errorf("create of what exists: %v", err)
 	}
 	must(t, at("move", "acme", "www.example.com", "127.0.0.1:9001")...)
-	var conflict *fold.ConflictError
+	var conflict *runtime.ConflictError
 	if _, err = command(t, at("put", "--rev", "1", "acme", "www.example.com", "127.0.0.1:9002")...); !errors.As(err, &conflict) {
 		t.Errorf("put at an old revision: %v", err)
 	}

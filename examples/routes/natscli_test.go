@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/router"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -60,7 +60,7 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := r.Fold().WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
+		if err := r.Fold().WaitApplied(ctx, runtime.Seq(info.Last)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -118,10 +118,10 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 	// It writes what is no route: the old one is served still, and the table says what it refused and why.
 	for _, bad := range []struct {
 		value []byte
-		code  fold.RejectCode
+		code  runtime.RejectCode
 	}{
-		{[]byte("\x0a\xffgarbage"), fold.ValueDecode},
-		{mustMarshal(t, &routesv1.Route{Tenant: "mallory", Domain: "www.example.com", Origin: "127.0.0.1:1"}), fold.KeyValueMismatch},
+		{[]byte("\x0a\xffgarbage"), runtime.ValueDecode},
+		{mustMarshal(t, &routesv1.Route{Tenant: "mallory", Domain: "www.example.com", Origin: "127.0.0.1:1"}), runtime.KeyValueMismatch},
 	} {
 		nats.Run(bad.value, "kv", "put", router.Bucket, key.String())
 		applied()
@@ -149,7 +149,7 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 	if s := r.Fold().Status(); s.Unmatched["settings"] != 1 || s.Unmatched["route"] != 1 || s.RejectedKeys != 2 {
 		t.Errorf("status: unmatched %v, %d rejected keys", s.Unmatched, s.RejectedKeys)
 	}
-	if s := r.Fold().Status(); s.State != fold.StateLive || s.Error != "" {
+	if s := r.Fold().Status(); s.State != runtime.StateLive || s.Error != "" {
 		t.Errorf("status: %s %q", s.State, s.Error)
 	}
 
@@ -189,7 +189,7 @@ func mustMarshal(t *testing.T, m proto.Message) []byte {
 	return b
 }
 
-func rejected(ctx context.Context, t *testing.T, r *router.Router) (found []*fold.Rejection) {
+func rejected(ctx context.Context, t *testing.T, r *router.Router) (found []*runtime.Rejection) {
 	t.Helper()
 	for rej, err := range r.Routes().Rejected(ctx) {
 		if err != nil {

@@ -22,7 +22,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -53,8 +53,8 @@ type Node struct {
 	// Applied is the node's cursor.
 	Applied uint64 `json:"applied,string"`
 	// State, Scope and Problems are left out for a node that serves the write of a Wait. Scope is empty for all keys.
-	State fold.State `json:"state,omitempty"`
-	Scope string     `json:"scope,omitempty"`
+	State runtime.State `json:"state,omitempty"`
+	Scope string        `json:"scope,omitempty"`
 	// Problems are names of alerts, the most urgent one first. "FoldStopped" may be followed by ": " and the cause.
 	Problems []string `json:"problems,omitempty"`
 	// FailingKeys is fold.Status.FailingKeys, or its first ones if they are long.
@@ -74,8 +74,8 @@ type Node struct {
 	Reason string `json:"reason,omitempty"`
 	// Elections and Sessions are those of fold.Status, without the texts of errors. Wait leaves them out. Elections has at most
 	// 100: first those that the node leads, then those without a leader.
-	Elections []fold.ElectionStatus `json:"elections,omitempty"`
-	Sessions  fold.SessionStatus    `json:"sessions,omitzero"`
+	Elections []runtime.ElectionStatus `json:"elections,omitempty"`
+	Sessions  runtime.SessionStatus    `json:"sessions,omitzero"`
 
 	instance    string
 	serving     protocol.Serving
@@ -89,7 +89,7 @@ type Node struct {
 const maxDetailBytes = 400
 
 // setRejection sets Key, Code and Detail.
-func (n *Node) setRejection(key string, code fold.RejectCode, detail string) {
+func (n *Node) setRejection(key string, code runtime.RejectCode, detail string) {
 	if len(detail) > maxDetailBytes {
 		detail = rowcodec.Clip(detail, maxDetailBytes) + "..."
 	}

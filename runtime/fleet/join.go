@@ -23,7 +23,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/buildinfo"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -117,7 +117,7 @@ type node struct {
 	rival  bool
 	lease  lease
 	swept  sweeper
-	status fold.FleetStatus
+	status runtime.FleetStatus
 	// The node does not try to create or to enlarge the roster before these times.
 	createAfter, growAfter time.Time
 }
@@ -127,7 +127,7 @@ type node struct {
 //
 // Join fails only for invalid arguments. If the connection is up it waits for one attempt, which ctx can cut short. If NATS
 // is down or denies a permission, the fold runs on, the node keeps trying, and Status.Fleet has the reason.
-func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *fold.Fold, m Member) error {
+func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *runtime.Fold, m Member) error {
 	self, err := m.entry()
 	if err == nil && f.Status().Fleet != nil {
 		err = errors.New("the fold has joined already")
@@ -137,7 +137,7 @@ func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *fold.Fo
 	}
 	n := &node{responder: newResponder(f, self), js: js, bucket: bucket, log: cmp.Or(m.Logger, slog.Default()), began: time.Now()}
 	n.overlaps.Store(m.Overlaps)
-	n.status = fold.FleetStatus{Name: self.Name, Labels: self.Labels, Version: self.Version, Strict: m.Strict, Error: "joining"}
+	n.status = runtime.FleetStatus{Name: self.Name, Labels: self.Labels, Version: self.Version, Strict: m.Strict, Error: "joining"}
 	f.ReportFleet(n.status)
 	tasks := task.Of(f)
 	if tasks.Stopped() {
@@ -199,7 +199,7 @@ func (n *node) attempt(ctx context.Context) (task.Next, error) {
 			pause, n.retry = n.retry, 3*n.retry
 		}
 	}
-	n.status.Error, n.status.Hint = "", fold.Hint(err)
+	n.status.Error, n.status.Hint = "", runtime.Hint(err)
 	if err != nil {
 		n.status.Error = err.Error()
 	}

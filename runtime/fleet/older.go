@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/typedfold/fold/internal/fold/settle"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -63,9 +63,9 @@ func (w *waiter) decideOlder(ctx context.Context, all []*Node) error {
 		s := status.Node
 		n.State, n.Scope, n.Problems = s.State, s.Scope, s.Problems
 		holdsAnchor := len(anchor) > 0 && a.Serving == protocol.ServingYes
-		sameLog := holdsAnchor || s.State == fold.StateLive && a.Serving != protocol.ServingBehind
+		sameLog := holdsAnchor || s.State == runtime.StateLive && a.Serving != protocol.ServingBehind
 		switch {
-		case a.Serving == protocol.ServingRejected && s.State == fold.StateStopped:
+		case a.Serving == protocol.ServingRejected && s.State == runtime.StateStopped:
 			n.serving, n.Key, n.Code, n.Rejected = a.Serving, a.Node.Key, a.Node.Code, []string{a.Node.Key}
 		case min(n.Applied, s.Applied) < w.head.Revision || !sameLog:
 		case !w.older.complete[n.instance]:

@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/store/layout"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -66,7 +66,7 @@ func (q request) reply(a answer) { q.send(a, q.limit) }
 func (q request) keyRoom() int { return min(maxKeyBytes, q.limit-envelopeBytes) }
 
 type responder struct {
-	fold         *fold.Fold
+	fold         *runtime.Fold
 	self         entry
 	quick, scans chan request
 	held         atomic.Int32
@@ -76,7 +76,7 @@ type responder struct {
 	wg           sync.WaitGroup
 }
 
-func newResponder(f *fold.Fold, self entry) *responder {
+func newResponder(f *runtime.Fold, self entry) *responder {
 	return &responder{fold: f, self: self, quick: make(chan request, maxQueued), scans: make(chan request, 2)}
 }
 
@@ -186,7 +186,7 @@ func (r *responder) answerServes(ctx context.Context, q request) {
 		defer r.held.Add(-1)
 		until, cancel := context.WithTimeout(ctx, holdFor)
 		defer cancel()
-		if err := r.fold.WaitApplied(until, kv.Revision(last)); err == nil || errors.Is(err, fold.ErrStopped) {
+		if err := r.fold.WaitApplied(until, kv.Revision(last)); err == nil || errors.Is(err, runtime.ErrStopped) {
 			select {
 			case r.quick <- q:
 			default:
@@ -202,7 +202,7 @@ func (r *responder) servesHead(ctx context.Context, head settle.Head) answer {
 	s := r.fold.Status()
 	a := answer{OnHead: true, Serving: protocol.ServingBehind, Node: r.describe(&s)}
 	a.Node.Scope = scope
-	if halt, ok := errors.AsType[*fold.HaltError](r.fold.Err()); ok {
+	if halt, ok := errors.AsType[*runtime.HaltError](r.fold.Err()); ok {
 		a.Node.setRejection(halt.Rejection.Key, halt.Rejection.Code, halt.Rejection.Detail())
 		a.HaltedAt = halt.Rejection.Revision
 		return a
@@ -234,10 +234,10 @@ func (r *responder) servesHead(ctx context.Context, head settle.Head) answer {
 
 // stored returns what the store knows of the node's place in the log, and its scope.
 func (r *responder) stored() (at settle.Node, scope string, err error) {
-	if s := r.fold.Status().Stuck; s != nil && s.Part == fold.StuckCommit {
+	if s := r.fold.Status().Stuck; s != nil && s.Part == runtime.StuckCommit {
 		return at, "", errors.New("a commit hangs, so a read may hang too")
 	}
-	err = r.read(func(s *fold.Snapshot) error {
+	err = r.read(func(s *runtime.Snapshot) error {
 		facts, err := layout.ReadFacts(s.Raw(), s.Cursor())
 		last := facts.LastMessage()
 		at.Log, at.Unconfirmed = facts.Log.CreatedUnixNano, facts.Unmarked
@@ -294,7 +294,7 @@ func (r *responder) serves(ctx context.Context, writes []write) answer {
 const maxFailingBytes = 1024
 
 // describe returns the node with its state and its problems. It does not read the store.
-func (r *responder) describe(s *fold.Status) Node {
+func (r *responder) describe(s *runtime.Status) Node {
 	n := r.self.node()
 	n.State, n.Applied = s.State, s.Applied
 	n.Problems, n.FailingKeys = problem.Names(s, time.Now()), s.FailingKeys
@@ -302,7 +302,7 @@ func (r *responder) describe(s *fold.Status) Node {
 		n.FailingKeys = n.FailingKeys[:len(n.FailingKeys)-1]
 	}
 	for _, cause := range []error{kv.ErrLogReplaced, kv.ErrLogRewound, kv.ErrCursorExpired} {
-		if s.State == fold.StateStopped && errors.Is(r.fold.Err(), cause) {
+		if s.State == runtime.StateStopped && errors.Is(r.fold.Err(), cause) {
 			n.Problems[0] = "FoldStopped: " + cause.Error()
 		}
 	}
@@ -316,7 +316,7 @@ func (r *responder) status(ctx context.Context, full bool) Node {
 	if full {
 		n.addRoles(&s)
 	}
-	if s.Stuck != nil && s.Stuck.Part == fold.StuckCommit { // a read may hang too
+	if s.Stuck != nil && s.Stuck.Part == runtime.StuckCommit { // a read may hang too
 		return n
 	}
 	n.Scope = r.scope()
@@ -346,7 +346,7 @@ func (r *responder) answerHeld(q question) (a answer) {
 			x.Sum = keySum(key, h.Revision, h.Value)
 		}
 		if x.Rejected {
-			err := r.read(func(s *fold.Snapshot) (err error) {
+			err := r.read(func(s *runtime.Snapshot) (err error) {
 				x.Revision, x.Sum, err = lastGood(s.Raw(), key)
 				return err
 			})

@@ -5,21 +5,21 @@ import (
 	"slices"
 
 	"github.com/typedfold/fold/internal/fold/owners"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // maxElections bounds Node.Elections.
 const maxElections = 100
 
 // addRoles sets n.Elections and n.Sessions. The texts of errors stay on the node.
-func (n *Node) addRoles(s *fold.Status) {
+func (n *Node) addRoles(s *runtime.Status) {
 	n.Sessions = s.Sessions
 	n.Sessions.Error = ""
 	for _, e := range s.Elections {
 		e.Reason, e.WorkError = "", ""
 		n.Elections = append(n.Elections, e)
 	}
-	rank := func(e fold.ElectionStatus) int {
+	rank := func(e runtime.ElectionStatus) int {
 		switch {
 		case e.Role == owners.Leader:
 			return 0
@@ -28,6 +28,6 @@ func (n *Node) addRoles(s *fold.Status) {
 		}
 		return 2
 	}
-	slices.SortStableFunc(n.Elections, func(a, b fold.ElectionStatus) int { return cmp.Compare(rank(a), rank(b)) })
+	slices.SortStableFunc(n.Elections, func(a, b runtime.ElectionStatus) int { return cmp.Compare(rank(a), rank(b)) })
 	n.Elections = n.Elections[:min(len(n.Elections), maxElections)]
 }

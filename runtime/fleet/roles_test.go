@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 func TestRolesFitAnAnswer(t *testing.T) {
-	s := fold.Status{Sessions: fold.SessionStatus{Held: 1, Failing: 1, Error: "secret"}}
+	s := runtime.Status{Sessions: runtime.SessionStatus{Held: 1, Failing: 1, Error: "secret"}}
 	for i := range 500 {
-		s.Elections = append(s.Elections, fold.ElectionStatus{Name: strconv.Itoa(i), Role: "unfit", Reason: "secret", WorkError: "secret"})
+		s.Elections = append(s.Elections, runtime.ElectionStatus{Name: strconv.Itoa(i), Role: "unfit", Reason: "secret", WorkError: "secret"})
 	}
 	s.Elections[499].Role = "leader"
 	var a answer

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -111,7 +111,7 @@ func TestANodeOfALostRosterCounts(t *testing.T) {
 func TestAFleetWithoutItsBucket(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
 		w := newWorld(t, natskv.BucketConfig{})
-		patient := nodeConfig{Options: fold.Options{KeepRetrying: true}, forgetAfter: pod.forgetAfter}
+		patient := nodeConfig{Options: runtime.Options{KeepRetrying: true}, forgetAfter: pod.forgetAfter}
 		a := w.node("a", patient)
 		testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test"))
 		w.start("late", patient)

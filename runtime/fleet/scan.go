@@ -11,7 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/typedfold/fold/internal/store/layout"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -41,7 +41,7 @@ func keySum(key string, revision uint64, value []byte) uint64 {
 }
 
 // read calls fn with a snapshot.
-func (r *responder) read(fn func(*fold.Snapshot) error) error {
+func (r *responder) read(fn func(*runtime.Snapshot) error) error {
 	s, err := r.fold.Snapshot()
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (r *responder) read(fn func(*fold.Snapshot) error) error {
 // scope returns the fold's scope, or "" for all keys.
 func (r *responder) scope() string {
 	var text []byte
-	_ = r.read(func(s *fold.Snapshot) (err error) { text, err = store.Meta(s.Raw(), store.MetaScope); return err })
+	_ = r.read(func(s *runtime.Snapshot) (err error) { text, err = store.Meta(s.Raw(), store.MetaScope); return err })
 	if string(text) == kv.AllKeys().String() {
 		return ""
 	}
@@ -76,7 +76,7 @@ func (r *responder) answerScan(ctx context.Context, q request, b *budget) {
 		bounds.Upper = keyOf(q.To)
 	}
 	began, shown, size := time.Now(), time.Now(), 0
-	err := r.read(func(s *fold.Snapshot) error {
+	err := r.read(func(s *runtime.Snapshot) error {
 		cursor := s.Cursor().Revision()
 		return store.Each(ctx, s.Raw(), bounds, func(it store.Iterator) (bool, error) {
 			value, err := it.Value()
@@ -201,7 +201,7 @@ func (r *responder) countRows(ctx context.Context) *uint64 {
 		if began.Before(c.next) {
 			return
 		}
-		if r.read(func(s *fold.Snapshot) error {
+		if r.read(func(s *runtime.Snapshot) error {
 			return store.Each(ctx, s.Raw(), store.WithPrefix(storeKey("")), func(store.Iterator) (bool, error) { n++; return true, nil })
 		}) == nil {
 			c.n.Store(&n)

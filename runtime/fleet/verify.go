@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -73,7 +73,7 @@ func (f *Fleet) Verify(ctx context.Context, where ...Selector) (*Comparison, err
 	}
 	result, byScope := &Comparison{Compared: []Node{}}, map[string][]Node{}
 	for _, n := range nodes {
-		if n.State == fold.StateLive {
+		if n.State == runtime.StateLive {
 			byScope[n.Scope] = append(byScope[n.Scope], n)
 		} else {
 			result.Skipped = append(result.Skipped, n)

@@ -11,7 +11,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -20,12 +20,12 @@ func strict() nodeConfig {
 	apply := func(_ context.Context, events []ft.RouteEvent) error {
 		for _, e := range events {
 			if e.New.GetNodeId() == "bad" {
-				return fold.Reject(e, errors.New("no such node"))
+				return runtime.Reject(e, errors.New("no such node"))
 			}
 		}
 		return nil
 	}
-	return nodeConfig{routes: []fold.TableOption{fold.WithHooks(fold.Hooks[ft.RouteKey, *foldtestv1.Route]{Apply: apply})}}
+	return nodeConfig{routes: []runtime.TableOption{runtime.WithHooks(runtime.Hooks[ft.RouteKey, *foldtestv1.Route]{Apply: apply})}}
 }
 
 func (w *world) wantDifferences(nodes int, want ...string) *Comparison {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/side"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -128,7 +128,7 @@ func (f *Fleet) WaitRows(ctx context.Context, tables [][]string, where ...Select
 //
 // A revision does not identify a write if the bucket was re-created before Open, or restored to a state after it. Report.Writes
 // has the key and the time of the write that the result is about.
-func (f *Fleet) Wait(ctx context.Context, rev fold.Revision, where ...Selector) (*Report, error) {
+func (f *Fleet) Wait(ctx context.Context, rev runtime.Revision, where ...Selector) (*Report, error) {
 	w := f.newWaiter(where)
 	w.from = positionOf(f.opened)
 	if typed, ok := rev.(interface{ KeyString() string }); ok {

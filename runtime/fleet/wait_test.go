@@ -13,13 +13,13 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // expect waits for rev, and checks the error and the summary.
-func (w *world) expect(rev fold.Revision, want error, summary string, where ...Selector) *Report {
+func (w *world) expect(rev runtime.Revision, want error, summary string, where ...Selector) *Report {
 	w.t.Helper()
 	r, err := w.Wait(w.ctx, rev, where...)
 	if !errors.Is(err, want) || r.String() != summary {
@@ -29,7 +29,7 @@ func (w *world) expect(rev fold.Revision, want error, summary string, where ...S
 }
 
 // expectTimeout repeats a short wait, which must never succeed, until it ends with the summary.
-func (w *world) expectTimeout(rev fold.Revision, summary string) *Report {
+func (w *world) expectTimeout(rev runtime.Revision, summary string) *Report {
 	w.t.Helper()
 	return w.expectTimeoutOf(func(ctx context.Context, where ...Selector) (*Report, error) { return w.Wait(ctx, rev, where...) }, summary)
 }
@@ -63,7 +63,7 @@ func TestWaitSaysYesOnlyForServedWrites(t *testing.T) {
 
 		scope, err := kv.Prefixes("route.other.", "session.", "halted.")
 		testkit.Must(t, err)
-		w.node("scoped", nodeConfig{Options: fold.Options{Scope: scope}})
+		w.node("scoped", nodeConfig{Options: runtime.Options{Scope: scope}})
 		w.expect(w.put("a", "3"), ErrNotServed, "2 applied, 1 out of scope")
 		w.expect(w.put("a", "4"), nil, "1 applied", eu)
 		w.expect(w.putRaw("halted.1", "\xff"), ErrNotServed, "0 applied, 1 rejected", eu)
@@ -121,7 +121,7 @@ func TestWaitSinceChecksEveryWrite(t *testing.T) {
 		testkit.Must(t, err)
 		expect(mark, nil, 0)
 		w.put("a", "1")
-		_, err = fold.Fence(w.ctx, w.bucket, "")
+		_, err = runtime.Fence(w.ctx, w.bucket, "")
 		testkit.Must(t, err)
 		expect(mark, nil, 1)
 		expect(mark[:strings.LastIndex(string(mark), "@")], nil, 1) // an older build's
@@ -314,7 +314,7 @@ func TestWaitRows(t *testing.T) {
 	for _, tenant := range []string{"t", "u"} {
 		scope, err := kv.Prefixes("route."+tenant+".", "quota."+tenant+".", "session.", "halted.")
 		testkit.Must(t, err)
-		w.node(tenant, nodeConfig{Options: fold.Options{Scope: scope}, labels: map[string]string{"tenant": tenant}})
+		w.node(tenant, nodeConfig{Options: runtime.Options{Scope: scope}, labels: map[string]string{"tenant": tenant}})
 	}
 	w.put("a", "n")
 	routes := []string{"route.t.a", "route.u.a"}

@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -99,7 +99,7 @@ func (w *world) keepWriting(keys ...string) {
 func scoped(t testing.TB, prefixes ...string) nodeConfig {
 	scope, err := kv.Prefixes(append(prefixes, "session.", "halted.")...)
 	testkit.Must(t, err)
-	return nodeConfig{Options: fold.Options{Scope: scope}}
+	return nodeConfig{Options: runtime.Options{Scope: scope}}
 }
 
 func TestWaitAllIsAboutWhatTheBucketHolds(t *testing.T) {
@@ -196,7 +196,7 @@ func TestWaitAllForAWriteThatTheCursorSkipped(t *testing.T) {
 		slow := slowStore{inner, again.Seq(), make(chan struct{})}
 		release := sync.OnceFunc(func() { close(slow.released) })
 		defer release()
-		n := w.start("a", nodeConfig{store: slow, Options: fold.Options{Batch: fold.BatchOptions{Max: 1}}})
+		n := w.start("a", nodeConfig{store: slow, Options: runtime.Options{Batch: runtime.BatchOptions{Max: 1}}})
 		testkit.Eventually(t, "the cursor is at the head", func() bool { return n.Cursor().Revision() == head.Seq() })
 		w.expectTimeoutOf(wait, "0 applied, 1 behind") // it has no row for the first key
 		release()
@@ -230,7 +230,7 @@ func TestWaitAllForANodeThatHasHalted(t *testing.T) {
 		testkit.Receive(t, "the node halts", n.Done())
 		_, err := w.bucket.Delete(w.ctx, "halted.1", kv.DeleteOptions{})
 		testkit.Must(t, err)
-		if r := w.expectTimeoutOf(w.WaitAll, "0 applied, 1 behind"); r.Behind[0].State != fold.StateStopped {
+		if r := w.expectTimeoutOf(w.WaitAll, "0 applied, 1 behind"); r.Behind[0].State != runtime.StateStopped {
 			t.Errorf("behind: %+v", r.Behind)
 		}
 	})
@@ -364,7 +364,7 @@ func TestWaitCurrentNoticesChangesDuringTheWait(t *testing.T) {
 }
 
 // writeOwn writes a reserved key, as Sync does on a replicated bucket.
-func (w *world) writeOwn() fold.Revision {
+func (w *world) writeOwn() runtime.Revision {
 	ack, err := w.js.PublishMsg(w.ctx, &nats.Msg{Subject: "$KV.test." + kv.CheckKey(0), Header: nats.Header{"KV-Operation": {"DEL"}}})
 	testkit.Must(w.t, err)
 	return kv.Revision(ack.Sequence)
@@ -394,7 +394,7 @@ func TestOnlyUsersWritesAreSuperseded(t *testing.T) {
 			since, current := w.marked()
 			for range 10 {
 				w.writeOwn()
-				_, err := fold.Fence(w.ctx, w.bucket, "")
+				_, err := runtime.Fence(w.ctx, w.bucket, "")
 				testkit.Must(t, err)
 			}
 			seen := w.put("b", "1")

@@ -17,7 +17,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -72,7 +72,7 @@ func (w *world) connect(options ...nats.Option) jetstream.JetStream {
 	return js
 }
 
-func (w *world) put(domain, node string) fold.Revision {
+func (w *world) put(domain, node string) runtime.Revision {
 	w.t.Helper()
 	w.tick()
 	rev, err := ft.NewRouteWriter(w.bucket).Put(w.ctx, &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: node})
@@ -86,7 +86,7 @@ func (w *world) putUpTo(revision uint64, domain, node string) {
 	testkit.Eventually(w.t, "the bucket has the revision", func() bool { return w.put(domain, node).Seq() >= revision })
 }
 
-func (w *world) putRaw(key, value string) fold.Revision {
+func (w *world) putRaw(key, value string) runtime.Revision {
 	w.t.Helper()
 	w.tick()
 	rev, err := w.bucket.Put(w.ctx, key, []byte(value), kv.PutOptions{})
@@ -96,7 +96,7 @@ func (w *world) putRaw(key, value string) fold.Revision {
 
 // testNode is a joined fold with a connection of its own.
 type testNode struct {
-	*fold.Fold
+	*runtime.Fold
 	nc    *nats.Conn
 	store store.Store
 	log   lockedBuffer
@@ -131,12 +131,12 @@ func (g gate) Unlock() {
 }
 
 type nodeConfig struct {
-	fold.Options
+	runtime.Options
 	labels map[string]string
 	bucket string
 	store  store.Store
 	alone  bool // it does not join
-	routes []fold.TableOption
+	routes []runtime.TableOption
 
 	js          jetstream.JetStream // default: a new connection
 	forgetAfter time.Duration
@@ -169,7 +169,7 @@ func (w *world) start(name string, c nodeConfig) *testNode {
 		testkit.Must(w.t, err)
 	}
 	c.Bucket, c.Logger = "test", slog.New(slog.NewTextHandler(&n.log, nil))
-	b := fold.NewBuilder(bucket, gatedStore{n.store, n.gate}, c.Options)
+	b := runtime.NewBuilder(bucket, gatedStore{n.store, n.gate}, c.Options)
 	_, err1 := ft.RegisterRoute(b, c.routes...)
 	_, err2 := ft.RegisterSession(b)
 	_, err3 := ft.RegisterHalted(b)

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"path/filepath"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 )
 
@@ -19,7 +19,7 @@ type copyAnswer struct {
 }
 
 // serveCopy exports the fold beside its socket, and removes the export when the client disconnects.
-func serveCopy(w http.ResponseWriter, r *http.Request, f *fold.Fold) {
+func serveCopy(w http.ResponseWriter, r *http.Request, f *runtime.Fold) {
 	scratch, err := artifact.NewScratch(filepath.Dir(SocketPath(f.Status().Store.Path)))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -7,11 +7,11 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // watchDisk runs warnOfLowDisk until the fold is closed or removed.
-func (s *Server) watchDisk(f *fold.Fold) {
+func (s *Server) watchDisk(f *runtime.Fold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.disks[f] != nil || f.OnClose(func() { s.unwatchDisk(f) }) != nil {
@@ -20,7 +20,7 @@ func (s *Server) watchDisk(f *fold.Fold) {
 	s.disks[f] = task.Of(f).Add(warnOfLowDisk(f.Status, s.o.Logger))
 }
 
-func (s *Server) unwatchDisk(f *fold.Fold) {
+func (s *Server) unwatchDisk(f *runtime.Fold) {
 	s.mu.Lock()
 	stop := s.disks[f]
 	delete(s.disks, f)
@@ -31,7 +31,7 @@ func (s *Server) unwatchDisk(f *fold.Fold) {
 }
 
 // warnOfLowDisk returns a task that checks the free space once a minute, and logs each time it has become low.
-func warnOfLowDisk(status func() fold.Status, log *slog.Logger) task.Task {
+func warnOfLowDisk(status func() runtime.Status, log *slog.Logger) task.Task {
 	wasLow := false
 	check := func(context.Context) (task.Next, error) {
 		s := status()

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/typedfold/fold/internal/fold/task"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 func TestLowDiskIsLoggedOncePerIncident(t *testing.T) {
@@ -17,8 +17,8 @@ func TestLowDiskIsLoggedOncePerIncident(t *testing.T) {
 		defer cancel()
 		var out strings.Builder
 		free := []uint64{1 << 30, 7, 6, 1 << 30, 5}
-		stop := new(task.Group).Add(warnOfLowDisk(func() (s fold.Status) {
-			s.Store = fold.StoreStatus{FreeBytes: free[0], TotalBytes: 2 << 30}
+		stop := new(task.Group).Add(warnOfLowDisk(func() (s runtime.Status) {
+			s.Store = runtime.StoreStatus{FreeBytes: free[0], TotalBytes: 2 << 30}
 			if free = free[1:]; len(free) == 0 {
 				cancel()
 			}

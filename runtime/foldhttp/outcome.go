@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/sys/statuspage"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // The page describes a repair or an audit in sentences. /statusz has its decisions with their inputs.
@@ -39,7 +39,7 @@ var exactTime = regexp.MustCompile(`(\d{4}-\d\d-\d\d)T(\d\d:\d\d:\d\d)(\.\d+)?Z`
 func wholeSeconds(text string) string { return exactTime.ReplaceAllString(text, "$1 $2 UTC") }
 
 // outcome returns the sentences about a report.
-func outcome(r *fold.RepairReport) string {
+func outcome(r *runtime.RepairReport) string {
 	text := []string{planTexts[r.Plan]}
 	if !strings.HasPrefix(r.Plan, "audit") {
 		text = []string{causeTexts[r.Cause], cmp.Or(planTexts[r.Plan], r.Plan)}

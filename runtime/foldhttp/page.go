@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/sys/statuspage"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 //go:embed page.html
@@ -59,7 +59,7 @@ func (v view) pageData(ctx context.Context) pageData {
 		} else if notReady || len(f.Problems) > 0 {
 			c.Tone = "warn"
 		}
-		if f.RejectedKeys+f.SetAside > 0 && (f.Stuck == nil || f.Stuck.Part != fold.StuckCommit) { // a read may hang too
+		if f.RejectedKeys+f.SetAside > 0 && (f.Stuck == nil || f.Stuck.Part != runtime.StuckCommit) { // a read may hang too
 			c.Rejected, c.RejectedErr = v.rejected(ctx, rejectedOnPage, targets[i])
 		}
 		if r := f.Repair; r != nil && r.Error != "" && r.Error == f.Error {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/node/problem"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/rounds"
 	"github.com/typedfold/fold/runtime/foldprom"
 )
@@ -23,7 +23,7 @@ type Report struct {
 // FoldReport describes one fold.
 type FoldReport struct {
 	Name string `json:"name"`
-	fold.Status
+	runtime.Status
 	// NotReady is the error of Options.Ready, or empty.
 	NotReady string        `json:"not_ready,omitempty"`
 	Export   *ExportReport `json:"export,omitempty"`
@@ -92,8 +92,8 @@ func problemsOf(f *FoldReport, now time.Time) (all []Problem) {
 }
 
 // statuses reads them concurrently, since each takes a second on a disk that hangs.
-func statuses(targets []foldprom.Target) []fold.Status {
-	all := make([]fold.Status, len(targets))
+func statuses(targets []foldprom.Target) []runtime.Status {
+	all := make([]runtime.Status, len(targets))
 	var wg sync.WaitGroup
 	for i, t := range targets {
 		wg.Go(func() { all[i] = t.Fold.Status() })

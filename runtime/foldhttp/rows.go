@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/store/layout"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -78,7 +78,7 @@ func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) er
 // readReason sets Code, Field and Detail.
 func (r *Row) readReason(g store.Getter) error {
 	stored, err := layout.Rejection(g, r.Key)
-	var rej fold.Rejection
+	var rej runtime.Rejection
 	if err == nil && rej.UnmarshalBinary(stored) == nil { // a damaged reason does not keep anyone from saving the row
 		r.Code, r.Field, r.Detail = rej.Code.String(), rej.Field, rej.Detail()
 	}
@@ -111,7 +111,7 @@ type rowsEnd struct {
 	Revision uint64 `json:"revision,string"`
 }
 
-func serveRows(w http.ResponseWriter, r *http.Request, f *fold.Fold) {
+func serveRows(w http.ResponseWriter, r *http.Request, f *runtime.Fold) {
 	snap, err := f.Snapshot()
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

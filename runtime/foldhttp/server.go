@@ -23,14 +23,14 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/sys/statuspage"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldprom"
 )
 
 // Options configure a Server. Every value is valid.
 type Options struct {
 	// Ready is the rule that every fold must pass for /readyz; default fold.Status.Ready. See also [StaleOK].
-	Ready func(fold.Status) error
+	Ready func(runtime.Status) error
 	// Gatherer supplies the other metrics of /metrics, and must not have the folds'. The default has those of the Go
 	// runtime and the process.
 	Gatherer prometheus.Gatherer
@@ -43,7 +43,7 @@ type Options struct {
 // StaleOK is a readiness rule that accepts an open fold with data to serve, however old: one that has caught up once, or that
 // started from a store whose first load was complete and can't catch up; see fold.Status.Starting. It refuses a damaged store,
 // an unusable table, and a projection that stops or fails before it has caught up.
-func StaleOK(s fold.Status) error {
+func StaleOK(s runtime.Status) error {
 	if s.Barred(condition.Ready) == nil {
 		return nil
 	}
@@ -60,20 +60,20 @@ type Server struct {
 	public  http.Handler
 
 	mu      sync.Mutex
-	sockets map[*fold.Fold]*socket
-	disks   map[*fold.Fold]context.CancelFunc // each ends a warnOfLowDisk
+	sockets map[*runtime.Fold]*socket
+	disks   map[*runtime.Fold]context.CancelFunc // each ends a warnOfLowDisk
 }
 
 // Handler is New with the default options.
-func Handler(folds ...*fold.Fold) *Server { return New(Options{}, folds...) }
+func Handler(folds ...*runtime.Fold) *Server { return New(Options{}, folds...) }
 
 // New returns a Server for the folds, and opens their sockets.
-func New(o Options, folds ...*fold.Fold) *Server {
+func New(o Options, folds ...*runtime.Fold) *Server {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	if o.Ready == nil {
-		o.Ready = fold.Status.Ready
+		o.Ready = runtime.Status.Ready
 	}
-	s := &Server{o: o, folds: foldprom.New(), page: newPage(), sockets: map[*fold.Fold]*socket{}, disks: map[*fold.Fold]context.CancelFunc{}}
+	s := &Server{o: o, folds: foldprom.New(), page: newPage(), sockets: map[*runtime.Fold]*socket{}, disks: map[*runtime.Fold]context.CancelFunc{}}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(s.folds)
 	var all prometheus.Gatherer = registry
@@ -103,7 +103,7 @@ func (s *Server) Add(t foldprom.Target) {
 }
 
 // Remove removes a fold and closes its socket. Until then, a closed fold is reported as stopped.
-func (s *Server) Remove(f *fold.Fold) {
+func (s *Server) Remove(f *runtime.Fold) {
 	s.closeSocket(f)
 	s.unwatchDisk(f)
 	s.folds.Remove(f)
@@ -113,7 +113,7 @@ func (s *Server) Remove(f *fold.Fold) {
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.public.ServeHTTP(w, r) }
 
 // private returns the handler of a fold's socket.
-func (s *Server) private(f *fold.Fold) http.Handler {
+func (s *Server) private(f *runtime.Fold) http.Handler {
 	mux := view{Server: s, only: f}.routes()
 	mux.HandleFunc("GET /rows", func(w http.ResponseWriter, r *http.Request) { serveRows(w, r, f) })
 	mux.HandleFunc("GET /replay", func(w http.ResponseWriter, r *http.Request) { serveReplay(w, r, f) })
@@ -124,7 +124,7 @@ func (s *Server) private(f *fold.Fold) http.Handler {
 // view is what one listener shows.
 type view struct {
 	*Server
-	only *fold.Fold // set on its socket, where values may be shown
+	only *runtime.Fold // set on its socket, where values may be shown
 }
 
 func (v view) targets() []foldprom.Target {

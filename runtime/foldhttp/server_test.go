@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -28,9 +28,9 @@ import (
 func newLog() *kvtest.Log { return kvtest.NewLog(kvtest.Options{Bucket: "test"}) }
 
 // startFold uses logstore for a path that ends in .log. Its hook rejects the second revision, quoting a secret.
-func startFold(t *testing.T, log *kvtest.Log, path string) *fold.Fold {
+func startFold(t *testing.T, log *kvtest.Log, path string) *runtime.Fold {
 	t.Helper()
-	var s fold.Store
+	var s runtime.Store
 	var err error
 	if strings.HasSuffix(path, ".log") {
 		s, err = logstore.Open(path, logstore.Options{})
@@ -38,10 +38,10 @@ func startFold(t *testing.T, log *kvtest.Log, path string) *fold.Fold {
 		s, err = pebblestore.Open(path, pebblestore.Options{})
 	}
 	testkit.Must(t, err)
-	b := fold.NewBuilder(log, s, fold.Options{Logger: slog.New(slog.DiscardHandler), ShutdownTimeout: time.Minute})
+	b := runtime.NewBuilder(log, s, runtime.Options{Logger: slog.New(slog.DiscardHandler), ShutdownTimeout: time.Minute})
 	_, err = ft.RegisterRoute(b, ft.WithRouteHooks(ft.RouteHookFuncs{Apply: func(_ context.Context, events []ft.RouteEvent) error {
 		if events[0].Rev.Seq() == 2 {
-			return fold.Reject(events[0], errors.New("no node secret2"))
+			return runtime.Reject(events[0], errors.New("no node secret2"))
 		}
 		return nil
 	}}))
@@ -145,7 +145,7 @@ func TestTwoFoldsOfOneBucket(t *testing.T) {
 	h.Remove(b)
 	wantAnswer(t, h, "/readyz", 200, "ready")
 	wantAnswer(t, Handler(), "/readyz", 503, "no fold")
-	wantAnswer(t, New(Options{NoSocket: true, Ready: func(fold.Status) error { return io.EOF }}, a), "/readyz", 503, "EOF")
+	wantAnswer(t, New(Options{NoSocket: true, Ready: func(runtime.Status) error { return io.EOF }}, a), "/readyz", 503, "EOF")
 }
 
 func TestValuesAreOnTheSocketOnly(t *testing.T) {
@@ -157,7 +157,7 @@ func TestValuesAreOnTheSocketOnly(t *testing.T) {
 		testkit.Must(t, f.WaitApplied(ctx, rev))
 	}
 	log.Set("other", "secret3")
-	testkit.Must(t, f.WaitApplied(ctx, fold.Seq(log.Set("route.t.\xff", "secret4"))))
+	testkit.Must(t, f.WaitApplied(ctx, runtime.Seq(log.Set("route.t.\xff", "secret4"))))
 	h, c := Handler(f), NewClient(dir)
 	const reason = "no node secret2" // the hook quotes a field without debug_redact
 	wantAnswer(t, h, "/", 200, reason)
@@ -192,7 +192,7 @@ func TestRowsAreOneSnapshot(t *testing.T) {
 		if got++; got > 1 {
 			return nil
 		}
-		return f.WaitApplied(ctx, fold.Seq(log.Remove("k.99")))
+		return f.WaitApplied(ctx, runtime.Seq(log.Remove("k.99")))
 	})
 	if err != nil || got != n || rev != n {
 		t.Errorf("%d rows at revision %d: %v", got, rev, err)
@@ -230,18 +230,18 @@ func TestClientChecksAnswers(t *testing.T) {
 func TestProblemThresholds(t *testing.T) {
 	now := time.Now()
 	for i, c := range []struct {
-		s    fold.Status
+		s    runtime.Status
 		want string
 	}{
-		{fold.Status{Store: fold.StoreStatus{FreeBytes: 500 << 20, TotalBytes: 1 << 30}}, "FoldDiskLow"},
-		{fold.Status{Store: fold.StoreStatus{FreeBytes: 4 << 30, TotalBytes: 100 << 30}}, "FoldDiskLow"},
-		{fold.Status{Store: fold.StoreStatus{FreeBytes: 6 << 30, TotalBytes: 100 << 30}}, ""},
-		{fold.Status{BehindSince: now.Add(-59 * time.Second)}, ""},
-		{fold.Status{BehindSince: now.Add(-61 * time.Second)}, "FoldBehind"},
-		{fold.Status{WatchError: "no servers"}, "FoldWatchDown"},
-		{fold.Status{Owed: "markers"}, "FoldAuditPending"},
-		{fold.Status{Owed: "listing", Unconfirmed: 2}, "FoldUnconfirmed"},
-		{fold.Status{Tables: []fold.TableStatus{{MassDelete: &fold.MassDelete{Last: now.Add(-time.Hour)}}}}, ""},
+		{runtime.Status{Store: runtime.StoreStatus{FreeBytes: 500 << 20, TotalBytes: 1 << 30}}, "FoldDiskLow"},
+		{runtime.Status{Store: runtime.StoreStatus{FreeBytes: 4 << 30, TotalBytes: 100 << 30}}, "FoldDiskLow"},
+		{runtime.Status{Store: runtime.StoreStatus{FreeBytes: 6 << 30, TotalBytes: 100 << 30}}, ""},
+		{runtime.Status{BehindSince: now.Add(-59 * time.Second)}, ""},
+		{runtime.Status{BehindSince: now.Add(-61 * time.Second)}, "FoldBehind"},
+		{runtime.Status{WatchError: "no servers"}, "FoldWatchDown"},
+		{runtime.Status{Owed: "markers"}, "FoldAuditPending"},
+		{runtime.Status{Owed: "listing", Unconfirmed: 2}, "FoldUnconfirmed"},
+		{runtime.Status{Tables: []runtime.TableStatus{{MassDelete: &runtime.MassDelete{Last: now.Add(-time.Hour)}}}}, ""},
 	} {
 		got := ""
 		for _, p := range problemsOf(&FoldReport{Status: c.s}, now) {
@@ -255,7 +255,7 @@ func TestProblemThresholds(t *testing.T) {
 
 func TestPendingAuditHints(t *testing.T) {
 	for pendingAudit, want := range map[string]string{"markers": "purged by mistake", "listing": "only a restore"} {
-		p := problemsOf(&FoldReport{Status: fold.Status{Owed: pendingAudit}}, time.Now())
+		p := problemsOf(&FoldReport{Status: runtime.Status{Owed: pendingAudit}}, time.Now())
 		if len(p) != 1 || !strings.Contains(p[0].Hint, want) {
 			t.Errorf("%s: got %+v, want a hint with %q", pendingAudit, p, want)
 		}

@@ -15,12 +15,12 @@ import (
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
-func wantProblems(t *testing.T, f *fold.Fold, want ...string) {
+func wantProblems(t *testing.T, f *runtime.Fold, want ...string) {
 	t.Helper()
 	s := f.Status()
 	s.Store.TotalBytes = 0 // the test's disk may be low
@@ -37,14 +37,14 @@ func TestSideFailuresShowOnce(t *testing.T) {
 		wantAnswer(t, s, "/", 200, "no "+part)
 		wantAnswer(t, s, "/metrics", 200, fmt.Sprintf(`fold_side_failing{bucket="test",fold="test",part=%q} 1`, part))
 	}
-	f.ReportFleet(fold.FleetStatus{Error: "no roster"})
+	f.ReportFleet(runtime.FleetStatus{Error: "no roster"})
 	wantAnswer(t, s, "/statusz", 200, "fold bucket check test")
 	wantAnswer(t, s, "/metrics", 200, `fold_export_failures{bucket="test",fold="test"} 1`)
 	wantAnswer(t, s, "/readyz", 200, "")
 	wantProblems(t, f, "FoldSideFailing: download", "FoldSideFailing: erase", "FoldSideFailing: heartbeats", "FoldSideFailing: mirror",
 		"FoldSideFailing: permit", "FoldSideFailing: settings", "FoldSideFailing: size", "FoldNotInFleet", "FoldExportOld")
 
-	f.ReportFleet(fold.FleetStatus{})
+	f.ReportFleet(runtime.FleetStatus{})
 	f.ReportArtifact(time.Now(), 7, false)
 	for _, part := range task.Parts() {
 		f.ReportSide(part, nil)

@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/internal/sys/unixsock"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 )
 
@@ -38,7 +38,7 @@ type socket struct {
 	server   *http.Server
 }
 
-func (s *Server) openSocket(f *fold.Fold) error {
+func (s *Server) openSocket(f *runtime.Fold) error {
 	store := f.Status().Store.Path
 	if _, err := os.Stat(store); os.IsNotExist(err) {
 		return nil // a store in memory
@@ -68,7 +68,7 @@ func (s *Server) openSocket(f *fold.Fold) error {
 }
 
 // closeSocket cuts off requests in progress, since their snapshots would keep the store from closing.
-func (s *Server) closeSocket(f *fold.Fold) {
+func (s *Server) closeSocket(f *runtime.Fold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if k := s.sockets[f]; k != nil {

@@ -14,13 +14,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/rounds"
 )
 
 // Target is a fold to report on.
 type Target struct {
-	Fold *fold.Fold
+	Fold *runtime.Fold
 	// Name is the label "fold". It defaults to the bucket's name. A name that is in use gets a suffix, as in "edge#2".
 	Name string
 	// Exports is the fold's export scheduler, if it has one. The option Artifacts needs none.
@@ -34,7 +34,7 @@ type Collector struct {
 }
 
 // New returns a Collector of the folds.
-func New(folds ...*fold.Fold) *Collector {
+func New(folds ...*runtime.Fold) *Collector {
 	c := &Collector{}
 	for _, f := range folds {
 		c.Add(Target{Fold: f})
@@ -60,13 +60,13 @@ func (c *Collector) Add(t Target) {
 }
 
 // Remove removes a fold. Until then, a closed fold is reported as stopped.
-func (c *Collector) Remove(f *fold.Fold) {
+func (c *Collector) Remove(f *runtime.Fold) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.remove(f)
 }
 
-func (c *Collector) remove(f *fold.Fold) {
+func (c *Collector) remove(f *runtime.Fold) {
 	c.targets = slices.DeleteFunc(c.targets, func(t Target) bool { return t.Fold == f })
 }
 
@@ -102,9 +102,9 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 }
 
 // withScheduler describes a scheduler's artifacts. A fold that also has the option Artifacts gets the worse of each problem.
-func withScheduler(own *fold.ExportStatus, s rounds.Status) *fold.ExportStatus {
-	own = cmp.Or(own, &fold.ExportStatus{})
-	e := &fold.ExportStatus{AtRisk: s.AtRisk || own.AtRisk, Failures: max(s.Failures, own.Failures)}
+func withScheduler(own *runtime.ExportStatus, s rounds.Status) *runtime.ExportStatus {
+	own = cmp.Or(own, &runtime.ExportStatus{})
+	e := &runtime.ExportStatus{AtRisk: s.AtRisk || own.AtRisk, Failures: max(s.Failures, own.Failures)}
 	if s.Outlook.HasNewest {
 		e.Newest = s.Outlook.Newest.Manifest.Created
 	}
@@ -113,7 +113,7 @@ func withScheduler(own *fold.ExportStatus, s rounds.Status) *fold.ExportStatus {
 
 // scrape sends the samples of one fold.
 type scrape struct {
-	fold.Status
+	runtime.Status
 	name   string
 	metric metric
 	ch     chan<- prometheus.Metric
@@ -123,7 +123,7 @@ func (s *scrape) set(v float64, labels ...string) {
 	s.send(prometheus.NewConstMetric(s.metric.desc, s.metric.kind, v, append(labels, s.Bucket, s.name)...))
 }
 
-func (s *scrape) histogram(h fold.Durations, label string) {
+func (s *scrape) histogram(h runtime.Durations, label string) {
 	buckets := map[float64]uint64{}
 	for bound, n := range h.Buckets {
 		buckets[bound.Seconds()] = n

@@ -2,7 +2,7 @@ package foldprom
 
 import (
 	"github.com/typedfold/fold/internal/fold/owners"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // The first maxElections of a fold have a label value of their own. The rest share otherElections.
@@ -16,7 +16,7 @@ type electionSum struct {
 	leading, unfit, vacant, terms, failures float64
 }
 
-func sumElections(all []fold.ElectionStatus) map[string]electionSum {
+func sumElections(all []runtime.ElectionStatus) map[string]electionSum {
 	sums := map[string]electionSum{}
 	for i, e := range all {
 		label := owners.ElectionLabel(e.Name)

@@ -4,13 +4,13 @@ import (
 	"strconv"
 	"testing"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 func TestElectionLabelsAreBounded(t *testing.T) {
-	all := make([]fold.ElectionStatus, 1000)
+	all := make([]runtime.ElectionStatus, 1000)
 	for i := range all {
-		all[i] = fold.ElectionStatus{Name: strconv.Itoa(i), HasLeader: i != 999, Terms: 1}
+		all[i] = runtime.ElectionStatus{Name: strconv.Itoa(i), HasLeader: i != 999, Terms: 1}
 	}
 	sums := sumElections(all)
 	if got := sums[otherElections]; len(sums) != 101 || got != (electionSum{vacant: 1, terms: 900}) {

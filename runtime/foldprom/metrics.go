@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/sys/buildinfo"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -29,7 +29,7 @@ func define(name, help string, collect func(*scrape), labels ...string) metric {
 	return m
 }
 
-func perTable(name, help string, value func(fold.TableStatus) uint64) metric {
+func perTable(name, help string, value func(runtime.TableStatus) uint64) metric {
 	return define(name, help, func(s *scrape) {
 		for _, t := range s.Tables {
 			s.set(float64(value(t)), t.Name)
@@ -54,23 +54,23 @@ var metrics = []metric{
 
 	define("fold_flush_busy_seconds", "How long the longest-running call has run.", busy, "part"),
 	define("fold_flush_duration_seconds", "Time per commit, over all attempts.", func(s *scrape) {
-		s.histogram(s.HookTimes, string(fold.StuckHook))
-		s.histogram(s.CommitTimes, string(fold.StuckCommit))
+		s.histogram(s.HookTimes, string(runtime.StuckHook))
+		s.histogram(s.CommitTimes, string(runtime.StuckCommit))
 	}, "part"),
 	define("fold_flush_failures", "Consecutive failures of the current commit.", func(s *scrape) { s.set(float64(s.Failures)) }),
 
-	perTable("fold_updates_total", "Committed updates, including rejected ones.", func(t fold.TableStatus) uint64 { return t.Updates }),
-	perTable("fold_removed_total", "Committed deletes and purges.", func(t fold.TableStatus) uint64 { return t.Removed }),
-	perTable("fold_rejections_total", "Rejected updates.", func(t fold.TableStatus) uint64 { return t.Rejections }),
-	perTable("fold_unknown_enum_names_total", "Updates with an enum name that the schema lacks.", func(t fold.TableStatus) uint64 { return t.UnknownEnumNames }),
-	perTable("fold_rejected_keys", "Keys whose latest value is rejected.", func(t fold.TableStatus) uint64 { return t.RejectedKeys }),
-	perTable("fold_mass_delete_timestamp_seconds", "Unix time of the latest mass delete, or 0.", func(t fold.TableStatus) uint64 {
+	perTable("fold_updates_total", "Committed updates, including rejected ones.", func(t runtime.TableStatus) uint64 { return t.Updates }),
+	perTable("fold_removed_total", "Committed deletes and purges.", func(t runtime.TableStatus) uint64 { return t.Removed }),
+	perTable("fold_rejections_total", "Rejected updates.", func(t runtime.TableStatus) uint64 { return t.Rejections }),
+	perTable("fold_unknown_enum_names_total", "Updates with an enum name that the schema lacks.", func(t runtime.TableStatus) uint64 { return t.UnknownEnumNames }),
+	perTable("fold_rejected_keys", "Keys whose latest value is rejected.", func(t runtime.TableStatus) uint64 { return t.RejectedKeys }),
+	perTable("fold_mass_delete_timestamp_seconds", "Unix time of the latest mass delete, or 0.", func(t runtime.TableStatus) uint64 {
 		if t.MassDelete == nil {
 			return 0
 		}
 		return uint64(t.MassDelete.Last.Unix())
 	}),
-	perTable("fold_mass_change_timestamp_seconds", "Unix time of the latest mass change, or 0.", func(t fold.TableStatus) uint64 {
+	perTable("fold_mass_change_timestamp_seconds", "Unix time of the latest mass change, or 0.", func(t runtime.TableStatus) uint64 {
 		if t.MassChange == nil {
 			return 0
 		}
@@ -140,7 +140,7 @@ var metrics = []metric{
 
 	define("fold_side_failing", "1 while that part of the node's work in the side buckets fails.", func(s *scrape) {
 		for _, part := range task.Parts() {
-			s.set(flag(slices.ContainsFunc(s.Side, func(f fold.SideFailure) bool { return f.Part == part })), part)
+			s.set(flag(slices.ContainsFunc(s.Side, func(f runtime.SideFailure) bool { return f.Part == part })), part)
 		}
 	}, "part"),
 
@@ -161,19 +161,19 @@ var metrics = []metric{
 	define("fold_session_registrations_failing", "Sessions whose last registration failed.", func(s *scrape) { s.set(float64(s.Sessions.Failing)) }),
 
 	perReconciler("fold_reconcile_failing_keys", "Keys whose last call has failed.",
-		func(r fold.ReconcileStatus) float64 { return float64(r.Failing) }),
+		func(r runtime.ReconcileStatus) float64 { return float64(r.Failing) }),
 	perReconciler("fold_reconcile_queued_keys", "Keys that wait for their first call, or have changed.",
-		func(r fold.ReconcileStatus) float64 { return float64(r.Queued) }),
+		func(r runtime.ReconcileStatus) float64 { return float64(r.Queued) }),
 	perReconciler("fold_reconcile_busy_seconds", "How long the longest-running call has run.",
-		func(r fold.ReconcileStatus) float64 { return age(r.BusySince) }),
+		func(r runtime.ReconcileStatus) float64 { return age(r.BusySince) }),
 	perReconciler("fold_reconcile_first_pass_done", "1 once each initial key has been tried.",
-		func(r fold.ReconcileStatus) float64 { return flag(r.FirstPassDone) }),
+		func(r runtime.ReconcileStatus) float64 { return flag(r.FirstPassDone) }),
 	perReconciler("fold_reconcile_after_first_pass_failing", "1 if the last call of AfterFirstPass has failed.",
-		func(r fold.ReconcileStatus) float64 { return flag(r.AfterFirstPass != nil) }),
+		func(r runtime.ReconcileStatus) float64 { return flag(r.AfterFirstPass != nil) }),
 	perReconciler("fold_reconcile_calls_total", "Calls for keys.",
-		func(r fold.ReconcileStatus) float64 { return float64(r.Calls) }),
+		func(r runtime.ReconcileStatus) float64 { return float64(r.Calls) }),
 	perReconciler("fold_reconcile_failures_total", "Calls for keys that failed.",
-		func(r fold.ReconcileStatus) float64 { return float64(r.Failures) }),
+		func(r runtime.ReconcileStatus) float64 { return float64(r.Failures) }),
 
 	define("fold_export_age_seconds", "Age of the newest published artifact.", func(s *scrape) {
 		if s.Export != nil && !s.Export.Newest.IsZero() {
@@ -193,9 +193,9 @@ var metrics = []metric{
 }
 
 func states(s *scrape) {
-	for _, state := range []fold.State{
-		fold.StateOpening, fold.StateHydrating, fold.StateLive, fold.StateRepairing,
-		fold.StateWaiting, fold.StateStuck, fold.StateStopping, fold.StateStopped,
+	for _, state := range []runtime.State{
+		runtime.StateOpening, runtime.StateHydrating, runtime.StateLive, runtime.StateRepairing,
+		runtime.StateWaiting, runtime.StateStuck, runtime.StateStopping, runtime.StateStopped,
 	} {
 		s.set(flag(s.State == state), string(state))
 	}
@@ -212,7 +212,7 @@ func versions(s *scrape) {
 }
 
 func busy(s *scrape) {
-	for _, part := range []fold.StuckPart{fold.StuckHook, fold.StuckCommit, fold.StuckCallback, fold.StuckParse} {
+	for _, part := range []runtime.StuckPart{runtime.StuckHook, runtime.StuckCommit, runtime.StuckCallback, runtime.StuckParse} {
 		var since time.Time
 		if s.Busy != nil && s.Busy.Part == part {
 			since = s.Busy.Since
@@ -237,8 +237,8 @@ func writes(s *scrape) {
 // repairs reports every cause from the start, since increase() misses a series that begins at 1.
 func repairs(s *scrape) {
 	for _, cause := range []protocol.Cause{protocol.CauseExpired, protocol.CauseNoCursor, protocol.CauseReplaced, protocol.CauseRewound} {
-		if !slices.ContainsFunc(s.Repairs, func(c fold.RepairCount) bool { return c.Cause == cause.String() }) {
-			s.Repairs = append(s.Repairs, fold.RepairCount{Cause: cause.String()})
+		if !slices.ContainsFunc(s.Repairs, func(c runtime.RepairCount) bool { return c.Cause == cause.String() }) {
+			s.Repairs = append(s.Repairs, runtime.RepairCount{Cause: cause.String()})
 		}
 	}
 	for _, c := range s.Repairs {

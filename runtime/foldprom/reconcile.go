@@ -1,8 +1,8 @@
 package foldprom
 
-import fold "github.com/typedfold/fold/runtime"
+import runtime "github.com/typedfold/fold/runtime"
 
-func perReconciler(name, help string, value func(fold.ReconcileStatus) float64) metric {
+func perReconciler(name, help string, value func(runtime.ReconcileStatus) float64) metric {
 	return define(name, help, func(s *scrape) {
 		for _, r := range s.Reconcilers {
 			s.set(value(r), r.Table)

@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -123,7 +123,7 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 				}
 			}
 			testkit.Eventually(w, "it stops", func() bool { return stops.Err() != nil })
-			if !errors.Is(stops.Err(), fold.ErrLogRewound) || stops.Cursor().Revision() != 8 {
+			if !errors.Is(stops.Err(), runtime.ErrLogRewound) || stops.Cursor().Revision() != 8 {
 				t.Errorf("at %v: %v", stops.Cursor(), stops.Err())
 			}
 			testkit.Eventually(w, "it adopts", func() bool { s := adopts.Status(); return s.Repair != nil && s.Ready() == nil })

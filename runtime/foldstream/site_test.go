@@ -16,7 +16,7 @@ import (
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/server"
 )
 
@@ -55,7 +55,7 @@ func (w *world) fill(tail uint64) {
 	testkit.Eventually(w, "the stream is filled", func() bool {
 		now, err := w.c.Tail(w.ctx, addr)
 		if err == nil && now.SeqNum < tail {
-			_, _ = w.hits.AppendMatch(w.ctx, fold.Seq(now.SeqNum), &pb.Hit{}) // the next tail shows the result
+			_, _ = w.hits.AppendMatch(w.ctx, runtime.Seq(now.SeqNum), &pb.Hit{}) // the next tail shows the result
 		}
 		return err == nil && now.SeqNum == tail
 	})

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/vocabulary"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
@@ -26,7 +26,7 @@ import (
 // client.
 type Stream[E proto.Message] struct {
 	log    streamLog
-	source fold.StreamLog // set by Of
+	source runtime.StreamLog // set by Of
 	// words returns the vocabulary of binary records. It is a pointer so that a Stream stays comparable.
 	words *func() *vocabulary.Vocabulary
 }
@@ -45,7 +45,7 @@ func New[E proto.Message](c *client.Client, addr string) *Stream[E] {
 }
 
 // Log returns the stream as the source of a projection. It is for generated code.
-func (s *Stream[E]) Log() fold.StreamLog {
+func (s *Stream[E]) Log() runtime.StreamLog {
 	switch {
 	case s.source == nil:
 		return &projectionLog{streamLog: s.log}
@@ -57,7 +57,7 @@ func (s *Stream[E]) Log() fold.StreamLog {
 
 // Of returns a stream whose projections read source. If that has a method Client, all else goes through its result. It is for
 // package foldtest.
-func Of[E proto.Message](source fold.StreamLog) *Stream[E] {
+func Of[E proto.Message](source runtime.StreamLog) *Stream[E] {
 	var c *client.Client
 	if served, ok := source.(interface{ Client() *client.Client }); ok {
 		c = served.Client()
@@ -72,7 +72,7 @@ func (s *Stream[E]) Info(ctx context.Context) (kv.LogInfo, error) { return s.log
 
 // Append appends the records as one batch, as [client.Client.Append] does. It returns the number after the last of them,
 // which is what WaitApplied and the next AppendMatch take.
-func (s *Stream[E]) Append(ctx context.Context, records ...E) (fold.Seq, error) {
+func (s *Stream[E]) Append(ctx context.Context, records ...E) (runtime.Seq, error) {
 	batch, err := s.Encode(records...)
 	if err != nil {
 		return 0, err
@@ -81,7 +81,7 @@ func (s *Stream[E]) Append(ctx context.Context, records ...E) (fold.Seq, error) 
 }
 
 // AppendMatch is like Append, but returns a [*client.SequenceError] unless the first record gets the expected number.
-func (s *Stream[E]) AppendMatch(ctx context.Context, expected fold.Seq, records ...E) (fold.Seq, error) {
+func (s *Stream[E]) AppendMatch(ctx context.Context, expected runtime.Seq, records ...E) (runtime.Seq, error) {
 	batch, err := s.Encode(records...)
 	if err != nil {
 		return 0, err
@@ -89,11 +89,11 @@ func (s *Stream[E]) AppendMatch(ctx context.Context, expected fold.Seq, records 
 	return endOf(s.log.c.AppendMatch(ctx, s.log.addr, expected.Seq(), batch...))
 }
 
-func endOf(r *client.AppendResult, err error) (fold.Seq, error) {
+func endOf(r *client.AppendResult, err error) (runtime.Seq, error) {
 	if err != nil {
 		return 0, err
 	}
-	return fold.Seq(r.End.SeqNum), nil
+	return runtime.Seq(r.End.SeqNum), nil
 }
 
 // Encode returns the records in the form that package client takes, to add headers or to use a [client.Producer].
@@ -107,22 +107,22 @@ func (s *Stream[E]) Encode(records ...E) ([]client.Record, error) {
 
 // Read yields the records as [client.Client.Read] does. For one that can't be decoded it yields a [*fold.Rejection] and a
 // record without a Value, and goes on. That includes a binary record with a field to which the schema gives another wire type.
-func (s *Stream[E]) Read(ctx context.Context, o client.ReadOptions) iter.Seq2[fold.Record[E], error] {
-	return func(yield func(fold.Record[E], error) bool) {
+func (s *Stream[E]) Read(ctx context.Context, o client.ReadOptions) iter.Seq2[runtime.Record[E], error] {
+	return func(yield func(runtime.Record[E], error) bool) {
 		if s.log.err != nil {
-			yield(fold.Record[E]{}, s.log.err)
+			yield(runtime.Record[E]{}, s.log.err)
 			return
 		}
 		for raw, err := range s.log.c.Read(ctx, s.log.addr, o) {
 			if err != nil {
-				yield(fold.Record[E]{}, err)
+				yield(runtime.Record[E]{}, err)
 				return
 			}
 			u, value := updateOf(&raw), s.log.codec.Message.New().Interface().(E)
 			if err = s.decode(raw.Body, value); err != nil {
-				value, err = *new(E), fmt.Errorf("record %d of %s: %w", raw.SeqNum, s.log.addr, &fold.Rejection{Code: fold.ValueDecode, Err: err})
+				value, err = *new(E), fmt.Errorf("record %d of %s: %w", raw.SeqNum, s.log.addr, &runtime.Rejection{Code: runtime.ValueDecode, Err: err})
 			}
-			if !yield(fold.RecordOf(&u, value), err) {
+			if !yield(runtime.RecordOf(&u, value), err) {
 				return
 			}
 		}
@@ -159,10 +159,10 @@ func (s *Stream[E]) Campaign(ctx context.Context, ttl time.Duration) (*client.Te
 }
 
 // Fence installs a fencing token and returns the tail, as [client.Client.Fence] does.
-func (s *Stream[E]) Fence(ctx context.Context, token string) (fold.Seq, error) {
+func (s *Stream[E]) Fence(ctx context.Context, token string) (runtime.Seq, error) {
 	if s.log.err != nil {
 		return 0, s.log.err
 	}
 	tail, err := s.log.c.Fence(ctx, s.log.addr, token)
-	return fold.Seq(tail.SeqNum), err
+	return runtime.Seq(tail.SeqNum), err
 }

@@ -19,7 +19,7 @@ import (
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/novatest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -34,7 +34,7 @@ type world struct {
 	url  string
 	c    *client.Client
 	hits *tf.HitsStream
-	o    fold.ProjectionOptions
+	o    runtime.ProjectionOptions
 }
 
 func newWorld(t *testing.T) *world {
@@ -65,7 +65,7 @@ func (w *world) project(s *tf.HitsStream, dir string, step uint64) *tf.HitsProje
 func (w *world) want(p *tf.HitsProjection, hits uint64) {
 	w.Helper()
 	testkit.Check(p.WaitHydrated(w.ctx))
-	testkit.Check(p.WaitApplied(w.ctx, fold.Seq(testkit.Value(w.c.Tail(w.ctx, addr)).SeqNum)))
+	testkit.Check(p.WaitApplied(w.ctx, runtime.Seq(testkit.Value(w.c.Tail(w.ctx, addr)).SeqNum)))
 	if page, _, err := p.Page.Get(w.ctx, tf.PageKey{}); page.GetHits() != hits {
 		w.Errorf("page 0 is %v, %v; want %d hits", page, err, hits)
 	}
@@ -92,7 +92,7 @@ func TestRebuildTrimAndImport(t *testing.T) {
 	m := testkit.Value(p.Export(w.ctx, filepath.Join(exports, "a")))
 	testkit.Value(p.Decide(w.ctx, oneHit))
 	testkit.Value(w.c.Trim(w.ctx, addr, m.Cursor.Revision()))
-	if err := w.project(w.hits, t.TempDir(), 10).WaitHydrated(w.ctx); !errors.Is(err, fold.ErrCursorExpired) || !strings.Contains(fold.Hint(err), "Repair.Source") {
+	if err := w.project(w.hits, t.TempDir(), 10).WaitHydrated(w.ctx); !errors.Is(err, runtime.ErrCursorExpired) || !strings.Contains(runtime.Hint(err), "Repair.Source") {
 		t.Errorf("a new node without an artifact: %v", err)
 	}
 	accept, imported := artifact.Options{Kinds: []store.Kind{pebblestore.Kind()}, Bucket: addr}, filepath.Join(t.TempDir(), "store")
@@ -114,13 +114,13 @@ func TestAFieldWithAnotherWireTypeIsReported(t *testing.T) {
 			testkit.Must(t, err)
 			break
 		}
-		if !errors.As(err, new(*fold.Rejection)) || !strings.Contains(err.Error(), want) || r.Value != nil {
+		if !errors.As(err, new(*runtime.Rejection)) || !strings.Contains(err.Error(), want) || r.Value != nil {
 			t.Fatalf("record %d: %v, %v", r.SeqNum, r.Value, err)
 		}
 	}
 	w.o.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	p := w.project(w.hits, t.TempDir(), 1)
-	if _, err := p.Decide(w.ctx, oneHit); !errors.Is(err, fold.ErrUnknownEvent) || strings.Count(log.String(), want) != 1 {
+	if _, err := p.Decide(w.ctx, oneHit); !errors.Is(err, runtime.ErrUnknownEvent) || strings.Count(log.String(), want) != 1 {
 		t.Errorf("Decide: %v; want an unknown event and one warning", err)
 	}
 }
@@ -132,11 +132,11 @@ func TestRecreatedStreamStopsARunningProjection(t *testing.T) {
 	testkit.Value(p.Decide(w.ctx, oneHit))
 	testkit.Check(w.c.DeleteStream(w.ctx, addr))
 	testkit.Check(w.c.CreateStream(w.ctx, addr, client.StreamConfig{}))
-	var end fold.Seq
+	var end runtime.Seq
 	for range 5 {
 		end = testkit.Value(w.hits.Append(w.ctx, &pb.Hit{}))
 	}
-	if err := p.WaitApplied(w.ctx, end); !errors.Is(err, fold.ErrLogReplaced) || p.Cursor().Revision() != 1 {
+	if err := p.WaitApplied(w.ctx, end); !errors.Is(err, runtime.ErrLogReplaced) || p.Cursor().Revision() != 1 {
 		t.Errorf("at %v: %v", p.Cursor(), err)
 	}
 }
@@ -229,7 +229,7 @@ func TestFences(t *testing.T) {
 	for i, token := range []string{"b", "a", "b", "a"} {
 		tail := testkit.Value(w.hits.Fence(w.ctx, token))
 		end, err := p.Decide(w.ctx, oneHit)
-		if token == "a" && (err != nil || end != tail+1) || token == "b" && (!errors.Is(err, client.ErrFencedOut) || errors.Is(err, fold.ErrOutcomeUnknown)) {
+		if token == "a" && (err != nil || end != tail+1) || token == "b" && (!errors.Is(err, client.ErrFencedOut) || errors.Is(err, runtime.ErrOutcomeUnknown)) {
 			t.Errorf("fence %d: Decide = %d, %v", i, end, err)
 		}
 	}
@@ -262,7 +262,7 @@ func TestJSONHeadersKeysAndHalt(t *testing.T) {
 	}, w.o))
 	defer func() { testkit.Check(p.Close()) }()
 	at := testkit.Value(w.c.Append(w.ctx, addr, client.Record{Body: []byte(`{"text": "hi", "newer": 1}`), Headers: []client.Header{{Name: "x"}, {Name: "author", Value: []byte("a.b")}}}))
-	testkit.Check(p.WaitApplied(w.ctx, fold.Seq(1)))
+	testkit.Check(p.WaitApplied(w.ctx, runtime.Seq(1)))
 	if row, _, err := p.Note.GetRow(w.ctx, k); row.Value.GetText() != "hi" || row.Value.Author != "a.b" || row.Time.UnixMilli() != at.Start.Timestamp {
 		t.Errorf("row %v, %v", row, err)
 	}
@@ -271,7 +271,7 @@ func TestJSONHeadersKeysAndHalt(t *testing.T) {
 	}
 	testkit.Value(w.c.Append(w.ctx, addr, client.Record{Body: []byte("not JSON")}))
 	err := p.WaitApplied(w.ctx, testkit.Value(s.Append(w.ctx, &pb.Line{Text: "last"})))
-	if e, ok := errors.AsType[*fold.ApplyError](err); !ok || e.SeqNum != 1 || !errors.As(err, new(*fold.Rejection)) {
+	if e, ok := errors.AsType[*runtime.ApplyError](err); !ok || e.SeqNum != 1 || !errors.As(err, new(*runtime.Rejection)) {
 		t.Errorf("after a record that is not JSON: %v", err)
 	}
 	got := ""
@@ -289,7 +289,7 @@ func TestStartRefuses(t *testing.T) {
 	testkit.Check(w.project(w.hits, dir, 1).Close())
 	s := open(dir)
 	defer func() { testkit.Check(s.Close()) }()
-	start := func(stream *tf.HitsStream, s store.Store, o fold.ProjectionOptions) error {
+	start := func(stream *tf.HitsStream, s store.Store, o runtime.ProjectionOptions) error {
 		_, err := tf.ProjectHits(w.ctx, stream, s, func(*tf.HitsTx, tf.HitsRecord) error { return nil }, o)
 		return err
 	}
@@ -298,8 +298,8 @@ func TestStartRefuses(t *testing.T) {
 		"no client":  start(tf.NewHitsStream(nil, addr), s, w.o),
 		"no store":   start(w.hits, nil, w.o),
 		"belongs to": start(tf.NewHitsStream(w.c, "nova://test/other"), s, w.o),
-		"CacheBytes": start(w.hits, s, fold.ProjectionOptions{CacheBytes: -1}),
-		"Tables[0]":  start(w.hits, s, fold.ProjectionOptions{Tables: []fold.TableConfig{fold.ForTable(tf.NoteDesc)}}),
+		"CacheBytes": start(w.hits, s, runtime.ProjectionOptions{CacheBytes: -1}),
+		"Tables[0]":  start(w.hits, s, runtime.ProjectionOptions{Tables: []runtime.TableConfig{runtime.ForTable(tf.NoteDesc)}}),
 	} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)
@@ -312,15 +312,15 @@ func TestDecideAppendsNothingThatWouldHalt(t *testing.T) {
 	w := newWorld(t)
 	p := testkit.Value(tf.ProjectStrict(w.ctx, tf.NewStrictStream(w.c, addr), open(t.TempDir()), func(_ *tf.StrictTx, r tf.StrictRecord) error {
 		if r.Value.Text == "bad" {
-			return fold.RejectRecord(io.EOF)
+			return runtime.RejectRecord(io.EOF)
 		}
 		return nil
 	}, w.o))
 	defer func() { testkit.Check(p.Close()) }()
-	decide := func(text string) (fold.Seq, error) {
+	decide := func(text string) (runtime.Seq, error) {
 		return p.Decide(w.ctx, func(tf.StrictView) ([]*pb.Line, error) { return []*pb.Line{{Text: text}}, nil })
 	}
-	if _, err := decide("bad"); !errors.As(err, new(*fold.Rejection)) || errors.As(err, new(*fold.AppendedError)) {
+	if _, err := decide("bad"); !errors.As(err, new(*runtime.Rejection)) || errors.As(err, new(*runtime.AppendedError)) {
 		t.Errorf("a record that is rejected: %v", err)
 	}
 	if end, err := decide("good"); end != 1 || err != nil {

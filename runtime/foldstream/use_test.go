@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 func TestDecisionsThatAppendNothing(t *testing.T) {
@@ -23,7 +23,7 @@ func TestDecisionsThatAppendNothing(t *testing.T) {
 	refused := func(ctx context.Context, want error, during func()) {
 		t.Helper()
 		_, err := p.Decide(ctx, func(v tf.HitsView) ([]*pb.Hit, error) { during(); return oneHit(v) })
-		if tail := testkit.Value(w.c.Tail(w.ctx, addr)).SeqNum; !errors.Is(err, want) || errors.Is(err, fold.ErrOutcomeUnknown) || tail != 1 {
+		if tail := testkit.Value(w.c.Tail(w.ctx, addr)).SeqNum; !errors.Is(err, want) || errors.Is(err, runtime.ErrOutcomeUnknown) || tail != 1 {
 			t.Errorf("tail %d, error %v; want %v", tail, err, want)
 		}
 	}
@@ -50,7 +50,7 @@ func TestRacingNodesTakeEachSeatOnce(t *testing.T) {
 			}
 		}
 		if err := tx.Counter.Put(&pb.Counter{Group: c.Group, Name: c.Name, Total: c.Delta}); err != nil || c.Refuse {
-			return fold.RejectRecord(err)
+			return runtime.RejectRecord(err)
 		}
 		return nil
 	}
@@ -77,7 +77,7 @@ func TestRacingNodesTakeEachSeatOnce(t *testing.T) {
 	}
 	wg.Wait()
 	for _, p := range nodes {
-		testkit.Check(p.WaitApplied(w.ctx, fold.Seq(2+3*15)))
+		testkit.Check(p.WaitApplied(w.ctx, runtime.Seq(2+3*15)))
 		for seat := range int64(16) {
 			if n := testkit.Value(p.Counter.CountByTotal(w.ctx, seat)); n != 1 {
 				t.Errorf("seat %d is taken %d times", seat, n)

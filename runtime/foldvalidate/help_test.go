@@ -4,11 +4,11 @@ import (
 	"path/filepath"
 	"testing"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-func openStore(t testing.TB) fold.Store {
+func openStore(t testing.TB) runtime.Store {
 	t.Helper()
 	s, err := logstore.Open(filepath.Join(t.TempDir(), "fold.log"), logstore.Options{Durability: logstore.None})
 	if err != nil {

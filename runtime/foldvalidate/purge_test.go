@@ -14,7 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/ondisk"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/foldvalidate"
 	pb "github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1"
@@ -33,7 +33,7 @@ var purgedWord, keptWord = strings.Repeat("hunter2", 20), strings.Repeat("kept",
 
 // secretNode is a fold of the table Secret with a journal.
 type secretNode struct {
-	*fold.Fold
+	*runtime.Fold
 	t     *testing.T
 	log   *kvtest.Log
 	dir   string
@@ -69,8 +69,8 @@ func (n *secretNode) start() {
 	testkit.Must(n.t, err)
 	n.store, err = n.open(n.dir)
 	testkit.Must(n.t, err)
-	b := fold.NewBuilder(n.log, n.store, fold.Options{
-		Validator: validator, Logger: slog.New(slog.DiscardHandler), Journal: fold.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 1 << 20},
+	b := runtime.NewBuilder(n.log, n.store, runtime.Options{
+		Validator: validator, Logger: slog.New(slog.DiscardHandler), Journal: runtime.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 1 << 20},
 	})
 	_, err = pbfold.RegisterSecret(b)
 	testkit.Must(n.t, err)

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/row/secret"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // Validator implements fold.Validator with protovalidate. It is safe for concurrent use. Share one
@@ -91,7 +91,7 @@ func (v *Validator) Validate(m proto.Message) error {
 	default:
 		out.Violations = []Violation{{Text: clip(err.Error(), maxText)}}
 	}
-	rej := &fold.Rejection{Code: fold.Validation, Err: out}
+	rej := &runtime.Rejection{Code: runtime.Validation, Err: out}
 	if len(out.Violations) > 0 {
 		rej.Field = out.Violations[0].Field
 	}

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldvalidate"
 	vtv1 "github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1"
 	vt "github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1/validatetestv1fold"
@@ -28,15 +28,15 @@ func validator(t testing.TB) *foldvalidate.Validator {
 }
 
 // refused returns why a message is refused, or nil.
-func refused(t testing.TB, v *foldvalidate.Validator, m proto.Message) (*fold.Rejection, *foldvalidate.Error) {
+func refused(t testing.TB, v *foldvalidate.Validator, m proto.Message) (*runtime.Rejection, *foldvalidate.Error) {
 	t.Helper()
 	err := v.Validate(m)
 	if err == nil {
 		return nil, nil
 	}
-	var rej *fold.Rejection
+	var rej *runtime.Rejection
 	var e *foldvalidate.Error
-	if !errors.As(err, &rej) || !errors.As(err, &e) || rej.Code != fold.Validation {
+	if !errors.As(err, &rej) || !errors.As(err, &e) || rej.Code != runtime.Validation {
 		t.Fatalf("%v is no rejection by a rule: %T", err, err)
 	}
 	if len(e.Violations) == 0 || rej.Field != e.Violations[0].Field {
@@ -128,7 +128,7 @@ func TestRulesThatDoNotCompile(t *testing.T) {
 		t.Errorf("a rule that does not compile: %v", err)
 	}
 	log := kvtest.NewLog(kvtest.Options{Bucket: "test"})
-	b := fold.NewBuilder(log, openStore(t), fold.Options{Validator: validator(t)})
+	b := runtime.NewBuilder(log, openStore(t), runtime.Options{Validator: validator(t)})
 	if _, err := vt.RegisterBroken(b); err == nil || !strings.Contains(err.Error(), "register table Broken: its validator: rules of validatetest.v1.Broken.Deep") {
 		t.Errorf("a table whose rules do not compile: %v", err)
 	}
@@ -158,7 +158,7 @@ func TestConcurrentUse(t *testing.T) {
 // TestTableWithRules: a table validates writes and received values by its message's rules, after filling in the key fields.
 func TestTableWithRules(t *testing.T) {
 	v, log := validator(t), kvtest.NewLog(kvtest.Options{Bucket: "test"})
-	b := fold.NewBuilder(log, openStore(t), fold.Options{Validator: v, Logger: slog.New(slog.DiscardHandler)})
+	b := runtime.NewBuilder(log, openStore(t), runtime.Options{Validator: v, Logger: slog.New(slog.DiscardHandler)})
 	accounts, err := vt.RegisterAccount(b)
 	if err != nil {
 		t.Fatal(err)
@@ -168,7 +168,7 @@ func TestTableWithRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	w, ctx := vt.NewAccountWriter(log, fold.WithValidator(v)), testkit.Context(t)
+	w, ctx := vt.NewAccountWriter(log, runtime.WithValidator(v)), testkit.Context(t)
 	rev, err := w.Put(ctx, &vtv1.Account{Id: "abc", Parity: 1, Age: 7})
 	if err != nil {
 		t.Fatal(err)
@@ -176,8 +176,8 @@ func TestTableWithRules(t *testing.T) {
 	if err := f.WaitApplied(ctx, rev); err != nil {
 		t.Fatal(err)
 	}
-	var rej *fold.Rejection
-	if _, err := w.Put(ctx, &vtv1.Account{Id: "ab", Parity: 1}); !errors.As(err, &rej) || rej.Code != fold.Validation || rej.Field != "id" || rej.Table != "Account" || rej.Key != "account.ab" {
+	var rej *runtime.Rejection
+	if _, err := w.Put(ctx, &vtv1.Account{Id: "ab", Parity: 1}); !errors.As(err, &rej) || rej.Code != runtime.Validation || rej.Field != "id" || rej.Table != "Account" || rej.Key != "account.ab" {
 		t.Errorf("a short id: %v", err)
 	}
 	bad, err := proto.Marshal(&vtv1.Account{Age: 200, Parity: 1})
@@ -186,11 +186,11 @@ func TestTableWithRules(t *testing.T) {
 	}
 	log.Set("account.abc", string(bad))
 	last := log.Set("account.xy", "\x40\x01") // good but for the id, which only its key has
-	if err := f.WaitApplied(ctx, fold.Seq(last)); err != nil {
+	if err := f.WaitApplied(ctx, runtime.Seq(last)); err != nil {
 		t.Fatal(err)
 	}
 	row, ok, err := accounts.GetRow(ctx, vt.AccountKey{ID: "abc"})
-	if err != nil || !ok || row.Value.Age != 7 || row.Stale == nil || row.Stale.Field != "age" || row.Stale.Code != fold.Validation {
+	if err != nil || !ok || row.Value.Age != 7 || row.Stale == nil || row.Stale.Field != "age" || row.Stale.Code != runtime.Validation {
 		t.Errorf("the row under a bad value: %+v %v %v", row, ok, err)
 	}
 	if _, ok, err := accounts.Get(ctx, vt.AccountKey{ID: "xy"}); ok || err != nil {

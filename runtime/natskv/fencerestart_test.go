@@ -9,7 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -36,13 +36,13 @@ func TestServersKeepAFenceAcrossARestart(t *testing.T) {
 		wantErr(t, err, nil)
 
 		edit(func(c *jetstream.StreamConfig) { c.MaxAge = time.Hour })
-		_, err = fold.Fence(ctx, r.bucket, "hold")
+		_, err = runtime.Fence(ctx, r.bucket, "hold")
 		wantUnsupported(t, err, "MessageTTL")
 		edit(func(c *jetstream.StreamConfig) { c.AllowMsgTTL = true })
-		_, err = fold.Fence(ctx, r.bucket, "hold")
+		_, err = runtime.Fence(ctx, r.bucket, "hold")
 		wantUnsupported(t, err, "MarkerTTL")
 		edit(func(c *jetstream.StreamConfig) { c.SubjectDeleteMarkerTTL = time.Second })
-		_, err = fold.Fence(ctx, r.bucket, "hold")
+		_, err = runtime.Fence(ctx, r.bucket, "hold")
 		wantErr(t, err, nil)
 
 		edit(func(c *jetstream.StreamConfig) { c.MaxAge, c.Duplicates = time.Second, time.Second })
@@ -65,7 +65,7 @@ func TestServersKeepAFenceAcrossARestart(t *testing.T) {
 func TestFenceCanBeClearedWhereARestartRemovesIt(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required})
 	for range 2 {
-		_, err := fold.Fence(testkit.Context(t), r.bucket, "")
+		_, err := runtime.Fence(testkit.Context(t), r.bucket, "")
 		wantErr(t, err, nil)
 	}
 }

@@ -4,23 +4,23 @@ import (
 	"context"
 
 	"github.com/typedfold/fold/examples/adopt/gen/flags/v1/flagsv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // Flags is the result of Open.
 //
 // Deprecated: use DB.
 type Flags struct {
-	*fold.Fold
+	*runtime.Fold
 	Rows flagsv1fold.FlagTable
 }
 
 // Open serves what the store has, and follows the bucket from there until Close.
 //
 // Deprecated: use Follow.
-func Open(ctx context.Context, bucket fold.Bucket, store fold.Store) (*Flags, error) {
-	b := fold.NewBuilder(bucket, store, fold.Options{KeepRetrying: true})
-	rows, err := flagsv1fold.RegisterFlag(b, fold.Resident())
+func Open(ctx context.Context, bucket runtime.Bucket, store runtime.Store) (*Flags, error) {
+	b := runtime.NewBuilder(bucket, store, runtime.Options{KeepRetrying: true})
+	rows, err := flagsv1fold.RegisterFlag(b, runtime.Resident())
 	if err != nil {
 		return nil, err
 	}

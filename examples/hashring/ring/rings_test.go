@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
 	"github.com/typedfold/fold/examples/hashring/gen/ring/v1/ringv1fold"
@@ -17,10 +17,10 @@ import (
 func key(ring, id string) ringv1fold.OriginKey { return ringv1fold.OriginKey{Ring: ring, OriginID: id} }
 
 func put(ring, id string, weight uint32) ringv1fold.OriginEvent {
-	return ringv1fold.OriginEvent{Op: fold.OpPut, Key: key(ring, id), New: &ringv1.Origin{Ring: ring, OriginId: id, Address: id + ":80", Weight: weight}}
+	return ringv1fold.OriginEvent{Op: runtime.OpPut, Key: key(ring, id), New: &ringv1.Origin{Ring: ring, OriginId: id, Address: id + ":80", Weight: weight}}
 }
 
-func gone(op fold.Op, ring, id string) ringv1fold.OriginEvent {
+func gone(op runtime.Op, ring, id string) ringv1fold.OriginEvent {
 	return ringv1fold.OriginEvent{Op: op, Key: key(ring, id)}
 }
 
@@ -45,8 +45,8 @@ func TestHooksRebuildWhatABatchChanges(t *testing.T) {
 	}
 	api := r.Get("api")
 	batch := []ringv1fold.OriginEvent{
-		put("cdn", "o3", 2), gone(fold.OpDelete, "cdn", "o1"), put("cdn", "o4", 0), put("new", "n1", 1),
-		gone(fold.OpPurge, "cdn", "never.there"), gone(fold.OpAgedOut, "cdn", "o2"),
+		put("cdn", "o3", 2), gone(runtime.OpDelete, "cdn", "o1"), put("cdn", "o4", 0), put("new", "n1", 1),
+		gone(runtime.OpPurge, "cdn", "never.there"), gone(runtime.OpAgedOut, "cdn", "o2"),
 	}
 	for range 2 { // after a crash a batch may come again
 		old := r.Get("cdn")
@@ -67,7 +67,7 @@ func TestHooksRebuildWhatABatchChanges(t *testing.T) {
 	if r.Get("api") != api {
 		t.Error("a ring that the batch did not touch was rebuilt")
 	}
-	if err := r.ApplyOrigin(t.Context(), []ringv1fold.OriginEvent{put("cdn", "o4", 1), gone(fold.OpDelete, "new", "n1")}); err != nil {
+	if err := r.ApplyOrigin(t.Context(), []ringv1fold.OriginEvent{put("cdn", "o4", 1), gone(runtime.OpDelete, "new", "n1")}); err != nil {
 		t.Fatal(err)
 	}
 	if got := ids(r.Get("cdn")); !slices.Equal(got, []string{"o2", "o3", "o4"}) {

@@ -17,7 +17,7 @@ import (
 
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 
@@ -40,7 +40,7 @@ func jetStream(t *testing.T, srv *natstest.Server) jetstream.JetStream {
 	return js
 }
 
-func lazy(t *testing.T, srv *natstest.Server) fold.Bucket {
+func lazy(t *testing.T, srv *natstest.Server) runtime.Bucket {
 	t.Helper()
 	b, err := natskv.Lazy(jetStream(t, srv), Bucket, natskv.BucketConfig{})
 	if err != nil {
@@ -49,13 +49,13 @@ func lazy(t *testing.T, srv *natstest.Server) fold.Bucket {
 	return b
 }
 
-func openRouter(t *testing.T, bucket fold.Bucket, dir string) *Router {
+func openRouter(t *testing.T, bucket runtime.Bucket, dir string) *Router {
 	t.Helper()
 	s, err := pebblestore.Open(dir, pebblestore.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := Start(testkit.Context(t), bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)})
+	r, err := Start(testkit.Context(t), bucket, s, runtime.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err, s.Close())
 	}
@@ -102,7 +102,7 @@ func (e *edge) put(r *routesv1.Route) routesv1fold.RouteRev {
 	return rev
 }
 
-func (e *edge) applied(rev fold.Revision) {
+func (e *edge) applied(rev runtime.Revision) {
 	e.t.Helper()
 	if err := e.router.Fold().WaitApplied(e.ctx, rev); err != nil {
 		e.t.Fatal(err)
@@ -116,7 +116,7 @@ func (e *edge) settled() {
 	if err != nil {
 		e.t.Fatal(err)
 	}
-	e.applied(fold.Seq(info.Last))
+	e.applied(runtime.Seq(info.Last))
 }
 
 func get(h http.Handler, host, path string) (code int, body string) {
@@ -230,7 +230,7 @@ func TestServesItsDiskWhileNATSIsAway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first, err := Start(ctx, bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)})
+	first, err := Start(ctx, bucket, s, runtime.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -299,11 +299,11 @@ func TestHealth(t *testing.T) {
 		t.Errorf("readyz when hydrated: %d %q", code, body)
 	}
 	code, body := get(h, "admin", "/statusz")
-	var s fold.Status
+	var s runtime.Status
 	if err := json.Unmarshal([]byte(body), &s); err != nil || code != 200 {
 		t.Fatalf("statusz: %d %v\n%s", code, err, body)
 	}
-	if s.Bucket != Bucket || !s.Hydrated || s.State != fold.StateLive {
+	if s.Bucket != Bucket || !s.Hydrated || s.State != runtime.StateLive {
 		t.Errorf("statusz: %+v", s)
 	}
 	r.Drain()

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/schema"
 )
@@ -23,7 +23,7 @@ func (k natsKey) AppendKey(dst []byte) ([]byte, error) { return append(dst, k...
 
 // format returns the key with these values. If they are only the first ones, it returns the prefix of such keys.
 func (t *Table) format(values []any) (string, error) {
-	w := fold.WriteKey(make([]byte, 0, 96), "")
+	w := runtime.WriteKey(make([]byte, 0, 96), "")
 	for _, token := range t.Schema.Pattern {
 		if token.Var >= len(values) {
 			w = w.Lit("")
@@ -39,15 +39,15 @@ func (t *Table) format(values []any) (string, error) {
 	return string(key), err
 }
 
-func writeVar(w fold.KeyWriter, v *schema.Var, value any) fold.KeyWriter {
+func writeVar(w runtime.KeyWriter, v *schema.Var, value any) runtime.KeyWriter {
 	switch x := value.(type) {
 	case bool:
 		return w.Bool(x)
 	case [16]byte:
 		return w.UUID(x)
-	case fold.Time:
+	case runtime.Time:
 		return w.Time(v.Name, x)
-	case fold.Span:
+	case runtime.Span:
 		return w.Span(v.Name, x)
 	case int32:
 		return writeInteger(w, v, x)
@@ -78,7 +78,7 @@ func writeVar(w fold.KeyWriter, v *schema.Var, value any) fold.KeyWriter {
 	}
 }
 
-func writeInteger[T keyenc.FixedInteger](w fold.KeyWriter, v *schema.Var, n T) fold.KeyWriter {
+func writeInteger[T keyenc.FixedInteger](w runtime.KeyWriter, v *schema.Var, n T) runtime.KeyWriter {
 	switch v.Enc {
 	case keyenc.EncHex:
 		return w.Lit(string(keyenc.AppendHexInt(nil, n)))
@@ -92,7 +92,7 @@ func writeInteger[T keyenc.FixedInteger](w fold.KeyWriter, v *schema.Var, n T) f
 func (t *Table) parse(key string) ([]any, error) { return t.parseWith(key, readCanonical) }
 
 // readCanonical is readVar, and refuses a host or a path in another spelling.
-func readCanonical(r *fold.KeyReader, v *schema.Var) any {
+func readCanonical(r *runtime.KeyReader, v *schema.Var) any {
 	value := readVar(r, v)
 	switch v.Spelling {
 	case schema.MatchHost:
@@ -104,7 +104,7 @@ func readCanonical(r *fold.KeyReader, v *schema.Var) any {
 }
 
 // readAnySpelling is readVar, and converts a host or a path to its canonical spelling.
-func readAnySpelling(r *fold.KeyReader, v *schema.Var) any {
+func readAnySpelling(r *runtime.KeyReader, v *schema.Var) any {
 	value := readVar(r, v)
 	if v.Spelling != schema.MatchExact {
 		return rowcodec.Canonical(v.Spelling, value.(string))
@@ -112,8 +112,8 @@ func readAnySpelling(r *fold.KeyReader, v *schema.Var) any {
 	return value
 }
 
-func (t *Table) parseWith(key string, read func(*fold.KeyReader, *schema.Var) any) ([]any, error) {
-	r := fold.ReadKey(key)
+func (t *Table) parseWith(key string, read func(*runtime.KeyReader, *schema.Var) any) ([]any, error) {
+	r := runtime.ReadKey(key)
 	values := make([]any, len(t.Schema.Vars))
 	var badName error
 	for _, token := range t.Schema.Pattern {
@@ -128,7 +128,7 @@ func (t *Table) parseWith(key string, read func(*fold.KeyReader, *schema.Var) an
 		}
 		n, err := keyenc.ParseEnumName(v.Field().Enum(), r.Verbatim(v.Name))
 		if err != nil {
-			badName = &fold.Rejection{Code: fold.KeySegment, Key: key, Field: v.Name, Err: err}
+			badName = &runtime.Rejection{Code: runtime.KeySegment, Key: key, Field: v.Name, Err: err}
 		}
 		values[token.Var] = enumOf(v, n)
 	}
@@ -138,7 +138,7 @@ func (t *Table) parseWith(key string, read func(*fold.KeyReader, *schema.Var) an
 	return values, badName
 }
 
-func readVar(r *fold.KeyReader, v *schema.Var) any {
+func readVar(r *runtime.KeyReader, v *schema.Var) any {
 	switch v.Kind {
 	case keyenc.KindBool:
 		return r.Bool(v.Name)
@@ -172,14 +172,14 @@ func readVar(r *fold.KeyReader, v *schema.Var) any {
 	return r.ESC(v.Name)
 }
 
-func readInteger[T keyenc.FixedInteger](r *fold.KeyReader, v *schema.Var) T {
+func readInteger[T keyenc.FixedInteger](r *runtime.KeyReader, v *schema.Var) T {
 	switch v.Enc {
 	case keyenc.EncHex:
-		return fold.ReadHexInt[T](r, v.Name)
+		return runtime.ReadHexInt[T](r, v.Name)
 	case keyenc.EncDecimal:
-		return fold.ReadDecimal[T](r, v.Name)
+		return runtime.ReadDecimal[T](r, v.Name)
 	}
-	return fold.ReadInt[T](r, v.Name)
+	return runtime.ReadInt[T](r, v.Name)
 }
 
 func enumOf(v *schema.Var, n protoreflect.EnumNumber) protoreflect.Enum {
@@ -188,7 +188,7 @@ func enumOf(v *schema.Var, n protoreflect.EnumNumber) protoreflect.Enum {
 
 // keyOf returns the key of m. values has the key-only variables, and receives the others.
 func (t *Table) keyOf(m proto.Message, values []any) (natsKey, error) {
-	f := fold.RequiredFields(m, t.required...)
+	f := runtime.RequiredFields(m, t.required...)
 	for i := range t.Schema.Vars {
 		if v := &t.Schema.Vars[i]; !v.KeyOnly() {
 			values[i] = fieldVar(&f, v, m.ProtoReflect())
@@ -201,7 +201,7 @@ func (t *Table) keyOf(m proto.Message, values []any) (natsKey, error) {
 	return natsKey(key), err
 }
 
-func fieldVar(f *fold.KeyFields, v *schema.Var, m protoreflect.Message) any {
+func fieldVar(f *runtime.KeyFields, v *schema.Var, m protoreflect.Message) any {
 	for _, fd := range v.Path[:len(v.Path)-1] {
 		m = m.Get(fd).Message()
 	}
@@ -249,7 +249,7 @@ func (t *Table) fill(m proto.Message, k natsKey) error {
 	if err != nil {
 		return err
 	}
-	filler := fold.FillKey(m)
+	filler := runtime.FillKey(m)
 	for i, v := range t.Schema.Vars {
 		path := make([]int32, len(v.Path)) // empty for a key-only variable, which sets nothing
 		for j, fd := range v.Path {

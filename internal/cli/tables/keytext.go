@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/secret"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/schema"
 )
@@ -65,9 +65,9 @@ func varText(v *schema.Var, value any) (string, error) {
 		return x, nil
 	case [16]byte:
 		return string(keyenc.AppendUUID(nil, x)), nil
-	case fold.Time:
+	case runtime.Time:
 		return jsonString(&timestamppb.Timestamp{Seconds: x.Seconds, Nanos: x.Nanos})
-	case fold.Span:
+	case runtime.Span:
 		seconds, nanos := rowcodec.SignedSpan(x.Seconds, x.Nanos)
 		return jsonString(&durationpb.Duration{Seconds: seconds, Nanos: nanos})
 	case protoreflect.Enum:
@@ -122,7 +122,7 @@ func parseVar(v *schema.Var, text string) (any, error) {
 		return expect("a UUID of 36 characters", id, err)
 	case keyenc.KindTimestamp:
 		at, err := time.Parse(time.RFC3339Nano, text)
-		return expect("a time such as 2026-01-31T12:00:00Z", fold.TimeOf(at), err)
+		return expect("a time such as 2026-01-31T12:00:00Z", runtime.TimeOf(at), err)
 	case keyenc.KindDuration:
 		span, err := parseSpan(text)
 		return expect("a duration such as 1.5s", span, err)
@@ -148,13 +148,13 @@ func hexAdvice(v *schema.Var, text string) string {
 	return advice
 }
 
-func parseSpan(text string) (fold.Span, error) {
+func parseSpan(text string) (runtime.Span, error) {
 	var long durationpb.Duration
 	if protojson.Unmarshal([]byte(strconv.Quote(text)), &long) == nil {
-		return new(fold.KeyFields).Span("", &long), nil
+		return new(runtime.KeyFields).Span("", &long), nil
 	}
 	d, err := time.ParseDuration(text)
-	return fold.SpanOf(d), err
+	return runtime.SpanOf(d), err
 }
 
 // Choices returns the values of an enum or bool variable, and nil for any other.

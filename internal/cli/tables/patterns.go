@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/row/index"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -25,7 +25,7 @@ func patternRejection(bad *index.PatternError) error {
 	if bad == nil {
 		return nil
 	}
-	return &fold.Rejection{Code: fold.Validation, Field: bad.Field, Err: bad}
+	return &runtime.Rejection{Code: runtime.Validation, Field: bad.Field, Err: bad}
 }
 
 // isPatternError reports whether err is about a pattern. Those are checked last, so the row has passed all other checks.

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/cli"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -47,8 +47,8 @@ func (t *Table) Select(pairs []string) (*Selection, error) {
 	if s.Prefix, err = t.format(s.values[:leading]); err != nil {
 		return nil, err
 	}
-	if len(s.Prefix) > fold.MaxKeyBytes {
-		return nil, cli.Usage("", "the key has %d bytes, at most %d", len(s.Prefix), fold.MaxKeyBytes)
+	if len(s.Prefix) > runtime.MaxKeyBytes {
+		return nil, cli.Usage("", "the key has %d bytes, at most %d", len(s.Prefix), runtime.MaxKeyBytes)
 	}
 	if s.Prefix != "" {
 		s.scope, err = kv.Prefixes(s.Prefix)
@@ -76,7 +76,7 @@ func (s *Selection) set(pair string) error {
 	}
 	value, err := parseVar(&t.Schema.Vars[i], text)
 	if err == nil {
-		_, err = writeVar(fold.KeyWriter{}, &t.Schema.Vars[i], value).End()
+		_, err = writeVar(runtime.KeyWriter{}, &t.Schema.Vars[i], value).End()
 		err = errors.Unwrap(err)
 	}
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldvalidate"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
@@ -26,7 +26,7 @@ type Table struct {
 	Codec  *rowcodec.Table
 	Types  *dynamicpb.Types
 
-	desc     *fold.Desc[natsKey, proto.Message]
+	desc     *runtime.Desc[natsKey, proto.Message]
 	patterns *index.Table // nil if no index has any
 	required []string     // the key fields that can be unset
 	rules    func() (*foldvalidate.Validator, error)
@@ -43,7 +43,7 @@ func newTable(md protoreflect.MessageDescriptor, types *dynamicpb.Types) (*Table
 			t.required = append(t.required, v.Name)
 		}
 	}
-	t.desc = fold.NewDesc(fold.DescConfig[natsKey, proto.Message]{
+	t.desc = runtime.NewDesc(runtime.DescConfig[natsKey, proto.Message]{
 		ParseKey: func(key string) (natsKey, error) {
 			_, err := t.parse(key)
 			return natsKey(key), err
@@ -114,11 +114,11 @@ func (t *Table) Key(m proto.Message, keyOnly map[string]string) (string, error) 
 		}
 		text, ok := keyOnly[v.Name]
 		if !ok {
-			return "", &fold.Rejection{Code: fold.KeyFieldUnset, Field: v.Name, Err: errors.New("key field is not set")}
+			return "", &runtime.Rejection{Code: runtime.KeyFieldUnset, Field: v.Name, Err: errors.New("key field is not set")}
 		}
 		var err error
 		if values[i], err = parseVar(v, text); err != nil {
-			return "", &fold.Rejection{Code: fold.KeySegment, Field: v.Name, Err: err}
+			return "", &runtime.Rejection{Code: runtime.KeySegment, Field: v.Name, Err: err}
 		}
 	}
 	key, err := t.keyOf(m, values)

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -29,7 +29,7 @@ type noRules struct{}
 
 func (noRules) Validate(proto.Message) error { return nil }
 
-func (t *Table) encode(m proto.Message, keyOnly map[string]string, v fold.Validator) (kv.BatchOp, error) {
+func (t *Table) encode(m proto.Message, keyOnly map[string]string, v runtime.Validator) (kv.BatchOp, error) {
 	key, err := t.Key(m, keyOnly)
 	if err != nil {
 		return kv.BatchOp{}, err
@@ -45,15 +45,15 @@ func (t *Table) Patch(old *kv.Update, m proto.Message) (kv.BatchOp, error) {
 	_, err := t.writer(&r, t).Mutate(context.Background(), natsKey(old.Key), func(current proto.Message, _ bool) (proto.Message, error) {
 		err := rowcodec.Assign(current.ProtoReflect(), t.Codec.Respell(m, nil).ProtoReflect())
 		if at, ok := errors.AsType[*rowcodec.PathError](err); ok {
-			err = &fold.Rejection{Code: fold.ValueDecode, Field: at.Path, Err: errors.New(at.Why)}
+			err = &runtime.Rejection{Code: runtime.ValueDecode, Field: at.Path, Err: errors.New(at.Why)}
 		}
 		return current, err
 	})
 	return r.op, err
 }
 
-func (t *Table) writer(r *recorder, v fold.Validator) *fold.KeyedWriter[natsKey, proto.Message] {
-	return fold.NewKeyedWriter(r, t.desc, fold.WithLogicalBucket(t.Schema.Bucket), fold.WithValidator(v))
+func (t *Table) writer(r *recorder, v runtime.Validator) *runtime.KeyedWriter[natsKey, proto.Message] {
+	return runtime.NewKeyedWriter(r, t.desc, runtime.WithLogicalBucket(t.Schema.Bucket), runtime.WithValidator(v))
 }
 
 // recorder is a bucket that keeps one write instead of sending it. It has only the methods that PutAt and Mutate call.

@@ -18,7 +18,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -32,7 +32,7 @@ type site struct {
 	*testing.T
 	log   *kvtest.Log
 	store store.Store
-	fold  *fold.Fold
+	fold  *runtime.Fold
 }
 
 // withSite runs a test on the bucket "test", with the tables Route and Session, or on "tunnels", with the owned table Note.
@@ -42,7 +42,7 @@ func withSite(t *testing.T, bucket string, scope kv.Scope, test func(*site)) {
 		var err error
 		s.store, err = logstore.Open(filepath.Join(t.TempDir(), "store"), logstore.Options{})
 		testkit.Must(s, err)
-		b := fold.NewBuilder(s.log, s.store, fold.Options{Scope: scope, Logger: slog.New(slog.DiscardHandler)})
+		b := runtime.NewBuilder(s.log, s.store, runtime.Options{Scope: scope, Logger: slog.New(slog.DiscardHandler)})
 		if bucket == "tunnels" {
 			_, err = ownedv1fold.RegisterNote(b)
 		} else {

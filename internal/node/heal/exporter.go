@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/rounds"
@@ -55,7 +55,7 @@ type role struct {
 // exporter runs a node's export rounds.
 type exporter struct {
 	*Artifacts
-	fold  *fold.Fold
+	fold  *runtime.Fold
 	local store.Store
 	// requests carries the name of the artifact that a peer wants replaced, and changed a change of the node's role.
 	requests chan string
@@ -83,7 +83,7 @@ type exporter struct {
 }
 
 // Export answers the peers' requests and takes part in the export rounds, until f is closed. local is the store of f.
-func (a *Artifacts) Export(f *fold.Fold, local store.Store) {
+func (a *Artifacts) Export(f *runtime.Fold, local store.Store) {
 	e := &exporter{Artifacts: a, fold: f, local: local, requests: make(chan string, 1), changed: make(chan struct{}, 1), since: f.Cursor().Revision()}
 	f.ReportArtifact(time.Time{}, 0, false)
 	g := task.Of(f)
@@ -261,7 +261,7 @@ func (e *exporter) rest(err error) time.Duration {
 // so that any number of requests cause one export. again, if not 0, is when another look is worthwhile.
 func (e *exporter) consider(ctx context.Context, request *string) (again time.Duration, err error) {
 	own := e.role()
-	if own.log == 0 || e.fold.Status().State != fold.StateLive {
+	if own.log == 0 || e.fold.Status().State != runtime.StateLive {
 		return minLease, nil
 	}
 	info, err := e.Log.Info(ctx)

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -77,7 +77,7 @@ const maxPermitPause = 15 * time.Second
 
 // ObeyPermits adds a task that looks for the fleet's permit while a changed log has stopped f. It turns one that applies into
 // the store's own permit, which f then uses as it does that of fold adopt-log. local is the store of f.
-func ObeyPermits(c Config, f *fold.Fold, local store.Getter) {
+func ObeyPermits(c Config, f *runtime.Fold, local store.Getter) {
 	g, looks := task.Of(f), 0
 	look := func(ctx context.Context) (next task.Next, err error) {
 		if stop := f.Err(); !errors.Is(stop, kv.ErrLogReplaced) && !errors.Is(stop, kv.ErrLogRewound) {
@@ -125,7 +125,7 @@ func Permitted(ctx context.Context, js jetstream.JetStream, cursor kv.Cursor, kn
 	return ok && p.Applies(cursor, known, log)
 }
 
-func obey(ctx context.Context, c Config, f *fold.Fold, local store.Getter) error {
+func obey(ctx context.Context, c Config, f *runtime.Fold, local store.Getter) error {
 	p, ok, err := readPermit(ctx, c.JS, c.Bucket)
 	if !ok {
 		return err

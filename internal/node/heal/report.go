@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/typedfold/fold/internal/fold/task"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -46,8 +46,8 @@ func (d *downloadReport) attach(g *task.Group) {
 
 // follow ends the failures of a fold that needs no artifact any more. It repeats the others when the fold becomes live, since
 // a fold without a watch ignores some.
-func (d *downloadReport) follow(s fold.Status) {
-	live := s.State == fold.StateLive
+func (d *downloadReport) follow(s runtime.Status) {
+	live := s.State == runtime.StateLive
 	switch {
 	case live && s.Owed == "":
 		d.note(nil, listing, fetching, awaiting)

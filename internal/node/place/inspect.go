@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/store/layout"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -40,7 +40,7 @@ func (p *Place) isDamage(err error) bool {
 		return true
 	}
 	// The user's code may return the error of another store.
-	users := errors.As(err, new(*fold.HookError)) || errors.As(err, new(*fold.ApplyError))
+	users := errors.As(err, new(*runtime.HookError)) || errors.As(err, new(*runtime.ApplyError))
 	return errors.Is(err, store.ErrCorrupt) && !users
 }
 
@@ -80,10 +80,10 @@ func (p *Place) setAside(ctx context.Context, found error) error {
 
 // checkRows returns an error if a record does not parse, or an index entry has no row.
 func checkRows(ctx context.Context, g store.Getter) error {
-	if _, err := fold.DigestOf(ctx, g); err != nil {
+	if _, err := runtime.DigestOf(ctx, g); err != nil {
 		return err
 	}
-	report, _, err := fold.CheckIndexes(ctx, g)
+	report, _, err := runtime.CheckIndexes(ctx, g)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/store/layout"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
@@ -180,7 +180,7 @@ func (p *Place) durable(ctx context.Context) layout.Copy {
 }
 
 // keepTidy removes the stores that others leave, until f is closed.
-func (p *Place) keepTidy(f *fold.Fold) {
+func (p *Place) keepTidy(f *runtime.Fold) {
 	p.barred = f.Barred
 	tidy := func(ctx context.Context) (task.Next, error) {
 		if len(p.others()) > 0 {

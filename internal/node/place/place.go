@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/store/layout"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
@@ -70,13 +70,13 @@ func (p *Place) OpenStore(ctx context.Context) (store.Store, error) {
 
 // Opened keeps the origin up to date and the directory tidy, until f is closed. Nobody else may have f yet. After a copy, it waits
 // until f has the updates that the running process has applied since, unless f can't catch up or ctx ends.
-func (p *Place) Opened(ctx context.Context, f *fold.Fold) {
+func (p *Place) Opened(ctx context.Context, f *runtime.Fold) {
 	if !p.opts.Store.ReadOnly {
 		p.dir().Record(task.Of(f), p.store)
 	}
 	if p.onlyCopy != nil {
 		p.opts.Logger.Error("fold: serving what can be read of a damaged store; the node is not ready",
-			"store", p.Path, "err", p.onlyCopy.Error(), "hint", fold.Hint(p.onlyCopy))
+			"store", p.Path, "err", p.onlyCopy.Error(), "hint", runtime.Hint(p.onlyCopy))
 	}
 	if p.Copied() {
 		catchUp(ctx, f, p.source)

@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/unixsock"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/store"
@@ -210,7 +210,7 @@ func copyJournal(from, to string) error {
 }
 
 // catchUp waits until f has applied what the process at path has by now, for as long as f is starting.
-func catchUp(ctx context.Context, f *fold.Fold, path string) {
+func catchUp(ctx context.Context, f *runtime.Fold, path string) {
 	goal, _ := applied(ctx, path) // 0 if it has ended
 	for s := f.Status(); s.Applied < goal && s.Starting; s = f.Status() {
 		if backoff.Sleep(ctx, poll) != nil {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/condition"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 var duties = map[string]condition.Duty{
@@ -17,7 +17,7 @@ var duties = map[string]condition.Duty{
 	"export": condition.Export, "replace": condition.ReplaceStore, "wait": condition.ConfirmWait,
 }
 
-type status = fold.Status
+type status = runtime.Status
 
 // example gives a healthy node a condition, and lists the duties that it then loses.
 type example struct {
@@ -29,47 +29,47 @@ func examples(now time.Time) map[string]example {
 	const stale, frozen = "strict lead trust", "strict lead trust reconcile name export"
 	earlier := now.Add(-time.Hour)
 	return map[string]example{
-		"stopped":              {frozen, func(s *status) { s.State = fold.StateStopped }},
-		"stopping":             {frozen, func(s *status) { s.State = fold.StateStopping }},
+		"stopped":              {frozen, func(s *status) { s.State = runtime.StateStopped }},
+		"stopping":             {frozen, func(s *status) { s.State = runtime.StateStopping }},
 		"closed":               {frozen + " ready", func(s *status) { s.Closed = true }},
 		"damaged":              {frozen + " ready replace wait clean", func(s *status) { s.Store.Damage = "bad block" }},
 		"unusable":             {frozen + " ready replace wait", func(s *status) { s.Tables[0].Unusable = true }},
-		"stuck":                {frozen, func(s *status) { s.Stuck = &fold.Stuck{} }},
+		"stuck":                {frozen, func(s *status) { s.Stuck = &runtime.Stuck{} }},
 		"failing":              {frozen, func(s *status) { s.Failures = 1 }},
-		"projection_blocked":   {frozen + " ready", func(s *status) { s.Projection, s.Hydrated, s.State = true, false, fold.StateStopped }},
+		"projection_blocked":   {frozen + " ready", func(s *status) { s.Projection, s.Hydrated, s.State = true, false, runtime.StateStopped }},
 		"wrong_rows":           {stale + " ready export", func(s *status) { s.WrongRows = "a row is rejected" }},
 		"unknown_event":        {"", func(s *status) { s.UnknownEvent = "record 1" }},
 		"loading":              {stale + " ready export", func(s *status) { s.Hydrated, s.Resumed = false, false }},
 		"starting":             {stale + " ready", func(s *status) { s.Hydrated, s.Starting = false, true }},
 		"not_hydrated":         {stale, func(s *status) { s.Projection, s.Hydrated = true, false }},
 		"watch_down":           {stale, func(s *status) { s.WatchError = "no server" }},
-		"no_watch":             {stale, func(s *status) { s.State = fold.StateWaiting }},
-		"repairing":            {stale + " export", func(s *status) { s.State = fold.StateRepairing }},
+		"no_watch":             {stale, func(s *status) { s.State = runtime.StateWaiting }},
+		"repairing":            {stale + " export", func(s *status) { s.State = runtime.StateRepairing }},
 		"origin_lost":          {stale + " name", func(s *status) { s.OriginLostSince = earlier }},
 		"catching_up":          {stale, func(s *status) { s.CatchingUp = true }},
 		"uncounted":            {"strict", func(s *status) { s.Uncounted = true }},
-		"work_hangs":           {"live", func(s *status) { s.Elections = []fold.ElectionStatus{{HasLeader: true, WorkOverdueSince: earlier}} }},
+		"work_hangs":           {"live", func(s *status) { s.Elections = []runtime.ElectionStatus{{HasLeader: true, WorkOverdueSince: earlier}} }},
 		"no_batches":           {"", func(s *status) { s.FenceLacksBatches = true }},
 		"behind":               {"", func(s *status) { s.BehindSince = earlier }},
-		"mass_delete":          {"", func(s *status) { s.Tables[0].MassDelete = &fold.MassDelete{Last: now} }},
-		"mass_change":          {"", func(s *status) { s.Tables[0].MassChange = &fold.MassChange{Last: now} }},
+		"mass_delete":          {"", func(s *status) { s.Tables[0].MassDelete = &runtime.MassDelete{Last: now} }},
+		"mass_change":          {"", func(s *status) { s.Tables[0].MassChange = &runtime.MassChange{Last: now} }},
 		"rejected":             {"", func(s *status) { s.Tables[0].RejectedKeys = 1 }},
 		"set_aside":            {"", func(s *status) { s.SetAside, s.LastSetAsideAt = 1, now }},
 		"unmatched":            {"", func(s *status) { s.LastUnmatched, s.LastUnmatchedAt = "key", now }},
 		"disk_low":             {"", func(s *status) { s.Store.TotalBytes = 1 << 30 }},
-		"side_failing":         {"", func(s *status) { s.Side = []fold.SideFailure{{Part: "permit", Error: "denied"}} }},
-		"not_in_fleet":         {"", func(s *status) { s.Fleet = &fold.FleetStatus{Error: "denied"} }},
-		"export_old":           {"", func(s *status) { s.Export = &fold.ExportStatus{AtRisk: true} }},
-		"no_leader":            {"", func(s *status) { s.Elections = []fold.ElectionStatus{{VacantSince: earlier}} }},
+		"side_failing":         {"", func(s *status) { s.Side = []runtime.SideFailure{{Part: "permit", Error: "denied"}} }},
+		"not_in_fleet":         {"", func(s *status) { s.Fleet = &runtime.FleetStatus{Error: "denied"} }},
+		"export_old":           {"", func(s *status) { s.Export = &runtime.ExportStatus{AtRisk: true} }},
+		"no_leader":            {"", func(s *status) { s.Elections = []runtime.ElectionStatus{{VacantSince: earlier}} }},
 		"registration_failing": {"", func(s *status) { s.Sessions.Failing = 1 }},
-		"reconcile_failing":    {"", func(s *status) { s.Reconcilers = []fold.ReconcileStatus{{BusySince: earlier}} }},
+		"reconcile_failing":    {"", func(s *status) { s.Reconcilers = []runtime.ReconcileStatus{{BusySince: earlier}} }},
 		"unconfirmed":          {"", func(s *status) { s.Unconfirmed = 1 }},
 		"audit_pending":        {"", func(s *status) { s.Owed = "markers" }},
 	}
 }
 
 func healthy() status {
-	return status{State: fold.StateLive, Hydrated: true, Resumed: true, WatchUp: true, Tables: make([]fold.TableStatus, 1)}
+	return status{State: runtime.StateLive, Hydrated: true, Resumed: true, WatchUp: true, Tables: make([]runtime.TableStatus, 1)}
 }
 
 func TestEveryConditionAgainstEveryDuty(t *testing.T) {
@@ -90,7 +90,7 @@ func TestEveryConditionAgainstEveryDuty(t *testing.T) {
 					t.Errorf("%s is barred by %v, want barred: %v", name, s.Barred(duty), want)
 				}
 			}
-			if err, ok := errors.AsType[*fold.NotReadyError](s.Ready()); ok && err.Reason == "" {
+			if err, ok := errors.AsType[*runtime.NotReadyError](s.Ready()); ok && err.Reason == "" {
 				t.Errorf("no reason in %v", err)
 			}
 			if names := Names(&s, now); c.Alert != "" && (len(names) != 1 || Named(names[0]).Name != c.Name) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/condition"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // Problem is foldhttp.Problem. Text and Hint may quote an error or a path, so they stay on the node.
@@ -20,7 +20,7 @@ func Runbook(alert string) string {
 }
 
 // shown returns the conditions that an operator should look at.
-func shown(f *fold.Status, now time.Time) (all []condition.State) {
+func shown(f *runtime.Status, now time.Time) (all []condition.State) {
 	delayed := false
 	for _, c := range f.Conditions(now) {
 		if len(c.Findings) == 0 || c.Alert == "" || c.Delays && delayed {
@@ -32,7 +32,7 @@ func shown(f *fold.Status, now time.Time) (all []condition.State) {
 }
 
 // Of returns the problems of a fold, the most urgent one first.
-func Of(f *fold.Status, now time.Time) (all []Problem) {
+func Of(f *runtime.Status, now time.Time) (all []Problem) {
 	for _, c := range shown(f, now) {
 		for _, found := range c.Findings {
 			all = append(all, Problem{Alert: c.Alert, Text: found.Text, Hint: found.Hint, Runbook: Runbook(c.Alert)})
@@ -42,7 +42,7 @@ func Of(f *fold.Status, now time.Time) (all []Problem) {
 }
 
 // Names returns the alerts of a fold's problems, with no text that must stay on the node. A detail follows a colon.
-func Names(f *fold.Status, now time.Time) (names []string) {
+func Names(f *runtime.Status, now time.Time) (names []string) {
 	for _, c := range shown(f, now) {
 		for _, found := range c.Findings {
 			names = append(names, strings.TrimSuffix(nameOf(c.Row)+": "+found.Detail, ": "))
@@ -61,7 +61,7 @@ func nameOf(r condition.Row) string {
 // Named returns the condition for a result of Names, with the detail added to Short. One that only a newer node knows is
 // described by its name.
 func Named(name string) condition.Row {
-	for _, c := range (fold.Status{}).Conditions(time.Time{}) {
+	for _, c := range (runtime.Status{}).Conditions(time.Time{}) {
 		detail, ok := strings.CutPrefix(name, nameOf(c.Row))
 		if ok && c.Alert != "" && (detail == "" || detail[0] == ':') {
 			c.Short += detail

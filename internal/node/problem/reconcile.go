@@ -5,16 +5,16 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/condition"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // ReconcileFailure describes a failure in one line.
-func ReconcileFailure(f fold.ReconcileFailure) string {
+func ReconcileFailure(f runtime.ReconcileFailure) string {
 	return condition.FailedCall(f.Key, f.Attempts, f.Error)
 }
 
 // Reconciler says in one line what a table's Reconcile does.
-func Reconciler(r fold.ReconcileStatus, now time.Time) string {
+func Reconciler(r runtime.ReconcileStatus, now time.Time) string {
 	text := fmt.Sprintf("%d queued, %d running, %d failing", r.Queued, r.Running, r.Failing)
 	switch {
 	case r.Loading:

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/fold/owners"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 func firstLine(text string) string {
@@ -14,7 +14,7 @@ func firstLine(text string) string {
 }
 
 // Election says in one line what a node does in an election.
-func Election(e fold.ElectionStatus) string {
+func Election(e runtime.ElectionStatus) string {
 	leader := "no leader is known"
 	if e.HasLeader {
 		leader = "another node leads"
@@ -29,8 +29,8 @@ func Election(e fold.ElectionStatus) string {
 }
 
 // Sessions describes sessions in one line. It returns "" if there is nothing to report.
-func Sessions(s fold.SessionStatus) string {
-	if s == (fold.SessionStatus{}) {
+func Sessions(s runtime.SessionStatus) string {
+	if s == (runtime.SessionStatus{}) {
 		return ""
 	}
 	text := fmt.Sprintf("%d held", s.Held)

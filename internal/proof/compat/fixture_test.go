@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old/oldfold"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -41,7 +41,7 @@ func unpack(t *testing.T) fixture {
 	return fixture{dir, ns.URL(), testkit.Value(natskv.Open(testkit.Context(t), testkit.Value(jetstream.New(nc)), "edge", natskv.BucketConfig{}))}
 }
 
-func openStore(t *testing.T, backend, path string) fold.Store {
+func openStore(t *testing.T, backend, path string) runtime.Store {
 	t.Helper()
 	if backend == "pebble" {
 		return testkit.Value(pebblestore.Open(path, pebblestore.Options{}))
@@ -49,26 +49,26 @@ func openStore(t *testing.T, backend, path string) fold.Store {
 	return testkit.Value(logstore.Open(path, logstore.Options{}))
 }
 
-func emptyStore(t *testing.T) fold.Store {
+func emptyStore(t *testing.T) runtime.Store {
 	t.Helper()
 	return openStore(t, "log", filepath.Join(t.TempDir(), "store"))
 }
 
 // node is a running fold with the four tables.
 type node struct {
-	*fold.Fold
+	*runtime.Fold
 	routes   oldfold.RouteTable
 	samples  oldfold.SampleTable
 	pages    oldfold.PageTable
 	settings oldfold.SettingsTable
 }
 
-func start(t *testing.T, bucket fold.Bucket, s fold.Store, o fold.Options, routeOptions ...oldfold.RouteOption) node {
+func start(t *testing.T, bucket runtime.Bucket, s runtime.Store, o runtime.Options, routeOptions ...oldfold.RouteOption) node {
 	t.Helper()
-	b := fold.NewBuilder(bucket, s, o)
+	b := runtime.NewBuilder(bucket, s, o)
 	n := node{
 		routes:   testkit.Value(oldfold.RegisterRoute(b, routeOptions...)),
-		samples:  testkit.Value(oldfold.RegisterSample(b, fold.Resident())),
+		samples:  testkit.Value(oldfold.RegisterSample(b, runtime.Resident())),
 		pages:    testkit.Value(oldfold.RegisterPage(b)),
 		settings: testkit.Value(oldfold.RegisterSettings(b)),
 	}

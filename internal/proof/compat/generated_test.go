@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old"
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old/oldfold"
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
@@ -33,7 +33,7 @@ var (
 	at, took  = time.Unix(1796040000, 5e8), 1500 * time.Millisecond
 	sampleKey = oldfold.SampleKey{
 		SourceName: "eu-1", Blob: "\x00\xff", On: true, I: -5, U: 42, Di: -7, Du: 8, Hi: -1, Hl: 3, Hu: 42, Hul: 255,
-		Mode: old.Mode_MODE_ON, ID: id, At: fold.TimeOf(at), Took: fold.SpanOf(took),
+		Mode: old.Mode_MODE_ON, ID: id, At: runtime.TimeOf(at), Took: runtime.SpanOf(took),
 	}
 	sample = &old.Sample{
 		Source: &old.Sample_Source{Name: "eu-1"}, Blob: []byte{0, 0xFF}, On: new(true), I: -5, U: 42, Di: -7, Du: 8, Hi: -1, Hl: 3, Hu: 42, Hul: 255,
@@ -55,7 +55,7 @@ func checkOtherTables(t *testing.T, n node) {
 	equal(t, join(n.samples.Keys(ctx, oldfold.SampleBySourceName("eu-1")), oldfold.SampleKey.String), sampleKeyText)
 	equal(t, join(n.samples.ListByNumbers(ctx, true, -5, -7, 42, "y"), func(r oldfold.SampleRow) string { return r.Key.String() }), sampleKeyText)
 	equal(t, testkit.Value(n.samples.CountByStart(ctx, sampleKey.At, sampleKey.Took)), 1)
-	equal(t, testkit.Value(n.samples.CountByStart(ctx, sampleKey.At, fold.Span{})), 0)
+	equal(t, testkit.Value(n.samples.CountByStart(ctx, sampleKey.At, runtime.Span{})), 0)
 	equal(t, found(n.samples.GetByLength(ctx, sampleKey.Took, sampleKey.At)).Key, sampleKey)
 	row := found(n.pages.First(ctx, oldfold.PageBySite(id)))
 	equal(t, row.Key, pageKey)
@@ -69,31 +69,31 @@ func TestGeneratedEncodings(t *testing.T) {
 	testkit.Value(oldfold.NewSampleWriter(bucket).Put(ctx, sample))
 	testkit.Value(oldfold.NewPageWriter(bucket).CreateAt(ctx, pageKey, page))
 	testkit.Value(oldfold.NewSettingsWriter(bucket).Put(ctx, settings))
-	entry := func(key string) fold.RawEntry { return testkit.Value(bucket.Entry(ctx, key)).Update }
+	entry := func(key string) runtime.RawEntry { return testkit.Value(bucket.Entry(ctx, key)).Update }
 	equal(t, string(entry(sampleKeyText).Value), "\x0a\x00\x82\x01\x01x\x82\x01\x01y") // an empty source, and the tags
 	equal(t, string(entry("page."+uuid+".etc.app/2Econf").Value), "hello")
 	equal(t, string(entry("settings.global").Value), `{"maxConns":9}`)
-	checkOtherTables(t, start(t, bucket, emptyStore(t), fold.Options{}))
+	checkOtherTables(t, start(t, bucket, emptyStore(t), runtime.Options{}))
 
 	event, rejection := oldfold.ParseSample(entry(sampleKeyText))
 	equal(t, rejection, nil)
 	equal(t, event.Key, sampleKey)
 	equalProto(t, event.New, sample)
 
-	code := func(_ any, err error) fold.RejectCode {
-		if r, ok := errors.AsType[*fold.Rejection](err); ok {
+	code := func(_ any, err error) runtime.RejectCode {
+		if r, ok := errors.AsType[*runtime.Rejection](err); ok {
 			return r.Code
 		}
 		return 0
 	}
-	equal(t, code(oldfold.ParseSampleKey(strings.TrimSuffix(sampleKeyText, ".end"))), fold.KeyNoPattern)
-	equal(t, code(oldfold.SampleKeyOf(&old.Sample{})), fold.KeyFieldUnset)
-	equal(t, code(oldfold.NewPageWriter(bucket).PutAt(ctx, oldfold.PageKey{Path: "p"}, page)), fold.KeyValueMismatch)
+	equal(t, code(oldfold.ParseSampleKey(strings.TrimSuffix(sampleKeyText, ".end"))), runtime.KeyNoPattern)
+	equal(t, code(oldfold.SampleKeyOf(&old.Sample{})), runtime.KeyFieldUnset)
+	equal(t, code(oldfold.NewPageWriter(bucket).PutAt(ctx, oldfold.PageKey{Path: "p"}, page)), runtime.KeyValueMismatch)
 }
 
 func TestGeneratedReadsAndWrites(t *testing.T) {
 	ctx, bucket := testkit.Context(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"})
-	n, w := start(t, bucket, emptyStore(t), fold.Options{}), oldfold.NewRouteWriter(bucket)
+	n, w := start(t, bucket, emptyStore(t), runtime.Options{}), oldfold.NewRouteWriter(bucket)
 	key := func(domain string) oldfold.RouteKey { return oldfold.RouteKey{Tenant: "t", Domain: domain} }
 	row := func(domain, node string) *old.Route { return &old.Route{Tenant: "t", Domain: domain, Node: node} }
 
@@ -101,7 +101,7 @@ func TestGeneratedReadsAndWrites(t *testing.T) {
 	testkit.Must(t, n.WaitApplied(ctx, first))
 	before := testkit.Value(n.Snapshot())
 	defer before.Close()
-	next, stop := iter.Pull2(n.routes.Watch(ctx, []oldfold.RoutePrefix{oldfold.RouteByTenant("t")}, fold.WithInitial(), fold.WithOld()))
+	next, stop := iter.Pull2(n.routes.Watch(ctx, []oldfold.RoutePrefix{oldfold.RouteByTenant("t")}, runtime.WithInitial(), runtime.WithOld()))
 	defer stop()
 	event, err, _ := next()
 	testkit.Must(t, err)
@@ -112,25 +112,25 @@ func TestGeneratedReadsAndWrites(t *testing.T) {
 	testkit.Must(t, err)
 	equalProto(t, event.New, row("a", "n2"))
 	equalProto(t, found(event.Old()), row("a", "n1"))
-	if err := w.Delete(ctx, key("a"), fold.At(first)); !errors.As(err, new(*fold.ConflictError)) {
+	if err := w.Delete(ctx, key("a"), runtime.At(first)); !errors.As(err, new(*runtime.ConflictError)) {
 		t.Errorf("delete at an old revision: %v", err)
 	}
 
-	batch := fold.NewBatch(bucket)
+	batch := runtime.NewBatch(bucket)
 	w.PutIn(batch, row("c", "n1"))
 	w.CreateIn(batch, row("e", "n1"))
 	oldfold.NewPageWriter(bucket).PutInAt(batch, pageKey, page)
 	testkit.Must(t, batch.Commit(ctx))
 	rev, _ := w.RevIn(batch, key("e"))
-	equal(t, rev, fold.NewRev(key("e"), 4))
+	equal(t, rev, runtime.NewRev(key("e"), 4))
 	testkit.Must(t, n.WaitApplied(ctx, testkit.Value(w.Mutate(ctx, key("c"), func(r *old.Route, _ bool) (*old.Route, error) {
 		return row("c", r.GetNode()+"0"), nil
 	}))))
 
 	all := oldfold.RouteAll()
 	equal(t, join(n.routes.At(before).List(ctx, all), route), "t/a=n1@1")
-	equal(t, join(n.routes.List(ctx, all, fold.Reverse(), fold.Limit(2)), route), "t/e=n1@4, t/c=n10@6")
-	equal(t, join(n.routes.Range(ctx, fold.Excl(key("a")), fold.Incl(key("c"))), route), "t/c=n10@6")
+	equal(t, join(n.routes.List(ctx, all, runtime.Reverse(), runtime.Limit(2)), route), "t/e=n1@4, t/c=n10@6")
+	equal(t, join(n.routes.Range(ctx, runtime.Excl(key("a")), runtime.Incl(key("c"))), route), "t/c=n10@6")
 	equal(t, route(found(n.routes.Floor(ctx, all, key("b")))), "t/a=n2@2")
 	equal(t, route(found(n.routes.Ceil(ctx, all, key("d")))), "t/e=n1@4")
 	equal(t, testkit.Value(n.routes.Has(ctx, key("b"))), false)
@@ -155,7 +155,7 @@ func (r *recorder) ApplyRoute(_ context.Context, events []oldfold.RouteEvent) er
 func TestGeneratedHooks(t *testing.T) {
 	ctx, bucket, path := testkit.Context(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"}), t.TempDir()
 	run := func(hooks oldfold.RouteHooks, domain string) {
-		n := start(t, bucket, openStore(t, "pebble", path), fold.Options{}, oldfold.WithRouteHooks(hooks))
+		n := start(t, bucket, openStore(t, "pebble", path), runtime.Options{}, oldfold.WithRouteHooks(hooks))
 		testkit.Must(t, n.WaitApplied(ctx, testkit.Value(oldfold.NewRouteWriter(bucket).Put(ctx, &old.Route{Tenant: "t", Domain: domain, Node: "n1"}))))
 		testkit.Must(t, n.Close())
 	}

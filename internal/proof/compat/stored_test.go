@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old"
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old/oldfold"
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -54,11 +54,11 @@ func TestStoresAndArtifacts(t *testing.T) {
 
 // checkStored checks the contents of s and closes it. The bucket no longer has the values of the routes "missed" and
 // "stale", so a fold that discarded the store and hydrated again would fail.
-func checkStored(t *testing.T, fx fixture, s fold.Store) {
+func checkStored(t *testing.T, fx fixture, s runtime.Store) {
 	ctx := testkit.Context(t)
 	equal(t, s.Cursor().Revision(), 77)
-	n := start(t, fx.bucket, s, fold.Options{Repair: fold.RepairOptions{AuditEvery: -1}, Events: fold.Events{
-		Rebuild:       func(p fold.RebuildProgress) { t.Errorf("rebuild: %+v", p) },
+	n := start(t, fx.bucket, s, runtime.Options{Repair: runtime.RepairOptions{AuditEvery: -1}, Events: runtime.Events{
+		Rebuild:       func(p runtime.RebuildProgress) { t.Errorf("rebuild: %+v", p) },
 		RepairStarted: func(reason error) { t.Errorf("repair: %v", reason) },
 	}})
 	equal(t, n.Status().Updates, 0)
@@ -77,8 +77,8 @@ func checkStored(t *testing.T, fx fixture, s fold.Store) {
 func checkCommon(t *testing.T, n node) {
 	ctx := testkit.Context(t)
 	equalProto(t, found(n.routes.GetByCert(ctx, []byte{0xCA})).Value, &old.Route{Tenant: "acme", Domain: "a.com", Node: "n1", Cert: []byte{0xCA}})
-	equal(t, join(n.routes.Rejected(ctx), func(r *fold.Rejection) string {
-		equal(t, r.Code, fold.ValueDecode)
+	equal(t, join(n.routes.Rejected(ctx), func(r *runtime.Rejection) string {
+		equal(t, r.Code, runtime.ValueDecode)
 		return fmt.Sprintf("%s@%d", r.Key, r.Revision)
 	}), "route.acme.bad@76, route.acme.stale@75")
 	equal(t, n.Status().RejectedKeys, 2)
@@ -87,10 +87,10 @@ func checkCommon(t *testing.T, n node) {
 }
 
 // auditAndWrite lets the pending audit remove the route "missed", and replaces a rejected value.
-func auditAndWrite(t *testing.T, fx fixture, s fold.Store) node {
+func auditAndWrite(t *testing.T, fx fixture, s runtime.Store) node {
 	ctx, audited := testkit.Context(t), make(chan struct{}, 1)
-	n := start(t, fx.bucket, s, fold.Options{Repair: fold.RepairOptions{AuditEvery: time.Millisecond}, Events: fold.Events{
-		AuditDone: func(*fold.RepairReport) {
+	n := start(t, fx.bucket, s, runtime.Options{Repair: runtime.RepairOptions{AuditEvery: time.Millisecond}, Events: runtime.Events{
+		AuditDone: func(*runtime.RepairReport) {
 			select {
 			case audited <- struct{}{}:
 			default:
@@ -102,7 +102,7 @@ func auditAndWrite(t *testing.T, fx fixture, s fold.Store) node {
 	case <-ctx.Done():
 		t.Fatalf("no audit: %+v", n.Status())
 	}
-	w := oldfold.NewRouteWriter(fx.bucket, fold.WithFencingToken("gen-1"))
+	w := oldfold.NewRouteWriter(fx.bucket, runtime.WithFencingToken("gen-1"))
 	testkit.Must(t, n.WaitApplied(ctx, testkit.Value(w.Put(ctx, &old.Route{Tenant: "acme", Domain: "stale", Node: "n1"}))))
 	equal(t, join(n.routes.ListByNode(ctx, "n1"), route), "acme/a.com=n1@65, acme/stale=n1@78")
 	equal(t, join(n.routes.ListByNode(ctx, "n2"), route), "beta/é=n2@77")
@@ -110,11 +110,11 @@ func auditAndWrite(t *testing.T, fx fixture, s fold.Store) node {
 	testkit.Eventually(t, "no audit is pending", func() bool { return n.Status().Owed == "" }) // a routine one may have come due
 	equal(t, n.Status().RejectedKeys, 1)
 	testkit.Must(t, testkit.Value(n.VerifyIndexes(ctx)).Err())
-	equal(t, digest(t, n), digest(t, start(t, fx.bucket, emptyStore(t), fold.Options{})))
+	equal(t, digest(t, n), digest(t, start(t, fx.bucket, emptyStore(t), runtime.Options{})))
 	return n
 }
 
-func digest(t *testing.T, n node) fold.Digest {
+func digest(t *testing.T, n node) runtime.Digest {
 	s := testkit.Value(n.Snapshot())
 	defer s.Close()
 	return testkit.Value(s.Digest(testkit.Context(t)))
@@ -124,25 +124,25 @@ func TestFencedBucket(t *testing.T) {
 	fx, ctx := unpack(t), testkit.Context(t)
 	equal(t, fmt.Sprint(fx.bucket.Differences()), "[]")
 	equal(t, testkit.Value(fx.bucket.FenceRecord(ctx)).Token, "gen-1")
-	n := start(t, fx.bucket, emptyStore(t), fold.Options{})
+	n := start(t, fx.bucket, emptyStore(t), runtime.Options{})
 	equal(t, join(n.routes.List(ctx, oldfold.RouteAll()), route), "acme/a.com=n1@65, beta/é=n2@77")
 	equal(t, fmt.Sprint(n.Status().Unmatched), "map[other:1]")
 	checkCommon(t, n)
 
 	onlyWriter := func(installed string) {
 		for _, token := range []string{"", "gen-1", "gen-2"} {
-			w := oldfold.NewRouteWriter(fx.bucket, fold.WithFencingToken(token))
+			w := oldfold.NewRouteWriter(fx.bucket, runtime.WithFencingToken(token))
 			rev, err := w.Create(ctx, &old.Route{Tenant: installed, Domain: token, Node: "n3"})
 			if token == installed {
 				testkit.Must(t, err)
 				testkit.Must(t, n.WaitApplied(ctx, rev))
-			} else if fenced, ok := errors.AsType[*fold.FencedError](err); !ok || fenced.Installed != installed {
+			} else if fenced, ok := errors.AsType[*runtime.FencedError](err); !ok || fenced.Installed != installed {
 				t.Errorf("write with token %q under %q: %v", token, installed, err)
 			}
 		}
 	}
 	onlyWriter("gen-1")
-	testkit.Value(fold.Fence(ctx, fx.bucket, "gen-2"))
+	testkit.Value(runtime.Fence(ctx, fx.bucket, "gen-2"))
 	onlyWriter("gen-2")
 	equal(t, testkit.Value(n.routes.CountByNode(ctx, "n3")), 2)
 }

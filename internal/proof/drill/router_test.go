@@ -17,7 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -48,8 +48,8 @@ func router() error {
 	if err != nil {
 		return err
 	}
-	b := fold.NewBuilder(bucket, s, fold.Options{Logger: log, KeepRetrying: true})
-	routes, err := routesv1fold.RegisterRoute(b, fold.Resident(), routesv1fold.WithRouteHooks(hooks{}))
+	b := runtime.NewBuilder(bucket, s, runtime.Options{Logger: log, KeepRetrying: true})
+	routes, err := routesv1fold.RegisterRoute(b, runtime.Resident(), routesv1fold.WithRouteHooks(hooks{}))
 	if err != nil {
 		return err
 	}

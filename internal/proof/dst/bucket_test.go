@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/repair"
@@ -18,7 +18,7 @@ type plant struct {
 	store    func(store.Store) store.Store
 	bucket   func(kv.Bucket) kv.Bucket
 	artifact func(*memArtifact) repair.Artifact
-	options  func(*fold.RepairOptions)
+	options  func(*runtime.RepairOptions)
 }
 
 func (p plant) aStore(s store.Store) store.Store {

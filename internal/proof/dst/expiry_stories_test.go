@@ -3,7 +3,7 @@ package dst
 import (
 	"time"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -11,7 +11,7 @@ import (
 var (
 	anHour    = kvtest.Limits{MaxAge: time.Hour}
 	ttls      = kvtest.Limits{AllowTTL: true}
-	continues = fold.RepairOptions{Mode: fold.RepairContinue}
+	continues = runtime.RepairOptions{Mode: runtime.RepairContinue}
 )
 
 // agedOut lets a fold with sessions miss a write and a delete, which age out with the rows that it has. The sleeps of all stories are virtual.
@@ -77,7 +77,7 @@ var expiryStories = []*story{
 	{
 		name: "a mirrored row is replaced by a message that expires behind a slow watch", tables: sessions, limits: ttls,
 		// The gap looks like that of any overwritten key, so its audit is not urgent.
-		repair: fold.RepairOptions{AuditEvery: 20 * time.Second},
+		repair: runtime.RepairOptions{AuditEvery: 20 * time.Second},
 		before: func(w *world) {
 			w.write("s.1", "s.2")
 			w.follow()

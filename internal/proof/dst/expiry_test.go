@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -49,25 +49,25 @@ func (s *story) ownKey(digit string) string {
 
 // mayStop reports whether a schedule may end with a refusal. A mirror and RepairContinue never may: they adopt another log here.
 func (w *world) mayStop() bool {
-	return w.bent && w.story.tables != sessions && w.story.repair.Mode != fold.RepairContinue
+	return w.bent && w.story.tables != sessions && w.story.repair.Mode != runtime.RepairContinue
 }
 
 // tornFirstNode reports whether a first node stopped at kept rows without a cursor, which need an artifact.
 func (w *world) tornFirstNode(err error) bool {
-	refused := errors.Is(err, fold.ErrRepairRefused) && w.committed.IsNone()
-	return refused && w.has(crashTorn) && w.story.emptySource && w.story.tables == routes && w.story.repair.Mode == fold.RepairAuto
+	refused := errors.Is(err, runtime.ErrRepairRefused) && w.committed.IsNone()
+	return refused && w.has(crashTorn) && w.story.emptySource && w.story.tables == routes && w.story.repair.Mode == runtime.RepairAuto
 }
 
 // doubts reports whether the story ends without an artifact that has what the fold missed.
 func (s *story) doubts() bool { return s.tables != 0 && s.pending&kv.AuditListing != 0 }
 
 // load passes the rows of a table to the domain.
-func load[K fold.Key, V proto.Message](d *domain, rows iter.Seq2[fold.Row[K, V], error]) error {
+func load[K runtime.Key, V proto.Message](d *domain, rows iter.Seq2[runtime.Row[K, V], error]) error {
 	for row, err := range rows {
 		if err != nil {
 			return err
 		}
-		d.loaded(fold.KeyString(row.Key), row.Rev.Seq())
+		d.loaded(runtime.KeyString(row.Key), row.Rev.Seq())
 	}
 	return nil
 }
@@ -158,7 +158,7 @@ func (w *world) checkCommit(s store.Store, before map[string]row) error {
 		return err
 	}
 	// Without RepairContinue nothing is marked, and the pending audit is all that shows a doubt.
-	return w.checkDoubts(e, unmarked != nil || w.story.repair.Mode != fold.RepairContinue && e.pending.Why&kv.AuditMarkers != 0)
+	return w.checkDoubts(e, unmarked != nil || w.story.repair.Mode != runtime.RepairContinue && e.pending.Why&kv.AuditMarkers != 0)
 }
 
 // checkDoubts checks that no kept row is silently wrong up to the cursor, unless the log is about to correct it or an

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"sync"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -18,7 +18,7 @@ import (
 type exports struct {
 	wg      sync.WaitGroup
 	started chan struct{}
-	fold    func() *fold.Fold
+	fold    func() *runtime.Fold
 
 	dir  string
 	done []exported
@@ -45,7 +45,7 @@ func (x *exports) ask(w *world) {
 }
 
 // export makes one artifact. A fold that ends meanwhile may refuse it.
-func (x *exports) export(w *world, f *fold.Fold) error {
+func (x *exports) export(w *world, f *runtime.Fold) error {
 	if x.dir == "" {
 		dir, err := os.MkdirTemp(w.dir, "exports-")
 		if err != nil {

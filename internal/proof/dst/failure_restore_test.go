@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/repair"
 )
@@ -32,7 +32,7 @@ func TestFailure_CursorExpired_BucketEvictsCurrentValues(t *testing.T) {
 
 func TestFailure_CursorExpired_BucketEvictsCurrentValues_NoSource(t *testing.T) {
 	failing(t, &story{limits: evicts, before: missed}, func(w *world) {
-		w.wantStop(fold.ErrRepairRefused, "there is no source of artifacts")
+		w.wantStop(runtime.ErrRepairRefused, "there is no source of artifacts")
 	})
 }
 
@@ -48,7 +48,7 @@ func TestFailure_EveryMessageSuperseded(t *testing.T) {
 		w.exporter("old", 3, -1)
 		w.write("n.c", "n.a", "n.b", "n.c", "n.a", "n.b")
 	}}, func(w *world) {
-		w.wantStop(fold.ErrRepairRefused, "is not ahead of the fold's cursor 3")
+		w.wantStop(runtime.ErrRepairRefused, "is not ahead of the fold's cursor 3")
 		w.exporter("new", 9, -1)
 		w.write("n.a")
 		w.wantConverged("restore")
@@ -57,7 +57,7 @@ func TestFailure_EveryMessageSuperseded(t *testing.T) {
 
 // TestFailure_EvictionTurnedOff: earlier evictions are remembered permanently.
 func TestFailure_EvictionTurnedOff(t *testing.T) {
-	for _, mode := range []fold.RepairOptions{{}, {Mode: fold.RepairRelist}} {
+	for _, mode := range []runtime.RepairOptions{{}, {Mode: runtime.RepairRelist}} {
 		t.Run(mode.Mode.String(), func(t *testing.T) {
 			failing(t, &story{limits: evicts, repair: mode, before: func(w *world) {
 				w.write("n.old", "n.dead", "n.both")
@@ -73,8 +73,8 @@ func TestFailure_EvictionTurnedOff(t *testing.T) {
 				if _, at := w.onDisk(); !at.SeenEvicting {
 					t.Fatalf("the cursor %v forgot", at)
 				}
-				if mode.Mode == fold.RepairRelist {
-					w.wantStop(fold.ErrRepairRefused, "evicts current values, or did")
+				if mode.Mode == runtime.RepairRelist {
+					w.wantStop(runtime.ErrRepairRefused, "evicts current values, or did")
 					return
 				}
 				w.wantConverged("restore")
@@ -96,14 +96,14 @@ func TestFailure_WriteAgedOutBeforeAnyNodeFoldedIt(t *testing.T) {
 		w.write("n.gone", "n.both")
 		w.log.EvictTo(6)
 	}}, func(w *world) {
-		w.wantStop(fold.ErrRepairRefused, "outside the bucket's retention window, which starts at revision 6")
+		w.wantStop(runtime.ErrRepairRefused, "outside the bucket's retention window, which starts at revision 6")
 	})
 }
 
 func TestFailure_RelistOnABucketThatEvicts(t *testing.T) {
-	relist := fold.RepairOptions{Mode: fold.RepairRelist}
+	relist := runtime.RepairOptions{Mode: runtime.RepairRelist}
 	failing(t, &story{limits: evicts, repair: relist, before: missed}, func(w *world) {
-		w.wantStop(fold.ErrRepairRefused, "evicts current values")
+		w.wantStop(runtime.ErrRepairRefused, "evicts current values")
 		if w.log.Calls(kvtest.PointList) != 0 {
 			w.t.Error("the bucket was listed")
 		}
@@ -117,7 +117,7 @@ func TestFailure_Restore_NoArtifactAhead(t *testing.T) {
 		w.follow()
 		w.write(unseen...)
 		w.log.EvictTo(6)
-	}}, func(w *world) { w.wantStop(fold.ErrRepairRefused, "is not ahead of the fold's cursor 3") })
+	}}, func(w *world) { w.wantStop(runtime.ErrRepairRefused, "is not ahead of the fold's cursor 3") })
 }
 
 func TestFailure_Restore_StaleArtifact(t *testing.T) {
@@ -125,7 +125,7 @@ func TestFailure_Restore_StaleArtifact(t *testing.T) {
 		away(w)
 		w.write("n.more", "n.last")
 		w.log.EvictTo(9)
-	}}, func(w *world) { w.wantStop(fold.ErrRepairRefused, "outside the bucket's retention window") })
+	}}, func(w *world) { w.wantStop(runtime.ErrRepairRefused, "outside the bucket's retention window") })
 }
 
 // TestFailure_Restore_ArtifactGoesStaleMeanwhile: the log is read again after the artifact was fetched.
@@ -136,7 +136,7 @@ func TestFailure_Restore_ArtifactGoesStaleMeanwhile(t *testing.T) {
 		w.write("n.more", "n.last")
 	}, during: func(w *world) {
 		w.log.Inject(kvtest.Fault{At: kvtest.PointList, Do: func(l *kvtest.Log) { l.EvictTo(9) }})
-	}}, func(w *world) { w.wantStop(fold.ErrRepairRefused, "outside the bucket's retention window") })
+	}}, func(w *world) { w.wantStop(runtime.ErrRepairRefused, "outside the bucket's retention window") })
 }
 
 func TestFailure_Restore_ScopeNotCovered(t *testing.T) {
@@ -144,7 +144,7 @@ func TestFailure_Restore_ScopeNotCovered(t *testing.T) {
 		away(w)
 		w.artifacts[0].m.Scope = scopeOf("m.")
 		w.log.EvictTo(6)
-	}}, func(w *world) { w.wantStop(fold.ErrRepairRefused, "does not cover the fold's scope") })
+	}}, func(w *world) { w.wantStop(runtime.ErrRepairRefused, "does not cover the fold's scope") })
 }
 
 // TestFailure_Restore_SourceFails: a failure that may be temporary is retried, under the old cursor.
@@ -168,7 +168,7 @@ func TestFailure_Restore_SourceFails(t *testing.T) {
 func TestFailure_ArtifactInvalid(t *testing.T) {
 	failing(t, storyNamed(t, "expired at a start, restored"), func(w *world) {
 		w.fetch = func() error { return fmt.Errorf("torn: %w", repair.ErrArtifactInvalid) }
-		w.wantStop(fold.ErrRepairRefused, "torn")
+		w.wantStop(runtime.ErrRepairRefused, "torn")
 		w.fetch = nil
 		w.wantConverged("restore")
 	})
@@ -181,7 +181,7 @@ func TestFailure_LogReplaced(t *testing.T) {
 		w.follow()
 		w.log.Recreate()
 		w.write("n.c", "n.d", "n.e", "n.f")
-	}}, func(w *world) { stopsThenAdopts(w, fold.ErrLogReplaced) })
+	}}, func(w *world) { stopsThenAdopts(w, runtime.ErrLogReplaced) })
 }
 
 func TestFailure_LogRewound(t *testing.T) {
@@ -190,7 +190,7 @@ func TestFailure_LogRewound(t *testing.T) {
 		w.follow()
 		w.log.Rewind(2)
 		w.write("n.e")
-	}}, func(w *world) { stopsThenAdopts(w, fold.ErrLogRewound) })
+	}}, func(w *world) { stopsThenAdopts(w, runtime.ErrLogRewound) })
 }
 
 func stopsThenAdopts(w *world, match error) {
@@ -220,7 +220,7 @@ func TestFailure_DeleteMarkerVanished(t *testing.T) {
 			if err != nil {
 				w.t.Fatal(err)
 			}
-			if err := w.f.WaitApplied(hour(w.t), fold.Seq(w.head())); err != nil {
+			if err := w.f.WaitApplied(hour(w.t), runtime.Seq(w.head())); err != nil {
 				w.t.Fatal(err)
 			}
 			if s := w.f.Status(); !strings.Contains(s.Owed, "markers") {

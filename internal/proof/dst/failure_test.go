@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -86,7 +86,7 @@ func (w *world) wantStop(match error, why string) {
 	if !errors.Is(err, match) || !strings.Contains(err.Error(), why) || !errors.As(err, &hint) || hint.Hint() == "" {
 		w.t.Errorf("stopped with %v, want %v with %q and a hint", err, match, why)
 	}
-	if s := w.f.Status(); s.State != fold.StateStopped || !strings.Contains(s.Error, why) {
+	if s := w.f.Status(); s.State != runtime.StateStopped || !strings.Contains(s.Error, why) {
 		w.t.Errorf("status %s, error %q", s.State, s.Error)
 	}
 	for key := range before {
@@ -127,14 +127,14 @@ func TestFailure_StoreApply_Transient(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		synctest.Wait()
 		s := w.f.Status()
-		if s.Failures < 1 || s.Applied != 1 || s.State == fold.StateStopped {
+		if s.Failures < 1 || s.Applied != 1 || s.State == runtime.StateStopped {
 			w.t.Errorf("after a failed apply: %+v", s)
 		}
 		w.mu.Lock()
 		w.faults = nil
 		w.mu.Unlock()
 		w.write("n.c")
-		if err := w.f.WaitApplied(hour(w.t), fold.Seq(4)); err != nil {
+		if err := w.f.WaitApplied(hour(w.t), runtime.Seq(4)); err != nil {
 			w.t.Fatal(err)
 		}
 		if s := w.f.Status(); s.Failures != 0 || s.Updates != 4 {
@@ -157,8 +157,8 @@ func TestFailure_StoreApply_SixteenInARow(t *testing.T) {
 	}}, func(w *world) {
 		w.faults = []storeFault{{stuck, 1}}
 		w.wantStop(errDisk, "failed 16 consecutive times")
-		var failStop *fold.FailStopError
-		if err := w.f.Err(); !errors.As(err, &failStop) || failStop.Failures != fold.MaxFailures || failStop.Cursor.Revision() != 1 {
+		var failStop *runtime.FailStopError
+		if err := w.f.Err(); !errors.As(err, &failStop) || failStop.Failures != runtime.MaxFailures || failStop.Cursor.Revision() != 1 {
 			w.t.Errorf("stopped with %v", err)
 		}
 		w.faults = nil
@@ -193,7 +193,7 @@ func TestFailure_Listing(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
 		s := w.f.Status()
-		if s.State != fold.StateWaiting && s.State != fold.StateRepairing || !strings.Contains(s.WatchError, kvtest.ErrInjected.Error()) || s.Applied != at.Revision() {
+		if s.State != runtime.StateWaiting && s.State != runtime.StateRepairing || !strings.Contains(s.WatchError, kvtest.ErrInjected.Error()) || s.Applied != at.Revision() {
 			w.t.Errorf("while listings fail: %+v", s)
 		}
 		if row, ok, err := w.routes.GetRow(hour(w.t), keyOf("route.n.dead")); err != nil || !ok {
@@ -211,7 +211,7 @@ func TestFailure_Listing(t *testing.T) {
 			w.t.Errorf("%d watches are open, after %d more calls of Open", n, w.log.Calls(kvtest.PointOpen)-opens)
 		}
 		w.log.ClearFaults()
-		if err := w.f.WaitApplied(hour(w.t), fold.Seq(w.head())); err != nil {
+		if err := w.f.WaitApplied(hour(w.t), runtime.Seq(w.head())); err != nil {
 			w.t.Fatal(err)
 		}
 		if rows, err := rowsOf(w.store); err != nil || differ(rows, w.expected()) != "" {
@@ -228,8 +228,8 @@ func TestFailure_CursorExpired_BucketKeepsCurrentValues(t *testing.T) {
 }
 
 func TestFailure_CursorExpired_RepairsOff(t *testing.T) {
-	off := fold.RepairOptions{Mode: fold.RepairOff}
-	failing(t, &story{repair: off, before: relisted}, func(w *world) { w.wantStop(fold.ErrCursorExpired, "repairs are off") })
+	off := runtime.RepairOptions{Mode: runtime.RepairOff}
+	failing(t, &story{repair: off, before: relisted}, func(w *world) { w.wantStop(runtime.ErrCursorExpired, "repairs are off") })
 }
 
 func TestFailure_DataWithoutCursor(t *testing.T) {
@@ -239,8 +239,8 @@ func TestFailure_DataWithoutCursor(t *testing.T) {
 // TestFailure_DataWithoutCursor_RepairsOff: it stops, where a re-list would keep what was deleted.
 func TestFailure_DataWithoutCursor_RepairsOff(t *testing.T) {
 	off := *storyNamed(t, "data without a cursor, re-listed")
-	off.repair.Mode = fold.RepairOff
-	failing(t, &off, func(w *world) { w.wantStop(fold.ErrRepairRefused, "repairs are off") })
+	off.repair.Mode = runtime.RepairOff
+	failing(t, &off, func(w *world) { w.wantStop(runtime.ErrRepairRefused, "repairs are off") })
 }
 
 // TestFailure_WatchLost: the watch is opened again by itself, from where it was.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -20,7 +20,7 @@ func many(tenant string, n int) (keys []string) {
 	return keys
 }
 
-var adopts = fold.RepairOptions{AdoptNewLog: true}
+var adopts = runtime.RepairOptions{AdoptNewLog: true}
 
 // ownStories are those that the Rust library does not have: other logs, markers that vanish, and a log that changes
 // or misleads while it is listed.
@@ -100,7 +100,7 @@ var ownStories = []*story{
 	},
 	{
 		name:   "rewound without a trace, found by an audit and adopted",
-		repair: fold.RepairOptions{AdoptNewLog: true, AuditEvery: time.Minute}, anyRevision: true, clearsAudit: true, plans: "audit: list, adopt",
+		repair: runtime.RepairOptions{AdoptNewLog: true, AuditEvery: time.Minute}, anyRevision: true, clearsAudit: true, plans: "audit: list, adopt",
 		before: func(w *world) {
 			w.write("n.a", "n.b", "n.c")
 			w.follow()
@@ -110,7 +110,7 @@ var ownStories = []*story{
 	},
 	{
 		name:   "a delete marker vanished while it was away, audited",
-		repair: fold.RepairOptions{AuditEvery: time.Minute}, markersGo: true, clearsAudit: true, plans: "audit: list",
+		repair: runtime.RepairOptions{AuditEvery: time.Minute}, markersGo: true, clearsAudit: true, plans: "audit: list",
 		before: func(w *world) {
 			w.write("n.keep", "n.a", "n.dead")
 			w.follow()
@@ -120,7 +120,7 @@ var ownStories = []*story{
 	},
 	{
 		name:   "a delete marker vanished behind a watch that lagged, audited",
-		repair: fold.RepairOptions{AuditEvery: time.Minute}, markersGo: true, clearsAudit: true, plans: "audit: list",
+		repair: runtime.RepairOptions{AuditEvery: time.Minute}, markersGo: true, clearsAudit: true, plans: "audit: list",
 		before: func(w *world) {
 			w.write("n.keep", "n.a", "n.dead")
 			w.follow()
@@ -135,7 +135,7 @@ var ownStories = []*story{
 	},
 	{
 		name:   "delete markers vanished from a scope, audited under the brake",
-		repair: fold.RepairOptions{AuditEvery: time.Minute}, scope: []string{"n."}, markersGo: true, clearsAudit: true, plans: "audit: list",
+		repair: runtime.RepairOptions{AuditEvery: time.Minute}, scope: []string{"n."}, markersGo: true, clearsAudit: true, plans: "audit: list",
 		before: func(w *world) {
 			w.write("n.keep", "x.1")
 			w.write(many("n", 12)...)
@@ -150,7 +150,7 @@ var ownStories = []*story{
 	},
 	{
 		name:   "a key comes back while it is about to be deleted by an audit",
-		repair: fold.RepairOptions{AuditEvery: time.Minute}, markersGo: true, clearsAudit: true, plans: "audit: list",
+		repair: runtime.RepairOptions{AuditEvery: time.Minute}, markersGo: true, clearsAudit: true, plans: "audit: list",
 		before: func(w *world) {
 			w.write("n.keep")
 			w.write(many("n", 12)...)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -272,10 +272,10 @@ var mistakes = []mistake{
 		return plant{artifact: func(a *memArtifact) repair.Artifact { return poor{a, "route.n.gap"} }}
 	}},
 	{name: "a mirror stops at an expired cursor", story: "a mirror resumes after its cursor aged out", says: kv.ErrCursorExpired.Error(), plant: func() plant {
-		return plant{options: func(o *fold.RepairOptions) { o.Mode = fold.RepairOff }}
+		return plant{options: func(o *runtime.RepairOptions) { o.Mode = runtime.RepairOff }}
 	}},
 	{name: "a fold stops for lack of an artifact", story: "both kinds of table expired, continued", says: "repair refused", plant: func() plant {
-		return plant{options: func(o *fold.RepairOptions) { o.Mode = fold.RepairAuto }}
+		return plant{options: func(o *runtime.RepairOptions) { o.Mode = runtime.RepairAuto }}
 	}},
 	{name: "a sweep goes by a clock that is ahead", story: "TTLs end while a mirror is away and while it runs", says: "the current value", plant: func() plant {
 		return onBucket(&misled{info: func(i *kv.LogInfo) { i.ServerTime = i.ServerTime.Add(time.Hour) }})
@@ -287,7 +287,7 @@ var mistakes = []mistake{
 		return onBucket(&misled{info: func(i *kv.LogInfo) { i.Retention.History = false }})
 	}},
 	{name: "no audit follows an absence", story: "a mirrored row was replaced by a message that has expired", says: "after it left the bucket", plant: func() plant {
-		return plant{options: func(o *fold.RepairOptions) { o.AuditEvery = -1 }}
+		return plant{options: func(o *runtime.RepairOptions) { o.AuditEvery = -1 }}
 	}},
 	{name: "TTLs are not committed", story: "TTLs end while a mirror is away and while it runs", says: "session.eu.pa5 is", plant: dropping(byte(store.SpaceTTL))},
 	{name: "marks are not committed", story: "both kinds of table expired, continued", says: "the status counts", plant: dropping(byte(store.SpaceUnconfirmed))},

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -100,28 +100,28 @@ func (w *world) start() (*face, error) {
 	}
 	o.AdoptNewLog = o.AdoptNewLog || w.atLog != nil && logKinds[w.atLog.kind].recreates
 	o.Chunk, o.RunBytes, o.Scratch = 2, 16<<10, w.dir
-	events := fold.Events{RepairDone: w.repaired, AuditDone: w.repaired}
-	batch := fold.BatchOptions{Max: w.max}
+	events := runtime.Events{RepairDone: w.repaired, AuditDone: w.repaired}
+	batch := runtime.BatchOptions{Max: w.max}
 	if w.order == orderWindow {
 		batch.Window = window
 	}
 	b, top := w.plant.aBucket(&bucket{Log: w.log, w: w}), w.plant.aStore(w.store)
 	if w.face == faceFold {
-		return w.startFold(b, top, fold.Options{Scope: w.scope, Repair: o, Events: events, Batch: batch, OnApplied: w.applied, Logger: quiet})
+		return w.startFold(b, top, runtime.Options{Scope: w.scope, Repair: o, Events: events, Batch: batch, OnApplied: w.applied, Logger: quiet})
 	}
-	return w.startApplied(fold.WatchConfig{Watcher: b, Store: top, Reader: b, Scope: w.scope, Repair: o, Events: events, Batch: batch, OnApplied: w.applied, Logger: quiet})
+	return w.startApplied(runtime.WatchConfig{Watcher: b, Store: top, Reader: b, Scope: w.scope, Repair: o, Events: events, Batch: batch, OnApplied: w.applied, Logger: quiet})
 }
 
 // mostAtOnce is the number of repairs in one instant that counts as a busy loop.
 const mostAtOnce = 50
 
-func (w *world) repaired(r *fold.RepairReport) {
+func (w *world) repaired(r *runtime.RepairReport) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if n := len(w.plans); n > 0 && w.again { // the try before is no repair of its own
 		w.plans = w.plans[:n-1]
 	}
-	w.again = r.Error != "" && !strings.HasPrefix(r.Plan, "audit") && !strings.Contains(r.Error, fold.ErrRepairRefused.Error())
+	w.again = r.Error != "" && !strings.HasPrefix(r.Plan, "audit") && !strings.Contains(r.Error, runtime.ErrRepairRefused.Error())
 	w.reports = append(w.reports, r)
 	if n := len(w.reports) - mostAtOnce; n >= 0 && w.reports[n].Began.Equal(r.Began) && w.quit != nil {
 		w.breaks(fmt.Errorf("%d repairs without a pause, the last one %+v", mostAtOnce, *r))
@@ -134,7 +134,7 @@ func (w *world) repaired(r *fold.RepairReport) {
 }
 
 // applied checks that the reported cursor never goes back within a run, and is committed.
-func (w *world) applied(a fold.Applied) {
+func (w *world) applied(a runtime.Applied) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	was, first := w.told, !w.reported
@@ -151,7 +151,7 @@ func (w *world) applied(a fold.Applied) {
 }
 
 // register adds the story's tables, with hooks that feed the domain.
-func (w *world) register(b *fold.Builder) (err error) {
+func (w *world) register(b *runtime.Builder) (err error) {
 	d := w.domain
 	if w.story.tables != sessions {
 		w.routes, err = ft.RegisterRoute(b, ft.WithRouteHooks(ft.RouteHookFuncs{
@@ -178,8 +178,8 @@ func (w *world) register(b *fold.Builder) (err error) {
 	return err
 }
 
-func (w *world) startFold(b kv.Bucket, top store.Store, o fold.Options) (*face, error) {
-	builder := fold.NewBuilder(b, top, o)
+func (w *world) startFold(b kv.Bucket, top store.Store, o runtime.Options) (*face, error) {
+	builder := runtime.NewBuilder(b, top, o)
 	err := w.register(builder)
 	if err != nil {
 		return nil, err
@@ -187,10 +187,10 @@ func (w *world) startFold(b kv.Bucket, top store.Store, o fold.Options) (*face, 
 	at := top.Cursor()
 	settled, _ := store.Meta(top, "settled") // Start reports a store that can't be read
 	started := make(chan struct{})           // what runs meanwhile may want the fold before Start has returned
-	var f *fold.Fold
+	var f *runtime.Fold
 	var quitting sync.WaitGroup // a second Close would wait for the first one's lock, which stops the bubble's clock
 	w.mu.Lock()
-	w.exports.started, w.exports.fold = started, func() *fold.Fold { return f }
+	w.exports.started, w.exports.fold = started, func() *runtime.Fold { return f }
 	w.quit = sync.OnceFunc(func() {
 		quitting.Go(func() {
 			<-started
@@ -217,7 +217,7 @@ func (w *world) startFold(b kv.Bucket, top store.Store, o fold.Options) (*face, 
 	}}, nil
 }
 
-func (w *world) startApplied(c fold.WatchConfig) (*face, error) {
+func (w *world) startApplied(c runtime.WatchConfig) (*face, error) {
 	rows, err := rowsOf(w.store)
 	if err != nil {
 		return nil, err
@@ -233,7 +233,7 @@ func (w *world) startApplied(c fold.WatchConfig) (*face, error) {
 	w.mu.Unlock()
 	go func() {
 		defer close(ended)
-		_, end = fold.WatchApplied(ctx, c, func(u *kv.Update) (kv.Update, bool) { return *u, true },
+		_, end = runtime.WatchApplied(ctx, c, func(u *kv.Update) (kv.Update, bool) { return *u, true },
 			func(_ context.Context, updates []kv.Update) error {
 				for i := range updates {
 					w.domain.sees(updates[i].Key, updates[i].Op, updates[i].Reason, updates[i].Version.Seq())

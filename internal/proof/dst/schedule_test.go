@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
@@ -47,7 +47,7 @@ const (
 )
 
 // stuckFor is how many applies in a row fail under stuck: enough for a fail-stop, and for failures after it.
-const stuckFor = fold.MaxFailures + 2
+const stuckFor = runtime.MaxFailures + 2
 
 // storeFaultKinds are all of them, in a fixed order.
 var storeFaultKinds = []string{transient, crashBefore, crashAfter, crashTorn, shutdown, stuck}

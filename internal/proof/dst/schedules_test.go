@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -91,8 +91,8 @@ func (w *world) plain() bool { return len(w.faults) == 0 && w.atLog == nil }
 
 // mayEnd reports whether a run may end with err and be followed by another.
 func (w *world) mayEnd(err error) bool {
-	var failStop *fold.FailStopError
-	var late *fold.ShutdownError
+	var failStop *runtime.FailStopError
+	var late *runtime.ShutdownError
 	switch {
 	case err == nil:
 		return w.has(shutdown) || w.story.quits
@@ -110,7 +110,7 @@ func (w *world) mayEnd(err error) bool {
 
 // failsClosed reports whether a fold that was lied to stopped because it could not be sure.
 func failsClosed(err error) bool {
-	for _, refusal := range []error{kv.ErrLogRewound, kv.ErrLogReplaced, kv.ErrCursorExpired, fold.ErrRepairRefused} {
+	for _, refusal := range []error{kv.ErrLogRewound, kv.ErrLogReplaced, kv.ErrCursorExpired, runtime.ErrRepairRefused} {
 		if errors.Is(err, refusal) {
 			return true
 		}

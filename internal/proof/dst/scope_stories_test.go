@@ -6,7 +6,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // scopeStories cover scopes whose keys are rare, edited settings, and a real age limit.
@@ -74,7 +74,7 @@ var scopeStories = []*story{
 	},
 	{
 		name:   "a log whose markers stay needs no audit for its gaps",
-		limits: kvtest.Limits{Sealed: true}, repair: fold.RepairOptions{AuditEvery: time.Second}, clearsAudit: true,
+		limits: kvtest.Limits{Sealed: true}, repair: runtime.RepairOptions{AuditEvery: time.Second}, clearsAudit: true,
 		before: func(w *world) {
 			w.write("n.a", "n.dead", "n.again", "n.keep") // the last one proves that it is the same log
 			w.follow()

@@ -3,7 +3,7 @@ package dst
 import (
 	"time"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -126,10 +126,10 @@ var slipstreamStories = []*story{
 		},
 	},
 	{
-		name: "expired at a start, re-listed", repair: fold.RepairOptions{Mode: fold.RepairRelist}, plans: "relist", before: relisted,
+		name: "expired at a start, re-listed", repair: runtime.RepairOptions{Mode: runtime.RepairRelist}, plans: "relist", before: relisted,
 	},
 	{
-		name: "cut off for long, re-listed", repair: fold.RepairOptions{Mode: fold.RepairRelist}, plans: "relist",
+		name: "cut off for long, re-listed", repair: runtime.RepairOptions{Mode: runtime.RepairRelist}, plans: "relist",
 		before: func(w *world) {
 			w.write("n.a", "n.dead", "n.k")
 			w.follow()

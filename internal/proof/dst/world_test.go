@@ -18,7 +18,7 @@ import (
 
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/repair"
@@ -32,7 +32,7 @@ type story struct {
 	name   string
 	limits kvtest.Limits
 	scope  []string // prefixes of tenant.domain; none is the whole bucket
-	repair fold.RepairOptions
+	repair runtime.RepairOptions
 	// before is what happened until the fold starts, during what is to happen while it runs.
 	before, during func(w *world)
 	// plans are those of the repairs of a run without faults, in turn.
@@ -95,7 +95,7 @@ type world struct {
 	foreign   map[string]row // rows out of scope, which must not change
 	domain    *domain        // of this run
 	store     *faultStore    // of this run
-	f         *fold.Fold     // of faceFold, once it has started; written under mu
+	f         *runtime.Fold  // of faceFold, once it has started; written under mu
 	routes    ft.RouteTable
 	firstLoad uint64               // the log's head when the fold first started, if it had no cursor
 	steps     int                  // of story.then, played so far
@@ -119,7 +119,7 @@ type world struct {
 	reported  bool      // in this run
 	plans     []string
 	again     bool // the last report is of a try that another one follows
-	reports   []*fold.RepairReport
+	reports   []*runtime.RepairReport
 	broken    error  // the first invariant that did not hold
 	quit      func() // asks the fold to end
 	exports   exports
@@ -383,7 +383,7 @@ func (w *world) exporter(id string, from uint64, deliveries int) {
 	follow, stop := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() {
-		_, err := fold.WatchApplied(follow, fold.WatchConfig{Watcher: w.log, Scope: w.scope, Store: s, Logger: quiet},
+		_, err := runtime.WatchApplied(follow, runtime.WatchConfig{Watcher: w.log, Scope: w.scope, Store: s, Logger: quiet},
 			func(*kv.Update) (int, bool) { return 0, false }, func(context.Context, []int) error { return nil })
 		ended <- err
 	}()

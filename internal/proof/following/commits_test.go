@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -28,9 +28,9 @@ func (s *lateStore) Durable() kv.Cursor { return s.durable }
 // TestDurableFollowsTheStore: a revision is reported as durable only once the store reports it.
 func TestDurableFollowsTheStore(t *testing.T) {
 	log := rig.NewLog()
-	var last atomic.Pointer[fold.Applied]
+	var last atomic.Pointer[runtime.Applied]
 	s := &lateStore{Store: rig.OpenStore(t, rig.Backends[0], t.TempDir()), durable: kv.CursorAt(1)}
-	tb := rig.Start(t, log, s, rig.StartOptions{Fold: fold.Options{OnApplied: func(a fold.Applied) { last.Store(&a) }}})
+	tb := rig.Start(t, log, s, rig.StartOptions{Fold: runtime.Options{OnApplied: func(a runtime.Applied) { last.Store(&a) }}})
 	for _, name := range []string{"a", "b", "c"} {
 		rig.SetRoute(t, log, rig.Route("t", name, "n"))
 	}
@@ -65,7 +65,7 @@ func TestCountAfterAFoldWithoutTheTable(t *testing.T) {
 	count(1)
 
 	s := rig.OpenStore(t, rig.Backends[0], dir)
-	b := fold.NewBuilder(log, s, fold.Options{Logger: rig.Quiet})
+	b := runtime.NewBuilder(log, s, runtime.Options{Logger: rig.Quiet})
 	if _, err := ft.RegisterRouteMeta(b); err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func TestCountAfterAFoldWithoutTheTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	rev := rig.SetRoute(t, log, rig.Route("t", "more", "n"))
-	if err := f.WaitApplied(testkit.Context(t), fold.Seq(rev)); err != nil {
+	if err := f.WaitApplied(testkit.Context(t), runtime.Seq(rev)); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.Close(); err != nil {
@@ -101,7 +101,7 @@ func TestPoisonedStoreStopsTheFoldAtOnce(t *testing.T) {
 	case <-testkit.Context(t).Done():
 		t.Fatal("the fold is still running")
 	}
-	var retried *fold.FailStopError
+	var retried *runtime.FailStopError
 	if err := tb.Fold.Err(); tries != 1 || !errors.Is(err, store.ErrPoisoned) || errors.As(err, &retried) {
 		t.Errorf("%d tries, then %v", tries, err)
 	}
@@ -124,7 +124,7 @@ func TestSettlesAfterABulkHydrate(t *testing.T) {
 	settles := func(want int32) {
 		t.Helper()
 		s := &settledStore{Store: rig.OpenStore(t, rig.Backends[0], dir)}
-		tb := rig.Start(t, log, s, rig.StartOptions{Fold: fold.Options{Batch: fold.BatchOptions{BulkMax: 3}}})
+		tb := rig.Start(t, log, s, rig.StartOptions{Fold: runtime.Options{Batch: runtime.BatchOptions{BulkMax: 3}}})
 		tb.Hydrated(t)
 		tb.Close(t) // waits for what settles
 		if n := s.n.Load(); n != want {

@@ -10,7 +10,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -54,12 +54,12 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 	l.Bucket = rig.OpenBucket(t, l.JS, cfg)
 	put := func(id int64, ttl time.Duration) {
 		t.Helper()
-		if _, err := ft.NewSessionWriter(l.Bucket, fold.WithTTL(ttl)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: id}); err != nil {
+		if _, err := ft.NewSessionWriter(l.Bucket, runtime.WithTTL(ttl)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: id}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	events := make(chan ft.SessionEvent, 16)
-	await := func(op fold.Op, id int64) {
+	await := func(op runtime.Op, id int64) {
 		t.Helper()
 		select {
 		case e := <-events:
@@ -72,7 +72,7 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 	}
 	mirror := func() *rig.Tables {
 		t.Helper()
-		b := fold.NewBuilder(l.Bucket, l.Store(t, "mirror"), fold.Options{Logger: rig.Quiet})
+		b := runtime.NewBuilder(l.Bucket, l.Store(t, "mirror"), runtime.Options{Logger: rig.Quiet})
 		sessions, err := ft.RegisterSession(b, ft.WithSessionHooks(ft.SessionHookFuncs{Apply: func(_ context.Context, batch []ft.SessionEvent) error {
 			for _, e := range batch {
 				events <- e
@@ -101,19 +101,19 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 		if time.Since(began) >= max(cfg.MaxAge, ttl) {
 			return false
 		}
-		await(fold.OpPut, id)
+		await(runtime.OpPut, id)
 		return true
 	}
 	lasting := 0
 	if ttl != 0 { // a value without a TTL, so that the log's first revision does not show what has expired
 		lasting++
 		put(0, 0)
-		await(fold.OpPut, 0)
+		await(runtime.OpPut, 0)
 	}
 	if !delivered(1, ttl) {
 		return false
 	}
-	await(fold.OpAgedOut, 1)
+	await(runtime.OpAgedOut, 1)
 
 	if !delivered(2, ttl) {
 		return false
@@ -125,7 +125,7 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 		t.Fatalf("the server wrote a marker: %+v", info)
 	}
 	tb = mirror()
-	await(fold.OpAgedOut, 2)
+	await(runtime.OpAgedOut, 2)
 	if !delivered(4, 0) {
 		return false
 	}
@@ -135,7 +135,7 @@ func expireMirroredRows(t *testing.T, v natstest.Version, cfg natskv.BucketConfi
 			t.Errorf("session %d has a row: %t", id, ok)
 		}
 	}
-	if s := tb.Fold.Status(); s.State != fold.StateLive || s.Unproven {
+	if s := tb.Fold.Status(); s.State != runtime.StateLive || s.Unproven {
 		t.Errorf("the mirror is %s, unproven: %t", s.State, s.Unproven)
 	}
 	return true

@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -31,7 +31,7 @@ func TestMirrorLosesExpiredRows(t *testing.T) {
 		for _, tables := range []string{"Session", "Session Route"} {
 			t.Run(name+"/"+tables, func(t *testing.T) {
 				rig.WithExpiring(t, 1, c.limits, func(e *rig.Expiring) {
-					n := e.Node(e.TempDir(), tables, fold.RepairOptions{})
+					n := e.Node(e.TempDir(), tables, runtime.RepairOptions{})
 					e.Bucket.Set("other", "no table reads this")
 					e.Session(1, "dead", c.ttl)
 					e.Session(2, "alive", c.ttl)
@@ -57,7 +57,7 @@ func TestMirrorLosesExpiredRows(t *testing.T) {
 
 func TestMirrorLosesRowsToASizeLimit(t *testing.T) {
 	rig.WithExpiring(t, 1, kvtest.Limits{MaxMessages: 2}, func(e *rig.Expiring) {
-		n := e.Node(e.TempDir(), "Session", fold.RepairOptions{})
+		n := e.Node(e.TempDir(), "Session", runtime.RepairOptions{})
 		for id, user := range []string{"a", "b", "c"} {
 			e.Session(int64(id), user, 0)
 			e.Pass(8 * time.Second)
@@ -70,13 +70,13 @@ func TestMirrorIsRightWhenHydratedAgain(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
 		e.Session(1, "dead", 0)
 		e.Session(2, "alive", 0)
-		n := e.Node(e.TempDir(), "Session", fold.RepairOptions{})
+		n := e.Node(e.TempDir(), "Session", runtime.RepairOptions{})
 		n.Close()
 		for range 5 {
 			e.Pass(30 * time.Second)
 			e.Session(2, "alive", 0)
 		}
-		n = e.Node(n.Dir, "Session", fold.RepairOptions{})
+		n = e.Node(n.Dir, "Session", runtime.RepairOptions{})
 		n.WantUsers("alive")
 		e.Pass(time.Hour)
 		n.WantPending("")
@@ -86,13 +86,13 @@ func TestMirrorIsRightWhenHydratedAgain(t *testing.T) {
 func TestMirrorIsNotReadyUntilItHasSwept(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
 		e.Session(1, "dead", 0)
-		n := e.Node(e.TempDir(), "Session", fold.RepairOptions{})
+		n := e.Node(e.TempDir(), "Session", runtime.RepairOptions{})
 		n.Close()
 		e.Session(2, "gone", 0)
 		e.Pass(time.Hour)
 		e.Session(3, "alive", 0)
 		e.Bucket.Inject(kvtest.Fault{At: kvtest.PointRead, Fail: true})
-		if n = e.Node(n.Dir, "Session", fold.RepairOptions{}); n.Fold.Status().Ready() == nil {
+		if n = e.Node(n.Dir, "Session", runtime.RepairOptions{}); n.Fold.Status().Ready() == nil {
 			e.Error("ready after a failed sweep")
 		}
 		e.Pass(5 * time.Second)
@@ -104,11 +104,11 @@ func TestMirrorLosesARowWhoseSuccessorExpiredUnseen(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByTTL, func(e *rig.Expiring) {
 		e.Session(0, "fixed", 0)
 		e.Session(1, "lasting", 0)
-		n := e.Node(e.TempDir(), "Session", fold.RepairOptions{})
+		n := e.Node(e.TempDir(), "Session", runtime.RepairOptions{})
 		n.Close()
 		e.Session(1, "brief", time.Second)
 		e.Pass(time.Minute)
-		n = e.Node(n.Dir, "Session", fold.RepairOptions{})
+		n = e.Node(n.Dir, "Session", runtime.RepairOptions{})
 		e.Pass(time.Second)
 		n.WantUsers("fixed")
 		n.WantPending("")
@@ -117,7 +117,7 @@ func TestMirrorLosesARowWhoseSuccessorExpiredUnseen(t *testing.T) {
 
 func TestMirrorReturnsToAnOlderValue(t *testing.T) {
 	rig.WithExpiring(t, 5, rig.ByTTL, func(e *rig.Expiring) {
-		n := e.Node(e.TempDir(), "Session", fold.RepairOptions{})
+		n := e.Node(e.TempDir(), "Session", runtime.RepairOptions{})
 		e.Session(1, "open", 0)
 		e.Session(1, "maintenance", 5*time.Second)
 		e.Session(2, "only", 5*time.Second)
@@ -132,7 +132,7 @@ func TestMirrorReturnsToAnOlderValue(t *testing.T) {
 
 func TestOutageExpiresNothing(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByTTL, func(e *rig.Expiring) {
-		n := e.Node(e.TempDir(), "Session", fold.RepairOptions{})
+		n := e.Node(e.TempDir(), "Session", runtime.RepairOptions{})
 		e.Session(1, "a", time.Minute)
 		e.Pass(time.Second)
 		e.Bucket.Inject(kvtest.Fault{At: kvtest.PointInfo, Fail: true, Times: 1 << 20})
@@ -146,15 +146,15 @@ func TestMirrorFindsTheTTLsOfEarlierRows(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByTTL, func(e *rig.Expiring) {
 		e.Session(0, "fixed", 0)
 		dir := e.TempDir()
-		e.Node(dir, "Session", fold.RepairOptions{}).Close()
+		e.Node(dir, "Session", runtime.RepairOptions{}).Close()
 		e.Session(1, "a", time.Minute)
 		s := rig.OpenStore(e, rig.Backends[0], dir)
 		ctx, cancel := context.WithTimeout(e.Context(), time.Second)
 		defer cancel()
-		_, err := fold.WatchApplied(ctx, fold.WatchConfig{Watcher: e.Bucket, Store: s, Logger: rig.Quiet},
+		_, err := runtime.WatchApplied(ctx, runtime.WatchConfig{Watcher: e.Bucket, Store: s, Logger: rig.Quiet},
 			func(*kv.Update) (int, bool) { return 0, false }, func(context.Context, []int) error { return nil })
 		testkit.Must(e, errors.Join(err, s.Close()))
-		n := e.Node(dir, "Session", fold.RepairOptions{})
+		n := e.Node(dir, "Session", runtime.RepairOptions{})
 		n.WantUsers("fixed a")
 		e.Pass(69 * time.Second)
 		n.WantUsers("fixed")
@@ -163,15 +163,15 @@ func TestMirrorFindsTheTTLsOfEarlierRows(t *testing.T) {
 
 func TestAMirrorIsNoSourceForKeptRows(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-		mirror := e.Node(e.TempDir(), "Session", fold.RepairOptions{})
+		mirror := e.Node(e.TempDir(), "Session", runtime.RepairOptions{})
 		e.Routes("old")
 		e.Pass(2 * time.Minute)
 		e.Routes("new")
 		mirror.Export("mirror")
-		if err := e.Node(e.TempDir(), "Route", fold.RepairOptions{Source: e.Source()}).Fold.Err(); !errors.Is(err, fold.ErrRepairRefused) || !strings.Contains(err.Error(), "drops the rows") {
+		if err := e.Node(e.TempDir(), "Route", runtime.RepairOptions{Source: e.Source()}).Fold.Err(); !errors.Is(err, runtime.ErrRepairRefused) || !strings.Contains(err.Error(), "drops the rows") {
 			e.Errorf("a restore from a mirror: %v", err)
 		}
 		mirror.Close()
-		e.Node(mirror.Dir, "Session Route", fold.RepairOptions{}).WantPending("listing")
+		e.Node(mirror.Dir, "Session Route", runtime.RepairOptions{}).WantPending("listing")
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -41,7 +41,7 @@ func TestFoldLeavesItsHungServer(t *testing.T) {
 				t.Fatal(err)
 			}
 			rev, written := healthy.Put(t, "a", "2"), time.Now()
-			rig.WaitApplied(t, tb, fold.Seq(rev))
+			rig.WaitApplied(t, tb, runtime.Seq(rev))
 			rig.WantRoute(t, tb, "t", "a", "2")
 			t.Logf("%v behind the majority", time.Since(written))
 		})

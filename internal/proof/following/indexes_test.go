@@ -17,7 +17,7 @@ import (
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -176,15 +176,15 @@ func (h *indexHistory) start() error {
 		return err
 	}
 	h.store = &rig.FaultStore{Store: s}
-	shapes := []fold.BatchOptions{{}, {Window: 10 * time.Millisecond, Max: 3}, {Max: 1, BulkMax: 1}, {Max: 2, BulkMax: 5, Queue: 1}}
-	o := fold.Options{Batch: shapes[h.r.IntN(len(shapes))]}
-	var tagged []fold.TableOption
+	shapes := []runtime.BatchOptions{{}, {Window: 10 * time.Millisecond, Max: 3}, {Max: 1, BulkMax: 1}, {Max: 2, BulkMax: 5, Queue: 1}}
+	o := runtime.Options{Batch: shapes[h.r.IntN(len(shapes))]}
+	var tagged []runtime.TableOption
 	switch h.r.IntN(3) {
 	case 0:
-		tagged = append(tagged, fold.Resident())
+		tagged = append(tagged, runtime.Resident())
 	case 1:
 		fails := 0
-		tagged = append(tagged, fold.WithHooks(fold.Hooks[ix.TaggedKey, *indexedv1.Tagged]{Apply: func(context.Context, []fold.Event[ix.TaggedKey, *indexedv1.Tagged]) error {
+		tagged = append(tagged, runtime.WithHooks(runtime.Hooks[ix.TaggedKey, *indexedv1.Tagged]{Apply: func(context.Context, []runtime.Event[ix.TaggedKey, *indexedv1.Tagged]) error {
 			if fails++; fails%3 == 1 {
 				return rig.ErrHook
 			}
@@ -287,7 +287,7 @@ func (h *indexHistory) checkpoint() error {
 	if err != nil {
 		return err
 	}
-	if err := h.tb.Fold.WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
+	if err := h.tb.Fold.WaitApplied(ctx, runtime.Seq(info.Last)); err != nil {
 		return err
 	}
 	synctest.Wait()

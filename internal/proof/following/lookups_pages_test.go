@@ -15,7 +15,7 @@ import (
 	lookedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1"
 	lf "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1/lookedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // listing is a read that has pages, and the model's idea of it.
@@ -25,7 +25,7 @@ type listing struct {
 	tokens  string
 	selects func(service) bool
 	order   func(a, b service) int // ascending, without regard to keys
-	read    func(lf.ServiceTable, ...fold.ReadOption) lf.ServiceRows
+	read    func(lf.ServiceTable, ...runtime.ReadOption) lf.ServiceRows
 
 	reverse, keysOnly bool
 }
@@ -41,12 +41,12 @@ func (l listing) compare(a, b service) int {
 	return cmp.Or(l.order(a, b), inKeyOrder(a, b))
 }
 
-func (l listing) rows(t lf.ServiceTable, opts ...fold.ReadOption) lf.ServiceRows {
+func (l listing) rows(t lf.ServiceTable, opts ...runtime.ReadOption) lf.ServiceRows {
 	if l.reverse {
-		opts = append(opts, fold.Reverse())
+		opts = append(opts, runtime.Reverse())
 	}
 	if l.keysOnly {
-		opts = append(opts, fold.KeysOnly())
+		opts = append(opts, runtime.KeysOnly())
 	}
 	return l.read(t, opts...)
 }
@@ -83,22 +83,22 @@ func inTitleOrder(a, b service) int {
 }
 
 // someBound returns a bound of a range, and whether a row is on its inner side. side is 1 for the lower bound, and -1 for the upper.
-func (n *lookupNode) someBound(side int) (fold.Bound[lf.ServiceKey], func(service) bool) {
+func (n *lookupNode) someBound(side int) (runtime.Bound[lf.ServiceKey], func(service) bool) {
 	k := someKey(n.r)
 	edge := service{Service: &lookedv1.Service{Tenant: k.Tenant, Id: k.ID}}
 	switch n.r.IntN(3) {
 	case 0:
-		return fold.Incl(k), func(s service) bool { return side*inKeyOrder(s, edge) >= 0 }
+		return runtime.Incl(k), func(s service) bool { return side*inKeyOrder(s, edge) >= 0 }
 	case 1:
-		return fold.Excl(k), func(s service) bool { return side*inKeyOrder(s, edge) > 0 }
+		return runtime.Excl(k), func(s service) bool { return side*inKeyOrder(s, edge) > 0 }
 	}
-	return fold.Unbounded[lf.ServiceKey](), anyService
+	return runtime.Unbounded[lf.ServiceKey](), anyService
 }
 
 // someListings returns a listing of each kind, with random arguments and options.
 func (n *lookupNode) someListings() (all []listing) {
 	type table = lf.ServiceTable
-	type option = fold.ReadOption
+	type option = runtime.ReadOption
 	add := func(name, tokens string, selects func(service) bool, order func(a, b service) int, read func(table, ...option) lf.ServiceRows) {
 		all = append(all, listing{name + " " + tokens, tokens, selects, order, read, n.r.IntN(2) == 0, name == "Keys" || n.r.IntN(4) == 0})
 	}
@@ -126,10 +126,10 @@ func (n *lookupNode) someListings() (all []listing) {
 func (n *lookupNode) page(l listing, t lf.ServiceTable, token string, size int) (rows []lf.ServiceRow, next string) {
 	next = "not set"
 	if n.r.IntN(2) == 0 {
-		rows = rig.Collect(n.t, l.rows(t, fold.Page(token, &next), fold.Limit(size)))
+		rows = rig.Collect(n.t, l.rows(t, runtime.Page(token, &next), runtime.Limit(size)))
 		return rows, next
 	}
-	for row, err := range l.rows(t, fold.Page(token, &next)) {
+	for row, err := range l.rows(t, runtime.Page(token, &next)) {
 		testkit.Must(n.t, err)
 		if rows = append(rows, row); len(rows) == size {
 			break
@@ -198,7 +198,7 @@ func (n *lookupNode) checkTokens() {
 		}
 	}
 	var err error
-	for _, err = range n.table.MatchByHost(n.ctx, "a", fold.Page("", nil)) {
+	for _, err = range n.table.MatchByHost(n.ctx, "a", runtime.Page("", nil)) {
 		break
 	}
 	if err == nil {
@@ -216,10 +216,10 @@ func (n *lookupNode) someBytes(size int) (b []byte) {
 func (n *lookupNode) wantRefusal(l listing, token string) {
 	var next string
 	var errs []error
-	for _, err := range l.rows(n.table, fold.Page(token, &next)) {
+	for _, err := range l.rows(n.table, runtime.Page(token, &next)) {
 		errs = append(errs, err)
 	}
-	if len(errs) != 1 || !errors.Is(errs[0], fold.ErrPageToken) || next == "" {
+	if len(errs) != 1 || !errors.Is(errs[0], runtime.ErrPageToken) || next == "" {
 		n.t.Fatalf("%v with token %q: errors %v, next token %q; want only ErrPageToken, and no last page", l, token, errs, next)
 	}
 	n.seen["a token is refused"]++
@@ -227,7 +227,7 @@ func (n *lookupNode) wantRefusal(l listing, token string) {
 
 // wantTail checks that a token leads to the last rows of a listing, and to no others.
 func (n *lookupNode) wantTail(l listing, token string) {
-	all, got := n.rows.scan(l.selects, l.compare), rig.Collect(n.t, l.rows(n.table, fold.Page(token, nil)))
+	all, got := n.rows.scan(l.selects, l.compare), rig.Collect(n.t, l.rows(n.table, runtime.Page(token, nil)))
 	if len(got) > len(all) || !l.equal(got, all[len(all)-len(got):]) {
 		n.t.Fatalf("%v with token %q has %v; the scan has %v", l, token, keysOf(got), all)
 	}

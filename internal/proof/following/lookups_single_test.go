@@ -20,7 +20,7 @@ import (
 	lf "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1/lookedv1fold"
 	"github.com/typedfold/fold/internal/testkit/ondisk"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -28,7 +28,7 @@ func TestPeekByAUniqueValueAllocatesNothing(t *testing.T) {
 	n, token := newLookupNode(t, 0, vfs.NewMem()), bytes.Repeat([]byte{0xFE}, 64)
 	n.put(&lookedv1.Service{Id: 1, Token: token, Aliases: []string{"a.example.com", "twice"}, Zone: "eu-west", Rank: -7})
 	n.put(&lookedv1.Service{Id: 2, Aliases: []string{"twice"}})
-	n.start(fold.Resident())
+	n.start(runtime.Resident())
 	for _, c := range []struct {
 		name string
 		want bool
@@ -60,7 +60,7 @@ func TestPeekByAUniqueValueNeedsALiveResidentTable(t *testing.T) {
 	n.start()
 	wantPanic(n.table, "Resident")
 	n.stop()
-	n.start(fold.Resident())
+	n.start(runtime.Resident())
 	snap := testkit.Value(n.fold.Snapshot())
 	defer func() { _ = snap.Close() }()
 	wantPanic(n.table.At(snap), "snapshot")
@@ -68,7 +68,7 @@ func TestPeekByAUniqueValueNeedsALiveResidentTable(t *testing.T) {
 
 // moveValues gives a token and a host to one of three rows, and takes them from the others, in one batch.
 func (n *lookupNode) moveValues(to int) {
-	batch := fold.NewBatch(n.log)
+	batch := runtime.NewBatch(n.log)
 	for _, id := range n.r.Perm(3) {
 		s := &lookedv1.Service{Id: uint32(id)}
 		if id == to%3 {
@@ -156,7 +156,7 @@ func (n *lookupNode) groupRecordKeys() map[string]bool {
 func TestAPurgeErasesTheGroupsOfARow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newLookupNode(t, 0, vfs.Default)
-		n.start(fold.Resident())
+		n.start(runtime.Resident())
 		n.put(&lookedv1.Service{Id: 1, Token: []byte("kept"), Hosts: []string{"shared.example"}, Path: "/kept"})
 		n.settle()
 		kept := n.groupRecordKeys()
@@ -181,7 +181,7 @@ func TestAPurgeErasesTheGroupsOfARow(t *testing.T) {
 				t.Fatal("the row has no groups of its own")
 			}
 		}
-		n.delete(lf.ServiceKey{ID: 2}, fold.Purge())
+		n.delete(lf.ServiceKey{ID: 2}, runtime.Purge())
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		for _, text := range traces {

@@ -22,7 +22,7 @@ import (
 	lookedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1"
 	lf "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1/lookedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // TestLookupsEqualAScan compares each kind of lookup and each way to page with a scan of a map. Each seed takes all steps, in its own
@@ -57,7 +57,7 @@ var lookupSteps = []struct {
 }
 
 func (n *lookupNode) takeSteps() {
-	n.start(fold.Resident())
+	n.start(runtime.Resident())
 	n.write(40)
 	n.settle()
 	for _, i := range n.r.Perm(len(lookupSteps)) {
@@ -117,11 +117,11 @@ func (n *lookupNode) check(v *lookupView) {
 	}
 }
 
-func serviceOf[V proto.Message](row fold.Row[lf.ServiceKey, V]) service {
+func serviceOf[V proto.Message](row runtime.Row[lf.ServiceKey, V]) service {
 	return service{asGenerated(row.Value), row.Stale != nil}
 }
 
-func servicesOf[V proto.Message](t *testing.T, rows iter.Seq2[fold.Row[lf.ServiceKey, V], error]) (all []service) {
+func servicesOf[V proto.Message](t *testing.T, rows iter.Seq2[runtime.Row[lf.ServiceKey, V], error]) (all []service) {
 	for _, row := range rig.Collect(t, rows) {
 		all = append(all, serviceOf(row))
 	}
@@ -169,7 +169,7 @@ func (n *lookupNode) checkGets(v *lookupView, q request) {
 	peek("slot", q.hasSlot)(t.PeekBySlot(q.zone, q.rank))
 }
 
-func checkGet[V proto.Message](n *lookupNode, v *lookupView, q request, index string, selects func(service) bool, get func() (fold.Row[lf.ServiceKey, V], bool, error)) {
+func checkGet[V proto.Message](n *lookupNode, v *lookupView, q request, index string, selects func(service) bool, get func() (runtime.Row[lf.ServiceKey, V], bool, error)) {
 	want := v.rows.scan(selects, inKeyOrder)
 	var got []service
 	var err error
@@ -182,9 +182,9 @@ func checkGet[V proto.Message](n *lookupNode, v *lookupView, q request, index st
 	})
 	right := err == nil && slices.EqualFunc(got, want, sameService)
 	if len(want) > 1 {
-		e, ok := errors.AsType[*fold.NotUniqueError](err)
-		right = ok && got == nil && e.More == (len(want) > fold.MaxNotUniqueKeys) &&
-			slices.EqualFunc(e.Keys, want[:min(len(want), fold.MaxNotUniqueKeys)], func(k string, s service) bool { return k == s.key().String() })
+		e, ok := errors.AsType[*runtime.NotUniqueError](err)
+		right = ok && got == nil && e.More == (len(want) > runtime.MaxNotUniqueKeys) &&
+			slices.EqualFunc(e.Keys, want[:min(len(want), runtime.MaxNotUniqueKeys)], func(k string, s service) bool { return k == s.key().String() })
 	}
 	if !right {
 		n.t.Fatalf("%s: get by %s of %v: %v, %v; the scan has %v", v.name, index, q, got, err, want)
@@ -209,7 +209,7 @@ func checkGet[V proto.Message](n *lookupNode, v *lookupView, q request, index st
 type matcher struct {
 	index string
 	fit   func(service) fit
-	match func(...fold.ReadOption) lf.ServiceRows
+	match func(...runtime.ReadOption) lf.ServiceRows
 	peek  func() iter.Seq2[lf.ServiceKey, *lookedv1.Service]
 }
 
@@ -217,11 +217,11 @@ func (n *lookupNode) matchers(t lf.ServiceTable, q request) []matcher {
 	type peeked = iter.Seq2[lf.ServiceKey, *lookedv1.Service]
 	return []matcher{{
 		"host", func(s service) fit { return fit{q.hostFit(s, false)} },
-		func(o ...fold.ReadOption) lf.ServiceRows { return t.MatchByHost(n.ctx, q.host, o...) },
+		func(o ...runtime.ReadOption) lf.ServiceRows { return t.MatchByHost(n.ctx, q.host, o...) },
 		func() peeked { return t.PeekAllByHost(q.host) },
 	}, {
 		"label", func(s service) fit { return fit{q.hostFit(s, true), q.pathFit(s)} },
-		func(o ...fold.ReadOption) lf.ServiceRows { return t.MatchByLabel(n.ctx, q.host, q.path, o...) },
+		func(o ...runtime.ReadOption) lf.ServiceRows { return t.MatchByLabel(n.ctx, q.host, q.path, o...) },
 		func() peeked { return t.PeekAllByLabel(q.host, q.path) },
 	}, {
 		"url", func(s service) fit {
@@ -230,15 +230,17 @@ func (n *lookupNode) matchers(t lf.ServiceTable, q request) []matcher {
 			}
 			return fit{q.hostFit(s, false), q.pathFit(s)}
 		},
-		func(o ...fold.ReadOption) lf.ServiceRows { return t.MatchByURL(n.ctx, q.zone, q.host, q.path, o...) },
+		func(o ...runtime.ReadOption) lf.ServiceRows { return t.MatchByURL(n.ctx, q.zone, q.host, q.path, o...) },
 		func() peeked { return t.PeekAllByURL(q.zone, q.host, q.path) },
 	}, {
 		"path", func(s service) fit { return fit{q.pathFit(s)} },
-		func(o ...fold.ReadOption) lf.ServiceRows { return t.MatchByPath(n.ctx, q.path, o...) },
+		func(o ...runtime.ReadOption) lf.ServiceRows { return t.MatchByPath(n.ctx, q.path, o...) },
 		func() peeked { return t.PeekAllByPath(q.path) },
 	}, {
 		"client", func(s service) fit { return fit{q.hostFit(s, false), q.pathFit(s), q.addrFit(s)} },
-		func(o ...fold.ReadOption) lf.ServiceRows { return t.MatchByClient(n.ctx, q.host, q.path, q.addr, o...) },
+		func(o ...runtime.ReadOption) lf.ServiceRows {
+			return t.MatchByClient(n.ctx, q.host, q.path, q.addr, o...)
+		},
 		func() peeked { return t.PeekAllByClient(q.host, q.path, q.addr) },
 	}}
 }
@@ -247,7 +249,7 @@ func (n *lookupNode) checkMatch(v *lookupView, q request, m matcher) {
 	want := v.rows.matches(m.fit)
 	var all []service
 	sought := n.seeks(func() { all = servicesOf(n.t, m.match()) })
-	first := servicesOf(n.t, m.match(fold.Limit(1)))
+	first := servicesOf(n.t, m.match(runtime.Limit(1)))
 	if !slices.EqualFunc(all, want, sameService) || !slices.EqualFunc(first, want[:min(1, len(want))], sameService) {
 		n.t.Fatalf("%s: match by %s of %v: %v, first %v; the scan has %v", v.name, m.index, q, all, first, want)
 	}
@@ -298,7 +300,7 @@ func (n *lookupNode) growAndShrinkCrowd() {
 
 func (n *lookupNode) purgeAndErase() {
 	for range 4 {
-		n.delete(someKey(n.r), fold.Purge())
+		n.delete(someKey(n.r), runtime.Purge())
 	}
 	n.catchUp()
 	n.check(n.live())
@@ -353,7 +355,7 @@ func (n *lookupNode) writeBetweenPages() {
 func (n *lookupNode) restartBetweenPages() {
 	restart := sync.OnceFunc(func() {
 		n.stop()
-		n.start(fold.Resident())
+		n.start(runtime.Resident())
 		n.settled = true
 	})
 	n.write(3)
@@ -364,14 +366,14 @@ func (n *lookupNode) restartBetweenPages() {
 func (n *lookupNode) deleteRowFile() {
 	n.stop()
 	testkit.Must(n.t, os.Remove(n.rowFile()))
-	n.start(fold.Resident())
+	n.start(runtime.Resident())
 }
 
 func (n *lookupNode) damageRowFile() {
 	n.write(4)
 	n.stop()
 	n.flipBits()
-	n.start(fold.Resident())
+	n.start(runtime.Resident())
 	n.check(n.live())
 	n.write(4)
 	n.settle()
@@ -381,7 +383,7 @@ func (n *lookupNode) damageRowFile() {
 		testkit.Must(n.t, os.Remove(name))
 	}
 	n.damaged = false
-	n.start(fold.Resident())
+	n.start(runtime.Resident())
 }
 
 // runOtherRelease runs a fold with other indexes while rows change, and then returns to the generated ones.
@@ -400,9 +402,9 @@ func (n *lookupNode) runOtherRelease(turnUnique, redefine bool) {
 		return true
 	})
 	n.stop()
-	var table *fold.Table[lf.ServiceKey, *dynamicpb.Message]
-	n.startWith(func(b *fold.Builder) (err error) {
-		table, err = fold.Register(b, desc)
+	var table *runtime.Table[lf.ServiceKey, *dynamicpb.Message]
+	n.startWith(func(b *runtime.Builder) (err error) {
+		table, err = runtime.Register(b, desc)
 		return err
 	})
 	for _, step := range []func(){func() {}, n.settle, func() { n.write(6) }, n.settle} {
@@ -412,14 +414,14 @@ func (n *lookupNode) runOtherRelease(turnUnique, redefine bool) {
 		}
 	}
 	n.stop()
-	n.start(fold.Resident())
+	n.start(runtime.Resident())
 }
 
-func (n *lookupNode) checkOtherRelease(t *fold.Table[lf.ServiceKey, *dynamicpb.Message], q request, turnedUnique, redefined bool) {
-	tuple := func(text string) fold.IndexKey { return fold.NewIndexKey(fold.AppendESC(nil, text), nil) }
+func (n *lookupNode) checkOtherRelease(t *runtime.Table[lf.ServiceKey, *dynamicpb.Message], q request, turnedUnique, redefined bool) {
+	tuple := func(text string) runtime.IndexKey { return runtime.NewIndexKey(runtime.AppendESC(nil, text), nil) }
 	get := func(index, text string, selects func(service) bool) {
-		checkGet(n, n.live(), q, index, selects, func() (fold.Row[lf.ServiceKey, *dynamicpb.Message], bool, error) {
-			return fold.GetIndex(n.ctx, t, index, tuple(text))
+		checkGet(n, n.live(), q, index, selects, func() (runtime.Row[lf.ServiceKey, *dynamicpb.Message], bool, error) {
+			return runtime.GetIndex(n.ctx, t, index, tuple(text))
 		})
 	}
 	same := func(index string, got, want []service) {
@@ -429,13 +431,13 @@ func (n *lookupNode) checkOtherRelease(t *fold.Table[lf.ServiceKey, *dynamicpb.M
 	}
 	if turnedUnique {
 		get("by_zone", q.zone, func(s service) bool { return s.Zone == q.zone })
-		same("by_alias", servicesOf(n.t, fold.ListIndex(n.ctx, t, "by_alias", tuple(q.alias))), n.rows.scan(q.hasAlias, inKeyOrder))
+		same("by_alias", servicesOf(n.t, runtime.ListIndex(n.ctx, t, "by_alias", tuple(q.alias))), n.rows.scan(q.hasAlias, inKeyOrder))
 	} else {
 		get("by_alias", q.alias, q.hasAlias)
 	}
 	if redefined {
 		get("by_token", q.token, func(s service) bool { return s.Title != nil && *s.Title == q.token })
-		matches := fold.MatchIndex(n.ctx, t, "by_host", fold.IndexKey{}, fold.MatchKey{Host: q.host, Addr: q.addr})
+		matches := runtime.MatchIndex(n.ctx, t, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: q.host, Addr: q.addr})
 		same("by_host", servicesOf(n.t, matches), n.rows.matches(func(s service) fit { return fit{q.hostFit(s, false), q.addrFit(s)} }))
 	}
 }

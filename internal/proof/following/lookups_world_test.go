@@ -24,7 +24,7 @@ import (
 	lookedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1"
 	lf "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1/lookedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -89,7 +89,7 @@ type lookupNode struct {
 	fs    vfs.FS
 	dir   string
 	store *spiedStore
-	fold  *fold.Fold
+	fold  *runtime.Fold
 	table lf.ServiceTable
 
 	rows    services
@@ -109,18 +109,18 @@ func newLookupNode(t *testing.T, seed uint64, fs vfs.FS) *lookupNode {
 }
 
 // start starts a fold of the generated tables.
-func (n *lookupNode) start(opts ...fold.TableOption) {
-	n.startWith(func(b *fold.Builder) (err error) {
+func (n *lookupNode) start(opts ...runtime.TableOption) {
+	n.startWith(func(b *runtime.Builder) (err error) {
 		n.table, err = lf.RegisterService(b, opts...)
 		return err
 	})
 }
 
-func (n *lookupNode) startWith(register func(*fold.Builder) error) {
+func (n *lookupNode) startWith(register func(*runtime.Builder) error) {
 	s, err := pebblestore.Open(n.dir, pebblestore.Options{FS: n.fs, Durability: pebblestore.None, Memory: &pebblestore.Memory{Bytes: 8 << 20}, MemTableBytes: 1 << 20, MinFreeBytes: -1, BallastBytes: -1})
 	testkit.Must(n.t, err)
 	n.store, n.settled = &spiedStore{Store: s}, false
-	b := fold.NewBuilder(n.log, n.store, fold.Options{Logger: rig.Quiet})
+	b := runtime.NewBuilder(n.log, n.store, runtime.Options{Logger: rig.Quiet})
 	_, err = lf.RegisterRemark(b)
 	if err = errors.Join(err, register(b)); err == nil {
 		n.fold, err = b.Start(n.ctx)
@@ -167,7 +167,7 @@ func (n *lookupNode) put(s *lookedv1.Service) {
 	testkit.Must(n.t, err)
 }
 
-func (n *lookupNode) delete(k lf.ServiceKey, opts ...fold.DeleteOption) {
+func (n *lookupNode) delete(k lf.ServiceKey, opts ...runtime.DeleteOption) {
 	n.record(k, nil)
 	testkit.Must(n.t, lf.NewServiceWriter(n.log).Delete(n.ctx, k, opts...))
 }
@@ -189,7 +189,7 @@ func (n *lookupNode) putRejected(k lf.ServiceKey) {
 }
 
 func (n *lookupNode) writeBatch() {
-	batch, w, has := fold.NewBatch(n.log), lf.NewServiceWriter(n.log), map[lf.ServiceKey]bool{}
+	batch, w, has := runtime.NewBatch(n.log), lf.NewServiceWriter(n.log), map[lf.ServiceKey]bool{}
 	for range 4 {
 		switch k := someKey(n.r); {
 		case has[k]:
@@ -214,7 +214,7 @@ func (n *lookupNode) write(changes int) {
 		case kind < 2:
 			n.delete(k)
 		case kind < 3:
-			n.delete(k, fold.Purge())
+			n.delete(k, runtime.Purge())
 		case kind < 5:
 			n.putRejected(k)
 		case kind < 7:
@@ -276,14 +276,14 @@ func (n *lookupNode) flipBits() {
 }
 
 // otherRelease returns the table Service with other indexes. edit changes an index, and returns false to remove it.
-func otherRelease(edit func(*foldv1.Index) bool) *fold.Desc[lf.ServiceKey, *dynamicpb.Message] {
+func otherRelease(edit func(*foldv1.Index) bool) *runtime.Desc[lf.ServiceKey, *dynamicpb.Message] {
 	file := protodesc.ToFileDescriptorProto(lookedv1.File_looked_v1_looked_proto)
 	options := file.MessageType[0].Options
 	table := proto.GetExtension(options, foldv1.E_Table).(*foldv1.Table)
 	table.Index = slices.DeleteFunc(table.Index, func(ix *foldv1.Index) bool { return !edit(ix) })
 	proto.SetExtension(options, foldv1.E_Table, table)
 	message := testkit.Value(protodesc.NewFile(file, protoregistry.GlobalFiles)).Messages().Get(0)
-	return fold.NewDesc(fold.DescConfig[lf.ServiceKey, *dynamicpb.Message]{
+	return runtime.NewDesc(runtime.DescConfig[lf.ServiceKey, *dynamicpb.Message]{
 		ParseKey: lf.ParseServiceKey,
 		KeyOf:    func(m *dynamicpb.Message) (lf.ServiceKey, error) { return lf.ServiceKeyOf(asGenerated(m)) },
 		Zero:     dynamicpb.NewMessageType(message).Zero().Interface().(*dynamicpb.Message),

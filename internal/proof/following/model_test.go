@@ -9,7 +9,7 @@ import (
 
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -18,8 +18,8 @@ type model map[string]*modelKey
 
 type modelKey struct {
 	newest   kv.Update
-	accepted *kv.Update      // the last one that was accepted, if it is still served
-	refused  *fold.Rejection // of newest
+	accepted *kv.Update         // the last one that was accepted, if it is still served
+	refused  *runtime.Rejection // of newest
 }
 
 func isSession(key string) bool {
@@ -58,20 +58,20 @@ func (k *modelKey) put(u kv.Update) {
 }
 
 // judge returns the rejection by the table whose shape the key has, or nil, also for a key of no table.
-func judge(u kv.Update) *fold.Rejection {
-	for _, parse := range []func(kv.Update) *fold.Rejection{
+func judge(u kv.Update) *runtime.Rejection {
+	for _, parse := range []func(kv.Update) *runtime.Rejection{
 		verdict(ft.ParseRoute), verdict(ft.ParseRouteMeta), verdict(ft.ParseSession), verdict(ft.ParseDropped),
 		verdict(ft.ParseDoc), verdict(ft.ParseSettings), verdict(ft.ParseHalted),
 	} {
-		if rej := parse(u); rej == nil || rej.Code != fold.KeyNoPattern {
+		if rej := parse(u); rej == nil || rej.Code != runtime.KeyNoPattern {
 			return rej
 		}
 	}
 	return nil
 }
 
-func verdict[K fold.Key, V proto.Message](parse func(fold.RawEntry) (fold.Event[K, V], *fold.Rejection)) func(kv.Update) *fold.Rejection {
-	return func(u kv.Update) *fold.Rejection {
+func verdict[K runtime.Key, V proto.Message](parse func(runtime.RawEntry) (runtime.Event[K, V], *runtime.Rejection)) func(kv.Update) *runtime.Rejection {
+	return func(u kv.Update) *runtime.Rejection {
 		_, rej := parse(u)
 		return rej
 	}
@@ -97,21 +97,21 @@ func (m model) rejected(table string) (n uint64) {
 }
 
 // expected returns the rows of one table.
-func expected[K fold.Key, V proto.Message](m model, parse func(fold.RawEntry) (fold.Event[K, V], *fold.Rejection)) map[K]fold.Row[K, V] {
-	rows := map[K]fold.Row[K, V]{}
+func expected[K runtime.Key, V proto.Message](m model, parse func(runtime.RawEntry) (runtime.Event[K, V], *runtime.Rejection)) map[K]runtime.Row[K, V] {
+	rows := map[K]runtime.Row[K, V]{}
 	for _, k := range m {
 		if k.accepted == nil {
 			continue
 		}
 		if e, rej := parse(*k.accepted); rej == nil {
-			rows[e.Key] = fold.Row[K, V]{Key: e.Key, Value: e.New, Rev: e.Rev, Time: e.Time, Stale: k.refused}
+			rows[e.Key] = runtime.Row[K, V]{Key: e.Key, Value: e.New, Rev: e.Rev, Time: e.Time, Stale: k.refused}
 		}
 	}
 	return rows
 }
 
 // checkTable compares every way to read a table with the rows that it must have.
-func checkTable[K fold.Key, V proto.Message](ctx context.Context, m model, name string, t *fold.Table[K, V], all fold.Prefix[K], want map[K]fold.Row[K, V], resident bool) error {
+func checkTable[K runtime.Key, V proto.Message](ctx context.Context, m model, name string, t *runtime.Table[K, V], all runtime.Prefix[K], want map[K]runtime.Row[K, V], resident bool) error {
 	fail := func(format string, args ...any) error { return fmt.Errorf("table "+name+": "+format, args...) }
 	listed := 0
 	for row, err := range t.List(ctx, all) {
@@ -172,7 +172,7 @@ func has[K comparable, V any](m map[K]V, k K) bool {
 }
 
 // keyOf reads a NATS key as a key of the type, where it is one.
-func keyOf[K fold.Key](key string) (k K, ok bool) {
+func keyOf[K runtime.Key](key string) (k K, ok bool) {
 	var err error
 	switch p := any(&k).(type) {
 	case *ft.RouteKey:

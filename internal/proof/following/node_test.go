@@ -19,7 +19,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -31,7 +31,7 @@ import (
 type node struct {
 	w        *world
 	name     string
-	batch    fold.BatchOptions
+	batch    runtime.BatchOptions
 	rng      *rand.Rand
 	disk     disk
 	store    *rig.FaultStore
@@ -57,10 +57,10 @@ func (n *node) start() error {
 	n.received = kept
 	n.w.note("fold %s starts at %v", n.name, s.Cursor())
 	n.hooks = newHookMirror(n.rng)
-	resident := []fold.TableOption{fold.Resident()}
+	resident := []runtime.TableOption{runtime.Resident()}
 	n.tb, err = rig.TryStart(n.w.t, &recordingBucket{Log: n.w.log, n: n}, n.store, rig.StartOptions{
-		Fold:    fold.Options{Batch: n.batch},
-		Routes:  []fold.TableOption{fold.Resident(), ft.WithRouteHooks(ft.RouteHookFuncs{Load: n.hooks.load, Apply: n.hooks.apply})},
+		Fold:    runtime.Options{Batch: n.batch},
+		Routes:  []runtime.TableOption{runtime.Resident(), ft.WithRouteHooks(ft.RouteHookFuncs{Load: n.hooks.load, Apply: n.hooks.apply})},
 		Dropped: resident, Sessions: resident,
 	})
 	if err != nil {
@@ -134,10 +134,10 @@ func (n *node) failApplies(times int) {
 	}
 }
 
-func (n *node) digest(ctx context.Context) (fold.Digest, error) {
+func (n *node) digest(ctx context.Context) (runtime.Digest, error) {
 	snap, err := n.tb.Fold.Snapshot()
 	if err != nil {
-		return fold.Digest{}, err
+		return runtime.Digest{}, err
 	}
 	d, err := snap.Digest(ctx)
 	return d, errors.Join(err, snap.Close())
@@ -298,7 +298,7 @@ func (h *hookMirror) take(e *ft.RouteEvent) {
 
 func follow(rows map[ft.RouteKey]*foldtestv1.Route, e *ft.RouteEvent) {
 	switch {
-	case e.Op == fold.OpPut:
+	case e.Op == runtime.OpPut:
 		rows[e.Key] = e.New
 	case e.Op.Removes():
 		delete(rows, e.Key)
@@ -317,9 +317,9 @@ func watchRoutes(tb *rig.Tables) *watchMirror {
 	m := &watchMirror{rows: map[ft.RouteKey]*foldtestv1.Route{}, done: make(chan struct{})}
 	go func() {
 		defer close(m.done)
-		for e, err := range tb.Routes.Watch(context.Background(), []ft.RoutePrefix{ft.RouteAll(), ft.RouteByTenant("a")}, fold.WithInitial(), fold.WithOld()) {
+		for e, err := range tb.Routes.Watch(context.Background(), []ft.RoutePrefix{ft.RouteAll(), ft.RouteByTenant("a")}, runtime.WithInitial(), runtime.WithOld()) {
 			if err != nil {
-				if !errors.Is(err, fold.ErrStopped) {
+				if !errors.Is(err, runtime.ErrStopped) {
 					m.err = fmt.Errorf("watch: %w", err)
 				}
 				return

@@ -18,7 +18,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -69,7 +69,7 @@ func newWorld(t *testing.T, seed uint64, dir string) *world {
 	w.log = kvtest.NewLog(kvtest.Options{Bucket: "test", History: 1 + rng.IntN(3), Prefetch: 4 * rng.IntN(2)})
 	// While the first message is there, superseding later ones expires no cursor.
 	w.truth["anchor"] = w.log.Set("anchor", "")
-	shapes := []fold.BatchOptions{{}, {Window: 10 * time.Millisecond, Max: 3}, {Max: 1, BulkMax: 1}, {Max: 2, BulkMax: 5, Queue: 1}}
+	shapes := []runtime.BatchOptions{{}, {Window: 10 * time.Millisecond, Max: 3}, {Max: 1, BulkMax: 1}, {Max: 2, BulkMax: 5, Queue: 1}}
 	for i := range 3 {
 		n := &node{w: w, name: fmt.Sprint(i), batch: shapes[(i+int(seed))%len(shapes)], rng: rand.New(rand.NewPCG(seed, uint64(10+i)))}
 		n.disk = (&fileDisk{dir: filepath.Join(dir, n.name)})
@@ -245,14 +245,14 @@ func (w *world) checkpoint() error {
 	if err != nil {
 		return err
 	}
-	var digests []fold.Digest
+	var digests []runtime.Digest
 	for _, n := range w.folds {
 		if n.tb == nil {
 			if err := n.start(); err != nil {
 				return err
 			}
 		}
-		if err := n.tb.Fold.WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
+		if err := n.tb.Fold.WaitApplied(ctx, runtime.Seq(info.Last)); err != nil {
 			return fmt.Errorf("fold %s: %w", n.name, err)
 		}
 		synctest.Wait()

@@ -14,7 +14,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -31,7 +31,7 @@ func TestEndToEnd(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		tb := rig.Start(t, bucket, rig.OpenStore(t, b, dir), rig.StartOptions{Routes: []fold.TableOption{fold.Resident()}})
+		tb := rig.Start(t, bucket, rig.OpenStore(t, b, dir), rig.StartOptions{Routes: []runtime.TableOption{runtime.Resident()}})
 		tb.Hydrated(t)
 		rev, err := w.Create(ctx, rig.Route("t", "new.example", "2"))
 		if err != nil {
@@ -57,11 +57,11 @@ func TestEndToEnd(t *testing.T) {
 		if row, ok := rig.Get(t, tb.Routes.Table, rig.RouteKey("t", "new.example")); !ok || row.Value.Port != 1 || row.Rev != rev {
 			t.Fatalf("row %+v %v", row, ok)
 		}
-		var ce *fold.ConflictError
-		if _, err := w.Update(ctx, rig.Route("t", "new.example", "x"), fold.NewRev(rig.RouteKey("t", "new.example"), 1)); !errors.As(err, &ce) || ce.Current.Seq() != rev.Seq() {
+		var ce *runtime.ConflictError
+		if _, err := w.Update(ctx, rig.Route("t", "new.example", "x"), runtime.NewRev(rig.RouteKey("t", "new.example"), 1)); !errors.As(err, &ce) || ce.Current.Seq() != rev.Seq() {
 			t.Fatalf("update at an old revision: %v", err)
 		}
-		if err := w.Delete(ctx, rig.RouteKey("t", "new.example"), fold.At(rev)); err != nil {
+		if err := w.Delete(ctx, rig.RouteKey("t", "new.example"), runtime.At(rev)); err != nil {
 			t.Fatal(err)
 		}
 		tb.Close(t)
@@ -88,7 +88,7 @@ func TestServerRestartMidWatch(t *testing.T) {
 	w := ft.NewRouteWriter(bucket)
 	tb := rig.Start(t, bucket, rig.OpenStore(t, rig.Backends[1], t.TempDir()), rig.StartOptions{})
 	tb.Hydrated(t)
-	put := func(domain string) (rev fold.Rev[ft.RouteKey]) {
+	put := func(domain string) (rev runtime.Rev[ft.RouteKey]) {
 		t.Helper()
 		testkit.Retry(t, func() (err error) {
 			rev, err = w.Put(testkit.Context(t), rig.Route("t", domain, "1"))
@@ -131,7 +131,7 @@ func TestStartWithoutAServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	lost := make(chan error, 64)
-	tb = rig.Start(t, lazy, rig.OpenStore(t, rig.Backends[1], dir), rig.StartOptions{Fold: fold.Options{Events: fold.Events{WatchLost: func(err error) { lost <- err }}}})
+	tb = rig.Start(t, lazy, rig.OpenStore(t, rig.Backends[1], dir), rig.StartOptions{Fold: runtime.Options{Events: runtime.Events{WatchLost: func(err error) { lost <- err }}}})
 	rig.WantRoute(t, tb, "t", "d", "1")
 	select {
 	case err := <-lost:
@@ -177,7 +177,7 @@ func TestBurstOverFewKeys(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			rig.WaitApplied(t, tb, fold.Seq(n))
+			rig.WaitApplied(t, tb, runtime.Seq(n))
 			for i := n - keys; i < n; i++ {
 				rig.WantRoute(t, tb, "t", fmt.Sprint(i%keys), fmt.Sprint(i))
 			}

@@ -11,12 +11,12 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
 // missWrites starts a node with the routes a, b and c, and stops it. Then a is deleted, c is rewritten, d comes, and all ages out.
-func missWrites(e *rig.Expiring, o fold.RepairOptions) (dir string) {
+func missWrites(e *rig.Expiring, o runtime.RepairOptions) (dir string) {
 	n := e.Node(e.TempDir(), "Route", o)
 	e.Routes("a", "b", "c")
 	n.Close()
@@ -29,9 +29,9 @@ func missWrites(e *rig.Expiring, o fold.RepairOptions) (dir string) {
 
 func TestKeptRowsStopWithoutRepairContinue(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-		n := e.Node(missWrites(e, fold.RepairOptions{}), "Route", fold.RepairOptions{})
-		if err := n.Fold.Err(); !errors.Is(err, fold.ErrCursorExpired) || !strings.Contains(fold.Hint(err), "RepairContinue") {
-			e.Fatalf("%v; hint %q", err, fold.Hint(err))
+		n := e.Node(missWrites(e, runtime.RepairOptions{}), "Route", runtime.RepairOptions{})
+		if err := n.Fold.Err(); !errors.Is(err, runtime.ErrCursorExpired) || !strings.Contains(runtime.Hint(err), "RepairContinue") {
+			e.Fatalf("%v; hint %q", err, runtime.Hint(err))
 		}
 		n.Close()
 		n = e.Node(n.Dir, "Route", rig.Continues)
@@ -47,8 +47,8 @@ func TestKeptRowsStopWithoutRepairContinue(t *testing.T) {
 
 func TestALaterArtifactSettlesUnconfirmedRows(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-		o := fold.RepairOptions{Mode: fold.RepairContinue, Source: e.Source()}
-		healthy := e.Node(e.TempDir(), "Route", fold.RepairOptions{})
+		o := runtime.RepairOptions{Mode: runtime.RepairContinue, Source: e.Source()}
+		healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
 		n := e.Node(missWrites(e, o), "Route", o)
 		n.WantRoutes("a b c", "a b")
 		e.Routes("late")
@@ -75,8 +75,8 @@ func overwriteUnseen(e *rig.Expiring, domain string) {
 
 func TestOrdinaryGapsDoNotHoldUpSettling(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-		o := fold.RepairOptions{Mode: fold.RepairContinue, Source: e.Source()}
-		healthy := e.Node(e.TempDir(), "Route", fold.RepairOptions{})
+		o := runtime.RepairOptions{Mode: runtime.RepairContinue, Source: e.Source()}
+		healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
 		n := e.Node(missWrites(e, o), "Route", o)
 		overwriteUnseen(e, "hot")
 		e.Pass(2 * time.Second)
@@ -117,20 +117,20 @@ func TestContinueMarksARowWhoseDeleteExpiredByTTL(t *testing.T) {
 func TestARestoreCarriesUnconfirmedRows(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
 		e.Node(missWrites(e, rig.Continues), "Route", rig.Continues).Export("doubtful")
-		n := e.Node(e.TempDir(), "Route", fold.RepairOptions{Mode: fold.RepairContinue, Source: e.Source()})
+		n := e.Node(e.TempDir(), "Route", runtime.RepairOptions{Mode: runtime.RepairContinue, Source: e.Source()})
 		n.WantRoutes("a b c", "a b")
 	})
 }
 
 func TestAHealthyArtifactIsPreferred(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-		o := fold.RepairOptions{Mode: fold.RepairContinue, Source: e.Source()}
-		healthy := e.Node(e.TempDir(), "Route", fold.RepairOptions{})
+		o := runtime.RepairOptions{Mode: runtime.RepairContinue, Source: e.Source()}
+		healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
 		n := e.Node(missWrites(e, o), "Route", o)
 		n.Export("bad")
 		e.Pass(40 * time.Second)
 		healthy.Export("good") // at the same cursor
-		e.Node(e.TempDir(), "Route", fold.RepairOptions{Source: e.Source()}).WantRoutes("b c d", "")
+		e.Node(e.TempDir(), "Route", runtime.RepairOptions{Source: e.Source()}).WantRoutes("b c d", "")
 		e.Pass(40 * time.Second)
 		n.WantRoutes("b c d", "")
 	})
@@ -156,7 +156,7 @@ func TestContinueThroughAGapOfAnOpenWatch(t *testing.T) {
 func TestNoDoubtOnACompleteLog(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByTTL, func(e *rig.Expiring) {
 		e.Routes("a", "b")
-		n := e.Node(e.TempDir(), "Route", fold.RepairOptions{Source: e.Source()})
+		n := e.Node(e.TempDir(), "Route", runtime.RepairOptions{Source: e.Source()})
 		n.WantRoutes("a b", "")
 		n.WantPending("")
 	})
@@ -165,7 +165,7 @@ func TestNoDoubtOnACompleteLog(t *testing.T) {
 func TestTheFirstNodeStarts(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
 		e.Routes("a", "a")
-		n := e.Node(e.TempDir(), "Route", fold.RepairOptions{Source: e.Source()})
+		n := e.Node(e.TempDir(), "Route", runtime.RepairOptions{Source: e.Source()})
 		n.WantRoutes("a", "")
 		n.WantPending("listing")
 	})
@@ -173,13 +173,13 @@ func TestTheFirstNodeStarts(t *testing.T) {
 
 func TestAdoptNewLogDoesNotSkipARestore(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-		healthy := e.Node(e.TempDir(), "Route", fold.RepairOptions{})
-		n := e.Node(e.TempDir(), "Route", fold.RepairOptions{Source: e.Source(), AdoptNewLog: true})
+		healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
+		n := e.Node(e.TempDir(), "Route", runtime.RepairOptions{Source: e.Source(), AdoptNewLog: true})
 		n.Close() // with the log's identity and no cursor
 		e.Routes("a")
 		healthy.Export("healthy")
 		e.Pass(2 * time.Minute)
-		e.Node(n.Dir, "Route", fold.RepairOptions{Source: e.Source(), AdoptNewLog: true}).WantRoutes("a", "")
+		e.Node(n.Dir, "Route", runtime.RepairOptions{Source: e.Source(), AdoptNewLog: true}).WantRoutes("a", "")
 	})
 }
 
@@ -192,7 +192,7 @@ func TestAnUnfinishedFirstLoadIsNotResumed(t *testing.T) {
 				e.Bucket.Inject(kvtest.Fault{At: kvtest.PointNext, Limit: 1})
 				e.Bucket.Inject(kvtest.Fault{At: kvtest.PointNext, Skip: 1, Delay: -1})
 			}
-			n := e.Node(dir, "Route", fold.RepairOptions{})
+			n := e.Node(dir, "Route", runtime.RepairOptions{})
 			if s := n.Fold.Status(); s.Resumed != resumed || s.Applied != uint64(min(applied+1, 3)) {
 				e.Errorf("started at %d of 3: resumed is %v, now at %d", applied, s.Resumed, s.Applied)
 			}
@@ -206,7 +206,7 @@ func TestAuditsStaySpreadAfterAQuietTime(t *testing.T) {
 		e.Routes("a", "b")
 		var nodes []*rig.ExpiringNode
 		for range 60 {
-			nodes = append(nodes, e.Node(e.TempDir(), "Route", fold.RepairOptions{}))
+			nodes = append(nodes, e.Node(e.TempDir(), "Route", runtime.RepairOptions{}))
 		}
 		audited := func(since time.Time) (count int) {
 			for _, n := range nodes {
@@ -246,7 +246,7 @@ func TestARestoreMarksTheRowsThatItsExporterHadYetToMark(t *testing.T) {
 		e.Pass(time.Second)
 		exporter.WantRoutes("a b", "")
 		exporter.Export("early")
-		n := e.Node(e.TempDir(), "Route", fold.RepairOptions{Mode: fold.RepairContinue, Source: e.Source()})
+		n := e.Node(e.TempDir(), "Route", runtime.RepairOptions{Mode: runtime.RepairContinue, Source: e.Source()})
 		e.Pass(time.Minute)
 		n.WantRoutes("a b", "a")
 	})

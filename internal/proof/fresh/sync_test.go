@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -47,10 +47,10 @@ func TestSyncMarkers(t *testing.T) {
 		t.Cleanup(nc.Close)
 		return testkit.Value(jetstream.New(nc))
 	}
-	follow := func(user, name string) *fold.Fold {
+	follow := func(user, name string) *runtime.Fold {
 		bucket := testkit.Value(natskv.Bind(ctx, connect(user), name, natskv.BucketConfig{}))
 		s := testkit.Value(logstore.Open(t.TempDir()+"/fold.log", logstore.Options{Durability: logstore.None}))
-		f := testkit.Value(fold.NewBuilder(bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)}).Start(ctx))
+		f := testkit.Value(runtime.NewBuilder(bucket, s, runtime.Options{Logger: slog.New(slog.DiscardHandler)}).Start(ctx))
 		t.Cleanup(func() { _ = f.Close() })
 		return f
 	}
@@ -77,7 +77,7 @@ func TestSyncMarkers(t *testing.T) {
 			t.Fatalf("at %v after the write at %d: %v", syncer.Cursor(), written, err)
 		}
 	}
-	if err := reader.WaitApplied(ctx, fold.Seq(written)); err != nil {
+	if err := reader.WaitApplied(ctx, runtime.Seq(written)); err != nil {
 		t.Errorf("the reader after its denial: %v", err)
 	}
 	if keys := testkit.Value(plain.Keys(ctx)); slices.ContainsFunc(keys, func(k string) bool { return strings.HasPrefix(k, "_fold.check.") }) {
@@ -96,7 +96,7 @@ func TestSyncIsRefusedOnABucketThatSourcesAnother(t *testing.T) {
 	js := testkit.Value(jetstream.New(nc))
 	testkit.Value(natskv.Open(ctx, js, "hub", natskv.BucketConfig{}))
 	site := testkit.Value(natskv.Open(ctx, js, "site", natskv.BucketConfig{}))
-	f := startFold(t, site, fold.Options{})
+	f := startFold(t, site, runtime.Options{})
 	if err := f.Sync(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +121,7 @@ func TestACrowdSharesMarkers(t *testing.T) {
 	defer cancel()
 	js := testkit.Value(jetstream.New(nc))
 	bucket := testkit.Value(natskv.Open(ctx, js, "three", natskv.BucketConfig{Replicas: 3}))
-	f := startFold(t, bucket, fold.Options{})
+	f := startFold(t, bucket, runtime.Options{})
 	for range 20 { // no more nodes count as asking than the bucket has consumers
 		testkit.Value(js.CreateConsumer(ctx, "KV_three", jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, Replicas: 1, InactiveThreshold: time.Hour}))
 	}
@@ -145,10 +145,10 @@ func TestACrowdSharesMarkers(t *testing.T) {
 	}
 }
 
-func startFold(t *testing.T, bucket *natskv.Bucket, o fold.Options) *fold.Fold {
+func startFold(t *testing.T, bucket *natskv.Bucket, o runtime.Options) *runtime.Fold {
 	o.Logger = slog.New(slog.DiscardHandler)
 	s := testkit.Value(logstore.Open(t.TempDir()+"/fold.log", logstore.Options{Durability: logstore.None}))
-	f := testkit.Value(fold.NewBuilder(bucket, s, o).Start(t.Context()))
+	f := testkit.Value(runtime.NewBuilder(bucket, s, o).Start(t.Context()))
 	t.Cleanup(func() { _ = f.Close() })
 	return f
 }

@@ -4,13 +4,13 @@ package monitoring
 
 import (
 	"net/http/httptest"
-	"runtime"
+	goruntime "runtime"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -22,17 +22,17 @@ func cpuMillis(b *testing.B) float64 {
 }
 
 func liveKiB() float64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC() // empties the pools
-	runtime.ReadMemStats(&m)
+	var m goruntime.MemStats
+	goruntime.GC()
+	goruntime.GC() // empties the pools
+	goruntime.ReadMemStats(&m)
 	return float64(m.HeapAlloc+m.StackInuse) / 1024
 }
 
 func Benchmark200Folds(b *testing.B) {
-	var folds []*fold.Fold
+	var folds []*runtime.Fold
 	for range 200 {
-		n := startNode(b, kvtest.Limits{Sealed: true}, fold.Options{}, nil)
+		n := startNode(b, kvtest.Limits{Sealed: true}, runtime.Options{}, nil)
 		n.put(b, 100)
 		n.catchUp(b)
 		folds = append(folds, n.Fold)

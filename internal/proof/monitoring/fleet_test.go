@@ -20,7 +20,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/mem"
 	"github.com/typedfold/fold/runtime/artifact/rounds"
@@ -55,23 +55,23 @@ func fetch(t testing.TB, url string) string {
 
 // node is a fold of two tables, with a simulated bucket of its own.
 type node struct {
-	*fold.Fold
+	*runtime.Fold
 	log    *kvtest.Log
 	routes ft.RouteTable
 }
 
-func startNode(t testing.TB, limits kvtest.Limits, o fold.Options, hook func() error) node {
+func startNode(t testing.TB, limits kvtest.Limits, o runtime.Options, hook func() error) node {
 	t.Helper()
 	log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits})
 	s, err := pebblestore.Open(t.TempDir(), pebblestore.Options{Durability: pebblestore.None, Logger: quiet})
 	testkit.Must(t, err)
 	o.Logger = quiet
-	b := fold.NewBuilder(log, s, o)
+	b := runtime.NewBuilder(log, s, o)
 	var hooks ft.RouteHookFuncs
 	if hook != nil {
 		hooks.Apply = func(context.Context, []ft.RouteEvent) error { return hook() }
 	}
-	routes, err := ft.RegisterRoute(b, fold.Resident(), ft.WithRouteHooks(hooks))
+	routes, err := ft.RegisterRoute(b, runtime.Resident(), ft.WithRouteHooks(hooks))
 	testkit.Must(t, err)
 	_, err = ft.RegisterSettings(b)
 	testkit.Must(t, err)
@@ -160,13 +160,13 @@ func startFleet(t *testing.T) (*httptest.Server, map[string]node) {
 	}
 	sealed := kvtest.Limits{Sealed: true}
 	nodes := map[string]node{
-		"healthy":   startNode(t, sealed, fold.Options{}, nil),
-		"stuck":     startNode(t, sealed, fold.Options{StuckAfter: time.Second}, func() error { <-t.Context().Done(); return nil }),
-		"failing":   startNode(t, sealed, fold.Options{KeepRetrying: true}, func() error { return untilEnd(errors.New("reload failed: " + markup)) }),
-		"recreated": startNode(t, sealed, fold.Options{}, nil),
-		"misused":   startNode(t, kvtest.Limits{MaxAge: time.Hour}, fold.Options{}, nil),
+		"healthy":   startNode(t, sealed, runtime.Options{}, nil),
+		"stuck":     startNode(t, sealed, runtime.Options{StuckAfter: time.Second}, func() error { <-t.Context().Done(); return nil }),
+		"failing":   startNode(t, sealed, runtime.Options{KeepRetrying: true}, func() error { return untilEnd(errors.New("reload failed: " + markup)) }),
+		"recreated": startNode(t, sealed, runtime.Options{}, nil),
+		"misused":   startNode(t, kvtest.Limits{MaxAge: time.Hour}, runtime.Options{}, nil),
 	}
-	nodes["healthy"].ReportFleet(fold.FleetStatus{Name: "edge-1", Version: "v1.4.2", Nodes: 5, Labels: map[string]string{"region": markup}})
+	nodes["healthy"].ReportFleet(runtime.FleetStatus{Name: "edge-1", Version: "v1.4.2", Nodes: 5, Labels: map[string]string{"region": markup}})
 	go func() {
 		_ = nodes["healthy"].Elect(t.Context(), markup, time.Minute, func(context.Context) error { return nil }) // until the test ends
 	}()

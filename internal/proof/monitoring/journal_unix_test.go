@@ -22,7 +22,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
@@ -45,16 +45,16 @@ func runJournalNode(b *testing.B, url string, journal bool) {
 	_, bucket := testBucket(b, url)
 	s, err := pebblestore.Open(b.TempDir(), pebblestore.Options{})
 	testkit.Must(b, err)
-	o := fold.Options{Logger: slog.New(slog.DiscardHandler)}
+	o := runtime.Options{Logger: slog.New(slog.DiscardHandler)}
 	if journal {
-		o.Journal = fold.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 64 << 20}
+		o.Journal = runtime.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 64 << 20}
 	}
-	builder := fold.NewBuilder(bucket, s, o)
+	builder := runtime.NewBuilder(bucket, s, o)
 	_, err = ft.RegisterRoute(builder)
 	testkit.Must(b, err)
 	f, err := builder.Start(b.Context())
 	testkit.Must(b, err)
-	for rev := fold.Seq(0); err == nil; {
+	for rev := runtime.Seq(0); err == nil; {
 		if _, err = fmt.Scanln(&rev); err == nil {
 			testkit.Must(b, f.WaitApplied(b.Context(), rev))
 			fmt.Println("cpu", cpuMillis(b))

@@ -20,7 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -31,7 +31,7 @@ import (
 func startIn(t *testing.T, b kv.Bucket, dir string) *node {
 	o := noRoutineAudits()
 	o.Logger = testkit.Logger(t, "the node")
-	builder := fold.NewBuilder(b, testkit.Value(logstore.Open(filepath.Join(dir, "fold"), logstore.Options{})), o)
+	builder := runtime.NewBuilder(b, testkit.Value(logstore.Open(filepath.Join(dir, "fold"), logstore.Options{})), o)
 	n := &node{t: t, tunnels: testkit.Value(ownedv1fold.RegisterTunnel(builder))}
 	n.Fold = testkit.Value(builder.Start(t.Context()))
 	t.Cleanup(func() { testkit.Must(t, n.Close()) })

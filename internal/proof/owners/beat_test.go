@@ -11,7 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -93,6 +93,6 @@ func TestHeartbeatDoesNotReplaceAnEndAtItsRevision(t *testing.T) {
 		}
 		n.down.Store(false)
 		testkit.EventuallyWithin(t, ttl, "a new ID", func() bool { return a.ID() != id })
-		wantMatch(t, context.Cause(held), fold.ErrSessionNotHeld)
+		wantMatch(t, context.Cause(held), runtime.ErrSessionNotHeld)
 	})
 }

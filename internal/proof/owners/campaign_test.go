@@ -10,13 +10,13 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
 // campaign returns a channel that receives the node's term.
-func (n *node) campaign() <-chan *fold.Term {
-	won := make(chan *fold.Term, 1)
+func (n *node) campaign() <-chan *runtime.Term {
+	won := make(chan *runtime.Term, 1)
 	go func() {
 		if term, err := n.Campaign(n.t.Context(), ttl); err == nil {
 			won <- term
@@ -25,7 +25,7 @@ func (n *node) campaign() <-chan *fold.Term {
 	return won
 }
 
-func wantWin(t *testing.T, won <-chan *fold.Term, within time.Duration) *fold.Term {
+func wantWin(t *testing.T, won <-chan *runtime.Term, within time.Duration) *runtime.Term {
 	t.Helper()
 	select {
 	case term := <-won:
@@ -36,7 +36,7 @@ func wantWin(t *testing.T, won <-chan *fold.Term, within time.Duration) *fold.Te
 	}
 }
 
-func wantNoWin(t *testing.T, won <-chan *fold.Term, within time.Duration) {
+func wantNoWin(t *testing.T, won <-chan *runtime.Term, within time.Duration) {
 	t.Helper()
 	select {
 	case <-won:
@@ -45,14 +45,14 @@ func wantNoWin(t *testing.T, won <-chan *fold.Term, within time.Duration) {
 	}
 }
 
-func (n *node) write(as fold.WriterOption) error {
+func (n *node) write(as runtime.WriterOption) error {
 	_, err := ownedv1fold.NewPolicyWriter(n.bucket, as).Put(context.Background(), &ownedv1.Policy{Id: "p"})
 	return err
 }
 
 func wantFencedOut(t *testing.T, err error) {
 	t.Helper()
-	if !errors.Is(err, fold.ErrFencedOut) {
+	if !errors.Is(err, runtime.ErrFencedOut) {
 		t.Fatalf("got %v, want ErrFencedOut", err)
 	}
 }
@@ -155,26 +155,26 @@ func TestManualFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("control")
 		a := startNode(t, l)
-		testkit.Value(fold.Fence(t.Context(), l, "gen-41"))
+		testkit.Value(runtime.Fence(t.Context(), l, "gen-41"))
 		next := a.campaign()
 		wantNoWin(t, next, ttl-time.Second)
-		testkit.Must(t, a.write(fold.WithFencingToken("gen-41")))
+		testkit.Must(t, a.write(runtime.WithFencingToken("gen-41")))
 		term := wantWin(t, next, ttl/2)
-		wantFencedOut(t, a.write(fold.WithFencingToken("gen-41")))
-		testkit.Must(t, a.write(fold.WithFencingToken(term.Token())))
+		wantFencedOut(t, a.write(runtime.WithFencingToken("gen-41")))
+		testkit.Must(t, a.write(runtime.WithFencingToken(term.Token())))
 
-		testkit.Value(fold.Fence(t.Context(), l, "gen-42"))
+		testkit.Value(runtime.Fence(t.Context(), l, "gen-42"))
 		wantFencedOut(t, a.write(term))
 		time.Sleep(ttl / 3)
 		if term.Context().Err() == nil {
 			t.Fatal("Fence did not end the term")
 		}
-		testkit.Value(fold.Fence(t.Context(), l, "hold"))
+		testkit.Value(runtime.Fence(t.Context(), l, "hold"))
 		next = a.campaign()
 		wantNoWin(t, next, 5*ttl)
-		testkit.Value(fold.Fence(t.Context(), l, ""))
+		testkit.Value(runtime.Fence(t.Context(), l, ""))
 		wantWin(t, next, ttl/5)
-		if _, err := fold.Fence(t.Context(), l, term.Token()); !errors.Is(err, fold.ErrFencingToken) {
+		if _, err := runtime.Fence(t.Context(), l, term.Token()); !errors.Is(err, runtime.ErrFencingToken) {
 			t.Fatalf("Fence with an old term's token: %v", err)
 		}
 	})
@@ -184,9 +184,9 @@ func TestLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("control")
 		a, b := startNode(t, l), startNode(t, l)
-		won, results, ended := make(chan *fold.Term, 9), make(chan error, 9), make(chan error)
+		won, results, ended := make(chan *runtime.Term, 9), make(chan error, 9), make(chan error)
 		go func() {
-			ended <- a.Lead(t.Context(), ttl, func(_ context.Context, term *fold.Term) error {
+			ended <- a.Lead(t.Context(), ttl, func(_ context.Context, term *runtime.Term) error {
 				won <- term
 				return <-results
 			})
@@ -196,7 +196,7 @@ func TestLead(t *testing.T) {
 		wantNoWin(t, won, 3*ttl)
 		testkit.Must(t, errors.Join(first.Context().Err(), a.write(first)))
 
-		testkit.Value(fold.Fence(t.Context(), l, ""))
+		testkit.Value(runtime.Fence(t.Context(), l, ""))
 		wantWin(t, won, ttl/2)
 		next := b.campaign()
 		results <- errors.New("the work has failed")
@@ -207,7 +207,7 @@ func TestLead(t *testing.T) {
 		wantWin(t, won, ttl)
 
 		testkit.Must(t, a.Close())
-		if err := testkit.Receive(t, "the call ends", ended); !errors.Is(err, fold.ErrStopped) {
+		if err := testkit.Receive(t, "the call ends", ended); !errors.Is(err, runtime.ErrStopped) {
 			t.Errorf("Lead on a fold that is closed: %v", err)
 		}
 	})
@@ -221,7 +221,7 @@ func TestCampaignEnds(t *testing.T) {
 		defer cancel()
 		term := testkit.Value(a.Campaign(ctx, ttl))
 		time.AfterFunc(ttl, func() { _ = b.Close() })
-		if _, err := b.Campaign(t.Context(), ttl); !errors.Is(err, fold.ErrStopped) {
+		if _, err := b.Campaign(t.Context(), ttl); !errors.Is(err, runtime.ErrStopped) {
 			t.Fatalf("a campaign of a fold that is closed: %v", err)
 		}
 		if _, err := a.Campaign(ctx, ttl); !errors.Is(err, context.DeadlineExceeded) {

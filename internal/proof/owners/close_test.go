@@ -3,7 +3,7 @@ package owners
 import (
 	"context"
 	"errors"
-	"runtime"
+	goruntime "runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -12,7 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // A program that stops on a signal is likely to pass the context that the signal has ended.
@@ -35,7 +35,7 @@ func TestCloseDuringRestore(t *testing.T) {
 		l, nodes := fleet(t, 1)
 		a, began, unlocked := nodes[0], make(chan struct{}), make(chan struct{})
 		defer close(unlocked)
-		session := testkit.Value(a.OpenSession(t.Context(), ttl, func(ctx context.Context, s *fold.Session) error {
+		session := testkit.Value(a.OpenSession(t.Context(), ttl, func(ctx context.Context, s *runtime.Session) error {
 			_, err := ownedv1fold.NewTunnelWriter(a.bucket, s).Put(ctx, tunnel("a", 0))
 			close(began)
 			<-unlocked
@@ -57,12 +57,12 @@ func TestSessionsShareTheShutdownTimeout(t *testing.T) {
 		}
 		a.before.Store(new(func(op, _ string) {
 			if op == "delete" {
-				time.Sleep(fold.DefaultShutdownTimeout)
+				time.Sleep(runtime.DefaultShutdownTimeout)
 			}
 		}))
 		began := time.Now()
 		testkit.Must(t, a.Close())
-		if took := time.Since(began); took > fold.DefaultShutdownTimeout {
+		if took := time.Since(began); took > runtime.DefaultShutdownTimeout {
 			t.Errorf("Close took %v", took)
 		}
 		time.Sleep(time.Minute) // virtual: the deletes end by themselves
@@ -76,7 +76,7 @@ func TestFoldDropsClosedSessions(t *testing.T) {
 		testkit.Must(t, session.Close(t.Context()))
 		kept := weak.Make(session)
 		synctest.Wait()
-		runtime.GC()
+		goruntime.GC()
 		if kept.Value() != nil {
 			t.Fatal("the closed session is still in memory")
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -31,10 +31,10 @@ type contender struct {
 }
 
 // contend calls Elect, or Lead for the name "". Each term calls work, which may be nil.
-func (n *node) contend(name string, ttl time.Duration, work func(context.Context, fold.WriterOption)) *contender {
+func (n *node) contend(name string, ttl time.Duration, work func(context.Context, runtime.WriterOption)) *contender {
 	ctx, stop := context.WithCancel(n.t.Context())
 	c := &contender{n.t, make(chan context.Context, 100), stop, make(chan error, 1)}
-	serve := func(ctx context.Context, as fold.WriterOption) error {
+	serve := func(ctx context.Context, as runtime.WriterOption) error {
 		c.terms <- ctx
 		if work != nil {
 			work(ctx, as)
@@ -48,7 +48,7 @@ func (n *node) contend(name string, ttl time.Duration, work func(context.Context
 			}
 		}()
 		if name == "" {
-			c.ended <- n.Lead(ctx, ttl, func(ctx context.Context, term *fold.Term) error { return serve(ctx, term) })
+			c.ended <- n.Lead(ctx, ttl, func(ctx context.Context, term *runtime.Term) error { return serve(ctx, term) })
 		} else {
 			c.ended <- n.Elect(ctx, name, ttl, func(ctx context.Context) error { return serve(ctx, nil) })
 		}
@@ -208,7 +208,7 @@ func TestRolesOfCandidates(t *testing.T) {
 	start("session").contend("other", ttl, nil).wantWin(testkit.Patience)
 	_, err := start("earlier").Campaign(testkit.Context(t), ttl)
 	wantRefusal(t, err, "owner")
-	if hint := fold.Hint(err); !strings.Contains(hint, "role leader") {
+	if hint := runtime.Hint(err); !strings.Contains(hint, "role leader") {
 		t.Errorf("the hint does not name the permissions: %s", hint)
 	}
 	leader := start("leader")

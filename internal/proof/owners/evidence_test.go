@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -111,7 +111,7 @@ func TestTunnelsComeAndGoInASmallBucket(t *testing.T) {
 				t.Fatalf("want too small to be %v; findings %+v", want, findings)
 			}
 			testkit.Eventually(t, "the status agrees", func() bool {
-				return slices.ContainsFunc(n.Status().Side, func(f fold.SideFailure) bool { return f.Part == "size" }) == want
+				return slices.ContainsFunc(n.Status().Side, func(f runtime.SideFailure) bool { return f.Part == "size" }) == want
 			})
 		}
 		wantTooSmall(false)

@@ -16,28 +16,28 @@ import (
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // tokenlessWrite writes the row id.
-type tokenlessWrite func(ctx context.Context, b fold.Bucket, w ownedv1fold.PolicyWriter, id string) error
+type tokenlessWrite func(ctx context.Context, b runtime.Bucket, w ownedv1fold.PolicyWriter, id string) error
 
 var tokenlessWrites = map[string]tokenlessWrite{
-	"put": func(ctx context.Context, _ fold.Bucket, w ownedv1fold.PolicyWriter, id string) error {
+	"put": func(ctx context.Context, _ runtime.Bucket, w ownedv1fold.PolicyWriter, id string) error {
 		_, err := w.Put(ctx, &ownedv1.Policy{Id: id})
 		return err
 	},
-	"create": func(ctx context.Context, _ fold.Bucket, w ownedv1fold.PolicyWriter, id string) error {
+	"create": func(ctx context.Context, _ runtime.Bucket, w ownedv1fold.PolicyWriter, id string) error {
 		_, err := w.Create(ctx, &ownedv1.Policy{Id: id})
 		return err
 	},
-	"delete": func(ctx context.Context, _ fold.Bucket, w ownedv1fold.PolicyWriter, id string) error {
+	"delete": func(ctx context.Context, _ runtime.Bucket, w ownedv1fold.PolicyWriter, id string) error {
 		return w.Delete(ctx, ownedv1fold.PolicyKey{ID: id})
 	},
-	"batch": func(ctx context.Context, b fold.Bucket, w ownedv1fold.PolicyWriter, id string) error {
-		batch := fold.NewBatch(b)
+	"batch": func(ctx context.Context, b runtime.Bucket, w ownedv1fold.PolicyWriter, id string) error {
+		batch := runtime.NewBatch(b)
 		w.CreateIn(batch, &ownedv1.Policy{Id: id})
 		w.CreateIn(batch, &ownedv1.Policy{Id: id + "-too"})
 		return batch.Commit(ctx)
@@ -65,19 +65,19 @@ func TestFirstFenceHoldsWhenItReturns(t *testing.T) {
 	// Each returns a revision that no row may be above.
 	for name, fence := range map[string]func(*testing.T, *natskv.Bucket) uint64{
 		"fence": func(t *testing.T, b *natskv.Bucket) uint64 {
-			return testkit.Value(fold.Fence(testkit.Context(t), b, "a")).Seq()
+			return testkit.Value(runtime.Fence(testkit.Context(t), b, "a")).Seq()
 		},
 		"fence right after the empty one": func(t *testing.T, b *natskv.Bucket) uint64 {
-			testkit.Value(fold.Fence(testkit.Context(t), b, ""))
-			return testkit.Value(fold.Fence(testkit.Context(t), b, "a")).Seq()
+			testkit.Value(runtime.Fence(testkit.Context(t), b, ""))
+			return testkit.Value(runtime.Fence(testkit.Context(t), b, "a")).Seq()
 		},
 		"fence that is repeated after its deadline": func(t *testing.T, b *natskv.Bucket) uint64 {
 			short, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
-			if _, err := fold.Fence(short, b, "a"); !errors.Is(err, fold.ErrOutcomeUnknown) || fold.Hint(err) == "" {
+			if _, err := runtime.Fence(short, b, "a"); !errors.Is(err, runtime.ErrOutcomeUnknown) || runtime.Hint(err) == "" {
 				t.Errorf("a first fence without the time to wait: %v", err)
 			}
-			return testkit.Value(fold.Fence(testkit.Context(t), b, "a")).Seq()
+			return testkit.Value(runtime.Fence(testkit.Context(t), b, "a")).Seq()
 		},
 		"campaign": func(t *testing.T, b *natskv.Bucket) uint64 {
 			n := startNode(t, b)
@@ -105,7 +105,7 @@ func TestFirstFenceHoldsWhenItReturns(t *testing.T) {
 	}
 }
 
-func writeUntilFencedOut(t *testing.T, b fold.Bucket, w ownedv1fold.PolicyWriter, kind string, write tokenlessWrite) {
+func writeUntilFencedOut(t *testing.T, b runtime.Bucket, w ownedv1fold.PolicyWriter, kind string, write tokenlessWrite) {
 	ctx, pace := testkit.Context(t), time.NewTicker(100*time.Millisecond)
 	defer pace.Stop()
 	var err error
@@ -113,7 +113,7 @@ func writeUntilFencedOut(t *testing.T, b fold.Bucket, w ownedv1fold.PolicyWriter
 		<-pace.C
 		err = write(ctx, b, w, fmt.Sprint(kind, i))
 	}
-	if !errors.Is(err, fold.ErrFencedOut) {
+	if !errors.Is(err, runtime.ErrFencedOut) {
 		t.Errorf("%s: %v", kind, err)
 	}
 }
@@ -123,7 +123,7 @@ func fenceInTurn(t *testing.T, b *natskv.Bucket, quick func(token string, took t
 	ctx := testkit.Context(t)
 	for i, token := range []string{"", "a", "a", "b", "c", "c"} {
 		began := time.Now()
-		last, err := fold.Fence(ctx, b, token)
+		last, err := runtime.Fence(ctx, b, token)
 		if i != 1 {
 			quick(token, time.Since(began))
 		}
@@ -171,7 +171,7 @@ func TestFirstFenceStopsAWriteOnASlowLink(t *testing.T) {
 			if err := write(testkit.Context(t), far, w, "early-"+kind); err != nil {
 				t.Errorf("%s before the fence: %v", kind, err)
 			}
-			if err := write(testkit.Context(t), far, w, "late-"+kind); !errors.Is(err, fold.ErrFencedOut) {
+			if err := write(testkit.Context(t), far, w, "late-"+kind); !errors.Is(err, runtime.ErrFencedOut) {
 				t.Errorf("%s: %v", kind, err)
 			}
 		})
@@ -179,7 +179,7 @@ func TestFirstFenceStopsAWriteOnASlowLink(t *testing.T) {
 	for _, wait := range waits {
 		wait()
 	}
-	holdsAbove := testkit.Value(fold.Fence(testkit.Context(t), b, "a"))
+	holdsAbove := testkit.Value(runtime.Fence(testkit.Context(t), b, "a"))
 	for _, release := range releases {
 		release()
 	}
@@ -200,7 +200,7 @@ func TestFirstFenceStopsABatchThatHasBegun(t *testing.T) {
 		result <- tokenlessWrites["batch"](testkit.Context(t), far, ownedv1fold.NewPolicyWriter(far), "late")
 	}()
 	wait()
-	testkit.Value(fold.Fence(testkit.Context(t), b, "a"))
+	testkit.Value(runtime.Fence(testkit.Context(t), b, "a"))
 	release()
 	wantFencedOut(t, testkit.Receive(t, "the write returns", result))
 }
@@ -222,7 +222,7 @@ func TestFirstFenceStopsAWriteDuringAnOutage(t *testing.T) {
 		_, err := w.Put(testkit.Context(t), &ownedv1.Policy{Id: "late"})
 		result <- err
 	}()
-	testkit.Value(fold.Fence(testkit.Context(t), b, "a"))
+	testkit.Value(runtime.Fence(testkit.Context(t), b, "a"))
 	link.Refuse(false)
 	wantFencedOut(t, testkit.Receive(t, "the write returns", result))
 }

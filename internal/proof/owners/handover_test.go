@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"runtime"
+	goruntime "runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -35,12 +35,12 @@ func eachElection(t *testing.T, what string, f func(t *testing.T, l *kvtest.Log,
 func startHooked(t *testing.T, l *kvtest.Log, hook func(context.Context) error) *node {
 	n := &node{t: t, faults: new(faults)}
 	n.bucket = link{l, n.faults}
-	o := fold.Options{KeepRetrying: true, Logger: testkit.Logger(t, "the node")}
-	builder := fold.NewBuilder(n.bucket, testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), o)
-	apply := func(ctx context.Context, _ []fold.Event[ownedv1fold.PolicyKey, *ownedv1.Policy]) error {
+	o := runtime.Options{KeepRetrying: true, Logger: testkit.Logger(t, "the node")}
+	builder := runtime.NewBuilder(n.bucket, testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), o)
+	apply := func(ctx context.Context, _ []runtime.Event[ownedv1fold.PolicyKey, *ownedv1.Policy]) error {
 		return hook(ctx)
 	}
-	n.policy = testkit.Value(ownedv1fold.RegisterPolicy(builder, fold.WithHooks(fold.Hooks[ownedv1fold.PolicyKey, *ownedv1.Policy]{Apply: apply})))
+	n.policy = testkit.Value(ownedv1fold.RegisterPolicy(builder, runtime.WithHooks(runtime.Hooks[ownedv1fold.PolicyKey, *ownedv1.Policy]{Apply: apply})))
 	n.Fold = testkit.Value(builder.Start(t.Context()))
 	t.Cleanup(func() { testkit.Must(t, n.Close()) })
 	return n
@@ -50,7 +50,7 @@ func TestTermLastsUntilTheWorkReturns(t *testing.T) {
 	for how, takes := range map[string]time.Duration{"canceled": time.Minute, "closed": 7 * time.Second} {
 		eachElection(t, how, func(t *testing.T, l *kvtest.Log, name string) {
 			a, wrote := startNode(t, l), make(chan error, 1)
-			old := a.contend(name, time.Second, func(ctx context.Context, as fold.WriterOption) {
+			old := a.contend(name, time.Second, func(ctx context.Context, as runtime.WriterOption) {
 				<-ctx.Done()
 				time.Sleep(takes)
 				wrote <- a.write(as)
@@ -59,7 +59,7 @@ func TestTermLastsUntilTheWorkReturns(t *testing.T) {
 			next := startNode(t, l).contend(name, ttl, nil)
 			want := context.Canceled
 			if how == "closed" {
-				want = fold.ErrStopped
+				want = runtime.ErrStopped
 				go a.Close()
 			} else {
 				old.stop()
@@ -77,10 +77,10 @@ func TestTermLastsUntilTheWorkReturns(t *testing.T) {
 func TestCloseLeavesWorkThatHangs(t *testing.T) {
 	eachElection(t, "hangs", func(t *testing.T, l *kvtest.Log, name string) {
 		a := startNode(t, l)
-		a.contend(name, ttl, func(context.Context, fold.WriterOption) { <-t.Context().Done() }).wantWin(time.Second)
+		a.contend(name, ttl, func(context.Context, runtime.WriterOption) { <-t.Context().Done() }).wantWin(time.Second)
 		next, began := startNode(t, l).contend(name, ttl, nil), time.Now()
 		testkit.Must(t, a.Close())
-		if took := time.Since(began); took > fold.DefaultShutdownTimeout {
+		if took := time.Since(began); took > runtime.DefaultShutdownTimeout {
 			t.Errorf("Close took %v", took)
 		}
 		next.wantNoWin(ttl / 2)
@@ -89,9 +89,9 @@ func TestCloseLeavesWorkThatHangs(t *testing.T) {
 }
 
 func TestWorkThatLeavesResigns(t *testing.T) {
-	for how, leave := range map[string]func(){"panics": func() { panic("a bug") }, "exits": runtime.Goexit} {
+	for how, leave := range map[string]func(){"panics": func() { panic("a bug") }, "exits": goruntime.Goexit} {
 		eachElection(t, how, func(t *testing.T, l *kvtest.Log, name string) {
-			startNode(t, l).contend(name, longTTL, func(context.Context, fold.WriterOption) {
+			startNode(t, l).contend(name, longTTL, func(context.Context, runtime.WriterOption) {
 				time.Sleep(time.Second)
 				leave()
 			}).wantWin(time.Second)
@@ -125,7 +125,7 @@ func TestNodeThatCannotApplyDoesNotLead(t *testing.T) {
 				<-broken.Done()
 				return nil
 			})
-			stuck := a.contend(name, ttl, func(_ context.Context, as fold.WriterOption) {
+			stuck := a.contend(name, ttl, func(_ context.Context, as runtime.WriterOption) {
 				_ = a.write(as) // without it, the leader would not step down
 			})
 			stuck.wantWin(time.Second)
@@ -178,7 +178,7 @@ func TestFewOfManyCandidatesClaim(t *testing.T) {
 			}
 		}))
 		for range candidates {
-			n.contend("", longTTL, func(context.Context, fold.WriterOption) { winners.Add(1) })
+			n.contend("", longTTL, func(context.Context, runtime.WriterOption) { winners.Add(1) })
 		}
 		time.Sleep(time.Second)
 		term.Resign()

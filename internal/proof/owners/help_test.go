@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -134,7 +134,7 @@ func (l link) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
 
 // node is a fold of the bucket "tunnels" or "control".
 type node struct {
-	*fold.Fold
+	*runtime.Fold
 	*faults
 	t       *testing.T
 	bucket  link
@@ -145,14 +145,14 @@ type node struct {
 	log       *testkit.Log
 }
 
-func startNode(t *testing.T, b fullBucket, options ...fold.Options) *node {
+func startNode(t *testing.T, b fullBucket, options ...runtime.Options) *node {
 	t.Helper()
 	n := &node{t: t, faults: new(faults), storePath: filepath.Join(t.TempDir(), "fold")}
 	n.bucket = link{b, n.faults}
-	o := append(options, fold.Options{})[0]
+	o := append(options, runtime.Options{})[0]
 	n.log = testkit.NewLog(t, "the node")
 	o.KeepRetrying, o.Logger = true, slog.New(slog.NewTextHandler(n.log, nil))
-	builder := fold.NewBuilder(n.bucket, testkit.Value(logstore.Open(n.storePath, logstore.Options{})), o)
+	builder := runtime.NewBuilder(n.bucket, testkit.Value(logstore.Open(n.storePath, logstore.Options{})), o)
 	if b.Name() == "control" {
 		n.policy = testkit.Value(ownedv1fold.RegisterPolicy(builder))
 	} else {
@@ -180,7 +180,7 @@ func (n *node) rows() (rows int) {
 
 // owner is a session that writes its tunnels again when it is lost.
 type owner struct {
-	*fold.Session
+	*runtime.Session
 	ownedv1fold.TunnelWriter
 	restored atomic.Int32
 }
@@ -192,7 +192,7 @@ func tunnel(name string, i int) *ownedv1.Tunnel {
 func (n *node) own(name string, rows int, ttl time.Duration) *owner {
 	n.t.Helper()
 	o := new(owner)
-	write := func(ctx context.Context, s *fold.Session) error {
+	write := func(ctx context.Context, s *runtime.Session) error {
 		w := ownedv1fold.NewTunnelWriter(n.bucket, s)
 		for i := range rows {
 			if _, err := w.Put(ctx, tunnel(name, i)); err != nil {
@@ -201,7 +201,7 @@ func (n *node) own(name string, rows int, ttl time.Duration) *owner {
 		}
 		return nil
 	}
-	o.Session = testkit.Value(n.OpenSession(n.t.Context(), ttl, func(ctx context.Context, s *fold.Session) error {
+	o.Session = testkit.Value(n.OpenSession(n.t.Context(), ttl, func(ctx context.Context, s *runtime.Session) error {
 		defer o.restored.Add(1)
 		return write(ctx, s)
 	}))

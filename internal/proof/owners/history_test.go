@@ -25,7 +25,7 @@ import (
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/server"
@@ -153,7 +153,7 @@ func (c *candidate) run(t *testing.T) {
 }
 
 func fencedOut(err error) bool {
-	return errors.Is(err, fold.ErrFencedOut) || errors.Is(err, client.ErrFencedOut)
+	return errors.Is(err, runtime.ErrFencedOut) || errors.Is(err, client.ErrFencedOut)
 }
 
 func (c *candidate) writeUntilFencedOut(token string) {
@@ -311,7 +311,7 @@ func TestBucketHistory(t *testing.T) {
 		var writers sync.Map // by token; a writer remembers the fence that it has read
 		c.campaign = func(ctx context.Context) (term, error) { return n.Campaign(ctx, historyTTL) }
 		c.write = func(ctx context.Context, token, id string) error {
-			w, _ := writers.LoadOrStore(token, ownedv1fold.NewPolicyWriter(n.bucket, fold.WithFencingToken(token)))
+			w, _ := writers.LoadOrStore(token, ownedv1fold.NewPolicyWriter(n.bucket, runtime.WithFencingToken(token)))
 			_, err := w.(ownedv1fold.PolicyWriter).Put(ctx, &ownedv1.Policy{Id: id, Writer: token})
 			return err
 		}

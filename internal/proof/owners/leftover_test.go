@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -47,7 +47,7 @@ func TestMirrorWithoutACleanerReportsDeadRows(t *testing.T) {
 		site.WatchMirror(&tasks)
 		reported := func() bool {
 			all := tasks.Failures()
-			return len(all) == 1 && strings.HasSuffix(fold.Hint(all[0].Err), "fold bucket check tunnels --fix --yes")
+			return len(all) == 1 && strings.HasSuffix(runtime.Hint(all[0].Err), "fold bucket check tunnels --fix --yes")
 		}
 		testkit.Eventually(t, "a node reports the row", reported)
 		wantFix(setup.Wanted{MayEvict: true}, true)

@@ -12,14 +12,14 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
 // claimant is a started session that creates its rows, as the guide shows.
 type claimant struct {
-	*fold.Session
+	*runtime.Session
 	ownedv1fold.TunnelWriter
 	calls   atomic.Int32
 	serving atomic.Pointer[context.Context] // of the last call that succeeded
@@ -27,7 +27,7 @@ type claimant struct {
 
 func (n *node) claim(name string, rows int, ttl time.Duration) *claimant {
 	c := new(claimant)
-	c.Session = testkit.Value(n.StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
+	c.Session = testkit.Value(n.StartSession(ttl, func(ctx context.Context, s *runtime.Session) error {
 		c.calls.Add(1)
 		if c.serves() {
 			n.t.Error("the context of the previous call has not ended")
@@ -68,7 +68,7 @@ func TestStartSessionWithoutNATS(t *testing.T) {
 		a := n.claim("a", 2, ttl)
 		wantMatch(t, context.Cause(a.Context()), errDown)
 		_, err := a.Put(t.Context(), tunnel("refused", 0))
-		wantMatch(t, err, fold.ErrSessionNotHeld)
+		wantMatch(t, err, runtime.ErrSessionNotHeld)
 
 		heartbeatsOf(t, l).Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true, Times: 20})
 		time.AfterFunc(time.Second, func() { n.down.Store(false) })
@@ -83,7 +83,7 @@ func TestStartSessionWithoutNATS(t *testing.T) {
 func TestStartSessionOutlastsARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)
-		testkit.Value(fold.Fence(t.Context(), l, "by-hand"))
+		testkit.Value(runtime.Fence(t.Context(), l, "by-hand"))
 		a := nodes[0].claim("a", 1, ttl)
 		time.Sleep(time.Minute)
 		wantRefusal(t, context.Cause(a.Context()), "Fence")
@@ -92,7 +92,7 @@ func TestStartSessionOutlastsARefusal(t *testing.T) {
 		if side := nodes[0].Status().Side; len(side) != 1 || !strings.Contains(side[0].Error, "fencing token") {
 			t.Errorf("the status has %+v", side)
 		}
-		testkit.Value(fold.Fence(t.Context(), l, ""))
+		testkit.Value(runtime.Fence(t.Context(), l, ""))
 		nodes[0].wantRows(time.Minute, 1)
 		if side := nodes[0].Status().Side; len(side) != 0 {
 			t.Errorf("the status still has %+v", side)
@@ -107,14 +107,14 @@ func TestNameHasOneServer(t *testing.T) {
 			a, b := nodes[2].claim("a", 1, ttl), nodes[3].claim("a", 1, ttl)
 			time.Sleep(5 * ttl)
 			_, err := b.Create(t.Context(), tunnel("a", 0))
-			if !errors.Is(err, fold.ErrTaken) || !errors.As(err, new(*fold.ExistsError)) || !strings.Contains(err.Error(), a.ID()) {
+			if !errors.Is(err, runtime.ErrTaken) || !errors.As(err, new(*runtime.ExistsError)) || !strings.Contains(err.Error(), a.ID()) {
 				t.Fatalf("got %v, want an error that names the owner", err)
 			}
 			held := a.Context()
 			testkit.Must(t, held.Err())
 			nodes[2].down.Store(true)
 			testkit.EventuallyWithin(t, ttl, "the owner stops", func() bool { return !a.serves() })
-			wantMatch(t, context.Cause(held), fold.ErrSessionNotHeld)
+			wantMatch(t, context.Cause(held), runtime.ErrSessionNotHeld)
 			if row, _, _ := nodes[0].tunnels.Get(t.Context(), tunnelKey("a0")); row.GetSession() != a.ID() {
 				t.Fatal("the row went before the context ended")
 			}
@@ -131,7 +131,7 @@ func TestNameHasOneServer(t *testing.T) {
 				}
 			}))
 			testkit.Must(t, b.Close(t.Context()))
-			wantMatch(t, context.Cause(b.Context()), fold.ErrSessionClosed)
+			wantMatch(t, context.Cause(b.Context()), runtime.ErrSessionClosed)
 			testkit.EventuallyWithin(t, time.Second, "the first serves again", a.serves)
 		})
 	}
@@ -174,7 +174,7 @@ func TestRegisterIsRepeatable(t *testing.T) {
 				t.Errorf("serves: %v, after %d calls", a.serves(), a.calls.Load())
 			}
 			_, err := a.Create(*a.serving.Load(), tunnel("a", 0))
-			if !errors.Is(err, kv.ErrKeyExists) || errors.Is(err, fold.ErrTaken) {
+			if !errors.Is(err, kv.ErrKeyExists) || errors.Is(err, runtime.ErrTaken) {
 				t.Errorf("a second Create: %v", err)
 			}
 		})
@@ -185,7 +185,7 @@ func TestRegisterCreatesARowOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)
 		results := make(chan error, 2)
-		testkit.Value(nodes[0].StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
+		testkit.Value(nodes[0].StartSession(ttl, func(ctx context.Context, s *runtime.Session) error {
 			for range 2 {
 				_, err := ownedv1fold.NewTunnelWriter(l, s).Create(ctx, tunnel("a", 0))
 				results <- err
@@ -213,7 +213,7 @@ func TestCreateReplacesRowsOfAnEarlierID(t *testing.T) {
 		testkit.EventuallyWithin(t, ttl, "a new ID", func() bool { return a.ID() != old })
 		nodes[0].wantRows(0, 3)
 		testkit.Value(a.Create(t.Context(), tunnel("a", 0)))
-		batch := fold.NewBatch(nodes[0].bucket)
+		batch := runtime.NewBatch(nodes[0].bucket)
 		for i := 1; i < 4; i++ {
 			a.CreateIn(batch, tunnel("a", i))
 		}
@@ -229,8 +229,8 @@ func TestDeleteInObeysTheOwner(t *testing.T) {
 		n := nodes[0]
 		a, _ := n.own("a", 3, ttl), n.own("a", 1, ttl)
 		testkit.Value(ownedv1fold.NewTunnelWriter(l).Put(t.Context(), &ownedv1.Tunnel{Id: "static"}))
-		deletes := func(ids ...string) *fold.Batch {
-			batch := fold.NewBatch(n.bucket)
+		deletes := func(ids ...string) *runtime.Batch {
+			batch := runtime.NewBatch(n.bucket)
 			for _, id := range ids {
 				a.DeleteIn(batch, tunnelKey(id))
 			}
@@ -250,13 +250,13 @@ func TestDeleteInObeysTheOwner(t *testing.T) {
 		batch = deletes("static", "a2")
 		a.CreateIn(batch, tunnel("a", 0))
 		err := batch.Commit(t.Context())
-		if failed, ok := errors.AsType[*fold.BatchError](err); !ok || failed.Index != 2 || !errors.Is(err, fold.ErrTaken) {
+		if failed, ok := errors.AsType[*runtime.BatchError](err); !ok || failed.Index != 2 || !errors.Is(err, runtime.ErrTaken) {
 			t.Errorf("got %v, want ErrTaken for operation 2", err)
 		}
 		testkit.Must(t, deletes("a0").Commit(t.Context()))
 		batch = deletes("a0")
-		batch.Match(fold.Seq(1))
-		if err := batch.Commit(t.Context()); !errors.As(err, new(*fold.MatchError)) {
+		batch.Match(runtime.Seq(1))
+		if err := batch.Commit(t.Context()); !errors.As(err, new(*runtime.MatchError)) {
 			t.Errorf("got %v, want a *MatchError", err)
 		}
 		n.wantRows(ttl, 4)
@@ -275,7 +275,7 @@ func TestConcurrentCreatesInRegisterHaveOneWinner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)
 		results := make(chan error, 2)
-		testkit.Value(nodes[0].StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
+		testkit.Value(nodes[0].StartSession(ttl, func(ctx context.Context, s *runtime.Session) error {
 			create := func(b kv.Bucket) {
 				_, err := ownedv1fold.NewTunnelWriter(b, s).Create(ctx, tunnel("a", 0))
 				results <- err

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -93,14 +93,14 @@ func TestExpiringRowsAfterTheBucketIsLost(t *testing.T) {
 	}
 }
 
-func (c lostBucket) start(t *testing.T, js jetstream.JetStream, path string, lost func(error)) (*fold.Fold, foldtestv1fold.SessionTable) {
+func (c lostBucket) start(t *testing.T, js jetstream.JetStream, path string, lost func(error)) (*runtime.Fold, foldtestv1fold.SessionTable) {
 	lazy := natskv.Lazy
 	if c.bind {
 		lazy = natskv.LazyBind
 	}
 	bucket := testkit.Value(lazy(js, "test", natskv.BucketConfig{MaxAge: c.maxAge, MessageTTL: natskv.Required}))
-	o := fold.Options{KeepRetrying: true, Events: fold.Events{WatchLost: lost}, Logger: testkit.Logger(t, "the node")}
-	b := fold.NewBuilder(bucket, testkit.Value(logstore.Open(path, logstore.Options{})), o)
+	o := runtime.Options{KeepRetrying: true, Events: runtime.Events{WatchLost: lost}, Logger: testkit.Logger(t, "the node")}
+	b := runtime.NewBuilder(bucket, testkit.Value(logstore.Open(path, logstore.Options{})), o)
 	table := testkit.Value(foldtestv1fold.RegisterSession(b))
 	if c.keeping {
 		testkit.Value(foldtestv1fold.RegisterDropped(b))
@@ -117,7 +117,7 @@ func (c lostBucket) run(t *testing.T) {
 	js := testkit.Value(jetstream.New(nc))
 	put := func(id int64) {
 		b := openBucket(t, url, "test", natskv.BucketConfig{MaxAge: c.maxAge, MessageTTL: natskv.Required})
-		testkit.Value(foldtestv1fold.NewSessionWriter(b, fold.WithTTL(c.ttl)).Put(ctx, &foldtestv1.Session{Region: "eu", Id: id, User: "u"}))
+		testkit.Value(foldtestv1fold.NewSessionWriter(b, runtime.WithTTL(c.ttl)).Put(ctx, &foldtestv1.Session{Region: "eu", Id: id, User: "u"}))
 	}
 	if !c.empty {
 		put(1)

@@ -14,14 +14,14 @@ import (
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-var adopts = fold.Options{Repair: fold.RepairOptions{AdoptNewLog: true}}
+var adopts = runtime.Options{Repair: runtime.RepairOptions{AdoptNewLog: true}}
 
 // logChanges each take a log back to where it was empty.
 var logChanges = map[string]func(*testing.T, *kvtest.Log){
@@ -139,7 +139,7 @@ func TestRowThatARewindBringsBackGoes(t *testing.T) {
 func TestCloseInAChangedLogKeepsTheRowsOfOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("tunnels")
-		a := startNode(t, l, fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}).own("a", 1, ttl)
+		a := startNode(t, l, runtime.Options{Repair: runtime.RepairOptions{Mode: runtime.RepairOff}}).own("a", 1, ttl)
 		time.Sleep(ttl)
 		l.Recreate()
 		n := startNode(t, l)

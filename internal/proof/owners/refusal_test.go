@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
@@ -39,7 +39,7 @@ func TestServersRefuseTheHeartbeatBucketByName(t *testing.T) {
 			_, campaign := withoutOwnedTable(t, b).Campaign(ctx, termTTL)
 			_, session := startNode(t, b).OpenSession(ctx, sessionTTL, nil)
 			for _, err := range []error{campaign, session} {
-				if ctx.Err() != nil || err == nil || !strings.Contains(err.Error(), "tunnels-owners") || fold.Hint(err) == "" {
+				if ctx.Err() != nil || err == nil || !strings.Contains(err.Error(), "tunnels-owners") || runtime.Hint(err) == "" {
 					t.Errorf("user %s: %v", user, err)
 				} else if setting != "" {
 					wantRefusal(t, err, setting)
@@ -52,9 +52,9 @@ func TestServersRefuseTheHeartbeatBucketByName(t *testing.T) {
 }
 
 // withoutOwnedTable starts a fold of the table Policy, whatever the bucket's name.
-func withoutOwnedTable(t *testing.T, b fullBucket) *fold.Fold {
+func withoutOwnedTable(t *testing.T, b fullBucket) *runtime.Fold {
 	store := testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{}))
-	builder := fold.NewBuilder(b, store, fold.Options{Bucket: "control", Logger: slog.New(slog.DiscardHandler)})
+	builder := runtime.NewBuilder(b, store, runtime.Options{Bucket: "control", Logger: slog.New(slog.DiscardHandler)})
 	testkit.Value(ownedv1fold.RegisterPolicy(builder))
 	f := testkit.Value(builder.Start(t.Context()))
 	t.Cleanup(func() { testkit.Must(t, f.Close()) })
@@ -83,8 +83,8 @@ func TestOwnedTableDoesNotStopAnElection(t *testing.T) {
 		first.Resign()
 		testkit.Value(f.Campaign(t.Context(), ttl)).Resign()
 
-		testkit.Value(fold.Fence(t.Context(), l, "hold"))
-		defer time.AfterFunc(ttl, func() { testkit.Value(fold.Fence(t.Context(), l, "")) }).Stop()
+		testkit.Value(runtime.Fence(t.Context(), l, "hold"))
+		defer time.AfterFunc(ttl, func() { testkit.Value(runtime.Fence(t.Context(), l, "")) }).Stop()
 		testkit.Value(f.Campaign(t.Context(), ttl)).Resign()
 	})
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -85,8 +85,8 @@ func TestRepeatedBatchKeepsItsRevisions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, nodes := fleet(t, 1)
 		results := make(chan [2]uint64, 100)
-		testkit.Value(nodes[0].StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
-			w, batch := ownedv1fold.NewTunnelWriter(l, s), fold.NewBatch(l)
+		testkit.Value(nodes[0].StartSession(ttl, func(ctx context.Context, s *runtime.Session) error {
+			w, batch := ownedv1fold.NewTunnelWriter(l, s), runtime.NewBatch(l)
 			w.CreateIn(batch, tunnel("a", 0))
 			w.CreateIn(batch, tunnel("a", 1))
 			err := batch.Commit(ctx)

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -61,11 +61,11 @@ func TestKilledOwner(t *testing.T) {
 	}
 	b := openBucket(t, server.URL(), "tunnels", natskv.BucketConfig{})
 	reader := startNode(t, b)
-	testkit.Must(t, reader.WaitApplied(testkit.Context(t), fold.Seq(uint64(childRows))))
+	testkit.Must(t, reader.WaitApplied(testkit.Context(t), runtime.Seq(uint64(childRows))))
 
 	testkit.Must(t, child.Process.Kill())
 	killed := time.Now()
-	testkit.Must(t, reader.WaitApplied(testkit.Context(t), fold.Seq(2*uint64(childRows))))
+	testkit.Must(t, reader.WaitApplied(testkit.Context(t), runtime.Seq(2*uint64(childRows))))
 	testkit.Eventually(t, "the rows go", func() bool { return reader.rows() == 0 })
 	t.Logf("%d rows were gone %v after the kill; the TTL is %v", childRows, time.Since(killed), sessionTTL)
 }
@@ -149,10 +149,10 @@ func TestSessionThroughAMirrorInADomain(t *testing.T) {
 		js := testkit.Value(jetstream.NewWithDomain(s.jetStream().Conn(), "hub"))
 		origin := startNode(t, testkit.Value(natskv.Open(ctx, js, "tunnels", natskv.BucketConfig{})))
 		testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "edge", Mirror: &jetstream.StreamSource{Name: "tunnels"}}))
-		edge := startNode(t, testkit.Value(natskv.Bind(ctx, js, "edge", natskv.BucketConfig{})), fold.Options{Bucket: "tunnels"})
-		own := func(name string) *fold.Session {
+		edge := startNode(t, testkit.Value(natskv.Bind(ctx, js, "edge", natskv.BucketConfig{})), runtime.Options{Bucket: "tunnels"})
+		own := func(name string) *runtime.Session {
 			session := testkit.Value(edge.OpenSession(ctx, sessionTTL, nil))
-			testkit.Value(ownedv1fold.NewTunnelWriter(edge.bucket, session, fold.WithLogicalBucket("tunnels")).Put(ctx, tunnel(name, 0)))
+			testkit.Value(ownedv1fold.NewTunnelWriter(edge.bucket, session, runtime.WithLogicalBucket("tunnels")).Put(ctx, tunnel(name, 0)))
 			return session
 		}
 		closed := own("closed")

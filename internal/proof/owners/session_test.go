@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -65,7 +65,7 @@ func TestRowsGoWithTheirOwner(t *testing.T) {
 func TestScopedFoldCleansAllRows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("tunnels")
-		startNode(t, l, fold.Options{Scope: testkit.Value(kv.Prefixes("tunnel.z"))})
+		startNode(t, l, runtime.Options{Scope: testkit.Value(kv.Prefixes("tunnel.z"))})
 		a := startNode(t, l)
 		a.own("a", 10, ttl)
 		a.wantRows(ttl, 10)
@@ -79,7 +79,7 @@ func TestCloseDeletesAtOnce(t *testing.T) {
 		l := newLog("tunnels")
 		a := startNode(t, l)
 		first, second := a.own("a", 100, ttl), a.own("b", 10, ttl)
-		batch := fold.NewBatch(a.bucket)
+		batch := runtime.NewBatch(a.bucket)
 		first.PutIn(batch, tunnel("batch", 0))
 		second.PutIn(batch, tunnel("batch", 1))
 		testkit.Must(t, batch.Commit(t.Context()))
@@ -87,13 +87,13 @@ func TestCloseDeletesAtOnce(t *testing.T) {
 			return tunnel("mutated", 0), nil
 		}))
 		l.Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true})
-		if _, err := first.Put(t.Context(), tunnel("unanswered", 0)); !errors.Is(err, fold.ErrOutcomeUnknown) {
+		if _, err := first.Put(t.Context(), tunnel("unanswered", 0)); !errors.Is(err, runtime.ErrOutcomeUnknown) {
 			t.Fatal(err)
 		}
 		a.wantRows(0, 114)
 		testkit.Must(t, first.Close(t.Context()))
 		a.wantRows(0, 11)
-		if _, err := first.Put(t.Context(), tunnel("a", 0)); !errors.Is(err, fold.ErrSessionClosed) {
+		if _, err := first.Put(t.Context(), tunnel("a", 0)); !errors.Is(err, runtime.ErrSessionClosed) {
 			t.Fatalf("a write after Close: %v", err)
 		}
 		testkit.Must(t, a.Close())
@@ -272,7 +272,7 @@ func TestLostSessionIsRestored(t *testing.T) {
 		l, nodes := fleet(t, 3)
 		a := nodes[2].own("a", 10, ttl)
 		old := a.ID()
-		stale := fold.NewBatch(nodes[2].bucket)
+		stale := runtime.NewBatch(nodes[2].bucket)
 		a.PutIn(stale, tunnel("a", 0))
 		nodes[2].down.Store(true)
 		nodes[0].wantRows(2*ttl, 0)
@@ -334,7 +334,7 @@ func TestSessionRefusals(t *testing.T) {
 		wantRefusal(t, open(newLog("control"), ttl), "owner")
 		wantRefusal(t, open(kvtest.NewLog(kvtest.Options{Bucket: "tunnels", Limits: kvtest.Limits{MaxAge: time.Hour}}), ttl), "Retention")
 		fenced := newLog("tunnels")
-		testkit.Value(fold.Fence(t.Context(), fenced, "by-hand"))
+		testkit.Value(runtime.Fence(t.Context(), fenced, "by-hand"))
 		wantRefusal(t, open(fenced, ttl), "Fence")
 		for _, ttl := range []time.Duration{0, 2 * time.Second, 3500 * time.Millisecond, time.Hour} {
 			if open(newLog("tunnels"), ttl) == nil {

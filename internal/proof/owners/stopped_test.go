@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -19,7 +19,7 @@ import (
 
 func wantStopped(t *testing.T, what string, err error) {
 	t.Helper()
-	if !errors.As(err, new(*fold.StoppedError)) {
+	if !errors.As(err, new(*runtime.StoppedError)) {
 		t.Errorf("%s: got %v, want a *StoppedError", what, err)
 	}
 }
@@ -87,9 +87,9 @@ func TestTermAndCampaignEndWhenTheFoldStops(t *testing.T) {
 func TestLeadContinuesWithTheFold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("control")
-		n, won := startNode(t, l), make(chan *fold.Term, 2)
+		n, won := startNode(t, l), make(chan *runtime.Term, 2)
 		go func() {
-			_ = n.Lead(t.Context(), ttl, func(_ context.Context, term *fold.Term) error { // it ends with the test
+			_ = n.Lead(t.Context(), ttl, func(_ context.Context, term *runtime.Term) error { // it ends with the test
 				won <- term
 				return nil
 			})
@@ -108,22 +108,22 @@ func TestLeadContinuesWithTheFold(t *testing.T) {
 func TestCampaignInAHookFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, results := newLog("control"), make(chan error, 2)
-		var f *fold.Fold
-		builder := fold.NewBuilder(l, testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), fold.Options{Logger: testkit.Logger(t, "the node")})
-		apply := func(ctx context.Context, _ []fold.Event[ownedv1fold.PolicyKey, *ownedv1.Policy]) error {
+		var f *runtime.Fold
+		builder := runtime.NewBuilder(l, testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), runtime.Options{Logger: testkit.Logger(t, "the node")})
+		apply := func(ctx context.Context, _ []runtime.Event[ownedv1fold.PolicyKey, *ownedv1.Policy]) error {
 			ctx, cancel := context.WithTimeout(ctx, ttl)
 			defer cancel()
 			_, err := f.Campaign(ctx, ttl)
 			results <- err
-			results <- f.Lead(ctx, ttl, func(context.Context, *fold.Term) error { return nil })
+			results <- f.Lead(ctx, ttl, func(context.Context, *runtime.Term) error { return nil })
 			return nil
 		}
-		testkit.Value(ownedv1fold.RegisterPolicy(builder, fold.WithHooks(fold.Hooks[ownedv1fold.PolicyKey, *ownedv1.Policy]{Apply: apply})))
+		testkit.Value(ownedv1fold.RegisterPolicy(builder, runtime.WithHooks(runtime.Hooks[ownedv1fold.PolicyKey, *ownedv1.Policy]{Apply: apply})))
 		f = testkit.Value(builder.Start(t.Context()))
 		defer func() { testkit.Must(t, f.Close()) }()
 		row := testkit.Value(ownedv1fold.NewPolicyWriter(l).Put(t.Context(), &ownedv1.Policy{Id: "p"}))
 		for range 2 {
-			if err := testkit.Receive(t, "the call returns", results); !errors.Is(err, fold.ErrInHook) || fold.Hint(err) == "" {
+			if err := testkit.Receive(t, "the call returns", results); !errors.Is(err, runtime.ErrInHook) || runtime.Hint(err) == "" {
 				t.Errorf("got %v, want ErrInHook and its hint", err)
 			}
 		}

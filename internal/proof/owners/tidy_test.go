@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -145,7 +145,7 @@ func TestFailingHeartbeatsAreInTheStatus(t *testing.T) {
 		"cleaner": func(t *testing.T) *node { return startNode(t, newLog("tunnels")) },
 		"leader, then candidate": func(t *testing.T) *node {
 			n := startNode(t, newLog("control"))
-			go func() { _ = n.Lead(t.Context(), ttl, func(context.Context, *fold.Term) error { return nil }) }()
+			go func() { _ = n.Lead(t.Context(), ttl, func(context.Context, *runtime.Term) error { return nil }) }()
 			return n
 		},
 	} {
@@ -265,7 +265,7 @@ func TestAUsersBucketOfTheSameNameIsLeftAlone(t *testing.T) {
 	_, session := startNode(t, b).OpenSession(ctx, sessionTTL, nil)
 	for _, err := range []error{campaign, session} {
 		wantRefusal(t, err, "Name")
-		if text := fmt.Sprint(err, fold.Hint(err)); strings.Contains(text, "kv del") || strings.Contains(text, "purge") {
+		if text := fmt.Sprint(err, runtime.Hint(err)); strings.Contains(text, "kv del") || strings.Contains(text, "purge") {
 			t.Errorf("the advice destroys the user's data: %s", text)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -23,8 +23,8 @@ import (
 func (l link) Trimmer() trim.Log { return trim.LogOf(l.fullBucket) }
 
 // noRoutineAudits leaves only the urgent ones within a test's time.
-func noRoutineAudits() (o fold.Options) {
-	o.Repair.AuditEvery, o.Repair.Mode = 100_000*time.Hour, fold.RepairContinue
+func noRoutineAudits() (o runtime.Options) {
+	o.Repair.AuditEvery, o.Repair.Mode = 100_000*time.Hour, runtime.RepairContinue
 	return o
 }
 
@@ -127,7 +127,7 @@ func TestNodeThatMissedMarkersBecomesEqual(t *testing.T) {
 				away.wantRows(8*time.Second, 302)
 				removeEarly(t, l)
 				stalled.Store(false)
-				testkit.Must(t, away.WaitApplied(testkit.Context(t), fold.Seq(testkit.Value(l.Info(t.Context())).Last)))
+				testkit.Must(t, away.WaitApplied(testkit.Context(t), runtime.Seq(testkit.Value(l.Info(t.Context())).Last)))
 				if got := away.rows(); got != 2 {
 					t.Errorf("%d rows after WaitApplied, want 2", got)
 				}

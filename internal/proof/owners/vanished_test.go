@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -26,18 +26,18 @@ import (
 var ownerNodes = map[string]func(*testing.T, *kvtest.Log) *node{
 	"plain": func(t *testing.T, l *kvtest.Log) *node { return startNode(t, l) },
 	"scoped": func(t *testing.T, l *kvtest.Log) *node {
-		return startNode(t, l, fold.Options{Scope: testkit.Value(kv.Prefixes("tunnel.z"))})
+		return startNode(t, l, runtime.Options{Scope: testkit.Value(kv.Prefixes("tunnel.z"))})
 	},
 	"blocked": func(t *testing.T, l *kvtest.Log) *node {
 		n := &node{t: t, faults: new(faults)}
 		n.bucket = link{l, n.faults}
 		store := testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{}))
-		builder := fold.NewBuilder(n.bucket, store, fold.Options{KeepRetrying: true, Logger: slog.New(slog.DiscardHandler)})
+		builder := runtime.NewBuilder(n.bucket, store, runtime.Options{KeepRetrying: true, Logger: slog.New(slog.DiscardHandler)})
 		apply := func(context.Context, []ownedv1fold.TunnelEvent) error {
 			<-t.Context().Done()
 			return nil
 		}
-		testkit.Value(ownedv1fold.RegisterTunnel(builder, fold.WithHooks(fold.Hooks[ownedv1fold.TunnelKey, *ownedv1.Tunnel]{Apply: apply})))
+		testkit.Value(ownedv1fold.RegisterTunnel(builder, runtime.WithHooks(runtime.Hooks[ownedv1fold.TunnelKey, *ownedv1.Tunnel]{Apply: apply})))
 		n.Fold = testkit.Value(builder.Start(t.Context()))
 		t.Cleanup(func() { testkit.Must(t, n.Close()) })
 		synctest.Wait()
@@ -105,12 +105,12 @@ func TestOwnDeletesAreNoLoss(t *testing.T) {
 	eachOwnerNode(t, func(t *testing.T, l *kvtest.Log, other, n *node) {
 		a := n.own("a", 5, ttl)
 		testkit.Must(t, a.Delete(t.Context(), tunnelKey("a0")))
-		testkit.Must(t, a.Delete(t.Context(), tunnelKey("a1"), fold.At(testkit.Value(a.Put(t.Context(), tunnel("a", 1))))))
+		testkit.Must(t, a.Delete(t.Context(), tunnelKey("a1"), runtime.At(testkit.Value(a.Put(t.Context(), tunnel("a", 1))))))
 		l.Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true, Times: 2})
-		wantMatch(t, a.Delete(t.Context(), tunnelKey("a2")), fold.ErrOutcomeUnknown)
-		batch := fold.NewBatch(n.bucket)
+		wantMatch(t, a.Delete(t.Context(), tunnelKey("a2")), runtime.ErrOutcomeUnknown)
+		batch := runtime.NewBatch(n.bucket)
 		a.DeleteIn(batch, tunnelKey("a3"))
-		wantMatch(t, batch.Commit(t.Context()), fold.ErrOutcomeUnknown)
+		wantMatch(t, batch.Commit(t.Context()), runtime.ErrOutcomeUnknown)
 		other.wantRows(6*ttl, 1)
 	})
 }
@@ -140,7 +140,7 @@ func TestDeletedNameEndsTheContextWithoutRestore(t *testing.T) {
 		testkit.Value(ownedv1fold.NewTunnelWriter(l, s).Create(t.Context(), tunnel("a", 0)))
 		l.Remove("tunnel.a0")
 		nodes[0].wantRows(ttl, 0)
-		wantMatch(t, context.Cause(held), fold.ErrSessionNotHeld)
+		wantMatch(t, context.Cause(held), runtime.ErrSessionNotHeld)
 		testkit.Must(t, s.Context().Err())
 	})
 }

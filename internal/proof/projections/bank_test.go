@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -49,7 +49,7 @@ func (k accountKey) AppendKey(dst []byte) ([]byte, error) { return append(dst, "
 type release struct {
 	records *rowcodec.Stream
 	account protoreflect.MessageDescriptor
-	desc    *fold.Desc[accountKey, message]
+	desc    *runtime.Desc[accountKey, message]
 }
 
 // release compiles bankSchema with pairs of old and new texts.
@@ -64,7 +64,7 @@ func (w *world) release(codec string, edits ...string) *release {
 	})}
 	messages := testkit.Value(compiler.Compile(w.ctx, "bank.proto"))[0].Messages()
 	r := &release{records: testkit.Value(rowcodec.CompileStream(dynamicpb.NewMessageType(messages.ByName("Entry")))), account: messages.ByName("Account")}
-	r.desc = fold.NewDesc(fold.DescConfig[accountKey, message]{
+	r.desc = runtime.NewDesc(runtime.DescConfig[accountKey, message]{
 		Zero:     dynamicpb.NewMessageType(r.account).Zero().Interface().(message),
 		ParseKey: func(key string) (accountKey, error) { return accountKey(strings.TrimPrefix(key, "account.")), nil },
 		KeyOf:    func(m message) (accountKey, error) { return accountKey(get(m, "id").String()), nil },
@@ -108,11 +108,11 @@ func amount(m protoreflect.Message) (cents int64, err error) {
 }
 
 // apply adds a record's amount to its account. It writes the account "busy" even if that amount is 0.
-func (r *release) apply(accounts fold.TxTable[accountKey, message], record fold.Record[message]) error {
+func (r *release) apply(accounts runtime.TxTable[accountKey, message], record runtime.Record[message]) error {
 	id := get(record.Value, "account").String()
 	cents, err := amount(record.Value)
 	if err != nil {
-		return fold.RejectRecord(err)
+		return runtime.RejectRecord(err)
 	}
 	if cents == 0 && id != "busy" {
 		return nil
@@ -123,7 +123,7 @@ func (r *release) apply(accounts fold.TxTable[accountKey, message], record fold.
 		cents += get(old, "cents").Int()
 	}
 	if err := accounts.Put(parse(r.account, fmt.Sprintf(`{"id":%q,"cents":%d}`, id, cents))); err != nil {
-		return fold.RejectRecord(err)
+		return runtime.RejectRecord(err)
 	}
 	return nil
 }
@@ -146,23 +146,23 @@ func (l bankLog) Codec() (*rowcodec.Stream, error) { return l.codec, nil }
 
 // bank is a running node.
 type bank struct {
-	*fold.Projection
+	*runtime.Projection
 	w        *world
-	accounts *fold.Table[accountKey, message]
+	accounts *runtime.Table[accountKey, message]
 }
 
-func (w *world) startBank(r *release, dir string, repair fold.RepairOptions) bank {
+func (w *world) startBank(r *release, dir string, repair runtime.RepairOptions) bank {
 	o := options("1", 0)
 	o.Logger, o.Validator, o.Repair = slog.New(slog.DiscardHandler), r, repair
-	b := fold.NewProjectionBuilder(bankLog{w, r.records}, w.open(dir), o)
-	accounts := fold.ProjectedTable(b, r.desc)
-	p := testkit.Value(fold.Project(w.ctx, b, r.apply, func(tx *fold.Tx) fold.TxTable[accountKey, message] { return fold.InTx(tx, r.desc) }))
+	b := runtime.NewProjectionBuilder(bankLog{w, r.records}, w.open(dir), o)
+	accounts := runtime.ProjectedTable(b, r.desc)
+	p := testkit.Value(runtime.Project(w.ctx, b, r.apply, func(tx *runtime.Tx) runtime.TxTable[accountKey, message] { return runtime.InTx(tx, r.desc) }))
 	w.Cleanup(func() { testkit.Check(p.Close()) })
 	return bank{p, w, accounts}
 }
 
 func (b bank) decide(records ...message) error {
-	_, err := fold.Decide(b.w.ctx, b.Projection, func(*fold.Snapshot) any { return nil }, func(any) ([]message, error) { return records, nil })
+	_, err := runtime.Decide(b.w.ctx, b.Projection, func(*runtime.Snapshot) any { return nil }, func(any) ([]message, error) { return records, nil })
 	return err
 }
 
@@ -170,7 +170,7 @@ func (b bank) decide(records ...message) error {
 func (b bank) finish() string {
 	b.w.Helper()
 	defer func() { testkit.Check(b.Close()) }()
-	ctx, all := b.w.ctx, fold.PrefixOf(accountKey("a"), 1)
+	ctx, all := b.w.ctx, runtime.PrefixOf(accountKey("a"), 1)
 	if err := errors.Join(b.Sync(ctx), b.WaitHydrated(ctx), b.Status().Ready()); err != nil {
 		b.w.Fatal(err)
 	}
@@ -179,7 +179,7 @@ func (b bank) finish() string {
 		testkit.Check(err)
 		got, _, err := b.accounts.Get(ctx, row.Key)
 		cents := get(testkit.Value(got, err), "cents").Int()
-		indexed := testkit.Value(fold.CountIndex[accountKey, message](ctx, b.accounts, "by_cents", fold.NewIndexKey(fold.AppendInt(nil, cents), nil)))
+		indexed := testkit.Value(runtime.CountIndex[accountKey, message](ctx, b.accounts, "by_cents", runtime.NewIndexKey(runtime.AppendInt(nil, cents), nil)))
 		fmt.Fprintf(&out, "%s=%d (revision %d, %d indexed); ", row.Key, cents, row.Rev.Seq(), indexed)
 	}
 	testkit.Check(testkit.Value(b.VerifyIndexes(ctx)).Err())

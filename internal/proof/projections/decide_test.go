@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -60,7 +60,7 @@ func TestDecideSchedules(t *testing.T) {
 			end, err := p.Decide(w.ctx, always(own, own))
 			applied := p.Cursor().Revision()
 			late()
-			testkit.Check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
+			testkit.Check(p.WaitApplied(w.ctx, runtime.Seq(w.tail())))
 			row, has, _ := p.Counter.GetRow(w.ctx, tf.CounterKey{Group: own.Group, Name: own.Name})
 			if err == nil && (row.Value.GetTotal() != 2 || row.Rev.Seq() != end.Seq() || applied < end.Seq()) || err != nil && (has || !refused) {
 				w.Fatalf("%q: Decide = %d, %v; the row is %v", plan, end, err, row)
@@ -136,7 +136,7 @@ func TestDecideErrors(t *testing.T) {
 		}
 		p, one := w.live(w.TempDir(), options("1", 0)), always(&pb.Change{Group: "g", Name: "a"})
 		_, err := p.Decide(w.ctx, always(&pb.Change{Group: "g", Name: "a", Refuse: true}))
-		if e, ok := errors.AsType[*fold.AppendedError](err); !ok || e.End != 1 || !errors.As(err, new(*fold.Rejection)) {
+		if e, ok := errors.AsType[*runtime.AppendedError](err); !ok || e.End != 1 || !errors.As(err, new(*runtime.Rejection)) {
 			w.Errorf("a record that is set aside: %v", err)
 		}
 		if _, err := p.Decide(w.ctx, always(nil)); err == nil || w.tail() != 1 {
@@ -153,16 +153,16 @@ func TestDecideErrors(t *testing.T) {
 			ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 			_, err := p.Decide(ctx, one)
 			cancel()
-			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, fold.ErrOutcomeUnknown) != (a == protocol.DecideUnknown) ||
-				errors.Is(err, fold.ErrNotWritten) != (a == protocol.DecideUnavailable) ||
-				errors.As(err, new(*fold.AppendedError)) != (a == protocol.DecideAppended) {
+			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, runtime.ErrOutcomeUnknown) != (a == protocol.DecideUnknown) ||
+				errors.Is(err, runtime.ErrNotWritten) != (a == protocol.DecideUnavailable) ||
+				errors.As(err, new(*runtime.AppendedError)) != (a == protocol.DecideAppended) {
 				w.Errorf("answer %d with the stream down: %v", a, err)
 			}
 		}
 		closed := make(chan error)
 		time.AfterFunc(time.Minute, func() { closed <- p.Close() })
 		for range 2 {
-			if _, err := p.Decide(w.ctx, one); !errors.Is(err, fold.ErrStopped) {
+			if _, err := p.Decide(w.ctx, one); !errors.Is(err, runtime.ErrStopped) {
 				w.Errorf("during and after Close: %v", err)
 			}
 		}

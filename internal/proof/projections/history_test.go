@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -43,7 +43,7 @@ func TestRewriteAtEachStepOfAStart(t *testing.T) {
 				return nil
 			}
 			p := testkit.Value(w.project(w.open(dir), applyOf("1"), options("1", 0)))
-			if err := w.stopped(p); !errors.Is(err, fold.ErrLogRewound) || p.Cursor().Revision() != 20 {
+			if err := w.stopped(p); !errors.Is(err, runtime.ErrLogRewound) || p.Cursor().Revision() != 20 {
 				w.Errorf("call %d: at %v: %v", n, p.Cursor(), err)
 			}
 		})
@@ -69,7 +69,7 @@ func TestRewriteOfRecordsThatAreReceivedButNotApplied(t *testing.T) {
 		synctest.Wait()
 		f.kind, f.n = "cut", 2
 		w.add(change("lost"))
-		if err := w.stopped(p); !errors.Is(err, fold.ErrLogRewound) || p.Cursor().Revision() != 2 {
+		if err := w.stopped(p); !errors.Is(err, runtime.ErrLogRewound) || p.Cursor().Revision() != 2 {
 			w.Errorf("at %v: %v", p.Cursor(), err)
 		}
 	})
@@ -110,7 +110,7 @@ func TestRestoreThatLostRecords(t *testing.T) {
 			w.rewrite(19, 5)
 			w.first, w.created, o.Repair.Source = first, w.created.Add(time.Hour), source
 			for _, dir := range []string{dir, w.TempDir()} {
-				if err := w.stopped(testkit.Value(w.project(w.open(dir), applyOf("1"), o))); !errors.As(err, new(*fold.RebuildError)) {
+				if err := w.stopped(testkit.Value(w.project(w.open(dir), applyOf("1"), o))); !errors.As(err, new(*runtime.RebuildError)) {
 					w.Errorf("first %d: %v", first, err)
 				}
 			}

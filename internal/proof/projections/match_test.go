@@ -8,7 +8,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // claims reads the world's records as Claimed, whose fields have the numbers of a Change's group and name.
@@ -25,12 +25,12 @@ func TestLongestMatchInAProjection(t *testing.T) {
 		dir := w.TempDir()
 		for _, version := range []string{"1", "2"} { // the second is rebuilt
 			o := options(version, 0)
-			o.Logger, o.Tables = slog.New(slog.DiscardHandler), append(o.Tables, fold.ForTable(tf.ClaimDesc, fold.Resident()))
-			b := fold.NewProjectionBuilder(claims{w}, w.open(dir), o)
-			table := tf.ClaimTable{Table: fold.ProjectedTable(b, tf.ClaimDesc)}
-			p := testkit.Value(fold.Project(w.ctx, b, func(tx *tf.ClaimsTx, r tf.ClaimsRecord) error {
+			o.Logger, o.Tables = slog.New(slog.DiscardHandler), append(o.Tables, runtime.ForTable(tf.ClaimDesc, runtime.Resident()))
+			b := runtime.NewProjectionBuilder(claims{w}, w.open(dir), o)
+			table := tf.ClaimTable{Table: runtime.ProjectedTable(b, tf.ClaimDesc)}
+			p := testkit.Value(runtime.Project(w.ctx, b, func(tx *tf.ClaimsTx, r tf.ClaimsRecord) error {
 				return tx.Claim.Put(&pb.Claim{Domain: r.Value.Domain, Owner: r.Value.Owner + version})
-			}, func(t *fold.Tx) *tf.ClaimsTx { return &tf.ClaimsTx{Claim: fold.InTx(t, tf.ClaimDesc)} }))
+			}, func(t *runtime.Tx) *tf.ClaimsTx { return &tf.ClaimsTx{Claim: runtime.InTx(t, tf.ClaimDesc)} }))
 			testkit.Check(p.Sync(w.ctx))
 			var stored, resident string
 			for row, err := range table.MatchByHost(w.ctx, "a.example.com") {

@@ -8,7 +8,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // appendOwner adds the record's owner to its claim, and copies the result to the claim of last.example.
@@ -27,9 +27,9 @@ func TestAnInvalidPatternRejectsOnlyItsProjectedRow(t *testing.T) {
 			want += "x"
 			o := options(version, 0)
 			o.Logger = slog.New(slog.DiscardHandler)
-			b := fold.NewProjectionBuilder(claims{w}, w.open(dir), o)
-			table := fold.ProjectedTable(b, tf.ClaimDesc)
-			p := testkit.Value(fold.Project(w.ctx, b, appendOwner, func(t *fold.Tx) *tf.ClaimsTx { return &tf.ClaimsTx{Claim: fold.InTx(t, tf.ClaimDesc)} }))
+			b := runtime.NewProjectionBuilder(claims{w}, w.open(dir), o)
+			table := runtime.ProjectedTable(b, tf.ClaimDesc)
+			p := testkit.Value(runtime.Project(w.ctx, b, appendOwner, func(t *runtime.Tx) *tf.ClaimsTx { return &tf.ClaimsTx{Claim: runtime.InTx(t, tf.ClaimDesc)} }))
 			testkit.Check(p.Sync(w.ctx))
 
 			if row, _, err := table.Get(w.ctx, tf.ClaimKey{Domain: "last.example"}); row.GetOwner() != want {
@@ -50,13 +50,13 @@ func TestAnInvalidPatternRejectsOnlyItsProjectedRow(t *testing.T) {
 			}
 
 			decide := func(domain string) error {
-				_, err := fold.Decide(w.ctx, p, func(s *fold.Snapshot) any { return s }, func(any) ([]*pb.Claimed, error) {
+				_, err := runtime.Decide(w.ctx, p, func(s *runtime.Snapshot) any { return s }, func(any) ([]*pb.Claimed, error) {
 					return []*pb.Claimed{{Domain: domain}}, nil
 				})
 				return err
 			}
 			tail := w.tail()
-			if err := decide("b.com:80"); !errors.As(err, new(*fold.Rejection)) || w.tail() != tail {
+			if err := decide("b.com:80"); !errors.As(err, new(*runtime.Rejection)) || w.tail() != tail {
 				w.Errorf("a decision with an invalid pattern appended %d records: %v", w.tail()-tail, err)
 			}
 			testkit.Check(decide("b.com"))

@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // TestRebuildThatFailsIsShownAndWaitedFor holds a rebuild at a record for ten minutes.
@@ -30,15 +30,15 @@ func TestRebuildThatFailsIsShownAndWaitedFor(t *testing.T) {
 		}, o))
 		ctx, cancel := context.WithTimeout(w.ctx, 10*time.Minute)
 		defer cancel()
-		if err := p.Fold.WaitApplied(ctx, fold.Seq(3)); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "apply record 5") {
+		if err := p.Fold.WaitApplied(ctx, runtime.Seq(3)); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "apply record 5") {
 			w.Errorf("WaitApplied on the old rows: %v", err)
 		}
 		s := p.Status()
-		if e, _ := errors.AsType[*fold.NotReadyError](s.Ready()); e == nil || e.Reason != fold.NotReadyFailing || s.Failures <= fold.MaxFailures || !strings.Contains(s.Hint, "correct apply") {
+		if e, _ := errors.AsType[*runtime.NotReadyError](s.Ready()); e == nil || e.Reason != runtime.NotReadyFailing || s.Failures <= runtime.MaxFailures || !strings.Contains(s.Hint, "correct apply") {
 			w.Errorf("status %+v", s)
 		}
 		corrected.Store(true)
-		testkit.Check(p.WaitApplied(w.ctx, fold.Seq(3)))
+		testkit.Check(p.WaitApplied(w.ctx, runtime.Seq(3)))
 		if w.served(p) != "2" || p.Status().Ready() != nil {
 			w.Errorf("after the wait: version %q, %v", w.served(p), p.Status().Ready())
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 func TestReconcileWaitsForARebuild(t *testing.T) {
@@ -31,7 +31,7 @@ func TestReconcileWaitsForARebuild(t *testing.T) {
 				w.Errorf("%v: got %v, want a total of %d", key, row, totals[key])
 			}
 			return nil
-		}, fold.Workers(2))
+		}, runtime.Workers(2))
 		if int(calls.Load()) != len(totals) {
 			w.Errorf("%d calls for %d rows: %v", calls.Load(), len(totals), err)
 		}

@@ -15,7 +15,7 @@ import (
 	ledgerv1 "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
 	lf "github.com/typedfold/fold/examples/ledger/gen/ledger/v1/ledgerv1fold"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/testkit"
@@ -46,16 +46,16 @@ func (l *ledger) deposit(n int) {
 }
 
 // run runs a release until it has caught up, and returns its number of receipts. Each deposit has one if it has that table.
-func (l *ledger) run(dir string, receipts bool, o fold.ProjectionOptions, then func(*fold.Projection)) (n uint64) {
+func (l *ledger) run(dir string, receipts bool, o runtime.ProjectionOptions, then func(*runtime.Projection)) (n uint64) {
 	l.log.Reset()
 	o.Logger = slog.New(slog.NewTextHandler(&l.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	b := fold.NewProjectionBuilder(l, l.open(dir), o)
-	fold.ProjectedTable(b, lf.AccountDesc)
+	b := runtime.NewProjectionBuilder(l, l.open(dir), o)
+	runtime.ProjectedTable(b, lf.AccountDesc)
 	count := func(context.Context, lf.ReceiptPrefix) (uint64, error) { return 0, nil }
 	if receipts {
-		count = fold.ProjectedTable(b, lf.ReceiptDesc).Count
+		count = runtime.ProjectedTable(b, lf.ReceiptDesc).Count
 	}
-	p := testkit.Value(fold.Project(l.ctx, b, func(tx *lf.LedgerTx, r lf.LedgerRecord) error {
+	p := testkit.Value(runtime.Project(l.ctx, b, func(tx *lf.LedgerTx, r lf.LedgerRecord) error {
 		if r.Value.GetDeposit() == nil {
 			return nil
 		}
@@ -63,8 +63,8 @@ func (l *ledger) run(dir string, receipts bool, o fold.ProjectionOptions, then f
 			testkit.Check(tx.Receipt.Put(&ledgerv1.Receipt{Id: r.Time.String()}))
 		}
 		return tx.Account.Put(&ledgerv1.Account{Cents: int64(r.SeqNum)})
-	}, func(t *fold.Tx) *lf.LedgerTx {
-		return &lf.LedgerTx{Account: fold.InTx(t, lf.AccountDesc), Receipt: fold.InTx(t, lf.ReceiptDesc)}
+	}, func(t *runtime.Tx) *lf.LedgerTx {
+		return &lf.LedgerTx{Account: runtime.InTx(t, lf.AccountDesc), Receipt: runtime.InTx(t, lf.ReceiptDesc)}
 	}))
 	defer func() { testkit.Check(p.Close()) }()
 	if then != nil {
@@ -87,12 +87,12 @@ func TestTableIsAddedUnderTheSameVersion(t *testing.T) {
 		}
 		l.deposit(5)
 		source := w.source()
-		l.run(dir, false, o, func(p *fold.Projection) {
+		l.run(dir, false, o, func(p *runtime.Projection) {
 			testkit.Check(p.WaitHydrated(w.ctx))
 			testkit.Value(p.Export(w.ctx, filepath.Join(source.Dir, "old")))
 		})
 		w.call = func() error { return errFault }
-		l.run(dir, true, o, func(p *fold.Projection) { testkit.Check(p.Close()) }) // it only migrates the store
+		l.run(dir, true, o, func(p *runtime.Projection) { testkit.Check(p.Close()) }) // it only migrates the store
 		w.call = func() error { return nil }
 		want("added", dir, 5, "Version")
 		want("restarted", dir, 5, "")
@@ -100,7 +100,7 @@ func TestTableIsAddedUnderTheSameVersion(t *testing.T) {
 		l.run(dir, false, o, nil)
 		want("added again after a rollback", dir, 7, "Version")
 
-		o.Repair.Source, o.Repair.Mode = source, fold.RepairRestore
+		o.Repair.Source, o.Repair.Mode = source, runtime.RepairRestore
 		l.run(dir, false, options("0", 0), nil)
 		want("with an artifact that lacks it", dir, 7, "")
 		w.first = 5
@@ -122,7 +122,7 @@ func TestUnknownEventIsSetAside(t *testing.T) {
 				w.land(w.tail(), "", []byte(body))
 			}
 			for _, version := range []string{"1", "2"} { // live, and in a rebuild
-				l.run(dir, true, options(version, 0), func(p *fold.Projection) {
+				l.run(dir, true, options(version, 0), func(p *runtime.Projection) {
 					testkit.Check(p.WaitHydrated(w.ctx))
 					var aside []uint64
 					for rej, err := range p.Rejected(w.ctx) {
@@ -149,8 +149,8 @@ func TestHintForANewVersionOfATrimmedStream(t *testing.T) {
 		testkit.Check(w.live(dir, options("1", 0)).Close())
 		w.first = 10
 		p := testkit.Value(w.project(w.open(dir), applyOf("2"), options("2", 0)))
-		if err := w.stopped(p); !errors.Is(err, fold.ErrCursorExpired) || !strings.Contains(fold.Hint(err), `go back to version "1"`) {
-			w.Errorf("%v: %s", err, fold.Hint(err))
+		if err := w.stopped(p); !errors.Is(err, runtime.ErrCursorExpired) || !strings.Contains(runtime.Hint(err), `go back to version "1"`) {
+			w.Errorf("%v: %s", err, runtime.Hint(err))
 		}
 		testkit.Check(p.Close())
 		w.live(dir, options("1", 0))

@@ -15,14 +15,14 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 func TestRowsDependOnNeitherBatchesNorCache(t *testing.T) {
 	for seed := range testkit.Seeds(t, 5) {
 		inWorld(t, func(w *world) {
 			w.fill(seed, 150)
-			digests := map[fold.Digest]bool{}
+			digests := map[runtime.Digest]bool{}
 			for _, batch := range []int{1, 7, 0} {
 				for _, cache := range []int{1, 1500, 0} {
 					o := options("1", batch)
@@ -52,8 +52,8 @@ func TestFarBehindCommitsSeldom(t *testing.T) {
 		}
 		w.call = func() error { return fail(lost) }
 		var commits []int
-		o.Batch.BulkMax, o.OnApplied = 10, func(a fold.Applied) { commits = append(commits, a.Updates) }
-		o.Tables = []fold.TableConfig{fold.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
+		o.Batch.BulkMax, o.OnApplied = 10, func(a runtime.Applied) { commits = append(commits, a.Updates) }
+		o.Tables = []runtime.TableConfig{runtime.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
 			Apply: func(context.Context, []tf.CounterEvent) error { return fail(hook) },
 		}))}
 		w.live(w.TempDir(), o)
@@ -79,10 +79,10 @@ func TestFailingApplyStops(t *testing.T) {
 				return errFault
 			}, options(version, 0)))
 			err := w.stopped(p)
-			if e, ok := errors.AsType[*fold.ApplyError](err); !ok || e.SeqNum != 20 || e.Err != errFault || failures != fold.MaxFailures {
+			if e, ok := errors.AsType[*runtime.ApplyError](err); !ok || e.SeqNum != 20 || e.Err != errFault || failures != runtime.MaxFailures {
 				w.Errorf("after %d failures: %v", failures, err)
 			}
-			if !strings.Contains(fold.Hint(err), "correct apply") || w.served(p) != "1" || p.Cursor().Revision() != 20 {
+			if !strings.Contains(runtime.Hint(err), "correct apply") || w.served(p) != "1" || p.Cursor().Revision() != 20 {
 				w.Errorf("status %+v", p.Status())
 			}
 		})
@@ -93,8 +93,8 @@ func TestHookCannotRejectARow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.fill(1, 20)
 		o := options("1", 0)
-		o.Tables = []fold.TableConfig{fold.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
-			Apply: func(_ context.Context, events []tf.CounterEvent) error { return fold.Reject(events[0], errFault) },
+		o.Tables = []runtime.TableConfig{runtime.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
+			Apply: func(_ context.Context, events []tf.CounterEvent) error { return runtime.Reject(events[0], errFault) },
 		}))}
 		p := testkit.Value(w.project(w.open(w.TempDir()), applyOf("1"), o))
 		if err := w.stopped(p); !errors.Is(err, errFault) || !p.Cursor().IsNone() {
@@ -110,11 +110,11 @@ func TestDuringARebuild(t *testing.T) {
 		w.fill(2, 30)
 		testkit.Check(w.live(dir, options("1", 0)).Close())
 		applying, moving := make(chan struct{}), make(chan struct{})
-		o.Tables = []fold.TableConfig{fold.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
+		o.Tables = []runtime.TableConfig{runtime.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
 			Apply: func(context.Context, []tf.CounterEvent) error { <-moving; return nil },
 		}))}
-		var progress fold.RebuildProgress
-		o.Events.Rebuild = func(p fold.RebuildProgress) { progress = p }
+		var progress runtime.RebuildProgress
+		o.Events.Rebuild = func(p runtime.RebuildProgress) { progress = p }
 		p := testkit.Value(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			if r.SeqNum >= 10 {
 				<-applying
@@ -123,9 +123,9 @@ func TestDuringARebuild(t *testing.T) {
 		}, o))
 		watched, decidedOn := map[tf.CounterKey]int64{}, ""
 		go func() {
-			for e, err := range p.Counter.Watch(w.ctx, nil, fold.WithInitial()) {
+			for e, err := range p.Counter.Watch(w.ctx, nil, runtime.WithInitial()) {
 				delete(watched, e.Key)
-				if err == nil && e.Op == fold.OpPut {
+				if err == nil && e.Op == runtime.OpPut {
 					watched[e.Key] = e.New.Total
 				}
 			}
@@ -134,7 +134,7 @@ func TestDuringARebuild(t *testing.T) {
 			testkit.Value(p.Decide(w.ctx, func(tf.TallyView) ([]*pb.Change, error) { decidedOn += w.served(p); return nil, nil }))
 		}()
 		synctest.Wait()
-		if s := p.Status(); w.served(p) != "1" || s.State != fold.StateRepairing || s.Applied != 30 || s.Progress.Keys != progress.Done || progress.Done < 10 || progress.Total != 30 {
+		if s := p.Status(); w.served(p) != "1" || s.State != runtime.StateRepairing || s.Applied != 30 || s.Progress.Keys != progress.Done || progress.Done < 10 || progress.Total != 30 {
 			w.Errorf("while it is built: %+v, %+v", s, progress)
 		}
 		close(applying)
@@ -163,7 +163,7 @@ func TestTrimmedStream(t *testing.T) {
 		w.fill(3, 5)
 		w.first, o.Repair.Source = 20, source
 		err := w.stopped(testkit.Value(w.project(w.open(w.TempDir()), applyOf("1"), o)))
-		if e, ok := errors.AsType[*fold.RebuildError](err); !ok || e.First != 20 || e.Tail != 25 || !errors.Is(err, fold.ErrCursorExpired) ||
+		if e, ok := errors.AsType[*runtime.RebuildError](err); !ok || e.First != 20 || e.Tail != 25 || !errors.Is(err, runtime.ErrCursorExpired) ||
 			!strings.Contains(err.Error(), `"2-20": it is of version "2"`) || !strings.Contains(err.Error(), "record 19 is needed") {
 			w.Errorf("without a usable artifact: %v", err)
 		}
@@ -196,10 +196,10 @@ func TestChangedStream(t *testing.T) {
 		change func(*world)
 		want   error
 	}{
-		"replaced":  {func(w *world) { w.created, w.records = w.created.Add(time.Second), nil; w.fill(2, 30) }, fold.ErrLogReplaced},
-		"emptied":   {func(w *world) { w.created, w.records = w.created.Add(time.Second), nil }, fold.ErrLogReplaced},
-		"shorter":   {func(w *world) { w.records = w.records[:15] }, fold.ErrLogRewound},
-		"rewritten": {func(w *world) { w.records = w.records[:15]; w.fill(2, 10) }, fold.ErrLogRewound},
+		"replaced":  {func(w *world) { w.created, w.records = w.created.Add(time.Second), nil; w.fill(2, 30) }, runtime.ErrLogReplaced},
+		"emptied":   {func(w *world) { w.created, w.records = w.created.Add(time.Second), nil }, runtime.ErrLogReplaced},
+		"shorter":   {func(w *world) { w.records = w.records[:15] }, runtime.ErrLogRewound},
+		"rewritten": {func(w *world) { w.records = w.records[:15]; w.fill(2, 10) }, runtime.ErrLogRewound},
 	} {
 		inWorld(t, func(w *world) {
 			dir, o := w.TempDir(), options("1", 0)

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -77,7 +77,7 @@ func TestDecisionOnOldRowsStaysOutOfANewStream(t *testing.T) {
 				replace(c.length)
 				return c.records, nil
 			})
-			if !errors.Is(err, fold.ErrLogReplaced) || w.tail() != uint64(c.length) {
+			if !errors.Is(err, runtime.ErrLogReplaced) || w.tail() != uint64(c.length) {
 				w.Errorf("%s: tail %d, error %v", name, w.tail(), err)
 			}
 		})
@@ -96,7 +96,7 @@ func TestDecisionIsNotResentToANewStream(t *testing.T) {
 			time.Sleep(time.Minute) // the projection is live again
 			return protocol.DecideUnavailable
 		}
-		if _, err := p.Decide(w.ctx, always(change("stale"))); !errors.Is(err, fold.ErrLogReplaced) || w.tail() != 2 {
+		if _, err := p.Decide(w.ctx, always(change("stale"))); !errors.Is(err, runtime.ErrLogReplaced) || w.tail() != 2 {
 			w.Errorf("tail %d, error %v", w.tail(), err)
 		}
 		testkit.Value(p.Decide(w.ctx, always(change("fresh"))))
@@ -133,7 +133,7 @@ func TestAdoptingAtTheSameCursorRebuildsOnce(t *testing.T) {
 		w.records = w.records[:15]
 		w.fill(2, 5)
 		rebuilds := 0
-		o.Repair.AdoptNewLog, o.Events.Rebuild = true, func(p fold.RebuildProgress) {
+		o.Repair.AdoptNewLog, o.Events.Rebuild = true, func(p runtime.RebuildProgress) {
 			if p.Table == "" && p.Done == 0 {
 				if rebuilds++; rebuilds == 10 {
 					w.add(change("a")) // ends the loop
@@ -150,7 +150,7 @@ func TestAdoptingAtTheSameCursorRebuildsOnce(t *testing.T) {
 func TestDecideReturnsWhyTheProjectionStopped(t *testing.T) {
 	inWorld(t, func(w *world) {
 		o := options("1", 0)
-		o.Events.Stopped = func(fold.Cursor, error) { time.Sleep(time.Second) }
+		o.Events.Stopped = func(runtime.Cursor, error) { time.Sleep(time.Second) }
 		p := testkit.Value(w.project(w.open(w.TempDir()), func(*tf.TallyTx, tf.TallyRecord) error {
 			if w.tail() > 0 { // the trial passes
 				panic(errFault)
@@ -158,7 +158,7 @@ func TestDecideReturnsWhyTheProjectionStopped(t *testing.T) {
 			return nil
 		}, o))
 		_, err := p.Decide(w.ctx, always(change("a")))
-		if !errors.As(err, new(*fold.AppendedError)) || !errors.As(err, new(*fold.ApplyError)) || errors.Is(err, context.Canceled) {
+		if !errors.As(err, new(*runtime.AppendedError)) || !errors.As(err, new(*runtime.ApplyError)) || errors.Is(err, context.Canceled) {
 			w.Errorf("Decide: %.200v", err)
 		}
 	})

@@ -11,7 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 const (
@@ -26,7 +26,7 @@ var (
 	validated = []string{"/*table*/", "validate: true"}
 	noDebts   = []string{"/*table*/", "validate: true", "/*rule*/", "[(rule) = true]"}
 	small     = []string{"/*table*/", "max_value_bytes: 6"}
-	noRepair  fold.RepairOptions
+	noRepair  runtime.RepairOptions
 )
 
 // pair is two releases, and a record that the later one writes between two deposits.
@@ -87,12 +87,12 @@ func eachPair(t *testing.T, f func(w *world, p pair, earlier, later *release)) {
 }
 
 // newBank runs a new node. It returns its directory, what it has served, and the options that restore its artifact.
-func (w *world) newBank(r *release) (dir, served string, restore fold.RepairOptions) {
+func (w *world) newBank(r *release) (dir, served string, restore runtime.RepairOptions) {
 	dir, source := w.TempDir(), w.source()
 	b := w.startBank(r, dir, noRepair)
 	testkit.Check(b.WaitHydrated(w.ctx))
 	testkit.Value(b.Export(w.ctx, filepath.Join(source.Dir, "artifact")))
-	return dir, b.finish(), fold.RepairOptions{Source: source, Mode: fold.RepairRestore}
+	return dir, b.finish(), runtime.RepairOptions{Source: source, Mode: runtime.RepairRestore}
 }
 
 func (b bank) wantRows(what, want string) {
@@ -105,7 +105,7 @@ func (b bank) wantRows(what, want string) {
 func (b bank) wantRefusal(what string) {
 	b.w.Helper()
 	err := b.WaitHydrated(b.w.ctx)
-	if !errors.As(b.Err(), new(*fold.RebuildError)) || b.Status().Barred(condition.Ready) == nil {
+	if !errors.As(b.Err(), new(*runtime.RebuildError)) || b.Status().Barred(condition.Ready) == nil {
 		b.w.Errorf("%s: %v; want a node that can't rebuild and is not ready", what, err)
 	}
 	testkit.Check(b.Close())
@@ -118,7 +118,7 @@ func TestSameReleaseSameRows(t *testing.T) {
 		if !strings.HasPrefix(after, p.want) || !strings.HasSuffix(after, "<nil>") || strings.HasSuffix(before, "<nil>") == p.unknown {
 			w.Errorf("new nodes serve\n%s\n%s", before, after)
 		}
-		step := func(what string, r *release, repair fold.RepairOptions, want string) (rebuilt bool) {
+		step := func(what string, r *release, repair runtime.RepairOptions, want string) (rebuilt bool) {
 			b := w.startBank(r, dir, repair)
 			b.wantRows(what, want)
 			return b.Status().Repair != nil
@@ -191,7 +191,7 @@ func TestAnUnknownEventEndsDecisionsUnlessItIsReserved(t *testing.T) {
 		b, record := w.startBank(earlier, dir, noRepair), parse(earlier.records.Message.Descriptor(), deposit)
 		testkit.Check(b.decide(record))
 		w.write(w.release(codec, withFee...), fee) // the node learns of it when its append misses
-		if err := b.decide(record); !errors.Is(err, fold.ErrUnknownEvent) || w.tail() != 2 || !strings.Contains(b.Status().UnknownEvent, "record 1 ") {
+		if err := b.decide(record); !errors.Is(err, runtime.ErrUnknownEvent) || w.tail() != 2 || !strings.Contains(b.Status().UnknownEvent, "record 1 ") {
 			w.Errorf("Decide: %v, with %d records; status %q", err, w.tail(), b.Status().UnknownEvent)
 		}
 		testkit.Check(b.Close())
@@ -212,8 +212,8 @@ func TestAFieldWithAnotherWireTypeIsAnUnknownEvent(t *testing.T) {
 			for _, step := range []string{"upgraded", "restarted"} {
 				b := w.startBank(later, dir, noRepair)
 				err, want := b.decide(), "in record 0, field "+field+" has changed its type"
-				if !errors.Is(err, fold.ErrUnknownEvent) || !strings.Contains(err.Error(), want) || !strings.Contains(fold.Hint(err), "new name and number") {
-					w.Errorf("%s, %s: Decide: %v; hint %q", field, step, err, fold.Hint(err))
+				if !errors.Is(err, runtime.ErrUnknownEvent) || !strings.Contains(err.Error(), want) || !strings.Contains(runtime.Hint(err), "new name and number") {
+					w.Errorf("%s, %s: Decide: %v; hint %q", field, step, err, runtime.Hint(err))
 				}
 				if s := b.Status(); !strings.Contains(s.UnknownEvent, want) || step == "restarted" && s.Repair != nil {
 					w.Errorf("%s, %s: the status has %q, and the rebuild %v", field, step, s.UnknownEvent, s.Repair)
@@ -244,7 +244,7 @@ func TestDecideAppendsNoUnknownEvent(t *testing.T) {
 		r := w.release("CODEC_PROTO")
 		b, record := w.startBank(r, w.TempDir(), noRepair), parse(r.records.Message.Descriptor(), "{}")
 		record.SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, 4, protowire.BytesType), nil))
-		if err := b.decide(record); !errors.Is(err, fold.ErrUnknownEvent) || w.tail() != 0 {
+		if err := b.decide(record); !errors.Is(err, runtime.ErrUnknownEvent) || w.tail() != 0 {
 			w.Errorf("Decide: %v, with %d records", err, w.tail())
 		}
 		testkit.Check(b.decide(parse(record.Descriptor(), deposit)))
@@ -254,7 +254,7 @@ func TestDecideAppendsNoUnknownEvent(t *testing.T) {
 func TestAProjectionRefusesAJournal(t *testing.T) {
 	inWorld(t, func(w *world) {
 		o := options("1", 0)
-		o.Journal = fold.JournalOptions{MaxAge: time.Hour, MaxBytes: 1 << 20}
+		o.Journal = runtime.JournalOptions{MaxAge: time.Hour, MaxBytes: 1 << 20}
 		if _, err := w.project(w.open(w.TempDir()), applyOf("1"), o); err == nil || !strings.Contains(err.Error(), "Journal does not apply") {
 			w.Errorf("got %v", err)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/testkit"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -61,24 +61,24 @@ func (s *faultyStore) Get(key []byte, v *store.Value) (bool, error) {
 }
 
 // stories prepare a stream and a store. They return the options of the start that gets the fault.
-var stories = map[string]func(w *world, dir string) fold.ProjectionOptions{
-	"new node": func(w *world, _ string) fold.ProjectionOptions {
+var stories = map[string]func(w *world, dir string) runtime.ProjectionOptions{
+	"new node": func(w *world, _ string) runtime.ProjectionOptions {
 		w.fill(1, 20)
 		return options("1", 3)
 	},
-	"far behind": func(w *world, _ string) fold.ProjectionOptions { // its flushes are extended
+	"far behind": func(w *world, _ string) runtime.ProjectionOptions { // its flushes are extended
 		w.fill(7, 30)
 		o := options("1", 2)
 		o.Batch.BulkMax, o.CacheBytes = 4, 900
 		return o
 	},
-	"new version": func(w *world, dir string) fold.ProjectionOptions {
+	"new version": func(w *world, dir string) runtime.ProjectionOptions {
 		w.fill(2, 16)
 		testkit.Check(w.live(dir, options("1", 0)).Close())
 		w.fill(3, 4)
 		return options("2", 3)
 	},
-	"trimmed": func(w *world, dir string) fold.ProjectionOptions {
+	"trimmed": func(w *world, dir string) runtime.ProjectionOptions {
 		w.fill(4, 8)
 		testkit.Check(w.live(dir, options("1", 0)).Close())
 		w.fill(5, 12)
@@ -116,7 +116,7 @@ func TestSchedules(t *testing.T) {
 }
 
 // play runs a copy of a store with the fault, then restarts it as version then. It reports whether the fault struck.
-func (w *world) play(from string, o fold.ProjectionOptions, f *fault, then string) bool {
+func (w *world) play(from string, o runtime.ProjectionOptions, f *fault, then string) bool {
 	dir := w.TempDir()
 	testkit.Check(os.CopyFS(dir, os.DirFS(from)))
 	w.call = func() error {

@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -30,7 +30,7 @@ type decideFunc = func(tf.TallyView) ([]*pb.Change, error)
 type caller struct {
 	f        decideFunc
 	timeout  time.Duration
-	end      fold.Seq
+	end      runtime.Seq
 	err      error
 	panicked any
 }
@@ -114,8 +114,8 @@ func TestEachDecisionSeesThoseBeforeIt(t *testing.T) {
 		if n := w.together(p, nil, all...); n != 1 || seen != "0 0 0, 1 2 2, 2 1 0, 3 1 0, 3 1 0, " {
 			w.Errorf("%d appends; the decisions saw %s", n, seen)
 		}
-		for i, want := range []fold.Seq{3, 4, 5, 6, 0, 0} {
-			if c := all[i]; c.end != want || (c.err == errFault) != (i > 3) || errors.As(c.err, new(*fold.AppendedError)) != (i == 1) {
+		for i, want := range []runtime.Seq{3, 4, 5, 6, 0, 0} {
+			if c := all[i]; c.end != want || (c.err == errFault) != (i > 3) || errors.As(c.err, new(*runtime.AppendedError)) != (i == 1) {
 				w.Errorf("call %d: %d, %v", i, c.end, c.err)
 			}
 		}
@@ -144,12 +144,12 @@ func TestFailureOfOneDecisionIsItsOwn(t *testing.T) {
 			}},
 		}
 		w.together(p, nil, all...)
-		failed, _ := errors.AsType[*fold.ApplyError](all[1].err)
-		panicked, _ := errors.AsType[*fold.ApplyError](all[2].err)
+		failed, _ := errors.AsType[*runtime.ApplyError](all[1].err)
+		panicked, _ := errors.AsType[*runtime.ApplyError](all[2].err)
 		if failed == nil || failed.Err != errFault || panicked == nil || !panicked.Panicked || all[3].panicked != "in f" || w.names() != "a1" {
 			w.Errorf("records %q; results %v, %.100v, %v", w.names(), all[1].err, all[2].err, all[3].panicked)
 		}
-		if _, err := p.Decide(w.ctx, always(change("fails"))); !errors.Is(err, errFault) || !strings.Contains(fold.Hint(err), "not appended") || w.tail() != 3 {
+		if _, err := p.Decide(w.ctx, always(change("fails"))); !errors.Is(err, errFault) || !strings.Contains(runtime.Hint(err), "not appended") || w.tail() != 3 {
 			w.Errorf("alone: %v", err)
 		}
 		w.verify(p, "1")
@@ -241,7 +241,7 @@ func TestCallerLeavesASharedBatch(t *testing.T) {
 				}
 				return land()
 			}, a, b)
-			if !errors.Is(a.err, context.Canceled) || errors.Is(a.err, fold.ErrOutcomeUnknown) != (want == "ab") || b.err != nil || w.names() != want {
+			if !errors.Is(a.err, context.Canceled) || errors.Is(a.err, runtime.ErrOutcomeUnknown) != (want == "ab") || b.err != nil || w.names() != want {
 				w.Errorf("answer %d: records %q; results %v, %v", answer, w.names(), a.err, b.err)
 			}
 		})
@@ -328,7 +328,7 @@ func TestDecisionDoesNotWaitForRecordsThatWereLost(t *testing.T) {
 			replace(2)
 			return protocol.DecideAppended
 		}
-		if _, err := p.Decide(w.ctx, always(change("a"))); !errors.Is(err, fold.ErrLogReplaced) {
+		if _, err := p.Decide(w.ctx, always(change("a"))); !errors.Is(err, runtime.ErrLogReplaced) {
 			w.Errorf("Decide: %v", err)
 		}
 		testkit.Value(p.Decide(w.ctx, always(change("b"))))
@@ -370,7 +370,7 @@ func TestSharedDecisionsAreLinearizable(t *testing.T) {
 				c := new(pb.Change)
 				testkit.Check(proto.Unmarshal(u.Value, c))
 				result, _ := results.LoadAndDelete(c.Name)
-				if got, ok := result.(*caller); !ok || c.Delta != int64(i) || got.end != fold.Seq(i+1) && !errors.Is(got.err, fold.ErrOutcomeUnknown) {
+				if got, ok := result.(*caller); !ok || c.Delta != int64(i) || got.end != runtime.Seq(i+1) && !errors.Is(got.err, runtime.ErrOutcomeUnknown) {
 					w.Fatalf("seed %d: record %d is %v, and its call returned %+v", seed, i, c, result)
 				}
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/foldprom"
 )
@@ -35,10 +35,10 @@ func TestSlowApplyIsBehindAndNotStuck(t *testing.T) {
 				w.add(change("a"))
 			}
 			time.Sleep(2 * time.Minute)
-			if s := p.Status(); s.Head != 20_000 || time.Since(s.BehindSince) < 110*time.Second || s.State != fold.StateLive {
+			if s := p.Status(); s.Head != 20_000 || time.Since(s.BehindSince) < 110*time.Second || s.State != runtime.StateLive {
 				w.Errorf("batch %d: %s, head %d, %v behind", batch, s.State, s.Head, time.Since(s.BehindSince))
 			}
-			testkit.Check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
+			testkit.Check(p.WaitApplied(w.ctx, runtime.Seq(w.tail())))
 			if s := p.Status(); s.Pending != 0 || !s.BehindSince.IsZero() {
 				w.Errorf("after catching up: %d pending since %v", s.Pending, s.BehindSince)
 			}
@@ -77,8 +77,8 @@ func TestRebuildThatHangsIsStuck(t *testing.T) {
 			}
 			return applyOf("2")(tx, r)
 		}, options("2", 0)))
-		time.Sleep(2 * fold.DefaultStuckAfter)
-		if s := p.Status(); s.State != fold.StateStuck || s.Busy == nil || s.Busy.Part != fold.StuckHook {
+		time.Sleep(2 * runtime.DefaultStuckAfter)
+		if s := p.Status(); s.State != runtime.StateStuck || s.Busy == nil || s.Busy.Part != runtime.StuckHook {
 			w.Errorf("state %s, busy %v", s.State, s.Busy)
 		}
 		release()
@@ -119,7 +119,7 @@ func TestRejectionOfAFailedRebuildSaysWhy(t *testing.T) {
 		w.add(change("a"))
 		testkit.Check(w.live(dir, options("1", 0)).Close())
 		p := testkit.Value(w.project(w.open(dir), func(*tf.TallyTx, tf.TallyRecord) error {
-			return fmt.Errorf("put: %w", &fold.Rejection{Code: fold.Validation, Err: reason})
+			return fmt.Errorf("put: %w", &runtime.Rejection{Code: runtime.Validation, Err: reason})
 		}, options("2", 0)))
 		err := w.stopped(p)
 		if text := public(p); !strings.Contains(text, "put: VALIDATION: the name is too short") || !errors.Is(err, reason) {

@@ -22,7 +22,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -168,7 +168,7 @@ func applyOf(version string) applyFunc {
 			testkit.Check(tx.Counter.Put(row))
 		}
 		if c.Refuse {
-			return fmt.Errorf("wrapped: %w", fold.RejectRecord(errors.New("refused")))
+			return fmt.Errorf("wrapped: %w", runtime.RejectRecord(errors.New("refused")))
 		}
 		return nil
 	}
@@ -207,12 +207,12 @@ func (w *world) open(dir string) store.Store {
 }
 
 // project does what tf.ProjectTally does, for the simulated stream.
-func (w *world) project(s store.Store, apply applyFunc, o fold.ProjectionOptions) (*tf.TallyProjection, error) {
+func (w *world) project(s store.Store, apply applyFunc, o runtime.ProjectionOptions) (*tf.TallyProjection, error) {
 	o.Logger = slog.New(slog.DiscardHandler)
-	o.Tables = append(o.Tables, fold.ForTable(tf.CounterDesc, fold.Resident()))
-	b := fold.NewProjectionBuilder(w, s, o)
-	view := tf.TallyView{Counter: tf.CounterTable{Table: fold.ProjectedTable(b, tf.CounterDesc)}}
-	p, err := fold.Project(w.ctx, b, apply, func(t *fold.Tx) *tf.TallyTx { return &tf.TallyTx{Counter: fold.InTx(t, tf.CounterDesc)} })
+	o.Tables = append(o.Tables, runtime.ForTable(tf.CounterDesc, runtime.Resident()))
+	b := runtime.NewProjectionBuilder(w, s, o)
+	view := tf.TallyView{Counter: tf.CounterTable{Table: runtime.ProjectedTable(b, tf.CounterDesc)}}
+	p, err := runtime.Project(w.ctx, b, apply, func(t *runtime.Tx) *tf.TallyTx { return &tf.TallyTx{Counter: runtime.InTx(t, tf.CounterDesc)} })
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
@@ -220,12 +220,12 @@ func (w *world) project(s store.Store, apply applyFunc, o fold.ProjectionOptions
 	return &tf.TallyProjection{Projection: p, TallyView: view}, nil
 }
 
-func options(version string, batch int) fold.ProjectionOptions {
-	return fold.ProjectionOptions{Version: version, Options: fold.Options{Batch: fold.BatchOptions{Max: batch}}}
+func options(version string, batch int) runtime.ProjectionOptions {
+	return runtime.ProjectionOptions{Version: version, Options: runtime.Options{Batch: runtime.BatchOptions{Max: batch}}}
 }
 
 // live returns a projection that has caught up, and checks it.
-func (w *world) live(dir string, o fold.ProjectionOptions) *tf.TallyProjection {
+func (w *world) live(dir string, o runtime.ProjectionOptions) *tf.TallyProjection {
 	w.Helper()
 	p := testkit.Value(w.project(w.open(dir), applyOf(o.Version), o))
 	w.verify(p, o.Version)
@@ -265,7 +265,7 @@ func (w *world) served(p *tf.TallyProjection) string {
 func (w *world) verify(p *tf.TallyProjection, version string) {
 	w.Helper()
 	testkit.Check(p.WaitHydrated(w.ctx))
-	testkit.Check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
+	testkit.Check(p.WaitApplied(w.ctx, runtime.Seq(w.tail())))
 	totals, aside := w.truth(version, w.tail())
 	if got, n := w.served(p), testkit.Value(p.Counter.Count(w.ctx, tf.CounterAll())); got != version || n != uint64(len(totals)) {
 		w.Errorf("%d rows of version %q, want %d of %q", n, got, len(totals), version)

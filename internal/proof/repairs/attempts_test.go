@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -63,7 +63,7 @@ func TestLogAndCursorMoveTogether(t *testing.T) {
 				}
 				return nil
 			}}
-			tb = rig.Start(t, log, s, rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{AdoptNewLog: true}}})
+			tb = rig.Start(t, log, s, rig.StartOptions{Fold: runtime.Options{Repair: runtime.RepairOptions{AdoptNewLog: true}}})
 			time.Sleep(time.Minute)
 			tb.CaughtUp(t, log)
 			rig.WantRoute(t, tb, "t", "a", "")
@@ -92,9 +92,9 @@ func TestEachTryOfARepairIsReported(t *testing.T) {
 		log.Inject(kvtest.Fault{At: kvtest.PointList, Fail: true})
 		var started int
 		var done []string
-		tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: fold.Options{Events: fold.Events{
+		tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: runtime.Options{Events: runtime.Events{
 			RepairStarted: func(error) { started++ },
-			RepairDone:    func(r *fold.RepairReport) { done = append(done, r.Error) },
+			RepairDone:    func(r *runtime.RepairReport) { done = append(done, r.Error) },
 		}}})
 		time.Sleep(time.Minute)
 		tb.CaughtUp(t, log)
@@ -138,7 +138,7 @@ func TestRepairNoticesAnEvictionDuringItsListing(t *testing.T) {
 				tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{})
 				time.Sleep(3 * time.Minute)
 				rig.WaitEnded(t, tb)
-				if err := tb.Fold.Err(); !errors.Is(err, fold.ErrRepairRefused) {
+				if err := tb.Fold.Err(); !errors.Is(err, runtime.ErrRepairRefused) {
 					t.Errorf("it stopped with %v", err)
 				}
 				if folded {
@@ -175,11 +175,11 @@ func TestAuditEndsWithItsWatch(t *testing.T) {
 		rig.SetRoute(t, log, rig.Route("t", "new", "1"))
 
 		opened, audits := make(chan struct{}, 8), make(chan string, 8)
-		tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: fold.Options{
-			Repair: fold.RepairOptions{AuditEvery: time.Minute},
-			Events: fold.Events{
-				WatchOpened: func(fold.Cursor, uint64) { opened <- struct{}{} },
-				AuditDone:   func(r *fold.RepairReport) { audits <- r.Error },
+		tb = rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: runtime.Options{
+			Repair: runtime.RepairOptions{AuditEvery: time.Minute},
+			Events: runtime.Events{
+				WatchOpened: func(runtime.Cursor, uint64) { opened <- struct{}{} },
+				AuditDone:   func(r *runtime.RepairReport) { audits <- r.Error },
 			},
 		}})
 		tb.CaughtUp(t, log)

@@ -15,7 +15,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -49,9 +49,9 @@ func TestLiveSilentClamp(t *testing.T) {
 			t.Fatalf("began with %+v, %v", meta, err)
 		}
 
-		tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}})
-		wantRefused(t, tb, "stop", fold.ErrCursorExpired, was)
-		var expired *fold.ExpiredError
+		tb := l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: runtime.RepairOptions{Mode: runtime.RepairOff}}})
+		wantRefused(t, tb, "stop", runtime.ErrCursorExpired, was)
+		var expired *runtime.ExpiredError
 		if !errors.As(tb.Fold.Err(), &expired) || expired.First != 4 || expired.Cursor.Revision() != 1 {
 			t.Errorf("stopped with %v", tb.Fold.Err())
 		}
@@ -75,7 +75,7 @@ func TestLiveOfflineDeleteReconciledByRelist(t *testing.T) {
 			t.Fatalf("log %+v", info)
 		}
 		r := newReports()
-		tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Events: r.events()}})
+		tb := l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Events: r.events()}})
 		tb.Hydrated(t)
 		rig.WantRoute(t, tb, "t", "kept", "2")
 		rig.WantRoute(t, tb, "t", "back", "2")
@@ -84,12 +84,12 @@ func TestLiveOfflineDeleteReconciledByRelist(t *testing.T) {
 		if st := tb.Fold.Status(); st.Repair == nil || st.Repair.Plan != "relist" || st.Repair.Deleted != 1 || st.Repair.Rows != 3 || st.Owed != "" {
 			t.Errorf("status %+v, repair %+v", st, st.Repair)
 		}
-		if why := r.started(); len(why) != 1 || !errors.Is(why[0], fold.ErrCursorExpired) {
+		if why := r.started(); len(why) != 1 || !errors.Is(why[0], runtime.ErrCursorExpired) {
 			t.Errorf("repairs began because of %v", why)
 		}
 		tb.Close(t)
 		r = newReports()
-		l.Visit(t, "node", rig.StartOptions{Fold: fold.Options{Events: r.events()}})
+		l.Visit(t, "node", rig.StartOptions{Fold: runtime.Options{Events: r.events()}})
 		if why := r.started(); len(why) != 0 {
 			t.Errorf("the next start repairs again: %v", why)
 		}
@@ -124,8 +124,8 @@ func TestLiveSupersessionOnlyRestartResumes(t *testing.T) {
 				r := newReports()
 				opened := make(chan uint64, 8)
 				events := r.events()
-				events.WatchOpened = func(after fold.Cursor, _ uint64) { opened <- after.Revision() }
-				tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Events: events}})
+				events.WatchOpened = func(after runtime.Cursor, _ uint64) { opened <- after.Revision() }
+				tb := l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Events: events}})
 				tb.Hydrated(t)
 				l.CaughtUp(t, tb)
 				rig.WantRoute(t, tb, "t", "hot", "new4")
@@ -146,7 +146,7 @@ func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{MaxBytes: 64 << 10, DiscardOld: true, Watch: natskv.WatchConfig{ProbeEvery: 20 * time.Millisecond}})
-		scope, err := fold.Prefixes("route.mine.")
+		scope, err := runtime.Prefixes("route.mine.")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -154,9 +154,9 @@ func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 		if _, err := w.Put(testkit.Context(t), rig.Route("mine", "quiet", "1")); err != nil {
 			t.Fatal(err)
 		}
-		follow := func(events fold.Events) *rig.Tables {
+		follow := func(events runtime.Events) *rig.Tables {
 			t.Helper()
-			builder := fold.NewBuilder(l.Bucket, l.Store(t, "node"), fold.Options{Scope: scope, Logger: rig.Quiet, Events: events})
+			builder := runtime.NewBuilder(l.Bucket, l.Store(t, "node"), runtime.Options{Scope: scope, Logger: rig.Quiet, Events: events})
 			var tb rig.Tables
 			var err error
 			if tb.Routes, err = ft.RegisterRoute(builder); err != nil {
@@ -185,7 +185,7 @@ func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 		l.Put(t, "away", "1")
 		opened := make(chan uint64, 8)
 		events := r.events()
-		events.WatchOpened = func(after fold.Cursor, _ uint64) { opened <- after.Revision() }
+		events.WatchOpened = func(after runtime.Cursor, _ uint64) { opened <- after.Revision() }
 		tb = follow(events)
 		tb.Hydrated(t)
 		rev, err := w.Put(testkit.Context(t), rig.Route("mine", "new", "1"))
@@ -210,14 +210,14 @@ func TestLivePrefixesOverlapAndSplitTokens(t *testing.T) {
 	t.Parallel()
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		l := rig.NewLive(t, b, natskv.BucketConfig{})
-		scope, err := fold.Prefixes("n.", "n.k", "nod")
+		scope, err := runtime.Prefixes("n.", "n.k", "nod")
 		if err != nil {
 			t.Fatal(err)
 		}
 		follow := func() (*rig.Tables, store.Store) {
 			t.Helper()
 			s := l.Store(t, "node")
-			f, err := fold.NewBuilder(l.Bucket, s, fold.Options{Scope: scope, Logger: rig.Quiet}).Start(testkit.Context(t))
+			f, err := runtime.NewBuilder(l.Bucket, s, runtime.Options{Scope: scope, Logger: rig.Quiet}).Start(testkit.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -317,10 +317,10 @@ func TestCursorExpired(t *testing.T) {
 	if err := stream.Purge(testkit.Context(t), jetstream.WithPurgeSequence(8)); err != nil {
 		t.Fatal(err)
 	}
-	tb = rig.Start(t, bucket, rig.OpenStore(t, rig.Backends[1], dir), rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}})
+	tb = rig.Start(t, bucket, rig.OpenStore(t, rig.Backends[1], dir), rig.StartOptions{Fold: runtime.Options{Repair: runtime.RepairOptions{Mode: runtime.RepairOff}}})
 	rig.WaitEnded(t, tb)
-	var expired *fold.ExpiredError
-	if err := tb.Fold.Err(); !errors.Is(err, fold.ErrCursorExpired) || !errors.As(err, &expired) || expired.First != 8 || expired.Cursor.Revision() != 1 {
+	var expired *runtime.ExpiredError
+	if err := tb.Fold.Err(); !errors.Is(err, runtime.ErrCursorExpired) || !errors.As(err, &expired) || expired.First != 8 || expired.Cursor.Revision() != 1 {
 		t.Fatalf("stopped with %v", err)
 	}
 	rig.WantRoute(t, tb, "t", "a", "1")

@@ -7,19 +7,19 @@ import (
 
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
 // acrossRestarts runs a test that can start one fold repeatedly, on each backend and in virtual time.
-func acrossRestarts(t *testing.T, limits kvtest.Limits, f func(t *testing.T, log *kvtest.Log, live func(o fold.RepairOptions, during func(tb *rig.Tables)))) {
+func acrossRestarts(t *testing.T, limits kvtest.Limits, f func(t *testing.T, log *kvtest.Log, live func(o runtime.RepairOptions, during func(tb *rig.Tables)))) {
 	rig.EachBackend(t, func(t *testing.T, b rig.Backend) {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
 			log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits})
-			f(t, log, func(o fold.RepairOptions, during func(tb *rig.Tables)) {
+			f(t, log, func(o runtime.RepairOptions, during func(tb *rig.Tables)) {
 				t.Helper()
-				tb := rig.Start(t, log, rig.OpenStore(t, b, dir), rig.StartOptions{Fold: fold.Options{Repair: o}})
+				tb := rig.Start(t, log, rig.OpenStore(t, b, dir), rig.StartOptions{Fold: runtime.Options{Repair: o}})
 				during(tb)
 				tb.Close(t)
 			})
@@ -49,12 +49,12 @@ var evicting = kvtest.Limits{Evicts: true}
 // TestAdoptionOutlivesAFailedOpen: the adoption of a log that evicts has left the fold without a cursor, and the watch after
 // it does not open, or the fold ends before it does.
 func TestAdoptionOutlivesAFailedOpen(t *testing.T) {
-	adopts := fold.RepairOptions{AdoptNewLog: true}
+	adopts := runtime.RepairOptions{AdoptNewLog: true}
 	for name, times := range map[string]int{"once": 1, "until the next start": 1000} {
 		t.Run(name, func(t *testing.T) {
-			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
+			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(runtime.RepairOptions, func(*rig.Tables))) {
 				setRoutes(t, log, "1", "a", "b", "c", "d")
-				live(fold.RepairOptions{}, func(tb *rig.Tables) { tb.CaughtUp(t, log) })
+				live(runtime.RepairOptions{}, func(tb *rig.Tables) { tb.CaughtUp(t, log) })
 				log.Recreate()
 				setRoutes(t, log, "2", "a", "b", "c")
 				log.EvictTo(2)
@@ -81,13 +81,13 @@ func TestEvictionDuringAHydrate(t *testing.T) {
 		"ends":          func(l *kvtest.Log) { l.Inject(kvtest.Fault{At: kvtest.PointNext, Delay: -1}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
+			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(runtime.RepairOptions, func(*rig.Tables))) {
 				setRoutes(t, log, "1", "a", "b", "c", "d", "e", "f", "g", "h")
 				log.Inject(kvtest.Fault{At: kvtest.PointNext, Times: 4, Limit: 1},
 					kvtest.Fault{At: kvtest.PointNext, Skip: 1, Do: func(l *kvtest.Log) { l.EvictTo(5) }},
 					kvtest.Fault{At: kvtest.PointNext, Skip: 3, Do: then})
-				live(fold.RepairOptions{}, func(*rig.Tables) { time.Sleep(time.Minute) })
-				live(fold.RepairOptions{}, func(tb *rig.Tables) {
+				live(runtime.RepairOptions{}, func(*rig.Tables) { time.Sleep(time.Minute) })
+				live(runtime.RepairOptions{}, func(tb *rig.Tables) {
 					time.Sleep(time.Hour)
 					tb.CaughtUp(t, log)
 					wantPendingAudit(t, tb, "listing", 5)
@@ -99,9 +99,9 @@ func TestEvictionDuringAHydrate(t *testing.T) {
 
 // TestHydrateOfALogThatCanEvict: no audit is pending once it is certain that nothing was evicted meanwhile.
 func TestHydrateOfALogThatCanEvict(t *testing.T) {
-	acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
+	acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(runtime.RepairOptions, func(*rig.Tables))) {
 		setRoutes(t, log, "1", "a", "b", "c")
-		live(fold.RepairOptions{AuditEvery: -1}, func(tb *rig.Tables) {
+		live(runtime.RepairOptions{AuditEvery: -1}, func(tb *rig.Tables) {
 			time.Sleep(time.Second)
 			wantPendingAudit(t, tb, "", 3)
 		})
@@ -111,17 +111,17 @@ func TestHydrateOfALogThatCanEvict(t *testing.T) {
 // TestAgedOutIsRemembered: only the server's marker of an aged-out value shows that a log has ever evicted, and it is gone
 // when the fold is repaired or audited.
 func TestAgedOutIsRemembered(t *testing.T) {
-	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(runtime.RepairOptions, func(*rig.Tables))) {
 		setRoutes(t, log, "1", "old", "a", "b")
-		live(fold.RepairOptions{}, func(tb *rig.Tables) { tb.CaughtUp(t, log) })
+		live(runtime.RepairOptions{}, func(tb *rig.Tables) { tb.CaughtUp(t, log) })
 		log.AgeOut(rig.RouteKey("t", "old").String(), true)
-		live(fold.RepairOptions{}, func(tb *rig.Tables) {
+		live(runtime.RepairOptions{}, func(tb *rig.Tables) {
 			tb.CaughtUp(t, log)
 			rig.WantRoute(t, tb, "t", "old", "1")
 		})
 		setRoutes(t, log, "2", "a", "b", "a", "b")
 		log.PurgeMarkers()
-		live(fold.RepairOptions{}, func(tb *rig.Tables) {
+		live(runtime.RepairOptions{}, func(tb *rig.Tables) {
 			rig.WaitEnded(t, tb)
 			rig.WantRoute(t, tb, "t", "old", "1")
 			if st := tb.Fold.Status(); st.Repair == nil || st.Repair.Plan != "no restore source" {
@@ -133,10 +133,10 @@ func TestAgedOutIsRemembered(t *testing.T) {
 
 // TestAgedOutIsSeenByAHydrate: an age-out marker in a re-list means that the fold lacks a value.
 func TestAgedOutIsSeenByAHydrate(t *testing.T) {
-	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(runtime.RepairOptions, func(*rig.Tables))) {
 		setRoutes(t, log, "1", "old", "a")
 		log.AgeOut(rig.RouteKey("t", "old").String(), true)
-		live(fold.RepairOptions{}, func(tb *rig.Tables) {
+		live(runtime.RepairOptions{}, func(tb *rig.Tables) {
 			time.Sleep(time.Hour)
 			wantPendingAudit(t, tb, "listing", 1)
 		})
@@ -145,8 +145,8 @@ func TestAgedOutIsSeenByAHydrate(t *testing.T) {
 
 // TestAuditRemembersEviction: an audit that finds an age-out marker, or retention at work, is remembered by later ones.
 func TestAuditRemembersEviction(t *testing.T) {
-	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
-		often := fold.RepairOptions{Mode: fold.RepairOff, AuditEvery: time.Second}
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(runtime.RepairOptions, func(*rig.Tables))) {
+		often := runtime.RepairOptions{Mode: runtime.RepairOff, AuditEvery: time.Second}
 		setRoutes(t, log, "1", "old", "gone", "a")
 		live(often, func(tb *rig.Tables) { tb.CaughtUp(t, log) })
 		log.Remove(rig.RouteKey("t", "gone").String())

@@ -14,16 +14,16 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // wantChanged checks that a node stops with a hint because its log was replaced, and still serves its rows.
-func wantChanged(t *testing.T, tb *rig.Tables, was fold.Digest, reasons ...error) {
+func wantChanged(t *testing.T, tb *rig.Tables, was runtime.Digest, reasons ...error) {
 	t.Helper()
 	rig.WaitEnded(t, tb)
 	err := tb.Fold.Err()
-	var changed *fold.LogChangedError
+	var changed *runtime.LogChangedError
 	if !errors.As(err, &changed) || changed.Hint() == "" {
 		t.Fatalf("stopped with %v", err)
 	}
@@ -31,7 +31,7 @@ func wantChanged(t *testing.T, tb *rig.Tables, was fold.Digest, reasons ...error
 	for _, reason := range reasons {
 		matches = matches || errors.Is(err, reason)
 	}
-	var refused *fold.RefusedError
+	var refused *runtime.RefusedError
 	if !matches || !errors.As(err, &refused) || !strings.Contains(refused.Hint(), "fold adopt-log") {
 		t.Errorf("stopped with %v", err)
 	}
@@ -41,11 +41,11 @@ func wantChanged(t *testing.T, tb *rig.Tables, was fold.Digest, reasons ...error
 }
 
 // adopt starts the node with AdoptNewLog, and checks that it ends equal to the new log, and exports from it.
-func adopt(t *testing.T, l *rig.Live, name string) *fold.RepairReport {
+func adopt(t *testing.T, l *rig.Live, name string) *runtime.RepairReport {
 	t.Helper()
 	o := auditSoon
 	o.AdoptNewLog = true
-	tb := l.Node(t, name, rig.StartOptions{Fold: fold.Options{Repair: o}})
+	tb := l.Node(t, name, rig.StartOptions{Fold: runtime.Options{Repair: o}})
 	tb.Hydrated(t)
 	l.CaughtUp(t, tb)
 	l.WantTruth(t, tb)
@@ -53,7 +53,7 @@ func adopt(t *testing.T, l *rig.Live, name string) *fold.RepairReport {
 	if st.Repair == nil || st.Repair.Plan != "adopt" {
 		t.Fatalf("repair %+v", st.Repair)
 	}
-	rig.WaitApplied(t, tb, fold.Seq(l.Put(t, "later", "1")))
+	rig.WaitApplied(t, tb, runtime.Seq(l.Put(t, "later", "1")))
 	rig.WantRoute(t, tb, "t", "later", "1")
 	l.WantExport(t, tb)
 	tb.Close(t)
@@ -69,7 +69,7 @@ func adopt(t *testing.T, l *rig.Live, name string) *fold.RepairReport {
 }
 
 // braked reports whether a repair's mass-delete brake asked for a second listing.
-func braked(r *fold.RepairReport) bool {
+func braked(r *runtime.RepairReport) bool {
 	for _, d := range r.Decisions {
 		if d.Kernel == "needs_second_listing" && d.Answer == "true" {
 			return true
@@ -79,7 +79,7 @@ func braked(r *fold.RepairReport) bool {
 }
 
 // fillOld writes keys, lets the node fold them, and returns its rows.
-func fillOld(t *testing.T, l *rig.Live, n int) fold.Digest {
+func fillOld(t *testing.T, l *rig.Live, n int) runtime.Digest {
 	t.Helper()
 	for i := range n {
 		l.Put(t, fmt.Sprint(i), "old")
@@ -107,7 +107,7 @@ func TestLiveBucketRecreated(t *testing.T) {
 					l.Put(t, fmt.Sprint(i), "new")
 				}
 				tb := l.Node(t, "node", rig.StartOptions{})
-				wantChanged(t, tb, was, fold.ErrLogReplaced)
+				wantChanged(t, tb, was, runtime.ErrLogReplaced)
 				rig.WantRoute(t, tb, "t", "29", "old")
 				tb.Close(t)
 				r := adopt(t, l, "node")
@@ -136,7 +136,7 @@ func TestLiveBucketRecreatedUnderALiveNode(t *testing.T) {
 		for range 3 {
 			l.Put(t, "a", "new")
 		}
-		wantChanged(t, tb, was, fold.ErrLogReplaced)
+		wantChanged(t, tb, was, runtime.ErrLogReplaced)
 		tb.Close(t)
 		adopt(t, l, "node")
 	})
@@ -166,7 +166,7 @@ func TestLiveStreamRestoredFromASnapshot(t *testing.T) {
 					l.Put(t, fmt.Sprint("new", i), "new")
 				}
 				tb := l.Node(t, "node", rig.StartOptions{})
-				wantChanged(t, tb, was, fold.ErrLogReplaced, fold.ErrLogRewound)
+				wantChanged(t, tb, was, runtime.ErrLogReplaced, runtime.ErrLogRewound)
 				tb.Close(t)
 				adopt(t, l, "node")
 			})
@@ -299,7 +299,7 @@ func TestLiveAcknowledgedTailLost(t *testing.T) {
 					l.Put(t, fmt.Sprint("new", i), "new")
 				}
 				tb := l.Node(t, "node", rig.StartOptions{})
-				wantChanged(t, tb, was, fold.ErrLogRewound)
+				wantChanged(t, tb, was, runtime.ErrLogRewound)
 				tb.Close(t)
 				adopt(t, l, "node")
 			})
@@ -330,7 +330,7 @@ func TestLiveLostTailThatLeftNoTrace(t *testing.T) {
 				if info := l.Info(t); info.Last <= cursor.Revision() || info.First != 1 {
 					t.Fatalf("cursor %v, log %+v", cursor, info)
 				}
-				tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+				tb := l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: auditNever}})
 				tb.Hydrated(t)
 				l.CaughtUp(t, tb)
 				if st := tb.Fold.Status(); !strings.HasPrefix(st.Owed, "identity") {
@@ -339,16 +339,16 @@ func TestLiveLostTailThatLeftNoTrace(t *testing.T) {
 				was := rig.DigestOf(t, tb)
 				tb.Close(t)
 
-				tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditSoon}})
-				wantChanged(t, tb, was, fold.ErrLogRewound)
+				tb = l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: auditSoon}})
+				wantChanged(t, tb, was, runtime.ErrLogRewound)
 				rig.WantRoute(t, tb, "t", "lost", "2")
 				tb.Close(t)
 				adopt := auditSoon
 				adopt.AdoptNewLog = true
-				tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: adopt}})
+				tb = l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: adopt}})
 				tb.Hydrated(t)
 				repaired(t, tb, "adopt")
-				rig.WaitApplied(t, tb, fold.Seq(l.Put(t, "later", "1"))) // with all that was listed before it
+				rig.WaitApplied(t, tb, runtime.Seq(l.Put(t, "later", "1"))) // with all that was listed before it
 				rig.WantRoute(t, tb, "t", "lost", "1")
 				l.WantTruth(t, tb)
 				awaitPendingAudit(t, tb, "")
@@ -361,5 +361,5 @@ func TestLiveLostTailThatLeftNoTrace(t *testing.T) {
 // repaired waits until the node has done such a repair.
 func repaired(t *testing.T, tb *rig.Tables, plan string) {
 	t.Helper()
-	awaitStatus(t, tb, "the repair "+plan, func(st fold.Status) bool { return st.Repair != nil && st.Repair.Plan == plan })
+	awaitStatus(t, tb, "the repair "+plan, func(st runtime.Status) bool { return st.Repair != nil && st.Repair.Plan == plan })
 }

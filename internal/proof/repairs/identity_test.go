@@ -8,7 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -26,16 +26,16 @@ func TestAnotherLogIsRefused(t *testing.T) {
 			for range 9 {
 				l.Set("route.t.a", "")
 			}
-		}, fold.ErrLogReplaced},
+		}, runtime.ErrLogReplaced},
 		{"rewound", func(l *kvtest.Log) {
 			l.Rewind(2)
-		}, fold.ErrLogRewound},
+		}, runtime.ErrLogRewound},
 		{"rewound and written to", func(l *kvtest.Log) {
 			l.Rewind(2)
 			for i := range 9 {
 				l.Set(fmt.Sprintf("route.t.z%d", i), "")
 			}
-		}, fold.ErrLogRewound},
+		}, runtime.ErrLogRewound},
 	} {
 		for _, running := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, running=%v", c.name, running), func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestAnotherLogIsRefused(t *testing.T) {
 				case <-testkit.Context(t).Done():
 					t.Fatal("the fold is still running")
 				}
-				var changed *fold.LogChangedError
+				var changed *runtime.LogChangedError
 				if err := tb.Fold.Err(); !errors.Is(err, c.want) || !errors.As(err, &changed) || changed.Cursor != kv.CursorAt(4) || changed.Hint() == "" {
 					t.Errorf("stopped with %v", err)
 				}

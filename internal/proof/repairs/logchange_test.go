@@ -14,7 +14,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -26,13 +26,13 @@ import (
 func TestWaitAppliedAfterTheLogChanged(t *testing.T) {
 	changes := map[string]func(*kvtest.Log){"replaced": (*kvtest.Log).Recreate, "rewound": func(l *kvtest.Log) { l.Rewind(1) }}
 	for name, c := range map[string]struct {
-		o    fold.Options
+		o    runtime.Options
 		want error
 	}{
-		"stops":           {fold.Options{}, fold.ErrStopped},
-		"repair is off":   {fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}, fold.ErrStopped},
-		"awaits a permit": {fold.Options{KeepRetrying: true}, fold.ErrStopped},
-		"adopts":          {fold.Options{Repair: fold.RepairOptions{AdoptNewLog: true}}, nil},
+		"stops":           {runtime.Options{}, runtime.ErrStopped},
+		"repair is off":   {runtime.Options{Repair: runtime.RepairOptions{Mode: runtime.RepairOff}}, runtime.ErrStopped},
+		"awaits a permit": {runtime.Options{KeepRetrying: true}, runtime.ErrStopped},
+		"adopts":          {runtime.Options{Repair: runtime.RepairOptions{AdoptNewLog: true}}, nil},
 	} {
 		for how, change := range changes {
 			t.Run(how+"/"+name, func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestWaitAppliedAfterTheLogChanged(t *testing.T) {
 
 					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 					defer cancel()
-					if err := tb.Fold.WaitApplied(ctx, fold.Seq(log.Bounds().Last)); !errors.Is(err, c.want) {
+					if err := tb.Fold.WaitApplied(ctx, runtime.Seq(log.Bounds().Last)); !errors.Is(err, c.want) {
 						t.Errorf("got %v, want %v", err, c.want)
 					}
 					if c.want == nil {
@@ -65,9 +65,9 @@ func TestWaitAppliedAfterTheLogChanged(t *testing.T) {
 
 // A limit that is in place for less than a minute evicts rows that nobody deleted.
 func TestBriefLimitRemovesNoRows(t *testing.T) {
-	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(runtime.RepairOptions, func(*rig.Tables))) {
 		setRoutes(t, log, "1", "a", "b", "c", "d")
-		live(fold.RepairOptions{}, func(tb *rig.Tables) {
+		live(runtime.RepairOptions{}, func(tb *rig.Tables) {
 			tb.CaughtUp(t, log)
 			synctest.Wait() // for the reading of the settings that follows a hydrate
 			log.SetLimits(kvtest.Limits{MaxMessages: 1})
@@ -142,9 +142,9 @@ func TestBriefLimitDuringARepairRemovesNoRows(t *testing.T) {
 func TestExpiryOfTheFirstWatchStartsOver(t *testing.T) {
 	for name, limitsAtRepair := range map[string]kvtest.Limits{"limit stays": evicting, "limit is removed": {}} {
 		t.Run(name, func(t *testing.T) {
-			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*rig.Tables))) {
+			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(runtime.RepairOptions, func(*rig.Tables))) {
 				log.Inject(kvtest.Fault{At: kvtest.PointNext, Delay: time.Second})
-				live(fold.RepairOptions{}, func(tb *rig.Tables) {
+				live(runtime.RepairOptions{}, func(tb *rig.Tables) {
 					synctest.Wait() // until the watch is open
 					log.Inject(kvtest.Fault{At: kvtest.PointInfo, Do: func(l *kvtest.Log) { l.SetLimits(limitsAtRepair) }})
 					setRoutes(t, log, "old", "a")
@@ -168,7 +168,7 @@ func TestBucketReplacedOrRewound(t *testing.T) {
 			js := rig.Connect(t, srv.URL(), natskv.ConnectOptions{})
 			bucket := rig.OpenBucket(t, js, natskv.BucketConfig{})
 			w := ft.NewRouteWriter(bucket)
-			var rev fold.Rev[ft.RouteKey]
+			var rev runtime.Rev[ft.RouteKey]
 			for i := range 5 {
 				var err error
 				if rev, err = w.Put(testkit.Context(t), rig.Route("t", fmt.Sprint(i), "old")); err != nil {
@@ -198,8 +198,8 @@ func TestBucketReplacedOrRewound(t *testing.T) {
 			case <-testkit.Context(t).Done():
 				t.Fatal("the fold follows another log without a word")
 			}
-			var changed *fold.LogChangedError
-			if err := tb.Fold.Err(); !errors.Is(err, fold.ErrLogReplaced) || !errors.As(err, &changed) || changed.Cursor.Revision() != 5 || changed.Hint() == "" {
+			var changed *runtime.LogChangedError
+			if err := tb.Fold.Err(); !errors.Is(err, runtime.ErrLogReplaced) || !errors.As(err, &changed) || changed.Cursor.Revision() != 5 || changed.Hint() == "" {
 				t.Fatalf("stopped with %v", err)
 			}
 			rig.WantRoute(t, tb, "t", "0", "old")

@@ -10,15 +10,15 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // auditSoon runs a pending audit at once, and auditNever never does.
 var (
-	auditSoon  = fold.RepairOptions{AuditEvery: 20 * time.Millisecond}
-	auditNever = fold.RepairOptions{AuditEvery: -1}
+	auditSoon  = runtime.RepairOptions{AuditEvery: 20 * time.Millisecond}
+	auditNever = runtime.RepairOptions{AuditEvery: -1}
 )
 
 func eachBackendOnVirtualTime(t *testing.T, test func(*testing.T, rig.Backend)) {
@@ -43,7 +43,7 @@ func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
 		if info := l.Info(t); info.First != 1 || info.Messages != 3 {
 			t.Fatalf("log %+v", info)
 		}
-		tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+		tb := l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: auditNever}})
 		tb.Hydrated(t)
 		l.CaughtUp(t, tb)
 		if st := awaitPendingAudit(t, tb, "markers"); st.Markers != "unsealed" || st.Unproven || st.Repair != nil {
@@ -53,12 +53,12 @@ func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
 		tb.Close(t)
 
 		// The pending audit survives a restart, and is reported before there is a watch.
-		tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+		tb = l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: auditNever}})
 		if st := tb.Fold.Status(); st.Owed != "markers" {
 			t.Errorf("pending audit %q right after the start", st.Owed)
 		}
 		tb.Close(t)
-		tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditSoon}})
+		tb = l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: auditSoon}})
 		st := awaitPendingAudit(t, tb, "")
 		rig.WantRoute(t, tb, "t", "zombie", "")
 		rig.WantRoute(t, tb, "t", "long-lived", "1")
@@ -68,7 +68,7 @@ func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
 		}
 		l.WantTruth(t, tb)
 		tb.Close(t)
-		tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditSoon}})
+		tb = l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: auditSoon}})
 		tb.Hydrated(t)
 		if st := tb.Fold.Status(); st.Owed != "" {
 			t.Errorf("pending audit %q again", st.Owed)
@@ -90,10 +90,10 @@ func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
 		r := newReports()
 		var deleted atomic.Int64
 		events := r.events()
-		events.AuditDone = func(audit *fold.RepairReport) { deleted.Add(int64(audit.Deleted)) }
+		events.AuditDone = func(audit *runtime.RepairReport) { deleted.Add(int64(audit.Deleted)) }
 		st := newStall(t, l.Store(t, "node"))
-		tb := rig.Start(t, narrow, st, rig.StartOptions{Fold: fold.Options{
-			Repair: auditSoon, Events: events, Batch: fold.BatchOptions{Max: 4, Queue: 4},
+		tb := rig.Start(t, narrow, st, rig.StartOptions{Fold: runtime.Options{
+			Repair: auditSoon, Events: events, Batch: runtime.BatchOptions{Max: 4, Queue: 4},
 		}})
 		tb.Hydrated(t)
 		st.hold()
@@ -127,7 +127,7 @@ func TestLiveSealedBucketNeedsNoAudit(t *testing.T) {
 		l.Put(t, "a", "2")
 		l.Del(t, "a")
 		l.Put(t, "b", "1")
-		tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+		tb := l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: auditNever}})
 		tb.Hydrated(t)
 		l.CaughtUp(t, tb)
 		rig.WantRoute(t, tb, "t", "a", "")
@@ -145,7 +145,7 @@ func TestLiveLimitMarkerTTLAgeOutKeepsTheKey(t *testing.T) {
 		l, live := beforeAgeOut(t, b)
 		l.Del(t, "gone")
 		l.Until(t, "age-out markers", func(i kv.LogInfo) bool { return i.Last == 7 })
-		away := l.Node(t, "away", rig.StartOptions{Fold: fold.Options{Repair: auditNever}})
+		away := l.Node(t, "away", rig.StartOptions{Fold: runtime.Options{Repair: auditNever}})
 		for _, tb := range []*rig.Tables{live, away} {
 			l.CaughtUp(t, tb)
 			rig.WantRoute(t, tb, "t", "aged", "1")
@@ -177,11 +177,11 @@ func TestMarkerGoneWhileAScopeWasCutOff(t *testing.T) {
 	for _, domain := range []string{"long-lived", "zombie", "last"} {
 		l.Put(t, domain, "1")
 	}
-	scope, err := fold.Prefixes("route.t.")
+	scope, err := runtime.Prefixes("route.t.")
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := fold.NewBuilder(far, l.Store(t, "node"), fold.Options{Scope: scope, Repair: fold.RepairOptions{AuditEvery: -1}, Logger: rig.Quiet})
+	b := runtime.NewBuilder(far, l.Store(t, "node"), runtime.Options{Scope: scope, Repair: runtime.RepairOptions{AuditEvery: -1}, Logger: rig.Quiet})
 	routes, err := ft.RegisterRoute(b)
 	if err != nil {
 		t.Fatal(err)
@@ -198,7 +198,7 @@ func TestMarkerGoneWhileAScopeWasCutOff(t *testing.T) {
 	l.PurgeMarkers(t)
 	rev := l.Put(t, "c", "1")
 	link.Set(natstest.Carrying)
-	rig.WaitApplied(t, tb, fold.Seq(rev))
+	rig.WaitApplied(t, tb, runtime.Seq(rev))
 	rig.WantRoute(t, tb, "t", "zombie", "1")
 	if st := f.Status(); st.Owed != "markers" {
 		t.Errorf("pending audit %q", st.Owed)
@@ -209,13 +209,13 @@ func TestMarkerGoneWhileAScopeWasCutOff(t *testing.T) {
 // both. If a value expires before they have it, the setup starts again with a longer TTL.
 func beforeAgeOut(t *testing.T, b rig.Backend) (*rig.Live, *rig.Tables) {
 	t.Helper()
-	o := rig.StartOptions{Fold: fold.Options{Repair: auditNever}}
+	o := rig.StartOptions{Fold: runtime.Options{Repair: auditNever}}
 	for ttl := time.Second; ttl < testkit.Patience; ttl *= 2 {
 		l := rig.NewLive(t, b, natskv.BucketConfig{MarkerTTL: time.Hour})
 		l.Put(t, "long-lived", "1")
-		_, err := ft.NewRouteWriter(l.Bucket, fold.WithTTL(ttl)).Put(testkit.Context(t), rig.Route("t", "aged", "1"))
+		_, err := ft.NewRouteWriter(l.Bucket, runtime.WithTTL(ttl)).Put(testkit.Context(t), rig.Route("t", "aged", "1"))
 		testkit.Must(t, err)
-		_, err = ft.NewSessionWriter(l.Bucket, fold.WithTTL(ttl)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: 7, User: "u"})
+		_, err = ft.NewSessionWriter(l.Bucket, runtime.WithTTL(ttl)).Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: 7, User: "u"})
 		testkit.Must(t, err)
 		l.Put(t, "gone", "1")
 		running := l.Node(t, "live", o)

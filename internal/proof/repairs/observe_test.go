@@ -8,18 +8,18 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 // wantRefused checks that a node stops with a typed refusal and a hint, and still serves its rows.
-func wantRefused(t *testing.T, tb *rig.Tables, plan string, reason error, was fold.Digest) {
+func wantRefused(t *testing.T, tb *rig.Tables, plan string, reason error, was runtime.Digest) {
 	t.Helper()
 	rig.WaitEnded(t, tb)
-	var refused *fold.RefusedError
+	var refused *runtime.RefusedError
 	err := tb.Fold.Err()
-	if !errors.Is(err, fold.ErrRepairRefused) || !errors.Is(err, reason) || !errors.As(err, &refused) {
+	if !errors.Is(err, runtime.ErrRepairRefused) || !errors.Is(err, reason) || !errors.As(err, &refused) {
 		t.Fatalf("stopped with %v", err)
 	}
 	if refused.Plan.String() != plan || refused.Hint() == "" || refused.Bucket != "test" {
@@ -63,8 +63,8 @@ type reports struct {
 
 func newReports() *reports { return &reports{} }
 
-func (r *reports) events() fold.Events {
-	return fold.Events{
+func (r *reports) events() runtime.Events {
+	return runtime.Events{
 		RepairStarted: func(err error) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -80,13 +80,13 @@ func (r *reports) started() []error {
 }
 
 // awaitPendingAudit waits until a running node's Status names these reasons, or none.
-func awaitPendingAudit(t *testing.T, tb *rig.Tables, want string) fold.Status {
+func awaitPendingAudit(t *testing.T, tb *rig.Tables, want string) runtime.Status {
 	t.Helper()
-	return awaitStatus(t, tb, fmt.Sprintf("the pending audit %q", want), func(st fold.Status) bool { return st.Owed == want })
+	return awaitStatus(t, tb, fmt.Sprintf("the pending audit %q", want), func(st runtime.Status) bool { return st.Owed == want })
 }
 
 // awaitStatus returns the node's first Status that is ok. It fails at once if the node stops.
-func awaitStatus(t *testing.T, tb *rig.Tables, what string, ok func(fold.Status) bool) (st fold.Status) {
+func awaitStatus(t *testing.T, tb *rig.Tables, what string, ok func(runtime.Status) bool) (st runtime.Status) {
 	t.Helper()
 	testkit.Retry(t, func() error {
 		stopped := tb.Fold.Err()

@@ -8,7 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -27,7 +27,7 @@ func TestPurgeOfAppliedRows(t *testing.T) {
 			for _, domain := range []string{"a", "b", "c"} {
 				l.Put(t, domain, "n1")
 			}
-			o := rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{AuditEvery: time.Millisecond}}}
+			o := rig.StartOptions{Fold: runtime.Options{Repair: runtime.RepairOptions{AuditEvery: time.Millisecond}}}
 			l.Visit(t, "stopped", o)
 			running := l.Node(t, "running", o)
 			running.Hydrated(t)
@@ -49,7 +49,7 @@ func TestPurgeOfAnEvictingBucketIsReported(t *testing.T) {
 	t.Parallel()
 	l := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{MaxAge: time.Hour})
 	l.Put(t, "a", "n1")
-	tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{AuditEvery: time.Millisecond}}})
+	tb := l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: runtime.RepairOptions{AuditEvery: time.Millisecond}}})
 	l.CaughtUp(t, tb)
 	awaitPendingAudit(t, tb, "")
 	if err := l.Stream(t).Purge(testkit.Context(t)); err != nil {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/repair"
@@ -50,7 +50,7 @@ func evict(t *testing.T, l *rig.Live, retention string, through uint64) {
 type overtaken struct {
 	*rig.Live
 	exporter *rig.Tables
-	was      fold.Digest // the node's
+	was      runtime.Digest // the node's
 }
 
 func overtake(t *testing.T, l *rig.Live, retention string) overtaken {
@@ -80,7 +80,7 @@ func TestLiveAgedOutKeyKeptAndGapWriteRecoveredByRestore(t *testing.T) {
 	eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
 		o := overtake(t, l, retention)
 		o.Export(t, o.exporter, "good")
-		tb := o.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Source: o.Source(), Scratch: o.Dir}}})
+		tb := o.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: runtime.RepairOptions{Source: o.Source(), Scratch: o.Dir}}})
 		tb.Hydrated(t)
 		o.CaughtUp(t, tb)
 		for domain, node := range map[string]string{"aged": "1", "gone": "", "kept": "2", "gap": "1", "early": "1"} {
@@ -95,7 +95,7 @@ func TestLiveAgedOutKeyKeptAndGapWriteRecoveredByRestore(t *testing.T) {
 		}
 		l.Edit(t, retentions[retention].relax)
 		for _, f := range []*rig.Tables{tb, o.exporter} { // both go on
-			rig.WaitApplied(t, f, fold.Seq(o.Put(t, "later", "1")))
+			rig.WaitApplied(t, f, runtime.Seq(o.Put(t, "later", "1")))
 			rig.WantRoute(t, f, "t", "later", "1")
 		}
 	})
@@ -106,12 +106,12 @@ func TestLiveRelistRefusedOnAnEvictingBucket(t *testing.T) {
 	eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
 		o := overtake(t, l, retention)
 		o.Export(t, o.exporter, "good")
-		tb := o.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairRelist, Source: o.Source()}}})
-		wantRefused(t, tb, "refuse relist", fold.ErrCursorExpired, o.was)
+		tb := o.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: runtime.RepairOptions{Mode: runtime.RepairRelist, Source: o.Source()}}})
+		wantRefused(t, tb, "refuse relist", runtime.ErrCursorExpired, o.was)
 		rig.WantRoute(t, tb, "t", "aged", "1")
 		tb.Close(t)
 		tb = o.Node(t, "node", rig.StartOptions{}) // by itself, and without a source
-		wantRefused(t, tb, "no restore source", fold.ErrCursorExpired, o.was)
+		wantRefused(t, tb, "no restore source", runtime.ErrCursorExpired, o.was)
 	})
 }
 
@@ -119,8 +119,8 @@ func TestLiveStaleArtifactRefused(t *testing.T) {
 	t.Parallel()
 	eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
 		o := overtake(t, l, retention)
-		tb := o.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Source: o.Source(), Scratch: o.Dir}}})
-		wantRefused(t, tb, "restore", fold.ErrCursorExpired, o.was)
+		tb := o.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: runtime.RepairOptions{Source: o.Source(), Scratch: o.Dir}}})
+		wantRefused(t, tb, "restore", runtime.ErrCursorExpired, o.was)
 		var no *repair.RestoreRefusedError
 		if !errors.As(tb.Fold.Err(), &no) || len(no.Candidates) != 2 {
 			t.Fatalf("stopped with %v", tb.Fold.Err())
@@ -141,7 +141,7 @@ func TestLiveStaleArtifactRefused(t *testing.T) {
 func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 	t.Parallel()
 	// wantNoTrust moves the head past the node's cursor on a bucket that no longer evicts, and starts the node.
-	wantNoTrust := func(t *testing.T, l *rig.Live, was fold.Digest) {
+	wantNoTrust := func(t *testing.T, l *rig.Live, was runtime.Digest) {
 		t.Helper()
 		for range 2 {
 			l.Put(t, "hot", "1")
@@ -151,9 +151,9 @@ func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 		if info := l.Info(t); info.Retention.EvictsCurrentValues {
 			t.Fatalf("log %+v", info)
 		}
-		for mode, plan := range map[repair.Mode]string{fold.RepairRelist: "refuse relist", fold.RepairAuto: "no restore source"} {
-			tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Mode: mode}}})
-			wantRefused(t, tb, plan, fold.ErrCursorExpired, was)
+		for mode, plan := range map[repair.Mode]string{runtime.RepairRelist: "refuse relist", runtime.RepairAuto: "no restore source"} {
+			tb := l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: runtime.RepairOptions{Mode: mode}}})
+			wantRefused(t, tb, plan, runtime.ErrCursorExpired, was)
 			rig.WantRoute(t, tb, "t", "aged", "1")
 			if !tb.Fold.Cursor().SeenEvicting {
 				t.Errorf("cursor %v", tb.Fold.Cursor())
@@ -180,7 +180,7 @@ func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 		eachRetention(t, func(t *testing.T, l *rig.Live, retention string) {
 			o := overtake(t, l, retention)
 			tb := o.Node(t, "node", rig.StartOptions{})
-			wantRefused(t, tb, "no restore source", fold.ErrCursorExpired, o.was)
+			wantRefused(t, tb, "no restore source", runtime.ErrCursorExpired, o.was)
 			tb.Close(t)
 			l.CaughtUp(t, o.exporter)
 			l.Edit(t, retentions[retention].off)
@@ -188,7 +188,7 @@ func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 
 			l.CaughtUp(t, o.exporter)
 			l.Export(t, o.exporter, "good")
-			tb = l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Repair: fold.RepairOptions{Source: l.Source(), Scratch: l.Dir}}})
+			tb = l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: runtime.RepairOptions{Source: l.Source(), Scratch: l.Dir}}})
 			tb.Hydrated(t)
 			if rig.DigestOf(t, tb) != rig.DigestOf(t, o.exporter) {
 				t.Error("the node is not what the exporter is")
@@ -223,9 +223,9 @@ func TestLiveBurstTripsTheGuard(t *testing.T) {
 			t.Fatal(err)
 		}
 		st := newStall(t, l.Store(t, "node"))
-		tb := rig.Start(t, slow, st, rig.StartOptions{Fold: fold.Options{
-			Events: r.events(), Batch: fold.BatchOptions{Max: 4, MaxBytes: 128 << 10, Queue: 4},
-			Repair: fold.RepairOptions{Source: l.Source(), Scratch: l.Dir},
+		tb := rig.Start(t, slow, st, rig.StartOptions{Fold: runtime.Options{
+			Events: r.events(), Batch: runtime.BatchOptions{Max: 4, MaxBytes: 128 << 10, Queue: 4},
+			Repair: runtime.RepairOptions{Source: l.Source(), Scratch: l.Dir},
 		}})
 		tb.Hydrated(t)
 		st.hold()
@@ -247,7 +247,7 @@ func TestLiveBurstTripsTheGuard(t *testing.T) {
 		if rig.DigestOf(t, tb) != rig.DigestOf(t, exporter) {
 			t.Error("the node is not what the exporter is")
 		}
-		if why := r.started(); len(why) != 1 || !errors.Is(why[0], fold.ErrCursorExpired) {
+		if why := r.started(); len(why) != 1 || !errors.Is(why[0], runtime.ErrCursorExpired) {
 			t.Errorf("repairs began because of %v", why)
 		}
 		if s := tb.Fold.Status(); s.Repair == nil || s.Repair.Plan != "restore" {

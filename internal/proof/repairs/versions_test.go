@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -29,7 +29,7 @@ func TestServersRepairAFold(t *testing.T) {
 					t.Fatal(err)
 				}
 				r := newReports()
-				tb := l.Node(t, "node", rig.StartOptions{Fold: fold.Options{Events: r.events()}})
+				tb := l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Events: r.events()}})
 				tb.Hydrated(t)
 				l.Put(t, "new", "1")
 				l.WantTruth(t, tb)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -47,14 +47,14 @@ func TestEvolveRestore(t *testing.T) {
 			exporter.End()
 			head := log.Set("anchor", "")
 			log.EvictTo(head)
-			node = rig.BeginRun(t, b, nodeDir, log, v[c.node], rig.RunOptions{Repair: fold.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
+			node = rig.BeginRun(t, b, nodeDir, log, v[c.node], rig.RunOptions{Repair: runtime.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
 				Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: rig.StoreKinds()},
 			}}})
 			defer node.End()
 			if c.rows == "" {
 				testkit.Receive(t, "the fold stops", node.Fold.Done())
 				err := node.Fold.Err()
-				if !errors.Is(err, fold.ErrRepairRefused) || !strings.Contains(err.Error(), "other schemas") || !strings.Contains(err.Error(), "BREAKING") {
+				if !errors.Is(err, runtime.ErrRepairRefused) || !strings.Contains(err.Error(), "other schemas") || !strings.Contains(err.Error(), "BREAKING") {
 					t.Errorf("%s to %s: %v", c.exporter, c.node, err)
 				}
 				if rows := node.Rows(); len(rows) != 1 {

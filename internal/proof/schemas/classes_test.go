@@ -7,7 +7,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/schema"
@@ -61,8 +61,8 @@ func TestEvolveEachClass(t *testing.T) {
 			l.CaughtUp()
 			l.Rows() // which has the count kept
 			l.End()
-			var told []fold.RebuildProgress
-			l = rig.BeginRun(t, b, dir, log, after, rig.RunOptions{Events: fold.Events{Rebuild: func(p fold.RebuildProgress) {
+			var told []runtime.RebuildProgress
+			l = rig.BeginRun(t, b, dir, log, after, rig.RunOptions{Events: runtime.Events{Rebuild: func(p runtime.RebuildProgress) {
 				if p.Index == "" {
 					told = append(told, p)
 				}
@@ -73,14 +73,14 @@ func TestEvolveEachClass(t *testing.T) {
 			if l.Record() != after.Table.Record() {
 				t.Errorf("%s to %s: record\n%s", c.before, c.after, l.Record())
 			}
-			if refolded := len(told) > 0; refolded != (c.class == schema.Refold) || refolded && told[len(told)-1] != (fold.RebuildProgress{Table: "Item", Done: 5, Total: 5}) {
+			if refolded := len(told) > 0; refolded != (c.class == schema.Refold) || refolded && told[len(told)-1] != (runtime.RebuildProgress{Table: "Item", Done: 5, Total: 5}) {
 				t.Errorf("%s to %s: reported %v", c.before, c.after, told)
 			}
 			l.CaughtUp()
 			l.SameAsFresh(b)
 			l.End()
 			told = nil
-			rig.BeginRun(t, b, dir, log, after, rig.RunOptions{Events: fold.Events{Rebuild: func(p fold.RebuildProgress) { told = append(told, p) }}}).End()
+			rig.BeginRun(t, b, dir, log, after, rig.RunOptions{Events: runtime.Events{Rebuild: func(p runtime.RebuildProgress) { told = append(told, p) }}}).End()
 			if len(told) > 0 {
 				t.Errorf("%s to %s: the next start reported %v", c.before, c.after, told)
 			}
@@ -119,14 +119,14 @@ func TestEvolveEnumNames(t *testing.T) {
 }
 
 // refusedAt expects a breaking change to be refused, with some lines in the error, and the store to stay as it is.
-func refusedAt(t *testing.T, b rig.Backend, dir string, log *kvtest.Log, s *rig.ItemSchema, lines ...string) *fold.SchemaError {
+func refusedAt(t *testing.T, b rig.Backend, dir string, log *kvtest.Log, s *rig.ItemSchema, lines ...string) *runtime.SchemaError {
 	t.Helper()
 	_, err := rig.TryRun(t, b, dir, log, s, rig.RunOptions{BeforeApply: func(int, *store.Batch, kv.Cursor) error {
 		t.Errorf("%v: a refused start wrote", s)
 		return nil
 	}})
-	var changed *fold.SchemaError
-	if !errors.As(err, &changed) || !errors.Is(err, fold.ErrSchemaChanged) || changed.Verdict.Class != schema.Breaking || fold.Hint(err) == "" {
+	var changed *runtime.SchemaError
+	if !errors.As(err, &changed) || !errors.Is(err, runtime.ErrSchemaChanged) || changed.Verdict.Class != schema.Breaking || runtime.Hint(err) == "" {
 		t.Fatalf("%v: %v", s, err)
 	}
 	for _, line := range append(lines, "  BREAKING: ") {

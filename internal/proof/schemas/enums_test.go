@@ -9,21 +9,21 @@ import (
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 func TestUnknownEnumNameIsNotOverwritten(t *testing.T) {
 	const value = `{"id":7,"rich":{"modes":["MODE_ON","BANNED"]}}`
 	log := rig.NewLog()
-	f, w, k := rig.StartCodec(t, log, cd.SharedDesc, fold.Options{}), cd.NewSharedWriter(log), cd.SharedKey{ID: "a"}
+	f, w, k := rig.StartCodec(t, log, cd.SharedDesc, runtime.Options{}), cd.NewSharedWriter(log), cd.SharedKey{ID: "a"}
 	log.Set("shared.a", value)
 	row, ok, _ := f.Row(t, k)
 	if modes := row.GetRich().GetModes(); !ok || row.Id != "a" || len(modes) != 2 || codecv1.Mode_name[int32(modes[1])] != "" {
 		t.Fatalf("read %v, %v", row, ok)
 	}
 	_, err := w.Put(testkit.Context(t), row)
-	if rej := rig.WantRejected(t, "Put of the row", err, fold.ValueDecode); rej.Field != "rich.modes[1]" {
+	if rej := rig.WantRejected(t, "Put of the row", err, runtime.ValueDecode); rej.Field != "rich.modes[1]" {
 		t.Errorf("the error names %q: %v", rej.Field, err)
 	}
 	rig.WantMessage(t, log, "shared.a", value, "")
@@ -38,7 +38,7 @@ func TestIndexFollowsEnumNames(t *testing.T) {
 	b, log, dir := rig.Backends[0], rig.NewLog(), t.TempDir()
 	log.Set("item.a", `{"id":"a","state":"BANNED"}`)
 	rebuilds := func(s *rig.ItemSchema) (rebuilt bool) {
-		l := rig.BeginRun(t, b, dir, log, s, rig.RunOptions{Events: fold.Events{Rebuild: func(p fold.RebuildProgress) { rebuilt = rebuilt || p.Total > 0 }}})
+		l := rig.BeginRun(t, b, dir, log, s, rig.RunOptions{Events: runtime.Events{Rebuild: func(p runtime.RebuildProgress) { rebuilt = rebuilt || p.Total > 0 }}})
 		l.CaughtUp()
 		l.SameAsFresh(b)
 		l.End()
@@ -73,8 +73,8 @@ func TestUnknownEnumNamesAreCounted(t *testing.T) {
 	log.Set("anybinary.b", `{"id":"b","rich":{"children":{"1":{"modes":["MODE_ON","GONE"]}}}}`)
 	log.Set("anybinary.c", `{"id":"c","rich":{"mode":9,"theirs":"BANNED"}}`)
 	log.Set("anybinary.d", `{"id":"other","rich":{"mode":"BANNED"}}`)
-	for _, opts := range [][]fold.TableOption{nil, {fold.Resident()}} {
-		f := rig.StartCodec(t, log, cd.AnyBinaryDesc, fold.Options{}, opts...)
+	for _, opts := range [][]runtime.TableOption{nil, {runtime.Resident()}} {
+		f := rig.StartCodec(t, log, cd.AnyBinaryDesc, runtime.Options{}, opts...)
 		f.Row(t, cd.AnyBinaryKey{ID: "a"}) // reads don't count
 		if err := f.Fold.Close(); err != nil {
 			t.Fatal(err)

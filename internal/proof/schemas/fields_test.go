@@ -13,7 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -51,7 +51,7 @@ func TestUnknownJSONNameIsLoggedOnce(t *testing.T) {
 	log := rig.NewLog()
 	log.Set("item.a", `{"id":"a","nodeId":"n1"}`)
 	log.Set("item.b", `{"id":"b","nodeId":"n2"}`)
-	b := fold.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Logger: slog.New(slog.NewTextHandler(&out, nil))})
+	b := runtime.NewBuilder(log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), runtime.Options{Logger: slog.New(slog.NewTextHandler(&out, nil))})
 	if _, err := jsonItem(t, "string machine = 4").Register(b); err != nil {
 		t.Fatal(err)
 	}
@@ -82,8 +82,8 @@ func TestEvolveOpensFirstRelease(t *testing.T) {
 			if err := old.Store.Close(); err != nil {
 				t.Fatal(err)
 			}
-			l := rig.BeginRun(t, b, dir, log, rig.ItemOf(t, "released", text), rig.RunOptions{Events: fold.Events{
-				Rebuild: func(p fold.RebuildProgress) { t.Errorf("rebuilds %+v", p) },
+			l := rig.BeginRun(t, b, dir, log, rig.ItemOf(t, "released", text), rig.RunOptions{Events: runtime.Events{
+				Rebuild: func(p runtime.RebuildProgress) { t.Errorf("rebuilds %+v", p) },
 			}})
 			if rows := rig.SortedRows(l.Rows()); rows != "a json@1, my`pp binary@2" || l.Record() != record {
 				t.Errorf("rows %s, record\n%s", rows, l.Record())

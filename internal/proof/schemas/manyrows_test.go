@@ -6,7 +6,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -27,10 +27,10 @@ func TestEvolveManyRows(t *testing.T) {
 		first.CaughtUp()
 		first.End()
 		most, applies := 0, 0
-		var told []fold.RebuildProgress
+		var told []runtime.RebuildProgress
 		for _, version := range []string{"small", "plain"} {
 			l := rig.BeginRun(t, b, dir, log, v[version], rig.RunOptions{
-				Events: fold.Events{Rebuild: func(p fold.RebuildProgress) { told = append(told, p) }},
+				Events: runtime.Events{Rebuild: func(p runtime.RebuildProgress) { told = append(told, p) }},
 				BeforeApply: func(_ int, b *store.Batch, _ kv.Cursor) error {
 					applies++
 					most = max(most, len(b.Ops)+len(b.Updates))

@@ -11,7 +11,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 func TestPlainKeysAreRejectedWithTheFix(t *testing.T) {
@@ -27,7 +27,7 @@ func TestPlainKeysAreRejectedWithTheFix(t *testing.T) {
 		"keyonly.00.etc.my-app":  {"keys: KEYS_NATURAL"},
 		"route.my_app.-":         {"KEY_VALUE_MISMATCH", "as \"my`pp\"", "ENCODING_VERBATIM"},
 	} {
-		e := fold.RawEntry{Key: key, Op: fold.OpPut, Value: []byte("\n\x06my_app")}
+		e := runtime.RawEntry{Key: key, Op: runtime.OpPut, Value: []byte("\n\x06my_app")}
 		_, rej := ft.ParseSession(e)
 		switch key[0] {
 		case 'k':
@@ -49,7 +49,7 @@ func TestWrittenKeysAreNotTakenForPlain(t *testing.T) {
 	for region, header := range map[string]bool{
 		"my`pp": true, `node\`: true, "my_app": false, "[::1]:80": false, "items[7]": false, `CORP\alice`: false, "^a": false, "`a`": false, "a b`c": false,
 	} {
-		w, batch, row := ft.NewSessionWriter(log), fold.NewBatch(log), &foldtestv1.Session{Region: region}
+		w, batch, row := ft.NewSessionWriter(log), runtime.NewBatch(log), &foldtestv1.Session{Region: region}
 		w.PutIn(batch, &foldtestv1.Session{Region: region, Id: 1})
 		if _, err := w.Put(testkit.Context(t), row); err != nil {
 			t.Fatal(err)
@@ -78,7 +78,7 @@ func TestExplicitESCAcceptsStoredPlainKeys(t *testing.T) {
 		t.Errorf("rows %v", rows)
 	}
 	l.End()
-	_, rej := s.Parse(fold.RawEntry{Key: "item.my_app", Op: fold.OpPut})
+	_, rej := s.Parse(runtime.RawEntry{Key: "item.my_app", Op: runtime.OpPut})
 	part := regexp.MustCompile(`part: \{.*?\}`).FindString(fmt.Sprint(rej))
 	l = rig.BeginRun(t, rig.Backends[0], dir, log, rig.ItemOf(t, "explicit", fmt.Sprintf(rig.ItemTable, "bind: BIND_FILL "+part)), rig.RunOptions{})
 	defer l.End()

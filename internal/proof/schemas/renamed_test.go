@@ -9,7 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -67,12 +67,12 @@ func TestEvolveRestoreRenamed(t *testing.T) {
 		}
 		exporter.End()
 		log.EvictTo(log.Set("anchor", ""))
-		node = rig.BeginRun(t, b, nodeDir, log, v["plain"], rig.RunOptions{Repair: fold.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
+		node = rig.BeginRun(t, b, nodeDir, log, v["plain"], rig.RunOptions{Repair: runtime.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
 			Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: rig.StoreKinds()},
 		}}})
 		defer node.End()
 		testkit.Receive(t, "the fold stops", node.Fold.Done())
-		if err := node.Fold.Err(); !errors.Is(err, fold.ErrRepairRefused) || !strings.Contains(err.Error(), "- message: item.v1.Thing") {
+		if err := node.Fold.Err(); !errors.Is(err, runtime.ErrRepairRefused) || !strings.Contains(err.Error(), "- message: item.v1.Thing") {
 			t.Errorf("%v", err)
 		}
 	})

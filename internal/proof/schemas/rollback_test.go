@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -61,9 +61,9 @@ func TestRollback(t *testing.T) {
 
 			l = release(t, dir, log, c.earlier)
 			defer l.End()
-			all := fold.PrefixOf(rig.ItemKey{}, 1)
+			all := runtime.PrefixOf(rig.ItemKey{}, 1)
 			rig.WantText(t, "changes", len(rig.Collect(t, l.Table.Log(testkit.Context(t), all, time.Time{}))), "2")
-			_, err := l.Table.Revert(testkit.Context(t), all, rig.ToRevision(fold.Seq(before)))
+			_, err := l.Table.Revert(testkit.Context(t), all, rig.ToRevision(runtime.Seq(before)))
 			rig.WantText(t, "rows and error", []any{rig.SortedRows(l.Rows()), err}, "[a good@4 <nil>]")
 			l.SameAsFresh(rig.Backends[0])
 		})
@@ -124,8 +124,8 @@ func TestRollbackKeepsNoSecrets(t *testing.T) {
 
 	l := release(t, dir, log, plain)
 	defer l.End()
-	_, err := l.Table.Revert(testkit.Context(t), fold.PrefixOf(rig.ItemKey{}, 1), rig.ToRevision(fold.Seq(before)))
-	if !errors.Is(err, fold.ErrNotCovered) || !strings.Contains(err.Error(), "it begins at") {
+	_, err := l.Table.Revert(testkit.Context(t), runtime.PrefixOf(rig.ItemKey{}, 1), rig.ToRevision(runtime.Seq(before)))
+	if !errors.Is(err, runtime.ErrNotCovered) || !strings.Contains(err.Error(), "it begins at") {
 		t.Errorf("a revert across the erasure returns %v", err)
 	}
 }

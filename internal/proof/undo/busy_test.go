@@ -12,7 +12,7 @@ import (
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -39,13 +39,13 @@ func TestRevertToATimeOfSkippedWrites(t *testing.T) {
 		time.Sleep(time.Second)
 		n.start().applied()
 		time.Sleep(10 * time.Minute)
-		r := n.revert(fold.RevertOptions{To: before}, want)
+		r := n.revert(runtime.RevertOptions{To: before}, want)
 		rig.WantText(t, "restored and unsure", []int{len(r.Restored), len(r.Unsure)}, "[501 501]")
 		time.Sleep(time.Second)
 		before = time.Now()
 		time.Sleep(time.Second)
 		n.set("hot=3")
-		rig.WantText(t, "unsure without a skip", n.revert(fold.RevertOptions{To: before}, want).Unsure, "[]")
+		rig.WantText(t, "unsure without a skip", n.revert(runtime.RevertOptions{To: before}, want).Unsure, "[]")
 	})
 }
 
@@ -62,7 +62,7 @@ func TestJournalAfterARestore(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.log.EvictTo(n.log.Set("anchor", ""))
-		n.o.Repair = fold.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
+		n.o.Repair = runtime.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
 			Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: rig.StoreKinds()},
 		}}
 		good := n.start().applied()
@@ -84,13 +84,13 @@ func TestRevertOfAnIndexedTable(t *testing.T) {
 		put("a", "good")
 		put("b", "good")
 		s := rig.OpenStore(t, b, t.TempDir())
-		tb := rig.MustStartIndexed(t, log, s, fold.Options{Journal: rig.DayOfJournal})
+		tb := rig.MustStartIndexed(t, log, s, runtime.Options{Journal: rig.DayOfJournal})
 		if err := tb.Fold.WaitHydrated(testkit.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 		put("c", "good")
 		tb.CaughtUp(t, log)
-		good, want := fold.Seq(log.Bounds().Last), rig.IndexKeys(t, s)
+		good, want := runtime.Seq(log.Bounds().Last), rig.IndexKeys(t, s)
 		put("a", "bad")
 		log.Remove(ix.HostKey{Region: "eu", Name: "b"}.String())
 		put("c", "bad")

@@ -10,7 +10,7 @@ import (
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	"github.com/typedfold/fold/internal/testkit/ondisk"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -44,7 +44,7 @@ func TestPurgeErasesTheIndexEntriesOfEarlierValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, dir := kvtest.NewLog(kvtest.Options{Bucket: "test"}), t.TempDir()
 		s := rig.OpenStore(t, rig.Backends[1], dir)
-		tb := rig.MustStartIndexed(t, log, s, fold.Options{})
+		tb := rig.MustStartIndexed(t, log, s, runtime.Options{})
 		rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: "b", NodeId: "kept"})
 		for _, node := range []string{"purged1", "purged2", "purged3"} {
 			rig.SetHost(t, log, &indexedv1.Host{Region: "eu", Name: "a", NodeId: node})

@@ -13,7 +13,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -25,10 +25,10 @@ func (n *undoNode) purgeStream() {
 }
 
 // revertPart reverts all routes, and expects some to be left for a reason.
-func (n *undoNode) revertPart(o fold.RevertOptions, why string) fold.Reverted[ft.RouteKey] {
+func (n *undoNode) revertPart(o runtime.RevertOptions, why string) runtime.Reverted[ft.RouteKey] {
 	n.t.Helper()
 	r, err := n.Routes.Revert(testkit.Context(n.t), ft.RouteAll(), o)
-	if !errors.Is(err, fold.ErrRevertIncomplete) || !strings.Contains(err.Error(), why) || fold.Hint(err) == "" {
+	if !errors.Is(err, runtime.ErrRevertIncomplete) || !strings.Contains(err.Error(), why) || runtime.Hint(err) == "" {
 		n.t.Fatalf("revert with %+v: error %v; want an incomplete one with %q", o, err, why)
 	}
 	return r
@@ -55,7 +55,7 @@ func TestRevertAfterAPurgeOfTheStream(t *testing.T) {
 					purge(n)
 					n.set("c=later", "d=later")
 					if onlyPurged {
-						o, want = fold.RevertOptions{To: time.Now().Add(-9 * time.Hour), Purged: true}, "a=1 b=2 c=later d=later"
+						o, want = runtime.RevertOptions{To: time.Now().Add(-9 * time.Hour), Purged: true}, "a=1 b=2 c=later d=later"
 					}
 					n.revert(o, want)
 					time.Sleep(time.Hour)
@@ -80,7 +80,7 @@ func TestRevertAfterARepairRemovedPurgedRows(t *testing.T) {
 			n.refuses(rig.ToRevision(good+1), "missed writes between revisions 2 and 4")
 			n.refuses(rig.ToRevision(good+2), "missed writes between revisions 2 and 4")
 			if onlyPurged {
-				n.revertPart(fold.RevertOptions{ToRevision: good, Purged: true}, "missed writes")
+				n.revertPart(runtime.RevertOptions{ToRevision: good, Purged: true}, "missed writes")
 				rig.WantText(t, "rows", n.rows(), "a=1 b=1")
 			}
 			n.revert(rig.ToRevision(good), "a=1 b=1")
@@ -123,7 +123,7 @@ func TestRevertOfAPurgeThatOverflowsTheJournal(t *testing.T) {
 			t.Errorf("the mass change is %+v", m)
 		}
 		n.refuses(rig.ToRevision(good), "no longer has")
-		if r := n.revertPart(fold.RevertOptions{ToRevision: good, Purged: true}, "no longer has"); len(r.Restored) < 40 {
+		if r := n.revertPart(runtime.RevertOptions{ToRevision: good, Purged: true}, "no longer has"); len(r.Restored) < 40 {
 			t.Errorf("%d rows are restored", len(r.Restored))
 		}
 	})
@@ -134,8 +134,8 @@ func TestRevertThatRestoresNothingFails(t *testing.T) {
 	good := n.set("a=1")
 	n.revert(rig.ToRevision(good), "a=1")
 	n.refuses(rig.ToRevision(good+1), "past the bucket's last")
-	n.refuses(fold.RevertOptions{To: time.Now().Add(time.Hour)}, "in the future")
-	n.refuses(fold.RevertOptions{ToRevision: good, Purged: true}, "no row that was purged")
+	n.refuses(runtime.RevertOptions{To: time.Now().Add(time.Hour)}, "in the future")
+	n.refuses(runtime.RevertOptions{ToRevision: good, Purged: true}, "no row that was purged")
 	n.refuses(rig.ToRevision(n.set("a=")), "has no row")
 }
 
@@ -154,13 +154,13 @@ func TestRevertAfterAPurgeOfRowsThatDrop(t *testing.T) {
 				t.Run(fmt.Sprint(name, " ", wait, " ", onlyPurged), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						n := newUndoNode(t, rig.Backends[0], c.limits).start()
-						_, err := ft.NewSessionWriter(n.log, fold.WithTTL(c.ttl)).Put(t.Context(), &foldtestv1.Session{Region: "eu", Id: 1, User: "ann"})
+						_, err := ft.NewSessionWriter(n.log, runtime.WithTTL(c.ttl)).Put(t.Context(), &foldtestv1.Session{Region: "eu", Id: 1, User: "ann"})
 						rig.WantText(t, "error", err, "<nil>")
 						good, written := n.applied(), n.log.Retained()[0]
 						time.Sleep(time.Minute + time.Millisecond)
 						n.purgeStream()
 						time.Sleep(wait)
-						_, err = n.Sessions.Revert(testkit.Context(t), ft.SessionAll(), fold.RevertOptions{ToRevision: good, Purged: onlyPurged})
+						_, err = n.Sessions.Revert(testkit.Context(t), ft.SessionAll(), runtime.RevertOptions{ToRevision: good, Purged: onlyPurged})
 						e, getErr := n.log.Get(t.Context(), written.Key)
 						if err != nil || getErr != nil || !bytes.Equal(e.Value, written.Value) || e.TTL.Round(time.Minute) != max(c.want-wait, 0) {
 							t.Errorf("the revert returns %v, and the bucket has %+v, %v", err, e, getErr)
@@ -179,7 +179,7 @@ func TestRevertAfterAPurgeOfKeptRowsThatAgeOut(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		good := n.set("young=1")
 		n.purgeStream()
-		rig.WantText(t, "restored", n.revert(fold.RevertOptions{ToRevision: good, Purged: true}, "old=1 young=1").Restored, "[route.t.young]")
+		rig.WantText(t, "restored", n.revert(runtime.RevertOptions{ToRevision: good, Purged: true}, "old=1 young=1").Restored, "[route.t.young]")
 	})
 }
 
@@ -187,17 +187,17 @@ func TestRevertWithAnEndReportsPurgedRows(t *testing.T) {
 	n := newUndoNode(t, rig.Backends[0], kvtest.Limits{}).start()
 	good := n.set("a=1")
 	n.purgeStream()
-	n.revertPart(fold.RevertOptions{ToRevision: good, Until: n.set("b=1")}, "1 row was purged")
-	n.revert(fold.RevertOptions{ToRevision: good, Purged: true}, "a=1")
+	n.revertPart(runtime.RevertOptions{ToRevision: good, Until: n.set("b=1")}, "1 row was purged")
+	n.revert(runtime.RevertOptions{ToRevision: good, Purged: true}, "a=1")
 }
 
 // The node never receives the marker, since the artifact's cursor is past it.
 func TestArtifactLeavesNoPurgedValueInTheJournal(t *testing.T) {
 	for _, byAudit := range []bool{false, true} {
 		rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-			healthy := e.Node(e.TempDir(), "Route", fold.RepairOptions{})
+			healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
 			n := newUndoNode(e.T, rig.Backends[0], rig.ByAge)
-			n.log, n.o.Repair = e.Bucket, fold.RepairOptions{Mode: fold.RepairContinue, Source: e.Source()}
+			n.log, n.o.Repair = e.Bucket, runtime.RepairOptions{Mode: runtime.RepairContinue, Source: e.Source()}
 			n.start().set("a=secret", "b=1")
 			n.Close(e.T)
 			_, err := e.Bucket.Delete(e.Context(), "route.t.a", kv.DeleteOptions{Purge: true})
@@ -230,7 +230,7 @@ func TestRevertSparesAnEvictedRowThatIsRenewed(t *testing.T) {
 	n.log.Inject(kvtest.Fault{At: kvtest.PointWrite, Do: func(*kvtest.Log) { n.write("b=2") }})
 	r, err := n.Routes.Revert(testkit.Context(t), ft.RouteAll(), rig.ToRevision(good))
 	n.applied()
-	if !errors.Is(err, fold.ErrRevertIncomplete) || len(r.Later) != 1 || n.rows() != "b=2 z=1" {
+	if !errors.Is(err, runtime.ErrRevertIncomplete) || len(r.Later) != 1 || n.rows() != "b=2 z=1" {
 		t.Errorf("%+v, error %v, rows %q", r, err, n.rows())
 	}
 }

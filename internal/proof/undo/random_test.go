@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -49,7 +49,7 @@ func TestRevertMatchesTheLog(t *testing.T) {
 				case 2, 3:
 					last := uint64(n.applied())
 					to := last - rnd.Uint64N(min(last, 25))
-					if _, err := n.Routes.Revert(testkit.Context(t), ft.RouteAll(), rig.ToRevision(fold.Seq(to))); errors.Is(err, fold.ErrNotCovered) {
+					if _, err := n.Routes.Revert(testkit.Context(t), ft.RouteAll(), rig.ToRevision(runtime.Seq(to))); errors.Is(err, runtime.ErrNotCovered) {
 						refused++
 					} else if got, want := valuesAt(n.log, n.log.Bounds().Last), valuesAt(n.log, to); err != nil || !slices.Equal(got, want) {
 						t.Fatalf("seed %d: revert from %d to %d: error %v\n got %.40q\nwant %.40q", seed, last, to, err, got, want)

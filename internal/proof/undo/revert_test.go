@@ -15,7 +15,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -28,12 +28,12 @@ type undoNode struct {
 	log     *kvtest.Log
 	backend rig.Backend
 	dir     string
-	o       fold.Options
+	o       runtime.Options
 }
 
 func newUndoNode(t *testing.T, b rig.Backend, limits kvtest.Limits) *undoNode {
 	log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits})
-	return &undoNode{t: t, log: log, backend: b, dir: t.TempDir(), o: fold.Options{Journal: rig.DayOfJournal}}
+	return &undoNode{t: t, log: log, backend: b, dir: t.TempDir(), o: runtime.Options{Journal: rig.DayOfJournal}}
 }
 
 func (n *undoNode) start() *undoNode {
@@ -44,10 +44,10 @@ func (n *undoNode) start() *undoNode {
 }
 
 // applied returns the log's last revision once the node has it.
-func (n *undoNode) applied() fold.Seq {
+func (n *undoNode) applied() runtime.Seq {
 	n.t.Helper()
 	n.CaughtUp(n.t, n.log)
-	return fold.Seq(n.log.Bounds().Last)
+	return runtime.Seq(n.log.Bounds().Last)
 }
 
 // write writes routes of tenant t, given as domain=node, or as domain= to delete one.
@@ -62,7 +62,7 @@ func (n *undoNode) write(routes ...string) {
 }
 
 // set is write, and waits for each, so that the node skips none.
-func (n *undoNode) set(routes ...string) (last fold.Seq) {
+func (n *undoNode) set(routes ...string) (last runtime.Seq) {
 	n.t.Helper()
 	for _, r := range routes {
 		n.write(r)
@@ -90,12 +90,12 @@ func (n *undoNode) changes() string {
 }
 
 // revert reverts all routes, and checks the rows that the node reads at once. Only lost rows may cause an error.
-func (n *undoNode) revert(o fold.RevertOptions, want string) fold.Reverted[ft.RouteKey] {
+func (n *undoNode) revert(o runtime.RevertOptions, want string) runtime.Reverted[ft.RouteKey] {
 	n.t.Helper()
 	r, err := n.Routes.Revert(testkit.Context(n.t), ft.RouteAll(), o)
 	var wantErr error
 	if len(r.Lost) > 0 {
-		wantErr = fold.ErrRevertIncomplete
+		wantErr = runtime.ErrRevertIncomplete
 	}
 	if got := n.rows(); !errors.Is(err, wantErr) || got != want {
 		n.t.Fatalf("revert with %+v: rows %q, error %v; want %q", o, got, err, want)
@@ -103,11 +103,11 @@ func (n *undoNode) revert(o fold.RevertOptions, want string) fold.Reverted[ft.Ro
 	return r
 }
 
-func (n *undoNode) refuses(o fold.RevertOptions, why string) {
+func (n *undoNode) refuses(o runtime.RevertOptions, why string) {
 	n.t.Helper()
 	before := n.log.Bounds().Last
 	_, err := n.Routes.Revert(testkit.Context(n.t), ft.RouteAll(), o)
-	if !errors.Is(err, fold.ErrNotCovered) || !strings.Contains(err.Error(), why) || n.log.Bounds().Last != before {
+	if !errors.Is(err, runtime.ErrNotCovered) || !strings.Contains(err.Error(), why) || n.log.Bounds().Last != before {
 		n.t.Fatalf("revert with %+v: error %v after %d writes; want a refusal with %q", o, err, n.log.Bounds().Last-before, why)
 	}
 }
@@ -125,14 +125,14 @@ func TestRevertAndItsRevert(t *testing.T) {
 		n.Close(t)
 		rig.WantText(t, "changes", n.start().changes(), "put:a:1>2 put:a:2>3 delete:b:1> put:c:1>2 put:c:2>1 put:e:>2")
 
-		dry := n.revert(fold.RevertOptions{To: before, DryRun: true}, "a=3 c=1 d=1 e=2")
-		r := n.revert(fold.RevertOptions{To: before}, "a=1 b=1 c=1 d=1")
+		dry := n.revert(runtime.RevertOptions{To: before, DryRun: true}, "a=3 c=1 d=1 e=2")
+		r := n.revert(runtime.RevertOptions{To: before}, "a=1 b=1 c=1 d=1")
 		rig.WantText(t, "dry run", dry, "{[route.t.a route.t.b] [route.t.e] [] [] [] 0 0}")
 		rig.WantText(t, "result", r, "{[route.t.a route.t.b] [route.t.e] [] [] [] 12 14}")
 		n.set("b=9")
-		r = n.revert(fold.RevertOptions{ToRevision: r.First - 1, Until: r.Last}, "a=3 b=9 c=1 d=1 e=2")
+		r = n.revert(runtime.RevertOptions{ToRevision: r.First - 1, Until: r.Last}, "a=3 b=9 c=1 d=1 e=2")
 		rig.WantText(t, "spared", r.Later, "[route.t.b]")
-		n.refuses(fold.RevertOptions{To: before.Add(-time.Hour)}, "it begins at")
+		n.refuses(runtime.RevertOptions{To: before.Add(-time.Hour)}, "it begins at")
 		n.refuses(rig.ToRevision(4), "after revision 5")
 	})
 }
@@ -149,7 +149,7 @@ func TestRevertLosesNoWrite(t *testing.T) {
 			n.log.Inject(kvtest.Fault{At: at, Do: func(*kvtest.Log) { n.write(c.later) }})
 			r, err := n.Routes.Revert(testkit.Context(t), ft.RouteAll(), rig.ToRevision(good))
 			n.applied()
-			if !errors.Is(err, fold.ErrRevertIncomplete) || len(r.Later) != 1 || r.Last != 0 || n.rows() != c.want {
+			if !errors.Is(err, runtime.ErrRevertIncomplete) || len(r.Later) != 1 || r.Last != 0 || n.rows() != c.want {
 				t.Errorf("%+v %s: %+v, error %v, rows %q", c, name, r, err, n.rows())
 			}
 		}
@@ -160,13 +160,13 @@ func TestRevertObeysTheFence(t *testing.T) {
 	n := newUndoNode(t, rig.Backends[0], kvtest.Limits{}).start()
 	good := n.set("a=1")
 	n.set("a=2")
-	if _, err := fold.Fence(testkit.Context(t), n.log, "owner"); err != nil {
+	if _, err := runtime.Fence(testkit.Context(t), n.log, "owner"); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := n.Routes.Revert(testkit.Context(t), ft.RouteAll(), rig.ToRevision(good)); !errors.Is(err, fold.ErrFencedOut) || r.Restored != nil {
+	if r, err := n.Routes.Revert(testkit.Context(t), ft.RouteAll(), rig.ToRevision(good)); !errors.Is(err, runtime.ErrFencedOut) || r.Restored != nil {
 		t.Fatalf("without the token: %+v, %v", r, err)
 	}
-	n.revert(fold.RevertOptions{ToRevision: good, FencingToken: "owner"}, "a=1")
+	n.revert(runtime.RevertOptions{ToRevision: good, FencingToken: "owner"}, "a=1")
 }
 
 func TestRevertAcrossDowntime(t *testing.T) {
@@ -181,13 +181,13 @@ func TestRevertAcrossDowntime(t *testing.T) {
 			during := time.Now()
 			time.Sleep(time.Second)
 			n.write("c=2", "a=3")
-			n.start().refuses(fold.RevertOptions{To: during}, `perhaps to "route.t.a"`)
+			n.start().refuses(runtime.RevertOptions{To: during}, `perhaps to "route.t.a"`)
 			n.refuses(rig.ToRevision(good+2), "down or behind")
 			time.Sleep(time.Second)
 			caughtUp := time.Now()
 			time.Sleep(time.Second)
 			n.set("b=3")
-			n.revert(fold.RevertOptions{To: caughtUp}, "a=3 b=2 c=2 z=1")
+			n.revert(runtime.RevertOptions{To: caughtUp}, "a=3 b=2 c=2 z=1")
 			n.revert(rig.ToRevision(good+1), "a=1 b=2 z=1")
 		})
 	}
@@ -208,7 +208,7 @@ func TestJournalStartsAgain(t *testing.T) {
 			if err := os.Rename(dir, dir+".aside"); err != nil {
 				n.t.Fatal(err)
 			}
-			n.o.Journal = fold.JournalOptions{}
+			n.o.Journal = runtime.JournalOptions{}
 			n.start().set("a=3")
 			n.Close(n.t)
 			n.o.Journal = rig.DayOfJournal
@@ -217,7 +217,7 @@ func TestJournalStartsAgain(t *testing.T) {
 			}
 		},
 		"the journal was turned off": func(n *undoNode) {
-			n.o.Journal = fold.JournalOptions{}
+			n.o.Journal = runtime.JournalOptions{}
 			n.start().refuses(rig.ToRevision(1), "keeps none")
 			n.Close(n.t)
 			rig.WantText(n.t, "bytes left", len(n.journal()), "0")
@@ -237,13 +237,13 @@ func TestJournalStartsAgain(t *testing.T) {
 				n.set("a=2")
 				n.Close(t)
 				change(n)
-				n.start().refuses(fold.RevertOptions{To: before}, "it begins at")
+				n.start().refuses(runtime.RevertOptions{To: before}, "it begins at")
 				if bytes.Contains(n.journal(), []byte("first")) {
 					t.Error("an earlier value is still in the files")
 				}
 				rows, since := n.rows(), time.Now()
 				n.set("a=4")
-				n.revert(fold.RevertOptions{To: since}, rows)
+				n.revert(runtime.RevertOptions{To: since}, rows)
 			})
 		})
 	}
@@ -260,7 +260,7 @@ func TestRevertRefusesAnotherLog(t *testing.T) {
 
 func TestAddedTableLeavesTheJournal(t *testing.T) {
 	n := newUndoNode(t, rig.Backends[0], kvtest.Limits{})
-	b := fold.NewBuilder(n.log, rig.OpenStore(t, n.backend, n.dir), fold.Options{Journal: rig.DayOfJournal, Logger: rig.Quiet})
+	b := runtime.NewBuilder(n.log, rig.OpenStore(t, n.backend, n.dir), runtime.Options{Journal: rig.DayOfJournal, Logger: rig.Quiet})
 	_, err := ft.RegisterRoute(b)
 	f, startErr := b.Start(testkit.Context(t))
 	if err := errors.Join(err, startErr); err != nil {
@@ -271,7 +271,7 @@ func TestAddedTableLeavesTheJournal(t *testing.T) {
 	good := n.set("a=1")
 	n.set("a=2")
 	n.Close(t)
-	if _, err := n.start().Settings.Revert(testkit.Context(t), ft.SettingsAll(), rig.ToRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
+	if _, err := n.start().Settings.Revert(testkit.Context(t), ft.SettingsAll(), rig.ToRevision(good)); !errors.Is(err, runtime.ErrNotCovered) {
 		t.Errorf("the new table: %v", err)
 	}
 	n.revert(rig.ToRevision(good), "a=1")
@@ -333,7 +333,7 @@ func TestRevertKeepsContentTypeAndTTL(t *testing.T) {
 		n := newUndoNode(t, rig.Backends[0], kvtest.Limits{AllowTTL: true})
 		ctx := t.Context()
 		session := func(id int64, user string, ttl time.Duration) {
-			if _, err := ft.NewSessionWriter(n.log, fold.WithTTL(ttl)).Put(ctx, &foldtestv1.Session{Region: "eu", Id: id, User: user}); err != nil {
+			if _, err := ft.NewSessionWriter(n.log, runtime.WithTTL(ttl)).Put(ctx, &foldtestv1.Session{Region: "eu", Id: id, User: user}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -360,7 +360,7 @@ func TestRevertKeepsContentTypeAndTTL(t *testing.T) {
 			}
 			return all
 		}
-		rig.WantText(t, "restored, lost, incomplete", []any{ids(r.Restored), ids(r.Lost), errors.Is(err, fold.ErrRevertIncomplete)}, "[[1 4] [2 3] true]")
+		rig.WantText(t, "restored, lost, incomplete", []any{ids(r.Restored), ids(r.Lost), errors.Is(err, runtime.ErrRevertIncomplete)}, "[[1 4] [2 3] true]")
 		e, _ = n.log.Get(ctx, r.Restored[0].String())
 		rig.WantText(t, "the rest of the TTL", e.TTL.Round(time.Minute), "50m0s")
 		n.revert(rig.ToRevision(good), "a=1")
@@ -404,7 +404,7 @@ func TestSecretsStayOutOfTheJournal(t *testing.T) {
 		}
 		rig.WantText(t, "changes after the erasure", n.changes(), want)
 		rig.WantText(t, "lost", n.revert(rig.ToRevision(good), "a=3 b=kept").Lost, "[route.t.a]")
-		if _, err := n.Docs.Revert(testkit.Context(t), ft.DocAll(), rig.ToRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
+		if _, err := n.Docs.Revert(testkit.Context(t), ft.DocAll(), rig.ToRevision(good)); !errors.Is(err, runtime.ErrNotCovered) {
 			t.Errorf("a table with no_journal: %v", err)
 		}
 	})
@@ -426,7 +426,7 @@ func TestJournalOfAKeyThatAnAuditRemoves(t *testing.T) {
 func TestJournalIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newUndoNode(t, rig.Backends[0], kvtest.Limits{})
-		n.o.Journal = fold.JournalOptions{MaxAge: time.Hour, MaxBytes: 64 << 10}
+		n.o.Journal = runtime.JournalOptions{MaxAge: time.Hour, MaxBytes: 64 << 10}
 		value := func(i int) string { return fmt.Sprint(i, strings.Repeat("x", 1000)) }
 		n.start()
 		for i := 1; i <= 200; i++ {

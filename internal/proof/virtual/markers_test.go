@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -24,7 +24,7 @@ import (
 type markedBucket struct {
 	writer, reader *client
 	js             jetstream.JetStream
-	fold           *fold.Fold
+	fold           *runtime.Fold
 	store          store.Store
 	audits         atomic.Int64
 }
@@ -47,9 +47,9 @@ func onMarkedBucket(t *testing.T, test func(t *testing.T, b *markedBucket)) {
 		}
 		b.store, err = logstore.Open(filepath.Join(dir, "fold.log"), logstore.Options{Durability: logstore.None})
 		testkit.Must(t, err)
-		o := fold.Options{Logger: slog.New(slog.DiscardHandler)}
-		o.Events.AuditDone = func(*fold.RepairReport) { b.audits.Add(1) }
-		b.fold, err = fold.NewBuilder(b.reader.bucket, b.store, o).Start(testkit.Within(t, bound))
+		o := runtime.Options{Logger: slog.New(slog.DiscardHandler)}
+		o.Events.AuditDone = func(*runtime.RepairReport) { b.audits.Add(1) }
+		b.fold, err = runtime.NewBuilder(b.reader.bucket, b.store, o).Start(testkit.Within(t, bound))
 		testkit.Must(t, err)
 		defer func() { testkit.Must(t, b.fold.Close()) }()
 		// The fold polls the bucket every 10 s, and the tests write between two polls. The server counts all messages and those of

@@ -17,7 +17,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -34,14 +34,14 @@ type member struct {
 	*fleet
 	name  string
 	store string
-	opts  fold.Options
+	opts  runtime.Options
 	keeps bool // it has a table that keeps its rows, too
 	slow  bool // it fetches one message at a time, and takes a tenth of a second for each
 	line  *line
 
 	conn     *natskv.Conn
 	nodeJS   jetstream.JetStream
-	f        *fold.Fold // nil while the process is down
+	f        *runtime.Fold // nil while the process is down
 	sessions ft.SessionTable
 	routes   ft.RouteTable
 	watching bool
@@ -67,14 +67,14 @@ func (f *fleet) newMember(name string) *member {
 	n := &member{fleet: f, name: name, store: []string{"logstore", "pebble"}[f.r.IntN(2)]}
 	f.must(os.MkdirAll(filepath.Join(f.dir, name), 0o700))
 	n.line = &line{host: f.host, random: rand.New(rand.NewPCG(f.seed, 1))}
-	n.opts = fold.Options{Logger: slog.New(slog.DiscardHandler), Repair: fold.RepairOptions{Scratch: f.dir}}
+	n.opts = runtime.Options{Logger: slog.New(slog.DiscardHandler), Repair: runtime.RepairOptions{Scratch: f.dir}}
 	switch name {
 	case "scoped":
 		var err error
 		n.opts.Scope, err = kv.Prefixes("session.eu.")
 		f.must(err)
 	case "mixed":
-		n.keeps, n.opts.Repair.Mode = true, fold.RepairContinue
+		n.keeps, n.opts.Repair.Mode = true, runtime.RepairContinue
 	}
 	f.nodes = append(f.nodes, n)
 	return n
@@ -104,7 +104,7 @@ func (n *member) start() {
 	n.must(err)
 	st, err := stores[n.store](filepath.Join(n.dir, n.name))
 	n.must(err)
-	b := fold.NewBuilder(bucket, st, n.opts)
+	b := runtime.NewBuilder(bucket, st, n.opts)
 	n.sessions, err = ft.RegisterSession(b, ft.WithSessionHooks(ft.SessionHookFuncs{Apply: n.apply}))
 	n.must(err)
 	if n.keeps {
@@ -146,7 +146,7 @@ func (n *member) apply(_ context.Context, events []ft.SessionEvent) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, e := range events {
-		if e.Op != fold.OpPut {
+		if e.Op != runtime.OpPut {
 			n.removed = append(n.removed, e.Key.String())
 		}
 	}
@@ -233,7 +233,7 @@ func (n *member) check() {
 	if n.f == nil {
 		return
 	}
-	if s := n.f.Status(); s.State == fold.StateStopped || s.Unproven && !n.keeps {
+	if s := n.f.Status(); s.State == runtime.StateStopped || s.Unproven && !n.keeps {
 		n.wrongf("the fold has stopped, or is an unproven mirror")
 	}
 	n.watchAll()
@@ -319,7 +319,7 @@ func (n *member) checkNoneLate(rows, plain map[string]uint64) {
 
 // checkEnd compares the node with a listing. A kept row whose delete the fold has missed must be unconfirmed.
 func (n *member) checkEnd(listed map[string]uint64) {
-	if s := n.f.Status(); s.State != fold.StateLive {
+	if s := n.f.Status(); s.State != runtime.StateLive {
 		n.wrongf("the fold is not live at the end")
 	}
 	unconfirmed := map[string]bool{}

@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -59,7 +59,7 @@ type node struct {
 	dir     string
 	client  *client
 	seen    *recorder
-	f       *fold.Fold
+	f       *runtime.Fold
 	routes  ft.RouteTable
 	repairs map[string]int
 	noted   time.Time // end of the last repair that was counted
@@ -112,10 +112,10 @@ func (s *story) start(n *node) {
 	}
 	st, err := stores[s.backend](n.dir)
 	testkit.Must(s.t, err)
-	b := fold.NewBuilder(n.seen, st, fold.Options{
+	b := runtime.NewBuilder(n.seen, st, runtime.Options{
 		Logger: slog.New(slog.DiscardHandler),
-		Repair: fold.RepairOptions{Source: s.source(), Scratch: s.dir, AuditEvery: time.Minute},
-		Events: fold.Events{AuditDone: func(r *fold.RepairReport) {
+		Repair: runtime.RepairOptions{Source: s.source(), Scratch: s.dir, AuditEvery: time.Minute},
+		Events: runtime.Events{AuditDone: func(r *runtime.RepairReport) {
 			if r.Error == "" {
 				n.audits.Add(1)
 			}
@@ -157,7 +157,7 @@ func (s *story) write(domain string, remove bool) {
 	if remove {
 		v, err = s.writer.bucket.Delete(testkit.Within(s.t, bound), w.key, kv.DeleteOptions{})
 	} else {
-		var rev fold.Rev[ft.RouteKey]
+		var rev runtime.Rev[ft.RouteKey]
 		rev, err = ft.NewRouteWriter(s.writer.bucket).Put(testkit.Within(s.t, bound), &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: w.node})
 		v = kv.Revision(rev.Seq())
 	}
@@ -178,11 +178,11 @@ func (s *story) caughtUp(n *node) {
 	s.t.Helper()
 	info, err := s.writer.bucket.Info(testkit.Within(s.t, bound))
 	testkit.Must(s.t, err)
-	err = n.f.WaitApplied(testkit.Within(s.t, bound), fold.Seq(info.Last))
-	if n == s.visitor && errors.Is(err, fold.ErrRepairRefused) {
+	err = n.f.WaitApplied(testkit.Within(s.t, bound), runtime.Seq(info.Last))
+	if n == s.visitor && errors.Is(err, runtime.ErrRepairRefused) {
 		s.stop(n)
 		s.start(n)
-		err = n.f.WaitApplied(testkit.Within(s.t, bound), fold.Seq(info.Last))
+		err = n.f.WaitApplied(testkit.Within(s.t, bound), runtime.Seq(info.Last))
 	}
 	if err != nil {
 		s.t.Fatalf("%s, seed %d: %v; status %+v", n.name, s.seed, err, n.f.Status())
@@ -216,7 +216,7 @@ func (s *story) atomic(n *node) {
 	snap, err := n.f.Snapshot()
 	testkit.Must(s.t, err)
 	defer snap.Close()
-	if snap.Cursor().IsNone() || n.f.Status().State != fold.StateLive {
+	if snap.Cursor().IsNone() || n.f.Status().State != runtime.StateLive {
 		return // a re-list or a restore is under way
 	}
 	s.counts["views"]++
@@ -224,7 +224,7 @@ func (s *story) atomic(n *node) {
 }
 
 // compare compares a node's rows with what was written up to a revision.
-func (s *story) compare(n *node, snap *fold.Snapshot, upTo uint64) {
+func (s *story) compare(n *node, snap *runtime.Snapshot, upTo uint64) {
 	s.t.Helper()
 	at := snap.Cursor().Revision()
 	got := map[string]uint64{}

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -88,7 +88,7 @@ func step(state [len(shared)]register, d deal, o answered) (next [][len(shared)]
 // dealers are clients that record their calls.
 type dealers struct {
 	t      *testing.T
-	bucket fold.Bucket
+	bucket runtime.Bucket
 	began  time.Time
 
 	mu      sync.Mutex
@@ -140,12 +140,12 @@ func (c *dealers) read(client, row int) answered {
 // The batch is committed when the result is called.
 func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) (commit func()) {
 	w := ft.NewRouteWriter(c.bucket)
-	b := fold.NewBatch(c.bucket)
+	b := runtime.NewBatch(c.bucket)
 	d := deal{rows: [2]int{from, to}}
 	for i, row := range d.rows {
 		seen := c.read(client, row)
 		a := act{key: shared[row], value: value, at: seen.rev}
-		rev := fold.NewRev(rig.RouteKey("t", a.key), seen.rev)
+		rev := runtime.NewRev(rig.RouteKey("t", a.key), seen.rev)
 		switch {
 		case seen.verdict == "unknown":
 			return func() {}
@@ -154,7 +154,7 @@ func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) (co
 			w.CreateIn(b, rig.Route("t", a.key, value))
 		case r.IntN(6) == 0:
 			a.kind = "delete"
-			w.DeleteIn(b, rev.Key(), fold.At(rev))
+			w.DeleteIn(b, rev.Key(), runtime.At(rev))
 		default:
 			a.kind = "update"
 			w.UpdateIn(b, rig.Route("t", a.key, value), rev)
@@ -164,7 +164,7 @@ func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) (co
 	perform := func(ctx context.Context) answered {
 		err := b.Commit(ctx)
 		o := answered{outcome: told(b.Revision().Seq(), err)}
-		var of *fold.BatchError
+		var of *runtime.BatchError
 		if o.verdict == "conflict" || o.verdict == "exists" {
 			if !errors.As(err, &of) {
 				c.t.Errorf("%v names no operation", err)
@@ -222,7 +222,7 @@ func (c *dealers) checkFold(t *testing.T, node *rig.Tables) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rig.WaitApplied(t, node, fold.Seq(info.Last))
+	rig.WaitApplied(t, node, runtime.Seq(info.Last))
 	for _, key := range shared {
 		e, err := c.bucket.Entry(testkit.Context(t), rig.RouteKey("t", key).String())
 		if err != nil {

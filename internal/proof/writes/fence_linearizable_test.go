@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -97,13 +97,13 @@ func (c *fencers) do(client int, a fencedAct, perform func(context.Context) (uin
 	rev, err := perform(ctx)
 	returned := time.Since(c.began).Nanoseconds()
 	o := fencedEnd{verdict: "spurious"}
-	var out *fold.FencedError
+	var out *runtime.FencedError
 	switch {
 	case err == nil:
 		o = fencedEnd{verdict: "ok", rev: rev}
 	case errors.As(err, &out):
 		o = fencedEnd{verdict: "fenced", installed: out.Installed}
-	case errors.Is(err, fold.ErrOutcomeUnknown):
+	case errors.Is(err, runtime.ErrOutcomeUnknown):
 		o.verdict, returned = "unknown", math.MaxInt64
 	}
 	c.mu.Lock()
@@ -112,15 +112,15 @@ func (c *fencers) do(client int, a fencedAct, perform func(context.Context) (uin
 	c.history = append(c.history, porcupine.Operation{ClientId: client, Input: a, Call: call, Output: o, Return: returned})
 }
 
-func (c *fencers) fence(client int, b fold.Bucket, token string) {
+func (c *fencers) fence(client int, b runtime.Bucket, token string) {
 	c.do(client, fencedAct{fence: true, token: token}, func(ctx context.Context) (uint64, error) {
-		tail, err := fold.Fence(ctx, b, token)
+		tail, err := runtime.Fence(ctx, b, token)
 		return tail.Seq(), err
 	})
 }
 
 // write puts the row, or replaces it as it was read, which needs two checks at once.
-func (c *fencers) write(client int, b fold.Bucket, w ft.RouteWriter, token string, conditional bool) {
+func (c *fencers) write(client int, b runtime.Bucket, w ft.RouteWriter, token string, conditional bool) {
 	c.do(client, fencedAct{token: token}, func(ctx context.Context) (uint64, error) {
 		row := rig.Route("t", fmt.Sprintf("row-%d", client), token) // its own key, so only the fence can refuse it
 		if !conditional {
@@ -131,7 +131,7 @@ func (c *fencers) write(client int, b fold.Bucket, w ft.RouteWriter, token strin
 		if err != nil {
 			return 0, err
 		}
-		rev, err := w.Update(ctx, row, fold.NewRev(rig.RouteKey("t", row.GetDomain()), e.Version.Seq()))
+		rev, err := w.Update(ctx, row, runtime.NewRev(rig.RouteKey("t", row.GetDomain()), e.Version.Seq()))
 		return rev.Seq(), err
 	})
 }
@@ -201,7 +201,7 @@ func TestFencesAreLinearizable(t *testing.T) {
 
 // unfenced is a bucket whose writes omit the fence check.
 type unfenced struct {
-	fold.Bucket
+	runtime.Bucket
 	kv.Fencer
 }
 
@@ -219,13 +219,13 @@ func (b unproved) ProveFence(context.Context, uint64) (kv.Version, error) { retu
 
 // TestFenceHistoryCatches: bugs that are planted show in a history.
 func TestFenceHistoryCatches(t *testing.T) {
-	play := func(b fold.Bucket, acts func(c *fencers, w ft.RouteWriter)) porcupine.CheckResult {
+	play := func(b runtime.Bucket, acts func(c *fencers, w ft.RouteWriter)) porcupine.CheckResult {
 		c := &fencers{t: t, began: time.Now(), ends: map[string]int{}}
 		fenced(t, b, "a")
 		acts(c, presenting(b, "a"))
 		return porcupine.CheckOperationsTimeout(fencedModel, c.history, time.Minute)
 	}
-	takenOver := func(b fold.Bucket) func(*fencers, ft.RouteWriter) {
+	takenOver := func(b runtime.Bucket) func(*fencers, ft.RouteWriter) {
 		return func(c *fencers, w ft.RouteWriter) {
 			c.write(0, b, w, "a", false)
 			c.fence(1, b, "b")

@@ -18,7 +18,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -26,7 +26,7 @@ import (
 // fenceRig is a bucket of one kind, with a history that keeps what is overwritten, so that a test can read it all.
 type fenceRig struct {
 	name    string
-	bucket  func(*testing.T) fold.Bucket // another connection each time
+	bucket  func(*testing.T) runtime.Bucket // another connection each time
 	js      jetstream.JetStream
 	disturb func() // gives the log another leader; nil if it has only one server
 }
@@ -37,7 +37,7 @@ func eachFenceRig(t *testing.T, f func(t *testing.T, r *fenceRig)) {
 			srv := natstest.New(t)
 			cfg := natskv.BucketConfig{Storage: storage, History: 64}
 			r := &fenceRig{name: storage.String(), js: rig.Connect(t, srv.URL(), natskv.ConnectOptions{})}
-			r.bucket = func(t *testing.T) fold.Bucket {
+			r.bucket = func(t *testing.T) runtime.Bucket {
 				return rig.OpenBucket(t, rig.Connect(t, srv.URL(), natskv.ConnectOptions{}), cfg)
 			}
 			f(t, r)
@@ -48,7 +48,7 @@ func eachFenceRig(t *testing.T, f func(t *testing.T, r *fenceRig)) {
 		cfg := natskv.BucketConfig{Storage: jetstream.MemoryStorage, History: 64, Replicas: 3, Timeout: 5 * time.Second}
 		r := &fenceRig{name: "cluster", js: rig.Connect(t, c.Servers[0].URL(), natskv.ConnectOptions{})}
 		var next atomic.Uint32
-		r.bucket = func(t *testing.T) fold.Bucket {
+		r.bucket = func(t *testing.T) runtime.Bucket {
 			srv := c.Servers[int(next.Add(1))%len(c.Servers)]
 			return rig.OpenBucket(t, rig.Connect(t, srv.URL(), natskv.ConnectOptions{}), cfg)
 		}
@@ -103,7 +103,7 @@ func (r *fenceRig) scan(t *testing.T) (all []logged) {
 			}
 			one.value = rec.Token
 		case !kv.Reserved(one.key):
-			row, rej := ft.ParseRoute(fold.RawEntry{Key: one.key, Value: msg.Data(), Op: kv.OpPut, Version: kv.Revision(one.seq)})
+			row, rej := ft.ParseRoute(runtime.RawEntry{Key: one.key, Value: msg.Data(), Op: kv.OpPut, Version: kv.Revision(one.seq)})
 			if rej != nil {
 				t.Fatal(rej)
 			}
@@ -116,7 +116,7 @@ func (r *fenceRig) scan(t *testing.T) (all []logged) {
 
 // scribe writes its own rows under one token, in every way, and records each outcome.
 type scribe struct {
-	bucket fold.Bucket
+	bucket runtime.Bucket
 	w      ft.RouteWriter
 	token  string
 	prefix string
@@ -137,16 +137,16 @@ func (s *scribe) note(value string, rev uint64, err error) {
 	case err == nil:
 		s.acked[value] = rev
 		return
-	case errors.Is(err, fold.ErrOutcomeUnknown):
+	case errors.Is(err, runtime.ErrOutcomeUnknown):
 		s.unsure++
 		return
-	case errors.Is(err, fold.ErrFencedOut):
+	case errors.Is(err, runtime.ErrFencedOut):
 		s.out++
-		var of *fold.FencedError
+		var of *runtime.FencedError
 		if !errors.As(err, &of) || of.Installed == s.token || of.Presented != s.token {
 			s.errs = append(s.errs, err)
 		}
-	case errors.Is(err, fold.ErrNotWritten):
+	case errors.Is(err, runtime.ErrNotWritten):
 		s.odd++
 	}
 	s.denied[value] = true // whatever else it is, it says that nothing was stored
@@ -165,13 +165,13 @@ func (s *scribe) write(ctx context.Context, n int, r *rand.Rand) {
 		rev, err := w.Create(ctx, row(0))
 		s.note(value, rev.Seq(), err)
 	case 2:
-		b := fold.NewBatch(s.bucket)
+		b := runtime.NewBatch(s.bucket)
 		w.PutIn(b, row(0))
 		w.CreateIn(b, row(1))
 		err := b.Commit(ctx)
 		s.note(value, b.Revision().Seq(), err)
 	default:
-		b := fold.NewBatch(s.bucket)
+		b := runtime.NewBatch(s.bucket)
 		w.CreateIn(b, row(0))
 		w.CreateIn(b, row(1))
 		err := b.Commit(ctx)
@@ -197,7 +197,7 @@ func TestFencedLog(t *testing.T) {
 		var all []*scribe
 		var old sync.WaitGroup
 		seed := historySeed(t)
-		buckets := make([]fold.Bucket, writers)
+		buckets := make([]runtime.Bucket, writers)
 		for i := range buckets {
 			buckets[i] = r.bucket(t)
 		}
@@ -224,7 +224,7 @@ func TestFencedLog(t *testing.T) {
 			now.Wait()
 			next := fmt.Sprintf("g%d", g+1)
 			testkit.Retry(t, func() error {
-				tail, err := fold.Fence(ctx, first, next)
+				tail, err := runtime.Fence(ctx, first, next)
 				tails[next] = tail.Seq()
 				return err
 			})
@@ -301,14 +301,14 @@ func (b *beforeTheFence) ConfirmLeader(context.Context) error {
 func TestMissingFenceRecordIsConfirmed(t *testing.T) {
 	t.Parallel()
 	b := &beforeTheFence{Bucket: rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{}).Bucket}
-	anybody, owner := ft.NewRouteWriter(b), ft.NewRouteWriter(b, fold.WithFencingToken("owner"))
+	anybody, owner := ft.NewRouteWriter(b), ft.NewRouteWriter(b, runtime.WithFencingToken("owner"))
 	for i, step := range []struct {
 		token  string
 		stale  bool
 		writer ft.RouteWriter
 		want   error
-	}{{"", false, anybody, nil}, {"owner", true, owner, nil}, {"owner", true, anybody, fold.ErrFencedOut}} {
-		if _, err := fold.Fence(testkit.Context(t), b.Bucket, step.token); err != nil {
+	}{{"", false, anybody, nil}, {"owner", true, owner, nil}, {"owner", true, anybody, runtime.ErrFencedOut}} {
+		if _, err := runtime.Fence(testkit.Context(t), b.Bucket, step.token); err != nil {
 			t.Fatal(err)
 		}
 		b.stale = step.stale

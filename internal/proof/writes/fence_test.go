@@ -13,32 +13,32 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // fenced installs a token.
-func fenced(t testing.TB, b fold.Bucket, token string) fold.Seq {
+func fenced(t testing.TB, b runtime.Bucket, token string) runtime.Seq {
 	t.Helper()
-	tail, err := fold.Fence(testkit.Context(t), b, token)
+	tail, err := runtime.Fence(testkit.Context(t), b, token)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return tail
 }
 
-func presenting(b fold.Bucket, token string) ft.RouteWriter {
-	return ft.NewRouteWriter(b, fold.WithFencingToken(token))
+func presenting(b runtime.Bucket, token string) ft.RouteWriter {
+	return ft.NewRouteWriter(b, runtime.WithFencingToken(token))
 }
 
 // writesOf returns every way to write the row a, which is at revision at, and an absent row.
-func writesOf(b fold.Bucket, w ft.RouteWriter, at fold.Rev[ft.RouteKey]) map[string]func(context.Context) error {
+func writesOf(b runtime.Bucket, w ft.RouteWriter, at runtime.Rev[ft.RouteKey]) map[string]func(context.Context) error {
 	a := rig.Route("t", "a", "9")
-	batch := func(fill func(*fold.Batch)) func(context.Context) error {
+	batch := func(fill func(*runtime.Batch)) func(context.Context) error {
 		return func(ctx context.Context) error {
-			one := fold.NewBatch(b)
+			one := runtime.NewBatch(b)
 			fill(one)
 			return one.Commit(ctx)
 		}
@@ -48,8 +48,8 @@ func writesOf(b fold.Bucket, w ft.RouteWriter, at fold.Rev[ft.RouteKey]) map[str
 		"create":    func(ctx context.Context) error { _, err := w.Create(ctx, rig.Route("t", "new", "9")); return err },
 		"update":    func(ctx context.Context) error { _, err := w.Update(ctx, a, at); return err },
 		"delete":    func(ctx context.Context) error { return w.Delete(ctx, at.Key()) },
-		"purge":     func(ctx context.Context) error { return w.Delete(ctx, at.Key(), fold.Purge()) },
-		"delete at": func(ctx context.Context) error { return w.Delete(ctx, at.Key(), fold.At(at)) },
+		"purge":     func(ctx context.Context) error { return w.Delete(ctx, at.Key(), runtime.Purge()) },
+		"delete at": func(ctx context.Context) error { return w.Delete(ctx, at.Key(), runtime.At(at)) },
 		"mutate": func(ctx context.Context) error {
 			_, err := w.Mutate(ctx, at.Key(), func(r *foldtestv1.Route, _ bool) (*foldtestv1.Route, error) {
 				r.NodeId = "9"
@@ -57,8 +57,8 @@ func writesOf(b fold.Bucket, w ft.RouteWriter, at fold.Rev[ft.RouteKey]) map[str
 			})
 			return err
 		},
-		"batch":         batch(func(one *fold.Batch) { w.PutIn(one, a); w.CreateIn(one, rig.Route("t", "new", "9")) }),
-		"batch, checks": batch(func(one *fold.Batch) { w.UpdateIn(one, a, at); w.CreateIn(one, rig.Route("t", "new", "9")) }),
+		"batch":         batch(func(one *runtime.Batch) { w.PutIn(one, a); w.CreateIn(one, rig.Route("t", "new", "9")) }),
+		"batch, checks": batch(func(one *runtime.Batch) { w.UpdateIn(one, a, at); w.CreateIn(one, rig.Route("t", "new", "9")) }),
 	}
 }
 
@@ -98,19 +98,19 @@ func TestFencedWriters(t *testing.T) {
 				log := first.Clone()
 				err := writesOf(log, presenting(log, presented), rev)[name](testkit.Context(t))
 				was, is := values(first), values(log)
-				var out *fold.FencedError
+				var out *runtime.FencedError
 				switch {
 				case presented == installed, presented == "" && installed == never:
 					if err != nil || slices.Equal(was, is) {
 						t.Errorf("%q installed, %q presented: %s: %v", installed, presented, name, err)
 					}
 				case installed == never:
-					var none *fold.NoFenceError
-					if !errors.As(err, &none) || !errors.Is(err, fold.ErrNoFence) || errors.Is(err, fold.ErrFencedOut) || fold.Hint(err) == "" {
+					var none *runtime.NoFenceError
+					if !errors.As(err, &none) || !errors.Is(err, runtime.ErrNoFence) || errors.Is(err, runtime.ErrFencedOut) || runtime.Hint(err) == "" {
 						t.Errorf("never fenced, %q presented: %s: %v", presented, name, err)
 					}
-				case !errors.As(err, &out) || out.Installed != installed || out.Presented != presented || !errors.Is(err, fold.ErrFencedOut) ||
-					errors.Is(err, kv.ErrConflict) || errors.Is(err, fold.ErrOutcomeUnknown) || fold.Hint(err) == "":
+				case !errors.As(err, &out) || out.Installed != installed || out.Presented != presented || !errors.Is(err, runtime.ErrFencedOut) ||
+					errors.Is(err, kv.ErrConflict) || errors.Is(err, runtime.ErrOutcomeUnknown) || runtime.Hint(err) == "":
 					t.Errorf("%q installed, %q presented: %s: %v", installed, presented, name, err)
 				}
 				if err != nil && !slices.Equal(was, is) {
@@ -145,7 +145,7 @@ func TestFenceAnswers(t *testing.T) {
 			t.Fatalf("the same token again answers %d after %d: %+v after %+v", again, tail, record(), at)
 		}
 		w := presenting(log, token)
-		b := fold.NewBatch(log)
+		b := runtime.NewBatch(log)
 		b.Match(again)
 		w.PutIn(b, rig.Route("t", "a", token))
 		if err := b.Commit(ctx); err != nil {
@@ -154,11 +154,11 @@ func TestFenceAnswers(t *testing.T) {
 		last = b.Revision().Seq()
 	}
 	for _, token := range []string{"0123456789012345678901234567890123456", "\xff"} {
-		var bad *fold.FencingTokenError
-		if _, err := fold.Fence(ctx, log, token); !errors.As(err, &bad) || !errors.Is(err, fold.ErrFencingToken) {
+		var bad *runtime.FencingTokenError
+		if _, err := runtime.Fence(ctx, log, token); !errors.As(err, &bad) || !errors.Is(err, runtime.ErrFencingToken) {
 			t.Errorf("token %q: %v", token, err)
 		}
-		if _, err := presenting(log, token).Put(ctx, rig.Route("t", "a", "x")); !errors.Is(err, fold.ErrFencingToken) {
+		if _, err := presenting(log, token).Put(ctx, rig.Route("t", "a", "x")); !errors.Is(err, runtime.ErrFencingToken) {
 			t.Errorf("token %q: %v", token, err)
 		}
 	}
@@ -170,9 +170,9 @@ func TestFenceAnswers(t *testing.T) {
 // TestFenceOnOtherBuckets: a bucket that can't be fenced returns an error, and still accepts writes without a token.
 func TestFenceOnOtherBuckets(t *testing.T) {
 	log := rig.NewLog()
-	plain := struct{ fold.Bucket }{log}
-	var not *fold.UnsupportedError
-	if _, err := fold.Fence(testkit.Context(t), plain, "a"); !errors.As(err, &not) {
+	plain := struct{ runtime.Bucket }{log}
+	var not *runtime.UnsupportedError
+	if _, err := runtime.Fence(testkit.Context(t), plain, "a"); !errors.As(err, &not) {
 		t.Errorf("%v", err)
 	}
 	if _, err := presenting(plain, "a").Put(testkit.Context(t), rig.Route("t", "a", "1")); !errors.As(err, &not) {
@@ -181,12 +181,12 @@ func TestFenceOnOtherBuckets(t *testing.T) {
 	if _, err := ft.NewRouteWriter(plain).Put(testkit.Context(t), rig.Route("t", "a", "1")); err != nil {
 		t.Error(err)
 	}
-	if _, err := fold.Fence(testkit.Context(t), nil, "a"); err == nil {
+	if _, err := runtime.Fence(testkit.Context(t), nil, "a"); err == nil {
 		t.Error("no bucket was fenced")
 	}
 	for _, limits := range []kvtest.Limits{{MaxAge: time.Hour}, {MaxMessages: 1000}} {
 		evicts := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits})
-		if _, err := fold.Fence(testkit.Context(t), evicts, "a"); !errors.As(err, &not) || lastRevision(evicts) != 0 {
+		if _, err := runtime.Fence(testkit.Context(t), evicts, "a"); !errors.As(err, &not) || lastRevision(evicts) != 0 {
 			t.Errorf("%+v: %v", limits, err)
 		}
 	}
@@ -197,10 +197,10 @@ func TestBatchOfMixedTokens(t *testing.T) {
 	log := rig.NewLog()
 	fenced(t, log, "a")
 	for _, tokens := range [][2]string{{"a", "b"}, {"a", ""}, {"", "a"}} {
-		b, last := fold.NewBatch(log), lastRevision(log)
+		b, last := runtime.NewBatch(log), lastRevision(log)
 		presenting(log, tokens[0]).PutIn(b, rig.Route("t", "a", "1"))
 		presenting(log, tokens[1]).PutIn(b, rig.Route("t", "b", "1"))
-		var of *fold.BatchError
+		var of *runtime.BatchError
 		if err := b.Commit(testkit.Context(t)); !errors.As(err, &of) || of.Index != 1 || lastRevision(log) != last {
 			t.Errorf("tokens %q: %v", tokens, err)
 		}
@@ -242,7 +242,7 @@ func TestFenceStaleReads(t *testing.T) {
 		}
 		return b, all
 	}
-	write := func(b fold.Bucket, token string) error {
+	write := func(b runtime.Bucket, token string) error {
 		_, err := presenting(b, token).Put(testkit.Context(t), rig.Route("t", "a", "1"))
 		return err
 	}
@@ -256,21 +256,21 @@ func TestFenceStaleReads(t *testing.T) {
 	t.Run("it never ends", func(t *testing.T) {
 		b, recs := history("b", "a")
 		b.old = slices.Repeat(recs[:1], 100)
-		if err := write(b, "a"); !errors.Is(err, fold.ErrNotWritten) || errors.Is(err, fold.ErrFencedOut) {
+		if err := write(b, "a"); !errors.Is(err, runtime.ErrNotWritten) || errors.Is(err, runtime.ErrFencedOut) {
 			t.Error(err)
 		}
 	})
 	t.Run("no record", func(t *testing.T) {
 		b, _ := history("a")
 		b.old = []kv.FenceRecord{{}}
-		if err := write(b, "a"); !errors.Is(err, fold.ErrNoFence) {
+		if err := write(b, "a"); !errors.Is(err, runtime.ErrNoFence) {
 			t.Error(err)
 		}
 	})
 	t.Run("its token was installed", func(t *testing.T) {
 		b, recs := history("a", "b")
 		b.old = []kv.FenceRecord{recs[0], recs[0]}
-		if err := write(b, "a"); !errors.Is(err, fold.ErrFencedOut) {
+		if err := write(b, "a"); !errors.Is(err, runtime.ErrFencedOut) {
 			t.Error(err)
 		}
 	})
@@ -308,7 +308,7 @@ func TestFenceLostAnswers(t *testing.T) {
 	log := rig.NewLog()
 	lose := func() { log.Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true}) }
 	lose()
-	if _, err := fold.Fence(testkit.Context(t), log, "a"); !errors.Is(err, fold.ErrOutcomeUnknown) {
+	if _, err := runtime.Fence(testkit.Context(t), log, "a"); !errors.Is(err, runtime.ErrOutcomeUnknown) {
 		t.Fatalf("%v", err)
 	}
 	at, err := log.FenceRecord(testkit.Context(t))
@@ -316,7 +316,7 @@ func TestFenceLostAnswers(t *testing.T) {
 		t.Fatalf("%+v, %v", at, err)
 	}
 	lose()
-	if _, err := fold.Fence(testkit.Context(t), log, "a"); err == nil || errors.Is(err, fold.ErrOutcomeUnknown) {
+	if _, err := runtime.Fence(testkit.Context(t), log, "a"); err == nil || errors.Is(err, runtime.ErrOutcomeUnknown) {
 		t.Errorf("a Fence that changes nothing, without a proof: %v", err)
 	}
 	fenced(t, log, "a")
@@ -324,11 +324,11 @@ func TestFenceLostAnswers(t *testing.T) {
 		t.Errorf("%+v after %+v, %v", now, at, err)
 	}
 	lose()
-	if _, err := presenting(log, "a").Put(testkit.Context(t), rig.Route("t", "a", "1")); !errors.Is(err, fold.ErrOutcomeUnknown) {
+	if _, err := presenting(log, "a").Put(testkit.Context(t), rig.Route("t", "a", "1")); !errors.Is(err, runtime.ErrOutcomeUnknown) {
 		t.Errorf("%v", err)
 	}
 	lose()
-	if _, err := presenting(log, "b").Put(testkit.Context(t), rig.Route("t", "a", "2")); err == nil || errors.Is(err, fold.ErrOutcomeUnknown) || errors.Is(err, fold.ErrFencedOut) {
+	if _, err := presenting(log, "b").Put(testkit.Context(t), rig.Route("t", "a", "2")); err == nil || errors.Is(err, runtime.ErrOutcomeUnknown) || errors.Is(err, runtime.ErrFencedOut) {
 		t.Errorf("a refusal without a proof: %v", err)
 	}
 }
@@ -349,7 +349,7 @@ func TestFenceRecordLost(t *testing.T) {
 		before := values(log)
 		for who, w := range map[string]ft.RouteWriter{"wrote before": w, "is new": ft.NewRouteWriter(log), "has a token": token} {
 			_, err := w.Put(testkit.Context(t), rig.Route("t", "a", "2"))
-			if err == nil || errors.Is(err, fold.ErrFencedOut) || !slices.Equal(before, values(log)) {
+			if err == nil || errors.Is(err, runtime.ErrFencedOut) || !slices.Equal(before, values(log)) {
 				t.Errorf("%s: a writer that %s: %v", name, who, err)
 			}
 		}
@@ -375,25 +375,25 @@ func TestFirstFence(t *testing.T) {
 		if b.reads != 1 {
 			t.Errorf("%d reads of the fence", b.reads)
 		}
-		if _, err := fold.Fence(t.Context(), b, "a"); err != nil {
+		if _, err := runtime.Fence(t.Context(), b, "a"); err != nil {
 			t.Fatal(err)
 		}
-		if err := put(); !errors.Is(err, fold.ErrFencedOut) {
+		if err := put(); !errors.Is(err, runtime.ErrFencedOut) {
 			t.Errorf("a writer that has just looked: %v", err)
 		}
-		if _, err := ft.NewRouteWriter(b).Put(t.Context(), rig.Route("t", "a", "1")); !errors.Is(err, fold.ErrFencedOut) {
+		if _, err := ft.NewRouteWriter(b).Put(t.Context(), rig.Route("t", "a", "1")); !errors.Is(err, runtime.ErrFencedOut) {
 			t.Errorf("a writer that looks now: %v", err)
 		}
-		if _, err := fold.Fence(t.Context(), b, ""); err != nil {
+		if _, err := runtime.Fence(t.Context(), b, ""); err != nil {
 			t.Fatal(err)
 		}
 		if err := put(); err != nil {
 			t.Error(err)
 		}
-		if _, err := fold.Fence(t.Context(), b, "b"); err != nil {
+		if _, err := runtime.Fence(t.Context(), b, "b"); err != nil {
 			t.Fatal(err)
 		}
-		if err := put(); !errors.Is(err, fold.ErrFencedOut) {
+		if err := put(); !errors.Is(err, runtime.ErrFencedOut) {
 			t.Errorf("a writer that asks: %v", err)
 		}
 	})
@@ -416,7 +416,7 @@ func TestFoldPassesFencesOver(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		rig.WaitApplied(t, node, fold.Seq(rev.Seq())) // or the update could replace it first, which is a gap
+		rig.WaitApplied(t, node, runtime.Seq(rev.Seq())) // or the update could replace it first, which is a gap
 		if _, err := w.Update(ctx, rig.Route("t", "a", "2"), rev); err != nil {
 			t.Fatal(err)
 		}

@@ -19,7 +19,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -178,7 +178,7 @@ func (c *clerks) perform(a act) outcome {
 	}
 	w := ft.NewRouteWriter(c.bucket)
 	value := &foldtestv1.Route{Tenant: "t", Domain: a.key, NodeId: a.value}
-	var rev fold.Rev[ft.RouteKey]
+	var rev runtime.Rev[ft.RouteKey]
 	var err error
 	switch a.kind {
 	case "put":
@@ -216,14 +216,14 @@ func (c *clerks) get(ctx context.Context, key string) outcome {
 	if err != nil {
 		return outcome{verdict: "unknown"}
 	}
-	if err := c.tables.Fold.WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
+	if err := c.tables.Fold.WaitApplied(ctx, runtime.Seq(info.Last)); err != nil {
 		return outcome{verdict: "unknown"}
 	}
 	row, ok, err := c.tables.Routes.GetRow(ctx, rig.RouteKey("t", key))
 	return c.row(row, ok, err)
 }
 
-func (c *clerks) row(row fold.Row[ft.RouteKey, *foldtestv1.Route], ok bool, err error) outcome {
+func (c *clerks) row(row runtime.Row[ft.RouteKey, *foldtestv1.Route], ok bool, err error) outcome {
 	switch {
 	case err != nil:
 		c.t.Errorf("read: %v", err)

@@ -18,7 +18,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -93,7 +93,7 @@ func TestSyncFailsOnAChangedLog(t *testing.T) {
 				rig.SetRoute(t, log, rig.Route("t", "new", "n"))
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				if err := tb.Fold.Sync(ctx); !errors.Is(err, fold.ErrStopped) {
+				if err := tb.Fold.Sync(ctx); !errors.Is(err, runtime.ErrStopped) {
 					t.Errorf("Sync returned %v", err)
 				}
 			})
@@ -109,8 +109,8 @@ func TestServersSync(t *testing.T) {
 		nc, err := natstest.NewProcess(t, v, "").Connect()
 		bucket := bucketOn(t, nc, err, natskv.BucketConfig{Watch: natskv.WatchConfig{ProbeEvery: time.Hour}})
 		js, _ := jetstream.New(nc)
-		scope, _ := fold.Prefixes("route.in.")
-		b := fold.NewBuilder(bucket, rig.OpenStore(t, rig.Backends[0], t.TempDir()), fold.Options{Scope: scope, Logger: rig.Quiet})
+		scope, _ := runtime.Prefixes("route.in.")
+		b := runtime.NewBuilder(bucket, rig.OpenStore(t, rig.Backends[0], t.TempDir()), runtime.Options{Scope: scope, Logger: rig.Quiet})
 		routes, err1 := ft.RegisterRoute(b)
 		f, err2 := b.Start(ctx)
 		stream, err3 := js.Stream(ctx, "KV_test")
@@ -135,7 +135,7 @@ func TestServersSync(t *testing.T) {
 		if err := errors.Join(err1, err2); err != nil {
 			t.Fatal(err)
 		}
-		tb := rig.Start(t, mirror, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{Fold: fold.Options{Bucket: "test"}})
+		tb := rig.Start(t, mirror, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{Fold: runtime.Options{Bucket: "test"}})
 		if e, ok := errors.AsType[*kv.UnsupportedError](tb.Fold.Sync(ctx)); !ok || e.Setting != "Mirror" {
 			t.Errorf("Sync of a mirror: %v", e)
 		}

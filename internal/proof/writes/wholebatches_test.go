@@ -19,7 +19,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -28,14 +28,14 @@ import (
 // bank moves amounts between the routes of tenant "in" by atomic batches, so that their sum is always 0. Some batches
 // also write tenant "out", first or last.
 type bank struct {
-	bucket      fold.Bucket
+	bucket      runtime.Bucket
 	r           *rand.Rand
 	balances    [6]int
 	endsOutside bool // always
 }
 
-func (b *bank) transfer(ctx context.Context) (fold.Revision, error) {
-	w, batch := ft.NewRouteWriter(b.bucket), fold.NewBatch(b.bucket)
+func (b *bank) transfer(ctx context.Context) (runtime.Revision, error) {
+	w, batch := ft.NewRouteWriter(b.bucket), runtime.NewBatch(b.bucket)
 	outside, accounts := b.r.IntN(4), b.r.Perm(len(b.balances))[:2+b.r.IntN(3)]
 	if b.endsOutside {
 		outside = 1
@@ -66,7 +66,7 @@ func (n noGivingUp) Write(line []byte) (int, error) {
 }
 
 // audited starts a fold that checks the bank's sum after each call of its hook, and at each commit in a snapshot.
-func audited(t *testing.T, bucket fold.Bucket, scoped bool) (tb *rig.Tables, commits *atomic.Int64) {
+func audited(t *testing.T, bucket runtime.Bucket, scoped bool) (tb *rig.Tables, commits *atomic.Int64) {
 	balances, commits, started := map[ft.RouteKey]int{}, new(atomic.Int64), make(chan struct{})
 	defer close(started)
 	hook := ft.WithRouteHooks(ft.RouteHookFuncs{Apply: func(_ context.Context, events []ft.RouteEvent) error {
@@ -82,7 +82,7 @@ func audited(t *testing.T, bucket fold.Bucket, scoped bool) (tb *rig.Tables, com
 		}
 		return nil
 	}})
-	o := fold.Options{Bucket: "test", Logger: slog.New(slog.NewTextHandler(noGivingUp{t}, nil)), Batch: fold.BatchOptions{Max: 2}, OnApplied: func(fold.Applied) {
+	o := runtime.Options{Bucket: "test", Logger: slog.New(slog.NewTextHandler(noGivingUp{t}, nil)), Batch: runtime.BatchOptions{Max: 2}, OnApplied: func(runtime.Applied) {
 		<-started
 		sum := 0
 		for row := range tb.Routes.List(context.Background(), ft.RouteAll()) {
@@ -94,9 +94,9 @@ func audited(t *testing.T, bucket fold.Bucket, scoped bool) (tb *rig.Tables, com
 		}
 	}}
 	if scoped {
-		o.Scope, _ = fold.Prefixes("route.in.")
+		o.Scope, _ = runtime.Prefixes("route.in.")
 	}
-	b := fold.NewBuilder(bucket, rig.OpenStore(t, rig.Backends[0], t.TempDir()), o)
+	b := runtime.NewBuilder(bucket, rig.OpenStore(t, rig.Backends[0], t.TempDir()), o)
 	routes, err1 := ft.RegisterRoute(b, hook)
 	f, err2 := b.Start(testkit.Context(t))
 	if err := errors.Join(err1, err2); err != nil {
@@ -164,7 +164,7 @@ func TestAWatchThatNeverCatchesUpStillCommits(t *testing.T) {
 // Each batch gives all rows the next number, so a later Peek never returns a lower one.
 func TestPeekSeesWholeBatches(t *testing.T) {
 	ctx, log := testkit.Context(t), rig.NewLog()
-	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{Routes: []fold.TableOption{fold.Resident()}})
+	tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()), rig.StartOptions{Routes: []runtime.TableOption{runtime.Resident()}})
 	const rows = 500
 	var stop atomic.Bool
 	var wg sync.WaitGroup
@@ -180,7 +180,7 @@ func TestPeekSeesWholeBatches(t *testing.T) {
 		}
 	})
 	for n := range 100 {
-		w, batch := ft.NewRouteWriter(log), fold.NewBatch(log)
+		w, batch := ft.NewRouteWriter(log), runtime.NewBatch(log)
 		for i := range rows {
 			w.PutIn(batch, rig.Route("in", fmt.Sprint(i), fmt.Sprint(n)))
 		}
@@ -261,7 +261,7 @@ func TestABusyScopeShowsBatchesWithoutGivingUp(t *testing.T) {
 	bucket := bucketOn(t, nc, err, natskv.BucketConfig{})
 	var mu sync.Mutex
 	b := bank{bucket: bucket, r: rand.New(rand.NewPCG(1, 0)), endsOutside: true}
-	transfer := func() (fold.Revision, error) {
+	transfer := func() (runtime.Revision, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		return b.transfer(ctx)
@@ -277,7 +277,7 @@ func TestABusyScopeShowsBatchesWithoutGivingUp(t *testing.T) {
 	for range 10 {
 		rev, err := transfer()
 		if err == nil {
-			err = tb.Fold.WaitApplied(ctx, fold.Seq(rev.Seq()-1))
+			err = tb.Fold.WaitApplied(ctx, runtime.Seq(rev.Seq()-1))
 		}
 		if err != nil {
 			t.Fatal(err)

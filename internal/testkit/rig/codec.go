@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -19,24 +19,24 @@ const (
 )
 
 // CodecFold is a fold of one table over a log.
-type CodecFold[K fold.Key, V proto.Message] struct {
-	*fold.Table[K, V]
-	Fold *fold.Fold
-	log  fold.Bucket
+type CodecFold[K runtime.Key, V proto.Message] struct {
+	*runtime.Table[K, V]
+	Fold *runtime.Fold
+	log  runtime.Bucket
 	// of judges as the table does.
-	of *fold.Desc[K, V]
+	of *runtime.Desc[K, V]
 }
 
-func StartCodec[K fold.Key, V proto.Message](t testing.TB, log fold.Bucket, d *fold.Desc[K, V], o fold.Options, opts ...fold.TableOption) CodecFold[K, V] {
+func StartCodec[K runtime.Key, V proto.Message](t testing.TB, log runtime.Bucket, d *runtime.Desc[K, V], o runtime.Options, opts ...runtime.TableOption) CodecFold[K, V] {
 	t.Helper()
 	return StartCodecOn(t, log, OpenStore(t, Backends[0], t.TempDir()), d, o, opts...)
 }
 
-func StartCodecOn[K fold.Key, V proto.Message](t testing.TB, log fold.Bucket, s store.Store, d *fold.Desc[K, V], o fold.Options, opts ...fold.TableOption) CodecFold[K, V] {
+func StartCodecOn[K runtime.Key, V proto.Message](t testing.TB, log runtime.Bucket, s store.Store, d *runtime.Desc[K, V], o runtime.Options, opts ...runtime.TableOption) CodecFold[K, V] {
 	t.Helper()
 	o.Logger = Quiet
-	b := fold.NewBuilder(log, s, o)
-	table, err := fold.Register(b, d, opts...)
+	b := runtime.NewBuilder(log, s, o)
+	table, err := runtime.Register(b, d, opts...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,13 +54,13 @@ func (f CodecFold[K, V]) UpToDate(t testing.TB) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Fold.WaitApplied(testkit.Context(t), fold.Seq(info.Last)); err != nil {
+	if err := f.Fold.WaitApplied(testkit.Context(t), runtime.Seq(info.Last)); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // Row returns the row's value, or nil.
-func (f CodecFold[K, V]) Row(t testing.TB, k K) (v V, ok bool, stale *fold.Rejection) {
+func (f CodecFold[K, V]) Row(t testing.TB, k K) (v V, ok bool, stale *runtime.Rejection) {
 	t.Helper()
 	f.UpToDate(t)
 	row, ok := Get(t, f.Table, k)
@@ -75,7 +75,7 @@ func (f CodecFold[K, V]) Want(t testing.TB, k K, want V) {
 }
 
 // WantCode checks that the key's newest message was rejected with a code.
-func (f CodecFold[K, V]) WantCode(t testing.TB, key string, want fold.RejectCode) *fold.Rejection {
+func (f CodecFold[K, V]) WantCode(t testing.TB, key string, want runtime.RejectCode) *runtime.Rejection {
 	t.Helper()
 	f.UpToDate(t)
 	for _, rej := range Collect(t, f.Rejected(testkit.Context(t))) {
@@ -87,7 +87,7 @@ func (f CodecFold[K, V]) WantCode(t testing.TB, key string, want fold.RejectCode
 		}
 	}
 	t.Errorf("key %s is not refused", key)
-	return &fold.Rejection{}
+	return &runtime.Rejection{}
 }
 
 // LastOf returns the key's last message.
@@ -107,12 +107,12 @@ func WantMessage(t testing.TB, log kv.Reader, key, value, contentType string) {
 	}
 }
 
-func WantRejected(t testing.TB, what string, err error, code fold.RejectCode) *fold.Rejection {
+func WantRejected(t testing.TB, what string, err error, code runtime.RejectCode) *runtime.Rejection {
 	t.Helper()
-	var rej *fold.Rejection
+	var rej *runtime.Rejection
 	if !errors.As(err, &rej) || rej.Code != code {
 		t.Errorf("%s: %v, want %v", what, err, code)
-		return &fold.Rejection{}
+		return &runtime.Rejection{}
 	}
 	return rej
 }

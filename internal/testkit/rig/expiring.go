@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -63,7 +63,7 @@ func (e *Expiring) Source() *artifact.LocalSource {
 type ExpiringNode struct {
 	e        *Expiring
 	Dir      string
-	Fold     *fold.Fold
+	Fold     *runtime.Fold
 	sessions ft.SessionTable
 	routes   ft.RouteTable
 
@@ -71,9 +71,9 @@ type ExpiringNode struct {
 	Events []string // of Session
 }
 
-func (e *Expiring) Node(dir, tables string, o fold.RepairOptions) *ExpiringNode {
+func (e *Expiring) Node(dir, tables string, o runtime.RepairOptions) *ExpiringNode {
 	n := &ExpiringNode{e: e, Dir: dir}
-	b := fold.NewBuilder(e.Bucket, OpenStore(e, Backends[0], dir), fold.Options{Logger: Quiet, Repair: o})
+	b := runtime.NewBuilder(e.Bucket, OpenStore(e, Backends[0], dir), runtime.Options{Logger: Quiet, Repair: o})
 	var err error
 	if strings.Contains(tables, "Session") {
 		n.sessions, err = ft.RegisterSession(b, ft.WithSessionHooks(ft.SessionHookFuncs{Apply: n.record}))
@@ -144,5 +144,5 @@ func (n *ExpiringNode) WantPending(want string) {
 var (
 	ByAge     = kvtest.Limits{MaxAge: time.Minute}
 	ByTTL     = kvtest.Limits{AllowTTL: true}
-	Continues = fold.RepairOptions{Mode: fold.RepairContinue}
+	Continues = runtime.RepairOptions{Mode: runtime.RepairContinue}
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -74,7 +74,7 @@ func OpenStore(t testing.TB, b Backend, dir string) store.Store {
 
 // Tables are all tables of the test bucket.
 type Tables struct {
-	Fold     *fold.Fold
+	Fold     *runtime.Fold
 	Routes   ft.RouteTable
 	Metas    ft.RouteMetaTable
 	Settings ft.SettingsTable
@@ -86,14 +86,14 @@ type Tables struct {
 
 // StartOptions has the options of the fold and of three of its tables.
 type StartOptions struct {
-	Fold     fold.Options
-	Routes   []fold.TableOption
-	Dropped  []fold.TableOption
-	Sessions []fold.TableOption
+	Fold     runtime.Options
+	Routes   []runtime.TableOption
+	Dropped  []runtime.TableOption
+	Sessions []runtime.TableOption
 }
 
 // Start starts a fold with all tables. The test's end closes it.
-func Start(t testing.TB, bucket fold.Bucket, s store.Store, o StartOptions) *Tables {
+func Start(t testing.TB, bucket runtime.Bucket, s store.Store, o StartOptions) *Tables {
 	t.Helper()
 	tb, err := TryStart(t, bucket, s, o)
 	if err != nil {
@@ -105,12 +105,12 @@ func Start(t testing.TB, bucket fold.Bucket, s store.Store, o StartOptions) *Tab
 }
 
 // TryStart is Start for a start that may fail. The caller closes the fold, or the store after an error.
-func TryStart(t testing.TB, bucket fold.Bucket, s store.Store, o StartOptions) (*Tables, error) {
+func TryStart(t testing.TB, bucket runtime.Bucket, s store.Store, o StartOptions) (*Tables, error) {
 	t.Helper()
 	if o.Fold.Logger == nil {
 		o.Fold.Logger = Quiet
 	}
-	b := fold.NewBuilder(bucket, s, o.Fold)
+	b := runtime.NewBuilder(bucket, s, o.Fold)
 	var tb Tables
 	var errs [7]error
 	tb.Routes, errs[0] = ft.RegisterRoute(b, o.Routes...)
@@ -136,7 +136,7 @@ func (tb *Tables) CaughtUp(t testing.TB, log *kvtest.Log) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := tb.Fold.WaitApplied(ctx, fold.Seq(info.Last)); err != nil {
+	if err := tb.Fold.WaitApplied(ctx, runtime.Seq(info.Last)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -176,7 +176,7 @@ func SetRoute(t testing.TB, log *kvtest.Log, m *foldtestv1.Route) uint64 {
 	return Set(t, log, RouteKey(m.Tenant, m.Domain).String(), m)
 }
 
-func Get[K fold.Key, V proto.Message](t testing.TB, table *fold.Table[K, V], k K) (fold.Row[K, V], bool) {
+func Get[K runtime.Key, V proto.Message](t testing.TB, table *runtime.Table[K, V], k K) (runtime.Row[K, V], bool) {
 	t.Helper()
 	row, ok, err := table.GetRow(testkit.Context(t), k)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -32,7 +32,7 @@ func (tb *Indexed) CaughtUp(t testing.TB, log *kvtest.Log) {
 	ctx := testkit.Context(t)
 	info, err := log.Info(ctx)
 	if err == nil {
-		err = tb.Fold.WaitApplied(ctx, fold.Seq(info.Last))
+		err = tb.Fold.WaitApplied(ctx, runtime.Seq(info.Last))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func IndexKeys(t testing.TB, g store.Getter) []string {
 
 // Indexed are tables with secondary indexes.
 type Indexed struct {
-	Fold   *fold.Fold
+	Fold   *runtime.Fold
 	Hosts  ix.HostTable
 	notes  ix.HostNoteTable
 	Tagged ix.TaggedTable
@@ -64,11 +64,11 @@ type Indexed struct {
 	legacy ix.LegacyTable
 }
 
-func StartIndexed(ctx context.Context, bucket fold.Bucket, s fold.Store, o fold.Options, tagged ...fold.TableOption) (*Indexed, error) {
+func StartIndexed(ctx context.Context, bucket runtime.Bucket, s runtime.Store, o runtime.Options, tagged ...runtime.TableOption) (*Indexed, error) {
 	if o.Logger == nil {
 		o.Logger = Quiet
 	}
-	b := fold.NewBuilder(bucket, s, o)
+	b := runtime.NewBuilder(bucket, s, o)
 	var tb Indexed
 	var errs [7]error
 	tb.Hosts, errs[0] = ix.RegisterHost(b)
@@ -86,7 +86,7 @@ func StartIndexed(ctx context.Context, bucket fold.Bucket, s fold.Store, o fold.
 	return &tb, err
 }
 
-func MustStartIndexed(t testing.TB, bucket fold.Bucket, s fold.Store, o fold.Options) *Indexed {
+func MustStartIndexed(t testing.TB, bucket runtime.Bucket, s runtime.Store, o runtime.Options) *Indexed {
 	t.Helper()
 	tb, err := StartIndexed(testkit.Context(t), bucket, s, o)
 	if err != nil {
@@ -98,18 +98,18 @@ func MustStartIndexed(t testing.TB, bucket fold.Bucket, s fold.Store, o fold.Opt
 }
 
 // lookup describes one index for a test: a row's tuples, and the generated methods.
-type lookup[T comparable, K fold.Key, V proto.Message] struct {
+type lookup[T comparable, K runtime.Key, V proto.Message] struct {
 	name   string
 	tuples func(V) []T
-	list   func(context.Context, T, ...fold.ReadOption) iter.Seq2[fold.Row[K, V], error]
+	list   func(context.Context, T, ...runtime.ReadOption) iter.Seq2[runtime.Row[K, V], error]
 	count  func(context.Context, T) (uint64, error)
 	// get is set for a unique index, which has neither list nor count.
-	get func(context.Context, T) (fold.Row[K, V], bool, error)
+	get func(context.Context, T) (runtime.Row[K, V], bool, error)
 }
 
 // check compares the index with what a walk over the rows finds.
-func (l lookup[T, K, V]) check(ctx context.Context, rows []fold.Row[K, V], others ...T) error {
-	want := map[T][]fold.Row[K, V]{}
+func (l lookup[T, K, V]) check(ctx context.Context, rows []runtime.Row[K, V], others ...T) error {
+	want := map[T][]runtime.Row[K, V]{}
 	for _, other := range others {
 		want[other] = nil
 	}
@@ -136,7 +136,7 @@ func (l lookup[T, K, V]) check(ctx context.Context, rows []fold.Row[K, V], other
 	return nil
 }
 
-func (l lookup[T, K, V]) checkTuple(ctx context.Context, tuple T, want []fold.Row[K, V]) error {
+func (l lookup[T, K, V]) checkTuple(ctx context.Context, tuple T, want []runtime.Row[K, V]) error {
 	backwards := slices.Clone(want)
 	slices.Reverse(backwards)
 	keys := slices.Clone(want)
@@ -147,23 +147,23 @@ func (l lookup[T, K, V]) checkTuple(ctx context.Context, tuple T, want []fold.Ro
 	some := min(len(want), 2)
 	for _, read := range []struct {
 		how  string
-		want []fold.Row[K, V]
-		opts []fold.ReadOption
+		want []runtime.Row[K, V]
+		opts []runtime.ReadOption
 	}{
 		{"all", want, nil},
-		{"reverse", backwards, []fold.ReadOption{fold.Reverse()}},
-		{"limit", want[:some], []fold.ReadOption{fold.Limit(2)}},
-		{"reverse limit", backwards[:some], []fold.ReadOption{fold.Reverse(), fold.Limit(2)}},
-		{"keys only", keys, []fold.ReadOption{fold.KeysOnly()}},
+		{"reverse", backwards, []runtime.ReadOption{runtime.Reverse()}},
+		{"limit", want[:some], []runtime.ReadOption{runtime.Limit(2)}},
+		{"reverse limit", backwards[:some], []runtime.ReadOption{runtime.Reverse(), runtime.Limit(2)}},
+		{"keys only", keys, []runtime.ReadOption{runtime.KeysOnly()}},
 	} {
-		var got []fold.Row[K, V]
+		var got []runtime.Row[K, V]
 		for row, err := range l.list(ctx, tuple, read.opts...) {
 			if err != nil {
 				return fmt.Errorf("%s: %w", read.how, err)
 			}
 			got = append(got, row)
 		}
-		same := func(a, b fold.Row[K, V]) bool {
+		same := func(a, b runtime.Row[K, V]) bool {
 			if read.how == "keys only" {
 				return a.Key == b.Key && a.Rev == b.Rev && any(a.Value) == any(b.Value)
 			}
@@ -179,7 +179,7 @@ func (l lookup[T, K, V]) checkTuple(ctx context.Context, tuple T, want []fold.Ro
 	return nil
 }
 
-func (l lookup[T, K, V]) checkUnique(ctx context.Context, tuple T, want []fold.Row[K, V]) error {
+func (l lookup[T, K, V]) checkUnique(ctx context.Context, tuple T, want []runtime.Row[K, V]) error {
 	row, ok, err := l.get(ctx, tuple)
 	if len(want) < 2 {
 		if err != nil || ok != (len(want) == 1) || ok && !SameRow(row, want[0]) {
@@ -189,17 +189,17 @@ func (l lookup[T, K, V]) checkUnique(ctx context.Context, tuple T, want []fold.R
 	}
 	keys := make([]string, len(want))
 	for i := range want {
-		keys[i] = fold.KeyString(want[i].Key)
+		keys[i] = runtime.KeyString(want[i].Key)
 	}
-	var not *fold.NotUniqueError
-	more := len(keys) > fold.MaxNotUniqueKeys
-	if ok || !errors.Is(err, fold.ErrNotUnique) || !errors.As(err, &not) || !slices.Equal(not.Keys, keys[:min(len(keys), fold.MaxNotUniqueKeys)]) || not.More != more {
+	var not *runtime.NotUniqueError
+	more := len(keys) > runtime.MaxNotUniqueKeys
+	if ok || !errors.Is(err, runtime.ErrNotUnique) || !errors.As(err, &not) || !slices.Equal(not.Keys, keys[:min(len(keys), runtime.MaxNotUniqueKeys)]) || not.More != more {
 		return fmt.Errorf("gets %+v %v %v, want an error with %q", row, ok, err, keys)
 	}
 	return nil
 }
 
-func listAll[K fold.Key, V proto.Message](ctx context.Context, t *fold.Table[K, V], p fold.Prefix[K], err *error) (rows []fold.Row[K, V]) {
+func listAll[K runtime.Key, V proto.Message](ctx context.Context, t *runtime.Table[K, V], p runtime.Prefix[K], err *error) (rows []runtime.Row[K, V]) {
 	for row, rowErr := range t.List(ctx, p) {
 		if rowErr != nil {
 			*err = errors.Join(*err, rowErr)
@@ -222,18 +222,18 @@ func tupleIf[T any](ok bool, v T) []T {
 	return []T{v}
 }
 
-func instant(t *timestamppb.Timestamp) (fold.Time, bool) {
-	return fold.Time{Seconds: t.GetSeconds(), Nanos: t.GetNanos()}, t != nil && t.Nanos >= 0 && t.Nanos < 1e9
+func instant(t *timestamppb.Timestamp) (runtime.Time, bool) {
+	return runtime.Time{Seconds: t.GetSeconds(), Nanos: t.GetNanos()}, t != nil && t.Nanos >= 0 && t.Nanos < 1e9
 }
 
-func length(d *durationpb.Duration) (fold.Span, bool) {
+func length(d *durationpb.Duration) (runtime.Span, bool) {
 	if d == nil || d.Nanos <= -1e9 || d.Nanos >= 1e9 || d.Seconds > 0 && d.Nanos < 0 || d.Seconds < 0 && d.Nanos > 0 {
-		return fold.Span{}, false
+		return runtime.Span{}, false
 	}
 	if d.Nanos < 0 {
-		return fold.Span{Seconds: d.Seconds - 1, Nanos: d.Nanos + 1e9}, true
+		return runtime.Span{Seconds: d.Seconds - 1, Nanos: d.Nanos + 1e9}, true
 	}
-	return fold.Span{Seconds: d.Seconds, Nanos: d.Nanos}, true
+	return runtime.Span{Seconds: d.Seconds, Nanos: d.Nanos}, true
 }
 
 // Check compares every index of every table with the rows, by three ways: the generated methods against a walk over
@@ -263,7 +263,7 @@ func (tb *Indexed) checkHosts(ctx context.Context, t ix.HostTable) (err error) {
 			tuples: func(h *indexedv1.Host) []pair[uint32, indexedv1.State] {
 				return []pair[uint32, indexedv1.State]{{h.Rack, h.State}}
 			},
-			list: func(ctx context.Context, p pair[uint32, indexedv1.State], o ...fold.ReadOption) iter.Seq2[ix.HostRow, error] {
+			list: func(ctx context.Context, p pair[uint32, indexedv1.State], o ...runtime.ReadOption) iter.Seq2[ix.HostRow, error] {
 				return t.ListByRackState(ctx, p.a, p.b, o...)
 			},
 			count: func(ctx context.Context, p pair[uint32, indexedv1.State]) (uint64, error) {
@@ -274,20 +274,20 @@ func (tb *Indexed) checkHosts(ctx context.Context, t ix.HostTable) (err error) {
 			name: "by_owner", tuples: func(h *indexedv1.Host) []string { return tupleIf(h.Spec != nil, h.Spec.GetOwner()) },
 			list: t.ListByOwner, count: t.CountByOwner,
 		}.check(ctx, rows, "", "o1"),
-		lookup[pair[fold.Time, fold.Span], ix.HostKey, *indexedv1.Host]{
+		lookup[pair[runtime.Time, runtime.Span], ix.HostKey, *indexedv1.Host]{
 			name: "by_seen",
-			tuples: func(h *indexedv1.Host) []pair[fold.Time, fold.Span] {
+			tuples: func(h *indexedv1.Host) []pair[runtime.Time, runtime.Span] {
 				at, ok := instant(h.Seen)
 				d, ok2 := length(h.Drain)
-				return tupleIf(ok && ok2, pair[fold.Time, fold.Span]{at, d})
+				return tupleIf(ok && ok2, pair[runtime.Time, runtime.Span]{at, d})
 			},
-			list: func(ctx context.Context, p pair[fold.Time, fold.Span], o ...fold.ReadOption) iter.Seq2[ix.HostRow, error] {
+			list: func(ctx context.Context, p pair[runtime.Time, runtime.Span], o ...runtime.ReadOption) iter.Seq2[ix.HostRow, error] {
 				return t.ListBySeen(ctx, p.a, p.b, o...)
 			},
-			count: func(ctx context.Context, p pair[fold.Time, fold.Span]) (uint64, error) {
+			count: func(ctx context.Context, p pair[runtime.Time, runtime.Span]) (uint64, error) {
 				return t.CountBySeen(ctx, p.a, p.b)
 			},
-		}.check(ctx, rows, pair[fold.Time, fold.Span]{}),
+		}.check(ctx, rows, pair[runtime.Time, runtime.Span]{}),
 		lookup[string, ix.HostKey, *indexedv1.Host]{
 			name: "cert", tuples: func(h *indexedv1.Host) []string { return tupleIf(h.Cert != nil, string(h.Cert)) },
 			get: func(ctx context.Context, cert string) (ix.HostRow, bool, error) {
@@ -338,7 +338,7 @@ func (tb *Indexed) checkOthers(ctx context.Context) (err error) {
 				}
 				return tags
 			},
-			list: func(ctx context.Context, p tag, o ...fold.ReadOption) iter.Seq2[ix.TaggedRow, error] {
+			list: func(ctx context.Context, p tag, o ...runtime.ReadOption) iter.Seq2[ix.TaggedRow, error] {
 				return tb.Tagged.ListByTag(ctx, p.a, p.b, o...)
 			},
 			count: func(ctx context.Context, p tag) (uint64, error) { return tb.Tagged.CountByTag(ctx, p.a, p.b) },
@@ -348,21 +348,21 @@ func (tb *Indexed) checkOthers(ctx context.Context) (err error) {
 		}.check(ctx, tagged, 0, -9),
 		lookup[idUser, ix.LeaseKey, *indexedv1.Lease]{
 			name: "by_id", tuples: func(m *indexedv1.Lease) []idUser { return []idUser{{string(m.Id), m.User}} },
-			list: func(ctx context.Context, p idUser, o ...fold.ReadOption) iter.Seq2[ix.LeaseRow, error] {
+			list: func(ctx context.Context, p idUser, o ...runtime.ReadOption) iter.Seq2[ix.LeaseRow, error] {
 				return tb.leases.ListByID(ctx, []byte(p.a), p.b, o...)
 			},
 			count: func(ctx context.Context, p idUser) (uint64, error) {
 				return tb.leases.CountByID(ctx, []byte(p.a), p.b)
 			},
 		}.check(ctx, leases, idUser{"", ""}),
-		lookup[fold.Span, ix.LeaseKey, *indexedv1.Lease]{
+		lookup[runtime.Span, ix.LeaseKey, *indexedv1.Lease]{
 			name: "by_at",
-			tuples: func(m *indexedv1.Lease) []fold.Span {
+			tuples: func(m *indexedv1.Lease) []runtime.Span {
 				at, ok := length(m.At)
 				return tupleIf(ok, at)
 			},
 			list: tb.leases.ListByAt, count: tb.leases.CountByAt,
-		}.check(ctx, leases, fold.Span{Seconds: 99}),
+		}.check(ctx, leases, runtime.Span{Seconds: 99}),
 		lookup[string, ix.LeaseKey, *indexedv1.Lease]{
 			name: "by_shelf", tuples: func(m *indexedv1.Lease) []string { return tupleIf(m.Spec != nil, m.Spec.GetShelf()) },
 			list: tb.leases.ListByShelf, count: tb.leases.CountByShelf,
@@ -380,7 +380,7 @@ func (tb *Indexed) checkOthers(ctx context.Context) (err error) {
 			tuples: func(m *indexedv1.Legacy) []inner {
 				return tupleIf(m.Inner != nil && m.Inner.Code != nil, inner{string(m.Inner.GetCode()), m.GetPlain()})
 			},
-			list: func(ctx context.Context, p inner, o ...fold.ReadOption) iter.Seq2[ix.LegacyRow, error] {
+			list: func(ctx context.Context, p inner, o ...runtime.ReadOption) iter.Seq2[ix.LegacyRow, error] {
 				return tb.legacy.ListByInner(ctx, []byte(p.a), p.b, o...)
 			},
 			count: func(ctx context.Context, p inner) (uint64, error) {
@@ -432,7 +432,7 @@ func SomeIndexedValue(r *rand.Rand) (key, value string) {
 			l.Spec = &indexedv1.Lease_Spec{Shelf: pick("", "s")}
 		}
 		id := [16]byte{15: byte(r.IntN(2))}
-		key, m = ix.LeaseKey{SpecZone: int64(r.IntN(3) - 1), ID: id, At: fold.Span{Seconds: int64(r.IntN(2) - 1), Nanos: 5}}.String(), l
+		key, m = ix.LeaseKey{SpecZone: int64(r.IntN(3) - 1), ID: id, At: runtime.Span{Seconds: int64(r.IntN(2) - 1), Nanos: 5}}.String(), l
 	case 10:
 		key, m = "mode", (&indexedv1.Mode{})
 		if r.IntN(2) > 0 {
@@ -471,13 +471,13 @@ func SomeIndexedValue(r *rand.Rand) (key, value string) {
 	return key, string(b)
 }
 
-func SameRejection(a, b *fold.Rejection) bool {
+func SameRejection(a, b *runtime.Rejection) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
 	return a.Code == b.Code && a.Table == b.Table && a.Key == b.Key && a.Field == b.Field && a.Revision == b.Revision
 }
 
-func SameRow[K fold.Key, V proto.Message](a, b fold.Row[K, V]) bool {
+func SameRow[K runtime.Key, V proto.Message](a, b runtime.Row[K, V]) bool {
 	return a.Key == b.Key && proto.Equal(a.Value, b.Value) && a.Rev == b.Rev && a.Time.Equal(b.Time) && SameRejection(a.Stale, b.Stale)
 }

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/schema"
 )
@@ -93,7 +93,7 @@ type ItemSchema struct {
 	Message protoreflect.MessageType
 	kinds   map[string]bool // the enum's names, where a key has one
 	once    sync.Once
-	of      *fold.Desc[ItemKey, *Item]
+	of      *runtime.Desc[ItemKey, *Item]
 }
 
 // itemOption is the table option of a version; %s takes more of it.
@@ -148,7 +148,7 @@ func ItemOf(t testing.TB, name, text string) *ItemSchema {
 }
 
 func (s *ItemSchema) parseKey(key string) (ItemKey, error) {
-	bad := func(field string) error { return &fold.Rejection{Code: fold.KeySegment, Field: field} }
+	bad := func(field string) error { return &runtime.Rejection{Code: runtime.KeySegment, Field: field} }
 	tokens := strings.Split(key, ".")
 	id, err := keyenc.ParseESC(tokens[1])
 	if err != nil {
@@ -169,7 +169,7 @@ func (s *ItemSchema) keyOf(m *Item) (ItemKey, error) {
 		fd := m.of.Descriptor().Fields().ByName("kind")
 		v := fd.Enum().Values().ByNumber(m.of.Get(fd).Enum())
 		if v == nil {
-			return k, &fold.Rejection{Code: fold.KeySegment, Field: "kind"}
+			return k, &runtime.Rejection{Code: runtime.KeySegment, Field: "kind"}
 		}
 		k.kind = string(v.Name())
 	}
@@ -180,30 +180,30 @@ func (s *ItemSchema) keyOf(m *Item) (ItemKey, error) {
 var registering sync.Mutex
 
 // Desc returns the table as generated code would describe it.
-func (s *ItemSchema) Desc() *fold.Desc[ItemKey, *Item] {
+func (s *ItemSchema) Desc() *runtime.Desc[ItemKey, *Item] {
 	s.once.Do(func() {
 		registering.Lock()
 		defer registering.Unlock()
 		nextItem.store(s.Message)
-		s.of = fold.NewDesc(fold.DescConfig[ItemKey, *Item]{
+		s.of = runtime.NewDesc(runtime.DescConfig[ItemKey, *Item]{
 			ParseKey: s.parseKey, KeyOf: s.keyOf,
 			Fill: func(m *Item, k ItemKey) error {
 				m.of.Set(m.of.Descriptor().Fields().ByName("id"), protoreflect.ValueOfString(k.ID))
 				return nil
 			},
 		})
-		fold.ParseEvent(s.of, fold.RawEntry{Key: "item.x.y", Op: fold.OpDelete})
+		runtime.ParseEvent(s.of, runtime.RawEntry{Key: "item.x.y", Op: runtime.OpDelete})
 	})
 	return s.of
 }
 
-func (s *ItemSchema) Register(b *fold.Builder, opts ...fold.TableOption) (*fold.Table[ItemKey, *Item], error) {
-	return fold.Register(b, s.Desc(), opts...)
+func (s *ItemSchema) Register(b *runtime.Builder, opts ...runtime.TableOption) (*runtime.Table[ItemKey, *Item], error) {
+	return runtime.Register(b, s.Desc(), opts...)
 }
 
 // Parse judges one entry by the version.
-func (s *ItemSchema) Parse(e fold.RawEntry) (fold.Event[ItemKey, *Item], *fold.Rejection) {
-	return fold.ParseEvent(s.Desc(), e)
+func (s *ItemSchema) Parse(e runtime.RawEntry) (runtime.Event[ItemKey, *Item], *runtime.Rejection) {
+	return runtime.ParseEvent(s.Desc(), e)
 }
 
 func (s *ItemSchema) String() string {

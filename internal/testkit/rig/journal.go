@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
-var DayOfJournal = fold.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 8 << 20}
+var DayOfJournal = runtime.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 8 << 20}
 
 // FilesUnder returns the contents of all files below dir whose names have the suffix.
 func FilesUnder(t *testing.T, dir, suffix string) (all []byte) {
@@ -38,4 +38,4 @@ func WantText(t *testing.T, what string, got any, want string) {
 	}
 }
 
-func ToRevision(rev fold.Seq) fold.RevertOptions { return fold.RevertOptions{ToRevision: rev} }
+func ToRevision(rev runtime.Seq) runtime.RevertOptions { return runtime.RevertOptions{ToRevision: rev} }

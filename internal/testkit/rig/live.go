@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -57,7 +57,7 @@ func OpenBucket(t testing.TB, js jetstream.JetStream, cfg natskv.BucketConfig) *
 	return b
 }
 
-func WaitApplied(t testing.TB, tb *Tables, rev fold.Revision) {
+func WaitApplied(t testing.TB, tb *Tables, rev runtime.Revision) {
 	t.Helper()
 	if err := tb.Fold.WaitApplied(testkit.Context(t), rev); err != nil {
 		t.Fatal(err)
@@ -196,7 +196,7 @@ func (l *Live) Store(t *testing.T, name string) store.Store {
 }
 
 // Visit runs the node until it has caught up, closes it, and returns its rows.
-func (l *Live) Visit(t *testing.T, name string, o StartOptions) (fold.Digest, kv.Cursor) {
+func (l *Live) Visit(t *testing.T, name string, o StartOptions) (runtime.Digest, kv.Cursor) {
 	t.Helper()
 	tb := l.Node(t, name, o)
 	tb.Hydrated(t)
@@ -208,7 +208,7 @@ func (l *Live) Visit(t *testing.T, name string, o StartOptions) (fold.Digest, kv
 
 func (l *Live) CaughtUp(t *testing.T, tb *Tables) {
 	t.Helper()
-	WaitApplied(t, tb, fold.Seq(l.Info(t).Last))
+	WaitApplied(t, tb, runtime.Seq(l.Info(t).Last))
 }
 
 // Source returns a source of the artifacts that nodes exported.
@@ -245,7 +245,7 @@ func (l *Live) WantExport(t *testing.T, tb *Tables) {
 	}
 }
 
-func DigestOf(t *testing.T, tb *Tables) fold.Digest {
+func DigestOf(t *testing.T, tb *Tables) runtime.Digest {
 	t.Helper()
 	snap, err := tb.Fold.Snapshot()
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -30,21 +30,21 @@ func (NoBad) Validate(m proto.Message) error {
 // FoldRun is one run of a fold over the table's store.
 type FoldRun struct {
 	T      testing.TB
-	Fold   *fold.Fold
+	Fold   *runtime.Fold
 	Store  store.Store
-	Table  *fold.Table[ItemKey, *Item]
+	Table  *runtime.Table[ItemKey, *Item]
 	Schema *ItemSchema
 	log    *kvtest.Log
 }
 
 // RunOptions configures a run. The zero value is an ordinary one.
 type RunOptions struct {
-	Events      fold.Events
-	Repair      fold.RepairOptions
-	Journal     fold.JournalOptions
-	Prepare     func(*fold.Builder)                            // before the table is registered
+	Events      runtime.Events
+	Repair      runtime.RepairOptions
+	Journal     runtime.JournalOptions
+	Prepare     func(*runtime.Builder)                         // before the table is registered
 	BeforeApply func(n int, b *store.Batch, c kv.Cursor) error // before each apply within Start
-	Table       []fold.TableOption
+	Table       []runtime.TableOption
 	Under       *store.Store // gets the store below
 }
 
@@ -65,14 +65,14 @@ func TryRun(t testing.TB, b Backend, dir string, log *kvtest.Log, s *ItemSchema,
 			return o.BeforeApply(n, batch, c)
 		}}
 	}
-	builder := fold.NewBuilder(log, st, fold.Options{Logger: Quiet, Events: o.Events, Repair: o.Repair, Journal: o.Journal})
+	builder := runtime.NewBuilder(log, st, runtime.Options{Logger: Quiet, Events: o.Events, Repair: o.Repair, Journal: o.Journal})
 	if o.Prepare != nil {
 		o.Prepare(builder)
 	}
 	l := &FoldRun{T: t, Store: st, Schema: s, log: log}
 	var err error
 	if s != nil {
-		l.Table, err = s.Register(builder, append([]fold.TableOption{fold.WithValidator(NoBad{})}, o.Table...)...)
+		l.Table, err = s.Register(builder, append([]runtime.TableOption{runtime.WithValidator(NoBad{})}, o.Table...)...)
 	}
 	if err == nil {
 		l.Fold, err = builder.Start(testkit.Context(t))
@@ -97,7 +97,7 @@ func (l *FoldRun) CaughtUp() {
 	l.T.Helper()
 	info, err := l.log.Info(testkit.Context(l.T))
 	if err == nil {
-		err = l.Fold.WaitApplied(testkit.Context(l.T), fold.Seq(info.Last))
+		err = l.Fold.WaitApplied(testkit.Context(l.T), runtime.Seq(info.Last))
 	}
 	if err != nil {
 		l.T.Fatal(err)
@@ -115,14 +115,14 @@ func (l *FoldRun) End() {
 func (l *FoldRun) Rows() map[string]string {
 	l.T.Helper()
 	rows := map[string]string{}
-	for _, r := range Collect(l.T, l.Table.List(testkit.Context(l.T), fold.PrefixOf(ItemKey{}, 1))) {
+	for _, r := range Collect(l.T, l.Table.List(testkit.Context(l.T), runtime.PrefixOf(ItemKey{}, 1))) {
 		text := fmt.Sprintf("%s %s@%d", r.Value.Get("id"), r.Value.Get("text"), r.Rev.Seq())
 		if r.Stale != nil {
 			text += " stale " + r.Stale.Code.String()
 		}
 		rows[r.Key.ID] = text
 	}
-	if n, err := l.Table.Count(testkit.Context(l.T), fold.PrefixOf(ItemKey{}, 1)); err != nil || n != uint64(len(rows)) {
+	if n, err := l.Table.Count(testkit.Context(l.T), runtime.PrefixOf(ItemKey{}, 1)); err != nil || n != uint64(len(rows)) {
 		l.T.Errorf("%v counts %d rows (%v), and lists %d", l.Schema, n, err, len(rows))
 	}
 	return rows

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -122,7 +122,7 @@ func bigDigest(ctx context.Context, o options) (result, error) {
 			if has, want := s.Cursor(), kv.CursorAt(uint64(heavyKeys(o))); has != want {
 				return fmt.Errorf("cursor %v, want %v", has, want)
 			}
-			d, err := fold.DigestOf(ctx, s)
+			d, err := runtime.DigestOf(ctx, s)
 			part = &artifactPart{Digest: d.String()}
 			return err
 		})

@@ -21,7 +21,7 @@ import (
 
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -102,7 +102,7 @@ type exporting struct {
 	o  options
 	js jetstream.JetStream
 	s  *timed
-	f  *fold.Fold
+	f  *runtime.Fold
 	// loaded is the bucket's last revision at the start. An earlier role may have written to it.
 	loaded uint64
 	// sent counts the updates that were published.
@@ -143,7 +143,7 @@ func (x *exporting) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b := fold.NewBuilder(bucket, x.s, fold.Options{Bucket: bucketName, Logger: slog.New(slog.DiscardHandler)})
+	b := runtime.NewBuilder(bucket, x.s, runtime.Options{Bucket: bucketName, Logger: slog.New(slog.DiscardHandler)})
 	if _, err := foldtestv1fold.RegisterRoute(b); err != nil {
 		return err
 	}
@@ -353,7 +353,7 @@ func (w *flowing) end() error {
 func (x *exporting) applied(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	return x.f.WaitApplied(ctx, fold.Seq(x.loaded+uint64(x.sent)))
+	return x.f.WaitApplied(ctx, runtime.Seq(x.loaded+uint64(x.sent)))
 }
 
 // timed is a store that notes when it was called.
@@ -373,7 +373,7 @@ func (t *timed) watch() {
 	t.applies = append([]span(nil), t.applies[max(0, len(t.applies)-1):]...)
 }
 
-func (t *timed) Apply(ctx context.Context, b *store.Batch, c fold.Cursor) error {
+func (t *timed) Apply(ctx context.Context, b *store.Batch, c runtime.Cursor) error {
 	from := time.Now()
 	err := t.Store.Apply(ctx, b, c)
 	t.mu.Lock()

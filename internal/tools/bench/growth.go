@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -48,7 +48,7 @@ func (b *bench) growth(ctx context.Context) error {
 
 // applyRoutes puts n rows in batches of a size.
 func applyRoutes(ctx context.Context, s store.Store, n, size int, order func(int) int) error {
-	b, rev := store.Batch{Bulk: size == fold.DefaultBulkMax}, s.Cursor().Revision()
+	b, rev := store.Batch{Bulk: size == runtime.DefaultBulkMax}, s.Cursor().Revision()
 	for i := range n {
 		k, v, err := routeOf(order(i), '0')
 		if err != nil {
@@ -71,7 +71,7 @@ func storeFill(ctx context.Context, o options) (r result, err error) {
 	figures, peak := map[string]float64{}, watchOwnMB()
 	err = inStore(o.dir, func(s store.Store) error {
 		m, x := startMeter(), firstPick
-		if err := applyRoutes(ctx, s, o.keys, fold.DefaultBulkMax, fillOrder(o.keys)); err != nil {
+		if err := applyRoutes(ctx, s, o.keys, runtime.DefaultBulkMax, fillOrder(o.keys)); err != nil {
 			return err
 		}
 		figures["loaded-cpu-us"], figures["loaded-peak-mb"] = m.done(o.keys).CPU/float64(o.keys)*1e6, peakMB()
@@ -125,7 +125,7 @@ func (b *bench) manyFolds(ctx context.Context) error {
 func foldsRole(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
 	var wg sync.WaitGroup
 	peak := watchOwnMB()
-	folds, errs := make([]*fold.Fold, o.folds), make([]error, o.folds)
+	folds, errs := make([]*runtime.Fold, o.folds), make([]error, o.folds)
 	r, err := watched(o, o.folds*o.keys, func() (*artifactPart, error) {
 		for i := range folds {
 			wg.Go(func() {

@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -178,7 +178,7 @@ func followRole(ctx context.Context, o options, js jetstream.JetStream) (result,
 	var m meter
 	var applied [][2]int64
 	done := make(chan result, 1)
-	f, _, err := hydratedRoutes(ctx, o, js, "live", o.dir, func(a fold.Applied) {
+	f, _, err := hydratedRoutes(ctx, o, js, "live", o.dir, func(a runtime.Applied) {
 		at := int64(a.Cursor.Revision())
 		if at < n/10 {
 			return

@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
@@ -86,7 +86,7 @@ func readRate(o options, threads int, read readFunc) (float64, error) {
 }
 
 // hydratedRoutes starts a fold, and waits until it has caught up.
-func hydratedRoutes(ctx context.Context, o options, js jetstream.JetStream, name, dir string, onApplied func(fold.Applied)) (*fold.Fold, readFunc, error) {
+func hydratedRoutes(ctx context.Context, o options, js jetstream.JetStream, name, dir string, onApplied func(runtime.Applied)) (*runtime.Fold, readFunc, error) {
 	bucket, err := natskv.Bind(ctx, js, name, natskv.BucketConfig{})
 	if err != nil {
 		return nil, nil, err
@@ -99,7 +99,7 @@ func hydratedRoutes(ctx context.Context, o options, js jetstream.JetStream, name
 	if err != nil {
 		return nil, nil, err
 	}
-	b := fold.NewBuilder(bucket, s, fold.Options{Bucket: bucketName, Logger: slog.New(slog.DiscardHandler), OnApplied: onApplied})
+	b := runtime.NewBuilder(bucket, s, runtime.Options{Bucket: bucketName, Logger: slog.New(slog.DiscardHandler), OnApplied: onApplied})
 	routes, err := foldtestv1fold.RegisterRoute(b)
 	if err != nil {
 		return nil, nil, err

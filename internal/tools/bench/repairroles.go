@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -162,12 +162,12 @@ func evict(ctx context.Context, o options, js jetstream.JetStream) (result, erro
 
 // routes is a fold of routes.
 type routes struct {
-	*fold.Fold
+	*runtime.Fold
 	table foldtestv1fold.RouteTable
 }
 
 // startRoutes starts a fold in o.dir. Nothing is audited meanwhile.
-func startRoutes(ctx context.Context, o options, js jetstream.JetStream, ro repair.Options, events fold.Events) (*routes, error) {
+func startRoutes(ctx context.Context, o options, js jetstream.JetStream, ro repair.Options, events runtime.Events) (*routes, error) {
 	bucket, err := natskv.Bind(ctx, js, o.bucket, natskv.BucketConfig{})
 	if err != nil {
 		return nil, err
@@ -177,8 +177,8 @@ func startRoutes(ctx context.Context, o options, js jetstream.JetStream, ro repa
 		return nil, err
 	}
 	ro.AuditEvery = -1
-	b := fold.NewBuilder(bucket, s, fold.Options{
-		Bucket: bucketName, Repair: ro, Events: events, Logger: slog.New(slog.DiscardHandler), Batch: fold.BatchOptions{BulkMax: o.bulk},
+	b := runtime.NewBuilder(bucket, s, runtime.Options{
+		Bucket: bucketName, Repair: ro, Events: events, Logger: slog.New(slog.DiscardHandler), Batch: runtime.BatchOptions{BulkMax: o.bulk},
 	})
 	r := &routes{}
 	if r.table, err = foldtestv1fold.RegisterRoute(b); err != nil {
@@ -195,13 +195,13 @@ func (r *routes) caughtUp(ctx context.Context) error {
 	if err := r.WaitHydrated(ctx); err != nil {
 		return err
 	}
-	return r.WaitApplied(ctx, fold.Seq(r.Status().Head))
+	return r.WaitApplied(ctx, runtime.Seq(r.Status().Head))
 }
 
 // oldFold hydrates the fold that the repairs begin with.
 func oldFold(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
 	m := startMeter()
-	r, err := startRoutes(ctx, o, js, repair.Options{}, fold.Events{})
+	r, err := startRoutes(ctx, o, js, repair.Options{}, runtime.Events{})
 	if err != nil {
 		return result{}, err
 	}
@@ -223,7 +223,7 @@ func settled(ctx context.Context, dir string) error {
 // export brings a fold up to date and leaves an artifact.
 func export(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
 	m := startMeter()
-	r, err := startRoutes(ctx, o, js, repair.Options{}, fold.Events{})
+	r, err := startRoutes(ctx, o, js, repair.Options{}, runtime.Events{})
 	if err != nil {
 		return result{}, err
 	}
@@ -273,7 +273,7 @@ func scratch(o options) string { return o.artifacts + ".scratch" }
 func repairRole(ctx context.Context, o options, js jetstream.JetStream, ro repair.Options, plan string) (result, error) {
 	debug.SetMemoryLimit(int64(o.memory) << 20)
 	repaired := make(chan *repairPart, 1)
-	events := fold.Events{RepairDone: func(r *fold.RepairReport) {
+	events := runtime.Events{RepairDone: func(r *runtime.RepairReport) {
 		select {
 		case repaired <- &repairPart{Seconds: r.Ended.Sub(r.Began).Seconds(), PeakMB: peakMB(), Deleted: r.Deleted, Put: r.Put}:
 		default: // a second one is what check refuses

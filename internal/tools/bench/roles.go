@@ -25,7 +25,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
@@ -67,19 +67,19 @@ func runRole(ctx context.Context, o options) error {
 			return foldRole(ctx, o, js, foldtestv1fold.WithRouteHooks(h))
 		},
 		"fold-resident": func(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
-			return foldRole(ctx, o, js, fold.Resident())
+			return foldRole(ctx, o, js, runtime.Resident())
 		},
 		"fold-index-1": func(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
-			return foldTable(ctx, o, js, "one", func(b *fold.Builder) error { _, err := indexedv1fold.RegisterRouteOne(b); return err })
+			return foldTable(ctx, o, js, "one", func(b *runtime.Builder) error { _, err := indexedv1fold.RegisterRouteOne(b); return err })
 		},
 		"fold-index-3": func(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
-			return foldTable(ctx, o, js, "three", func(b *fold.Builder) error { _, err := indexedv1fold.RegisterRouteThree(b); return err })
+			return foldTable(ctx, o, js, "three", func(b *runtime.Builder) error { _, err := indexedv1fold.RegisterRouteThree(b); return err })
 		},
 		"greedy": func(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
-			return latency(ctx, o, js, fold.BatchOptions{})
+			return latency(ctx, o, js, runtime.BatchOptions{})
 		},
 		"window": func(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
-			return latency(ctx, o, js, fold.SeedWindow())
+			return latency(ctx, o, js, runtime.SeedWindow())
 		},
 	}
 	maps.Copy(roles, repairRoles)
@@ -217,12 +217,12 @@ func publishTo(ctx context.Context, js jetstream.JetStream, bucket string, n int
 }
 
 // foldRole hydrates, or catches up, a fold in Pebble; it ends when everything that was there is committed.
-func foldRole(ctx context.Context, o options, js jetstream.JetStream, opts ...fold.TableOption) (result, error) {
-	return foldTable(ctx, o, js, bucketName, func(b *fold.Builder) error { _, err := foldtestv1fold.RegisterRoute(b, opts...); return err })
+func foldRole(ctx context.Context, o options, js jetstream.JetStream, opts ...runtime.TableOption) (result, error) {
+	return foldTable(ctx, o, js, bucketName, func(b *runtime.Builder) error { _, err := foldtestv1fold.RegisterRoute(b, opts...); return err })
 }
 
 // foldTable is foldRole with the table of another logical bucket.
-func foldTable(ctx context.Context, o options, js jetstream.JetStream, logical string, register func(*fold.Builder) error) (result, error) {
+func foldTable(ctx context.Context, o options, js jetstream.JetStream, logical string, register func(*runtime.Builder) error) (result, error) {
 	bucket, err := natskv.Bind(ctx, js, bucketName, natskv.BucketConfig{})
 	if err != nil {
 		return result{}, err
@@ -232,7 +232,7 @@ func foldTable(ctx context.Context, o options, js jetstream.JetStream, logical s
 	if err != nil {
 		return result{}, err
 	}
-	b := fold.NewBuilder(bucket, s, fold.Options{Bucket: logical, Logger: slog.New(slog.DiscardHandler), Batch: fold.BatchOptions{BulkMax: o.bulk}})
+	b := runtime.NewBuilder(bucket, s, runtime.Options{Bucket: logical, Logger: slog.New(slog.DiscardHandler), Batch: runtime.BatchOptions{BulkMax: o.bulk}})
 	if err := register(b); err != nil {
 		return result{}, errors.Join(err, s.Close())
 	}
@@ -248,7 +248,7 @@ func foldTable(ctx context.Context, o options, js jetstream.JetStream, logical s
 }
 
 // latency measures from publish to applied, at 1,000 updates a second.
-func latency(ctx context.Context, o options, js jetstream.JetStream, batch fold.BatchOptions) (result, error) {
+func latency(ctx context.Context, o options, js jetstream.JetStream, batch runtime.BatchOptions) (result, error) {
 	bucket, err := natskv.Open(ctx, js, "live", natskv.BucketConfig{})
 	if err != nil {
 		return result{}, err
@@ -258,8 +258,8 @@ func latency(ctx context.Context, o options, js jetstream.JetStream, batch fold.
 		return result{}, err
 	}
 	var times sent
-	opts := fold.Options{Bucket: bucketName, Logger: slog.New(slog.DiscardHandler), Batch: batch, OnApplied: func(a fold.Applied) { times.applied(a.Cursor.Revision()) }}
-	b := fold.NewBuilder(bucket, s, opts)
+	opts := runtime.Options{Bucket: bucketName, Logger: slog.New(slog.DiscardHandler), Batch: batch, OnApplied: func(a runtime.Applied) { times.applied(a.Cursor.Revision()) }}
+	b := runtime.NewBuilder(bucket, s, opts)
 	if _, err := foldtestv1fold.RegisterRoute(b); err != nil {
 		return result{}, errors.Join(err, s.Close())
 	}
@@ -287,7 +287,7 @@ func latency(ctx context.Context, o options, js jetstream.JetStream, batch fold.
 			return result{}, err
 		}
 	}
-	if err := f.WaitApplied(ctx, fold.Seq(times.base+uint64(n))); err != nil {
+	if err := f.WaitApplied(ctx, runtime.Seq(times.base+uint64(n))); err != nil {
 		return result{}, err
 	}
 	p50, p99 := times.percentiles()

@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/s3test"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
@@ -134,7 +134,7 @@ func newKilling(t *testing.T, backend, place string, rng *rand.Rand) *killing {
 	testkit.Must(t, err)
 	k.published, err = newTruth(t.TempDir())
 	testkit.Must(t, err)
-	k.exporter = f.start("exporter", fold.Options{})
+	k.exporter = f.start("exporter", runtime.Options{})
 	k.exporter.round.TTL = roundTTL
 	// If every key were overwritten before the exporter read it, that would look like an eviction and stop the exporter.
 	testkit.Must(t, k.write("anchor0", true, ""))

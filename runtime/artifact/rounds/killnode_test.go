@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
@@ -116,7 +116,7 @@ type killedNode struct {
 	clock     int64
 	bucket    *natskv.Bucket
 	transport *transport.Transport
-	fold      *fold.Fold
+	fold      *runtime.Fold
 	routes    ft.RouteTable
 	round     *rounds.Round
 }
@@ -201,8 +201,8 @@ func (n *killedNode) start(ctx context.Context) error {
 		return err
 	}
 	source := &transport.Source{Transport: n.transport, Artifact: taken, Scratch: n.path(scratchFolder)}
-	b := fold.NewBuilder(n.bucket, s, fold.Options{
-		Repair: fold.RepairOptions{Source: reportingSource{source, n.at}, Scratch: n.path(scratchFolder), Chunk: 32},
+	b := runtime.NewBuilder(n.bucket, s, runtime.Options{
+		Repair: runtime.RepairOptions{Source: reportingSource{source, n.at}, Scratch: n.path(scratchFolder), Chunk: 32},
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 	if n.routes, err = ft.RegisterRoute(b); err != nil {
@@ -256,7 +256,7 @@ func (n *killedNode) publish(ctx context.Context) error {
 
 // check answers with what the fold holds at the revision, which is the log's last one.
 func (n *killedNode) check(ctx context.Context, rev uint64) error {
-	if err := n.fold.WaitApplied(ctx, fold.Seq(rev)); err != nil {
+	if err := n.fold.WaitApplied(ctx, runtime.Seq(rev)); err != nil {
 		return err
 	}
 	snap, err := n.fold.Snapshot()

@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/rounds"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
@@ -61,7 +61,7 @@ func (r *truth) at(ctx context.Context, history []kv.Update, rev uint64) (nodeSt
 	if err := r.store.Apply(ctx, &store.Batch{Updates: history[from:r.next]}, kv.CursorAt(rev)); err != nil {
 		return nodeState{}, err
 	}
-	d, err := fold.DigestOf(ctx, r.store)
+	d, err := runtime.DigestOf(ctx, r.store)
 	return nodeState{Revision: rev, Digest: d.String(), Rows: uint64(len(r.rows))}, err
 }
 
@@ -197,7 +197,7 @@ func (k *killing) verify(g transport.Generation) {
 	testkit.Must(t, k.transport.Download(testkit.Context(t), g.Manifest, dest, taken))
 	s, err := k.openRead(filepath.Join(dest, "data"))
 	testkit.Must(t, err)
-	d, err := fold.DigestOf(testkit.Context(t), s)
+	d, err := runtime.DigestOf(testkit.Context(t), s)
 	testkit.Must(t, errors.Join(err, s.Close()))
 	want, err := k.published.at(testkit.Context(t), k.history, g.Manifest.Rank())
 	testkit.Must(t, err)

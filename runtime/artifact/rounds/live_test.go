@@ -17,7 +17,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
@@ -78,20 +78,20 @@ func eachFleet(t *testing.T, test func(f *fleet)) {
 
 // member is a running fold of the fleet.
 type member struct {
-	*fold.Fold
+	*runtime.Fold
 	routes    ft.RouteTable
 	delivered *atomic.Int64
 	round     *rounds.Round
 }
 
 // start runs a node in a folder of its own name.
-func (f *fleet) start(name string, o fold.Options) *member {
+func (f *fleet) start(name string, o runtime.Options) *member {
 	f.t.Helper()
 	s, err := backends[f.backend](filepath.Join(f.dir, name))
 	testkit.Must(f.t, err)
 	m := &member{delivered: new(atomic.Int64)}
 	o.Logger = slog.New(slog.DiscardHandler)
-	b := fold.NewBuilder(counted{f.bucket, m.delivered}, s, o)
+	b := runtime.NewBuilder(counted{f.bucket, m.delivered}, s, o)
 	var errs [7]error
 	m.routes, errs[0] = ft.RegisterRoute(b)
 	_, errs[1] = ft.RegisterRouteMeta(b)
@@ -131,7 +131,7 @@ func (f *fleet) caughtUp(m *member) {
 	f.t.Helper()
 	info, err := f.bucket.Info(testkit.Context(f.t))
 	testkit.Must(f.t, err)
-	testkit.Must(f.t, m.WaitApplied(testkit.Context(f.t), fold.Seq(info.Last)))
+	testkit.Must(f.t, m.WaitApplied(testkit.Context(f.t), runtime.Seq(info.Last)))
 }
 
 func (f *fleet) put(domains ...string) {
@@ -142,7 +142,7 @@ func (f *fleet) put(domains ...string) {
 	}
 }
 
-func (f *fleet) digest(m *member) fold.Digest {
+func (f *fleet) digest(m *member) runtime.Digest {
 	f.t.Helper()
 	snap, err := m.Snapshot()
 	testkit.Must(f.t, err)
@@ -197,7 +197,7 @@ func (w countedWatch) Next(ctx context.Context, into kv.Delivery, max, maxBytes 
 // TestBootstrapDeliversTheDeltaOnly: a new node gets the artifact, and from the log what came after it and nothing else.
 func TestBootstrapDeliversTheDeltaOnly(t *testing.T) {
 	eachFleet(t, func(f *fleet) {
-		exporter := f.start("exporter", fold.Options{})
+		exporter := f.start("exporter", runtime.Options{})
 		for i := range 200 {
 			f.put(fmt.Sprint("d", i))
 		}
@@ -208,7 +208,7 @@ func TestBootstrapDeliversTheDeltaOnly(t *testing.T) {
 		if m.Rank() != 200 || m.Hash() != res.Manifest.Hash() {
 			t.Errorf("took %s", transport.Name(m))
 		}
-		node := f.start("node", fold.Options{})
+		node := f.start("node", runtime.Options{})
 		f.caughtUp(exporter)
 		if n := node.delivered.Load(); n != 7 {
 			t.Errorf("the log delivered %d updates, of which 7 came after the artifact", n)
@@ -216,7 +216,7 @@ func TestBootstrapDeliversTheDeltaOnly(t *testing.T) {
 		if f.digest(node) != f.digest(exporter) {
 			t.Error("the node is not what the exporter is")
 		}
-		fresh := f.start("fresh", fold.Options{})
+		fresh := f.start("fresh", runtime.Options{})
 		if n := fresh.delivered.Load(); n != 205 || f.digest(fresh) != f.digest(node) {
 			t.Errorf("a node without an artifact got %d", n)
 		}
@@ -230,9 +230,9 @@ func TestRoundsRestoreANodeThatWasAway(t *testing.T) {
 		t.Run(fmt.Sprint("damaged=", damaged), func(t *testing.T) {
 			eachFleet(t, func(f *fleet) {
 				t := f.t
-				exporter := f.start("exporter", fold.Options{})
+				exporter := f.start("exporter", runtime.Options{})
 				f.put("aged", "gone", "kept")
-				node := f.start("node", fold.Options{})
+				node := f.start("node", runtime.Options{})
 				f.publish(exporter)
 				testkit.Must(t, node.Close())
 				f.put("gap")
@@ -255,7 +255,7 @@ func TestRoundsRestoreANodeThatWasAway(t *testing.T) {
 				if protocol.ResumeWindowOK(3, info.First) {
 					t.Fatalf("the node can still resume on %+v", info)
 				}
-				node = f.start("node", fold.Options{Repair: fold.RepairOptions{Source: f.source(), Scratch: f.scratch}})
+				node = f.start("node", runtime.Options{Repair: runtime.RepairOptions{Source: f.source(), Scratch: f.scratch}})
 				st := node.Status()
 				if r := st.Repair; r == nil || r.Plan != "restore" || (r.Artifact == transport.Name(newest.Manifest)) == damaged {
 					t.Errorf("repaired by %+v", r)
@@ -281,14 +281,14 @@ func TestRoundsRestoreANodeThatWasAway(t *testing.T) {
 // old one takes back, and a new node bootstraps from it.
 func TestRecreatedBucketIsPublishedAgain(t *testing.T) {
 	eachFleet(t, func(f *fleet) {
-		old := f.start("old", fold.Options{})
+		old := f.start("old", runtime.Options{})
 		f.put("a", "b", "c", "d")
 		f.publish(old)
 		testkit.Must(t, f.js.DeleteKeyValue(testkit.Context(t), "test"))
 		var err error
 		f.bucket, err = natskv.Open(testkit.Context(t), f.js, "test", natskv.BucketConfig{})
 		testkit.Must(t, err)
-		fresh := f.start("fresh", fold.Options{})
+		fresh := f.start("fresh", runtime.Options{})
 		f.put("z")
 		f.publish(fresh)
 		res, err := old.round.Run(testkit.Context(t))
@@ -297,7 +297,7 @@ func TestRecreatedBucketIsPublishedAgain(t *testing.T) {
 		}
 		m, err := f.transport.Bootstrap(testkit.Context(t), filepath.Join(f.dir, "node"), f.bucket.Info, taken)
 		testkit.Must(t, err)
-		node := f.start("node", fold.Options{})
+		node := f.start("node", runtime.Options{})
 		if m.Rank() != 1 || node.delivered.Load() != 0 || f.digest(node) != f.digest(fresh) {
 			t.Errorf("took %s, then %d updates", transport.Name(m), node.delivered.Load())
 		}

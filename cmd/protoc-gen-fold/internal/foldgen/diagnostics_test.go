@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // TestDiagnosticsHaveHints: every diagnostic has a position and a hint.
@@ -128,7 +128,7 @@ func TestDiagnosticsOfLegalSchemas(t *testing.T) {
 // no name of an index has to be refused for it.
 func TestIndexMethodsAreFree(t *testing.T) {
 	for _, typ := range []reflect.Type{
-		reflect.TypeFor[*fold.Table[noKey, *descriptorpb.FileOptions]](), reflect.TypeFor[*fold.UnorderedTable[noKey, *descriptorpb.FileOptions]](),
+		reflect.TypeFor[*runtime.Table[noKey, *descriptorpb.FileOptions]](), reflect.TypeFor[*runtime.UnorderedTable[noKey, *descriptorpb.FileOptions]](),
 	} {
 		if typ.NumMethod() < 10 {
 			t.Fatalf("%v has %d methods", typ, typ.NumMethod())

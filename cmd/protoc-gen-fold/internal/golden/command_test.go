@@ -39,7 +39,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1/spelledv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
@@ -168,18 +168,18 @@ func (b *lastPut) Put(_ context.Context, key string, value []byte, o kv.PutOptio
 	return kv.Revision(1), nil
 }
 
-func compareWriters[K fold.Key, V proto.Message](t *testing.T, d *fold.Desc[K, V]) {
+func compareWriters[K runtime.Key, V proto.Message](t *testing.T, d *runtime.Desc[K, V]) {
 	var zero V
 	compareWrites(t, zero.ProtoReflect().Type(), func(table *tables.Table, b kv.Bucket, key string, m proto.Message) error {
 		if !table.Schema.KeyOnly() {
-			_, err := fold.NewWriter(b, d, fold.WithValidator(table)).Put(t.Context(), m.(V))
+			_, err := runtime.NewWriter(b, d, runtime.WithValidator(table)).Put(t.Context(), m.(V))
 			return err
 		}
 		event, rejection := d.Parse(kv.Update{Op: kv.OpDelete, Key: key})
 		if rejection != nil {
 			return rejection
 		}
-		_, err := fold.NewKeyedWriter(b, d, fold.WithValidator(table)).PutAt(t.Context(), event.Key, m.(V))
+		_, err := runtime.NewKeyedWriter(b, d, runtime.WithValidator(table)).PutAt(t.Context(), event.Key, m.(V))
 		return err
 	})
 }

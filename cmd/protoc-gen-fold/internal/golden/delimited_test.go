@@ -12,7 +12,7 @@ import (
 	delimitedv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/delimited/gen/delimited/v1"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/delimited/gen/delimited/v1/delimitedv1fold"
 	"github.com/typedfold/fold/internal/testkit"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
@@ -22,7 +22,7 @@ func TestDelimitedTimesInKeysAndIndexes(t *testing.T) {
 	bucket := kvtest.NewLog(kvtest.Options{Bucket: "edge"})
 	s, err := logstore.Open(filepath.Join(t.TempDir(), "fold.log"), logstore.Options{})
 	testkit.Must(t, err)
-	b := fold.NewBuilder(bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)})
+	b := runtime.NewBuilder(bucket, s, runtime.Options{Logger: slog.New(slog.DiscardHandler)})
 	runs, err := delimitedv1fold.RegisterRun(b)
 	testkit.Must(t, err)
 	f, err := b.Start(ctx)
@@ -33,11 +33,11 @@ func TestDelimitedTimesInKeysAndIndexes(t *testing.T) {
 	})
 	testkit.Must(t, err)
 	testkit.Must(t, f.WaitApplied(ctx, rev))
-	_, found, err := runs.Get(ctx, delimitedv1fold.RunKey{At: fold.Time{Seconds: 5, Nanos: 6}})
+	_, found, err := runs.Get(ctx, delimitedv1fold.RunKey{At: runtime.Time{Seconds: 5, Nanos: 6}})
 	testkit.Must(t, err)
-	took, err := runs.CountByTook(ctx, fold.SpanOf(-time.Millisecond))
+	took, err := runs.CountByTook(ctx, runtime.SpanOf(-time.Millisecond))
 	testkit.Must(t, err)
-	retried, err := runs.CountByRetry(ctx, fold.Time{Seconds: 7})
+	retried, err := runs.CountByRetry(ctx, runtime.Time{Seconds: 7})
 	testkit.Must(t, err)
 	if !found || took != 1 || retried != 1 {
 		t.Errorf("found %v, %d by duration, %d by retry", found, took, retried)

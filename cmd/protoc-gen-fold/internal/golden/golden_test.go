@@ -27,31 +27,31 @@ import (
 	palettev1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/palette/v1"
 	typesv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/types/v1"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/types/v1/typesv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // put returns a message of the bucket that sets key to the value.
-func put(t *testing.T, key string, value proto.Message) fold.RawEntry {
+func put(t *testing.T, key string, value proto.Message) runtime.RawEntry {
 	t.Helper()
 	wire, err := proto.Marshal(value)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return fold.RawEntry{Key: key, Value: wire, Op: fold.OpPut, Reason: fold.ReasonUser, Version: kv.Revision(7)}
+	return runtime.RawEntry{Key: key, Value: wire, Op: runtime.OpPut, Reason: runtime.ReasonUser, Version: kv.Revision(7)}
 }
 
 // checkTable takes a value through the table's generated functions: its key is want, reads back, and a message of the
 // bucket with both is an event with them.
-func checkTable[K fold.Key, V proto.Message](t *testing.T, value V, want string, keyOf func(V) (K, error),
-	parseKey func(string) (K, error), parse func(fold.RawEntry) (fold.Event[K, V], *fold.Rejection)) {
+func checkTable[K runtime.Key, V proto.Message](t *testing.T, value V, want string, keyOf func(V) (K, error),
+	parseKey func(string) (K, error), parse func(runtime.RawEntry) (runtime.Event[K, V], *runtime.Rejection)) {
 	t.Helper()
 	k, err := keyOf(value)
 	if err != nil {
 		t.Errorf("%s: key of %v: %v", want, value, err)
 		return
 	}
-	if got := fold.KeyString(k); got != want {
+	if got := runtime.KeyString(k); got != want {
 		t.Errorf("key of %v is %q, want %q", value, got, want)
 	}
 	if back, err := parseKey(want); err != nil || back != k {
@@ -154,9 +154,9 @@ func TestPresence(t *testing.T) {
 
 func wantUnset(t *testing.T, err error, field string) {
 	t.Helper()
-	var rej *fold.Rejection
-	if !errors.As(err, &rej) || rej.Code != fold.KeyFieldUnset || rej.Field != field {
-		t.Errorf("error %v, want %v of %s", err, fold.KeyFieldUnset, field)
+	var rej *runtime.Rejection
+	if !errors.As(err, &rej) || rej.Code != runtime.KeyFieldUnset || rej.Field != field {
+		t.Errorf("error %v, want %v of %s", err, runtime.KeyFieldUnset, field)
 	}
 }
 
@@ -182,21 +182,21 @@ func TestFill(t *testing.T) {
 func TestRejections(t *testing.T) {
 	for _, c := range []struct {
 		key  string
-		code fold.RejectCode
+		code runtime.RejectCode
 	}{
-		{"host.a", fold.KeyNoPattern},
-		{"hosts.a.b", fold.KeyNoPattern},
-		{"host.a.b.c", fold.KeyNoPattern},
-		{"host.a./41", fold.KeyNotCanonical},
-		{"host.a.b_", fold.KeySegment},
-		{"host.a.other", fold.KeyValueMismatch},
+		{"host.a", runtime.KeyNoPattern},
+		{"hosts.a.b", runtime.KeyNoPattern},
+		{"host.a.b.c", runtime.KeyNoPattern},
+		{"host.a./41", runtime.KeyNotCanonical},
+		{"host.a.b_", runtime.KeySegment},
+		{"host.a.other", runtime.KeyValueMismatch},
 	} {
 		_, rej := basicv1fold.ParseHost(put(t, c.key, &basicv1.Host{Region: "a", HostId: "b"}))
 		if rej == nil || rej.Code != c.code || rej.Table != "Host" || rej.Revision != 7 {
 			t.Errorf("%s: %v, want %v", c.key, rej, c.code)
 		}
 	}
-	if _, rej := basicv1fold.ParseHost(fold.RawEntry{Key: "host.a.b", Value: []byte{0xFF}, Op: fold.OpPut, Version: kv.Revision(7)}); rej == nil || rej.Code != fold.ValueDecode {
+	if _, rej := basicv1fold.ParseHost(runtime.RawEntry{Key: "host.a.b", Value: []byte{0xFF}, Op: runtime.OpPut, Version: kv.Revision(7)}); rej == nil || rej.Code != runtime.ValueDecode {
 		t.Errorf("broken value: %v", rej)
 	}
 	large := &basicv1.Host_Slot{HostId: string(make([]byte, 600)), Index: 1}
@@ -204,12 +204,12 @@ func TestRejections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, rej := basicv1fold.ParseHost_Slot(put(t, key.String(), large)); rej == nil || rej.Code != fold.ValueTooLarge {
+	if _, rej := basicv1fold.ParseHost_Slot(put(t, key.String(), large)); rej == nil || rej.Code != runtime.ValueTooLarge {
 		t.Errorf("value over max_value_bytes: %v", rej)
 	}
 	_, err = typesv1fold.TextKey{Verbatim: "not a token"}.AppendKey(nil)
-	var rej *fold.Rejection
-	if !errors.As(err, &rej) || rej.Code != fold.KeySegment || rej.Field != "verbatim" {
+	var rej *runtime.Rejection
+	if !errors.As(err, &rej) || rej.Code != runtime.KeySegment || rej.Field != "verbatim" {
 		t.Errorf("a VERBATIM value with spaces: %v", err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	indexv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/index/gen/index/v1"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/index/gen/index/v1/indexv1fold"
 	tintv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/index/gen/tint/v1"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
@@ -30,7 +30,7 @@ func TestIndexMethods(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := fold.NewBuilder(bucket, s, fold.Options{})
+	b := runtime.NewBuilder(bucket, s, runtime.Options{})
 	items, err := indexv1fold.RegisterItem(b)
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +70,7 @@ func TestIndexMethods(t *testing.T) {
 	}
 
 	type rows = iter.Seq2[indexv1fold.ItemRow, error]
-	at, span := fold.TimeOf(seen), fold.SpanOf(left)
+	at, span := runtime.TimeOf(seen), runtime.SpanOf(left)
 	for name, c := range map[string]struct {
 		list  rows
 		count func() (uint64, error)
@@ -78,8 +78,8 @@ func TestIndexMethods(t *testing.T) {
 	}{
 		"by node":      {items.ListByNode(ctx, "n.1"), func() (uint64, error) { return items.CountByNode(ctx, "n.1") }, []string{"one.example", "two.example"}},
 		"by no node":   {items.ListByNode(ctx, "n"), func() (uint64, error) { return items.CountByNode(ctx, "n") }, nil},
-		"by times":     {items.ListByTimes(ctx, at, "n.1", span, fold.Reverse()), func() (uint64, error) { return items.CountByTimes(ctx, at, "n.1", span) }, []string{"two.example", "one.example"}},
-		"by tint":      {items.ListByTint(ctx, tintv1.Tint_TINT_RED, true, fold.Limit(1)), func() (uint64, error) { return 1, nil }, []string{"one.example"}},
+		"by times":     {items.ListByTimes(ctx, at, "n.1", span, runtime.Reverse()), func() (uint64, error) { return items.CountByTimes(ctx, at, "n.1", span) }, []string{"two.example", "one.example"}},
+		"by tint":      {items.ListByTint(ctx, tintv1.Tint_TINT_RED, true, runtime.Limit(1)), func() (uint64, error) { return 1, nil }, []string{"one.example"}},
 		"by numbers":   {items.ListByNumbers(ctx, -1, -42, 7, 1<<63), func() (uint64, error) { return items.CountByNumbers(ctx, -1, -42, 7, 1<<63) }, []string{"one.example", "two.example"}},
 		"by tag":       {items.ListByTag(ctx, "a"), func() (uint64, error) { return items.CountByTag(ctx, "a") }, []string{"one.example"}},
 		"by same":      {items.ListBySame(ctx, "x", "y"), func() (uint64, error) { return items.CountBySame(ctx, "x", "y") }, []string{"one.example"}},
@@ -121,8 +121,8 @@ func TestIndexMethods(t *testing.T) {
 	if n, err := unordered.CountByOwner(ctx, "me"); err != nil || n != 1 {
 		t.Errorf("by owner: %d %v", n, err)
 	}
-	for _, err := range items.ListByTimes(ctx, fold.Time{Nanos: -1}, "", span) {
-		if !errors.As(err, new(*fold.Rejection)) {
+	for _, err := range items.ListByTimes(ctx, runtime.Time{Nanos: -1}, "", span) {
+		if !errors.As(err, new(*runtime.Rejection)) {
 			t.Errorf("by no time: %v", err)
 		}
 	}

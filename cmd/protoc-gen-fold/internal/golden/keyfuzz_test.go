@@ -13,13 +13,13 @@ import (
 	palettev1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/palette/v1"
 	typesv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/types/v1"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/types/v1/typesv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // codec takes one key type through both directions.
 type codec[K interface {
 	comparable
-	fold.Key
+	runtime.Key
 }] struct {
 	parse func(string) (K, error)
 	// compare is nil when the keys are not in the order of their fields.
@@ -104,8 +104,8 @@ func uuid(s string) (id [16]byte) {
 }
 
 // instant returns a time of any second, with its nanoseconds in range.
-func instant(seconds, nanos int64) fold.Time {
-	return fold.Time{Seconds: seconds, Nanos: int32(uint64(nanos) % 1_000_000_000)}
+func instant(seconds, nanos int64) runtime.Time {
+	return runtime.Time{Seconds: seconds, Nanos: int32(uint64(nanos) % 1_000_000_000)}
 }
 
 // checkTypes checks the keys of the further types.
@@ -116,10 +116,10 @@ func checkTypes(t *testing.T, s, u string, i, j int64) {
 	b := keysv1fold.PlainKey{I32: int32(j), I64: i, U32: uint32(i), U64: uint64(j), Color: keysv1.Color(j), Name: names[uint64(j)%4]}
 	plains.check(t, a, b)
 	x, y := instant(i, j), instant(j, i)
-	moments.check(t, keysv1fold.MomentKey{ID: uuid(s), Raw: uuid(u), At: x, InnerTook: fold.Span(y)}, keysv1fold.MomentKey{ID: uuid(u), Raw: uuid(u), At: y, InnerTook: fold.Span(x)})
-	moments.check(t, keysv1fold.MomentKey{At: x, InnerTook: fold.Span(x)}, keysv1fold.MomentKey{At: x, InnerTook: fold.Span(y)})
+	moments.check(t, keysv1fold.MomentKey{ID: uuid(s), Raw: uuid(u), At: x, InnerTook: runtime.Span(y)}, keysv1fold.MomentKey{ID: uuid(u), Raw: uuid(u), At: y, InnerTook: runtime.Span(x)})
+	moments.check(t, keysv1fold.MomentKey{At: x, InnerTook: runtime.Span(x)}, keysv1fold.MomentKey{At: x, InnerTook: runtime.Span(y)})
 	leases.check(t, keysv1fold.LeaseKey{Region: "r", Tenant: s, Digest: u, Since: x, Path: s}, keysv1fold.LeaseKey{Region: "r", Tenant: s, Digest: s, Since: x, Path: u})
-	leases.check(t, keysv1fold.LeaseKey{Region: "r", Since: x, TTL: fold.Span(y), Path: s}, keysv1fold.LeaseKey{Region: "r", Since: x, TTL: fold.Span(x), Path: u})
+	leases.check(t, keysv1fold.LeaseKey{Region: "r", Since: x, TTL: runtime.Span(y), Path: s}, keysv1fold.LeaseKey{Region: "r", Since: x, TTL: runtime.Span(x), Path: u})
 	leases.check(t, keysv1fold.LeaseKey{Region: "r", Path: s}, keysv1fold.LeaseKey{Region: "r", Path: u})
 	blobs.check(t, keysv1fold.BlobKey{ID: uuid(s), On: i > j, I64: i, Text: u}, keysv1fold.BlobKey{ID: uuid(u), On: j > i, I32: int32(j), U32: uint32(i), U64: uint64(j), Text: s})
 }
@@ -169,7 +169,7 @@ func FuzzGeneratedParsers(f *testing.F) {
 	})
 }
 
-func rewrites[K fold.Key](t *testing.T, key string, parse func(string) (K, error)) {
+func rewrites[K runtime.Key](t *testing.T, key string, parse func(string) (K, error)) {
 	t.Helper()
 	k, err := parse(key)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/fill/gen/fill/v1/fillv1fold"
 	keysv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/keys/gen/keys/v1"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/keys/gen/keys/v1/keysv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 const uuidText = "01234567-89ab-cdef-0123-456789abcdef"
@@ -35,7 +35,7 @@ func TestKeyTypes(t *testing.T) {
 	checkTable(t, moment, "moment."+uuidText+"."+uuidText+".nz7250000000.nz7500000000",
 		keysv1fold.MomentKeyOf, keysv1fold.ParseMomentKey, keysv1fold.ParseMoment)
 	k, err := keysv1fold.MomentKeyOf(moment)
-	want := keysv1fold.MomentKey{ID: uuidBytes, Raw: uuidBytes, At: fold.TimeOf(before), InnerTook: fold.SpanOf(-1500 * time.Millisecond)}
+	want := keysv1fold.MomentKey{ID: uuidBytes, Raw: uuidBytes, At: runtime.TimeOf(before), InnerTook: runtime.SpanOf(-1500 * time.Millisecond)}
 	if err != nil || k != want || !k.At.AsTime().Equal(before) || k.InnerTook.AsDuration() != -1500*time.Millisecond {
 		t.Errorf("key %+v, %v, want %+v", k, err, want)
 	}
@@ -56,25 +56,25 @@ func TestKeyTypesRefused(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		spoil func(*keysv1.Moment)
-		code  fold.RejectCode
+		code  runtime.RejectCode
 		field string
 	}{
-		{"no uuid", func(m *keysv1.Moment) { m.Id = "" }, fold.KeySegment, "id"},
-		{"upper-case uuid", func(m *keysv1.Moment) { m.Id = "01234567-89AB-cdef-0123-456789abcdef" }, fold.KeyNotCanonical, "id"},
-		{"uuid in braces", func(m *keysv1.Moment) { m.Id = "{" + uuidText + "}" }, fold.KeySegment, "id"},
-		{"short bytes", func(m *keysv1.Moment) { m.Raw = m.Raw[:15] }, fold.KeySegment, "raw"},
-		{"no bytes", func(m *keysv1.Moment) { m.Raw = nil }, fold.KeySegment, "raw"},
-		{"no instant", func(m *keysv1.Moment) { m.At = nil }, fold.KeyFieldUnset, "at"},
-		{"nanoseconds backwards", func(m *keysv1.Moment) { m.At.Nanos = -1 }, fold.KeySegment, "at"},
-		{"a second of nanoseconds", func(m *keysv1.Moment) { m.At.Nanos = 1_000_000_000 }, fold.KeySegment, "at"},
-		{"no length of time", func(m *keysv1.Moment) { m.Inner.Took = nil }, fold.KeyFieldUnset, "inner.took"},
-		{"two signs", func(m *keysv1.Moment) { m.Inner.Took.Nanos = -1 }, fold.KeySegment, "inner.took"},
-		{"too short to say", func(m *keysv1.Moment) { m.Inner.Took = &durationpb.Duration{Seconds: -1 << 63, Nanos: -1} }, fold.KeySegment, "inner.took"},
+		{"no uuid", func(m *keysv1.Moment) { m.Id = "" }, runtime.KeySegment, "id"},
+		{"upper-case uuid", func(m *keysv1.Moment) { m.Id = "01234567-89AB-cdef-0123-456789abcdef" }, runtime.KeyNotCanonical, "id"},
+		{"uuid in braces", func(m *keysv1.Moment) { m.Id = "{" + uuidText + "}" }, runtime.KeySegment, "id"},
+		{"short bytes", func(m *keysv1.Moment) { m.Raw = m.Raw[:15] }, runtime.KeySegment, "raw"},
+		{"no bytes", func(m *keysv1.Moment) { m.Raw = nil }, runtime.KeySegment, "raw"},
+		{"no instant", func(m *keysv1.Moment) { m.At = nil }, runtime.KeyFieldUnset, "at"},
+		{"nanoseconds backwards", func(m *keysv1.Moment) { m.At.Nanos = -1 }, runtime.KeySegment, "at"},
+		{"a second of nanoseconds", func(m *keysv1.Moment) { m.At.Nanos = 1_000_000_000 }, runtime.KeySegment, "at"},
+		{"no length of time", func(m *keysv1.Moment) { m.Inner.Took = nil }, runtime.KeyFieldUnset, "inner.took"},
+		{"two signs", func(m *keysv1.Moment) { m.Inner.Took.Nanos = -1 }, runtime.KeySegment, "inner.took"},
+		{"too short to say", func(m *keysv1.Moment) { m.Inner.Took = &durationpb.Duration{Seconds: -1 << 63, Nanos: -1} }, runtime.KeySegment, "inner.took"},
 	} {
 		m := good()
 		c.spoil(m)
 		k, err := keysv1fold.MomentKeyOf(m)
-		var rej *fold.Rejection
+		var rej *runtime.Rejection
 		if !errors.As(err, &rej) || rej.Code != c.code || rej.Field != c.field || k != (keysv1fold.MomentKey{}) {
 			t.Errorf("%s: %v, %v, want %v of %s", c.name, k, err, c.code, c.field)
 		}
@@ -83,22 +83,22 @@ func TestKeyTypesRefused(t *testing.T) {
 		}
 	}
 	_, err := keysv1fold.PlainKey{Name: 99}.AppendKey(nil)
-	var rej *fold.Rejection
-	if !errors.As(err, &rej) || rej.Code != fold.KeySegment || rej.Field != "name" {
+	var rej *runtime.Rejection
+	if !errors.As(err, &rej) || rej.Code != runtime.KeySegment || rej.Field != "name" {
 		t.Errorf("a number without a name: %v", err)
 	}
-	for key, code := range map[string]fold.RejectCode{
-		"plain.07.0.0.0.0.COLOR_RED":                                         fold.KeyNotCanonical,
-		"plain.-0.0.0.0.0.COLOR_RED":                                         fold.KeyNotCanonical,
-		"plain.2147483648.0.0.0.0.COLOR_RED":                                 fold.KeySegment,
-		"plain.0.0.-1.0.0.COLOR_RED":                                         fold.KeySegment,
-		"plain.0.0.0.0.0.COLOR_GREEN":                                        fold.KeySegment,
-		"plain.0.0.0.0.0.color_red":                                          fold.KeySegment,
-		"plain.0.0.0.0.0.3":                                                  fold.KeySegment,
-		"plain.0.0.0.0.COLOR_RED":                                            fold.KeyNoPattern,
-		"moment." + uuidText + ".01234567.pa0000000000.pa0000000000":         fold.KeySegment,
-		"moment." + uuidText + "." + uuidText + ".pa0.pa0000000000":          fold.KeySegment,
-		"moment." + uuidText + "." + uuidText + ".pb00000000000.pa000000000": fold.KeyNotCanonical,
+	for key, code := range map[string]runtime.RejectCode{
+		"plain.07.0.0.0.0.COLOR_RED":                                         runtime.KeyNotCanonical,
+		"plain.-0.0.0.0.0.COLOR_RED":                                         runtime.KeyNotCanonical,
+		"plain.2147483648.0.0.0.0.COLOR_RED":                                 runtime.KeySegment,
+		"plain.0.0.-1.0.0.COLOR_RED":                                         runtime.KeySegment,
+		"plain.0.0.0.0.0.COLOR_GREEN":                                        runtime.KeySegment,
+		"plain.0.0.0.0.0.color_red":                                          runtime.KeySegment,
+		"plain.0.0.0.0.0.3":                                                  runtime.KeySegment,
+		"plain.0.0.0.0.COLOR_RED":                                            runtime.KeyNoPattern,
+		"moment." + uuidText + ".01234567.pa0000000000.pa0000000000":         runtime.KeySegment,
+		"moment." + uuidText + "." + uuidText + ".pa0.pa0000000000":          runtime.KeySegment,
+		"moment." + uuidText + "." + uuidText + ".pb00000000000.pa000000000": runtime.KeyNotCanonical,
 	} {
 		_, errPlain := keysv1fold.ParsePlainKey(key)
 		_, errMoment := keysv1fold.ParseMomentKey(key)
@@ -116,7 +116,7 @@ func TestKeyTypesRefused(t *testing.T) {
 func TestKeyOnlyParts(t *testing.T) {
 	const key = "lease.eu-west-1.t.00FF.pa1000000000.nz9000000000.a.b"
 	want := keysv1fold.LeaseKey{
-		Region: "eu-west-1", Tenant: "t", Digest: "\x00\xFF", Since: fold.Time{Seconds: 1}, TTL: fold.SpanOf(-time.Second), Path: "a/b",
+		Region: "eu-west-1", Tenant: "t", Digest: "\x00\xFF", Since: runtime.Time{Seconds: 1}, TTL: runtime.SpanOf(-time.Second), Path: "a/b",
 	}
 	k, err := keysv1fold.ParseLeaseKey("lease.eu-west-1.t.00FF.pa1000000000.nz8000000000.a.b")
 	if err != nil || k != want || k.String() != "lease.eu-west-1.t.00FF.pa1000000000.nz8000000000.a.b" {
@@ -131,11 +131,11 @@ func TestKeyOnlyParts(t *testing.T) {
 		t.Errorf("entry: %v, %v", ev, rej)
 	}
 	lease.Tenant = proto.String("u")
-	if _, rej := keysv1fold.ParseLease(put(t, k.String(), lease)); rej == nil || rej.Code != fold.KeyValueMismatch || rej.Field != "tenant" {
+	if _, rej := keysv1fold.ParseLease(put(t, k.String(), lease)); rej == nil || rej.Code != runtime.KeyValueMismatch || rej.Field != "tenant" {
 		t.Errorf("another tenant: %v", rej)
 	}
 	lease.Tenant = nil
-	if _, rej := keysv1fold.ParseLease(put(t, k.String(), lease)); rej == nil || rej.Code != fold.KeyFieldUnset || rej.Field != "tenant" {
+	if _, rej := keysv1fold.ParseLease(put(t, k.String(), lease)); rej == nil || rej.Code != runtime.KeyFieldUnset || rej.Field != "tenant" {
 		t.Errorf("no tenant: %v", rej)
 	}
 	blob := keysv1fold.BlobKey{ID: uuidBytes, On: true, I32: -1, I64: -1, U32: 1, U64: 1, Text: "é"}
@@ -151,7 +151,7 @@ func TestKeyOnlyParts(t *testing.T) {
 		t.Errorf("filled: %v, %v", mixed, rej)
 	}
 	for _, c := range []struct{ got, want string }{
-		{keysv1fold.LeaseByRegionTenantDigestSince("r", "t", "\xAB", fold.Time{Nanos: 5}).String(), "lease.r.t.AB.pa0000000005."},
+		{keysv1fold.LeaseByRegionTenantDigestSince("r", "t", "\xAB", runtime.Time{Nanos: 5}).String(), "lease.r.t.AB.pa0000000005."},
 		{keysv1fold.BlobByIDOnI32I64(uuidBytes, false, 0, -3).String(), "blob." + uuidText + ".0.pa0.-3."},
 	} {
 		if c.got != c.want {
@@ -213,7 +213,7 @@ func TestKeyTypeAllocations(t *testing.T) {
 	buf := make([]byte, 0, 512)
 	var err error
 	plain := keysv1fold.PlainKey{I32: -7, I64: 1 << 40, U32: 9, U64: 1 << 63, Color: keysv1.Color_COLOR_DARK, Name: keysv1.Color_COLOR_RED}
-	moment := keysv1fold.MomentKey{ID: uuidBytes, Raw: uuidBytes, At: fold.TimeOf(before), InnerTook: fold.SpanOf(time.Second)}
+	moment := keysv1fold.MomentKey{ID: uuidBytes, Raw: uuidBytes, At: runtime.TimeOf(before), InnerTook: runtime.SpanOf(time.Second)}
 	lease := keysv1fold.LeaseKey{Region: "eu", Tenant: "t.u", Digest: "\x00\xFF", Path: "a/b.c"}
 	blob := keysv1fold.BlobKey{ID: uuidBytes, I64: -5, Text: "abc"}
 	allocs("append plain", 0, func() { buf, err = plain.AppendKey(buf[:0]) })

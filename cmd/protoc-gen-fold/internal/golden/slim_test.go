@@ -11,12 +11,12 @@ import (
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/shapes/gen/shapes/v1/shapesv1tables"
 	palettev1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/palette/v1"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/types/v1/typesv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // allocates checks allocations: none for writing a key into a buffer, its bytes for a new prefix, and for reading a key only the
 // strings with escapes.
-func allocates[K fold.Key](t *testing.T, k K, tokens int, strings float64, parse func(string) (K, error)) {
+func allocates[K runtime.Key](t *testing.T, k K, tokens int, strings float64, parse func(string) (K, error)) {
 	t.Helper()
 	buf, err := k.AppendKey(make([]byte, 0, 512))
 	if err != nil {
@@ -28,14 +28,14 @@ func allocates[K fold.Key](t *testing.T, k K, tokens int, strings float64, parse
 		t.Errorf("%s: read as %#v, %v", key, back, err)
 	}
 	appendKey := k.AppendKey
-	var prefix fold.Prefix[K]
+	var prefix runtime.Prefix[K]
 	for _, c := range []struct {
 		what string
 		want float64
 		f    func()
 	}{
 		{"append", 0, func() { buf, err = appendKey(buf[:0]) }},
-		{"prefix", 1, func() { prefix = fold.PrefixOf(k, tokens) }},
+		{"prefix", 1, func() { prefix = runtime.PrefixOf(k, tokens) }},
 		{"parse", strings, func() { k, err = parse(key) }},
 	} {
 		if got := testing.AllocsPerRun(200, c.f); got > c.want || err != nil {
@@ -54,7 +54,7 @@ func TestAllocationsOfEveryKind(t *testing.T) {
 	allocates(t, typesv1fold.WideKey{I32: -1, I64: 1 << 40, U32: 0xABCDEF, U64: 1 << 63}, 2, 0, typesv1fold.ParseWideKey)
 	allocates(t, typesv1fold.ChoiceKey{On: true, Color: palettev1.Color_COLOR_DARK, Size: 999, Hue: -77777}, 2, 0, typesv1fold.ParseChoiceKey)
 	allocates(t, keysv1fold.PlainKey{I32: -777, I64: 1 << 40, U32: 999, U64: 1 << 63, Color: 1234, Name: keysv1.Color_COLOR_RED}, 2, 0, keysv1fold.ParsePlainKey)
-	allocates(t, keysv1fold.MomentKey{ID: uuidBytes, Raw: uuidBytes, At: fold.Time{Seconds: 1 << 30, Nanos: 7}, InnerTook: fold.Span{Seconds: -5}}, 1, 0, keysv1fold.ParseMomentKey)
+	allocates(t, keysv1fold.MomentKey{ID: uuidBytes, Raw: uuidBytes, At: runtime.Time{Seconds: 1 << 30, Nanos: 7}, InnerTook: runtime.Span{Seconds: -5}}, 1, 0, keysv1fold.ParseMomentKey)
 	allocates(t, shapesv1tables.BlobKey{Owner: "o", Path: "p"}, 3, 1, shapesv1tables.ParseBlobKey)
 }
 
@@ -68,13 +68,13 @@ func TestPrefixOfWhatCanNotBeWritten(t *testing.T) {
 	if bad.String() != "" {
 		t.Errorf("prefix %q", bad)
 	}
-	table, err := typesv1fold.RegisterText(fold.NewBuilder(nil, nil, fold.Options{Bucket: "types"}))
+	table, err := typesv1fold.RegisterText(runtime.NewBuilder(nil, nil, runtime.Options{Bucket: "types"}))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, err := range table.List(t.Context(), bad) {
-		var rej *fold.Rejection
-		if !errors.As(err, &rej) || rej.Code != fold.KeySegment || rej.Field != "verbatim" {
+		var rej *runtime.Rejection
+		if !errors.As(err, &rej) || rej.Code != runtime.KeySegment || rej.Field != "verbatim" {
 			t.Errorf("List: %v", err)
 		}
 		return
@@ -92,9 +92,9 @@ func TestLiterals(t *testing.T) {
 		if (err == nil) != ok || !ok && k != (shapesv1tables.MetaKey{}) {
 			t.Errorf("%s: %#v %v", key, k, err)
 		}
-		var rej *fold.Rejection
-		if !ok && (!errors.As(err, &rej) || rej.Code != fold.KeyNoPattern) {
-			t.Errorf("%s: %v, want %v", key, err, fold.KeyNoPattern)
+		var rej *runtime.Rejection
+		if !ok && (!errors.As(err, &rej) || rej.Code != runtime.KeyNoPattern) {
+			t.Errorf("%s: %v, want %v", key, err, runtime.KeyNoPattern)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
@@ -25,9 +25,9 @@ func must[T any](v T, err error) T {
 }
 
 type job struct {
-	builder *fold.Builder
-	copy    fold.Bucket
-	name    fold.WriterOption
+	builder *runtime.Builder
+	copy    runtime.Bucket
+	name    runtime.WriterOption
 	tables  []func()
 }
 
@@ -35,20 +35,20 @@ func open(name string) *job {
 	js := must(must(natskv.Connect(ctx, natskv.ConnectOptions{URL: os.Args[1]})).JetStream())
 	bucket := must(natskv.Bind(ctx, js, name, natskv.BucketConfig{}))
 	return &job{
-		builder: fold.NewBuilder(bucket, must(logstore.Open(name+".log", logstore.Options{})), fold.Options{}),
+		builder: runtime.NewBuilder(bucket, must(logstore.Open(name+".log", logstore.Options{})), runtime.Options{}),
 		copy:    must(natskv.Bind(ctx, js, name+"-copy", natskv.BucketConfig{})),
-		name:    fold.WithLogicalBucket(name),
+		name:    runtime.WithLogicalBucket(name),
 	}
 }
 
-type table[K fold.Key, V proto.Message] interface {
+type table[K runtime.Key, V proto.Message] interface {
 	Get(context.Context, K) (V, bool, error)
-	List(context.Context, fold.Prefix[K], ...fold.ReadOption) fold.Rows[K, V]
-	Count(context.Context, fold.Prefix[K]) (uint64, error)
-	Rejected(context.Context) iter.Seq2[*fold.Rejection, error]
+	List(context.Context, runtime.Prefix[K], ...runtime.ReadOption) runtime.Rows[K, V]
+	Count(context.Context, runtime.Prefix[K]) (uint64, error)
+	Rejected(context.Context) iter.Seq2[*runtime.Rejection, error]
 }
 
-func add[K fold.Key, V proto.Message](j *job, t table[K, V], all fold.Prefix[K], mutate func(context.Context, K, func(V, bool) (V, error)) (fold.Rev[K], error)) {
+func add[K runtime.Key, V proto.Message](j *job, t table[K, V], all runtime.Prefix[K], mutate func(context.Context, K, func(V, bool) (V, error)) (runtime.Rev[K], error)) {
 	j.tables = append(j.tables, func() {
 		left := must(t.Count(ctx, all))
 		for row, err := range t.List(ctx, all) {

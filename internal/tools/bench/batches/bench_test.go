@@ -15,7 +15,7 @@ import (
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -142,7 +142,7 @@ func plan(b *testing.B, bucket *natskv.Bucket) func() int {
 // closeSession deletes as a cleaner does.
 func closeSession(b *testing.B, bucket *natskv.Bucket) func() int {
 	store := testkit.Value(logstore.Open(b.TempDir()+"/fold", logstore.Options{}))
-	builder := fold.NewBuilder(bucket, store, fold.Options{KeepRetrying: true, Logger: slog.New(slog.DiscardHandler)})
+	builder := runtime.NewBuilder(bucket, store, runtime.Options{KeepRetrying: true, Logger: slog.New(slog.DiscardHandler)})
 	testkit.Value(ownedv1fold.RegisterTunnel(builder))
 	node := testkit.Value(builder.Start(b.Context()))
 	session := testkit.Value(node.OpenSession(b.Context(), time.Minute, nil))

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"runtime"
+	goruntime "runtime"
 	"slices"
 	"sync/atomic"
 	"syscall"
@@ -21,7 +21,7 @@ import (
 	"github.com/typedfold/fold/client"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
@@ -110,7 +110,7 @@ func (s *side) projected(ctx context.Context, f func(*tf.HitsProjection) error) 
 	if err != nil {
 		return err
 	}
-	o := fold.ProjectionOptions{Options: fold.Options{Logger: slog.New(slog.DiscardHandler)}}
+	o := runtime.ProjectionOptions{Options: runtime.Options{Logger: slog.New(slog.DiscardHandler)}}
 	p, err := tf.ProjectHits(ctx, tf.NewHitsStream(c, s.addr), store, countHit, o)
 	if err != nil {
 		return errors.Join(err, store.Close())
@@ -141,7 +141,7 @@ func (s *side) projectHits(ctx context.Context) (r result, err error) {
 func peakMB() float64 {
 	var u syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
-	if runtime.GOOS == "darwin" {
+	if goruntime.GOOS == "darwin" {
 		return float64(u.Maxrss) / 1e6
 	}
 	return float64(u.Maxrss) * 1024 / 1e6

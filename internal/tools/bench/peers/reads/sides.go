@@ -24,7 +24,7 @@ import (
 
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
-	fold "github.com/typedfold/fold/runtime"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
@@ -77,9 +77,9 @@ func openStore() *pebblestore.Store {
 }
 
 // openFold returns a fold that has caught up.
-func openFold(s *pebblestore.Store) (*routesv1fold.RouteTable, *fold.Fold) {
+func openFold(s *pebblestore.Store) (*routesv1fold.RouteTable, *runtime.Fold) {
 	bucket := must(natskv.Bind(ctx, must(jetstream.New(must(nats.Connect(*url)))), "edge", natskv.BucketConfig{}))
-	b := fold.NewBuilder(bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)})
+	b := runtime.NewBuilder(bucket, s, runtime.Options{Logger: slog.New(slog.DiscardHandler)})
 	routes := must(routesv1fold.RegisterRoute(b))
 	f := must(b.Start(ctx))
 	check(f.WaitHydrated(ctx))

@@ -2,12 +2,17 @@ package lint
 
 import (
 	"fmt"
+	"go/parser"
+	"go/token"
 	"maps"
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // testKits are packages for tests: of this repository, and of those who write an adapter or a store.
@@ -69,6 +74,32 @@ func upward(at string, p *pkg) (problems []string) {
 		}
 	}
 	return problems
+}
+
+// oldPrograms stand for the code of users, as it was written for a release.
+var oldPrograms = []string{"cmd/protoc-gen-fold/internal/testdata/released", "internal/proof/compat/testdata"}
+
+// The root package and package runtime are both named fold in Go. In this repository, fold.X is always the root's.
+func TestRuntimeHasOneName(t *testing.T) {
+	imports := 0
+	for _, file := range repoFiles(t) {
+		if path.Ext(file) != ".go" || under(file, oldPrograms...) {
+			continue
+		}
+		parsed := testkit.Value(parser.ParseFile(token.NewFileSet(), file, read(t, file), parser.ImportsOnly))
+		for _, i := range parsed.Imports {
+			if i.Path.Value != strconv.Quote(module+"/runtime") {
+				continue
+			}
+			imports++
+			if i.Name == nil || i.Name.Name != "runtime" {
+				t.Errorf("%s: write the import as runtime %s, and Go's own as goruntime", file, i.Path.Value)
+			}
+		}
+	}
+	if imports == 0 {
+		t.Error("no import of package runtime was found")
+	}
 }
 
 func TestRuntimeHasNoAdapters(t *testing.T) {

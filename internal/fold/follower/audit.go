@@ -82,7 +82,7 @@ func (f *Follower) auditPause() time.Duration {
 
 func (f *Follower) armAudit() {
 	if f.auditEvery() >= 0 {
-		f.audits.timer = time.AfterFunc(f.auditPause(), func() { f.post(event{in: machine.TimerFired{Timer: machine.TimerAudit}}) })
+		f.audits.timer = time.AfterFunc(f.auditPause(), func() { f.post(input{machine.TimerFired{Timer: machine.TimerAudit}}) })
 	}
 }
 
@@ -98,7 +98,7 @@ func (f *Follower) hurryAudit() {
 }
 
 // askAudit requests an urgent audit although none may be pending.
-func (f *Follower) askAudit() { f.post(event{in: machine.RetentionRead{Audit: true}, urgent: true}) }
+func (f *Follower) askAudit() { f.post(auditWanted{machine.RetentionRead{Audit: true}}) }
 
 func (f *Follower) startAudit(e machine.Audit) {
 	a := &f.audits
@@ -120,7 +120,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 		report := &repair.Report{}
 		out, err := auditor.Audit(ctx, q, report)
 		if report.Evicted {
-			f.post(event{in: machine.RetentionRead{Evicted: true}})
+			f.post(input{machine.RetentionRead{Evicted: true}})
 		}
 		if out.SettleErr != nil {
 			a.lookAgain.Store(true)
@@ -130,7 +130,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 		if errors.Is(err, kv.ErrLogRewound) || errors.Is(err, kv.ErrLogReplaced) {
 			in.Contradiction = err
 		}
-		f.post(event{in: in, report: report})
+		f.post(auditEnded{in, report})
 	})
 }
 
@@ -144,7 +144,7 @@ func (f *Follower) endAudit() {
 	}
 }
 
-func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
+func (f *Follower) audited(in machine.Audited, report *repair.Report) machine.Input {
 	a := &f.audits
 	if in.Err == nil && !in.Unproven && f.missedEviction(f.repairs.startedAt) {
 		in.Err = errEvictedSince
@@ -163,10 +163,10 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 	}
 	a.stop, a.ended = nil, time.Now()
 	a.running.Store(false)
-	if ev.report != nil {
-		a.took = ev.report.Ended.Sub(ev.report.Began)
+	if report != nil {
+		a.took = report.Ended.Sub(report.Began)
 	}
-	f.logReport(&f.draft.Audit, ev.report, f.cfg.Events.AuditDone, "audit", in.Err)
+	f.logReport(&f.draft.Audit, report, f.cfg.Events.AuditDone, "audit", in.Err)
 	if succeeded {
 		f.late.caughtUp.Store(a.ended.Add(-a.took).UnixNano())
 	}

@@ -29,7 +29,7 @@ func (f *Follower) WaitStarted(ctx context.Context, audit bool) {
 	}
 	f.awaitFewListings(ctx)
 	f.audits.awaited.Store(true)
-	f.post(event{in: in, urgent: true})
+	f.post(auditWanted{in})
 	for s := before; s.Audit == before.Audit && s.watch != nil && s.Failures == 0; s = f.Status() {
 		if backoff.Sleep(ctx, 20*time.Millisecond) != nil {
 			return

@@ -3,7 +3,7 @@
 //
 // The order of things is decided in the machine, which has no goroutines, so that the model checker can run it through every
 // interleaving. This package adds concurrency without adding orders: whatever happens elsewhere reaches the machine as an
-// event in one inbox.
+// event in one inbox (event.go).
 //
 // # Goroutines
 //

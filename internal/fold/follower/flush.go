@@ -33,7 +33,7 @@ type flushState struct {
 func (f *Follower) worker() {
 	defer close(f.workerDone)
 	for job := range f.work {
-		f.post(event{in: job()})
+		f.post(jobEnded{job()})
 	}
 }
 

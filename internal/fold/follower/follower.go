@@ -9,7 +9,6 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/settle"
-	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -79,26 +78,6 @@ type Follower struct {
 	inherited machine.Raised // the doubts that the store held at the start
 
 	transience transientRecord
-}
-
-// event is an input of the machine, with the data that the machine does not see.
-type event struct {
-	in        machine.Input
-	batch     *Batch       // with Received and Injected
-	watch     *openWatch   // with Opened
-	watermark kv.Watermark // with WatchEnded
-
-	report   *repair.Report  // of a repair or an audit that has ended
-	refusal  error           // without an input: see awaitRemedy
-	permit   repair.Permit   // with a refusal: the one that the repair had
-	queuedAt uint64          // without an input or a refusal: the log's head, when the fold begins to wait for its turn
-	outcome  *repair.Outcome // with a Repaired that has no error
-	from     injector        // with Injected
-	swept    bool            // without an input: the first sweep of a watch has ended
-	retried  bool            // without an input: the rejected values have been tried again
-	lost     bool            // with Opened and Received: deletes up to there may have been evicted unseen
-	late     trim.Gap        // with Opened and Received: skipped revisions that must be checked, if any
-	urgent   bool            // the audit that the input calls for is urgent
 }
 
 // New returns a Follower that does nothing until Run.
@@ -215,7 +194,7 @@ func (f *Follower) loop() error {
 		select {
 		case ev := <-f.inbox:
 			step.Start(CallCallback)
-			if in, ok := f.handle(ev); ok {
+			if in := ev.handle(f); in != nil {
 				effects = m.Step(in, effects)
 			}
 		case <-quit:
@@ -263,68 +242,6 @@ func endsWithin(done <-chan struct{}, d time.Duration) bool {
 	case <-t.C:
 		return false
 	}
-}
-
-// handle records an event's data and returns the input for the machine, or false if the event is dropped.
-func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
-	if ev.urgent || ev.lost {
-		f.hurryAudit()
-	}
-	switch in := ev.in.(type) {
-	case nil:
-		if ev.refusal != nil {
-			f.refused(ev)
-		} else if ev.retried {
-			f.retry = nil
-			f.becomeLoaded()
-		} else if ev.swept {
-			f.becomeLoaded()
-		} else { // a watch did open, so earlier failures are over
-			f.clearRefusal()
-			f.draft.WatchErr, f.draft.Head = nil, max(f.draft.Head, ev.queuedAt)
-		}
-		return nil, false
-	case machine.Opened:
-		f.opened(ev.watch)
-		in.Evicts = ev.watch.reading.info.Retention.EvictsCurrentValues
-		if ev.lost {
-			in.Doubts.UnmarkedTo = in.Head
-		}
-		in.Doubts.Gap = f.lateGap(ev.late, f.draft.Settled)
-		return in, true
-	case machine.OpenFailed:
-		f.lost("opening the watch failed", in.Err)
-	case machine.WatchEnded:
-		f.lostAt, f.watermark = time.Now(), ev.watermark
-		f.lost("watch lost", in.Err)
-	case machine.Received:
-		f.repairs.futile = 0
-		in.Batch.ID = f.register(ev.batch)
-		f.draft.Head = max(f.draft.Head, in.Batch.High.Seq(), in.Batch.Frontier)
-		if ev.lost {
-			in.Doubts.UnmarkedTo = f.draft.Head
-		}
-		in.Doubts.Gap = f.lateGap(ev.late, f.draft.Settled)
-		return in, true
-	case machine.Injected:
-		if err := f.superseded(ev.from); err != nil {
-			ev.batch.injected.end(err)
-			return nil, false
-		}
-		in.Batch.ID = f.register(ev.batch)
-		return in, true
-	case machine.Repaired:
-		return f.repaired(in, ev), true
-	case machine.RepairFailed:
-		f.repairFailed(in, ev)
-	case machine.Audited:
-		return f.audited(in, ev), true
-	case machine.HooksDone:
-		f.attemptDone(in.Err)
-	case machine.StoreDone:
-		f.attemptDone(in.Err)
-	}
-	return ev.in, true
 }
 
 func (f *Follower) opened(ow *openWatch) {
@@ -421,7 +338,7 @@ func (f *Follower) arm(a machine.Arm) {
 	}
 	f.wg.Go(func() {
 		if backoff.Sleep(f.ctx, d) == nil {
-			f.post(event{in: machine.TimerFired{Timer: a.Timer}})
+			f.post(input{machine.TimerFired{Timer: a.Timer}})
 		}
 	})
 }

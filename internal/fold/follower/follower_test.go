@@ -73,11 +73,11 @@ func TestCanceledAuditChangesNothing(t *testing.T) {
 func TestEvictionFailsRunningAudit(t *testing.T) {
 	f := notRunning(kv.Cursor{Version: kv.Revision(5), SeenEvicting: true})
 	f.repairs.startedAt = kv.CursorAt(5)
-	if in, ok := f.audited(machine.Audited{Before: 5}, event{}).(machine.Audited); !ok || !errors.Is(in.Err, errEvictedSince) {
+	if in, ok := f.audited(machine.Audited{Before: 5}, nil).(machine.Audited); !ok || !errors.Is(in.Err, errEvictedSince) {
 		t.Errorf("unaware: %+v", in)
 	}
 	f.repairs.startedAt.SeenEvicting = true
-	if in, ok := f.audited(machine.Audited{Before: 5}, event{}).(machine.Audited); !ok || in.Err != nil {
+	if in, ok := f.audited(machine.Audited{Before: 5}, nil).(machine.Audited); !ok || in.Err != nil {
 		t.Errorf("aware: %+v", in)
 	}
 }
@@ -102,7 +102,7 @@ func TestRepairDropsWatermark(t *testing.T) {
 func TestOnlyRelistLowersHead(t *testing.T) {
 	f := notRunning(kv.CursorAt(5))
 	open := func(after kv.Cursor, head uint64) {
-		f.handle(event{in: machine.Opened{Head: head}, watch: &openWatch{reading: &reading{info: kv.LogInfo{Last: head}}, after: after}})
+		watchOpened{in: machine.Opened{Head: head}, watch: &openWatch{reading: &reading{info: kv.LogInfo{Last: head}}, after: after}}.handle(f)
 	}
 	open(kv.Cursor{}, 9)
 	open(kv.CursorAt(5), 7) // an answer of a replica that is behind
@@ -122,12 +122,12 @@ func TestFrontierBeforeErrorCounts(t *testing.T) {
 	unsealed := func() protocol.MarkerRules { return protocol.MarkerRules{Purge: true} }
 	ow := &openWatch{w: w, reading: &reading{info: w.info}, reported: 5, gaps: newGapDetector(kv.OpenRequest{After: kv.CursorAt(5)}, w.info, unsealed)}
 	ask := machine.Receive{Max: 100, MaxBytes: 1 << 20, Gather: true}
-	in, ok := f.next(t.Context(), ow, ask).in.(machine.Received)
-	if !ok || in.Batch.Frontier != 9 || in.Batch.AuditReasons != kv.AuditMarkers {
-		t.Errorf("received: %t, %+v", ok, in.Batch)
+	got, ok := f.next(t.Context(), ow, ask).(batchReceived)
+	if !ok || got.in.Batch.Frontier != 9 || got.in.Batch.AuditReasons != kv.AuditMarkers {
+		t.Errorf("received: %t, %+v", ok, got.in.Batch)
 	}
-	if end, ok := f.next(t.Context(), ow, ask).in.(machine.WatchEnded); !ok || !errors.Is(end.Err, kv.ErrWatchLost) {
-		t.Errorf("ended: %t, %v", ok, end.Err)
+	if end, ok := f.next(t.Context(), ow, ask).(watchEnded); !ok || !errors.Is(end.in.Err, kv.ErrWatchLost) {
+		t.Errorf("ended: %t, %v", ok, end.in.Err)
 	}
 }
 
@@ -141,9 +141,9 @@ func TestLateUpdateNeedsAudit(t *testing.T) {
 		ow := &openWatch{w: w, reading: &reading{info: w.info}, order: orderFilter{after: 5}, gaps: newGapDetector(kv.OpenRequest{After: kv.CursorAt(5)}, w.info, f.log.markerRules)}
 		ask := machine.Receive{Max: 100, MaxBytes: 1 << 20}
 		f.next(t.Context(), ow, ask)
-		in, _ := f.next(t.Context(), ow, ask).in.(machine.Received)
-		if in.Batch.Updates != 0 || in.Batch.AuditReasons != want || strings.Contains(logged.String(), "out of order") != (want != 0) {
-			t.Errorf("revision %d after 6 and 8: %+v, logged %q", rev, in.Batch, &logged)
+		got, _ := f.next(t.Context(), ow, ask).(batchReceived)
+		if got.in.Batch.Updates != 0 || got.in.Batch.AuditReasons != want || strings.Contains(logged.String(), "out of order") != (want != 0) {
+			t.Errorf("revision %d after 6 and 8: %+v, logged %q", rev, got.in.Batch, &logged)
 		}
 	}
 }

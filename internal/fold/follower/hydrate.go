@@ -81,6 +81,6 @@ func (f *Follower) retryRejected() {
 		if err != nil {
 			f.cfg.Logger.Warn("fold: the rejected values could not be tried again", "err", err)
 		}
-		f.post(event{retried: true})
+		f.post(rejectedRetried{})
 	})
 }

@@ -43,7 +43,7 @@ func (in injector) Fold(ctx context.Context, changes []repair.Change) error {
 	for i := range changes {
 		s.Bytes += changes[i].Size()
 	}
-	if !f.post(event{in: machine.Injected{Batch: s}, batch: batch, from: in}) {
+	if !f.post(changesInjected{in: machine.Injected{Batch: s}, batch: batch, from: in}) {
 		return f.ctx.Err()
 	}
 	// Ignore ctx: the loop uses the changes until it answers or ends.

@@ -168,7 +168,7 @@ func (d *purgeDetector) act(v protocol.PurgeVerdict, removed uint64, info kv.Log
 	if routine && !keeps { // for the mirrored and owned rows; it is no reason to doubt the kept ones
 		in = machine.RetentionRead{Audit: true}
 	}
-	d.f.post(event{in: in})
+	d.f.post(input{in})
 }
 
 // maxReservedReads bounds the requests of onlyReservedChanged. An audit is about as cheap as more would be.

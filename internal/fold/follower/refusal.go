@@ -6,7 +6,6 @@ import (
 	"os"
 	"time"
 
-	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -35,7 +34,7 @@ func (f *Follower) permit() repair.Permit {
 // awaitRemedy reports a refusal, and ends the repair once another attempt may succeed. tried is the permit that the
 // refused attempt had, and refusals the number of those before it.
 func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Permit, refusals int) {
-	f.post(event{refusal: err, report: report, permit: tried})
+	f.post(repairRefused{err: err, report: report, permit: tried})
 	var again <-chan time.Time
 	if e, ok := errors.AsType[*repair.RefusedError](err); ok && e.Plan == protocol.PlanRestore {
 		again = time.After(backoff.Double(time.Second, refusals, maxRestorePause))
@@ -44,11 +43,11 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 		select {
 		case <-poll:
 			if p := f.permit(); p != tried && p != (repair.Permit{}) {
-				f.post(event{in: machine.RepairFailed{Err: errPermitted}})
+				f.post(remedyFound{errPermitted})
 				return
 			}
 		case <-again:
-			f.post(event{in: machine.RepairFailed{Err: errRestoreAgain}})
+			f.post(remedyFound{errRestoreAgain})
 			return
 		case <-f.ctx.Done():
 			return
@@ -57,16 +56,16 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 }
 
 // refused records a refusal. Only the first of a series is logged.
-func (f *Follower) refused(ev event) {
+func (f *Follower) refused(ev repairRefused) {
 	f.repairs.refusals++
 	if f.draft.Err != nil {
 		keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
 	} else {
-		f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", ev.refusal)
-		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.refusal, "hint", hintOf(ev.refusal))
+		f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", ev.err)
+		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.err, "hint", hintOf(ev.err))
 	}
-	f.draft.Err, f.draft.refusedPermit = ev.refusal, ev.permit
-	f.draft.noteLogChange(ev.refusal)
+	f.draft.Err, f.draft.refusedPermit = ev.err, ev.permit
+	f.draft.noteLogChange(ev.err)
 }
 
 func (f *Follower) clearRefusal() { f.draft.Err, f.repairs.refusals = nil, 0 }

@@ -81,7 +81,7 @@ func (f *Follower) readLog(ctx context.Context) (*reading, error) {
 	}
 	// Once a limit is removed, the rows that it evicted would look purged, to an audit and to a running repair.
 	if f.sawEviction(info) && !cursor.SeenEvicting {
-		f.post(event{in: machine.RetentionRead{Evicted: true}})
+		f.post(input{machine.RetentionRead{Evicted: true}})
 	}
 	return r, nil
 }
@@ -103,7 +103,7 @@ func Doubts(tables repair.Tables, why kv.AuditReason) kv.AuditReason {
 func (f *Follower) checkRelist() {
 	if r, err := f.readLog(f.ctx); err == nil {
 		why := Doubts(f.cfg.Tables, listingAudit(r.info))
-		f.post(event{in: machine.RetentionRead{AuditReasons: why, Head: r.info.Last, Whole: listingComplete(r.info)}})
+		f.post(input{machine.RetentionRead{AuditReasons: why, Head: r.info.Last, Whole: listingComplete(r.info)}})
 	}
 }
 
@@ -133,27 +133,24 @@ func (f *Follower) startRepair(e machine.Repair) {
 		report, permit := &repair.Report{}, f.permit()
 		out, err := f.repair(q, report)
 		if report.Evicted {
-			f.post(event{in: machine.RetentionRead{Evicted: true}})
+			f.post(input{machine.RetentionRead{Evicted: true}})
 		}
 		if unreported && err == nil {
 			f.explainExpiry(e.Err, report)
 		}
-		ev := event{report: report}
 		switch {
 		case err == nil:
-			ev.outcome = &out
 			// Adopting a rewound log can change nothing but the samples.
 			changed := out.Known.CreatedUnixNano != q.Known.CreatedUnixNano || !slices.Equal(out.Known.Samples, q.Known.Samples)
-			ev.in = machine.Repaired{Cursor: out.Cursor, PendingAudit: out.Owed, Relist: out.Relist, NewLog: changed}
+			in := machine.Repaired{Cursor: out.Cursor, PendingAudit: out.Owed, Relist: out.Relist, NewLog: changed}
+			f.post(repairEnded{in: in, report: report, outcome: &out})
 		case f.cfg.KeepRetrying && f.cfg.NewRepairer == nil && errors.Is(err, repair.ErrRefused):
 			f.awaitRemedy(err, report, permit, refusals)
-			return
 		case finalRepairError(err):
-			ev.in = machine.Repaired{Err: err}
+			f.post(repairEnded{in: machine.Repaired{Err: err}, report: report})
 		default:
-			ev.in = machine.RepairFailed{Err: err}
+			f.post(repairFailed{err, report})
 		}
-		f.post(ev)
 	})
 }
 
@@ -167,12 +164,11 @@ func finalRepairError(err error) bool {
 	return false
 }
 
-func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
+func (f *Follower) repaired(ev repairEnded) machine.Input {
+	in := ev.in
 	if in.Err == nil && f.missedEviction(in.Cursor) {
 		ev.report.Error = errEvictedSince.Error()
-		failed := machine.RepairFailed{Err: errEvictedSince}
-		f.repairFailed(failed, ev)
-		return failed
+		return repairFailed{errEvictedSince, ev.report}.handle(f)
 	}
 	f.repairs.futile++
 	f.clearRefusal()
@@ -221,24 +217,17 @@ func (f *Follower) logAdoption(r *repair.Report) {
 	keepReport(&f.draft.Repair, r, f.cfg.Events.RepairDone)
 }
 
-func (f *Follower) repairFailed(in machine.RepairFailed, ev event) {
-	if in.Err == errPermitted {
-		f.clearRefusal()
-	}
-	if ev.report == nil { // from awaitRemedy
-		f.cfg.Logger.Info("fold: repairing again", "reason", in.Err)
-		return
-	}
-	f.draft.WatchErr = in.Err
-	f.draft.noteFailover(in.Err)
+func (f *Follower) noteFailedRepair(ev repairFailed) {
+	f.draft.WatchErr = ev.err
+	f.draft.noteFailover(ev.err)
 	keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
 	if !f.m.Committed().IsNone() {
-		f.warnOfOutage("repair failed; retrying", in.Err)
+		f.warnOfOutage("repair failed; retrying", ev.err)
 		return
 	}
-	f.warnOfOutage("the first load can't begin; retrying", in.Err)
+	f.warnOfOutage("the first load can't begin; retrying", ev.err)
 	if fn := f.cfg.Events.WatchLost; fn != nil {
-		fn(in.Err)
+		fn(ev.err)
 	}
 }
 

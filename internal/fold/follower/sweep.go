@@ -69,7 +69,7 @@ func (f *Follower) sweepWhileOpen(ow *openWatch) {
 		return
 	}
 	r := ow.reading
-	if !f.sweepUntilDone(ow, r) || !f.post(event{swept: true}) {
+	if !f.sweepUntilDone(ow, r) || !f.post(firstSweepEnded{}) {
 		return
 	}
 	for busy := true; !endsWithin(ow.ctx.Done(), sweepTick+jitter.Below(sweepTick)); {

@@ -45,7 +45,7 @@ func TestSweepKeepsAKeyThatIsRewrittenAfterTheReading(t *testing.T) {
 		go func() { done <- f.sweep(ow, ow.reading) }()
 		synctest.Wait()
 		if len(f.inbox) > 0 {
-			t.Fatalf("the sweep removes %v, which has a value at revision %v", (<-f.inbox).batch.injected.changes[0].Key, k4.Version)
+			t.Fatalf("the sweep removes %v, which has a value at revision %v", (<-f.inbox).(changesInjected).batch.injected.changes[0].Key, k4.Version)
 		}
 	})
 }

@@ -50,7 +50,7 @@ func (f *Follower) caughtUpRecord(cursor kv.Cursor) string {
 	return strconv.FormatInt(at-at%int64(time.Minute), 10)
 }
 
-// observeLateGap adds to ow.late what a delivery has skipped. before is ow.gaps as it was before the delivery.
+// observeLateGap adds to ow.misses.late what a delivery has skipped. before is ow.gaps as it was before the delivery.
 func (f *Follower) observeLateGap(ow *openWatch, before *gapDetector, updates []kv.Update) {
 	if !f.late.on {
 		return
@@ -76,7 +76,7 @@ func (f *Follower) observeLateGap(ow *openWatch, before *gapDetector, updates []
 	// A watch with a filter skips the revisions of other keys all day.
 	ordinary := before.filtered && gap.First > ow.reading.info.Last && !ow.behind
 	if !ordinary || gap.Old() || f.mayTrimEarly() {
-		ow.late = ow.late.Merge(gap)
+		ow.misses.late = ow.misses.late.Merge(gap)
 	}
 }
 
@@ -132,7 +132,7 @@ func (f *Follower) checkGap(gap machine.Gap) {
 			return
 		}
 		if f.hasAllMarkers(trim.Gap{First: gap.First, Age: gap.Age}, head) {
-			f.post(event{in: machine.GapChecked{Number: gap.Number}})
+			f.post(input{machine.GapChecked{Number: gap.Number}})
 		} else {
 			f.awaitFewListings(f.ctx)
 			f.auditAtOnce()

@@ -37,7 +37,7 @@ func TestWhichGapsOfAFilteredWatchAreChecked(t *testing.T) {
 		f.late.on = true
 		f.log.latest.Store(ow.reading)
 		f.observeLateGap(ow, &gapDetector{filtered: true, next: 5}, nil)
-		if got := ow.late.First == 5; got != c.want {
+		if got := ow.misses.late.First == 5; got != c.want {
 			t.Errorf("%+v: checked is %v", c, got)
 		}
 	}

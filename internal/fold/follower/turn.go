@@ -31,7 +31,7 @@ func (f *Follower) openInTurn(q *turns.Queue, req kv.OpenRequest, adopted bool) 
 	}
 	CloseWatch(f.ctx, w)
 	f.cfg.Logger.Info("fold: waiting for other folds to catch up first", "backlog", opened.Backlog)
-	f.post(event{queuedAt: opened.Head})
+	f.post(turnAwaited{opened.Head})
 	f.queued.Store(true)
 	err = turn.Wait(f.ctx)
 	f.queued.Store(false)

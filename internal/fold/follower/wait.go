@@ -133,7 +133,7 @@ func (f *Follower) Drain(ctx context.Context) {
 	defer stop()
 	last := f.lastID.Load()
 	select {
-	case f.inbox <- event{in: machine.Drain{}}:
+	case f.inbox <- input{machine.Drain{}}:
 		_ = f.wait(ctx, func(s *Status) bool { return s.flushed >= last })
 	case <-ctx.Done():
 	}

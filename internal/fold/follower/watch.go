@@ -35,20 +35,19 @@ type openWatch struct {
 	whole    *settle.Watch // nil for a stream, which overwrites nothing
 
 	// Owned by the receiver.
-	w            kv.Watch
-	err          error  // why the watch ended; reported at the next request
-	reported     uint64 // the highest revision reported to the machine
-	settled      uint64 // the settled revision that was reported last
-	watermark    kv.Watermark
-	order        orderFilter
-	gaps         gapDetector
-	arrivals     arrivals
-	warned       bool      // about updates out of order
-	hurriedAt    time.Time // when it last made an audit urgent; see gapMayBeOurs
-	sawTTL       bool      // on a log that was stated to have none
-	urgent, lost bool      // of the batch being received, as in event
-	late         trim.Gap  // of the batch being received, as in event
-	behind       bool      // it was interrupted, and has not delivered the backlog yet
+	w         kv.Watch
+	err       error  // why the watch ended; reported at the next request
+	reported  uint64 // the highest revision reported to the machine
+	settled   uint64 // the settled revision that was reported last
+	watermark kv.Watermark
+	order     orderFilter
+	gaps      gapDetector
+	arrivals  arrivals
+	warned    bool      // about updates out of order
+	hurriedAt time.Time // when it last made an audit urgent; see gapMayBeOurs
+	sawTTL    bool      // on a log that was stated to have none
+	misses    misses    // of the batch being received
+	behind    bool      // it was interrupted, and has not delivered the backlog yet
 }
 
 // open starts a receiver, which opens a watch and posts the result.
@@ -68,7 +67,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 	f.wg.Go(func() {
 		w, turn, err := f.openInTurn(queue, req, adopted)
 		if err != nil {
-			f.post(event{in: machine.OpenFailed{End: endOf(err), Err: err}})
+			f.post(openFailed{err})
 			return
 		}
 		info := w.Info()
@@ -93,9 +92,9 @@ func (f *Follower) open(e machine.OpenWatch) {
 		urgent := inherited && f.sweeper != nil && info.Markers.MessageTTL
 		// A re-list takes gaps for normal, so it misses what is evicted between the repair's listing and its delivery.
 		lost := req.OnGap == kv.GapReported && e.Relist && listed != 0 && e.After.SeenEvicting
-		ev := event{in: in, watch: ow, urgent: urgent, lost: lost}
+		ev := watchOpened{in: in, watch: ow, misses: misses{urgent: urgent, lost: lost}}
 		if e.Relist && listed != 0 && info.Last > listed {
-			ev.late = trim.Gap{First: listed + 1, Age: f.late.away()}
+			ev.misses.late = trim.Gap{First: listed + 1, Age: f.late.away()}
 		}
 		if !f.post(ev) {
 			ow.close()
@@ -134,14 +133,14 @@ func (f *Follower) receive(ctx context.Context, ow *openWatch) {
 		select {
 		case r := <-ow.requests:
 			ev := f.next(ctx, ow, r)
-			if _, ended := ev.in.(machine.WatchEnded); !f.post(ev) || ended {
+			if _, ended := ev.(watchEnded); !f.post(ev) || ended {
 				return
 			}
 		case <-ctx.Done():
 			// An outstanding request is still answered.
 			select {
 			case <-ow.requests:
-				f.post(event{in: machine.WatchEnded{Err: ctx.Err()}, watermark: ow.watermark})
+				f.post(watchEnded{in: machine.WatchEnded{Err: ctx.Err()}, watermark: ow.watermark})
 			default:
 			}
 			return
@@ -189,8 +188,8 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		ow.settled = max(ow.settled, ow.whole.Settled())
 	}
 	batch.settled = ow.settled
-	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent, lost: ow.lost, late: ow.late}
-	ow.urgent, ow.lost, ow.late = false, false, trim.Gap{}
+	ev := batchReceived{in: machine.Received{Batch: s}, batch: batch, misses: ow.misses}
+	ow.misses = misses{}
 	return ev
 }
 
@@ -198,7 +197,7 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 func (ow *openWatch) settledMore() bool { return ow.whole != nil && ow.whole.Settled() > ow.settled }
 
 func (ow *openWatch) ended() event {
-	return event{in: machine.WatchEnded{End: endOf(ow.err), Err: ow.err}, watermark: ow.watermark}
+	return watchEnded{in: machine.WatchEnded{End: endOf(ow.err), Err: ow.err}, watermark: ow.watermark}
 }
 
 // addDelivery checks and parses the updates that d has appended to those of batch, and adds them to the summary s.
@@ -252,12 +251,12 @@ func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Deliver
 	away := ow.behind || ow.reported < ow.reading.info.Last
 	ow.behind = away && d.Pending > 0
 	byTTL := why&kv.AuditMarkers != 0 && away && f.log.markerRules().MessageTTL
-	ow.urgent = ow.urgent || byTTL && f.sweeper != nil
+	ow.misses.urgent = ow.misses.urgent || byTTL && f.sweeper != nil
 	if why&kv.AuditMarkers != 0 && f.gapMayBeOurs() && time.Since(ow.hurriedAt) >= hurryEvery {
-		ow.urgent, ow.hurriedAt = true, time.Now()
+		ow.misses.urgent, ow.hurriedAt = true, time.Now()
 	}
 	if d.Skipped || byTTL && ow.reading.info.Retention.EvictsInside && OnGap(f.cfg.Repair.Mode, f.cfg.Tables) == kv.GapReported {
-		ow.lost, why = true, why&^kv.AuditMarkers|kv.AuditListing
+		ow.misses.lost, why = true, why&^kv.AuditMarkers|kv.AuditListing
 	}
 	return why
 }

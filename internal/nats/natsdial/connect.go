@@ -142,8 +142,6 @@ type socket struct {
 	shaken   bool // the handshake is over, so only the read loop reads
 	up       bool // the read loop has begun
 	filtered bool
-	own      bool    // it is known to be the socket of link.nc
-	pings    *pinger // may be nil
 }
 
 // SetDeadline notes the end of the handshake, at which nats.go clears the deadline. It holds the connection's mutex then,
@@ -152,9 +150,6 @@ func (s *socket) SetDeadline(t time.Time) error {
 	if t.IsZero() && !s.shaken {
 		s.shaken = true
 		s.filter()
-		if s.own && s.link.nc.Load().Opts.MaxPingsOut == maxPingsOut { // otherwise the caller has chosen the pings
-			s.pings = pingerOf(s.link.nc.Load())
-		}
 		if s.link.first.running() {
 			s.link.nc.Load().Reconnects = 0 // nats.go has counted this attempt as one
 		}
@@ -171,9 +166,6 @@ func (s *socket) Read(p []byte) (int, error) {
 		}
 	}
 	n, err := s.Conn.Read(p)
-	if n > 0 && s.pings != nil {
-		s.pings.received()
-	}
 	if s.shaken && !s.filtered { // nats.Connect had not returned the connection at the end of the handshake
 		s.filter()
 	}

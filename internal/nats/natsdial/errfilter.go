@@ -147,7 +147,6 @@ func filterErrors(nc *nats.Conn, s *socket) {
 	if own != s { // s belongs to a connection that was made from a copy of nc.Opts
 		return
 	}
-	s.own = true
 	// The parser exists only once the read loop runs, and lasts as long as the socket.
 	state := sync.OnceValue(func() *int { return pointer[int](field(field(conn, "ps"), "state")) })
 	filter := &errFilter{in: *source, link: s.link, between: func() bool { return state() != nil && *state() == nats.OP_START }}

@@ -76,3 +76,12 @@ func shortestLife(r kv.Retention) time.Duration {
 	}
 	return shortestTTL
 }
+
+// FirstForConsumer returns the first revision of a log as a new consumer after cursor finds it. first is from the stream's state,
+// and delivered from the consumer's. The server silently starts a consumer past removed messages, which first may not show yet.
+func FirstForConsumer(cursor, first, delivered uint64) uint64 {
+	if protocol.ConsumerStartsAt(cursor, delivered) {
+		return first
+	}
+	return max(first, delivered+1)
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/pullbudget"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -78,8 +79,7 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 		return nil, fmt.Errorf("check consumer: %w", asBucketError(b.name, err))
 	}
 	if !w.relist && !b.ignoresGaps(req, after) {
-		// The consumer's start reveals a clamp that the stream's bounds may not show yet.
-		first := max(after.State.FirstSeq, state.Delivered.Stream+1)
+		first := bucket.FirstForConsumer(req.After.Revision(), after.State.FirstSeq, state.Delivered.Stream)
 		if !b.resumeIsWhole(req, first, after) && !b.gapIsYoung(after, w.in.last.nano, req.Known.AgeLimit) {
 			return nil, &kv.ExpiredError{Bucket: b.name, Cursor: req.After, First: first}
 		}

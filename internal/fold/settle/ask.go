@@ -161,7 +161,7 @@ func (w *Watch) await(ctx context.Context, limit, limitBytes int) (kv.Delivery, 
 		}()
 	}
 	var due <-chan time.Time
-	if !w.asks.neededAt.IsZero() && w.state.Frontier >= w.state.Goal {
+	if ShouldAsk(w.state, !w.asks.neededAt.IsZero()) {
 		timer := time.NewTimer(w.untilAsk())
 		defer timer.Stop()
 		due = timer.C

@@ -12,6 +12,10 @@ import "github.com/typedfold/fold/runtime/protocol"
 // have held a whole atomic batch. Of the writes that overwrote its rows, the first would show a part of that batch.
 func Shows(w protocol.Whole, mayHide bool) bool { return w.Visible() && !(w.Gap && mayHide) }
 
+// ShouldAsk reports whether it is of use to read the log's head. needsProof means that updates are held, or that somebody waits
+// for a revision that is not settled. Until the watch has reached the head that it knows, its deliveries may bring the proof.
+func ShouldAsk(w protocol.Whole, needsProof bool) bool { return needsProof && w.Frontier >= w.Goal }
+
 // Revision returns the settled revision once the updates up to the watch's frontier are committed. before is the earlier one.
 func Revision(before uint64, w protocol.Whole) uint64 {
 	if w.Gap || !w.Visible() {

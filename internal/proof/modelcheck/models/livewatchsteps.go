@@ -1,6 +1,7 @@
 package models
 
 import (
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -81,7 +82,7 @@ func (w *liveWorld) starts(s *liveState, c *liveWatch, first uint8) bool {
 		s.saw |= sawClamp
 	}
 	if !w.forge.clampIgnored {
-		first = max(first, delivered+1)
+		first = uint8(bucket.FirstForConsumer(uint64(s.cursor), uint64(first), uint64(delivered)))
 	}
 	if !ok || !w.resumes(s, first) {
 		return false

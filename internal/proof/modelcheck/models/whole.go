@@ -84,7 +84,7 @@ func (m wholeWorld) next(was wholeState, a wholeAction) (wholeState, bool) {
 			s.got = s.shown
 		}
 		s.w, s.asking, s.head = protocol.StartWhole(uint64(s.cursor), uint64(s.last)), false, 0
-	case a.name == "read the head" && !s.asking && s.w.ShouldAsk() && !m.neverAsks:
+	case a.name == "read the head" && !s.asking && settle.ShouldAsk(s.w, !m.shows(&s)) && !m.neverAsks:
 		s.asking, s.head = true, s.last
 	case a.name == "look ahead" && s.asking && m.headIsWhole:
 		s.w, s.asking, s.head = s.w.Answered(uint64(s.head), uint64(s.head) > s.w.Frontier), false, 0
@@ -101,10 +101,14 @@ func (m wholeWorld) next(was wholeState, a wholeAction) (wholeState, bool) {
 	if m.forge != nil {
 		m.forge(was.w, &s.w)
 	}
-	if settle.Shows(s.w, s.following() != 0 && !m.gapHidesNothing) {
+	if m.shows(&s) {
 		s.shown, s.cursor = s.got, uint8(s.w.Frontier)
 	}
 	return s, s != was
+}
+
+func (m wholeWorld) shows(s *wholeState) bool {
+	return settle.Shows(s.w, s.following() != 0 && !m.gapHidesNothing)
 }
 
 func (s *wholeState) deliver(withLength bool) {

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/migrate"
@@ -167,9 +168,10 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if err := errors.Join(b.errs...); err != nil {
 		return nil, fmt.Errorf("start fold: %w", err)
 	}
-	if c, ok := b.bucket.(creator); ok { // before anything calls MustExist
+	if c, ok := b.bucket.(capability.Recreatable); ok { // before anything calls MustExist
 		b.createBucket = c.Creator()
 	}
+	b.warnOfWrappers()
 	if b.o.KeepRetrying {
 		return b.startRecovering(ctx)
 	}
@@ -214,6 +216,18 @@ func (b *Builder) open(ctx context.Context) (*Fold, error) {
 	f.sink.log = b.o.Logger.With("bucket", f.bucket)
 	f.sink.timers = follower.NewWatchdog(cmp.Or(b.o.StuckAfter, DefaultStuckAfter), f.sink.log)
 	return f, b.prepare(ctx, f)
+}
+
+// warnOfWrappers logs what the fold loses because its store or its bucket is a wrapper.
+func (b *Builder) warnOfWrappers() {
+	warn := func(wrapper any, lost []string, example string) {
+		if len(lost) > 0 {
+			b.o.Logger.Warn("fold: a wrapper hides methods of what it wraps", "bucket", b.name, "wrapper", fmt.Sprintf("%T", wrapper),
+				"effect", strings.Join(lost, "; "), "hint", "embed the concrete type, such as "+example+", and not an interface")
+		}
+	}
+	warn(b.store, capability.HiddenByStore(b.store), "*pebblestore.Store")
+	warn(b.bucket, capability.HiddenByBucket(b.bucket), "*natskv.Bucket")
 }
 
 func (b *Builder) prepare(ctx context.Context, f *Fold) error {

@@ -3,6 +3,7 @@ package fold
 import (
 	"errors"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
@@ -11,9 +12,9 @@ import (
 // damage returns the flag of the fold's store.
 func (f *Fold) damage() *layout.DamageFlag {
 	if served, ok := f.store.(*projection.Served); ok {
-		return layout.DamageOf(served.Store)
+		return capability.Of(served.Store).Damage
 	}
-	return layout.DamageOf(f.store)
+	return capability.Of(f.store).Damage
 }
 
 // noteDamage records damage that the store can't see itself: a record that does not parse, or a bad block in its export.
@@ -34,7 +35,7 @@ func (t *table) noteDamage(err error) {
 	if t.served != nil {
 		s = t.served.Store
 	}
-	layout.DamageOf(s).Set(err)
+	capability.Of(s).Damage.Set(err)
 }
 
 // damageText returns StoreStatus.Damage.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/row/secret"
@@ -35,7 +36,7 @@ func (t *table) redacted() bool { return secret.Has(t.Message.Descriptor()) }
 
 // describeErasures makes each commit fill the store's queue of erasures, if it has one.
 func (f *Fold) describeErasures(ctx context.Context, cfg *follower.Config) {
-	k := &erasingSink{tableSink: f.sink, queue: erase.Of(f.store), scoped: !f.o.Scope.IsAll()}
+	k := &erasingSink{tableSink: f.sink, queue: capability.Of(f.store).Erasures, scoped: !f.o.Scope.IsAll()}
 	if k.queue == nil {
 		return
 	}
@@ -92,13 +93,13 @@ func (k *erasingSink) stage(t *table, b *follower.Batch, firstTo uint64) {
 
 // keepErasing erases purged values until Close, even if the fold stops.
 func (f *Fold) keepErasing() {
-	erase.Worker{Store: f.store, Leftovers: f.removeLeftovers}.AddTo(task.Of(f))
+	erase.Worker{Store: f.store, Queue: capability.Of(f.store).Erasures, Leftovers: f.removeLeftovers}.AddTo(task.Of(f))
 }
 
 // eraseDuringWatch is keepErasing for WatchApplied. s may be nil.
 func eraseDuringWatch(s store.Store, log *slog.Logger) (stop func()) {
 	g := &task.Group{Log: log, Hint: func(_ string, err error) string { return eraseHint(err) }}
-	erase.Worker{Store: s}.AddTo(g)
+	erase.Worker{Store: s, Queue: capability.Of(s).Erasures}.AddTo(g)
 	return g.Stop
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -34,7 +35,7 @@ func (s *storeLabels) load(w kv.Watcher, scope kv.Scope) error {
 	}
 	s.scope, s.stored.bucket, s.stored.scope = scope.String(), string(bucket), string(text)
 	name := string(bucket)
-	if named, ok := w.(interface{ Name() string }); ok && name == "" {
+	if named, ok := w.(capability.Named); ok && name == "" {
 		name = named.Name()
 	}
 	s.bucket.Store(&name)

@@ -158,6 +158,7 @@ func (b *ProjectionBuilder) start(ctx context.Context) (_ *Projection, err error
 	if err := errors.Join(b.b.errs...); err != nil {
 		return nil, err
 	}
+	b.b.warnOfWrappers()
 	b.release = b.newRelease()
 	f, err := b.open(ctx, b.b)
 	if errors.Is(err, ErrSchemaChanged) {

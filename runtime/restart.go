@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/projection"
@@ -15,8 +17,6 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // recovery is the part of a start that gets past a stored row on which the program fails. See badrow.BeginStart.
@@ -64,7 +64,7 @@ func (b *Builder) reachLog(ctx context.Context, patience time.Duration) bool {
 	if b.recovery.log != nil || b.store.Cursor().IsNone() {
 		return b.recovery.log != nil
 	}
-	if lazy, ok := b.bucket.(interface{ MustExist() }); ok { // the question must not create a bucket that was lost
+	if lazy, ok := b.bucket.(capability.Lazy); ok { // the question must not create a bucket that was lost
 		lazy.MustExist()
 	}
 	began := time.Now()

@@ -22,8 +22,3 @@ func (f *Fold) describeTransient(cfg *follower.Config, createBucket func(context
 
 // lasting reports whether the table's rows stay although nobody writes them again.
 func (t *table) lasting() bool { return t.Schema.Owner == nil && !t.drops() }
-
-// creator is implemented by *natskv.Bucket.
-type creator interface {
-	Creator() func(context.Context) error
-}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -86,7 +87,7 @@ func (s *Served) Snapshot() (store.Snapshot, error) {
 func (s *Served) Groups() (groups.File, uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return groups.Of(s.current)
+	return capability.Groups(s.current)
 }
 
 // Cursor returns the cursor of what is served.

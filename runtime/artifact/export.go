@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/store/erase"
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -150,7 +150,7 @@ func openErased(ctx context.Context, k store.Kind, dir string) (store.Store, err
 	if err != nil {
 		return nil, err
 	}
-	q := erase.Of(s)
+	q := capability.Of(s).Erasures
 	if q == nil || q.Closed == nil || !q.Pending() {
 		return s, nil
 	}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/machine"
@@ -113,7 +114,7 @@ func New(cfg Config) *Follower {
 	}
 	f.published.status = f.draft
 	f.starting.Store(f.draft.Resumed)
-	if b, ok := cfg.Watcher.(interface{ MustExist() }); ok && (!f.draft.Cursor.IsNone() || f.log.getIdentity().CreatedUnixNano != 0) {
+	if b, ok := cfg.Watcher.(capability.Lazy); ok && (!f.draft.Cursor.IsNone() || f.log.getIdentity().CreatedUnixNano != 0) {
 		b.MustExist()
 	}
 	if cfg.NewRepairer != nil {

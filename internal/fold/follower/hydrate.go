@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/layout"
 )
@@ -46,7 +47,7 @@ func (f *Follower) checkHydrated() {
 	}
 	cursor := f.m.Committed()
 	f.cfg.Logger.Info("fold: hydrated", "cursor", cursor.String())
-	layout.SaveEmpty(f.cfg.Store, cursor.IsNone())
+	layout.SaveEmpty(f.cfg.Store, capability.Of(f.cfg.Store).Marks, cursor.IsNone())
 	if fn := f.cfg.Events.BeforeHydrated; fn != nil {
 		fn()
 	}

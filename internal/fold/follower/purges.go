@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/jitter"
@@ -177,9 +178,7 @@ const maxReservedReads = 2 * protocol.FenceKeys
 // onlyReservedChanged reports whether the log has removed nothing but the library's own messages since the quiet reading. That
 // holds if it has as many other messages as then, and neither it nor the fold has a newer one.
 func (d *purgeDetector) onlyReservedChanged(now kv.LogInfo) bool {
-	log, ok := d.f.cfg.Watcher.(interface {
-		EntryFrom(context.Context, uint64) (kv.Entry, error)
-	})
+	log, ok := d.f.cfg.Watcher.(capability.Seeker)
 	then := d.quiet
 	if !ok || !now.Created.Equal(then.Created) || now.Last < then.Last || now.Messages-now.Reserved != then.Messages-then.Reserved {
 		return false

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -73,7 +74,7 @@ func (f *Follower) load() (err error) {
 		f.late.caughtUp.Store(at)
 	}
 	f.goal = f.loadTo
-	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && layout.WasEmpty(s)
+	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && layout.WasEmpty(s, capability.Of(s).Marks)
 	f.inherited.Mirrored = !cursor.IsNone() && stored[metaMirrored] != f.mirroredAt(cursor)
 	f.deletes.since.Store(cursor.Revision())
 	f.loadTransient(stored[metaAging])

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -197,7 +198,7 @@ func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
 		f.loadTo = report.Last
 	}
 	if out.Adopted && report.Last == 0 { // before the commit that removes the cursor
-		layout.SaveEmpty(f.cfg.Store, true)
+		layout.SaveEmpty(f.cfg.Store, capability.Of(f.cfg.Store).Marks, true)
 	}
 	f.repairs.identity, f.repairs.listed, f.repairs.adopted = &out.Known, out.Listed, out.Adopted
 }

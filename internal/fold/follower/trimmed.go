@@ -82,7 +82,7 @@ func (f *Follower) observeLateGap(ow *openWatch, before *gapDetector, updates []
 
 // mayTrimEarly reports whether cleaners can have a reason to remove markers early. It sends no request.
 func (f *Follower) mayTrimEarly() bool {
-	log, ok := trim.LogOf(f.cfg.Watcher).(interface{ Unlimited() bool })
+	log, ok := trim.LogOf(f.cfg.Watcher).(trim.Limits)
 	return !ok || !log.Unlimited()
 }
 

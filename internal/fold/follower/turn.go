@@ -1,16 +1,17 @@
 package follower
 
 import (
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // turnsOf returns the queue of the folds that share memory with this one, or nil if it takes no turns.
 func turnsOf(cfg *Config) *turns.Queue {
-	if cfg.Deriver != nil {
-		return nil
+	if queue := capability.Of(cfg.Store).Turns; queue != nil && cfg.Deriver == nil {
+		return queue()
 	}
-	return turns.Of(cfg.Store)
+	return nil
 }
 
 // openInTurn opens a watch, and takes a turn from q if the watch is far behind. q may be nil.

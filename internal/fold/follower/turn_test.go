@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
@@ -40,7 +41,13 @@ func (gatedHandler) Publish([]*Batch)                                           
 
 type queuedStore struct {
 	store.Store
-	turns.Source
+	capability.Holder
+}
+
+func withTurns(s store.Store, q *turns.Queue) store.Store {
+	queued := &queuedStore{Store: s}
+	capability.Of(queued).Turns = func() *turns.Queue { return q }
+	return queued
 }
 
 func farAhead() *kvtest.Log {
@@ -65,7 +72,7 @@ func startInTurn(t *testing.T, q *turns.Queue, w kv.Watcher, hooks chan struct{}
 	}
 	log := slog.New(slog.DiscardHandler)
 	f := New(Config{
-		Watcher: w, Scope: kv.AllKeys(), Store: queuedStore{s, turns.NewSource(func() *turns.Queue { return q })}, Handler: gatedHandler{open: hooks}, Logger: log,
+		Watcher: w, Scope: kv.AllKeys(), Store: withTurns(s, q), Handler: gatedHandler{open: hooks}, Logger: log,
 		Limits:   machine.Config{MaxUpdates: 200, MaxBytes: 1 << 20, BulkUpdates: 1 << 20, BulkBytes: 1 << 20, MaxFailures: 1},
 		Watchdog: NewWatchdog(time.Hour, log), ShutdownTimeout: time.Minute, Fatal: func(error) bool { return true },
 	})

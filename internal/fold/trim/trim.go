@@ -161,9 +161,18 @@ type Log interface {
 	IsFull(err error) bool
 }
 
+// Trimmed is a bucket that has a Log.
+type Trimmed interface{ Trimmer() Log }
+
+// Limits is a Log that knows its bucket's limits without a request.
+type Limits interface {
+	// Unlimited reports whether the bucket is known to have no size limit.
+	Unlimited() bool
+}
+
 // LogOf returns the Log of a bucket, or nil if it has none.
 func LogOf(b kv.Watcher) Log {
-	if t, ok := b.(interface{ Trimmer() Log }); ok {
+	if t, ok := b.(Trimmed); ok {
 		return t.Trimmer()
 	}
 	return nil

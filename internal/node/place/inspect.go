@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/capability"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -36,7 +36,7 @@ func (p *Place) Recover(ctx context.Context, failure error) error {
 
 // isDamage reports whether a start has failed with a damaged store.
 func (p *Place) isDamage(err error) bool {
-	if p.store != nil && layout.DamageOf(p.store).Err() != nil {
+	if p.store != nil && capability.Of(p.store).Damage.Err() != nil {
 		return true
 	}
 	// The user's code may return the error of another store.

@@ -11,8 +11,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/store/layout"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
@@ -161,6 +163,9 @@ type placedStore struct {
 	place *Place
 }
 
+// Groups implements groups.Source, since reads pass through unchanged.
+func (s placedStore) Groups() (groups.File, uint64) { return capability.Groups(s.Store) }
+
 func (s placedStore) Close() error {
 	own := s.place.durable(context.Background())
 	err := s.Store.Close()
@@ -172,7 +177,7 @@ func (s placedStore) Close() error {
 
 // durable syncs and describes the open store. If that fails, or the node is unfit, it returns the zero value, which replaces no rows.
 func (p *Place) durable(ctx context.Context) layout.Copy {
-	own, err := layout.CopyOf(p.store)
+	own, err := layout.CopyOf(p.store, capability.Of(p.store).Marks)
 	if err != nil || p.store.Sync(ctx) != nil || p.barred == nil || p.barred(condition.ReplaceStore) != nil {
 		return layout.Copy{}
 	}
@@ -223,7 +228,7 @@ func describe(path string) (layout.Copy, error) {
 	if err != nil {
 		return layout.Copy{}, err
 	}
-	c, err := layout.CopyOf(s)
+	c, err := layout.CopyOf(s, capability.Of(s).Marks)
 	if err = errors.Join(err, s.Close()); err != nil {
 		return layout.Copy{}, err
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -55,7 +56,7 @@ func (p *Place) OpenStore(ctx context.Context) (store.Store, error) {
 		return nil, err
 	}
 	if p.damage != nil {
-		layout.DamageOf(s).Set(p.damage)
+		capability.Of(s).Damage.Set(p.damage)
 	} else if !p.opts.Store.ReadOnly {
 		if err := p.dir().Begin(ctx, s); err != nil {
 			return nil, errors.Join(err, s.Close())

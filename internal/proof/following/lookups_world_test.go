@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/testkit"
 	lookedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1"
@@ -50,7 +51,7 @@ func (s *spiedStore) Snapshot() (store.Snapshot, error) {
 }
 
 func (s *spiedStore) Groups() (groups.File, uint64) {
-	f, asOf := groups.Of(s.Store)
+	f, asOf := capability.Groups(s.Store)
 	if f != nil && s.beforeRow != nil {
 		f = spiedFile{f, s.beforeRow}
 	}
@@ -71,6 +72,8 @@ type spiedSnapshot struct {
 	*pebblestore.Snapshot
 	spy *spiedStore
 }
+
+func (s spiedSnapshot) Groups() (groups.File, uint64) { return capability.Groups(s.Snapshot) }
 
 func (s spiedSnapshot) Iter(o store.IterOptions) (store.Iterator, error) {
 	if len(o.Lower) > 0 && o.Lower[0] == byte(store.SpaceIndex) {

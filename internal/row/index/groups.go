@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
@@ -63,7 +64,7 @@ type finder struct {
 
 // newFinder returns a finder that must be released, or nil if g has no groups.
 func newFinder(pool *sync.Pool, g store.Getter) *finder {
-	file, asOf := groups.Of(g)
+	file, asOf := capability.Groups(g)
 	if file == nil {
 		return nil
 	}

@@ -65,12 +65,9 @@ func TestUnreadableRecordErasesEverywhere(t *testing.T) {
 	}
 }
 
-type queueStore struct {
-	store.Store
-	Source
-}
+type emptyStore struct{ store.Store }
 
-func (*queueStore) Stats() store.Stats { return store.Stats{} }
+func (emptyStore) Stats() store.Stats { return store.Stats{} }
 
 func TestSteadyPurgesTakeABoundedShareOfTheTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -85,7 +82,7 @@ func TestSteadyPurgesTakeABoundedShareOfTheTime(t *testing.T) {
 			return took, nil
 		}
 		var tasks task.Group
-		Worker{Store: &queueStore{Source: NewSource(q)}}.AddTo(&tasks)
+		Worker{Store: emptyStore{}, Queue: q}.AddTo(&tasks)
 		for i := range 3600 {
 			q.Stage(Urgent, Row(fmt.Sprint("secret.", i)))
 			purge(q, fmt.Sprint("row.", i))

@@ -165,19 +165,3 @@ func cutBound(b []byte) (bound string, rest []byte) {
 	}
 	return string(b[n:][:size]), b[n:][size:]
 }
-
-// Source is embedded by a store that has a queue. It adds nothing to the store's API.
-type Source struct{ queue *Queue }
-
-// NewSource returns the source of q.
-func NewSource(q *Queue) Source { return Source{q} }
-
-func (s *Source) eraseQueue() *Queue { return s.queue }
-
-// Of returns the queue of a store, or nil if it has none.
-func Of(s store.Store) *Queue {
-	if s, ok := s.(interface{ eraseQueue() *Queue }); ok {
-		return s.eraseQueue()
-	}
-	return nil
-}

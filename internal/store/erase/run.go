@@ -14,13 +14,15 @@ import (
 // Worker runs the passes of a store. It has no timer while nothing is due.
 type Worker struct {
 	Store store.Store
+	// Queue is that of Store, or nil.
+	Queue *Queue
 	// Leftovers, if not nil, removes copies that lie beside the store. It is repeated until it succeeds, and holds up no pass.
 	Leftovers func(Class) error
 }
 
 // AddTo adds a task for each class to the group. It does nothing for a store without a queue.
 func (w Worker) AddTo(g *task.Group) {
-	if q := Of(w.Store); q != nil {
+	if q := w.Queue; q != nil {
 		for c := range classes {
 			g.Add(w.task(q, c))
 		}

@@ -142,22 +142,3 @@ type Source interface {
 	// so all that succeed see one state.
 	Groups() (f File, asOf uint64)
 }
-
-// Embedded makes Of work for a type that embeds it, without adding to that type's exported methods.
-type Embedded struct{ s Source }
-
-// Embed returns the value to embed.
-func Embed(s Source) Embedded { return Embedded{s} }
-
-func (e Embedded) groupSource() Source { return e.s }
-
-// Of returns the groups of a store or snapshot, as Source does. The file is nil if g is no Source, and embeds none.
-func Of(g store.Getter) (f File, asOf uint64) {
-	if s, ok := g.(Source); ok {
-		return s.Groups()
-	}
-	if e, ok := g.(interface{ groupSource() Source }); ok {
-		return e.groupSource().Groups()
-	}
-	return nil, 0
-}

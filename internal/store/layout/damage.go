@@ -47,22 +47,6 @@ func (f *DamageFlag) Err() error {
 	return *f.err.Load()
 }
 
-// DamageSource is embedded by a store that has a flag. It adds nothing to the store's API.
-type DamageSource struct{ flag *DamageFlag }
-
-// NewDamageSource returns the source of f.
-func NewDamageSource(f *DamageFlag) DamageSource { return DamageSource{f} }
-
-func (s *DamageSource) damageFlag() *DamageFlag { return s.flag }
-
-// DamageOf returns the flag of a store, or nil if it has none.
-func DamageOf(s store.Store) *DamageFlag {
-	if s, ok := s.(interface{ damageFlag() *DamageFlag }); ok {
-		return s.damageFlag()
-	}
-	return nil
-}
-
 // Scan reads every key and value, and returns the first error.
 func Scan(ctx context.Context, g store.Getter) error {
 	return store.Each(ctx, g, store.IterOptions{}, func(it store.Iterator) (bool, error) {

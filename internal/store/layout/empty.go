@@ -20,9 +20,9 @@ func emptyFile(s store.Store) string {
 	return store.SidePath(s.Info().Path, emptyName)
 }
 
-// SaveEmpty records whether the store's last load left it without a cursor.
-func SaveEmpty(s store.Store, empty bool) {
-	if dir := marksOf(s); dir != nil {
+// SaveEmpty records whether the store's last load left it without a cursor. dir is the store's MarkDir, or nil.
+func SaveEmpty(s store.Store, dir MarkDir, empty bool) {
+	if dir != nil {
 		_ = dir.Set(emptyName, empty)
 	} else if empty {
 		_ = os.WriteFile(emptyFile(s), nil, 0o600)
@@ -32,10 +32,17 @@ func SaveEmpty(s store.Store, empty bool) {
 }
 
 // WasEmpty returns what SaveEmpty has recorded.
-func WasEmpty(s store.Store) bool {
-	if dir := marksOf(s); dir != nil {
+func WasEmpty(s store.Store, dir MarkDir) bool {
+	if dir != nil {
 		return dir.Has(emptyName)
 	}
 	_, err := os.Stat(emptyFile(s))
 	return err == nil
+}
+
+// MarkDir gives access to empty files in the directory of a store that package os can't reach, such as one in memory.
+type MarkDir interface {
+	// Set creates or removes the file.
+	Set(name string, present bool) error
+	Has(name string) bool
 }

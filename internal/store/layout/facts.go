@@ -105,8 +105,8 @@ func Doubt(pending kv.PendingAudit) uint64 {
 	return max(pending.At, 1)
 }
 
-// CopyOf describes a store, which may be in use.
-func CopyOf(s store.Store) (Copy, error) {
+// CopyOf describes a store, which may be in use. dir is its MarkDir, or nil.
+func CopyOf(s store.Store, dir MarkDir) (Copy, error) {
 	f, err := FactsOf(s)
 	if err != nil {
 		return Copy{}, err
@@ -115,7 +115,7 @@ func CopyOf(s store.Store) (Copy, error) {
 		Log:      f.Log.CreatedUnixNano,
 		Revision: f.Cursor.Revision(),
 		Written:  f.LastMessage().UnixNano,
-		Loaded:   f.Loaded() || !f.Loading && WasEmpty(s),
+		Loaded:   f.Loaded() || !f.Loading && WasEmpty(s, dir),
 		Lacks:    Doubt(f.Audit) != 0,
 	}, nil
 }

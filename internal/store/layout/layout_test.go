@@ -60,8 +60,8 @@ func TestFactsFollowTheRecords(t *testing.T) {
 func TestACopyOfAnEmptyLogIsLoaded(t *testing.T) {
 	s := storeWith(t, kv.Cursor{}, nil)
 	for _, loaded := range []bool{true, false} {
-		layout.SaveEmpty(s, loaded)
-		if c, err := layout.CopyOf(s); err != nil || c.Loaded != loaded {
+		layout.SaveEmpty(s, nil, loaded)
+		if c, err := layout.CopyOf(s, nil); err != nil || c.Loaded != loaded {
 			t.Errorf("got %+v and %v, want Loaded to be %v", c, err, loaded)
 		}
 	}

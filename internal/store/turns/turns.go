@@ -47,22 +47,6 @@ func (q *Queue) SetTurns(n int) {
 	q.turns = n
 }
 
-// Source lets Of find the queue of a store that embeds it, without adding to the store's API.
-type Source struct{ get func() *Queue }
-
-// NewSource returns a Source whose queue is the result of get, which may be nil.
-func NewSource(get func() *Queue) Source { return Source{get} }
-
-func (s Source) source() Source { return s }
-
-// Of returns the queue in which a fold of the store takes turns, or nil if it takes none.
-func Of(store any) *Queue {
-	if s, ok := store.(interface{ source() Source }); ok && s.source().get != nil {
-		return s.source().get()
-	}
-	return nil
-}
-
 // A Turn tracks one fold from Join to End. The fold may catch up once Wait returns. Received and End do nothing on a nil Turn.
 type Turn struct {
 	q     *Queue

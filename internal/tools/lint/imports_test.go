@@ -33,7 +33,7 @@ var layers = [][]string{
 	{"runtime/kv/kvtest", "runtime/lease", "internal/machine", "internal/bucket", "internal/fold/bulk", "internal/fold/trim", "internal/fold/settle"},
 	{"internal/nats", "internal/natsperm", "runtime/natskv"},
 	{"internal/nova", "client", "server"},
-	{"runtime/store", "internal/store"},
+	{"runtime/store", "internal/store", "internal/capability"},
 	{"runtime/repair", "runtime/artifact"},
 	{"internal/row"},
 	{"internal/fold", "internal/projection"},

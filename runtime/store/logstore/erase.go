@@ -4,11 +4,12 @@ import (
 	"context"
 	"time"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/erase"
 )
 
-// eraseSource is embedded in Store under a name that is not exported.
-type eraseSource = erase.Source
+// capabilities is embedded in Store under a name that is not exported.
+type capabilities = capability.Holder
 
 // purgeMark is a key that never has a value. A group deletes it if an erasure is due, and a rewrite drops that record together with
 // the purged values. To earlier releases it is an ordinary delete.
@@ -17,7 +18,7 @@ const purgeMark = "\x00purged"
 // openErasures sets up the erasure of purged values, including those that an earlier run has left.
 func (s *Store) openErasures() {
 	s.erasures = erase.NewQueue(erase.Backend{Pass: s.erase})
-	s.eraseSource = erase.NewSource(s.erasures)
+	capability.Of(s).Erasures = s.erasures
 	if s.table.marked && !s.o.ReadOnly {
 		s.erasures.AddAll()
 	}

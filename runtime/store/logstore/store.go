@@ -26,7 +26,7 @@ type Store struct {
 	lock io.Closer
 	rec  Recovery
 
-	eraseSource
+	capabilities
 	erasures *erase.Queue
 
 	// write is held by Apply, Settle and Close. The lock order is write, syncing, mu.

@@ -68,9 +68,6 @@ func pebbleText(format string, args ...any) string {
 	return strings.ReplaceAll(fmt.Sprintf(format, args...), carrierLine, "")
 }
 
-// damageSource is embedded in Store under a name that is not exported.
-type damageSource = layout.DamageSource
-
 // reportDamage logs the first damage, and leaves a mark for the next start. That may not read the same block for a long time.
 func (s *Store) reportDamage(found error) {
 	s.opts.Logger.Error("the store is damaged", "component", Backend, "store", s.dir, "err", found.Error())

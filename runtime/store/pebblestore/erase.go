@@ -10,15 +10,13 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/erase"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 // eraseKey holds the record of the store's erase.Queue. It sorts after the links, and older builds ignore it.
 var eraseKey = []byte{chainSpace, 0xFF, 'e'}
-
-// eraseSource is embedded in Store under a name that is not exported.
-type eraseSource = erase.Source
 
 // erasing is the store's state for the erasure of purged values.
 type erasing struct {
@@ -41,7 +39,8 @@ var errReader = fmt.Errorf("%w: a snapshot or an iterator that can read them is 
 // loadErasures reads what an earlier run has left to erase.
 func (s *Store) loadErasures() error {
 	q := erase.NewQueue(erase.Backend{Pass: s.erase, Closed: s.eraseClosed})
-	s.erasing.queue, s.erasing.putOffAt, s.eraseSource = q, map[erase.Class]uint64{}, erase.NewSource(q)
+	s.erasing.queue, s.erasing.putOffAt = q, map[erase.Class]uint64{}
+	capability.Of(s).Erasures = q
 	record, closer, err := s.db.Get(eraseKey)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil

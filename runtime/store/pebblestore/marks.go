@@ -1,12 +1,6 @@
 package pebblestore
 
-import (
-	"github.com/cockroachdb/pebble/v2/vfs"
-
-	"github.com/typedfold/fold/internal/store/layout"
-)
-
-type markSource = layout.MarkSource
+import "github.com/cockroachdb/pebble/v2/vfs"
 
 // markDir implements layout.MarkDir.
 type markDir struct {

@@ -128,9 +128,6 @@ func (s *share) measured(allocated int64) int64 {
 	return m.left() / blockCost / m.stores
 }
 
-// turnSource is embedded in Store under a name that is not exported.
-type turnSource = turns.Source
-
 // queue returns the queue in which a fold that starts now catches up, or nil if all folds fit at once.
 func (m *Memory) queue() *turns.Queue {
 	m.mu.Lock()

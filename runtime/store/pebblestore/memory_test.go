@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/typedfold/fold/internal/store/turns"
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -100,11 +100,11 @@ func canceled(t *testing.T) context.Context {
 func TestOnlyManyStoresTakeTurns(t *testing.T) {
 	m := &Memory{Bytes: 48 << 20}
 	first, second := openWithin(t, m), openWithin(t, m)
-	if turns.Of(first) != nil || turns.Of(second) != nil {
+	if capability.Of(first).Turns() != nil || capability.Of(second).Turns() != nil {
 		t.Error("two stores with 24 MiB each take turns")
 	}
 	third := openWithin(t, m)
-	if turns.Of(first) != &m.turns || turns.Of(third) != &m.turns {
+	if capability.Of(first).Turns() != &m.turns || capability.Of(third).Turns() != &m.turns {
 		t.Error("three stores with 16 MiB each do not take turns in their Memory's queue")
 	}
 }

@@ -6,7 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/typedfold/fold/internal/store/groups"
+
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -23,7 +24,7 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 	at := s.applied
 	s.mu.Unlock()
 	snap := &Snapshot{snap: s.snapshots.open(s.db), store: s, n: at.n, cursor: at.cursor}
-	snap.embeddedGroups = groups.Embed((*snapshotGroups)(snap))
+	snap.groupHolder = capability.HoldGroups(snap, (*snapshotGroups)(snap))
 	if s.begun.Load() <= at.n { // so it has no later batch
 		return snap, nil
 	}
@@ -42,7 +43,7 @@ type Snapshot struct {
 	n      uint64 // it has at least the batches up to this one
 	cursor kv.Cursor
 	closed atomic.Bool
-	embeddedGroups
+	groupHolder
 }
 
 // Get fills v with the value of key in the snapshot.

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/runtime/store"
@@ -21,9 +22,6 @@ func (s *Store) Get(key []byte, v *store.Value) (bool, error) {
 	}
 	return s.get(s.db, key, v)
 }
-
-// embeddedGroups is embedded in Store and Snapshot under a name that is not exported.
-type embeddedGroups = groups.Embedded
 
 // storeGroups and snapshotGroups implement groups.Source.
 type (
@@ -42,7 +40,7 @@ func (s *snapshotGroups) Groups() (groups.File, uint64) {
 
 // openRows opens the row file, or removes it if the store does without. memTable is the size of the store's memtables.
 func (s *Store) openRows(memTable uint64) error {
-	s.embeddedGroups = groups.Embed((*storeGroups)(s))
+	s.groupHolder = capability.HoldGroups(s, (*storeGroups)(s))
 	if s.opts.NoRowFile {
 		rowfile.Remove(s.opts.FS, s.path)
 		return nil

@@ -35,9 +35,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/rowfile"
-	"github.com/typedfold/fold/internal/store/turns"
 	sysdisk "github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -55,6 +56,12 @@ var (
 	_ store.Store    = (*Store)(nil)
 	_ store.Snapshot = (*Snapshot)(nil)
 	_ store.Iterator = (*Iterator)(nil)
+)
+
+// These are embedded under names that are not exported.
+type (
+	capabilities = capability.Holder
+	groupHolder  = capability.GroupHolder
 )
 
 // position pairs a cursor with its batch number, since cursors need not increase.
@@ -83,11 +90,8 @@ type Store struct {
 	rows  *rowfile.Rows // nil with NoRowFile
 	// filtersFit is set while the block cache has room for the filters of the last level.
 	filtersFit atomic.Bool
-	turnSource
-	damageSource
-	markSource
-	eraseSource
-	embeddedGroups
+	capabilities
+	groupHolder
 
 	snapshots  snapshots
 	tombstones tombstones
@@ -153,7 +157,7 @@ func (s *Store) open() (err error) {
 		return err
 	}
 	if vfs.Root(s.opts.FS) != vfs.Default {
-		s.markSource = layout.NewMarkSource(markDir{s.opts.FS, s.path})
+		capability.Of(s).Marks = markDir{s.opts.FS, s.path}
 	}
 	if s.lock, err = lockDirectory(s.path, s.opts.FS); err != nil {
 		return err
@@ -165,7 +169,7 @@ func (s *Store) open() (err error) {
 	}()
 	s.log = newLogger(s.opts.Logger, s.opts.flushFailTimeout)
 	s.log.damage = layout.NewDamageFlag(s.reportDamage)
-	s.damageSource = layout.NewDamageSource(s.log.damage)
+	capability.Of(s).Damage = s.log.damage
 	events, compactions := s.log.events(s.opts.Events), newScheduler(&s.hydrating)
 	if err := s.prepareDisk(events.DiskSlow); err != nil {
 		return err
@@ -186,7 +190,7 @@ func (s *Store) open() (err error) {
 	if s.opts.Memory != nil {
 		s.share = s.opts.Memory.join(int64(s.opts.MemTableBytes))
 		p.Cache, p.MemTableSize = s.share.blocks, uint64(s.share.memTable)
-		s.turnSource = turns.NewSource(s.opts.Memory.queue)
+		capability.Of(s).Turns = s.opts.Memory.queue
 	} else if p.Cache = s.opts.Cache; p.Cache == nil {
 		p.Cache = pebble.NewCache(s.opts.CacheBytes)
 		defer p.Cache.Unref() // the database has its own reference

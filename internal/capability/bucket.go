@@ -1,0 +1,47 @@
+package capability
+
+import (
+	"context"
+	"reflect"
+
+	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/bulk"
+	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// Named is a log that has a name. Every kv.Bucket is one, but a kv.Watcher need not be.
+type Named interface{ Name() string }
+
+// Lazy is a bucket that its first request may create.
+type Lazy interface {
+	// MustExist keeps it from being created. A fold with a cursor could not follow a new bucket.
+	MustExist()
+}
+
+// Recreatable is a bucket that a fold may create again, if all its rows are owned or expire.
+type Recreatable interface {
+	// Creator returns a function that creates it even after MustExist, or nil if it had to exist from the start.
+	Creator() func(context.Context) error
+}
+
+// Seeker is a log that can be read by revision.
+type Seeker interface {
+	// EntryFrom returns the first message at or after a revision.
+	EntryFrom(ctx context.Context, revision uint64) (kv.Entry, error)
+}
+
+// bucketLosses lists the capabilities whose absence causes no error. Without kv.Syncer, kv.Batcher, kv.Fencer or kv.Coordinator,
+// the call that needs one returns a *kv.UnsupportedError.
+var bucketLosses = []loss{
+	{reflect.TypeFor[Lazy](), "a lost bucket may be created again before its backup is restored"},
+	{reflect.TypeFor[Recreatable](), "a lost bucket of owned rows is not created again"},
+	{reflect.TypeFor[trim.Trimmed](), "the markers of owned rows are not removed, and a delete whose marker a peer has removed is found late"},
+	{reflect.TypeFor[bucket.FenceBucket](), "a first fence does not wait for writes that are on their way"},
+	{reflect.TypeFor[kv.LeaderConfirmer](), "a write may trust a replaced primary about the fence"},
+	{reflect.TypeFor[Seeker](), "a new fence causes an audit"},
+	{reflect.TypeFor[bulk.Bucket](), "plans are slower, and don't check for room"},
+}
+
+// HiddenByBucket returns what a fold loses because log is a wrapper.
+func HiddenByBucket(log kv.Watcher) []string { return hidden(log, bucketLosses) }

@@ -1,0 +1,76 @@
+package capability
+
+import (
+	"reflect"
+
+	"github.com/typedfold/fold/internal/store/erase"
+	"github.com/typedfold/fold/internal/store/groups"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/store/turns"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Store has the capabilities of a store. Each may be nil.
+type Store struct {
+	// Erasures has the keys whose earlier values must leave the store's files.
+	Erasures *erase.Queue
+	// Damage is set when a read finds the store damaged.
+	Damage *layout.DamageFlag
+	// Marks is set if package os can't reach the store's directory.
+	Marks layout.MarkDir
+	// Turns returns the queue in which a fold that starts now catches up, or nil if it need not wait.
+	Turns func() *turns.Queue
+}
+
+// Holder is embedded by a store, under a name that is not exported. It adds nothing to the store's API.
+type Holder struct{ has Store }
+
+func (h *Holder) held() *Store { return &h.has }
+
+type holder interface{ held() *Store }
+
+// Of returns the capabilities of a store. The store fills them in while it opens. If it embeds no Holder, all are nil.
+func Of(s store.Store) *Store {
+	if h, ok := s.(holder); ok {
+		return h.held()
+	}
+	return new(Store)
+}
+
+// GroupHolder is embedded by a store or a snapshot that may have a row file.
+type GroupHolder struct {
+	owner  store.Getter
+	source groups.Source
+}
+
+// HoldGroups returns the value for owner to embed.
+func HoldGroups(owner store.Getter, source groups.Source) GroupHolder {
+	return GroupHolder{owner, source}
+}
+
+func (h *GroupHolder) heldGroups() *GroupHolder { return h }
+
+type groupHolder interface{ heldGroups() *GroupHolder }
+
+// Groups returns the groups of a store or a snapshot, as a groups.Source does. The file is nil if it has none.
+//
+// A wrapper has none unless it is a Source itself. Its Get may change what the store returns, as one that decrypts does, and a
+// read of the file would bypass that.
+func Groups(g store.Getter) (f groups.File, asOf uint64) {
+	switch s := g.(type) {
+	case groups.Source:
+		return s.Groups()
+	case groupHolder:
+		if h := s.heldGroups(); h.owner == g {
+			return h.source.Groups()
+		}
+	}
+	return nil, 0
+}
+
+var storeLosses = []loss{
+	{reflect.TypeFor[holder](), "purged values stay in the files, damage is not shown in the status, and folds that share memory take no turns"},
+}
+
+// HiddenByStore returns what a fold loses because s is a wrapper.
+func HiddenByStore(s store.Store) []string { return hidden(s, storeLosses) }

@@ -201,23 +201,15 @@ func (c *candidate) awaitFence(ctx context.Context, fence uint64) error {
 	return backoff.Sleep(ctx, max(termSettles-unchanged, 0))
 }
 
-// leastStall is how long a leader's hook or commit may take, if the TTL is shorter.
-const leastStall = 5 * time.Second
-
-// cancelIfUnfit cancels the term once the node is barred from leading, or its cursor stands still behind the head. It returns
-// false if ctx ends first.
+// cancelIfUnfit cancels the term once the node has been barred from leading for too long. It returns false if ctx ends first.
 func (c *candidate) cancelIfUnfit(ctx context.Context, t *elect.Term) bool {
+	const checkEvery = leastStall / 8
 	limit := max(c.TTL, leastStall) + c.f.o.Batch.Window
-	for lastFit := time.Now(); elect.Sleep(ctx, leastStall/8); {
-		s := c.f.fitness()
-		bar := s.Barred(condition.Lead)
-		switch {
-		case s.WatchUp && !s.BehindSince.IsZero() && min(time.Since(s.BehindSince), time.Since(s.LastApply)) > limit:
-			t.Cancel(fmt.Errorf("the fold has applied no update for over %v (%s)", limit, s.progress()))
-			return true
+	for fitUntil := time.Now().Add(checkEvery); elect.Sleep(ctx, checkEvery); {
+		switch bar := c.f.Barred(condition.Lead); {
 		case bar == nil:
-			lastFit = time.Now()
-		case bar.Patience == 0 || time.Since(lastFit) > max(limit, bar.Patience)+leastStall/8:
+			fitUntil = time.Now().Add(checkEvery)
+		case bar.Patience == 0 || time.Since(cmp.Or(bar.Finding.Since, fitUntil)) > max(limit, bar.Patience):
 			t.Cancel(fmt.Errorf("the node can't lead: %w", bar))
 			return true
 		}

@@ -37,6 +37,16 @@ func findUnusable(s *inspection) {
 	}
 }
 
+func findStalled(s *inspection) {
+	since := s.BehindSince
+	if s.LastApply.After(since) {
+		since = s.LastApply
+	}
+	if s.WatchUp && !s.BehindSince.IsZero() && s.now.Sub(since) > leastStall {
+		s.add(s.Hint, "none for %v (%s)", s.now.Sub(since).Round(time.Second), s.progress()).Since = since
+	}
+}
+
 func findStuck(s *inspection) {
 	if s.Stuck == nil {
 		return

@@ -13,10 +13,16 @@ const (
 	// needHead need a fold that has caught up with its bucket. An outage of NATS bars them.
 	needHead = condition.StrictlyReady | condition.Lead | condition.TrustRows
 	// needUpdates need a fold that applies the updates which it gets.
-	needUpdates = needHead | condition.Reconcile | condition.TakeName | condition.Export
+	needUpdates = needHead | condition.Reconcile | condition.TakeName | exports
 	// needRows need a fold that serves the rows which it has stored.
 	needRows = needUpdates | condition.Ready | condition.ReplaceStore | condition.ConfirmWait
 )
+
+// exports are the duties of an exporter.
+const exports = condition.Export | condition.BeginExport
+
+// leastStall is how long a leader's hook or commit may take, if the TTL is shorter.
+const leastStall = 5 * time.Second
 
 // conditions is the table of all that can be wrong with a node, the most urgent first.
 //
@@ -58,6 +64,11 @@ var conditions = []conditionRow{
 		test:   findUnusable,
 	},
 	{
+		// It comes before its causes, whose patience may have begun later.
+		Row:  condition.Row{Name: "stalled", Short: "applies no updates", Bars: condition.Lead, Patience: leastStall},
+		test: findStalled,
+	},
+	{
 		Row:    condition.Row{Name: "stuck", Short: "stuck in a call", Alert: "FoldHookStuck", Bars: needUpdates, Patience: leastStall, Delays: true},
 		reason: NotReadyStuck,
 		test:   findStuck,
@@ -83,25 +94,25 @@ var conditions = []conditionRow{
 		}),
 	},
 	{
-		Row:    condition.Row{Name: "wrong_rows", Short: "rows need a rebuild", Bars: needHead | condition.Ready | condition.Export, Patience: owners.CatchUpTimeout},
+		Row:    condition.Row{Name: "wrong_rows", Short: "rows need a rebuild", Bars: needHead | condition.Ready | exports, Patience: owners.CatchUpTimeout},
 		reason: NotReadyNotHydrated,
 		test:   findWrongRows,
 	},
 	{
 		Row: condition.Row{
 			Name: "loading", Short: "first load",
-			Bars: needHead | condition.Ready | condition.Export, Patience: owners.CatchUpTimeout,
+			Bars: needHead | condition.Ready | exports, Patience: owners.CatchUpTimeout,
 		},
 		reason: NotReadyNotHydrated,
 		test:   when(func(s *Status) bool { return !s.Hydrated && !s.Resumed }),
 	},
 	{
-		Row:    condition.Row{Name: "starting", Short: "starting", Bars: needHead | condition.Ready, Patience: owners.CatchUpTimeout},
+		Row:    condition.Row{Name: "starting", Short: "starting", Bars: needHead | condition.Ready | condition.BeginExport, Patience: owners.CatchUpTimeout},
 		reason: NotReadyNotHydrated,
 		test:   when(func(s *Status) bool { return !s.Hydrated && s.Starting }),
 	},
 	{
-		Row:    condition.Row{Name: "not_hydrated", Short: "not caught up yet", Bars: needHead, Patience: owners.CatchUpTimeout},
+		Row:    condition.Row{Name: "not_hydrated", Short: "not caught up yet", Bars: needHead | condition.BeginExport, Patience: owners.CatchUpTimeout},
 		reason: NotReadyNotHydrated,
 		test:   when(func(s *Status) bool { return !s.Hydrated || s.State == StateHydrating }),
 	},
@@ -119,13 +130,13 @@ var conditions = []conditionRow{
 		},
 	},
 	{
-		Row:        condition.Row{Name: "no_watch", Short: "waiting for a watch", Bars: needHead, Patience: owners.CatchUpTimeout},
+		Row:        condition.Row{Name: "no_watch", Short: "waiting for a watch", Bars: needHead | condition.BeginExport, Patience: owners.CatchUpTimeout},
 		reason:     NotReadyWatchDown,
 		inFailover: true,
 		test:       when(func(s *Status) bool { return s.State == StateOpening || s.State == StateWaiting }),
 	},
 	{
-		Row:    condition.Row{Name: "repairing", Short: "repairing", Bars: needHead | condition.Export, Patience: owners.CatchUpTimeout},
+		Row:    condition.Row{Name: "repairing", Short: "repairing", Bars: needHead | exports, Patience: owners.CatchUpTimeout},
 		reason: NotReadyWatchDown,
 		test:   when(func(s *Status) bool { return s.State == StateRepairing }),
 	},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -25,21 +26,17 @@ type storeLabels struct {
 
 // load reads the store's labels. It returns a *ScopeError if the store lacks a part of scope.
 func (s *storeLabels) load(w kv.Watcher, scope kv.Scope) error {
-	bucket, err := store.Meta(s.store, store.MetaBucket)
+	labels, err := layout.ReadLabels(s.store)
 	if err != nil {
 		return err
 	}
-	text, err := store.Meta(s.store, store.MetaScope)
-	if err != nil {
-		return err
-	}
-	s.scope, s.stored.bucket, s.stored.scope = scope.String(), string(bucket), string(text)
-	name := string(bucket)
+	s.scope, s.stored.bucket, s.stored.scope = scope.String(), labels.Bucket, string(labels.Scope)
+	name := labels.Bucket
 	if named, ok := w.(capability.Named); ok && name == "" {
 		name = named.Name()
 	}
 	s.bucket.Store(&name)
-	if text == nil {
+	if labels.Scope == nil {
 		return nil
 	}
 	has, err := kv.ParseScope(s.stored.scope)

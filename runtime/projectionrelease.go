@@ -4,13 +4,12 @@ import (
 	"context"
 	"fmt"
 
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/row/migrate"
 	"github.com/typedfold/fold/internal/row/vocabulary"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/store"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // ErrUnknownEvent matches the error of [Decide] on a node whose schema lacks the event of some record. Nothing was appended.
@@ -52,8 +51,8 @@ func skippedReason(rejection []byte) (string, bool) {
 
 // noteRefolds records the schema changes that call for a rebuild. It must precede the migration of the store.
 func (b *ProjectionBuilder) noteRefolds(ctx context.Context, in *Builder) error {
-	owner, err := store.Meta(in.store, store.MetaBucket)
-	if err != nil || string(owner) != in.name { // the store is new, or checkStore refuses it
+	labels, err := layout.ReadLabels(in.store)
+	if err != nil || labels.Bucket != in.name { // the store is new, or checkStore refuses it
 		return err
 	}
 	refolds, err := migrate.Refolds(ctx, in.store, migrationTables(in.tables))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/row/secret"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -18,8 +19,8 @@ const metaScrubbed = "scrubbed"
 // hideEarlierReasons removes the reasons that were stored before a projection had secrets. They can't be scrubbed, since
 // the store does not hold the records.
 func (b *ProjectionBuilder) hideEarlierReasons(ctx context.Context, s store.Store) error {
-	owner, err := store.Meta(s, store.MetaBucket)
-	if err != nil || owner != nil && string(owner) != b.b.name { // checkStore refuses it
+	labels, err := layout.ReadLabels(s)
+	if err != nil || labels.Bucket != "" && labels.Bucket != b.b.name { // checkStore refuses it
 		return err
 	}
 	hasSecrets := b.codec.HasSecrets() || slices.ContainsFunc(b.b.tables, (*table).HasSecrets)

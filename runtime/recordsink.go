@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -176,7 +177,7 @@ func (k *recordSink) applyOne(ctx context.Context, cursor uint64, u *kv.Update) 
 // commitEarly commits the rows with the cursor and the identity of the last applied record, as the follower does at the end
 // of the flush.
 func (k *recordSink) commitEarly(ctx context.Context) (err error) {
-	known, err := store.LogOf(k.store)
+	known, err := layout.Log(k.store)
 	if err != nil {
 		return err
 	}

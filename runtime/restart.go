@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -133,7 +134,7 @@ func (b *Builder) describeTable(t *table, snap store.Snapshot) (badrow.Table, er
 	if d.Scope.IsAll() && !t.Schema.Singleton() {
 		d.Scope, _ = kv.Prefixes(t.Schema.Prefix()) // after an error it is all keys
 	}
-	known, err := store.LogOf(snap)
+	known, err := layout.Log(snap)
 	replaced := known.CreatedUnixNano != info.Created.UnixNano()
 	switch {
 	case err != nil, !replaced && info.Last >= d.After:

@@ -9,6 +9,7 @@ import (
 	"runtime"
 
 	"github.com/typedfold/fold/internal/row/migrate"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -26,21 +27,13 @@ func (e *ScopeError) Hint() string { return "start an empty store directory for 
 // checkStore returns an error for a store of another bucket, another scope or an incompatible schema, and migrates any
 // other.
 func (b *Builder) checkStore(ctx context.Context, k *tableSink) error {
-	s, batch := b.store, store.Batch{}
-	err := checkMeta(s, &batch, store.MetaBucket, b.name, func(stored string) error {
-		return &BucketError{What: "store " + s.Info().Path, Has: stored, Want: b.name, hint: hintStore}
-	})
-	if err != nil {
-		return err
-	}
-	err = checkMeta(s, &batch, store.MetaScope, b.o.Scope.String(), func(stored string) error {
-		return &ScopeError{Path: s.Info().Path, Stored: stored, Want: b.o.Scope.String()}
-	})
+	s := b.store
+	missing, err := b.checkLabels()
 	if err != nil {
 		return err
 	}
 	m := migrate.Migration{Store: s, Tables: migrationTables(b.tables), Log: b.o.Logger, OnProgress: b.onProgress, BatchRows: b.refoldRows}
-	scans, conflicts, err := m.Begin(ctx, batch.Ops)
+	scans, conflicts, err := m.Begin(ctx, missing)
 	if err := cmp.Or(err, schemaErrors(conflicts)); err != nil {
 		return err
 	}
@@ -52,18 +45,25 @@ func (b *Builder) checkStore(ctx context.Context, k *tableSink) error {
 	return b.recordSecrets(ctx)
 }
 
-// checkMeta compares a meta record with want, or adds it to the batch if the store has none.
-func checkMeta(s store.Store, batch *store.Batch, name, want string, refuse func(stored string) error) error {
-	stored, err := store.Meta(s, name)
+// checkLabels compares the store's bucket and scope with the fold's. It returns the ops that record those which the store lacks.
+func (b *Builder) checkLabels() (missing []store.Op, _ error) {
+	path, scope := b.store.Info().Path, b.o.Scope.String()
+	stored, err := layout.ReadLabels(b.store)
 	switch {
 	case err != nil:
-		return err
-	case stored == nil:
-		batch.Ops = append(batch.Ops, store.Op{Key: store.MetaKey(name), Value: []byte(want)})
-	case string(stored) != want:
-		return refuse(string(stored))
+		return nil, err
+	case stored.Bucket == "":
+		missing = append(missing, store.Op{Key: store.MetaKey(store.MetaBucket), Value: []byte(b.name)})
+	case stored.Bucket != b.name:
+		return nil, &BucketError{What: "store " + path, Has: stored.Bucket, Want: b.name, hint: hintStore}
 	}
-	return nil
+	switch {
+	case stored.Scope == nil:
+		missing = append(missing, store.Op{Key: store.MetaKey(store.MetaScope), Value: []byte(scope)})
+	case string(stored.Scope) != scope:
+		return nil, &ScopeError{Path: path, Stored: string(stored.Scope), Want: scope}
+	}
+	return missing, nil
 }
 
 // fits compares the schemas in an artifact with the tables. A restore then checks each row that it takes over.

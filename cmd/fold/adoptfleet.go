@@ -9,11 +9,11 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // fleetWait is how long the command waits for the node that it has looked at. Those of a large fleet take longer.
@@ -59,7 +59,7 @@ func (p *program) adoptFleet(ctx context.Context, f *adoptFlags, path string, pr
 
 // checkExample returns an error unless the permit would apply to the fold, which is otherwise no example of what is lost.
 func checkExample(ctx context.Context, x *pair, a *adoption, info kv.LogInfo) error {
-	known, err := store.LogOf(x.store)
+	known, err := layout.Log(x.store)
 	if err != nil {
 		return err
 	}

@@ -133,11 +133,11 @@ func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, 
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	if d != nil {
-		bucket, err := store.Meta(s, store.MetaBucket)
+		labels, err := layout.ReadLabels(s)
 		if err != nil {
 			return m, err
 		}
-		if d.log, err = f.connect(ctx, env, string(bucket), prog); err != nil {
+		if d.log, err = f.connect(ctx, env, labels.Bucket, prog); err != nil {
 			return m, err
 		}
 		if _, err := d.log.Live(ctx); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/node/place"
+	"github.com/typedfold/fold/internal/store/layout"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -132,11 +133,11 @@ func (p *program) repair(ctx context.Context, f *repairFlags) (err error) {
 func (p *program) explain(ctx context.Context, f *repairFlags, s store.Store, o runtime.RepairOptions, prog *progress) (*runtime.Explanation, error) {
 	name := f.bucket
 	if name == "" {
-		recorded, err := store.Meta(s, store.MetaBucket)
+		labels, err := layout.ReadLabels(s)
 		if err != nil {
 			return nil, err
 		}
-		if name = string(recorded); name == "" {
+		if name = labels.Bucket; name == "" {
 			return nil, cli.Usage("name it with --bucket", "the store does not record its bucket")
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -44,7 +45,7 @@ func newBatch(id string, snap *sharedSnapshot, shared bool) (*batch, error) {
 	b, now := &batch{id: id, at: snap.Cursor().Revision()}, time.Now().Truncate(time.Millisecond).UnixNano()
 	b.times = []int64{now}
 	if shared {
-		known, err := store.LogOf(snap)
+		known, err := layout.Log(snap)
 		if err != nil {
 			return nil, err
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -317,7 +318,7 @@ func (r *Rebuilder) moveIntoPlace(ctx context.Context, report *repair.Report) (o
 	}
 	out.Cursor = a.Cursor()
 	if err == nil {
-		out.Known, err = store.LogOf(a)
+		out.Known, err = layout.Log(a)
 	}
 	var lacking []string
 	if err == nil {

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // decideFor is how long the first decision of a round waits for later ones to be made.
@@ -247,7 +247,7 @@ func (r *round) append(ctx context.Context) {
 // checkStream returns an error if the rows of the snapshot are not from the stream as it is now. An append matches only a
 // number, which a re-created or rewound stream reaches again.
 func (r *round) checkStream(ctx context.Context) error {
-	known, err := store.LogOf(r.snap)
+	known, err := layout.Log(r.snap)
 	if err != nil || r.at == 0 {
 		return err
 	}

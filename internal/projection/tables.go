@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
@@ -35,9 +36,9 @@ func incomplete(g store.Getter, c kv.Cursor, tables []string) (names []string, e
 // MarkIncomplete records which of the tables, given by the full names of their messages, are new to the store of a stream.
 // It must precede the migration, after which they look like the others.
 func MarkIncomplete(ctx context.Context, s store.Store, stream string, tables []string) error {
-	owner, err1 := store.Meta(s, store.MetaBucket)
+	labels, err1 := layout.ReadLabels(s)
 	names, err2 := incomplete(s, s.Cursor(), tables)
-	if err := cmp.Or(err1, err2); err != nil || len(names) == 0 || string(owner) != stream {
+	if err := cmp.Or(err1, err2); err != nil || len(names) == 0 || labels.Bucket != stream {
 		return err
 	}
 	return s.Apply(ctx, &store.Batch{Ops: []store.Op{incompleteOp(names)}}, s.Cursor())

@@ -240,7 +240,7 @@ func (r *responder) stored() (at settle.Node, scope string, err error) {
 	err = r.read(func(s *runtime.Snapshot) error {
 		facts, err := layout.ReadFacts(s.Raw(), s.Cursor())
 		last := facts.LastMessage()
-		at.Log, at.Unconfirmed = facts.Log.CreatedUnixNano, facts.Unmarked
+		at.Log, at.Unconfirmed = facts.Log.CreatedUnixNano, facts.UnmarkedTo != 0
 		at.Newest = protocol.Moment{Revision: last.Revision, UnixNano: last.UnixNano}
 		return err
 	})

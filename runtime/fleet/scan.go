@@ -51,12 +51,12 @@ func (r *responder) read(fn func(*runtime.Snapshot) error) error {
 
 // scope returns the fold's scope, or "" for all keys.
 func (r *responder) scope() string {
-	var text []byte
-	_ = r.read(func(s *runtime.Snapshot) (err error) { text, err = store.Meta(s.Raw(), store.MetaScope); return err })
-	if string(text) == kv.AllKeys().String() {
+	var labels layout.Labels
+	_ = r.read(func(s *runtime.Snapshot) (err error) { labels, err = layout.ReadLabels(s.Raw()); return err })
+	if string(labels.Scope) == kv.AllKeys().String() {
 		return ""
 	}
-	return string(text)
+	return string(labels.Scope)
 }
 
 // answerScan answers a question that reads a range of the store. Meanwhile it shows once a second that it is at work.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
@@ -90,7 +89,7 @@ func (x *restoreRun) from(ctx context.Context, m Manifest) (out Outcome, err err
 		if err := x.recheck(ctx, fetched); err != nil {
 			return err
 		}
-		unmarked, err := unmarkedUpTo(remote)
+		facts, err := layout.ReadFacts(remote, remote.Cursor())
 		if err != nil {
 			return artifactError(err)
 		}
@@ -98,23 +97,10 @@ func (x *restoreRun) from(ctx context.Context, m Manifest) (out Outcome, err err
 			return err
 		}
 		x.r.Artifact, out = m.ID, x.outcome(fetched)
-		out.Unmarked = unmarked
+		out.Unmarked = facts.UnmarkedTo
 		return nil
 	})
 	return out, err
-}
-
-// unmarkedUpTo returns the revision in store.MetaUnmarked, or 0.
-func unmarkedUpTo(g store.Getter) (uint64, error) {
-	text, err := store.Meta(g, store.MetaUnmarked)
-	if err != nil || len(text) == 0 {
-		return 0, err
-	}
-	revision, err := strconv.ParseUint(string(text), 10, 64)
-	if err != nil {
-		return 0, fmt.Errorf("%w: record %q: %w", store.ErrCorrupt, store.MetaUnmarked, err)
-	}
-	return revision, nil
 }
 
 // withArtifact fetches and verifies an artifact, and passes it to use. It returns an *unusableError if it does not suit the fold.

@@ -33,6 +33,8 @@ const (
 	ReplaceStore
 	// ConfirmWait lets the node tell a wait that it serves a write.
 	ConfirmWait
+	// BeginExport lets the node begin an export round. Unlike Export it needs a watch, so a short outage ends no round.
+	BeginExport
 )
 
 // Impaired is the alert of the conditions that have none of their own. Its rule reads the gauge fold_condition.
@@ -58,7 +60,7 @@ type Finding struct {
 	Text, Hint string
 	// Detail may leave the node.
 	Detail string
-	// Since is when it began, or zero if that is not known.
+	// Since is when it began, or zero if that is not known. Patience counts from then.
 	Since time.Time
 }
 

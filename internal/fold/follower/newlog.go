@@ -69,16 +69,6 @@ type transientRecord struct {
 	aging string
 }
 
-// loadTransient saves the first commit its scan if the stored record is valid.
-func (f *Follower) loadTransient(aging string) {
-	if f.cfg.Owned == nil {
-		return
-	}
-	stored, _ := store.Meta(f.cfg.Store, layout.MetaTransient) // without it, the rows are scanned
-	valid := string(stored) == layout.TransientAt(f.cfg.Store.Cursor().Revision())
-	f.transience = transientRecord{all: valid, known: valid, aging: aging}
-}
-
 // appendTransient appends the op that keeps layout.MetaTransient true after a commit.
 func (f *Follower) appendTransient(ops []store.Op, updates []kv.Update, cursor kv.Cursor) []store.Op {
 	if f.cfg.Owned == nil {

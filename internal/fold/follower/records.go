@@ -1,7 +1,6 @@
 package follower
 
 import (
-	"fmt"
 	"strconv"
 	"time"
 
@@ -38,35 +37,22 @@ func (r records) appendOps(ops []store.Op, want records) []store.Op {
 // load reads the state that the store holds beside its cursor.
 func (f *Follower) load() (err error) {
 	s, stored := f.cfg.Store, map[string]string{}
-	for i, name := range recordNames {
+	for i, name := range recordNames { // a commit writes only those that differ
 		value, err := store.Meta(s, name)
 		if err != nil {
 			return err
 		}
 		f.flush.stored[i], stored[name] = string(value), string(value)
 	}
-	for name, revision := range map[string]*uint64{layout.MetaLoading: &f.loadTo, store.MetaUnmarked: &f.inherited.UnmarkedTo, layout.MetaSettled: &f.draft.Settled} {
-		if stored[name] == "" {
-			continue
-		}
-		if *revision, err = strconv.ParseUint(stored[name], 10, 64); err != nil {
-			return fmt.Errorf("%w: record %q: %w", store.ErrCorrupt, name, err)
-		}
-	}
-	identity, err := store.LogOf(s)
+	cursor := s.Cursor()
+	facts, err := layout.ReadFacts(s, cursor)
 	if err != nil {
 		return err
 	}
-	f.log.setIdentity(identity)
-	if f.flush.pendingAudit, err = store.PendingAuditOf(s); err != nil {
-		return err
-	}
-	cursor := s.Cursor()
-	if stored[layout.MetaSettled] == "" || f.draft.Settled > cursor.Revision() {
-		f.draft.Settled = cursor.Revision()
-	}
-	f.draft.PendingAudit = f.flush.pendingAudit
-	if stored[store.MetaMirror] != "" && !f.cfg.Tables.Mirror && cursor.SeenEvicting {
+	f.log.setIdentity(facts.Log)
+	f.loadTo, f.inherited.UnmarkedTo, f.draft.Settled = facts.LoadTo, facts.UnmarkedTo, facts.Settled
+	f.flush.pendingAudit, f.draft.PendingAudit = facts.Audit, facts.Audit
+	if facts.Mirror && !f.cfg.Tables.Mirror && cursor.SeenEvicting {
 		// As a mirror it dropped or skipped what a table now keeps.
 		f.draft.PendingAudit = f.draft.PendingAudit.Add(kv.AuditListing, cursor.Revision())
 	}
@@ -77,7 +63,7 @@ func (f *Follower) load() (err error) {
 	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && layout.WasEmpty(s, capability.Of(s).Marks)
 	f.inherited.Mirrored = !cursor.IsNone() && stored[metaMirrored] != f.mirroredAt(cursor)
 	f.deletes.since.Store(cursor.Revision())
-	f.loadTransient(stored[metaAging])
+	f.transience = transientRecord{all: facts.Transient, known: facts.Transient, aging: stored[metaAging]}
 	f.abandoned = layout.LastConsumer(s)
 	return f.notes.load(s)
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -91,7 +92,7 @@ type Writer struct {
 // positionOf returns the position of a store or a snapshot.
 func positionOf(g store.Getter, cursor kv.Cursor) (protocol.JournalPosition, error) {
 	stored, err := store.Meta(g, metaCommit)
-	log, logErr := store.LogOf(g)
+	log, logErr := layout.Log(g)
 	commit, _ := binary.Uvarint(stored)
 	return protocol.JournalPosition{Commit: commit, Cursor: cursor.Revision(), Log: log.CreatedUnixNano}, errors.Join(err, logErr)
 }

@@ -126,7 +126,9 @@ func (e *exporter) listen(g *task.Group) {
 			leaveBusy()
 			wasBusy, leaveBusy = busy, e.join(busy, func(string) string { return e.holder }, busyPeer)
 		}
-		e.downloads.follow(e.fold.Status())
+		if pending, err := layout.PendingAudit(e.local); err == nil { // the fold reports a store that fails
+			e.downloads.follow(e.fold.Status().State == runtime.StateLive, pending.Why)
+		}
 		next := task.Next{Rest: roleRest}
 		if e.inRound.Load() || busy.log != 0 || barred {
 			next.At = time.Now().Add(busyEvery)
@@ -261,7 +263,7 @@ func (e *exporter) rest(err error) time.Duration {
 // so that any number of requests cause one export. again, if not 0, is when another look is worthwhile.
 func (e *exporter) consider(ctx context.Context, request *string) (again time.Duration, err error) {
 	own := e.role()
-	if own.log == 0 || e.fold.Status().State != runtime.StateLive {
+	if own.log == 0 || e.fold.Barred(condition.BeginExport) != nil {
 		return minLease, nil
 	}
 	info, err := e.Log.Info(ctx)

@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -135,7 +136,7 @@ func obey(ctx context.Context, c Config, f *runtime.Fold, local store.Getter) er
 		return err
 	}
 	cursor := f.Cursor()
-	known, err := store.LogOf(local)
+	known, err := layout.Log(local)
 	if err != nil || f.Err() == nil || !p.Applies(cursor, known, info) {
 		return err
 	}

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 
 	"github.com/typedfold/fold/internal/fold/task"
-	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -46,12 +44,11 @@ func (d *downloadReport) attach(g *task.Group) {
 
 // follow ends the failures of a fold that needs no artifact any more. It repeats the others when the fold becomes live, since
 // a fold without a watch ignores some.
-func (d *downloadReport) follow(s runtime.Status) {
-	live := s.State == runtime.StateLive
+func (d *downloadReport) follow(live bool, pending kv.AuditReason) {
 	switch {
-	case live && s.Owed == "":
+	case live && pending == 0:
 		d.note(nil, listing, fetching, awaiting)
-	case live && !strings.Contains(s.Owed, kv.AuditListing.String()):
+	case live && pending&kv.AuditListing == 0:
 		d.note(nil, awaiting)
 	}
 	d.mu.Lock()

@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/record"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
@@ -28,7 +29,7 @@ func (d Dir) lostTables(o origin) error {
 		return nil // the start returns it
 	}
 	defer func() { _ = s.Close() }()
-	if log, err := store.LogOf(s); err == nil && log.CreatedUnixNano > o.Log {
+	if log, err := layout.Log(s); err == nil && log.CreatedUnixNano > o.Log {
 		return nil // the store has adopted a log since the origin was written
 	}
 	if at := s.Cursor().Revision(); at < o.Durable {

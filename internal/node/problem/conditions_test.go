@@ -14,7 +14,7 @@ import (
 var duties = map[string]condition.Duty{
 	"live": condition.Live, "ready": condition.Ready, "strict": condition.StrictlyReady, "lead": condition.Lead,
 	"reconcile": condition.Reconcile, "trust": condition.TrustRows, "name": condition.TakeName, "clean": condition.Clean,
-	"export": condition.Export, "replace": condition.ReplaceStore, "wait": condition.ConfirmWait,
+	"export": condition.Export, "round": condition.BeginExport, "replace": condition.ReplaceStore, "wait": condition.ConfirmWait,
 }
 
 type status = runtime.Status
@@ -26,7 +26,7 @@ type example struct {
 }
 
 func examples(now time.Time) map[string]example {
-	const stale, frozen = "strict lead trust", "strict lead trust reconcile name export"
+	const stale, frozen = "strict lead trust", "strict lead trust reconcile name export round"
 	earlier := now.Add(-time.Hour)
 	return map[string]example{
 		"stopped":              {frozen, func(s *status) { s.State = runtime.StateStopped }},
@@ -37,20 +37,21 @@ func examples(now time.Time) map[string]example {
 		"stuck":                {frozen, func(s *status) { s.Stuck = &runtime.Stuck{} }},
 		"failing":              {frozen, func(s *status) { s.Failures = 1 }},
 		"projection_blocked":   {frozen + " ready", func(s *status) { s.Projection, s.Hydrated, s.State = true, false, runtime.StateStopped }},
-		"wrong_rows":           {stale + " ready export", func(s *status) { s.WrongRows = "a row is rejected" }},
+		"wrong_rows":           {stale + " ready export round", func(s *status) { s.WrongRows = "a row is rejected" }},
 		"unknown_event":        {"", func(s *status) { s.UnknownEvent = "record 1" }},
-		"loading":              {stale + " ready export", func(s *status) { s.Hydrated, s.Resumed = false, false }},
-		"starting":             {stale + " ready", func(s *status) { s.Hydrated, s.Starting = false, true }},
-		"not_hydrated":         {stale, func(s *status) { s.Projection, s.Hydrated = true, false }},
+		"loading":              {stale + " ready export round", func(s *status) { s.Hydrated, s.Resumed = false, false }},
+		"starting":             {stale + " ready round", func(s *status) { s.Hydrated, s.Starting = false, true }},
+		"not_hydrated":         {stale + " round", func(s *status) { s.Projection, s.Hydrated = true, false }},
 		"watch_down":           {stale, func(s *status) { s.WatchError = "no server" }},
-		"no_watch":             {stale, func(s *status) { s.State = runtime.StateWaiting }},
-		"repairing":            {stale + " export", func(s *status) { s.State = runtime.StateRepairing }},
+		"no_watch":             {stale + " round", func(s *status) { s.State = runtime.StateWaiting }},
+		"repairing":            {stale + " export round", func(s *status) { s.State = runtime.StateRepairing }},
 		"origin_lost":          {stale + " name", func(s *status) { s.OriginLostSince = earlier }},
 		"catching_up":          {stale, func(s *status) { s.CatchingUp = true }},
 		"uncounted":            {"strict", func(s *status) { s.Uncounted = true }},
 		"work_hangs":           {"live", func(s *status) { s.Elections = []runtime.ElectionStatus{{HasLeader: true, WorkOverdueSince: earlier}} }},
 		"no_batches":           {"", func(s *status) { s.FenceLacksBatches = true }},
-		"behind":               {"", func(s *status) { s.BehindSince = earlier }},
+		"behind":               {"", func(s *status) { s.BehindSince, s.LastApply = earlier, now.Add(time.Hour) }},
+		"stalled":              {"lead", func(s *status) { s.BehindSince = now.Add(-10 * time.Second) }},
 		"mass_delete":          {"", func(s *status) { s.Tables[0].MassDelete = &runtime.MassDelete{Last: now} }},
 		"mass_change":          {"", func(s *status) { s.Tables[0].MassChange = &runtime.MassChange{Last: now} }},
 		"rejected":             {"", func(s *status) { s.Tables[0].RejectedKeys = 1 }},

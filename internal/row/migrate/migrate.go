@@ -62,7 +62,7 @@ func (m *Migration) Begin(ctx context.Context, ops []store.Op) ([]*Scan, []Confl
 
 func (m *Migration) begin(ctx context.Context, ops []store.Op, plans []*tablePlan) (scans []*Scan, err error) {
 	if cursor := m.Store.Cursor(); droppedTable(plans, cursor) != "" { // like a new fold, it lacks what has aged out
-		pending, err := store.PendingAuditOf(m.Store)
+		pending, err := layout.PendingAudit(m.Store)
 		if err != nil {
 			return nil, err
 		}

@@ -19,55 +19,75 @@ const (
 
 // Facts is what a store records about itself.
 type Facts struct {
-	// Bucket is "" and Scope is nil if the store does not record them.
-	Bucket string
-	Scope  []byte
+	Labels
 	Log    kv.LogIdentity
 	Cursor kv.Cursor
 	// Settled is the revision up to which reads are complete.
 	Settled uint64
 	Audit   kv.PendingAudit
-	// Loading is true if the first load has begun and has not ended.
+	// Loading is true if the first load has begun and has not ended. It ends at revision LoadTo.
 	Loading bool
-	// Unmarked is true if rows may have been deleted unseen, and no audit has marked them yet.
-	Unmarked bool
+	LoadTo  uint64
+	// UnmarkedTo is the revision up to which rows may have been deleted unseen, until an audit has marked them. Otherwise it is 0.
+	UnmarkedTo uint64
 	// Mirror is true if all tables drop the rows that age out.
 	Mirror bool
 	// Transient is true if all rows are owned or expiring.
 	Transient bool
 }
 
+// Labels say what a store follows. Bucket is "" and Scope is nil if the store does not record them.
+type Labels struct {
+	Bucket string
+	Scope  []byte
+}
+
 // ReadFacts returns the facts of a snapshot at its cursor. g may also be a store that nobody writes. It scans nothing.
 func ReadFacts(g store.Getter, cursor kv.Cursor) (_ Facts, err error) {
 	f := Facts{Cursor: cursor, Settled: cursor.Revision()}
-	if f.Log, err = store.LogOf(g); err != nil {
+	if f.Labels, err = ReadLabels(g); err != nil {
 		return Facts{}, err
 	}
-	if f.Audit, err = store.PendingAuditOf(g); err != nil {
+	if f.Log, err = Log(g); err != nil {
 		return Facts{}, err
 	}
-	if f.Loading, err = Loading(g); err != nil {
+	if f.Audit, err = PendingAudit(g); err != nil {
 		return Facts{}, err
 	}
-	meta := func(name string) (value []byte) {
-		if err == nil {
-			value, err = store.Meta(g, name)
-		}
-		return value
-	}
-	f.Bucket = string(meta(store.MetaBucket))
-	f.Scope = meta(store.MetaScope)
-	f.Unmarked = len(meta(store.MetaUnmarked)) > 0
-	f.Mirror = meta(store.MetaMirror) != nil
-	f.Transient = string(meta(MetaTransient)) == TransientAt(cursor.Revision())
-	if text := meta(MetaSettled); len(text) > 0 {
-		settled, err := strconv.ParseUint(string(text), 10, 64)
-		if err != nil {
-			return Facts{}, fmt.Errorf("%w: record %q: %w", store.ErrCorrupt, MetaSettled, err)
-		}
+	r := metaReader{from: g}
+	f.LoadTo, f.Loading = r.revision(MetaLoading)
+	f.UnmarkedTo, _ = r.revision(store.MetaUnmarked)
+	if settled, ok := r.revision(MetaSettled); ok {
 		f.Settled = min(f.Settled, settled)
 	}
-	return f, err
+	f.Mirror = r.bytes(store.MetaMirror) != nil
+	f.Transient = string(r.bytes(MetaTransient)) == TransientAt(cursor.Revision())
+	return f, r.err
+}
+
+// metaReader reads meta records until the first error.
+type metaReader struct {
+	from store.Getter
+	err  error
+}
+
+func (r *metaReader) bytes(name string) (value []byte) {
+	if r.err == nil {
+		value, r.err = store.Meta(r.from, name)
+	}
+	return value
+}
+
+func (r *metaReader) revision(name string) (_ uint64, present bool) {
+	text := r.bytes(name)
+	if len(text) == 0 {
+		return 0, false
+	}
+	revision, err := strconv.ParseUint(string(text), 10, 64)
+	if err != nil {
+		r.err = fmt.Errorf("%w: record %q: %w", store.ErrCorrupt, name, err)
+	}
+	return revision, err == nil
 }
 
 // FactsOf returns the facts of a store, which may be in use.
@@ -80,7 +100,22 @@ func FactsOf(s store.Store) (Facts, error) {
 	return f, errors.Join(err, snap.Close())
 }
 
-// Loading reads only Facts.Loading, which is cheap enough for a commit.
+// These functions read one fact each. That is cheap enough for a commit, and works in a store whose other records are damaged.
+
+// ReadLabels reads Facts.Labels.
+func ReadLabels(g store.Getter) (Labels, error) {
+	r := metaReader{from: g}
+	labels := Labels{Bucket: string(r.bytes(store.MetaBucket)), Scope: r.bytes(store.MetaScope)}
+	return labels, r.err
+}
+
+// Log reads Facts.Log.
+func Log(g store.Getter) (kv.LogIdentity, error) { return store.LogOf(g) }
+
+// PendingAudit reads Facts.Audit.
+func PendingAudit(g store.Getter) (kv.PendingAudit, error) { return store.PendingAuditOf(g) }
+
+// Loading reads Facts.Loading.
 func Loading(g store.Getter) (bool, error) {
 	record, err := store.Meta(g, MetaLoading)
 	return len(record) > 0, err

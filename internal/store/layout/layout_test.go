@@ -37,11 +37,11 @@ func TestFactsFollowTheRecords(t *testing.T) {
 		record, value string
 		want          layout.Facts
 	}{
-		{"bucket", "b", layout.Facts{Settled: 7, Bucket: "b"}},
-		{"loading", "9", layout.Facts{Settled: 7, Loading: true}},
+		{"bucket", "b", layout.Facts{Settled: 7, Labels: layout.Labels{Bucket: "b"}}},
+		{"loading", "9", layout.Facts{Settled: 7, Loading: true, LoadTo: 9}},
 		{"settled", "5", layout.Facts{Settled: 5}},
 		{"settled", "8", layout.Facts{Settled: 7}},
-		{"unmarked", "3", layout.Facts{Settled: 7, Unmarked: true}},
+		{"unmarked", "3", layout.Facts{Settled: 7, UnmarkedTo: 3}},
 		{"mirror", "1", layout.Facts{Settled: 7, Mirror: true}},
 		{"transient", "7", layout.Facts{Settled: 7, Transient: true}},
 		{"transient", "6", layout.Facts{Settled: 7}},

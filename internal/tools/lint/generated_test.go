@@ -55,6 +55,7 @@ var dutyWords = map[condition.Duty]string{
 	condition.Export:        "export",
 	condition.ReplaceStore:  "replace",
 	condition.ConfirmWait:   "confirm",
+	condition.BeginExport:   "begin export",
 }
 
 func TestUpToDateConditions(t *testing.T) {

@@ -24,3 +24,17 @@ func TestOnlyLayoutHandlesRejectedKeys(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyLayoutReadsFacts(t *testing.T) {
+	reads := regexp.MustCompile(`store\.(LogOf|PendingAuditOf)\(|store\.Meta\(.*Meta(Bucket|Scope|Log|PendingAudit|Mirror|Unmarked|Loading|Settled|Transient)\b`)
+	for at, p := range packages(t) {
+		if at == "internal/store/layout" || !isProduct(at) {
+			continue
+		}
+		for _, name := range p.GoFiles {
+			if file := path.Join(at, name); reads.MatchString(read(t, file)) {
+				t.Errorf("%s reads a fact of a store itself; use internal/store/layout/facts.go", file)
+			}
+		}
+	}
+}

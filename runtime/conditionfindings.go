@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -152,7 +152,7 @@ func (s *inspection) joined() bool { return s.Fleet != nil && s.Fleet.Error == "
 func findSideFailing(s *inspection) {
 	reported := s.Error + s.FlushError + s.WatchError // a failed download may also be why the watch is down
 	for _, f := range s.Side {
-		hasOwnRow := f.Part == task.Export || f.Part == task.Roster && !s.joined() // a member can still fail to remove dead nodes
+		hasOwnRow := f.Part == failure.Export || f.Part == failure.Roster && !s.joined() // a member can still fail to remove dead nodes
 		if !hasOwnRow && !strings.Contains(reported, firstLine(f.Error)) {
 			s.add(f.Hint, "%s: %s", f.Part, f.Error).Detail = f.Part
 		}
@@ -166,7 +166,7 @@ func findNotInFleet(s *inspection) {
 		return
 	}
 	for _, f := range s.Side {
-		if f.Part == task.Roster {
+		if f.Part == failure.Roster {
 			s.add(f.Hint, notJoined, f.Error)
 			return
 		}
@@ -190,7 +190,7 @@ func findUncounted(s *inspection) {
 
 func findExportOld(s *inspection) {
 	for _, f := range s.Side {
-		if f.Part == task.Export {
+		if f.Part == failure.Export {
 			s.add(f.Hint, "exports fail on this node: %s", f.Error)
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/row/secret"
@@ -98,7 +99,7 @@ func (f *Fold) keepErasing() {
 
 // eraseDuringWatch is keepErasing for WatchApplied. s may be nil.
 func eraseDuringWatch(s store.Store, log *slog.Logger) (stop func()) {
-	g := &task.Group{Log: log, Hint: func(_ string, err error) string { return eraseHint(err) }}
+	g := &task.Group{Failures: failure.Board{Log: log, Hint: func(_ string, err error) string { return eraseHint(err) }}}
 	erase.Worker{Store: s, Queue: capability.Of(s).Erasures}.AddTo(g)
 	return g.Stop
 }

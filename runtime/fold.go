@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/projection"
@@ -29,7 +30,8 @@ type Fold struct {
 	rebuildTimers atomic.Pointer[follower.Watchdog]
 	rebuilding    atomic.Pointer[follower.Follower] // that rebuild's follower
 
-	fleet atomic.Pointer[FleetStatus]
+	fleet     atomic.Pointer[FleetStatus]
+	artifacts condition.Artifacts
 	taskOwner
 	// roles has the campaigns and sessions, for Status.
 	roles   owners.Roles

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/task"
@@ -38,7 +39,7 @@ type ExportStatus struct {
 
 // ReportSide records the result of an attempt in Status.Side, and logs a change. A nil error ends the part's failure.
 // It is for the packages of this module.
-func (f *Fold) ReportSide(part string, err error) { task.Of(f).Report(part, err) }
+func (f *Fold) ReportSide(part string, err error) { task.Of(f).Failures.Report(part, err) }
 
 // taskOwner holds a fold's group of background tasks. The alias keeps the embedded field unexported.
 type taskOwner = task.Owner
@@ -46,13 +47,13 @@ type taskOwner = task.Owner
 // prepareTasks connects the fold's group to its follower. The tasks run until Close, even if the fold stops.
 func (f *Fold) prepareTasks() {
 	g := task.Of(&f.taskOwner)
-	g.Log = f.sink.log
-	g.Redundant = func(part string, err error) bool { return part != task.Erase && f.inOutage(err) }
-	g.Hint = func(part string, err error) string {
-		if part == task.Erase {
+	g.Failures.Log = f.sink.log
+	g.Failures.Redundant = func(part string, err error) bool { return part != failure.Erase && f.inOutage(err) }
+	g.Failures.Hint = func(part string, err error) string {
+		if part == failure.Erase {
 			return eraseHint(err)
 		}
-		return cmp.Or(sideHint(err), task.DefaultHint(part, f.bucket))
+		return cmp.Or(sideHint(err), failure.DefaultHint(part, f.bucket))
 	}
 	f.follower.Inform(g)
 	_ = f.OnClose(g.Stop) // nothing can have closed the fold yet
@@ -62,7 +63,7 @@ func (f *Fold) prepareTasks() {
 func (f *Fold) endingOutages(cfg follower.Config) follower.Config {
 	opened := cfg.Events.WatchOpened
 	cfg.Events.WatchOpened = func(after kv.Cursor, info kv.LogInfo) {
-		task.Of(f).EndOutage(task.Heartbeats)
+		task.Of(f).Failures.EndOutage(failure.Heartbeats)
 		if opened != nil {
 			opened(after, info)
 		}
@@ -73,7 +74,7 @@ func (f *Fold) endingOutages(cfg follower.Config) follower.Config {
 // ReportArtifact sets Status.Export. created and revision describe the newest artifact, and are zero if there is none. due is
 // true if some node should replace it now. It is for the packages of this module.
 func (f *Fold) ReportArtifact(created time.Time, revision uint64, due bool) {
-	task.Of(f).SawArtifact(created, revision, due)
+	f.artifacts.Saw(created, revision, due)
 }
 
 // keepHeartbeats keeps the heartbeat bucket's settings in line with those of b, from its first call until Close.
@@ -107,12 +108,12 @@ func (f *Fold) inOutage(err error) bool {
 
 // addSide sets s.Side and s.Export.
 func (f *Fold) addSide(s *Status) {
-	if a, ok := task.Of(f).Artifact(); ok {
+	if a, ok := f.artifacts.Newest(); ok {
 		s.Export = &ExportStatus{Newest: a.Created, Revision: a.Revision, AtRisk: a.Overdue(s.Store.DiskBytes)}
 	}
-	for _, p := range task.Of(f).Failures() {
+	for _, p := range task.Of(f).Failures.All() {
 		s.Side = append(s.Side, SideFailure{Part: p.Part, Since: p.Since, Failures: p.Count, Error: p.Err.Error(), Hint: p.Hint})
-		if p.Part == task.Export {
+		if p.Part == failure.Export {
 			s.Export = cmp.Or(s.Export, &ExportStatus{})
 			s.Export.Failures = p.Count
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -160,7 +161,7 @@ func (n *node) addTo(ctx context.Context, g *task.Group) (tried <-chan struct{})
 	n.start(answering)
 	n.retry = time.Second
 	first, endFirst := context.WithCancel(ctx)
-	roster := g.Reporter(task.Roster)
+	roster := g.Failures.Reporter(failure.Roster)
 	g.Add(task.Task{
 		Name: "roster",
 		Do: func(ctx context.Context) (task.Next, error) {
@@ -232,7 +233,7 @@ func (n *node) interval() time.Duration {
 }
 
 // report publishes the result of an attempt. The fold reports a lost connection by itself.
-func (n *node) report(to *task.Reporter, err error) {
+func (n *node) report(to *failure.Reporter, err error) {
 	if !errors.Is(err, nats.ErrDisconnected) {
 		to.Report(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/testkit"
 	runtime "github.com/typedfold/fold/runtime"
@@ -32,7 +32,7 @@ func wantProblems(t *testing.T, f *runtime.Fold, want ...string) {
 func TestSideFailuresShowOnce(t *testing.T) {
 	f := startFold(t, newLog(), filepath.Join(t.TempDir(), "f.log"))
 	s := New(Options{}, f)
-	for _, part := range task.Parts() {
+	for _, part := range failure.Parts() {
 		f.ReportSide(part, errors.New("no "+part))
 		wantAnswer(t, s, "/", 200, "no "+part)
 		wantAnswer(t, s, "/metrics", 200, fmt.Sprintf(`fold_side_failing{bucket="test",fold="test",part=%q} 1`, part))
@@ -46,11 +46,11 @@ func TestSideFailuresShowOnce(t *testing.T) {
 
 	f.ReportFleet(runtime.FleetStatus{})
 	f.ReportArtifact(time.Now(), 7, false)
-	for _, part := range task.Parts() {
+	for _, part := range failure.Parts() {
 		f.ReportSide(part, nil)
 	}
 	wantProblems(t, f)
-	f.ReportSide(task.Roster, errors.New("a dead node was not removed"))
+	f.ReportSide(failure.Roster, errors.New("a dead node was not removed"))
 	wantProblems(t, f, "FoldSideFailing: roster")
 	wantAnswer(t, s, "/", 200, "ago, revision 7")
 	wantAnswer(t, s, "/metrics", 200, "fold_export_age_seconds{")
@@ -60,15 +60,15 @@ func TestAnOutageIsOneProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := newLog()
 		f := startFold(t, log, filepath.Join(t.TempDir(), "f.log"))
-		f.ReportSide(task.Heartbeats, context.DeadlineExceeded)
+		f.ReportSide(failure.Heartbeats, context.DeadlineExceeded)
 		log.Inject(kvtest.Fault{At: kvtest.PointOpen, Times: 1000, Fail: true})
 		log.Inject(kvtest.Fault{At: kvtest.PointNext, Fail: true})
 		_, err := log.Delete(t.Context(), "route.t.a", kv.DeleteOptions{})
 		testkit.Must(t, err)
 		time.Sleep(time.Minute)
-		f.ReportSide(task.Export, errors.New("not connected"))
+		f.ReportSide(failure.Export, errors.New("not connected"))
 		wantProblems(t, f, "FoldWatchDown")
-		f.ReportSide(task.Permit, &kv.UnsupportedError{Advice: "an operator must act"})
+		f.ReportSide(failure.Permit, &kv.UnsupportedError{Advice: "an operator must act"})
 		wantProblems(t, f, "FoldWatchDown", "FoldSideFailing: permit")
 	})
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/sys/buildinfo"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -139,7 +139,7 @@ var metrics = []metric{
 	}),
 
 	define("fold_side_failing", "1 while that part of the node's work in the side buckets fails.", func(s *scrape) {
-		for _, part := range task.Parts() {
+		for _, part := range failure.Parts() {
 			s.set(flag(slices.ContainsFunc(s.Side, func(f runtime.SideFailure) bool { return f.Part == part })), part)
 		}
 	}, "part"),

@@ -5,7 +5,7 @@ import "github.com/typedfold/fold/internal/fold/task"
 // Inform makes the follower notify the group's signals, and tell it the size of the fleet. It must be called before Run.
 func (f *Follower) Inform(g *task.Group) {
 	f.published.tasks = g
-	g.Consumers = func() int { return f.log.latest.Load().info.Consumers }
+	g.Fleet.Consumers = func() int { return f.log.latest.Load().info.Consumers }
 }
 
 // wakeTasks notifies the signals for a step from old to s. The caller must hold mu, so a task that wakes reads s.

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/sys/elect"
 )
@@ -38,7 +39,7 @@ func Permanent(err error) bool { return permanent(err) }
 
 // Campaign runs elect.Campaign. It reports the failures of the campaign and of the term to Tasks.
 func (c *Candidate) Campaign(ctx context.Context) (*elect.Term, error) {
-	r := &campaign{Candidate: c, reads: c.Tasks.Reporter(task.Heartbeats), writes: c.Tasks.Reporter(task.Heartbeats)}
+	r := &campaign{Candidate: c, reads: c.Tasks.Failures.Reporter(failure.Heartbeats), writes: c.Tasks.Failures.Reporter(failure.Heartbeats)}
 	w := &waker{all: c.Wakers, beats: heartbeats{of: c.Bucket}}
 	beats := heartbeats{of: c.Bucket, create: true}
 	if c.Name == "" {
@@ -67,7 +68,7 @@ func (c *Candidate) Campaign(ctx context.Context) (*elect.Term, error) {
 type campaign struct {
 	*Candidate
 	elect.Target
-	reads, writes *task.Reporter
+	reads, writes *failure.Reporter
 	seen          elect.Seen
 	leads         bool
 
@@ -134,7 +135,7 @@ func (r *campaign) Beat(ctx context.Context, token string, resign bool) error {
 	return r.report(r.writes, r.Target.Beat(ctx, token, resign))
 }
 
-func (r *campaign) report(to *task.Reporter, err error) error {
+func (r *campaign) report(to *failure.Reporter, err error) error {
 	if errors.Is(err, elect.ErrReplaced) {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/sys/elect"
@@ -107,7 +107,7 @@ type job func(ctx context.Context, works func()) error
 
 // repeat calls do until ctx ends or its error is permanent.
 func (c *cleaner) repeat(ctx context.Context, do job) error {
-	r := c.tables.Tasks.Reporter(task.Heartbeats)
+	r := c.tables.Tasks.Failures.Reporter(failure.Heartbeats)
 	defer r.Close()
 	for wait, watch := tick, c.tables.watched.Load(); ; {
 		began := time.Now()

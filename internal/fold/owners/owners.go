@@ -23,6 +23,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/sys/elect"
@@ -96,7 +97,7 @@ func (t *Tables) WatchLost(err error) {
 }
 
 // report records the result of an attempt of a session or a cleaner. Losing a race for a key is no failure.
-func (t *Tables) report(r *task.Reporter, err error) {
+func (t *Tables) report(r *failure.Reporter, err error) {
 	if errors.Is(err, errLost) || errors.Is(err, kv.ErrConflict) {
 		err = nil
 	}

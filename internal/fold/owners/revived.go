@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -104,7 +105,7 @@ func (r *revivedRows) addTo(g *task.Group) {
 		unfinished++
 		return task.After(pace.Jitter(backoff.Double(tick, unfinished-1, maxRetryWait))), err
 	}
-	g.Add(task.Task{Name: "delete revived rows", Part: task.Heartbeats, Do: do, Wake: []*task.Signal{&revivals.wake}})
+	g.Add(task.Task{Name: "delete revived rows", Part: failure.Heartbeats, Do: do, Wake: []*task.Signal{&revivals.wake}})
 }
 
 func (r *revivedRows) pass(ctx context.Context) (err error) {
@@ -126,7 +127,7 @@ func (r *revivedRows) pass(ctx context.Context) (err error) {
 func (r *revivedRows) list(ctx context.Context) (map[string]revivedRow, error) {
 	t := r.tables
 	info := t.watched.Load()
-	nodes := max(info.Consumers, t.Tasks.Nodes()) // not all are back yet
+	nodes := max(info.Consumers, t.Tasks.Fleet.Nodes()) // not all are back yet
 	if !elect.Sleep(ctx, jitter.Below(pace.Listings(nodes, info.Subjects)+1)) {
 		return nil, ctx.Err()
 	}

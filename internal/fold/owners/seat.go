@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -40,7 +41,7 @@ const (
 // It must be called before Open.
 func Clean(t *Tables) (stop func()) {
 	t.opened = make(chan struct{}, 1)
-	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}, nodes: assumedNodes, reporter: t.Tasks.Reporter(task.Heartbeats)}
+	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}, nodes: assumedNodes, reporter: t.Tasks.Failures.Reporter(failure.Heartbeats)}
 	s.deleteRow = t.Delete
 	if log := trim.LogOf(t.Bucket); log != nil && t.tidier.inOwnedTable != nil {
 		s.log, t.Delete = log, waitingForRoom(log, t.Delete)
@@ -56,7 +57,7 @@ type standby struct {
 	name      string
 	beats     heartbeats
 	nodes     int
-	reporter  *task.Reporter
+	reporter  *failure.Reporter
 	log       trim.Log   // nil if markers can't be removed
 	deleteRow deleteFunc // fails at once in a full bucket
 
@@ -178,7 +179,7 @@ func (s *standby) survey(ctx context.Context) error {
 		return err
 	}
 	s.info, s.surveyed, s.nodes = info, time.Now(), info.Consumers
-	s.tables.Tasks.SawNodes(info.Consumers)
+	s.tables.Tasks.Fleet.Saw(info.Consumers)
 	if s.tables.sessions.Load() == 0 {
 		return nil
 	}

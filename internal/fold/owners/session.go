@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
@@ -122,7 +122,7 @@ func (s *Session) run(beat func(context.Context)) {
 
 // begin stores the first heartbeat.
 func (s *Session) begin(ctx context.Context) error {
-	r := s.tables.Tasks.Reporter(task.Heartbeats)
+	r := s.tables.Tasks.Failures.Reporter(failure.Heartbeats)
 	defer r.Close()
 	for tries := 0; ; tries++ {
 		err := s.firstBeat(ctx)
@@ -267,7 +267,7 @@ func (s *Session) takeID(ctx context.Context, id string) error {
 
 // keep sends heartbeats. It never gives up by itself: after an outage the session is as alive as before.
 func (s *Session) keep(ctx context.Context) {
-	r := s.tables.Tasks.Reporter(task.Heartbeats)
+	r := s.tables.Tasks.Failures.Reporter(failure.Heartbeats)
 	defer r.Close()
 	for err := error(nil); s.awaitBeat(ctx, err != nil, s.wake); {
 		if s.started && s.tables.followed.Load() != s.tables.changes.Load() {

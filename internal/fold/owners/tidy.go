@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -94,7 +95,7 @@ func (t *tidier) note(err error) {
 
 func (t *tidier) addTo(g *task.Group, rows Bucket) {
 	t.tasks, t.beats = g, heartbeats{of: rows}
-	g.Add(task.Task{Name: "tidy heartbeats", Part: task.Heartbeats, Do: t.attempt, Every: task.Pace{Least: tidyEvery}, Wake: []*task.Signal{&t.wake}})
+	g.Add(task.Task{Name: "tidy heartbeats", Part: failure.Heartbeats, Do: t.attempt, Every: task.Pace{Least: tidyEvery}, Wake: []*task.Signal{&t.wake}})
 }
 
 // attempt makes a pass if one is due. Otherwise it ends the failure of the last one: if that lasts, the writes report it.

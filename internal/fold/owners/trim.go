@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -67,9 +68,9 @@ func (t *trimmer) run(ctx context.Context, works func()) error {
 // reportSize shows in the status whether a bucket in that state is too small.
 func (t *trimmer) reportSize(b trim.Bucket) {
 	if err := b.TooSmall(t.tables.Bucket.Name()); err != nil {
-		t.tables.Tasks.Report(task.Size, err)
+		t.tables.Tasks.Failures.Report(failure.Size, err)
 	} else {
-		t.tables.Tasks.Report(task.Size, nil)
+		t.tables.Tasks.Failures.Report(failure.Size, nil)
 	}
 }
 

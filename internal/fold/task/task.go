@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
@@ -68,7 +69,7 @@ func After(d time.Duration) Next { return Next{At: time.Now().Add(d)} }
 type runner struct {
 	Task
 	group    *Group
-	reporter *Reporter
+	reporter *failure.Reporter
 	ctx      context.Context
 	cancel   context.CancelFunc
 	attempts sync.WaitGroup

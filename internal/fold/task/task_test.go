@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/typedfold/fold/internal/nats/pace"
 )
 
 func TestPauseAfterAnAttempt(t *testing.T) {
@@ -26,7 +28,7 @@ func TestPauseAfterAnAttempt(t *testing.T) {
 		"a rest":                 {next: Next{Rest: time.Hour}, want: time.Hour},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := Group{Consumers: func() int { return c.nodes }}
+			g := Group{Fleet: pace.Fleet{Consumers: func() int { return c.nodes }}}
 			defer g.Stop()
 			attempts := make(chan time.Time)
 			g.Add(Task{Every: Pace{10 * time.Second, time.Second}, Retry: Pace{Least: time.Second}, Do: func(context.Context) (Next, error) {
@@ -89,19 +91,5 @@ func TestATaskThatHangsDoesNotKeepAnotherFromFinishing(t *testing.T) {
 		want(2)
 		add(func(context.Context) { t.Error("an attempt after Stop") })
 		want(3)
-	})
-}
-
-func TestTheFleetDoesNotShrinkDuringAnOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var g Group
-		g.SawNodes(1000)
-		g.SawNodes(3)
-		during := g.Nodes()
-		time.Sleep(countLasts)
-		g.SawNodes(3)
-		if later := g.Nodes(); during != 1000 || later != 3 {
-			t.Errorf("the fleet has %d nodes and later %d, want 1000 and 3", during, later)
-		}
 	})
 }

@@ -4,6 +4,7 @@
 package pace
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/jitter"
@@ -36,3 +37,39 @@ func Listings(nodes int, keys uint64) time.Duration {
 
 // Jitter returns a random time within a fifth of d, which keeps nodes that started together from staying in step.
 func Jitter(d time.Duration) time.Duration { return d - d/5 + jitter.Below(2*d/5+1) }
+
+// Fleet estimates the size of a fleet. Its zero value is ready, and it is safe for concurrent use.
+type Fleet struct {
+	// Consumers returns the number of the bucket's consumers that the fold last read. It must not block. It may be nil.
+	Consumers func() int
+
+	seen atomic.Pointer[nodeCount]
+}
+
+// countLasts is how long a count of the fleet holds against lower ones. After an outage, not all nodes are back yet.
+const countLasts = 5 * time.Minute
+
+type nodeCount struct {
+	n  int
+	at time.Time
+}
+
+// Saw records the number of the bucket's consumers, for a task that has read it anyway.
+func (f *Fleet) Saw(n int) {
+	if last := f.seen.Load(); last == nil || n >= last.n || time.Since(last.at) >= countLasts {
+		f.seen.Store(&nodeCount{n, time.Now()})
+	}
+}
+
+// Nodes returns the size of the fleet, which is at least 1. It takes the higher of the fold's and the tasks' last readings, since
+// one of them may date from a moment when many nodes were still connecting.
+func (f *Fleet) Nodes() int {
+	n := 1
+	if seen := f.seen.Load(); seen != nil {
+		n = max(n, seen.n)
+	}
+	if f.Consumers != nil {
+		n = max(n, f.Consumers())
+	}
+	return n
+}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -25,7 +26,7 @@ const (
 func (b *Bucket) WatchMirror(g *task.Group) {
 	w := &mirrorWatch{bucket: b, tasks: g}
 	g.Add(task.Task{
-		Name: "compare mirror", Part: task.Mirror, Do: w.compare, Delay: pace.Jitter(failingEvery),
+		Name: "compare mirror", Part: failure.Mirror, Do: w.compare, Delay: pace.Jitter(failingEvery),
 		Every: task.Pace{Least: compareEvery, Share: compareShare}, Retry: task.Pace{Least: failingEvery, Share: failingShare},
 	})
 }
@@ -46,7 +47,7 @@ func (w *mirrorWatch) compare(ctx context.Context) (task.Next, error) {
 	if info == nil {
 		return task.Next{}, task.ErrSkipped
 	}
-	w.tasks.SawNodes(info.State.Consumers)
+	w.tasks.Fleet.Saw(info.State.Consumers)
 	if info.Config.Mirror == nil {
 		return task.Next{Done: true}, nil
 	}

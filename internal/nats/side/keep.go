@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 )
 
@@ -24,7 +25,7 @@ func (s *Set) Keep(g *task.Group, kinds ...Kind) {
 		k.kept[i].kind = kind
 	}
 	g.Add(task.Task{
-		Name: "keep side buckets", Part: task.Settings, Spread: task.Pace{Least: time.Second},
+		Name: "keep side buckets", Part: failure.Settings, Spread: task.Pace{Least: time.Second},
 		Every: task.Pace{Least: checkEvery, Share: checkShare}, Retry: task.Pace{Least: checkEvery, Share: failingShare},
 		Do: func(ctx context.Context) (task.Next, error) {
 			err := k.check(ctx, time.Now())
@@ -60,7 +61,7 @@ func (k *keeper) check(ctx context.Context, now time.Time) (first error) {
 		return nil
 	}
 	if err == nil {
-		k.tasks.SawNodes(data.State.Consumers)
+		k.tasks.Fleet.Saw(data.State.Consumers)
 		// The nodes of a large fleet start together. Their first checks are spread over a whole interval.
 		k.skipped = !k.counted && k.tasks.Stretch(task.Pace{Share: checkShare}) > checkEvery
 		k.counted = true

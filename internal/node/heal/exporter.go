@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
@@ -89,7 +90,7 @@ func (a *Artifacts) Export(f *runtime.Fold, local store.Store) {
 	g := task.Of(f)
 	a.downloads.attach(g)
 	e.lookAt = time.Now().Add(maxPeriod)
-	g.Add(task.Task{Name: "export", Part: task.Export, Do: e.look, Wake: []*task.Signal{&e.wakeRounds}})
+	g.Add(task.Task{Name: "export", Part: failure.Export, Do: e.look, Wake: []*task.Signal{&e.wakeRounds}})
 	e.listen(g)
 }
 
@@ -219,7 +220,7 @@ func (e *exporter) look(ctx context.Context) (task.Next, error) {
 	}
 	failing := err != nil || e.unreplaced != nil || request == nil && e.downloads.failing(takingTurn)
 	if failing || request == nil || again > 0 {
-		e.lookAt = time.Now().Add(pace.Jitter(nextLook(again, failing, g.Nodes())))
+		e.lookAt = time.Now().Add(pace.Jitter(nextLook(again, failing, g.Fleet.Nodes())))
 	}
 	next := task.Next{At: e.lookAt, Rest: e.rest(err)}
 	if err == nil && e.unreplaced != nil { // the failure lasts until the artifact is replaced
@@ -270,7 +271,7 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 	if err != nil || transport.End(info).Log != own.log {
 		return minLease, nil // the fold reports it
 	}
-	task.Of(e.fold).SawNodes(info.Consumers)
+	task.Of(e.fold).Fleet.Saw(info.Consumers)
 	if err := e.checkStore(ctx); err != nil {
 		return 0, err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
@@ -95,7 +96,7 @@ func ObeyPermits(c Config, f *runtime.Fold, local store.Getter) {
 		looks++
 		return task.Next{At: time.Now(), Rest: backoff.Shorten(pause)}, err
 	}
-	g.Add(task.Task{Name: "obey permits", Part: task.Permit, Do: look, Wake: []*task.Signal{&g.Changed}})
+	g.Add(task.Task{Name: "obey permits", Part: failure.Permit, Do: look, Wake: []*task.Signal{&g.Changed}})
 }
 
 // readPermit returns the fleet's permit, or false if there is none.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -24,7 +25,7 @@ const (
 // downloadReport passes the failures of the steps to the fold. The first ones can occur before there is a fold.
 type downloadReport struct {
 	mu sync.Mutex
-	to []*task.Reporter // by step; nil until there is a fold
+	to []*failure.Reporter // by step; nil until there is a fold
 	// noted is notified after each failure.
 	noted  task.Signal
 	failed [steps]error
@@ -35,7 +36,7 @@ func (d *downloadReport) attach(g *task.Group) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for s, err := range d.failed {
-		r := g.Reporter(task.Download)
+		r := g.Failures.Reporter(failure.Download)
 		r.Rank = s // the failure of an earlier step may be the cause of the others
 		r.Report(err)
 		d.to = append(d.to, r)

@@ -46,7 +46,7 @@ func TestMirrorWithoutACleanerReportsDeadRows(t *testing.T) {
 		defer tasks.Stop()
 		site.WatchMirror(&tasks)
 		reported := func() bool {
-			all := tasks.Failures()
+			all := tasks.Failures.All()
 			return len(all) == 1 && strings.HasSuffix(runtime.Hint(all[0].Err), "fold bucket check tunnels --fix --yes")
 		}
 		testkit.Eventually(t, "a node reports the row", reported)

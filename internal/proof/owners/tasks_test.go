@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
@@ -19,7 +20,7 @@ func TestANewWatchEndsTheFailuresOfAnOutage(t *testing.T) {
 		log := newLog("tunnels")
 		n := startNode(t, log)
 		time.Sleep(time.Second)
-		task.Of(n).Reporter(task.Heartbeats).Report(errors.New("clean up after dead sessions: watch lost"))
+		task.Of(n).Failures.Reporter(failure.Heartbeats).Report(errors.New("clean up after dead sessions: watch lost"))
 		if side := n.Status().Side; len(side) != 1 {
 			t.Fatalf("before the new watch, the failures are %v", side)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
@@ -51,7 +52,7 @@ func (w Worker) task(q *Queue, c Class) task.Task {
 		}
 		return task.Next{At: time.Now(), Rest: pause}, err
 	}
-	return task.Task{Name: "erase", Part: task.Erase, Do: do, Wake: []*task.Signal{&q.wake[c]}}
+	return task.Task{Name: "erase", Part: failure.Erase, Do: do, Wake: []*task.Signal{&q.wake[c]}}
 }
 
 // attempt returns the least pause before the next one.

@@ -29,7 +29,7 @@ const validateTest = "runtime/foldvalidate/internal/validatetest"
 // It belongs to the layer with the longest path that contains it.
 var layers = [][]string{
 	{"gen", "internal/sys", "internal/nats/pace", "internal/nats/outage", "runtime/protocol", "runtime/keyenc"},
-	{"runtime/kv", "runtime/schema", "internal/fold/task"},
+	{"runtime/kv", "runtime/schema", "internal/fold/task", "internal/fold/failure"},
 	{"runtime/kv/kvtest", "runtime/lease", "internal/machine", "internal/bucket", "internal/fold/bulk", "internal/fold/trim", "internal/fold/settle"},
 	{"internal/nats", "internal/natsperm", "runtime/natskv"},
 	{"internal/nova", "client", "server"},

@@ -1,6 +1,9 @@
-package task
+package condition
 
-import "time"
+import (
+	"sync"
+	"time"
+)
 
 // An export may take exportTime, and a second more for each exportRate bytes of the store.
 const exportTime, exportRate = 2 * time.Minute, 5 << 20
@@ -19,11 +22,17 @@ func (a Artifact) Overdue(storeBytes uint64) bool {
 	return a.lastDue.Sub(a.firstDue) >= exportTime+time.Duration(storeBytes/exportRate)*time.Second
 }
 
-// SawArtifact records a look at the newest artifact.
-func (g *Group) SawArtifact(created time.Time, revision uint64, due bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	was, is := g.artifact, &Artifact{Created: created, Revision: revision}
+// Artifacts keeps a node's last look at the artifacts. Its zero value is ready, and it is safe for concurrent use.
+type Artifacts struct {
+	mu     sync.Mutex
+	newest *Artifact
+}
+
+// Saw records a look at the newest artifact.
+func (s *Artifacts) Saw(created time.Time, revision uint64, due bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	was, is := s.newest, &Artifact{Created: created, Revision: revision}
 	if due {
 		now := time.Now()
 		is.firstDue, is.lastDue = now, now
@@ -31,15 +40,15 @@ func (g *Group) SawArtifact(created time.Time, revision uint64, due bool) {
 			is.firstDue = was.firstDue
 		}
 	}
-	g.artifact = is
+	s.newest = is
 }
 
-// Artifact returns the result of the last look, if there was one.
-func (g *Group) Artifact() (Artifact, bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.artifact == nil {
+// Newest returns the result of the last look, if there was one.
+func (s *Artifacts) Newest() (Artifact, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.newest == nil {
 		return Artifact{}, false
 	}
-	return *g.artifact, true
+	return *s.newest, true
 }

@@ -1,11 +1,14 @@
-package task
+// Package failure records and logs the failures of what a node does besides following its bucket.
+package failure
 
 import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode"
 
@@ -69,6 +72,20 @@ const (
 	maxCauses = 16
 )
 
+// Board has the failures of one fold. Its zero value is ready, and it is safe for concurrent use. Set the optional fields before
+// the first call.
+type Board struct {
+	// Log gets the start and the end of each failure.
+	Log *slog.Logger
+	// Hint returns the advice for a part's error.
+	Hint func(part string, err error) string
+	// Redundant reports whether an error only repeats that the fold can't reach NATS. Such an error is neither recorded nor shown.
+	Redundant func(part string, err error) bool
+
+	mu    sync.Mutex
+	parts map[string]*part
+}
+
 // Failure is a run of failed attempts. Err and Hint are those of the last one.
 type Failure struct {
 	Part  string
@@ -85,18 +102,18 @@ type part struct {
 	window   time.Time
 	warnings int
 	failing  []*Reporter // the latest is first
-	shared   *Reporter   // of Group.Report
+	shared   *Reporter   // of Board.Report
 }
 
 // part returns the part with the name. The caller must hold mu.
-func (g *Group) part(name string) *part {
-	if g.parts == nil {
-		g.parts = map[string]*part{}
+func (b *Board) part(name string) *part {
+	if b.parts == nil {
+		b.parts = map[string]*part{}
 	}
-	if g.parts[name] == nil {
-		g.parts[name] = &part{shared: g.Reporter(name)}
+	if b.parts[name] == nil {
+		b.parts[name] = &part{shared: b.Reporter(name)}
 	}
-	return g.parts[name]
+	return b.parts[name]
 }
 
 // Reporter is one source of a part's failures. The part fails while any of its sources does.
@@ -104,36 +121,36 @@ type Reporter struct {
 	// Rank selects the error that the part shows: that of the lowest rank, and among those the latest.
 	Rank int
 
-	group *Group
+	board *Board
 	part  string
-	// The group's mu guards the rest.
+	// The board's mu guards the rest.
 	err    error
 	hint   string
 	closed bool
 }
 
 // Reporter returns a new source of the part's failures.
-func (g *Group) Reporter(part string) *Reporter { return &Reporter{group: g, part: part} }
+func (b *Board) Reporter(part string) *Reporter { return &Reporter{board: b, part: part} }
 
 // Report is Reporter.Report for a part with one source.
-func (g *Group) Report(part string, err error) {
-	g.mu.Lock()
-	r := g.part(part).shared
-	g.mu.Unlock()
+func (b *Board) Report(part string, err error) {
+	b.mu.Lock()
+	r := b.part(part).shared
+	b.mu.Unlock()
 	r.Report(err)
 }
 
 // Report records the result of an attempt. It logs each cause once until the part recovers. What a restart of NATS would cause
 // is logged only if the failure lasts.
 func (r *Reporter) Report(err error) {
-	g, hint := r.group, ""
-	if errors.Is(err, context.Canceled) || err != nil && g.redundant(r.part, err) {
+	b, hint := r.board, ""
+	if errors.Is(err, context.Canceled) || err != nil && b.redundant(r.part, err) {
 		return
 	}
-	if err != nil && g.Hint != nil {
-		hint = g.Hint(r.part, err)
+	if err != nil && b.Hint != nil {
+		hint = b.Hint(r.part, err)
 	}
-	g.update(r.part, func(p *part) {
+	b.update(r.part, func(p *part) {
 		if r.closed {
 			return
 		}
@@ -148,12 +165,12 @@ func (r *Reporter) Report(err error) {
 
 // Close ends the source's failure. Later reports are ignored.
 func (r *Reporter) Close() {
-	r.group.update(r.part, func(*part) { r.err, r.closed = nil, true })
+	r.board.update(r.part, func(*part) { r.err, r.closed = nil, true })
 }
 
 // EndOutage forgets the part's errors that an outage of NATS explains. A source that still fails reports that again.
-func (g *Group) EndOutage(name string) {
-	g.update(name, func(p *part) {
+func (b *Board) EndOutage(name string) {
+	b.update(name, func(p *part) {
 		for _, r := range p.failing {
 			if outage.Explains(r.err) {
 				r.err = nil
@@ -162,26 +179,26 @@ func (g *Group) EndOutage(name string) {
 	})
 }
 
-func (g *Group) redundant(part string, err error) bool {
-	return g.Redundant != nil && g.Redundant(part, err)
+func (b *Board) redundant(part string, err error) bool {
+	return b.Redundant != nil && b.Redundant(part, err)
 }
 
 // update calls change with mu held. It then merges the part's sources, and logs what is new.
-func (g *Group) update(name string, change func(*part)) {
-	g.mu.Lock()
-	p := g.part(name)
+func (b *Board) update(name string, change func(*part)) {
+	b.mu.Lock()
+	p := b.part(name)
 	before, wasLogged := p.Count, len(p.logged) > 0
 	change(p)
 	p.merge(name)
 	now, warns := p.Failure, p.Count > before && p.takeWarning()
-	g.mu.Unlock()
+	b.mu.Unlock()
 	failed, recovered := messages(name)
 	switch {
-	case g.Log == nil:
+	case b.Log == nil:
 	case warns:
-		g.Log.Warn(failed, "part", name, "err", now.Err, "hint", now.Hint)
+		b.Log.Warn(failed, "part", name, "err", now.Err, "hint", now.Hint)
 	case now.Count == 0 && wasLogged:
-		g.Log.Info(recovered, "part", name, "failures", before)
+		b.Log.Info(recovered, "part", name, "failures", before)
 	}
 }
 
@@ -227,17 +244,17 @@ func causeOf(err error, hint string) string {
 	return strings.Join(words, " ")
 }
 
-// Failures returns the current failures, ordered by part.
-func (g *Group) Failures() (all []Failure) {
-	g.mu.Lock()
-	for _, p := range g.parts {
+// All returns the current failures, ordered by part.
+func (b *Board) All() (all []Failure) {
+	b.mu.Lock()
+	for _, p := range b.parts {
 		if p.Count > 0 {
 			all = append(all, p.Failure)
 		}
 	}
-	g.mu.Unlock()
+	b.mu.Unlock()
 	// A part may have failed before the fold noticed the outage.
-	all = slices.DeleteFunc(all, func(f Failure) bool { return g.redundant(f.Part, f.Err) })
+	all = slices.DeleteFunc(all, func(f Failure) bool { return b.redundant(f.Part, f.Err) })
 	slices.SortFunc(all, func(a, b Failure) int { return strings.Compare(a.Part, b.Part) })
 	return all
 }

@@ -1,4 +1,4 @@
-package task
+package failure
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 
 func TestLogHasABound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s Group
+		var s Board
 		var out strings.Builder
 		s.Log = slog.New(slog.NewTextHandler(&out, nil))
 		want := func(after string, warnings, recoveries int) {
@@ -43,34 +43,9 @@ func TestLogHasABound(t *testing.T) {
 	})
 }
 
-func TestOverdue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var s Group
-		for _, look := range []struct {
-			what         string
-			revision     uint64
-			due, overdue bool
-		}{
-			{"none yet", 0, true, false},
-			{"still none", 0, true, true},
-			{"published", 5, false, false},
-			{"an idle bucket", 5, false, false},
-			{"its first write", 5, true, false},
-			{"a peer has exported, and the next is due", 6, true, false},
-			{"nobody has exported", 6, true, true},
-		} {
-			s.SawArtifact(time.Time{}, look.revision, look.due)
-			time.Sleep(time.Hour)
-			if a, _ := s.Artifact(); a.Overdue(0) != look.overdue || a.Overdue(1<<40) {
-				t.Errorf("%s: overdue is %v, and for a huge store %v", look.what, a.Overdue(0), a.Overdue(1<<40))
-			}
-		}
-	})
-}
-
 func TestTimeoutIsLoggedIfItLasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s Group
+		var s Board
 		var out strings.Builder
 		s.Log = slog.New(slog.NewTextHandler(&out, nil))
 		for i, want := range []int{0, 0, 1, 1} {
@@ -84,7 +59,7 @@ func TestTimeoutIsLoggedIfItLasts(t *testing.T) {
 }
 
 func TestAPartFailsWhileAnySourceDoes(t *testing.T) {
-	var g Group
+	var g Board
 	a, b, minor := g.Reporter(Heartbeats), g.Reporter(Heartbeats), g.Reporter(Heartbeats)
 	minor.Rank = 1
 	full, lost := errors.New("full"), errors.New("watch lost")
@@ -102,7 +77,7 @@ func TestAPartFailsWhileAnySourceDoes(t *testing.T) {
 	} {
 		step.do()
 		var got error
-		for _, f := range g.Failures() {
+		for _, f := range g.All() {
 			got = f.Err
 		}
 		if got != step.want {

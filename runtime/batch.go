@@ -220,7 +220,7 @@ func (b *Batch) add(w *writer, op kv.BatchOp, err error) {
 		if b.bucket != nil && of.Name() != b.bucket.Name() {
 			err = &BucketError{What: "the writer", Has: of.Name(), Want: b.bucket.Name(), hint: "make a batch for each bucket; a batch can't span two"}
 		}
-	case b.fence != nil && b.fence.token != by.token:
+	case b.fence != nil && b.fence.Token != by.Token:
 		err = errMixedTokens
 	case twice:
 		err = &kv.DuplicateKeyError{Key: op.Key, First: first, Second: i}

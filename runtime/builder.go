@@ -245,8 +245,8 @@ func (b *Builder) prepare(ctx context.Context, f *Fold) error {
 	}
 	for _, t := range b.tables {
 		c := &t.count
-		c.commits, c.allowed, c.table = &f.sink.commits, f.sink.hydrated.Load, string(t.Schema.Message)
-		if err := c.load(b.store); err != nil {
+		c.Commits, c.Allowed, c.Table = &f.sink.commits, f.sink.hydrated.Load, string(t.Schema.Message)
+		if err := c.Load(b.store); err != nil {
 			return err
 		}
 		if t.indexes != nil {

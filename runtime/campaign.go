@@ -183,7 +183,7 @@ func (c *candidate) awaitHead(ctx context.Context) error {
 
 // awaitFence waits until the fence holds, and the fold has applied all that other writers have stored.
 //
-// The leader of a log that was re-created or rewound may write for termSettles after that change. Such a change ends every watch.
+// The leader of a log that was re-created or rewound may write for bucket.TermSettles after that change. Such a change ends every watch.
 // So the time counts from the opening of the watch that has passed the fence, and has usually passed long ago.
 func (c *candidate) awaitFence(ctx context.Context, fence uint64) error {
 	won := time.Now()
@@ -198,7 +198,7 @@ func (c *candidate) awaitFence(ctx context.Context, fence uint64) error {
 	if s := c.f.follower.Status(); s.Phase == machine.PhaseWatching {
 		unchanged = max(unchanged, time.Since(s.Since))
 	}
-	return backoff.Sleep(ctx, max(termSettles-unchanged, 0))
+	return backoff.Sleep(ctx, max(bucket.TermSettles-unchanged, 0))
 }
 
 // cancelIfUnfit cancels the term once the node has been barred from leading for too long. It returns false if ctx ends first.

@@ -1,32 +1,18 @@
 package fold
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
-	"time"
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // MaxFencingToken is the maximum length of a fencing token in bytes.
 const MaxFencingToken = kv.MaxFencingToken
-
-// fenceAttempts limits the attempts of a write or a Fence while the fence record keeps changing.
-const fenceAttempts = 8
-
-// A write checks only the revision of its fence record, and a re-created or rewound bucket can give that to another record.
-// A leader's writer therefore caches its record for termFenceTTL, and a new leader waits for termSettles before it writes.
-const (
-	termFenceTTL = 100 * time.Millisecond
-	termSettles  = 250 * time.Millisecond
-)
 
 var (
 	// ErrFencedOut means that the writer's token is not the installed one.
@@ -112,7 +98,7 @@ type tokenOption string
 func (t tokenOption) applyWriter(o *writerOptions) { o.token = string(t) }
 
 // Fenced implements plan.Token, with which the fold command writes a plan.
-func (t tokenOption) Fenced(b Bucket) plan.Fenced { return (&fencing{token: string(t)}).on(b) }
+func (t tokenOption) Fenced(b Bucket) plan.Fenced { return newFencing(string(t)).on(b) }
 
 // Fence installs a token on the bucket, replacing any other. From then on only writers with that token can write; see
 // WithFencingToken. The empty token admits only writers without one. To take over, install a fresh token and write with
@@ -131,220 +117,28 @@ func (t tokenOption) Fenced(b Bucket) plan.Fenced { return (&fencing{token: stri
 //
 // Fencing is concurrency control, not authorization: it does not stop clients that write without this package.
 func Fence(ctx context.Context, b Bucket, token string) (Seq, error) {
-	last, err := fenceBucket(ctx, b, token)
+	last, err := bucket.Fence(ctx, b, token)
 	if err != nil {
 		return 0, fmt.Errorf("fence: %w", classified(err))
 	}
 	return Seq(last), nil
 }
 
-func fenceBucket(ctx context.Context, b Bucket, token string) (uint64, error) {
-	if err := kv.ValidFencingToken(token); err != nil {
-		return 0, err
-	}
-	if err := elect.CheckManual(token); err != nil {
-		return 0, &FencingTokenError{Detail: err.Error()}
-	}
-	fencer, err := fencerOf(b, "fence")
-	if err != nil {
-		return 0, err
-	}
-	first, err := awaitEarlierFence(ctx, fencer, token)
-	if err != nil {
-		return 0, err
-	}
-	installed, err := installFence(ctx, fencer, token)
-	if err != nil || !first {
-		return installed.Seq(), err
-	}
-	last, err := bucket.SettleFirstFence(ctx, fencer, installed.Seq())
-	if err != nil {
-		return 0, &unsettledError{err}
-	}
-	return last, nil
-}
+// fencing sends the writes of one token. It is safe for concurrent use.
+type fencing struct{ bucket.FencedWriter }
 
-// awaitEarlierFence waits until the bucket's record, if it has one, holds against writers that have found none. The revision of the
-// next record is then exact. first is true if there is no record, so that the wait must follow the installation.
-func awaitEarlierFence(ctx context.Context, fencer kv.Fencer, token string) (first bool, err error) {
-	if _, waits := fencer.(bucket.FenceBucket); !waits || token == "" { // the empty token admits those writers
-		return false, nil
-	}
-	seen, err := readFence(ctx, fencer, token)
-	if err != nil || !seen.Present {
-		return true, err
-	}
-	_, err = bucket.SettleFirstFence(ctx, fencer, 0)
-	return false, err
-}
+func newFencing(token string) *fencing { return &fencing{bucket.FencedWriter{Token: token}} }
 
-// unsettledError means that a token is installed, but may not hold yet. It matches ErrOutcomeUnknown.
-type unsettledError struct{ err error }
-
-func (e *unsettledError) Error() string {
-	return "the token is installed, but may not hold yet: " + e.err.Error()
-}
-
-func (e *unsettledError) Is(target error) bool { return target == ErrOutcomeUnknown }
-
-func (e *unsettledError) Unwrap() error { return e.err }
-
-func (e *unsettledError) Hint() string {
-	return "call Fence again with the same token; allow ten seconds for the first fence of a bucket"
-}
-
-// installFence stores the record, or proves that the current one has the token.
-func installFence(ctx context.Context, fencer kv.Fencer, token string) (kv.Version, error) {
-	for attempt := 0; ; attempt++ {
-		seen, err := readFence(ctx, fencer, token)
-		if err != nil {
-			return kv.Version{}, err
-		}
-		if protocol.PlanFence(seen.FenceSeen) == protocol.FenceWrites {
-			return fencer.InstallFence(ctx, token)
-		}
-		if token != "" { // the settings may have changed since it was installed
-			err = bucket.CheckFirstFence(ctx, fencer)
-		}
-		if errors.Is(err, bucket.ErrAgesOut) {
-			return fencer.InstallFence(ctx, token)
-		}
-		if err != nil {
-			return kv.Version{}, err
-		}
-		last, moved, err := prove(ctx, fencer, seen)
-		if err != nil || moved == nil {
-			return last, err
-		}
-		if err := fenceBackoff(ctx, "fence", attempt, moved); err != nil {
-			return kv.Version{}, err
-		}
-	}
-}
-
-func fencerOf(b Bucket, op string) (kv.Fencer, error) {
-	if b == nil {
-		return nil, errors.New("no bucket")
-	}
-	fencer, ok := b.(kv.Fencer)
-	if !ok {
-		return nil, &kv.UnsupportedError{Op: op, Setting: "kv.Fencer", Detail: fmt.Sprintf("bucket %q (a %T) can't be fenced", b.Name(), b)}
-	}
-	return fencer, nil
-}
-
-// fenceRead is a read of the fence record.
-type fenceRead struct {
-	protocol.FenceSeen
-	token string // of a readable record
-	bad   error  // why it is unreadable
-}
-
-// readFence reads the fence record and compares it with token.
-func readFence(ctx context.Context, f kv.Fencer, token string) (fenceRead, error) {
-	rec, err := f.FenceRecord(ctx)
-	switch {
-	case errors.Is(err, kv.ErrKeyNotFound):
-		return fenceRead{}, nil
-	case errors.Is(err, kv.ErrFenceRecord):
-		return fenceRead{FenceSeen: protocol.FenceSeen{Present: true}, bad: err}, nil
-	case err != nil:
-		return fenceRead{}, err
-	}
-	seen := protocol.FenceSeen{Present: true, Readable: true, Holds: rec.Token == token, Revision: rec.Revision}
-	return fenceRead{FenceSeen: seen, token: rec.Token}, nil
-}
-
-// prove confirms that the record read is still current, as of the revision it returns. moved is set if it is not, and err
-// if that is unknown. A lost reply is not ErrOutcomeUnknown, since it does not matter whether the proof was stored.
-func prove(ctx context.Context, f kv.Fencer, seen fenceRead) (last kv.Version, moved, err error) {
-	last, err = f.ProveFence(ctx, seen.Revision)
-	switch {
-	case errors.Is(err, kv.ErrFenceMoved):
-		return kv.Version{}, err, nil
-	case errors.Is(err, kv.ErrOutcomeUnknown):
-		return kv.Version{}, nil, fmt.Errorf("nothing stored: cannot confirm the installed token: %v: %w", err, cmp.Or(ctx.Err(), ErrNotWritten))
-	case err != nil:
-		return kv.Version{}, nil, fmt.Errorf("nothing stored: %w", err)
-	}
-	if !protocol.FenceProved(seen.FenceSeen, protocol.FenceProof{Stored: true, Expected: seen.Revision}) {
-		return kv.Version{}, nil, fmt.Errorf("nothing stored: a proof of revision %d: %w", seen.Revision, ErrNotWritten)
-	}
-	return last, nil, nil
-}
-
-// fenceBackoff waits before the next attempt, or returns an error after the last.
-func fenceBackoff(ctx context.Context, op string, attempt int, last error) error {
-	if attempt+1 >= fenceAttempts {
-		return &kv.NotWrittenError{Op: op, Attempts: attempt + 1, Err: last}
-	}
-	if err := pause(ctx, attempt); err != nil {
-		return fmt.Errorf("nothing stored: %w", errors.Join(err, last))
-	}
-	return nil
-}
-
-// fencing is one writer's token and cached fence record. It is safe for concurrent use.
-type fencing struct {
-	token   string
-	absence bucket.FenceAbsence // only without a token
-
-	mu     sync.Mutex
-	known  protocol.FenceSeen // the record that holds the token
-	readAt time.Time          // when it was read; zero: not known
-	fenced bool               // the last record that was known was present; forget keeps this
-}
-
-// write calls send with the fence record's revision to expect, or 0 for none, and retries if the record has changed.
+// write is Write with the errors of this package.
 func (f *fencing) write(ctx context.Context, b Bucket, send func(ctx context.Context, fence uint64) error) error {
-	fencer, err := fencerOf(b, "write")
-	if err != nil && f.token == "" {
-		return send(ctx, 0)
-	}
-	if err == nil {
-		err = kv.ValidFencingToken(f.token)
-	}
-	if err != nil {
+	err := f.Write(ctx, b, send)
+	switch refusal, refused := err.(*bucket.Refusal); {
+	case !refused:
 		return err
-	}
-	for attempt := 0; ; attempt++ {
-		seen, err := f.current(ctx, fencer)
-		if err != nil {
-			return fmt.Errorf("nothing stored: %w", err)
-		}
-		var moved error
-		switch protocol.PlanFenced(f.token != "", seen.FenceSeen) {
-		case protocol.FencedAbsent:
-			return &NoFenceError{Bucket: b.Name(), Presented: f.token}
-		case protocol.FencedUnchecked:
-			err := f.absence.Send(ctx, func(ctx context.Context) error { return send(ctx, 0) })
-			if !errors.Is(err, bucket.ErrReadAgain) {
-				return err
-			}
-			moved = err
-		case protocol.FencedWrite:
-			err := send(ctx, seen.Revision)
-			if err == nil || !errors.Is(err, kv.ErrFenceMoved) && !errors.Is(err, kv.ErrNotWritten) {
-				return err
-			}
-			f.forget(seen.FenceSeen)
-			moved = err
-			if !errors.Is(err, kv.ErrFenceMoved) {
-				return err
-			}
-		case protocol.FencedProve:
-			if _, moved, err = prove(ctx, fencer, seen); err != nil {
-				return err
-			}
-			if moved == nil {
-				return &FencedError{Bucket: b.Name(), Presented: f.token, Installed: seen.token, Revision: seen.Revision}
-			}
-		default:
-			return fmt.Errorf("nothing stored: %w", seen.bad)
-		}
-		if err := fenceBackoff(ctx, "write", attempt, moved); err != nil {
-			return err
-		}
+	case refusal.Revision == 0:
+		return &NoFenceError{Bucket: b.Name(), Presented: f.Token}
+	default:
+		return &FencedError{Bucket: b.Name(), Presented: f.Token, Installed: refusal.Installed, Revision: refusal.Revision}
 	}
 }
 
@@ -363,60 +157,4 @@ func (f *fencing) delete(ctx context.Context, b Bucket, key string, o kv.DeleteO
 		return err
 	})
 	return deleted, err
-}
-
-// current returns the cached record, or reads it.
-func (f *fencing) current(ctx context.Context, fencer kv.Fencer) (fenceRead, error) {
-	f.mu.Lock()
-	known, readAt, fenced := f.known, f.readAt, f.fenced
-	f.mu.Unlock()
-	if !readAt.IsZero() && f.fresh(time.Since(readAt)) {
-		return fenceRead{FenceSeen: known}, nil
-	}
-	if !fenced && f.absence.Known() {
-		return fenceRead{}, nil
-	}
-	began := time.Now()
-	seen, err := readFence(ctx, fencer, f.token)
-	// An old leader may lack the record. No later write would check that, so it is confirmed here.
-	if c, ok := fencer.(kv.LeaderConfirmer); ok && err == nil && !seen.Readable && (seen.Present || fenced || f.token != "") {
-		if err = c.ConfirmLeader(ctx); err == nil {
-			seen, err = readFence(ctx, fencer, f.token)
-		}
-	}
-	if err == nil {
-		f.remember(seen.FenceSeen, began)
-	}
-	return seen, err
-}
-
-// remember caches the result of a read that began at the given time, if it admits the writer.
-func (f *fencing) remember(seen protocol.FenceSeen, began time.Time) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	switch {
-	case !seen.Present && f.token == "":
-		f.absence.Saw(began)
-		f.fenced = f.known.Present
-	case seen.Holds && seen.Revision >= f.known.Revision:
-		f.known, f.readAt, f.fenced = seen, began, true
-	}
-}
-
-// fresh reports whether a cached record of this age may be used.
-func (f *fencing) fresh(age time.Duration) bool {
-	if age < termFenceTTL {
-		return true
-	}
-	_, elected := elect.Tokens.TTL(f.token)
-	return !elected
-}
-
-// forget drops the cached record if it is still seen.
-func (f *fencing) forget(seen protocol.FenceSeen) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.known == seen {
-		f.known, f.readAt = protocol.FenceSeen{}, time.Time{}
-	}
 }

@@ -7,7 +7,6 @@ import (
 	"math"
 	"time"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -112,28 +111,4 @@ func (f *KeyFields) fail(field string, err error) {
 		code = KeyNotCanonical
 	}
 	f.err = &Rejection{Code: code, Field: field, Err: err}
-}
-
-// uuidFieldValue converts a UUID for a string or bytes field.
-func uuidFieldValue(fd protoreflect.FieldDescriptor, id [16]byte) (v protoreflect.Value, ok bool) {
-	switch fd.Kind() {
-	case protoreflect.StringKind:
-		return protoreflect.ValueOfString(string(keyenc.AppendUUID(nil, id))), true
-	case protoreflect.BytesKind:
-		return protoreflect.ValueOfBytes(id[:]), true
-	}
-	return v, false
-}
-
-// setSeconds sets a Timestamp or Duration field. It returns false if fd's type is not name.
-func setSeconds(m protoreflect.Message, fd protoreflect.FieldDescriptor, name protoreflect.FullName, seconds int64, nanos int32) bool {
-	if fd.Message() == nil || fd.Message().FullName() != name {
-		return false
-	}
-	m.Clear(fd)
-	inner := m.Mutable(fd).Message()
-	fields := inner.Descriptor().Fields()
-	inner.Set(fields.ByNumber(1), protoreflect.ValueOfInt64(seconds))
-	inner.Set(fields.ByNumber(2), protoreflect.ValueOfInt32(nanos))
-	return true
 }

@@ -49,7 +49,7 @@ func (f *Fold) countRows(ctx context.Context) (task.Next, error) {
 
 // addChurn fills in the shares and the mass change of a table's status.
 func (t *table) addChurn(s *TableStatus) {
-	if rows := t.count.shown.Load(); rows >= 0 && t.journal != nil {
+	if rows := t.count.Shown.Load(); rows >= 0 && t.journal != nil {
 		minute, hour := t.churn.Count()
 		s.ChangedHour = t.churn.check(hour, "1h", uint64(rows), 4)
 		s.ChangedMinute = t.churn.check(minute, "1m", uint64(rows), 10)

@@ -205,9 +205,9 @@ func (v *view) count(ctx context.Context, p rawPrefix) (uint64, error) {
 		return 0, err
 	}
 	if v.t.served != nil {
-		return v.t.served.Count(func() (uint64, error) { return v.t.count.get(v.t.store, scan) }, scan)
+		return v.t.served.Count(func() (uint64, error) { return v.t.count.Get(v.t.store, scan) }, scan)
 	}
-	return v.t.count.get(v.t.store, scan)
+	return v.t.count.Get(v.t.store, scan)
 }
 
 //go:noinline

@@ -175,7 +175,7 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 		return 0, 0, fmt.Errorf("revert table %s: %w", v.t.Name, err)
 	}
 	refused := v.t.leaveOutUnusable(plan)
-	r, fence := v.t.journal, &fencing{token: o.FencingToken}
+	r, fence := v.t.journal, newFencing(o.FencingToken)
 	if !o.DryRun {
 		fenced := func(ctx context.Context, send func(context.Context, uint64) error) error {
 			return fence.write(ctx, r.bucket, send)

@@ -39,8 +39,8 @@ type eventLink struct {
 // rejects. The result depends only on the store and the batches, so a failed commit can be repeated.
 func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batch, rejected []string, hydrated bool) ([]store.Op, error) {
 	keepOld := t.feed.wantsOld()
-	all := keepOld || t.count.counting || t.entries != nil || t.records()
-	t.count.delta = 0
+	counting := t.count.Begin()
+	all := keepOld || counting || t.entries != nil || t.records()
 	if !all && len(rejected) == 0 {
 		return ops, nil
 	}
@@ -69,7 +69,7 @@ func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batc
 		if err := s.resolve(&c, t, &s.keys[i], keepOld); err != nil {
 			return ops, fmt.Errorf("table %s: %w", t.Name, err)
 		}
-		t.count.add(&c)
+		t.count.Add(&c)
 		if t.entries != nil {
 			ops = t.entries.AppendOps(ops, &c)
 		}
@@ -77,7 +77,7 @@ func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batc
 			ops = append(ops, acceptedOp(&c))
 		}
 	}
-	return t.count.appendOp(ops), nil
+	return t.count.AppendOp(ops), nil
 }
 
 // resolve sets c to the change that a key's events make. It is valid until the next call.

@@ -159,7 +159,7 @@ func (k *tableSink) EndCommit(err error) {
 	k.journal.end(err)
 	if err == nil {
 		for _, t := range k.tables {
-			t.count.applied()
+			t.count.Applied()
 		}
 		k.rejected.applied()
 	}

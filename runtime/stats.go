@@ -210,7 +210,7 @@ func (s *sinkStats) countEvents(b *follower.Batch, t *table) {
 	}
 	if removed > 0 {
 		stats.removed += removed
-		stats.deletes.add(time.Now(), first, removed, massDeleteLimit(s.massDeleteAt, t.count.shown.Load()))
+		stats.deletes.add(time.Now(), first, removed, massDeleteLimit(s.massDeleteAt, t.count.Shown.Load()))
 	}
 }
 
@@ -263,7 +263,7 @@ func (k *tableSink) addStats(out *Status) {
 		stats, ts := &s.tables[i], &out.Tables[i]
 		ts.Pattern = t.Schema.Key()
 		ts.Updates, ts.Removed, ts.Rejections, ts.UnknownEnumNames = stats.updates, stats.removed, stats.rejections, stats.unknownEnums
-		if n := t.count.shown.Load(); n >= 0 {
+		if n := t.count.Shown.Load(); n >= 0 {
 			ts.Rows = new(uint64(n))
 		}
 		if stats.deletes.mass.Removed > 0 {

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/row/index"
@@ -20,8 +21,6 @@ import (
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // table is the state of a registered table.
@@ -48,7 +47,7 @@ type table struct {
 	valueless                 *valuelessRows // nil unless the table is projected and has derivations
 
 	entries *index.Writer // nil without indexes
-	count   rowCounter
+	count   rowcodec.RowCounter
 	feed    feed
 	journal *recorder // nil if its changes are not recorded
 	churn   churn
@@ -91,7 +90,7 @@ func (t *table) load(ctx context.Context, s store.Store) error {
 			return fmt.Errorf("load table %s: %w", t.Name, err)
 		}
 	}
-	t.count.shown.Store(int64(t.residents.Len()))
+	t.count.Shown.Store(int64(t.residents.Len()))
 	return nil
 }
 
@@ -240,7 +239,7 @@ func (t *table) publishResidents(batches []*follower.Batch, held bool) {
 			t.gate.Change(func() { t.setResident(e.key, e.held()) })
 		}
 	}
-	t.count.shown.Store(int64(t.residents.Len()))
+	t.count.Shown.Store(int64(t.residents.Len()))
 }
 
 // publishEvents passes committed events to the watchers.

@@ -98,8 +98,8 @@ func disjoint(prefixes []string) []string {
 // progress, which may not have kept them.
 func (w *tableWatch) subscribe(sub *subscription) (after uint64) {
 	if sub.old {
-		w.t.count.commits.Lock()
-		defer w.t.count.commits.Unlock()
+		w.t.count.Commits.Lock()
+		defer w.t.count.Commits.Unlock()
 	}
 	sub.cursor = w.t.store.Cursor().Revision()
 	w.t.feed.add(sub)

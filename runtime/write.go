@@ -11,10 +11,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -45,7 +44,7 @@ func newWriter(b Bucket, d *desc, opts []WriterOption) *writer {
 		}
 	}
 	w.o.attempts = cmp.Or(max(w.o.attempts, 0), DefaultMutateAttempts)
-	w.fence = &fencing{token: w.o.token}
+	w.fence = newFencing(w.o.token)
 	return w
 }
 
@@ -321,7 +320,7 @@ func (w *writer) tryMutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey,
 		if attempt+1 >= w.o.attempts {
 			return nil, 0, fmt.Errorf("mutate %s: lost %d races: %w", w.name(), attempt+1, err)
 		}
-		if err := pause(ctx, attempt); err != nil {
+		if err := bucket.Pause(ctx, attempt); err != nil {
 			return nil, 0, fmt.Errorf("mutate %s: %w", w.name(), classified(err))
 		}
 	}
@@ -376,11 +375,6 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 		op.Kind, op.At = kv.BatchUpdate, entry.Version
 	}
 	return op, err
-}
-
-// pause waits before a retry, with exponential backoff and jitter.
-func pause(ctx context.Context, attempt int) error {
-	return backoff.Sleep(ctx, jitter.Below(backoff.Double(time.Millisecond, attempt, 128*time.Millisecond)))
 }
 
 // keyToWrite is keyOf for a caller's message. k is nil if the caller gave no key. Otherwise *k gets its canonical

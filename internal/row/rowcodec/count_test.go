@@ -1,4 +1,4 @@
-package fold
+package rowcodec
 
 import (
 	"errors"
@@ -17,19 +17,19 @@ func TestTwoCountsAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = s.Close() }()
-	c := rowCounter{commits: &sync.Mutex{}, allowed: func() bool { return true }, table: "x.v1.X"}
+	c := RowCounter{Commits: &sync.Mutex{}, Allowed: func() bool { return true }, Table: "x.v1.X"}
 	three := func(store.Getter) (uint64, error) { return 3, nil }
 	within := func(store.Getter) (uint64, error) {
-		if n, err := c.get(s, three); n != 3 || err != nil {
+		if n, err := c.Get(s, three); n != 3 || err != nil {
 			t.Errorf("the second: %d, %v", n, err)
 		}
 		return 3, nil
 	}
-	if n, err := c.get(s, within); n != 3 || err != nil {
+	if n, err := c.Get(s, within); n != 3 || err != nil {
 		t.Errorf("the first: %d, %v", n, err)
 	}
 	never := func(store.Getter) (uint64, error) { return 0, errors.New("scanned again") }
-	if n, err := c.get(s, never); n != 3 || err != nil {
+	if n, err := c.Get(s, never); n != 3 || err != nil {
 		t.Errorf("kept: %d, %v", n, err)
 	}
 }

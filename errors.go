@@ -3,6 +3,7 @@ package fold
 import (
 	"github.com/typedfold/fold/internal/node/place"
 	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // ErrOutcomeUnknown matches the error of a write that may or may not have been stored, as after a timeout.
@@ -43,3 +44,9 @@ type NotUniqueError = runtime.NotUniqueError
 
 // SchemaError reports a change of the schema to which Open can't migrate the store.
 type SchemaError = runtime.SchemaError
+
+// ErrConflict matches the error of a Create whose row exists, and of an Update whose row has changed.
+var ErrConflict = kv.ErrConflict
+
+// Hint returns advice for the operator about err, or "".
+func Hint(err error) string { return runtime.Hint(err) }

@@ -8,7 +8,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/natsdial"
+	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/node/place"
 	runtime "github.com/typedfold/fold/runtime"
@@ -193,3 +195,12 @@ func (db *DB[T]) With(opts ...WriterOption) T { return db.schema.Bind(db.binder.
 // NewBatch returns an empty atomic write. Add to it with a table's PutIn and DeleteIn. Its Commit returns once this node
 // reads all of it. It needs nats-server 2.12.1.
 func (db *DB[T]) NewBatch() *Batch { return runtime.NewBatch(db.bucket) }
+
+// watchMirror reports a problem for as long as the bucket is a mirror whose settings give it other rows than its origin.
+func (db *DB[T]) watchMirror(c *Config) {
+	js, err := jetStream(db.nc, c.Domain)
+	if err != nil {
+		return // Open has checked the connection and the domain
+	}
+	setup.Of(js, c.BucketName).WatchMirror(task.Of(db))
+}

@@ -14,13 +14,17 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
 )
 
 func TestRestartWithoutNATS(t *testing.T) {
@@ -183,5 +187,38 @@ func TestOpenWarnsOfAConnectionThatGivesUp(t *testing.T) {
 		if got := strings.Contains(log.String(), "gives up"); got != want {
 			t.Errorf("warned: %v, want %v\n%s", got, want, &log)
 		}
+	}
+}
+
+func TestANodeReportsAMirrorThatKeepsExpiredRows(t *testing.T) {
+	t.Parallel()
+	s, ctx := natstest.New(t), testkit.Context(t)
+	js, err := jetstream.New(nodetest.Connect(t, s))
+	testkit.Must(t, err)
+	_, err = natskv.Open(ctx, js, "origin", natskv.BucketConfig{MessageTTL: natskv.Required})
+	testkit.Must(t, err)
+	_, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "test", Mirror: &jetstream.StreamSource{Name: "origin"}})
+	testkit.Must(t, err)
+	db := nodetest.Open(t, s, t.TempDir())
+	testkit.Eventually(t, "the node reports a problem", func() bool { return len(db.Status().Side) > 0 })
+	if got := db.Status().Side[0]; got.Part != "mirror" || !strings.HasSuffix(got.Hint, "fold bucket check test --fix") {
+		t.Errorf("the node reports %+v", got)
+	}
+	_, err = setup.Of(js, "test").Fix(ctx, setup.Wanted{})
+	testkit.Must(t, err)
+	testkit.Eventually(t, "the problem ends", func() bool { return len(db.Status().Side) == 0 })
+}
+
+func TestJournalIsOnByDefault(t *testing.T) {
+	for want, opt := range map[error]fold.Option{nil: nil, runtime.ErrNotCovered: fold.Journal(0, 0)} {
+		db := foldtest.Open(t, naturalv1fold.Test, opt)
+		_, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Shop)
+		testkit.Must(t, err)
+		before := time.Now()
+		testkit.Must(t, db.Tables.Site.Delete(testkit.Context(t), nodetest.ShopKey))
+		if _, err = db.Tables.Site.Revert(testkit.Context(t), naturalv1fold.SiteAll(), fold.RevertOptions{To: before}); !errors.Is(err, want) {
+			t.Errorf("Revert returns %v, want %v", err, want)
+		}
+		nodetest.WantShop(t, db, want == nil)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"reflect"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -127,3 +128,25 @@ func Also[T any](schema Schema[T], tables *T) Option {
 // Version names what a projection's apply computes. Change it whenever apply would compute other rows from existing
 // records: the old rows are then served while new ones are built beside them.
 func Version(v string) Option { return func(c *Config) { c.Version = v } }
+
+// Overlap lets a process start while another has the directory open, for a restart without a gap. The new process copies the
+// rows and the journal of the running one, which needs neither NATS nor this option there. Both then follow the bucket and run
+// their hooks. Stop the old one once Open has returned; its store is then removed.
+//
+// If the running process gives no copy for 30 s, Open returns store.ErrLocked.
+func Overlap() Option { return func(c *Config) { c.overlap = true } }
+
+// The default bounds of the journal.
+const (
+	journalAge   = 24 * time.Hour
+	journalBytes = 64 << 20
+)
+
+// Journal bounds the journal: the values that the node has replaced, which a table's Log and Revert and the fold command
+// read. The default is 24 hours and 64 MiB. Journal(0, 0) keeps none. A projection refuses any other bounds.
+func Journal(maxAge time.Duration, maxBytes int64) Option {
+	return func(c *Config) { c.Journal = runtime.JournalOptions{MaxAge: maxAge, MaxBytes: maxBytes} }
+}
+
+// RevertOptions select the changes that a table's Revert undoes.
+type RevertOptions = runtime.RevertOptions

@@ -2,6 +2,9 @@ package fold
 
 import (
 	"context"
+	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	runtime "github.com/typedfold/fold/runtime"
 )
@@ -35,4 +38,53 @@ func WithFencingToken(token string) WriterOption { return runtime.WithFencingTok
 // network delays for over four seconds. After [ErrOutcomeUnknown], call Fence again.
 func (db *DB[T]) Fence(ctx context.Context, token string) (Seq, error) {
 	return runtime.Fence(ctx, db.bucket, token)
+}
+
+// Purge makes a Delete remove the key's earlier values too: from the bucket at once, and soon after from the files of each
+// running node. For a lone secret that takes about ten seconds. It can't be reverted. See docs/guides/secrets.md.
+func Purge() DeleteOption { return runtime.Purge() }
+
+type (
+	// Plan holds the differences between wanted rows and the bucket's. A table's method Plan returns one.
+	Plan[K Key, V proto.Message] = runtime.Plan[K, V]
+	// PlannedChange is one write of a plan.
+	PlannedChange[K Key, V proto.Message] = runtime.PlannedChange[K, V]
+	// ApplyOption configures a plan's Apply.
+	ApplyOption = runtime.ApplyOption
+	// LargeChangeError reports a plan that Apply refuses without [Force].
+	LargeChangeError = runtime.LargeChangeError
+)
+
+var (
+	// ErrDuplicate matches the error of a plan after which two rows would have one key, or one value in a unique index.
+	ErrDuplicate = runtime.ErrDuplicate
+	// ErrOwned matches the error of a plan that would write a row of a session.
+	ErrOwned = runtime.ErrOwned
+)
+
+// Force lets Apply change or delete more than 30% of ten or more rows, and prune a prefix under which no row is wanted.
+func Force() ApplyOption { return runtime.Force() }
+
+// WithProgress has Apply call f after each part that it has sent.
+func WithProgress(f func(done, total int)) ApplyOption { return runtime.WithProgress(f) }
+
+type (
+	// Session owns rows for as long as its process lives. A DB's StartSession returns one; pass it to [DB.With].
+	Session = runtime.Session
+	// Term is the time for which this process is a bucket's only writer. A DB's Lead and Campaign provide one; pass it to [DB.With].
+	Term = runtime.Term
+)
+
+// ErrFencedOut matches the error of a write whose [Term] another has replaced, or that has none although the bucket has a leader.
+var ErrFencedOut = runtime.ErrFencedOut
+
+// ErrTaken matches the error of a [Session]'s Create if another session owns the row. That error also matches [ErrConflict].
+var ErrTaken = runtime.ErrTaken
+
+// WithTTL has the server remove each written value after d; see [DB.With].
+func WithTTL(d time.Duration) WriterOption { return runtime.WithTTL(d) }
+
+// NewRev returns a revision of key for Update, such as the Revision of a [Rejection].
+func NewRev[K Key](key K, revision uint64) Rev[K] {
+	return runtime.NewRev(key, revision)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -12,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/typedfold/fold/internal/nova"
 )
 
 // transport uses HTTP/2 where it can and HTTP/1.1 otherwise. TLS negotiates the version. Without TLS it tries HTTP/2, and
@@ -161,4 +164,66 @@ func (c *sniffedConn) Write(b []byte) (int, error) {
 		c.once.Do(c.sniff) // the peer may have answered before it closed the connection
 	}
 	return n, err
+}
+
+// cork is set while another message will immediately follow the one that a session is writing. Without it, the transport
+// would send a packet per message.
+type cork struct{ atomic.Bool }
+
+type corkKey struct{}
+
+// coalesce wraps a session's request body so that one Read returns consecutive messages. The body must be a pipe that is
+// closed when the writer stops, or Read could wait forever.
+func (m *cork) coalesce(body io.ReadCloser) io.ReadCloser { return &coalescingBody{body, m} }
+
+type coalescingBody struct {
+	io.ReadCloser
+	more *cork
+}
+
+func (j *coalescingBody) Read(b []byte) (n int, err error) {
+	for n < len(b) && err == nil && (n == 0 || j.more.Load()) {
+		var got int
+		got, err = j.ReadCloser.Read(b[n:])
+		n += got
+	}
+	return n, err
+}
+
+// maxSilence is how long a following read waits for a byte. Heartbeats come every two seconds, and a server takes five to
+// replace a lost consumer.
+const maxSilence = 9 * time.Second
+
+var errSilent = fmt.Errorf("no record or heartbeat for %v: the nova server, or NATS behind it, does not respond", maxSilence)
+
+// silenceKey is the context key of a following read's context.CancelCauseFunc.
+type silenceKey struct{}
+
+// follow sends the request of a following read, and cancels it when it is silent. Older servers send no heartbeats, so only
+// their first response is timed.
+func (c singleAttempt) follow(q *http.Request, cancel context.CancelCauseFunc) (*http.Response, error) {
+	timer := time.AfterFunc(maxSilence, func() {
+		cancel(errSilent)
+		if own, ok := c.HTTPClient.(*http.Client); ok && c.own {
+			own.CloseIdleConnections() // they take the same path, and each would cost a timeout
+		}
+	})
+	defer timer.Stop()
+	r, err := c.HTTPClient.Do(q)
+	if err == nil && r.Header.Get(nova.HeartbeatsHeader) != "" {
+		r.Body = timedBody{r.Body, timer}
+	}
+	return r, err
+}
+
+// timedBody runs its timer only during a Read, so the time that the caller takes for a record does not count.
+type timedBody struct {
+	io.ReadCloser
+	timer *time.Timer
+}
+
+func (b timedBody) Read(p []byte) (int, error) {
+	b.timer.Reset(maxSilence)
+	defer b.timer.Stop()
+	return b.ReadCloser.Read(p)
 }

@@ -3,11 +3,17 @@ package fold
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"iter"
+	"net/netip"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -146,4 +152,185 @@ func (q *query) onlyEntry() (*reader, error) {
 		return false, cmp.Or(it.Err(), error(e))
 	})
 	return r.result(q.ctx, found, err)
+}
+
+// MatchKey is what the patterns of an index are matched against. It is for generated code.
+type MatchKey struct {
+	Host, Path string
+	Addr       netip.Addr
+}
+
+// MatchIndex yields the rows that have a tuple in the named index's exact fields and whose patterns match, from one
+// snapshot. The most specific come first, and rows with the same patterns in key order. It is for generated code.
+func MatchIndex[K Key, V proto.Message](ctx context.Context, t IndexedTable[K, V], name string, key IndexKey, m MatchKey, opts ...ReadOption) iter.Seq2[Row[K, V], error] {
+	return rowsOf[K, V](t.whole().v.match(ctx, name, key, m, opts))
+}
+
+// PeekIndex returns the value of the first row of MatchIndex from memory, or nil, under the rules of Table.Peek. It is for
+// generated code.
+func PeekIndex(t interface{ untyped() *view }, name string, key IndexKey, m MatchKey) any {
+	return t.untyped().peekMatch(name, key, (*index.Query)(&m), nil)
+}
+
+// PeekAllIndex yields the rows of MatchIndex from memory, each as a *K and a V, under the rules of Table.Peek. It is for
+// generated code. It has no type parameters, since a caller in a third package would then move yield to the heap.
+func PeekAllIndex(t interface{ untyped() *view }, name string, key IndexKey, m MatchKey, yield func(key, value any) bool) {
+	t.untyped().peekMatch(name, key, (*index.Query)(&m), func(row index.Row) bool { return yield(row.Key, row.Value) })
+}
+
+func (t *Table[K, V]) untyped() *view { return t.v }
+
+func (t *UnorderedTable[K, V]) untyped() *view { return t.t.v }
+
+// residentIndexes returns the indexes in memory, and panics where Peek does.
+func (v *view) residentIndexes() *index.Resident {
+	if v.t.residents == nil || v.snap != nil || !v.t.ready.Load() {
+		panic(v.peekMisuse())
+	}
+	return v.t.lookups
+}
+
+// peekMatch yields the resident rows that match, or returns the value of the first if yield is nil.
+//
+//go:noinline
+func (v *view) peekMatch(name string, key IndexKey, q *index.Query, yield func(index.Row) bool) any {
+	indexes := v.residentIndexes()
+	switch {
+	case key.err != nil: // no row has such a time
+	case yield == nil:
+		return indexes.First(v.t.gate, name, key.tokens, q)
+	default:
+		indexes.All(v.t.gate, name, key.tokens, q, yield)
+	}
+	return nil
+}
+
+// patternQuery is the part of a query that finds the longest match.
+type patternQuery struct {
+	tuple []byte
+	index.Query
+}
+
+func (v *view) match(ctx context.Context, name string, key IndexKey, m MatchKey, opts []ReadOption) *query {
+	both := &struct { // one allocation
+		query
+		patternQuery
+	}{query{view: v, ctx: ctx, index: name, err: cmp.Or(ctx.Err(), key.err)}, patternQuery{key.tokens, index.Query(m)}}
+	q := &both.query
+	q.patterns = &both.patternQuery
+	q.apply(opts)
+	if q.reverse {
+		q.err = fmt.Errorf("read index %s of table %s: a match cannot be reversed", name, v.t.Name)
+	}
+	if q.page != nil {
+		q.err = fmt.Errorf("read index %s of table %s: a match has no pages; use Limit alone", name, v.t.Name)
+	}
+	return q
+}
+
+// eachMatch reads each matching row into r and calls f, until that returns false.
+func (q *query) eachMatch(r *reader, f func() bool) error {
+	return q.inSnapshot(func(g store.Getter) error {
+		return q.t.indexes.Match(q.ctx, g, q.index, q.patterns.tuple, &q.patterns.Query, func(row index.Found) (bool, error) {
+			if r.setFound(row) {
+				return f(), nil
+			}
+			err := q.loadIndexed(r, g, row.Key)
+			return err == nil && f(), err
+		})
+	})
+}
+
+// MaxIndexProblems is the most differences that an IndexReport lists.
+const MaxIndexProblems = 20
+
+// IndexReport is the result of VerifyIndexes.
+type IndexReport struct {
+	// Indexes, Rows and Entries count what was checked.
+	Indexes, Rows, Entries uint64
+	// Problems holds the first MaxIndexProblems differences. Found counts all of them.
+	Problems []*IndexError
+	Found    uint64
+}
+
+// Err returns nil if there are no differences. Otherwise the error wraps each of Problems, and matches store.ErrCorrupt.
+func (r *IndexReport) Err() error {
+	if r.Found == 0 {
+		return nil
+	}
+	errs := make([]error, len(r.Problems))
+	for i, p := range r.Problems {
+		errs[i] = p
+	}
+	return fmt.Errorf("indexes disagree with the rows in %d places: %w", r.Found, errors.Join(errs...))
+}
+
+// VerifyIndexes compares the indexes of all tables with the rows, both ways, in one snapshot while the fold runs.
+// Differences go into the report; an error means that a read failed.
+func (f *Fold) VerifyIndexes(ctx context.Context) (*IndexReport, error) {
+	snap, err := f.snapshot()
+	if err != nil {
+		return nil, fmt.Errorf("verify indexes: %w", err)
+	}
+	defer func() { _ = snap.Close() }()
+	return verifyIndexes(ctx, snap, indexesOf(f.sink.tables))
+}
+
+// VerifyIndexesOf is Fold.VerifyIndexes for a store that no fold has open. It needs only the descriptors of the bucket's
+// tables, and skips those without indexes.
+func VerifyIndexesOf(ctx context.Context, g store.Getter, messages ...protoreflect.MessageDescriptor) (*IndexReport, error) {
+	var all []*index.Table
+	for _, md := range messages {
+		c, err := rowcodec.Compile(dynamicpb.NewMessageType(md))
+		if err != nil {
+			return nil, fmt.Errorf("verify indexes: %w", err)
+		}
+		x, err := index.Compile(c, nil)
+		if err != nil {
+			return nil, fmt.Errorf("verify indexes: %w", err)
+		}
+		if x != nil {
+			all = append(all, x)
+		}
+	}
+	return verifyIndexes(ctx, g, all)
+}
+
+// CheckIndexes checks, without descriptors, that each entry of a built index refers to a key that has a row. Only
+// VerifyIndexes and VerifyIndexesOf find missing entries and wrong values. unmarked counts the entries of no built index:
+// a crash during a rebuild leaves some, and the next start removes them.
+func CheckIndexes(ctx context.Context, g store.Getter) (r *IndexReport, unmarked uint64, err error) {
+	r, unmarked, err = indexReport(g, func(v *index.Verifier) error { return v.CheckKeys(ctx) })
+	if err != nil {
+		err = fmt.Errorf("check indexes: %w", err)
+	}
+	return r, unmarked, err
+}
+
+func verifyIndexes(ctx context.Context, g store.Getter, tables []*index.Table) (*IndexReport, error) {
+	r, _, err := indexReport(g, func(v *index.Verifier) error {
+		for _, x := range tables {
+			if err := v.Verify(ctx, x); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return r, err
+}
+
+// indexReport returns what check finds.
+func indexReport(g store.Getter, check func(*index.Verifier) error) (r *IndexReport, unmarked uint64, err error) {
+	r = &IndexReport{}
+	v := index.Verifier{Store: g, OnProblem: func(table, name, key string, p index.Problem) {
+		r.Found++
+		if len(r.Problems) < MaxIndexProblems {
+			r.Problems = append(r.Problems, &IndexError{Table: table, Index: name, Key: key, Problem: IndexProblem(p)})
+		}
+	}}
+	if err := check(&v); err != nil {
+		return nil, 0, err
+	}
+	r.Indexes, r.Rows, r.Entries = v.Indexes, v.Rows, v.Entries
+	return r, v.Unmarked, nil
 }

@@ -2,11 +2,18 @@ package fold
 
 import (
 	"context"
+	"errors"
+	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"testing"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
@@ -66,4 +73,87 @@ func BuildIndexes(ctx context.Context, b *Builder, limit int, told func(RebuildP
 	build := b.indexBuild()
 	b.o.Events.Rebuild, build.MaxOps = told, limit
 	return build.Run(ctx)
+}
+
+type hopFuncs Hooks[hopKey, *wrapperspb.StringValue]
+
+type hopHooks interface {
+	load(context.Context, Rows[hopKey, *wrapperspb.StringValue]) error
+	apply(context.Context, []Event[hopKey, *wrapperspb.StringValue]) error
+}
+
+func (f hopFuncs) load(ctx context.Context, rows Rows[hopKey, *wrapperspb.StringValue]) error {
+	return CallHook(ctx, f.Load, rows)
+}
+
+func (f hopFuncs) apply(ctx context.Context, events []Event[hopKey, *wrapperspb.StringValue]) error {
+	return CallHook(ctx, f.Apply, events)
+}
+
+// A nil func is not a hook, so that a table need not build its arguments. A method always is one.
+func TestHooksOf(t *testing.T) {
+	hooks := func(h hopHooks) rawHooks {
+		var o tableOptions
+		o.apply([]TableOption{HooksOf[hopFuncs](h, hopHooks.load, hopHooks.apply)})
+		return o.hooks
+	}
+	want := errors.New("called")
+	apply := func(context.Context, []Event[hopKey, *wrapperspb.StringValue]) error { return want }
+	for _, c := range []struct {
+		name        string
+		hooks       hopHooks
+		load, apply bool
+	}{
+		{"none", nil, false, false},
+		{"no funcs", hopFuncs{}, false, false},
+		{"one func", hopFuncs{Apply: apply}, false, true},
+		{"methods", struct{ hopFuncs }{hopFuncs{Apply: apply}}, true, true},
+	} {
+		h := hooks(c.hooks)
+		if (h.load != nil) != c.load || (h.apply != nil) != c.apply {
+			t.Errorf("%s: Load %v, Apply %v", c.name, h.load != nil, h.apply != nil)
+		}
+		if h.load != nil && h.load(t.Context(), nil) != nil {
+			t.Errorf("%s: Load fails", c.name)
+		}
+		if h.apply != nil && h.apply(t.Context(), nil) != want {
+			t.Errorf("%s: Apply is another", c.name)
+		}
+	}
+}
+
+func TestWhichEventsChangeARow(t *testing.T) {
+	for policy, drops := range map[foldv1.OnAgeOut]bool{foldv1.OnAgeOut_ON_AGE_OUT_KEEP: false, foldv1.OnAgeOut_ON_AGE_OUT_DROP: true} {
+		tb := &table{codec: codec{Table: &rowcodec.Table{Schema: &schema.Table{OnAgeOut: policy}}}}
+		for op, want := range map[Op]bool{0: false, OpPut: true, OpDelete: true, OpPurge: true, OpAgedOut: drops} {
+			if got := tb.changesRow(op); got != want {
+				t.Errorf("%v under %v: got %v", op, policy, got)
+			}
+		}
+	}
+}
+
+// TestParseIsCalledOnceAtATime: an audit's changes are parsed while others are received.
+func TestParseIsCalledOnceAtATime(t *testing.T) {
+	var within, most atomic.Int32
+	k := &applyHandler[string]{parse: func(u *kv.Update) (string, bool) {
+		if n := within.Add(1); n > most.Load() {
+			most.Store(n)
+		}
+		runtime.Gosched()
+		within.Add(-1)
+		return u.Key, true
+	}}
+	var both sync.WaitGroup
+	for range 2 {
+		both.Go(func() {
+			for range 100 {
+				k.Parse(&follower.Batch{Updates: make([]kv.Update, 1000)}, 0)
+			}
+		})
+	}
+	both.Wait()
+	if most.Load() != 1 {
+		t.Errorf("%d calls of parse at a time", most.Load())
+	}
 }

@@ -11,10 +11,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/migrate"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/vocabulary"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/schema"
@@ -327,4 +331,120 @@ func (f *Fold) setAside(ctx context.Context, bounds store.IterOptions) iter.Seq2
 			yield(nil, fmt.Errorf("rejected records of %s: %w", f.bucket, err))
 		}
 	}
+}
+
+// ErrUnknownEvent matches the error of [Decide] on a node whose schema lacks the event of some record. Nothing was appended.
+// A binary record is such an event too if the schema gives one of its fields another wire type.
+var ErrUnknownEvent = projection.ErrUnknownEvent
+
+func (b *ProjectionBuilder) newRelease() *projection.Release {
+	r := &projection.Release{
+		Words:      vocabulary.Of(b.codec.Message.Descriptor(), b.codec.Schema.Codec == foldv1.Codec_CODEC_PROTOJSON),
+		HasSecrets: b.codec.HasSecrets(),
+		Loses:      b.loses,
+		Skipped:    skippedReason,
+	}
+	for _, t := range b.b.tables {
+		r.Tables = append(r.Tables, t.Table)
+	}
+	return r
+}
+
+// loses implements projection.Release.Loses. apply reads a row whose only fault is a pattern.
+func (b *ProjectionBuilder) loses(u *kv.Update) bool {
+	for _, t := range b.b.tables {
+		if t.Schema.Matches(u.Key) && t.owns(u.Key) {
+			_, rej := t.parse(u, t.newKey())
+			return rej != nil && !rej.forPattern()
+		}
+	}
+	return false
+}
+
+// skippedReason implements projection.Release.Skipped.
+func skippedReason(rejection []byte) (string, bool) {
+	rej, err := parseRejection(rejection)
+	if err != nil || rej.Code != ValueDecode {
+		return "", false
+	}
+	return fmt.Sprint(rej.Err), true
+}
+
+// noteRefolds records the schema changes that call for a rebuild. It must precede the migration of the store.
+func (b *ProjectionBuilder) noteRefolds(ctx context.Context, in *Builder) error {
+	labels, err := layout.ReadLabels(in.store)
+	if err != nil || labels.Bucket != in.name { // the store is new, or checkStore refuses it
+		return err
+	}
+	refolds, err := migrate.Refolds(ctx, in.store, migrationTables(in.tables))
+	if err != nil {
+		return err
+	}
+	return b.release.NoteRefolds(ctx, in.store, refolds)
+}
+
+func findWrongRows(s *inspection) {
+	if s.WrongRows != "" {
+		s.add("the node is ready once it has rebuilt its rows from the stream or an artifact", "%s", s.WrongRows)
+	}
+}
+
+func findUnknownEvent(s *inspection) {
+	if s.UnknownEvent != "" {
+		s.add(projection.UnknownEventHint(s.UnknownEvent), "Decide fails, since %s", s.UnknownEvent)
+	}
+}
+
+// MaxReplayKeys is the most keys that a ReplayReport lists.
+const MaxReplayKeys = 20
+
+// ReplayReport is the result of Fold.Replay.
+type ReplayReport struct {
+	Stream  string `json:"stream"`
+	Version string `json:"version"`
+	// From is the number of the first record that was applied again, and Cursor that of the one after the last.
+	From   uint64 `json:"from,string"`
+	Cursor uint64 `json:"cursor,string"`
+	// Stored and Replayed are the digests of the two sets of rows.
+	Stored   string `json:"stored"`
+	Replayed string `json:"replayed"`
+	// Differences counts the rows that differ, and Keys holds the first MaxReplayKeys of them.
+	Differences uint64   `json:"differences"`
+	Keys        []string `json:"keys,omitempty"`
+}
+
+// Replay checks that a projection's rows follow from its stream. It applies the records again, up to the current cursor,
+// and compares the results. They differ if apply reads a clock, a random number or a map's order, or was changed without a
+// new Version. On a trimmed stream it begins at the oldest usable artifact.
+//
+// The projection keeps running, and its store holds a second copy of the rows meanwhile. Differences go into the report; an
+// error means that the check did not finish.
+func (f *Fold) Replay(ctx context.Context) (*ReplayReport, error) {
+	if f.rebuilder == nil {
+		return nil, fmt.Errorf("replay: this fold follows bucket %q, and only a projection can be replayed", f.bucket)
+	}
+	snap, err := f.snapshot()
+	if err != nil {
+		return nil, fmt.Errorf("replay %s: %w", f.bucket, err)
+	}
+	defer func() { _ = snap.Close() }()
+	ctx, cancel := f.untilStopped(ctx)
+	defer cancel()
+	r := &ReplayReport{Stream: f.bucket, Version: f.rebuilder.Version, Cursor: snap.Cursor().Revision()}
+	differs := func(key string) {
+		r.Differences++
+		if len(r.Keys) < MaxReplayKeys {
+			r.Keys = append(r.Keys, key)
+		}
+	}
+	err = f.rebuilder.Replay(ctx, f.running, snap, differs, func(again store.Getter, from uint64) error {
+		stored, err1 := DigestOf(ctx, snap)
+		replayed, err2 := DigestOf(ctx, again)
+		r.From, r.Stored, r.Replayed = from, stored.String(), replayed.String()
+		return cmp.Or(err1, err2)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("replay %s: %w", f.bucket, cmp.Or(context.Cause(ctx), err))
+	}
+	return r, nil
 }

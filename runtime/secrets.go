@@ -1,13 +1,31 @@
 package fold
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/fold/failure"
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/reconcile"
+	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/secret"
+	"github.com/typedfold/fold/internal/store/erase"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -82,4 +100,257 @@ func (c PlannedChange[K, V]) Format(f fmt.State, verb rune) {
 	type fields PlannedChange[K, V] // without this method
 	text := fmt.Sprintf(fmt.FormatString(f, verb), fields(c))
 	_, _ = io.WriteString(f, secret.ScrubText(text, c.Old, c.New)) // to fmt's buffer
+}
+
+// scrubRows is the most rows that are decoded at once to scrub the error of a Load hook.
+const scrubRows = 1024
+
+// scrub hides the secrets of the events' new and old rows in an error of the Apply hook.
+func (h *hookRun) scrub(err error, events ...rawEvent) error {
+	if !h.t.HasSecrets() {
+		return err
+	}
+	var rows []proto.Message
+	for _, e := range events {
+		row, _ := e.value.(proto.Message)
+		old, _ := h.oldOf(int(e.at)) // the hook could not read it either
+		rows = append(rows, row, old)
+	}
+	return secret.Scrub(err, rows...)
+}
+
+// scrubLoad hides the secrets of the table's rows in g in an error of the Load hook.
+func (t *table) scrubLoad(ctx context.Context, g store.Getter, failure error) error {
+	if !t.HasSecrets() {
+		return failure
+	}
+	var rows []proto.Message
+	for r, err := range (&view{t, g}).all(context.WithoutCancel(ctx)).each {
+		if err != nil { // the hook got no further either
+			break
+		}
+		rows = append(rows, r.value.(proto.Message))
+		if len(rows) == scrubRows {
+			failure, rows = secret.Scrub(failure, rows...), rows[:0]
+		}
+	}
+	return secret.Scrub(failure, rows...)
+}
+
+// maxUsedRows bounds the memory of a call that lists a large table.
+const maxUsedRows = 256
+
+// usedRows has copies of the last rows with secrets that a function of Reconcile has read or written.
+type usedRows struct {
+	mu   sync.Mutex
+	rows []proto.Message
+}
+
+// usedRowsKey is the key of the *usedRows in the function's context.
+type usedRowsKey struct{}
+
+// callHidingSecrets calls f. The text of a failure lacks the secrets of given, and of the rows that f has used with its context.
+func callHidingSecrets(ctx context.Context, given []proto.Message, f func(context.Context) error) reconcile.Result {
+	used := new(usedRows)
+	describe := func(err error) string {
+		text := fmt.Sprint(err)
+		used.mu.Lock()
+		defer used.mu.Unlock()
+		return secret.ScrubText(text, slices.Concat(given, used.rows)...)
+	}
+	return reconcile.Call(func() error { return f(context.WithValue(ctx, usedRowsKey{}, used)) }, describe)
+}
+
+// noteSecrets adds a row, which may be nil, to the usedRows of ctx. It does not search ctx for a table without secrets.
+func (c *codec) noteSecrets(ctx context.Context, row any) {
+	if row == nil || !c.HasSecrets() {
+		return
+	}
+	used, ok := ctx.Value(usedRowsKey{}).(*usedRows)
+	if !ok {
+		return
+	}
+	used.mu.Lock()
+	defer used.mu.Unlock()
+	if len(used.rows) == maxUsedRows {
+		used.rows = used.rows[1:]
+	}
+	used.rows = append(used.rows, proto.Clone(row.(proto.Message)))
+}
+
+// notePlannedSecrets is noteSecrets for the rows before and after a plan's changes.
+func (w *writer) notePlannedSecrets(ctx context.Context, c *codec, p *plan.Plan) {
+	if !c.HasSecrets() || ctx.Value(usedRowsKey{}) == nil {
+		return
+	}
+	for i := range p.Changes {
+		before, after, _ := w.decodeChange(&p.Changes[i], c.newKey())
+		c.noteSecrets(ctx, before)
+		c.noteSecrets(ctx, after)
+	}
+}
+
+// metaScrubbed names the meta record of a projection whose set-aside records have no secrets in their reasons.
+const metaScrubbed = "scrubbed"
+
+// hideEarlierReasons removes the reasons that were stored before a projection had secrets. They can't be scrubbed, since
+// the store does not hold the records.
+func (b *ProjectionBuilder) hideEarlierReasons(ctx context.Context, s store.Store) error {
+	labels, err := layout.ReadLabels(s)
+	if err != nil || labels.Bucket != "" && labels.Bucket != b.b.name { // checkStore refuses it
+		return err
+	}
+	hasSecrets := b.codec.HasSecrets() || slices.ContainsFunc(b.b.tables, (*table).HasSecrets)
+	mark, err := store.Meta(s, metaScrubbed)
+	if err != nil || hasSecrets == (mark != nil) {
+		return err
+	}
+	ops := []store.Op{{Key: store.MetaKey(metaScrubbed), Value: []byte{1}, Delete: !hasSecrets}}
+	if hasSecrets {
+		ops, err = appendReasons(ctx, ops, s, []byte{byte(projection.SpaceSetAside)}, func(rej *Rejection) error {
+			rej.Err = errors.New("the reason was removed, since it may have quoted a secret")
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return s.Apply(ctx, &store.Batch{Ops: ops}, s.Cursor())
+}
+
+// noteSecrets remembers a row that apply has read or written, if it can hold a secret.
+func (t *txTable) noteSecrets(m proto.Message) {
+	if t.HasSecrets() {
+		t.tx.secrets = append(t.tx.secrets, m)
+	}
+}
+
+// scrub hides the secrets of the current record, and of the rows that apply has used for it.
+func (a *recordApplier) scrub(err error) error {
+	return secret.Scrub(err, append(a.tx.secrets, a.value)...)
+}
+
+// erasingSink is a tableSink that also names the keys whose earlier values must leave the store's files.
+type erasingSink struct {
+	*tableSink
+	queue *erase.Queue
+	first erase.FirstList
+	// scoped is true if the watch skips other keys, so that a gap shows nothing.
+	scoped bool
+	// kinds and indexes are by the position of the table.
+	kinds   []erase.Table
+	indexes []erase.Span
+}
+
+// redacted reports whether a field of the table has debug_redact.
+func (t *table) redacted() bool { return secret.Has(t.Message.Descriptor()) }
+
+// describeErasures makes each commit fill the store's queue of erasures, if it has one.
+func (f *Fold) describeErasures(ctx context.Context, cfg *follower.Config) {
+	k := &erasingSink{tableSink: f.sink, queue: capability.Of(f.store).Erasures, scoped: !f.o.Scope.IsAll()}
+	if k.queue == nil {
+		return
+	}
+	for _, t := range k.tables {
+		k.kinds = append(k.kinds, erase.Table{Redacted: t.redacted(), NoJournal: t.Schema.NoJournal})
+		k.indexes = append(k.indexes, erase.Prefix(store.AppendKey(nil, store.SpaceIndex, t.Schema.Prefix())))
+	}
+	k.first.Open = isUnused(ctx, f.store)
+	cfg.Handler = k
+}
+
+// isUnused reports whether a store is known to have no cursor and no rows.
+func isUnused(ctx context.Context, s store.Store) bool {
+	if !s.Cursor().IsNone() {
+		return false
+	}
+	hasRows := false
+	err := store.Each(ctx, s, store.WithPrefix([]byte{byte(store.SpaceData)}), func(store.Iterator) (bool, error) {
+		hasRows = true
+		return false, nil
+	})
+	return err == nil && !hasRows
+}
+
+func (k *erasingSink) BeginCommit(batches []*follower.Batch, ops []store.Op) ([]store.Op, error) {
+	ops, err := k.tableSink.BeginCommit(batches, ops) // first, since its lock keeps other commits out
+	for _, b := range batches {
+		firstTo := k.first.Next(b.ListedTo)
+		for _, t := range k.tables {
+			k.stage(t, b, firstTo)
+		}
+	}
+	return ops, err
+}
+
+// stage adds a table's keys to the queue. firstTo is the result of erase.FirstList.Next.
+func (k *erasingSink) stage(t *table, b *follower.Batch, firstTo uint64) {
+	if b.Retried() { // its values were staged when they arrived
+		return
+	}
+	mayHaveMissed := b.Injected() || erase.MayHaveMissed(b.Arrival) || k.scoped && k.kinds[t.position].Redacted
+	for u := range t.updates(b) {
+		first := firstTo != 0 && u.Version.Seq() <= firstTo
+		c, erases := erase.Decide(k.kinds[t.position], u.Op, u.Reason, mayHaveMissed && !first)
+		if !erases {
+			continue
+		}
+		k.queue.Stage(c, erase.Row(u.Key))
+		if t.indexes != nil { // the entries of earlier values may be anywhere in them
+			k.queue.Stage(c, k.indexes[t.position])
+		}
+	}
+}
+
+// keepErasing erases purged values until Close, even if the fold stops.
+func (f *Fold) keepErasing() {
+	erase.Worker{Store: f.store, Queue: capability.Of(f.store).Erasures, Leftovers: f.removeLeftovers}.AddTo(task.Of(f))
+}
+
+// eraseDuringWatch is keepErasing for WatchApplied. s may be nil.
+func eraseDuringWatch(s store.Store, log *slog.Logger) (stop func()) {
+	g := &task.Group{Failures: failure.Board{Log: log, Hint: func(_ string, err error) string { return eraseHint(err) }}}
+	erase.Worker{Store: s, Queue: capability.Of(s).Erasures}.AddTo(g)
+	return g.Stop
+}
+
+func eraseHint(err error) string {
+	switch {
+	case errors.Is(err, store.ErrBusy):
+		return "close each Snapshot and end each listing soon, or restart the process; the node keeps trying"
+	case errors.Is(err, store.ErrDiskFull):
+		return "free disk space; the node keeps trying"
+	}
+	return cmp.Or(Hint(err), "check the node's disk; the node keeps trying")
+}
+
+// removeLeftovers removes the exports and downloads of dead processes. For a secret it also removes the damaged store, in which
+// nothing can be erased, once its rows have been loaded again.
+func (f *Fold) removeLeftovers(c erase.Class) (err error) {
+	path := f.store.Info().Path
+	if !isDir(path) {
+		return nil
+	}
+	for _, dir := range []string{path, filepath.Join(path, layout.ArtifactsFolder)} {
+		if isDir(dir) {
+			err = errors.Join(err, artifact.CleanStages(dir))
+		}
+	}
+	aside := filepath.Join(path, layout.AsideFolder)
+	if c != erase.Urgent || !isDir(aside) {
+		return err
+	}
+	if loading, failed := layout.Loading(f.store); loading || failed != nil {
+		return cmp.Or(err, failed, erase.ErrLater)
+	}
+	if err := os.RemoveAll(aside); err != nil {
+		return fmt.Errorf("remove the damaged store: %w", err)
+	}
+	f.sink.log.Info("fold: removed the damaged store, which may have held a purged secret", "dir", aside)
+	return err
+}
+
+func isDir(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
 }

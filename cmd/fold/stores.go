@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/node/place"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -127,4 +128,17 @@ func (a *artifacts) Fetch(ctx context.Context, m repair.Manifest) (repair.Artifa
 		return nil, err
 	}
 	return source.Fetch(ctx, repair.Manifest{ID: name})
+}
+
+// findStores replaces each argument that is a directory of overlapping processes with its current store. use is the command's
+// usage line. Commands that take many targets poll them, and look for the store each time.
+func findStores(ctx context.Context, use string, args []string) []string {
+	names := strings.Fields(use)[1:]
+	for i := range min(len(args), len(names)) {
+		switch names[i] {
+		case "DIR", "DIR|URL", "A", "B":
+			args[i] = place.Find(ctx, args[i])
+		}
+	}
+	return args
 }

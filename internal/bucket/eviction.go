@@ -85,3 +85,8 @@ func FirstForConsumer(cursor, first, delivered uint64) uint64 {
 	}
 	return max(first, delivered+1)
 }
+
+// KeepsDoubtfulRow reports whether a restore keeps a row that may have been evicted or deleted. last is the operation of the key's
+// last message in the bucket, or 0 if there is none. A delete marker settles the doubt, and the watch after the restore may
+// begin past it.
+func KeepsDoubtfulRow(last kv.Op) bool { return !last.Removes() }

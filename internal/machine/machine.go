@@ -6,7 +6,7 @@
 //   - A flush's hooks return before its commit begins, and the commit before the cursor is reported.
 //   - Flushes run one at a time, in delivery order.
 //   - A failed flush is retried before anything newer is committed; hooks that have succeeded do not run again.
-//   - A flush loses no batch. One whose hooks keep failing takes in newer ones (grow.go).
+//   - A flush loses no batch. One whose hooks keep failing takes in newer ones (flush.go).
 //   - Only a repair moves the cursor back.
 //   - An audit clears no doubt that arose after it began (doubts.go).
 package machine

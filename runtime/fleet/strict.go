@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file keeps the lease of a strict node, which internal/fold/settle/strict.go explains.
+// This file keeps the lease of a strict node, which internal/fold/settle/settle.go explains.
 
 // positionPoll is the pause between two looks at a node that has the head's revision, but no lease yet.
 const positionPoll = 250 * time.Millisecond

@@ -269,3 +269,7 @@ func kindToOp(k protocol.EventKind) kv.Op {
 func (b *Bucket) deadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, b.cfg.Timeout)
 }
+
+// Origin returns the bucket that stores b's writes, for reads that a write depends on. It returns b itself unless b is a
+// mirror whose origin can be read.
+func (b *Bucket) Origin(ctx context.Context) (*Bucket, error) { return b.writeTarget(ctx) }

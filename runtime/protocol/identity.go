@@ -76,3 +76,55 @@ func LogIsSame(s LogSeen) LogAnswer {
 	}
 	return LogUnknown
 }
+
+// LogStartSeen is the state of a log that a node is about to lead.
+type LogStartSeen struct {
+	// Begun is true if the log is marked as initialized. The mark is set after the first frame and before any
+	// acknowledgement. It is never cleared, and survives the loss of the log's messages.
+	Begun bool
+	// HasFrame is true if a frame was found. In an initialized log, a frame not found in time counts as absent.
+	HasFrame bool
+}
+
+// LogStart is the result of StartLog.
+type LogStart uint8
+
+const (
+	// LogDamaged means that the next record number and the installed token are lost.
+	LogDamaged LogStart = iota
+	// LogBegins means that creation was interrupted. The node writes the first frame if needed, then sets the mark.
+	LogBegins
+	// LogLeads means that the node can lead the log.
+	LogLeads
+)
+
+// StartLog decides what a node must do before it leads a log. An initialized log that is empty has lost its messages: a
+// memory stream is re-created with its configuration when all its servers restart. Starting again at 0 would reuse
+// record numbers and drop the fence.
+func StartLog(s LogStartSeen) LogStart {
+	switch {
+	case !s.Begun:
+		return LogBegins
+	case !s.HasFrame:
+		return LogDamaged
+	}
+	return LogLeads
+}
+
+// CursorStep is the input of NextCursor for one batch.
+type CursorStep struct {
+	// Current is the cursor's revision before the batch.
+	Current uint64
+	// High is the highest known revision in the batch, rejected updates included; 0 when it has none. Updates of
+	// unknown revision do not count.
+	High uint64
+	// Frontier is the revision up to which every update in scope was delivered, or 0 if the watch reported none.
+	Frontier uint64
+}
+
+// NextCursor returns the cursor to commit with a batch. It covers rejected updates, which need no redelivery, ignores
+// updates of unknown revision, and never moves back.
+func NextCursor(s CursorStep) uint64 { return max(s.Current, s.High, s.Frontier) }
+
+// Hydrated reports whether cursor has reached head, the log's last revision when the watch began.
+func Hydrated(cursor, head uint64) bool { return cursor >= head }

@@ -1,8 +1,11 @@
 package repair
 
 import (
+	"encoding/json"
 	"fmt"
 	"log/slog"
+	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -108,4 +111,63 @@ func (r *Report) LogValue() slog.Value {
 		attrs = append(attrs, slog.String("err", r.Error))
 	}
 	return slog.GroupValue(attrs...)
+}
+
+// MarshalJSON encodes integer inputs as decimal strings, since revisions and times may exceed 2^53.
+func (d Decision) MarshalJSON() ([]byte, error) {
+	in := make(map[string]any, len(d.Inputs))
+	for name, value := range d.Inputs {
+		switch v := value.(type) {
+		case uint64:
+			value = strconv.FormatUint(v, 10)
+		case int64:
+			value = strconv.FormatInt(v, 10)
+		case int:
+			value = strconv.Itoa(v)
+		}
+		in[name] = value
+	}
+	return json.Marshal(struct {
+		Kernel string         `json:"kernel"`
+		Inputs map[string]any `json:"inputs"`
+		Answer string         `json:"answer"`
+	}{d.Kernel, in, d.Answer})
+}
+
+// Values of Progress.Stage.
+const (
+	stageListing   = "listing the bucket"
+	stageFetching  = "fetching an artifact"
+	stageComparing = "comparing"
+	stageWaiting   = "waiting for the fold"
+	stageFolding   = "folding changes"
+)
+
+// Progress holds the current stage of a repair or audit, and the number of keys processed in that stage.
+type Progress struct {
+	Stage string `json:"stage"`
+	Keys  uint64 `json:"keys"`
+}
+
+// progress is read while the repair runs.
+type progress struct {
+	stage atomic.Pointer[string]
+	keys  atomic.Uint64
+}
+
+func (p *progress) enter(stage string) {
+	p.keys.Store(0)
+	p.stage.Store(&stage)
+}
+
+func (p *progress) leave() { p.stage.Store(nil) }
+
+// Progress returns the progress of the running repair or audit, or false if none is past planning. It is safe for
+// concurrent use.
+func (p *Repairer) Progress() (Progress, bool) {
+	stage := p.at.stage.Load()
+	if stage == nil {
+		return Progress{}, false
+	}
+	return Progress{Stage: *stage, Keys: p.at.keys.Load()}, true
 }

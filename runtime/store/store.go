@@ -4,8 +4,13 @@
 package store
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"os"
+	"path/filepath"
 
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -199,3 +204,97 @@ func CursorKey() []byte { return []byte{byte(SpaceMeta), 'c', 'u', 'r', 's', 'o'
 
 // MetaKey returns the store key of the named metadata record.
 func MetaKey(name string) []byte { return append([]byte{byte(SpaceMeta), '.'}, name...) }
+
+// Kind describes a Store implementation to code that has only its exported files, as in an
+// artifact.
+type Kind struct {
+	// Backend is the implementation's name in Info and in an artifact's manifest.
+	Backend string
+	// Reads reports whether this build can read the given Info.Format.
+	Reads func(format string) bool
+	// Open opens the export in dir read-only. It creates, changes and removes nothing there.
+	Open func(dir string) (Store, error)
+}
+
+// Errors of every store. Those that an operator can act on have a Hint method.
+var (
+	// ErrClosed is returned by calls after Close.
+	ErrClosed = errors.New("store closed")
+	// ErrLocked means that this process or another one has the store open.
+	ErrLocked = withHint("store is open already",
+		"give each fold its own directory; fold status shows the fold that has this one open")
+	// ErrCorrupt means that files are damaged or missing in a way that no crash explains.
+	ErrCorrupt = withHint("store corrupt",
+		"check the disk; then restart a node of fold.Open, which loads its rows again; otherwise import an artifact, or start with an empty directory, which loses the values that the bucket has evicted")
+	// ErrFormat means that the files are in a format that this build does not read.
+	ErrFormat = withHint("store format not supported",
+		"check the path; open the store with the build that wrote it, or start with an empty directory")
+	// ErrPoisoned means that an earlier write failed half-way. Reads still work; writes need a re-open.
+	ErrPoisoned = withHint("store refuses writes after a failed one",
+		"free disk space or repair the disk, then restart the process: the store opens at its last complete commit")
+	// ErrBusy means that snapshots, iterators or values are open, so the store was not closed.
+	ErrBusy = errors.New("store in use")
+	// ErrReadOnly is returned by every call that would write to a store opened read-only.
+	ErrReadOnly = errors.New("store is read-only")
+	// ErrDiskFull means that too little space is left to write. Reads still work. The same call succeeds once there is
+	// room, unless the error also matches ErrPoisoned.
+	ErrDiskFull = withHint("disk full", "free disk space; a running fold then goes on by itself; if it failed to open or stays stopped, start the process again")
+)
+
+type hintedError struct{ text, hint string }
+
+func withHint(text, hint string) error { return &hintedError{text, hint} }
+
+func (e *hintedError) Error() string { return e.text }
+
+// Hint returns advice for the operator.
+func (e *hintedError) Hint() string { return e.hint }
+
+// WithPrefix returns the options that iterate over the keys that begin with prefix.
+func WithPrefix(prefix []byte) IterOptions {
+	return IterOptions{Lower: prefix, Upper: PrefixEnd(prefix)}
+}
+
+// Each opens an iterator and calls f at each key, until f returns false or an error, or ctx is done. It closes the
+// iterator, even if f panics, and returns the first error of f, ctx or the iterator.
+func Each(ctx context.Context, g Getter, o IterOptions, f func(Iterator) (more bool, err error)) (err error) {
+	it, err := g.Iter(o)
+	if err != nil {
+		return err
+	}
+	defer func() { err = cmp.Or(err, it.Err(), it.Close()) }()
+	for {
+		if err := ctx.Err(); err != nil || !it.Next() {
+			return err
+		}
+		if more, err := f(it); err != nil || !more {
+			return err
+		}
+	}
+}
+
+// EachValue calls f with each key that begins with prefix and its value. Both are valid until f returns.
+func EachValue(ctx context.Context, g Getter, prefix []byte, f func(key, value []byte) error) error {
+	return Each(ctx, g, WithPrefix(prefix), func(it Iterator) (bool, error) {
+		value, err := it.Value()
+		if err != nil {
+			return false, err
+		}
+		return true, f(it.Key(), value)
+	})
+}
+
+// SidePath returns the path of a file that belongs to a store without being part of it: in the store's directory, or beside a
+// store that is one file. It is the same for every path that opens the store.
+func SidePath(storePath, name string) string {
+	if file, err := disk.RealPath(filepath.Join(storePath, "fold.snap")); err == nil { // a logstore's directory
+		storePath = file
+	}
+	if info, err := os.Stat(storePath); err == nil && info.IsDir() {
+		return filepath.Join(storePath, name)
+	}
+	if file, err := disk.RealPath(storePath); err == nil {
+		storePath = file
+	}
+	return storePath + "." + name
+}

@@ -4,7 +4,14 @@
 // itself. It asks Fold.Barred or Status.Barred for the first condition that bars its duty.
 package condition
 
-import "time"
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
 
 // Duty names work that only a fit node may do. Duties combine with |.
 type Duty uint16
@@ -80,3 +87,28 @@ func (b *Bar) Error() string { return b.Short + ": " + b.Finding.Text }
 
 // Hint returns advice for the operator, or "".
 func (b *Bar) Hint() string { return b.Finding.Hint }
+
+// Audit says what the reasons of Status.Owed mean for the rows.
+func Audit(reasons string) string {
+	return strings.NewReplacer("+", "; ",
+		kv.AuditIdentity.String(), "rows may be outdated: the fold could not confirm that the bucket is the one that it followed before",
+		kv.AuditMarkers.String(), "deleted rows may remain: the bucket may have removed a delete before this fold read it",
+		kv.AuditListing.String(), "rows may be missing: the bucket may have evicted them before this fold read them",
+	).Replace(reasons)
+}
+
+// DiskLow reports whether a file system is nearly full, by the limits of the alert rule. total is 0 if it is not known.
+func DiskLow(free, total uint64) bool { return total > 0 && free < max(512<<20, total/20) }
+
+func callName(key string) string { return cmp.Or(key, "AfterFirstPass") }
+
+// LongCall describes a running call of Reconcile. key is "" for AfterFirstPass.
+func LongCall(key string, running time.Duration) string {
+	return fmt.Sprintf("%s for %s", callName(key), running.Round(time.Second))
+}
+
+// FailedCall describes a failed call of Reconcile in one line.
+func FailedCall(key string, attempt int, err string) string {
+	line, _, _ := strings.Cut(err, "\n")
+	return fmt.Sprintf("%s, attempt %d: %s", callName(key), attempt, line)
+}

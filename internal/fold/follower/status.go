@@ -2,6 +2,7 @@ package follower
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -191,4 +192,60 @@ func (p *published) next() (Status, <-chan struct{}) {
 		p.advanced = make(chan struct{})
 	}
 	return p.status, p.advanced
+}
+
+const (
+	lagResolution = time.Second
+	lagSteps      = 16
+)
+
+// lag records when revisions that are not applied yet became known. It uses the local clock only.
+type lag struct{ marks []lagMark }
+
+// lagMark says that the log had reached rev at a time.
+type lagMark struct {
+	rev uint64
+	at  time.Time
+}
+
+// since returns when the oldest revision after applied became known, or zero if applied has reached head.
+func (l *lag) since(applied, head uint64, now func() time.Time) time.Time {
+	l.marks = slices.DeleteFunc(l.marks, func(m lagMark) bool { return min(m.rev, head) <= applied })
+	if head <= applied {
+		return time.Time{}
+	}
+	if n := len(l.marks); n == 0 || head > l.marks[n-1].rev {
+		l.add(lagMark{head, now()})
+	}
+	return l.marks[0].at
+}
+
+func (l *lag) add(m lagMark) {
+	// The resolution gets coarser as the lag grows, so the number of marks is logarithmic in it.
+	if n := len(l.marks); n > 0 && m.at.Sub(l.marks[n-1].at) < max(lagResolution, m.at.Sub(l.marks[0].at)/lagSteps) {
+		l.marks[n-1].rev = m.rev
+		return
+	}
+	l.marks = append(l.marks, m)
+}
+
+// Inform makes the follower notify the group's signals, and tell it the size of the fleet. It must be called before Run.
+func (f *Follower) Inform(g *task.Group) {
+	f.published.tasks = g
+	g.Fleet.Consumers = func() int { return f.log.latest.Load().info.Consumers }
+}
+
+// wakeTasks notifies the signals for a step from old to s. The caller must hold mu, so a task that wakes reads s.
+func (p *published) wakeTasks(old, s *Status) {
+	if p.tasks == nil {
+		return
+	}
+	if s.Cursor != old.Cursor || s.flushed != old.flushed {
+		p.tasks.Committed.Notify()
+	}
+	failureChanged := s.Failures != old.Failures || (s.Err == nil) != (old.Err == nil) || s.logChanged != old.logChanged
+	loadChanged := s.Hydrated != old.Hydrated || s.CatchingUp != old.CatchingUp || (s.Cursor.Revision() == 0) != (old.Cursor.Revision() == 0)
+	if s.Phase != old.Phase || s.PendingAudit != old.PendingAudit || failureChanged || loadChanged {
+		p.tasks.Changed.Notify()
+	}
 }

@@ -26,6 +26,8 @@ import (
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -217,3 +219,28 @@ func denied(err error) bool {
 func permanent(err error) bool {
 	return denied(err) || errors.Is(err, kv.ErrUnsupported) || errors.Is(err, kv.ErrFenceRecord)
 }
+
+// keeper is a heartbeat bucket that has settings on a server.
+type keeper interface {
+	Keep(*task.Group)
+}
+
+// Keep adds a task that keeps the settings of the heartbeat bucket in line with those of b, once it exists.
+func Keep(g *task.Group, b Bucket) {
+	tries := 0
+	find := func(ctx context.Context) (task.Next, error) {
+		beats, err := b.Heartbeats(ctx, false)
+		if err != nil { // the session or the campaign reports it
+			tries++
+			return task.After(pace.Jitter(backoff.Double(time.Second, tries, task.DeniedPause))), err
+		}
+		if k, ok := beats.(keeper); ok {
+			k.Keep(g)
+		}
+		return task.Next{Done: true}, nil
+	}
+	g.Add(task.Task{Name: "find heartbeats", Do: find, Delay: pace.Jitter(time.Second)})
+}
+
+// ContainsSession reports whether an encoded row has the ID of a session in it.
+func ContainsSession(value []byte) bool { return sessionIDs.In(string(value)) }

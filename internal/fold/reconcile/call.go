@@ -3,7 +3,10 @@ package reconcile
 import (
 	"errors"
 	"fmt"
+	"hash/maphash"
+	"maps"
 	"runtime/debug"
+	"slices"
 	"time"
 )
 
@@ -93,4 +96,59 @@ func Call(f func() error, describe func(error) string) (r Result) {
 	}()
 	<-done
 	return r
+}
+
+// Clone returns a copy that shares nothing with q, for the model.
+func (q *Queue) Clone() *Queue {
+	c := *q
+	c.entries = make(map[string]*entry, len(q.entries))
+	for key, e := range q.entries {
+		c.entries[key] = new(*e)
+	}
+	for id := range c.lanes {
+		c.lanes[id].entries = nil
+		for _, e := range q.lanes[id].entries {
+			c.lanes[id].entries = append(c.lanes[id].entries, c.entries[e.key])
+		}
+	}
+	return &c
+}
+
+// String returns a text that differs for queues that may behave differently under the same limits.
+func (q *Queue) String() string {
+	b := fmt.Append(nil, int64(q.nextRetry), q.cleaning)
+	for _, l := range q.lanes {
+		b = fmt.Append(b, " ", int64(l.turn))
+	}
+	for _, key := range slices.Sorted(maps.Keys(q.entries)) {
+		b = fmt.Append(b, *q.entries[key])
+	}
+	return string(b)
+}
+
+// Digest identifies the content of a row.
+type Digest uint64
+
+const (
+	// Unknown differs from the digest of every row.
+	Unknown Digest = iota
+	// Gone is the digest of a key without a row.
+	Gone
+)
+
+// DigestOf returns the digest of a row's canonical bytes.
+func DigestOf(seed maphash.Seed, row []byte) Digest {
+	return max(Digest(maphash.Bytes(seed, row)), Gone+1)
+}
+
+// AfterWrite returns which row needs no further call, after a call that has seen one row has written another at its own key.
+// base is the row that the written one may have been computed from, or Unknown.
+//
+// If base is not the row that the call has seen, the write may carry another writer's change. A row that the call creates or
+// deletes also gets a call of its own.
+func AfterWrite(seen, base, written Digest) Digest {
+	if written == seen || base == seen && seen > Gone && written > Gone {
+		return written
+	}
+	return Unknown
 }

@@ -4,6 +4,7 @@
 package pace
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
@@ -72,4 +73,25 @@ func (f *Fleet) Nodes() int {
 		n = max(n, f.Consumers())
 	}
 	return n
+}
+
+// Align shortens a wait by less than step, so that it ends at a multiple of step on the wall clock. Requests of nodes whose
+// clocks agree then reach a server together. Waking up costs an idle server about as much as a small request.
+func Align(wait, step time.Duration) time.Duration {
+	end := time.Now().Add(wait)
+	return wait - end.Sub(end.Truncate(step))
+}
+
+type urgentKey struct{}
+
+// Urgent marks the requests made with the returned context as those of a heartbeat with this TTL. A bucket may send them
+// again on a second connection; see package lifeline.
+func Urgent(ctx context.Context, ttl time.Duration) context.Context {
+	return context.WithValue(ctx, urgentKey{}, ttl)
+}
+
+// Urgency returns the TTL that was passed to Urgent, or 0.
+func Urgency(ctx context.Context) time.Duration {
+	ttl, _ := ctx.Value(urgentKey{}).(time.Duration)
+	return ttl
 }

@@ -3,7 +3,9 @@ package problem
 import (
 	"fmt"
 	"strings"
+	"time"
 
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/owners"
 	runtime "github.com/typedfold/fold/runtime"
 )
@@ -44,4 +46,24 @@ func Sessions(s runtime.SessionStatus) string {
 		text += fmt.Sprintf(", %d failing to register", s.Failing)
 	}
 	return text + fmt.Sprintf("; rows: %d, losses: %d", s.Rows, s.Losses)
+}
+
+// ReconcileFailure describes a failure in one line.
+func ReconcileFailure(f runtime.ReconcileFailure) string {
+	return condition.FailedCall(f.Key, f.Attempts, f.Error)
+}
+
+// Reconciler says in one line what a table's Reconcile does.
+func Reconciler(r runtime.ReconcileStatus, now time.Time) string {
+	text := fmt.Sprintf("%d queued, %d running, %d failing", r.Queued, r.Running, r.Failing)
+	switch {
+	case r.Loading:
+		text += "; waiting for the fold to catch up"
+	case !r.FirstPassDone:
+		text += "; in the first pass"
+	}
+	if !r.BusySince.IsZero() {
+		text += "; working on " + condition.LongCall(r.BusyKey, now.Sub(r.BusySince))
+	}
+	return text
 }

@@ -12,6 +12,10 @@ import (
 	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // Func computes a value from a row.
@@ -67,4 +71,10 @@ func Each(ctx context.Context, n int, f func(i int)) error {
 		return cmp.Or(ctx.Err(), errGoexit)
 	}
 	return nil
+}
+
+// WithheldRow returns the row that is withheld for a key, if any.
+func WithheldRow(g store.Getter, key string) (rowcodec.Row, error) {
+	record, ok, err := layout.WithheldRecord(g, key)
+	return rowcodec.Row{Record: record, Exists: ok}, err
 }

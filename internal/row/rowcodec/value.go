@@ -16,10 +16,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/row/wire"
 	"github.com/typedfold/fold/runtime/schema"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // The Content-Type headers that writers send.
@@ -251,4 +250,17 @@ func encodeJSON(m proto.Message) ([]byte, error) {
 		return nil, err
 	}
 	return out.Bytes(), nil
+}
+
+// HasUnread reports whether a value that decodes to m has a JSON member or a binary field that the schema lacks.
+func (c *Table) HasUnread(value []byte, contentType string, m proto.Message) bool {
+	e, err := c.Edit(value, contentType, m)
+	if err != nil { // some member has no single place in m
+		return true
+	}
+	if e.root != nil {
+		return e.root.skipped != nil
+	}
+	_, found := UnknownField(m)
+	return found
 }

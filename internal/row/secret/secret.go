@@ -3,6 +3,8 @@
 package secret
 
 import (
+	"errors"
+	"regexp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -116,4 +118,27 @@ func eachValue(m protoreflect.Message, inside bool, f func(protoreflect.FieldDes
 		}
 		return true
 	})
+}
+
+// harmless matches the beginning of a protojson error, up to where it may quote the input. protobuf varies its first space.
+var harmless = regexp.MustCompile(`^proto:.(` +
+	`(?:syntax error )?\(line \d+:\d+\)(?:: invalid value for \w+ field \w+)?|unexpected EOF|required field \S+ not set)`)
+
+// DecodeError returns a JSON decoder's error without any part of the input. It keeps the position and the field's name. A
+// decoder quotes the token that it fails at, and after a syntax error it is unknown which field that belongs to. The
+// result does not wrap err.
+func DecodeError(err error) error {
+	text := "invalid JSON"
+	if match := harmless.FindStringSubmatch(err.Error()); match != nil {
+		text += ": " + match[1]
+	}
+	return errors.New(text + "; the input is not quoted, since it may hold a secret")
+}
+
+// Keeps reports whether row has each secret value of old.
+func Keeps(row, old proto.Message) bool {
+	lost := map[string]bool{}
+	eachValue(old.ProtoReflect(), false, func(_ protoreflect.FieldDescriptor, v protoreflect.Value) { lost[v.String()] = true })
+	eachValue(row.ProtoReflect(), false, func(_ protoreflect.FieldDescriptor, v protoreflect.Value) { delete(lost, v.String()) })
+	return len(lost) == 0
 }

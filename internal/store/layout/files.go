@@ -1,6 +1,13 @@
 package layout
 
-import "regexp"
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/typedfold/fold/runtime/store"
+)
 
 // The names in a store's directory.
 const (
@@ -124,4 +131,77 @@ func (h Handling) Names() (names []string) {
 		}
 	}
 	return names
+}
+
+// A file beside the store names its last consumer, so that the next start can remove one that a crash left behind. It is no
+// record, so it needs no commit and stays out of artifacts. If anything about it fails, the server removes the consumer later.
+
+// consumerFile returns that file, or "" for a store without a path. owner, the host and the place, differs in a copy of the store.
+func consumerFile(s store.Store) (path, owner string) {
+	if _, err := os.Stat(s.Info().Path); err != nil {
+		return "", ""
+	}
+	path = store.SidePath(s.Info().Path, consumerName)
+	host, _ := os.Hostname()
+	place, _ := filepath.Abs(path)
+	return path, host + ":" + place
+}
+
+// SaveConsumer records the name of the store's consumer.
+func SaveConsumer(s store.Store, name string) {
+	if s != nil && name != "" {
+		path, owner := consumerFile(s)
+		_ = os.WriteFile(path, []byte(name+"\n"+owner), 0o600)
+	}
+}
+
+// LastConsumer returns the name that this very store saved, or "".
+func LastConsumer(s store.Store) string {
+	path, owner := consumerFile(s)
+	text, _ := os.ReadFile(path)
+	if name, by, _ := strings.Cut(string(text), "\n"); by == owner {
+		return name
+	}
+	return ""
+}
+
+// Loading or adopting a log that was never written leaves no cursor, so a file beside the store records it. If anything about
+// that file fails, the next start counts as a first one again.
+
+// emptyFile returns that file, or "" for a store without a path.
+func emptyFile(s store.Store) string {
+	if s == nil {
+		return ""
+	}
+	if _, err := os.Stat(s.Info().Path); err != nil {
+		return ""
+	}
+	return store.SidePath(s.Info().Path, emptyName)
+}
+
+// SaveEmpty records whether the store's last load left it without a cursor. dir is the store's MarkDir, or nil.
+func SaveEmpty(s store.Store, dir MarkDir, empty bool) {
+	if dir != nil {
+		_ = dir.Set(emptyName, empty)
+	} else if empty {
+		_ = os.WriteFile(emptyFile(s), nil, 0o600)
+	} else {
+		_ = os.Remove(emptyFile(s))
+	}
+}
+
+// WasEmpty returns what SaveEmpty has recorded.
+func WasEmpty(s store.Store, dir MarkDir) bool {
+	if dir != nil {
+		return dir.Has(emptyName)
+	}
+	_, err := os.Stat(emptyFile(s))
+	return err == nil
+}
+
+// MarkDir gives access to empty files in the directory of a store that package os can't reach, such as one in memory.
+type MarkDir interface {
+	// Set creates or removes the file.
+	Set(name string, present bool) error
+	Has(name string) bool
 }

@@ -3,7 +3,7 @@
 // The fence is the election's only state: to win is to replace the fence that one has read, conditionally. Heartbeats only
 // keep candidates from trying, so losing them, or any clock being wrong, costs a term and never admits an old leader's write.
 //
-// An election without a fence runs the same loop on a lease; see lease.go.
+// An election without a fence runs the same loop on a lease; see [LeaseLasts].
 package elect
 
 import (
@@ -196,4 +196,24 @@ func (c *candidate) withdraw(ctx context.Context) {
 	if _, mine := c.sent[seen.Token]; mine && err == nil {
 		_ = c.target.Beat(ctx, seen.Token, true) // see resignTimeout
 	}
+}
+
+// A lease is one key that holds the leader's token. Claims, heartbeats and the resignation each replace the revision that was read,
+// so either a claim or the leader's next heartbeat fails. Seen.Fence and Seen.Beat are both that revision.
+
+// LeaseLasts returns how long a leader may act after it has sent a claim or a heartbeat that was stored. A candidate counts a whole
+// TTL from a later moment. The difference allows for a timer that fires late.
+func LeaseLasts(ttl time.Duration) time.Duration { return ttl - ttl/16 }
+
+// LeaseRenews reports whether the leader with the token may replace what it has read. It writes a key again that was lost.
+func LeaseRenews(token string, read Seen) bool {
+	return read.Token == "" || read.Token == token && !read.Resigned
+}
+
+// LeaseSeen returns a candidate's view after a read. The leader of a key that was lost may still be at work, so it gets its TTL.
+func LeaseSeen(before, read Seen) Seen {
+	if read.Token == "" {
+		read.Token, read.Resigned = before.Token, before.Resigned
+	}
+	return read
 }

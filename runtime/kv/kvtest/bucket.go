@@ -231,3 +231,44 @@ func (l *Log) Retained() []kv.Update {
 	}
 	return slices.Clip(out)
 }
+
+var _ kv.Coordinator = (*Log)(nil)
+
+// Heartbeats returns a *Log of its own, the same at each call. See kv.Coordinator.
+func (l *Log) Heartbeats(_ context.Context, create bool) (kv.Bucket, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	name := l.opts.Bucket + kv.HeartbeatSuffix
+	if l.heartbeats == nil && !create {
+		return nil, fmt.Errorf("bucket %q: %w", name, kv.ErrBucketNotFound)
+	}
+	if l.heartbeats == nil {
+		l.heartbeats = NewLog(Options{Bucket: name, Now: l.opts.Now})
+	}
+	return l.heartbeats, nil
+}
+
+var (
+	_ kv.Syncer    = (*Log)(nil)
+	_ kv.Lookahead = (*watch)(nil)
+)
+
+// Head implements kv.Syncer. The faults of PointInfo apply, except that its answer is never stale.
+func (l *Log) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, err error) {
+	if _, err := l.enter(ctx, PointInfo, "read the head"); err != nil {
+		return kv.LogInfo{}, false, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.expire()
+	return l.info(), false, nil
+}
+
+// HasAfter implements kv.Lookahead.
+func (w *watch) HasAfter(_ context.Context, rev uint64) (bool, error) {
+	l := w.log
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	inScope := func(m *message) bool { return m.fate == alive && w.scope.Contains(m.update.Key) }
+	return slices.ContainsFunc(l.msgs[min(rev, l.last()):], inScope), w.lost
+}

@@ -4,12 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // Durability selects when an applied batch is safe from a crash or power loss. In every mode, data
@@ -193,3 +197,31 @@ func (o *Options) pebbleOptions(fs vfs.FS, compactions *scheduler) *pebble.Optio
 // hydrateDepth is the depth of level 0 at which it is compacted even during a hydrate. A hydrate of a million keys took
 // 4.6 µs of CPU a key with 16, and 3.9 with 32, in three interleaved rounds.
 const hydrateDepth = 32
+
+const formatPrefix = "pebble-"
+
+// exportCacheBytes is the block cache size for an export, which is mostly read once, in order.
+const exportCacheBytes = 8 << 20
+
+// Kind returns the store.Kind that opens exports of this package.
+func Kind() store.Kind {
+	return store.Kind{Backend: Backend, Reads: readsFormat, Open: openExport}
+}
+
+// Kind implements store.Store.
+func (s *Store) Kind() store.Kind { return Kind() }
+
+func readsFormat(format string) bool {
+	digits, ok := strings.CutPrefix(format, formatPrefix)
+	n, err := strconv.ParseUint(digits, 10, 64)
+	return ok && err == nil && n >= uint64(pebble.FormatMinSupported) && n <= uint64(formatVersion) &&
+		digits == strconv.FormatUint(n, 10)
+}
+
+func openExport(dir string) (store.Store, error) {
+	s, err := Open(dir, Options{ReadOnly: true, NoRowFile: true, CacheBytes: exportCacheBytes})
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}

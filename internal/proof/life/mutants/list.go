@@ -4,12 +4,12 @@ package mutants
 var All = []Mutant{
 	{
 		Name: "nowait", Guarantee: "Read your write", Fault: "a write does not wait for the fold",
-		File: "runtime/written.go", At: "func awaitWritten(", Then: "return nil",
+		File: "runtime/wait.go", At: "func awaitWritten(", Then: "return nil",
 		Event: "overwrite a write on its way", Check: "a Put that the watch skips",
 	},
 	{
 		Name: "cursor", Guarantee: "Read your write", Fault: "a write waits only for the cursor",
-		File: "runtime/written.go", At: "w.Cursor, w.Settled = ", Then: "if w.Cursor >= rev { return true, nil }",
+		File: "runtime/wait.go", At: "w.Cursor, w.Settled = ", Then: "if w.Cursor >= rev { return true, nil }",
 		Event: "overwrite a write on its way", Check: "a Put that the watch skips",
 	},
 	{
@@ -77,7 +77,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "derived", Guarantee: "Derived values", Fault: "a row is accepted though its function fails",
-		File: "runtime/deriveflush.go", At: "func (e *rowEvent) failure(", Then: "return nil",
+		File: "runtime/derived.go", At: "func (e *rowEvent) failure(", Then: "return nil",
 		Event: "fail a derived value", Check: "a function that fails rejects only its row",
 	},
 	{
@@ -87,7 +87,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "twice", Guarantee: "Projection", Fault: "a record changes the rows twice",
-		File: "runtime/recordsink.go", At: "func (k *recordSink) applyOne(", Then: "k.run(u)",
+		File: "runtime/record.go", At: "func (k *recordSink) applyOne(", Then: "k.run(u)",
 		Package: "internal/proof/projections", Test: "TestSchedules", Check: "of no version",
 	},
 	{
@@ -167,7 +167,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "stale", Guarantee: "Lead and Elect", Fault: "a winner does not catch up before its work",
-		File: "runtime/campaign.go", At: "func (c *candidate) awaitHead(", Then: "return nil",
+		File: "runtime/lead.go", At: "func (c *candidate) awaitHead(", Then: "return nil",
 		Event: "elect a node that is behind", Check: "a winner reads what was written before it won",
 	},
 }

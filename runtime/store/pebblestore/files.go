@@ -6,8 +6,53 @@ import (
 	"os"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/typedfold/fold/runtime/store"
 )
+
+const (
+	dirMode  = 0o700
+	fileMode = 0o600
+)
+
+// privateFS creates files and directories that only their owner can read. Pebble has no option for their modes.
+type privateFS struct{ vfs.FS }
+
+func (f privateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	file, err := f.FS.Create(name, c)
+	if err == nil && vfs.Root(f.FS) == vfs.Default {
+		_ = os.Chmod(name, fileMode) // some file systems have no modes
+	}
+	return file, err
+}
+
+func (f privateFS) MkdirAll(dir string, _ os.FileMode) error { return f.FS.MkdirAll(dir, dirMode) }
+
+// Unwrap returns the underlying file system.
+func (f privateFS) Unwrap() vfs.FS { return f.FS }
+
+// markDir implements layout.MarkDir.
+type markDir struct {
+	fs   vfs.FS
+	path string
+}
+
+func (d markDir) Set(name string, present bool) error {
+	path := d.fs.PathJoin(d.path, name)
+	if !present {
+		return d.fs.Remove(path)
+	}
+	file, err := d.fs.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	return file.Close()
+}
+
+func (d markDir) Has(name string) bool {
+	_, err := d.fs.Stat(d.fs.PathJoin(d.path, name))
+	return err == nil
+}
 
 // readOnlyFS fails every modifying operation, so that no code path in Pebble can change a file.
 type readOnlyFS struct{ vfs.FS }

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"strings"
 
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // drops reports whether the table loses a row when its value ages out.
@@ -58,4 +58,47 @@ func (f *Fold) Unconfirmed(ctx context.Context) iter.Seq2[string, error] {
 			yield("", err)
 		}
 	}
+}
+
+// describeTransient lets the follower go on in a new log by itself, if every table has an owner or drops the rows that age out.
+func (f *Fold) describeTransient(cfg *follower.Config, createBucket func(context.Context) error) {
+	owned := f.ownedTables()
+	cfg.Tables.NamesSession = func(u *kv.Update) bool { return owners.IsSession(ownerOf(owned, u)) }
+	if len(f.sink.tables) == 0 || slices.ContainsFunc(f.sink.tables, (*table).lasting) {
+		return
+	}
+	cfg.Owned = cfg.Tables.NamesSession
+	cfg.CreateBucket = createBucket
+}
+
+// lasting reports whether the table's rows stay although nobody writes them again.
+func (t *table) lasting() bool { return t.Schema.Owner == nil && !t.drops() }
+
+// describeTrimmed prepares the follower and the cleaner for the removal of delete markers, if a table has an owner.
+func (f *Fold) describeTrimmed(cfg *follower.Config) {
+	tables, rows := f.ownedTables(), cfg.Store
+	if len(tables) == 0 {
+		return
+	}
+	cfg.Tables.OfSession = func(key string) bool { return owners.IsSession(storedOwner(tables, rows, key)) }
+	if f.owned == nil {
+		return
+	}
+	f.owned.TrimMarkers(func(key string) bool {
+		return slices.ContainsFunc(tables, func(c *codec) bool { return c.Schema.Matches(key) })
+	})
+}
+
+// storedOwner returns the owner field of the stored row at key, or "" if it has none or can't be read.
+func storedOwner(tables []*codec, rows store.Getter, key string) string {
+	var v store.Value
+	if ok, err := rows.Get(store.AppendKey(nil, store.SpaceData, key), &v); err != nil || !ok {
+		return ""
+	}
+	defer v.Release()
+	r, err := store.ParseRecord(v.Bytes)
+	if err != nil {
+		return ""
+	}
+	return ownerOf(tables, &kv.Update{Key: key, Op: kv.OpPut, Value: slices.Clone(r.Value), ContentType: r.ContentType})
 }

@@ -63,7 +63,7 @@ newest-client: ## Run the connection's tests with the newest nats.go; NATS_GO=ma
 	@mkdir -p .tmp/newest-client
 	cp go.mod go.sum .tmp/newest-client
 	$(GO) get -modfile=.tmp/newest-client/go.mod github.com/nats-io/nats.go@$(or $(NATS_GO),latest)
-	$(GO) test -modfile=.tmp/newest-client/go.mod -mod=mod -timeout $(TIMEOUT) ./internal/nats/natsdial ./internal/nats/lifeline
+	$(GO) test -modfile=.tmp/newest-client/go.mod -mod=mod -timeout $(TIMEOUT) ./internal/nats/natsdial ./internal/nats/hedge
 	$(GO) test -modfile=.tmp/newest-client/go.mod -mod=mod -timeout $(TIMEOUT) ./runtime/natskv \
 		-run "$$(sed -n 's/^func \(Test[^(]*\).*/^\1$$/p' $(patsubst %,runtime/natskv/%_test.go,background connect dialerror) | paste -sd'|' -)"
 

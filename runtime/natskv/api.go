@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/hedge"
 	"github.com/typedfold/fold/internal/nats/jsapi"
-	"github.com/typedfold/fold/internal/nats/lifeline"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/natsperm"
 )
@@ -27,14 +27,14 @@ type api struct {
 	leftovers *leftovers
 	crowd     *pace.Crowd
 	// line is set once the heartbeat bucket was opened. heartbeats is true for that bucket itself.
-	line       *atomic.Pointer[lifeline.Line]
+	line       *atomic.Pointer[hedge.Line]
 	heartbeats bool
 }
 
 func newAPI(js jetstream.JetStream, timeout time.Duration) api {
 	return api{
 		nc: js.Conn(), prefix: jsapi.Prefix(js), timeout: timeout,
-		reach: new(reach), leftovers: new(leftovers), crowd: new(pace.Crowd), line: new(atomic.Pointer[lifeline.Line]),
+		reach: new(reach), leftovers: new(leftovers), crowd: new(pace.Crowd), line: new(atomic.Pointer[hedge.Line]),
 	}
 }
 

@@ -51,7 +51,7 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 	if err := beats.ready(ctx); err != nil {
 		return nil, err
 	}
-	useLifeline(b, beats)
+	useHedging(b, beats)
 	return &heartbeats{Bucket: beats, set: set, data: b.name}, nil
 }
 

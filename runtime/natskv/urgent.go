@@ -11,20 +11,20 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/nats/lifeline"
+	"github.com/typedfold/fold/internal/nats/hedge"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file sends the requests of a heartbeat, which pace.Urgent marks, through a lifeline. The code that leads here must not
+// This file sends the requests of a heartbeat, which pace.Urgent marks, through package hedge. The code that leads here must not
 // call a method of the connection, since those block during a dial or an upload.
 
 // errSentTwice means that one copy of a write was refused, and the other may have been stored.
 var errSentTwice = fmt.Errorf("the write was sent on two connections: %w", nats.ErrDisconnected)
 
-// useLifeline prepares the buckets for urgent requests. They have one connection.
-func useLifeline(buckets ...*Bucket) {
-	line := lifeline.Of(buckets[0].api.nc)
+// useHedging prepares the buckets for urgent requests. They have one connection.
+func useHedging(buckets ...*Bucket) {
+	line := hedge.Of(buckets[0].api.nc)
 	for _, b := range buckets {
 		b.api.line.Store(line)
 	}

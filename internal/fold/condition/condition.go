@@ -32,7 +32,7 @@ const (
 	TrustRows
 	// TakeName lets the node create a row that a session does not own yet.
 	TakeName
-	// Clean lets the node hold a cleaner's seat. A cleaner has watches of its own, so it does not need a fold that applies updates.
+	// Clean lets the node hold a cleaner's lease. A cleaner has watches of its own, so it does not need a fold that applies updates.
 	Clean
 	// Export lets the node publish artifacts for the other nodes.
 	Export

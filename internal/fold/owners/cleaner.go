@@ -349,7 +349,7 @@ func (c *cleaner) deleteRows(ctx context.Context, sessions map[string]*watched) 
 		return nil
 	})
 	if c.log != nil && c.log.IsFull(err) {
-		// A cleaner that may not purge keeps its seat.
+		// A cleaner that may not purge keeps its lease.
 		if failed := c.overflow.evict(ctx, c.tables.Bucket, c.log, rows); failed != nil && !permanent(failed) {
 			return failed
 		}

@@ -18,7 +18,7 @@ const (
 // checkMirror runs until it fails. A mirror that was behind never gets the markers that its origin has removed meanwhile. So
 // after such a time, each owned row that the origin lacks gets a new marker.
 func (c *cleaner) checkMirror(ctx context.Context, works func()) error {
-	for wait := seatTTL; elect.Sleep(ctx, wait); {
+	for wait := leaseTTL; elect.Sleep(ctx, wait); {
 		rows, began := c.rowsToCheck(), time.Now()
 		err := each(ctx, rows, func(ctx context.Context, key string, _ *watched) error { return c.log.Mark(ctx, key) })
 		if err != nil {
@@ -28,7 +28,7 @@ func (c *cleaner) checkMirror(ctx context.Context, works func()) error {
 			return fmt.Errorf("compare the mirror with its origin: %w", err)
 		}
 		works()
-		wait = seatTTL
+		wait = leaseTTL
 		if len(rows) > 0 {
 			wait = max(mirrorPause, mirrorShare*time.Since(began))
 		}

@@ -3,13 +3,13 @@
 // Heartbeats are in a second bucket that folds don't follow:
 //
 //	session.<id>                  "live", rewritten by its owner, and at last "ended"
-//	cleaner.<tables>.<n>          the name of the process in seat n, or "ended"
+//	cleaner.<tables>.<n>          the name of the process in lease n, or "ended"
 //	leader                        the leader's token, with " ended" once it has resigned
 //	session.elect.<name>.leader   the same for an election by name
 //
 // A session's heartbeat replaces only "live", conditionally, so a session's end is final. Cleaners delete rows only after it,
-// and only at the revision that named the session. Any number of cleaners is therefore safe; the seats only limit the work.
-// The keys of past sessions and seats are removed. No session's heartbeat replaces an absent key either.
+// and only at the revision that named the session. Any number of cleaners is therefore safe; the leases only limit the work.
+// The keys of past sessions and leases are removed. No session's heartbeat replaces an absent key either.
 package owners
 
 import (
@@ -115,7 +115,7 @@ func IsSession(owner string) bool {
 
 const (
 	sessionPrefix = "session."
-	seatPrefix    = "cleaner."
+	leasePrefix   = "cleaner."
 	live, ended   = "live", "ended"
 	// inFlight limits the concurrent requests of a cleaner, or of a session that is closing.
 	inFlight = 64

@@ -54,19 +54,19 @@ func endOptions(b kv.Bucket) kv.PutOptions {
 	return kv.PutOptions{}
 }
 
-// Removable reports whether the key of a session or a seat may be removed, on condition of the version that was seen. silence
+// Removable reports whether the key of a session or a lease may be removed, on condition of the version that was seen. silence
 // is how long it has had that version while NATS was available. Its holder takes an absent key for an ended one.
 func Removable(ended bool, silence, ttl time.Duration) bool { return ended || silence >= ttl }
 
-// tidier removes the keys of past sessions and seats: regularly while its node is a cleaner, and when a write has found the
-// bucket full. That takes no seat, since a full bucket may refuse every write.
+// tidier removes the keys of past sessions and leases: regularly while its node is a cleaner, and when a write has found the
+// bucket full. That takes no lease, since a full bucket may refuse every write.
 type tidier struct {
 	// inOwnedTable is for the cleaner, which tidies the bucket of the rows.
 	inOwnedTable func(key string) bool
-	// wanted asks for a pass soon, even without a seat. wake is notified after it is set.
+	// wanted asks for a pass soon, even without a lease. wake is notified after it is set.
 	wanted atomic.Bool
 	wake   task.Signal
-	seated atomic.Bool
+	cleans atomic.Bool
 	// interrupted is set after a possible outage, which starts the count of silence over.
 	interrupted atomic.Bool
 
@@ -108,7 +108,7 @@ func (t *tidier) attempt(ctx context.Context) (task.Next, error) {
 		if err := backoff.Sleep(ctx, jitter.Below(spread)); err != nil {
 			return task.Next{}, err
 		}
-	case !t.seated.Load():
+	case !t.cleans.Load():
 		t.silent = nil
 		return task.Next{}, nil
 	}
@@ -139,7 +139,7 @@ func (t *tidier) pass(ctx context.Context) (madeRoom, full bool, err error) {
 			return nil
 		}
 		var written time.Time
-		if full, written, err = b.Room(ctx); err != nil || !full && !t.seated.Load() {
+		if full, written, err = b.Room(ctx); err != nil || !full && !t.cleans.Load() {
 			return err
 		}
 		keys, err := oldestKeys(ctx, b)
@@ -223,10 +223,10 @@ func (t *tidier) due(keys []kv.Update, written time.Time, full bool) (due []kv.U
 	return due
 }
 
-// ttlOfKey returns the TTL of a session's or a seat's key, and false for any other key.
+// ttlOfKey returns the TTL of a session's or a lease's key, and false for any other key.
 func ttlOfKey(key string) (time.Duration, bool) {
 	if id, ok := strings.CutPrefix(key, sessionPrefix); ok {
 		return sessionIDs.TTL(id)
 	}
-	return seatTTL, strings.HasPrefix(key, seatPrefix)
+	return leaseTTL, strings.HasPrefix(key, leasePrefix)
 }

@@ -42,7 +42,7 @@ type trimmer struct {
 	evicted overflow
 }
 
-// run removes markers until that fails. A cleaner without the permission keeps its seat, and tries again much later.
+// run removes markers until that fails. A cleaner without the permission keeps its lease, and tries again much later.
 func (t *trimmer) run(ctx context.Context, works func()) error {
 	defer t.reportSize(trim.Bucket{})
 	for {

@@ -3,7 +3,7 @@
 //
 // A task has no goroutine between its attempts, and no timer while it waits for a [Signal].
 //
-// The follower, heartbeats, seats and terms keep their own time, since that is part of a guarantee. Those that can fail while the
+// The follower, heartbeats, leases and terms keep their own time, since that is part of a guarantee. Those that can fail while the
 // fold is well use a reporter of the group's Failures.
 package task
 

@@ -85,7 +85,7 @@ func Align(wait, step time.Duration) time.Duration {
 type urgentKey struct{}
 
 // Urgent marks the requests made with the returned context as those of a heartbeat with this TTL. A bucket may send them
-// again on a second connection; see package lifeline.
+// again on a second connection; see package hedge.
 func Urgent(ctx context.Context, ttl time.Duration) context.Context {
 	return context.WithValue(ctx, urgentKey{}, ttl)
 }

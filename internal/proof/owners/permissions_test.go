@@ -63,7 +63,7 @@ func TestRoles(t *testing.T) {
 	writer, _ = start("writer", "tunnels")
 	_, err = writer.OpenSession(ctx, sessionTTL, nil)
 	wantDenial(err)
-	// These two take the seats, and must give them up when they can't delete.
+	// These two take the leases, and must give them up when they can't delete.
 	start("no-writer", "tunnels")
 	start("no-writer", "tunnels")
 	dying, _ := start("session", "tunnels")

@@ -71,7 +71,7 @@ func TestCampaignOnABucketWithSessions(t *testing.T) {
 	})
 }
 
-// The node with the owned table comes second, and takes a cleaner's seat.
+// The node with the owned table comes second, and takes a cleaner's lease.
 func TestOwnedTableDoesNotStopAnElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("tunnels")

@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 )
 
-// Each request takes longer than a seat may be silent.
+// Each request takes longer than a lease may be silent.
 func TestCleanersOnSlowLinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := fleet(t, 5)
@@ -30,7 +30,7 @@ func TestCleanersOnSlowLinks(t *testing.T) {
 		settled := claims.Load()
 		time.Sleep(2 * time.Minute)
 		if more := claims.Load() - settled; more != 0 {
-			t.Errorf("%d more claims of a seat", more)
+			t.Errorf("%d more claims of a lease", more)
 		}
 	})
 }

@@ -79,7 +79,7 @@ func keysOf(t *testing.T, b kv.Bucket) (keys []string) {
 	return keys
 }
 
-func TestKeysOfPastSessionsAndSeatsLeave(t *testing.T) {
+func TestKeysOfPastSessionsAndLeasesLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := tidiedLog{newLog("tunnels")}
 		beats, hub := heartbeatsOf(t, l.Log), startNode(t, l)
@@ -94,7 +94,7 @@ func TestKeysOfPastSessionsAndSeatsLeave(t *testing.T) {
 		dead := startNode(t, l)
 		dead.own("with a row", 1, ttl)
 		dead.own("without", 0, ttl)
-		time.Sleep(ttl) // it takes the second seat
+		time.Sleep(ttl) // it takes the second lease
 		dead.down.Store(true)
 		time.Sleep(5 * time.Minute)
 		if got := keysOf(t, beats); !slices.Equal(got, want) || hub.rows() != 1 {

@@ -1,10 +1,10 @@
-// Package lifeline gets a heartbeat answered while its connection is congested, or its server hangs or is cut off.
+// Package hedge gets a heartbeat answered while its connection is congested, or its server hangs or is cut off.
 //
-// A request that is overdue is sent again on a spare connection. The connection that answers is used first from then on. The
+// Its requests are hedged: one that is overdue is sent again on a spare connection. The connection that answers is used first from then on. The
 // spare is dialed when it is needed, and closed when it no longer is.
 //
 // Nearly every method of a nats.Conn blocks during a dial or a large upload. So a request never calls one in its own goroutine.
-package lifeline
+package hedge
 
 import (
 	"context"

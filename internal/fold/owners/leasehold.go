@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// replyWait bounds a request for a seat. A holder that has had no reply for that long stops writing, and only reads.
+	// replyWait bounds a request for a lease. A holder that has had no reply for that long stops writing, and only reads.
 	replyWait = 15 * time.Second
-	// ticksPerRead is how often a holder reads its seat.
+	// ticksPerRead is how often a holder reads its lease.
 	ticksPerRead = 8
 )
 
-// seatHolder keeps a seat. It sends each heartbeat without waiting for the reply to the last, so a slow link does not make the seat
-// look silent. The writes are therefore unconditional, and two nodes can hold one seat until one of them reads it.
-type seatHolder struct {
+// leaseHolder keeps a lease. It sends each heartbeat without waiting for the reply to the last, so a slow link does not make the lease
+// look silent. The writes are therefore unconditional, and two nodes can hold one lease until one of them reads it.
+type leaseHolder struct {
 	beats     kv.Bucket
 	key, name string
 
@@ -29,21 +29,21 @@ type seatHolder struct {
 	rival    string    // the value at the last read
 }
 
-// seatReply is the result of a heartbeat, or of a read that has found value.
-type seatReply struct {
+// leaseReply is the result of a heartbeat, or of a read that has found value.
+type leaseReply struct {
 	sent   time.Time
 	isRead bool
 	value  string
 	err    error
 }
 
-// hold keeps the seat until ctx ends, and then returns nil. It calls beat with the result and the duration of each heartbeat.
-func (h *seatHolder) hold(ctx context.Context, beat func(took time.Duration, err error)) error {
+// hold keeps the lease until ctx ends, and then returns nil. It calls beat with the result and the duration of each heartbeat.
+func (h *leaseHolder) hold(ctx context.Context, beat func(took time.Duration, err error)) error {
 	var requests sync.WaitGroup
 	defer requests.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	replies := make(chan seatReply)
+	replies := make(chan leaseReply)
 	writes, reads := time.NewTicker(tick), time.NewTimer(tick)
 	defer writes.Stop()
 	defer reads.Stop()
@@ -59,7 +59,7 @@ func (h *seatHolder) hold(ctx context.Context, beat func(took time.Duration, err
 			}
 			writes.Reset(tick - jitter.Below(tick/10)) // so that a rival does not stay in step
 			ticks++
-			if ticks%ticksPerRead == 0 || unanswered > seatTTL {
+			if ticks%ticksPerRead == 0 || unanswered > leaseTTL {
 				reads.Reset(tick * 8 / 10) // a rival has probably written by then
 			}
 		case <-reads.C:
@@ -72,10 +72,10 @@ func (h *seatHolder) hold(ctx context.Context, beat func(took time.Duration, err
 	}
 }
 
-func (h *seatHolder) send(ctx context.Context, isRead bool, replies chan<- seatReply) {
+func (h *leaseHolder) send(ctx context.Context, isRead bool, replies chan<- leaseReply) {
 	ask, cancel := context.WithTimeout(ctx, replyWait)
 	defer cancel()
-	r := seatReply{sent: time.Now(), isRead: isRead}
+	r := leaseReply{sent: time.Now(), isRead: isRead}
 	if isRead {
 		e, err := read(ask, h.beats, h.key)
 		r.value, r.err = string(e.Value), err
@@ -89,7 +89,7 @@ func (h *seatHolder) send(ctx context.Context, isRead bool, replies chan<- seatR
 }
 
 // receive returns an error if the reply ends the hold.
-func (h *seatHolder) receive(r seatReply, beat func(time.Duration, error)) error {
+func (h *leaseHolder) receive(r leaseReply, beat func(time.Duration, error)) error {
 	switch {
 	case errors.Is(r.err, kv.ErrBucketNotFound), permanent(r.err):
 		return r.err
@@ -107,7 +107,7 @@ func (h *seatHolder) receive(r seatReply, beat func(time.Duration, error)) error
 		beat(time.Since(r.sent), nil)
 		return nil
 	}
-	// A rival of an earlier release leaves at the next heartbeat. Of two that stay, the one with the lower name keeps the seat.
+	// A rival of an earlier release leaves at the next heartbeat. Of two that stay, the one with the lower name keeps the lease.
 	stays := r.value != "" && r.value == h.rival
 	h.rival = r.value
 	if stays && r.value < h.name {

@@ -20,24 +20,24 @@ import (
 )
 
 const (
-	// seats is the number of cleaners. When one dies, the other has already counted its session's silence.
-	seats = 2
-	// tick is the interval of a cleaner's heartbeat, and seatTTL the silence after which its seat is taken.
-	tick    = 400 * time.Millisecond
-	seatTTL = 2 * time.Second
+	// leases is the number of cleaners. When one dies, the other has already counted its session's silence.
+	leases = 2
+	// tick is the interval of a cleaner's heartbeat, and leaseTTL the silence after which its lease is taken.
+	tick     = 400 * time.Millisecond
+	leaseTTL = 2 * time.Second
 	// roundShare is the time that each node of the fleet adds between one node's rounds of reads: ten rounds a second in all.
 	roundShare = 100 * time.Millisecond
 	// assumedNodes is the fleet's size until it has been read.
 	assumedNodes = 50
-	// smallFleet is the size up to which a round reads both seats. In a larger fleet it reads them in turn.
+	// smallFleet is the size up to which a round reads both leases. In a larger fleet it reads them in turn.
 	smallFleet = 8
 	// The fleet's size is read again after surveyRounds, or after surveyEvery if that is sooner.
 	surveyRounds, surveyEvery = 16, 3 * time.Minute
 	// roundWait bounds a round. It doubles for each that takes too long, up to maxRoundWait.
-	roundWait, maxRoundWait = 3 * seatTTL, time.Minute
+	roundWait, maxRoundWait = 3 * leaseTTL, time.Minute
 )
 
-// Clean competes for a cleaner's seat, and deletes the rows of ended sessions while it has one. stop gives the seat up.
+// Clean competes for a cleaner's lease, and deletes the rows of ended sessions while it has one. stop gives the lease up.
 // It must be called before Open.
 func Clean(t *Tables) (stop func()) {
 	t.opened = make(chan struct{}, 1)
@@ -65,20 +65,20 @@ type standby struct {
 	surveyed time.Time  // when info arrived; zero asks for a new one
 	rounds   int
 	timeouts int // of rounds, since the last quick one
-	seen     [seats]seatSeen
+	seen     [leases]leaseSeen
 	// NATS was available from reached until lastRound.
 	reached, lastRound time.Time
 }
 
-// seatSeen is a standby's view of a seat.
-type seatSeen struct {
+// leaseSeen is a standby's view of a lease.
+type leaseSeen struct {
 	version kv.Version
 	since   time.Time // when a reply first had that version
 	late    bool      // its next heartbeat is overdue
 }
 
 func (s *standby) anyLate() bool {
-	return slices.ContainsFunc(s.seen[:], func(seat seatSeen) bool { return seat.late })
+	return slices.ContainsFunc(s.seen[:], func(lease leaseSeen) bool { return lease.late })
 }
 
 func (s *standby) run(ctx context.Context) {
@@ -108,7 +108,7 @@ func (s *standby) run(ctx context.Context) {
 	}
 }
 
-// report records the result of a round or of a seat's heartbeat. It is no failure that a node may not be a cleaner, or that no
+// report records the result of a round or of a lease's heartbeat. It is no failure that a node may not be a cleaner, or that no
 // session has created the heartbeat bucket yet.
 func (s *standby) report(err error) {
 	if permanent(err) || errors.Is(err, kv.ErrBucketNotFound) {
@@ -118,32 +118,32 @@ func (s *standby) report(err error) {
 	s.tables.report(s.reporter, err)
 }
 
-// round reads the seats, and serves in one that is vacant or silent.
+// round reads the leases, and serves in one that is vacant or silent.
 func (s *standby) round(ctx context.Context) error {
 	began := time.Now()
 	ask, cancel := context.WithTimeout(ctx, backoff.Double(roundWait, s.timeouts, maxRoundWait))
 	defer cancel()
-	seat, err := s.claim(ask)
+	lease, err := s.claim(ask)
 	if ask.Err() != nil {
 		s.timeouts++
 	} else if err == nil && time.Since(began) < tick {
 		s.timeouts = 0
 	}
-	if time.Since(s.lastRound) > seatTTL {
+	if time.Since(s.lastRound) > leaseTTL {
 		s.reached = time.Now()
 	}
 	s.lastRound = time.Now()
-	if err == nil && seat >= 0 {
-		err = s.beats.do(ctx, func(b kv.Bucket) error { return s.serve(ctx, b, seat) })
+	if err == nil && lease >= 0 {
+		err = s.beats.do(ctx, func(b kv.Bucket) error { return s.serve(ctx, b, lease) })
 	}
 	if err != nil {
-		s.seen, s.lastRound = [seats]seatSeen{}, time.Time{}
+		s.seen, s.lastRound = [leases]leaseSeen{}, time.Time{}
 	}
 	return err
 }
 
-// claim takes a seat and returns it, or -1.
-func (s *standby) claim(ctx context.Context) (seat int, err error) {
+// claim takes a lease and returns it, or -1.
+func (s *standby) claim(ctx context.Context) (lease int, err error) {
 	s.rounds++
 	all := s.nodes <= smallFleet || s.anyLate() || s.lastRound.IsZero()
 	if s.rounds%surveyRounds == 0 || time.Since(s.surveyed) > surveyEvery {
@@ -151,10 +151,10 @@ func (s *standby) claim(ctx context.Context) (seat int, err error) {
 			return -1, err
 		}
 	}
-	seat = -1
+	lease = -1
 	err = s.beats.do(ctx, func(b kv.Bucket) error {
-		for i := range seats {
-			if !all && i != s.rounds%seats {
+		for i := range leases {
+			if !all && i != s.rounds%leases {
 				continue
 			}
 			vacant, err := s.look(ctx, b, i)
@@ -162,14 +162,14 @@ func (s *standby) claim(ctx context.Context) (seat int, err error) {
 				return err
 			}
 			if vacant && s.tables.barred(ctx, condition.Clean) == nil {
-				seat = i
+				lease = i
 				_, err = b.Update(ctx, s.key(i), []byte(s.name), s.seen[i].version, kv.PutOptions{})
 				return err
 			}
 		}
 		return nil
 	})
-	return seat, err
+	return lease, err
 }
 
 // survey reads the size of the fleet and the server's clock.
@@ -193,49 +193,49 @@ func (s *standby) survey(ctx context.Context) error {
 	})
 }
 
-// key returns the key of a seat. Each mirror has its own, since only its nodes see the markers and rows that it has kept.
-func (s *standby) key(seat int) string {
+// key returns the key of a lease. Each mirror has its own, since only its nodes see the markers and rows that it has kept.
+func (s *standby) key(lease int) string {
 	if s.info.Mirror {
-		return fmt.Sprintf("%s%s-%x.%d", seatPrefix, s.tables.ID, s.info.Created.UnixNano(), seat)
+		return fmt.Sprintf("%s%s-%x.%d", leasePrefix, s.tables.ID, s.info.Created.UnixNano(), lease)
 	}
-	return fmt.Sprintf("%s%s.%d", seatPrefix, s.tables.ID, seat)
+	return fmt.Sprintf("%s%s.%d", leasePrefix, s.tables.ID, lease)
 }
 
-// look reads a seat, and reports whether it may be taken. Silence counts from a reply to a later request, so the delays of this
-// node's link are no part of it. The server's clock only selects the seats to read again soon.
-func (s *standby) look(ctx context.Context, b kv.Bucket, seat int) (vacant bool, err error) {
+// look reads a lease, and reports whether it may be taken. Silence counts from a reply to a later request, so the delays of this
+// node's link are no part of it. The server's clock only selects the leases to read again soon.
+func (s *standby) look(ctx context.Context, b kv.Bucket, lease int) (vacant bool, err error) {
 	asked := time.Now()
-	e, err := read(ctx, b, s.key(seat))
+	e, err := read(ctx, b, s.key(lease))
 	if err != nil {
 		return false, err
 	}
-	seen := &s.seen[seat]
+	seen := &s.seen[lease]
 	if seen.since.IsZero() || e.Version != seen.version {
 		age := s.info.ServerTime.Add(asked.Sub(s.surveyed)).Sub(e.Time())
 		// A new heartbeat ends the quick reads, even if the servers' clocks differ.
-		quick := asked.Sub(seen.since) < seatTTL || seen.late
-		*seen = seatSeen{version: e.Version, since: time.Now(), late: !quick && (age > 2*tick || s.info.ServerTime.IsZero())}
+		quick := asked.Sub(seen.since) < leaseTTL || seen.late
+		*seen = leaseSeen{version: e.Version, since: time.Now(), late: !quick && (age > 2*tick || s.info.ServerTime.IsZero())}
 	}
 	silence := asked.Sub(seen.since)
 	seen.late = seen.late || silence > 2*tick
 	holder := string(e.Value)
-	return holder == "" || holder == ended || holder == s.name || silence >= seatTTL, nil
+	return holder == "" || holder == ended || holder == s.name || silence >= leaseTTL, nil
 }
 
-// serve cleans until the seat is lost, ctx ends, or an error shows that another node should do it.
-func (s *standby) serve(ctx context.Context, b kv.Bucket, seat int) error {
+// serve cleans until the lease is lost, ctx ends, or an error shows that another node should do it.
+func (s *standby) serve(ctx context.Context, b kv.Bucket, lease int) error {
 	c := &cleaner{
 		tables: s.tables, beats: b, log: s.log, deleteRow: s.deleteRow, onMirror: s.info.Mirror, due: make(chan struct{}, 1),
 		sessions: map[string]*watched{}, owners: map[string]*watched{}, counted: time.Now(), reached: s.reached,
-		delay: time.Duration(seat) * time.Second, // the second cleaner acts later, and normally finds nothing left to do
+		delay: time.Duration(lease) * time.Second, // the second cleaner acts later, and normally finds nothing left to do
 	}
 	fit, giveUp := context.WithCancel(ctx)
 	defer giveUp()
 	serving, stop := c.start(fit)
 	defer stop()
-	s.tables.tidier.seated.Store(true)
-	defer s.tables.tidier.seated.Store(false)
-	h := seatHolder{beats: b, key: s.key(seat), name: s.name}
+	s.tables.tidier.cleans.Store(true)
+	defer s.tables.tidier.cleans.Store(false)
+	h := leaseHolder{beats: b, key: s.key(lease), name: s.name}
 	err := h.hold(serving, func(took time.Duration, err error) {
 		s.report(err)
 		c.count(err == nil, took)
@@ -246,9 +246,9 @@ func (s *standby) serve(ctx context.Context, b kv.Bucket, seat int) error {
 	if err != nil {
 		return err
 	}
-	leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), seatTTL)
+	leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaseTTL)
 	defer cancel()
-	_ = renew(leave, b, h.key, s.name, ended) // without it the seat is taken after seatTTL
+	_ = renew(leave, b, h.key, s.name, ended) // without it the lease is taken after leaseTTL
 	return context.Cause(serving)
 }
 
@@ -259,10 +259,10 @@ func (c *cleaner) count(reached bool, took time.Duration) {
 	defer c.mu.Unlock()
 	elapsed := time.Since(c.counted)
 	c.counted = time.Now()
-	if c.failed || elapsed > seatTTL {
+	if c.failed || elapsed > leaseTTL {
 		c.reached = c.counted
 	}
-	if elapsed > seatTTL {
+	if elapsed > leaseTTL {
 		c.tables.tidier.interrupted.Store(true)
 	}
 	c.failed, c.roundTrip = !reached, took

@@ -181,7 +181,7 @@ func (p *Plan) describe(changes []*Change, newest *Value) []protocol.KeyChange {
 	return all
 }
 
-// The functions of this file are pure. The purge model checks them.
+// The functions below are pure. The purge model checks them.
 
 // Erases reports whether a change erases its key's earlier values. Only the key's purge marker does. A row that left the bucket
 // without a marker may have gone by accident.

@@ -15,6 +15,19 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
+// This file installs fencing tokens, and makes each write depend on the fence record that admitted its writer. Take two writers:
+//
+//	revision 100   a record with the token "old"   its holder reads it and sends a = 1, which is delayed
+//	revision 200   a record with the token "new"
+//	revision 300   a = 2, from the new holder      then a = 1 reaches the server
+//
+// The old token was installed when its holder looked. If that were the only check, a = 1 would be stored at revision 301, over
+// the new holder's value.
+//
+// So the write expects the record of revision 100, and the server refuses it. FencedWriter then reads the record again, and
+// finds the other token. That read may be stale, so it proves with a conditional write that the record is current, and only then
+// returns a *Refusal.
+
 // fenceAttempts limits the attempts of a write or a Fence while the fence record keeps changing.
 const fenceAttempts = 8
 

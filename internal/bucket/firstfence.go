@@ -8,11 +8,19 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file makes the first fence of a bucket hold against writers that believe that it has none.
+// This file makes the first fence of a bucket hold against writers that believe that it has none. Such a writer sends plain
+// messages, since a check would slow down every bucket that is never fenced.
 //
-// Such a writer sends plain messages, since a check would slow down every bucket that is never fenced. It may do so only for
-// SendWithin after it has asked for the record. Whoever installs the first token waits for FenceSettles, until those messages have
-// arrived. A writer on a slow link has the server check that there is still no record.
+//	0.0 s   a writer asks for the fence record, and finds none
+//	1.0 s   Fence stores the first record, at revisions 100 to 163
+//	1.5 s   the writer sends a = 1 without a check; it is stored at revision 164
+//
+// If Fence returned at once, the holder would start from the rows up to revision 163, and row a would then change behind its
+// back.
+//
+// So a writer may send plain messages only for SendWithin after it has asked for the record. Whoever installs the first token
+// waits for FenceSettles, until those messages have arrived. Here Fence returns at 7 s, with a revision of at least 164. A
+// writer on a slow link has the server check that there is still no record.
 
 const (
 	// SendWithin is how long after asking for the record a writer may send unchecked writes.

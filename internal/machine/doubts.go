@@ -2,6 +2,18 @@ package machine
 
 import "encoding/binary"
 
+// This file keeps each doubt until the rows that it is about have been checked. Take a slow watch of a log that evicts:
+//
+//	revision 15   b = 1
+//	revision 20   the watch has skipped evicted revisions, so UnmarkedTo is 20; an audit begins, and lists b
+//	revision 21   delete b, evicted before the watch reads it
+//	revision 30   the watch has skipped again, so UnmarkedTo is 30; then the audit ends
+//
+// If the end of an audit cleared every doubt, the fold would keep the deleted row b without marking it as unconfirmed.
+//
+// So the machine notes which doubts an audit covers when it begins, and clears only those. This audit covers 20, so the doubt up
+// to 30 stays. The next audit marks b.
+
 // Doubts holds the reasons, beside the pending audit, why rows may be wrong. The zero value has none.
 //
 //	Kind           Urgent audit                 Limits the settled revision  Cleared by

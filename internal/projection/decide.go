@@ -13,6 +13,18 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
+// This file keeps a call of Decide in a queue until its decision holds for the rows at the stream's tail. Take a call whose
+// function f books a seat if that is free:
+//
+//	record 7   seat 1 is released   f reads that it is free, and returns a booking, to be appended as record 8
+//	record 8   seat 1 is booked     another process was first, so the server refuses that append
+//
+// If the booking were just sent again as record 9, the seat would be booked twice.
+//
+// So the call stays in the queue, with a list of what f has read. The next round has the rows after record 8, and repeats those
+// reads on them (call.update). The seat's row has changed, so f runs again and finds it taken. If record 8 had changed nothing
+// that f read, the same booking would be sent as record 9 without another run of f.
+
 // Decider appends the decisions of one projection. Calls wait in a queue, and each round (round.go) takes as many from its
 // front as can share a batch (batch.go). A call that finds the queue empty runs its own round. Otherwise a goroutine runs
 // them, so that no caller's context ends the round of others.

@@ -11,7 +11,17 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file keeps the lease of a strict node, which internal/fold/settle/settle.go explains.
+// This file keeps the lease of a strict node, which internal/fold/settle/settle.go explains. A wait asks only the nodes in the
+// roster. Take a node that is cut off from NATS:
+//
+//	revision 40   a = 1   ◄ the node's cursor; its heartbeats stop, and its entry is removed from the roster
+//	revision 41   a = 2   a wait for this write succeeds without the node
+//
+// Without a lease, the node could be ready and serve a = 1 after that wait has returned. That could happen while it is cut off,
+// and also when it is back in the roster but still behind.
+//
+// So the node is ready only under a lease, which each stored heartbeat extends. Others leave its entry alone until the lease has
+// ended (protectedFor). A new entry gives no lease until the node serves what the bucket holds, here revision 41 (catchUp).
 
 // positionPoll is the pause between two looks at a node that has the head's revision, but no lease yet.
 const positionPoll = 250 * time.Millisecond

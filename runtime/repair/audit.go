@@ -12,6 +12,19 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
+// This file finds the deletes that no watch can deliver. Take a bucket that does not evict:
+//
+//	revision 6    a = 1
+//	revision 7    b = 1      ◄ the cursor of a node that is offline
+//	revision 8    delete b   an operator purges this marker
+//	revision 9    c = 1      the node returns and applies it; an audit begins to list the bucket
+//	revision 10   d = 1      applied by the node, but too late for the listing
+//
+// The node never receives revision 8, so without an audit it would serve b for ever. The listing lacks b, but it lacks d too.
+//
+// So an audit removes an unlisted row only if that was written before the listing began, here up to revision 9. It removes b and
+// keeps d. The delete names revision 7, so it is skipped if the watch has written b again meanwhile.
+
 // AuditRequest describes a running fold and its pending audit.
 type AuditRequest struct {
 	Cursor kv.Cursor

@@ -14,6 +14,20 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
+// This file repairs a fold from an artifact, when the log has evicted updates that the fold has not read:
+//
+//	revision 10   a = 1      ◄ the fold's cursor
+//	revision 11   delete a   evicted
+//	revision 12   b = 1      evicted; the log now begins at revision 13
+//	revision 20   c = 1      ◄ the cursor of an artifact, which has b and c
+//
+// If the fold went on at revision 13, it would keep row a and never get row b. A listing of the bucket can't help. It has
+// neither key, and does not show that row a was deleted while row b was only evicted.
+//
+// A restore takes an artifact that is ahead of the fold, and after whose cursor the log still has every write. It compares the
+// two stores, and here puts b and c and deletes row a. The cursor moves to 20 only after that, so a crash can't skip a part of
+// the changes.
+
 // restore applies the first usable artifact. Changes are committed under the old cursor, which moves only with the
 // outcome, so an interrupted restore starts over.
 func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *Report) (Outcome, error) {

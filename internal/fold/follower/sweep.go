@@ -16,8 +16,18 @@ import (
 	"github.com/typedfold/fold/runtime/repair"
 )
 
-// A sweep removes the mirrored rows whose messages the log has removed without a marker. It rests on one reading of the log's
-// leader, and runs once the fold has applied all that the leader had. The node's clock only suggests when to take a reading.
+// A sweep removes the mirrored rows whose messages the log has removed without a marker. Take a log with a max age:
+//
+//	revision 7    a = 1   removed by the max age
+//	revision 8    b = 1   removed when revision 10 arrived
+//	revision 9    c = 1   ◄ the fold's cursor, and now the log's first revision
+//	revision 10   b = 2
+//
+// No watch reports that row a is gone, so without a sweep the fold would go on serving it. But removing every row below revision
+// 9 at once would remove b too, which was only overwritten.
+//
+// So a sweep rests on one reading of the log's leader, and runs once the fold has applied all that the leader had. Here it waits
+// for revision 10, and then removes only row a. The node's clock only suggests when to take a reading.
 
 const (
 	// sweepTick is the least time between two looks at the next deadline; up to as much again is added at random.

@@ -19,11 +19,19 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// A server does not record in its files that a marker has replaced a row. After a crash it works that out again from the
-// markers that are left. So a row whose marker was removed is revived, at its old revision, and no running watch delivers it.
+// A server does not record in its files that a marker has replaced a row. After a crash it works that out again from the markers
+// that are left. So a row whose marker was removed is revived, at its old revision, and no running watch delivers it:
+//
+//	revision 7   a = 1      written by a session that is still alive
+//	revision 8   delete a   the marker replaces revision 7; later a cleaner removes the marker
+//	crash                   the server has a = 1 at revision 7 again
+//
+// Without this file, a node that loads the bucket now would serve row a for as long as the session lives. The other nodes would
+// not.
 //
 // A crash ends every watch. The cleaners' new watches find the revived rows of ended sessions. This file finds those of live
-// sessions: only a session knows which rows it holds.
+// sessions: only a session knows which rows it holds. Its node lists the bucket, and sees that row a names a session that does
+// not hold it. It deletes the row on condition of revision 7, so a later write is safe.
 
 // reviver is a trim.Log that knows whether its server can revive rows.
 type reviver interface {

@@ -12,13 +12,20 @@ import (
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
-// This file finds out whether all of a batch is stored.
+// This file finds out whether all of a batch is stored. A stream with one replica stores the messages of a committed batch one
+// by one. It checks the storage limits of the account and of the server for each, so a batch that reaches a limit is stored in
+// part:
 //
-// A stream with one replica stores the messages of a committed batch one by one. It checks the storage limits of the account
-// and of the server for each of them, so a batch that reaches a limit is stored in part:
+//	message 1   a = 1        stored at revision 7
+//	message 2   b = 500 kB   does not fit, and is skipped
+//	message 3   c = 1        stored at revision 8
 //
-//   - nats-server 2.15 stops at the first message that does not fit. It replies only if that is the last one.
-//   - Earlier releases skip such a message and go on. If the last one fits, they acknowledge the whole batch.
+// Before 2.15, nats-server goes on like this, and acknowledges the whole batch if the last message fits. WriteBatch would
+// report success although key b is missing. So on such a server the first message is read back. Three messages that end at
+// revision 8 must begin at 6. This one is at 7, so the caller gets an *OutcomeUnknownError that wraps bucket.ErrPartOfBatch.
+//
+// nats-server 2.15 stops at the first message that does not fit, and replies only if that is the last one. A batch that gets no
+// reply is looked up by its ID.
 
 // Limits for the reads of a batch's messages.
 const (

@@ -9,7 +9,19 @@ import (
 	"github.com/typedfold/fold/internal/nats/jsapi"
 )
 
-// This file finds the moments at which the consumer had nothing left to deliver, for kv.Delivery.Drained.
+// This file finds the moments at which the consumer had nothing left to deliver, for kv.Delivery.Drained. Package settle takes
+// such a moment as proof that the newer value of every skipped write has arrived. A heartbeat alone does not show one:
+//
+//	revision 7   a = 1    removed from the bucket when revision 9 arrived
+//	revision 8   b = 1    ◄ delivered with a pending count of 1, and followed by a heartbeat
+//	revision 9   a = 2    not delivered yet
+//
+// The server sends a heartbeat at the end of the stream, but also when somebody asks for the consumer's info. If this one
+// counted as the end, revision 8 would be settled while reads see neither value of key a. A pending count of 0 is no proof
+// alone either, since it can lag the stream.
+//
+// So a heartbeat counts only while the pending count is 0. Once 9 has arrived, the watch asks for another heartbeat, with a
+// pull request that is too small to take a message. It then reports 9 as drained.
 
 const (
 	// drainedReply is the last token of the reply subject of a request for a heartbeat.

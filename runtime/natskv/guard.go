@@ -12,7 +12,18 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// This file decides whether a gap between the revisions of an open watch is a loss.
+// This file decides whether a gap between the revisions of an open watch is a loss. Take a bucket with max_age:
+//
+//	revision 7   a = 1    ◄ the last update that a slow watch has returned
+//	revision 8   b = 1    ages out before its delivery, so the bucket's first revision becomes 9
+//	revision 9   c = 1    delivered next
+//
+// JetStream steps from 7 to 9 without an error, just as it does when 8 was overwritten. But here no newer value of key b
+// follows. Without a check the cursor would move to 9, and the fold would lack that key without knowing it.
+//
+// So the watch holds revision 9 back and reads the bucket's first revision. That is past 8, so the watch ends with a
+// *kv.ExpiredError, unless OpenRequest.OnGap says otherwise. A gap is no loss if the bucket evicts nothing, or if the missing
+// messages are too young to have aged out.
 
 const (
 	// guardPace is the minimum interval between checks of the log's first revision. Updates after a gap wait for one.

@@ -15,7 +15,18 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// This file handles writes during elections and leader changes, and replies from a stale leader.
+// This file handles writes during elections and leader changes, and replies from a stale leader. Such a leader has been
+// replaced, but still answers from its old copy of the stream:
+//
+//	revision 7   a = 1    the last write that server A has; A is then cut off, and B is elected
+//	revision 8   a = 2    stored by B
+//	Update(a, at 8)       reaches A, which refuses it: the key is at revision 7
+//
+// Without a check the caller would get a conflict, although it has presented the key's current revision.
+//
+// So a refusal that names an older revision than the caller's is checked with a leader that is in contact with its majority.
+// Here B answers in place of A, so the write is sent again. If no such leader answers, the caller gets a *kv.NotWrittenError,
+// which is safe to retry.
 
 const (
 	// Retry limit and backoff for transient rejections.

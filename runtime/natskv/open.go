@@ -18,6 +18,19 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
+// This file opens a watch, and checks that its cursor can be resumed. Take a server that loses a write in a crash:
+//
+//	revision 8   a = 1
+//	revision 9   b = 1    ◄ the cursor of a stopped node; the server then crashes, and loses this write
+//	revision 9   c = 1    the number is used again
+//
+// JetStream would start the node's consumer at revision 10 without an error. The node would never receive key c. It would also
+// keep key b, which the bucket no longer has.
+//
+// So Open reads some messages that the node has applied (its samples), and compares their times. Revision 9 has another time
+// now, so Open returns a *kv.LogChangedError. It also refuses a re-created bucket, and a cursor after which messages may have
+// been evicted. It checks for eviction before and after it creates the consumer, since messages can go in between.
+
 // openKind is the purpose of a consumer.
 type openKind uint8
 

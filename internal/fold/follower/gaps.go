@@ -9,6 +9,19 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
+// This file finds signs that a watch has missed something, and turns them into reasons for an audit. Take a bucket that allows
+// purges, and that also has older rows:
+//
+//	revision 7   a = 1       ◄ the cursor of a stopped node
+//	revision 8   delete a    an operator then removes this marker, as nats kv compact does
+//	revision 9   b = 1
+//
+// The node starts again and receives only 9. The bucket has no message of key a left, so no update will tell the node of the
+// delete. Without this code it would go on serving the row, with no record that a row may be wrong.
+//
+// So the step from 7 to 9 gives the reason kv.AuditMarkers. That is committed with the cursor, so a crash does not lose it. The
+// audit finds that the bucket does not list the key, and removes the row.
+
 // gapDetector finds revisions that a watch skipped: each may have been a delete marker that is gone. A filtered watch
 // skips all other keys, so there only lag counts: a watch that keeps up gets each message while it is the log's last.
 //

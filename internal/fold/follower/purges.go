@@ -15,6 +15,19 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
+// This file polls the log for messages that an operator has removed after the fold applied them. Take a bucket that evicts
+// nothing, and has two rows:
+//
+//	revision 7   a = 1    applied; an operator later purges its subject from the bucket's stream
+//	revision 8   b = 1    ◄ the cursor
+//
+// Such a purge writes no marker and takes no revision, so the watch sees neither an update nor a gap. Without the poll this
+// node would serve key a for good, while a new node would not have it.
+//
+// The poll finds that the bucket now begins at revision 8, although the fold has a row from 7. It also finds that the key count
+// has fallen. Either sign requests an audit, which removes the row. Other purges show only in the count of removed messages.
+// Overwrites raise that count too, so it leads only to a routine audit, once per AuditEvery.
+
 const (
 	// purgePoll is the time between checks for a purge. A shorter AuditEvery lowers it, down to a second, and a large
 	// fleet raises it.

@@ -13,9 +13,19 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// A delete marker can be removed before a late watch has delivered it. So when a late watch skips revisions, the settled
-// revision stops rising until they are checked. The check is a read of the bucket's state. Only if that gives evidence of a
-// removal does an audit follow. The machine holds the gaps. This file finds them and runs the checks.
+// Cleaners remove the delete markers of tables that have an owner (package trim). A marker can be gone before a late watch has
+// delivered it:
+//
+//	revision 7   a = 1                 ◄ the cursor of a node that is cut off for a minute
+//	revision 8   delete a              removed early, since the bucket is nearly full
+//	revision 9   a cleaner's record    "markers up to 8 are removed"
+//
+// The node comes back and receives only 9. Without this code revision 9 would be settled, while reads still see key a until a
+// later audit.
+//
+// So when a late watch skips revisions, the settled revision stops rising until they are checked. The check is a read of the
+// bucket's state. Only if that gives evidence of a removal does an audit follow. Here the record covers revision 8, so an audit
+// removes the row before the settled revision moves on. The machine holds the gaps. This file finds them and runs the checks.
 
 // gapChecks holds the settings and times of the checks. It belongs to the loop, except for on and caughtUp.
 type gapChecks struct {

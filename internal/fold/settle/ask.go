@@ -11,9 +11,19 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// A watch that has skipped revisions needs proof that their newer values have arrived. It has two ways to get that. It asks
-// its consumer to report when it has nothing left, which takes one round trip and no API request. If that does not help, it
-// asks the log for its head, at a pace that bounds the load of a fleet. It asks only while updates are held or somebody waits.
+// A watch that has skipped revisions needs proof that their newer values have arrived. This file gets that proof. Take a bucket
+// that goes quiet after two writes:
+//
+//	revision 7   a = 1    removed from the bucket when revision 8 arrived
+//	revision 8   a = 2    ◄ the watch receives this after 6
+//
+// The watch has everything, but can't know that. It never saw the key of revision 7, so the write that replaced it might still
+// be on its way. Without proof the settled revision would stay at 6, and a wait for 8 would time out.
+//
+// So the watch asks its consumer to report when it has nothing left, which takes one round trip and no API request. If that
+// does not help, it asks the log for its head, at a pace that bounds the load of a fleet. Either answer shows that nothing
+// follows 8, which settles it. Apart from one request to the consumer at the start, it asks only while updates are held or
+// somebody waits.
 
 // The least time before the log is asked.
 const (

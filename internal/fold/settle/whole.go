@@ -11,9 +11,18 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// This file holds back the updates of a watch until they show no atomic batch in part, and finds the revision up to which
-// they are settled. protocol.Whole, Shows and Revision decide that. A watch that ends drops what it holds, so the next one
-// receives it again.
+// This file holds back the updates of a watch until they show no atomic batch in part, and finds the revision up to which they
+// are settled. protocol.Whole, Shows and Revision decide that. Take a batch of two writes, and a later write:
+//
+//	revision 7   a = 1    first of the batch; removed from the bucket when revision 9 arrived
+//	revision 8   b = 1    last of the batch   ◄ a slow watch receives this after 6
+//	revision 9   a = 2
+//
+// If the fold committed revision 8 now, reads would see half of the batch: key b from it, and key a from before it.
+//
+// So the watch holds 8 until it has proof that what overwrote 7 has arrived too (ask.go). It then passes on 8 and 9 in one
+// delivery. A hold that grows too large or lasts too long is passed on without proof. A watch that ends drops what it holds, so
+// the next one receives it again.
 
 // A watch that is further behind than this is catching up, and passes on what it holds.
 const (

@@ -43,7 +43,7 @@ func findStalled(s *inspection) {
 		since = s.LastApply
 	}
 	if s.WatchUp && !s.BehindSince.IsZero() && s.now.Sub(since) > leastStall {
-		s.add(s.Hint, "none for %v (%s)", s.now.Sub(since).Round(time.Second), s.progress()).Since = since
+		s.add(s.Hint, "the fold has applied no update for %v (%s)", s.now.Sub(since).Round(time.Second), s.progress()).PatienceFrom = since
 	}
 }
 

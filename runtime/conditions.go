@@ -67,7 +67,7 @@ var conditions = []conditionRow{
 	},
 	{
 		// It comes before its causes, whose patience may have begun later.
-		Row:  condition.Row{Name: "stalled", Short: "applies no updates", Bars: condition.Lead, Patience: leastStall},
+		Row:  condition.Row{Name: "stalled", Short: "stalled", Bars: condition.KeepTerm, Patience: leastStall},
 		test: findStalled,
 	},
 	{

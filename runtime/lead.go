@@ -207,10 +207,10 @@ func (c *candidate) cancelIfUnfit(ctx context.Context, t *elect.Term) bool {
 	const checkEvery = leastStall / 8
 	limit := max(c.TTL, leastStall) + c.f.o.Batch.Window
 	for fitUntil := time.Now().Add(checkEvery); elect.Sleep(ctx, checkEvery); {
-		switch bar := c.f.Barred(condition.Lead); {
+		switch bar := c.f.Barred(condition.Lead | condition.KeepTerm); {
 		case bar == nil:
 			fitUntil = time.Now().Add(checkEvery)
-		case bar.Patience == 0 || time.Since(cmp.Or(bar.Finding.Since, fitUntil)) > max(limit, bar.Patience):
+		case bar.Patience == 0 || time.Since(cmp.Or(bar.Finding.PatienceFrom, fitUntil)) > max(limit, bar.Patience):
 			t.Cancel(fmt.Errorf("the node can't lead: %w", bar))
 			return true
 		}

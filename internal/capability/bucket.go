@@ -31,12 +31,19 @@ type Seeker interface {
 	EntryFrom(ctx context.Context, revision uint64) (kv.Entry, error)
 }
 
-// bucketLosses lists the capabilities whose absence causes no error. Without kv.Syncer, kv.Batcher, kv.Fencer or kv.Coordinator,
-// the call that needs one returns a *kv.UnsupportedError.
+// Some capabilities are those of a bucket's parts, which a wrapper of the bucket passes on unchanged:
+//
+//	a watch               kv.Lookahead, and drainer in package settle
+//	the heartbeat bucket  Bounded and keeper in package owners
+//	a trim.Log            trim.Limits, and reviver in package owners
+
+// bucketLosses lists the capabilities whose absence causes no error. Without kv.Syncer, kv.Batcher or kv.Coordinator, the call
+// that needs one returns a *kv.UnsupportedError.
 var bucketLosses = []loss{
 	{reflect.TypeFor[Lazy](), "a lost bucket may be created again before its backup is restored"},
 	{reflect.TypeFor[Recreatable](), "a lost bucket of owned rows is not created again"},
 	{reflect.TypeFor[trim.Trimmed](), "the markers of owned rows are not removed, and a delete whose marker a peer has removed is found late"},
+	{reflect.TypeFor[kv.Fencer](), "writes without a token ignore the bucket's fence"},
 	{reflect.TypeFor[bucket.FenceBucket](), "a first fence does not wait for writes that are on their way"},
 	{reflect.TypeFor[kv.LeaderConfirmer](), "a write may trust a replaced primary about the fence"},
 	{reflect.TypeFor[Seeker](), "a new fence causes an audit"},

@@ -100,7 +100,7 @@ type call struct {
 	alone     bool // it shares no batch, since one was refused
 }
 
-// Decide appends what f returns for the rows at the stream's tail. See fold.Decide.
+// Decide appends what f returns for the rows at the stream's tail. See runtime.Decide.
 func (x *Decider) Decide(ctx context.Context, f func(store.Snapshot) ([][]byte, error)) Result {
 	c := &call{f: f, ask: make(chan struct{}), answered: make(chan struct{}, 1), left: make(chan struct{}), done: make(chan struct{})}
 	c.began = time.Now()

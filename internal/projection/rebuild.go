@@ -379,7 +379,7 @@ func (r *Rebuilder) moveRows(ctx context.Context, report *repair.Report) error {
 	return flush()
 }
 
-// RebuildError is fold.RebuildError.
+// RebuildError is runtime.RebuildError.
 type RebuildError struct {
 	Stream, Version string
 	First, Tail     uint64

@@ -61,7 +61,7 @@ type Node struct {
 	FailingKeys []string `json:"failing_keys,omitempty"`
 	// Rows is a recent count of the keys in the node's store, or nil if there is none yet. Wait leaves it out.
 	Rows *uint64 `json:"rows,omitempty"`
-	// Key is a key that the node does not serve. Code is the fold.RejectCode if it rejected the value.
+	// Key is a key that the node does not serve. Code is the runtime.RejectCode if it rejected the value.
 	Key  string `json:"key,omitempty"`
 	Code string `json:"code,omitempty"`
 	// Detail is the beginning of that rejection's error, without secrets. A node of an earlier release leaves it out.

@@ -29,7 +29,7 @@ type Row struct {
 	Code   string `json:"code,omitempty"`
 	Field  string `json:"field,omitempty"`
 	Detail string `json:"detail,omitempty"`
-	// Unconfirmed is true if the key may have been deleted; see fold.Fold.Unconfirmed.
+	// Unconfirmed is true if the key may have been deleted; see runtime.Fold.Unconfirmed.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// Secret is true if the key's table has a field with debug_redact. Value is complete nevertheless.
 	Secret bool `json:"secret,omitempty"`

@@ -13,7 +13,7 @@ import (
 	runtime "github.com/typedfold/fold/runtime"
 )
 
-// Validator implements fold.Validator with protovalidate. It is safe for concurrent use. Share one
+// Validator implements runtime.Validator with protovalidate. It is safe for concurrent use. Share one
 // among all tables and writers to save the memory of compiled rules.
 //
 // Its errors never contain the value of a field marked debug_redact, or of a field nested in one.

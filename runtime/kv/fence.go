@@ -54,10 +54,10 @@ type FenceRecord struct {
 }
 
 // Fencer is an optional interface of a Bucket that supports fencing. Such a bucket honours the Fence option of writes
-// and batches. Applications use it through fold.Fence.
+// and batches. Applications use it through runtime.Fence.
 //
 // A type that wraps a *natskv.Bucket must pass on the contexts of writes, and the methods CheckFence and SettleFence, as
-// embedding does. Otherwise fold.Fence and Campaign return before the bucket's first fence holds.
+// embedding does. Otherwise runtime.Fence and Campaign return before the bucket's first fence holds.
 type Fencer interface {
 	// FenceRecord reads the record from the leader. It returns ErrKeyNotFound if the bucket never had one, and a
 	// *FenceRecordError if it is invalid. The result may be stale; see ProveFence.

@@ -1,5 +1,5 @@
 // Package natskv implements [kv.Bucket] on a NATS JetStream key-value bucket. Most programs open a bucket and pass it
-// to fold.NewBuilder or to a generated writer:
+// to runtime.NewBuilder or to a generated writer:
 //
 //	bucket, err := natskv.Open(ctx, js, "edge", natskv.BucketConfig{})
 //

@@ -97,7 +97,7 @@ func (b *Bucket) checkMoved(ctx context.Context, c fenceCheck) error {
 }
 
 // InstallFence writes the fence record unconditionally, in one batch. It returns a *kv.UnsupportedError if the bucket
-// could lose the record or does not allow atomic publish. Applications call fold.Fence instead.
+// could lose the record or does not allow atomic publish. Applications call runtime.Fence instead.
 func (b *Bucket) InstallFence(ctx context.Context, token string) (kv.Version, error) {
 	last, err := b.installFence(ctx, token, nil, 0)
 	if err != nil {

@@ -112,7 +112,7 @@ func (s storedFence) settled() (last uint64, remaining time.Duration) {
 }
 
 // SettleFence waits until the installed token also holds against writers that have found no fence record, which takes six
-// seconds from the bucket's first one. It returns a revision that none of their writes is above. Applications call fold.Fence
+// seconds from the bucket's first one. It returns a revision that none of their writes is above. Applications call runtime.Fence
 // or Campaign instead.
 func (b *Bucket) SettleFence(ctx context.Context) (kv.Version, error) {
 	last, err := b.settleFence(ctx)

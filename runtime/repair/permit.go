@@ -94,9 +94,12 @@ func (p Permit) Write(storePath string) error {
 	return nil
 }
 
+// describedStore is the part of a store.Store that a repair does not require of a fold.
+type describedStore interface{ Info() store.Info }
+
 // storePath returns the path of the fold's store, or "" if it has none.
 func (p *Repairer) storePath() string {
-	if s, ok := p.fold.(interface{ Info() store.Info }); ok {
+	if s, ok := p.fold.(describedStore); ok {
 		return s.Info().Path
 	}
 	return ""

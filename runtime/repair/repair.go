@@ -74,8 +74,11 @@ func (o Options) Validate() error {
 	return nil
 }
 
+// scratchSource is a Source that has a directory for temporary files.
+type scratchSource interface{ ScratchDir() string }
+
 func (o Options) withDefaults() Options {
-	if s, ok := o.Source.(interface{ ScratchDir() string }); ok && o.Scratch == "" {
+	if s, ok := o.Source.(scratchSource); ok && o.Scratch == "" {
 		o.Scratch = s.ScratchDir()
 	}
 	if o.Scratch == "" {

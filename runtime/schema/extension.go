@@ -171,7 +171,7 @@ func hasOptionNumber(file protoreflect.FileDescriptor) bool {
 
 // UpgradeOptions makes proto.GetExtension with foldv1.E_File, E_Table and E_Field work in the file of a table that was
 // generated with LegacyOptionNumber, by adding them to its options. It does nothing for other tables. Nobody may read the
-// options meanwhile: fold.NewDesc calls it while the generated package is initialized.
+// options meanwhile: runtime.NewDesc calls it while the generated package is initialized.
 func UpgradeOptions(md protoreflect.MessageDescriptor) {
 	if number, _ := readOption(md, new(foldv1.Table), true); number != LegacyOptionNumber {
 		return

@@ -42,6 +42,8 @@ const (
 	ConfirmWait
 	// BeginExport lets the node begin an export round. Unlike Export it needs a watch, so a short outage ends no round.
 	BeginExport
+	// KeepTerm lets a leader keep its term, which also needs Lead. What bars only this does not keep a candidate from trying.
+	KeepTerm
 )
 
 // Impaired is the alert of the conditions that have none of their own. Its rule reads the gauge fold_condition.
@@ -67,8 +69,10 @@ type Finding struct {
 	Text, Hint string
 	// Detail may leave the node.
 	Detail string
-	// Since is when it began, or zero if that is not known. Patience counts from then.
+	// Since is when it began, or zero if that is not known.
 	Since time.Time
+	// PatienceFrom is when the row's Patience began to run. If it is zero, that is when the leader was last found fit.
+	PatienceFrom time.Time
 }
 
 // State is a condition on one node. It holds if it has findings.

@@ -12,7 +12,7 @@ import (
 // CallKind is a kind of call that can hold up a follower.
 type CallKind string
 
-// The kinds of calls, which fold.StuckPart documents.
+// The kinds of calls, which runtime.StuckPart documents.
 const (
 	CallHook     CallKind = "hook"
 	CallCommit   CallKind = "commit"

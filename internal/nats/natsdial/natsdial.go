@@ -26,8 +26,9 @@ const (
 	timePerByte = time.Second / (32 << 10)
 	shortUpload = 2 * time.Second
 	longUpload  = 24 * time.Second
-	// After this many unanswered pings nats.go reconnects even though bytes arrive.
-	maxPingsOut = 15
+	// After this many unanswered pings nats.go reconnects even though bytes arrive. They take two and a half minutes,
+	// since on a slow link a pong waits behind the messages of a pull.
+	maxPingsOut = 75
 )
 
 // Option makes a connection move to the next server when one does not greet it within greeting (default 2 s) or later

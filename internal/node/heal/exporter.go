@@ -127,8 +127,9 @@ func (e *exporter) listen(g *task.Group) {
 			leaveBusy()
 			wasBusy, leaveBusy = busy, e.join(busy, func(string) string { return e.holder }, busyPeer)
 		}
+		live := e.fold.Status().State == runtime.StateLive            // first, since a repair commits its pending audit before the fold is live
 		if pending, err := layout.PendingAudit(e.local); err == nil { // the fold reports a store that fails
-			e.downloads.follow(e.fold.Status().State == runtime.StateLive, pending.Why)
+			e.downloads.follow(live, pending.Why)
 		}
 		next := task.Next{Rest: roleRest}
 		if e.inRound.Load() || busy.log != 0 || barred {

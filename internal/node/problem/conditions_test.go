@@ -14,7 +14,7 @@ import (
 var duties = map[string]condition.Duty{
 	"live": condition.Live, "ready": condition.Ready, "strict": condition.StrictlyReady, "lead": condition.Lead,
 	"reconcile": condition.Reconcile, "trust": condition.TrustRows, "name": condition.TakeName, "clean": condition.Clean,
-	"export": condition.Export, "round": condition.BeginExport, "replace": condition.ReplaceStore, "wait": condition.ConfirmWait,
+	"export": condition.Export, "round": condition.BeginExport, "term": condition.KeepTerm, "replace": condition.ReplaceStore, "wait": condition.ConfirmWait,
 }
 
 type status = runtime.Status
@@ -51,7 +51,7 @@ func examples(now time.Time) map[string]example {
 		"work_hangs":           {"live", func(s *status) { s.Elections = []runtime.ElectionStatus{{HasLeader: true, WorkOverdueSince: earlier}} }},
 		"no_batches":           {"", func(s *status) { s.FenceLacksBatches = true }},
 		"behind":               {"", func(s *status) { s.BehindSince, s.LastApply = earlier, now.Add(time.Hour) }},
-		"stalled":              {"lead", func(s *status) { s.BehindSince = now.Add(-10 * time.Second) }},
+		"stalled":              {"term", func(s *status) { s.BehindSince = now.Add(-10 * time.Second) }},
 		"mass_delete":          {"", func(s *status) { s.Tables[0].MassDelete = &runtime.MassDelete{Last: now} }},
 		"mass_change":          {"", func(s *status) { s.Tables[0].MassChange = &runtime.MassChange{Last: now} }},
 		"rejected":             {"", func(s *status) { s.Tables[0].RejectedKeys = 1 }},

@@ -56,6 +56,7 @@ var dutyWords = map[condition.Duty]string{
 	condition.ReplaceStore:  "replace",
 	condition.ConfirmWait:   "confirm",
 	condition.BeginExport:   "begin export",
+	condition.KeepTerm:      "keep term",
 }
 
 func TestUpToDateConditions(t *testing.T) {

@@ -20,7 +20,11 @@ import (
 const modelsPackage = "internal/proof/modelcheck/models"
 
 // notDecisions lists the functions of the product that only models call, each with its reason.
-var notDecisions = map[string]string{}
+var notDecisions = map[string]string{
+	"(*" + module + "/internal/machine.M).AppendState":      "the checker compares states",
+	"(*" + module + "/internal/machine.M).Clone":            "the checker copies states",
+	"(*" + module + "/internal/fold/reconcile.Queue).Clone": "the checker copies states",
+}
 
 // A model proves nothing about the product if it calls a function of which the product has its own version.
 func TestModelledDecisionsShip(t *testing.T) {
@@ -41,7 +45,11 @@ func TestModelledDecisionsShip(t *testing.T) {
 	if len(modelled) < 100 {
 		t.Fatalf("the models call only %d functions of the product", len(modelled))
 	}
-	unused := product.unused(modelled)
+	decisions := maps.Clone(modelled)
+	for name := range callsIn(packages(t)["runtime/protocol"]) { // released functions stay, also when nothing calls them
+		decisions[name] = true
+	}
+	unused := slices.DeleteFunc(product.unused(decisions), func(name string) bool { return !modelled[name] })
 	for _, name := range unused {
 		if notDecisions[name] == "" {
 			t.Errorf("only models call %s; let the product call it too, or let the model call what the product does", name)
@@ -103,9 +111,9 @@ func callsOf(path string, files []*ast.File, info *types.Info) callGraph {
 	return calls
 }
 
-// unused returns the modelled functions that no other code reaches. A call from one unused function to another does not count.
-func (g callGraph) unused(modelled map[string]bool) []string {
-	left := maps.Clone(modelled)
+// unused returns the decisions that no other code reaches. A call from one unused function to another does not count.
+func (g callGraph) unused(decisions map[string]bool) []string {
+	left := maps.Clone(decisions)
 	var reach func(caller string)
 	reach = func(caller string) {
 		for _, callee := range g[caller] {
@@ -116,7 +124,7 @@ func (g callGraph) unused(modelled map[string]bool) []string {
 		}
 	}
 	for caller := range g {
-		if !modelled[caller] {
+		if !decisions[caller] {
 			reach(caller)
 		}
 	}

@@ -59,14 +59,11 @@ func (task childTask) run(ctx context.Context, h Harness) error {
 	if task.Op == opUpload {
 		return upload(ctx, s, task.Key)
 	}
-	if _, _, err := s.ReadPointer(ctx, raceKey); err != nil { // warm up before the race
+	out, err := run(ctx, s, task.Racer, func() error {
+		fmt.Println(sawReady)
+		_, err := bufio.NewReader(os.Stdin).ReadString('\n') // it fails if the parent is gone
 		return err
-	}
-	fmt.Println(sawReady)
-	if _, err := bufio.NewReader(os.Stdin).ReadString('\n'); err != nil {
-		return err // the parent is gone
-	}
-	out, err := run(ctx, s, task.Racer)
+	})
 	if err != nil {
 		return err
 	}

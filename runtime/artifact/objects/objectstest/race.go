@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/typedfold/fold/runtime/artifact/objects"
@@ -30,12 +31,13 @@ type outcome struct {
 	Conflicts int
 }
 
-// run swaps the pointer to the next version until the last is there.
-func run(ctx context.Context, s objects.Store, racer int) (out outcome, err error) {
-	last := 0
+// run swaps the pointer to the next version until the last is there. It calls awaitOthers after its first read. So all
+// racers begin with the same token, and overlap however they are scheduled.
+func run(ctx context.Context, s objects.Store, racer int, awaitOthers func() error) (out outcome, err error) {
+	last, once := 0, sync.OnceValue(awaitOthers)
 	for {
 		value, token, err := s.ReadPointer(ctx, raceKey)
-		if err != nil {
+		if err := errors.Join(err, once()); err != nil {
 			return out, err
 		}
 		var v version
@@ -52,7 +54,7 @@ func run(ctx context.Context, s objects.Store, racer int) (out outcome, err erro
 		if err != nil {
 			return out, err
 		}
-		runtime.Gosched() // so that racers of one process overlap too
+		runtime.Gosched() // so that racers of one process keep overlapping
 		switch err := s.SwapPointer(ctx, raceKey, next, token); {
 		case err == nil:
 			last++
@@ -72,8 +74,14 @@ func (s *suite) race() {
 	if s.h.Processes {
 		s.raceProcesses(outcomes)
 	} else {
+		var reading sync.WaitGroup
+		reading.Add(racers)
 		s.together(racers, func(i int) (err error) {
-			outcomes[i], err = run(s.ctx, s.s, i)
+			outcomes[i], err = run(s.ctx, s.s, i, func() error {
+				reading.Done()
+				reading.Wait()
+				return nil
+			})
 			return err
 		})
 	}
@@ -91,8 +99,8 @@ func (s *suite) race() {
 	if len(winner) != rounds {
 		s.Errorf("%d versions were won, not %d", len(winner), rounds)
 	}
-	if conflicts == 0 {
-		s.Error("no conflicts: the racers did not overlap")
+	if conflicts < racers-1 {
+		s.Errorf("%d conflicts, although %d racers began with one token", conflicts, racers)
 	}
 	s.Logf("%d racers, %d versions, %d conflicts", racers, rounds, conflicts)
 }

@@ -5,9 +5,27 @@ import (
 	"iter"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/typedfold/fold/internal/fold/condition"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/kv"
 )
+
+// DB is the local copy of one bucket. It is safe for concurrent use.
+// [Open] returns one. The embedded [Node] has the rarer methods, such as Export, Unconfirmed and VerifyIndexes.
+type DB[T any] struct {
+	*Node
+	// Tables has a field for each table. Reads are local. A write returns once this node reads it; if the write is in
+	// the bucket but this node rejects it or can't apply it, the error is a [*WrittenError].
+	Tables T
+
+	nc     *nats.Conn // nil with Config.Buckets
+	bucket kv.Bucket
+	schema Schema[T]
+	binder *runtime.Binder
+}
 
 // Most of these methods only call those of the embedded Node. They are declared because go doc shows no promoted method.
 // Their receivers are values, since a pointer receiver would take the promoted method away from a DB or Projection value.

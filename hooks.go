@@ -3,7 +3,9 @@ package fold
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -97,3 +99,26 @@ func Reject[K Key, V proto.Message](e Event[K, V], why error) error {
 
 // RejectRecord returns the error with which a projection's apply refuses its record, and lets the node go on.
 func RejectRecord(why error) error { return runtime.RejectRecord(why) }
+
+// Hooks sets the functions that follow a table; either may be nil. load is called once, during Open, with the rows on disk.
+// apply is called with the events of each commit, before it and at least once. If it fails, it is called again; to refuse
+// one row and go on, return [Reject]. A write with apply's context does not wait for any node. Both hooks can run
+// before Open has returned the DB.
+//
+// A purged row comes as [OpPurge], and not as [OpDelete]. So apply must handle both.
+//
+// If a hook fails on a row, overwrite or delete that row in the bucket. apply then goes on without the bad value, and a load that
+// fails is called a second time with the bucket's newer rows.
+func Hooks[K Key, V proto.Message](
+	table *Desc[K, V],
+	load func(context.Context, Rows[K, V]) error,
+	apply func(context.Context, []Event[K, V]) error,
+) Option {
+	hooks := runtime.WithHooks(runtime.Hooks[K, V]{Load: load, Apply: apply})
+	return func(c *Config) {
+		if slices.Contains(c.hooked, any(table)) {
+			c.errs = append(c.errs, fmt.Errorf("option Hooks is given twice for table %T; call both from one pair of hooks", *new(V)))
+		}
+		c.hooked, c.tables = append(c.hooked, table), append(c.tables, runtime.ForTable(table, hooks))
+	}
+}

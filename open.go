@@ -36,20 +36,6 @@ func Connect(ctx context.Context, url string, opts ...nats.Option) (*nats.Conn, 
 	return js.Conn(), nil
 }
 
-// DB is the local copy of one bucket. It is safe for concurrent use.
-// [Open] returns one. The embedded [Node] has the rarer methods, such as Export, Unconfirmed and VerifyIndexes.
-type DB[T any] struct {
-	*Node
-	// Tables has a field for each table. Reads are local. A write returns once this node reads it; if the write is in
-	// the bucket but this node rejects it or can't apply it, the error is a [*WrittenError].
-	Tables T
-
-	nc     *nats.Conn // nil with Config.Buckets
-	bucket kv.Bucket
-	schema Schema[T]
-	binder *runtime.Binder
-}
-
 // Open opens the local copy of a bucket in dir, which it creates if needed, and follows the bucket until Close. Each bucket
 // needs a directory of its own, and one process can have it open unless [Overlap] is given.
 //

@@ -1,12 +1,9 @@
 package fold
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"reflect"
-	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -93,29 +90,6 @@ func Scope(prefixes ...string) Option {
 // Resident keeps a table's rows decoded in memory too, so that Peek reads them without I/O or allocation.
 func Resident[K Key, V proto.Message](table *Desc[K, V]) Option {
 	return func(c *Config) { c.tables = append(c.tables, runtime.ForTable(table, runtime.Resident())) }
-}
-
-// Hooks sets the functions that follow a table; either may be nil. load is called once, during Open, with the rows on disk.
-// apply is called with the events of each commit, before it and at least once. If it fails, it is called again; to refuse
-// one row and go on, return [Reject]. A write with apply's context does not wait for any node. Both hooks can run
-// before Open has returned the DB.
-//
-// A purged row comes as [OpPurge], and not as [OpDelete]. So apply must handle both.
-//
-// If a hook fails on a row, overwrite or delete that row in the bucket. apply then goes on without the bad value, and a load that
-// fails is called a second time with the bucket's newer rows.
-func Hooks[K Key, V proto.Message](
-	table *Desc[K, V],
-	load func(context.Context, Rows[K, V]) error,
-	apply func(context.Context, []Event[K, V]) error,
-) Option {
-	hooks := runtime.WithHooks(runtime.Hooks[K, V]{Load: load, Apply: apply})
-	return func(c *Config) {
-		if slices.Contains(c.hooked, any(table)) {
-			c.errs = append(c.errs, fmt.Errorf("option Hooks is given twice for table %T; call both from one pair of hooks", *new(V)))
-		}
-		c.hooked, c.tables = append(c.hooked, table), append(c.tables, runtime.ForTable(table, hooks))
-	}
 }
 
 // Also adds the tables that another Go package declares for the same bucket. Open stores them in *tables.

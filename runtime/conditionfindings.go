@@ -9,6 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -271,5 +272,17 @@ func findAuditPending(s *inspection) {
 	case s.Owed != "" && !s.RoutineAudit:
 		s.add("an audit against the bucket normally clears this within about ten minutes; "+
 			"if the bucket was purged by mistake, export this fold now: the audit may remove the purged rows", "%s", condition.Audit(s.Owed))
+	}
+}
+
+func findWrongRows(s *inspection) {
+	if s.WrongRows != "" {
+		s.add("the node is ready once it has rebuilt its rows from the stream or an artifact", "%s", s.WrongRows)
+	}
+}
+
+func findUnknownEvent(s *inspection) {
+	if s.UnknownEvent != "" {
+		s.add(projection.UnknownEventHint(s.UnknownEvent), "Decide fails, since %s", s.UnknownEvent)
 	}
 }

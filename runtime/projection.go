@@ -383,18 +383,6 @@ func (b *ProjectionBuilder) noteRefolds(ctx context.Context, in *Builder) error 
 	return b.release.NoteRefolds(ctx, in.store, refolds)
 }
 
-func findWrongRows(s *inspection) {
-	if s.WrongRows != "" {
-		s.add("the node is ready once it has rebuilt its rows from the stream or an artifact", "%s", s.WrongRows)
-	}
-}
-
-func findUnknownEvent(s *inspection) {
-	if s.UnknownEvent != "" {
-		s.add(projection.UnknownEventHint(s.UnknownEvent), "Decide fails, since %s", s.UnknownEvent)
-	}
-}
-
 // MaxReplayKeys is the most keys that a ReplayReport lists.
 const MaxReplayKeys = 20
 

@@ -186,3 +186,41 @@ func TestPublishingDoesNotAllocate(t *testing.T) {
 		t.Errorf("%v allocations per step", n)
 	}
 }
+
+// The log gets ten revisions a second, and the follower applies each after a fixed delay.
+func TestLagFollowsTheDelay(t *testing.T) {
+	const step = 100 * time.Millisecond
+	for _, delay := range []time.Duration{step, 5 * time.Second, 90 * time.Second, time.Hour} {
+		var l lag
+		now, behind := time.Unix(1, 0), uint64(delay/step)
+		for head := uint64(1); head < 100_000; head++ {
+			now = now.Add(step)
+			got := now.Sub(l.since(head-min(head, behind), head, func() time.Time { return now }))
+			if head > behind && (got-delay).Abs() > max(lagResolution, delay/10) || len(l.marks) > 200 {
+				t.Fatalf("delay %v at revision %d: lag %v with %d marks", delay, head, got, len(l.marks))
+			}
+		}
+		if got := l.since(5, 5, nil); !got.IsZero() || len(l.marks) > 0 {
+			t.Errorf("caught up with a shorter log, but behind since %v", got)
+		}
+	}
+}
+
+func TestWhatEndsARoutineAudit(t *testing.T) {
+	for name, change := range map[string]func(*Follower){
+		"evicted values": func(f *Follower) { f.draft.PendingAudit.Why |= kv.AuditListing },
+		"unproven":       func(f *Follower) { f.draft.Unproven = true },
+		"audits are off": func(f *Follower) { f.cfg.Repair.AuditEvery = -1 },
+		"a purge":        func(f *Follower) { f.log.purgeSeen.Store(true) },
+		"audits fail":    func(f *Follower) { f.audits.failures = 2 },
+		"overdue":        func(f *Follower) { f.draft.pendingSince = time.Now().Add(-2 * auditOverdue) },
+	} {
+		f := notRunning(kv.CursorAt(5))
+		f.draft.PendingAudit.Why = kv.AuditIdentity | kv.AuditMarkers
+		before := f.routineUntil(&f.draft).After(time.Now())
+		change(f)
+		if after := f.routineUntil(&f.draft).After(time.Now()); !before || after {
+			t.Errorf("%s: routine is %v before and %v after", name, before, after)
+		}
+	}
+}

@@ -66,7 +66,6 @@ var conditions = []conditionRow{
 		test:   findUnusable,
 	},
 	{
-		// It comes before its causes, whose patience may have begun later.
 		Row:  condition.Row{Name: "stalled", Short: "stalled", Bars: condition.KeepTerm, Patience: leastStall},
 		test: findStalled,
 	},

@@ -207,12 +207,16 @@ func (c *candidate) cancelIfUnfit(ctx context.Context, t *elect.Term) bool {
 	const checkEvery = leastStall / 8
 	limit := max(c.TTL, leastStall) + c.f.o.Batch.Window
 	for fitUntil := time.Now().Add(checkEvery); elect.Sleep(ctx, checkEvery); {
-		switch bar := c.f.Barred(condition.Lead | condition.KeepTerm); {
-		case bar == nil:
+		s := c.f.fitness()
+		unfit := s.Barred(condition.Lead)
+		if unfit == nil {
 			fitUntil = time.Now().Add(checkEvery)
-		case bar.Patience == 0 || time.Since(cmp.Or(bar.Finding.PatienceFrom, fitUntil)) > max(limit, bar.Patience):
-			t.Cancel(fmt.Errorf("the node can't lead: %w", bar))
-			return true
+		}
+		for _, bar := range []*condition.Bar{unfit, s.Barred(condition.KeepTerm)} {
+			if bar != nil && (bar.Patience == 0 || time.Since(cmp.Or(bar.Finding.PatienceFrom, fitUntil)) > max(limit, bar.Patience)) {
+				t.Cancel(fmt.Errorf("the node can't lead: %w", bar))
+				return true
+			}
 		}
 	}
 	return false

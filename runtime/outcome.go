@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// This file gives each failed write its class, and counts writes by class.
+// This file gives each failed write its class, explains a conflict with a rejected value, and counts writes by class.
 
 // refusals are the errors that repeating the same write can't cure. Nothing was stored, and the error says what to change.
 var refusals = []error{

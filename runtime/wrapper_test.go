@@ -26,7 +26,7 @@ type (
 )
 
 func TestAFoldSaysWhatAWrapperHides(t *testing.T) {
-	const purged, lost = "purged values stay in the files", "a lost bucket may be created again"
+	const purged, fence = "purged values stay in the files", "writes without a token ignore"
 	for name, c := range map[string]struct {
 		wrap func(*pebblestore.Store, *natskv.Bucket) (store.Store, kv.Bucket)
 		want string
@@ -40,7 +40,7 @@ func TestAFoldSaysWhatAWrapperHides(t *testing.T) {
 		}, purged},
 		"a bucket's interface, twice": {func(s *pebblestore.Store, b *natskv.Bucket) (store.Store, kv.Bucket) {
 			return s, &bucketByInterface{bucketByInterface{b}}
-		}, lost},
+		}, fence},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bucket := rig.OpenBucket(t, rig.Connect(t, natstest.New(t).URL(), natskv.ConnectOptions{}), natskv.BucketConfig{})

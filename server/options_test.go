@@ -20,7 +20,7 @@ func TestALinkThatIsDeadIsNoticed(t *testing.T) {
 		interval time.Duration
 		pings    int
 	}{
-		{nil, 2 * time.Second, 15},
+		{nil, 2 * time.Second, 75},
 		{[]nats.Option{nats.PingInterval(time.Minute), nats.MaxPingsOutstanding(5), nats.ReconnectBufSize(1 << 20)}, time.Minute, 5},
 	} {
 		o := nats.GetDefaultOptions()

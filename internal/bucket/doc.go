@@ -1,5 +1,5 @@
-// Package bucket has what the released interface kv.Bucket can't gain. It tracks the risk of evictions, installs fences and sends
-// writes under them, and gives the errors of writes their classes.
+// Package bucket installs fences, sends writes under them, classifies their errors and tracks the risk of evictions. These need more
+// than the released interface kv.Bucket, which can't grow.
 //
 // Packages bulk and trim belong here too, but released methods return their types, which fixes their paths.
 package bucket

@@ -40,10 +40,10 @@ type Seeker interface {
 // bucketLosses lists the capabilities whose absence causes no error. Without kv.Syncer, kv.Batcher or kv.Coordinator, the call
 // that needs one returns a *kv.UnsupportedError.
 var bucketLosses = []loss{
+	{reflect.TypeFor[kv.Fencer](), "writes without a token ignore the bucket's fence, and fences, sessions and elections fail"},
 	{reflect.TypeFor[Lazy](), "a lost bucket may be created again before its backup is restored"},
 	{reflect.TypeFor[Recreatable](), "a lost bucket of owned rows is not created again"},
 	{reflect.TypeFor[trim.Trimmed](), "the markers of owned rows are not removed, and a delete whose marker a peer has removed is found late"},
-	{reflect.TypeFor[kv.Fencer](), "writes without a token ignore the bucket's fence"},
 	{reflect.TypeFor[bucket.FenceBucket](), "a first fence does not wait for writes that are on their way"},
 	{reflect.TypeFor[kv.LeaderConfirmer](), "a write may trust a replaced primary about the fence"},
 	{reflect.TypeFor[Seeker](), "a new fence causes an audit"},

@@ -1,5 +1,5 @@
-// Package protocol implements each decision that correctness depends on as a pure function, without I/O, clock or
-// context. The model checker calls the same functions as production code (docs/adr/following.md). Repair
+// Package protocol has decisions that correctness depends on, as pure functions without I/O, clock or context. Newer ones are in
+// the internal package of their subject. The model checker calls the same functions as production code (docs/adr/following.md). Repair
 // reports name them in snake case, such as plan_repair for [PlanRepair].
 //
 // It is not for applications, which use the module's root package.

@@ -19,7 +19,7 @@
 // job, and gets it back with the result. The loop then calls Handler.Publish.
 //
 // A repair (repair.go), an audit (audit.go) and the sweeper (sweep.go) compare the store with the log in the background.
-// The poller (purges.go) reads the log's settings and counts, and asks for audits. None of them writes to the store. They
+// The poller (repair.go, purges.go) reads the log's settings and counts, and asks for audits. None of them writes to the store. They
 // send their changes to the loop (inject.go) and wait for the commit, so hooks, indexes and counts treat those like any update.
 //
 // # Invariants

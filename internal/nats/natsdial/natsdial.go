@@ -26,8 +26,8 @@ const (
 	timePerByte = time.Second / (32 << 10)
 	shortUpload = 2 * time.Second
 	longUpload  = 24 * time.Second
-	// After this many unanswered pings nats.go reconnects even though bytes arrive. They take two and a half minutes,
-	// since on a slow link a pong waits behind the messages of a pull.
+	// After this many unanswered pings nats.go reconnects even though bytes arrive. By default they take two and a half
+	// minutes, since on a slow link a pong waits behind the messages of a pull.
 	maxPingsOut = 75
 )
 

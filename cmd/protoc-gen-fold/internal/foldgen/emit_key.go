@@ -274,7 +274,7 @@ func (e *emitter) bound() *jen.Statement {
 	})
 }
 
-// fieldReader declares f, the fold.KeyFields for fields whose value may be invalid in a key. It returns false if there are
+// fieldReader declares f, the runtime.KeyFields for fields whose value may be invalid in a key. It returns false if there are
 // none.
 func (e *emitter) fieldReader(g *jen.Group) bool {
 	required := []jen.Code{jen.Id("m")}
@@ -296,7 +296,7 @@ func (e *emitter) fieldReader(g *jen.Group) bool {
 	return true
 }
 
-// checkedBy returns the method of fold.KeyFields that reads the variable's field, or "" if every value is valid.
+// checkedBy returns the method of runtime.KeyFields that reads the variable's field, or "" if every value is valid.
 func checkedBy(v *schema.Var) string {
 	switch {
 	case v.Kind == keyenc.KindUUID && v.Field().Kind() == protoreflect.BytesKind:

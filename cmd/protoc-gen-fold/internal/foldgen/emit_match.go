@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/schema"
 )
 
-// matchFields are the fields of fold.MatchKey.
+// matchFields are the fields of runtime.MatchKey.
 var matchFields = map[schema.Match]string{schema.MatchHost: "Host", schema.MatchPath: "Path", schema.MatchCIDR: "Addr"}
 
 // matchNames returns the names that the table's match methods use, which no import may have. They are not reserved in

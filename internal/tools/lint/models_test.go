@@ -1,14 +1,13 @@
 package lint
 
 import (
+	"errors"
 	"go/ast"
 	"go/importer"
 	"go/parser"
 	"go/token"
 	"go/types"
-	"io"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -30,14 +29,14 @@ var notDecisions = map[string]string{
 func TestModelledDecisionsShip(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	callsIn := typeChecker(t)
+	code := &sources{own: packages(t), set: token.NewFileSet(), standard: importer.Default(), checked: map[string]*types.Package{}, calls: map[string]callGraph{}}
 	product, modelled := callGraph{}, map[string]bool{}
-	for at, p := range packages(t) {
+	for at := range code.own {
 		if isProduct(at) {
-			maps.Copy(product, callsIn(p))
+			maps.Copy(product, code.callsIn(at))
 		}
 	}
-	for _, callees := range callsIn(packages(t)[modelsPackage]) {
+	for _, callees := range code.callsIn(modelsPackage) {
 		for _, callee := range callees {
 			modelled[callee] = true
 		}
@@ -46,7 +45,7 @@ func TestModelledDecisionsShip(t *testing.T) {
 		t.Fatalf("the models call only %d functions of the product", len(modelled))
 	}
 	decisions := maps.Clone(modelled)
-	for name := range callsIn(packages(t)["runtime/protocol"]) { // released functions stay, also when nothing calls them
+	for name := range code.callsIn("runtime/protocol") { // released functions stay, also when nothing calls them
 		decisions[name] = true
 	}
 	unused := slices.DeleteFunc(product.unused(decisions), func(name string) bool { return !modelled[name] })
@@ -69,25 +68,39 @@ func isProduct(at string) bool {
 // callGraph has, for each function, the functions of the product that it names. The key of a package's variables is its path.
 type callGraph map[string][]string
 
-// typeChecker returns a function that reads the calls of a package.
-func typeChecker(t *testing.T) func(*pkg) callGraph {
-	compiled := map[string]string{}
-	for line := range strings.Lines(testkit.Value(goTool("list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}", "./..."))) {
-		path, file, _ := strings.Cut(strings.TrimSpace(line), " ")
-		compiled[path] = file
+// sources checks the types of the module's packages from their source, so that nothing has to be compiled.
+type sources struct {
+	own      map[string]*pkg
+	set      *token.FileSet
+	standard types.Importer
+	checked  map[string]*types.Package
+	calls    map[string]callGraph
+}
+
+// Import leaves out other modules. Expressions of their types then have errors. At worst that hides a caller, and fails the test.
+func (s *sources) Import(path string) (*types.Package, error) {
+	at, own := inModule(path)
+	if first, _, _ := strings.Cut(path, "/"); !strings.Contains(first, ".") {
+		return s.standard.Import(path)
 	}
-	set := token.NewFileSet()
-	config := types.Config{Importer: importer.ForCompiler(set, "gc", func(path string) (io.ReadCloser, error) { return os.Open(compiled[path]) })}
-	return func(p *pkg) callGraph {
+	if !own {
+		return nil, errors.New("another module")
+	}
+	if s.checked[at] == nil {
 		var files []*ast.File
-		for _, name := range p.GoFiles {
-			files = append(files, testkit.Value(parser.ParseFile(set, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)))
+		for _, name := range s.own[at].GoFiles {
+			files = append(files, testkit.Value(parser.ParseFile(s.set, filepath.Join(s.own[at].Dir, name), nil, parser.SkipObjectResolution)))
 		}
 		info := &types.Info{Defs: map[*ast.Ident]types.Object{}, Uses: map[*ast.Ident]types.Object{}}
-		_, err := config.Check(p.ImportPath, set, files, info)
-		testkit.Must(t, err)
-		return callsOf(p.ImportPath, files, info)
+		s.checked[at], _ = (&types.Config{Importer: s, Error: func(error) {}}).Check(path, s.set, files, info)
+		s.calls[at] = callsOf(path, files, info)
 	}
+	return s.checked[at], nil
+}
+
+func (s *sources) callsIn(at string) callGraph {
+	testkit.Value(s.Import(s.own[at].ImportPath))
+	return s.calls[at]
 }
 
 func callsOf(path string, files []*ast.File, info *types.Info) callGraph {

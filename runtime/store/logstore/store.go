@@ -26,8 +26,8 @@ type Store struct {
 	lock io.Closer
 	rec  Recovery
 
-	capabilities
-	erasures *erase.Queue
+	capabilities //lint:ignore U1000 capability.Of finds it by its method
+	erasures     *erase.Queue
 
 	// write is held by Apply, Settle and Close. The lock order is write, syncing, mu.
 	write   sync.Mutex

@@ -89,8 +89,8 @@ type Store struct {
 	share *share        // nil for a store with a block cache of its own
 	rows  *rowfile.Rows // nil with NoRowFile
 	// filtersFit is set while the block cache has room for the filters of the last level.
-	filtersFit atomic.Bool
-	capabilities
+	filtersFit   atomic.Bool
+	capabilities //lint:ignore U1000 capability.Of finds it by its method
 	groupHolder
 
 	snapshots  snapshots

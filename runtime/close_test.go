@@ -16,6 +16,8 @@ import (
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
 	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -48,6 +50,42 @@ func TestCloseDoesNotWaitForWhatHangs(t *testing.T) {
 			})
 		})
 	}
+}
+
+// stuckLog is a log whose watches do not close before released does, as when NATS hangs.
+type stuckLog struct {
+	*kvtest.Log
+	released <-chan struct{}
+}
+
+func (l stuckLog) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
+	w, err := l.Log.Open(ctx, req)
+	return stuckWatch{w, l.released}, err
+}
+
+type stuckWatch struct {
+	kv.Watch
+	released <-chan struct{}
+}
+
+func (w stuckWatch) Close(ctx context.Context) error {
+	<-w.released
+	return w.Watch.Close(ctx)
+}
+
+func TestCloseDoesNotWaitForAWatchThatHangs(t *testing.T) {
+	const timeout = 2 * time.Second
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		log, o := stuckLog{rig.NewLog(), t.Context().Done()}, runtime.Options{ShutdownTimeout: timeout}
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: o})
+		tb.Hydrated(t)
+		began := time.Now()
+		err := tb.Fold.Close()
+		if took := time.Since(began); err != nil || took == 0 || took > timeout {
+			t.Errorf("Close returned %v after %v", err, took)
+		}
+	})
 }
 
 // TestCloseAmongReaders: readers that never pause don't keep a fold from closing its store, and get an error.

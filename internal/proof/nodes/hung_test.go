@@ -18,6 +18,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/internal/testkit/novatest"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // returns fails the test if f fails or hangs.
@@ -30,6 +32,18 @@ func returns(t *testing.T, f func() error) {
 
 // shortShutdown is a timeout that must expire. The nodes have nothing to commit within it.
 func shortShutdown(c *fold.Config) { c.ShutdownTimeout = 2 * time.Second }
+
+// closes fails the test if Close hangs or fails. It allows a ShutdownError, since the last steps of Close get only a twentieth
+// of shortShutdown, which a busy machine can miss. TestCloseDoesNotWaitForAWatchThatHangs demands nil, on virtual time.
+func closes(t *testing.T, n *fold.Node) {
+	t.Helper()
+	returns(t, func() error {
+		if err := n.Close(); !errors.As(err, new(*runtime.ShutdownError)) || errors.Is(err, store.ErrBusy) {
+			return err
+		}
+		return nil
+	})
+}
 
 func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 	t.Parallel()
@@ -61,8 +75,8 @@ func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 	testkit.Must(t, errors.Join(owned.Sync(ctx), led.Sync(ctx)))
 
 	link.Freeze(t)
-	returns(t, owned.Close)
-	returns(t, led.Close)
+	closes(t, owned.Node)
+	closes(t, led.Node)
 	returns(t, start) // fails unless the stores were closed
 	returns(t, func() error {
 		if got := owned.Status().Applied; got < rev.Seq() {
@@ -72,9 +86,10 @@ func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 		if code, body := nodetest.Get(owned.Node, "/metrics"); code != http.StatusOK {
 			t.Errorf("/metrics: %d %s", code, body)
 		}
-		return owned.Close()
+		return nil
 	})
-	returns(t, led.Close)
+	closes(t, owned.Node)
+	closes(t, led.Node)
 }
 
 func TestProjectionRestartsWhileItsServerIsSilent(t *testing.T) {
@@ -90,14 +105,17 @@ func TestProjectionRestartsWhileItsServerIsSilent(t *testing.T) {
 		if i == 0 {
 			testkit.Must(t, c.CreateStream(testkit.Context(t), addr, client.StreamConfig{}))
 		}
+		var node *fold.Node
 		returns(t, func() error {
 			p, err := fold.OpenProjection(t.Context(), tallyv1fold.NewTallyStream(c, addr), dir, tallyv1fold.ProjectTally,
 				func(*tallyv1fold.TallyTx, tallyv1fold.TallyRecord) error { return nil }, shortShutdown, nodetest.Log(t))
 			if err != nil {
 				return err
 			}
-			nodetest.Get(p.Node, "/readyz")
-			return p.Close()
+			node = p.Node
+			nodetest.Get(node, "/readyz")
+			return nil
 		})
+		closes(t, node)
 	}
 }

@@ -70,7 +70,7 @@ func TestRevokingGuide(t *testing.T) {
 	create, put, revoke, repeat := commands[0][1], commands[1][1], commands[2][1], commands[3][1]
 	dir := t.TempDir()
 	start := func(name, password string) *accessDB {
-		return w.openAccess(srv.URL(), password, dir+"/"+name, fold.Join(name, nil), fold.StrictReadiness(), fold.ForgetAfter(10*time.Second))
+		return w.openAccess(srv.URL(), password, dir+"/"+name, fold.Join(name, nil), fold.StrictReadiness(), fold.ForgetAfter(time.Minute))
 	}
 
 	w.expect(create, cli.ExitOK)

@@ -76,7 +76,10 @@ func TestSilentServer(t *testing.T) {
 func TestKill(t *testing.T) {
 	testkit.Long(t)
 	w := &world{dir: t.TempDir(), env: map[string]string{}}
-	cmd := exec.CommandContext(testkit.Context(t), os.Args[0], "serve", "--listen", "127.0.0.1:0", "--data", w.dir)
+	// The port of a stopped server stays reserved, so no other test can listen on it after the kill.
+	reserved := natstest.New(t)
+	reserved.Stop()
+	cmd := exec.CommandContext(testkit.Context(t), os.Args[0], "serve", "--listen", reserved.Addr(), "--data", w.dir)
 	cmd.Env, cmd.Stderr = append(os.Environ(), asProgram+"=1"), testkit.NewLog(t, "the killed nova serve")
 	out, err := cmd.StdoutPipe()
 	if err != nil {

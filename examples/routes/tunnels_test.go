@@ -75,7 +75,9 @@ func TestTunnels(t *testing.T) {
 	}
 	red, blue, green := origin("red"), origin("blue"), origin("green")
 	defer func() { red.Close(); blue.Close(); green.Close() }()
-	e1, e2 := node("edge", "e1", "web="+red.URL), node("edge", "e2", "web="+blue.URL, "api="+green.URL)
+	e1 := node("edge", "e1", "web="+red.URL)
+	// The TTL of e2 outlasts the test. So no stall ends its session, and only its clean stop can delete its tunnels.
+	e2 := node("edge", "e2", "--ttl", "10m", "web="+blue.URL, "api="+green.URL)
 	c1 := node("controller", "c1", "*.shop.example/=web", "*.shop.example/old=api")
 	for _, p := range []process{e1, e2, c1} {
 		p.Printed(t, regexp.MustCompile("registered|leads"))

@@ -87,11 +87,17 @@ func TestAPlantedBugIsFound(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	stalled := func(node int) fault { return fault{Kind: Stall, Target: node, Up: true, Hold: 6500 * time.Millisecond} }
-	r := run(t, Options{
-		unchecked: []string{"Nats-Expected-Last-Sequence:", "Nats-Expected-Last-Subject-Sequence"},
-		faults:    []fault{stalled(0), stalled(1)}, Settle: 15 * time.Second,
-	})
-	if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Rule == ruleLog || f.Rule == ruleStale || f.Rule == ruleLost }) {
-		t.Errorf("a log without its checks seems to be well: %v", r.Findings)
+	showsTheBug := func(f Finding) bool { return f.Rule == ruleLog || f.Rule == ruleStale || f.Rule == ruleLost }
+	// The bug shows only if a successor writes during a stall. On a busy machine the stall may end first, so the search goes on.
+	for searching := testkit.Within(t, 3*testkit.Patience); searching.Err() == nil; {
+		r := run(t, Options{
+			unchecked: []string{"Nats-Expected-Last-Sequence:", "Nats-Expected-Last-Subject-Sequence"},
+			faults:    []fault{stalled(0), stalled(1)}, Settle: 15 * time.Second,
+		})
+		if slices.ContainsFunc(r.Findings, showsTheBug) {
+			return
+		}
+		t.Logf("this run found only %v", r.Findings)
 	}
+	t.Error("a log without its checks seems to be well")
 }

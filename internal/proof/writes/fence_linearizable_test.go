@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -217,8 +218,11 @@ type unproved struct {
 
 func (b unproved) ProveFence(context.Context, uint64) (kv.Version, error) { return kv.Revision(1), nil }
 
-// TestFenceHistoryCatches: bugs that are planted show in a history.
-func TestFenceHistoryCatches(t *testing.T) {
+// TestFenceHistoryCatches: bugs that are planted show in a history. It runs on virtual time, since a call that timed out
+// would hide them.
+func TestFenceHistoryCatches(t *testing.T) { synctest.Test(t, fenceHistoryCatches) }
+
+func fenceHistoryCatches(t *testing.T) {
 	play := func(b runtime.Bucket, acts func(c *fencers, w ft.RouteWriter)) porcupine.CheckResult {
 		c := &fencers{t: t, began: time.Now(), ends: map[string]int{}}
 		fenced(t, b, "a")

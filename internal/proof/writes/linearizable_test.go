@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/rig"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -254,9 +255,11 @@ func (c *clerks) look(client int, keys []string) {
 
 // work runs one client's calls, including races for the revision that it read last. Now and then all clients create the same new
 // key, so that one creation succeeds: a deleted key is usually put again before it can be created.
+//
+// The scheduler decides who wins a race. So the client goes on after its acts, until the history has every outcome.
 func (c *clerks) work(client, acts int, keys []string, r *rand.Rand) {
-	seen := map[string]uint64{}
-	for i := range acts {
+	ctx, seen := testkit.Context(c.t), map[string]uint64{}
+	for i := 0; i < acts || c.saysMuch() != nil && ctx.Err() == nil; i++ {
 		key, value := keys[r.IntN(len(keys))], fmt.Sprintf("c%d-%d", client, i)
 		a := act{kind: [...]string{"get", "get", "update", "update", "put", "create", "delete"}[r.IntN(7)], key: key, value: value}
 		switch a.kind {
@@ -359,16 +362,17 @@ func TestLinearizable(t *testing.T) {
 					t.Errorf("%d acts: %v", len(c.history), got)
 				}
 				c.checkViews(t)
-				c.saysMuch(t)
+				testkit.Must(t, c.saysMuch())
 				t.Logf("%d acts, %d of unknown outcome, %d views", len(c.history), c.unsure, len(c.views))
 			})
 		}
 	})
 }
 
-// saysMuch fails if too few acts had a definite outcome, since an unknown one fits every specification.
-func (c *clerks) saysMuch(t *testing.T) {
-	t.Helper()
+// saysMuch returns an error if too few acts had a definite outcome, since an unknown one fits every specification.
+func (c *clerks) saysMuch() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	got := map[string]int{}
 	for _, op := range c.history {
 		got[op.Input.(act).kind+" "+op.Output.(outcome).verdict]++
@@ -377,12 +381,13 @@ func (c *clerks) saysMuch(t *testing.T) {
 		"put ok", "create ok", "create exists", "update ok", "update conflict", "delete ok", "delete conflict", "get ok", "get absent",
 	} {
 		if got[what] == 0 {
-			t.Errorf("there was no %q: %v", what, got)
+			return fmt.Errorf("there was no %q: %v", what, got)
 		}
 	}
 	if 2*c.unsure > len(c.history) || len(c.views) == 0 {
-		t.Errorf("of %d acts %d are of unknown outcome, with %d views: %v", len(c.history), c.unsure, len(c.views), got)
+		return fmt.Errorf("of %d acts %d are of unknown outcome, with %d views: %v", len(c.history), c.unsure, len(c.views), got)
 	}
+	return nil
 }
 
 // cut drops all connections a number of times, spread over the acts.
@@ -431,12 +436,14 @@ func TestLinearizableCatches(t *testing.T) {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
-	b := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{Storage: jetstream.MemoryStorage})
-	c := &clerks{t: t, bucket: careless{b.Bucket}, tables: b.Node(t, "node", rig.StartOptions{}), began: time.Now()}
-	first := c.do(0, act{kind: "put", key: "a", value: "x"}).rev
-	c.do(1, act{kind: "update", key: "a", value: "y", at: first})
-	c.do(2, act{kind: "update", key: "a", value: "z", at: first})
-	if got := linear(t, c.history); got != porcupine.Illegal {
-		t.Errorf("a bucket without a condition: %v", got)
-	}
+	natstest.Virtual(t, func(t *testing.T) { // a call that timed out would hide the bug
+		b := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{Storage: jetstream.MemoryStorage})
+		c := &clerks{t: t, bucket: careless{b.Bucket}, tables: b.Node(t, "node", rig.StartOptions{}), began: time.Now()}
+		first := c.do(0, act{kind: "put", key: "a", value: "x"}).rev
+		c.do(1, act{kind: "update", key: "a", value: "y", at: first})
+		c.do(2, act{kind: "update", key: "a", value: "z", at: first})
+		if got := linear(t, c.history); got != porcupine.Illegal {
+			t.Errorf("a bucket without a condition: %v", got)
+		}
+	})
 }

@@ -255,34 +255,34 @@ func (o outpacing) Info(ctx context.Context) (kv.LogInfo, error) {
 
 // The scope is never quiet for a round trip, and each batch ends outside it. The fold must still prove that it has whole batches.
 func TestABusyScopeShowsBatchesWithoutGivingUp(t *testing.T) {
-	t.Parallel()
-	ctx, server := testkit.Context(t), natstest.New(t)
-	nc, err := server.Connect()
-	bucket := bucketOn(t, nc, err, natskv.BucketConfig{})
-	var mu sync.Mutex
-	b := bank{bucket: bucket, r: rand.New(rand.NewPCG(1, 0)), endsOutside: true}
-	transfer := func() (runtime.Revision, error) {
-		mu.Lock()
-		defer mu.Unlock()
-		return b.transfer(ctx)
-	}
-	var busy atomic.Bool
-	defer busy.Store(false)
-	tb, _ := audited(t, outpacing{bucket, func() {
-		if busy.Load() {
-			_, _ = transfer() // fails only once the test has ended
+	natstest.Virtual(t, func(t *testing.T) {
+		ctx, server := testkit.Context(t), natstest.New(t)
+		nc, err := server.Connect()
+		bucket := bucketOn(t, nc, err, natskv.BucketConfig{})
+		free := make(chan *bank, 1) // not a mutex, which would stop the time
+		free <- &bank{bucket: bucket, r: rand.New(rand.NewPCG(1, 0)), endsOutside: true}
+		transfer := func() (runtime.Revision, error) {
+			b := <-free
+			defer func() { free <- b }()
+			return b.transfer(ctx)
 		}
-	}}, true)
-	busy.Store(true)
-	for range 10 {
-		rev, err := transfer()
-		if err == nil {
-			err = tb.Fold.WaitApplied(ctx, runtime.Seq(rev.Seq()-1))
+		var busy atomic.Bool
+		defer busy.Store(false)
+		tb, _ := audited(t, outpacing{bucket, func() {
+			if busy.Load() {
+				time.Sleep(10 * time.Millisecond) // the round trip
+				_, _ = transfer()                 // fails only once the test has ended
+			}
+		}}, true)
+		busy.Store(true)
+		for range 10 {
+			rev, err := transfer()
+			if err == nil {
+				err = tb.Fold.WaitApplied(ctx, runtime.Seq(rev.Seq()-1))
+			}
+			testkit.Must(t, err)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
+	})
 }
 
 // A stream without atomic publish may store a message with the headers of a batch that never ends.

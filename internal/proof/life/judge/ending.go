@@ -151,6 +151,9 @@ const pendingAudit = "FoldAuditPending"
 // tooSmall is what the registry's cleaners show for an hour once its markers have outgrown it, which they are meant to do.
 const tooSmall = "FoldSideFailing: size"
 
+// diskLow is what every node shows on a machine whose own disk is nearly full.
+const diskLow = "FoldDiskLow"
+
 // auditFaults checks that each pending audit is of the kind that is normal after an absence.
 func (e Ending) auditFaults() (faults []string) {
 	for _, n := range e.Nodes {
@@ -191,6 +194,9 @@ func (e Ending) fleetFaults() (faults []string) {
 
 // leftBehind reports whether a node rightly shows a problem after the last event.
 func (e Ending) leftBehind(problem, bucket, node string) bool {
+	if problem == diskLow {
+		return true
+	}
 	if problem == pendingAudit {
 		return slices.ContainsFunc(e.Nodes, func(n record.State) bool { return n.Node == node && n.Audits[bucket].Failed })
 	}

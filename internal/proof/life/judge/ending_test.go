@@ -28,7 +28,7 @@ func goodEnding() Ending {
 			Audits:     map[string]record.Audit{record.Edge: {Reasons: "markers", Failed: true}},
 		}},
 		Fleets: map[string][]Member{
-			record.Edge:    {{Name: "n", Problems: []string{pendingAudit}}},
+			record.Edge:    {{Name: "n", Problems: []string{pendingAudit, diskLow}}},
 			record.Tunnels: {{Name: "n"}},
 		},
 		Leaders: []string{"n"},

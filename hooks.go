@@ -92,7 +92,8 @@ func AfterFirstPass(f func(context.Context) error) ReconcileOption { return runt
 // A function that keeps asking for less than 10 ms is slowed down and shown like one that fails.
 func CallAgainAfter(d time.Duration) error { return runtime.CallAgainAfter(d) }
 
-// Reject returns the error with which an apply hook refuses the value of one event, and lets the node go on.
+// Reject returns the error with which a function of [Follow] or [Hooks] refuses the value of one event, and lets the
+// node go on. errors.Join refuses several at once. An event whose New is nil can't be refused.
 func Reject[K Key, V proto.Message](e Event[K, V], why error) error {
 	return runtime.Reject(e, why)
 }
@@ -100,7 +101,10 @@ func Reject[K Key, V proto.Message](e Event[K, V], why error) error {
 // RejectRecord returns the error with which a projection's apply refuses its record, and lets the node go on.
 func RejectRecord(why error) error { return runtime.RejectRecord(why) }
 
-// Hooks sets the functions that follow a table; either may be nil. load is called once, during Open, with the rows on disk.
+// Hooks is the lower form of [Follow], for one table. Use Follow for state in memory: apply here does not get the rows
+// that were stored before a restart.
+//
+// Either function may be nil. load is called once, during Open, with the rows on disk.
 // apply is called with the events of each commit, before it and at least once. If it fails, it is called again; to refuse
 // one row and go on, return [Reject]. A write with apply's context does not wait for any node. Both hooks can run
 // before Open has returned the DB.

@@ -27,6 +27,7 @@ type recovery struct {
 	// log is the bucket's state, if it was asked for and NATS has answered. The fold then catches up before Start returns.
 	log *kv.LogInfo
 	// ahead has the revisions of the values that Load hooks got from the bucket, by key. It is 0 for a removed row.
+	// It is 0 too for a row that the functions of Follow went without.
 	ahead map[string]uint64
 	// waited is the time that NATS took to answer.
 	waited time.Duration
@@ -87,7 +88,7 @@ func (b *Builder) runLoad(ctx context.Context, t *table, timer *follower.CallTim
 	}
 	defer func() { _ = snap.Close() }()
 	if b.recovery.plan.GuardLoad && b.recovery.log != nil {
-		if ops, err := b.corrections(ctx, t, snap); err == nil {
+		if ops, err := b.corrections(ctx, t, snap, b.recovery.ahead); err == nil {
 			return t.callLoad(ctx, projection.Overlay(snap, ops), timer)
 		}
 	}
@@ -95,7 +96,7 @@ func (b *Builder) runLoad(ctx context.Context, t *table, timer *follower.CallTim
 	if failure == nil || !b.recovery.enabled || errors.Is(failure, store.ErrCorrupt) || !b.reachLog(ctx, badrow.StartLimit) {
 		return failure
 	}
-	ops, err := b.corrections(ctx, t, snap)
+	ops, err := b.corrections(ctx, t, snap, b.recovery.ahead)
 	if err != nil {
 		return errors.Join(failure, fmt.Errorf("read newer rows from the bucket: %w", err))
 	}
@@ -113,7 +114,7 @@ func (t *table) callLoad(ctx context.Context, g store.Getter, timer *follower.Ca
 	timer.Start(follower.CallHook)
 	timer.SetTable(t.Name)
 	defer timer.Stop()
-	err := t.callHook(0, 0, func() error { return t.hooks.load(ctx, rows) })
+	err := callHook(t.Name, 0, 0, func() error { return t.hooks.load(ctx, rows) })
 	if e, ok := errors.AsType[*HookError](err); ok {
 		e.load, e.Err = true, t.scrubLoad(ctx, g, e.Err)
 		if key := rows.leftAt.Load(); key != nil {
@@ -155,7 +156,10 @@ func (b *Builder) mayAdopt() bool {
 }
 
 // corrections returns the ops that give a table's rows in snap the bucket's current values.
-func (b *Builder) corrections(ctx context.Context, t *table, snap store.Snapshot) (ops []store.Op, _ error) {
+// It adds their revisions to newer, in the form of recovery.ahead.
+func (b *Builder) corrections(
+	ctx context.Context, t *table, snap store.Snapshot, newer map[string]uint64,
+) (ops []store.Op, _ error) {
 	described, err := b.describeTable(t, snap)
 	if err != nil {
 		return nil, err
@@ -170,10 +174,10 @@ func (b *Builder) corrections(ctx context.Context, t *table, snap store.Snapshot
 		switch {
 		case u.Op == OpPut && t.accepts(u):
 			ops = append(ops, store.Op{Key: key, Value: store.AppendRecord(nil, u)})
-			b.recovery.ahead[u.Key] = u.Version.Seq()
+			newer[u.Key] = u.Version.Seq()
 		case u.Op != OpPut || t.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW:
 			ops = append(ops, store.Op{Key: key, Delete: true})
-			b.recovery.ahead[u.Key] = 0
+			newer[u.Key] = 0
 		}
 		if described.After > 0 && u.Version.Seq() <= described.After { // no watch delivers this change
 			b.recovery.plan.Audit = true
@@ -221,7 +225,7 @@ func (r *recovery) checkAhead(ctx context.Context, f *Fold) error {
 		return nil
 	}
 	if s := f.Status(); !s.Hydrated {
-		return fmt.Errorf("the Load hook got newer rows than the store has, and the store has not caught up: %s", s.progress())
+		return fmt.Errorf("a hook needs the bucket's newer rows, and the store has not caught up: %s", s.progress())
 	}
 	for rej, err := range f.Rejected(context.WithoutCancel(ctx)) {
 		if err != nil {

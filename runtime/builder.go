@@ -35,6 +35,7 @@ type Builder struct {
 	started  bool
 	errs     []error
 	recovery recovery
+	sink     *tableSink // set by open
 	// createBucket creates the bucket again, or is nil if the fold may not.
 	createBucket func(context.Context) error
 	// refoldRows is the number of rows that a migration checks per batch.
@@ -99,6 +100,9 @@ func (b *Builder) register(d *desc, opts []TableOption) (*view, error) {
 	if of := o.hooks.types; of.key != nil && of != d.types {
 		return nil, fmt.Errorf("register table %s: hooks belong to another table: %T", c.Name, of.value)
 	}
+	if len(o.followers) > 0 && (o.hooks.load != nil || o.hooks.apply != nil) {
+		return nil, fmt.Errorf("table %s has both Hooks and Follow; use a second Follow in place of Hooks", c.Name)
+	}
 	if isNil(o.validator) {
 		o.validator = b.o.Validator
 	}
@@ -109,6 +113,7 @@ func (b *Builder) register(d *desc, opts []TableOption) (*view, error) {
 		return nil, fmt.Errorf("register table %s: its validator: %w", c.Name, err)
 	}
 	t := &table{codec: *c, position: len(b.tables), owns: c.Schema.Matches, hooks: o.hooks, derivations: o.derivations}
+	t.desc, t.followers = d, o.followers
 	t.Table = c.WithLogger(b.o.Logger)
 	if t.indexes, err = index.Compile(t.Table, &t.codec); err != nil {
 		return nil, fmt.Errorf("register table %s: %w", c.Name, err)
@@ -179,7 +184,7 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 }
 
 func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
-	defer b.releaseDerivations(&err)
+	defer b.undoFailedStart(&err)
 	f, err := b.open(ctx)
 	if err == nil {
 		err = f.findOwned()
@@ -207,11 +212,23 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 	return f, nil
 }
 
+// undoFailedStart releases what a start has taken, if it has failed with *err.
+func (b *Builder) undoFailedStart(err *error) {
+	if *err == nil {
+		return
+	}
+	b.releaseDerivations()
+	if b.sink != nil {
+		b.sink.endFollowContext()
+	}
+}
+
 // open returns a fold that is ready to begin.
 func (b *Builder) open(ctx context.Context) (*Fold, error) {
 	b.started = true
 	f := &Fold{store: b.store, bucket: b.name, source: b.bucket, o: b.o}
 	f.sink = newTableSink(b.tables, b.store, b.o.Events)
+	b.sink = f.sink
 	f.sink.attempt.omitFirst = b.recovery.plan.GuardApply && b.recovery.log != nil
 	f.sink.log = b.o.Logger.With("bucket", f.bucket)
 	f.sink.timers = follower.NewWatchdog(cmp.Or(b.o.StuckAfter, DefaultStuckAfter), f.sink.log)

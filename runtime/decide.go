@@ -194,7 +194,7 @@ func (t *trial) changes(ctx context.Context, in projection.Trial) (ops []store.O
 		u.UnixNano = in.RowTime
 		op, change := store.Op{Key: store.AppendKey(nil, store.SpaceData, u.Key), Delete: u.Op != kv.OpPut}, rowcodec.RowChange{Key: u.Key}
 		if !op.Delete {
-			op.Value, change.After = store.AppendRecord(nil, &u), rowcodec.RowOf(&u, nil)
+			op.Value, change.After = store.AppendRecord(nil, &u), rowcodec.RowOf(&u)
 		}
 		ops = append(ops, op)
 		table := t.sink.table(u.Key)

@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/row/secret"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // Reject returns the error with which an Apply hook refuses the value of one of its events. The update becomes a Rejection
@@ -21,6 +22,7 @@ import (
 //
 // The error may be wrapped, and errors.Join refuses several events at once. Joined with any other error it fails the batch.
 // Only an OpPut can be refused: any other event is left out of the next call, but is applied to the table, with a warning.
+// From a function of Follow that is a failure instead, since the function would keep a row that is gone.
 func Reject[K Key, V proto.Message](e Event[K, V], err error) error {
 	rej := &Rejection{Code: Hook, Key: KeyString(e.Key), Revision: e.Rev.seq, Err: secret.Scrub(err, e.New)}
 	return &rejectedEvent{rej: rej, run: e.old, at: e.at, put: e.Op == OpPut}
@@ -69,11 +71,24 @@ type redelivery struct {
 	rejected []*Rejection // by event
 	skip     []bool       // by event: not delivered again
 	removals int          // rejected events that were not puts
+
+	described []badrow.Event
+	// These are only for Follow.
+	chains   badrow.Chains
+	restated map[int]restatement // by event
 }
 
-func newRedelivery(h *hookRun, log *slog.Logger) *redelivery {
-	return &redelivery{hookRun: h, log: log, rejected: make([]*Rejection, len(h.events)), skip: make([]bool, len(h.events))}
+func newRedelivery(h *hookRun, described []badrow.Event, log *slog.Logger) *redelivery {
+	r := &redelivery{hookRun: h, log: log, described: described}
+	r.rejected, r.skip = make([]*Rejection, len(h.events)), make([]bool, len(h.events))
+	if h.follows() {
+		r.chains, r.restated = badrow.Link(described), map[int]restatement{}
+	}
+	return r
 }
+
+// leavesOut reports whether the hook goes without the event at a position.
+func (r *redelivery) leavesOut(at int) bool { return r.skip[at] || r.omits(at) }
 
 // run takes the rejections of the first call, delivers the rest, and then marks the rejected updates in the batches. On an
 // error it leaves them unchanged.
@@ -88,22 +103,38 @@ func (r *redelivery) run(ctx context.Context, batches []*follower.Batch, first [
 // mark records the rejections in the batches, and removes their events.
 func (r *redelivery) mark(batches []*follower.Batch) {
 	if r.removals > 0 {
-		r.log.Warn("fold: hook rejected events that are not puts; they are applied", "table", r.t.Name, "events", r.removals)
+		r.log.Warn("fold: hook rejected events that are not puts; they are applied",
+			"table", r.name, "events", r.removals)
 	}
-	rest := r.rejected
+	byUpdate := map[*kv.Update]*Rejection{}
+	for i, rej := range r.rejected {
+		if rej != nil {
+			byUpdate[r.origins[i].u] = rej
+		}
+	}
 	for _, b := range batches {
-		n := len(r.t.partOf(b).events)
-		r.t.rejectEvents(b, func(i int, _ *rowEvent) *Rejection { return rest[i] })
-		rest = rest[n:]
+		for _, t := range r.tables {
+			t.rejectEvents(b, func(e *rowEvent) *Rejection { return byUpdate[&b.Updates[e.at]] })
+		}
 	}
 }
 
 // deliver calls the hook with the events from lo up to hi.
-func (r *redelivery) deliver(ctx context.Context, lo, hi int) error {
+func (r *redelivery) deliver(ctx context.Context, lo, hi int) (err error) {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	err := r.apply(ctx, slices.DeleteFunc(slices.Clone(r.events[lo:hi]), func(e rawEvent) bool { return r.skip[e.at] || r.omits(int(e.at)) }))
+	events := make([]rawEvent, 0, hi-lo)
+	for at := lo; at < hi; at++ {
+		if !r.leavesOut(at) {
+			events = append(events, r.events[at])
+		} else if r.follows() {
+			if events, err = r.appendRestatement(events, at); err != nil {
+				return err
+			}
+		}
+	}
+	err = r.apply(ctx, events)
 	if rejected := rejectionsIn(err); rejected != nil {
 		return r.again(ctx, lo, hi, rejected)
 	}
@@ -113,9 +144,8 @@ func (r *redelivery) deliver(ctx context.Context, lo, hi int) error {
 // again takes the rejections of a call with the events from lo up to hi, and delivers what is left of those.
 func (r *redelivery) again(ctx context.Context, lo, hi int, rejected []*rejectedEvent) error {
 	for _, e := range rejected {
-		if e.run != r.hookRun || e.at < lo || e.at >= hi || r.taken(e) {
-			return &HookError{Table: r.t.Name, First: e.rej.Revision, Last: e.rej.Revision,
-				Err: fmt.Errorf("rejected an event that was not passed to this call: %w", e.rej)}
+		if err := r.checkRejection(e, lo, hi); err != nil {
+			return &HookError{Table: r.name, First: e.rej.Revision, Last: e.rej.Revision, Err: err}
 		}
 	}
 	for _, e := range rejected {
@@ -123,8 +153,7 @@ func (r *redelivery) again(ctx context.Context, lo, hi int, rejected []*rejected
 			return err
 		}
 	}
-	if hi-lo > redeliverWhole {
-		mid := (lo + hi) / 2
+	if mid, ok := r.middle(lo, hi); ok {
 		if err := r.deliver(ctx, lo, mid); err != nil {
 			return err
 		}
@@ -133,7 +162,33 @@ func (r *redelivery) again(ctx context.Context, lo, hi int, rejected []*rejected
 	return r.deliver(ctx, lo, hi)
 }
 
+// middle returns where to divide the events from lo up to hi, or false if they go into one call.
+func (r *redelivery) middle(lo, hi int) (int, bool) {
+	switch {
+	case hi-lo <= redeliverWhole:
+		return 0, false
+	case r.follows():
+		return r.chains.Middle(r.described, r.omit, lo, hi)
+	}
+	return (lo + hi) / 2, true
+}
+
+// checkRejection returns an error unless a call with the events from lo up to hi may reject e.
+func (r *redelivery) checkRejection(e *rejectedEvent, lo, hi int) error {
+	switch {
+	case e.run != r.hookRun || e.at < lo || e.at >= hi || r.taken(e):
+		return fmt.Errorf("rejected an event that was not passed to this call: %w", e.rej)
+	case r.follows() && !e.put && !r.leavesOut(e.at):
+		return fmt.Errorf("rejected the delete of key %q; handle a nil Event.New before you check the row", e.rej.Key)
+	}
+	return nil
+}
+
+// taken reports whether the rejection has had its effect.
 func (r *redelivery) taken(e *rejectedEvent) bool {
+	if s, ok := r.restated[e.at]; ok {
+		return s.refused
+	}
 	return r.skip[e.at] || e.put && r.rejected[e.at] != nil
 }
 
@@ -142,18 +197,22 @@ func (r *redelivery) take(e *rejectedEvent) error {
 	if r.taken(e) {
 		return nil
 	}
+	if s, ok := r.restated[e.at]; ok {
+		r.restated[e.at] = restatement{from: s.from, refused: true}
+		return nil
+	}
 	if !e.put {
 		r.skip[e.at] = true
 		r.removals++
 		return nil
 	}
-	rej := *e.rej
-	rej.Table, rej.Err = r.t.Name, r.scrub(rej.Err, r.events[e.at])
+	t, rej := r.origins[e.at].t, *e.rej
+	rej.Table, rej.Err = t.Name, r.scrub(rej.Err, r.events[e.at])
 	r.rejected[e.at] = &rej
-	switch r.t.Schema.OnReject {
-	case foldv1.OnReject_ON_REJECT_HALT:
+	switch onReject := t.Schema.OnReject; {
+	case onReject == foldv1.OnReject_ON_REJECT_HALT && !r.loading: // a stored row is only hidden
 		return &HaltError{Rejection: &rej}
-	case foldv1.OnReject_ON_REJECT_DROP_ROW:
+	case onReject == foldv1.OnReject_ON_REJECT_DROP_ROW && !r.loading:
 		r.events[e.at].op, r.events[e.at].value = OpDelete, nil
 	default:
 		r.events[e.at].op = 0 // Old ignores it
@@ -169,7 +228,7 @@ var errReplaced = errors.New("the Apply hook failed, and the bucket has replaced
 type hookAttempt struct {
 	failures int
 	log      follower.Asker
-	searches map[*table]*badrow.Search // of the tables whose hook fails
+	searches map[*hook]*badrow.Search // of the hooks that fail
 	// omitFirst is badrow.Attempt.OmitFirst, until the fold is hydrated.
 	omitFirst bool
 }
@@ -186,15 +245,15 @@ func (a *hookAttempt) searching() bool { return a.failures >= badrow.SearchAfter
 // search passes the events of r to a hook that keeps failing. It goes on without those that have been replaced, or returns an error
 // that names the key.
 func (k *tableSink) search(ctx context.Context, r *redelivery, batches []*follower.Batch) error {
-	t, timer := r.t, &k.timers.Worker
+	timer := &k.timers.Worker
 	if k.attempt.searches == nil {
-		k.attempt.searches = map[*table]*badrow.Search{}
+		k.attempt.searches = map[*hook]*badrow.Search{}
 	}
-	if k.attempt.searches[t] == nil {
-		k.attempt.searches[t] = new(badrow.Search)
+	if k.attempt.searches[r.hook] == nil {
+		k.attempt.searches[r.hook] = new(badrow.Search)
 	}
-	result := k.attempt.searches[t].Run(badrow.Attempt{
-		Events: t.searchEvents(batches, k.hydrated.Load()), Failures: k.attempt.failures, OmitFirst: k.attempt.omitFirst,
+	result := k.attempt.searches[r.hook].Run(badrow.Attempt{
+		Events: r.described, Failures: k.attempt.failures, OmitFirst: k.attempt.omitFirst,
 		Call: func(lo, hi int, omit []bool) error {
 			timer.Restart()
 			r.omit = omit
@@ -205,7 +264,7 @@ func (k *tableSink) search(ctx context.Context, r *redelivery, batches []*follow
 			timer.Stop() // a slow server is no stuck hook
 			replaced := k.attempt.log.Replaced(events)
 			timer.Start(follower.CallHook)
-			timer.SetTable(t.Name)
+			timer.SetTable(r.name)
 			return replaced
 		},
 	})
@@ -216,41 +275,46 @@ func (k *tableSink) search(ctx context.Context, r *redelivery, batches []*follow
 	if err := r.deliverLastRemovals(ctx, result.Omitted); err != nil {
 		return err
 	}
-	delete(k.attempt.searches, t)
-	r.rejectOmitted(result.Omitted)
+	delete(k.attempt.searches, r.hook)
+	r.rejectOmitted(result.Omitted, errReplaced)
 	r.mark(batches)
 	return nil
 }
 
-// searchEvents describes the table's events in the batches.
-func (t *table) searchEvents(batches []*follower.Batch, live bool) (all []badrow.Event) {
+// describe returns the events as package badrow needs them.
+func (h *hookRun) describe(batches []*follower.Batch, live bool) []badrow.Event {
 	type atomicBatch struct{ messages, wholeAt int }
+	all := make([]badrow.Event, len(h.events))
+	end := 0
 	for _, b := range batches {
-		events := t.partOf(b).events
-		from, end := len(all), len(all)+len(events)
+		from := end
 		atomic := map[uint64]atomicBatch{} // by the revision before the first message
 		for i := range b.Updates {
-			if u := &b.Updates[i]; u.BatchSeq != 0 {
+			u := &b.Updates[i]
+			if end < len(all) && h.origins[end].u == u {
+				end++
+			}
+			if u.BatchSeq != 0 {
 				id := u.Version.Seq() - uint64(u.BatchSeq)
 				atomic[id] = atomicBatch{messages: atomic[id].messages + 1}
 			}
 		}
-		all = slices.Grow(all, len(events))[:end]
-		for i, e := range slices.Backward(events) {
-			u := &b.Updates[e.at]
-			all[from+i] = badrow.Event{
-				Key: u.Key, Revision: u.Version.Seq(), UnixNano: u.UnixNano, Put: e.op == OpPut, Removes: e.op != OpPut && t.changesRow(e.op),
+		for i := end - 1; i >= from; i-- {
+			t, u, op := h.origins[i].t, h.origins[i].u, h.events[i].op
+			all[i] = badrow.Event{
+				Key: u.Key, Revision: u.Version.Seq(), UnixNano: u.UnixNano,
+				Put: op == OpPut, Removes: op != OpPut && t.changesRow(op),
 			}
 			if u.BatchSeq == 0 {
 				continue
 			}
 			id := u.Version.Seq() - uint64(u.BatchSeq)
 			a := atomic[id]
-			a.wholeAt = max(a.wholeAt, from+i+1)
+			a.wholeAt = max(a.wholeAt, i+1)
 			if live && a.messages < int(max(u.BatchLen, u.BatchSeq)) { // a row was overwritten, and its newer value follows in b
 				a.wholeAt = end
 			}
-			atomic[id], all[from+i].WholeAt = a, a.wholeAt
+			atomic[id], all[i].WholeAt = a, a.wholeAt
 		}
 	}
 	return all
@@ -263,21 +327,30 @@ func (r *redelivery) nameKeys(err error, failing []int) {
 		return
 	}
 	keys := make([]string, len(failing))
+	var tables []*table
 	for j, i := range failing {
-		keys[j] = r.keys[i]
+		keys[j] = r.origins[i].u.Key
+		if t := r.origins[i].t; !slices.Contains(tables, t) {
+			tables = append(tables, t)
+		}
 	}
+	e.Table = joinNames(tables)
 	e.First, e.Last, e.keys = r.events[failing[0]].seq, r.events[failing[len(failing)-1]].seq, &keys
 	e.removal = len(failing) == 1 && r.events[failing[0]].op != OpPut
 }
 
 // deliverLastRemovals calls the hook with each omitted removal whose successors it has rejected. It would keep the row otherwise.
 func (r *redelivery) deliverLastRemovals(ctx context.Context, omitted []bool) error {
+	if r.follows() { // deliver has restated those rows
+		return nil
+	}
 	done := map[string]bool{} // the keys of which the hook has a later change
 	for i, e := range slices.Backward(r.events) {
-		if done[r.keys[i]] || !r.t.changesRow(e.op) || omitted[i] && e.op == OpPut {
+		t, key := r.origins[i].t, r.origins[i].u.Key
+		if done[key] || !t.changesRow(e.op) || omitted[i] && e.op == OpPut {
 			continue
 		}
-		done[r.keys[i]] = true
+		done[key] = true
 		if !omitted[i] {
 			continue
 		}
@@ -291,18 +364,20 @@ func (r *redelivery) deliverLastRemovals(ctx context.Context, omitted []bool) er
 }
 
 // rejectOmitted rejects the puts that the hook did not get, so that no reader sees them. Other events are applied to the table.
-func (r *redelivery) rejectOmitted(omitted []bool) {
+func (r *redelivery) rejectOmitted(omitted []bool, why error) {
 	n := 0
 	for i := range r.events {
 		if !omitted[i] {
 			continue
 		}
 		n++
-		if e := &r.events[i]; e.op == OpPut {
-			r.rejected[i] = &Rejection{Code: Hook, Table: r.t.Name, Key: r.keys[i], Revision: e.seq, Err: errReplaced}
+		if e, o := &r.events[i], r.origins[i]; e.op == OpPut {
+			r.rejected[i] = &Rejection{Code: Hook, Table: o.t.Name, Key: o.u.Key, Revision: e.seq, Err: why}
 		}
 	}
 	if n > 0 {
-		r.log.Info("fold: going on without updates that the bucket has replaced", "table", r.t.Name, "updates", n, "first_key", r.keys[slices.Index(omitted, true)])
+		first := r.origins[slices.Index(omitted, true)]
+		r.log.Info("fold: going on without updates that the bucket has replaced",
+			"table", first.t.Name, "updates", n, "first_key", first.u.Key)
 	}
 }

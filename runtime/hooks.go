@@ -7,6 +7,7 @@ import (
 	"iter"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -26,48 +27,110 @@ type rawHooks struct {
 func (h *rawHooks) applyTable(o *tableOptions) { o.hooks = *h }
 
 // callHook calls f, and returns its error or panic as a *HookError.
-func (t *table) callHook(first, last uint64, f func() error) (err error) {
+func callHook(table string, first, last uint64, f func() error) (err error) {
 	defer func() {
 		p := recover()
 		if p != nil {
 			err = fmt.Errorf("%v\n%s", p, debug.Stack())
 		}
 		if err != nil {
-			err = &HookError{Table: t.Name, First: first, Last: last, Panicked: p != nil, Err: err}
+			err = &HookError{Table: table, First: first, Last: last, Panicked: p != nil, Err: err}
 		}
 	}()
 	return f()
 }
 
-// hookRun passes a table's events of one commit to its Apply hook.
+// hook is what gets the events of a commit: the Apply hook of one table, or all functions of Follow.
+type hook struct {
+	name      string // of its tables
+	tables    []*table
+	followers []*followFunc // nil for an Apply hook
+}
+
+func (h *hook) follows() bool { return h.followers != nil }
+
+// hasHook reports whether the user's code gets the table's events before their commit.
+func (t *table) hasHook() bool { return t.hooks.apply != nil || len(t.followers) > 0 }
+
+func joinNames(tables []*table) string {
+	names := make([]string, len(tables))
+	for i, t := range tables {
+		names[i] = t.Name
+	}
+	return strings.Join(names, ", ")
+}
+
+// hookRun passes the events of one commit to a hook.
 type hookRun struct {
-	t      *table
-	events []rawEvent
-	keys   []string // the NATS keys of events
-	prev   []int    // by event: the previous event of the same key, or -1; computed on first use
-	omit   []bool   // by event: the hook does not get it, since it has been replaced; may be nil
+	*hook
+	events  []rawEvent
+	origins []origin // by event
+	prev    []int    // by event: the previous event of the same key, or -1; computed on first use
+	omit    []bool   // by event: the hook does not get it, since it has been replaced; may be nil
+	loading bool     // the events are stored rows, during the start
+}
+
+// origin is the table and the update of an event.
+type origin struct {
+	t *table
+	u *kv.Update
+}
+
+func newHookRun(h *hook, events int) *hookRun {
+	return &hookRun{hook: h, events: make([]rawEvent, 0, events), origins: make([]origin, 0, events)}
 }
 
 func (h *hookRun) omits(at int) bool { return h.omit != nil && h.omit[at] }
 
-// runHook calls the Apply hook if the batches have events of the table.
-func (k *tableSink) runHook(ctx context.Context, t *table, batches []*follower.Batch) error {
-	n, hydrating := t.countEvents(batches), !k.hydrated.Load()
+// add appends an event. A function of Follow gets only those that change a row, and each removal as a delete.
+func (h *hookRun) add(t *table, u *kv.Update, e *rowEvent, hydrating bool) {
+	op := e.op
+	if h.follows() && op != OpPut {
+		if !t.changesRow(op) {
+			return
+		}
+		op = OpDelete
+	}
+	ev := newRawEvent(u, op, e.key, e.value)
+	ev.old, ev.at, ev.hydrating = h, int32(len(h.events)), hydrating
+	h.events, h.origins = append(h.events, ev), append(h.origins, origin{t, u})
+}
+
+// addBatch appends the events of the hook's tables in b, in the order of their updates.
+func (h *hookRun) addBatch(b *follower.Batch, hydrating bool) {
+	rest := make([][]rowEvent, 0, 4) // by table
+	for _, t := range h.tables {
+		rest = append(rest, t.partOf(b).events)
+	}
+	for at := range b.Updates {
+		for i, events := range rest {
+			if len(events) > 0 && int(events[0].at) == at {
+				h.add(h.tables[i], &b.Updates[at], &events[0], hydrating)
+				rest[i] = events[1:]
+			}
+		}
+	}
+}
+
+// runHook calls a hook if the batches have events for it.
+func (k *tableSink) runHook(ctx context.Context, hook *hook, batches []*follower.Batch) error {
+	n := 0
+	for _, t := range hook.tables {
+		n += t.countEvents(batches)
+	}
 	if n == 0 {
 		return nil
 	}
-	h := &hookRun{t: t, events: make([]rawEvent, 0, n), keys: make([]string, 0, n)}
-	for u, e := range t.events(batches) {
-		ev := newRawEvent(u, e.op, e.key, e.value)
-		ev.old, ev.at, ev.hydrating = h, int32(len(h.events)), hydrating
-		h.events, h.keys = append(h.events, ev), append(h.keys, u.Key)
+	h, live := newHookRun(hook, n), k.hydrated.Load()
+	for _, b := range batches {
+		h.addBatch(b, !live)
 	}
 	if k.attempt.searching() {
-		return k.search(ctx, newRedelivery(h, k.log), batches)
+		return k.search(ctx, newRedelivery(h, h.describe(batches, live), k.log), batches)
 	}
 	err := h.apply(ctx, h.events)
 	if rejected := rejectionsIn(err); rejected != nil {
-		return newRedelivery(h, k.log).run(ctx, batches, rejected)
+		return newRedelivery(h, h.describe(batches, live), k.log).run(ctx, batches, rejected)
 	}
 	return err
 }
@@ -76,37 +139,52 @@ func (h *hookRun) apply(ctx context.Context, events []rawEvent) error {
 	if len(events) == 0 {
 		return nil
 	}
-	err := h.t.callHook(events[0].seq, events[len(events)-1].seq, func() error { return h.t.hooks.apply(ctx, events) })
+	first, last := h.origins[events[0].at].u, h.origins[events[len(events)-1].at].u
+	err := callHook(h.name, first.Version.Seq(), last.Version.Seq(), func() error { return h.call(ctx, events) })
 	if e, ok := errors.AsType[*HookError](err); ok && rejectionsIn(err) == nil {
 		e.Err = h.scrub(e.Err, events...)
 	}
 	return err
 }
 
+// call calls the user's code.
+func (h *hookRun) call(ctx context.Context, events []rawEvent) error {
+	if !h.follows() {
+		return h.tables[0].hooks.apply(ctx, events)
+	}
+	for _, f := range h.followers {
+		if err := f.call(ctx, h, events); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (h *hookRun) oldOf(at int) (proto.Message, error) {
 	if h.prev == nil {
-		after := make(map[string]int, len(h.keys)) // one past the key's latest event
-		for i, key := range h.keys {
-			h.prev, after[key] = append(h.prev, after[key]-1), i+1
+		after := make(map[string]int, len(h.origins)) // one past the key's latest event
+		for i, o := range h.origins {
+			h.prev, after[o.u.Key] = append(h.prev, after[o.u.Key]-1), i+1
 		}
 	}
+	t := h.origins[at].t
 	for i := h.prev[at]; i >= 0; i = h.prev[i] {
-		if e := &h.events[i]; h.t.changesRow(e.op) && !h.omits(i) {
-			m, _ := e.value.(proto.Message)
-			return proto.Clone(m), nil
+		switch op, u := h.events[i].op, h.origins[i].u; {
+		case !t.changesRow(op) || h.omits(i):
+		case op == OpPut: // the hook may have changed that event's message
+			return t.DecodeRecord(u.Key, rowcodec.RowOf(u).Record)
+		default:
+			return nil, nil
 		}
 	}
-	var loader rowcodec.Loader
-	defer loader.Release()
-	row, err := loader.Load(h.t.store, h.keys[at])
-	if err != nil || !row.Exists {
-		return nil, err
-	}
-	return h.t.DecodeRecord(h.keys[at], row.Record)
+	e, err := h.storedEvent(at)
+	m, _ := e.value.(proto.Message)
+	return m, err
 }
 
 // HookError reports a hook that returned an error or panicked.
 type HookError struct {
+	// Table is the table's name. For Follow it lists all followed tables, until the failing row is known.
 	Table string
 	// First and Last are the revisions of the events that it failed on. They are 0 for Load.
 	First, Last uint64
@@ -191,12 +269,11 @@ func mayCorrect(err error, key string, rev uint64) bool {
 // Event is one accepted change of one row.
 type Event[K Key, V proto.Message] struct {
 	// Op says what has happened. A row is gone after OpDelete and after OpPurge, so handle both. After OpAgedOut it is gone
-	// only from a table with ON_AGE_OUT_DROP.
+	// only from a table with ON_AGE_OUT_DROP. A function of Follow gets only OpPut and OpDelete.
 	Op     Op
 	Reason Reason
 	Key    K
-	// New is the row's new value, or nil unless Op is OpPut. It must not be changed: other readers share it, and index entries
-	// are computed from it after the hooks.
+	// New is the row's new value, or nil unless Op is OpPut. Don't change it, since other readers share it.
 	New V
 	Rev Rev[K]
 	// Time is the server's time of the change.

@@ -178,7 +178,7 @@ func (r *recorder) addFormer(batches []*follower.Batch) error {
 func (r *recorder) formerValue(key string, u *kv.Update) (v journal.Value, err error) {
 	if u != nil {
 		if u.Op == OpPut {
-			v = journal.ValueOf(new(rowcodec.RowOf(u, nil)))
+			v = journal.ValueOf(new(rowcodec.RowOf(u)))
 			v.TTL = u.TTL
 		}
 		return v, nil

@@ -206,6 +206,7 @@ type TableOption interface{ applyTable(*tableOptions) }
 type tableOptions struct {
 	resident    bool
 	hooks       rawHooks
+	followers   []*followFunc
 	validator   Validator
 	derivations []*derivation
 }

@@ -155,7 +155,7 @@ func (b *ProjectionBuilder) start(ctx context.Context) (_ *Projection, err error
 	if b.err != nil {
 		return nil, b.err
 	}
-	defer b.b.releaseDerivations(&err)
+	defer b.b.undoFailedStart(&err)
 	if i := slices.IndexFunc(b.o.Tables, func(c TableConfig) bool { return !slices.Contains(b.descs, c.d) }); i >= 0 {
 		return nil, fmt.Errorf("option Tables[%d] is not for a table of this projection", i)
 	}

@@ -24,12 +24,14 @@ import (
 // A rejection belongs to the release that made it. This file has a start judge the stored values again.
 
 // recheck runs a table's scan. That also fills the residents if the table has derived values.
-func (k *tableSink) recheck(ctx context.Context, t *table, scan *migrate.Scan) error {
+// offer is nil unless a function follows the table.
+func (k *tableSink) recheck(ctx context.Context, t *table, scan *migrate.Scan, offer migrate.OfferFunc) error {
 	projected := t.Schema.From != ""
 	j := &storedJudge{t: t, derives: len(t.derivations) > 0 && !projected, timer: &k.timers.Worker}
-	judge := migrate.Judge{Try: j.try, HasHook: t.hooks.apply != nil && !projected}
+	j.decodes = j.derives || offer != nil
+	judge := migrate.Judge{Try: j.try, Offer: offer, HasHook: t.hasHook() && !projected}
 	judge.Rejected = func(stored []byte) {
-		if rej, _ := parseRejection(stored); rej.ofDerivedValue() { // try has encoded it
+		if rej, _ := parseRejection(stored); rej.Code == Hook { // try or offer has encoded it
 			k.reportRejection(t, rej)
 		}
 	}
@@ -40,7 +42,7 @@ func (k *tableSink) recheck(ctx context.Context, t *table, scan *migrate.Scan) e
 	if j.derives {
 		judge.Serve = func(row any) { t.setResident(row.(keyedRow).key, row.(keyedRow).row) }
 	}
-	if len(t.derivations) > 0 {
+	if len(t.derivations) > 0 || offer != nil {
 		j.timer.Start(follower.CallHook)
 		j.timer.SetTable(t.Name)
 		defer j.timer.Stop()
@@ -61,7 +63,7 @@ func (k *tableSink) recheck(ctx context.Context, t *table, scan *migrate.Scan) e
 	return nil
 }
 
-// keyedRow is a row on its way into the residents.
+// keyedRow is a row on its way into the residents, or to a function of Follow.
 type keyedRow struct {
 	key anyKey
 	row *derivedRow
@@ -71,6 +73,7 @@ type keyedRow struct {
 type storedJudge struct {
 	t       *table
 	derives bool
+	decodes bool // try returns a keyedRow for each accepted value
 	timer   *follower.CallTimer
 	scratch sync.Pool
 }
@@ -94,6 +97,9 @@ func (j *storedJudge) try(trial migrate.Trial) (migrate.Result, error) {
 		}
 		t.failedAtStart.Store(true)
 	}
+	if rej == nil && j.decodes {
+		return migrate.Result{Row: keyedRow{key, &derivedRow{message: m}}}, nil
+	}
 	if rej == nil {
 		return migrate.Result{}, nil
 	}
@@ -101,13 +107,13 @@ func (j *storedJudge) try(trial migrate.Trial) (migrate.Result, error) {
 	return migrate.Result{Rejection: stored, ForPattern: rej.forPattern()}, err
 }
 
-// check runs the schema's checks. It returns the decoded value only if j.derives is true.
+// check runs the schema's checks. It returns the decoded value only if j.decodes is true.
 func (j *storedJudge) check(trial migrate.Trial, key anyKey) (m proto.Message, rej *Rejection) {
 	t, u := j.t, trial.Update
 	switch {
 	case trial.Checked:
 		return t.decodeOnly(u, key)
-	case j.derives:
+	case j.decodes:
 		m, rej = t.parse(u, key)
 	default:
 		scratch, ok := j.scratch.Get().(*rowcodec.Scratch)

@@ -97,7 +97,7 @@ const scrubRows = 1024
 
 // scrub hides the secrets of the events' new and old rows in an error of the Apply hook.
 func (h *hookRun) scrub(err error, events ...rawEvent) error {
-	if !h.t.HasSecrets() {
+	if !slices.ContainsFunc(h.tables, (*table).HasSecrets) {
 		return err
 	}
 	var rows []proto.Message

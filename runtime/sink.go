@@ -29,6 +29,11 @@ type tableSink struct {
 	attempt  hookAttempt
 	forHooks []string // during the start: the rejected keys whose values the Apply hooks get again
 
+	hooks  []*hook
+	follow *hook // the last of hooks, or nil if no function follows a table
+	// endFollowContext ends the result of followContext.
+	endFollowContext context.CancelFunc
+
 	commits  sync.Mutex // held from BeginCommit to EndCommit
 	rejected rejectedKeys
 	changes  changeSet
@@ -39,12 +44,19 @@ type tableSink struct {
 func newTableSink(tables []*table, s store.Store, ev Events) *tableSink {
 	k := &tableSink{tables: tables, store: s, events: ev, byToken: map[string][]*table{}}
 	k.stats.unmatched, k.changes.byKey = map[string]uint64{}, map[string]int{}
+	k.endFollowContext = func() {}
 	k.stats.tables = make([]tableStats, len(tables))
 	for _, t := range tables {
 		first := t.Schema.Pattern[0].Literal
 		k.byToken[first] = append(k.byToken[first], t)
 		t.owns = func(key string) bool { return k.table(key) == t }
 		t.gate = new(resident.Gate)
+		if t.hooks.apply != nil {
+			k.hooks = append(k.hooks, &hook{name: t.Name, tables: []*table{t}})
+		}
+	}
+	if k.follow = newFollowHook(tables); k.follow != nil {
+		k.hooks = append(k.hooks, k.follow)
 	}
 	if len(tables) == 1 {
 		k.only = tables[0]
@@ -126,12 +138,9 @@ func (k *tableSink) RunHooks(ctx context.Context, batches []*follower.Batch) err
 	}
 	ctx, returned := withHookCall(ctx, k)
 	defer returned()
-	for _, t := range k.tables {
-		if t.hooks.apply == nil {
-			continue
-		}
-		k.timers.Worker.SetTable(t.Name)
-		if err := k.runHook(ctx, t, batches); err != nil {
+	for _, h := range k.hooks {
+		k.timers.Worker.SetTable(h.name)
+		if err := k.runHook(ctx, h, batches); err != nil {
 			return err
 		}
 	}
@@ -217,8 +226,9 @@ func (k *tableSink) publishResidents(batches []*follower.Batch) {
 	}
 }
 
-// stop ends every Watch with err.
+// stop ends every Watch with err, and the work that functions of Follow began for stored rows.
 func (k *tableSink) stop(err error) {
+	k.endFollowContext()
 	for _, t := range k.tables {
 		t.feed.stop(err)
 	}
@@ -326,7 +336,7 @@ func (s *changeSet) resolve(c *rowcodec.RowChange, t *table, k *keyEvents, keepO
 			t.journal.add(t, &s.links[i], &lastGood, &newest)
 		}
 		if e.op == OpPut {
-			c.After = rowcodec.RowOf(s.links[i].update, e.value)
+			c.After = rowcodec.RowOf(s.links[i].update)
 			lastGood = c.After
 		} else if t.changesRow(e.op) {
 			c.After, lastGood = rowcodec.Row{}, rowcodec.Row{}

@@ -42,8 +42,15 @@ func (b *Builder) checkStore(ctx context.Context, k *tableSink) error {
 	if err := cmp.Or(err, schemaErrors(conflicts)); err != nil {
 		return err
 	}
+	lasting, started := k.followContext(ctx)
+	defer started()
 	for i, t := range b.tables {
-		if err := k.recheck(ctx, t, scans[i]); err != nil {
+		var offer migrate.OfferFunc
+		if len(t.followers) > 0 {
+			start := &followStart{b: b, k: k, t: t}
+			offer = func(rows []migrate.Offered) ([][]byte, error) { return start.offer(lasting, rows) }
+		}
+		if err := k.recheck(ctx, t, scans[i], offer); err != nil {
 			return err
 		}
 	}

@@ -32,6 +32,9 @@ type table struct {
 	indexes  *index.Table // nil if there are none
 	readers  sync.Pool
 
+	desc      *desc
+	followers []*followFunc
+
 	residents *resident.Map   // nil unless Resident
 	lookups   *index.Resident // nil unless Resident with an index that is unique or finds the longest match
 	gate      *resident.Gate  // of residents and lookups
@@ -176,7 +179,7 @@ func (t *table) receive(b *follower.Batch, at int) {
 	}
 	e := rowEvent{at: int32(at), op: u.Op, key: p.keys[p.used]}
 	var rej *Rejection
-	if t.residents != nil || t.hooks.apply != nil {
+	if t.residents != nil || t.hasHook() {
 		p.used++
 		e.value, rej = t.parse(u, e.key)
 		e.unknownEnum = t.HasUnknownEnumName(e.value)
@@ -208,13 +211,13 @@ func (t *table) markRejected(b *follower.Batch, e rowEvent, rej *Rejection) {
 	}
 }
 
-// rejectEvents rejects each of the table's events in b for which why returns a rejection. why gets the event's position too.
-func (t *table) rejectEvents(b *follower.Batch, why func(i int, e *rowEvent) *Rejection) {
+// rejectEvents rejects each of the table's events in b for which why returns a rejection.
+func (t *table) rejectEvents(b *follower.Batch, why func(*rowEvent) *Rejection) {
 	part := t.partOf(b)
 	events := part.events
 	part.events = events[:0]
 	for i := range events {
-		if rej := why(i, &events[i]); rej != nil {
+		if rej := why(&events[i]); rej != nil {
 			t.markRejected(b, events[i], rej)
 		} else {
 			part.events = append(part.events, events[i])

@@ -176,7 +176,7 @@ func (c WatchConfig) committed(commit follower.Commit) {
 // isFatal reports whether retrying hooks that failed with err is pointless.
 func isFatal(err error) bool {
 	var halt *HaltError
-	return errors.As(err, &halt) || errors.Is(err, errParsePanicked)
+	return errors.As(err, &halt) || errors.Is(err, errParsePanicked) || errors.Is(err, errNotFollowed)
 }
 
 // applyHandler is the follower.Handler that calls the user's parse and apply.

@@ -75,12 +75,12 @@ func successors(events []Event) []int {
 }
 
 // cuts returns the positions at which a call may end without dividing an atomic batch, in order. If an event of a batch is
-// omitted, its successor takes its place.
-func cuts(events []Event, next []int, omit []bool) (all []int) {
+// omitted, its successor takes its place. The positions are those after from, where a call can begin.
+func cuts(events []Event, from int, next []int, omit []bool) (all []int) {
 	wholeAt := 0
-	for i := range events {
+	for i := from; i < len(events); i++ {
 		wholeAt = max(wholeAt, events[i].WholeAt)
-		if omit[i] && i < wholeAt {
+		if omit != nil && omit[i] && i < wholeAt {
 			wholeAt = max(wholeAt, next[i]+1)
 		}
 		if i+1 >= wholeAt {

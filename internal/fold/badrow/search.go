@@ -86,7 +86,7 @@ func (r run) retry(err error) error {
 		return err
 	}
 	for from := 0; err != nil; {
-		err = r.halve(from, n, cuts(r.Events, r.next, r.omit), err)
+		err = r.halve(from, n, cuts(r.Events, 0, r.next, r.omit), err)
 		if err == nil || r.Final(err) || !r.omitFailing() {
 			return err
 		}

@@ -22,6 +22,8 @@ const DefaultBatchRows = index.BatchOps / 4
 type Judge struct {
 	// Try checks a value, and then computes its derived values. It is called concurrently. An error ends the scan.
 	Try func(Trial) (Result, error)
+	// Offer, if not nil, gets every value that reads would return, and may still reject it.
+	Offer OfferFunc
 	// Serve, if not nil, is called with the Row of every value that reads return.
 	Serve func(row any)
 	// Rejected is called after the commit that rejects a value which was accepted.
@@ -30,6 +32,21 @@ type Judge struct {
 	Describe func(rejection []byte) string
 	// HasHook is true if a value must pass an Apply hook before it is first served.
 	HasHook bool
+}
+
+// needsRows reports whether the judge must see every row.
+func (j *Judge) needsRows() bool { return j.Serve != nil || j.Offer != nil }
+
+// OfferFunc returns for each row its rejection in the stored form, or nil. An error ends the scan.
+type OfferFunc func(rows []Offered) (rejections [][]byte, err error)
+
+// Offered is a value that Judge.Try has accepted.
+type Offered struct {
+	*kv.Update
+	// Row is that of Try's result.
+	Row any
+	// Dispensable is true if the key has a newer value, and the last run did not serve this one either.
+	Dispensable bool
 }
 
 // Trial is one stored value for Judge.Try.
@@ -81,7 +98,7 @@ func (s *Scan) Run(ctx context.Context, j Judge) (forHook []string, err error) {
 	s.judge = j
 	err = s.run(ctx)
 	s.log()
-	if errors.Is(err, store.ErrCorrupt) && !s.refolds && j.Serve == nil {
+	if errors.Is(err, store.ErrCorrupt) && !s.refolds && !j.needsRows() {
 		s.m.Log.Warn("fold: the store is damaged, so not all of its rows were checked", "table", s.progress.Table, "err", err)
 		return s.forHook, nil // what can be read is still served
 	}
@@ -100,6 +117,9 @@ func (s *Scan) run(ctx context.Context) error {
 		if err := derive.Each(ctx, len(keys), func(i int) { s.decide(&keys[i]) }); err != nil {
 			return err
 		}
+		if err := s.offer(keys); err != nil {
+			return err
+		}
 		if err := s.commit(ctx, keys, next == nil); err != nil {
 			return err
 		}
@@ -116,7 +136,7 @@ func (s *Scan) checksAll() bool { return s.refolds || s.plan.rulesChanged }
 
 // read returns the keys of one commit from a store key on, and the beginning of the next one or nil.
 func (s *Scan) read(ctx context.Context, from []byte) (keys []storedKey, next []byte, err error) {
-	t, all := &s.plan.table, s.checksAll() || s.judge.Serve != nil
+	t, all := &s.plan.table, s.checksAll() || s.judge.needsRows()
 	bounds := store.WithPrefix(layout.RejectionPrefix(t.Codec.Schema.Prefix()))
 	if all {
 		bounds = t.Codec.Bounds(t.Codec.Schema.Prefix())
@@ -220,7 +240,7 @@ func (s *Scan) appendBegin(ctx context.Context, ops []store.Op, last bool) ([]st
 func (s *Scan) report(keys []storedKey) {
 	for i := range keys {
 		k := &keys[i]
-		served := k.verdict == ServeNewest || k.verdict == ServeLastGood
+		served := k.served() != nil
 		if served && s.judge.Serve != nil {
 			s.judge.Serve(k.row)
 		}

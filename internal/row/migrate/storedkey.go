@@ -95,6 +95,47 @@ func (s *Scan) decide(k *storedKey) {
 	k.row = result.Row
 }
 
+// served returns the value that reads return under the verdict, or nil.
+func (k *storedKey) served() *kv.Update {
+	switch k.verdict {
+	case ServeNewest:
+		return k.newest
+	case ServeLastGood:
+		return k.lastGood
+	}
+	return nil
+}
+
+// offer passes the values that would be served to Judge.Offer, and withholds those that it rejects.
+func (s *Scan) offer(keys []storedKey) error {
+	if s.judge.Offer == nil {
+		return nil
+	}
+	offered, rows := make([]*storedKey, 0, len(keys)), make([]Offered, 0, len(keys))
+	for i := range keys {
+		k := &keys[i]
+		if k.err != nil {
+			return k.err
+		}
+		if value := k.served(); value != nil {
+			offered = append(offered, k)
+			rows = append(rows, Offered{Update: value, Row: k.row, Dispensable: k.withheld && value != k.newest})
+		}
+	}
+	rejections, err := s.judge.Offer(rows)
+	for i, rejection := range rejections {
+		if rejection == nil {
+			continue
+		}
+		k := offered[i]
+		if k.served() == k.newest {
+			k.failure = rejection
+		}
+		k.verdict = Withhold // with Judge.HasHook, only a last good value is served
+	}
+	return err
+}
+
 // addChange adds the change of the key's row to b, if there is one. It returns the change of the number of rejected keys.
 // mayWithhold is false for a projection, whose store depends on the stream alone.
 func (k *storedKey) addChange(b *store.Batch, mayWithhold bool) (added int64) {

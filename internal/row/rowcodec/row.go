@@ -27,9 +27,9 @@ type RowChange struct {
 }
 
 // RowOf returns the row that an accepted put creates. It aliases u.Value.
-func RowOf(u *kv.Update, decoded proto.Message) Row {
+func RowOf(u *kv.Update) Row {
 	rec := store.Record{Value: u.Value, ContentType: u.ContentType, Version: u.Version, UnixNano: u.UnixNano}
-	return Row{Record: rec, Exists: true, Message: decoded}
+	return Row{Record: rec, Exists: true}
 }
 
 // PutOf returns the put that a record was made of. It aliases rec.Value.

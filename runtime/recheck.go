@@ -40,7 +40,7 @@ func (k *tableSink) recheck(ctx context.Context, t *table, scan *migrate.Scan, o
 		return firstLine(rej.Error())
 	}
 	if j.derives {
-		judge.Serve = func(row any) { t.setResident(row.(keyedRow).key, row.(keyedRow).row) }
+		judge.Serve = func(row any) { t.addDerived(row.(keyedRow).key, row.(keyedRow).row) }
 	}
 	if len(t.derivations) > 0 || offer != nil {
 		j.timer.Start(follower.CallHook)

@@ -304,6 +304,9 @@ func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batc
 		if t.entries != nil {
 			ops = t.entries.AppendOps(ops, &c)
 		}
+		if t.lookups != nil {
+			s.noteDiffs(t, &s.keys[i], c.Before)
+		}
 		if s.keys[i].rejected {
 			ops = append(ops, acceptedOp(&c))
 		}
@@ -343,6 +346,27 @@ func (s *changeSet) resolve(c *rowcodec.RowChange, t *table, k *keyEvents, keepO
 		}
 	}
 	return nil
+}
+
+// noteDiffs gives each of a key's events its change of the indexes in memory. Those follow from the stored bytes, as
+// the indexes on disk do. Call it right after AppendOps for that key.
+func (s *changeSet) noteDiffs(t *table, k *keyEvents, stored rowcodec.Row) {
+	if k.first >= 0 && k.first == k.last {
+		s.links[k.first].event.diff = new(t.entries.LastDiff())
+		return
+	}
+	c := rowcodec.RowChange{Key: k.key, After: stored}
+	for i := k.first; i >= 0; i = s.links[i].next {
+		e := s.links[i].event
+		if !t.changesRow(e.op) {
+			continue
+		}
+		c.Before, c.After = c.After, rowcodec.Row{}
+		if e.op == OpPut {
+			c.After = rowcodec.RowOf(s.links[i].update)
+		}
+		e.diff = new(t.entries.Diff(&c))
+	}
 }
 
 // eventsOf returns the list of a key. If there is none, it adds one or returns nil.

@@ -88,13 +88,27 @@ func (t *table) load(ctx context.Context, s store.Store) error {
 	if t.residents == nil {
 		return nil
 	}
-	if len(t.derivations) == 0 { // recheck has filled the others
-		if err := t.eachStored(ctx, func(r *reader) { t.setResident(r.key, r.value) }); err != nil {
+	if len(t.derivations) == 0 || t.lookups != nil {
+		if err := t.eachStored(ctx, t.loadResident); err != nil {
 			return fmt.Errorf("load table %s: %w", t.Name, err)
 		}
 	}
 	t.count.Shown.Store(int64(t.residents.Len()))
 	return nil
+}
+
+// loadResident adds a stored row to the residents and their indexes.
+func (t *table) loadResident(r *reader) {
+	hash, e := t.newEntry(t.seed, r.key)
+	e.Value = r.value
+	if len(t.derivations) > 0 { // recheck has added the row, with the message that their functions got
+		e.Value = t.heldAt(hash, r.key)
+	}
+	t.storeResident(hash, e)
+	if t.lookups != nil {
+		key, _ := t.keyText(r.key) // it was parsed from that
+		t.lookups.Load(key, r.value.(proto.Message), index.Row{Key: e.Key, Value: residentMessage(e.Value)})
+	}
 }
 
 // eachStored calls f with each row on disk.
@@ -131,6 +145,7 @@ type rowEvent struct {
 	value       proto.Message // of a put, if the table decodes
 	derived     *derivedRow   // of a put, set before the hooks if the table has derivations
 	old         *oldRow       // set at the commit if a watcher needs it
+	diff        *index.Diff   // set at the commit if the table has indexes in memory
 }
 
 func (p *tableBatch) reset() {
@@ -237,9 +252,9 @@ func (t *table) publishResidents(batches []*follower.Batch, held bool) {
 		switch {
 		case !t.changesRow(e.op):
 		case held || !t.lookups.NeedsGate():
-			t.setResident(e.key, e.held())
+			t.changeResident(e)
 		default:
-			t.gate.Change(func() { t.setResident(e.key, e.held()) })
+			t.gate.Change(func() { t.changeResident(e) })
 		}
 	}
 	t.count.Shown.Store(int64(t.residents.Len()))
@@ -275,17 +290,33 @@ func residentMessage(held any) any {
 	return held
 }
 
-// setResident sets what the residents hold at k, or deletes the row if held is nil.
-func (t *table) setResident(k anyKey, held any) {
+// heldAt is findResident for the goroutine that changes the residents.
+func (t *table) heldAt(hash uint64, k anyKey) any {
+	return t.residents.Find(hash, func(other anyKey) bool { return t.equalKeys(other, k) })
+}
+
+// addDerived adds a stored row with its derived values to the residents. load adds it to their indexes.
+func (t *table) addDerived(k anyKey, row *derivedRow) {
 	hash, e := t.newEntry(t.seed, k)
-	e.Value = held
+	e.Value = row
+	t.storeResident(hash, e)
+}
+
+// changeResident applies a committed event to the residents and their indexes.
+func (t *table) changeResident(event *rowEvent) {
+	hash, e := t.newEntry(t.seed, event.key)
+	e.Value = event.held()
 	if t.lookups != nil {
-		key, _ := t.keyText(k) // k was parsed from it
-		old := t.residents.Find(hash, func(other anyKey) bool { return t.equalKeys(other, k) })
-		t.lookups.Change(key, residentMessage(old), index.Row{Key: e.Key, Value: residentMessage(held)})
+		old := residentMessage(t.heldAt(hash, event.key))
+		t.lookups.Change(*event.diff, old, index.Row{Key: e.Key, Value: residentMessage(e.Value)})
 	}
+	t.storeResident(hash, e)
+}
+
+// storeResident sets a resident row, or deletes it if e.Value is nil.
+func (t *table) storeResident(hash uint64, e *resident.Entry) {
 	t.residents.Store(hash, e)
-	if row, ok := held.(*derivedRow); ok && row.failure == nil && !t.hasDerived.Load() {
+	if row, ok := e.Value.(*derivedRow); ok && row.failure == nil && !t.hasDerived.Load() {
 		t.hasDerived.Store(true)
 	}
 }

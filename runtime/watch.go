@@ -180,7 +180,7 @@ type oldRow struct {
 }
 
 func newOldRow(t *table, key string, row rowcodec.Row) *oldRow {
-	row.Value, row.Message = bytes.Clone(row.Value), nil
+	row.Value = bytes.Clone(row.Value)
 	return &oldRow{t, key, row}
 }
 

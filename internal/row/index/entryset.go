@@ -2,6 +2,7 @@ package index
 
 import (
 	"bytes"
+	"encoding/binary"
 	"slices"
 )
 
@@ -67,5 +68,51 @@ func diffEntries(before, after *entrySet, removed, added func([]byte)) {
 		if c >= 0 {
 			j++
 		}
+	}
+}
+
+// fate is what a change of a row does to one of its entries. It is also the change of the number of entries.
+type fate int8
+
+const (
+	removed fate = iota - 1
+	kept
+	added
+)
+
+// Diff lists the entries that a row has before or after a change. Each is encoded as its fate, length and bytes.
+type Diff []byte
+
+// appendDiff appends the entries of before, and then those that only after has.
+func appendDiff(d Diff, before, after *entrySet) Diff {
+	for i := range before.len() {
+		if after.has(before.at(i)) {
+			d = d.append(kept, before.at(i))
+		} else {
+			d = d.append(removed, before.at(i))
+		}
+	}
+	for i := range after.len() {
+		if !before.has(after.at(i)) {
+			d = d.append(added, after.at(i))
+		}
+	}
+	return d
+}
+
+func (d Diff) append(f fate, entry []byte) Diff {
+	d = append(d, byte(f))
+	d = binary.AppendUvarint(d, uint64(len(entry)))
+	return append(d, entry...)
+}
+
+func (d Diff) all(yield func(entry []byte, f fate) bool) {
+	for len(d) > 0 {
+		length, n := binary.Uvarint(d[1:])
+		rest := d[1+n:]
+		if !yield(rest[:length], fate(d[0])) {
+			return
+		}
+		d = rest[length:]
 	}
 }

@@ -54,22 +54,6 @@ type claim struct {
 // duplicates holds the messages of the rows that have one tuple. Only Resident.Change reads or writes it.
 type duplicates map[any]struct{}
 
-// changeClaims replaces a row's message in a unique index. Resident.Change has computed its entries before and after.
-func (r *Resident) changeClaims(ix *residentIndex, old, now any) {
-	for e := range r.before.len() {
-		if r.after.has(r.before.at(e)) {
-			r.changeClaim(ix, r.before.at(e), old, now)
-		} else {
-			r.changeClaim(ix, r.before.at(e), old, nil)
-		}
-	}
-	for e := range r.after.len() {
-		if !r.before.has(r.after.at(e)) {
-			r.changeClaim(ix, r.after.at(e), nil, now)
-		}
-	}
-}
-
 // changeClaim takes an entry's tuple from one message and gives it to another. One of them may be nil.
 func (r *Resident) changeClaim(ix *residentIndex, entry []byte, old, now any) {
 	end, _ := ix.tupleLen(entry)

@@ -12,7 +12,8 @@ type Writer struct {
 	table         *Table
 	scratch       rowcodec.Scratch
 	before, after entrySet
-	arena         []byte     // holds the keys of the ops
+	diff          Diff
+	arena         []byte     // holds the keys of the ops, and the diffs
 	seen          *keyFilter // nil if any key may be in the store
 }
 
@@ -64,12 +65,28 @@ func (w *Writer) FirstUse(key string) bool {
 
 // AppendOps appends the difference between a row's entries before and after a change.
 func (w *Writer) AppendOps(ops []store.Op, c *rowcodec.RowChange) []store.Op {
-	w.table.entries(&w.before, &w.scratch, c.Key, &c.Before)
-	w.table.entries(&w.after, &w.scratch, c.Key, &c.After)
+	w.read(c)
 	diffEntries(&w.before, &w.after,
 		func(entry []byte) { ops = append(ops, store.Op{Key: w.keep(entry), Delete: true}) },
 		func(entry []byte) { ops = append(ops, store.Op{Key: w.keep(entry)}) })
 	return ops
+}
+
+func (w *Writer) read(c *rowcodec.RowChange) {
+	w.table.entries(&w.before, &w.scratch, c.Key, &c.Before)
+	w.table.entries(&w.after, &w.scratch, c.Key, &c.After)
+}
+
+// Diff returns what a change does to the row's entries. The result is valid until the next Begin.
+func (w *Writer) Diff(c *rowcodec.RowChange) Diff {
+	w.read(c)
+	return w.LastDiff()
+}
+
+// LastDiff is Diff for the change that was last passed to AppendOps. It does not read the values again.
+func (w *Writer) LastDiff() Diff {
+	w.diff = appendDiff(w.diff[:0], &w.before, &w.after)
+	return w.keep(w.diff)
 }
 
 // keep returns a copy of entry that is valid until the next Begin.

@@ -16,7 +16,7 @@ import (
 type Row struct {
 	store.Record
 	Exists bool
-	// Message is the decoded value if it is at hand, and otherwise nil.
+	// Message is the decoded value if it is at hand, and otherwise nil. The user's code must never have had it.
 	Message proto.Message
 }
 

@@ -247,32 +247,6 @@ func ExampleHooks() {
 	// Output: map[acme:2] <nil>
 }
 
-func ExampleReject() {
-	ctx, nc, dir, stop := sandbox.Start("edge")
-	defer stop()
-
-	apply := func(_ context.Context, events []domainsv1fold.DomainEvent) error {
-		var bad []error
-		for _, e := range events {
-			if e.Op == fold.OpPut && e.New.GetTenant() == "" {
-				bad = append(bad, fold.Reject(e, errors.New("no tenant")))
-			}
-		}
-		return errors.Join(bad...)
-	}
-	db, err := fold.Open(ctx, nc, dir, domainsv1fold.Edge, fold.Hooks(domainsv1fold.DomainDesc, nil, apply))
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer db.Close()
-
-	_, err = db.Tables.Domain.Put(ctx, &domainsv1.Domain{Host: "shop.example"})
-	if rejection, ok := errors.AsType[*fold.Rejection](err); ok {
-		fmt.Println(rejection.Code, rejection.Err)
-	}
-	// Output: HOOK no tenant
-}
-
 // openWithDomain opens the domains in dir, and gives shop.example to acme.
 func openWithDomain(ctx context.Context, nc *nats.Conn, dir string) *fold.DB[domainsv1fold.EdgeTables] {
 	db, err := fold.Open(ctx, nc, dir, domainsv1fold.Edge)

@@ -17,13 +17,14 @@ func Example() {
 	ctx, nc, dir, stop := sandbox.Start() // a NATS server, and an empty directory
 	defer stop()
 
-	apply := func(ctx context.Context, events []routesv1fold.RouteEvent) error { // gets each change, from any writer
-		for _, e := range events {
-			fmt.Println(e.Op, e.Key.Domain, e.New.GetOrigin())
+	apply := func(ctx context.Context, c fold.Changes) error { // gets the stored rows, and then each change
+		for _, e := range fold.Events(c, routesv1fold.RouteDesc) {
+			fmt.Println(e.Op, e.Key.Domain, e.New.GetOrigin()) // e.New is nil if the row is gone
 		}
 		return nil
 	}
-	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, fold.Hooks(routesv1fold.RouteDesc, nil, apply), fold.CreateBucket(fold.BucketConfig{}))
+	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge,
+		fold.Follow(apply, routesv1fold.RouteDesc), fold.CreateBucket(fold.BucketConfig{}))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -22,6 +22,7 @@ const (
 	badRowCurrent = "the cursor passes no value that is still current without applying it"
 	badRowWhole   = "a commit below the size limit shows all of an atomic batch or none"
 	badRowOneCall = "below the size limit, the hook gets all of an atomic batch in one call"
+	badRowFollows = "a map that a function of Follow keeps equals the rows"
 )
 
 type badRowState struct {
@@ -37,6 +38,9 @@ type badRowData struct {
 	rows               [badRowKeys]uint8
 	// quiet means that the writers have stopped, and full that a flush has reached its size limit.
 	quiet, full, swept, divided bool
+	// mapped is the map of a function of Follow, and strayed means that it has differed from the rows at a commit.
+	mapped  [badRowKeys]uint8
+	strayed bool
 }
 
 type badRowWorld struct {
@@ -46,6 +50,8 @@ type badRowWorld struct {
 	event func(*badrow.Event)
 	// keepsOmitted applies the omitted values too.
 	keepsOmitted bool
+	// restate is nil unless the hook is a function of Follow.
+	restate func(c badrow.Chains, at int, applies func(int) bool) (from int, needed bool)
 }
 
 func newBadRowWorld(name string, limit int) badRowWorld {
@@ -137,7 +143,10 @@ func (w badRowWorld) runHook(s *badRowState) error {
 	}
 	result := new(badrow.Search).Run(badrow.Attempt{
 		Events: events, Failures: s.p.m.Failures(), Final: func(error) bool { return false },
-		Call: func(lo, hi int, omit []bool) error { return s.call(changes[lo:hi], omit[lo:hi]) },
+		Call: func(lo, hi int, omit []bool) error {
+			w.follow(s, changes, events, omit, lo, hi)
+			return s.call(changes[lo:hi], omit[lo:hi])
+		},
 		AskLog: func(events []badrow.Event) (replaced []bool) {
 			for _, e := range events {
 				last := badrow.Message{Revision: uint64(s.lastOf(e.Key[0] - 'a')), Put: true}
@@ -153,7 +162,30 @@ func (w badRowWorld) runHook(s *badRowState) error {
 			s.rows[c.key()] = c.rev()
 		}
 	}
+	if result.Err == nil && w.restate != nil && s.mapped != s.rows {
+		s.strayed = true
+	}
 	return result.Err
+}
+
+// follow changes the map as a function does that looks for bad values only after it has applied all events.
+func (w badRowWorld) follow(s *badRowState, changes []change, events []badrow.Event, omit []bool, lo, hi int) {
+	if w.restate == nil {
+		return
+	}
+	for at := lo; at < hi; at++ {
+		key, from, needed := changes[at].key(), at, true
+		if omit[at] {
+			from, needed = w.restate(badrow.Link(events), at, func(i int) bool { return !omit[i] })
+		}
+		switch {
+		case !needed:
+		case from == badrow.StoredRow:
+			s.mapped[key] = s.rows[key]
+		default:
+			s.mapped[key] = changes[from].rev()
+		}
+	}
 }
 
 // call is one call of the hook.
@@ -187,6 +219,7 @@ func (w badRowWorld) model() modelcheck.Model[badRowState, string] {
 		},
 		Encode: func(s state, out []byte) []byte {
 			out = append(append(out, s.keyAt[:]...), s.rows[:]...)
+			out = append(append(out, s.mapped[:]...), flags(s.strayed))
 			return s.p.appendState(append(out, s.last, s.pos, s.batchAt, byte(s.bad), byte(s.hooked), flags(s.quiet, s.full, s.swept, s.divided)))
 		},
 		ShowState: func(s state) string { return fmt.Sprintf("%+v, %v", s.badRowData, &s.p) },
@@ -198,15 +231,19 @@ func (w badRowWorld) model() modelcheck.Model[badRowState, string] {
 			}),
 			modelcheck.Always(badRowWhole, func(s state) bool { return !s.showsPart(s.rows) }),
 			modelcheck.Always(badRowOneCall, func(s state) bool { return !s.divided }),
+			modelcheck.Always(badRowFollows, func(s state) bool { return !s.strayed }),
 			modelcheck.Sometimes("the cursor has passed a bad value", func(s state) bool { return s.bad&upTo(cursor(s)) != 0 }),
 		},
 	}
 }
 
 func badRowModels() []modelcheck.Case {
+	follows := newBadRowWorld("bad-row-follow", 2)
+	follows.restate = badrow.Chains.Restate
 	return []modelcheck.Case{
 		modelcheck.CaseOf(newBadRowWorld("bad-row", 100).model(), modelcheck.Options{}),
 		modelcheck.CaseOf(newBadRowWorld("bad-row-far-behind", 2).model(), modelcheck.Options{}),
+		modelcheck.CaseOf(follows.model(), modelcheck.Options{}),
 		modelcheck.CaseOf(crashLoopModel(crashLoopForge{}), modelcheck.Options{}),
 	}
 }
@@ -223,5 +260,13 @@ func badRowMutations() (all []modelcheck.Mutation) {
 	add("a value counts as its own correction", badRowCurrent, 2, func(w *badRowWorld) { w.event = func(e *badrow.Event) { e.Revision-- } })
 	add("the search divides an atomic batch", badRowOneCall, 100, func(w *badRowWorld) { w.event = func(e *badrow.Event) { e.WholeAt = 0 } })
 	add("an omitted value becomes a row", badRowHooked, 2, func(w *badRowWorld) { w.keepsOmitted = true })
+	add("an omitted value is not restated", badRowFollows, 2, func(w *badRowWorld) {
+		w.restate = func(badrow.Chains, int, func(int) bool) (int, bool) { return 0, false }
+	})
+	add("a restatement ignores the flush's earlier events", badRowFollows, 2, func(w *badRowWorld) {
+		w.restate = func(c badrow.Chains, at int, _ func(int) bool) (int, bool) {
+			return c.Restate(at, func(int) bool { return false })
+		}
+	})
 	return append(all, crashLoopMutations()...)
 }

@@ -166,6 +166,9 @@ func (f *Follower) settledAt(cursor kv.Cursor) uint64 {
 func (f *Follower) flushCommitted(c machine.Committed) {
 	w := &f.flush
 	f.draft.flushed, f.draft.Settled = max(f.draft.flushed, w.lastID), f.settledAt(c.Flush.Cursor)
+	if f.draft.Settled < w.replacedAt && f.watch != nil && f.watch.whole != nil {
+		f.watch.whole.Require(w.replacedAt) // the watch knows nothing of omitted values
+	}
 	f.cfg.Handler.Publish(w.batches)
 	if f.cfg.Store == nil {
 		f.log.sample(w.batches)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -85,6 +86,8 @@ type want struct {
 	mu    sync.Mutex
 	rev   uint64
 	until time.Time
+
+	required atomic.Uint64 // see Watch.Require
 }
 
 // raise reports whether rev is above what was wanted.
@@ -109,9 +112,19 @@ func (w *want) above(settled uint64) bool {
 
 // Settle makes the watch find out soon whether a revision that it has passed is settled. Any goroutine may call it.
 func (w *Watch) Settle(rev uint64) {
-	if !w.wanted.raise(rev) {
-		return
+	if w.wanted.raise(rev) {
+		w.askSoon()
 	}
+}
+
+// Require is like Settle, but counts until the revision is settled. rev must not be below that of an earlier call.
+func (w *Watch) Require(rev uint64) {
+	if w.wanted.required.Swap(rev) != rev {
+		w.askSoon()
+	}
+}
+
+func (w *Watch) askSoon() {
 	w.requestDrained()
 	select {
 	case w.wake <- struct{}{}:
@@ -132,7 +145,8 @@ func (w *Watch) requestDrained() { w.Seek(0) }
 // needsProof reports whether updates are held, or the watch has passed its goal or a wanted revision without settling there.
 func (w *Watch) needsProof() bool {
 	settled := w.Settled()
-	if !w.shows() || settled < w.goal && w.goal <= w.state.Frontier {
+	unproven := func(goal uint64) bool { return settled < goal && goal <= w.state.Frontier }
+	if !w.shows() || unproven(w.goal) || unproven(w.wanted.required.Load()) {
 		return true
 	}
 	return settled < w.state.Frontier && w.wanted.above(settled)

@@ -236,6 +236,19 @@ func TestAFirstLoadGoesOnOnceManyBadRowsAreCorrected(t *testing.T) {
 	})
 }
 
+// The watch has settled its first load before the correction is written, and then skips overwritten revisions.
+func TestAFirstLoadEndsIfTheBucketGoesQuietAfterACorrection(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.put("x", "bad")
+		time.AfterFunc(5*time.Second, func() { w.putMany("row", 500, "good") })
+		time.AfterFunc(10*time.Second, func() {
+			w.put("x", "newer")
+			w.put("x", "newest")
+		})
+		w.wantWell(w.open(w.hooks()), "newest")
+	})
+}
+
 func TestTheFailingNodeCanWriteTheCorrection(t *testing.T) {
 	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
 		db := w.open(w.hooks())

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -427,6 +428,7 @@ func (w *followWorld) restore() {
 	w.writeSome()
 	key := w.put(ownRoute, "restored")
 	testkit.Must(w.t, w.exporter.WaitApplied(w.t.Context(), runtime.Seq(w.log.Bounds().Last)))
+	testkit.Must(w.t, os.Mkdir(filepath.Join(w.dir, "artifacts"), 0o700))
 	_, err := w.exporter.Export(w.t.Context(), filepath.Join(w.dir, "artifacts", "a"))
 	testkit.Must(w.t, err)
 	w.log.EvictTo(w.log.Bounds().Last)

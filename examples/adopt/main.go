@@ -19,7 +19,7 @@ import (
 
 	"github.com/typedfold/fold/examples/adopt/after"
 	"github.com/typedfold/fold/examples/adopt/before"
-	"github.com/typedfold/fold/examples/internal/quickstart"
+	"github.com/typedfold/fold/examples/quickstart"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 

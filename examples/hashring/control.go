@@ -17,7 +17,7 @@ import (
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
 	"github.com/typedfold/fold/examples/hashring/gen/ring/v1/ringv1fold"
 	"github.com/typedfold/fold/examples/hashring/ring"
-	"github.com/typedfold/fold/examples/internal/quickstart"
+	"github.com/typedfold/fold/examples/quickstart"
 )
 
 // control adds or removes origins in one atomic batch. It needs no fold.

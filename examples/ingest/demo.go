@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/testkit/novatest"
+	"github.com/typedfold/fold/examples/quickstart/streamdemo"
 )
 
 const readings = "nova://ingest/readings"
@@ -23,7 +23,7 @@ const asWorker = "INGEST_WORKER"
 
 // demo runs a server and two workers, kills the first owner with SIGKILL in the middle, and checks what the stream holds.
 func demo(ctx context.Context, items uint64, out io.Writer) (err error) {
-	url, stop, err := novatest.Start(ctx)
+	url, stop, err := streamdemo.Start(ctx)
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/client"
 	ledgerv1 "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
 	"github.com/typedfold/fold/examples/ledger/gen/ledger/v1/ledgerv1fold"
-	"github.com/typedfold/fold/internal/testkit/novatest"
+	"github.com/typedfold/fold/examples/quickstart/streamdemo"
 )
 
 const (
@@ -58,7 +58,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	var stopServer func() error
-	if d.server, stopServer, err = novatest.Start(ctx); err != nil {
+	if d.server, stopServer, err = streamdemo.Start(ctx); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, stopServer()) }()

@@ -10,7 +10,7 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/typedfold/fold/internal/sys/statuspage"
+	"github.com/typedfold/fold/examples/quickstart/streamdemo"
 )
 
 //go:embed page.html
@@ -32,9 +32,7 @@ type nodeData struct {
 
 // page serves the overview, and each node's own routes under its name, since its port changes with every start.
 func (d *demo) page() http.Handler {
-	page, mux := statuspage.New("Ledger", pageHTML, template.FuncMap{"money": money}), http.NewServeMux()
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { page.Serve(w, d.pageData(r.Context())) })
-	mux.HandleFunc("GET /events", func(w http.ResponseWriter, r *http.Request) { page.ServeEvent(w, d.pageData(r.Context())) })
+	mux := streamdemo.Page("Ledger", pageHTML, template.FuncMap{"money": money}, d.pageData)
 	for _, p := range d.processes {
 		mux.Handle("GET /"+p.Name+"/", http.StripPrefix("/"+p.Name, &httputil.ReverseProxy{
 			Rewrite: func(r *httputil.ProxyRequest) {
@@ -49,7 +47,7 @@ func (d *demo) page() http.Handler {
 	return mux
 }
 
-func (d *demo) pageData(ctx context.Context) pageData {
+func (d *demo) pageData(ctx context.Context) any {
 	d.mu.Lock()
 	data := pageData{tally: d.tally, Accounts: uint64(d.accounts), Deposited: int64(d.accounts) * opening}
 	d.mu.Unlock()
@@ -68,5 +66,5 @@ func money(cents int64) string {
 	if cents < 0 {
 		return "-" + money(-cents)
 	}
-	return fmt.Sprintf("$%s.%02d", statuspage.Count(uint64(cents/100)), cents%100)
+	return fmt.Sprintf("$%s.%02d", streamdemo.Count(uint64(cents/100)), cents%100)
 }

@@ -18,7 +18,7 @@ import (
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 
-	"github.com/typedfold/fold/examples/internal/quickstart"
+	"github.com/typedfold/fold/examples/quickstart"
 	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"

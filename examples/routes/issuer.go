@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold"
 
-	"github.com/typedfold/fold/examples/internal/quickstart"
+	"github.com/typedfold/fold/examples/quickstart"
 	domainsv1 "github.com/typedfold/fold/examples/routes/gen/domains/v1"
 	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold"
 
-	"github.com/typedfold/fold/examples/internal/quickstart"
+	"github.com/typedfold/fold/examples/quickstart"
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	tunnelsv1 "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
 	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"

@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold"
 
-	"github.com/typedfold/fold/examples/internal/quickstart"
+	"github.com/typedfold/fold/examples/quickstart"
 	"github.com/typedfold/fold/examples/routes/router"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/examples/internal/quickstart"
+	"github.com/typedfold/fold/examples/quickstart"
 	"github.com/typedfold/fold/internal/testkit"
 )
 

@@ -1,5 +1,5 @@
-// Package quickstart has what the examples need beside fold: a NATS server to try them on, and an HTTP server. A real service calls
-// fold.Connect instead.
+// Package quickstart has what the examples need beside fold: a NATS server to try them on, an HTTP server and flags.
+// A copy of an example can import it from any module. A real service calls fold.Connect instead of [NATS.Run].
 package quickstart
 
 import (

@@ -36,7 +36,10 @@ func main() {
 	c.nats.Flags(flag.CommandLine)
 	flag.StringVar(&c.dir, "dir", "", "`directory` of the fold's store (default: a temporary one)")
 	flag.DurationVar(&c.every, "every", time.Second, "time between comparisons; 0 compares once, and fails if a row differs or is rejected")
-	flag.Parse()
+	if err := quickstart.ParseFlags(flag.CommandLine, os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(2)
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := c.run(ctx, os.Stdout, os.Stderr); err != nil {

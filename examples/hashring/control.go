@@ -32,17 +32,17 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	if name == "join" {
 		fs.UintVar(&weight, "weight", 1, "relative share of requests for each origin; 0 disables the origin but keeps its row")
 	}
-	if err := fs.Parse(args); err != nil {
+	args, err := quickstart.ParseArgs(fs, args)
+	if err != nil {
 		return err
 	}
-	args = fs.Args()
 	switch {
 	case server.Server == "":
 		return errors.New("--server is required; serve prints the address of its embedded server")
 	case name == "join" && (len(args) < 3 || len(args)%2 == 0):
-		return errors.New("join: want RING ID ADDRESS, and further pairs of ID ADDRESS, after the flags")
+		return errors.New("join: want RING ID ADDRESS, and further pairs of ID ADDRESS")
 	case name == "leave" && len(args) < 2:
-		return errors.New("leave: want RING ID, and further IDs, after the flags")
+		return errors.New("leave: want RING ID, and further IDs")
 	}
 	ctx, cancel := context.WithTimeout(ctx, *timeout)
 	defer cancel()

@@ -25,7 +25,7 @@ const usage = `usage: hashring [command] [flags] [arguments]
   join RING ID ADDRESS ...  add origins, or change them: all at once
   leave RING ID ...         remove origins
 
-Each command has -h.
+Each command has -h. Flags may also follow the arguments. Put -- before arguments that start with a dash.
 `
 
 func main() {

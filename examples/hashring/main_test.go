@@ -114,7 +114,7 @@ func TestServeOnAServerOfItsOwn(t *testing.T) {
 func TestSeveralAtOnce(t *testing.T) {
 	srv := natstest.New(t)
 	var out strings.Builder
-	for _, args := range []string{"join --server NATS cdn o1 a:80 o2 b:80 o3 c:80", "leave --server NATS cdn o1 o3"} {
+	for _, args := range []string{"join --server NATS cdn o1 a:80 o2 b:80 o3 c:80 --weight 2", "leave cdn o1 --server NATS o3"} {
 		if err := run(t.Context(), strings.Fields(strings.Replace(args, "NATS", srv.URL(), 1)), &out, io.Discard); err != nil {
 			t.Fatal(err)
 		}
@@ -125,7 +125,7 @@ func TestSeveralAtOnce(t *testing.T) {
 	c, addr := startServe(t, "--server", srv.URL(), "--data", t.TempDir())
 	testkit.Eventually(t, "o2 alone", func() bool {
 		ms := membersAt(t, addr)
-		return len(ms) == 1 && ms["o2"].Address == "b:80"
+		return len(ms) == 1 && ms["o2"].Address == "b:80" && ms["o2"].Weight == 2
 	})
 	if err := c.End(t); err != nil {
 		t.Errorf("serve: %v\n%s", err, &c.Stderr)

@@ -30,7 +30,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	server.Flags(fs)
 	listen := fs.String("listen", "127.0.0.1:8090", "`address` of the HTTP API")
 	data := fs.String("data", "", "`directory` of the store (default: temporary, removed on exit)")
-	if err := fs.Parse(args); err != nil {
+	if err := quickstart.ParseFlags(fs, args); err != nil {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(stderr, nil))

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/examples/quickstart"
 )
 
 func main() {
@@ -39,7 +40,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	items := fs.Uint64("items", 3000, "how many items the source has")
 	ttl := fs.Duration("ttl", time.Second, "time without a renewal after which a term expires, rounded up to whole seconds")
 	pace := fs.Duration("pace", time.Millisecond, "pause between two items")
-	if err := fs.Parse(args); err != nil {
+	if err := quickstart.ParseFlags(fs, args); err != nil {
 		return err
 	}
 	switch {

@@ -60,7 +60,11 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	if name != "list" {
 		fs.StringVar(&c.token, "fencing-token", "", "write only if this fencing `token` is installed")
 	}
-	if err := fs.Parse(args); err != nil {
+	args, err := quickstart.ParseArgs(fs, args)
+	if err != nil {
+		return err
+	}
+	if err := checkArgs(name, args); err != nil {
 		return err
 	}
 	if c.nats.Server == "" {
@@ -68,7 +72,20 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	return c.nats.Run(ctx, func(nc *nats.Conn, _, _ string) error { return c.run(ctx, nc, name, fs.Args(), stdout) })
+	return c.nats.Run(ctx, func(nc *nats.Conn, _, _ string) error { return c.run(ctx, nc, name, args, stdout) })
+}
+
+// checkArgs returns an error if a command has too many or too few arguments.
+func checkArgs(name string, args []string) error {
+	switch {
+	case name == "list" && len(args) > 1:
+		return errors.New("list: want at most one TENANT")
+	case (name == "claim" || name == "delete") && len(args) != 2:
+		return fmt.Errorf("%s: want TENANT DOMAIN", name)
+	case (name == "put" || name == "move") && len(args) != 3:
+		return fmt.Errorf("%s: want TENANT DOMAIN ORIGIN", name)
+	}
+	return nil
 }
 
 func (c controlFlags) run(ctx context.Context, nc *nats.Conn, name string, args []string, stdout io.Writer) error {
@@ -79,10 +96,6 @@ func (c controlFlags) run(ctx context.Context, nc *nats.Conn, name string, args 
 	bucket, err := natskv.Open(ctx, js, router.Bucket, natskv.BucketConfig{})
 	if err != nil {
 		return err
-	}
-	want := map[string]string{"put": "TENANT DOMAIN ORIGIN", "move": "TENANT DOMAIN ORIGIN", "delete": "TENANT DOMAIN", "claim": "TENANT DOMAIN"}[name]
-	if name != "list" && len(args) != len(strings.Fields(want)) {
-		return fmt.Errorf("%s: want %s, after the flags", name, want)
 	}
 	if name == "list" {
 		return c.list(ctx, bucket, args, stdout)

@@ -30,7 +30,7 @@ const usage = `usage: routes [command] [flags] [arguments]
   delete TENANT DOMAIN            remove a route, and free its domain
   list [TENANT]                   what the bucket holds
 
-Each command has -h.
+Each command has -h. Flags may also follow the arguments. Put -- before arguments that start with a dash.
 `
 
 func main() {

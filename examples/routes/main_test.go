@@ -141,7 +141,7 @@ func TestControlCommands(t *testing.T) {
 	if _, err = command(t, at("delete", "--rev", "1", "acme", "www.example.com")...); !errors.As(err, &conflict) {
 		t.Errorf("delete at an old revision: %v", err)
 	}
-	must(t, at("put", "--rev", "3", "--weight", "10", "--disabled", "acme", "www.example.com", "127.0.0.1:9002")...)
+	must(t, at("put", "--rev", "3", "acme", "--weight", "10", "www.example.com", "127.0.0.1:9002", "--disabled")...)
 	must(t, at("move", "acme", "www.example.com", "127.0.0.1:9003")...)
 	must(t, at("put", "zeta", "*", "127.0.0.1:9004")...)
 	if out := must(t, at("list", "acme")...); !regexp.MustCompile(`(?m)^acme +www\.example\.com +127\.0\.0\.1:9003 +false +10 +5$`).MatchString(out) {
@@ -163,6 +163,8 @@ func TestControlCommands(t *testing.T) {
 		at("put", "--weight", "101", "acme", "www.example.com", "127.0.0.1:1"),
 		at("put", "--create", "--rev", "1", "acme", "www.example.com", "127.0.0.1:1"),
 		at("delete", "acme"),
+		at("list", "acme", "zeta"),
+		at("list", "acme", "--no-such-flag"),
 		at("delete", "acme", "www.example.com:443"),
 		{"put", "acme", "www.example.com", "127.0.0.1:1"},        // which server?
 		{"list", "--server", "nats://" + exampletest.HangsUp(t)}, // nobody there

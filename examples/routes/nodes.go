@@ -120,13 +120,14 @@ func runNode(ctx context.Context, command string, args []string, stdout, stderr 
 		role = node.controller
 		fs.DurationVar(&n.probeEvery, "probe", 0, "probe the origin of each fixed route at this `interval`, and write the route's field healthy (default: never)")
 	}
-	if err := fs.Parse(args); err != nil {
+	args, err = quickstart.ParseArgs(fs, args)
+	if err != nil {
 		return err
 	}
-	for _, arg := range fs.Args() {
+	for _, arg := range args {
 		left, right, _ := strings.Cut(arg, "=")
 		if left == "" || right == "" || n.pairs[left] != "" {
-			return fmt.Errorf("argument %q: want a name that no other has, =, and a value, after the flags", arg)
+			return fmt.Errorf("argument %q: want a name that no other has, =, and a value", arg)
 		}
 		n.pairs[left] = right
 	}

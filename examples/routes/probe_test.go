@@ -23,7 +23,7 @@ func TestTheControllerProbesOrigins(t *testing.T) {
 	defer red.Close()
 	must(t, "put", "--server", url, "acme", "up.example", red.URL)
 	controller := exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
-		return run(ctx, []string{"controller", "--server", url, "--name", "c1", "--probe", "1s", "shop.example/=web"}, stdout, stderr)
+		return run(ctx, []string{"controller", "--server", url, "--name", "c1", "shop.example/=web", "--probe=1s"}, stdout, stderr)
 	})
 	listed := func() bool { return strings.Contains(must(t, "list", "--server", url, "--unhealthy"), "up.example") }
 	testkit.Eventually(t, "the route is healthy", func() bool { return !listed() })

@@ -37,7 +37,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	join := fs.Bool("join", false, "join the fleets of the buckets under the host's name, for fold wait and fold top")
 	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat; only another running node then removes it (default: until it is back)")
 	strict := fs.Bool("strict-readiness", false, "with --join, fail /readyz and all requests whenever fold wait could pass without this node")
-	if err := fs.Parse(args); err != nil {
+	if err := quickstart.ParseFlags(fs, args); err != nil {
 		return err
 	}
 	if server.Server == "" {

@@ -276,6 +276,8 @@ func (f *Follower) logReport(latest **repair.Report, r *repair.Report, callback 
 		f.cfg.Logger.Error("fold: "+what+" failed", "report", r, "hint", hintOf(err))
 	case r.Cause == causeOverwritten:
 		f.cfg.Logger.Info("fold: the keys were written again while this node was away; reading their values", "keys", r.Listed)
+	case latest == &f.draft.Audit && r.Deleted+r.Put+r.Unconfirmed == 0: // Status has the whole report
+		f.cfg.Logger.Info("fold: audit done; nothing has changed", "rows", r.Rows, "took", r.Ended.Sub(r.Began))
 	default:
 		f.cfg.Logger.Info("fold: "+what+" done", "report", r)
 	}

@@ -36,15 +36,13 @@ type churn struct {
 	warnings throttle
 }
 
-// countRows makes the fold maintain the row counts that mass changes are measured by.
+// countRows makes the fold maintain the row counts that Status shows, and that mass changes are measured by.
 func (f *Fold) countRows(ctx context.Context) (task.Next, error) {
 	if !f.follower.Status().Hydrated {
 		return task.Next{}, nil
 	}
 	for _, t := range f.sink.tables {
-		if t.journal != nil && !t.drops() {
-			_, _ = (&view{t: t}).count(ctx, rawPrefix{text: t.Schema.Prefix()}) // reads and commits report a failing store
-		}
+		_, _ = (&view{t: t}).count(ctx, rawPrefix{text: t.Schema.Prefix()}) // reads and commits report a failing store
 	}
 	return task.Next{Done: true}, nil
 }
@@ -96,9 +94,10 @@ type MassDelete struct {
 	FirstWritten  time.Time `json:"first_written,omitzero"`
 }
 
-// massDeleteLimit returns how many deletes in a minute are a mass delete, given the rows that are left (-1 if unknown).
-func massDeleteLimit(at uint64, left int64) uint64 {
-	if left < 0 {
+// massDeleteLimit returns how many deletes in a minute are a mass delete of the table.
+func (t *table) massDeleteLimit(at uint64) uint64 {
+	left := t.count.Shown.Load()
+	if left < 0 || t.Schema.Owner != nil { // one node that stops may take half of the owned rows with it
 		return at
 	}
 	return min(at, max(at/10, uint64(left)))

@@ -17,7 +17,8 @@ type TableStatus struct {
 	// Name is the Go name, or the full name of the message if two tables share that.
 	Name    string `json:"name"`
 	Pattern string `json:"pattern"`
-	// Rows is nil unless the table is Resident or has been counted: see Table.Count.
+	// Rows is nil until the table is counted. A fold with a journal counts its tables once it has caught up.
+	// Without one, the table must be Resident, or Table.Count must have been called.
 	Rows *uint64 `json:"rows,omitempty"`
 	// Updates, Removed and Rejections count what was committed since Start. Removed counts deletes and purges, but
 	// neither age-outs nor the old delete markers that a fold receives when it lists the bucket.
@@ -210,7 +211,7 @@ func (s *sinkStats) countEvents(b *follower.Batch, t *table) {
 	}
 	if removed > 0 {
 		stats.removed += removed
-		stats.deletes.add(time.Now(), first, removed, massDeleteLimit(s.massDeleteAt, t.count.Shown.Load()))
+		stats.deletes.add(time.Now(), first, removed, t.massDeleteLimit(s.massDeleteAt))
 	}
 }
 

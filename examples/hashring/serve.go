@@ -60,10 +60,10 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	})
 }
 
-// open follows the bucket, with hooks that keep the rings up to date.
+// open follows the bucket, and keeps the rings up to date.
 func open(ctx context.Context, nc *nats.Conn, dir string, rings *ring.Rings, log *slog.Logger) (*fold.DB[ringv1fold.RingTables], error) {
 	return fold.Open(ctx, nc, dir, ringv1fold.Ring, fold.CreateBucket(fold.BucketConfig{}), fold.Logger(log),
-		fold.Hooks(ringv1fold.OriginDesc, rings.LoadOrigin, rings.ApplyOrigin),
+		fold.Follow(rings.Apply, ringv1fold.OriginDesc),
 		fold.StrictReadiness()) // not ready without NATS, unless the probe asks for ?stale=ok
 }
 

@@ -18,7 +18,7 @@ func TestDeployments(t *testing.T) {
 	must(t, "put", "--server", nats.URL(), "acme", "www.example.com", nats.Addr()) // creates the bucket
 	for _, d := range deploytest.Read(t, "../../deploy", "systemd/router*", "kubernetes/router*") {
 		t.Run(d.File, func(t *testing.T) {
-			args := d.Local(t, nats.URL(), nil)
+			args := append(d.Local(t, nats.URL(), nil), "--drain=0")
 			s := &served{Command: exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
 				return run(ctx, args, stdout, stderr)
 			})}

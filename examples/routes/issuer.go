@@ -137,7 +137,9 @@ func (n node) issuer(ctx context.Context, ca *authority) (err error) {
 	if is.certs, err = fold.Open(ctx, n.nc, filepath.Join(n.dir, "certs"), domainsv1fold.Certs, opts...); err != nil {
 		return err
 	}
+	standBy := n.standBy(ctx, "this issuer")
 	err = is.certs.Elect(ctx, "issuer", n.ttl, func(ctx context.Context) error {
+		defer standBy()
 		fmt.Fprintln(n.stdout, "this issuer leads")
 		return is.run(ctx)
 	})

@@ -33,7 +33,7 @@ var addresses = regexp.MustCompile(`requests on http://(\S+), health on http://(
 // startServe runs serve until the test's end, and waits until it has said where it listens.
 func startServe(t *testing.T, args ...string) *served {
 	t.Helper()
-	args = append([]string{"serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"}, args...)
+	args = append([]string{"serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--drain", "0"}, args...)
 	s := &served{Command: exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
 		return run(ctx, args, stdout, stderr)
 	})}
@@ -106,6 +106,7 @@ func TestReadme(t *testing.T) {
 				code, body := exampletest.Fetch(t, url, host)
 				return strings.HasPrefix(fmt.Sprint(code, " ", body), want)
 			})
+		case line == "go run ./examples/routes/tunnel": // it has tests of its own
 		case line == "go run ./examples/routes", longRunning.MatchString(line):
 			// The first is what runs here; TestTunnels and TestTLS run the others.
 		case strings.HasPrefix(line, "go run ./examples/routes "):
@@ -119,6 +120,24 @@ func TestReadme(t *testing.T) {
 		t.Errorf("ran %v of the README's commands", ran)
 	}
 	s.end(t)
+}
+
+func TestTheTourWorksOnceItIsPrinted(t *testing.T) {
+	s := startServe(t)
+	defer s.end(t)
+	m := s.Printed(t, regexp.MustCompile(`--cacert (\S+) --connect-to ::(\S+) (\S+)`))
+	for _, c := range []struct{ host, path, want string }{
+		{"eu.shop.example", "/", "origin red"},
+		{"eu.shop.example", "/api/cart", "origin blue"},
+		{"www.example.com", "/", "origin red"},
+	} {
+		if code, body := exampletest.Fetch(t, "http://"+s.front+c.path, c.host); !strings.HasPrefix(body, c.want) {
+			t.Errorf("%s%s answers %d %q", c.host, c.path, code, body)
+		}
+	}
+	if body, _ := fetchTLS(t, m[1], m[2], m[3]); !strings.HasPrefix(body, "origin red") {
+		t.Errorf("%s answers %q", m[3], body)
+	}
 }
 
 func TestControlCommands(t *testing.T) {

@@ -67,14 +67,17 @@ func (n node) controller(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	standBy := n.standBy(ctx, "controller "+n.name)
 	err = db.Lead(ctx, n.ttl, func(ctx context.Context, term *fold.Term) error {
-		if err := n.writePolicy(ctx, db.With(term).Rule); err != nil {
+		defer standBy()
+		if err := writePolicy(ctx, db.With(term).Rule, n.pairs); err != nil {
 			return err
 		}
 		fmt.Fprintln(n.stdout, "controller", n.name, "leads")
 		if n.probeEvery > 0 {
 			return n.probeOrigins(ctx)
 		}
+		<-ctx.Done()
 		return nil
 	})
 	if ctx.Err() != nil {
@@ -83,11 +86,25 @@ func (n node) controller(ctx context.Context) error {
 	return errors.Join(err, db.Close())
 }
 
+// standBy prints that this node waits for an election. again repeats that after a term, unless ctx has ended.
+func (n node) standBy(ctx context.Context, who string) (again func()) {
+	line := who + " stands by until it is elected"
+	if n.probeEvery > 0 {
+		line += "; only then does it probe the origins"
+	}
+	fmt.Fprintln(n.stdout, line)
+	return func() {
+		if ctx.Err() == nil {
+			fmt.Fprintln(n.stdout, line)
+		}
+	}
+}
+
 // writePolicy writes the rules that differ, and deletes the others. Routers see up to 999 changes at once. Of more, they see the
 // new rules before the old ones go.
-func (n node) writePolicy(ctx context.Context, rules tunnelsv1fold.RuleReadWriter) error {
+func writePolicy(ctx context.Context, rules tunnelsv1fold.RuleReadWriter, services map[string]string) error {
 	var wanted []*tunnelsv1.Rule
-	for url, service := range n.pairs {
+	for url, service := range services {
 		host, path, _ := strings.Cut(url, "/")
 		wanted = append(wanted, &tunnelsv1.Rule{Host: host, Path: "/" + path, Service: service})
 	}

@@ -18,11 +18,11 @@ func TestPolicyOfMoreRulesThanABatch(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, rules := range []uint64{2500, 1200} {
-			n := node{pairs: map[string]string{}}
+			services := map[string]string{}
 			for i := range rules {
-				n.pairs[fmt.Sprintf("h%d.example/", i)] = "web"
+				services[fmt.Sprintf("h%d.example/", i)] = "web"
 			}
-			if err := n.writePolicy(t.Context(), db.With(term).Rule); err != nil {
+			if err := writePolicy(t.Context(), db.With(term).Rule, services); err != nil {
 				t.Fatal(err)
 			}
 			if got, err := db.Tables.Rule.Count(t.Context(), tunnelsv1fold.RuleAll()); got != rules || err != nil {

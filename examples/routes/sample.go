@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -20,6 +22,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"
 )
 
 // startSample fills the embedded server: two origins, routes to them, an edge node, a controller and an issuer.
@@ -38,7 +41,11 @@ func startSample(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logge
 		})
 	}
 	start("e1", node.edge, map[string]string{"web": red.URL, "api": blue.URL})
-	start("c1", node.controller, map[string]string{"*.shop.example/": "web", "*.shop.example/api": "api"})
+	policy := map[string]string{"*.shop.example/": "web", "*.shop.example/api": "api"}
+	if err := writeFirstPolicy(ctx, nc, dir+"/first-policy", policy, log); err != nil {
+		return stop, err
+	}
+	start("c1", node.controller, policy)
 	ca, err := newAuthority()
 	if err != nil {
 		return stop, err
@@ -62,6 +69,46 @@ func startSample(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logge
 	db.Tables.Route.PutIn(batch, &routesv1.Route{Tenant: "acme", Domain: "*.example.com", Origin: blue.URL, Enabled: true, NodeId: "blue"})
 	db.Tables.Route.PutIn(batch, &routesv1.Route{Tenant: "acme", Domain: "old.example.com", Origin: blue.URL, NodeId: "blue"})
 	return stop, batch.Commit(ctx)
+}
+
+// writeFirstPolicy writes the policy before the controller can. The first election on a bucket takes six seconds.
+func writeFirstPolicy(ctx context.Context, nc *nats.Conn, dir string, rules map[string]string, log *slog.Logger) error {
+	db, err := fold.Open(ctx, nc, dir, tunnelsv1fold.Policy, fold.Logger(log))
+	if err != nil {
+		return err
+	}
+	return errors.Join(writePolicy(ctx, db.Tables.Rule, rules), db.Close())
+}
+
+// awaitSample waits until the requests of the tour work, or ctx ends.
+func awaitSample(ctx context.Context, router http.Handler, certs *tls.Config) error {
+	const patience = time.Minute
+	tooLate := time.After(patience)
+	for {
+		err := trySample(ctx, router, certs)
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-time.After(20 * time.Millisecond):
+		case <-ctx.Done():
+			return nil
+		case <-tooLate:
+			return fmt.Errorf("the sample does not work after %v: %w", patience, err)
+		}
+	}
+}
+
+func trySample(ctx context.Context, router http.Handler, certs *tls.Config) error {
+	for _, url := range []string{"eu.shop.example/", "eu.shop.example/api/cart", "www.example.com/"} {
+		answer := httptest.NewRecorder()
+		router.ServeHTTP(answer, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://"+url, nil))
+		if answer.Code != http.StatusOK {
+			return fmt.Errorf("%s answers %d", url, answer.Code)
+		}
+	}
+	_, err := certs.GetCertificate(&tls.ClientHelloInfo{ServerName: "www.example.com"})
+	return err
 }
 
 // sampleCA returns the file with the certificate of the sample's authority.

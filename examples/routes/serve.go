@@ -21,7 +21,7 @@ import (
 
 var createBucket = fold.CreateBucket(fold.BucketConfig{})
 
-// serve runs the router until ctx ends. It then finishes the requests within the grace period, and closes the folds.
+// serve runs the router until ctx ends. It then warns the load balancer, finishes the requests and closes the folds.
 func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	server := quickstart.NATS{Name: "routes"}
 	fs := flag.NewFlagSet("serve", flag.ContinueOnError)
@@ -33,7 +33,9 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	tunnels := fs.String("tunnels", "", "also follow the policy and the tunnels, with their stores in this `directory`")
 	tlsAddr := fs.String("tls", "", "also follow the certificates, and take HTTPS requests at this `address`, or fd:4 for an inherited socket")
 	certs := fs.String("certs", "", "with --tls, `directory` of the certificates' store (default: temporary, removed on exit)")
-	grace := fs.Duration("grace", 10*time.Second, "how long a shutdown may take")
+	grace := fs.Duration("grace", 10*time.Second, "how long requests may take to finish, once the listeners have closed")
+	drain := fs.Duration("drain", 5*time.Second,
+		"with --server, how long /readyz fails before the listeners close, so that a load balancer notices")
 	join := fs.Bool("join", false, "join the fleets of the buckets under the host's name, for fold wait and fold top")
 	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat; only another running node then removes it (default: until it is back)")
 	strict := fs.Bool("strict-readiness", false, "with --join, fail /readyz and all requests whenever fold wait could pass without this node")
@@ -91,6 +93,11 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			if err != nil {
 				return err
 			}
+			if embedded != "" {
+				if err := awaitSample(ctx, r, config); err != nil {
+					return err
+				}
+			}
 			secure, err := quickstart.ListenTLS(*tlsAddr, config, log, r)
 			if err != nil {
 				return err
@@ -112,6 +119,10 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		}
 		<-ctx.Done()
 		r.Drain()
+		if embedded == "" && *drain > 0 {
+			log.Info("router: not ready, and still serving; a second signal ends it at once", "drain", *drain)
+			<-time.After(*drain)
+		}
 		return nil
 	})
 }

@@ -83,6 +83,7 @@ func TestTunnels(t *testing.T) {
 		p.Printed(t, regexp.MustCompile("registered|leads"))
 	}
 	c2 := node("controller", "c2", "*.shop.example/=web", "*.shop.example/api=api")
+	c2.Printed(t, regexp.MustCompile("controller c2 stands by"))
 
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -141,6 +142,22 @@ func TestTunnels(t *testing.T) {
 		code, _ := exampletest.Fetch(t, front, "eu.shop.example")
 		return code == http.StatusServiceUnavailable
 	})
+}
+
+func TestADrainingRouterIsNotReadyAndTakesNewConnections(t *testing.T) {
+	testkit.Long(t)
+	t.TempDir() // its cleanup must follow that of the process
+	p := startProcess(t, nil, "serve", "--server", natstest.New(t).URL(),
+		"--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--drain", "1h")
+	at := p.Printed(t, addresses)
+	p.Stop()
+	testkit.Eventually(t, "the router warns its load balancer", func() bool {
+		code, body := exampletest.Fetch(t, "http://"+at[2]+"/readyz?stale=ok", "")
+		return code == http.StatusServiceUnavailable && body == "shutting down"
+	})
+	if code, _ := exampletest.Fetch(t, "http://"+at[1], "nobody.example"); code != http.StatusNotFound {
+		t.Errorf("a request gets %d", code)
+	}
 }
 
 type traffic struct {

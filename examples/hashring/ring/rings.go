@@ -3,9 +3,9 @@ package ring
 import (
 	"context"
 	"encoding/json"
-	"iter"
 	"maps"
 	"net/http"
+	"slices"
 	"sync/atomic"
 
 	"github.com/typedfold/fold"
@@ -17,10 +17,10 @@ import (
 // Bucket is the logical bucket of the origins, as their schema names it.
 const Bucket = "ring"
 
-// Rings holds a fold's rings by name. Register it as the table's hooks, then call Get. Reads take
-// no lock.
+// Rings holds a fold's rings by name. Pass its Apply to fold.Follow, then call Get. Reads take no lock.
 type Rings struct {
-	ringv1fold.UnimplementedOriginHooks
+	ringv1fold.UnimplementedOriginHooks // for the callers of deprecated.go
+
 	current atomic.Pointer[map[string]*Ring] // replaced, never changed
 }
 
@@ -39,57 +39,38 @@ func (r *Rings) Get(name string) *Ring {
 	return &Ring{}
 }
 
-// LoadOrigin builds the rings from the stored rows.
-func (r *Rings) LoadOrigin(_ context.Context, rows iter.Seq2[ringv1fold.OriginRow, error]) error {
-	members := map[string][]Member{}
-	for row, err := range rows {
-		if err != nil {
-			return err
-		}
-		members[row.Key.Ring] = append(members[row.Key.Ring], memberOf(row.Value))
-	}
-	rings := map[string]*Ring{}
-	for name, m := range members {
-		rings[name] = New(m...)
-	}
-	r.current.Store(&rings)
+// Apply is the function for fold.Follow. It gets the stored origins first, and then each change.
+func (r *Rings) Apply(_ context.Context, c fold.Changes) error {
+	r.rebuild(fold.Events(c, ringv1fold.OriginDesc))
 	return nil
 }
 
-// ApplyOrigin rebuilds each ring that the batch changes. It is idempotent.
-func (r *Rings) ApplyOrigin(_ context.Context, events []ringv1fold.OriginEvent) error {
-	rings := maps.Clone(*r.current.Load())
+// rebuild replaces the rings that the events change, all at once.
+func (r *Rings) rebuild(events []ringv1fold.OriginEvent) {
 	changed := map[string]map[string]Member{}
-	for i := range events {
-		e := &events[i]
+	for _, e := range events {
 		members := changed[e.Key.Ring]
 		if members == nil {
 			members = map[string]Member{}
-			if ring := rings[e.Key.Ring]; ring != nil {
-				for _, m := range ring.Members() {
-					members[m.ID] = m
-				}
+			for _, m := range r.Get(e.Key.Ring).Members() {
+				members[m.ID] = m
 			}
 			changed[e.Key.Ring] = members
 		}
-		switch {
-		case e.Op == fold.OpPut:
-			members[e.Key.OriginID] = memberOf(e.New)
-		case e.Op.Removes():
+		if e.New == nil {
 			delete(members, e.Key.OriginID)
+		} else {
+			members[e.Key.OriginID] = memberOf(e.New)
 		}
 	}
+	rings := maps.Clone(*r.current.Load())
 	for name, members := range changed {
-		ms := make([]Member, 0, len(members))
-		for _, m := range members {
-			ms = append(ms, m)
-		}
-		if rings[name] = New(ms...); len(rings[name].Members()) == 0 {
+		rings[name] = New(slices.Collect(maps.Values(members))...)
+		if len(rings[name].Members()) == 0 {
 			delete(rings, name)
 		}
 	}
 	r.current.Store(&rings)
-	return nil
 }
 
 func memberOf(o *ringv1.Origin) Member {

@@ -102,7 +102,7 @@ func (r *Router) ready() bool {
 	return r.policy == nil || r.policy.Ready() == nil && r.tunnels.Ready() == nil
 }
 
-// Drain makes /readyz fail, so that a load balancer stops sending before the listener closes.
+// Drain makes /readyz fail, so that a load balancer stops sending. Keep serving until it has noticed.
 func (r *Router) Drain() { r.draining.Store(true) }
 
 // Close commits what the folds have received, and closes their stores.

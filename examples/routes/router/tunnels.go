@@ -26,7 +26,7 @@ func (r *Router) FollowTunnels(ctx context.Context, nc *nats.Conn, dir string, o
 		return err
 	}
 	tunnels, err := fold.Open(ctx, nc, filepath.Join(dir, "tunnels"), tunnelsv1fold.Tunnels,
-		append(opts, fold.Hooks(tunnelsv1fold.TunnelDesc, r.pools.load, r.pools.apply))...)
+		append(opts, fold.Follow(r.pools.apply, tunnelsv1fold.TunnelDesc))...)
 	if err != nil {
 		return errors.Join(err, policy.Close())
 	}
@@ -52,54 +52,43 @@ func (r *Router) serveService(w http.ResponseWriter, req *http.Request, name str
 	r.forward(w, req, &url.URL{}, tunnels) // RoundTrip picks the address
 }
 
-// pools holds what a table can't: the open connections of each tunnel. Its hooks may be given a batch twice.
+// pools holds what a table can't: the open connections of each tunnel.
 type pools struct{ byService sync.Map }
 
 // service is the tunnels of one service. It is replaced and never changed, since requests use it without a lock.
 type service []tunnel
 
-type tunnel struct {
-	node   string
-	target *url.URL
-	pool   *http.Transport
-}
-
-func (p *pools) load(_ context.Context, rows tunnelsv1fold.TunnelRows) error {
-	for row, err := range rows {
-		if err != nil {
-			return err
+// apply is the function for fold.Follow. It gets the stored tunnels first, and then each change.
+func (p *pools) apply(_ context.Context, c fold.Changes) error {
+	for _, e := range fold.Events(c, tunnelsv1fold.TunnelDesc) {
+		if e.New == nil {
+			p.set(e.Key, nil)
+			continue
 		}
-		target, _ := originURL(row.Value.GetAddress()) // apply has rejected the invalid ones
-		p.set(row.Key, target)
-	}
-	return nil
-}
-
-func (p *pools) apply(_ context.Context, events []tunnelsv1fold.TunnelEvent) error {
-	for _, e := range events {
 		target, err := originURL(e.New.GetAddress())
-		switch {
-		case e.Op == fold.OpPut && err != nil:
+		if err != nil {
 			return fold.Reject(e, err)
-		case e.Op == fold.OpPut || e.Op.Removes():
-			p.set(e.Key, target)
 		}
+		p.set(e.Key, target)
 	}
 	return nil
 }
 
-// set replaces the pool of a tunnel, or removes it if target is nil.
+// set gives a tunnel its target, or removes it if target is nil.
 func (p *pools) set(k tunnelsv1fold.TunnelKey, target *url.URL) {
 	var next service
 	for _, t := range p.of(k.Service) {
-		if t.node == k.Node {
-			t.pool.CloseIdleConnections()
-		} else {
+		switch {
+		case t.node != k.Node:
 			next = append(next, t)
+		case target != nil && target.String() == t.target.String():
+			return // events may repeat, and must not end the tunnel's requests
+		default:
+			time.AfterFunc(removedGrace, t.close)
 		}
 	}
 	if target != nil {
-		next = append(next, tunnel{k.Node, target, newTransport()})
+		next = append(next, newTunnel(k.Node, target))
 	}
 	if len(next) == 0 {
 		p.byService.Delete(k.Service)
@@ -123,12 +112,53 @@ func (s service) RoundTrip(req *http.Request) (res *http.Response, err error) {
 		if req.Body != nil {
 			out.Body = io.NopCloser(req.Body) // a failed attempt closes it; the proxy does so at the end
 		}
-		res, err = s[i].pool.RoundTrip(out)
+		res, err = s[i].RoundTrip(out)
 		op, _ := errors.AsType[*net.OpError](err)
 		unsent, repeatable := op != nil && op.Op == "dial", req.Method == http.MethodGet && req.Body == nil
 		if err == nil || !unsent && !repeatable {
 			break
 		}
+	}
+	return res, err
+}
+
+// removedGrace is how long the requests of a removed tunnel may go on. A node that stops cleanly can finish them.
+const removedGrace = 5 * time.Second
+
+var errTunnelRemoved = errors.New("the tunnel was removed")
+
+// tunnel is the connections to one edge node, for one service.
+type tunnel struct {
+	node   string
+	target *url.URL
+	pool   *http.Transport
+	open   context.Context // ends at close
+	cancel context.CancelFunc
+}
+
+func newTunnel(node string, target *url.URL) tunnel {
+	open, cancel := context.WithCancel(context.Background())
+	return tunnel{node: node, target: target, pool: newTransport(), open: open, cancel: cancel}
+}
+
+// close ends the tunnel's requests. A frozen node would neither answer them nor hang up.
+func (t tunnel) close() {
+	t.cancel()
+	t.pool.CloseIdleConnections()
+}
+
+// RoundTrip sends a request that ends when the tunnel is closed, also in the middle of its response.
+func (t tunnel) RoundTrip(req *http.Request) (*http.Response, error) {
+	if t.open.Err() != nil {
+		return nil, &net.OpError{Op: "dial", Err: errTunnelRemoved}
+	}
+	ctx, cancel := context.WithCancelCause(req.Context())
+	forget := context.AfterFunc(t.open, func() { cancel(errTunnelRemoved) })
+	context.AfterFunc(ctx, func() { forget() })
+	res, err := t.pool.RoundTrip(req.WithContext(ctx))
+	if err == nil && res.StatusCode == http.StatusSwitchingProtocols {
+		upgraded := res.Body // the pool no longer watches this connection
+		context.AfterFunc(ctx, func() { _ = upgraded.Close() })
 	}
 	return res, err
 }

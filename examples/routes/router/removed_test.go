@@ -99,7 +99,8 @@ func TestPoolsFollowTheTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, p := testkit.Context(t), new(pools)
 		db := foldtest.Open(t, tunnelsv1fold.Tunnels, fold.Follow(p.apply, tunnelsv1fold.TunnelDesc))
-		session := testkit.Value(db.StartSession(time.Minute, func(context.Context, *fold.Session) error { return nil }))
+		noRows := func(context.Context, *fold.Session) error { return nil }
+		session := testkit.Value(db.StartSession(time.Minute, noRows))
 		synctest.Wait()
 		table := db.With(session).Tunnel
 		for _, step := range []struct{ address, want string }{{"a:80", "a:80"}, {"ftp://b", "a:80"}, {"c:80", "c:80"}} {

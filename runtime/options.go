@@ -121,8 +121,8 @@ type Options struct {
 	// StateStuck; default 10 s. The call is not interrupted.
 	StuckAfter time.Duration
 	// MassDeleteAt is the number of deletes per table and minute that logs a warning and sets TableStatus.MassDelete; default 1000.
-	// The threshold drops to a tenth if the deletes removed at least half of the table's rows, unless sessions own them.
-	// The deletes are still applied.
+	// The threshold drops to a tenth if the deletes removed at least half of the table's rows,
+	// unless sessions own them. The deletes are still applied.
 	MassDeleteAt uint64
 	// Journal keeps the values that the fold replaces, so that changes can be listed and reverted, and turns on
 	// TableStatus.MassChange. By default there is none.

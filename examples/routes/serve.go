@@ -33,7 +33,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	tunnels := fs.String("tunnels", "", "also follow the policy and the tunnels, with their stores in this `directory`")
 	tlsAddr := fs.String("tls", "", "also follow the certificates, and take HTTPS requests at this `address`, or fd:4 for an inherited socket")
 	certs := fs.String("certs", "", "with --tls, `directory` of the certificates' store (default: temporary, removed on exit)")
-	grace := fs.Duration("grace", 10*time.Second, "how long requests may take to finish, once the listeners have closed")
+	grace := fs.Duration("grace", 10*time.Second, "how long requests may take once the listeners have closed")
 	drain := fs.Duration("drain", 5*time.Second,
 		"with --server, how long /readyz fails before the listeners close, so that a load balancer notices")
 	join := fs.Bool("join", false, "join the fleets of the buckets under the host's name, for fold wait and fold top")

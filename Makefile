@@ -15,6 +15,11 @@ TAGS      := clients,clouds,monitoring,protoc
 VALIDATE  := runtime/foldvalidate/internal/validatetest
 IMAGE     := .tmp/validatetest.binpb
 
+# The small tunnel router is a buf workspace of its own, with a copy of the options, so that a user can copy it.
+TUNNEL     := examples/routes/tunnel
+TUNNEL_BUF := $(GO) -C $(TUNNEL) tool -modfile=../../../tools/go.mod buf
+OPTIONS    := fold/v1/options.proto
+
 # The second tier of tests is on in every target but those of the first tier.
 export FOLD_TEST_LONG := 1
 
@@ -114,6 +119,8 @@ release: ## Build fold and nova into dist, with SBOMs and checksums; VERSION=v0.
 .PHONY: generate
 generate: ## Generate code from the proto files, the plugin's golden outputs, and the generated parts of the docs
 	$(TOOL) buf generate
+	cp proto/$(OPTIONS) $(TUNNEL)/third_party/$(OPTIONS)
+	$(TUNNEL_BUF) generate
 	$(TOOL) buf generate --template internal/row/wire/internal/wiretest/buf.gen.yaml
 	@mkdir -p .tmp
 	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
@@ -129,6 +136,9 @@ generate: ## Generate code from the proto files, the plugin's golden outputs, an
 checkgenerate: ## Check that generated code is what the proto files give
 	@rm -rf $(SCRATCH) && mkdir -p $(SCRATCH)/want $(SCRATCH)/have
 	$(TOOL) buf generate --output $(SCRATCH)/want
+	@cmp proto/$(OPTIONS) $(TUNNEL)/third_party/$(OPTIONS) \
+		|| { echo "the copy of the options is old; run make generate" >&2; exit 1; }
+	$(TUNNEL_BUF) generate --output ../../../$(SCRATCH)/want/$(TUNNEL)
 	$(TOOL) buf generate --template internal/row/wire/internal/wiretest/buf.gen.yaml --output $(SCRATCH)/want
 	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
 	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto --output $(SCRATCH)/want $(IMAGE)
@@ -147,6 +157,7 @@ lint: ## Check formatting, proto style, and run staticcheck
 	@unformatted=$$(git ls-files -z --cached --others --exclude-standard -- '*.go' | xargs -0 ls -d 2>/dev/null | xargs $$($(GO) env GOROOT)/bin/gofmt -l) \
 		&& if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:" >&2; echo "$$unformatted" >&2; exit 1; fi
 	$(TOOL) buf lint
+	$(TUNNEL_BUF) lint
 	$(TOOL) staticcheck -tags $(TAGS) ./...
 
 .PHONY: race

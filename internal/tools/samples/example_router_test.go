@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -12,6 +14,7 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/typedfold/fold"
@@ -56,15 +59,52 @@ func Example_router() {
 	}
 	routerControl(ctx, rules)
 
-	findTunnel := func(ctx context.Context, service string) (*gatewayv1.Tunnel, error) {
-		briefly, cancel := context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		prefix := gatewayv1fold.TunnelByService(service)
-		row, found, err := registry.Tables.Tunnel.First(ctx, prefix)
-		if err == nil && !found && registry.Sync(briefly) == nil {
-			row, _, err = registry.Tables.Tunnel.First(ctx, prefix)
+	// The first tunnel by key belongs to a node that has died. The dialer below refuses its address.
+	dead := &gatewayv1.Tunnel{Service: "web", Node: "edge-0", Address: "127.0.0.1:0"}
+	session, err := registry.OpenSession(ctx, time.Minute, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	if _, err := registry.With(session).Tunnel.Put(ctx, dead); err != nil {
+		log.Fatal(err)
+	}
+
+	dialer := net.Dialer{Timeout: 3 * time.Second}
+	dialer.Timeout = time.Minute // for a busy test machine
+	dialer.Control = func(_, to string, _ syscall.RawConn) error {
+		if to == dead.Address {
+			return syscall.ECONNREFUSED
 		}
-		return row.Value, err
+		return nil
+	}
+	dial := func(ctx context.Context, service string) (net.Conn, error) {
+		var addresses []string
+		for row, err := range registry.Tables.Tunnel.List(ctx, gatewayv1fold.TunnelByService(service)) {
+			if err != nil {
+				return nil, err
+			}
+			addresses = append(addresses, row.Value.GetAddress())
+		}
+		for _, i := range rand.Perm(len(addresses)) {
+			if conn, err := dialer.DialContext(ctx, "tcp", addresses[i]); err == nil {
+				return conn, nil
+			}
+		}
+		return nil, fmt.Errorf("none of the %d tunnels of %s answers", len(addresses), service)
+	}
+	transport := &http.Transport{
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			service := strings.TrimSuffix(address, ":80")
+			briefly, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			conn, err := dial(ctx, service)
+			if err != nil && registry.Sync(briefly) == nil {
+				return dial(ctx, service)
+			}
+			return conn, err
+		},
+		DisableKeepAlives:     true, // so that no request goes to a tunnel whose row is gone
+		ResponseHeaderTimeout: 30 * time.Second,
 	}
 
 	router := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -77,15 +117,16 @@ func Example_router() {
 			http.Error(w, "no rule", http.StatusNotFound)
 			return
 		}
-		tunnel, err := findTunnel(r.Context(), rule.GetService())
-		if err != nil || tunnel == nil {
-			http.Error(w, "no tunnel for "+rule.GetService(), http.StatusServiceUnavailable)
-			return
+		proxy := httputil.ReverseProxy{
+			Transport: transport,
+			Rewrite: func(p *httputil.ProxyRequest) {
+				p.Out.URL = &url.URL{Scheme: "http", Host: rule.GetService(), Path: clean, RawQuery: p.Out.URL.RawQuery}
+				p.SetXForwarded()
+			},
+			ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) {
+				http.Error(w, "no answer from "+rule.GetService(), http.StatusServiceUnavailable)
+			},
 		}
-		proxy := httputil.ReverseProxy{Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL = &url.URL{Scheme: "http", Host: tunnel.GetAddress(), Path: clean, RawQuery: p.Out.URL.RawQuery}
-			p.SetXForwarded()
-		}}
 		proxy.ServeHTTP(w, r)
 	})
 
@@ -100,7 +141,7 @@ func Example_router() {
 	// 3 to add, 0 to change, 0 to delete
 	// shop.example/cart?item=7        200 web got /cart?item=7
 	// EU.shop.example:8080/           200 web got /
-	// shop.example/admin/users        503 no tunnel for admin
+	// shop.example/admin/users        503 no answer from admin
 	// shop.example/admin/%2e%2e/cart  200 web got /cart
 	// other.example/                  404 no rule
 }

@@ -1,0 +1,162 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/yamux"
+)
+
+// protocol is what an agent upgrades its HTTP connection to.
+const protocol = "yamux"
+
+// tunnels is the router's end of the agents' connections. The zero value is ready.
+//
+// It checks tokens against the hashes that the hook gives it. The hook runs before the commit, so Get still shows the
+// old hash for a moment. A check against Get would let an agent back in that the hook has just sent away.
+type tunnels struct {
+	mu    sync.RWMutex
+	gates map[string]*gate // by host
+}
+
+// A gate has the tunnels that one token has opened. The host gets a new gate when its token changes.
+type gate struct {
+	hash string
+	open []*tunnel // the newest is last
+}
+
+type tunnel struct {
+	session *yamux.Session
+	proxy   *httputil.ReverseProxy
+}
+
+// allowOnly sets the hash of a host's token, and closes the tunnels of the previous one. An empty hash admits nobody.
+func (ts *tunnels) allowOnly(host, hash string) {
+	hash = strings.ToLower(hash)
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if old := ts.gates[host]; old != nil {
+		if old.hash == hash {
+			return // another field has changed, or the event is a repeat
+		}
+		for _, t := range old.open {
+			_ = t.session.Close()
+		}
+		delete(ts.gates, host)
+	}
+	if ts.gates == nil {
+		ts.gates = map[string]*gate{}
+	}
+	if hash != "" {
+		ts.gates[host] = &gate{hash: hash}
+	}
+}
+
+// admit checks an agent's token, and turns its connection into a tunnel. It returns when the tunnel has ended.
+func (ts *tunnels) admit(w http.ResponseWriter, req *http.Request, host string) {
+	ts.mu.RLock()
+	g := ts.gates[host]
+	ts.mu.RUnlock()
+	token, ok := strings.CutPrefix(req.Header.Get("Authorization"), "Bearer ")
+	if !ok || g == nil || subtle.ConstantTimeCompare([]byte(hashOf(token)), []byte(g.hash)) != 1 {
+		http.Error(w, "wrong token for this host", http.StatusForbidden)
+		return
+	}
+
+	conn, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		http.Error(w, "a tunnel needs HTTP/1.1", http.StatusHTTPVersionNotSupported)
+		return
+	}
+	defer conn.Close()
+	t, err := upgrade(conn)
+	if err != nil || !ts.add(host, g, t) {
+		return // the agent dials again
+	}
+	defer ts.remove(g, t)
+	select {
+	case <-t.session.CloseChan():
+	case <-req.Context().Done():
+	}
+}
+
+// add puts a tunnel into service, unless the token has changed since it was checked.
+func (ts *tunnels) add(host string, g *gate, t *tunnel) bool {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if ts.gates[host] != g {
+		return false
+	}
+	g.open = append(g.open, t)
+	return true
+}
+
+func (ts *tunnels) remove(g *gate, t *tunnel) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	g.open = slices.DeleteFunc(g.open, func(other *tunnel) bool { return other == t })
+}
+
+// newest returns the last tunnel that was opened for a host, or nil. An older one may belong to an agent that has died.
+func (ts *tunnels) newest(host string) *tunnel {
+	ts.mu.RLock()
+	defer ts.mu.RUnlock()
+	if g := ts.gates[host]; g != nil && len(g.open) > 0 {
+		return g.open[len(g.open)-1]
+	}
+	return nil
+}
+
+// forward sends a request to the host's agent.
+func (ts *tunnels) forward(w http.ResponseWriter, req *http.Request, host string) {
+	t := ts.newest(host)
+	if t == nil {
+		http.Error(w, "no agent is connected", http.StatusServiceUnavailable)
+		return
+	}
+	t.proxy.ServeHTTP(w, req)
+}
+
+// upgrade answers an agent. The tunnel's proxy opens a stream on conn where another proxy would dial.
+func upgrade(conn net.Conn) (*tunnel, error) {
+	const answer = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + protocol + "\r\n\r\n"
+	if _, err := io.WriteString(conn, answer); err != nil {
+		return nil, err
+	}
+	session, err := yamux.Client(conn, muxConfig())
+	if err != nil {
+		return nil, err
+	}
+	proxy := &httputil.ReverseProxy{
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.Out.URL.Scheme, p.Out.URL.Host = "http", "agent" // the Host header stays as it was
+			p.SetXForwarded()
+		},
+		Transport: &http.Transport{
+			DialContext:        func(context.Context, string, string) (net.Conn, error) { return session.Open() },
+			IdleConnTimeout:    time.Minute,
+			DisableCompression: true,
+		},
+	}
+	return &tunnel{session, proxy}, nil
+}
+
+// muxConfig makes each end ping the other. A ping without an answer closes the tunnel, which ends its requests.
+func muxConfig() *yamux.Config {
+	config := yamux.DefaultConfig()
+	config.KeepAliveInterval = 2 * time.Second
+	config.ConnectionWriteTimeout = 8 * time.Second // also the time to answer a ping
+	return config
+}
+
+func hashOf(token string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(token))) }

@@ -1,0 +1,108 @@
+//go:build unix
+
+package tutorial
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
+)
+
+// TestTunnelRouterIsCopied follows the small router's README in a module of its own.
+// It also types what the demo prints.
+func TestTunnelRouterIsCopied(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	steps, err := parse(string(testkit.Value(os.ReadFile(repository + "/examples/routes/tunnel/README.md"))))
+	if err != nil || len(steps) != 5 {
+		t.Fatalf("the README has %d blocks, want 5: %v", len(steps), err)
+	}
+	copyIt, startRouter, startAgent, deleteRoute := steps[1], steps[2], steps[3], steps[4]
+	copyIt.prints = []string{"The buf files have all that fold needs.", "To declare a table..."}
+	sh := play(t, stableDir(t), []step{
+		{commands: `go install -C "$FOLD" ./cmd/fold; export PATH="$GOBIN:$PATH"`},
+		copyIt,
+		{commands: "go list -deps -test . >/dev/null"}, // the tests import nothing internal either
+	}, "TMPDIR="+t.TempDir())
+
+	// The demo's commands leave the URL of its NATS server in the shell, for the README's router.
+	answers := typeLines(t, sh, startUntil(t, sh, "bin/tunnel &", "Press Ctrl-C", `(?m)^  .*\n`))
+	const hello = "200 the service got shop.example/hello"
+	if want := []string{hello, "503 no agent is connected", hello}; !slices.Equal(answers, want) {
+		t.Fatalf("the demo's requests get %q, want %q", answers, want)
+	}
+
+	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, "hello from ", r.Host)
+	}))
+	defer service.Close()
+	const shownRouter, shownService = "127.0.0.1:8080", "127.0.0.1:3000"
+	onFreePort := strings.ReplaceAll(startRouter.commands, shownRouter, "127.0.0.1:0")
+	router := startUntil(t, sh, onFreePort, "routing on", `127\.0\.0\.1:\d+`)
+	addresses := strings.NewReplacer(shownRouter, router, shownService, service.Listener.Addr().String())
+	answers = typeLines(t, sh, "unset FOLD_SCHEMA\n"+addresses.Replace(startAgent.commands)+deleteRoute.commands)
+	answers = append(answers, askHost(t, "http://"+router, "app.example"))
+	if want := []string{"200 hello from app.example", "404 no route for this host"}; !slices.Equal(answers, want) {
+		t.Errorf("the README's requests get %q, want %q", answers, want)
+	}
+}
+
+// startUntil starts a program and reads its output up to the line that has last. It returns what matches a pattern.
+func startUntil(t *testing.T, sh *shell, command, last, pattern string) string {
+	t.Helper()
+	testkit.Value(fmt.Fprintln(sh.stdin, command))
+	var printed string
+	for !strings.Contains(printed, last) {
+		line := testkit.Receive(t, "the output of "+command, sh.lines)
+		if line == "" {
+			t.Fatalf("%s prints only\n%s%s", command, printed, sh.errors())
+		}
+		printed += line + "\n"
+	}
+	return strings.Join(regexp.MustCompile(pattern).FindAllString(printed, -1), "")
+}
+
+var curlWithHost = regexp.MustCompile(`^ *curl -H 'Host: (\S+)' (\S+)( --fail --retry \d+)?\n`)
+
+// typeLines gives each line to the shell. It sends the requests of curl itself, and returns their answers.
+func typeLines(t *testing.T, sh *shell, lines string) (answers []string) {
+	t.Helper()
+	for line := range strings.Lines(lines) {
+		m := curlWithHost.FindStringSubmatch(line)
+		if m == nil {
+			if _, err := sh.run(testkit.Context(t), step{commands: line}); err != nil {
+				t.Fatalf("%s%v\n%s", line, err, sh.errors())
+			}
+			continue
+		}
+		host, url, retries := m[1], m[2], m[3] != ""
+		var answer string
+		testkit.Eventually(t, line, func() bool {
+			answer = askHost(t, url, host)
+			return !retries || !strings.HasPrefix(answer, "503")
+		})
+		answers = append(answers, answer)
+	}
+	return answers
+}
+
+// askHost returns the status and the body of a request with a Host header.
+func askHost(t *testing.T, url, host string) string {
+	t.Helper()
+	req := testkit.Value(http.NewRequestWithContext(testkit.Context(t), http.MethodGet, url, nil))
+	req.Host = host
+	resp, err := http.DefaultClient.Do(req)
+	testkit.Must(t, err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	testkit.Must(t, err)
+	return strings.TrimSpace(fmt.Sprintf("%d %s", resp.StatusCode, body))
+}

@@ -92,10 +92,11 @@ func (c *codec) parsePut(u *kv.Update, k anyKey) (proto.Message, *Rejection) {
 			return nil, c.reject(u, KeyValueMismatch, err)
 		}
 	}
+	bad := c.patterns.Check(m) // first, since the validator might change m
 	if rej := c.validate(u, m); rej != nil {
 		return m, rej
 	}
-	if bad := c.patterns.Check(m); bad != nil {
+	if bad != nil {
 		return nil, c.rejectPattern(u, bad)
 	}
 	return m, nil

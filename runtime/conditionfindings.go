@@ -33,7 +33,8 @@ func findUnusable(s *inspection) {
 	for _, t := range s.Tables {
 		if t.Unusable {
 			s.add("roll the program back, or correct it or the rows; to see the errors: fold rows --rejected "+shellWord(s.Store.Path),
-				"table %s serves none of its %d rows, since their derived values fail", t.Name, t.RejectedKeys)
+				"table %s serves none of its %d rows, since their derived values fail or Follow rejects them",
+				t.Name, t.RejectedKeys)
 		}
 	}
 }

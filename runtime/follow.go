@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/fold/badrow"
+	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 )
 
@@ -130,20 +131,13 @@ func newFollowHook(tables []*table) *hook {
 	return &h
 }
 
-// restatement is what a function of Follow got in place of an event that the fold goes on without.
-type restatement struct {
-	from int // see badrow.Chains.Restate
-	// refused is true if the function has rejected that too. It does not get it again.
-	refused bool
-}
-
 // appendRestatement appends the event that takes the place of the one at a position, if the function needs one.
 func (r *redelivery) appendRestatement(events []rawEvent, at int) ([]rawEvent, error) {
 	from, needed := r.chains.Restate(at, r.tableApplies)
-	if !needed || r.restated[at] == (restatement{from, true}) {
+	if !needed {
 		return events, nil
 	}
-	r.restated[at] = restatement{from: from}
+	r.restated[at] = from
 	if from == badrow.StoredRow {
 		e, err := r.storedEvent(at)
 		return append(events, e), err
@@ -151,6 +145,38 @@ func (r *redelivery) appendRestatement(events []rawEvent, at int) ([]rawEvent, e
 	e := r.events[from]
 	e.at = int32(at)
 	return append(events, e), nil
+}
+
+// dropIfRestated handles the rejection of a restatement. The function refuses the last good row too, as it may an
+// expired certificate, so the table drops that row. Nothing happens if the same call has rejected the restated event.
+func (r *redelivery) dropIfRestated(at int) {
+	got, ok := r.restated[at]
+	if !ok {
+		return
+	}
+	if from, _ := r.chains.Restate(at, r.tableApplies); from == got {
+		r.events[at].op, r.events[at].value = OpDelete, nil
+	}
+}
+
+// noteFollowed updates what decides whether a followed table is unusable, after a commit. See noteFailuresAtStart.
+func (k *tableSink) noteFollowed(t *table, batches []*follower.Batch) {
+	if len(t.followers) == 0 || t.hasServed.Load() {
+		return
+	}
+	k.noteFailuresAtStart(t, nil)
+	for _, b := range batches {
+		for _, r := range parsedOf(b).rejected {
+			if r.table == t && r.rej.Code == Hook && !k.hydrated.Load() {
+				t.failedAtStart.Store(true)
+			}
+		}
+	}
+	for _, e := range t.events(batches) {
+		if e.op == OpPut && e.failure() == nil {
+			t.hasServed.Store(true)
+		}
+	}
 }
 
 // tableApplies reports whether the commit applies an event to its table. It applies an omitted removal, too.

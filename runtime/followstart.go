@@ -14,7 +14,7 @@ import (
 // each start, so a row that they reject is hidden before an index or a reader has it.
 
 // errOutdated is the reason of the rejection of a stored row that the start has gone on without.
-var errOutdated = errors.New("the function of Follow failed on the stored rows, and the bucket has changed this row")
+var errOutdated = errors.New("a start has failed on the stored rows, so this one waits for its newer value")
 
 // followContext returns the context for the calls with the stored rows. Until started is called it ends with ctx, and
 // after that when the fold stops. So work that a function begins for a row lasts as long after a restart as before it.
@@ -58,6 +58,13 @@ func (s *followStart) offer(ctx context.Context, rows []migrate.Offered) (reject
 		return nil, errors.Join(result.Err, s.askErr)
 	}
 	r.rejectOmitted(result.Omitted, errOutdated)
+	for _, rej := range r.rejected {
+		if rej != nil {
+			s.t.failedAtStart.Store(true)
+		} else if len(s.t.derivations) == 0 { // otherwise the residents set it
+			s.t.hasServed.Store(true)
+		}
+	}
 	return s.encode(r.rejected)
 }
 

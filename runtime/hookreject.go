@@ -75,14 +75,15 @@ type redelivery struct {
 	described []badrow.Event
 	// These are only for Follow.
 	chains   badrow.Chains
-	restated map[int]restatement // by event
+	restated map[int]int // by event that is left out: the result of chains.Restate at the last call
+	repeats  int         // calls after a rejection
 }
 
 func newRedelivery(h *hookRun, described []badrow.Event, log *slog.Logger) *redelivery {
 	r := &redelivery{hookRun: h, log: log, described: described}
 	r.rejected, r.skip = make([]*Rejection, len(h.events)), make([]bool, len(h.events))
 	if h.follows() {
-		r.chains, r.restated = badrow.Link(described), map[int]restatement{}
+		r.chains, r.restated = badrow.Link(described), map[int]int{}
 	}
 	return r
 }
@@ -106,15 +107,22 @@ func (r *redelivery) mark(batches []*follower.Batch) {
 		r.log.Warn("fold: hook rejected events that are not puts; they are applied",
 			"table", r.name, "events", r.removals)
 	}
-	byUpdate := map[*kv.Update]*Rejection{}
+	positions := map[*kv.Update]int{} // of the rejected events
 	for i, rej := range r.rejected {
 		if rej != nil {
-			byUpdate[r.origins[i].u] = rej
+			positions[r.origins[i].u] = i
 		}
 	}
 	for _, b := range batches {
 		for _, t := range r.tables {
-			t.rejectEvents(b, func(e *rowEvent) *Rejection { return byUpdate[&b.Updates[e.at]] })
+			t.rejectEvents(b, func(e *rowEvent) *Rejection {
+				at, ok := positions[&b.Updates[e.at]]
+				if !ok {
+					return nil
+				}
+				e.dropsRow = r.events[at].op == OpDelete
+				return r.rejected[at]
+			})
 		}
 	}
 }
@@ -153,6 +161,10 @@ func (r *redelivery) again(ctx context.Context, lo, hi int, rejected []*rejected
 			return err
 		}
 	}
+	for _, e := range rejected {
+		r.dropIfRestated(e.at)
+	}
+	r.repeats++
 	if mid, ok := r.middle(lo, hi); ok {
 		if err := r.deliver(ctx, lo, mid); err != nil {
 			return err
@@ -167,10 +179,14 @@ func (r *redelivery) middle(lo, hi int) (int, bool) {
 	switch {
 	case hi-lo <= redeliverWhole:
 		return 0, false
-	case r.follows():
-		return r.chains.Middle(r.described, r.omit, lo, hi)
+	case !r.follows():
+		return (lo + hi) / 2, true
+	case r.repeats <= 2*len(r.followers):
+		// A function that rejects all bad rows at once needs one repeat for those, and one for their restatements.
+		// It has applied the later events, so the first half alone would take its state back.
+		return 0, false
 	}
-	return (lo + hi) / 2, true
+	return r.chains.Middle(r.described, r.omit, lo, hi)
 }
 
 // checkRejection returns an error unless a call with the events from lo up to hi may reject e.
@@ -178,7 +194,7 @@ func (r *redelivery) checkRejection(e *rejectedEvent, lo, hi int) error {
 	switch {
 	case e.run != r.hookRun || e.at < lo || e.at >= hi || r.taken(e):
 		return fmt.Errorf("rejected an event that was not passed to this call: %w", e.rej)
-	case r.follows() && !e.put && !r.leavesOut(e.at):
+	case r.follows() && !e.put:
 		return fmt.Errorf("rejected the delete of key %q; handle a nil Event.New before you check the row", e.rej.Key)
 	}
 	return nil
@@ -186,19 +202,15 @@ func (r *redelivery) checkRejection(e *rejectedEvent, lo, hi int) error {
 
 // taken reports whether the rejection has had its effect.
 func (r *redelivery) taken(e *rejectedEvent) bool {
-	if s, ok := r.restated[e.at]; ok {
-		return s.refused
+	if _, ok := r.restated[e.at]; ok {
+		return e.put && r.events[e.at].op == OpDelete
 	}
 	return r.skip[e.at] || e.put && r.rejected[e.at] != nil
 }
 
 // take applies on_reject to the event. Of several rejections of one event the first counts.
 func (r *redelivery) take(e *rejectedEvent) error {
-	if r.taken(e) {
-		return nil
-	}
-	if s, ok := r.restated[e.at]; ok {
-		r.restated[e.at] = restatement{from: s.from, refused: true}
+	if _, restated := r.restated[e.at]; restated || r.taken(e) {
 		return nil
 	}
 	if !e.put {
@@ -371,7 +383,7 @@ func (r *redelivery) rejectOmitted(omitted []bool, why error) {
 			continue
 		}
 		n++
-		if e, o := &r.events[i], r.origins[i]; e.op == OpPut {
+		if e, o := &r.events[i], r.origins[i]; r.described[i].Put && r.rejected[i] == nil {
 			r.rejected[i] = &Rejection{Code: Hook, Table: o.t.Name, Key: o.u.Key, Revision: e.seq, Err: why}
 		}
 	}

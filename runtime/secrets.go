@@ -105,6 +105,10 @@ func (h *hookRun) scrub(err error, events ...rawEvent) error {
 		row, _ := e.value.(proto.Message)
 		old, _ := h.oldOf(int(e.at)) // the hook could not read it either
 		rows = append(rows, row, old)
+		if o := h.origins[e.at]; o.u.Op == OpPut { // the hook may have changed row
+			written, _ := o.t.DecodeRecord(o.u.Key, rowcodec.RowOf(o.u).Record)
+			rows = append(rows, written)
+		}
 	}
 	return secret.Scrub(err, rows...)
 }

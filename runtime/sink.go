@@ -182,6 +182,7 @@ func (k *tableSink) Publish(batches []*follower.Batch) {
 	k.publishResidents(batches)
 	for _, t := range k.tables {
 		k.publishValueless(t, batches)
+		k.noteFollowed(t, batches)
 		t.publishEvents(batches, hydrating)
 	}
 	if f := k.events.Rejected; f != nil {

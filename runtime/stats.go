@@ -27,8 +27,8 @@ type TableStatus struct {
 	Rejections uint64 `json:"rejections"`
 	// RejectedKeys is the number of keys whose latest value is rejected.
 	RejectedKeys uint64 `json:"rejected_keys"`
-	// Unusable means that the table has served no row since Start, because a derived value has failed on those that the fold found
-	// then. That points to the program, so the fold is not ready until it accepts a row or the rejected ones are gone.
+	// Unusable means that the table has served no row since Start, because a derived value or a function of Follow has
+	// refused those that the fold found then. The node is not ready.
 	Unusable bool `json:"unusable,omitempty"`
 	// UnknownEnumNames counts the accepted updates since Start whose JSON has an enum name that the schema lacks.
 	UnknownEnumNames uint64 `json:"unknown_enum_names,omitempty"`
@@ -240,7 +240,7 @@ func (k *tableSink) tableFitness() []TableStatus {
 	for i, t := range k.tables {
 		ts := &all[i]
 		ts.Name, ts.RejectedKeys = t.Name, uint64(t.rejectedKeys.Load())
-		ts.Unusable = t.failedAtStart.Load() && !t.hasDerived.Load() && ts.RejectedKeys > 0
+		ts.Unusable = t.failedAtStart.Load() && !t.hasServed.Load() && ts.RejectedKeys > 0
 		if slices.ContainsFunc(k.tables, func(o *table) bool { return o != t && o.Name == t.Name }) {
 			ts.Name = string(t.Schema.Message)
 		}

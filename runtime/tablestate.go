@@ -45,9 +45,10 @@ type table struct {
 	shut      atomic.Bool        // the fold is closing its store
 
 	derivations []*derivation
-	// failedAtStart is true if a derived value has failed before the fold had caught up, and hasDerived once one is served.
-	failedAtStart, hasDerived atomic.Bool
-	valueless                 *valuelessRows // nil unless the table is projected and has derivations
+	// failedAtStart is true if a derived value or a function of Follow has refused a row before the fold had caught up.
+	// hasServed is true once they have accepted one.
+	failedAtStart, hasServed atomic.Bool
+	valueless                *valuelessRows // nil unless the table is projected and has derivations
 
 	entries *index.Writer // nil without indexes
 	count   rowcodec.RowCounter
@@ -141,6 +142,7 @@ type rowEvent struct {
 	at          int32 // position in the batch
 	op          Op
 	unknownEnum bool          // the value has an enum name that the schema lacks
+	dropsRow    bool          // if it is rejected, the row goes whatever on_reject says
 	key         anyKey        // valid if the table decodes
 	value       proto.Message // of a put, if the table decodes
 	derived     *derivedRow   // of a put, set before the hooks if the table has derivations
@@ -221,7 +223,8 @@ func (t *table) markRejected(b *follower.Batch, e rowEvent, rej *Rejection) {
 	parsed, p, u := parsedOf(b), t.partOf(b), &b.Updates[e.at]
 	u.Rejected = true
 	parsed.rejected = append(parsed.rejected, rejectedUpdate{at: e.at, table: t, rej: rej})
-	if t.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW && rej.Err != errReplaced && t.parseKey(u.Key, e.key) == nil {
+	drops := e.dropsRow || t.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW && rej.Err != errReplaced
+	if drops && t.parseKey(u.Key, e.key) == nil {
 		p.events = append(p.events, rowEvent{at: e.at, op: OpDelete, key: e.key})
 	}
 }
@@ -316,8 +319,8 @@ func (t *table) changeResident(event *rowEvent) {
 // storeResident sets a resident row, or deletes it if e.Value is nil.
 func (t *table) storeResident(hash uint64, e *resident.Entry) {
 	t.residents.Store(hash, e)
-	if row, ok := e.Value.(*derivedRow); ok && row.failure == nil && !t.hasDerived.Load() {
-		t.hasDerived.Store(true)
+	if row, ok := e.Value.(*derivedRow); ok && row.failure == nil && !t.hasServed.Load() {
+		t.hasServed.Store(true)
 	}
 }
 

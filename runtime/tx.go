@@ -145,14 +145,16 @@ func (t *txTable) put(m proto.Message, keyed bool) error {
 	if err := t.setText(k); err != nil {
 		return err
 	}
+	refused := t.tx.refused
+	if t.tx.tried && refused == nil { // first, since the validator might change m
+		if bad := t.patterns.CheckDecision(m); bad != nil {
+			refused = t.rejectPattern(&kv.Update{Key: string(t.text)}, bad)
+		}
+	}
 	if code, err := t.encode(t.Respell(m, nil), k, own); err != nil {
 		return t.reject(&kv.Update{Key: string(t.text)}, code, err)
 	}
-	if t.tx.tried && t.tx.refused == nil {
-		if bad := t.patterns.CheckDecision(m); bad != nil {
-			t.tx.refused = t.rejectPattern(&kv.Update{Key: string(t.text)}, bad)
-		}
-	}
+	t.tx.refused = refused
 	t.tx.rows.Write(t.text, t.value, t.ContentType(rowcodec.AsString(t.text)), true)
 	return nil
 }

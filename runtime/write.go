@@ -154,10 +154,11 @@ func (w *writer) encode(c *codec, k anyKey, m proto.Message, encode encodeFunc) 
 	if err := c.CheckSize(op.Value); err != nil {
 		return op, c.reject(u, ValueTooLarge, err)
 	}
+	bad := c.patterns.CheckWrite(m) // first, since the validator might change m
 	if rej := c.validate(u, m); rej != nil {
 		return op, rej
 	}
-	if bad := c.patterns.CheckWrite(m); bad != nil {
+	if bad != nil {
 		return op, c.rejectPattern(u, bad)
 	}
 	op.Put = kv.PutOptions{TTL: w.o.ttl, ContentType: c.ContentType(op.Key)}

@@ -439,6 +439,7 @@ func (w *followWorld) restore() {
 }
 
 func (w *followWorld) startExporter() {
+	w.log.Set("anchor", "") // overwrites alone must not move the log past its cursor
 	s := testkit.Value((&fileDisk{filepath.Join(w.dir, "exporter")}).open())
 	b := runtime.NewBuilder(w.log, s, runtime.Options{
 		Logger: slog.New(slog.DiscardHandler), Repair: runtime.RepairOptions{Scratch: w.dir},

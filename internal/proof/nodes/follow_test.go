@@ -51,8 +51,10 @@ func TestFollowGetsABatchOfSeveralTablesInOneCall(t *testing.T) {
 	apply := func(_ context.Context, c fold.Changes) error {
 		items, routes := fold.Events(c, lifev1fold.ItemDesc), fold.Events(c, lbv1fold.RouteDesc)
 		calls = append(calls, [2]int{len(items), len(routes)})
-		if items[0].New != nil {
-			return fold.Reject(items[0], errors.New("refused"))
+		for _, e := range items[:min(len(items), 4)] {
+			if e.New != nil {
+				return fold.Reject(e, errors.New("refused"))
+			}
 		}
 		return nil
 	}
@@ -68,7 +70,7 @@ func TestFollowGetsABatchOfSeveralTablesInOneCall(t *testing.T) {
 	if err := batch.Commit(t.Context()); !errors.As(err, new(*fold.Rejection)) {
 		t.Fatalf("Commit returns %v", err)
 	}
-	if want := [][2]int{{pairs, pairs}, {pairs, pairs}}; !slices.Equal(calls, want) {
+	if want := slices.Repeat([][2]int{{pairs, pairs}}, 5); !slices.Equal(calls, want) {
 		t.Errorf("the calls have %v events, want %v", calls, want)
 	}
 }
@@ -157,7 +159,6 @@ func TestFollowCannotRejectADelete(t *testing.T) {
 			}
 			return nil
 		}, lifev1fold.ItemDesc))
-		w.put("y", "") // the function rejects the delete that takes its place too, which is harmless
 		testkit.Value(db.Tables.Item.Put(t.Context(), &lifev1.Item{Group: "g", Id: "x", Stamp: "good"}))
 		err := db.Tables.Item.Delete(t.Context(), lifev1fold.ItemKey{Group: "g", ID: "x"})
 		if !strings.Contains(fmt.Sprint(err), `rejected the delete of key "item.g.x"`) {
@@ -185,4 +186,48 @@ func TestOpenNamesAMistakeInFollow(t *testing.T) {
 			w.store()
 		}
 	})
+}
+
+func TestARowGoesIfFollowRefusesItsLastGoodValueToo(t *testing.T) {
+	expired, stamps := false, map[string]string{}
+	apply := func(_ context.Context, c fold.Changes) error {
+		for _, e := range fold.Events(c, lifev1fold.ItemDesc) {
+			delete(stamps, e.Key.ID)
+			if e.New == nil {
+				continue
+			}
+			if expired {
+				return fold.Reject(e, errors.New("expired"))
+			}
+			stamps[e.Key.ID] = e.New.GetStamp()
+		}
+		return nil
+	}
+	items := foldtest.Open(t, lifev1fold.Edge, fold.Follow(apply, lifev1fold.ItemDesc)).Tables.Item
+	testkit.Value(items.Put(t.Context(), &lifev1.Item{Group: "g", Id: "x", Stamp: "1"}))
+	expired = true
+	_, err := items.Put(t.Context(), &lifev1.Item{Group: "g", Id: "x", Stamp: "2"})
+	has := testkit.Value(items.Has(t.Context(), lifev1fold.ItemKey{Group: "g", ID: "x"}))
+	if !errors.As(err, new(*fold.Rejection)) || has || len(stamps) > 0 {
+		t.Errorf("Put returns %v; the table has the row: %v; the map is %v", err, has, stamps)
+	}
+}
+
+func TestANodeIsNotReadyIfFollowRejectsEveryRow(t *testing.T) {
+	for _, stored := range []bool{false, true} {
+		inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+			w.putMany("row", 3, "refused")
+			if stored {
+				w.store()
+			}
+			db := w.open(w.follow())
+			time.Sleep(time.Minute)
+			if db.Ready() == nil {
+				t.Errorf("stored: %v; the node is ready without a row", stored)
+			}
+			w.put("x", "good")
+			time.Sleep(time.Minute)
+			testkit.Must(t, db.Ready())
+		})
+	}
 }

@@ -250,10 +250,14 @@ func (s *Scan) report(keys []storedKey) {
 		if k.askHook {
 			s.forHook = append(s.forHook, k.newest.Key)
 		}
+		reason := k.refusal
+		if reason == nil {
+			reason = k.failure
+		}
 		switch {
-		case k.verdict == Withhold && k.failure != nil:
+		case k.verdict == Withhold && reason != nil:
 			if s.withheld == 0 {
-				s.firstWithheld = k.failure
+				s.firstWithheld = reason
 			}
 			s.withheld++
 		case k.verdict == ServeLastGood && k.rejection == nil:

@@ -25,6 +25,7 @@ type storedKey struct {
 	askHook bool
 	row     any
 	failure []byte // the rejection of newest by this release
+	refusal []byte // the rejection by Judge.Offer, which may be of lastGood
 	err     error
 }
 
@@ -128,6 +129,7 @@ func (s *Scan) offer(keys []storedKey) error {
 			continue
 		}
 		k := offered[i]
+		k.refusal = rejection
 		if k.served() == k.newest {
 			k.failure = rejection
 		}

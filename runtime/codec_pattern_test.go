@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	"github.com/typedfold/fold/internal/testkit"
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	mf "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
@@ -146,6 +149,29 @@ func TestStoredPatternsDoNotHalt(t *testing.T) {
 		run := rig.BeginRun(t, rig.Backends[0], uncheckedStore(t, rig.Backends[0], log, old), log, s, rig.RunOptions{})
 		wantServed(run, "ab", "b")
 		run.End()
+	}
+}
+
+// settingText is a validator that overwrites the field text.
+type settingText string
+
+func (text settingText) Validate(m proto.Message) error {
+	r := m.ProtoReflect()
+	r.Set(r.Descriptor().Fields().ByName("text"), protoreflect.ValueOfString(string(text)))
+	return nil
+}
+
+func TestAValidatorCannotChangeTheVerdictOnAPattern(t *testing.T) {
+	s := itemWith(t, `index: {name: "by_host" host: "text"} validate: true`)
+	for _, v := range []settingText{"good", "b:80"} {
+		log := rig.NewLog()
+		putTexts(t, log, "a", "good", "b", "b:80")
+		f := rig.StartCodec(t, log, s.Desc(), runtime.Options{Validator: v})
+		f.UpToDate(t)
+		rejected := rig.Collect(t, f.Table.Rejected(t.Context()))
+		if len(rejected) != 1 || rejected[0].Key != "item.b" {
+			t.Errorf("a validator that sets %q leads to the rejections %v", v, rejected)
+		}
 	}
 }
 

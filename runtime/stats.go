@@ -28,7 +28,8 @@ type TableStatus struct {
 	// RejectedKeys is the number of keys whose latest value is rejected.
 	RejectedKeys uint64 `json:"rejected_keys"`
 	// Unusable means that the table has served no row since Start, because a derived value or a function of Follow has
-	// refused those that the fold found then. The node is not ready.
+	// refused those that the fold found then. That points to the program, so the fold is not ready until it accepts a
+	// row or the rejected ones are gone.
 	Unusable bool `json:"unusable,omitempty"`
 	// UnknownEnumNames counts the accepted updates since Start whose JSON has an enum name that the schema lacks.
 	UnknownEnumNames uint64 `json:"unknown_enum_names,omitempty"`

@@ -13,8 +13,12 @@ var ErrOutcomeUnknown = runtime.ErrOutcomeUnknown
 // safe to repeat. A write that is itself refused has an error of its own, such as [ErrConflict] or a [*Rejection].
 var ErrNotWritten = runtime.ErrNotWritten
 
-// ConflictError is the [ErrConflict] of a write at a revision. Its field Gone is true if the row has been deleted or has expired,
-// and false if it has changed.
+// ConflictError is the [ErrConflict] of a write at a revision.
+//
+//	Key      string  // the NATS key
+//	Expected Version // what the write required
+//	Current  Version // what the bucket has
+//	Gone     bool    // true if the row has been deleted or has expired, and false if it has changed
 type ConflictError = runtime.ConflictError
 
 // ErrStopped matches the error of a call that waits on a DB which has stopped or is closed.
@@ -40,9 +44,20 @@ var ErrOnlyCopy = place.ErrOnlyCopy
 var ErrPageToken = runtime.ErrPageToken
 
 // NotUniqueError reports that several rows have one value in a unique index.
+//
+//	Table string
+//	Index string
+//	Keys  []string // the NATS keys of the first rows
+//	More  bool     // true if there are others
 type NotUniqueError = runtime.NotUniqueError
 
 // SchemaError reports a change of the schema to which Open can't migrate the store.
+//
+//	Table   string
+//	Stored  string         // the store's schema
+//	Now     string         // the program's schema
+//	Diff    string         // the changed lines, each with its reason
+//	Verdict schema.Verdict // the same changes as data
 type SchemaError = runtime.SchemaError
 
 // ErrConflict matches the error of a Create whose row exists, and of an Update whose row has changed.

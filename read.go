@@ -36,12 +36,24 @@ func Excl[K Key](key K) Bound[K] { return runtime.Excl(key) }
 func Unbounded[K Key]() Bound[K] { return runtime.Unbounded[K]() }
 
 // Time is a timestamp in a key. Unlike a time.Time, it can be compared with ==.
+//
+//	Seconds int64 // since 1970, in UTC
+//	Nanos   int32 // 0 to 999,999,999
+//
+//	AsTime() time.Time
+//	Compare(u Time) int
 type Time = runtime.Time
 
 // TimeOf returns t as a part of a key.
 func TimeOf(t time.Time) Time { return runtime.TimeOf(t) }
 
 // Span is a duration in a key.
+//
+//	Seconds int64 // rounded down
+//	Nanos   int32 // 0 to 999,999,999
+//
+//	AsDuration() time.Duration
+//	Compare(u Span) int
 type Span = runtime.Span
 
 // SpanOf returns d as a part of a key.

@@ -10,9 +10,13 @@ import (
 )
 
 // Seq is a revision of the bucket, without a key.
+//
+//	Seq() uint64 // the same number, which makes it a Revision
 type Seq = runtime.Seq
 
 // Revision is a [Rev] or a [Seq].
+//
+//	Seq() uint64 // the position in the bucket
 type Revision = runtime.Revision
 
 // WriterOption configures the writes of the tables that [DB.With] returns.
@@ -46,12 +50,36 @@ func Purge() DeleteOption { return runtime.Purge() }
 
 type (
 	// Plan holds the differences between wanted rows and the bucket's. A table's method Plan returns one.
+	//
+	//	Added     int
+	//	Changed   int
+	//	Deleted   int
+	//	Unchanged int
+	//	Renewed   int  // equal rows that are written again because they expire
+	//	Owned     int  // rows that are not deleted because sessions own them
+	//	Extra     int  // wanted rows that keep fields which the schema lacks
+	//	Invalid   int  // unchanged rows that nodes reject
+	//	Atomic    bool // true if the plan fits one atomic batch
+	//
+	//	Changes() []PlannedChange[K, V]                              // lists the writes
+	//	Apply(ctx context.Context, opts ...ApplyOption) (Seq, error) // makes them
 	Plan[K Key, V proto.Message] = runtime.Plan[K, V]
 	// PlannedChange is one write of a plan.
+	//
+	//	Key      K
+	//	Old      V          // nil if there is no row
+	//	New      V          // nil for a delete
+	//	Rejected *Rejection // set instead of Old if the stored value can't be read
+	//	Done     bool       // true once Apply knows that the change is stored
 	PlannedChange[K Key, V proto.Message] = runtime.PlannedChange[K, V]
 	// ApplyOption configures a plan's Apply.
 	ApplyOption = runtime.ApplyOption
 	// LargeChangeError reports a plan that Apply refuses without [Force].
+	//
+	//	Prefix  string // of the NATS keys, or "" for all compared rows
+	//	Rows    int    // the rows that exist
+	//	Changed int    // those of them to replace or delete
+	//	Empty   bool   // true if no row is wanted under Prefix
 	LargeChangeError = runtime.LargeChangeError
 )
 
@@ -70,8 +98,20 @@ func WithProgress(f func(done, total int)) ApplyOption { return runtime.WithProg
 
 type (
 	// Session owns rows for as long as its process lives. A DB's StartSession returns one; pass it to [DB.With].
+	//
+	//	ID() string                      // the value of the owner field in the rows that it writes now
+	//	Context() context.Context        // ends when the session may be lost; a new one follows if it is held again
+	//	Close(ctx context.Context) error // deletes its rows, and ends it
+	//
+	// It is safe for concurrent use. [runtime.Session] has the details.
 	Session = runtime.Session
 	// Term is the time for which this process is a bucket's only writer. A DB's Lead and Campaign provide one; pass it to [DB.With].
+	//
+	//	Context() context.Context // ends with the term
+	//	Token() string            // the fencing token that its writes present
+	//	Resign()                  // ends the term, so that another process need not wait for the TTL
+	//
+	// It is safe for concurrent use. [runtime.Term] has the details.
 	Term = runtime.Term
 )
 

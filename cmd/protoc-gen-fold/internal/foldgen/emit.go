@@ -31,7 +31,7 @@ func emitFile(plugin *protogen.Plugin, f *file) error {
 		}
 	})
 	for _, e := range tables {
-		e.doc("*Desc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.")
+		e.doc("*Desc names the table in options such as fold.Resident, fold.Follow and fold.Derive.")
 		e.Var().Add(e.desc())
 	}
 	for _, e := range tables {

@@ -33,20 +33,22 @@ func (e *emitter) types(g *jen.Group) {
 		g.Add(e.id("*Writer")).Struct(jen.Op("*").Add(e.keyedValue(e.writerType())))
 	}
 
-	e.describe(g, "*Row is a row with its Key, its Value and its revision, Rev.")
+	e.describe(g, "*Row is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.")
 	g.Add(e.id("*Row")).Op("=").Add(e.keyedValue("Row"))
-	e.describe(g, "*Rows yields rows. Check the error of each.")
+	e.describe(g, "*Rows yields each *Row with an error, which you must check.")
 	g.Add(e.id("*Rows")).Op("=").Add(e.keyedValue("Rows"))
-	e.describe(g, "*Event is a change of one row, as Watch and an apply hook receive it.")
+	e.describe(g, "*Event is a change of the row at Key. New is its value, which is shared: don't change it.",
+		"The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.",
+		"For an apply hook, use fold.Follow and fold.Events with *Desc. There, a nil New means the row is gone.")
 	g.Add(e.id("*Event")).Op("=").Add(e.keyedValue("Event"))
-	e.describe(g, "*Rev is the revision of one row, for a conditional write.")
+	e.describe(g, "*Rev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.")
 	g.Add(e.id("*Rev")).Op("=").Add(e.keyed("Rev"))
 	e.describe(g, "*Prefix selects rows by the first parts of their keys; see *All.")
 	g.Add(e.id("*Prefix")).Op("=").Add(e.keyed("Prefix"))
 	e.describe(g, "*Option configures the table for a program that uses package runtime directly.")
 	g.Add(e.id("*Option")).Op("=").Add(fold("TableOption"))
 
-	comment(g, fmt.Sprintf("%s is an alternative to fold.Hooks for a runtime.Builder. Embed %s, or use %s.",
+	comment(g, fmt.Sprintf("%s is for a runtime.Builder; with fold.Open, use fold.Follow. Embed %s, or use %s.",
 		hooks, e.name("Unimplemented*Hooks"), e.name("*HookFuncs")))
 	ctx := jen.Qual("context", "Context")
 	g.Id(hooks).Interface(
@@ -138,7 +140,7 @@ func (e *emitter) handles() {
 
 // hooks writes the option that registers hooks, and the methods of the two types that implement them.
 func (e *emitter) hooks() {
-	e.doc("With*Hooks sets the table's hooks. With fold.Open, use fold.Hooks instead.")
+	e.doc("With*Hooks sets the table's hooks. With fold.Open, use fold.Follow instead.")
 	e.Func().Add(e.id("With*Hooks")).Params(jen.Id("h").Add(e.id("*Hooks"))).Add(e.id("*Option")).Block(
 		jen.Return(fold("HooksOf").Types(e.id("*HookFuncs")).Call(
 			jen.Id("h"), e.id("*Hooks").Dot(e.name("Load*")), e.id("*Hooks").Dot(e.name("Apply*")))),

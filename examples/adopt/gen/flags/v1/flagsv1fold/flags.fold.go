@@ -27,19 +27,21 @@ type (
 	FlagWriter struct {
 		*runtime.Writer[FlagKey, *flagsv1.Flag]
 	}
-	// FlagRow is a row with its Key, its Value and its revision, Rev.
+	// FlagRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	FlagRow = runtime.Row[FlagKey, *flagsv1.Flag]
-	// FlagRows yields rows. Check the error of each.
+	// FlagRows yields each FlagRow with an error, which you must check.
 	FlagRows = runtime.Rows[FlagKey, *flagsv1.Flag]
-	// FlagEvent is a change of one row, as Watch and an apply hook receive it.
+	// FlagEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with FlagDesc. There, a nil New means the row is gone.
 	FlagEvent = runtime.Event[FlagKey, *flagsv1.Flag]
-	// FlagRev is the revision of one row, for a conditional write.
+	// FlagRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	FlagRev = runtime.Rev[FlagKey]
 	// FlagPrefix selects rows by the first parts of their keys; see FlagAll.
 	FlagPrefix = runtime.Prefix[FlagKey]
 	// FlagOption configures the table for a program that uses package runtime directly.
 	FlagOption = runtime.TableOption
-	// FlagHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFlagHooks, or use FlagHookFuncs.
+	// FlagHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFlagHooks, or use FlagHookFuncs.
 	FlagHooks interface {
 		LoadFlag(context.Context, FlagRows) error     // once, before the first apply: the rows on disk
 		ApplyFlag(context.Context, []FlagEvent) error // the events of each commit, in revision order, before it
@@ -51,7 +53,7 @@ type (
 	UnimplementedFlagHooks struct{}
 )
 
-// FlagDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// FlagDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var FlagDesc = runtime.FillDescOf(ParseFlagKey, FlagKeyOf, func(m *flagsv1.Flag, k FlagKey) error {
 	return runtime.FillKey(m).Set(k.App, 1).Set(k.Name, 2).End()
 })
@@ -182,7 +184,7 @@ func NewFlagWriter(b runtime.Bucket, opts ...runtime.WriterOption) FlagWriter {
 // ParseFlag parses one entry of the bucket. It needs no fold.
 func ParseFlag(r runtime.RawEntry) (FlagEvent, *runtime.Rejection) { return FlagDesc.Parse(r) }
 
-// WithFlagHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFlagHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithFlagHooks(h FlagHooks) FlagOption {
 	return runtime.HooksOf[FlagHookFuncs](h, FlagHooks.LoadFlag, FlagHooks.ApplyFlag)
 }

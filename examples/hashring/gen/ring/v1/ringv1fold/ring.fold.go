@@ -27,19 +27,21 @@ type (
 	OriginWriter struct {
 		*runtime.Writer[OriginKey, *ringv1.Origin]
 	}
-	// OriginRow is a row with its Key, its Value and its revision, Rev.
+	// OriginRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	OriginRow = runtime.Row[OriginKey, *ringv1.Origin]
-	// OriginRows yields rows. Check the error of each.
+	// OriginRows yields each OriginRow with an error, which you must check.
 	OriginRows = runtime.Rows[OriginKey, *ringv1.Origin]
-	// OriginEvent is a change of one row, as Watch and an apply hook receive it.
+	// OriginEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with OriginDesc. There, a nil New means the row is gone.
 	OriginEvent = runtime.Event[OriginKey, *ringv1.Origin]
-	// OriginRev is the revision of one row, for a conditional write.
+	// OriginRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	OriginRev = runtime.Rev[OriginKey]
 	// OriginPrefix selects rows by the first parts of their keys; see OriginAll.
 	OriginPrefix = runtime.Prefix[OriginKey]
 	// OriginOption configures the table for a program that uses package runtime directly.
 	OriginOption = runtime.TableOption
-	// OriginHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
+	// OriginHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
 	OriginHooks interface {
 		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows on disk
 		ApplyOrigin(context.Context, []OriginEvent) error // the events of each commit, in revision order, before it
@@ -51,7 +53,7 @@ type (
 	UnimplementedOriginHooks struct{}
 )
 
-// OriginDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// OriginDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var OriginDesc = runtime.DescOf(ParseOriginKey, OriginKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -180,7 +182,7 @@ func NewOriginWriter(b runtime.Bucket, opts ...runtime.WriterOption) OriginWrite
 // ParseOrigin parses one entry of the bucket. It needs no fold.
 func ParseOrigin(r runtime.RawEntry) (OriginEvent, *runtime.Rejection) { return OriginDesc.Parse(r) }
 
-// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithOriginHooks(h OriginHooks) OriginOption {
 	return runtime.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
 }

@@ -24,19 +24,21 @@ type (
 	AccountTable struct {
 		*runtime.Table[AccountKey, *ledgerv1.Account]
 	}
-	// AccountRow is a row with its Key, its Value and its revision, Rev.
+	// AccountRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	AccountRow = runtime.Row[AccountKey, *ledgerv1.Account]
-	// AccountRows yields rows. Check the error of each.
+	// AccountRows yields each AccountRow with an error, which you must check.
 	AccountRows = runtime.Rows[AccountKey, *ledgerv1.Account]
-	// AccountEvent is a change of one row, as Watch and an apply hook receive it.
+	// AccountEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with AccountDesc. There, a nil New means the row is gone.
 	AccountEvent = runtime.Event[AccountKey, *ledgerv1.Account]
-	// AccountRev is the revision of one row, for a conditional write.
+	// AccountRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	AccountRev = runtime.Rev[AccountKey]
 	// AccountPrefix selects rows by the first parts of their keys; see AccountAll.
 	AccountPrefix = runtime.Prefix[AccountKey]
 	// AccountOption configures the table for a program that uses package runtime directly.
 	AccountOption = runtime.TableOption
-	// AccountHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
+	// AccountHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
 	AccountHooks interface {
 		LoadAccount(context.Context, AccountRows) error     // once, before the first apply: the rows on disk
 		ApplyAccount(context.Context, []AccountEvent) error // the events of each commit, in revision order, before it
@@ -55,19 +57,21 @@ type (
 	ReceiptTable struct {
 		*runtime.Table[ReceiptKey, *ledgerv1.Receipt]
 	}
-	// ReceiptRow is a row with its Key, its Value and its revision, Rev.
+	// ReceiptRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ReceiptRow = runtime.Row[ReceiptKey, *ledgerv1.Receipt]
-	// ReceiptRows yields rows. Check the error of each.
+	// ReceiptRows yields each ReceiptRow with an error, which you must check.
 	ReceiptRows = runtime.Rows[ReceiptKey, *ledgerv1.Receipt]
-	// ReceiptEvent is a change of one row, as Watch and an apply hook receive it.
+	// ReceiptEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ReceiptDesc. There, a nil New means the row is gone.
 	ReceiptEvent = runtime.Event[ReceiptKey, *ledgerv1.Receipt]
-	// ReceiptRev is the revision of one row, for a conditional write.
+	// ReceiptRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ReceiptRev = runtime.Rev[ReceiptKey]
 	// ReceiptPrefix selects rows by the first parts of their keys; see ReceiptAll.
 	ReceiptPrefix = runtime.Prefix[ReceiptKey]
 	// ReceiptOption configures the table for a program that uses package runtime directly.
 	ReceiptOption = runtime.TableOption
-	// ReceiptHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedReceiptHooks, or use ReceiptHookFuncs.
+	// ReceiptHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedReceiptHooks, or use ReceiptHookFuncs.
 	ReceiptHooks interface {
 		LoadReceipt(context.Context, ReceiptRows) error     // once, before the first apply: the rows on disk
 		ApplyReceipt(context.Context, []ReceiptEvent) error // the events of each commit, in revision order, before it
@@ -98,10 +102,10 @@ type (
 	}
 )
 
-// AccountDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// AccountDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var AccountDesc = runtime.DescOf(ParseAccountKey, AccountKeyOf)
 
-// ReceiptDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ReceiptDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ReceiptDesc = runtime.DescOf(ParseReceiptKey, ReceiptKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -176,7 +180,7 @@ func (t AccountTable) At(s *runtime.Snapshot) AccountTable { return AccountTable
 // ParseAccount parses one entry of the bucket. It needs no fold.
 func ParseAccount(r runtime.RawEntry) (AccountEvent, *runtime.Rejection) { return AccountDesc.Parse(r) }
 
-// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithAccountHooks(h AccountHooks) AccountOption {
 	return runtime.HooksOf[AccountHookFuncs](h, AccountHooks.LoadAccount, AccountHooks.ApplyAccount)
 }
@@ -272,7 +276,7 @@ func (t ReceiptTable) At(s *runtime.Snapshot) ReceiptTable { return ReceiptTable
 // ParseReceipt parses one entry of the bucket. It needs no fold.
 func ParseReceipt(r runtime.RawEntry) (ReceiptEvent, *runtime.Rejection) { return ReceiptDesc.Parse(r) }
 
-// WithReceiptHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithReceiptHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithReceiptHooks(h ReceiptHooks) ReceiptOption {
 	return runtime.HooksOf[ReceiptHookFuncs](h, ReceiptHooks.LoadReceipt, ReceiptHooks.ApplyReceipt)
 }

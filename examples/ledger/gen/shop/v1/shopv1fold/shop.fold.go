@@ -24,19 +24,21 @@ type (
 	MailTable struct {
 		*runtime.Table[MailKey, *shopv1.Mail]
 	}
-	// MailRow is a row with its Key, its Value and its revision, Rev.
+	// MailRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	MailRow = runtime.Row[MailKey, *shopv1.Mail]
-	// MailRows yields rows. Check the error of each.
+	// MailRows yields each MailRow with an error, which you must check.
 	MailRows = runtime.Rows[MailKey, *shopv1.Mail]
-	// MailEvent is a change of one row, as Watch and an apply hook receive it.
+	// MailEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with MailDesc. There, a nil New means the row is gone.
 	MailEvent = runtime.Event[MailKey, *shopv1.Mail]
-	// MailRev is the revision of one row, for a conditional write.
+	// MailRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	MailRev = runtime.Rev[MailKey]
 	// MailPrefix selects rows by the first parts of their keys; see MailAll.
 	MailPrefix = runtime.Prefix[MailKey]
 	// MailOption configures the table for a program that uses package runtime directly.
 	MailOption = runtime.TableOption
-	// MailHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedMailHooks, or use MailHookFuncs.
+	// MailHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedMailHooks, or use MailHookFuncs.
 	MailHooks interface {
 		LoadMail(context.Context, MailRows) error     // once, before the first apply: the rows on disk
 		ApplyMail(context.Context, []MailEvent) error // the events of each commit, in revision order, before it
@@ -55,19 +57,21 @@ type (
 	RequestTable struct {
 		*runtime.Table[RequestKey, *shopv1.Request]
 	}
-	// RequestRow is a row with its Key, its Value and its revision, Rev.
+	// RequestRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RequestRow = runtime.Row[RequestKey, *shopv1.Request]
-	// RequestRows yields rows. Check the error of each.
+	// RequestRows yields each RequestRow with an error, which you must check.
 	RequestRows = runtime.Rows[RequestKey, *shopv1.Request]
-	// RequestEvent is a change of one row, as Watch and an apply hook receive it.
+	// RequestEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RequestDesc. There, a nil New means the row is gone.
 	RequestEvent = runtime.Event[RequestKey, *shopv1.Request]
-	// RequestRev is the revision of one row, for a conditional write.
+	// RequestRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RequestRev = runtime.Rev[RequestKey]
 	// RequestPrefix selects rows by the first parts of their keys; see RequestAll.
 	RequestPrefix = runtime.Prefix[RequestKey]
 	// RequestOption configures the table for a program that uses package runtime directly.
 	RequestOption = runtime.TableOption
-	// RequestHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRequestHooks, or use RequestHookFuncs.
+	// RequestHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRequestHooks, or use RequestHookFuncs.
 	RequestHooks interface {
 		LoadRequest(context.Context, RequestRows) error     // once, before the first apply: the rows on disk
 		ApplyRequest(context.Context, []RequestEvent) error // the events of each commit, in revision order, before it
@@ -98,10 +102,10 @@ type (
 	}
 )
 
-// MailDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// MailDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var MailDesc = runtime.DescOf(ParseMailKey, MailKeyOf)
 
-// RequestDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RequestDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RequestDesc = runtime.DescOf(ParseRequestKey, RequestKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -176,7 +180,7 @@ func (t MailTable) At(s *runtime.Snapshot) MailTable { return MailTable{t.Table.
 // ParseMail parses one entry of the bucket. It needs no fold.
 func ParseMail(r runtime.RawEntry) (MailEvent, *runtime.Rejection) { return MailDesc.Parse(r) }
 
-// WithMailHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithMailHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithMailHooks(h MailHooks) MailOption {
 	return runtime.HooksOf[MailHookFuncs](h, MailHooks.LoadMail, MailHooks.ApplyMail)
 }
@@ -272,7 +276,7 @@ func (t RequestTable) At(s *runtime.Snapshot) RequestTable { return RequestTable
 // ParseRequest parses one entry of the bucket. It needs no fold.
 func ParseRequest(r runtime.RawEntry) (RequestEvent, *runtime.Rejection) { return RequestDesc.Parse(r) }
 
-// WithRequestHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRequestHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRequestHooks(h RequestHooks) RequestOption {
 	return runtime.HooksOf[RequestHookFuncs](h, RequestHooks.LoadRequest, RequestHooks.ApplyRequest)
 }

@@ -27,19 +27,21 @@ type (
 	DomainWriter struct {
 		*runtime.Writer[DomainKey, *domainsv1.Domain]
 	}
-	// DomainRow is a row with its Key, its Value and its revision, Rev.
+	// DomainRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	DomainRow = runtime.Row[DomainKey, *domainsv1.Domain]
-	// DomainRows yields rows. Check the error of each.
+	// DomainRows yields each DomainRow with an error, which you must check.
 	DomainRows = runtime.Rows[DomainKey, *domainsv1.Domain]
-	// DomainEvent is a change of one row, as Watch and an apply hook receive it.
+	// DomainEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with DomainDesc. There, a nil New means the row is gone.
 	DomainEvent = runtime.Event[DomainKey, *domainsv1.Domain]
-	// DomainRev is the revision of one row, for a conditional write.
+	// DomainRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	DomainRev = runtime.Rev[DomainKey]
 	// DomainPrefix selects rows by the first parts of their keys; see DomainAll.
 	DomainPrefix = runtime.Prefix[DomainKey]
 	// DomainOption configures the table for a program that uses package runtime directly.
 	DomainOption = runtime.TableOption
-	// DomainHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedDomainHooks, or use DomainHookFuncs.
+	// DomainHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedDomainHooks, or use DomainHookFuncs.
 	DomainHooks interface {
 		LoadDomain(context.Context, DomainRows) error     // once, before the first apply: the rows on disk
 		ApplyDomain(context.Context, []DomainEvent) error // the events of each commit, in revision order, before it
@@ -63,19 +65,21 @@ type (
 	CertWriter struct {
 		*runtime.Writer[CertKey, *domainsv1.Cert]
 	}
-	// CertRow is a row with its Key, its Value and its revision, Rev.
+	// CertRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	CertRow = runtime.Row[CertKey, *domainsv1.Cert]
-	// CertRows yields rows. Check the error of each.
+	// CertRows yields each CertRow with an error, which you must check.
 	CertRows = runtime.Rows[CertKey, *domainsv1.Cert]
-	// CertEvent is a change of one row, as Watch and an apply hook receive it.
+	// CertEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with CertDesc. There, a nil New means the row is gone.
 	CertEvent = runtime.Event[CertKey, *domainsv1.Cert]
-	// CertRev is the revision of one row, for a conditional write.
+	// CertRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	CertRev = runtime.Rev[CertKey]
 	// CertPrefix selects rows by the first parts of their keys; see CertAll.
 	CertPrefix = runtime.Prefix[CertKey]
 	// CertOption configures the table for a program that uses package runtime directly.
 	CertOption = runtime.TableOption
-	// CertHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedCertHooks, or use CertHookFuncs.
+	// CertHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCertHooks, or use CertHookFuncs.
 	CertHooks interface {
 		LoadCert(context.Context, CertRows) error     // once, before the first apply: the rows on disk
 		ApplyCert(context.Context, []CertEvent) error // the events of each commit, in revision order, before it
@@ -87,10 +91,10 @@ type (
 	UnimplementedCertHooks struct{}
 )
 
-// DomainDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// DomainDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var DomainDesc = runtime.DescOf(ParseDomainKey, DomainKeyOf)
 
-// CertDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// CertDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var CertDesc = runtime.DescOf(ParseCertKey, CertKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -234,7 +238,7 @@ func NewDomainWriter(b runtime.Bucket, opts ...runtime.WriterOption) DomainWrite
 // ParseDomain parses one entry of the bucket. It needs no fold.
 func ParseDomain(r runtime.RawEntry) (DomainEvent, *runtime.Rejection) { return DomainDesc.Parse(r) }
 
-// WithDomainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithDomainHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithDomainHooks(h DomainHooks) DomainOption {
 	return runtime.HooksOf[DomainHookFuncs](h, DomainHooks.LoadDomain, DomainHooks.ApplyDomain)
 }
@@ -399,7 +403,7 @@ func NewCertWriter(b runtime.Bucket, opts ...runtime.WriterOption) CertWriter {
 // ParseCert parses one entry of the bucket. It needs no fold.
 func ParseCert(r runtime.RawEntry) (CertEvent, *runtime.Rejection) { return CertDesc.Parse(r) }
 
-// WithCertHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCertHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithCertHooks(h CertHooks) CertOption {
 	return runtime.HooksOf[CertHookFuncs](h, CertHooks.LoadCert, CertHooks.ApplyCert)
 }

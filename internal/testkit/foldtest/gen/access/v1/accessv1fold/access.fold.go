@@ -27,19 +27,21 @@ type (
 	CredentialWriter struct {
 		*runtime.Writer[CredentialKey, *accessv1.Credential]
 	}
-	// CredentialRow is a row with its Key, its Value and its revision, Rev.
+	// CredentialRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	CredentialRow = runtime.Row[CredentialKey, *accessv1.Credential]
-	// CredentialRows yields rows. Check the error of each.
+	// CredentialRows yields each CredentialRow with an error, which you must check.
 	CredentialRows = runtime.Rows[CredentialKey, *accessv1.Credential]
-	// CredentialEvent is a change of one row, as Watch and an apply hook receive it.
+	// CredentialEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with CredentialDesc. There, a nil New means the row is gone.
 	CredentialEvent = runtime.Event[CredentialKey, *accessv1.Credential]
-	// CredentialRev is the revision of one row, for a conditional write.
+	// CredentialRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	CredentialRev = runtime.Rev[CredentialKey]
 	// CredentialPrefix selects rows by the first parts of their keys; see CredentialAll.
 	CredentialPrefix = runtime.Prefix[CredentialKey]
 	// CredentialOption configures the table for a program that uses package runtime directly.
 	CredentialOption = runtime.TableOption
-	// CredentialHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedCredentialHooks, or use CredentialHookFuncs.
+	// CredentialHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCredentialHooks, or use CredentialHookFuncs.
 	CredentialHooks interface {
 		LoadCredential(context.Context, CredentialRows) error     // once, before the first apply: the rows on disk
 		ApplyCredential(context.Context, []CredentialEvent) error // the events of each commit, in revision order, before it
@@ -51,7 +53,7 @@ type (
 	UnimplementedCredentialHooks struct{}
 )
 
-// CredentialDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// CredentialDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var CredentialDesc = runtime.DescOf(ParseCredentialKey, CredentialKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -185,7 +187,7 @@ func ParseCredential(r runtime.RawEntry) (CredentialEvent, *runtime.Rejection) {
 	return CredentialDesc.Parse(r)
 }
 
-// WithCredentialHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCredentialHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithCredentialHooks(h CredentialHooks) CredentialOption {
 	return runtime.HooksOf[CredentialHookFuncs](h, CredentialHooks.LoadCredential, CredentialHooks.ApplyCredential)
 }

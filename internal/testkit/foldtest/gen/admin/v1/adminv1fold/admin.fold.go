@@ -26,19 +26,21 @@ type (
 	TenantWriter struct {
 		*runtime.Writer[TenantKey, *adminv1.Tenant]
 	}
-	// TenantRow is a row with its Key, its Value and its revision, Rev.
+	// TenantRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	TenantRow = runtime.Row[TenantKey, *adminv1.Tenant]
-	// TenantRows yields rows. Check the error of each.
+	// TenantRows yields each TenantRow with an error, which you must check.
 	TenantRows = runtime.Rows[TenantKey, *adminv1.Tenant]
-	// TenantEvent is a change of one row, as Watch and an apply hook receive it.
+	// TenantEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with TenantDesc. There, a nil New means the row is gone.
 	TenantEvent = runtime.Event[TenantKey, *adminv1.Tenant]
-	// TenantRev is the revision of one row, for a conditional write.
+	// TenantRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	TenantRev = runtime.Rev[TenantKey]
 	// TenantPrefix selects rows by the first parts of their keys; see TenantAll.
 	TenantPrefix = runtime.Prefix[TenantKey]
 	// TenantOption configures the table for a program that uses package runtime directly.
 	TenantOption = runtime.TableOption
-	// TenantHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTenantHooks, or use TenantHookFuncs.
+	// TenantHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTenantHooks, or use TenantHookFuncs.
 	TenantHooks interface {
 		LoadTenant(context.Context, TenantRows) error     // once, before the first apply: the rows on disk
 		ApplyTenant(context.Context, []TenantEvent) error // the events of each commit, in revision order, before it
@@ -61,19 +63,21 @@ type (
 	AppWriter struct {
 		*runtime.Writer[AppKey, *adminv1.App]
 	}
-	// AppRow is a row with its Key, its Value and its revision, Rev.
+	// AppRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	AppRow = runtime.Row[AppKey, *adminv1.App]
-	// AppRows yields rows. Check the error of each.
+	// AppRows yields each AppRow with an error, which you must check.
 	AppRows = runtime.Rows[AppKey, *adminv1.App]
-	// AppEvent is a change of one row, as Watch and an apply hook receive it.
+	// AppEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with AppDesc. There, a nil New means the row is gone.
 	AppEvent = runtime.Event[AppKey, *adminv1.App]
-	// AppRev is the revision of one row, for a conditional write.
+	// AppRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	AppRev = runtime.Rev[AppKey]
 	// AppPrefix selects rows by the first parts of their keys; see AppAll.
 	AppPrefix = runtime.Prefix[AppKey]
 	// AppOption configures the table for a program that uses package runtime directly.
 	AppOption = runtime.TableOption
-	// AppHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedAppHooks, or use AppHookFuncs.
+	// AppHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAppHooks, or use AppHookFuncs.
 	AppHooks interface {
 		LoadApp(context.Context, AppRows) error     // once, before the first apply: the rows on disk
 		ApplyApp(context.Context, []AppEvent) error // the events of each commit, in revision order, before it
@@ -85,10 +89,10 @@ type (
 	UnimplementedAppHooks struct{}
 )
 
-// TenantDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// TenantDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var TenantDesc = runtime.DescOf(ParseTenantKey, TenantKeyOf)
 
-// AppDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// AppDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var AppDesc = runtime.DescOf(ParseAppKey, AppKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -214,7 +218,7 @@ func NewTenantWriter(b runtime.Bucket, opts ...runtime.WriterOption) TenantWrite
 // ParseTenant parses one entry of the bucket. It needs no fold.
 func ParseTenant(r runtime.RawEntry) (TenantEvent, *runtime.Rejection) { return TenantDesc.Parse(r) }
 
-// WithTenantHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTenantHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithTenantHooks(h TenantHooks) TenantOption {
 	return runtime.HooksOf[TenantHookFuncs](h, TenantHooks.LoadTenant, TenantHooks.ApplyTenant)
 }
@@ -374,7 +378,7 @@ func NewAppWriter(b runtime.Bucket, opts ...runtime.WriterOption) AppWriter {
 // ParseApp parses one entry of the bucket. It needs no fold.
 func ParseApp(r runtime.RawEntry) (AppEvent, *runtime.Rejection) { return AppDesc.Parse(r) }
 
-// WithAppHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAppHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithAppHooks(h AppHooks) AppOption {
 	return runtime.HooksOf[AppHookFuncs](h, AppHooks.LoadApp, AppHooks.ApplyApp)
 }

@@ -27,19 +27,21 @@ type (
 	BinaryWriter struct {
 		*runtime.Writer[BinaryKey, *codecv1.Binary]
 	}
-	// BinaryRow is a row with its Key, its Value and its revision, Rev.
+	// BinaryRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	BinaryRow = runtime.Row[BinaryKey, *codecv1.Binary]
-	// BinaryRows yields rows. Check the error of each.
+	// BinaryRows yields each BinaryRow with an error, which you must check.
 	BinaryRows = runtime.Rows[BinaryKey, *codecv1.Binary]
-	// BinaryEvent is a change of one row, as Watch and an apply hook receive it.
+	// BinaryEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with BinaryDesc. There, a nil New means the row is gone.
 	BinaryEvent = runtime.Event[BinaryKey, *codecv1.Binary]
-	// BinaryRev is the revision of one row, for a conditional write.
+	// BinaryRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	BinaryRev = runtime.Rev[BinaryKey]
 	// BinaryPrefix selects rows by the first parts of their keys; see BinaryAll.
 	BinaryPrefix = runtime.Prefix[BinaryKey]
 	// BinaryOption configures the table for a program that uses package runtime directly.
 	BinaryOption = runtime.TableOption
-	// BinaryHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs.
+	// BinaryHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs.
 	BinaryHooks interface {
 		LoadBinary(context.Context, BinaryRows) error     // once, before the first apply: the rows on disk
 		ApplyBinary(context.Context, []BinaryEvent) error // the events of each commit, in revision order, before it
@@ -66,19 +68,21 @@ type (
 	JsonWriter struct {
 		*runtime.Writer[JsonKey, *codecv1.Json]
 	}
-	// JsonRow is a row with its Key, its Value and its revision, Rev.
+	// JsonRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	JsonRow = runtime.Row[JsonKey, *codecv1.Json]
-	// JsonRows yields rows. Check the error of each.
+	// JsonRows yields each JsonRow with an error, which you must check.
 	JsonRows = runtime.Rows[JsonKey, *codecv1.Json]
-	// JsonEvent is a change of one row, as Watch and an apply hook receive it.
+	// JsonEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with JsonDesc. There, a nil New means the row is gone.
 	JsonEvent = runtime.Event[JsonKey, *codecv1.Json]
-	// JsonRev is the revision of one row, for a conditional write.
+	// JsonRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	JsonRev = runtime.Rev[JsonKey]
 	// JsonPrefix selects rows by the first parts of their keys; see JsonAll.
 	JsonPrefix = runtime.Prefix[JsonKey]
 	// JsonOption configures the table for a program that uses package runtime directly.
 	JsonOption = runtime.TableOption
-	// JsonHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedJsonHooks, or use JsonHookFuncs.
+	// JsonHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedJsonHooks, or use JsonHookFuncs.
 	JsonHooks interface {
 		LoadJson(context.Context, JsonRows) error     // once, before the first apply: the rows on disk
 		ApplyJson(context.Context, []JsonEvent) error // the events of each commit, in revision order, before it
@@ -105,19 +109,21 @@ type (
 	JsonFilledWriter struct {
 		*runtime.Writer[JsonFilledKey, *codecv1.JsonFilled]
 	}
-	// JsonFilledRow is a row with its Key, its Value and its revision, Rev.
+	// JsonFilledRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	JsonFilledRow = runtime.Row[JsonFilledKey, *codecv1.JsonFilled]
-	// JsonFilledRows yields rows. Check the error of each.
+	// JsonFilledRows yields each JsonFilledRow with an error, which you must check.
 	JsonFilledRows = runtime.Rows[JsonFilledKey, *codecv1.JsonFilled]
-	// JsonFilledEvent is a change of one row, as Watch and an apply hook receive it.
+	// JsonFilledEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with JsonFilledDesc. There, a nil New means the row is gone.
 	JsonFilledEvent = runtime.Event[JsonFilledKey, *codecv1.JsonFilled]
-	// JsonFilledRev is the revision of one row, for a conditional write.
+	// JsonFilledRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	JsonFilledRev = runtime.Rev[JsonFilledKey]
 	// JsonFilledPrefix selects rows by the first parts of their keys; see JsonFilledAll.
 	JsonFilledPrefix = runtime.Prefix[JsonFilledKey]
 	// JsonFilledOption configures the table for a program that uses package runtime directly.
 	JsonFilledOption = runtime.TableOption
-	// JsonFilledHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs.
+	// JsonFilledHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs.
 	JsonFilledHooks interface {
 		LoadJsonFilled(context.Context, JsonFilledRows) error     // once, before the first apply: the rows on disk
 		ApplyJsonFilled(context.Context, []JsonFilledEvent) error // the events of each commit, in revision order, before it
@@ -141,19 +147,21 @@ type (
 	SharedWriter struct {
 		*runtime.Writer[SharedKey, *codecv1.Shared]
 	}
-	// SharedRow is a row with its Key, its Value and its revision, Rev.
+	// SharedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	SharedRow = runtime.Row[SharedKey, *codecv1.Shared]
-	// SharedRows yields rows. Check the error of each.
+	// SharedRows yields each SharedRow with an error, which you must check.
 	SharedRows = runtime.Rows[SharedKey, *codecv1.Shared]
-	// SharedEvent is a change of one row, as Watch and an apply hook receive it.
+	// SharedEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with SharedDesc. There, a nil New means the row is gone.
 	SharedEvent = runtime.Event[SharedKey, *codecv1.Shared]
-	// SharedRev is the revision of one row, for a conditional write.
+	// SharedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	SharedRev = runtime.Rev[SharedKey]
 	// SharedPrefix selects rows by the first parts of their keys; see SharedAll.
 	SharedPrefix = runtime.Prefix[SharedKey]
 	// SharedOption configures the table for a program that uses package runtime directly.
 	SharedOption = runtime.TableOption
-	// SharedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSharedHooks, or use SharedHookFuncs.
+	// SharedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSharedHooks, or use SharedHookFuncs.
 	SharedHooks interface {
 		LoadShared(context.Context, SharedRows) error     // once, before the first apply: the rows on disk
 		ApplyShared(context.Context, []SharedEvent) error // the events of each commit, in revision order, before it
@@ -180,19 +188,21 @@ type (
 	RawBytesWriter struct {
 		*runtime.Writer[RawBytesKey, *codecv1.RawBytes]
 	}
-	// RawBytesRow is a row with its Key, its Value and its revision, Rev.
+	// RawBytesRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RawBytesRow = runtime.Row[RawBytesKey, *codecv1.RawBytes]
-	// RawBytesRows yields rows. Check the error of each.
+	// RawBytesRows yields each RawBytesRow with an error, which you must check.
 	RawBytesRows = runtime.Rows[RawBytesKey, *codecv1.RawBytes]
-	// RawBytesEvent is a change of one row, as Watch and an apply hook receive it.
+	// RawBytesEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RawBytesDesc. There, a nil New means the row is gone.
 	RawBytesEvent = runtime.Event[RawBytesKey, *codecv1.RawBytes]
-	// RawBytesRev is the revision of one row, for a conditional write.
+	// RawBytesRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RawBytesRev = runtime.Rev[RawBytesKey]
 	// RawBytesPrefix selects rows by the first parts of their keys; see RawBytesAll.
 	RawBytesPrefix = runtime.Prefix[RawBytesKey]
 	// RawBytesOption configures the table for a program that uses package runtime directly.
 	RawBytesOption = runtime.TableOption
-	// RawBytesHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs.
+	// RawBytesHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs.
 	RawBytesHooks interface {
 		LoadRawBytes(context.Context, RawBytesRows) error     // once, before the first apply: the rows on disk
 		ApplyRawBytes(context.Context, []RawBytesEvent) error // the events of each commit, in revision order, before it
@@ -216,19 +226,21 @@ type (
 	RawTextWriter struct {
 		*runtime.KeyedWriter[RawTextKey, *codecv1.RawText]
 	}
-	// RawTextRow is a row with its Key, its Value and its revision, Rev.
+	// RawTextRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RawTextRow = runtime.Row[RawTextKey, *codecv1.RawText]
-	// RawTextRows yields rows. Check the error of each.
+	// RawTextRows yields each RawTextRow with an error, which you must check.
 	RawTextRows = runtime.Rows[RawTextKey, *codecv1.RawText]
-	// RawTextEvent is a change of one row, as Watch and an apply hook receive it.
+	// RawTextEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RawTextDesc. There, a nil New means the row is gone.
 	RawTextEvent = runtime.Event[RawTextKey, *codecv1.RawText]
-	// RawTextRev is the revision of one row, for a conditional write.
+	// RawTextRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RawTextRev = runtime.Rev[RawTextKey]
 	// RawTextPrefix selects rows by the first parts of their keys; see RawTextAll.
 	RawTextPrefix = runtime.Prefix[RawTextKey]
 	// RawTextOption configures the table for a program that uses package runtime directly.
 	RawTextOption = runtime.TableOption
-	// RawTextHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs.
+	// RawTextHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs.
 	RawTextHooks interface {
 		LoadRawText(context.Context, RawTextRows) error     // once, before the first apply: the rows on disk
 		ApplyRawText(context.Context, []RawTextEvent) error // the events of each commit, in revision order, before it
@@ -252,19 +264,21 @@ type (
 	RawOneWriter struct {
 		*runtime.Writer[RawOneKey, *codecv1.RawOne]
 	}
-	// RawOneRow is a row with its Key, its Value and its revision, Rev.
+	// RawOneRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RawOneRow = runtime.Row[RawOneKey, *codecv1.RawOne]
-	// RawOneRows yields rows. Check the error of each.
+	// RawOneRows yields each RawOneRow with an error, which you must check.
 	RawOneRows = runtime.Rows[RawOneKey, *codecv1.RawOne]
-	// RawOneEvent is a change of one row, as Watch and an apply hook receive it.
+	// RawOneEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RawOneDesc. There, a nil New means the row is gone.
 	RawOneEvent = runtime.Event[RawOneKey, *codecv1.RawOne]
-	// RawOneRev is the revision of one row, for a conditional write.
+	// RawOneRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RawOneRev = runtime.Rev[RawOneKey]
 	// RawOnePrefix selects rows by the first parts of their keys; see RawOneAll.
 	RawOnePrefix = runtime.Prefix[RawOneKey]
 	// RawOneOption configures the table for a program that uses package runtime directly.
 	RawOneOption = runtime.TableOption
-	// RawOneHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs.
+	// RawOneHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs.
 	RawOneHooks interface {
 		LoadRawOne(context.Context, RawOneRows) error     // once, before the first apply: the rows on disk
 		ApplyRawOne(context.Context, []RawOneEvent) error // the events of each commit, in revision order, before it
@@ -288,19 +302,21 @@ type (
 	AnyRawWriter struct {
 		*runtime.Writer[AnyRawKey, *codecv1.AnyRaw]
 	}
-	// AnyRawRow is a row with its Key, its Value and its revision, Rev.
+	// AnyRawRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	AnyRawRow = runtime.Row[AnyRawKey, *codecv1.AnyRaw]
-	// AnyRawRows yields rows. Check the error of each.
+	// AnyRawRows yields each AnyRawRow with an error, which you must check.
 	AnyRawRows = runtime.Rows[AnyRawKey, *codecv1.AnyRaw]
-	// AnyRawEvent is a change of one row, as Watch and an apply hook receive it.
+	// AnyRawEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with AnyRawDesc. There, a nil New means the row is gone.
 	AnyRawEvent = runtime.Event[AnyRawKey, *codecv1.AnyRaw]
-	// AnyRawRev is the revision of one row, for a conditional write.
+	// AnyRawRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	AnyRawRev = runtime.Rev[AnyRawKey]
 	// AnyRawPrefix selects rows by the first parts of their keys; see AnyRawAll.
 	AnyRawPrefix = runtime.Prefix[AnyRawKey]
 	// AnyRawOption configures the table for a program that uses package runtime directly.
 	AnyRawOption = runtime.TableOption
-	// AnyRawHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs.
+	// AnyRawHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs.
 	AnyRawHooks interface {
 		LoadAnyRaw(context.Context, AnyRawRows) error     // once, before the first apply: the rows on disk
 		ApplyAnyRaw(context.Context, []AnyRawEvent) error // the events of each commit, in revision order, before it
@@ -324,19 +340,21 @@ type (
 	AnyJsonWriter struct {
 		*runtime.Writer[AnyJsonKey, *codecv1.AnyJson]
 	}
-	// AnyJsonRow is a row with its Key, its Value and its revision, Rev.
+	// AnyJsonRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	AnyJsonRow = runtime.Row[AnyJsonKey, *codecv1.AnyJson]
-	// AnyJsonRows yields rows. Check the error of each.
+	// AnyJsonRows yields each AnyJsonRow with an error, which you must check.
 	AnyJsonRows = runtime.Rows[AnyJsonKey, *codecv1.AnyJson]
-	// AnyJsonEvent is a change of one row, as Watch and an apply hook receive it.
+	// AnyJsonEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with AnyJsonDesc. There, a nil New means the row is gone.
 	AnyJsonEvent = runtime.Event[AnyJsonKey, *codecv1.AnyJson]
-	// AnyJsonRev is the revision of one row, for a conditional write.
+	// AnyJsonRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	AnyJsonRev = runtime.Rev[AnyJsonKey]
 	// AnyJsonPrefix selects rows by the first parts of their keys; see AnyJsonAll.
 	AnyJsonPrefix = runtime.Prefix[AnyJsonKey]
 	// AnyJsonOption configures the table for a program that uses package runtime directly.
 	AnyJsonOption = runtime.TableOption
-	// AnyJsonHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs.
+	// AnyJsonHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs.
 	AnyJsonHooks interface {
 		LoadAnyJson(context.Context, AnyJsonRows) error     // once, before the first apply: the rows on disk
 		ApplyAnyJson(context.Context, []AnyJsonEvent) error // the events of each commit, in revision order, before it
@@ -360,19 +378,21 @@ type (
 	AnyBinaryWriter struct {
 		*runtime.Writer[AnyBinaryKey, *codecv1.AnyBinary]
 	}
-	// AnyBinaryRow is a row with its Key, its Value and its revision, Rev.
+	// AnyBinaryRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	AnyBinaryRow = runtime.Row[AnyBinaryKey, *codecv1.AnyBinary]
-	// AnyBinaryRows yields rows. Check the error of each.
+	// AnyBinaryRows yields each AnyBinaryRow with an error, which you must check.
 	AnyBinaryRows = runtime.Rows[AnyBinaryKey, *codecv1.AnyBinary]
-	// AnyBinaryEvent is a change of one row, as Watch and an apply hook receive it.
+	// AnyBinaryEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with AnyBinaryDesc. There, a nil New means the row is gone.
 	AnyBinaryEvent = runtime.Event[AnyBinaryKey, *codecv1.AnyBinary]
-	// AnyBinaryRev is the revision of one row, for a conditional write.
+	// AnyBinaryRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	AnyBinaryRev = runtime.Rev[AnyBinaryKey]
 	// AnyBinaryPrefix selects rows by the first parts of their keys; see AnyBinaryAll.
 	AnyBinaryPrefix = runtime.Prefix[AnyBinaryKey]
 	// AnyBinaryOption configures the table for a program that uses package runtime directly.
 	AnyBinaryOption = runtime.TableOption
-	// AnyBinaryHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs.
+	// AnyBinaryHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs.
 	AnyBinaryHooks interface {
 		LoadAnyBinary(context.Context, AnyBinaryRows) error     // once, before the first apply: the rows on disk
 		ApplyAnyBinary(context.Context, []AnyBinaryEvent) error // the events of each commit, in revision order, before it
@@ -396,19 +416,21 @@ type (
 	CheckedWriter struct {
 		*runtime.Writer[CheckedKey, *codecv1.Checked]
 	}
-	// CheckedRow is a row with its Key, its Value and its revision, Rev.
+	// CheckedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	CheckedRow = runtime.Row[CheckedKey, *codecv1.Checked]
-	// CheckedRows yields rows. Check the error of each.
+	// CheckedRows yields each CheckedRow with an error, which you must check.
 	CheckedRows = runtime.Rows[CheckedKey, *codecv1.Checked]
-	// CheckedEvent is a change of one row, as Watch and an apply hook receive it.
+	// CheckedEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with CheckedDesc. There, a nil New means the row is gone.
 	CheckedEvent = runtime.Event[CheckedKey, *codecv1.Checked]
-	// CheckedRev is the revision of one row, for a conditional write.
+	// CheckedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	CheckedRev = runtime.Rev[CheckedKey]
 	// CheckedPrefix selects rows by the first parts of their keys; see CheckedAll.
 	CheckedPrefix = runtime.Prefix[CheckedKey]
 	// CheckedOption configures the table for a program that uses package runtime directly.
 	CheckedOption = runtime.TableOption
-	// CheckedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs.
+	// CheckedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs.
 	CheckedHooks interface {
 		LoadChecked(context.Context, CheckedRows) error     // once, before the first apply: the rows on disk
 		ApplyChecked(context.Context, []CheckedEvent) error // the events of each commit, in revision order, before it
@@ -432,19 +454,21 @@ type (
 	CheckedFilledWriter struct {
 		*runtime.Writer[CheckedFilledKey, *codecv1.CheckedFilled]
 	}
-	// CheckedFilledRow is a row with its Key, its Value and its revision, Rev.
+	// CheckedFilledRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	CheckedFilledRow = runtime.Row[CheckedFilledKey, *codecv1.CheckedFilled]
-	// CheckedFilledRows yields rows. Check the error of each.
+	// CheckedFilledRows yields each CheckedFilledRow with an error, which you must check.
 	CheckedFilledRows = runtime.Rows[CheckedFilledKey, *codecv1.CheckedFilled]
-	// CheckedFilledEvent is a change of one row, as Watch and an apply hook receive it.
+	// CheckedFilledEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with CheckedFilledDesc. There, a nil New means the row is gone.
 	CheckedFilledEvent = runtime.Event[CheckedFilledKey, *codecv1.CheckedFilled]
-	// CheckedFilledRev is the revision of one row, for a conditional write.
+	// CheckedFilledRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	CheckedFilledRev = runtime.Rev[CheckedFilledKey]
 	// CheckedFilledPrefix selects rows by the first parts of their keys; see CheckedFilledAll.
 	CheckedFilledPrefix = runtime.Prefix[CheckedFilledKey]
 	// CheckedFilledOption configures the table for a program that uses package runtime directly.
 	CheckedFilledOption = runtime.TableOption
-	// CheckedFilledHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs.
+	// CheckedFilledHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs.
 	CheckedFilledHooks interface {
 		LoadCheckedFilled(context.Context, CheckedFilledRows) error     // once, before the first apply: the rows on disk
 		ApplyCheckedFilled(context.Context, []CheckedFilledEvent) error // the events of each commit, in revision order, before it
@@ -468,19 +492,21 @@ type (
 	CheckedHaltWriter struct {
 		*runtime.Writer[CheckedHaltKey, *codecv1.CheckedHalt]
 	}
-	// CheckedHaltRow is a row with its Key, its Value and its revision, Rev.
+	// CheckedHaltRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	CheckedHaltRow = runtime.Row[CheckedHaltKey, *codecv1.CheckedHalt]
-	// CheckedHaltRows yields rows. Check the error of each.
+	// CheckedHaltRows yields each CheckedHaltRow with an error, which you must check.
 	CheckedHaltRows = runtime.Rows[CheckedHaltKey, *codecv1.CheckedHalt]
-	// CheckedHaltEvent is a change of one row, as Watch and an apply hook receive it.
+	// CheckedHaltEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with CheckedHaltDesc. There, a nil New means the row is gone.
 	CheckedHaltEvent = runtime.Event[CheckedHaltKey, *codecv1.CheckedHalt]
-	// CheckedHaltRev is the revision of one row, for a conditional write.
+	// CheckedHaltRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	CheckedHaltRev = runtime.Rev[CheckedHaltKey]
 	// CheckedHaltPrefix selects rows by the first parts of their keys; see CheckedHaltAll.
 	CheckedHaltPrefix = runtime.Prefix[CheckedHaltKey]
 	// CheckedHaltOption configures the table for a program that uses package runtime directly.
 	CheckedHaltOption = runtime.TableOption
-	// CheckedHaltHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs.
+	// CheckedHaltHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs.
 	CheckedHaltHooks interface {
 		LoadCheckedHalt(context.Context, CheckedHaltRows) error     // once, before the first apply: the rows on disk
 		ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error // the events of each commit, in revision order, before it
@@ -492,55 +518,55 @@ type (
 	UnimplementedCheckedHaltHooks struct{}
 )
 
-// BinaryDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// BinaryDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var BinaryDesc = runtime.DescOf(ParseBinaryKey, BinaryKeyOf)
 
-// JsonDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// JsonDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var JsonDesc = runtime.DescOf(ParseJsonKey, JsonKeyOf)
 
-// JsonFilledDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// JsonFilledDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var JsonFilledDesc = runtime.FillDescOf(ParseJsonFilledKey, JsonFilledKeyOf, func(m *codecv1.JsonFilled, k JsonFilledKey) error {
 	return runtime.FillKey(m).Set(k.ID, 1).Set(k.At, 2).End()
 })
 
-// SharedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// SharedDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var SharedDesc = runtime.FillDescOf(ParseSharedKey, SharedKeyOf, func(m *codecv1.Shared, k SharedKey) error {
 	return runtime.FillKey(m).Set(k.ID, 1).End()
 })
 
-// RawBytesDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RawBytesDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RawBytesDesc = runtime.FillDescOf(ParseRawBytesKey, RawBytesKeyOf, func(m *codecv1.RawBytes, k RawBytesKey) error {
 	return runtime.FillKey(m).Set(k.ID, 1).Set(k.Part, 3).End()
 })
 
-// RawTextDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RawTextDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RawTextDesc = runtime.NewDesc(runtime.DescConfig[RawTextKey, *codecv1.RawText]{
 	ParseKey: ParseRawTextKey,
 })
 
-// RawOneDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RawOneDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RawOneDesc = runtime.DescOf(ParseRawOneKey, RawOneKeyOf)
 
-// AnyRawDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// AnyRawDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var AnyRawDesc = runtime.FillDescOf(ParseAnyRawKey, AnyRawKeyOf, func(m *codecv1.AnyRaw, k AnyRawKey) error {
 	return runtime.FillKey(m).Set(k.ID, 1).End()
 })
 
-// AnyJsonDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// AnyJsonDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var AnyJsonDesc = runtime.DescOf(ParseAnyJsonKey, AnyJsonKeyOf)
 
-// AnyBinaryDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// AnyBinaryDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var AnyBinaryDesc = runtime.DescOf(ParseAnyBinaryKey, AnyBinaryKeyOf)
 
-// CheckedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// CheckedDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var CheckedDesc = runtime.DescOf(ParseCheckedKey, CheckedKeyOf)
 
-// CheckedFilledDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// CheckedFilledDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var CheckedFilledDesc = runtime.FillDescOf(ParseCheckedFilledKey, CheckedFilledKeyOf, func(m *codecv1.CheckedFilled, k CheckedFilledKey) error {
 	return runtime.FillKey(m).Set(k.ID, 1).End()
 })
 
-// CheckedHaltDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// CheckedHaltDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var CheckedHaltDesc = runtime.DescOf(ParseCheckedHaltKey, CheckedHaltKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -666,7 +692,7 @@ func NewBinaryWriter(b runtime.Bucket, opts ...runtime.WriterOption) BinaryWrite
 // ParseBinary parses one entry of the bucket. It needs no fold.
 func ParseBinary(r runtime.RawEntry) (BinaryEvent, *runtime.Rejection) { return BinaryDesc.Parse(r) }
 
-// WithBinaryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBinaryHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithBinaryHooks(h BinaryHooks) BinaryOption {
 	return runtime.HooksOf[BinaryHookFuncs](h, BinaryHooks.LoadBinary, BinaryHooks.ApplyBinary)
 }
@@ -816,7 +842,7 @@ func NewJsonWriter(b runtime.Bucket, opts ...runtime.WriterOption) JsonWriter {
 // ParseJson parses one entry of the bucket. It needs no fold.
 func ParseJson(r runtime.RawEntry) (JsonEvent, *runtime.Rejection) { return JsonDesc.Parse(r) }
 
-// WithJsonHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithJsonHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithJsonHooks(h JsonHooks) JsonOption {
 	return runtime.HooksOf[JsonHookFuncs](h, JsonHooks.LoadJson, JsonHooks.ApplyJson)
 }
@@ -975,7 +1001,7 @@ func ParseJsonFilled(r runtime.RawEntry) (JsonFilledEvent, *runtime.Rejection) {
 	return JsonFilledDesc.Parse(r)
 }
 
-// WithJsonFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithJsonFilledHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithJsonFilledHooks(h JsonFilledHooks) JsonFilledOption {
 	return runtime.HooksOf[JsonFilledHookFuncs](h, JsonFilledHooks.LoadJsonFilled, JsonFilledHooks.ApplyJsonFilled)
 }
@@ -1124,7 +1150,7 @@ func NewSharedWriter(b runtime.Bucket, opts ...runtime.WriterOption) SharedWrite
 // ParseShared parses one entry of the bucket. It needs no fold.
 func ParseShared(r runtime.RawEntry) (SharedEvent, *runtime.Rejection) { return SharedDesc.Parse(r) }
 
-// WithSharedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSharedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithSharedHooks(h SharedHooks) SharedOption {
 	return runtime.HooksOf[SharedHookFuncs](h, SharedHooks.LoadShared, SharedHooks.ApplyShared)
 }
@@ -1278,7 +1304,7 @@ func ParseRawBytes(r runtime.RawEntry) (RawBytesEvent, *runtime.Rejection) {
 	return RawBytesDesc.Parse(r)
 }
 
-// WithRawBytesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRawBytesHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRawBytesHooks(h RawBytesHooks) RawBytesOption {
 	return runtime.HooksOf[RawBytesHookFuncs](h, RawBytesHooks.LoadRawBytes, RawBytesHooks.ApplyRawBytes)
 }
@@ -1422,7 +1448,7 @@ func NewRawTextWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawTextWri
 // ParseRawText parses one entry of the bucket. It needs no fold.
 func ParseRawText(r runtime.RawEntry) (RawTextEvent, *runtime.Rejection) { return RawTextDesc.Parse(r) }
 
-// WithRawTextHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRawTextHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRawTextHooks(h RawTextHooks) RawTextOption {
 	return runtime.HooksOf[RawTextHookFuncs](h, RawTextHooks.LoadRawText, RawTextHooks.ApplyRawText)
 }
@@ -1569,7 +1595,7 @@ func NewRawOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawOneWrite
 // ParseRawOne parses one entry of the bucket. It needs no fold.
 func ParseRawOne(r runtime.RawEntry) (RawOneEvent, *runtime.Rejection) { return RawOneDesc.Parse(r) }
 
-// WithRawOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRawOneHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRawOneHooks(h RawOneHooks) RawOneOption {
 	return runtime.HooksOf[RawOneHookFuncs](h, RawOneHooks.LoadRawOne, RawOneHooks.ApplyRawOne)
 }
@@ -1716,7 +1742,7 @@ func NewAnyRawWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyRawWrite
 // ParseAnyRaw parses one entry of the bucket. It needs no fold.
 func ParseAnyRaw(r runtime.RawEntry) (AnyRawEvent, *runtime.Rejection) { return AnyRawDesc.Parse(r) }
 
-// WithAnyRawHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAnyRawHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithAnyRawHooks(h AnyRawHooks) AnyRawOption {
 	return runtime.HooksOf[AnyRawHookFuncs](h, AnyRawHooks.LoadAnyRaw, AnyRawHooks.ApplyAnyRaw)
 }
@@ -1863,7 +1889,7 @@ func NewAnyJsonWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyJsonWri
 // ParseAnyJson parses one entry of the bucket. It needs no fold.
 func ParseAnyJson(r runtime.RawEntry) (AnyJsonEvent, *runtime.Rejection) { return AnyJsonDesc.Parse(r) }
 
-// WithAnyJsonHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAnyJsonHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithAnyJsonHooks(h AnyJsonHooks) AnyJsonOption {
 	return runtime.HooksOf[AnyJsonHookFuncs](h, AnyJsonHooks.LoadAnyJson, AnyJsonHooks.ApplyAnyJson)
 }
@@ -2014,7 +2040,7 @@ func ParseAnyBinary(r runtime.RawEntry) (AnyBinaryEvent, *runtime.Rejection) {
 	return AnyBinaryDesc.Parse(r)
 }
 
-// WithAnyBinaryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAnyBinaryHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithAnyBinaryHooks(h AnyBinaryHooks) AnyBinaryOption {
 	return runtime.HooksOf[AnyBinaryHookFuncs](h, AnyBinaryHooks.LoadAnyBinary, AnyBinaryHooks.ApplyAnyBinary)
 }
@@ -2163,7 +2189,7 @@ func NewCheckedWriter(b runtime.Bucket, opts ...runtime.WriterOption) CheckedWri
 // ParseChecked parses one entry of the bucket. It needs no fold.
 func ParseChecked(r runtime.RawEntry) (CheckedEvent, *runtime.Rejection) { return CheckedDesc.Parse(r) }
 
-// WithCheckedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCheckedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithCheckedHooks(h CheckedHooks) CheckedOption {
 	return runtime.HooksOf[CheckedHookFuncs](h, CheckedHooks.LoadChecked, CheckedHooks.ApplyChecked)
 }
@@ -2318,7 +2344,7 @@ func ParseCheckedFilled(r runtime.RawEntry) (CheckedFilledEvent, *runtime.Reject
 	return CheckedFilledDesc.Parse(r)
 }
 
-// WithCheckedFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCheckedFilledHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithCheckedFilledHooks(h CheckedFilledHooks) CheckedFilledOption {
 	return runtime.HooksOf[CheckedFilledHookFuncs](h, CheckedFilledHooks.LoadCheckedFilled, CheckedFilledHooks.ApplyCheckedFilled)
 }
@@ -2477,7 +2503,7 @@ func ParseCheckedHalt(r runtime.RawEntry) (CheckedHaltEvent, *runtime.Rejection)
 	return CheckedHaltDesc.Parse(r)
 }
 
-// WithCheckedHaltHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCheckedHaltHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithCheckedHaltHooks(h CheckedHaltHooks) CheckedHaltOption {
 	return runtime.HooksOf[CheckedHaltHookFuncs](h, CheckedHaltHooks.LoadCheckedHalt, CheckedHaltHooks.ApplyCheckedHalt)
 }

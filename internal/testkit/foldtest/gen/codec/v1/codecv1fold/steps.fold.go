@@ -26,19 +26,21 @@ type (
 	StepOneWriter struct {
 		*runtime.Writer[StepOneKey, *codecv1.StepOne]
 	}
-	// StepOneRow is a row with its Key, its Value and its revision, Rev.
+	// StepOneRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	StepOneRow = runtime.Row[StepOneKey, *codecv1.StepOne]
-	// StepOneRows yields rows. Check the error of each.
+	// StepOneRows yields each StepOneRow with an error, which you must check.
 	StepOneRows = runtime.Rows[StepOneKey, *codecv1.StepOne]
-	// StepOneEvent is a change of one row, as Watch and an apply hook receive it.
+	// StepOneEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with StepOneDesc. There, a nil New means the row is gone.
 	StepOneEvent = runtime.Event[StepOneKey, *codecv1.StepOne]
-	// StepOneRev is the revision of one row, for a conditional write.
+	// StepOneRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	StepOneRev = runtime.Rev[StepOneKey]
 	// StepOnePrefix selects rows by the first parts of their keys; see StepOneAll.
 	StepOnePrefix = runtime.Prefix[StepOneKey]
 	// StepOneOption configures the table for a program that uses package runtime directly.
 	StepOneOption = runtime.TableOption
-	// StepOneHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs.
+	// StepOneHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs.
 	StepOneHooks interface {
 		LoadStepOne(context.Context, StepOneRows) error     // once, before the first apply: the rows on disk
 		ApplyStepOne(context.Context, []StepOneEvent) error // the events of each commit, in revision order, before it
@@ -61,19 +63,21 @@ type (
 	StepTwoWriter struct {
 		*runtime.Writer[StepTwoKey, *codecv1.StepTwo]
 	}
-	// StepTwoRow is a row with its Key, its Value and its revision, Rev.
+	// StepTwoRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	StepTwoRow = runtime.Row[StepTwoKey, *codecv1.StepTwo]
-	// StepTwoRows yields rows. Check the error of each.
+	// StepTwoRows yields each StepTwoRow with an error, which you must check.
 	StepTwoRows = runtime.Rows[StepTwoKey, *codecv1.StepTwo]
-	// StepTwoEvent is a change of one row, as Watch and an apply hook receive it.
+	// StepTwoEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with StepTwoDesc. There, a nil New means the row is gone.
 	StepTwoEvent = runtime.Event[StepTwoKey, *codecv1.StepTwo]
-	// StepTwoRev is the revision of one row, for a conditional write.
+	// StepTwoRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	StepTwoRev = runtime.Rev[StepTwoKey]
 	// StepTwoPrefix selects rows by the first parts of their keys; see StepTwoAll.
 	StepTwoPrefix = runtime.Prefix[StepTwoKey]
 	// StepTwoOption configures the table for a program that uses package runtime directly.
 	StepTwoOption = runtime.TableOption
-	// StepTwoHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs.
+	// StepTwoHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs.
 	StepTwoHooks interface {
 		LoadStepTwo(context.Context, StepTwoRows) error     // once, before the first apply: the rows on disk
 		ApplyStepTwo(context.Context, []StepTwoEvent) error // the events of each commit, in revision order, before it
@@ -96,19 +100,21 @@ type (
 	StepThreeWriter struct {
 		*runtime.Writer[StepThreeKey, *codecv1.StepThree]
 	}
-	// StepThreeRow is a row with its Key, its Value and its revision, Rev.
+	// StepThreeRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	StepThreeRow = runtime.Row[StepThreeKey, *codecv1.StepThree]
-	// StepThreeRows yields rows. Check the error of each.
+	// StepThreeRows yields each StepThreeRow with an error, which you must check.
 	StepThreeRows = runtime.Rows[StepThreeKey, *codecv1.StepThree]
-	// StepThreeEvent is a change of one row, as Watch and an apply hook receive it.
+	// StepThreeEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with StepThreeDesc. There, a nil New means the row is gone.
 	StepThreeEvent = runtime.Event[StepThreeKey, *codecv1.StepThree]
-	// StepThreeRev is the revision of one row, for a conditional write.
+	// StepThreeRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	StepThreeRev = runtime.Rev[StepThreeKey]
 	// StepThreePrefix selects rows by the first parts of their keys; see StepThreeAll.
 	StepThreePrefix = runtime.Prefix[StepThreeKey]
 	// StepThreeOption configures the table for a program that uses package runtime directly.
 	StepThreeOption = runtime.TableOption
-	// StepThreeHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs.
+	// StepThreeHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs.
 	StepThreeHooks interface {
 		LoadStepThree(context.Context, StepThreeRows) error     // once, before the first apply: the rows on disk
 		ApplyStepThree(context.Context, []StepThreeEvent) error // the events of each commit, in revision order, before it
@@ -131,19 +137,21 @@ type (
 	StepFourWriter struct {
 		*runtime.Writer[StepFourKey, *codecv1.StepFour]
 	}
-	// StepFourRow is a row with its Key, its Value and its revision, Rev.
+	// StepFourRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	StepFourRow = runtime.Row[StepFourKey, *codecv1.StepFour]
-	// StepFourRows yields rows. Check the error of each.
+	// StepFourRows yields each StepFourRow with an error, which you must check.
 	StepFourRows = runtime.Rows[StepFourKey, *codecv1.StepFour]
-	// StepFourEvent is a change of one row, as Watch and an apply hook receive it.
+	// StepFourEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with StepFourDesc. There, a nil New means the row is gone.
 	StepFourEvent = runtime.Event[StepFourKey, *codecv1.StepFour]
-	// StepFourRev is the revision of one row, for a conditional write.
+	// StepFourRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	StepFourRev = runtime.Rev[StepFourKey]
 	// StepFourPrefix selects rows by the first parts of their keys; see StepFourAll.
 	StepFourPrefix = runtime.Prefix[StepFourKey]
 	// StepFourOption configures the table for a program that uses package runtime directly.
 	StepFourOption = runtime.TableOption
-	// StepFourHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs.
+	// StepFourHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs.
 	StepFourHooks interface {
 		LoadStepFour(context.Context, StepFourRows) error     // once, before the first apply: the rows on disk
 		ApplyStepFour(context.Context, []StepFourEvent) error // the events of each commit, in revision order, before it
@@ -155,16 +163,16 @@ type (
 	UnimplementedStepFourHooks struct{}
 )
 
-// StepOneDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// StepOneDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var StepOneDesc = runtime.DescOf(ParseStepOneKey, StepOneKeyOf)
 
-// StepTwoDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// StepTwoDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var StepTwoDesc = runtime.DescOf(ParseStepTwoKey, StepTwoKeyOf)
 
-// StepThreeDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// StepThreeDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var StepThreeDesc = runtime.DescOf(ParseStepThreeKey, StepThreeKeyOf)
 
-// StepFourDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// StepFourDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var StepFourDesc = runtime.DescOf(ParseStepFourKey, StepFourKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -290,7 +298,7 @@ func NewStepOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepOneWri
 // ParseStepOne parses one entry of the bucket. It needs no fold.
 func ParseStepOne(r runtime.RawEntry) (StepOneEvent, *runtime.Rejection) { return StepOneDesc.Parse(r) }
 
-// WithStepOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithStepOneHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithStepOneHooks(h StepOneHooks) StepOneOption {
 	return runtime.HooksOf[StepOneHookFuncs](h, StepOneHooks.LoadStepOne, StepOneHooks.ApplyStepOne)
 }
@@ -437,7 +445,7 @@ func NewStepTwoWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepTwoWri
 // ParseStepTwo parses one entry of the bucket. It needs no fold.
 func ParseStepTwo(r runtime.RawEntry) (StepTwoEvent, *runtime.Rejection) { return StepTwoDesc.Parse(r) }
 
-// WithStepTwoHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithStepTwoHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithStepTwoHooks(h StepTwoHooks) StepTwoOption {
 	return runtime.HooksOf[StepTwoHookFuncs](h, StepTwoHooks.LoadStepTwo, StepTwoHooks.ApplyStepTwo)
 }
@@ -588,7 +596,7 @@ func ParseStepThree(r runtime.RawEntry) (StepThreeEvent, *runtime.Rejection) {
 	return StepThreeDesc.Parse(r)
 }
 
-// WithStepThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithStepThreeHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithStepThreeHooks(h StepThreeHooks) StepThreeOption {
 	return runtime.HooksOf[StepThreeHookFuncs](h, StepThreeHooks.LoadStepThree, StepThreeHooks.ApplyStepThree)
 }
@@ -741,7 +749,7 @@ func ParseStepFour(r runtime.RawEntry) (StepFourEvent, *runtime.Rejection) {
 	return StepFourDesc.Parse(r)
 }
 
-// WithStepFourHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithStepFourHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithStepFourHooks(h StepFourHooks) StepFourOption {
 	return runtime.HooksOf[StepFourHookFuncs](h, StepFourHooks.LoadStepFour, StepFourHooks.ApplyStepFour)
 }

@@ -27,19 +27,21 @@ type (
 	RouteWriter struct {
 		*runtime.Writer[RouteKey, *foldtestv1.Route]
 	}
-	// RouteRow is a row with its Key, its Value and its revision, Rev.
+	// RouteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RouteRow = runtime.Row[RouteKey, *foldtestv1.Route]
-	// RouteRows yields rows. Check the error of each.
+	// RouteRows yields each RouteRow with an error, which you must check.
 	RouteRows = runtime.Rows[RouteKey, *foldtestv1.Route]
-	// RouteEvent is a change of one row, as Watch and an apply hook receive it.
+	// RouteEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RouteDesc. There, a nil New means the row is gone.
 	RouteEvent = runtime.Event[RouteKey, *foldtestv1.Route]
-	// RouteRev is the revision of one row, for a conditional write.
+	// RouteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RouteRev = runtime.Rev[RouteKey]
 	// RoutePrefix selects rows by the first parts of their keys; see RouteAll.
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
 		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it
@@ -63,19 +65,21 @@ type (
 	RouteMetaWriter struct {
 		*runtime.Writer[RouteMetaKey, *foldtestv1.RouteMeta]
 	}
-	// RouteMetaRow is a row with its Key, its Value and its revision, Rev.
+	// RouteMetaRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RouteMetaRow = runtime.Row[RouteMetaKey, *foldtestv1.RouteMeta]
-	// RouteMetaRows yields rows. Check the error of each.
+	// RouteMetaRows yields each RouteMetaRow with an error, which you must check.
 	RouteMetaRows = runtime.Rows[RouteMetaKey, *foldtestv1.RouteMeta]
-	// RouteMetaEvent is a change of one row, as Watch and an apply hook receive it.
+	// RouteMetaEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RouteMetaDesc. There, a nil New means the row is gone.
 	RouteMetaEvent = runtime.Event[RouteMetaKey, *foldtestv1.RouteMeta]
-	// RouteMetaRev is the revision of one row, for a conditional write.
+	// RouteMetaRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RouteMetaRev = runtime.Rev[RouteMetaKey]
 	// RouteMetaPrefix selects rows by the first parts of their keys; see RouteMetaAll.
 	RouteMetaPrefix = runtime.Prefix[RouteMetaKey]
 	// RouteMetaOption configures the table for a program that uses package runtime directly.
 	RouteMetaOption = runtime.TableOption
-	// RouteMetaHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs.
+	// RouteMetaHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs.
 	RouteMetaHooks interface {
 		LoadRouteMeta(context.Context, RouteMetaRows) error     // once, before the first apply: the rows on disk
 		ApplyRouteMeta(context.Context, []RouteMetaEvent) error // the events of each commit, in revision order, before it
@@ -99,19 +103,21 @@ type (
 	SettingsWriter struct {
 		*runtime.Writer[SettingsKey, *foldtestv1.Settings]
 	}
-	// SettingsRow is a row with its Key, its Value and its revision, Rev.
+	// SettingsRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	SettingsRow = runtime.Row[SettingsKey, *foldtestv1.Settings]
-	// SettingsRows yields rows. Check the error of each.
+	// SettingsRows yields each SettingsRow with an error, which you must check.
 	SettingsRows = runtime.Rows[SettingsKey, *foldtestv1.Settings]
-	// SettingsEvent is a change of one row, as Watch and an apply hook receive it.
+	// SettingsEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with SettingsDesc. There, a nil New means the row is gone.
 	SettingsEvent = runtime.Event[SettingsKey, *foldtestv1.Settings]
-	// SettingsRev is the revision of one row, for a conditional write.
+	// SettingsRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	SettingsRev = runtime.Rev[SettingsKey]
 	// SettingsPrefix selects rows by the first parts of their keys; see SettingsAll.
 	SettingsPrefix = runtime.Prefix[SettingsKey]
 	// SettingsOption configures the table for a program that uses package runtime directly.
 	SettingsOption = runtime.TableOption
-	// SettingsHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
+	// SettingsHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
 	SettingsHooks interface {
 		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows on disk
 		ApplySettings(context.Context, []SettingsEvent) error // the events of each commit, in revision order, before it
@@ -138,19 +144,21 @@ type (
 	SessionWriter struct {
 		*runtime.Writer[SessionKey, *foldtestv1.Session]
 	}
-	// SessionRow is a row with its Key, its Value and its revision, Rev.
+	// SessionRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	SessionRow = runtime.Row[SessionKey, *foldtestv1.Session]
-	// SessionRows yields rows. Check the error of each.
+	// SessionRows yields each SessionRow with an error, which you must check.
 	SessionRows = runtime.Rows[SessionKey, *foldtestv1.Session]
-	// SessionEvent is a change of one row, as Watch and an apply hook receive it.
+	// SessionEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with SessionDesc. There, a nil New means the row is gone.
 	SessionEvent = runtime.Event[SessionKey, *foldtestv1.Session]
-	// SessionRev is the revision of one row, for a conditional write.
+	// SessionRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	SessionRev = runtime.Rev[SessionKey]
 	// SessionPrefix selects rows by the first parts of their keys; see SessionAll.
 	SessionPrefix = runtime.Prefix[SessionKey]
 	// SessionOption configures the table for a program that uses package runtime directly.
 	SessionOption = runtime.TableOption
-	// SessionHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSessionHooks, or use SessionHookFuncs.
+	// SessionHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSessionHooks, or use SessionHookFuncs.
 	SessionHooks interface {
 		LoadSession(context.Context, SessionRows) error     // once, before the first apply: the rows on disk
 		ApplySession(context.Context, []SessionEvent) error // the events of each commit, in revision order, before it
@@ -174,19 +182,21 @@ type (
 	DroppedWriter struct {
 		*runtime.Writer[DroppedKey, *foldtestv1.Dropped]
 	}
-	// DroppedRow is a row with its Key, its Value and its revision, Rev.
+	// DroppedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	DroppedRow = runtime.Row[DroppedKey, *foldtestv1.Dropped]
-	// DroppedRows yields rows. Check the error of each.
+	// DroppedRows yields each DroppedRow with an error, which you must check.
 	DroppedRows = runtime.Rows[DroppedKey, *foldtestv1.Dropped]
-	// DroppedEvent is a change of one row, as Watch and an apply hook receive it.
+	// DroppedEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with DroppedDesc. There, a nil New means the row is gone.
 	DroppedEvent = runtime.Event[DroppedKey, *foldtestv1.Dropped]
-	// DroppedRev is the revision of one row, for a conditional write.
+	// DroppedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	DroppedRev = runtime.Rev[DroppedKey]
 	// DroppedPrefix selects rows by the first parts of their keys; see DroppedAll.
 	DroppedPrefix = runtime.Prefix[DroppedKey]
 	// DroppedOption configures the table for a program that uses package runtime directly.
 	DroppedOption = runtime.TableOption
-	// DroppedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs.
+	// DroppedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs.
 	DroppedHooks interface {
 		LoadDropped(context.Context, DroppedRows) error     // once, before the first apply: the rows on disk
 		ApplyDropped(context.Context, []DroppedEvent) error // the events of each commit, in revision order, before it
@@ -210,19 +220,21 @@ type (
 	HaltedWriter struct {
 		*runtime.Writer[HaltedKey, *foldtestv1.Halted]
 	}
-	// HaltedRow is a row with its Key, its Value and its revision, Rev.
+	// HaltedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	HaltedRow = runtime.Row[HaltedKey, *foldtestv1.Halted]
-	// HaltedRows yields rows. Check the error of each.
+	// HaltedRows yields each HaltedRow with an error, which you must check.
 	HaltedRows = runtime.Rows[HaltedKey, *foldtestv1.Halted]
-	// HaltedEvent is a change of one row, as Watch and an apply hook receive it.
+	// HaltedEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with HaltedDesc. There, a nil New means the row is gone.
 	HaltedEvent = runtime.Event[HaltedKey, *foldtestv1.Halted]
-	// HaltedRev is the revision of one row, for a conditional write.
+	// HaltedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	HaltedRev = runtime.Rev[HaltedKey]
 	// HaltedPrefix selects rows by the first parts of their keys; see HaltedAll.
 	HaltedPrefix = runtime.Prefix[HaltedKey]
 	// HaltedOption configures the table for a program that uses package runtime directly.
 	HaltedOption = runtime.TableOption
-	// HaltedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs.
+	// HaltedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs.
 	HaltedHooks interface {
 		LoadHalted(context.Context, HaltedRows) error     // once, before the first apply: the rows on disk
 		ApplyHalted(context.Context, []HaltedEvent) error // the events of each commit, in revision order, before it
@@ -246,19 +258,21 @@ type (
 	DocWriter struct {
 		*runtime.Writer[DocKey, *foldtestv1.Doc]
 	}
-	// DocRow is a row with its Key, its Value and its revision, Rev.
+	// DocRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	DocRow = runtime.Row[DocKey, *foldtestv1.Doc]
-	// DocRows yields rows. Check the error of each.
+	// DocRows yields each DocRow with an error, which you must check.
 	DocRows = runtime.Rows[DocKey, *foldtestv1.Doc]
-	// DocEvent is a change of one row, as Watch and an apply hook receive it.
+	// DocEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with DocDesc. There, a nil New means the row is gone.
 	DocEvent = runtime.Event[DocKey, *foldtestv1.Doc]
-	// DocRev is the revision of one row, for a conditional write.
+	// DocRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	DocRev = runtime.Rev[DocKey]
 	// DocPrefix selects rows by the first parts of their keys; see DocAll.
 	DocPrefix = runtime.Prefix[DocKey]
 	// DocOption configures the table for a program that uses package runtime directly.
 	DocOption = runtime.TableOption
-	// DocHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedDocHooks, or use DocHookFuncs.
+	// DocHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
 	DocHooks interface {
 		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows on disk
 		ApplyDoc(context.Context, []DocEvent) error // the events of each commit, in revision order, before it
@@ -282,19 +296,21 @@ type (
 	UnsetWriter struct {
 		*runtime.Writer[UnsetKey, *foldtestv1.Unset]
 	}
-	// UnsetRow is a row with its Key, its Value and its revision, Rev.
+	// UnsetRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	UnsetRow = runtime.Row[UnsetKey, *foldtestv1.Unset]
-	// UnsetRows yields rows. Check the error of each.
+	// UnsetRows yields each UnsetRow with an error, which you must check.
 	UnsetRows = runtime.Rows[UnsetKey, *foldtestv1.Unset]
-	// UnsetEvent is a change of one row, as Watch and an apply hook receive it.
+	// UnsetEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with UnsetDesc. There, a nil New means the row is gone.
 	UnsetEvent = runtime.Event[UnsetKey, *foldtestv1.Unset]
-	// UnsetRev is the revision of one row, for a conditional write.
+	// UnsetRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	UnsetRev = runtime.Rev[UnsetKey]
 	// UnsetPrefix selects rows by the first parts of their keys; see UnsetAll.
 	UnsetPrefix = runtime.Prefix[UnsetKey]
 	// UnsetOption configures the table for a program that uses package runtime directly.
 	UnsetOption = runtime.TableOption
-	// UnsetHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs.
+	// UnsetHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs.
 	UnsetHooks interface {
 		LoadUnset(context.Context, UnsetRows) error     // once, before the first apply: the rows on disk
 		ApplyUnset(context.Context, []UnsetEvent) error // the events of each commit, in revision order, before it
@@ -318,19 +334,21 @@ type (
 	ForeignWriter struct {
 		*runtime.Writer[ForeignKey, *foldtestv1.Foreign]
 	}
-	// ForeignRow is a row with its Key, its Value and its revision, Rev.
+	// ForeignRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ForeignRow = runtime.Row[ForeignKey, *foldtestv1.Foreign]
-	// ForeignRows yields rows. Check the error of each.
+	// ForeignRows yields each ForeignRow with an error, which you must check.
 	ForeignRows = runtime.Rows[ForeignKey, *foldtestv1.Foreign]
-	// ForeignEvent is a change of one row, as Watch and an apply hook receive it.
+	// ForeignEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ForeignDesc. There, a nil New means the row is gone.
 	ForeignEvent = runtime.Event[ForeignKey, *foldtestv1.Foreign]
-	// ForeignRev is the revision of one row, for a conditional write.
+	// ForeignRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ForeignRev = runtime.Rev[ForeignKey]
 	// ForeignPrefix selects rows by the first parts of their keys; see ForeignAll.
 	ForeignPrefix = runtime.Prefix[ForeignKey]
 	// ForeignOption configures the table for a program that uses package runtime directly.
 	ForeignOption = runtime.TableOption
-	// ForeignHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedForeignHooks, or use ForeignHookFuncs.
+	// ForeignHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedForeignHooks, or use ForeignHookFuncs.
 	ForeignHooks interface {
 		LoadForeign(context.Context, ForeignRows) error     // once, before the first apply: the rows on disk
 		ApplyForeign(context.Context, []ForeignEvent) error // the events of each commit, in revision order, before it
@@ -354,19 +372,21 @@ type (
 	OverlappingWriter struct {
 		*runtime.Writer[OverlappingKey, *foldtestv1.Overlapping]
 	}
-	// OverlappingRow is a row with its Key, its Value and its revision, Rev.
+	// OverlappingRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	OverlappingRow = runtime.Row[OverlappingKey, *foldtestv1.Overlapping]
-	// OverlappingRows yields rows. Check the error of each.
+	// OverlappingRows yields each OverlappingRow with an error, which you must check.
 	OverlappingRows = runtime.Rows[OverlappingKey, *foldtestv1.Overlapping]
-	// OverlappingEvent is a change of one row, as Watch and an apply hook receive it.
+	// OverlappingEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with OverlappingDesc. There, a nil New means the row is gone.
 	OverlappingEvent = runtime.Event[OverlappingKey, *foldtestv1.Overlapping]
-	// OverlappingRev is the revision of one row, for a conditional write.
+	// OverlappingRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	OverlappingRev = runtime.Rev[OverlappingKey]
 	// OverlappingPrefix selects rows by the first parts of their keys; see OverlappingAll.
 	OverlappingPrefix = runtime.Prefix[OverlappingKey]
 	// OverlappingOption configures the table for a program that uses package runtime directly.
 	OverlappingOption = runtime.TableOption
-	// OverlappingHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs.
+	// OverlappingHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs.
 	OverlappingHooks interface {
 		LoadOverlapping(context.Context, OverlappingRows) error     // once, before the first apply: the rows on disk
 		ApplyOverlapping(context.Context, []OverlappingEvent) error // the events of each commit, in revision order, before it
@@ -378,36 +398,36 @@ type (
 	UnimplementedOverlappingHooks struct{}
 )
 
-// RouteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RouteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RouteDesc = runtime.DescOf(ParseRouteKey, RouteKeyOf)
 
-// RouteMetaDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RouteMetaDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RouteMetaDesc = runtime.DescOf(ParseRouteMetaKey, RouteMetaKeyOf)
 
-// SettingsDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// SettingsDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var SettingsDesc = runtime.DescOf(ParseSettingsKey, SettingsKeyOf)
 
-// SessionDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// SessionDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var SessionDesc = runtime.FillDescOf(ParseSessionKey, SessionKeyOf, func(m *foldtestv1.Session, k SessionKey) error {
 	return runtime.FillKey(m).Set(k.Region, 1).Set(k.ID, 2).End()
 })
 
-// DroppedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// DroppedDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var DroppedDesc = runtime.DescOf(ParseDroppedKey, DroppedKeyOf)
 
-// HaltedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// HaltedDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var HaltedDesc = runtime.DescOf(ParseHaltedKey, HaltedKeyOf)
 
-// DocDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// DocDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var DocDesc = runtime.DescOf(ParseDocKey, DocKeyOf)
 
-// UnsetDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// UnsetDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var UnsetDesc = runtime.DescOf(ParseUnsetKey, UnsetKeyOf)
 
-// ForeignDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ForeignDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ForeignDesc = runtime.DescOf(ParseForeignKey, ForeignKeyOf)
 
-// OverlappingDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// OverlappingDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var OverlappingDesc = runtime.DescOf(ParseOverlappingKey, OverlappingKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -536,7 +556,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 // ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
-// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRouteHooks(h RouteHooks) RouteOption {
 	return runtime.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }
@@ -694,7 +714,7 @@ func ParseRouteMeta(r runtime.RawEntry) (RouteMetaEvent, *runtime.Rejection) {
 	return RouteMetaDesc.Parse(r)
 }
 
-// WithRouteMetaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteMetaHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRouteMetaHooks(h RouteMetaHooks) RouteMetaOption {
 	return runtime.HooksOf[RouteMetaHookFuncs](h, RouteMetaHooks.LoadRouteMeta, RouteMetaHooks.ApplyRouteMeta)
 }
@@ -847,7 +867,7 @@ func ParseSettings(r runtime.RawEntry) (SettingsEvent, *runtime.Rejection) {
 	return SettingsDesc.Parse(r)
 }
 
-// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithSettingsHooks(h SettingsHooks) SettingsOption {
 	return runtime.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
 }
@@ -1001,7 +1021,7 @@ func NewSessionWriter(b runtime.Bucket, opts ...runtime.WriterOption) SessionWri
 // ParseSession parses one entry of the bucket. It needs no fold.
 func ParseSession(r runtime.RawEntry) (SessionEvent, *runtime.Rejection) { return SessionDesc.Parse(r) }
 
-// WithSessionHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSessionHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithSessionHooks(h SessionHooks) SessionOption {
 	return runtime.HooksOf[SessionHookFuncs](h, SessionHooks.LoadSession, SessionHooks.ApplySession)
 }
@@ -1150,7 +1170,7 @@ func NewDroppedWriter(b runtime.Bucket, opts ...runtime.WriterOption) DroppedWri
 // ParseDropped parses one entry of the bucket. It needs no fold.
 func ParseDropped(r runtime.RawEntry) (DroppedEvent, *runtime.Rejection) { return DroppedDesc.Parse(r) }
 
-// WithDroppedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithDroppedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithDroppedHooks(h DroppedHooks) DroppedOption {
 	return runtime.HooksOf[DroppedHookFuncs](h, DroppedHooks.LoadDropped, DroppedHooks.ApplyDropped)
 }
@@ -1297,7 +1317,7 @@ func NewHaltedWriter(b runtime.Bucket, opts ...runtime.WriterOption) HaltedWrite
 // ParseHalted parses one entry of the bucket. It needs no fold.
 func ParseHalted(r runtime.RawEntry) (HaltedEvent, *runtime.Rejection) { return HaltedDesc.Parse(r) }
 
-// WithHaltedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithHaltedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithHaltedHooks(h HaltedHooks) HaltedOption {
 	return runtime.HooksOf[HaltedHookFuncs](h, HaltedHooks.LoadHalted, HaltedHooks.ApplyHalted)
 }
@@ -1444,7 +1464,7 @@ func NewDocWriter(b runtime.Bucket, opts ...runtime.WriterOption) DocWriter {
 // ParseDoc parses one entry of the bucket. It needs no fold.
 func ParseDoc(r runtime.RawEntry) (DocEvent, *runtime.Rejection) { return DocDesc.Parse(r) }
 
-// WithDocHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithDocHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithDocHooks(h DocHooks) DocOption {
 	return runtime.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
 }
@@ -1592,7 +1612,7 @@ func NewUnsetWriter(b runtime.Bucket, opts ...runtime.WriterOption) UnsetWriter 
 // ParseUnset parses one entry of the bucket. It needs no fold.
 func ParseUnset(r runtime.RawEntry) (UnsetEvent, *runtime.Rejection) { return UnsetDesc.Parse(r) }
 
-// WithUnsetHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithUnsetHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithUnsetHooks(h UnsetHooks) UnsetOption {
 	return runtime.HooksOf[UnsetHookFuncs](h, UnsetHooks.LoadUnset, UnsetHooks.ApplyUnset)
 }
@@ -1741,7 +1761,7 @@ func NewForeignWriter(b runtime.Bucket, opts ...runtime.WriterOption) ForeignWri
 // ParseForeign parses one entry of the bucket. It needs no fold.
 func ParseForeign(r runtime.RawEntry) (ForeignEvent, *runtime.Rejection) { return ForeignDesc.Parse(r) }
 
-// WithForeignHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithForeignHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithForeignHooks(h ForeignHooks) ForeignOption {
 	return runtime.HooksOf[ForeignHookFuncs](h, ForeignHooks.LoadForeign, ForeignHooks.ApplyForeign)
 }
@@ -1899,7 +1919,7 @@ func ParseOverlapping(r runtime.RawEntry) (OverlappingEvent, *runtime.Rejection)
 	return OverlappingDesc.Parse(r)
 }
 
-// WithOverlappingHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOverlappingHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithOverlappingHooks(h OverlappingHooks) OverlappingOption {
 	return runtime.HooksOf[OverlappingHookFuncs](h, OverlappingHooks.LoadOverlapping, OverlappingHooks.ApplyOverlapping)
 }

@@ -27,19 +27,21 @@ type (
 	RuleWriter struct {
 		*runtime.Writer[RuleKey, *gatewayv1.Rule]
 	}
-	// RuleRow is a row with its Key, its Value and its revision, Rev.
+	// RuleRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RuleRow = runtime.Row[RuleKey, *gatewayv1.Rule]
-	// RuleRows yields rows. Check the error of each.
+	// RuleRows yields each RuleRow with an error, which you must check.
 	RuleRows = runtime.Rows[RuleKey, *gatewayv1.Rule]
-	// RuleEvent is a change of one row, as Watch and an apply hook receive it.
+	// RuleEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RuleDesc. There, a nil New means the row is gone.
 	RuleEvent = runtime.Event[RuleKey, *gatewayv1.Rule]
-	// RuleRev is the revision of one row, for a conditional write.
+	// RuleRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RuleRev = runtime.Rev[RuleKey]
 	// RulePrefix selects rows by the first parts of their keys; see RuleAll.
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
 		LoadRule(context.Context, RuleRows) error     // once, before the first apply: the rows on disk
 		ApplyRule(context.Context, []RuleEvent) error // the events of each commit, in revision order, before it
@@ -63,19 +65,21 @@ type (
 	TunnelWriter struct {
 		*runtime.Writer[TunnelKey, *gatewayv1.Tunnel]
 	}
-	// TunnelRow is a row with its Key, its Value and its revision, Rev.
+	// TunnelRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	TunnelRow = runtime.Row[TunnelKey, *gatewayv1.Tunnel]
-	// TunnelRows yields rows. Check the error of each.
+	// TunnelRows yields each TunnelRow with an error, which you must check.
 	TunnelRows = runtime.Rows[TunnelKey, *gatewayv1.Tunnel]
-	// TunnelEvent is a change of one row, as Watch and an apply hook receive it.
+	// TunnelEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with TunnelDesc. There, a nil New means the row is gone.
 	TunnelEvent = runtime.Event[TunnelKey, *gatewayv1.Tunnel]
-	// TunnelRev is the revision of one row, for a conditional write.
+	// TunnelRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	TunnelRev = runtime.Rev[TunnelKey]
 	// TunnelPrefix selects rows by the first parts of their keys; see TunnelAll.
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
 		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
@@ -99,19 +103,21 @@ type (
 	ClaimWriter struct {
 		*runtime.Writer[ClaimKey, *gatewayv1.Claim]
 	}
-	// ClaimRow is a row with its Key, its Value and its revision, Rev.
+	// ClaimRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ClaimRow = runtime.Row[ClaimKey, *gatewayv1.Claim]
-	// ClaimRows yields rows. Check the error of each.
+	// ClaimRows yields each ClaimRow with an error, which you must check.
 	ClaimRows = runtime.Rows[ClaimKey, *gatewayv1.Claim]
-	// ClaimEvent is a change of one row, as Watch and an apply hook receive it.
+	// ClaimEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ClaimDesc. There, a nil New means the row is gone.
 	ClaimEvent = runtime.Event[ClaimKey, *gatewayv1.Claim]
-	// ClaimRev is the revision of one row, for a conditional write.
+	// ClaimRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ClaimRev = runtime.Rev[ClaimKey]
 	// ClaimPrefix selects rows by the first parts of their keys; see ClaimAll.
 	ClaimPrefix = runtime.Prefix[ClaimKey]
 	// ClaimOption configures the table for a program that uses package runtime directly.
 	ClaimOption = runtime.TableOption
-	// ClaimHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
+	// ClaimHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
 	ClaimHooks interface {
 		LoadClaim(context.Context, ClaimRows) error     // once, before the first apply: the rows on disk
 		ApplyClaim(context.Context, []ClaimEvent) error // the events of each commit, in revision order, before it
@@ -123,13 +129,13 @@ type (
 	UnimplementedClaimHooks struct{}
 )
 
-// RuleDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RuleDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RuleDesc = runtime.DescOf(ParseRuleKey, RuleKeyOf)
 
-// TunnelDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// TunnelDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var TunnelDesc = runtime.DescOf(ParseTunnelKey, TunnelKeyOf)
 
-// ClaimDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ClaimDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ClaimDesc = runtime.DescOf(ParseClaimKey, ClaimKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -278,7 +284,7 @@ func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
 // ParseRule parses one entry of the bucket. It needs no fold.
 func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
 
-// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRuleHooks(h RuleHooks) RuleOption {
 	return runtime.HooksOf[RuleHookFuncs](h, RuleHooks.LoadRule, RuleHooks.ApplyRule)
 }
@@ -430,7 +436,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 // ParseTunnel parses one entry of the bucket. It needs no fold.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
-// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithTunnelHooks(h TunnelHooks) TunnelOption {
 	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
@@ -577,7 +583,7 @@ func NewClaimWriter(b runtime.Bucket, opts ...runtime.WriterOption) ClaimWriter 
 // ParseClaim parses one entry of the bucket. It needs no fold.
 func ParseClaim(r runtime.RawEntry) (ClaimEvent, *runtime.Rejection) { return ClaimDesc.Parse(r) }
 
-// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithClaimHooks(h ClaimHooks) ClaimOption {
 	return runtime.HooksOf[ClaimHookFuncs](h, ClaimHooks.LoadClaim, ClaimHooks.ApplyClaim)
 }

@@ -26,19 +26,21 @@ type (
 	RouteOneWriter struct {
 		*runtime.Writer[RouteOneKey, *indexedv1.RouteOne]
 	}
-	// RouteOneRow is a row with its Key, its Value and its revision, Rev.
+	// RouteOneRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RouteOneRow = runtime.Row[RouteOneKey, *indexedv1.RouteOne]
-	// RouteOneRows yields rows. Check the error of each.
+	// RouteOneRows yields each RouteOneRow with an error, which you must check.
 	RouteOneRows = runtime.Rows[RouteOneKey, *indexedv1.RouteOne]
-	// RouteOneEvent is a change of one row, as Watch and an apply hook receive it.
+	// RouteOneEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RouteOneDesc. There, a nil New means the row is gone.
 	RouteOneEvent = runtime.Event[RouteOneKey, *indexedv1.RouteOne]
-	// RouteOneRev is the revision of one row, for a conditional write.
+	// RouteOneRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RouteOneRev = runtime.Rev[RouteOneKey]
 	// RouteOnePrefix selects rows by the first parts of their keys; see RouteOneAll.
 	RouteOnePrefix = runtime.Prefix[RouteOneKey]
 	// RouteOneOption configures the table for a program that uses package runtime directly.
 	RouteOneOption = runtime.TableOption
-	// RouteOneHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs.
+	// RouteOneHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs.
 	RouteOneHooks interface {
 		LoadRouteOne(context.Context, RouteOneRows) error     // once, before the first apply: the rows on disk
 		ApplyRouteOne(context.Context, []RouteOneEvent) error // the events of each commit, in revision order, before it
@@ -61,19 +63,21 @@ type (
 	RouteThreeWriter struct {
 		*runtime.Writer[RouteThreeKey, *indexedv1.RouteThree]
 	}
-	// RouteThreeRow is a row with its Key, its Value and its revision, Rev.
+	// RouteThreeRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RouteThreeRow = runtime.Row[RouteThreeKey, *indexedv1.RouteThree]
-	// RouteThreeRows yields rows. Check the error of each.
+	// RouteThreeRows yields each RouteThreeRow with an error, which you must check.
 	RouteThreeRows = runtime.Rows[RouteThreeKey, *indexedv1.RouteThree]
-	// RouteThreeEvent is a change of one row, as Watch and an apply hook receive it.
+	// RouteThreeEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RouteThreeDesc. There, a nil New means the row is gone.
 	RouteThreeEvent = runtime.Event[RouteThreeKey, *indexedv1.RouteThree]
-	// RouteThreeRev is the revision of one row, for a conditional write.
+	// RouteThreeRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RouteThreeRev = runtime.Rev[RouteThreeKey]
 	// RouteThreePrefix selects rows by the first parts of their keys; see RouteThreeAll.
 	RouteThreePrefix = runtime.Prefix[RouteThreeKey]
 	// RouteThreeOption configures the table for a program that uses package runtime directly.
 	RouteThreeOption = runtime.TableOption
-	// RouteThreeHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs.
+	// RouteThreeHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs.
 	RouteThreeHooks interface {
 		LoadRouteThree(context.Context, RouteThreeRows) error     // once, before the first apply: the rows on disk
 		ApplyRouteThree(context.Context, []RouteThreeEvent) error // the events of each commit, in revision order, before it
@@ -85,10 +89,10 @@ type (
 	UnimplementedRouteThreeHooks struct{}
 )
 
-// RouteOneDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RouteOneDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RouteOneDesc = runtime.DescOf(ParseRouteOneKey, RouteOneKeyOf)
 
-// RouteThreeDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RouteThreeDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RouteThreeDesc = runtime.DescOf(ParseRouteThreeKey, RouteThreeKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -233,7 +237,7 @@ func ParseRouteOne(r runtime.RawEntry) (RouteOneEvent, *runtime.Rejection) {
 	return RouteOneDesc.Parse(r)
 }
 
-// WithRouteOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteOneHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRouteOneHooks(h RouteOneHooks) RouteOneOption {
 	return runtime.HooksOf[RouteOneHookFuncs](h, RouteOneHooks.LoadRouteOne, RouteOneHooks.ApplyRouteOne)
 }
@@ -427,7 +431,7 @@ func ParseRouteThree(r runtime.RawEntry) (RouteThreeEvent, *runtime.Rejection) {
 	return RouteThreeDesc.Parse(r)
 }
 
-// WithRouteThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteThreeHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRouteThreeHooks(h RouteThreeHooks) RouteThreeOption {
 	return runtime.HooksOf[RouteThreeHookFuncs](h, RouteThreeHooks.LoadRouteThree, RouteThreeHooks.ApplyRouteThree)
 }

@@ -27,19 +27,21 @@ type (
 	HostWriter struct {
 		*runtime.Writer[HostKey, *indexedv1.Host]
 	}
-	// HostRow is a row with its Key, its Value and its revision, Rev.
+	// HostRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	HostRow = runtime.Row[HostKey, *indexedv1.Host]
-	// HostRows yields rows. Check the error of each.
+	// HostRows yields each HostRow with an error, which you must check.
 	HostRows = runtime.Rows[HostKey, *indexedv1.Host]
-	// HostEvent is a change of one row, as Watch and an apply hook receive it.
+	// HostEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with HostDesc. There, a nil New means the row is gone.
 	HostEvent = runtime.Event[HostKey, *indexedv1.Host]
-	// HostRev is the revision of one row, for a conditional write.
+	// HostRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	HostRev = runtime.Rev[HostKey]
 	// HostPrefix selects rows by the first parts of their keys; see HostAll.
 	HostPrefix = runtime.Prefix[HostKey]
 	// HostOption configures the table for a program that uses package runtime directly.
 	HostOption = runtime.TableOption
-	// HostHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedHostHooks, or use HostHookFuncs.
+	// HostHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
 	HostHooks interface {
 		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows on disk
 		ApplyHost(context.Context, []HostEvent) error // the events of each commit, in revision order, before it
@@ -63,19 +65,21 @@ type (
 	HostNoteWriter struct {
 		*runtime.Writer[HostNoteKey, *indexedv1.HostNote]
 	}
-	// HostNoteRow is a row with its Key, its Value and its revision, Rev.
+	// HostNoteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	HostNoteRow = runtime.Row[HostNoteKey, *indexedv1.HostNote]
-	// HostNoteRows yields rows. Check the error of each.
+	// HostNoteRows yields each HostNoteRow with an error, which you must check.
 	HostNoteRows = runtime.Rows[HostNoteKey, *indexedv1.HostNote]
-	// HostNoteEvent is a change of one row, as Watch and an apply hook receive it.
+	// HostNoteEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with HostNoteDesc. There, a nil New means the row is gone.
 	HostNoteEvent = runtime.Event[HostNoteKey, *indexedv1.HostNote]
-	// HostNoteRev is the revision of one row, for a conditional write.
+	// HostNoteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	HostNoteRev = runtime.Rev[HostNoteKey]
 	// HostNotePrefix selects rows by the first parts of their keys; see HostNoteAll.
 	HostNotePrefix = runtime.Prefix[HostNoteKey]
 	// HostNoteOption configures the table for a program that uses package runtime directly.
 	HostNoteOption = runtime.TableOption
-	// HostNoteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs.
+	// HostNoteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs.
 	HostNoteHooks interface {
 		LoadHostNote(context.Context, HostNoteRows) error     // once, before the first apply: the rows on disk
 		ApplyHostNote(context.Context, []HostNoteEvent) error // the events of each commit, in revision order, before it
@@ -99,19 +103,21 @@ type (
 	TaggedWriter struct {
 		*runtime.Writer[TaggedKey, *indexedv1.Tagged]
 	}
-	// TaggedRow is a row with its Key, its Value and its revision, Rev.
+	// TaggedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	TaggedRow = runtime.Row[TaggedKey, *indexedv1.Tagged]
-	// TaggedRows yields rows. Check the error of each.
+	// TaggedRows yields each TaggedRow with an error, which you must check.
 	TaggedRows = runtime.Rows[TaggedKey, *indexedv1.Tagged]
-	// TaggedEvent is a change of one row, as Watch and an apply hook receive it.
+	// TaggedEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with TaggedDesc. There, a nil New means the row is gone.
 	TaggedEvent = runtime.Event[TaggedKey, *indexedv1.Tagged]
-	// TaggedRev is the revision of one row, for a conditional write.
+	// TaggedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	TaggedRev = runtime.Rev[TaggedKey]
 	// TaggedPrefix selects rows by the first parts of their keys; see TaggedAll.
 	TaggedPrefix = runtime.Prefix[TaggedKey]
 	// TaggedOption configures the table for a program that uses package runtime directly.
 	TaggedOption = runtime.TableOption
-	// TaggedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs.
+	// TaggedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs.
 	TaggedHooks interface {
 		LoadTagged(context.Context, TaggedRows) error     // once, before the first apply: the rows on disk
 		ApplyTagged(context.Context, []TaggedEvent) error // the events of each commit, in revision order, before it
@@ -139,19 +145,21 @@ type (
 	LeaseWriter struct {
 		*runtime.Writer[LeaseKey, *indexedv1.Lease]
 	}
-	// LeaseRow is a row with its Key, its Value and its revision, Rev.
+	// LeaseRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	LeaseRow = runtime.Row[LeaseKey, *indexedv1.Lease]
-	// LeaseRows yields rows. Check the error of each.
+	// LeaseRows yields each LeaseRow with an error, which you must check.
 	LeaseRows = runtime.Rows[LeaseKey, *indexedv1.Lease]
-	// LeaseEvent is a change of one row, as Watch and an apply hook receive it.
+	// LeaseEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with LeaseDesc. There, a nil New means the row is gone.
 	LeaseEvent = runtime.Event[LeaseKey, *indexedv1.Lease]
-	// LeaseRev is the revision of one row, for a conditional write.
+	// LeaseRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	LeaseRev = runtime.Rev[LeaseKey]
 	// LeasePrefix selects rows by the first parts of their keys; see LeaseAll.
 	LeasePrefix = runtime.Prefix[LeaseKey]
 	// LeaseOption configures the table for a program that uses package runtime directly.
 	LeaseOption = runtime.TableOption
-	// LeaseHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
+	// LeaseHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
 	LeaseHooks interface {
 		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows on disk
 		ApplyLease(context.Context, []LeaseEvent) error // the events of each commit, in revision order, before it
@@ -175,19 +183,21 @@ type (
 	ModeWriter struct {
 		*runtime.Writer[ModeKey, *indexedv1.Mode]
 	}
-	// ModeRow is a row with its Key, its Value and its revision, Rev.
+	// ModeRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ModeRow = runtime.Row[ModeKey, *indexedv1.Mode]
-	// ModeRows yields rows. Check the error of each.
+	// ModeRows yields each ModeRow with an error, which you must check.
 	ModeRows = runtime.Rows[ModeKey, *indexedv1.Mode]
-	// ModeEvent is a change of one row, as Watch and an apply hook receive it.
+	// ModeEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ModeDesc. There, a nil New means the row is gone.
 	ModeEvent = runtime.Event[ModeKey, *indexedv1.Mode]
-	// ModeRev is the revision of one row, for a conditional write.
+	// ModeRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ModeRev = runtime.Rev[ModeKey]
 	// ModePrefix selects rows by the first parts of their keys; see ModeAll.
 	ModePrefix = runtime.Prefix[ModeKey]
 	// ModeOption configures the table for a program that uses package runtime directly.
 	ModeOption = runtime.TableOption
-	// ModeHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedModeHooks, or use ModeHookFuncs.
+	// ModeHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedModeHooks, or use ModeHookFuncs.
 	ModeHooks interface {
 		LoadMode(context.Context, ModeRows) error     // once, before the first apply: the rows on disk
 		ApplyMode(context.Context, []ModeEvent) error // the events of each commit, in revision order, before it
@@ -211,19 +221,21 @@ type (
 	PlainWriter struct {
 		*runtime.Writer[PlainKey, *indexedv1.Plain]
 	}
-	// PlainRow is a row with its Key, its Value and its revision, Rev.
+	// PlainRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	PlainRow = runtime.Row[PlainKey, *indexedv1.Plain]
-	// PlainRows yields rows. Check the error of each.
+	// PlainRows yields each PlainRow with an error, which you must check.
 	PlainRows = runtime.Rows[PlainKey, *indexedv1.Plain]
-	// PlainEvent is a change of one row, as Watch and an apply hook receive it.
+	// PlainEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with PlainDesc. There, a nil New means the row is gone.
 	PlainEvent = runtime.Event[PlainKey, *indexedv1.Plain]
-	// PlainRev is the revision of one row, for a conditional write.
+	// PlainRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	PlainRev = runtime.Rev[PlainKey]
 	// PlainPrefix selects rows by the first parts of their keys; see PlainAll.
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
 		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
@@ -247,19 +259,21 @@ type (
 	DocWriter struct {
 		*runtime.Writer[DocKey, *indexedv1.Doc]
 	}
-	// DocRow is a row with its Key, its Value and its revision, Rev.
+	// DocRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	DocRow = runtime.Row[DocKey, *indexedv1.Doc]
-	// DocRows yields rows. Check the error of each.
+	// DocRows yields each DocRow with an error, which you must check.
 	DocRows = runtime.Rows[DocKey, *indexedv1.Doc]
-	// DocEvent is a change of one row, as Watch and an apply hook receive it.
+	// DocEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with DocDesc. There, a nil New means the row is gone.
 	DocEvent = runtime.Event[DocKey, *indexedv1.Doc]
-	// DocRev is the revision of one row, for a conditional write.
+	// DocRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	DocRev = runtime.Rev[DocKey]
 	// DocPrefix selects rows by the first parts of their keys; see DocAll.
 	DocPrefix = runtime.Prefix[DocKey]
 	// DocOption configures the table for a program that uses package runtime directly.
 	DocOption = runtime.TableOption
-	// DocHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedDocHooks, or use DocHookFuncs.
+	// DocHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
 	DocHooks interface {
 		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows on disk
 		ApplyDoc(context.Context, []DocEvent) error // the events of each commit, in revision order, before it
@@ -283,19 +297,21 @@ type (
 	BlobWriter struct {
 		*runtime.KeyedWriter[BlobKey, *indexedv1.Blob]
 	}
-	// BlobRow is a row with its Key, its Value and its revision, Rev.
+	// BlobRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	BlobRow = runtime.Row[BlobKey, *indexedv1.Blob]
-	// BlobRows yields rows. Check the error of each.
+	// BlobRows yields each BlobRow with an error, which you must check.
 	BlobRows = runtime.Rows[BlobKey, *indexedv1.Blob]
-	// BlobEvent is a change of one row, as Watch and an apply hook receive it.
+	// BlobEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with BlobDesc. There, a nil New means the row is gone.
 	BlobEvent = runtime.Event[BlobKey, *indexedv1.Blob]
-	// BlobRev is the revision of one row, for a conditional write.
+	// BlobRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	BlobRev = runtime.Rev[BlobKey]
 	// BlobPrefix selects rows by the first parts of their keys; see BlobAll.
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
 		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it
@@ -307,30 +323,30 @@ type (
 	UnimplementedBlobHooks struct{}
 )
 
-// HostDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// HostDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var HostDesc = runtime.DescOf(ParseHostKey, HostKeyOf)
 
-// HostNoteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// HostNoteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var HostNoteDesc = runtime.DescOf(ParseHostNoteKey, HostNoteKeyOf)
 
-// TaggedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// TaggedDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var TaggedDesc = runtime.DescOf(ParseTaggedKey, TaggedKeyOf)
 
-// LeaseDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// LeaseDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var LeaseDesc = runtime.FillDescOf(ParseLeaseKey, LeaseKeyOf, func(m *indexedv1.Lease, k LeaseKey) error {
 	return runtime.FillKey(m).Set(k.SpecZone, 1, 1).Set(k.ID, 2).Set(k.At, 3).End()
 })
 
-// ModeDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ModeDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ModeDesc = runtime.DescOf(ParseModeKey, ModeKeyOf)
 
-// PlainDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// PlainDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var PlainDesc = runtime.DescOf(ParsePlainKey, PlainKeyOf)
 
-// DocDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// DocDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var DocDesc = runtime.DescOf(ParseDocKey, DocKeyOf)
 
-// BlobDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// BlobDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var BlobDesc = runtime.NewDesc(runtime.DescConfig[BlobKey, *indexedv1.Blob]{
 	ParseKey: ParseBlobKey,
 })
@@ -530,7 +546,7 @@ func NewHostWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostWriter {
 // ParseHost parses one entry of the bucket. It needs no fold.
 func ParseHost(r runtime.RawEntry) (HostEvent, *runtime.Rejection) { return HostDesc.Parse(r) }
 
-// WithHostHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithHostHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithHostHooks(h HostHooks) HostOption {
 	return runtime.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
 }
@@ -696,7 +712,7 @@ func ParseHostNote(r runtime.RawEntry) (HostNoteEvent, *runtime.Rejection) {
 	return HostNoteDesc.Parse(r)
 }
 
-// WithHostNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithHostNoteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithHostNoteHooks(h HostNoteHooks) HostNoteOption {
 	return runtime.HooksOf[HostNoteHookFuncs](h, HostNoteHooks.LoadHostNote, HostNoteHooks.ApplyHostNote)
 }
@@ -867,7 +883,7 @@ func NewTaggedWriter(b runtime.Bucket, opts ...runtime.WriterOption) TaggedWrite
 // ParseTagged parses one entry of the bucket. It needs no fold.
 func ParseTagged(r runtime.RawEntry) (TaggedEvent, *runtime.Rejection) { return TaggedDesc.Parse(r) }
 
-// WithTaggedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTaggedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithTaggedHooks(h TaggedHooks) TaggedOption {
 	return runtime.HooksOf[TaggedHookFuncs](h, TaggedHooks.LoadTagged, TaggedHooks.ApplyTagged)
 }
@@ -1060,7 +1076,7 @@ func NewLeaseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeaseWriter 
 // ParseLease parses one entry of the bucket. It needs no fold.
 func ParseLease(r runtime.RawEntry) (LeaseEvent, *runtime.Rejection) { return LeaseDesc.Parse(r) }
 
-// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithLeaseHooks(h LeaseHooks) LeaseOption {
 	return runtime.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
 }
@@ -1217,7 +1233,7 @@ func NewModeWriter(b runtime.Bucket, opts ...runtime.WriterOption) ModeWriter {
 // ParseMode parses one entry of the bucket. It needs no fold.
 func ParseMode(r runtime.RawEntry) (ModeEvent, *runtime.Rejection) { return ModeDesc.Parse(r) }
 
-// WithModeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithModeHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithModeHooks(h ModeHooks) ModeOption {
 	return runtime.HooksOf[ModeHookFuncs](h, ModeHooks.LoadMode, ModeHooks.ApplyMode)
 }
@@ -1364,7 +1380,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 // ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
-// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithPlainHooks(h PlainHooks) PlainOption {
 	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
@@ -1531,7 +1547,7 @@ func NewDocWriter(b runtime.Bucket, opts ...runtime.WriterOption) DocWriter {
 // ParseDoc parses one entry of the bucket. It needs no fold.
 func ParseDoc(r runtime.RawEntry) (DocEvent, *runtime.Rejection) { return DocDesc.Parse(r) }
 
-// WithDocHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithDocHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithDocHooks(h DocHooks) DocOption {
 	return runtime.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
 }
@@ -1686,7 +1702,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 // ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
-// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithBlobHooks(h BlobHooks) BlobOption {
 	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }

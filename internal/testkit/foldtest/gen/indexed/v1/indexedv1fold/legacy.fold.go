@@ -27,19 +27,21 @@ type (
 	LegacyWriter struct {
 		*runtime.KeyedWriter[LegacyKey, *indexedv1.Legacy]
 	}
-	// LegacyRow is a row with its Key, its Value and its revision, Rev.
+	// LegacyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	LegacyRow = runtime.Row[LegacyKey, *indexedv1.Legacy]
-	// LegacyRows yields rows. Check the error of each.
+	// LegacyRows yields each LegacyRow with an error, which you must check.
 	LegacyRows = runtime.Rows[LegacyKey, *indexedv1.Legacy]
-	// LegacyEvent is a change of one row, as Watch and an apply hook receive it.
+	// LegacyEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with LegacyDesc. There, a nil New means the row is gone.
 	LegacyEvent = runtime.Event[LegacyKey, *indexedv1.Legacy]
-	// LegacyRev is the revision of one row, for a conditional write.
+	// LegacyRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	LegacyRev = runtime.Rev[LegacyKey]
 	// LegacyPrefix selects rows by the first parts of their keys; see LegacyAll.
 	LegacyPrefix = runtime.Prefix[LegacyKey]
 	// LegacyOption configures the table for a program that uses package runtime directly.
 	LegacyOption = runtime.TableOption
-	// LegacyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
+	// LegacyHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
 	LegacyHooks interface {
 		LoadLegacy(context.Context, LegacyRows) error     // once, before the first apply: the rows on disk
 		ApplyLegacy(context.Context, []LegacyEvent) error // the events of each commit, in revision order, before it
@@ -51,7 +53,7 @@ type (
 	UnimplementedLegacyHooks struct{}
 )
 
-// LegacyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// LegacyDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var LegacyDesc = runtime.NewDesc(runtime.DescConfig[LegacyKey, *indexedv1.Legacy]{
 	ParseKey: ParseLegacyKey,
 	Bound: func(m *indexedv1.Legacy, k LegacyKey) (LegacyKey, error) {
@@ -210,7 +212,7 @@ func NewLegacyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LegacyWrite
 // ParseLegacy parses one entry of the bucket. It needs no fold.
 func ParseLegacy(r runtime.RawEntry) (LegacyEvent, *runtime.Rejection) { return LegacyDesc.Parse(r) }
 
-// WithLegacyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLegacyHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithLegacyHooks(h LegacyHooks) LegacyOption {
 	return runtime.HooksOf[LegacyHookFuncs](h, LegacyHooks.LoadLegacy, LegacyHooks.ApplyLegacy)
 }

@@ -27,19 +27,21 @@ type (
 	TextsWriter struct {
 		*runtime.Writer[TextsKey, *judgev1.Texts]
 	}
-	// TextsRow is a row with its Key, its Value and its revision, Rev.
+	// TextsRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	TextsRow = runtime.Row[TextsKey, *judgev1.Texts]
-	// TextsRows yields rows. Check the error of each.
+	// TextsRows yields each TextsRow with an error, which you must check.
 	TextsRows = runtime.Rows[TextsKey, *judgev1.Texts]
-	// TextsEvent is a change of one row, as Watch and an apply hook receive it.
+	// TextsEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with TextsDesc. There, a nil New means the row is gone.
 	TextsEvent = runtime.Event[TextsKey, *judgev1.Texts]
-	// TextsRev is the revision of one row, for a conditional write.
+	// TextsRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	TextsRev = runtime.Rev[TextsKey]
 	// TextsPrefix selects rows by the first parts of their keys; see TextsAll.
 	TextsPrefix = runtime.Prefix[TextsKey]
 	// TextsOption configures the table for a program that uses package runtime directly.
 	TextsOption = runtime.TableOption
-	// TextsHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTextsHooks, or use TextsHookFuncs.
+	// TextsHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTextsHooks, or use TextsHookFuncs.
 	TextsHooks interface {
 		LoadTexts(context.Context, TextsRows) error     // once, before the first apply: the rows on disk
 		ApplyTexts(context.Context, []TextsEvent) error // the events of each commit, in revision order, before it
@@ -63,19 +65,21 @@ type (
 	FilledTextsWriter struct {
 		*runtime.Writer[FilledTextsKey, *judgev1.FilledTexts]
 	}
-	// FilledTextsRow is a row with its Key, its Value and its revision, Rev.
+	// FilledTextsRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	FilledTextsRow = runtime.Row[FilledTextsKey, *judgev1.FilledTexts]
-	// FilledTextsRows yields rows. Check the error of each.
+	// FilledTextsRows yields each FilledTextsRow with an error, which you must check.
 	FilledTextsRows = runtime.Rows[FilledTextsKey, *judgev1.FilledTexts]
-	// FilledTextsEvent is a change of one row, as Watch and an apply hook receive it.
+	// FilledTextsEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with FilledTextsDesc. There, a nil New means the row is gone.
 	FilledTextsEvent = runtime.Event[FilledTextsKey, *judgev1.FilledTexts]
-	// FilledTextsRev is the revision of one row, for a conditional write.
+	// FilledTextsRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	FilledTextsRev = runtime.Rev[FilledTextsKey]
 	// FilledTextsPrefix selects rows by the first parts of their keys; see FilledTextsAll.
 	FilledTextsPrefix = runtime.Prefix[FilledTextsKey]
 	// FilledTextsOption configures the table for a program that uses package runtime directly.
 	FilledTextsOption = runtime.TableOption
-	// FilledTextsHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs.
+	// FilledTextsHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs.
 	FilledTextsHooks interface {
 		LoadFilledTexts(context.Context, FilledTextsRows) error     // once, before the first apply: the rows on disk
 		ApplyFilledTexts(context.Context, []FilledTextsEvent) error // the events of each commit, in revision order, before it
@@ -99,19 +103,21 @@ type (
 	FilledHexWriter struct {
 		*runtime.Writer[FilledHexKey, *judgev1.FilledHex]
 	}
-	// FilledHexRow is a row with its Key, its Value and its revision, Rev.
+	// FilledHexRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	FilledHexRow = runtime.Row[FilledHexKey, *judgev1.FilledHex]
-	// FilledHexRows yields rows. Check the error of each.
+	// FilledHexRows yields each FilledHexRow with an error, which you must check.
 	FilledHexRows = runtime.Rows[FilledHexKey, *judgev1.FilledHex]
-	// FilledHexEvent is a change of one row, as Watch and an apply hook receive it.
+	// FilledHexEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with FilledHexDesc. There, a nil New means the row is gone.
 	FilledHexEvent = runtime.Event[FilledHexKey, *judgev1.FilledHex]
-	// FilledHexRev is the revision of one row, for a conditional write.
+	// FilledHexRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	FilledHexRev = runtime.Rev[FilledHexKey]
 	// FilledHexPrefix selects rows by the first parts of their keys; see FilledHexAll.
 	FilledHexPrefix = runtime.Prefix[FilledHexKey]
 	// FilledHexOption configures the table for a program that uses package runtime directly.
 	FilledHexOption = runtime.TableOption
-	// FilledHexHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs.
+	// FilledHexHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs.
 	FilledHexHooks interface {
 		LoadFilledHex(context.Context, FilledHexRows) error     // once, before the first apply: the rows on disk
 		ApplyFilledHex(context.Context, []FilledHexEvent) error // the events of each commit, in revision order, before it
@@ -144,19 +150,21 @@ type (
 	NumbersWriter struct {
 		*runtime.Writer[NumbersKey, *judgev1.Numbers]
 	}
-	// NumbersRow is a row with its Key, its Value and its revision, Rev.
+	// NumbersRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	NumbersRow = runtime.Row[NumbersKey, *judgev1.Numbers]
-	// NumbersRows yields rows. Check the error of each.
+	// NumbersRows yields each NumbersRow with an error, which you must check.
 	NumbersRows = runtime.Rows[NumbersKey, *judgev1.Numbers]
-	// NumbersEvent is a change of one row, as Watch and an apply hook receive it.
+	// NumbersEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with NumbersDesc. There, a nil New means the row is gone.
 	NumbersEvent = runtime.Event[NumbersKey, *judgev1.Numbers]
-	// NumbersRev is the revision of one row, for a conditional write.
+	// NumbersRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	NumbersRev = runtime.Rev[NumbersKey]
 	// NumbersPrefix selects rows by the first parts of their keys; see NumbersAll.
 	NumbersPrefix = runtime.Prefix[NumbersKey]
 	// NumbersOption configures the table for a program that uses package runtime directly.
 	NumbersOption = runtime.TableOption
-	// NumbersHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs.
+	// NumbersHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs.
 	NumbersHooks interface {
 		LoadNumbers(context.Context, NumbersRows) error     // once, before the first apply: the rows on disk
 		ApplyNumbers(context.Context, []NumbersEvent) error // the events of each commit, in revision order, before it
@@ -168,21 +176,21 @@ type (
 	UnimplementedNumbersHooks struct{}
 )
 
-// TextsDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// TextsDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var TextsDesc = runtime.DescOf(ParseTextsKey, TextsKeyOf)
 
-// FilledTextsDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// FilledTextsDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var FilledTextsDesc = runtime.FillDescOf(ParseFilledTextsKey, FilledTextsKeyOf, func(m *judgev1.FilledTexts, k FilledTextsKey) error {
 	return runtime.FillKey(m).Set(k.Esc, 1).Set(k.Verbatim, 2).Set(k.Hex, 3).Set(k.Bin, 4).Set(k.Raw, 5).
 		Set(k.Tail, 6).End()
 })
 
-// FilledHexDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// FilledHexDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var FilledHexDesc = runtime.FillDescOf(ParseFilledHexKey, FilledHexKeyOf, func(m *judgev1.FilledHex, k FilledHexKey) error {
 	return runtime.FillKey(m).Set(k.Hex, 1).End()
 })
 
-// NumbersDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// NumbersDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var NumbersDesc = runtime.DescOf(ParseNumbersKey, NumbersKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -338,7 +346,7 @@ func NewTextsWriter(b runtime.Bucket, opts ...runtime.WriterOption) TextsWriter 
 // ParseTexts parses one entry of the bucket. It needs no fold.
 func ParseTexts(r runtime.RawEntry) (TextsEvent, *runtime.Rejection) { return TextsDesc.Parse(r) }
 
-// WithTextsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTextsHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithTextsHooks(h TextsHooks) TextsOption {
 	return runtime.HooksOf[TextsHookFuncs](h, TextsHooks.LoadTexts, TextsHooks.ApplyTexts)
 }
@@ -525,7 +533,7 @@ func ParseFilledTexts(r runtime.RawEntry) (FilledTextsEvent, *runtime.Rejection)
 	return FilledTextsDesc.Parse(r)
 }
 
-// WithFilledTextsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFilledTextsHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithFilledTextsHooks(h FilledTextsHooks) FilledTextsOption {
 	return runtime.HooksOf[FilledTextsHookFuncs](h, FilledTextsHooks.LoadFilledTexts, FilledTextsHooks.ApplyFilledTexts)
 }
@@ -680,7 +688,7 @@ func ParseFilledHex(r runtime.RawEntry) (FilledHexEvent, *runtime.Rejection) {
 	return FilledHexDesc.Parse(r)
 }
 
-// WithFilledHexHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFilledHexHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithFilledHexHooks(h FilledHexHooks) FilledHexOption {
 	return runtime.HooksOf[FilledHexHookFuncs](h, FilledHexHooks.LoadFilledHex, FilledHexHooks.ApplyFilledHex)
 }
@@ -871,7 +879,7 @@ func NewNumbersWriter(b runtime.Bucket, opts ...runtime.WriterOption) NumbersWri
 // ParseNumbers parses one entry of the bucket. It needs no fold.
 func ParseNumbers(r runtime.RawEntry) (NumbersEvent, *runtime.Rejection) { return NumbersDesc.Parse(r) }
 
-// WithNumbersHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNumbersHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithNumbersHooks(h NumbersHooks) NumbersOption {
 	return runtime.HooksOf[NumbersHookFuncs](h, NumbersHooks.LoadNumbers, NumbersHooks.ApplyNumbers)
 }

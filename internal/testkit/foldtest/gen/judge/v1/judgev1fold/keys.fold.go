@@ -31,19 +31,21 @@ type (
 	TimesWriter struct {
 		*runtime.Writer[TimesKey, *judgev1.Times]
 	}
-	// TimesRow is a row with its Key, its Value and its revision, Rev.
+	// TimesRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	TimesRow = runtime.Row[TimesKey, *judgev1.Times]
-	// TimesRows yields rows. Check the error of each.
+	// TimesRows yields each TimesRow with an error, which you must check.
 	TimesRows = runtime.Rows[TimesKey, *judgev1.Times]
-	// TimesEvent is a change of one row, as Watch and an apply hook receive it.
+	// TimesEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with TimesDesc. There, a nil New means the row is gone.
 	TimesEvent = runtime.Event[TimesKey, *judgev1.Times]
-	// TimesRev is the revision of one row, for a conditional write.
+	// TimesRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	TimesRev = runtime.Rev[TimesKey]
 	// TimesPrefix selects rows by the first parts of their keys; see TimesAll.
 	TimesPrefix = runtime.Prefix[TimesKey]
 	// TimesOption configures the table for a program that uses package runtime directly.
 	TimesOption = runtime.TableOption
-	// TimesHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTimesHooks, or use TimesHookFuncs.
+	// TimesHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTimesHooks, or use TimesHookFuncs.
 	TimesHooks interface {
 		LoadTimes(context.Context, TimesRows) error     // once, before the first apply: the rows on disk
 		ApplyTimes(context.Context, []TimesEvent) error // the events of each commit, in revision order, before it
@@ -67,19 +69,21 @@ type (
 	UuidsWriter struct {
 		*runtime.Writer[UuidsKey, *judgev1.Uuids]
 	}
-	// UuidsRow is a row with its Key, its Value and its revision, Rev.
+	// UuidsRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	UuidsRow = runtime.Row[UuidsKey, *judgev1.Uuids]
-	// UuidsRows yields rows. Check the error of each.
+	// UuidsRows yields each UuidsRow with an error, which you must check.
 	UuidsRows = runtime.Rows[UuidsKey, *judgev1.Uuids]
-	// UuidsEvent is a change of one row, as Watch and an apply hook receive it.
+	// UuidsEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with UuidsDesc. There, a nil New means the row is gone.
 	UuidsEvent = runtime.Event[UuidsKey, *judgev1.Uuids]
-	// UuidsRev is the revision of one row, for a conditional write.
+	// UuidsRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	UuidsRev = runtime.Rev[UuidsKey]
 	// UuidsPrefix selects rows by the first parts of their keys; see UuidsAll.
 	UuidsPrefix = runtime.Prefix[UuidsKey]
 	// UuidsOption configures the table for a program that uses package runtime directly.
 	UuidsOption = runtime.TableOption
-	// UuidsHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs.
+	// UuidsHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs.
 	UuidsHooks interface {
 		LoadUuids(context.Context, UuidsRows) error     // once, before the first apply: the rows on disk
 		ApplyUuids(context.Context, []UuidsEvent) error // the events of each commit, in revision order, before it
@@ -110,19 +114,21 @@ type (
 	PlainWriter struct {
 		*runtime.Writer[PlainKey, *judgev1.Plain]
 	}
-	// PlainRow is a row with its Key, its Value and its revision, Rev.
+	// PlainRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	PlainRow = runtime.Row[PlainKey, *judgev1.Plain]
-	// PlainRows yields rows. Check the error of each.
+	// PlainRows yields each PlainRow with an error, which you must check.
 	PlainRows = runtime.Rows[PlainKey, *judgev1.Plain]
-	// PlainEvent is a change of one row, as Watch and an apply hook receive it.
+	// PlainEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with PlainDesc. There, a nil New means the row is gone.
 	PlainEvent = runtime.Event[PlainKey, *judgev1.Plain]
-	// PlainRev is the revision of one row, for a conditional write.
+	// PlainRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	PlainRev = runtime.Rev[PlainKey]
 	// PlainPrefix selects rows by the first parts of their keys; see PlainAll.
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
 		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
@@ -152,19 +158,21 @@ type (
 	FilledKeysWriter struct {
 		*runtime.Writer[FilledKeysKey, *judgev1.FilledKeys]
 	}
-	// FilledKeysRow is a row with its Key, its Value and its revision, Rev.
+	// FilledKeysRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	FilledKeysRow = runtime.Row[FilledKeysKey, *judgev1.FilledKeys]
-	// FilledKeysRows yields rows. Check the error of each.
+	// FilledKeysRows yields each FilledKeysRow with an error, which you must check.
 	FilledKeysRows = runtime.Rows[FilledKeysKey, *judgev1.FilledKeys]
-	// FilledKeysEvent is a change of one row, as Watch and an apply hook receive it.
+	// FilledKeysEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with FilledKeysDesc. There, a nil New means the row is gone.
 	FilledKeysEvent = runtime.Event[FilledKeysKey, *judgev1.FilledKeys]
-	// FilledKeysRev is the revision of one row, for a conditional write.
+	// FilledKeysRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	FilledKeysRev = runtime.Rev[FilledKeysKey]
 	// FilledKeysPrefix selects rows by the first parts of their keys; see FilledKeysAll.
 	FilledKeysPrefix = runtime.Prefix[FilledKeysKey]
 	// FilledKeysOption configures the table for a program that uses package runtime directly.
 	FilledKeysOption = runtime.TableOption
-	// FilledKeysHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs.
+	// FilledKeysHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs.
 	FilledKeysHooks interface {
 		LoadFilledKeys(context.Context, FilledKeysRows) error     // once, before the first apply: the rows on disk
 		ApplyFilledKeys(context.Context, []FilledKeysEvent) error // the events of each commit, in revision order, before it
@@ -192,19 +200,21 @@ type (
 	LeasesWriter struct {
 		*runtime.KeyedWriter[LeasesKey, *judgev1.Leases]
 	}
-	// LeasesRow is a row with its Key, its Value and its revision, Rev.
+	// LeasesRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	LeasesRow = runtime.Row[LeasesKey, *judgev1.Leases]
-	// LeasesRows yields rows. Check the error of each.
+	// LeasesRows yields each LeasesRow with an error, which you must check.
 	LeasesRows = runtime.Rows[LeasesKey, *judgev1.Leases]
-	// LeasesEvent is a change of one row, as Watch and an apply hook receive it.
+	// LeasesEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with LeasesDesc. There, a nil New means the row is gone.
 	LeasesEvent = runtime.Event[LeasesKey, *judgev1.Leases]
-	// LeasesRev is the revision of one row, for a conditional write.
+	// LeasesRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	LeasesRev = runtime.Rev[LeasesKey]
 	// LeasesPrefix selects rows by the first parts of their keys; see LeasesAll.
 	LeasesPrefix = runtime.Prefix[LeasesKey]
 	// LeasesOption configures the table for a program that uses package runtime directly.
 	LeasesOption = runtime.TableOption
-	// LeasesHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs.
+	// LeasesHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs.
 	LeasesHooks interface {
 		LoadLeases(context.Context, LeasesRows) error     // once, before the first apply: the rows on disk
 		ApplyLeases(context.Context, []LeasesEvent) error // the events of each commit, in revision order, before it
@@ -228,19 +238,21 @@ type (
 	FilledLeasesWriter struct {
 		*runtime.KeyedWriter[FilledLeasesKey, *judgev1.FilledLeases]
 	}
-	// FilledLeasesRow is a row with its Key, its Value and its revision, Rev.
+	// FilledLeasesRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	FilledLeasesRow = runtime.Row[FilledLeasesKey, *judgev1.FilledLeases]
-	// FilledLeasesRows yields rows. Check the error of each.
+	// FilledLeasesRows yields each FilledLeasesRow with an error, which you must check.
 	FilledLeasesRows = runtime.Rows[FilledLeasesKey, *judgev1.FilledLeases]
-	// FilledLeasesEvent is a change of one row, as Watch and an apply hook receive it.
+	// FilledLeasesEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with FilledLeasesDesc. There, a nil New means the row is gone.
 	FilledLeasesEvent = runtime.Event[FilledLeasesKey, *judgev1.FilledLeases]
-	// FilledLeasesRev is the revision of one row, for a conditional write.
+	// FilledLeasesRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	FilledLeasesRev = runtime.Rev[FilledLeasesKey]
 	// FilledLeasesPrefix selects rows by the first parts of their keys; see FilledLeasesAll.
 	FilledLeasesPrefix = runtime.Prefix[FilledLeasesKey]
 	// FilledLeasesOption configures the table for a program that uses package runtime directly.
 	FilledLeasesOption = runtime.TableOption
-	// FilledLeasesHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs.
+	// FilledLeasesHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs.
 	FilledLeasesHooks interface {
 		LoadFilledLeases(context.Context, FilledLeasesRows) error     // once, before the first apply: the rows on disk
 		ApplyFilledLeases(context.Context, []FilledLeasesEvent) error // the events of each commit, in revision order, before it
@@ -264,19 +276,21 @@ type (
 	KeyOnlyWriter struct {
 		*runtime.KeyedWriter[KeyOnlyKey, *judgev1.KeyOnly]
 	}
-	// KeyOnlyRow is a row with its Key, its Value and its revision, Rev.
+	// KeyOnlyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	KeyOnlyRow = runtime.Row[KeyOnlyKey, *judgev1.KeyOnly]
-	// KeyOnlyRows yields rows. Check the error of each.
+	// KeyOnlyRows yields each KeyOnlyRow with an error, which you must check.
 	KeyOnlyRows = runtime.Rows[KeyOnlyKey, *judgev1.KeyOnly]
-	// KeyOnlyEvent is a change of one row, as Watch and an apply hook receive it.
+	// KeyOnlyEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with KeyOnlyDesc. There, a nil New means the row is gone.
 	KeyOnlyEvent = runtime.Event[KeyOnlyKey, *judgev1.KeyOnly]
-	// KeyOnlyRev is the revision of one row, for a conditional write.
+	// KeyOnlyRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	KeyOnlyRev = runtime.Rev[KeyOnlyKey]
 	// KeyOnlyPrefix selects rows by the first parts of their keys; see KeyOnlyAll.
 	KeyOnlyPrefix = runtime.Prefix[KeyOnlyKey]
 	// KeyOnlyOption configures the table for a program that uses package runtime directly.
 	KeyOnlyOption = runtime.TableOption
-	// KeyOnlyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs.
+	// KeyOnlyHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs.
 	KeyOnlyHooks interface {
 		LoadKeyOnly(context.Context, KeyOnlyRows) error     // once, before the first apply: the rows on disk
 		ApplyKeyOnly(context.Context, []KeyOnlyEvent) error // the events of each commit, in revision order, before it
@@ -288,22 +302,22 @@ type (
 	UnimplementedKeyOnlyHooks struct{}
 )
 
-// TimesDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// TimesDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var TimesDesc = runtime.DescOf(ParseTimesKey, TimesKeyOf)
 
-// UuidsDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// UuidsDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var UuidsDesc = runtime.DescOf(ParseUuidsKey, UuidsKeyOf)
 
-// PlainDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// PlainDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var PlainDesc = runtime.DescOf(ParsePlainKey, PlainKeyOf)
 
-// FilledKeysDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// FilledKeysDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var FilledKeysDesc = runtime.FillDescOf(ParseFilledKeysKey, FilledKeysKeyOf, func(m *judgev1.FilledKeys, k FilledKeysKey) error {
 	return runtime.FillKey(m).Set(k.UUIDText, 1).Set(k.UUIDBytes, 2).Set(k.At, 3).Set(k.InnerTook, 4, 1).
 		Set(k.Mode, 5).Set(k.N, 6).End()
 })
 
-// LeasesDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// LeasesDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var LeasesDesc = runtime.NewDesc(runtime.DescConfig[LeasesKey, *judgev1.Leases]{
 	ParseKey: ParseLeasesKey,
 	Bound: func(m *judgev1.Leases, k LeasesKey) (LeasesKey, error) {
@@ -314,7 +328,7 @@ var LeasesDesc = runtime.NewDesc(runtime.DescConfig[LeasesKey, *judgev1.Leases]{
 	},
 })
 
-// FilledLeasesDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// FilledLeasesDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var FilledLeasesDesc = runtime.NewDesc(runtime.DescConfig[FilledLeasesKey, *judgev1.FilledLeases]{
 	ParseKey: ParseFilledLeasesKey,
 	Bound: func(m *judgev1.FilledLeases, k FilledLeasesKey) (FilledLeasesKey, error) {
@@ -326,7 +340,7 @@ var FilledLeasesDesc = runtime.NewDesc(runtime.DescConfig[FilledLeasesKey, *judg
 	},
 })
 
-// KeyOnlyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// KeyOnlyDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var KeyOnlyDesc = runtime.NewDesc(runtime.DescConfig[KeyOnlyKey, *judgev1.KeyOnly]{
 	ParseKey: ParseKeyOnlyKey,
 })
@@ -468,7 +482,7 @@ func NewTimesWriter(b runtime.Bucket, opts ...runtime.WriterOption) TimesWriter 
 // ParseTimes parses one entry of the bucket. It needs no fold.
 func ParseTimes(r runtime.RawEntry) (TimesEvent, *runtime.Rejection) { return TimesDesc.Parse(r) }
 
-// WithTimesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTimesHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithTimesHooks(h TimesHooks) TimesOption {
 	return runtime.HooksOf[TimesHookFuncs](h, TimesHooks.LoadTimes, TimesHooks.ApplyTimes)
 }
@@ -623,7 +637,7 @@ func NewUuidsWriter(b runtime.Bucket, opts ...runtime.WriterOption) UuidsWriter 
 // ParseUuids parses one entry of the bucket. It needs no fold.
 func ParseUuids(r runtime.RawEntry) (UuidsEvent, *runtime.Rejection) { return UuidsDesc.Parse(r) }
 
-// WithUuidsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithUuidsHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithUuidsHooks(h UuidsHooks) UuidsOption {
 	return runtime.HooksOf[UuidsHookFuncs](h, UuidsHooks.LoadUuids, UuidsHooks.ApplyUuids)
 }
@@ -796,7 +810,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 // ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
-// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithPlainHooks(h PlainHooks) PlainOption {
 	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
@@ -984,7 +998,7 @@ func ParseFilledKeys(r runtime.RawEntry) (FilledKeysEvent, *runtime.Rejection) {
 	return FilledKeysDesc.Parse(r)
 }
 
-// WithFilledKeysHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFilledKeysHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithFilledKeysHooks(h FilledKeysHooks) FilledKeysOption {
 	return runtime.HooksOf[FilledKeysHookFuncs](h, FilledKeysHooks.LoadFilledKeys, FilledKeysHooks.ApplyFilledKeys)
 }
@@ -1147,7 +1161,7 @@ func NewLeasesWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeasesWrite
 // ParseLeases parses one entry of the bucket. It needs no fold.
 func ParseLeases(r runtime.RawEntry) (LeasesEvent, *runtime.Rejection) { return LeasesDesc.Parse(r) }
 
-// WithLeasesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLeasesHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithLeasesHooks(h LeasesHooks) LeasesOption {
 	return runtime.HooksOf[LeasesHookFuncs](h, LeasesHooks.LoadLeases, LeasesHooks.ApplyLeases)
 }
@@ -1302,7 +1316,7 @@ func ParseFilledLeases(r runtime.RawEntry) (FilledLeasesEvent, *runtime.Rejectio
 	return FilledLeasesDesc.Parse(r)
 }
 
-// WithFilledLeasesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFilledLeasesHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithFilledLeasesHooks(h FilledLeasesHooks) FilledLeasesOption {
 	return runtime.HooksOf[FilledLeasesHookFuncs](h, FilledLeasesHooks.LoadFilledLeases, FilledLeasesHooks.ApplyFilledLeases)
 }
@@ -1455,7 +1469,7 @@ func NewKeyOnlyWriter(b runtime.Bucket, opts ...runtime.WriterOption) KeyOnlyWri
 // ParseKeyOnly parses one entry of the bucket. It needs no fold.
 func ParseKeyOnly(r runtime.RawEntry) (KeyOnlyEvent, *runtime.Rejection) { return KeyOnlyDesc.Parse(r) }
 
-// WithKeyOnlyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithKeyOnlyHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithKeyOnlyHooks(h KeyOnlyHooks) KeyOnlyOption {
 	return runtime.HooksOf[KeyOnlyHookFuncs](h, KeyOnlyHooks.LoadKeyOnly, KeyOnlyHooks.ApplyKeyOnly)
 }

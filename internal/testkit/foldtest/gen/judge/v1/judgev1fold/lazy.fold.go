@@ -30,19 +30,21 @@ type (
 	LazyWriter struct {
 		*runtime.Writer[LazyKey, *judgev1.Lazy]
 	}
-	// LazyRow is a row with its Key, its Value and its revision, Rev.
+	// LazyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	LazyRow = runtime.Row[LazyKey, *judgev1.Lazy]
-	// LazyRows yields rows. Check the error of each.
+	// LazyRows yields each LazyRow with an error, which you must check.
 	LazyRows = runtime.Rows[LazyKey, *judgev1.Lazy]
-	// LazyEvent is a change of one row, as Watch and an apply hook receive it.
+	// LazyEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with LazyDesc. There, a nil New means the row is gone.
 	LazyEvent = runtime.Event[LazyKey, *judgev1.Lazy]
-	// LazyRev is the revision of one row, for a conditional write.
+	// LazyRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	LazyRev = runtime.Rev[LazyKey]
 	// LazyPrefix selects rows by the first parts of their keys; see LazyAll.
 	LazyPrefix = runtime.Prefix[LazyKey]
 	// LazyOption configures the table for a program that uses package runtime directly.
 	LazyOption = runtime.TableOption
-	// LazyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLazyHooks, or use LazyHookFuncs.
+	// LazyHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLazyHooks, or use LazyHookFuncs.
 	LazyHooks interface {
 		LoadLazy(context.Context, LazyRows) error     // once, before the first apply: the rows on disk
 		ApplyLazy(context.Context, []LazyEvent) error // the events of each commit, in revision order, before it
@@ -54,7 +56,7 @@ type (
 	UnimplementedLazyHooks struct{}
 )
 
-// LazyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// LazyDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var LazyDesc = runtime.DescOf(ParseLazyKey, LazyKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -184,7 +186,7 @@ func NewLazyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LazyWriter {
 // ParseLazy parses one entry of the bucket. It needs no fold.
 func ParseLazy(r runtime.RawEntry) (LazyEvent, *runtime.Rejection) { return LazyDesc.Parse(r) }
 
-// WithLazyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLazyHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithLazyHooks(h LazyHooks) LazyOption {
 	return runtime.HooksOf[LazyHookFuncs](h, LazyHooks.LoadLazy, LazyHooks.ApplyLazy)
 }

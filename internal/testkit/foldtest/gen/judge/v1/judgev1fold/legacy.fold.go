@@ -32,19 +32,21 @@ type (
 	LegacyWriter struct {
 		*runtime.Writer[LegacyKey, *judgev1.Legacy]
 	}
-	// LegacyRow is a row with its Key, its Value and its revision, Rev.
+	// LegacyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	LegacyRow = runtime.Row[LegacyKey, *judgev1.Legacy]
-	// LegacyRows yields rows. Check the error of each.
+	// LegacyRows yields each LegacyRow with an error, which you must check.
 	LegacyRows = runtime.Rows[LegacyKey, *judgev1.Legacy]
-	// LegacyEvent is a change of one row, as Watch and an apply hook receive it.
+	// LegacyEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with LegacyDesc. There, a nil New means the row is gone.
 	LegacyEvent = runtime.Event[LegacyKey, *judgev1.Legacy]
-	// LegacyRev is the revision of one row, for a conditional write.
+	// LegacyRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	LegacyRev = runtime.Rev[LegacyKey]
 	// LegacyPrefix selects rows by the first parts of their keys; see LegacyAll.
 	LegacyPrefix = runtime.Prefix[LegacyKey]
 	// LegacyOption configures the table for a program that uses package runtime directly.
 	LegacyOption = runtime.TableOption
-	// LegacyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
+	// LegacyHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
 	LegacyHooks interface {
 		LoadLegacy(context.Context, LegacyRows) error     // once, before the first apply: the rows on disk
 		ApplyLegacy(context.Context, []LegacyEvent) error // the events of each commit, in revision order, before it
@@ -71,19 +73,21 @@ type (
 	LegacyFilledWriter struct {
 		*runtime.Writer[LegacyFilledKey, *judgev1.LegacyFilled]
 	}
-	// LegacyFilledRow is a row with its Key, its Value and its revision, Rev.
+	// LegacyFilledRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	LegacyFilledRow = runtime.Row[LegacyFilledKey, *judgev1.LegacyFilled]
-	// LegacyFilledRows yields rows. Check the error of each.
+	// LegacyFilledRows yields each LegacyFilledRow with an error, which you must check.
 	LegacyFilledRows = runtime.Rows[LegacyFilledKey, *judgev1.LegacyFilled]
-	// LegacyFilledEvent is a change of one row, as Watch and an apply hook receive it.
+	// LegacyFilledEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with LegacyFilledDesc. There, a nil New means the row is gone.
 	LegacyFilledEvent = runtime.Event[LegacyFilledKey, *judgev1.LegacyFilled]
-	// LegacyFilledRev is the revision of one row, for a conditional write.
+	// LegacyFilledRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	LegacyFilledRev = runtime.Rev[LegacyFilledKey]
 	// LegacyFilledPrefix selects rows by the first parts of their keys; see LegacyFilledAll.
 	LegacyFilledPrefix = runtime.Prefix[LegacyFilledKey]
 	// LegacyFilledOption configures the table for a program that uses package runtime directly.
 	LegacyFilledOption = runtime.TableOption
-	// LegacyFilledHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs.
+	// LegacyFilledHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs.
 	LegacyFilledHooks interface {
 		LoadLegacyFilled(context.Context, LegacyFilledRows) error     // once, before the first apply: the rows on disk
 		ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error // the events of each commit, in revision order, before it
@@ -95,10 +99,10 @@ type (
 	UnimplementedLegacyFilledHooks struct{}
 )
 
-// LegacyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// LegacyDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var LegacyDesc = runtime.DescOf(ParseLegacyKey, LegacyKeyOf)
 
-// LegacyFilledDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// LegacyFilledDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var LegacyFilledDesc = runtime.FillDescOf(ParseLegacyFilledKey, LegacyFilledKeyOf, func(m *judgev1.LegacyFilled, k LegacyFilledKey) error {
 	return runtime.FillKey(m).Set(k.Grade, 1).Set(k.SpecID, 2, 1).End()
 })
@@ -247,7 +251,7 @@ func NewLegacyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LegacyWrite
 // ParseLegacy parses one entry of the bucket. It needs no fold.
 func ParseLegacy(r runtime.RawEntry) (LegacyEvent, *runtime.Rejection) { return LegacyDesc.Parse(r) }
 
-// WithLegacyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLegacyHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithLegacyHooks(h LegacyHooks) LegacyOption {
 	return runtime.HooksOf[LegacyHookFuncs](h, LegacyHooks.LoadLegacy, LegacyHooks.ApplyLegacy)
 }
@@ -410,7 +414,7 @@ func ParseLegacyFilled(r runtime.RawEntry) (LegacyFilledEvent, *runtime.Rejectio
 	return LegacyFilledDesc.Parse(r)
 }
 
-// WithLegacyFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLegacyFilledHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithLegacyFilledHooks(h LegacyFilledHooks) LegacyFilledOption {
 	return runtime.HooksOf[LegacyFilledHookFuncs](h, LegacyFilledHooks.LoadLegacyFilled, LegacyFilledHooks.ApplyLegacyFilled)
 }

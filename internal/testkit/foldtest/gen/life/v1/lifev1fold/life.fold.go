@@ -27,19 +27,21 @@ type (
 	ItemWriter struct {
 		*runtime.Writer[ItemKey, *lifev1.Item]
 	}
-	// ItemRow is a row with its Key, its Value and its revision, Rev.
+	// ItemRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ItemRow = runtime.Row[ItemKey, *lifev1.Item]
-	// ItemRows yields rows. Check the error of each.
+	// ItemRows yields each ItemRow with an error, which you must check.
 	ItemRows = runtime.Rows[ItemKey, *lifev1.Item]
-	// ItemEvent is a change of one row, as Watch and an apply hook receive it.
+	// ItemEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ItemDesc. There, a nil New means the row is gone.
 	ItemEvent = runtime.Event[ItemKey, *lifev1.Item]
-	// ItemRev is the revision of one row, for a conditional write.
+	// ItemRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ItemRev = runtime.Rev[ItemKey]
 	// ItemPrefix selects rows by the first parts of their keys; see ItemAll.
 	ItemPrefix = runtime.Prefix[ItemKey]
 	// ItemOption configures the table for a program that uses package runtime directly.
 	ItemOption = runtime.TableOption
-	// ItemHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedItemHooks, or use ItemHookFuncs.
+	// ItemHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
 		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
 		ApplyItem(context.Context, []ItemEvent) error // the events of each commit, in revision order, before it
@@ -63,19 +65,21 @@ type (
 	TunnelWriter struct {
 		*runtime.Writer[TunnelKey, *lifev1.Tunnel]
 	}
-	// TunnelRow is a row with its Key, its Value and its revision, Rev.
+	// TunnelRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	TunnelRow = runtime.Row[TunnelKey, *lifev1.Tunnel]
-	// TunnelRows yields rows. Check the error of each.
+	// TunnelRows yields each TunnelRow with an error, which you must check.
 	TunnelRows = runtime.Rows[TunnelKey, *lifev1.Tunnel]
-	// TunnelEvent is a change of one row, as Watch and an apply hook receive it.
+	// TunnelEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with TunnelDesc. There, a nil New means the row is gone.
 	TunnelEvent = runtime.Event[TunnelKey, *lifev1.Tunnel]
-	// TunnelRev is the revision of one row, for a conditional write.
+	// TunnelRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	TunnelRev = runtime.Rev[TunnelKey]
 	// TunnelPrefix selects rows by the first parts of their keys; see TunnelAll.
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
 		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
@@ -99,19 +103,21 @@ type (
 	OrderWriter struct {
 		*runtime.Writer[OrderKey, *lifev1.Order]
 	}
-	// OrderRow is a row with its Key, its Value and its revision, Rev.
+	// OrderRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	OrderRow = runtime.Row[OrderKey, *lifev1.Order]
-	// OrderRows yields rows. Check the error of each.
+	// OrderRows yields each OrderRow with an error, which you must check.
 	OrderRows = runtime.Rows[OrderKey, *lifev1.Order]
-	// OrderEvent is a change of one row, as Watch and an apply hook receive it.
+	// OrderEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with OrderDesc. There, a nil New means the row is gone.
 	OrderEvent = runtime.Event[OrderKey, *lifev1.Order]
-	// OrderRev is the revision of one row, for a conditional write.
+	// OrderRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	OrderRev = runtime.Rev[OrderKey]
 	// OrderPrefix selects rows by the first parts of their keys; see OrderAll.
 	OrderPrefix = runtime.Prefix[OrderKey]
 	// OrderOption configures the table for a program that uses package runtime directly.
 	OrderOption = runtime.TableOption
-	// OrderHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
+	// OrderHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
 	OrderHooks interface {
 		LoadOrder(context.Context, OrderRows) error     // once, before the first apply: the rows on disk
 		ApplyOrder(context.Context, []OrderEvent) error // the events of each commit, in revision order, before it
@@ -123,17 +129,17 @@ type (
 	UnimplementedOrderHooks struct{}
 )
 
-// ItemDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ItemDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ItemDesc = runtime.FillDescOf(ParseItemKey, ItemKeyOf, func(m *lifev1.Item, k ItemKey) error {
 	return runtime.FillKey(m).Set(k.Group, 1).Set(k.ID, 2).End()
 })
 
-// TunnelDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// TunnelDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var TunnelDesc = runtime.FillDescOf(ParseTunnelKey, TunnelKeyOf, func(m *lifev1.Tunnel, k TunnelKey) error {
 	return runtime.FillKey(m).Set(k.Process, 1).Set(k.ID, 2).End()
 })
 
-// OrderDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// OrderDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var OrderDesc = runtime.FillDescOf(ParseOrderKey, OrderKeyOf, func(m *lifev1.Order, k OrderKey) error {
 	return runtime.FillKey(m).Set(k.Term, 1).Set(k.ID, 2).End()
 })
@@ -281,7 +287,7 @@ func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
 // ParseItem parses one entry of the bucket. It needs no fold.
 func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
 
-// WithItemHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithItemHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithItemHooks(h ItemHooks) ItemOption {
 	return runtime.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }
@@ -433,7 +439,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 // ParseTunnel parses one entry of the bucket. It needs no fold.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
-// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithTunnelHooks(h TunnelHooks) TunnelOption {
 	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
@@ -583,7 +589,7 @@ func NewOrderWriter(b runtime.Bucket, opts ...runtime.WriterOption) OrderWriter 
 // ParseOrder parses one entry of the bucket. It needs no fold.
 func ParseOrder(r runtime.RawEntry) (OrderEvent, *runtime.Rejection) { return OrderDesc.Parse(r) }
 
-// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithOrderHooks(h OrderHooks) OrderOption {
 	return runtime.HooksOf[OrderHookFuncs](h, OrderHooks.LoadOrder, OrderHooks.ApplyOrder)
 }

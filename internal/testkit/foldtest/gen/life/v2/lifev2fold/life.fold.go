@@ -27,19 +27,21 @@ type (
 	NoteWriter struct {
 		*runtime.Writer[NoteKey, *lifev2.Note]
 	}
-	// NoteRow is a row with its Key, its Value and its revision, Rev.
+	// NoteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	NoteRow = runtime.Row[NoteKey, *lifev2.Note]
-	// NoteRows yields rows. Check the error of each.
+	// NoteRows yields each NoteRow with an error, which you must check.
 	NoteRows = runtime.Rows[NoteKey, *lifev2.Note]
-	// NoteEvent is a change of one row, as Watch and an apply hook receive it.
+	// NoteEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with NoteDesc. There, a nil New means the row is gone.
 	NoteEvent = runtime.Event[NoteKey, *lifev2.Note]
-	// NoteRev is the revision of one row, for a conditional write.
+	// NoteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	NoteRev = runtime.Rev[NoteKey]
 	// NotePrefix selects rows by the first parts of their keys; see NoteAll.
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
 		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it
@@ -51,7 +53,7 @@ type (
 	UnimplementedNoteHooks struct{}
 )
 
-// NoteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// NoteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var NoteDesc = runtime.DescOf(ParseNoteKey, NoteKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -187,7 +189,7 @@ func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
 // ParseNote parses one entry of the bucket. It needs no fold.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
-// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithNoteHooks(h NoteHooks) NoteOption {
 	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }

@@ -30,19 +30,21 @@ type (
 	ServiceWriter struct {
 		*runtime.Writer[ServiceKey, *lookedv1.Service]
 	}
-	// ServiceRow is a row with its Key, its Value and its revision, Rev.
+	// ServiceRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ServiceRow = runtime.Row[ServiceKey, *lookedv1.Service]
-	// ServiceRows yields rows. Check the error of each.
+	// ServiceRows yields each ServiceRow with an error, which you must check.
 	ServiceRows = runtime.Rows[ServiceKey, *lookedv1.Service]
-	// ServiceEvent is a change of one row, as Watch and an apply hook receive it.
+	// ServiceEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ServiceDesc. There, a nil New means the row is gone.
 	ServiceEvent = runtime.Event[ServiceKey, *lookedv1.Service]
-	// ServiceRev is the revision of one row, for a conditional write.
+	// ServiceRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ServiceRev = runtime.Rev[ServiceKey]
 	// ServicePrefix selects rows by the first parts of their keys; see ServiceAll.
 	ServicePrefix = runtime.Prefix[ServiceKey]
 	// ServiceOption configures the table for a program that uses package runtime directly.
 	ServiceOption = runtime.TableOption
-	// ServiceHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedServiceHooks, or use ServiceHookFuncs.
+	// ServiceHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedServiceHooks, or use ServiceHookFuncs.
 	ServiceHooks interface {
 		LoadService(context.Context, ServiceRows) error     // once, before the first apply: the rows on disk
 		ApplyService(context.Context, []ServiceEvent) error // the events of each commit, in revision order, before it
@@ -69,19 +71,21 @@ type (
 	RemarkWriter struct {
 		*runtime.Writer[RemarkKey, *lookedv1.Remark]
 	}
-	// RemarkRow is a row with its Key, its Value and its revision, Rev.
+	// RemarkRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RemarkRow = runtime.Row[RemarkKey, *lookedv1.Remark]
-	// RemarkRows yields rows. Check the error of each.
+	// RemarkRows yields each RemarkRow with an error, which you must check.
 	RemarkRows = runtime.Rows[RemarkKey, *lookedv1.Remark]
-	// RemarkEvent is a change of one row, as Watch and an apply hook receive it.
+	// RemarkEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RemarkDesc. There, a nil New means the row is gone.
 	RemarkEvent = runtime.Event[RemarkKey, *lookedv1.Remark]
-	// RemarkRev is the revision of one row, for a conditional write.
+	// RemarkRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RemarkRev = runtime.Rev[RemarkKey]
 	// RemarkPrefix selects rows by the first parts of their keys; see RemarkAll.
 	RemarkPrefix = runtime.Prefix[RemarkKey]
 	// RemarkOption configures the table for a program that uses package runtime directly.
 	RemarkOption = runtime.TableOption
-	// RemarkHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRemarkHooks, or use RemarkHookFuncs.
+	// RemarkHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRemarkHooks, or use RemarkHookFuncs.
 	RemarkHooks interface {
 		LoadRemark(context.Context, RemarkRows) error     // once, before the first apply: the rows on disk
 		ApplyRemark(context.Context, []RemarkEvent) error // the events of each commit, in revision order, before it
@@ -93,10 +97,10 @@ type (
 	UnimplementedRemarkHooks struct{}
 )
 
-// ServiceDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ServiceDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ServiceDesc = runtime.DescOf(ParseServiceKey, ServiceKeyOf)
 
-// RemarkDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RemarkDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RemarkDesc = runtime.DescOf(ParseRemarkKey, RemarkKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -394,7 +398,7 @@ func NewServiceWriter(b runtime.Bucket, opts ...runtime.WriterOption) ServiceWri
 // ParseService parses one entry of the bucket. It needs no fold.
 func ParseService(r runtime.RawEntry) (ServiceEvent, *runtime.Rejection) { return ServiceDesc.Parse(r) }
 
-// WithServiceHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithServiceHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithServiceHooks(h ServiceHooks) ServiceOption {
 	return runtime.HooksOf[ServiceHookFuncs](h, ServiceHooks.LoadService, ServiceHooks.ApplyService)
 }
@@ -546,7 +550,7 @@ func NewRemarkWriter(b runtime.Bucket, opts ...runtime.WriterOption) RemarkWrite
 // ParseRemark parses one entry of the bucket. It needs no fold.
 func ParseRemark(r runtime.RawEntry) (RemarkEvent, *runtime.Rejection) { return RemarkDesc.Parse(r) }
 
-// WithRemarkHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRemarkHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRemarkHooks(h RemarkHooks) RemarkOption {
 	return runtime.HooksOf[RemarkHookFuncs](h, RemarkHooks.LoadRemark, RemarkHooks.ApplyRemark)
 }

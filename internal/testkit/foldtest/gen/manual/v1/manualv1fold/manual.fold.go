@@ -27,19 +27,21 @@ type (
 	SiteWriter struct {
 		*runtime.Writer[SiteKey, *manualv1.Site]
 	}
-	// SiteRow is a row with its Key, its Value and its revision, Rev.
+	// SiteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	SiteRow = runtime.Row[SiteKey, *manualv1.Site]
-	// SiteRows yields rows. Check the error of each.
+	// SiteRows yields each SiteRow with an error, which you must check.
 	SiteRows = runtime.Rows[SiteKey, *manualv1.Site]
-	// SiteEvent is a change of one row, as Watch and an apply hook receive it.
+	// SiteEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with SiteDesc. There, a nil New means the row is gone.
 	SiteEvent = runtime.Event[SiteKey, *manualv1.Site]
-	// SiteRev is the revision of one row, for a conditional write.
+	// SiteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	SiteRev = runtime.Rev[SiteKey]
 	// SitePrefix selects rows by the first parts of their keys; see SiteAll.
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
 		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
@@ -65,19 +67,21 @@ type (
 	ListenerWriter struct {
 		*runtime.Writer[ListenerKey, *manualv1.Listener]
 	}
-	// ListenerRow is a row with its Key, its Value and its revision, Rev.
+	// ListenerRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ListenerRow = runtime.Row[ListenerKey, *manualv1.Listener]
-	// ListenerRows yields rows. Check the error of each.
+	// ListenerRows yields each ListenerRow with an error, which you must check.
 	ListenerRows = runtime.Rows[ListenerKey, *manualv1.Listener]
-	// ListenerEvent is a change of one row, as Watch and an apply hook receive it.
+	// ListenerEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ListenerDesc. There, a nil New means the row is gone.
 	ListenerEvent = runtime.Event[ListenerKey, *manualv1.Listener]
-	// ListenerRev is the revision of one row, for a conditional write.
+	// ListenerRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ListenerRev = runtime.Rev[ListenerKey]
 	// ListenerPrefix selects rows by the first parts of their keys; see ListenerAll.
 	ListenerPrefix = runtime.Prefix[ListenerKey]
 	// ListenerOption configures the table for a program that uses package runtime directly.
 	ListenerOption = runtime.TableOption
-	// ListenerHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedListenerHooks, or use ListenerHookFuncs.
+	// ListenerHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedListenerHooks, or use ListenerHookFuncs.
 	ListenerHooks interface {
 		LoadListener(context.Context, ListenerRows) error     // once, before the first apply: the rows on disk
 		ApplyListener(context.Context, []ListenerEvent) error // the events of each commit, in revision order, before it
@@ -100,19 +104,21 @@ type (
 	FileWriter struct {
 		*runtime.Writer[FileKey, *manualv1.File]
 	}
-	// FileRow is a row with its Key, its Value and its revision, Rev.
+	// FileRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	FileRow = runtime.Row[FileKey, *manualv1.File]
-	// FileRows yields rows. Check the error of each.
+	// FileRows yields each FileRow with an error, which you must check.
 	FileRows = runtime.Rows[FileKey, *manualv1.File]
-	// FileEvent is a change of one row, as Watch and an apply hook receive it.
+	// FileEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with FileDesc. There, a nil New means the row is gone.
 	FileEvent = runtime.Event[FileKey, *manualv1.File]
-	// FileRev is the revision of one row, for a conditional write.
+	// FileRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	FileRev = runtime.Rev[FileKey]
 	// FilePrefix selects rows by the first parts of their keys; see FileAll.
 	FilePrefix = runtime.Prefix[FileKey]
 	// FileOption configures the table for a program that uses package runtime directly.
 	FileOption = runtime.TableOption
-	// FileHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFileHooks, or use FileHookFuncs.
+	// FileHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFileHooks, or use FileHookFuncs.
 	FileHooks interface {
 		LoadFile(context.Context, FileRows) error     // once, before the first apply: the rows on disk
 		ApplyFile(context.Context, []FileEvent) error // the events of each commit, in revision order, before it
@@ -135,19 +141,21 @@ type (
 	QuotaWriter struct {
 		*runtime.KeyedWriter[QuotaKey, *manualv1.Quota]
 	}
-	// QuotaRow is a row with its Key, its Value and its revision, Rev.
+	// QuotaRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	QuotaRow = runtime.Row[QuotaKey, *manualv1.Quota]
-	// QuotaRows yields rows. Check the error of each.
+	// QuotaRows yields each QuotaRow with an error, which you must check.
 	QuotaRows = runtime.Rows[QuotaKey, *manualv1.Quota]
-	// QuotaEvent is a change of one row, as Watch and an apply hook receive it.
+	// QuotaEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with QuotaDesc. There, a nil New means the row is gone.
 	QuotaEvent = runtime.Event[QuotaKey, *manualv1.Quota]
-	// QuotaRev is the revision of one row, for a conditional write.
+	// QuotaRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	QuotaRev = runtime.Rev[QuotaKey]
 	// QuotaPrefix selects rows by the first parts of their keys; see QuotaAll.
 	QuotaPrefix = runtime.Prefix[QuotaKey]
 	// QuotaOption configures the table for a program that uses package runtime directly.
 	QuotaOption = runtime.TableOption
-	// QuotaHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedQuotaHooks, or use QuotaHookFuncs.
+	// QuotaHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedQuotaHooks, or use QuotaHookFuncs.
 	QuotaHooks interface {
 		LoadQuota(context.Context, QuotaRows) error     // once, before the first apply: the rows on disk
 		ApplyQuota(context.Context, []QuotaEvent) error // the events of each commit, in revision order, before it
@@ -170,19 +178,21 @@ type (
 	BanWriter struct {
 		*runtime.Writer[BanKey, *manualv1.Ban]
 	}
-	// BanRow is a row with its Key, its Value and its revision, Rev.
+	// BanRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	BanRow = runtime.Row[BanKey, *manualv1.Ban]
-	// BanRows yields rows. Check the error of each.
+	// BanRows yields each BanRow with an error, which you must check.
 	BanRows = runtime.Rows[BanKey, *manualv1.Ban]
-	// BanEvent is a change of one row, as Watch and an apply hook receive it.
+	// BanEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with BanDesc. There, a nil New means the row is gone.
 	BanEvent = runtime.Event[BanKey, *manualv1.Ban]
-	// BanRev is the revision of one row, for a conditional write.
+	// BanRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	BanRev = runtime.Rev[BanKey]
 	// BanPrefix selects rows by the first parts of their keys; see BanAll.
 	BanPrefix = runtime.Prefix[BanKey]
 	// BanOption configures the table for a program that uses package runtime directly.
 	BanOption = runtime.TableOption
-	// BanHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBanHooks, or use BanHookFuncs.
+	// BanHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBanHooks, or use BanHookFuncs.
 	BanHooks interface {
 		LoadBan(context.Context, BanRows) error     // once, before the first apply: the rows on disk
 		ApplyBan(context.Context, []BanEvent) error // the events of each commit, in revision order, before it
@@ -194,25 +204,25 @@ type (
 	UnimplementedBanHooks struct{}
 )
 
-// SiteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// SiteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var SiteDesc = runtime.DescOf(ParseSiteKey, SiteKeyOf)
 
-// ListenerDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ListenerDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ListenerDesc = runtime.FillDescOf(ParseListenerKey, ListenerKeyOf, func(m *manualv1.Listener, k ListenerKey) error {
 	return runtime.FillKey(m).Set(k.Region, 1).Set(k.Port, 2).End()
 })
 
-// FileDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// FileDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var FileDesc = runtime.FillDescOf(ParseFileKey, FileKeyOf, func(m *manualv1.File, k FileKey) error {
 	return runtime.FillKey(m).Set(k.Path, 1).End()
 })
 
-// QuotaDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// QuotaDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var QuotaDesc = runtime.NewDesc(runtime.DescConfig[QuotaKey, *manualv1.Quota]{
 	ParseKey: ParseQuotaKey,
 })
 
-// BanDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// BanDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var BanDesc = runtime.DescOf(ParseBanKey, BanKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -379,7 +389,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 // ParseSite parses one entry of the bucket. It needs no fold.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
-// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithSiteHooks(h SiteHooks) SiteOption {
 	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }
@@ -536,7 +546,7 @@ func ParseListener(r runtime.RawEntry) (ListenerEvent, *runtime.Rejection) {
 	return ListenerDesc.Parse(r)
 }
 
-// WithListenerHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithListenerHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithListenerHooks(h ListenerHooks) ListenerOption {
 	return runtime.HooksOf[ListenerHookFuncs](h, ListenerHooks.LoadListener, ListenerHooks.ApplyListener)
 }
@@ -683,7 +693,7 @@ func NewFileWriter(b runtime.Bucket, opts ...runtime.WriterOption) FileWriter {
 // ParseFile parses one entry of the bucket. It needs no fold.
 func ParseFile(r runtime.RawEntry) (FileEvent, *runtime.Rejection) { return FileDesc.Parse(r) }
 
-// WithFileHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFileHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithFileHooks(h FileHooks) FileOption {
 	return runtime.HooksOf[FileHookFuncs](h, FileHooks.LoadFile, FileHooks.ApplyFile)
 }
@@ -827,7 +837,7 @@ func NewQuotaWriter(b runtime.Bucket, opts ...runtime.WriterOption) QuotaWriter 
 // ParseQuota parses one entry of the bucket. It needs no fold.
 func ParseQuota(r runtime.RawEntry) (QuotaEvent, *runtime.Rejection) { return QuotaDesc.Parse(r) }
 
-// WithQuotaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithQuotaHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithQuotaHooks(h QuotaHooks) QuotaOption {
 	return runtime.HooksOf[QuotaHookFuncs](h, QuotaHooks.LoadQuota, QuotaHooks.ApplyQuota)
 }
@@ -974,7 +984,7 @@ func NewBanWriter(b runtime.Bucket, opts ...runtime.WriterOption) BanWriter {
 // ParseBan parses one entry of the bucket. It needs no fold.
 func ParseBan(r runtime.RawEntry) (BanEvent, *runtime.Rejection) { return BanDesc.Parse(r) }
 
-// WithBanHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBanHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithBanHooks(h BanHooks) BanOption {
 	return runtime.HooksOf[BanHookFuncs](h, BanHooks.LoadBan, BanHooks.ApplyBan)
 }

@@ -27,19 +27,21 @@ type (
 	RuleWriter struct {
 		*runtime.Writer[RuleKey, *matchedv1.Rule]
 	}
-	// RuleRow is a row with its Key, its Value and its revision, Rev.
+	// RuleRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RuleRow = runtime.Row[RuleKey, *matchedv1.Rule]
-	// RuleRows yields rows. Check the error of each.
+	// RuleRows yields each RuleRow with an error, which you must check.
 	RuleRows = runtime.Rows[RuleKey, *matchedv1.Rule]
-	// RuleEvent is a change of one row, as Watch and an apply hook receive it.
+	// RuleEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RuleDesc. There, a nil New means the row is gone.
 	RuleEvent = runtime.Event[RuleKey, *matchedv1.Rule]
-	// RuleRev is the revision of one row, for a conditional write.
+	// RuleRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RuleRev = runtime.Rev[RuleKey]
 	// RulePrefix selects rows by the first parts of their keys; see RuleAll.
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
 		LoadRule(context.Context, RuleRows) error     // once, before the first apply: the rows on disk
 		ApplyRule(context.Context, []RuleEvent) error // the events of each commit, in revision order, before it
@@ -63,19 +65,21 @@ type (
 	SiteWriter struct {
 		*runtime.Writer[SiteKey, *matchedv1.Site]
 	}
-	// SiteRow is a row with its Key, its Value and its revision, Rev.
+	// SiteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	SiteRow = runtime.Row[SiteKey, *matchedv1.Site]
-	// SiteRows yields rows. Check the error of each.
+	// SiteRows yields each SiteRow with an error, which you must check.
 	SiteRows = runtime.Rows[SiteKey, *matchedv1.Site]
-	// SiteEvent is a change of one row, as Watch and an apply hook receive it.
+	// SiteEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with SiteDesc. There, a nil New means the row is gone.
 	SiteEvent = runtime.Event[SiteKey, *matchedv1.Site]
-	// SiteRev is the revision of one row, for a conditional write.
+	// SiteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	SiteRev = runtime.Rev[SiteKey]
 	// SitePrefix selects rows by the first parts of their keys; see SiteAll.
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
 		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
@@ -87,10 +91,10 @@ type (
 	UnimplementedSiteHooks struct{}
 )
 
-// RuleDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RuleDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RuleDesc = runtime.DescOf(ParseRuleKey, RuleKeyOf)
 
-// SiteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// SiteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var SiteDesc = runtime.FillDescOf(ParseSiteKey, SiteKeyOf, func(m *matchedv1.Site, k SiteKey) error {
 	return runtime.FillKey(m).Set(k.Tenant, 1).Set(k.Domain, 2).End()
 })
@@ -272,7 +276,7 @@ func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
 // ParseRule parses one entry of the bucket. It needs no fold.
 func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
 
-// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRuleHooks(h RuleHooks) RuleOption {
 	return runtime.HooksOf[RuleHookFuncs](h, RuleHooks.LoadRule, RuleHooks.ApplyRule)
 }
@@ -440,7 +444,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 // ParseSite parses one entry of the bucket. It needs no fold.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
-// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithSiteHooks(h SiteHooks) SiteOption {
 	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }

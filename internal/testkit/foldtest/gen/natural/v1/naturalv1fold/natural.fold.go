@@ -27,19 +27,21 @@ type (
 	SiteWriter struct {
 		*runtime.Writer[SiteKey, *naturalv1.Site]
 	}
-	// SiteRow is a row with its Key, its Value and its revision, Rev.
+	// SiteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	SiteRow = runtime.Row[SiteKey, *naturalv1.Site]
-	// SiteRows yields rows. Check the error of each.
+	// SiteRows yields each SiteRow with an error, which you must check.
 	SiteRows = runtime.Rows[SiteKey, *naturalv1.Site]
-	// SiteEvent is a change of one row, as Watch and an apply hook receive it.
+	// SiteEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with SiteDesc. There, a nil New means the row is gone.
 	SiteEvent = runtime.Event[SiteKey, *naturalv1.Site]
-	// SiteRev is the revision of one row, for a conditional write.
+	// SiteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	SiteRev = runtime.Rev[SiteKey]
 	// SitePrefix selects rows by the first parts of their keys; see SiteAll.
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
 		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
@@ -66,19 +68,21 @@ type (
 	PortWriter struct {
 		*runtime.Writer[PortKey, *naturalv1.Port]
 	}
-	// PortRow is a row with its Key, its Value and its revision, Rev.
+	// PortRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	PortRow = runtime.Row[PortKey, *naturalv1.Port]
-	// PortRows yields rows. Check the error of each.
+	// PortRows yields each PortRow with an error, which you must check.
 	PortRows = runtime.Rows[PortKey, *naturalv1.Port]
-	// PortEvent is a change of one row, as Watch and an apply hook receive it.
+	// PortEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with PortDesc. There, a nil New means the row is gone.
 	PortEvent = runtime.Event[PortKey, *naturalv1.Port]
-	// PortRev is the revision of one row, for a conditional write.
+	// PortRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	PortRev = runtime.Rev[PortKey]
 	// PortPrefix selects rows by the first parts of their keys; see PortAll.
 	PortPrefix = runtime.Prefix[PortKey]
 	// PortOption configures the table for a program that uses package runtime directly.
 	PortOption = runtime.TableOption
-	// PortHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPortHooks, or use PortHookFuncs.
+	// PortHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPortHooks, or use PortHookFuncs.
 	PortHooks interface {
 		LoadPort(context.Context, PortRows) error     // once, before the first apply: the rows on disk
 		ApplyPort(context.Context, []PortEvent) error // the events of each commit, in revision order, before it
@@ -90,10 +94,10 @@ type (
 	UnimplementedPortHooks struct{}
 )
 
-// SiteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// SiteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var SiteDesc = runtime.DescOf(ParseSiteKey, SiteKeyOf)
 
-// PortDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// PortDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var PortDesc = runtime.FillDescOf(ParsePortKey, PortKeyOf, func(m *naturalv1.Port, k PortKey) error {
 	return runtime.FillKey(m).Set(k.Number, 1).Set(k.Host, 2).End()
 })
@@ -224,7 +228,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 // ParseSite parses one entry of the bucket. It needs no fold.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
-// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithSiteHooks(h SiteHooks) SiteOption {
 	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }
@@ -381,7 +385,7 @@ func NewPortWriter(b runtime.Bucket, opts ...runtime.WriterOption) PortWriter {
 // ParsePort parses one entry of the bucket. It needs no fold.
 func ParsePort(r runtime.RawEntry) (PortEvent, *runtime.Rejection) { return PortDesc.Parse(r) }
 
-// WithPortHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPortHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithPortHooks(h PortHooks) PortOption {
 	return runtime.HooksOf[PortHookFuncs](h, PortHooks.LoadPort, PortHooks.ApplyPort)
 }

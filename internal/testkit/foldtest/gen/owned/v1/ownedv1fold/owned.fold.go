@@ -26,19 +26,21 @@ type (
 	TunnelWriter struct {
 		*runtime.Writer[TunnelKey, *ownedv1.Tunnel]
 	}
-	// TunnelRow is a row with its Key, its Value and its revision, Rev.
+	// TunnelRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	TunnelRow = runtime.Row[TunnelKey, *ownedv1.Tunnel]
-	// TunnelRows yields rows. Check the error of each.
+	// TunnelRows yields each TunnelRow with an error, which you must check.
 	TunnelRows = runtime.Rows[TunnelKey, *ownedv1.Tunnel]
-	// TunnelEvent is a change of one row, as Watch and an apply hook receive it.
+	// TunnelEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with TunnelDesc. There, a nil New means the row is gone.
 	TunnelEvent = runtime.Event[TunnelKey, *ownedv1.Tunnel]
-	// TunnelRev is the revision of one row, for a conditional write.
+	// TunnelRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	TunnelRev = runtime.Rev[TunnelKey]
 	// TunnelPrefix selects rows by the first parts of their keys; see TunnelAll.
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
 		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
@@ -61,19 +63,21 @@ type (
 	NoteWriter struct {
 		*runtime.Writer[NoteKey, *ownedv1.Note]
 	}
-	// NoteRow is a row with its Key, its Value and its revision, Rev.
+	// NoteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	NoteRow = runtime.Row[NoteKey, *ownedv1.Note]
-	// NoteRows yields rows. Check the error of each.
+	// NoteRows yields each NoteRow with an error, which you must check.
 	NoteRows = runtime.Rows[NoteKey, *ownedv1.Note]
-	// NoteEvent is a change of one row, as Watch and an apply hook receive it.
+	// NoteEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with NoteDesc. There, a nil New means the row is gone.
 	NoteEvent = runtime.Event[NoteKey, *ownedv1.Note]
-	// NoteRev is the revision of one row, for a conditional write.
+	// NoteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	NoteRev = runtime.Rev[NoteKey]
 	// NotePrefix selects rows by the first parts of their keys; see NoteAll.
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
 		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it
@@ -96,19 +100,21 @@ type (
 	PolicyWriter struct {
 		*runtime.Writer[PolicyKey, *ownedv1.Policy]
 	}
-	// PolicyRow is a row with its Key, its Value and its revision, Rev.
+	// PolicyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	PolicyRow = runtime.Row[PolicyKey, *ownedv1.Policy]
-	// PolicyRows yields rows. Check the error of each.
+	// PolicyRows yields each PolicyRow with an error, which you must check.
 	PolicyRows = runtime.Rows[PolicyKey, *ownedv1.Policy]
-	// PolicyEvent is a change of one row, as Watch and an apply hook receive it.
+	// PolicyEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with PolicyDesc. There, a nil New means the row is gone.
 	PolicyEvent = runtime.Event[PolicyKey, *ownedv1.Policy]
-	// PolicyRev is the revision of one row, for a conditional write.
+	// PolicyRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	PolicyRev = runtime.Rev[PolicyKey]
 	// PolicyPrefix selects rows by the first parts of their keys; see PolicyAll.
 	PolicyPrefix = runtime.Prefix[PolicyKey]
 	// PolicyOption configures the table for a program that uses package runtime directly.
 	PolicyOption = runtime.TableOption
-	// PolicyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPolicyHooks, or use PolicyHookFuncs.
+	// PolicyHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPolicyHooks, or use PolicyHookFuncs.
 	PolicyHooks interface {
 		LoadPolicy(context.Context, PolicyRows) error     // once, before the first apply: the rows on disk
 		ApplyPolicy(context.Context, []PolicyEvent) error // the events of each commit, in revision order, before it
@@ -120,15 +126,15 @@ type (
 	UnimplementedPolicyHooks struct{}
 )
 
-// TunnelDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// TunnelDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var TunnelDesc = runtime.DescOf(ParseTunnelKey, TunnelKeyOf)
 
-// NoteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// NoteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var NoteDesc = runtime.FillDescOf(ParseNoteKey, NoteKeyOf, func(m *ownedv1.Note, k NoteKey) error {
 	return runtime.FillKey(m).Set(k.ID, 1).End()
 })
 
-// PolicyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// PolicyDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var PolicyDesc = runtime.DescOf(ParsePolicyKey, PolicyKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -254,7 +260,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 // ParseTunnel parses one entry of the bucket. It needs no fold.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
-// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithTunnelHooks(h TunnelHooks) TunnelOption {
 	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
@@ -401,7 +407,7 @@ func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
 // ParseNote parses one entry of the bucket. It needs no fold.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
-// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithNoteHooks(h NoteHooks) NoteOption {
 	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }
@@ -548,7 +554,7 @@ func NewPolicyWriter(b runtime.Bucket, opts ...runtime.WriterOption) PolicyWrite
 // ParsePolicy parses one entry of the bucket. It needs no fold.
 func ParsePolicy(r runtime.RawEntry) (PolicyEvent, *runtime.Rejection) { return PolicyDesc.Parse(r) }
 
-// WithPolicyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPolicyHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithPolicyHooks(h PolicyHooks) PolicyOption {
 	return runtime.HooksOf[PolicyHookFuncs](h, PolicyHooks.LoadPolicy, PolicyHooks.ApplyPolicy)
 }

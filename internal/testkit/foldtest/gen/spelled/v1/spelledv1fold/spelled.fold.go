@@ -28,19 +28,21 @@ type (
 	SiteWriter struct {
 		*runtime.Writer[SiteKey, *spelledv1.Site]
 	}
-	// SiteRow is a row with its Key, its Value and its revision, Rev.
+	// SiteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	SiteRow = runtime.Row[SiteKey, *spelledv1.Site]
-	// SiteRows yields rows. Check the error of each.
+	// SiteRows yields each SiteRow with an error, which you must check.
 	SiteRows = runtime.Rows[SiteKey, *spelledv1.Site]
-	// SiteEvent is a change of one row, as Watch and an apply hook receive it.
+	// SiteEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with SiteDesc. There, a nil New means the row is gone.
 	SiteEvent = runtime.Event[SiteKey, *spelledv1.Site]
-	// SiteRev is the revision of one row, for a conditional write.
+	// SiteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	SiteRev = runtime.Rev[SiteKey]
 	// SitePrefix selects rows by the first parts of their keys; see SiteAll.
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
 		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
@@ -64,19 +66,21 @@ type (
 	PageWriter struct {
 		*runtime.KeyedWriter[PageKey, *spelledv1.Page]
 	}
-	// PageRow is a row with its Key, its Value and its revision, Rev.
+	// PageRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	PageRow = runtime.Row[PageKey, *spelledv1.Page]
-	// PageRows yields rows. Check the error of each.
+	// PageRows yields each PageRow with an error, which you must check.
 	PageRows = runtime.Rows[PageKey, *spelledv1.Page]
-	// PageEvent is a change of one row, as Watch and an apply hook receive it.
+	// PageEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with PageDesc. There, a nil New means the row is gone.
 	PageEvent = runtime.Event[PageKey, *spelledv1.Page]
-	// PageRev is the revision of one row, for a conditional write.
+	// PageRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	PageRev = runtime.Rev[PageKey]
 	// PagePrefix selects rows by the first parts of their keys; see PageAll.
 	PagePrefix = runtime.Prefix[PageKey]
 	// PageOption configures the table for a program that uses package runtime directly.
 	PageOption = runtime.TableOption
-	// PageHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPageHooks, or use PageHookFuncs.
+	// PageHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
 	PageHooks interface {
 		LoadPage(context.Context, PageRows) error     // once, before the first apply: the rows on disk
 		ApplyPage(context.Context, []PageEvent) error // the events of each commit, in revision order, before it
@@ -100,19 +104,21 @@ type (
 	ZoneWriter struct {
 		*runtime.Writer[ZoneKey, *spelledv1.Zone]
 	}
-	// ZoneRow is a row with its Key, its Value and its revision, Rev.
+	// ZoneRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ZoneRow = runtime.Row[ZoneKey, *spelledv1.Zone]
-	// ZoneRows yields rows. Check the error of each.
+	// ZoneRows yields each ZoneRow with an error, which you must check.
 	ZoneRows = runtime.Rows[ZoneKey, *spelledv1.Zone]
-	// ZoneEvent is a change of one row, as Watch and an apply hook receive it.
+	// ZoneEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ZoneDesc. There, a nil New means the row is gone.
 	ZoneEvent = runtime.Event[ZoneKey, *spelledv1.Zone]
-	// ZoneRev is the revision of one row, for a conditional write.
+	// ZoneRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ZoneRev = runtime.Rev[ZoneKey]
 	// ZonePrefix selects rows by the first parts of their keys; see ZoneAll.
 	ZonePrefix = runtime.Prefix[ZoneKey]
 	// ZoneOption configures the table for a program that uses package runtime directly.
 	ZoneOption = runtime.TableOption
-	// ZoneHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedZoneHooks, or use ZoneHookFuncs.
+	// ZoneHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedZoneHooks, or use ZoneHookFuncs.
 	ZoneHooks interface {
 		LoadZone(context.Context, ZoneRows) error     // once, before the first apply: the rows on disk
 		ApplyZone(context.Context, []ZoneEvent) error // the events of each commit, in revision order, before it
@@ -140,19 +146,21 @@ type (
 	LooseWriter struct {
 		*runtime.Writer[LooseKey, *spelledv1.Loose]
 	}
-	// LooseRow is a row with its Key, its Value and its revision, Rev.
+	// LooseRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	LooseRow = runtime.Row[LooseKey, *spelledv1.Loose]
-	// LooseRows yields rows. Check the error of each.
+	// LooseRows yields each LooseRow with an error, which you must check.
 	LooseRows = runtime.Rows[LooseKey, *spelledv1.Loose]
-	// LooseEvent is a change of one row, as Watch and an apply hook receive it.
+	// LooseEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with LooseDesc. There, a nil New means the row is gone.
 	LooseEvent = runtime.Event[LooseKey, *spelledv1.Loose]
-	// LooseRev is the revision of one row, for a conditional write.
+	// LooseRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	LooseRev = runtime.Rev[LooseKey]
 	// LoosePrefix selects rows by the first parts of their keys; see LooseAll.
 	LoosePrefix = runtime.Prefix[LooseKey]
 	// LooseOption configures the table for a program that uses package runtime directly.
 	LooseOption = runtime.TableOption
-	// LooseHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLooseHooks, or use LooseHookFuncs.
+	// LooseHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLooseHooks, or use LooseHookFuncs.
 	LooseHooks interface {
 		LoadLoose(context.Context, LooseRows) error     // once, before the first apply: the rows on disk
 		ApplyLoose(context.Context, []LooseEvent) error // the events of each commit, in revision order, before it
@@ -170,19 +178,21 @@ type (
 	TotalTable struct {
 		*runtime.Table[TotalKey, *spelledv1.Total]
 	}
-	// TotalRow is a row with its Key, its Value and its revision, Rev.
+	// TotalRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	TotalRow = runtime.Row[TotalKey, *spelledv1.Total]
-	// TotalRows yields rows. Check the error of each.
+	// TotalRows yields each TotalRow with an error, which you must check.
 	TotalRows = runtime.Rows[TotalKey, *spelledv1.Total]
-	// TotalEvent is a change of one row, as Watch and an apply hook receive it.
+	// TotalEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with TotalDesc. There, a nil New means the row is gone.
 	TotalEvent = runtime.Event[TotalKey, *spelledv1.Total]
-	// TotalRev is the revision of one row, for a conditional write.
+	// TotalRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	TotalRev = runtime.Rev[TotalKey]
 	// TotalPrefix selects rows by the first parts of their keys; see TotalAll.
 	TotalPrefix = runtime.Prefix[TotalKey]
 	// TotalOption configures the table for a program that uses package runtime directly.
 	TotalOption = runtime.TableOption
-	// TotalHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTotalHooks, or use TotalHookFuncs.
+	// TotalHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTotalHooks, or use TotalHookFuncs.
 	TotalHooks interface {
 		LoadTotal(context.Context, TotalRows) error     // once, before the first apply: the rows on disk
 		ApplyTotal(context.Context, []TotalEvent) error // the events of each commit, in revision order, before it
@@ -211,10 +221,10 @@ type (
 	}
 )
 
-// SiteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// SiteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var SiteDesc = runtime.DescOf(ParseSiteKey, SiteKeyOf)
 
-// PageDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// PageDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var PageDesc = runtime.NewDesc(runtime.DescConfig[PageKey, *spelledv1.Page]{
 	ParseKey: ParsePageKey,
 	Bound: func(m *spelledv1.Page, k PageKey) (PageKey, error) {
@@ -226,13 +236,13 @@ var PageDesc = runtime.NewDesc(runtime.DescConfig[PageKey, *spelledv1.Page]{
 	},
 })
 
-// ZoneDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ZoneDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ZoneDesc = runtime.DescOf(ParseZoneKey, ZoneKeyOf)
 
-// LooseDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// LooseDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var LooseDesc = runtime.DescOf(ParseLooseKey, LooseKeyOf)
 
-// TotalDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// TotalDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var TotalDesc = runtime.DescOf(ParseTotalKey, TotalKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -391,7 +401,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 // ParseSite parses one entry of the bucket. It needs no fold.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
-// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithSiteHooks(h SiteHooks) SiteOption {
 	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }
@@ -541,7 +551,7 @@ func NewPageWriter(b runtime.Bucket, opts ...runtime.WriterOption) PageWriter {
 // ParsePage parses one entry of the bucket. It needs no fold.
 func ParsePage(r runtime.RawEntry) (PageEvent, *runtime.Rejection) { return PageDesc.Parse(r) }
 
-// WithPageHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPageHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithPageHooks(h PageHooks) PageOption {
 	return runtime.HooksOf[PageHookFuncs](h, PageHooks.LoadPage, PageHooks.ApplyPage)
 }
@@ -689,7 +699,7 @@ func NewZoneWriter(b runtime.Bucket, opts ...runtime.WriterOption) ZoneWriter {
 // ParseZone parses one entry of the bucket. It needs no fold.
 func ParseZone(r runtime.RawEntry) (ZoneEvent, *runtime.Rejection) { return ZoneDesc.Parse(r) }
 
-// WithZoneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithZoneHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithZoneHooks(h ZoneHooks) ZoneOption {
 	return runtime.HooksOf[ZoneHookFuncs](h, ZoneHooks.LoadZone, ZoneHooks.ApplyZone)
 }
@@ -869,7 +879,7 @@ func NewLooseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LooseWriter 
 // ParseLoose parses one entry of the bucket. It needs no fold.
 func ParseLoose(r runtime.RawEntry) (LooseEvent, *runtime.Rejection) { return LooseDesc.Parse(r) }
 
-// WithLooseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLooseHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithLooseHooks(h LooseHooks) LooseOption {
 	return runtime.HooksOf[LooseHookFuncs](h, LooseHooks.LoadLoose, LooseHooks.ApplyLoose)
 }
@@ -965,7 +975,7 @@ func (t TotalTable) At(s *runtime.Snapshot) TotalTable { return TotalTable{t.Tab
 // ParseTotal parses one entry of the bucket. It needs no fold.
 func ParseTotal(r runtime.RawEntry) (TotalEvent, *runtime.Rejection) { return TotalDesc.Parse(r) }
 
-// WithTotalHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTotalHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithTotalHooks(h TotalHooks) TotalOption {
 	return runtime.HooksOf[TotalHookFuncs](h, TotalHooks.LoadTotal, TotalHooks.ApplyTotal)
 }

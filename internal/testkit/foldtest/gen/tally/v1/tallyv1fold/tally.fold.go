@@ -23,19 +23,21 @@ type (
 	CounterTable struct {
 		*runtime.Table[CounterKey, *tallyv1.Counter]
 	}
-	// CounterRow is a row with its Key, its Value and its revision, Rev.
+	// CounterRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	CounterRow = runtime.Row[CounterKey, *tallyv1.Counter]
-	// CounterRows yields rows. Check the error of each.
+	// CounterRows yields each CounterRow with an error, which you must check.
 	CounterRows = runtime.Rows[CounterKey, *tallyv1.Counter]
-	// CounterEvent is a change of one row, as Watch and an apply hook receive it.
+	// CounterEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with CounterDesc. There, a nil New means the row is gone.
 	CounterEvent = runtime.Event[CounterKey, *tallyv1.Counter]
-	// CounterRev is the revision of one row, for a conditional write.
+	// CounterRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	CounterRev = runtime.Rev[CounterKey]
 	// CounterPrefix selects rows by the first parts of their keys; see CounterAll.
 	CounterPrefix = runtime.Prefix[CounterKey]
 	// CounterOption configures the table for a program that uses package runtime directly.
 	CounterOption = runtime.TableOption
-	// CounterHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedCounterHooks, or use CounterHookFuncs.
+	// CounterHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCounterHooks, or use CounterHookFuncs.
 	CounterHooks interface {
 		LoadCounter(context.Context, CounterRows) error     // once, before the first apply: the rows on disk
 		ApplyCounter(context.Context, []CounterEvent) error // the events of each commit, in revision order, before it
@@ -56,19 +58,21 @@ type (
 	NoteTable struct {
 		*runtime.UnorderedTable[NoteKey, *tallyv1.Note]
 	}
-	// NoteRow is a row with its Key, its Value and its revision, Rev.
+	// NoteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	NoteRow = runtime.Row[NoteKey, *tallyv1.Note]
-	// NoteRows yields rows. Check the error of each.
+	// NoteRows yields each NoteRow with an error, which you must check.
 	NoteRows = runtime.Rows[NoteKey, *tallyv1.Note]
-	// NoteEvent is a change of one row, as Watch and an apply hook receive it.
+	// NoteEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with NoteDesc. There, a nil New means the row is gone.
 	NoteEvent = runtime.Event[NoteKey, *tallyv1.Note]
-	// NoteRev is the revision of one row, for a conditional write.
+	// NoteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	NoteRev = runtime.Rev[NoteKey]
 	// NotePrefix selects rows by the first parts of their keys; see NoteAll.
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
 		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it
@@ -86,19 +90,21 @@ type (
 	PageTable struct {
 		*runtime.Table[PageKey, *tallyv1.Page]
 	}
-	// PageRow is a row with its Key, its Value and its revision, Rev.
+	// PageRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	PageRow = runtime.Row[PageKey, *tallyv1.Page]
-	// PageRows yields rows. Check the error of each.
+	// PageRows yields each PageRow with an error, which you must check.
 	PageRows = runtime.Rows[PageKey, *tallyv1.Page]
-	// PageEvent is a change of one row, as Watch and an apply hook receive it.
+	// PageEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with PageDesc. There, a nil New means the row is gone.
 	PageEvent = runtime.Event[PageKey, *tallyv1.Page]
-	// PageRev is the revision of one row, for a conditional write.
+	// PageRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	PageRev = runtime.Rev[PageKey]
 	// PagePrefix selects rows by the first parts of their keys; see PageAll.
 	PagePrefix = runtime.Prefix[PageKey]
 	// PageOption configures the table for a program that uses package runtime directly.
 	PageOption = runtime.TableOption
-	// PageHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPageHooks, or use PageHookFuncs.
+	// PageHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
 	PageHooks interface {
 		LoadPage(context.Context, PageRows) error     // once, before the first apply: the rows on disk
 		ApplyPage(context.Context, []PageEvent) error // the events of each commit, in revision order, before it
@@ -116,19 +122,21 @@ type (
 	ClaimTable struct {
 		*runtime.Table[ClaimKey, *tallyv1.Claim]
 	}
-	// ClaimRow is a row with its Key, its Value and its revision, Rev.
+	// ClaimRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ClaimRow = runtime.Row[ClaimKey, *tallyv1.Claim]
-	// ClaimRows yields rows. Check the error of each.
+	// ClaimRows yields each ClaimRow with an error, which you must check.
 	ClaimRows = runtime.Rows[ClaimKey, *tallyv1.Claim]
-	// ClaimEvent is a change of one row, as Watch and an apply hook receive it.
+	// ClaimEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ClaimDesc. There, a nil New means the row is gone.
 	ClaimEvent = runtime.Event[ClaimKey, *tallyv1.Claim]
-	// ClaimRev is the revision of one row, for a conditional write.
+	// ClaimRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ClaimRev = runtime.Rev[ClaimKey]
 	// ClaimPrefix selects rows by the first parts of their keys; see ClaimAll.
 	ClaimPrefix = runtime.Prefix[ClaimKey]
 	// ClaimOption configures the table for a program that uses package runtime directly.
 	ClaimOption = runtime.TableOption
-	// ClaimHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
+	// ClaimHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
 	ClaimHooks interface {
 		LoadClaim(context.Context, ClaimRows) error     // once, before the first apply: the rows on disk
 		ApplyClaim(context.Context, []ClaimEvent) error // the events of each commit, in revision order, before it
@@ -208,10 +216,10 @@ type (
 	}
 )
 
-// CounterDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// CounterDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var CounterDesc = runtime.DescOf(ParseCounterKey, CounterKeyOf)
 
-// NoteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// NoteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var NoteDesc = runtime.NewDesc(runtime.DescConfig[NoteKey, *tallyv1.Note]{
 	ParseKey: ParseNoteKey,
 	Bound: func(m *tallyv1.Note, k NoteKey) (NoteKey, error) {
@@ -223,10 +231,10 @@ var NoteDesc = runtime.NewDesc(runtime.DescConfig[NoteKey, *tallyv1.Note]{
 	},
 })
 
-// PageDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// PageDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var PageDesc = runtime.DescOf(ParsePageKey, PageKeyOf)
 
-// ClaimDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ClaimDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ClaimDesc = runtime.DescOf(ParseClaimKey, ClaimKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -314,7 +322,7 @@ func (t CounterTable) CountByTotal(ctx context.Context, total int64) (uint64, er
 // ParseCounter parses one entry of the bucket. It needs no fold.
 func ParseCounter(r runtime.RawEntry) (CounterEvent, *runtime.Rejection) { return CounterDesc.Parse(r) }
 
-// WithCounterHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCounterHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithCounterHooks(h CounterHooks) CounterOption {
 	return runtime.HooksOf[CounterHookFuncs](h, CounterHooks.LoadCounter, CounterHooks.ApplyCounter)
 }
@@ -403,7 +411,7 @@ func (t NoteTable) At(s *runtime.Snapshot) NoteTable { return NoteTable{t.Unorde
 // ParseNote parses one entry of the bucket. It needs no fold.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
-// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithNoteHooks(h NoteHooks) NoteOption {
 	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }
@@ -499,7 +507,7 @@ func (t PageTable) At(s *runtime.Snapshot) PageTable { return PageTable{t.Table.
 // ParsePage parses one entry of the bucket. It needs no fold.
 func ParsePage(r runtime.RawEntry) (PageEvent, *runtime.Rejection) { return PageDesc.Parse(r) }
 
-// WithPageHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPageHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithPageHooks(h PageHooks) PageOption {
 	return runtime.HooksOf[PageHookFuncs](h, PageHooks.LoadPage, PageHooks.ApplyPage)
 }
@@ -613,7 +621,7 @@ func (t ClaimTable) PeekAllByHost(domain string) iter.Seq2[ClaimKey, *tallyv1.Cl
 // ParseClaim parses one entry of the bucket. It needs no fold.
 func ParseClaim(r runtime.RawEntry) (ClaimEvent, *runtime.Rejection) { return ClaimDesc.Parse(r) }
 
-// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithClaimHooks(h ClaimHooks) ClaimOption {
 	return runtime.HooksOf[ClaimHookFuncs](h, ClaimHooks.LoadClaim, ClaimHooks.ApplyClaim)
 }

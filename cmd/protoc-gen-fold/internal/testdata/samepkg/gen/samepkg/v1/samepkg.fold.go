@@ -28,19 +28,21 @@ type (
 	ThingWriter struct {
 		*runtime.Writer[ThingKey, *Thing]
 	}
-	// ThingRow is a row with its Key, its Value and its revision, Rev.
+	// ThingRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ThingRow = runtime.Row[ThingKey, *Thing]
-	// ThingRows yields rows. Check the error of each.
+	// ThingRows yields each ThingRow with an error, which you must check.
 	ThingRows = runtime.Rows[ThingKey, *Thing]
-	// ThingEvent is a change of one row, as Watch and an apply hook receive it.
+	// ThingEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ThingDesc. There, a nil New means the row is gone.
 	ThingEvent = runtime.Event[ThingKey, *Thing]
-	// ThingRev is the revision of one row, for a conditional write.
+	// ThingRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ThingRev = runtime.Rev[ThingKey]
 	// ThingPrefix selects rows by the first parts of their keys; see ThingAll.
 	ThingPrefix = runtime.Prefix[ThingKey]
 	// ThingOption configures the table for a program that uses package runtime directly.
 	ThingOption = runtime.TableOption
-	// ThingHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedThingHooks, or use ThingHookFuncs.
+	// ThingHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedThingHooks, or use ThingHookFuncs.
 	ThingHooks interface {
 		LoadThing(context.Context, ThingRows) error     // once, before the first apply: the rows on disk
 		ApplyThing(context.Context, []ThingEvent) error // the events of each commit, in revision order, before it
@@ -52,7 +54,7 @@ type (
 	UnimplementedThingHooks struct{}
 )
 
-// ThingDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ThingDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ThingDesc = runtime.DescOf(ParseThingKey, ThingKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -181,7 +183,7 @@ func NewThingWriter(b runtime.Bucket, opts ...runtime.WriterOption) ThingWriter 
 // ParseThing parses one entry of the bucket. It needs no fold.
 func ParseThing(r runtime.RawEntry) (ThingEvent, *runtime.Rejection) { return ThingDesc.Parse(r) }
 
-// WithThingHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithThingHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithThingHooks(h ThingHooks) ThingOption {
 	return runtime.HooksOf[ThingHookFuncs](h, ThingHooks.LoadThing, ThingHooks.ApplyThing)
 }

@@ -26,19 +26,21 @@ type (
 	AccountWriter struct {
 		*runtime.Writer[AccountKey, *validatetestv1.Account]
 	}
-	// AccountRow is a row with its Key, its Value and its revision, Rev.
+	// AccountRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	AccountRow = runtime.Row[AccountKey, *validatetestv1.Account]
-	// AccountRows yields rows. Check the error of each.
+	// AccountRows yields each AccountRow with an error, which you must check.
 	AccountRows = runtime.Rows[AccountKey, *validatetestv1.Account]
-	// AccountEvent is a change of one row, as Watch and an apply hook receive it.
+	// AccountEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with AccountDesc. There, a nil New means the row is gone.
 	AccountEvent = runtime.Event[AccountKey, *validatetestv1.Account]
-	// AccountRev is the revision of one row, for a conditional write.
+	// AccountRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	AccountRev = runtime.Rev[AccountKey]
 	// AccountPrefix selects rows by the first parts of their keys; see AccountAll.
 	AccountPrefix = runtime.Prefix[AccountKey]
 	// AccountOption configures the table for a program that uses package runtime directly.
 	AccountOption = runtime.TableOption
-	// AccountHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
+	// AccountHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
 	AccountHooks interface {
 		LoadAccount(context.Context, AccountRows) error     // once, before the first apply: the rows on disk
 		ApplyAccount(context.Context, []AccountEvent) error // the events of each commit, in revision order, before it
@@ -62,19 +64,21 @@ type (
 	SecretWriter struct {
 		*runtime.Writer[SecretKey, *validatetestv1.Secret]
 	}
-	// SecretRow is a row with its Key, its Value and its revision, Rev.
+	// SecretRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	SecretRow = runtime.Row[SecretKey, *validatetestv1.Secret]
-	// SecretRows yields rows. Check the error of each.
+	// SecretRows yields each SecretRow with an error, which you must check.
 	SecretRows = runtime.Rows[SecretKey, *validatetestv1.Secret]
-	// SecretEvent is a change of one row, as Watch and an apply hook receive it.
+	// SecretEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with SecretDesc. There, a nil New means the row is gone.
 	SecretEvent = runtime.Event[SecretKey, *validatetestv1.Secret]
-	// SecretRev is the revision of one row, for a conditional write.
+	// SecretRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	SecretRev = runtime.Rev[SecretKey]
 	// SecretPrefix selects rows by the first parts of their keys; see SecretAll.
 	SecretPrefix = runtime.Prefix[SecretKey]
 	// SecretOption configures the table for a program that uses package runtime directly.
 	SecretOption = runtime.TableOption
-	// SecretHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSecretHooks, or use SecretHookFuncs.
+	// SecretHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSecretHooks, or use SecretHookFuncs.
 	SecretHooks interface {
 		LoadSecret(context.Context, SecretRows) error     // once, before the first apply: the rows on disk
 		ApplySecret(context.Context, []SecretEvent) error // the events of each commit, in revision order, before it
@@ -98,19 +102,21 @@ type (
 	BrokenWriter struct {
 		*runtime.Writer[BrokenKey, *validatetestv1.Broken]
 	}
-	// BrokenRow is a row with its Key, its Value and its revision, Rev.
+	// BrokenRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	BrokenRow = runtime.Row[BrokenKey, *validatetestv1.Broken]
-	// BrokenRows yields rows. Check the error of each.
+	// BrokenRows yields each BrokenRow with an error, which you must check.
 	BrokenRows = runtime.Rows[BrokenKey, *validatetestv1.Broken]
-	// BrokenEvent is a change of one row, as Watch and an apply hook receive it.
+	// BrokenEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with BrokenDesc. There, a nil New means the row is gone.
 	BrokenEvent = runtime.Event[BrokenKey, *validatetestv1.Broken]
-	// BrokenRev is the revision of one row, for a conditional write.
+	// BrokenRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	BrokenRev = runtime.Rev[BrokenKey]
 	// BrokenPrefix selects rows by the first parts of their keys; see BrokenAll.
 	BrokenPrefix = runtime.Prefix[BrokenKey]
 	// BrokenOption configures the table for a program that uses package runtime directly.
 	BrokenOption = runtime.TableOption
-	// BrokenHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs.
+	// BrokenHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs.
 	BrokenHooks interface {
 		LoadBroken(context.Context, BrokenRows) error     // once, before the first apply: the rows on disk
 		ApplyBroken(context.Context, []BrokenEvent) error // the events of each commit, in revision order, before it
@@ -122,15 +128,15 @@ type (
 	UnimplementedBrokenHooks struct{}
 )
 
-// AccountDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// AccountDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var AccountDesc = runtime.FillDescOf(ParseAccountKey, AccountKeyOf, func(m *validatetestv1.Account, k AccountKey) error {
 	return runtime.FillKey(m).Set(k.ID, 1).End()
 })
 
-// SecretDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// SecretDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var SecretDesc = runtime.DescOf(ParseSecretKey, SecretKeyOf)
 
-// BrokenDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// BrokenDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var BrokenDesc = runtime.DescOf(ParseBrokenKey, BrokenKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -258,7 +264,7 @@ func NewAccountWriter(b runtime.Bucket, opts ...runtime.WriterOption) AccountWri
 // ParseAccount parses one entry of the bucket. It needs no fold.
 func ParseAccount(r runtime.RawEntry) (AccountEvent, *runtime.Rejection) { return AccountDesc.Parse(r) }
 
-// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithAccountHooks(h AccountHooks) AccountOption {
 	return runtime.HooksOf[AccountHookFuncs](h, AccountHooks.LoadAccount, AccountHooks.ApplyAccount)
 }
@@ -407,7 +413,7 @@ func NewSecretWriter(b runtime.Bucket, opts ...runtime.WriterOption) SecretWrite
 // ParseSecret parses one entry of the bucket. It needs no fold.
 func ParseSecret(r runtime.RawEntry) (SecretEvent, *runtime.Rejection) { return SecretDesc.Parse(r) }
 
-// WithSecretHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSecretHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithSecretHooks(h SecretHooks) SecretOption {
 	return runtime.HooksOf[SecretHookFuncs](h, SecretHooks.LoadSecret, SecretHooks.ApplySecret)
 }
@@ -556,7 +562,7 @@ func NewBrokenWriter(b runtime.Bucket, opts ...runtime.WriterOption) BrokenWrite
 // ParseBroken parses one entry of the bucket. It needs no fold.
 func ParseBroken(r runtime.RawEntry) (BrokenEvent, *runtime.Rejection) { return BrokenDesc.Parse(r) }
 
-// WithBrokenHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBrokenHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithBrokenHooks(h BrokenHooks) BrokenOption {
 	return runtime.HooksOf[BrokenHookFuncs](h, BrokenHooks.LoadBroken, BrokenHooks.ApplyBroken)
 }

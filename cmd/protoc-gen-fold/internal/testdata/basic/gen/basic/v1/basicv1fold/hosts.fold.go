@@ -27,19 +27,21 @@ type (
 	HostWriter struct {
 		*runtime.Writer[HostKey, *basicv1.Host]
 	}
-	// HostRow is a row with its Key, its Value and its revision, Rev.
+	// HostRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	HostRow = runtime.Row[HostKey, *basicv1.Host]
-	// HostRows yields rows. Check the error of each.
+	// HostRows yields each HostRow with an error, which you must check.
 	HostRows = runtime.Rows[HostKey, *basicv1.Host]
-	// HostEvent is a change of one row, as Watch and an apply hook receive it.
+	// HostEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with HostDesc. There, a nil New means the row is gone.
 	HostEvent = runtime.Event[HostKey, *basicv1.Host]
-	// HostRev is the revision of one row, for a conditional write.
+	// HostRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	HostRev = runtime.Rev[HostKey]
 	// HostPrefix selects rows by the first parts of their keys; see HostAll.
 	HostPrefix = runtime.Prefix[HostKey]
 	// HostOption configures the table for a program that uses package runtime directly.
 	HostOption = runtime.TableOption
-	// HostHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedHostHooks, or use HostHookFuncs.
+	// HostHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
 	HostHooks interface {
 		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows on disk
 		ApplyHost(context.Context, []HostEvent) error // the events of each commit, in revision order, before it
@@ -66,19 +68,21 @@ type (
 	Host_SlotWriter struct {
 		*runtime.Writer[Host_SlotKey, *basicv1.Host_Slot]
 	}
-	// Host_SlotRow is a row with its Key, its Value and its revision, Rev.
+	// Host_SlotRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	Host_SlotRow = runtime.Row[Host_SlotKey, *basicv1.Host_Slot]
-	// Host_SlotRows yields rows. Check the error of each.
+	// Host_SlotRows yields each Host_SlotRow with an error, which you must check.
 	Host_SlotRows = runtime.Rows[Host_SlotKey, *basicv1.Host_Slot]
-	// Host_SlotEvent is a change of one row, as Watch and an apply hook receive it.
+	// Host_SlotEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with Host_SlotDesc. There, a nil New means the row is gone.
 	Host_SlotEvent = runtime.Event[Host_SlotKey, *basicv1.Host_Slot]
-	// Host_SlotRev is the revision of one row, for a conditional write.
+	// Host_SlotRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	Host_SlotRev = runtime.Rev[Host_SlotKey]
 	// Host_SlotPrefix selects rows by the first parts of their keys; see Host_SlotAll.
 	Host_SlotPrefix = runtime.Prefix[Host_SlotKey]
 	// Host_SlotOption configures the table for a program that uses package runtime directly.
 	Host_SlotOption = runtime.TableOption
-	// Host_SlotHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs.
+	// Host_SlotHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs.
 	Host_SlotHooks interface {
 		LoadHost_Slot(context.Context, Host_SlotRows) error     // once, before the first apply: the rows on disk
 		ApplyHost_Slot(context.Context, []Host_SlotEvent) error // the events of each commit, in revision order, before it
@@ -101,19 +105,21 @@ type (
 	OriginWriter struct {
 		*runtime.Writer[OriginKey, *basicv1.HttpOrigin]
 	}
-	// OriginRow is a row with its Key, its Value and its revision, Rev.
+	// OriginRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	OriginRow = runtime.Row[OriginKey, *basicv1.HttpOrigin]
-	// OriginRows yields rows. Check the error of each.
+	// OriginRows yields each OriginRow with an error, which you must check.
 	OriginRows = runtime.Rows[OriginKey, *basicv1.HttpOrigin]
-	// OriginEvent is a change of one row, as Watch and an apply hook receive it.
+	// OriginEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with OriginDesc. There, a nil New means the row is gone.
 	OriginEvent = runtime.Event[OriginKey, *basicv1.HttpOrigin]
-	// OriginRev is the revision of one row, for a conditional write.
+	// OriginRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	OriginRev = runtime.Rev[OriginKey]
 	// OriginPrefix selects rows by the first parts of their keys; see OriginAll.
 	OriginPrefix = runtime.Prefix[OriginKey]
 	// OriginOption configures the table for a program that uses package runtime directly.
 	OriginOption = runtime.TableOption
-	// OriginHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
+	// OriginHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
 	OriginHooks interface {
 		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows on disk
 		ApplyOrigin(context.Context, []OriginEvent) error // the events of each commit, in revision order, before it
@@ -125,13 +131,13 @@ type (
 	UnimplementedOriginHooks struct{}
 )
 
-// HostDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// HostDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var HostDesc = runtime.DescOf(ParseHostKey, HostKeyOf)
 
-// Host_SlotDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// Host_SlotDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var Host_SlotDesc = runtime.DescOf(ParseHost_SlotKey, Host_SlotKeyOf)
 
-// OriginDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// OriginDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var OriginDesc = runtime.DescOf(ParseOriginKey, OriginKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -260,7 +266,7 @@ func NewHostWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostWriter {
 // ParseHost parses one entry of the bucket. It needs no fold.
 func ParseHost(r runtime.RawEntry) (HostEvent, *runtime.Rejection) { return HostDesc.Parse(r) }
 
-// WithHostHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithHostHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithHostHooks(h HostHooks) HostOption {
 	return runtime.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
 }
@@ -416,7 +422,7 @@ func ParseHost_Slot(r runtime.RawEntry) (Host_SlotEvent, *runtime.Rejection) {
 	return Host_SlotDesc.Parse(r)
 }
 
-// WithHost_SlotHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithHost_SlotHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithHost_SlotHooks(h Host_SlotHooks) Host_SlotOption {
 	return runtime.HooksOf[Host_SlotHookFuncs](h, Host_SlotHooks.LoadHost_Slot, Host_SlotHooks.ApplyHost_Slot)
 }
@@ -567,7 +573,7 @@ func NewOriginWriter(b runtime.Bucket, opts ...runtime.WriterOption) OriginWrite
 // ParseOrigin parses one entry of the bucket. It needs no fold.
 func ParseOrigin(r runtime.RawEntry) (OriginEvent, *runtime.Rejection) { return OriginDesc.Parse(r) }
 
-// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithOriginHooks(h OriginHooks) OriginOption {
 	return runtime.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
 }

@@ -26,19 +26,21 @@ type (
 	UserWriter struct {
 		*runtime.Writer[UserKey, *basicv1.User]
 	}
-	// UserRow is a row with its Key, its Value and its revision, Rev.
+	// UserRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	UserRow = runtime.Row[UserKey, *basicv1.User]
-	// UserRows yields rows. Check the error of each.
+	// UserRows yields each UserRow with an error, which you must check.
 	UserRows = runtime.Rows[UserKey, *basicv1.User]
-	// UserEvent is a change of one row, as Watch and an apply hook receive it.
+	// UserEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with UserDesc. There, a nil New means the row is gone.
 	UserEvent = runtime.Event[UserKey, *basicv1.User]
-	// UserRev is the revision of one row, for a conditional write.
+	// UserRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	UserRev = runtime.Rev[UserKey]
 	// UserPrefix selects rows by the first parts of their keys; see UserAll.
 	UserPrefix = runtime.Prefix[UserKey]
 	// UserOption configures the table for a program that uses package runtime directly.
 	UserOption = runtime.TableOption
-	// UserHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedUserHooks, or use UserHookFuncs.
+	// UserHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedUserHooks, or use UserHookFuncs.
 	UserHooks interface {
 		LoadUser(context.Context, UserRows) error     // once, before the first apply: the rows on disk
 		ApplyUser(context.Context, []UserEvent) error // the events of each commit, in revision order, before it
@@ -50,7 +52,7 @@ type (
 	UnimplementedUserHooks struct{}
 )
 
-// UserDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// UserDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var UserDesc = runtime.DescOf(ParseUserKey, UserKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -176,7 +178,7 @@ func NewUserWriter(b runtime.Bucket, opts ...runtime.WriterOption) UserWriter {
 // ParseUser parses one entry of the bucket. It needs no fold.
 func ParseUser(r runtime.RawEntry) (UserEvent, *runtime.Rejection) { return UserDesc.Parse(r) }
 
-// WithUserHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithUserHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithUserHooks(h UserHooks) UserOption {
 	return runtime.HooksOf[UserHookFuncs](h, UserHooks.LoadUser, UserHooks.ApplyUser)
 }

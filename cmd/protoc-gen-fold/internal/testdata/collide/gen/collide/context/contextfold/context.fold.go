@@ -29,19 +29,21 @@ type (
 	ItemWriter struct {
 		*runtime.Writer[ItemKey, *contextpb.Item]
 	}
-	// ItemRow is a row with its Key, its Value and its revision, Rev.
+	// ItemRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ItemRow = runtime.Row[ItemKey, *contextpb.Item]
-	// ItemRows yields rows. Check the error of each.
+	// ItemRows yields each ItemRow with an error, which you must check.
 	ItemRows = runtime.Rows[ItemKey, *contextpb.Item]
-	// ItemEvent is a change of one row, as Watch and an apply hook receive it.
+	// ItemEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ItemDesc. There, a nil New means the row is gone.
 	ItemEvent = runtime.Event[ItemKey, *contextpb.Item]
-	// ItemRev is the revision of one row, for a conditional write.
+	// ItemRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ItemRev = runtime.Rev[ItemKey]
 	// ItemPrefix selects rows by the first parts of their keys; see ItemAll.
 	ItemPrefix = runtime.Prefix[ItemKey]
 	// ItemOption configures the table for a program that uses package runtime directly.
 	ItemOption = runtime.TableOption
-	// ItemHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedItemHooks, or use ItemHookFuncs.
+	// ItemHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
 		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
 		ApplyItem(context.Context, []ItemEvent) error // the events of each commit, in revision order, before it
@@ -53,7 +55,7 @@ type (
 	UnimplementedItemHooks struct{}
 )
 
-// ItemDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ItemDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ItemDesc = runtime.DescOf(ParseItemKey, ItemKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -182,7 +184,7 @@ func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
 // ParseItem parses one entry of the bucket. It needs no fold.
 func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
 
-// WithItemHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithItemHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithItemHooks(h ItemHooks) ItemOption {
 	return runtime.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }

@@ -30,19 +30,21 @@ type (
 	WordWriter struct {
 		*runtime.Writer[WordKey, *errpb.Word]
 	}
-	// WordRow is a row with its Key, its Value and its revision, Rev.
+	// WordRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	WordRow = runtime.Row[WordKey, *errpb.Word]
-	// WordRows yields rows. Check the error of each.
+	// WordRows yields each WordRow with an error, which you must check.
 	WordRows = runtime.Rows[WordKey, *errpb.Word]
-	// WordEvent is a change of one row, as Watch and an apply hook receive it.
+	// WordEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with WordDesc. There, a nil New means the row is gone.
 	WordEvent = runtime.Event[WordKey, *errpb.Word]
-	// WordRev is the revision of one row, for a conditional write.
+	// WordRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	WordRev = runtime.Rev[WordKey]
 	// WordPrefix selects rows by the first parts of their keys; see WordAll.
 	WordPrefix = runtime.Prefix[WordKey]
 	// WordOption configures the table for a program that uses package runtime directly.
 	WordOption = runtime.TableOption
-	// WordHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedWordHooks, or use WordHookFuncs.
+	// WordHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedWordHooks, or use WordHookFuncs.
 	WordHooks interface {
 		LoadWord(context.Context, WordRows) error     // once, before the first apply: the rows on disk
 		ApplyWord(context.Context, []WordEvent) error // the events of each commit, in revision order, before it
@@ -66,19 +68,21 @@ type (
 	NameWriter struct {
 		*runtime.Writer[NameKey, *errpb.Name]
 	}
-	// NameRow is a row with its Key, its Value and its revision, Rev.
+	// NameRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	NameRow = runtime.Row[NameKey, *errpb.Name]
-	// NameRows yields rows. Check the error of each.
+	// NameRows yields each NameRow with an error, which you must check.
 	NameRows = runtime.Rows[NameKey, *errpb.Name]
-	// NameEvent is a change of one row, as Watch and an apply hook receive it.
+	// NameEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with NameDesc. There, a nil New means the row is gone.
 	NameEvent = runtime.Event[NameKey, *errpb.Name]
-	// NameRev is the revision of one row, for a conditional write.
+	// NameRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	NameRev = runtime.Rev[NameKey]
 	// NamePrefix selects rows by the first parts of their keys; see NameAll.
 	NamePrefix = runtime.Prefix[NameKey]
 	// NameOption configures the table for a program that uses package runtime directly.
 	NameOption = runtime.TableOption
-	// NameHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNameHooks, or use NameHookFuncs.
+	// NameHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNameHooks, or use NameHookFuncs.
 	NameHooks interface {
 		LoadName(context.Context, NameRows) error     // once, before the first apply: the rows on disk
 		ApplyName(context.Context, []NameEvent) error // the events of each commit, in revision order, before it
@@ -107,19 +111,21 @@ type (
 	ImportWriter struct {
 		*runtime.Writer[ImportKey, *errpb.Import]
 	}
-	// ImportRow is a row with its Key, its Value and its revision, Rev.
+	// ImportRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ImportRow = runtime.Row[ImportKey, *errpb.Import]
-	// ImportRows yields rows. Check the error of each.
+	// ImportRows yields each ImportRow with an error, which you must check.
 	ImportRows = runtime.Rows[ImportKey, *errpb.Import]
-	// ImportEvent is a change of one row, as Watch and an apply hook receive it.
+	// ImportEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ImportDesc. There, a nil New means the row is gone.
 	ImportEvent = runtime.Event[ImportKey, *errpb.Import]
-	// ImportRev is the revision of one row, for a conditional write.
+	// ImportRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ImportRev = runtime.Rev[ImportKey]
 	// ImportPrefix selects rows by the first parts of their keys; see ImportAll.
 	ImportPrefix = runtime.Prefix[ImportKey]
 	// ImportOption configures the table for a program that uses package runtime directly.
 	ImportOption = runtime.TableOption
-	// ImportHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedImportHooks, or use ImportHookFuncs.
+	// ImportHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedImportHooks, or use ImportHookFuncs.
 	ImportHooks interface {
 		LoadImport(context.Context, ImportRows) error     // once, before the first apply: the rows on disk
 		ApplyImport(context.Context, []ImportEvent) error // the events of each commit, in revision order, before it
@@ -142,19 +148,21 @@ type (
 	GetWriter struct {
 		*runtime.Writer[GetKey, *errpb.Get]
 	}
-	// GetRow is a row with its Key, its Value and its revision, Rev.
+	// GetRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	GetRow = runtime.Row[GetKey, *errpb.Get]
-	// GetRows yields rows. Check the error of each.
+	// GetRows yields each GetRow with an error, which you must check.
 	GetRows = runtime.Rows[GetKey, *errpb.Get]
-	// GetEvent is a change of one row, as Watch and an apply hook receive it.
+	// GetEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with GetDesc. There, a nil New means the row is gone.
 	GetEvent = runtime.Event[GetKey, *errpb.Get]
-	// GetRev is the revision of one row, for a conditional write.
+	// GetRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	GetRev = runtime.Rev[GetKey]
 	// GetPrefix selects rows by the first parts of their keys; see GetAll.
 	GetPrefix = runtime.Prefix[GetKey]
 	// GetOption configures the table for a program that uses package runtime directly.
 	GetOption = runtime.TableOption
-	// GetHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedGetHooks, or use GetHookFuncs.
+	// GetHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedGetHooks, or use GetHookFuncs.
 	GetHooks interface {
 		LoadGet(context.Context, GetRows) error     // once, before the first apply: the rows on disk
 		ApplyGet(context.Context, []GetEvent) error // the events of each commit, in revision order, before it
@@ -166,16 +174,16 @@ type (
 	UnimplementedGetHooks struct{}
 )
 
-// WordDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// WordDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var WordDesc = runtime.DescOf(ParseWordKey, WordKeyOf)
 
-// NameDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// NameDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var NameDesc = runtime.DescOf(ParseNameKey, NameKeyOf)
 
-// ImportDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ImportDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ImportDesc = runtime.DescOf(ParseImportKey, ImportKeyOf)
 
-// GetDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// GetDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var GetDesc = runtime.DescOf(ParseGetKey, GetKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -324,7 +332,7 @@ func NewWordWriter(b runtime.Bucket, opts ...runtime.WriterOption) WordWriter {
 // ParseWord parses one entry of the bucket. It needs no fold.
 func ParseWord(r runtime.RawEntry) (WordEvent, *runtime.Rejection) { return WordDesc.Parse(r) }
 
-// WithWordHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithWordHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithWordHooks(h WordHooks) WordOption {
 	return runtime.HooksOf[WordHookFuncs](h, WordHooks.LoadWord, WordHooks.ApplyWord)
 }
@@ -484,7 +492,7 @@ func NewNameWriter(b runtime.Bucket, opts ...runtime.WriterOption) NameWriter {
 // ParseName parses one entry of the bucket. It needs no fold.
 func ParseName(r runtime.RawEntry) (NameEvent, *runtime.Rejection) { return NameDesc.Parse(r) }
 
-// WithNameHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNameHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithNameHooks(h NameHooks) NameOption {
 	return runtime.HooksOf[NameHookFuncs](h, NameHooks.LoadName, NameHooks.ApplyName)
 }
@@ -649,7 +657,7 @@ func NewImportWriter(b runtime.Bucket, opts ...runtime.WriterOption) ImportWrite
 // ParseImport parses one entry of the bucket. It needs no fold.
 func ParseImport(r runtime.RawEntry) (ImportEvent, *runtime.Rejection) { return ImportDesc.Parse(r) }
 
-// WithImportHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithImportHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithImportHooks(h ImportHooks) ImportOption {
 	return runtime.HooksOf[ImportHookFuncs](h, ImportHooks.LoadImport, ImportHooks.ApplyImport)
 }
@@ -799,7 +807,7 @@ func NewGetWriter(b runtime.Bucket, opts ...runtime.WriterOption) GetWriter {
 // ParseGet parses one entry of the bucket. It needs no fold.
 func ParseGet(r runtime.RawEntry) (GetEvent, *runtime.Rejection) { return GetDesc.Parse(r) }
 
-// WithGetHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithGetHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithGetHooks(h GetHooks) GetOption {
 	return runtime.HooksOf[GetHookFuncs](h, GetHooks.LoadGet, GetHooks.ApplyGet)
 }

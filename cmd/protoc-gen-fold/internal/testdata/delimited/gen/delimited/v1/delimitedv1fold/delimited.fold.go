@@ -26,19 +26,21 @@ type (
 	RunWriter struct {
 		*runtime.Writer[RunKey, *delimitedv1.Run]
 	}
-	// RunRow is a row with its Key, its Value and its revision, Rev.
+	// RunRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RunRow = runtime.Row[RunKey, *delimitedv1.Run]
-	// RunRows yields rows. Check the error of each.
+	// RunRows yields each RunRow with an error, which you must check.
 	RunRows = runtime.Rows[RunKey, *delimitedv1.Run]
-	// RunEvent is a change of one row, as Watch and an apply hook receive it.
+	// RunEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RunDesc. There, a nil New means the row is gone.
 	RunEvent = runtime.Event[RunKey, *delimitedv1.Run]
-	// RunRev is the revision of one row, for a conditional write.
+	// RunRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RunRev = runtime.Rev[RunKey]
 	// RunPrefix selects rows by the first parts of their keys; see RunAll.
 	RunPrefix = runtime.Prefix[RunKey]
 	// RunOption configures the table for a program that uses package runtime directly.
 	RunOption = runtime.TableOption
-	// RunHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRunHooks, or use RunHookFuncs.
+	// RunHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRunHooks, or use RunHookFuncs.
 	RunHooks interface {
 		LoadRun(context.Context, RunRows) error     // once, before the first apply: the rows on disk
 		ApplyRun(context.Context, []RunEvent) error // the events of each commit, in revision order, before it
@@ -50,7 +52,7 @@ type (
 	UnimplementedRunHooks struct{}
 )
 
-// RunDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RunDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RunDesc = runtime.DescOf(ParseRunKey, RunKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -201,7 +203,7 @@ func NewRunWriter(b runtime.Bucket, opts ...runtime.WriterOption) RunWriter {
 // ParseRun parses one entry of the bucket. It needs no fold.
 func ParseRun(r runtime.RawEntry) (RunEvent, *runtime.Rejection) { return RunDesc.Parse(r) }
 
-// WithRunHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRunHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRunHooks(h RunHooks) RunOption {
 	return runtime.HooksOf[RunHookFuncs](h, RunHooks.LoadRun, RunHooks.ApplyRun)
 }

@@ -33,19 +33,21 @@ type (
 	EntryWriter struct {
 		*runtime.Writer[EntryKey, *fillv1.Entry]
 	}
-	// EntryRow is a row with its Key, its Value and its revision, Rev.
+	// EntryRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	EntryRow = runtime.Row[EntryKey, *fillv1.Entry]
-	// EntryRows yields rows. Check the error of each.
+	// EntryRows yields each EntryRow with an error, which you must check.
 	EntryRows = runtime.Rows[EntryKey, *fillv1.Entry]
-	// EntryEvent is a change of one row, as Watch and an apply hook receive it.
+	// EntryEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with EntryDesc. There, a nil New means the row is gone.
 	EntryEvent = runtime.Event[EntryKey, *fillv1.Entry]
-	// EntryRev is the revision of one row, for a conditional write.
+	// EntryRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	EntryRev = runtime.Rev[EntryKey]
 	// EntryPrefix selects rows by the first parts of their keys; see EntryAll.
 	EntryPrefix = runtime.Prefix[EntryKey]
 	// EntryOption configures the table for a program that uses package runtime directly.
 	EntryOption = runtime.TableOption
-	// EntryHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedEntryHooks, or use EntryHookFuncs.
+	// EntryHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedEntryHooks, or use EntryHookFuncs.
 	EntryHooks interface {
 		LoadEntry(context.Context, EntryRows) error     // once, before the first apply: the rows on disk
 		ApplyEntry(context.Context, []EntryEvent) error // the events of each commit, in revision order, before it
@@ -68,19 +70,21 @@ type (
 	OnlyWriter struct {
 		*runtime.Writer[OnlyKey, *fillv1.Only]
 	}
-	// OnlyRow is a row with its Key, its Value and its revision, Rev.
+	// OnlyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	OnlyRow = runtime.Row[OnlyKey, *fillv1.Only]
-	// OnlyRows yields rows. Check the error of each.
+	// OnlyRows yields each OnlyRow with an error, which you must check.
 	OnlyRows = runtime.Rows[OnlyKey, *fillv1.Only]
-	// OnlyEvent is a change of one row, as Watch and an apply hook receive it.
+	// OnlyEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with OnlyDesc. There, a nil New means the row is gone.
 	OnlyEvent = runtime.Event[OnlyKey, *fillv1.Only]
-	// OnlyRev is the revision of one row, for a conditional write.
+	// OnlyRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	OnlyRev = runtime.Rev[OnlyKey]
 	// OnlyPrefix selects rows by the first parts of their keys; see OnlyAll.
 	OnlyPrefix = runtime.Prefix[OnlyKey]
 	// OnlyOption configures the table for a program that uses package runtime directly.
 	OnlyOption = runtime.TableOption
-	// OnlyHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs.
+	// OnlyHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs.
 	OnlyHooks interface {
 		LoadOnly(context.Context, OnlyRows) error     // once, before the first apply: the rows on disk
 		ApplyOnly(context.Context, []OnlyEvent) error // the events of each commit, in revision order, before it
@@ -92,13 +96,13 @@ type (
 	UnimplementedOnlyHooks struct{}
 )
 
-// EntryDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// EntryDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var EntryDesc = runtime.FillDescOf(ParseEntryKey, EntryKeyOf, func(m *fillv1.Entry, k EntryKey) error {
 	return runtime.FillKey(m).Set(k.Name, 1).Set(k.State, 2).Set(k.SpecDigest, 3, 1).Set(k.SpecPort, 3, 2).
 		Set(k.Live, 4).Set(k.Opt, 5).End()
 })
 
-// OnlyDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// OnlyDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var OnlyDesc = runtime.DescOf(ParseOnlyKey, OnlyKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -257,7 +261,7 @@ func NewEntryWriter(b runtime.Bucket, opts ...runtime.WriterOption) EntryWriter 
 // ParseEntry parses one entry of the bucket. It needs no fold.
 func ParseEntry(r runtime.RawEntry) (EntryEvent, *runtime.Rejection) { return EntryDesc.Parse(r) }
 
-// WithEntryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithEntryHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithEntryHooks(h EntryHooks) EntryOption {
 	return runtime.HooksOf[EntryHookFuncs](h, EntryHooks.LoadEntry, EntryHooks.ApplyEntry)
 }
@@ -404,7 +408,7 @@ func NewOnlyWriter(b runtime.Bucket, opts ...runtime.WriterOption) OnlyWriter {
 // ParseOnly parses one entry of the bucket. It needs no fold.
 func ParseOnly(r runtime.RawEntry) (OnlyEvent, *runtime.Rejection) { return OnlyDesc.Parse(r) }
 
-// WithOnlyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOnlyHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithOnlyHooks(h OnlyHooks) OnlyOption {
 	return runtime.HooksOf[OnlyHookFuncs](h, OnlyHooks.LoadOnly, OnlyHooks.ApplyOnly)
 }

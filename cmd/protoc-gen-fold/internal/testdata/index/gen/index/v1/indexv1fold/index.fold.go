@@ -29,19 +29,21 @@ type (
 	ItemWriter struct {
 		*runtime.Writer[ItemKey, *indexv1.Item]
 	}
-	// ItemRow is a row with its Key, its Value and its revision, Rev.
+	// ItemRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ItemRow = runtime.Row[ItemKey, *indexv1.Item]
-	// ItemRows yields rows. Check the error of each.
+	// ItemRows yields each ItemRow with an error, which you must check.
 	ItemRows = runtime.Rows[ItemKey, *indexv1.Item]
-	// ItemEvent is a change of one row, as Watch and an apply hook receive it.
+	// ItemEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ItemDesc. There, a nil New means the row is gone.
 	ItemEvent = runtime.Event[ItemKey, *indexv1.Item]
-	// ItemRev is the revision of one row, for a conditional write.
+	// ItemRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ItemRev = runtime.Rev[ItemKey]
 	// ItemPrefix selects rows by the first parts of their keys; see ItemAll.
 	ItemPrefix = runtime.Prefix[ItemKey]
 	// ItemOption configures the table for a program that uses package runtime directly.
 	ItemOption = runtime.TableOption
-	// ItemHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedItemHooks, or use ItemHookFuncs.
+	// ItemHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
 		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
 		ApplyItem(context.Context, []ItemEvent) error // the events of each commit, in revision order, before it
@@ -68,19 +70,21 @@ type (
 	UnorderedWriter struct {
 		*runtime.KeyedWriter[UnorderedKey, *indexv1.Unordered]
 	}
-	// UnorderedRow is a row with its Key, its Value and its revision, Rev.
+	// UnorderedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	UnorderedRow = runtime.Row[UnorderedKey, *indexv1.Unordered]
-	// UnorderedRows yields rows. Check the error of each.
+	// UnorderedRows yields each UnorderedRow with an error, which you must check.
 	UnorderedRows = runtime.Rows[UnorderedKey, *indexv1.Unordered]
-	// UnorderedEvent is a change of one row, as Watch and an apply hook receive it.
+	// UnorderedEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with UnorderedDesc. There, a nil New means the row is gone.
 	UnorderedEvent = runtime.Event[UnorderedKey, *indexv1.Unordered]
-	// UnorderedRev is the revision of one row, for a conditional write.
+	// UnorderedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	UnorderedRev = runtime.Rev[UnorderedKey]
 	// UnorderedPrefix selects rows by the first parts of their keys; see UnorderedAll.
 	UnorderedPrefix = runtime.Prefix[UnorderedKey]
 	// UnorderedOption configures the table for a program that uses package runtime directly.
 	UnorderedOption = runtime.TableOption
-	// UnorderedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedUnorderedHooks, or use UnorderedHookFuncs.
+	// UnorderedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedUnorderedHooks, or use UnorderedHookFuncs.
 	UnorderedHooks interface {
 		LoadUnordered(context.Context, UnorderedRows) error     // once, before the first apply: the rows on disk
 		ApplyUnordered(context.Context, []UnorderedEvent) error // the events of each commit, in revision order, before it
@@ -92,10 +96,10 @@ type (
 	UnimplementedUnorderedHooks struct{}
 )
 
-// ItemDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ItemDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ItemDesc = runtime.DescOf(ParseItemKey, ItemKeyOf)
 
-// UnorderedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// UnorderedDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var UnorderedDesc = runtime.NewDesc(runtime.DescConfig[UnorderedKey, *indexv1.Unordered]{
 	ParseKey: ParseUnorderedKey,
 	Bound: func(m *indexv1.Unordered, k UnorderedKey) (UnorderedKey, error) {
@@ -378,7 +382,7 @@ func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
 // ParseItem parses one entry of the bucket. It needs no fold.
 func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
 
-// WithItemHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithItemHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithItemHooks(h ItemHooks) ItemOption {
 	return runtime.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }
@@ -579,7 +583,7 @@ func ParseUnordered(r runtime.RawEntry) (UnorderedEvent, *runtime.Rejection) {
 	return UnorderedDesc.Parse(r)
 }
 
-// WithUnorderedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithUnorderedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithUnorderedHooks(h UnorderedHooks) UnorderedOption {
 	return runtime.HooksOf[UnorderedHookFuncs](h, UnorderedHooks.LoadUnordered, UnorderedHooks.ApplyUnordered)
 }

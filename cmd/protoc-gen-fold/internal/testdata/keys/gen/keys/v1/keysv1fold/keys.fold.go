@@ -33,19 +33,21 @@ type (
 	PlainWriter struct {
 		*runtime.Writer[PlainKey, *keysv1.Plain]
 	}
-	// PlainRow is a row with its Key, its Value and its revision, Rev.
+	// PlainRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	PlainRow = runtime.Row[PlainKey, *keysv1.Plain]
-	// PlainRows yields rows. Check the error of each.
+	// PlainRows yields each PlainRow with an error, which you must check.
 	PlainRows = runtime.Rows[PlainKey, *keysv1.Plain]
-	// PlainEvent is a change of one row, as Watch and an apply hook receive it.
+	// PlainEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with PlainDesc. There, a nil New means the row is gone.
 	PlainEvent = runtime.Event[PlainKey, *keysv1.Plain]
-	// PlainRev is the revision of one row, for a conditional write.
+	// PlainRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	PlainRev = runtime.Rev[PlainKey]
 	// PlainPrefix selects rows by the first parts of their keys; see PlainAll.
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
 		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
@@ -72,19 +74,21 @@ type (
 	MomentWriter struct {
 		*runtime.Writer[MomentKey, *keysv1.Moment]
 	}
-	// MomentRow is a row with its Key, its Value and its revision, Rev.
+	// MomentRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	MomentRow = runtime.Row[MomentKey, *keysv1.Moment]
-	// MomentRows yields rows. Check the error of each.
+	// MomentRows yields each MomentRow with an error, which you must check.
 	MomentRows = runtime.Rows[MomentKey, *keysv1.Moment]
-	// MomentEvent is a change of one row, as Watch and an apply hook receive it.
+	// MomentEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with MomentDesc. There, a nil New means the row is gone.
 	MomentEvent = runtime.Event[MomentKey, *keysv1.Moment]
-	// MomentRev is the revision of one row, for a conditional write.
+	// MomentRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	MomentRev = runtime.Rev[MomentKey]
 	// MomentPrefix selects rows by the first parts of their keys; see MomentAll.
 	MomentPrefix = runtime.Prefix[MomentKey]
 	// MomentOption configures the table for a program that uses package runtime directly.
 	MomentOption = runtime.TableOption
-	// MomentHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedMomentHooks, or use MomentHookFuncs.
+	// MomentHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedMomentHooks, or use MomentHookFuncs.
 	MomentHooks interface {
 		LoadMoment(context.Context, MomentRows) error     // once, before the first apply: the rows on disk
 		ApplyMoment(context.Context, []MomentEvent) error // the events of each commit, in revision order, before it
@@ -113,19 +117,21 @@ type (
 	FilledWriter struct {
 		*runtime.Writer[FilledKey, *keysv1.Filled]
 	}
-	// FilledRow is a row with its Key, its Value and its revision, Rev.
+	// FilledRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	FilledRow = runtime.Row[FilledKey, *keysv1.Filled]
-	// FilledRows yields rows. Check the error of each.
+	// FilledRows yields each FilledRow with an error, which you must check.
 	FilledRows = runtime.Rows[FilledKey, *keysv1.Filled]
-	// FilledEvent is a change of one row, as Watch and an apply hook receive it.
+	// FilledEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with FilledDesc. There, a nil New means the row is gone.
 	FilledEvent = runtime.Event[FilledKey, *keysv1.Filled]
-	// FilledRev is the revision of one row, for a conditional write.
+	// FilledRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	FilledRev = runtime.Rev[FilledKey]
 	// FilledPrefix selects rows by the first parts of their keys; see FilledAll.
 	FilledPrefix = runtime.Prefix[FilledKey]
 	// FilledOption configures the table for a program that uses package runtime directly.
 	FilledOption = runtime.TableOption
-	// FilledHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedFilledHooks, or use FilledHookFuncs.
+	// FilledHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFilledHooks, or use FilledHookFuncs.
 	FilledHooks interface {
 		LoadFilled(context.Context, FilledRows) error     // once, before the first apply: the rows on disk
 		ApplyFilled(context.Context, []FilledEvent) error // the events of each commit, in revision order, before it
@@ -154,19 +160,21 @@ type (
 	LeaseWriter struct {
 		*runtime.KeyedWriter[LeaseKey, *keysv1.Lease]
 	}
-	// LeaseRow is a row with its Key, its Value and its revision, Rev.
+	// LeaseRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	LeaseRow = runtime.Row[LeaseKey, *keysv1.Lease]
-	// LeaseRows yields rows. Check the error of each.
+	// LeaseRows yields each LeaseRow with an error, which you must check.
 	LeaseRows = runtime.Rows[LeaseKey, *keysv1.Lease]
-	// LeaseEvent is a change of one row, as Watch and an apply hook receive it.
+	// LeaseEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with LeaseDesc. There, a nil New means the row is gone.
 	LeaseEvent = runtime.Event[LeaseKey, *keysv1.Lease]
-	// LeaseRev is the revision of one row, for a conditional write.
+	// LeaseRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	LeaseRev = runtime.Rev[LeaseKey]
 	// LeasePrefix selects rows by the first parts of their keys; see LeaseAll.
 	LeasePrefix = runtime.Prefix[LeaseKey]
 	// LeaseOption configures the table for a program that uses package runtime directly.
 	LeaseOption = runtime.TableOption
-	// LeaseHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
+	// LeaseHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
 	LeaseHooks interface {
 		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows on disk
 		ApplyLease(context.Context, []LeaseEvent) error // the events of each commit, in revision order, before it
@@ -198,19 +206,21 @@ type (
 	BlobWriter struct {
 		*runtime.KeyedWriter[BlobKey, *keysv1.Blob]
 	}
-	// BlobRow is a row with its Key, its Value and its revision, Rev.
+	// BlobRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	BlobRow = runtime.Row[BlobKey, *keysv1.Blob]
-	// BlobRows yields rows. Check the error of each.
+	// BlobRows yields each BlobRow with an error, which you must check.
 	BlobRows = runtime.Rows[BlobKey, *keysv1.Blob]
-	// BlobEvent is a change of one row, as Watch and an apply hook receive it.
+	// BlobEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with BlobDesc. There, a nil New means the row is gone.
 	BlobEvent = runtime.Event[BlobKey, *keysv1.Blob]
-	// BlobRev is the revision of one row, for a conditional write.
+	// BlobRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	BlobRev = runtime.Rev[BlobKey]
 	// BlobPrefix selects rows by the first parts of their keys; see BlobAll.
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
 		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it
@@ -237,19 +247,21 @@ type (
 	MixedWriter struct {
 		*runtime.KeyedWriter[MixedKey, *keysv1.Mixed]
 	}
-	// MixedRow is a row with its Key, its Value and its revision, Rev.
+	// MixedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	MixedRow = runtime.Row[MixedKey, *keysv1.Mixed]
-	// MixedRows yields rows. Check the error of each.
+	// MixedRows yields each MixedRow with an error, which you must check.
 	MixedRows = runtime.Rows[MixedKey, *keysv1.Mixed]
-	// MixedEvent is a change of one row, as Watch and an apply hook receive it.
+	// MixedEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with MixedDesc. There, a nil New means the row is gone.
 	MixedEvent = runtime.Event[MixedKey, *keysv1.Mixed]
-	// MixedRev is the revision of one row, for a conditional write.
+	// MixedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	MixedRev = runtime.Rev[MixedKey]
 	// MixedPrefix selects rows by the first parts of their keys; see MixedAll.
 	MixedPrefix = runtime.Prefix[MixedKey]
 	// MixedOption configures the table for a program that uses package runtime directly.
 	MixedOption = runtime.TableOption
-	// MixedHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedMixedHooks, or use MixedHookFuncs.
+	// MixedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedMixedHooks, or use MixedHookFuncs.
 	MixedHooks interface {
 		LoadMixed(context.Context, MixedRows) error     // once, before the first apply: the rows on disk
 		ApplyMixed(context.Context, []MixedEvent) error // the events of each commit, in revision order, before it
@@ -261,19 +273,19 @@ type (
 	UnimplementedMixedHooks struct{}
 )
 
-// PlainDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// PlainDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var PlainDesc = runtime.DescOf(ParsePlainKey, PlainKeyOf)
 
-// MomentDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// MomentDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var MomentDesc = runtime.DescOf(ParseMomentKey, MomentKeyOf)
 
-// FilledDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// FilledDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var FilledDesc = runtime.FillDescOf(ParseFilledKey, FilledKeyOf, func(m *keysv1.Filled, k FilledKey) error {
 	return runtime.FillKey(m).Set(k.ID, 1).Set(k.Raw, 2).Set(k.At, 3).Set(k.Took, 4).Set(k.Name, 5).Set(k.N, 6).
 		End()
 })
 
-// LeaseDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// LeaseDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var LeaseDesc = runtime.NewDesc(runtime.DescConfig[LeaseKey, *keysv1.Lease]{
 	ParseKey: ParseLeaseKey,
 	Bound: func(m *keysv1.Lease, k LeaseKey) (LeaseKey, error) {
@@ -283,12 +295,12 @@ var LeaseDesc = runtime.NewDesc(runtime.DescConfig[LeaseKey, *keysv1.Lease]{
 	},
 })
 
-// BlobDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// BlobDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var BlobDesc = runtime.NewDesc(runtime.DescConfig[BlobKey, *keysv1.Blob]{
 	ParseKey: ParseBlobKey,
 })
 
-// MixedDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// MixedDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var MixedDesc = runtime.NewDesc(runtime.DescConfig[MixedKey, *keysv1.Mixed]{
 	ParseKey: ParseMixedKey,
 	Bound: func(m *keysv1.Mixed, k MixedKey) (MixedKey, error) {
@@ -450,7 +462,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 // ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
-// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithPlainHooks(h PlainHooks) PlainOption {
 	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
@@ -617,7 +629,7 @@ func NewMomentWriter(b runtime.Bucket, opts ...runtime.WriterOption) MomentWrite
 // ParseMoment parses one entry of the bucket. It needs no fold.
 func ParseMoment(r runtime.RawEntry) (MomentEvent, *runtime.Rejection) { return MomentDesc.Parse(r) }
 
-// WithMomentHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithMomentHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithMomentHooks(h MomentHooks) MomentOption {
 	return runtime.HooksOf[MomentHookFuncs](h, MomentHooks.LoadMoment, MomentHooks.ApplyMoment)
 }
@@ -790,7 +802,7 @@ func NewFilledWriter(b runtime.Bucket, opts ...runtime.WriterOption) FilledWrite
 // ParseFilled parses one entry of the bucket. It needs no fold.
 func ParseFilled(r runtime.RawEntry) (FilledEvent, *runtime.Rejection) { return FilledDesc.Parse(r) }
 
-// WithFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFilledHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithFilledHooks(h FilledHooks) FilledOption {
 	return runtime.HooksOf[FilledHookFuncs](h, FilledHooks.LoadFilled, FilledHooks.ApplyFilled)
 }
@@ -961,7 +973,7 @@ func NewLeaseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeaseWriter 
 // ParseLease parses one entry of the bucket. It needs no fold.
 func ParseLease(r runtime.RawEntry) (LeaseEvent, *runtime.Rejection) { return LeaseDesc.Parse(r) }
 
-// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithLeaseHooks(h LeaseHooks) LeaseOption {
 	return runtime.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
 }
@@ -1131,7 +1143,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 // ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
-// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithBlobHooks(h BlobHooks) BlobOption {
 	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
@@ -1285,7 +1297,7 @@ func NewMixedWriter(b runtime.Bucket, opts ...runtime.WriterOption) MixedWriter 
 // ParseMixed parses one entry of the bucket. It needs no fold.
 func ParseMixed(r runtime.RawEntry) (MixedEvent, *runtime.Rejection) { return MixedDesc.Parse(r) }
 
-// WithMixedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithMixedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithMixedHooks(h MixedHooks) MixedOption {
 	return runtime.HooksOf[MixedHookFuncs](h, MixedHooks.LoadMixed, MixedHooks.ApplyMixed)
 }

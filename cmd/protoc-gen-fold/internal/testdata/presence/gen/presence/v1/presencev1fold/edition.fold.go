@@ -29,19 +29,21 @@ type (
 	EditionWriter struct {
 		*runtime.Writer[EditionKey, *presencev1.Edition]
 	}
-	// EditionRow is a row with its Key, its Value and its revision, Rev.
+	// EditionRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	EditionRow = runtime.Row[EditionKey, *presencev1.Edition]
-	// EditionRows yields rows. Check the error of each.
+	// EditionRows yields each EditionRow with an error, which you must check.
 	EditionRows = runtime.Rows[EditionKey, *presencev1.Edition]
-	// EditionEvent is a change of one row, as Watch and an apply hook receive it.
+	// EditionEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with EditionDesc. There, a nil New means the row is gone.
 	EditionEvent = runtime.Event[EditionKey, *presencev1.Edition]
-	// EditionRev is the revision of one row, for a conditional write.
+	// EditionRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	EditionRev = runtime.Rev[EditionKey]
 	// EditionPrefix selects rows by the first parts of their keys; see EditionAll.
 	EditionPrefix = runtime.Prefix[EditionKey]
 	// EditionOption configures the table for a program that uses package runtime directly.
 	EditionOption = runtime.TableOption
-	// EditionHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedEditionHooks, or use EditionHookFuncs.
+	// EditionHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedEditionHooks, or use EditionHookFuncs.
 	EditionHooks interface {
 		LoadEdition(context.Context, EditionRows) error     // once, before the first apply: the rows on disk
 		ApplyEdition(context.Context, []EditionEvent) error // the events of each commit, in revision order, before it
@@ -53,7 +55,7 @@ type (
 	UnimplementedEditionHooks struct{}
 )
 
-// EditionDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// EditionDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var EditionDesc = runtime.DescOf(ParseEditionKey, EditionKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -196,7 +198,7 @@ func NewEditionWriter(b runtime.Bucket, opts ...runtime.WriterOption) EditionWri
 // ParseEdition parses one entry of the bucket. It needs no fold.
 func ParseEdition(r runtime.RawEntry) (EditionEvent, *runtime.Rejection) { return EditionDesc.Parse(r) }
 
-// WithEditionHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithEditionHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithEditionHooks(h EditionHooks) EditionOption {
 	return runtime.HooksOf[EditionHookFuncs](h, EditionHooks.LoadEdition, EditionHooks.ApplyEdition)
 }

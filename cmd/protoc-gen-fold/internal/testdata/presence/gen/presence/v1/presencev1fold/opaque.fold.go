@@ -29,19 +29,21 @@ type (
 	OpaqueWriter struct {
 		*runtime.Writer[OpaqueKey, *presencev1.Opaque]
 	}
-	// OpaqueRow is a row with its Key, its Value and its revision, Rev.
+	// OpaqueRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	OpaqueRow = runtime.Row[OpaqueKey, *presencev1.Opaque]
-	// OpaqueRows yields rows. Check the error of each.
+	// OpaqueRows yields each OpaqueRow with an error, which you must check.
 	OpaqueRows = runtime.Rows[OpaqueKey, *presencev1.Opaque]
-	// OpaqueEvent is a change of one row, as Watch and an apply hook receive it.
+	// OpaqueEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with OpaqueDesc. There, a nil New means the row is gone.
 	OpaqueEvent = runtime.Event[OpaqueKey, *presencev1.Opaque]
-	// OpaqueRev is the revision of one row, for a conditional write.
+	// OpaqueRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	OpaqueRev = runtime.Rev[OpaqueKey]
 	// OpaquePrefix selects rows by the first parts of their keys; see OpaqueAll.
 	OpaquePrefix = runtime.Prefix[OpaqueKey]
 	// OpaqueOption configures the table for a program that uses package runtime directly.
 	OpaqueOption = runtime.TableOption
-	// OpaqueHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs.
+	// OpaqueHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs.
 	OpaqueHooks interface {
 		LoadOpaque(context.Context, OpaqueRows) error     // once, before the first apply: the rows on disk
 		ApplyOpaque(context.Context, []OpaqueEvent) error // the events of each commit, in revision order, before it
@@ -53,7 +55,7 @@ type (
 	UnimplementedOpaqueHooks struct{}
 )
 
-// OpaqueDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// OpaqueDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var OpaqueDesc = runtime.FillDescOf(ParseOpaqueKey, OpaqueKeyOf, func(m *presencev1.Opaque, k OpaqueKey) error {
 	return runtime.FillKey(m).Set(k.Name, 1).Set(k.InnerID, 2, 1).End()
 })
@@ -185,7 +187,7 @@ func NewOpaqueWriter(b runtime.Bucket, opts ...runtime.WriterOption) OpaqueWrite
 // ParseOpaque parses one entry of the bucket. It needs no fold.
 func ParseOpaque(r runtime.RawEntry) (OpaqueEvent, *runtime.Rejection) { return OpaqueDesc.Parse(r) }
 
-// WithOpaqueHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOpaqueHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithOpaqueHooks(h OpaqueHooks) OpaqueOption {
 	return runtime.HooksOf[OpaqueHookFuncs](h, OpaqueHooks.LoadOpaque, OpaqueHooks.ApplyOpaque)
 }

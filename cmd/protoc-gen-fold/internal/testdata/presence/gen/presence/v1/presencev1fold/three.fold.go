@@ -26,19 +26,21 @@ type (
 	ThreeWriter struct {
 		*runtime.Writer[ThreeKey, *presencev1.Three]
 	}
-	// ThreeRow is a row with its Key, its Value and its revision, Rev.
+	// ThreeRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ThreeRow = runtime.Row[ThreeKey, *presencev1.Three]
-	// ThreeRows yields rows. Check the error of each.
+	// ThreeRows yields each ThreeRow with an error, which you must check.
 	ThreeRows = runtime.Rows[ThreeKey, *presencev1.Three]
-	// ThreeEvent is a change of one row, as Watch and an apply hook receive it.
+	// ThreeEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ThreeDesc. There, a nil New means the row is gone.
 	ThreeEvent = runtime.Event[ThreeKey, *presencev1.Three]
-	// ThreeRev is the revision of one row, for a conditional write.
+	// ThreeRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ThreeRev = runtime.Rev[ThreeKey]
 	// ThreePrefix selects rows by the first parts of their keys; see ThreeAll.
 	ThreePrefix = runtime.Prefix[ThreeKey]
 	// ThreeOption configures the table for a program that uses package runtime directly.
 	ThreeOption = runtime.TableOption
-	// ThreeHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedThreeHooks, or use ThreeHookFuncs.
+	// ThreeHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedThreeHooks, or use ThreeHookFuncs.
 	ThreeHooks interface {
 		LoadThree(context.Context, ThreeRows) error     // once, before the first apply: the rows on disk
 		ApplyThree(context.Context, []ThreeEvent) error // the events of each commit, in revision order, before it
@@ -50,7 +52,7 @@ type (
 	UnimplementedThreeHooks struct{}
 )
 
-// ThreeDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ThreeDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ThreeDesc = runtime.DescOf(ParseThreeKey, ThreeKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -180,7 +182,7 @@ func NewThreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) ThreeWriter 
 // ParseThree parses one entry of the bucket. It needs no fold.
 func ParseThree(r runtime.RawEntry) (ThreeEvent, *runtime.Rejection) { return ThreeDesc.Parse(r) }
 
-// WithThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithThreeHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithThreeHooks(h ThreeHooks) ThreeOption {
 	return runtime.HooksOf[ThreeHookFuncs](h, ThreeHooks.LoadThree, ThreeHooks.ApplyThree)
 }

@@ -30,19 +30,21 @@ type (
 	TwoWriter struct {
 		*runtime.Writer[TwoKey, *presencev1.Two]
 	}
-	// TwoRow is a row with its Key, its Value and its revision, Rev.
+	// TwoRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	TwoRow = runtime.Row[TwoKey, *presencev1.Two]
-	// TwoRows yields rows. Check the error of each.
+	// TwoRows yields each TwoRow with an error, which you must check.
 	TwoRows = runtime.Rows[TwoKey, *presencev1.Two]
-	// TwoEvent is a change of one row, as Watch and an apply hook receive it.
+	// TwoEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with TwoDesc. There, a nil New means the row is gone.
 	TwoEvent = runtime.Event[TwoKey, *presencev1.Two]
-	// TwoRev is the revision of one row, for a conditional write.
+	// TwoRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	TwoRev = runtime.Rev[TwoKey]
 	// TwoPrefix selects rows by the first parts of their keys; see TwoAll.
 	TwoPrefix = runtime.Prefix[TwoKey]
 	// TwoOption configures the table for a program that uses package runtime directly.
 	TwoOption = runtime.TableOption
-	// TwoHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTwoHooks, or use TwoHookFuncs.
+	// TwoHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTwoHooks, or use TwoHookFuncs.
 	TwoHooks interface {
 		LoadTwo(context.Context, TwoRows) error     // once, before the first apply: the rows on disk
 		ApplyTwo(context.Context, []TwoEvent) error // the events of each commit, in revision order, before it
@@ -54,7 +56,7 @@ type (
 	UnimplementedTwoHooks struct{}
 )
 
-// TwoDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// TwoDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var TwoDesc = runtime.DescOf(ParseTwoKey, TwoKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -191,7 +193,7 @@ func NewTwoWriter(b runtime.Bucket, opts ...runtime.WriterOption) TwoWriter {
 // ParseTwo parses one entry of the bucket. It needs no fold.
 func ParseTwo(r runtime.RawEntry) (TwoEvent, *runtime.Rejection) { return TwoDesc.Parse(r) }
 
-// WithTwoHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTwoHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithTwoHooks(h TwoHooks) TwoOption {
 	return runtime.HooksOf[TwoHookFuncs](h, TwoHooks.LoadTwo, TwoHooks.ApplyTwo)
 }

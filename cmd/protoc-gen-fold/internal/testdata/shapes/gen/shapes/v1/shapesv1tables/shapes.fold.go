@@ -26,19 +26,21 @@ type (
 	SettingsWriter struct {
 		*runtime.Writer[SettingsKey, *shapesv1.Settings]
 	}
-	// SettingsRow is a row with its Key, its Value and its revision, Rev.
+	// SettingsRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	SettingsRow = runtime.Row[SettingsKey, *shapesv1.Settings]
-	// SettingsRows yields rows. Check the error of each.
+	// SettingsRows yields each SettingsRow with an error, which you must check.
 	SettingsRows = runtime.Rows[SettingsKey, *shapesv1.Settings]
-	// SettingsEvent is a change of one row, as Watch and an apply hook receive it.
+	// SettingsEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with SettingsDesc. There, a nil New means the row is gone.
 	SettingsEvent = runtime.Event[SettingsKey, *shapesv1.Settings]
-	// SettingsRev is the revision of one row, for a conditional write.
+	// SettingsRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	SettingsRev = runtime.Rev[SettingsKey]
 	// SettingsPrefix selects rows by the first parts of their keys; see SettingsAll.
 	SettingsPrefix = runtime.Prefix[SettingsKey]
 	// SettingsOption configures the table for a program that uses package runtime directly.
 	SettingsOption = runtime.TableOption
-	// SettingsHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
+	// SettingsHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
 	SettingsHooks interface {
 		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows on disk
 		ApplySettings(context.Context, []SettingsEvent) error // the events of each commit, in revision order, before it
@@ -61,19 +63,21 @@ type (
 	BlobWriter struct {
 		*runtime.Writer[BlobKey, *shapesv1.Blob]
 	}
-	// BlobRow is a row with its Key, its Value and its revision, Rev.
+	// BlobRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	BlobRow = runtime.Row[BlobKey, *shapesv1.Blob]
-	// BlobRows yields rows. Check the error of each.
+	// BlobRows yields each BlobRow with an error, which you must check.
 	BlobRows = runtime.Rows[BlobKey, *shapesv1.Blob]
-	// BlobEvent is a change of one row, as Watch and an apply hook receive it.
+	// BlobEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with BlobDesc. There, a nil New means the row is gone.
 	BlobEvent = runtime.Event[BlobKey, *shapesv1.Blob]
-	// BlobRev is the revision of one row, for a conditional write.
+	// BlobRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	BlobRev = runtime.Rev[BlobKey]
 	// BlobPrefix selects rows by the first parts of their keys; see BlobAll.
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
 		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it
@@ -96,19 +100,21 @@ type (
 	TreeWriter struct {
 		*runtime.Writer[TreeKey, *shapesv1.Tree]
 	}
-	// TreeRow is a row with its Key, its Value and its revision, Rev.
+	// TreeRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	TreeRow = runtime.Row[TreeKey, *shapesv1.Tree]
-	// TreeRows yields rows. Check the error of each.
+	// TreeRows yields each TreeRow with an error, which you must check.
 	TreeRows = runtime.Rows[TreeKey, *shapesv1.Tree]
-	// TreeEvent is a change of one row, as Watch and an apply hook receive it.
+	// TreeEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with TreeDesc. There, a nil New means the row is gone.
 	TreeEvent = runtime.Event[TreeKey, *shapesv1.Tree]
-	// TreeRev is the revision of one row, for a conditional write.
+	// TreeRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	TreeRev = runtime.Rev[TreeKey]
 	// TreePrefix selects rows by the first parts of their keys; see TreeAll.
 	TreePrefix = runtime.Prefix[TreeKey]
 	// TreeOption configures the table for a program that uses package runtime directly.
 	TreeOption = runtime.TableOption
-	// TreeHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTreeHooks, or use TreeHookFuncs.
+	// TreeHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTreeHooks, or use TreeHookFuncs.
 	TreeHooks interface {
 		LoadTree(context.Context, TreeRows) error     // once, before the first apply: the rows on disk
 		ApplyTree(context.Context, []TreeEvent) error // the events of each commit, in revision order, before it
@@ -131,19 +137,21 @@ type (
 	MetaWriter struct {
 		*runtime.Writer[MetaKey, *shapesv1.Meta]
 	}
-	// MetaRow is a row with its Key, its Value and its revision, Rev.
+	// MetaRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	MetaRow = runtime.Row[MetaKey, *shapesv1.Meta]
-	// MetaRows yields rows. Check the error of each.
+	// MetaRows yields each MetaRow with an error, which you must check.
 	MetaRows = runtime.Rows[MetaKey, *shapesv1.Meta]
-	// MetaEvent is a change of one row, as Watch and an apply hook receive it.
+	// MetaEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with MetaDesc. There, a nil New means the row is gone.
 	MetaEvent = runtime.Event[MetaKey, *shapesv1.Meta]
-	// MetaRev is the revision of one row, for a conditional write.
+	// MetaRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	MetaRev = runtime.Rev[MetaKey]
 	// MetaPrefix selects rows by the first parts of their keys; see MetaAll.
 	MetaPrefix = runtime.Prefix[MetaKey]
 	// MetaOption configures the table for a program that uses package runtime directly.
 	MetaOption = runtime.TableOption
-	// MetaHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedMetaHooks, or use MetaHookFuncs.
+	// MetaHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedMetaHooks, or use MetaHookFuncs.
 	MetaHooks interface {
 		LoadMeta(context.Context, MetaRows) error     // once, before the first apply: the rows on disk
 		ApplyMeta(context.Context, []MetaEvent) error // the events of each commit, in revision order, before it
@@ -170,19 +178,21 @@ type (
 	LeafWriter struct {
 		*runtime.Writer[LeafKey, *shapesv1.Leaf]
 	}
-	// LeafRow is a row with its Key, its Value and its revision, Rev.
+	// LeafRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	LeafRow = runtime.Row[LeafKey, *shapesv1.Leaf]
-	// LeafRows yields rows. Check the error of each.
+	// LeafRows yields each LeafRow with an error, which you must check.
 	LeafRows = runtime.Rows[LeafKey, *shapesv1.Leaf]
-	// LeafEvent is a change of one row, as Watch and an apply hook receive it.
+	// LeafEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with LeafDesc. There, a nil New means the row is gone.
 	LeafEvent = runtime.Event[LeafKey, *shapesv1.Leaf]
-	// LeafRev is the revision of one row, for a conditional write.
+	// LeafRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	LeafRev = runtime.Rev[LeafKey]
 	// LeafPrefix selects rows by the first parts of their keys; see LeafAll.
 	LeafPrefix = runtime.Prefix[LeafKey]
 	// LeafOption configures the table for a program that uses package runtime directly.
 	LeafOption = runtime.TableOption
-	// LeafHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedLeafHooks, or use LeafHookFuncs.
+	// LeafHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLeafHooks, or use LeafHookFuncs.
 	LeafHooks interface {
 		LoadLeaf(context.Context, LeafRows) error     // once, before the first apply: the rows on disk
 		ApplyLeaf(context.Context, []LeafEvent) error // the events of each commit, in revision order, before it
@@ -194,19 +204,19 @@ type (
 	UnimplementedLeafHooks struct{}
 )
 
-// SettingsDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// SettingsDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var SettingsDesc = runtime.DescOf(ParseSettingsKey, SettingsKeyOf)
 
-// BlobDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// BlobDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var BlobDesc = runtime.DescOf(ParseBlobKey, BlobKeyOf)
 
-// TreeDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// TreeDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var TreeDesc = runtime.DescOf(ParseTreeKey, TreeKeyOf)
 
-// MetaDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// MetaDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var MetaDesc = runtime.DescOf(ParseMetaKey, MetaKeyOf)
 
-// LeafDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// LeafDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var LeafDesc = runtime.DescOf(ParseLeafKey, LeafKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -336,7 +346,7 @@ func ParseSettings(r runtime.RawEntry) (SettingsEvent, *runtime.Rejection) {
 	return SettingsDesc.Parse(r)
 }
 
-// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithSettingsHooks(h SettingsHooks) SettingsOption {
 	return runtime.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
 }
@@ -486,7 +496,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 // ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
-// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithBlobHooks(h BlobHooks) BlobOption {
 	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
@@ -633,7 +643,7 @@ func NewTreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) TreeWriter {
 // ParseTree parses one entry of the bucket. It needs no fold.
 func ParseTree(r runtime.RawEntry) (TreeEvent, *runtime.Rejection) { return TreeDesc.Parse(r) }
 
-// WithTreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTreeHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithTreeHooks(h TreeHooks) TreeOption {
 	return runtime.HooksOf[TreeHookFuncs](h, TreeHooks.LoadTree, TreeHooks.ApplyTree)
 }
@@ -788,7 +798,7 @@ func NewMetaWriter(b runtime.Bucket, opts ...runtime.WriterOption) MetaWriter {
 // ParseMeta parses one entry of the bucket. It needs no fold.
 func ParseMeta(r runtime.RawEntry) (MetaEvent, *runtime.Rejection) { return MetaDesc.Parse(r) }
 
-// WithMetaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithMetaHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithMetaHooks(h MetaHooks) MetaOption {
 	return runtime.HooksOf[MetaHookFuncs](h, MetaHooks.LoadMeta, MetaHooks.ApplyMeta)
 }
@@ -945,7 +955,7 @@ func NewLeafWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeafWriter {
 // ParseLeaf parses one entry of the bucket. It needs no fold.
 func ParseLeaf(r runtime.RawEntry) (LeafEvent, *runtime.Rejection) { return LeafDesc.Parse(r) }
 
-// WithLeafHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLeafHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithLeafHooks(h LeafHooks) LeafOption {
 	return runtime.HooksOf[LeafHookFuncs](h, LeafHooks.LoadLeaf, LeafHooks.ApplyLeaf)
 }

@@ -24,19 +24,21 @@ type (
 	DecideTable struct {
 		*runtime.Table[DecideKey, *viewsv1.Decide]
 	}
-	// DecideRow is a row with its Key, its Value and its revision, Rev.
+	// DecideRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	DecideRow = runtime.Row[DecideKey, *viewsv1.Decide]
-	// DecideRows yields rows. Check the error of each.
+	// DecideRows yields each DecideRow with an error, which you must check.
 	DecideRows = runtime.Rows[DecideKey, *viewsv1.Decide]
-	// DecideEvent is a change of one row, as Watch and an apply hook receive it.
+	// DecideEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with DecideDesc. There, a nil New means the row is gone.
 	DecideEvent = runtime.Event[DecideKey, *viewsv1.Decide]
-	// DecideRev is the revision of one row, for a conditional write.
+	// DecideRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	DecideRev = runtime.Rev[DecideKey]
 	// DecidePrefix selects rows by the first parts of their keys; see DecideAll.
 	DecidePrefix = runtime.Prefix[DecideKey]
 	// DecideOption configures the table for a program that uses package runtime directly.
 	DecideOption = runtime.TableOption
-	// DecideHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedDecideHooks, or use DecideHookFuncs.
+	// DecideHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedDecideHooks, or use DecideHookFuncs.
 	DecideHooks interface {
 		LoadDecide(context.Context, DecideRows) error     // once, before the first apply: the rows on disk
 		ApplyDecide(context.Context, []DecideEvent) error // the events of each commit, in revision order, before it
@@ -60,19 +62,21 @@ type (
 	OrderWriter struct {
 		*runtime.Writer[OrderKey, *viewsv1.Order]
 	}
-	// OrderRow is a row with its Key, its Value and its revision, Rev.
+	// OrderRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	OrderRow = runtime.Row[OrderKey, *viewsv1.Order]
-	// OrderRows yields rows. Check the error of each.
+	// OrderRows yields each OrderRow with an error, which you must check.
 	OrderRows = runtime.Rows[OrderKey, *viewsv1.Order]
-	// OrderEvent is a change of one row, as Watch and an apply hook receive it.
+	// OrderEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with OrderDesc. There, a nil New means the row is gone.
 	OrderEvent = runtime.Event[OrderKey, *viewsv1.Order]
-	// OrderRev is the revision of one row, for a conditional write.
+	// OrderRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	OrderRev = runtime.Rev[OrderKey]
 	// OrderPrefix selects rows by the first parts of their keys; see OrderAll.
 	OrderPrefix = runtime.Prefix[OrderKey]
 	// OrderOption configures the table for a program that uses package runtime directly.
 	OrderOption = runtime.TableOption
-	// OrderHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
+	// OrderHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
 	OrderHooks interface {
 		LoadOrder(context.Context, OrderRows) error     // once, before the first apply: the rows on disk
 		ApplyOrder(context.Context, []OrderEvent) error // the events of each commit, in revision order, before it
@@ -97,10 +101,10 @@ type (
 	}
 )
 
-// DecideDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// DecideDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var DecideDesc = runtime.DescOf(ParseDecideKey, DecideKeyOf)
 
-// OrderDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// OrderDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var OrderDesc = runtime.DescOf(ParseOrderKey, OrderKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -175,7 +179,7 @@ func (t DecideTable) At(s *runtime.Snapshot) DecideTable { return DecideTable{t.
 // ParseDecide parses one entry of the bucket. It needs no fold.
 func ParseDecide(r runtime.RawEntry) (DecideEvent, *runtime.Rejection) { return DecideDesc.Parse(r) }
 
-// WithDecideHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithDecideHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithDecideHooks(h DecideHooks) DecideOption {
 	return runtime.HooksOf[DecideHookFuncs](h, DecideHooks.LoadDecide, DecideHooks.ApplyDecide)
 }
@@ -322,7 +326,7 @@ func NewOrderWriter(b runtime.Bucket, opts ...runtime.WriterOption) OrderWriter 
 // ParseOrder parses one entry of the bucket. It needs no fold.
 func ParseOrder(r runtime.RawEntry) (OrderEvent, *runtime.Rejection) { return OrderDesc.Parse(r) }
 
-// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithOrderHooks(h OrderHooks) OrderOption {
 	return runtime.HooksOf[OrderHookFuncs](h, OrderHooks.LoadOrder, OrderHooks.ApplyOrder)
 }

@@ -27,19 +27,21 @@ type (
 	TextWriter struct {
 		*runtime.Writer[TextKey, *typesv1.Text]
 	}
-	// TextRow is a row with its Key, its Value and its revision, Rev.
+	// TextRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	TextRow = runtime.Row[TextKey, *typesv1.Text]
-	// TextRows yields rows. Check the error of each.
+	// TextRows yields each TextRow with an error, which you must check.
 	TextRows = runtime.Rows[TextKey, *typesv1.Text]
-	// TextEvent is a change of one row, as Watch and an apply hook receive it.
+	// TextEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with TextDesc. There, a nil New means the row is gone.
 	TextEvent = runtime.Event[TextKey, *typesv1.Text]
-	// TextRev is the revision of one row, for a conditional write.
+	// TextRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	TextRev = runtime.Rev[TextKey]
 	// TextPrefix selects rows by the first parts of their keys; see TextAll.
 	TextPrefix = runtime.Prefix[TextKey]
 	// TextOption configures the table for a program that uses package runtime directly.
 	TextOption = runtime.TableOption
-	// TextHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedTextHooks, or use TextHookFuncs.
+	// TextHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTextHooks, or use TextHookFuncs.
 	TextHooks interface {
 		LoadText(context.Context, TextRows) error     // once, before the first apply: the rows on disk
 		ApplyText(context.Context, []TextEvent) error // the events of each commit, in revision order, before it
@@ -67,19 +69,21 @@ type (
 	NumberWriter struct {
 		*runtime.Writer[NumberKey, *typesv1.Number]
 	}
-	// NumberRow is a row with its Key, its Value and its revision, Rev.
+	// NumberRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	NumberRow = runtime.Row[NumberKey, *typesv1.Number]
-	// NumberRows yields rows. Check the error of each.
+	// NumberRows yields each NumberRow with an error, which you must check.
 	NumberRows = runtime.Rows[NumberKey, *typesv1.Number]
-	// NumberEvent is a change of one row, as Watch and an apply hook receive it.
+	// NumberEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with NumberDesc. There, a nil New means the row is gone.
 	NumberEvent = runtime.Event[NumberKey, *typesv1.Number]
-	// NumberRev is the revision of one row, for a conditional write.
+	// NumberRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	NumberRev = runtime.Rev[NumberKey]
 	// NumberPrefix selects rows by the first parts of their keys; see NumberAll.
 	NumberPrefix = runtime.Prefix[NumberKey]
 	// NumberOption configures the table for a program that uses package runtime directly.
 	NumberOption = runtime.TableOption
-	// NumberHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedNumberHooks, or use NumberHookFuncs.
+	// NumberHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNumberHooks, or use NumberHookFuncs.
 	NumberHooks interface {
 		LoadNumber(context.Context, NumberRows) error     // once, before the first apply: the rows on disk
 		ApplyNumber(context.Context, []NumberEvent) error // the events of each commit, in revision order, before it
@@ -107,19 +111,21 @@ type (
 	WideWriter struct {
 		*runtime.Writer[WideKey, *typesv1.Wide]
 	}
-	// WideRow is a row with its Key, its Value and its revision, Rev.
+	// WideRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	WideRow = runtime.Row[WideKey, *typesv1.Wide]
-	// WideRows yields rows. Check the error of each.
+	// WideRows yields each WideRow with an error, which you must check.
 	WideRows = runtime.Rows[WideKey, *typesv1.Wide]
-	// WideEvent is a change of one row, as Watch and an apply hook receive it.
+	// WideEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with WideDesc. There, a nil New means the row is gone.
 	WideEvent = runtime.Event[WideKey, *typesv1.Wide]
-	// WideRev is the revision of one row, for a conditional write.
+	// WideRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	WideRev = runtime.Rev[WideKey]
 	// WidePrefix selects rows by the first parts of their keys; see WideAll.
 	WidePrefix = runtime.Prefix[WideKey]
 	// WideOption configures the table for a program that uses package runtime directly.
 	WideOption = runtime.TableOption
-	// WideHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedWideHooks, or use WideHookFuncs.
+	// WideHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedWideHooks, or use WideHookFuncs.
 	WideHooks interface {
 		LoadWide(context.Context, WideRows) error     // once, before the first apply: the rows on disk
 		ApplyWide(context.Context, []WideEvent) error // the events of each commit, in revision order, before it
@@ -147,19 +153,21 @@ type (
 	ChoiceWriter struct {
 		*runtime.Writer[ChoiceKey, *typesv1.Choice]
 	}
-	// ChoiceRow is a row with its Key, its Value and its revision, Rev.
+	// ChoiceRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	ChoiceRow = runtime.Row[ChoiceKey, *typesv1.Choice]
-	// ChoiceRows yields rows. Check the error of each.
+	// ChoiceRows yields each ChoiceRow with an error, which you must check.
 	ChoiceRows = runtime.Rows[ChoiceKey, *typesv1.Choice]
-	// ChoiceEvent is a change of one row, as Watch and an apply hook receive it.
+	// ChoiceEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ChoiceDesc. There, a nil New means the row is gone.
 	ChoiceEvent = runtime.Event[ChoiceKey, *typesv1.Choice]
-	// ChoiceRev is the revision of one row, for a conditional write.
+	// ChoiceRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	ChoiceRev = runtime.Rev[ChoiceKey]
 	// ChoicePrefix selects rows by the first parts of their keys; see ChoiceAll.
 	ChoicePrefix = runtime.Prefix[ChoiceKey]
 	// ChoiceOption configures the table for a program that uses package runtime directly.
 	ChoiceOption = runtime.TableOption
-	// ChoiceHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs.
+	// ChoiceHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs.
 	ChoiceHooks interface {
 		LoadChoice(context.Context, ChoiceRows) error     // once, before the first apply: the rows on disk
 		ApplyChoice(context.Context, []ChoiceEvent) error // the events of each commit, in revision order, before it
@@ -171,16 +179,16 @@ type (
 	UnimplementedChoiceHooks struct{}
 )
 
-// TextDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// TextDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var TextDesc = runtime.DescOf(ParseTextKey, TextKeyOf)
 
-// NumberDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// NumberDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var NumberDesc = runtime.DescOf(ParseNumberKey, NumberKeyOf)
 
-// WideDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// WideDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var WideDesc = runtime.DescOf(ParseWideKey, WideKeyOf)
 
-// ChoiceDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// ChoiceDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var ChoiceDesc = runtime.DescOf(ParseChoiceKey, ChoiceKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -330,7 +338,7 @@ func NewTextWriter(b runtime.Bucket, opts ...runtime.WriterOption) TextWriter {
 // ParseText parses one entry of the bucket. It needs no fold.
 func ParseText(r runtime.RawEntry) (TextEvent, *runtime.Rejection) { return TextDesc.Parse(r) }
 
-// WithTextHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTextHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithTextHooks(h TextHooks) TextOption {
 	return runtime.HooksOf[TextHookFuncs](h, TextHooks.LoadText, TextHooks.ApplyText)
 }
@@ -534,7 +542,7 @@ func NewNumberWriter(b runtime.Bucket, opts ...runtime.WriterOption) NumberWrite
 // ParseNumber parses one entry of the bucket. It needs no fold.
 func ParseNumber(r runtime.RawEntry) (NumberEvent, *runtime.Rejection) { return NumberDesc.Parse(r) }
 
-// WithNumberHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNumberHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithNumberHooks(h NumberHooks) NumberOption {
 	return runtime.HooksOf[NumberHookFuncs](h, NumberHooks.LoadNumber, NumberHooks.ApplyNumber)
 }
@@ -697,7 +705,7 @@ func NewWideWriter(b runtime.Bucket, opts ...runtime.WriterOption) WideWriter {
 // ParseWide parses one entry of the bucket. It needs no fold.
 func ParseWide(r runtime.RawEntry) (WideEvent, *runtime.Rejection) { return WideDesc.Parse(r) }
 
-// WithWideHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithWideHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithWideHooks(h WideHooks) WideOption {
 	return runtime.HooksOf[WideHookFuncs](h, WideHooks.LoadWide, WideHooks.ApplyWide)
 }
@@ -861,7 +869,7 @@ func NewChoiceWriter(b runtime.Bucket, opts ...runtime.WriterOption) ChoiceWrite
 // ParseChoice parses one entry of the bucket. It needs no fold.
 func ParseChoice(r runtime.RawEntry) (ChoiceEvent, *runtime.Rejection) { return ChoiceDesc.Parse(r) }
 
-// WithChoiceHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithChoiceHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithChoiceHooks(h ChoiceHooks) ChoiceOption {
 	return runtime.HooksOf[ChoiceHookFuncs](h, ChoiceHooks.LoadChoice, ChoiceHooks.ApplyChoice)
 }

@@ -46,6 +46,7 @@ func (w *world) createBuckets(ctx context.Context) error {
 		}
 	}
 	first := slices.Concat(record.BusyKeys, record.DeployKeys, []string{record.CounterKey, record.OutsideKey})
+	first = append(first, record.StillKey, record.PickyKey)
 	if err := errors.Join(w.importRows(ctx, "base", baseRows), w.putAll(ctx, first)); err != nil {
 		return err
 	}

@@ -59,13 +59,19 @@ func (w *world) runFleetWait(ctx context.Context, timeout time.Duration) error {
 }
 
 // writeInvalidValue leaves a value that does not decode in the bucket until a node has rejected it.
+// For that time, another key has a value that the function of Follow rejects.
 func writeInvalidValue(ctx context.Context, w *world, c choice) error {
 	n := c.take(w.nodes)
 	defer n.mu.Unlock()
 	w.logf("write an invalid value, and delete it once %s has rejected it", n.name())
+	if err := w.insist(ctx, record.Row{Key: record.PickyKey, Stamp: record.Unwanted}); err != nil {
+		return err
+	}
 	if err := w.insist(ctx, record.Row{Key: record.BadKey, Invalid: true}); err != nil {
 		return err
 	}
 	err := n.awaitView(ctx, "reject the value", func(v record.View) bool { return slices.Contains(v.Rejected, record.BadKey) })
-	return errors.Join(err, sleep(ctx, shortestFault), w.insist(ctx, record.Row{Key: record.BadKey, Deleted: true}))
+	return errors.Join(err, sleep(ctx, shortestFault),
+		w.insist(ctx, record.Row{Key: record.BadKey, Deleted: true}),
+		w.insist(ctx, record.Row{Key: record.PickyKey, Deleted: c.pick%2 == 0}))
 }

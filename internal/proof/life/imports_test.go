@@ -30,6 +30,7 @@ func TestImports(t *testing.T) {
 	testkit.Long(t)
 	const records, generated = "./internal/proof/life/record", "./internal/testkit/foldtest/gen/life/v1"
 	const nextRelease = "./internal/testkit/foldtest/gen/life/v2/lifev2fold"
+	const pairs = "./internal/testkit/foldtest/gen/pairs/v1"
 	for _, rule := range []struct {
 		why, dir, field string
 		want            []string
@@ -39,7 +40,10 @@ func TestImports(t *testing.T) {
 			"the world shares no code with the product", ".", "Deps",
 			[]string{"./internal/proof/life/judge", records, "./internal/testkit", "./internal/testkit/natstest"},
 		},
-		{"a node uses only the root package and generated code", "./node", "Imports", []string{".", records, generated, generated + "/lifev1fold", nextRelease}},
+		{
+			"a node uses only the root package and generated code", "./node", "Imports",
+			[]string{".", records, generated, generated + "/lifev1fold", nextRelease, pairs, pairs + "/pairsv1fold"},
+		},
 		{
 			"so does a trial, apart from the schemas of a rollout and the faulty dialer", "./trial", "Imports",
 			[]string{

@@ -37,7 +37,7 @@ func (w *world) write(ctx context.Context, row record.Row) error {
 	}
 	options := []jetstream.PublishOpt{jetstream.WithRetryAttempts(0)}
 	// A paused server can pass on a write long after it has timed out. A bad value must not come back after its correction.
-	if row.Key == record.BadKey || row.Key == record.FragileKey {
+	if row.Key == record.BadKey || row.Key == record.FragileKey || row.Key == record.PickyKey {
 		last, err := w.lastRevision(ctx, row.Key)
 		if err != nil {
 			return err

@@ -38,6 +38,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/pairs/v1/pairsv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1/spelledv1fold"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/keyenc"
@@ -142,6 +143,8 @@ func TestCommandWritesAsGeneratedCode(t *testing.T) {
 	compareWriters(t, lifev1fold.TunnelDesc)
 	compareWriters(t, lifev1fold.OrderDesc)
 	compareWriters(t, lifev2fold.NoteDesc)
+	compareWriters(t, pairsv1fold.LeftDesc)
+	compareWriters(t, pairsv1fold.RightDesc)
 	compareWriters(t, matchedv1fold.RuleDesc)
 	compareWriters(t, matchedv1fold.SiteDesc)
 	compareWriters(t, naturalv1fold.SiteDesc)

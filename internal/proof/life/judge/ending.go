@@ -41,17 +41,19 @@ func (e Ending) Faults() (faults []string) {
 	for _, n := range e.Nodes {
 		for _, bucket := range record.Buckets {
 			var scope record.Scope
+			rows := n.Rows[bucket]
 			if bucket == record.Edge {
-				scope = n.Scope
+				scope, rows = n.Scope, slices.Concat(rows, n.Pairs.Tables)
 			}
-			if d := difference(e.Buckets[bucket], scope, n.Rows[bucket]); d != "" {
+			if d := difference(e.Buckets[bucket], scope, rows); d != "" {
 				faults = append(faults, fmt.Sprintf("%s differs from the bucket %s: %s", n.Process, bucket, d))
 			}
 		}
-		if d := difference(e.Buckets[record.Edge], n.Scope, n.Hooked); d != "" {
+		if d := difference(e.Buckets[record.Edge], n.Scope, slices.Concat(n.Hooked, n.Pairs.Tables)); d != "" {
 			faults = append(faults, fmt.Sprintf("the hooks of %s differ from the bucket: %s", n.Process, d))
 		}
 	}
+	faults = append(faults, e.followFaults()...)
 	return slices.Concat(faults, e.copyFaults(), e.ownerFaults(), e.nameFaults(), e.electionFaults(), e.fleetFaults(), e.auditFaults())
 }
 

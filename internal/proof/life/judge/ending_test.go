@@ -56,6 +56,7 @@ func TestBadEndingsAreFound(t *testing.T) {
 		"7 is one too many":         func(e *Ending) { delete(e.Buckets[record.Edge], busyKey) },
 		"1 is one too many":         func(e *Ending) { e.Nodes[0].Rows[record.Edge][0] = e.Buckets[record.Edge][record.OutsideKey] },
 		"the hooks of n-1 differ":   func(e *Ending) { e.Nodes[0].Hooked = nil },
+		"the map of n-1 differs":    func(e *Ending) { e.Nodes[0].Pairs.Map = []record.Row{{Key: record.StillKey}} },
 		"derived values of n-1":     func(e *Ending) { e.Nodes[0].Derived[busyKey] = "earlier" },
 		"reconciled keys of n-1":    func(e *Ending) { e.Nodes[0].Reconciled["item.gone.0"] = "" },
 		"twice at once":             func(e *Ending) { e.Nodes[0].Overlaps = 1 },

@@ -29,6 +29,8 @@ var checks = []struct {
 	{"Cursor", "hooks have returned for every row that is read", hooksComeFirst},
 	{"Crash", "a restart finds what was durable", durableRowsSurvive},
 	{"Hooks", "Load runs once, then Apply in order", hooksRunInOrder},
+	{"Hooks", "a map that Follow keeps equals its two tables", followedMapsEqualTheTables},
+	{"Hooks", "Follow gets a batch of two tables in one call", followedBatchesAreWhole},
 	{"Order", "no cursor or revision goes back", nothingGoesBack},
 	{"Read your write", "after a write", readsOwn(record.Write)},
 	{"Read your write", "after Commit", readsOwn(record.Commit)},

@@ -90,6 +90,10 @@ func (s *story) tellCalls() {
 	s.add("fleet wait", record.FleetWait)
 	s.call("after the wait", record.Look).View.StrictlyReady = true
 	s.call("last look", record.Look)
+	pair := []record.Row{{Key: "left.0", Rev: 1, Stamp: "pair"}, {Key: "right.0", Rev: 2, Stamp: "pair"}}
+	gone := record.Row{Key: "left.gone", Rev: 3, Deleted: true}
+	ahead := record.Row{Key: "left.ahead", Rev: s.revision + 1, Stamp: "ahead"}
+	*s.pairs() = record.Pairs{Tables: pair, Map: append(slices.Clone(pair), gone, ahead)}
 }
 
 func (s *story) tellFaults() {
@@ -190,6 +194,9 @@ func (s *story) row(name, key string) *record.Row {
 	rows := s.records[name].View.Rows
 	return &rows[slices.IndexFunc(rows, func(row record.Row) bool { return row.Key == key })]
 }
+
+// pairs returns the followed tables and their map in the last look.
+func (s *story) pairs() *record.Pairs { return &s.records["last look"].View.Pairs }
 
 // showEarlier has the view of one record show a key as another record has written it.
 func (s *story) showEarlier(name, writer string) {

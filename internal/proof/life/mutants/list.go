@@ -76,6 +76,12 @@ var All = []Mutant{
 		Event: "deploy", Check: "Load runs once, then Apply in order",
 	},
 	{
+		Name: "unfollowed", Guarantee: "Hooks", Fault: "Follow does not get the stored rows",
+		File: "runtime/followstart.go", At: "func (s *followStart) offer(",
+		Then:  "return make([][]byte, len(rows)), nil",
+		Event: "restart a node", Check: "a map that Follow keeps equals its two tables",
+	},
+	{
 		Name: "derived", Guarantee: "Derived values", Fault: "a row is accepted though its function fails",
 		File: "runtime/derived.go", At: "func (e *rowEvent) failure(", Then: "return nil",
 		Event: "fail a derived value", Check: "a function that fails rejects only its row",

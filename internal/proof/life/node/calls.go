@@ -22,7 +22,7 @@ func (n *node) keepCalling(ctx context.Context, random *rand.Rand) {
 	busyKey := func() string { return record.BusyKeys[random.IntN(len(record.BusyKeys))] }
 	for pause(ctx, time.Duration(random.Int64N(int64(longestPause)))) && !n.quiet.Load() {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
-		switch choice := random.IntN(20); {
+		switch choice := random.IntN(23); {
 		case choice < 3 || n.Role == record.Reader:
 			n.sync(ctx)
 		case choice < 10:
@@ -33,6 +33,8 @@ func (n *node) keepCalling(ctx context.Context, random *rand.Rand) {
 			n.commit(ctx)
 		case choice < 19:
 			n.update(ctx)
+		case choice < 22:
+			_ = n.changePairs(ctx, random) // it may fail while a server is faulty; the views show what was stored
 		default:
 			n.createAndDelete(ctx, random.IntN(briefKeys))
 		}

@@ -90,6 +90,10 @@ func (n *node) readInto(v *record.View, keys []string) (err error) {
 	}
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
 	v.Cursor = snapshot.Cursor().Revision()
+	v.Pairs, err = n.readPairs(n.pairs.Left.LeftTable.At(snapshot), n.pairs.Right.RightTable.At(snapshot))
+	if err != nil {
+		return err
+	}
 	items := n.edge.At(snapshot).Item
 	for _, name := range keys {
 		key, err := lifev1fold.ParseItemKey(name)
@@ -155,7 +159,9 @@ func (n *node) state(ctx context.Context) (record.State, error) {
 	tunnels, tunnelsErr := n.ownedRows(ctx)
 	orders, ordersErr := n.orders(ctx)
 	s.Rows[record.Tunnels], s.Rows[record.Control] = tunnels, orders
-	return s, errors.Join(tunnelsErr, ordersErr, n.records.Err())
+	var pairsErr error
+	s.Pairs, pairsErr = n.readPairs(n.pairs.Left.LeftTable, n.pairs.Right.RightTable)
+	return s, errors.Join(tunnelsErr, ordersErr, pairsErr, n.records.Err())
 }
 
 // viewOf reads all rows of a bucket.

@@ -47,8 +47,22 @@ const (
 	BreaksLoad  = "breaks-load"
 )
 
+// The rows of [Pairs].
+const (
+	// PairCount is the number of pairs. The keys left.0 and right.0 are one, and are only written together.
+	PairCount = 3
+	// StillKey is written once. So after a restart, a map can get it only from the store.
+	StillKey = "left.still"
+	// PickyKey at times gets the stamp Unwanted, which the function of Follow rejects.
+	PickyKey = "right.picky"
+	Unwanted = "unwanted"
+)
+
 // NarrowScope is the scope of the nodes that have one. It leaves out OutsideKey and the imports.
-var NarrowScope = Scope{"item.busy.", "item.batch.", "item.deploy.", "item.counter.", "item.bad.", "item.base.", "item.brief."}
+var NarrowScope = Scope{
+	"item.busy.", "item.batch.", "item.deploy.", "item.counter.", "item.bad.", "item.base.", "item.brief.",
+	"left.", "right.",
+}
 
 // NoTerm is in the key of an order in place of the term, if the writer has none.
 const NoTerm = "none"

@@ -104,6 +104,7 @@ type View struct {
 	// Rows has each key that was asked for, also one that is absent.
 	Rows     []Row
 	Rejected []string `json:",omitempty"`
+	Pairs    Pairs    `json:",omitzero"`
 
 	// These are from the status just before the snapshot.
 	Durable           uint64
@@ -124,6 +125,14 @@ func (v *View) Row(key string) (Row, bool) {
 	return Row{}, false
 }
 
+// Pairs is what a node has of the two tables that it gives to Follow. They are in the bucket edge.
+type Pairs struct {
+	// Tables has the rows of both.
+	Tables []Row
+	// Map has the last event that the function has got for each key. It is read after the tables.
+	Map []Row
+}
+
 // Scope lists the prefixes of the keys that a node follows in the bucket edge. Without any it follows all.
 type Scope []string
 
@@ -136,8 +145,9 @@ func (s Scope) Has(key string) bool {
 type State struct {
 	Node, Process string
 	Scope         Scope
-	// Rows has the rows of each bucket.
-	Rows map[string][]Row
+	// Rows has the rows of each bucket, apart from those in Pairs.
+	Rows  map[string][]Row
+	Pairs Pairs
 	// Hooked has the rows of the bucket edge according to the hooks.
 	Hooked []Row
 	// Derived has the stamps of the bucket edge according to a derived value, by key. Reconciled has them according to Reconcile.

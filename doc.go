@@ -28,7 +28,8 @@
 // # Follow changes
 //
 // A table's Watch yields each change. Its Reconcile does outside work for each row, and retries what fails.
-// [Derive] keeps a value that is computed from each row, such as a parsed certificate. [Hooks] maintain state of your own.
+// [Derive] keeps a value that is computed from each row, such as a parsed certificate.
+// [Follow] keeps state of your own, such as a map, equal to one or several tables.
 //
 // # Coordinate processes
 //

@@ -17,22 +17,22 @@ import (
 )
 
 func TestRouteNeedsAnOrigin(t *testing.T) {
-	apply := func(_ context.Context, events []routesv1fold.RouteEvent) error {
-		for _, e := range events {
-			if e.Op == fold.OpPut && e.New.GetOrigin() == "" {
+	apply := func(_ context.Context, c fold.Changes) error {
+		for _, e := range fold.Events(c, routesv1fold.RouteDesc) {
+			if e.New != nil && e.New.GetOrigin() == "" {
 				return fold.Reject(e, errors.New("no origin"))
 			}
 		}
 		return nil
 	}
-	db := foldtest.Open(t, routesv1fold.Edge, fold.Hooks(routesv1fold.RouteDesc, nil, apply))
+	db := foldtest.Open(t, routesv1fold.Edge, fold.Follow(apply, routesv1fold.RouteDesc))
 	_, err := db.Tables.Route.Put(t.Context(), &routesv1.Route{Tenant: "acme", Domain: "shop.example"})
 	if _, ok := errors.AsType[*fold.Rejection](err); !ok {
 		t.Fatalf("got %v, want a rejection", err)
 	}
 }
 
-func TestLoadAfterRestart(t *testing.T) {
+func TestFollowAfterRestart(t *testing.T) {
 	fleet, disk := foldtest.Shared(), foldtest.Disk()
 	db := foldtest.Open(t, routesv1fold.Edge, fleet, disk)
 	if _, err := db.Tables.Route.Put(t.Context(), &routesv1.Route{Tenant: "acme", Domain: "shop.example"}); err != nil {
@@ -42,19 +42,14 @@ func TestLoadAfterRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	loaded := 0
-	load := func(_ context.Context, rows routesv1fold.RouteRows) error {
-		for _, err := range rows {
-			if err != nil {
-				return err
-			}
-			loaded++
-		}
+	var got atomic.Int64
+	apply := func(_ context.Context, c fold.Changes) error {
+		got.Add(int64(len(fold.Events(c, routesv1fold.RouteDesc))))
 		return nil
 	}
-	foldtest.Open(t, routesv1fold.Edge, fleet, disk, fold.Hooks(routesv1fold.RouteDesc, load, nil))
-	if loaded != 1 {
-		t.Fatalf("loaded %d rows, want 1", loaded)
+	foldtest.Open(t, routesv1fold.Edge, fleet, disk, fold.Follow(apply, routesv1fold.RouteDesc))
+	if got.Load() != 1 {
+		t.Fatalf("got %d rows, want 1", got.Load())
 	}
 }
 

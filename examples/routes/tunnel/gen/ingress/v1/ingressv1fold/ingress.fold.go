@@ -27,19 +27,21 @@ type (
 	RouteWriter struct {
 		*runtime.Writer[RouteKey, *ingressv1.Route]
 	}
-	// RouteRow is a row with its Key, its Value and its revision, Rev.
+	// RouteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RouteRow = runtime.Row[RouteKey, *ingressv1.Route]
-	// RouteRows yields rows. Check the error of each.
+	// RouteRows yields each RouteRow with an error, which you must check.
 	RouteRows = runtime.Rows[RouteKey, *ingressv1.Route]
-	// RouteEvent is a change of one row, as Watch and an apply hook receive it.
+	// RouteEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RouteDesc. There, a nil New means the row is gone.
 	RouteEvent = runtime.Event[RouteKey, *ingressv1.Route]
-	// RouteRev is the revision of one row, for a conditional write.
+	// RouteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RouteRev = runtime.Rev[RouteKey]
 	// RoutePrefix selects rows by the first parts of their keys; see RouteAll.
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
 		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it
@@ -51,7 +53,7 @@ type (
 	UnimplementedRouteHooks struct{}
 )
 
-// RouteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RouteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RouteDesc = runtime.DescOf(ParseRouteKey, RouteKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -177,7 +179,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 // ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
-// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRouteHooks(h RouteHooks) RouteOption {
 	return runtime.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }

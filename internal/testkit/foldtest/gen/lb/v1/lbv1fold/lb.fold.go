@@ -26,19 +26,21 @@ type (
 	RouteWriter struct {
 		*runtime.Writer[RouteKey, *lbv1.Route]
 	}
-	// RouteRow is a row with its Key, its Value and its revision, Rev.
+	// RouteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	RouteRow = runtime.Row[RouteKey, *lbv1.Route]
-	// RouteRows yields rows. Check the error of each.
+	// RouteRows yields each RouteRow with an error, which you must check.
 	RouteRows = runtime.Rows[RouteKey, *lbv1.Route]
-	// RouteEvent is a change of one row, as Watch and an apply hook receive it.
+	// RouteEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with RouteDesc. There, a nil New means the row is gone.
 	RouteEvent = runtime.Event[RouteKey, *lbv1.Route]
-	// RouteRev is the revision of one row, for a conditional write.
+	// RouteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	RouteRev = runtime.Rev[RouteKey]
 	// RoutePrefix selects rows by the first parts of their keys; see RouteAll.
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
 		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it
@@ -61,19 +63,21 @@ type (
 	BackendWriter struct {
 		*runtime.Writer[BackendKey, *lbv1.Backend]
 	}
-	// BackendRow is a row with its Key, its Value and its revision, Rev.
+	// BackendRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
 	BackendRow = runtime.Row[BackendKey, *lbv1.Backend]
-	// BackendRows yields rows. Check the error of each.
+	// BackendRows yields each BackendRow with an error, which you must check.
 	BackendRows = runtime.Rows[BackendKey, *lbv1.Backend]
-	// BackendEvent is a change of one row, as Watch and an apply hook receive it.
+	// BackendEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with BackendDesc. There, a nil New means the row is gone.
 	BackendEvent = runtime.Event[BackendKey, *lbv1.Backend]
-	// BackendRev is the revision of one row, for a conditional write.
+	// BackendRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
 	BackendRev = runtime.Rev[BackendKey]
 	// BackendPrefix selects rows by the first parts of their keys; see BackendAll.
 	BackendPrefix = runtime.Prefix[BackendKey]
 	// BackendOption configures the table for a program that uses package runtime directly.
 	BackendOption = runtime.TableOption
-	// BackendHooks is an alternative to fold.Hooks for a runtime.Builder. Embed UnimplementedBackendHooks, or use BackendHookFuncs.
+	// BackendHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBackendHooks, or use BackendHookFuncs.
 	BackendHooks interface {
 		LoadBackend(context.Context, BackendRows) error     // once, before the first apply: the rows on disk
 		ApplyBackend(context.Context, []BackendEvent) error // the events of each commit, in revision order, before it
@@ -85,10 +89,10 @@ type (
 	UnimplementedBackendHooks struct{}
 )
 
-// RouteDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// RouteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var RouteDesc = runtime.DescOf(ParseRouteKey, RouteKeyOf)
 
-// BackendDesc names the table in options such as fold.Resident, fold.Hooks and fold.Derive.
+// BackendDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var BackendDesc = runtime.DescOf(ParseBackendKey, BackendKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
@@ -214,7 +218,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 // ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
-// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithRouteHooks(h RouteHooks) RouteOption {
 	return runtime.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }
@@ -361,7 +365,7 @@ func NewBackendWriter(b runtime.Bucket, opts ...runtime.WriterOption) BackendWri
 // ParseBackend parses one entry of the bucket. It needs no fold.
 func ParseBackend(r runtime.RawEntry) (BackendEvent, *runtime.Rejection) { return BackendDesc.Parse(r) }
 
-// WithBackendHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBackendHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
 func WithBackendHooks(h BackendHooks) BackendOption {
 	return runtime.HooksOf[BackendHookFuncs](h, BackendHooks.LoadBackend, BackendHooks.ApplyBackend)
 }

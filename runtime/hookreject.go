@@ -383,7 +383,8 @@ func (r *redelivery) rejectOmitted(omitted []bool, why error) {
 			continue
 		}
 		n++
-		if e, o := &r.events[i], r.origins[i]; r.described[i].Put && r.rejected[i] == nil {
+		if r.described[i].Put && r.rejected[i] == nil {
+			e, o := &r.events[i], r.origins[i]
 			r.rejected[i] = &Rejection{Code: Hook, Table: o.t.Name, Key: o.u.Key, Revision: e.seq, Err: why}
 		}
 	}

@@ -129,7 +129,8 @@ func applyTo[K runtime.Key, V proto.Message](m *followedMap, c runtime.Changes, 
 			panic("a bug")
 		}
 		if m.rejects[text] {
-			if err = errors.Join(err, runtime.Reject(e, errors.New("refused"))); m.hasty {
+			err = errors.Join(err, runtime.Reject(e, errors.New("refused")))
+			if m.hasty {
 				break
 			}
 		}

@@ -285,7 +285,7 @@ func (f *httpFront) listen() error {
 		return err
 	}
 	f.addr = l.Addr().String()
-	f.srv = &http.Server{Handler: f.h, ReadHeaderTimeout: 10 * time.Second}
+	f.srv = &http.Server{Handler: f.h, ReadHeaderTimeout: time.Minute}
 	go func() { _ = f.srv.Serve(l) }() // ends by Close; requests show any other end
 	return nil
 }

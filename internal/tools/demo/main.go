@@ -46,7 +46,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	fs.IntVar(&c.before, "before", 2_000, "updates before the kill")
 	fs.IntVar(&c.down, "down", 4_000, "updates while the router is down")
 	fs.IntVar(&c.after, "after", 1_000, "updates after it is back")
-	fs.DurationVar(&c.timeout, "timeout", 55*time.Second, "how long it may take")
+	fs.DurationVar(&c.timeout, "timeout", 15*time.Minute, "after how long it counts as hung")
 	fs.BoolVar(&c.json, "json", false, "print the results as one JSON document")
 	fs.BoolVar(&c.verbose, "verbose", false, "show what the routers log")
 	if err := fs.Parse(args); err != nil {

@@ -97,9 +97,11 @@ func TestOutageOfOneServerAmongSeveral(t *testing.T) {
 	t.Parallel()
 	frozen, useless, good := natstest.NewProcess(t, natstest.Newest, ""), natstest.New(t), natstest.New(t)
 	o := newOutage(t, frozen.URL()+","+useless.URL()+","+good.URL())
-	testkit.Must(o.t, useless.Server().DisableJetStream())
+	testkit.Must(o.t, natstest.Raw(useless).DisableJetStream())
 	testkit.Must(o.t, frozen.Pause())
-	testkit.Eventually(t, "the node moves to the good server", func() bool { return o.srv.Ready(o.ctx) == nil && good.Server().NumClients() > 0 })
+	testkit.Eventually(t, "the node moves to the good server", func() bool {
+		return o.srv.Ready(o.ctx) == nil && natstest.Raw(good).NumClients() > 0
+	})
 	newOutage(t, frozen.URL()+","+good.URL()).ready()
 }
 

@@ -20,7 +20,7 @@ import (
 func hubAndSite(t *testing.T) (hub, site desk) {
 	srv := natstest.New(t, natstest.Options{Domain: "hub", Tune: func(o *server.Options) { o.LeafNode.Host, o.LeafNode.Port = "127.0.0.1", -1 }})
 	hub = newDesk(t, srv.URL())
-	varz, err := srv.Server().Varz(nil)
+	varz, err := natstest.Raw(srv).Varz(nil)
 	testkit.Must(hub, err)
 	users := []*server.User{{Username: "admin", Password: "p"}}
 	for name, domain := range map[string]string{"owner": "hub", "local": ""} {

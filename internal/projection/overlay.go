@@ -25,8 +25,14 @@ func (s *sharedSnapshot) release() {
 // overlay is a snapshot with the effects of records that are not appended yet. It is immutable.
 type overlay struct {
 	base *sharedSnapshot
-	ops  *btree.Map[string, store.Op] // nil for none
-	next uint64                       // the number of the record after them
+	ops  opMap  // nil for none
+	next uint64 // the number of the record after them
+}
+
+// opMap is a *btree.Map, behind an interface for the same reason as keySet.
+type opMap interface {
+	Get(key string) (store.Op, bool)
+	Ascend(from string, visit func(key string, op store.Op) bool)
 }
 
 // Overlay returns a view of snap with ops applied. It is valid until snap is closed.
@@ -37,14 +43,14 @@ func Overlay(snap store.Snapshot, ops []store.Op) store.Getter {
 
 // with returns o with the effects of more records.
 func (o *overlay) with(ops []store.Op, records int) *overlay {
-	n := &overlay{base: o.base, ops: new(btree.Map[string, store.Op]), next: o.next + uint64(records)}
-	if o.ops != nil {
-		n.ops = o.ops.Copy()
+	all := new(btree.Map[string, store.Op])
+	if earlier, ok := o.ops.(*btree.Map[string, store.Op]); ok {
+		all = earlier.Copy()
 	}
 	for _, op := range ops {
-		n.ops.Set(string(op.Key), op)
+		all.Set(string(op.Key), op)
 	}
-	return n
+	return &overlay{base: o.base, ops: all, next: o.next + uint64(records)}
 }
 
 func (o *overlay) Cursor() kv.Cursor {

@@ -32,14 +32,21 @@ type Rows struct {
 	complete     bool
 	contentTypes []string
 
-	written []*row             // in this flush
-	ordered *btree.Set[string] // the store keys of those that exist; nil until Keys needs it
+	written []*row // in this flush
+	ordered keySet // the store keys of those that exist; nil until Keys needs it
 
 	// Of the record that is being applied.
 	record state
 	undo   []undo
 	saved  []byte // holds the values of undo
 	err    error
+}
+
+// keySet is a *btree.Set. Each importer would compile that type if a field named it. See docs/adr/tables.md.
+type keySet interface {
+	Insert(key string)
+	Delete(key string)
+	Ascend(from string, visit func(key string) bool)
 }
 
 type undo struct {

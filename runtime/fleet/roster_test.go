@@ -70,7 +70,7 @@ func TestBucketsOfOneNameHaveTheirOwnFleets(t *testing.T) {
 			hub := newWorld(t, natskv.BucketConfig{}, natstest.Options{Domain: domains[0], Tune: func(o *server.Options) {
 				o.ServerName, o.LeafNode.Host, o.LeafNode.Port = "hub", "127.0.0.1", -1
 			}})
-			varz, err := hub.srv.Server().Varz(nil)
+			varz, err := natstest.Raw(hub.srv).Varz(nil)
 			if err != nil || varz.LeafNode.Port <= 0 {
 				t.Fatal("the hub has no port for leaf nodes:", err)
 			}

@@ -143,7 +143,9 @@ func TestWaitDoesNotTrustAReplacedLeaderOfAStrictRoster(t *testing.T) {
 	rev := w.put("key", "valid")
 	leaderOf := func(bucket string) int {
 		info, err := streamInfo(w.ctx, w.js, bucket)
-		return slices.IndexFunc(c.Servers, func(s *natstest.Server) bool { return err == nil && s.Server().Name() == info.Cluster.Leader })
+		return slices.IndexFunc(c.Servers, func(s *natstest.Server) bool {
+			return err == nil && natstest.Raw(s).Name() == info.Cluster.Leader
+		})
 	}
 	leader := leaderOf("test")
 	w.url = c.Servers[leader].URL()

@@ -172,7 +172,7 @@ func TestWaitCurrentLeavesOutOverwrittenRecords(t *testing.T) {
 
 // backup copies the server's files, and returns a function that restores them.
 func (w *world) backup() (restore func()) {
-	dir, copied := w.srv.Server().StoreDir(), w.t.TempDir()
+	dir, copied := natstest.Raw(w.srv).StoreDir(), w.t.TempDir()
 	w.srv.Stop()
 	testkit.Must(w.t, os.CopyFS(copied, os.DirFS(dir)))
 	start := func() {

@@ -296,7 +296,9 @@ func TestWaitAllDoesNotTrustAReplacedLeader(t *testing.T) {
 		t.Errorf("the wait has written to the bucket, which ends at %d", info.State.LastSeq)
 	}
 
-	leader := slices.IndexFunc(c.Servers, func(s *natstest.Server) bool { return s.Server().Name() == info.Cluster.Leader })
+	leader := slices.IndexFunc(c.Servers, func(s *natstest.Server) bool {
+		return natstest.Raw(s).Name() == info.Cluster.Leader
+	})
 	w.url = c.Servers[leader].URL()
 	cutOff, err := Open(w.ctx, w.connect(), "test")
 	testkit.Must(t, err)

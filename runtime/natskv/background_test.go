@@ -126,7 +126,7 @@ func TestConnectionSurvivesServerErrors(t *testing.T) {
 			o := natskv.ConnectOptions{URL: s.URL(), Background: kind != "foreground", Extra: []nats.Option{handler}}
 			o.Hooks.Reconnected = func() { back <- struct{}{} }
 			if kind == "ws" || kind == "wss" {
-				o.URL = s.Server().WebsocketURL()
+				o.URL = natstest.Raw(s).WebsocketURL()
 			}
 			if kind == "tls" || kind == "wss" {
 				o.Extra = append(o.Extra, trust)

@@ -40,7 +40,7 @@ func TestConnectionLifecycle(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if n := s.Server().NumClients(); n != 1 {
+	if n := natstest.Raw(s).NumClients(); n != 1 {
 		t.Fatalf("concurrent connects made %d connections", n)
 	}
 	for round := range 2 {

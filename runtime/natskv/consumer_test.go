@@ -85,6 +85,6 @@ func TestConsumerLimit(t *testing.T) {
 func TestBucketIsCreatedUnderALimitOfTheAccount(t *testing.T) {
 	r := newRig(t, lasting)
 	limits := map[string]server.JetStreamAccountLimits{"": {MaxMemory: -1, MaxStore: -1, MaxStreams: -1, MaxConsumers: 3}}
-	testkit.Must(t, r.Server.Server().GlobalAccount().UpdateJetStreamLimits(limits))
+	testkit.Must(t, natstest.Raw(r.Server).GlobalAccount().UpdateJetStreamLimits(limits))
 	testkit.Value(natskv.Open(testkit.Context(t), r.js, "limited", natskv.BucketConfig{}))
 }

@@ -134,7 +134,7 @@ func TestSealedIsAllOfIt(t *testing.T) {
 func TestProviderWithoutUnlimitedBuckets(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{MaxBytes: 1 << 20})
 	limits := map[string]server.JetStreamAccountLimits{"": {MaxMemory: -1, MaxStore: -1, MaxStreams: -1, MaxConsumers: -1, MaxBytesRequired: true}}
-	if err := r.Server.Server().GlobalAccount().UpdateJetStreamLimits(limits); err != nil {
+	if err := natstest.Raw(r.Server).GlobalAccount().UpdateJetStreamLimits(limits); err != nil {
 		t.Fatal(err)
 	}
 	_, err := natskv.Open(testkit.Context(t), r.js, "c", natskv.BucketConfig{})

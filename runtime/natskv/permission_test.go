@@ -92,6 +92,6 @@ func TestDeniedInboxRecovers(t *testing.T) {
 	}
 	opens(nats.ErrPermissionViolation)
 	later.Users = user("_mine.>")
-	wantErr(t, s.Server().ReloadOptions(later), nil)
+	wantErr(t, natstest.Raw(s).ReloadOptions(later), nil)
 	opens(nil)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -22,7 +23,7 @@ func (r *rig) watch(t testing.TB, req kv.OpenRequest) *watched {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := w.Close(testkit.Context(t)); err != nil && r.Server.Server() != nil {
+		if err := w.Close(testkit.Context(t)); err != nil && natstest.Raw(r.Server) != nil {
 			t.Error(err)
 		}
 	})

@@ -68,7 +68,7 @@ func TestABusyConnectionIsPassedAndKept(t *testing.T) {
 			release()
 			testkit.Eventually(t, "the spare is closed", func() bool {
 				wantAnswer(t, l, accountInfo)
-				return a.Server().NumClients() == 1 && b.Server().NumClients() == 0
+				return natstest.Raw(a).NumClients() == 1 && natstest.Raw(b).NumClients() == 0
 			})
 			if n := l.main.Stats().Reconnects; n != 0 {
 				t.Errorf("%d reconnects, want 0", n)
@@ -134,7 +134,7 @@ func TestTheSpareLogsInAndClosesWithItsConnection(t *testing.T) {
 	wantAnswer(t, l, accountInfo)
 	release()
 	l.main.Close()
-	testkit.Eventually(t, "the spare is closed", func() bool { return s.Server().NumClients() == 0 })
+	testkit.Eventually(t, "the spare is closed", func() bool { return natstest.Raw(s).NumClients() == 0 })
 	if err := request(l, ttl, accountInfo); !errors.Is(err, nats.ErrConnectionClosed) {
 		t.Errorf("got %v, want ErrConnectionClosed", err)
 	}
@@ -168,7 +168,7 @@ func TestTheSpareDoesNotLockItsConnectionOut(t *testing.T) {
 		if l.main.IsConnected() {
 			return true
 		}
-		if s.Server().NumClients() == 0 {
+		if natstest.Raw(s).NumClients() == 0 {
 			_ = l.main.ForceReconnect() // ends its pause
 		}
 		return false

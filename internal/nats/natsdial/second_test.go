@@ -92,7 +92,7 @@ func TestSecondHasTheTransportAndCredentials(t *testing.T) {
 			s := natstest.New(t, natstest.Options{Tune: c.tune})
 			url := "nats://" + c.inURL + s.Addr()
 			if c.webSocket {
-				url = s.Server().WebsocketURL()
+				url = natstest.Raw(s).WebsocketURL()
 			}
 			nc := testkit.Value(Connect(url, 0, append(c.options, nats.Timeout(time.Minute))...))
 			defer nc.Close()

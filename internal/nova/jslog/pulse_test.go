@@ -42,7 +42,9 @@ func TestIsolatedLeaderLosesItsPulse(t *testing.T) {
 	if _, err := clientOf(0).Create(ctx, a, Config{Replicas: 3}); err != nil {
 		t.Fatal(err)
 	}
-	leader := max(slices.IndexFunc(cluster.Servers, func(s *natstest.Server) bool { return s.Server().JetStreamIsStreamLeader("$G", StreamName(a)) }), 0)
+	leader := max(slices.IndexFunc(cluster.Servers, func(s *natstest.Server) bool {
+		return natstest.Raw(s).JetStreamIsStreamLeader("$G", StreamName(a))
+	}), 0)
 	l, err := clientOf(leader).Open(ctx, a)
 	if err != nil {
 		t.Fatal(err)

@@ -155,7 +155,9 @@ func TestForward(t *testing.T) {
 	forgotten := func(n *Node) {
 		t.Helper()
 		subject := stream(t, b).subject(n.ID())
-		testkit.Eventually(t, "NATS forgets the leader", func() bool { return !srv.Server().GlobalAccount().SubscriptionInterest(subject) })
+		testkit.Eventually(t, "NATS forgets the leader", func() bool {
+			return !natstest.Raw(srv).GlobalAccount().SubscriptionInterest(subject)
+		})
 	}
 	connA.Close() // as if the process were killed
 	forgotten(a)

@@ -53,7 +53,7 @@ func full(ctx context.Context, t *testing.T) (leader, other *Stream, session *Se
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := srv.Server().DisableJetStream(); err != nil {
+	if err := natstest.Raw(srv).DisableJetStream(); err != nil {
 		t.Fatal(err)
 	}
 	return streams[0], streams[1], session

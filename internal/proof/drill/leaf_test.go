@@ -54,7 +54,7 @@ func newLayout(t *testing.T) *layout {
 	for _, name := range []string{"eu", "us"} {
 		l.leaves = append(l.leaves, l.server("leaf.conf", "$SITE", name, "$HUB_URL", fmt.Sprintf(`"tls://leaf:secret@127.0.0.1:%d"`, port)))
 	}
-	l.await("two leaf nodes", 0, func() bool { return l.srv.Server().NumLeafNodes() == 2 })
+	l.await("two leaf nodes", 0, func() bool { return natstest.Raw(l.srv).NumLeafNodes() == 2 })
 	return l
 }
 
@@ -72,7 +72,7 @@ func (l *layout) server(file string, variables ...string) *natstest.Server {
 }
 
 func (l *layout) varz() *server.Varz {
-	v, err := l.srv.Server().Varz(nil)
+	v, err := natstest.Raw(l.srv).Varz(nil)
 	testkit.Must(l, err)
 	return v
 }

@@ -54,7 +54,7 @@ func TestThreeReplicas(t *testing.T) {
 			var leader int
 			testkit.Eventually(t, "the bucket has a leader", func() bool {
 				leader = slices.IndexFunc(c.Servers, func(s *natstest.Server) bool {
-					return s.Server().JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, "KV_test")
+					return natstest.Raw(s).JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, "KV_test")
 				})
 				return leader >= 0
 			})

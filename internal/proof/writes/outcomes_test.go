@@ -171,7 +171,7 @@ func (s *scene) lastSiteWrite() uint64 {
 
 // leaveRoom limits the account's storage to what it uses, plus some bytes.
 func leaveRoom(t *testing.T, s *natstest.Server, room int64) {
-	account := s.Server().GlobalAccount()
+	account := natstest.Raw(s).GlobalAccount()
 	limits := server.JetStreamAccountLimits{MaxMemory: -1, MaxStore: int64(account.JetStreamUsage().Store) + room, MaxStreams: -1, MaxConsumers: -1}
 	testkit.Must(t, account.UpdateJetStreamLimits(map[string]server.JetStreamAccountLimits{"": limits}))
 }
@@ -194,7 +194,7 @@ var failures = []struct {
 	{"a permission is missing", "not_written", "(?i)permission|may not", func(s *scene) {
 		deny := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"$KV.test.site.>"}}}
 		s.options.Users[0].Permissions = deny
-		testkit.Must(s.t, s.server.Server().ReloadOptions(s.options))
+		testkit.Must(s.t, natstest.Raw(s.server).ReloadOptions(s.options))
 	}},
 	{"the value is too large", "refused", "exceeds maximum", func(s *scene) { s.configure(func(c *jetstream.StreamConfig) { c.MaxMsgSize = 10 }) }},
 	{"the reply is lost", "unknown", "outcome unknown", func(s *scene) { s.dropsReply.Store(true) }},
@@ -224,7 +224,7 @@ func TestEveryFailedWriteHasOneTrueClass(t *testing.T) {
 							t.Errorf("the text lacks %q, or names the fence record: %v", f.text, err)
 						}
 						synctest.Wait() // the server has handled all that it has received
-						if s.server.Server() == nil {
+						if natstest.Raw(s.server) == nil {
 							testkit.Must(t, s.server.Restart())
 						}
 						wantStored := f.class == "stored" || f.class == "not_applied" || f.class == "unknown"

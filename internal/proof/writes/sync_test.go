@@ -216,7 +216,7 @@ func TestSyncIsLinearizableUnderADeposedLeader(t *testing.T) {
 	}
 	write(0, 50)
 	leader := 0
-	for leader < 2 && !cluster.Servers[leader].Server().JetStreamIsStreamLeader("$G", "KV_test") {
+	for leader < 2 && !natstest.Raw(cluster.Servers[leader]).JetStreamIsStreamLeader("$G", "KV_test") {
 		leader++
 	}
 	heal := cluster.Isolate(t, leader)

@@ -76,7 +76,7 @@ func (c *Cluster) start(tb testing.TB, n int, o Options) error {
 		c.proxies = append(c.proxies, c.routeProxy(tb, i, c.routes[i]))
 		own := o
 		own.StoreDir = tb.TempDir()
-		own.Tune = func(s *server.Options) { c.tune(i, s, o.Tune) }
+		own.Tune = func(s *server.Options) { tuneMember(c, i, s, tuneOf(o)) }
 		c.Servers = append(c.Servers, &Server{opts: own, dir: own.StoreDir, port: freePort(tb)})
 		c.Servers[i].log.PrintOnFailure(tb, serverName+strconv.Itoa(i))
 	}
@@ -88,8 +88,8 @@ func (c *Cluster) start(tb testing.TB, n int, o Options) error {
 	return nil
 }
 
-// tune configures server i as a cluster member, then applies the caller's tune.
-func (c *Cluster) tune(i int, s *server.Options, tune func(*server.Options)) {
+// tuneMember configures server i as a cluster member, then applies the caller's tune.
+func tuneMember(c *Cluster, i int, s *server.Options, tune func(*server.Options)) {
 	s.ServerName = serverName + strconv.Itoa(i)
 	s.Cluster = server.ClusterOpts{Name: "natstest", Host: "127.0.0.1", Port: c.routes[i], Advertise: "127.0.0.1:" + strconv.Itoa(c.proxies[i])}
 	s.Routes = nil
@@ -128,7 +128,7 @@ func (c *Cluster) Wait(timeout time.Duration) error {
 func (c *Cluster) ready() bool {
 	running, known := 0, 0
 	for _, s := range c.Servers {
-		srv := s.Server()
+		srv := Raw(s)
 		if srv == nil {
 			continue
 		}
@@ -158,7 +158,7 @@ func (c *Cluster) Connect(first int, options ...nats.Option) (*nats.Conn, error)
 // StepDown makes the stream's leader step down.
 func (c *Cluster) StepDown(stream string) error {
 	for _, s := range c.Servers {
-		if srv := s.Server(); srv != nil && srv.JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, stream) {
+		if srv := Raw(s); srv != nil && srv.JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, stream) {
 			return srv.JetStreamStepdownStream(server.DEFAULT_GLOBAL_ACCOUNT, stream)
 		}
 	}

@@ -1,5 +1,7 @@
 // Package natstest runs a nats-server with JetStream inside the process or as a child process. It is for tests, demos
 // and examples only: nothing that ships may import it.
+//
+// No field or method names a type of nats-server, or else each importer would compile hundreds of its functions.
 package natstest
 
 import (
@@ -31,8 +33,16 @@ type Options struct {
 	MaxPayload int32
 	// StartTimeout bounds the wait until the server accepts clients; default 1 min.
 	StartTimeout time.Duration
-	// Tune modifies the nats-server options before each start.
-	Tune func(*server.Options)
+	// Tune is nil or a func(*server.Options), which modifies the nats-server options before each start.
+	Tune any
+}
+
+// tuneOf returns o.Tune, which may be nil. It panics on another type.
+func tuneOf(o Options) func(*server.Options) {
+	if o.Tune == nil {
+		return nil
+	}
+	return o.Tune.(func(*server.Options))
 }
 
 // Server is one server that can be stopped and started again on the same port and files. It is not safe for
@@ -42,11 +52,10 @@ type Server struct {
 	dir    string
 	ownDir bool
 	port   int
-	srv    *server.Server
+	srv    atomic.Value // see Raw; the goroutines that reconnect through pipes read it too
 	log    testkit.Log
 
-	virtual   bool
-	accepting atomic.Pointer[server.Server] // srv, for the goroutines that reconnect through pipes
+	virtual bool
 }
 
 // Start runs a server on a free port of the loopback.
@@ -117,8 +126,8 @@ func (s *Server) run() error {
 		AuthTimeout:     processTimeout.Seconds(),
 		TLSTimeout:      processTimeout.Seconds(),
 	}
-	if s.opts.Tune != nil {
-		s.opts.Tune(o)
+	if tune := tuneOf(s.opts); tune != nil {
+		tune(o)
 	}
 	srv, err := server.NewServer(o)
 	if err != nil {
@@ -134,8 +143,7 @@ func (s *Server) run() error {
 		}
 	}
 	if s.virtual {
-		s.srv = srv
-		s.accepting.Store(srv)
+		s.srv.Store(srv)
 		return nil
 	}
 	addr, ok := srv.Addr().(*net.TCPAddr)
@@ -143,7 +151,8 @@ func (s *Server) run() error {
 		srv.Shutdown()
 		return fmt.Errorf("natstest: server listens on %v, not on TCP", srv.Addr())
 	}
-	s.srv, s.port = srv, addr.Port
+	s.port = addr.Port
+	s.srv.Store(srv)
 	return nil
 }
 
@@ -156,13 +165,13 @@ func (s *Server) URL() string { return "nats://" + s.Addr() }
 // Stop shuts the server down and keeps its port and files, so that Restart finds them. Stopping a stopped server does
 // nothing.
 func (s *Server) Stop() {
-	if s.srv == nil {
+	srv := Raw(s)
+	if srv == nil {
 		return
 	}
-	s.accepting.Store(nil)
-	s.srv.Shutdown()
-	s.srv.WaitForShutdown()
-	s.srv = nil
+	s.srv.Store((*server.Server)(nil))
+	srv.Shutdown()
+	srv.WaitForShutdown()
 }
 
 // Restart stops the server if it runs, and starts it on the same port and files.
@@ -174,23 +183,27 @@ func (s *Server) Restart() error {
 // DropClients closes all client connections as a network failure would, losing data in flight. The server keeps
 // running.
 func (s *Server) DropClients() error {
-	if s.srv == nil {
+	srv := Raw(s)
+	if srv == nil {
 		return errors.New("natstest: server is stopped")
 	}
-	conns, err := s.srv.Connz(&server.ConnzOptions{Limit: 10_000})
+	conns, err := srv.Connz(&server.ConnzOptions{Limit: 10_000})
 	if err != nil {
 		return fmt.Errorf("natstest: list clients: %w", err)
 	}
 	for _, c := range conns.Conns {
-		if err := s.srv.DisconnectClientByID(c.Cid); err != nil {
+		if err := srv.DisconnectClientByID(c.Cid); err != nil {
 			return fmt.Errorf("natstest: drop client %d: %w", c.Cid, err)
 		}
 	}
 	return nil
 }
 
-// Server returns the underlying server, or nil while it is stopped.
-func (s *Server) Server() *server.Server { return s.srv }
+// Raw returns the underlying server, or nil while it is stopped.
+func Raw(s *Server) *server.Server {
+	srv, _ := s.srv.Load().(*server.Server)
+	return srv
+}
 
 // Connect dials the server with its own credentials.
 func (s *Server) Connect(options ...nats.Option) (*nats.Conn, error) {

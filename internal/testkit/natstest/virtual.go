@@ -56,7 +56,7 @@ func (s *Server) Route() nats.Option {
 type pipes struct{ server *Server }
 
 func (p pipes) InProcessConn() (net.Conn, error) {
-	srv := p.server.accepting.Load()
+	srv := Raw(p.server)
 	if srv == nil {
 		return nil, errors.New("natstest: server is stopped")
 	}

@@ -136,7 +136,8 @@ func serve(ctx context.Context, o options) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, ns.Shutdown()) }()
-	srv, err := server.Open(ctx, server.Config{Connect: []nats.Option{nats.InProcessServer(ns.Server())}}, server.Options{
+	inProcess := server.Config{Connect: []nats.Option{nats.InProcessServer(natstest.Raw(ns))}}
+	srv, err := server.Open(ctx, inProcess, server.Options{
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
 	if err != nil {

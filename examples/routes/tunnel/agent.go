@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/yamux"
@@ -75,24 +76,33 @@ func (a agent) dial(ctx context.Context) (*yamux.Session, error) {
 
 // serve takes the streams that the router opens. It returns why the tunnel has ended.
 func (a agent) serve(ctx context.Context, session *yamux.Session) error {
-	defer session.Close()
+	var streams sync.WaitGroup
+	carrying, hangUp := context.WithCancel(context.WithoutCancel(ctx))
+	defer func() {
+		_ = session.Close() // first, or the router would take a cut response for a whole one
+		hangUp()
+		streams.Wait()
+	}()
 	for {
 		stream, err := session.AcceptStreamWithContext(ctx)
 		if err != nil {
 			return fmt.Errorf("the tunnel has closed: %w", err)
 		}
-		go a.carry(stream)
+		streams.Go(func() { a.carry(carrying, stream) })
 	}
 }
 
-// carry copies bytes between a stream and the origin, until one of them hangs up.
-func (a agent) carry(stream net.Conn) {
+// carry copies bytes between a stream and the origin, until one of them hangs up or ctx ends.
+func (a agent) carry(ctx context.Context, stream net.Conn) {
 	defer stream.Close()
-	origin, err := net.DialTimeout("tcp", a.origin, dialTimeout)
+	dialer := net.Dialer{Timeout: dialTimeout}
+	origin, err := dialer.DialContext(ctx, "tcp", a.origin)
 	if err != nil {
 		slog.Warn("the origin does not answer", "host", a.host, "err", err)
 		return
 	}
+	stop := context.AfterFunc(ctx, func() { _ = origin.Close() }) // ends a write that the origin does not read
+	defer stop()
 	go func() {
 		_, _ = io.Copy(stream, origin)
 		_ = stream.Close() // the router then hangs up too

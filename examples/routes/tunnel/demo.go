@@ -27,11 +27,11 @@ var schema embed.FS
 const whatToTry = `NATS, a router, an agent and a service are running. In another terminal, send a request:
   curl -H 'Host: shop.example' %[1]s/hello
 Take the agent's token away, which closes its tunnel. This needs cmd/fold first in your PATH:
-  export NATS_URL=%[2]s FOLD_SCHEMA='%[3]s'
-  fold put Route '{"host": "shop.example"}' --wait
+  export NATS_URL=%[2]s
+  fold put Route '{"host": "shop.example"}' --wait --schema '%[3]s'
   curl -H 'Host: shop.example' %[1]s/hello
 Give it back. The agent reconnects by itself:
-  fold put Route '{"host": "shop.example", "token_sha256": "%[4]s"}' --wait
+  fold put Route '{"host": "shop.example", "token_sha256": "%[4]s"}' --wait --schema '%[3]s'
   curl -H 'Host: shop.example' %[1]s/hello --fail --retry 5
 Press Ctrl-C to stop.
 `

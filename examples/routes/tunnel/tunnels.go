@@ -42,16 +42,20 @@ type tunnel struct {
 
 // allowOnly sets the hash of a host's token, and closes the tunnels of the previous one. An empty hash admits nobody.
 func (ts *tunnels) allowOnly(host, hash string) {
-	hash = strings.ToLower(hash)
+	for _, t := range ts.replaceGate(host, strings.ToLower(hash)) {
+		_ = t.session.Close() // this can be slow, so it runs outside the lock that requests need
+	}
+}
+
+// replaceGate returns the tunnels that it has taken out of service.
+func (ts *tunnels) replaceGate(host, hash string) (revoked []*tunnel) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	if old := ts.gates[host]; old != nil {
 		if old.hash == hash {
-			return // another field has changed, or the event is a repeat
+			return nil // another field has changed, or the event is a repeat
 		}
-		for _, t := range old.open {
-			_ = t.session.Close()
-		}
+		revoked, old.open = old.open, nil
 		delete(ts.gates, host)
 	}
 	if ts.gates == nil {
@@ -60,6 +64,7 @@ func (ts *tunnels) allowOnly(host, hash string) {
 	if hash != "" {
 		ts.gates[host] = &gate{hash: hash}
 	}
+	return revoked
 }
 
 // admit checks an agent's token, and turns its connection into a tunnel. It returns when the tunnel has ended.
@@ -124,6 +129,11 @@ func (ts *tunnels) forward(w http.ResponseWriter, req *http.Request, host string
 		http.Error(w, "no agent is connected", http.StatusServiceUnavailable)
 		return
 	}
+	if req.ProtoMajor == 1 && req.ContentLength != 0 {
+		// The service may answer while it reads. It may also leave a part unread, so no request can follow this one.
+		_ = http.NewResponseController(w).EnableFullDuplex()
+		w.Header().Set("Connection", "close")
+	}
 	t.proxy.ServeHTTP(w, req)
 }
 
@@ -143,12 +153,31 @@ func upgrade(conn net.Conn) (*tunnel, error) {
 			p.SetXForwarded()
 		},
 		Transport: &http.Transport{
-			DialContext:        func(context.Context, string, string) (net.Conn, error) { return session.Open() },
+			DialContext:        func(context.Context, string, string) (net.Conn, error) { return openStream(session) },
 			IdleConnTimeout:    time.Minute,
 			DisableCompression: true,
 		},
 	}
 	return &tunnel{session, proxy}, nil
+}
+
+// A strictStream fails when its tunnel closes. yamux gives io.EOF, which makes a cut response look complete.
+type strictStream struct{ *yamux.Stream }
+
+func openStream(session *yamux.Session) (net.Conn, error) {
+	stream, err := session.OpenStream()
+	if err != nil {
+		return nil, err
+	}
+	return strictStream{stream}, nil
+}
+
+func (s strictStream) Read(p []byte) (int, error) {
+	n, err := s.Stream.Read(p)
+	if err == io.EOF && s.Session().IsClosed() {
+		err = io.ErrUnexpectedEOF
+	}
+	return n, err
 }
 
 // muxConfig makes each end ping the other. A ping without an answer closes the tunnel, which ends its requests.

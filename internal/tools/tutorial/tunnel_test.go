@@ -48,7 +48,7 @@ func TestTunnelRouterIsCopied(t *testing.T) {
 	onFreePort := strings.ReplaceAll(startRouter.commands, shownRouter, "127.0.0.1:0")
 	router := startUntil(t, sh, onFreePort, "routing on", `127\.0\.0\.1:\d+`)
 	addresses := strings.NewReplacer(shownRouter, router, shownService, service.Listener.Addr().String())
-	answers = typeLines(t, sh, "unset FOLD_SCHEMA\n"+addresses.Replace(startAgent.commands)+deleteRoute.commands)
+	answers = typeLines(t, sh, addresses.Replace(startAgent.commands)+deleteRoute.commands)
 	answers = append(answers, askHost(t, "http://"+router, "app.example"))
 	if want := []string{"200 hello from app.example", "404 no route for this host"}; !slices.Equal(answers, want) {
 		t.Errorf("the README's requests get %q, want %q", answers, want)

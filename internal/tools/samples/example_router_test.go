@@ -95,9 +95,9 @@ func Example_router() {
 	transport := &http.Transport{
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			service := strings.TrimSuffix(address, ":80")
+			conn, err := dial(ctx, service)
 			briefly, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
-			conn, err := dial(ctx, service)
 			if err != nil && registry.Sync(briefly) == nil {
 				return dial(ctx, service)
 			}

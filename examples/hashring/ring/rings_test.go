@@ -1,13 +1,17 @@
 package ring
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"iter"
 	"net/http/httptest"
 	"slices"
 	"testing"
+	"time"
 
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/foldtest"
 	runtime "github.com/typedfold/fold/runtime"
 
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
@@ -29,6 +33,46 @@ func ids(r *Ring) (out []string) {
 		out = append(out, m.ID)
 	}
 	return out
+}
+
+func TestApplyFollowsTheTable(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	shared := foldtest.Shared()
+	db := foldtest.Open(t, ringv1fold.Ring, shared)
+	join := func(ring, id string, weight uint32) {
+		t.Helper()
+		_, err := db.Tables.Origin.Put(ctx, put(ring, id, weight).New)
+		must(err)
+	}
+	join("cdn", "o1", 1)
+	join("cdn", "o2", 1)
+	join("api", "a1", 1)
+
+	r := NewRings()
+	follower := foldtest.Open(t, ringv1fold.Ring, shared, fold.Follow(r.Apply, ringv1fold.OriginDesc))
+	expect := func(ring string, want ...string) {
+		t.Helper()
+		must(follower.Sync(ctx))
+		if got := ids(r.Get(ring)); !slices.Equal(got, want) {
+			t.Errorf("%s has %q, want %q", ring, got, want)
+		}
+	}
+	expect("cdn", "o1", "o2")
+	join("cdn", "o3", 2)
+	join("cdn", "o2", 0)
+	expect("cdn", "o1", "o3")
+	must(db.Tables.Origin.Delete(ctx, key("cdn", "o1")))
+	expect("cdn", "o3")
+	must(db.Tables.Origin.Delete(ctx, key("cdn", "o3"), fold.Purge()))
+	expect("cdn")
+	expect("api", "a1")
 }
 
 func TestHooksRebuildWhatABatchChanges(t *testing.T) {

@@ -42,6 +42,7 @@ spec:
             - serve
             - --listen=:8080
             - --admin=:8081
+            - --drain=5s # until the Service has dropped the pod
             - --grace=10s
             - --join=true
             - --data=/var/lib/router/fold
@@ -63,9 +64,6 @@ spec:
             httpGet: {path: "/readyz?stale=ok", port: admin}
             periodSeconds: 5
             timeoutSeconds: 4
-          lifecycle:
-            preStop:
-              sleep: {seconds: 5} # until the Service has dropped the pod
           resources:
             requests: {cpu: 500m, memory: 1Gi}
             limits: {memory: 2Gi}

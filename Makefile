@@ -24,39 +24,202 @@ OPTIONS    := fold/v1/options.proto
 export FOLD_TEST_LONG := 1
 
 # Most tests wait, so more of them run at once than a small machine has cores. `make vet` does the vetting.
-JOBS     ?= 4
-TEST     := GOGC=400 $(GO) test -vet=off -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
-# The longest packages start first, so that none of them runs alone at the end.
-FIRST_TIER  = ./cmd/fold ./internal/proof/healing ./runtime ./runtime/natskv ./internal/proof/... ./...
-SECOND_TIER = $$($(GO) run ./internal/tools/suite/cmd/long $(LONGEST))
-LONGEST    := ./internal/proof/life ./internal/proof/modelcheck/models ./internal/proof/owners ./internal/proof/dst
-LUCK        = GOGC=400 $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(BUSY),4) -- -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
+JOBS      ?= 4
+# The tag s3only keeps the SDKs of Google and Azure out of cmd/fold. Only make test-clouds runs those.
+TESTFLAGS  = -tags s3only -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
+TIER      := $(GO) run ./internal/tools/suite/cmd/tier
+RACE       = CGO_ENABLED=1 $(GO) test -race -vet=off $(TESTFLAGS)
+LUCK       = $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(BUSY),4) -- $(TESTFLAGS)
+
+# The compiler and the tests take less CPU if they collect garbage less often. The benchmarks keep Go's default.
+test test-long testtools luck luck-long race-short checkgenerate vet api: export GOGC = 400
+
+# The last release, with which make api compares.
+RELEASED ?= ca3e2686
 
 .DEFAULT_GOAL := help
 
-.PHONY: help
-help: ## Print the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+##@ Every day
 
 .PHONY: demo
 demo: ## Show routers survive kill -9 and undo a bad change, on a NATS server inside the process
 	$(GO) run ./internal/tools/demo
 
 .PHONY: test
-test: ## Run the first tier of tests, as go test ./... does: all that need only this module, with servers in the process
-	FOLD_TEST_LONG= $(TEST) $(FIRST_TIER)
+test: ## Run the first tier of tests: all that need only this module, with servers in the process
+	FOLD_TEST_LONG= $(TIER) -- $(GO) test -vet=off $(TESTFLAGS)
 
 .PHONY: test-long
 test-long: testtools ## Run the second tier: clusters, killed processes, old servers, other programs, the life and long searches
-	tests=$(SECOND_TIER) && $(TEST) $$tests
+	$(TIER) -long -- $(GO) test -vet=off $(TESTFLAGS)
+
+.PHONY: check
+check: checkgenerate vet lint ## Check generated code, formatting and proto style, and run vet and staticcheck
+
+.PHONY: generate
+generate: ## Generate code from the proto files, the plugin's golden outputs, and the generated parts of the docs
+	$(TOOL) buf generate
+	cp proto/$(OPTIONS) $(TUNNEL)/third_party/$(OPTIONS)
+	$(TUNNEL_BUF) generate
+	$(TOOL) buf generate --template internal/row/wire/internal/wiretest/buf.gen.yaml
+	@mkdir -p .tmp
+	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
+	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto $(IMAGE)
+	$(GO) test ./cmd/protoc-gen-fold/internal/foldgen -run '^Test(Golden|Matrix)$$' -update
+	$(GO) run ./internal/tools/optiondoc proto docs/reference/options.md
+	$(GO) test ./internal/tools/lint -run '^TestUpToDate' -update
+	$(GO) test ./cmd/fold -run '^TestReferenceListsTheHelp$$' -update-reference
+
+.PHONY: build
+build: ## Compile everything
+	$(GO) build ./...
+
+.PHONY: clean
+clean: ## Remove what the other targets leave behind
+	rm -rf .tmp bin dist coverage.txt
+
+.PHONY: help
+help: ## Print the targets
+	@awk -F ':.*## ' '/^##@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } \
+		/^[a-z-]+:.*## / { printf "  %-15s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+
+##@ Checks and releases
+
+# Generates into a folder aside and compares with the files as they are now, committed or not. The golden outputs of
+# the plugin and docs/reference/options.md are compared by tests.
+.PHONY: checkgenerate
+checkgenerate: ## Check that generated code is what the proto files give
+	@rm -rf $(SCRATCH) && mkdir -p $(SCRATCH)/want $(SCRATCH)/have
+	$(TOOL) buf generate --output $(SCRATCH)/want
+	@cmp proto/$(OPTIONS) $(TUNNEL)/third_party/$(OPTIONS) \
+		|| { echo "the copy of the options is old; run make generate" >&2; exit 1; }
+	$(TUNNEL_BUF) generate --output ../../../$(SCRATCH)/want/$(TUNNEL)
+	$(TOOL) buf generate --template internal/row/wire/internal/wiretest/buf.gen.yaml --output $(SCRATCH)/want
+	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
+	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto --output $(SCRATCH)/want $(IMAGE)
+	@git ls-files --cached --others --exclude-standard -- $(GENERATED) | while read -r f; do \
+		if [ -f "$$f" ]; then mkdir -p "$(SCRATCH)/have/$$(dirname "$$f")" && cp "$$f" "$(SCRATCH)/have/$$f" || exit 1; fi; done
+	@git diff --no-index --exit-code $(SCRATCH)/have $(SCRATCH)/want \
+		|| { echo "generated code differs from its proto files; run make generate" >&2; exit 1; }
+	@rm -rf $(SCRATCH)
+
+.PHONY: vet
+vet: ## Run go vet
+	$(GO) vet -tags $(TAGS) ./...
+
+.PHONY: lint
+lint: ## Check formatting, proto style, and run staticcheck
+	@unformatted=$$(git ls-files -z --cached --others --exclude-standard -- '*.go' | xargs -0 ls -d 2>/dev/null | xargs $$($(GO) env GOROOT)/bin/gofmt -l) \
+		&& if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:" >&2; echo "$$unformatted" >&2; exit 1; fi
+	$(TOOL) buf lint
+	$(TUNNEL_BUF) lint
+	$(TOOL) staticcheck -tags $(TAGS) ./...
+
+.PHONY: api
+api: ## Check that no exported name of the last release is gone or changed; RELEASED=commit
+	GO=$(GO) internal/tools/api.sh $(RELEASED)
+
+# It is pinned here, since in tools/go.mod it would raise the dependencies of the other tools.
+.PHONY: vuln
+vuln: ## Look for known vulnerabilities in the code that is called (needs vuln.go.dev)
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
+
+.PHONY: tidy
+tidy: ## Bring both go.mod files in line with the imports
+	$(GO) mod tidy
+	cd tools && $(GO) mod tidy
+
+VERSION   ?= $(shell git describe --tags --always --dirty)
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
+
+.PHONY: release
+release: ## Build fold and nova into dist, with SBOMs and checksums; VERSION=v0.1.0, PLATFORMS=linux/amd64
+	rm -rf dist
+	$(GO) run ./internal/tools/release -version '$(VERSION)' $(PLATFORMS)
+
+##@ Races, luck and coverage
+
+.PHONY: race-short
+race-short: ## Run the tests in which readers, commits, hooks and Close overlap under the race detector (needs a C compiler)
+	FOLD_TEST_LONG= $(RACE) ./internal/row/resident ./internal/store/rowfile ./internal/fold/follower
+	FOLD_TEST_LONG= $(RACE) -run 'Close|Reader|Concurrent|WholeBatches|^TestWatch|Follow' \
+		./internal/proof/nodes ./runtime ./runtime/store/pebblestore
+
+.PHONY: race
+race: testtools ## Run both tiers under the race detector (needs a C compiler)
+	$(RACE) -timeout 90m ./...
 
 .PHONY: luck
 luck: ## Run the first tier RUNS (5) times beside BUSY (4) busy loops, and print the rate of each failure; ONLY=./runtime/fleet
-	FOLD_TEST_LONG= $(LUCK) $(or $(ONLY),$(FIRST_TIER))
+	FOLD_TEST_LONG= $(LUCK) $(or $(ONLY),$$($(TIER)))
 
 .PHONY: luck-long
 luck-long: testtools ## The same for the second tier; with ONLY, for both tiers of those packages
-	tests=$(if $(ONLY),'$(ONLY)',$(SECOND_TIER)) && $(LUCK) $$tests
+	tests=$(if $(ONLY),'$(ONLY)',$$($(TIER) -long)) && $(LUCK) $$tests
+
+.PHONY: fuzz
+fuzz: ## Run each fuzz target for FUZZTIME (60s)
+	@git ls-files --cached --others --exclude-standard -- '*_test.go' | xargs grep -l '^func Fuzz' | sort | while read -r f; do \
+		for target in $$(sed -n 's/^func \(Fuzz[A-Za-z0-9_]*\).*/\1/p' "$$f"); do \
+			echo "./$$(dirname "$$f") $$target"; \
+			$(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) "./$$(dirname "$$f")" </dev/null || exit 1; \
+		done; done
+
+.PHONY: cover
+cover: testtools ## Run both tiers and print each function's coverage
+	$(GO) test -timeout $(TIMEOUT) -coverpkg=./runtime/...,./internal/...,./cmd/... -coverprofile=coverage.txt ./...
+	$(GO) tool cover -func=coverage.txt
+
+##@ Models and faults
+
+.PHONY: models
+models: ## Visit every state of the models and judge their properties
+	$(GO) run ./internal/proof/modelcheck/cmd/models
+
+.PHONY: models-deep
+models-deep: ## The same with the models that take long
+	$(GO) run ./internal/proof/modelcheck/cmd/models -deep
+
+.PHONY: mutants
+mutants: ## Check that the models catch each of their mutations
+	$(GO) run ./internal/proof/modelcheck/cmd/models -mutants
+
+# The test binary runs by itself, so that its sum is the last line.
+.PHONY: dst
+dst: dst-binary ## Play all fault schedules, with their counts; make test-long plays one in 19
+	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout $(TIMEOUT) -every 1
+
+.PHONY: dst-deep
+dst-deep: dst-binary ## The same with every pair of faults in every combination, and more: over two million schedules
+	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout 8h -every 1 -deep
+
+.PHONY: random-deep
+random-deep: testtools ## Run many more random schedules, kills, nodes and owned rows than make test-long does
+	$(GO) test -timeout $(TIMEOUT) -run '^TestRandomSchedules$$' ./internal/proof/following -fold.schedules 1000
+	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledAtAnyMoment$$' ./runtime/artifact/rounds -fold.kills 400
+	$(GO) test -timeout $(TIMEOUT) -run '^TestManyNodesCauseOneExportAndTakeTurns$$' ./internal/proof/healing -fold.nodes 1000
+	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledOwner$$' ./internal/proof/owners -fold.rows 10000
+
+.PHONY: crash
+crash: ## Cut the power, kill processes and damage files under the stores and artifacts, far more than the tests do
+	$(GO) build -o .tmp/crash ./internal/proof/crash
+	.tmp/crash
+
+.PHONY: life
+life: ## Run every feature at once on three nats-servers and ten nodes, through seeded events, and judge the guarantees; SEED=n, TIME=80s
+	$(GO) build -o .tmp/life ./internal/proof/life/cmd/life
+	.tmp/life -seed $(or $(SEED),1) -time $(or $(TIME),80s)
+
+.PHONY: life-mutants
+life-mutants: ## Check that a life catches a planted fault for each guarantee; ONLY=lease,trim
+	$(GO) run ./internal/proof/life/cmd/mutants -only '$(ONLY)' -jobs $(JOBS)
+
+.PHONY: stream-chaos
+stream-chaos: ## Kill, stall and cut three nats-servers and three nova nodes under load, and judge the log; SEED=n, TIME=2m
+	$(GO) build -o .tmp/streamchaos ./internal/proof/streamchaos/cmd/streamchaos
+	.tmp/streamchaos -seed $(or $(SEED),1) -time $(or $(TIME),2m)
+
+##@ Other versions and programs
 
 .PHONY: servers
 servers: newest-client ## Run the TestServers tests on every minor version of nats-server; NATS_VERSIONS=2.12.4 for others
@@ -96,132 +259,7 @@ protoc: ## Generate a user's workspace with an installed protoc (32 or newer), c
 monitoring: ## Check the metrics, alerts, board and a fold's page (needs prometheus, promtool and chromium); SCREENSHOTS=/dir
 	$(GO) test -tags monitoring -count 1 -timeout $(TIMEOUT) ./internal/proof/monitoring
 
-.PHONY: testtools
-testtools: ## Compile the programs that the second tier runs, so that no test waits for it
-	$(GO) run ./internal/testkit/natstest/cmd/servers
-	NATS_VERSIONS=2.12.0,2.12.1 $(GO) run ./internal/testkit/natstest/cmd/servers
-	$(GO) build -o .tmp/nats -modfile=tools/go.mod github.com/nats-io/natscli/nats
-	$(TOOL) buf --version
-	CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -trimpath -ldflags='-s -w' -buildvcs=false -o .tmp/versitygw github.com/versity/versitygw/cmd/versitygw
-
-.PHONY: build
-build: ## Compile everything
-	$(GO) build ./...
-
-VERSION   ?= $(shell git describe --tags --always --dirty)
-PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
-
-.PHONY: release
-release: ## Build fold and nova into dist, with SBOMs and checksums; VERSION=v0.1.0, PLATFORMS=linux/amd64
-	rm -rf dist
-	$(GO) run ./internal/tools/release -version '$(VERSION)' $(PLATFORMS)
-
-.PHONY: generate
-generate: ## Generate code from the proto files, the plugin's golden outputs, and the generated parts of the docs
-	$(TOOL) buf generate
-	cp proto/$(OPTIONS) $(TUNNEL)/third_party/$(OPTIONS)
-	$(TUNNEL_BUF) generate
-	$(TOOL) buf generate --template internal/row/wire/internal/wiretest/buf.gen.yaml
-	@mkdir -p .tmp
-	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
-	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto $(IMAGE)
-	$(GO) test ./cmd/protoc-gen-fold/internal/foldgen -run '^Test(Golden|Matrix)$$' -update
-	$(GO) run ./internal/tools/optiondoc proto docs/reference/options.md
-	$(GO) test ./internal/tools/lint -run '^TestUpToDate' -update
-	$(GO) test ./cmd/fold -run '^TestReferenceListsTheHelp$$' -update-reference
-
-# Generates into a folder aside and compares with the files as they are now, committed or not. The golden outputs of
-# the plugin and docs/reference/options.md are compared by tests.
-.PHONY: checkgenerate
-checkgenerate: ## Check that generated code is what the proto files give
-	@rm -rf $(SCRATCH) && mkdir -p $(SCRATCH)/want $(SCRATCH)/have
-	$(TOOL) buf generate --output $(SCRATCH)/want
-	@cmp proto/$(OPTIONS) $(TUNNEL)/third_party/$(OPTIONS) \
-		|| { echo "the copy of the options is old; run make generate" >&2; exit 1; }
-	$(TUNNEL_BUF) generate --output ../../../$(SCRATCH)/want/$(TUNNEL)
-	$(TOOL) buf generate --template internal/row/wire/internal/wiretest/buf.gen.yaml --output $(SCRATCH)/want
-	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
-	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto --output $(SCRATCH)/want $(IMAGE)
-	@git ls-files --cached --others --exclude-standard -- $(GENERATED) | while read -r f; do \
-		if [ -f "$$f" ]; then mkdir -p "$(SCRATCH)/have/$$(dirname "$$f")" && cp "$$f" "$(SCRATCH)/have/$$f" || exit 1; fi; done
-	@git diff --no-index --exit-code $(SCRATCH)/have $(SCRATCH)/want \
-		|| { echo "generated code differs from its proto files; run make generate" >&2; exit 1; }
-	@rm -rf $(SCRATCH)
-
-.PHONY: vet
-vet: ## Run go vet
-	$(GO) vet -tags $(TAGS) ./...
-
-.PHONY: lint
-lint: ## Check formatting, proto style, and run staticcheck
-	@unformatted=$$(git ls-files -z --cached --others --exclude-standard -- '*.go' | xargs -0 ls -d 2>/dev/null | xargs $$($(GO) env GOROOT)/bin/gofmt -l) \
-		&& if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:" >&2; echo "$$unformatted" >&2; exit 1; fi
-	$(TOOL) buf lint
-	$(TUNNEL_BUF) lint
-	$(TOOL) staticcheck -tags $(TAGS) ./...
-
-.PHONY: race
-race: testtools ## Run both tiers under the race detector (needs a C compiler)
-	CGO_ENABLED=1 $(GO) test -race -timeout 40m ./...
-
-.PHONY: fuzz
-fuzz: ## Run each fuzz target for FUZZTIME (60s)
-	@git ls-files --cached --others --exclude-standard -- '*_test.go' | xargs grep -l '^func Fuzz' | sort | while read -r f; do \
-		for target in $$(sed -n 's/^func \(Fuzz[A-Za-z0-9_]*\).*/\1/p' "$$f"); do \
-			echo "./$$(dirname "$$f") $$target"; \
-			$(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) "./$$(dirname "$$f")" </dev/null || exit 1; \
-		done; done
-
-.PHONY: models
-models: ## Visit every state of the models and judge their properties
-	$(GO) run ./internal/proof/modelcheck/cmd/models
-
-.PHONY: models-deep
-models-deep: ## The same with the models that take long
-	$(GO) run ./internal/proof/modelcheck/cmd/models -deep
-
-.PHONY: mutants
-mutants: ## Check that the models catch each of their mutations
-	$(GO) run ./internal/proof/modelcheck/cmd/models -mutants
-
-# The test binary runs by itself, so that its sum is the last line.
-.PHONY: dst
-dst: dst-binary ## Play all fault schedules, with their counts; make test-long plays one in 19
-	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout $(TIMEOUT) -every 1
-
-.PHONY: dst-deep
-dst-deep: dst-binary ## The same with every pair of faults in every combination, and more: over two million schedules
-	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout 8h -every 1 -deep
-
-.PHONY: random-deep
-random-deep: testtools ## Run many more random schedules, kills, nodes and owned rows than make test-long does
-	$(GO) test -timeout $(TIMEOUT) -run '^TestRandomSchedules$$' ./internal/proof/following -fold.schedules 1000
-	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledAtAnyMoment$$' ./runtime/artifact/rounds -fold.kills 400
-	$(GO) test -timeout $(TIMEOUT) -run '^TestManyNodesCauseOneExportAndTakeTurns$$' ./internal/proof/healing -fold.nodes 1000
-	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledOwner$$' ./internal/proof/owners -fold.rows 10000
-
-.PHONY: dst-binary
-dst-binary: ## Compile the fault schedules
-	$(GO) test -c -o .tmp/dst.test ./internal/proof/dst
-
-.PHONY: crash
-crash: ## Cut the power, kill processes and damage files under the stores and artifacts, far more than the tests do
-	$(GO) build -o .tmp/crash ./internal/proof/crash
-	.tmp/crash
-
-.PHONY: stream-chaos
-stream-chaos: ## Kill, stall and cut three nats-servers and three nova nodes under load, and judge the log; SEED=n, TIME=2m
-	$(GO) build -o .tmp/streamchaos ./internal/proof/streamchaos/cmd/streamchaos
-	.tmp/streamchaos -seed $(or $(SEED),1) -time $(or $(TIME),2m)
-
-.PHONY: life
-life: ## Run every feature at once on three nats-servers and ten nodes, through seeded events, and judge the guarantees; SEED=n, TIME=80s
-	$(GO) build -o .tmp/life ./internal/proof/life/cmd/life
-	.tmp/life -seed $(or $(SEED),1) -time $(or $(TIME),80s)
-
-.PHONY: life-mutants
-life-mutants: ## Check that a life catches a planted fault for each guarantee; ONLY=lease,trim
-	$(GO) run ./internal/proof/life/cmd/mutants -only '$(ONLY)' -jobs $(JOBS)
+##@ Benchmarks
 
 .PHONY: bench
 bench: ## Measure what the README and the decisions quote; the last lines are the ratios
@@ -265,16 +303,16 @@ artifact-bench: ## Take a fold of 5 GiB through export, publish and import in bo
 stream-bench: ## Measure streams beside bare JetStream on one nats-server; the last lines are the ratios
 	$(GO) run ./internal/tools/bench/streams
 
-.PHONY: cover
-cover: testtools ## Run both tiers and print each function's coverage
-	$(GO) test -timeout $(TIMEOUT) -coverpkg=./runtime/...,./internal/...,./cmd/... -coverprofile=coverage.txt ./...
-	$(GO) tool cover -func=coverage.txt
+##@ Steps of other targets
 
-.PHONY: tidy
-tidy: ## Bring both go.mod files in line with the imports
-	$(GO) mod tidy
-	cd tools && $(GO) mod tidy
+.PHONY: testtools
+testtools: ## Compile the programs that the second tier runs, so that no test waits for it
+	$(GO) run ./internal/testkit/natstest/cmd/servers
+	NATS_VERSIONS=2.12.0,2.12.1 $(GO) run ./internal/testkit/natstest/cmd/servers
+	$(GO) build -o .tmp/nats -modfile=tools/go.mod github.com/nats-io/natscli/nats
+	$(TOOL) buf --version
+	$(GO) build -modfile=tools/go.mod -ldflags='-s -w' -buildvcs=false -o .tmp/versitygw github.com/versity/versitygw/cmd/versitygw
 
-.PHONY: clean
-clean: ## Remove what the other targets leave behind
-	rm -rf .tmp bin dist coverage.txt
+.PHONY: dst-binary
+dst-binary: ## Compile the fault schedules
+	$(GO) test -c -o .tmp/dst.test ./internal/proof/dst

@@ -16,9 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
-	"github.com/typedfold/fold/runtime/artifact/objects/azure"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
-	"github.com/typedfold/fold/runtime/artifact/objects/gcs"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
 	"github.com/typedfold/fold/runtime/artifact/objects/s3"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -30,7 +28,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-var openers = objects.Openers{"file": dir.OpenURL, "s3": s3.OpenURL, "gs": gcs.OpenURL, "azblob": azure.OpenURL}
+var openers = objects.Openers{"file": dir.OpenURL, "s3": s3.OpenURL, "gs": openGCS, "azblob": openAzure}
 
 // natsScheme is that of a store in NATS. Its URL names the store, and the flags name the server.
 const natsScheme = "nats"

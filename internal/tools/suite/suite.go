@@ -53,6 +53,7 @@ type declaration struct {
 type file struct {
 	*ast.File
 	dir     string
+	builds  bool              // see matchesBuild
 	imports map[string]string // folders, by the names of their packages
 }
 
@@ -103,6 +104,9 @@ func (s *Suite) parse(root fs.FS, at string) error {
 		return err
 	}
 	f := &file{File: parsed, dir: path.Dir(at), imports: map[string]string{}}
+	if f.builds, err = matchesBuild(root, at); err != nil {
+		return err
+	}
 	for _, spec := range f.Imports {
 		imported, _ := strconv.Unquote(spec.Path.Value)
 		as := path.Base(imported)
@@ -201,7 +205,11 @@ func (s *Suite) follow(test name) *Test {
 func (t *Test) String() string { return t.Dir + " " + t.Name }
 
 // InSecondTier reports whether the test does more in the second tier than in the first.
-func (t *Test) InSecondTier() bool { return t.names[name{testkit, "IsLong"}] }
+func (t *Test) InSecondTier() bool {
+	return t.names[name{testkit, "IsLong"}] || slices.Contains(harnesses, t.Dir)
+}
 
 // MaySkip reports whether the first tier skips the test, or a part of it.
-func (t *Test) MaySkip() bool { return t.names[name{testkit, "Long"}] }
+func (t *Test) MaySkip() bool {
+	return t.names[name{testkit, "Long"}] || slices.Contains(harnesses, t.Dir)
+}

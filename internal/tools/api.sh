@@ -1,0 +1,29 @@
+#!/bin/sh
+# Compares the exported API of this checkout with that of a commit, and fails if a program of that commit would break.
+# Run it in the root of the repository, as make api does.
+set -eu
+GO=${GO:-go}
+if ! commit=$(git rev-parse --quiet --verify "$1^{commit}"); then
+	echo "this clone has no commit $1; if it is shallow, run: git fetch --unshallow" >&2
+	exit 1
+fi
+module=$($GO list -m)
+apidiff=$($GO tool -modfile=tools/go.mod -n apidiff)
+
+# Reading a commit's API compiles that commit, so the result is kept.
+released=$PWD/.tmp/api/$commit-$($GO env GOVERSION)
+if [ ! -s "$released.api" ]; then
+	mkdir -p "$released"
+	git archive "$commit" | tar -x -C "$released"
+	(cd "$released" && GOWORK=off "$apidiff" -m -w api "$module")
+	mv "$released/api" "$released.api"
+	rm -rf "$released"
+fi
+
+# apidiff exits with 0 whatever it finds.
+report=$("$apidiff" -m -incompatible "$released.api" "$module")
+if printf '%s\n' "$report" | grep '^- '; then
+	echo "these changes break programs of $1; keep the old names as deprecated forwards" >&2
+	exit 1
+fi
+echo "no change breaks a program of $1"

@@ -13,9 +13,11 @@ import (
 // harnesses are the packages that exist for the second tier or for a benchmark. Their few quick tests check the harness
 // itself. The second tier runs those too, so that the first need not compile and link these packages.
 var harnesses = []string{
+	"internal/proof/crash",
 	"internal/proof/drill",
 	"internal/proof/life",
 	"internal/proof/modelcheck/cmd/models",
+	"internal/proof/modelcheck/models",
 	"internal/proof/streamchaos",
 	"internal/tools/bench",
 	"internal/tools/bench/streams",

@@ -149,13 +149,17 @@ func (r *redelivery) appendRestatement(events []rawEvent, at int) ([]rawEvent, e
 
 // dropIfRestated handles the rejection of a restatement. The function refuses the last good row too, as it may an
 // expired certificate, so the table drops that row. Nothing happens if the same call has rejected the restated event.
-func (r *redelivery) dropIfRestated(at int) {
+func (r *redelivery) dropIfRestated(e *rejectedEvent) {
+	at := e.at
 	got, ok := r.restated[at]
 	if !ok {
 		return
 	}
 	if from, _ := r.chains.Restate(at, r.tableApplies); from == got {
 		r.events[at].op, r.events[at].value = OpDelete, nil
+		if rej := r.rejected[at]; rej != nil {
+			rej.Err = errors.Join(rej.Err, fmt.Errorf("the last good row is rejected too, and dropped: %w", e.rej.Err))
+		}
 	}
 }
 

@@ -162,7 +162,7 @@ func (r *redelivery) again(ctx context.Context, lo, hi int, rejected []*rejected
 		}
 	}
 	for _, e := range rejected {
-		r.dropIfRestated(e.at)
+		r.dropIfRestated(e)
 	}
 	r.repeats++
 	if mid, ok := r.middle(lo, hi); ok {

@@ -208,7 +208,7 @@ func TestARowGoesIfFollowRefusesItsLastGoodValueToo(t *testing.T) {
 	expired = true
 	_, err := items.Put(t.Context(), &lifev1.Item{Group: "g", Id: "x", Stamp: "2"})
 	has := testkit.Value(items.Has(t.Context(), lifev1fold.ItemKey{Group: "g", ID: "x"}))
-	if !errors.As(err, new(*fold.Rejection)) || has || len(stamps) > 0 {
+	if !strings.Contains(fmt.Sprint(err), "and dropped: expired") || has || len(stamps) > 0 {
 		t.Errorf("Put returns %v; the table has the row: %v; the map is %v", err, has, stamps)
 	}
 }

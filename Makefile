@@ -25,7 +25,7 @@ export FOLD_TEST_LONG := 1
 
 # Most tests wait, so more of them run at once than a small machine has cores. `make vet` does the vetting.
 JOBS      ?= 4
-# The tag s3only keeps the SDKs of Google and Azure out of cmd/fold. Only make test-clouds runs those.
+# The tag s3only keeps the SDKs of Google and Azure out of cmd/fold. None of its tests runs those.
 TESTFLAGS  = -tags s3only -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
 TIER      := $(GO) run ./internal/tools/suite/cmd/tier
 RACE       = CGO_ENABLED=1 $(GO) test -race -vet=off $(TESTFLAGS)

@@ -90,11 +90,15 @@ func (d *demo) setUp(ctx context.Context) (stop func() error, err error) {
 	if err != nil {
 		return nil, errors.Join(err, d.server.Shutdown())
 	}
-	stop = func() error { return errors.Join(conn.Shutdown(context.WithoutCancel(ctx)), d.server.Shutdown()) }
+	stop = func() error {
+		_ = conn.Shutdown(context.WithoutCancel(ctx)) // every write that counts has been acknowledged
+		return d.server.Shutdown()
+	}
 	if d.js, err = conn.JetStream(); err != nil {
 		return nil, errors.Join(err, stop())
 	}
-	if d.bucket, err = natskv.Open(ctx, d.js, routesv1fold.Edge.Bucket(), natskv.BucketConfig{}); err != nil {
+	patient := natskv.BucketConfig{Timeout: 5 * time.Minute}
+	if d.bucket, err = natskv.Open(ctx, d.js, routesv1fold.Edge.Bucket(), patient); err != nil {
 		return nil, errors.Join(err, stop())
 	}
 	d.writer = &writer{w: routesv1fold.NewRouteWriter(d.bucket), routes: d.c.routes}

@@ -17,6 +17,11 @@ import (
 // nothing else of the machine.
 func TestImportersCompileFewFunctions(t *testing.T) {
 	testkit.Long(t)
+	for _, p := range packages(t) { // reading the sources keeps go test from reusing a result after they change
+		for _, file := range p.GoFiles {
+			testkit.Value(os.Stat(filepath.Join(p.Dir, file)))
+		}
+	}
 	const generated = "/internal/testkit/foldtest/gen"
 	for _, c := range []struct {
 		name    string

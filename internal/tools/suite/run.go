@@ -98,7 +98,7 @@ func (p *progress) verdict(exit error) error {
 	case exit != nil:
 		return fmt.Errorf("%s: %w", sum, exit)
 	case p.passed < len(p.tier.dirs):
-		return fmt.Errorf("%s; go test printed no result for the others", sum)
+		return fmt.Errorf("%s; no line reports the others (for -json, call go test yourself)", sum)
 	}
 	return nil
 }

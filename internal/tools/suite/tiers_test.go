@@ -37,7 +37,7 @@ func TestARunShowsItsProgressAndNamesItsFailures(t *testing.T) {
 		{"ok  \tb\t1s\n", nil, "<nil>"},
 		{"ok  \tb\t1s\n", errors.New("killed"), "FAIL: 2 of 2 packages passed in 40s: killed"},
 		{"FAIL\tb [build failed]\nFAIL", errors.New("exit 1"), "FAIL: 1 of 2 packages passed in 40s; these failed: b"},
-		{"", nil, "FAIL: 1 of 2 packages passed in 40s; go test printed no result for the others"},
+		{"", nil, "FAIL: 1 of 2 packages passed in 40s; no line reports the others (for -json, call go test yourself)"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			const first = "ok  \ta\t(cached)\n"

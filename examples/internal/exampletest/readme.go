@@ -7,19 +7,21 @@ import (
 )
 
 // ReadmeCommands returns the commands in a README's sh blocks, split into words. It supports only
-// comments and single quotes.
+// comments and single quotes. It leaves out the section "Copy it", which internal/tools/tutorial gives to a shell.
 func ReadmeCommands(path string) ([][]string, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
 	var commands [][]string
-	inside := false
+	section, inside := "", false
 	for line := range strings.Lines(string(text)) {
 		switch line = strings.TrimSpace(line); {
 		case strings.HasPrefix(line, "```"):
 			inside = line == "```sh"
-		case inside && line != "":
+		case !inside && strings.HasPrefix(line, "## "):
+			section = line
+		case inside && line != "" && section != "## Copy it":
 			words, err := shellWords(line)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %q: %w", path, line, err)

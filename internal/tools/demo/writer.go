@@ -80,7 +80,10 @@ func (w *writer) start(ctx context.Context, rate, most int) {
 	interval := time.Second * workers / time.Duration(rate)
 	go func() {
 		defer close(w.done)
-		w.err = w.parallel(func(worker int) error { return w.work(ctx, worker, interval) })
+		w.err = w.parallel(func(worker int) error {
+			defer w.stop() // a failure ends the other workers too
+			return w.work(ctx, worker, interval)
+		})
 	}()
 }
 

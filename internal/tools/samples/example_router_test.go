@@ -61,12 +61,20 @@ func Example_router() {
 
 	// The first tunnel by key belongs to a node that has died. The dialer below refuses its address.
 	dead := &gatewayv1.Tunnel{Service: "web", Node: "edge-0", Address: "127.0.0.1:0"}
-	session, err := registry.OpenSession(ctx, time.Minute, nil)
+	_, err = registry.StartSession(time.Minute, func(ctx context.Context, s *fold.Session) error {
+		_, err := registry.With(s).Tunnel.Put(ctx, dead)
+		return err
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
-	if _, err := registry.With(session).Tunnel.Put(ctx, dead); err != nil {
-		log.Fatal(err)
+	for e, err := range registry.Tables.Tunnel.Watch(ctx, nil, fold.WithInitial()) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		if e.New.GetNode() == dead.Node {
+			break
+		}
 	}
 
 	dialer := net.Dialer{Timeout: 3 * time.Second}

@@ -238,7 +238,7 @@ func (w badRowWorld) model() modelcheck.Model[badRowState, string] {
 }
 
 func badRowModels() []modelcheck.Case {
-	follows := newBadRowWorld("bad-row-follow", 2)
+	follows := newBadRowWorld("bad-row-follow", 3)
 	follows.restate = badrow.Chains.Restate
 	return []modelcheck.Case{
 		modelcheck.CaseOf(newBadRowWorld("bad-row", 100).model(), modelcheck.Options{}),
@@ -260,10 +260,10 @@ func badRowMutations() (all []modelcheck.Mutation) {
 	add("a value counts as its own correction", badRowCurrent, 2, func(w *badRowWorld) { w.event = func(e *badrow.Event) { e.Revision-- } })
 	add("the search divides an atomic batch", badRowOneCall, 100, func(w *badRowWorld) { w.event = func(e *badrow.Event) { e.WholeAt = 0 } })
 	add("an omitted value becomes a row", badRowHooked, 2, func(w *badRowWorld) { w.keepsOmitted = true })
-	add("an omitted value is not restated", badRowFollows, 2, func(w *badRowWorld) {
+	add("an omitted value is not restated", badRowFollows, 3, func(w *badRowWorld) {
 		w.restate = func(badrow.Chains, int, func(int) bool) (int, bool) { return 0, false }
 	})
-	add("a restatement ignores the flush's earlier events", badRowFollows, 2, func(w *badRowWorld) {
+	add("a restatement ignores the flush's earlier events", badRowFollows, 3, func(w *badRowWorld) {
 		w.restate = func(c badrow.Chains, at int, _ func(int) bool) (int, bool) {
 			return c.Restate(at, func(int) bool { return false })
 		}

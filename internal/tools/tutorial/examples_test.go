@@ -55,6 +55,24 @@ func TestTunnelRouterIsCopied(t *testing.T) {
 	}
 }
 
+func TestLargerExamplesAreCopied(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	for _, name := range []string{"routes", "hashring"} {
+		t.Run(name, func(t *testing.T) {
+			readme := string(testkit.Value(os.ReadFile(repository + "/examples/" + name + "/README.md")))
+			_, section, _ := strings.Cut(readme, "\n## Copy it\n")
+			section, _, _ = strings.Cut(section, "\n## ")
+			steps, err := parse(section)
+			if err != nil || len(steps) != 1 {
+				t.Fatalf("the section has %d blocks, want 1: %v", len(steps), err)
+			}
+			steps[0].prints = []string{"The buf files have all that fold needs.", "To declare a table..."}
+			play(t, stableDir(t), append(steps, step{commands: "test -x bin/" + name}))
+		})
+	}
+}
+
 // startUntil starts a program and reads its output up to the line that has last. It returns what matches a pattern.
 func startUntil(t *testing.T, sh *shell, command, last, pattern string) string {
 	t.Helper()

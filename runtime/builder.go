@@ -121,6 +121,7 @@ func (b *Builder) register(d *desc, opts []TableOption) (*view, error) {
 	if o.resident {
 		t.residents, t.seed = resident.New(c.equalKeys), maphash.MakeSeed()
 		t.lookups = index.NewResident(t.Table)
+		t.lists = index.NewLists(t.Table, listSource{t})
 	}
 	b.tables = append(b.tables, t)
 	return &view{t: t}, nil

@@ -102,7 +102,12 @@ func (v *view) lookup(ctx context.Context, name string, key IndexKey, opts []Rea
 func (v *view) unique(ctx context.Context, name string, key IndexKey) (*reader, error) {
 	if g, err := v.getter(); err == nil && key.err == nil && ctx.Err() == nil {
 		r, found := v.reader(), false
-		if v.t.indexes.Only(g, name, key.tokens, func(row index.Found) bool { found = r.setFound(row); return found }) {
+		take := func(row index.Found) bool {
+			found = r.setFound(row)
+			return found
+		}
+		answered := v.t.indexes.Only(g, name, key.tokens, take)
+		if answered {
 			return r.result(ctx, found, nil)
 		}
 		r.release()
@@ -182,11 +187,16 @@ func (t *Table[K, V]) untyped() *view { return t.v }
 
 func (t *UnorderedTable[K, V]) untyped() *view { return t.t.v }
 
-// residentIndexes returns the indexes in memory, and panics where Peek does.
-func (v *view) residentIndexes() *index.Resident {
+// mustBeResident panics where Peek does.
+func (v *view) mustBeResident() {
 	if v.t.residents == nil || v.snap != nil || !v.t.ready.Load() {
 		panic(v.peekMisuse())
 	}
+}
+
+// residentIndexes returns the indexes in memory, and panics where Peek does.
+func (v *view) residentIndexes() *index.Resident {
+	v.mustBeResident()
 	return v.t.lookups
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/resident"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
@@ -290,6 +291,10 @@ func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batc
 			}
 		}
 	}
+	needsDiffs := t.entries != nil && t.residents != nil
+	if needsDiffs {
+		t.lists.Expect(nil) // Begin reuses the memory of a failed commit's diffs
+	}
 	if t.entries != nil {
 		t.entries.Begin(hydrated)
 		if len(s.keys) > 0 {
@@ -305,14 +310,28 @@ func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batc
 		if t.entries != nil {
 			ops = t.entries.AppendOps(ops, &c)
 		}
-		if t.lookups != nil {
+		if needsDiffs {
 			s.noteDiffs(t, &s.keys[i], c.Before)
 		}
 		if s.keys[i].rejected {
 			ops = append(ops, acceptedOp(&c))
 		}
 	}
+	if needsDiffs {
+		t.lists.Expect(s.diffs())
+	}
 	return t.count.AppendOp(ops), nil
+}
+
+// diffs returns what noteDiffs has given to the events, in their order.
+func (s *changeSet) diffs() []index.Diff {
+	diffs := make([]index.Diff, 0, len(s.links))
+	for _, l := range s.links {
+		if l.event.diff != nil {
+			diffs = append(diffs, *l.event.diff)
+		}
+	}
+	return diffs
 }
 
 // resolve sets c to the change that a key's events make. It is valid until the next call.

@@ -37,7 +37,8 @@ type table struct {
 
 	residents *resident.Map   // nil unless Resident
 	lookups   *index.Resident // nil unless Resident with an index that is unique or finds the longest match
-	gate      *resident.Gate  // of residents and lookups
+	lists     *index.Lists    // nil unless Resident
+	gate      *resident.Gate  // of residents, lookups and lists
 	seed      maphash.Seed
 	store     store.Store        // set before ready
 	served    *projection.Served // what reads see of it, in a projection
@@ -147,7 +148,7 @@ type rowEvent struct {
 	value       proto.Message // of a put, if the table decodes
 	derived     *derivedRow   // of a put, set before the hooks if the table has derivations
 	old         *oldRow       // set at the commit if a watcher needs it
-	diff        *index.Diff   // set at the commit if the table has indexes in memory
+	diff        *index.Diff   // set at the commit if the table is resident and has indexes
 }
 
 func (p *tableBatch) reset() {
@@ -251,15 +252,17 @@ func (t *table) publishResidents(batches []*follower.Batch, held bool) {
 	if t.residents == nil {
 		return
 	}
-	for _, e := range t.events(batches) {
-		switch {
-		case !t.changesRow(e.op):
-		case held || !t.lookups.NeedsGate():
-			t.changeResident(e)
-		default:
-			t.gate.Change(func() { t.changeResident(e) })
+	t.lists.Publish(func() {
+		for u, e := range t.events(batches) {
+			switch {
+			case !t.changesRow(e.op):
+			case held || !t.lookups.NeedsGate():
+				t.changeResident(u.Key, e)
+			default:
+				t.gate.Change(func() { t.changeResident(u.Key, e) })
+			}
 		}
-	}
+	})
 	t.count.Shown.Store(int64(t.residents.Len()))
 }
 
@@ -306,12 +309,17 @@ func (t *table) addDerived(k anyKey, row *derivedRow) {
 }
 
 // changeResident applies a committed event to the residents and their indexes.
-func (t *table) changeResident(event *rowEvent) {
+func (t *table) changeResident(key string, event *rowEvent) {
 	hash, e := t.newEntry(t.seed, event.key)
 	e.Value = event.held()
+	var diff index.Diff
+	if event.diff != nil {
+		diff = *event.diff
+	}
+	t.lists.Change(key, diff, e)
 	if t.lookups != nil {
 		old := residentMessage(t.heldAt(hash, event.key))
-		t.lookups.Change(*event.diff, old, index.Row{Key: e.Key, Value: residentMessage(e.Value)})
+		t.lookups.Change(diff, old, index.Row{Key: e.Key, Value: residentMessage(e.Value)})
 	}
 	t.storeResident(hash, e)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	goruntime "runtime"
 	"sync"
 	"testing"
@@ -89,6 +90,14 @@ func overlapOnce(t *testing.T, writer *serviceDB, bucket fold.Option, dir string
 	testkit.Must(t, db.Close())
 }
 
+func oneHasTheToken(rows iter.Seq2[lookedv1fold.ServiceKey, *lookedv1.Service]) bool {
+	count := map[string]int{}
+	for _, row := range rows {
+		count[string(row.GetToken())]++
+	}
+	return count["moving"] == 1
+}
+
 // readersOf returns one read of each kind. A read reports whether its result is right.
 func readersOf(
 	ctx context.Context, db *serviceDB, tokens *fold.Derived[lookedv1fold.ServiceKey, string],
@@ -109,6 +118,12 @@ func readersOf(
 				n++
 			}
 			return n == movingRows, nil
+		},
+		"PeekAll": func() (bool, error) {
+			return oneHasTheToken(services.PeekAll(lookedv1fold.ServiceAll())), nil
+		},
+		"PeekAllBy of a plain index": func() (bool, error) {
+			return oneHasTheToken(services.PeekAllByAge("t")), nil
 		},
 		"Derived": func() (bool, error) {
 			count := map[string]int{}

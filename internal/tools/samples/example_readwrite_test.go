@@ -56,6 +56,28 @@ func Example_readingPeekBy() {
 	// "" false
 }
 
+// List rows from memory.
+func Example_readingPeekAll() {
+	ctx, db, stop := readWriteOpen(fold.Resident(routesv1fold.RouteDesc))
+	defer stop()
+	for domain, node := range map[string]string{"shop.example": "n1", "blog.example": "n2"} {
+		route := &routesv1.Route{Tenant: "acme", Domain: domain, NodeId: node}
+		if _, err := db.Tables.Route.Put(ctx, route); err != nil {
+			log.Fatal(err)
+		}
+	}
+	for key, route := range db.Tables.Route.PeekAll(routesv1fold.RouteByTenant("acme")) {
+		fmt.Println(key.Domain, "is on", route.GetNodeId())
+	}
+	for key := range db.Tables.Route.PeekAllByNode("n1") {
+		fmt.Println("n1 serves", key.Domain)
+	}
+	// Output:
+	// blog.example is on n2
+	// shop.example is on n1
+	// n1 serves shop.example
+}
+
 // Follow the routes of one tenant.
 func Example_readingScope() {
 	ctx, nc, dir, stop := sandbox.Start("edge")

@@ -39,6 +39,7 @@ func emitFile(plugin *protogen.Plugin, f *file) error {
 		e.prefixes()
 		e.reads()
 		e.indexes()
+		e.lists()
 		e.writes()
 		e.handles()
 		e.parseEntry()

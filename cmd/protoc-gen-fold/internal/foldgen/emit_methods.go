@@ -67,6 +67,10 @@ func (e *emitter) reads() {
 		"The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.")
 	method("List", yields(e.id("*Row")), ctx, prefix, opts)
 
+	e.doc("PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.",
+		"The first call puts the whole table in order. A prefix that List refuses has no rows.")
+	method("PeekAll", []jen.Code{e.peeked()}, prefix)
+
 	if e.Ordered() {
 		e.doc("Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.")
 		method("Range", yields(e.id("*Row")), ctx, one("from", e.keyed("Bound")), one("to", e.keyed("Bound")), opts)

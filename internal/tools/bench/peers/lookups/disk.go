@@ -22,9 +22,10 @@ const (
 	certs         // cert: key of a route
 	hosts         // domain: key of a route
 	rules         // host, 0, path: Rule
+	nodes         // node, 0, domain: key of a route
 )
 
-var tableNames = [...][]byte{[]byte("routes"), []byte("certs"), []byte("hosts"), []byte("rules")}
+var tableNames = [...][]byte{[]byte("routes"), []byte("certs"), []byte("hosts"), []byte("rules"), []byte("nodes")}
 
 // entry is a write, or a delete if value is nil.
 type entry struct {
@@ -34,7 +35,12 @@ type entry struct {
 
 func routeEntries(m *Route) []entry {
 	key := []byte(m.Tenant + "\x00" + m.Domain)
-	return []entry{{routes, key, must(proto.Marshal(m))}, {certs, m.Cert, key}, {hosts, []byte(m.Domain), key}}
+	return []entry{
+		{routes, key, must(proto.Marshal(m))},
+		{certs, m.Cert, key},
+		{hosts, []byte(m.Domain), key},
+		{nodes, []byte(m.NodeId + "\x00" + m.Domain), key},
+	}
 }
 
 func ruleEntries(m *Rule) []entry {
@@ -182,6 +188,16 @@ func (r *diskReader) list(dst []*Route, tenant string) []*Route {
 	r.buf = append(append(r.buf[:0], tenant...), 0)
 	for k, v := r.tx.seek(routes, r.buf); bytes.HasPrefix(k, r.buf); k, v = r.tx.next() {
 		dst = append(dst, decode[Route](v))
+	}
+	return dst
+}
+
+func (r *diskReader) byNode(dst []*Route, node string) []*Route {
+	r.tx.begin()
+	defer r.tx.end()
+	r.buf = append(append(r.buf[:0], node...), 0)
+	for k, key := r.tx.seek(nodes, r.buf); bytes.HasPrefix(k, r.buf); k, key = r.tx.next() {
+		dst = append(dst, decode[Route](r.tx.get(routes, key)))
 	}
 	return dst
 }

@@ -105,7 +105,26 @@ func first[R any](rows iter.Seq2[R, error]) (none R) {
 }
 
 func (s *foldSide) list(dst []*Route, tenant string) []*Route {
+	if s.resident {
+		for _, m := range s.edge.Tables.Route.PeekAll(routesv1fold.RouteByTenant(tenant)) {
+			dst = append(dst, m)
+		}
+		return dst
+	}
 	for row, err := range s.edge.Tables.Route.List(ctx, routesv1fold.RouteByTenant(tenant)) {
+		dst = append(dst, must(row, err).Value)
+	}
+	return dst
+}
+
+func (s *foldSide) byNode(dst []*Route, node string) []*Route {
+	if s.resident {
+		for _, m := range s.edge.Tables.Route.PeekAllByNode(node) {
+			dst = append(dst, m)
+		}
+		return dst
+	}
+	for row, err := range s.edge.Tables.Route.ListByNode(ctx, node) {
 		dst = append(dst, must(row, err).Value)
 	}
 	return dst

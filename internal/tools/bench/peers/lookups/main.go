@@ -3,8 +3,9 @@
 // Command lookups measures the reads that a router or a gateway makes for each request, beside the same work written by hand on
 // bbolt, LMDB and cilium/statedb. The sides take turns, each in a fresh process, with their files in the page cache.
 //
-// The kinds are get (by key, for reference), unique and absent (GetByCert), host (MatchByHost), url (MatchByURL), and list
-// (the 10 routes of a tenant, on average). Every answer is checked, and the sides must return the same rows.
+// The kinds are get (by key), unique and absent (GetByCert), host (MatchByHost), url (MatchByURL),
+// list (the 10 routes of a tenant, on average) and listby (those of a node, by an index).
+// Every answer is checked, and the sides must return the same rows.
 package main
 
 import (
@@ -35,7 +36,7 @@ var (
 	rate     = flag.Int("rate", 5000, "lookups a second of the paced pass")
 	pacedFor = flag.Duration("paced", 600*time.Millisecond, "length of the paced pass")
 	zipf     = flag.Bool("zipf", false, "ask for some tenants and hosts far more often than for others")
-	kinds    = flag.String("kinds", "get,unique,absent,host,url,list", "lookups")
+	kinds    = flag.String("kinds", "get,unique,absent,host,url,list,listby", "lookups")
 	sides    = flag.String("sides", "fold,bbolt,lmdb,fold-resident,statedb", "sides")
 	dir      = flag.String("dir", "", "folder for the stores; a later run with the same -rows can use it again (default: a temporary one)")
 	profile  = flag.String("profile", "", "prefix of the files for CPU profiles")
@@ -162,6 +163,12 @@ func show(names []string, median func(name, figure string) float64) {
 	}
 	line("Updates a second", "updates/s")
 	line("Live Go heap, MB", "heap-mb")
+	for _, kind := range []string{"list", "listby"} {
+		line("  added by "+kind, kind+" added-mb")
+	}
+	for _, kind := range []string{"list", "listby"} {
+		line("First "+kind+", ms", kind+" first-ms")
+	}
 	disk, resident := "fold/best:", "resident/statedb:"
 	for _, kind := range strings.Split(*kinds, ",") {
 		of := func(name string) float64 { return median(name, kind+" alone") }

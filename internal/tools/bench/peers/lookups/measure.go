@@ -33,6 +33,7 @@ type reader interface {
 	byHost(host string) *Route
 	byURL(host, path string) *Rule
 	list(dst []*Route, tenant string) []*Route
+	byNode(dst []*Route, node string) []*Route
 }
 
 // report is what one process has measured. Digests has a hash of the rows that each kind of lookup has returned.
@@ -63,6 +64,8 @@ func (a *asker) ask(q *query) {
 		a.rule = a.byURL(q.a, q.b)
 	case "list":
 		a.routes = a.list(a.routes, q.a)
+	case "listby":
+		a.routes = a.byNode(a.routes, q.a)
 	}
 	if got := route.GetDomain() + a.rule.GetService(); got != q.want || len(a.routes) != q.count {
 		log.Fatalf("%s, %s: got %q and %d rows for %+v", *only, a.kind, got, len(a.routes), *q)
@@ -170,12 +173,24 @@ func stream(s side) (stop func() float64) {
 	return func() float64 { stopped.Store(true); return <-rate }
 }
 
-func measure(s side) report {
-	out, all := report{map[string]float64{}, map[string]string{}}, map[string][]query{}
+func heapMB() float64 {
 	runtime.GC()
+	runtime.GC() // empties the pools
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	out.Figures["heap-mb"] = float64(m.HeapAlloc) / (1 << 20)
+	return float64(m.HeapAlloc) / (1 << 20)
+}
+
+func measure(s side) report {
+	out, all := report{map[string]float64{}, map[string]string{}}, map[string][]query{}
+	out.Figures["heap-mb"] = heapMB()
+	for _, kind := range []string{"list", "listby"} { // a resident table builds a list when it is first asked for
+		a, before := asker{reader: s.reader(), kind: kind}, heapMB()
+		began := time.Now()
+		a.ask(new(queryOf(kind, source(8, 0))))
+		out.Figures[kind+" first-ms"] = time.Since(began).Seconds() * 1000
+		out.Figures[kind+" added-mb"] = heapMB() - before
+	}
 	run := func(kind, mode string, threads int) {
 		if *profile != "" {
 			check(pprof.StartCPUProfile(must(os.Create(strings.Join([]string{*profile, *only, kind, mode}, "-")))))

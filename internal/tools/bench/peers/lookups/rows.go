@@ -53,6 +53,29 @@ func groupSize(i, mean int) int {
 
 func tenantOf(t int) string { return fmt.Sprintf("%s%05x", word(source(1, t), 3), t) }
 
+// nodeStep spreads the routes of a tenant over the nodes, of which there are as many as tenants.
+const nodeStep = 7919
+
+// nodeOf returns the node of route j of tenant t.
+func nodeOf(t, j int) string {
+	if tenants := *rows / 10; t < tenants {
+		t = (t + j*nodeStep) % tenants
+	}
+	return "edge-" + strconv.Itoa(t)
+}
+
+// routesOn counts the routes on nodeOf(t, 0).
+func routesOn(t int) (n int) {
+	tenants := *rows / 10
+	for j := range 19 {
+		owner := (t + tenants - j*nodeStep%tenants) % tenants
+		if j < groupSize(owner, 10) {
+			n++
+		}
+	}
+	return n
+}
+
 // routeOf returns route j of tenant t, of about 170 bytes. The second route of a tenant is a wildcard.
 func routeOf(t, j int) *Route {
 	domain, r := site(source(2, t), t), source(3, t<<5|j)
@@ -66,7 +89,7 @@ func routeOf(t, j int) *Route {
 		cert = binary.LittleEndian.AppendUint64(cert, r.Uint64())
 	}
 	return &Route{
-		Tenant: tenantOf(t), Domain: domain, Enabled: true, Cert: cert, NodeId: fmt.Sprintf("edge-%03d", r.IntN(300)),
+		Tenant: tenantOf(t), Domain: domain, Enabled: true, Cert: cert, NodeId: nodeOf(t, j),
 		Origin: fmt.Sprintf("https://%08x-%04x-%04x-%04x-%012x.tunnel.example:%d", r.Uint32(), r.IntN(1<<16), r.IntN(1<<16), r.IntN(1<<16), r.Uint64()>>16, 1024+r.IntN(60000)),
 	}
 }
@@ -143,6 +166,8 @@ func queryOf(kind string, r *rand.Rand) query {
 		return query{cert: binary.LittleEndian.AppendUint64(route.Cert[8:], r.Uint64())}
 	case kind == "list":
 		return query{a: route.Tenant, count: groupSize(t, 10)}
+	case kind == "listby":
+		return query{a: nodeOf(t, 0), count: routesOn(t)}
 	case r.IntN(10) == 0:
 		return query{a: unknown()}
 	}

@@ -29,12 +29,18 @@ var (
 	routeByCert = uniqueIndex("cert", func(m *Route) []byte { return m.Cert })
 	routeByHost = uniqueIndex("host", func(m *Route) []byte { return []byte(m.Domain) })
 	ruleByKey   = uniqueIndex("key", func(m *Rule) []byte { return []byte(m.Host + "\x00" + m.Path) })
+	routeByNode = statedb.Index[*Route, string]{
+		Name:       "node",
+		FromObject: func(m *Route) index.KeySet { return index.NewKeySet(index.String(m.NodeId)) },
+		FromKey:    index.String,
+	}
 )
 
 func openStateDB() side {
 	s := &stateSide{db: statedb.New()}
 	header := func() []string { return nil }
-	s.routes = must(statedb.NewTableAny(s.db, "routes", header, func(*Route) []string { return nil }, routeByKey, routeByCert, routeByHost))
+	s.routes = must(statedb.NewTableAny(s.db, "routes", header, func(*Route) []string { return nil },
+		routeByKey, routeByCert, routeByHost, routeByNode))
 	s.rules = must(statedb.NewTableAny(s.db, "rules", header, func(*Rule) []string { return nil }, ruleByKey))
 	tx := s.db.WriteTxn(s.routes, s.rules)
 	defer tx.Commit()
@@ -117,6 +123,13 @@ func (r *stateReader) byURL(host, urlPath string) *Rule {
 func (r *stateReader) list(dst []*Route, tenant string) []*Route {
 	r.key = append(append(r.key[:0], tenant...), 0)
 	for m := range r.routes.Prefix(r.db.ReadTxn(), routeByKey.Query(r.key)) {
+		dst = append(dst, m)
+	}
+	return dst
+}
+
+func (r *stateReader) byNode(dst []*Route, node string) []*Route {
+	for m := range r.routes.List(r.db.ReadTxn(), routeByNode.Query(node)) {
 		dst = append(dst, m)
 	}
 	return dst

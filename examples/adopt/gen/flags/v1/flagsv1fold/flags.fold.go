@@ -103,6 +103,12 @@ func (t FlagTable) List(ctx context.Context, prefix FlagPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t FlagTable) PeekAll(prefix FlagPrefix) iter.Seq2[FlagKey, *flagsv1.Flag] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t FlagTable) Range(ctx context.Context, from runtime.Bound[FlagKey], to runtime.Bound[FlagKey], opts ...runtime.ReadOption) iter.Seq2[FlagRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

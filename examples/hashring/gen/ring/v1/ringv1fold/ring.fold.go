@@ -101,6 +101,12 @@ func (t OriginTable) List(ctx context.Context, prefix OriginPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t OriginTable) PeekAll(prefix OriginPrefix) iter.Seq2[OriginKey, *ringv1.Origin] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t OriginTable) Range(ctx context.Context, from runtime.Bound[OriginKey], to runtime.Bound[OriginKey], opts ...runtime.ReadOption) iter.Seq2[OriginRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

@@ -150,6 +150,12 @@ func (t AccountTable) List(ctx context.Context, prefix AccountPrefix, opts ...ru
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t AccountTable) PeekAll(prefix AccountPrefix) iter.Seq2[AccountKey, *ledgerv1.Account] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t AccountTable) Range(ctx context.Context, from runtime.Bound[AccountKey], to runtime.Bound[AccountKey], opts ...runtime.ReadOption) iter.Seq2[AccountRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -244,6 +250,12 @@ func (t ReceiptTable) Peek(key ReceiptKey) (*ledgerv1.Receipt, bool) { return t.
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ReceiptTable) List(ctx context.Context, prefix ReceiptPrefix, opts ...runtime.ReadOption) iter.Seq2[ReceiptRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ReceiptTable) PeekAll(prefix ReceiptPrefix) iter.Seq2[ReceiptKey, *ledgerv1.Receipt] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

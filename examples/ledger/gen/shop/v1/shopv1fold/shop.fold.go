@@ -150,6 +150,12 @@ func (t MailTable) List(ctx context.Context, prefix MailPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t MailTable) PeekAll(prefix MailPrefix) iter.Seq2[MailKey, *shopv1.Mail] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t MailTable) Range(ctx context.Context, from runtime.Bound[MailKey], to runtime.Bound[MailKey], opts ...runtime.ReadOption) iter.Seq2[MailRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -244,6 +250,12 @@ func (t RequestTable) Peek(key RequestKey) (*shopv1.Request, bool) { return t.Ta
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RequestTable) List(ctx context.Context, prefix RequestPrefix, opts ...runtime.ReadOption) iter.Seq2[RequestRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RequestTable) PeekAll(prefix RequestPrefix) iter.Seq2[RequestKey, *shopv1.Request] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -139,6 +139,12 @@ func (t DomainTable) List(ctx context.Context, prefix DomainPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t DomainTable) PeekAll(prefix DomainPrefix) iter.Seq2[DomainKey, *domainsv1.Domain] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t DomainTable) Range(ctx context.Context, from runtime.Bound[DomainKey], to runtime.Bound[DomainKey], opts ...runtime.ReadOption) iter.Seq2[DomainRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -302,6 +308,12 @@ func (t CertTable) Peek(key CertKey) (*domainsv1.Cert, bool) { return t.Table.Pe
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t CertTable) List(ctx context.Context, prefix CertPrefix, opts ...runtime.ReadOption) iter.Seq2[CertRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t CertTable) PeekAll(prefix CertPrefix) iter.Seq2[CertKey, *domainsv1.Cert] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

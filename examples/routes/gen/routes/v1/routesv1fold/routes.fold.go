@@ -101,6 +101,12 @@ func (t RouteTable) List(ctx context.Context, prefix RoutePrefix, opts ...runtim
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RouteTable) PeekAll(prefix RoutePrefix) iter.Seq2[RouteKey, *routesv1.Route] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RouteTable) Range(ctx context.Context, from runtime.Bound[RouteKey], to runtime.Bound[RouteKey], opts ...runtime.ReadOption) iter.Seq2[RouteRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -164,6 +170,13 @@ func (t RouteTable) PeekByHost(domain string) (*routesv1.Route, bool) {
 func (t RouteTable) PeekAllByHost(domain string) iter.Seq2[RouteKey, *routesv1.Route] {
 	return func(yield func(RouteKey, *routesv1.Route) bool) {
 		runtime.PeekAllIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: domain}, func(k, m any) bool { return yield(*k.(*RouteKey), m.(*routesv1.Route)) })
+	}
+}
+
+// PeekAllByNode yields the rows of ListByNode from memory, as PeekAll does.
+func (t RouteTable) PeekAllByNode(nodeID string) iter.Seq2[RouteKey, *routesv1.Route] {
+	return func(yield func(RouteKey, *routesv1.Route) bool) {
+		runtime.PeekListIndex(t.Table, "by_node", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), nodeID), nil), func(k, m any) bool { return yield(*k.(*RouteKey), m.(*routesv1.Route)) })
 	}
 }
 

@@ -142,6 +142,12 @@ func (t RuleTable) List(ctx context.Context, prefix RulePrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RuleTable) PeekAll(prefix RulePrefix) iter.Seq2[RuleKey, *tunnelsv1.Rule] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RuleTable) Range(ctx context.Context, from runtime.Bound[RuleKey], to runtime.Bound[RuleKey], opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -310,6 +316,12 @@ func (t TunnelTable) Peek(key TunnelKey) (*tunnelsv1.Tunnel, bool) { return t.Ta
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TunnelTable) List(ctx context.Context, prefix TunnelPrefix, opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TunnelTable) PeekAll(prefix TunnelPrefix) iter.Seq2[TunnelKey, *tunnelsv1.Tunnel] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

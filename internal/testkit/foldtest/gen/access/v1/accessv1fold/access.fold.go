@@ -100,6 +100,12 @@ func (t CredentialTable) List(ctx context.Context, prefix CredentialPrefix, opts
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t CredentialTable) PeekAll(prefix CredentialPrefix) iter.Seq2[CredentialKey, *accessv1.Credential] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t CredentialTable) Range(ctx context.Context, from runtime.Bound[CredentialKey], to runtime.Bound[CredentialKey], opts ...runtime.ReadOption) iter.Seq2[CredentialRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

@@ -137,6 +137,12 @@ func (t TenantTable) List(ctx context.Context, prefix TenantPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TenantTable) PeekAll(prefix TenantPrefix) iter.Seq2[TenantKey, *adminv1.Tenant] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t TenantTable) Range(ctx context.Context, from runtime.Bound[TenantKey], to runtime.Bound[TenantKey], opts ...runtime.ReadOption) iter.Seq2[TenantRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -287,6 +293,12 @@ func (t AppTable) List(ctx context.Context, prefix AppPrefix, opts ...runtime.Re
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t AppTable) PeekAll(prefix AppPrefix) iter.Seq2[AppKey, *adminv1.App] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t AppTable) Range(ctx context.Context, from runtime.Bound[AppKey], to runtime.Bound[AppKey], opts ...runtime.ReadOption) iter.Seq2[AppRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -322,6 +334,13 @@ func (t AppTable) ListByCreated(ctx context.Context, tenant string, opts ...runt
 // CountByCreated returns the number of rows with this tenant.
 func (t AppTable) CountByCreated(ctx context.Context, tenant string) (uint64, error) {
 	return runtime.CountIndex[AppKey, *adminv1.App](ctx, t.Table, "by_created", runtime.NewIndexKey(runtime.AppendESC(nil, tenant), nil))
+}
+
+// PeekAllByCreated yields the rows of ListByCreated from memory, as PeekAll does.
+func (t AppTable) PeekAllByCreated(tenant string) iter.Seq2[AppKey, *adminv1.App] {
+	return func(yield func(AppKey, *adminv1.App) bool) {
+		runtime.PeekListIndex(t.Table, "by_created", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), tenant), nil), func(k, m any) bool { return yield(*k.(*AppKey), m.(*adminv1.App)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.

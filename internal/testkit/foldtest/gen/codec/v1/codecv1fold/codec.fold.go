@@ -611,6 +611,12 @@ func (t BinaryTable) List(ctx context.Context, prefix BinaryPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t BinaryTable) PeekAll(prefix BinaryPrefix) iter.Seq2[BinaryKey, *codecv1.Binary] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t BinaryTable) Range(ctx context.Context, from runtime.Bound[BinaryKey], to runtime.Bound[BinaryKey], opts ...runtime.ReadOption) iter.Seq2[BinaryRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -759,6 +765,12 @@ func (t JsonTable) Peek(key JsonKey) (*codecv1.Json, bool) { return t.Table.Peek
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t JsonTable) List(ctx context.Context, prefix JsonPrefix, opts ...runtime.ReadOption) iter.Seq2[JsonRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t JsonTable) PeekAll(prefix JsonPrefix) iter.Seq2[JsonKey, *codecv1.Json] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -912,6 +924,12 @@ func (t JsonFilledTable) Peek(key JsonFilledKey) (*codecv1.JsonFilled, bool) {
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t JsonFilledTable) List(ctx context.Context, prefix JsonFilledPrefix, opts ...runtime.ReadOption) iter.Seq2[JsonFilledRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t JsonFilledTable) PeekAll(prefix JsonFilledPrefix) iter.Seq2[JsonFilledKey, *codecv1.JsonFilled] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -1069,6 +1087,12 @@ func (t SharedTable) List(ctx context.Context, prefix SharedPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t SharedTable) PeekAll(prefix SharedPrefix) iter.Seq2[SharedKey, *codecv1.Shared] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t SharedTable) Range(ctx context.Context, from runtime.Bound[SharedKey], to runtime.Bound[SharedKey], opts ...runtime.ReadOption) iter.Seq2[SharedRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -1219,6 +1243,12 @@ func (t RawBytesTable) List(ctx context.Context, prefix RawBytesPrefix, opts ...
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RawBytesTable) PeekAll(prefix RawBytesPrefix) iter.Seq2[RawBytesKey, *codecv1.RawBytes] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RawBytesTable) Range(ctx context.Context, from runtime.Bound[RawBytesKey], to runtime.Bound[RawBytesKey], opts ...runtime.ReadOption) iter.Seq2[RawBytesRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -1363,6 +1393,12 @@ func (t RawTextTable) Peek(key RawTextKey) (*codecv1.RawText, bool) { return t.T
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RawTextTable) List(ctx context.Context, prefix RawTextPrefix, opts ...runtime.ReadOption) iter.Seq2[RawTextRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RawTextTable) PeekAll(prefix RawTextPrefix) iter.Seq2[RawTextKey, *codecv1.RawText] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -1514,6 +1550,12 @@ func (t RawOneTable) List(ctx context.Context, prefix RawOnePrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RawOneTable) PeekAll(prefix RawOnePrefix) iter.Seq2[RawOneKey, *codecv1.RawOne] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RawOneTable) Range(ctx context.Context, from runtime.Bound[RawOneKey], to runtime.Bound[RawOneKey], opts ...runtime.ReadOption) iter.Seq2[RawOneRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -1659,6 +1701,12 @@ func (t AnyRawTable) Peek(key AnyRawKey) (*codecv1.AnyRaw, bool) { return t.Tabl
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t AnyRawTable) List(ctx context.Context, prefix AnyRawPrefix, opts ...runtime.ReadOption) iter.Seq2[AnyRawRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t AnyRawTable) PeekAll(prefix AnyRawPrefix) iter.Seq2[AnyRawKey, *codecv1.AnyRaw] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -1808,6 +1856,12 @@ func (t AnyJsonTable) List(ctx context.Context, prefix AnyJsonPrefix, opts ...ru
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t AnyJsonTable) PeekAll(prefix AnyJsonPrefix) iter.Seq2[AnyJsonKey, *codecv1.AnyJson] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t AnyJsonTable) Range(ctx context.Context, from runtime.Bound[AnyJsonKey], to runtime.Bound[AnyJsonKey], opts ...runtime.ReadOption) iter.Seq2[AnyJsonRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -1953,6 +2007,12 @@ func (t AnyBinaryTable) Peek(key AnyBinaryKey) (*codecv1.AnyBinary, bool) { retu
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t AnyBinaryTable) List(ctx context.Context, prefix AnyBinaryPrefix, opts ...runtime.ReadOption) iter.Seq2[AnyBinaryRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t AnyBinaryTable) PeekAll(prefix AnyBinaryPrefix) iter.Seq2[AnyBinaryKey, *codecv1.AnyBinary] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -2108,6 +2168,12 @@ func (t CheckedTable) List(ctx context.Context, prefix CheckedPrefix, opts ...ru
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t CheckedTable) PeekAll(prefix CheckedPrefix) iter.Seq2[CheckedKey, *codecv1.Checked] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t CheckedTable) Range(ctx context.Context, from runtime.Bound[CheckedKey], to runtime.Bound[CheckedKey], opts ...runtime.ReadOption) iter.Seq2[CheckedRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -2255,6 +2321,12 @@ func (t CheckedFilledTable) Peek(key CheckedFilledKey) (*codecv1.CheckedFilled, 
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t CheckedFilledTable) List(ctx context.Context, prefix CheckedFilledPrefix, opts ...runtime.ReadOption) iter.Seq2[CheckedFilledRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t CheckedFilledTable) PeekAll(prefix CheckedFilledPrefix) iter.Seq2[CheckedFilledKey, *codecv1.CheckedFilled] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -2414,6 +2486,12 @@ func (t CheckedHaltTable) Peek(key CheckedHaltKey) (*codecv1.CheckedHalt, bool) 
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t CheckedHaltTable) List(ctx context.Context, prefix CheckedHaltPrefix, opts ...runtime.ReadOption) iter.Seq2[CheckedHaltRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t CheckedHaltTable) PeekAll(prefix CheckedHaltPrefix) iter.Seq2[CheckedHaltKey, *codecv1.CheckedHalt] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

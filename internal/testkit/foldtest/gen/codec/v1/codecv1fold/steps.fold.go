@@ -217,6 +217,12 @@ func (t StepOneTable) List(ctx context.Context, prefix StepOnePrefix, opts ...ru
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t StepOneTable) PeekAll(prefix StepOnePrefix) iter.Seq2[StepOneKey, *codecv1.StepOne] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t StepOneTable) Range(ctx context.Context, from runtime.Bound[StepOneKey], to runtime.Bound[StepOneKey], opts ...runtime.ReadOption) iter.Seq2[StepOneRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -364,6 +370,12 @@ func (t StepTwoTable) List(ctx context.Context, prefix StepTwoPrefix, opts ...ru
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t StepTwoTable) PeekAll(prefix StepTwoPrefix) iter.Seq2[StepTwoKey, *codecv1.StepTwo] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t StepTwoTable) Range(ctx context.Context, from runtime.Bound[StepTwoKey], to runtime.Bound[StepTwoKey], opts ...runtime.ReadOption) iter.Seq2[StepTwoRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -509,6 +521,12 @@ func (t StepThreeTable) Peek(key StepThreeKey) (*codecv1.StepThree, bool) { retu
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t StepThreeTable) List(ctx context.Context, prefix StepThreePrefix, opts ...runtime.ReadOption) iter.Seq2[StepThreeRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t StepThreeTable) PeekAll(prefix StepThreePrefix) iter.Seq2[StepThreeKey, *codecv1.StepThree] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -662,6 +680,12 @@ func (t StepFourTable) Peek(key StepFourKey) (*codecv1.StepFour, bool) { return 
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t StepFourTable) List(ctx context.Context, prefix StepFourPrefix, opts ...runtime.ReadOption) iter.Seq2[StepFourRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t StepFourTable) PeekAll(prefix StepFourPrefix) iter.Seq2[StepFourKey, *codecv1.StepFour] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

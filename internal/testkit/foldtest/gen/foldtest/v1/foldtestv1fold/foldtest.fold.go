@@ -475,6 +475,12 @@ func (t RouteTable) List(ctx context.Context, prefix RoutePrefix, opts ...runtim
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RouteTable) PeekAll(prefix RoutePrefix) iter.Seq2[RouteKey, *foldtestv1.Route] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RouteTable) Range(ctx context.Context, from runtime.Bound[RouteKey], to runtime.Bound[RouteKey], opts ...runtime.ReadOption) iter.Seq2[RouteRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -629,6 +635,12 @@ func (t RouteMetaTable) List(ctx context.Context, prefix RouteMetaPrefix, opts .
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RouteMetaTable) PeekAll(prefix RouteMetaPrefix) iter.Seq2[RouteMetaKey, *foldtestv1.RouteMeta] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RouteMetaTable) Range(ctx context.Context, from runtime.Bound[RouteMetaKey], to runtime.Bound[RouteMetaKey], opts ...runtime.ReadOption) iter.Seq2[RouteMetaRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -780,6 +792,12 @@ func (t SettingsTable) Peek(key SettingsKey) (*foldtestv1.Settings, bool) { retu
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t SettingsTable) List(ctx context.Context, prefix SettingsPrefix, opts ...runtime.ReadOption) iter.Seq2[SettingsRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t SettingsTable) PeekAll(prefix SettingsPrefix) iter.Seq2[SettingsKey, *foldtestv1.Settings] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -938,6 +956,12 @@ func (t SessionTable) List(ctx context.Context, prefix SessionPrefix, opts ...ru
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t SessionTable) PeekAll(prefix SessionPrefix) iter.Seq2[SessionKey, *foldtestv1.Session] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t SessionTable) Range(ctx context.Context, from runtime.Bound[SessionKey], to runtime.Bound[SessionKey], opts ...runtime.ReadOption) iter.Seq2[SessionRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -1085,6 +1109,12 @@ func (t DroppedTable) Peek(key DroppedKey) (*foldtestv1.Dropped, bool) { return 
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t DroppedTable) List(ctx context.Context, prefix DroppedPrefix, opts ...runtime.ReadOption) iter.Seq2[DroppedRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t DroppedTable) PeekAll(prefix DroppedPrefix) iter.Seq2[DroppedKey, *foldtestv1.Dropped] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -1236,6 +1266,12 @@ func (t HaltedTable) List(ctx context.Context, prefix HaltedPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t HaltedTable) PeekAll(prefix HaltedPrefix) iter.Seq2[HaltedKey, *foldtestv1.Halted] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t HaltedTable) Range(ctx context.Context, from runtime.Bound[HaltedKey], to runtime.Bound[HaltedKey], opts ...runtime.ReadOption) iter.Seq2[HaltedRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -1381,6 +1417,12 @@ func (t DocTable) Peek(key DocKey) (*foldtestv1.Doc, bool) { return t.Table.Peek
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t DocTable) List(ctx context.Context, prefix DocPrefix, opts ...runtime.ReadOption) iter.Seq2[DocRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t DocTable) PeekAll(prefix DocPrefix) iter.Seq2[DocKey, *foldtestv1.Doc] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -1531,6 +1573,12 @@ func (t UnsetTable) List(ctx context.Context, prefix UnsetPrefix, opts ...runtim
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t UnsetTable) PeekAll(prefix UnsetPrefix) iter.Seq2[UnsetKey, *foldtestv1.Unset] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t UnsetTable) Range(ctx context.Context, from runtime.Bound[UnsetKey], to runtime.Bound[UnsetKey], opts ...runtime.ReadOption) iter.Seq2[UnsetRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -1676,6 +1724,12 @@ func (t ForeignTable) Peek(key ForeignKey) (*foldtestv1.Foreign, bool) { return 
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ForeignTable) List(ctx context.Context, prefix ForeignPrefix, opts ...runtime.ReadOption) iter.Seq2[ForeignRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ForeignTable) PeekAll(prefix ForeignPrefix) iter.Seq2[ForeignKey, *foldtestv1.Foreign] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -1830,6 +1884,12 @@ func (t OverlappingTable) Peek(key OverlappingKey) (*foldtestv1.Overlapping, boo
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OverlappingTable) List(ctx context.Context, prefix OverlappingPrefix, opts ...runtime.ReadOption) iter.Seq2[OverlappingRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t OverlappingTable) PeekAll(prefix OverlappingPrefix) iter.Seq2[OverlappingKey, *foldtestv1.Overlapping] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -185,6 +185,12 @@ func (t RuleTable) List(ctx context.Context, prefix RulePrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RuleTable) PeekAll(prefix RulePrefix) iter.Seq2[RuleKey, *gatewayv1.Rule] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RuleTable) Range(ctx context.Context, from runtime.Bound[RuleKey], to runtime.Bound[RuleKey], opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -355,6 +361,12 @@ func (t TunnelTable) List(ctx context.Context, prefix TunnelPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TunnelTable) PeekAll(prefix TunnelPrefix) iter.Seq2[TunnelKey, *gatewayv1.Tunnel] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t TunnelTable) Range(ctx context.Context, from runtime.Bound[TunnelKey], to runtime.Bound[TunnelKey], opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -500,6 +512,12 @@ func (t ClaimTable) Peek(key ClaimKey) (*gatewayv1.Claim, bool) { return t.Table
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ClaimTable) List(ctx context.Context, prefix ClaimPrefix, opts ...runtime.ReadOption) iter.Seq2[ClaimRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ClaimTable) PeekAll(prefix ClaimPrefix) iter.Seq2[ClaimKey, *gatewayv1.Claim] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

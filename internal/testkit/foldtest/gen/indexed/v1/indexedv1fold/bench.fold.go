@@ -142,6 +142,12 @@ func (t RouteOneTable) List(ctx context.Context, prefix RouteOnePrefix, opts ...
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RouteOneTable) PeekAll(prefix RouteOnePrefix) iter.Seq2[RouteOneKey, *indexedv1.RouteOne] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RouteOneTable) Range(ctx context.Context, from runtime.Bound[RouteOneKey], to runtime.Bound[RouteOneKey], opts ...runtime.ReadOption) iter.Seq2[RouteOneRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -177,6 +183,13 @@ func (t RouteOneTable) ListByDomain(ctx context.Context, domain string, opts ...
 // CountByDomain returns the number of rows with this domain.
 func (t RouteOneTable) CountByDomain(ctx context.Context, domain string) (uint64, error) {
 	return runtime.CountIndex[RouteOneKey, *indexedv1.RouteOne](ctx, t.Table, "by_domain", runtime.NewIndexKey(runtime.AppendESC(nil, domain), nil))
+}
+
+// PeekAllByDomain yields the rows of ListByDomain from memory, as PeekAll does.
+func (t RouteOneTable) PeekAllByDomain(domain string) iter.Seq2[RouteOneKey, *indexedv1.RouteOne] {
+	return func(yield func(RouteOneKey, *indexedv1.RouteOne) bool) {
+		runtime.PeekListIndex(t.Table, "by_domain", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), domain), nil), func(k, m any) bool { return yield(*k.(*RouteOneKey), m.(*indexedv1.RouteOne)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.
@@ -310,6 +323,12 @@ func (t RouteThreeTable) List(ctx context.Context, prefix RouteThreePrefix, opts
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RouteThreeTable) PeekAll(prefix RouteThreePrefix) iter.Seq2[RouteThreeKey, *indexedv1.RouteThree] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RouteThreeTable) Range(ctx context.Context, from runtime.Bound[RouteThreeKey], to runtime.Bound[RouteThreeKey], opts ...runtime.ReadOption) iter.Seq2[RouteThreeRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -371,6 +390,29 @@ func (t RouteThreeTable) CountByPortDomain(ctx context.Context, port uint32, dom
 	dst := runtime.AppendInt(nil, port)
 	dst = runtime.AppendESC(append(dst, '.'), domain)
 	return runtime.CountIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port_domain", runtime.NewIndexKey(dst, nil))
+}
+
+// PeekAllByDomain yields the rows of ListByDomain from memory, as PeekAll does.
+func (t RouteThreeTable) PeekAllByDomain(domain string) iter.Seq2[RouteThreeKey, *indexedv1.RouteThree] {
+	return func(yield func(RouteThreeKey, *indexedv1.RouteThree) bool) {
+		runtime.PeekListIndex(t.Table, "by_domain", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), domain), nil), func(k, m any) bool { return yield(*k.(*RouteThreeKey), m.(*indexedv1.RouteThree)) })
+	}
+}
+
+// PeekAllByPort yields the rows of ListByPort from memory, as PeekAll does.
+func (t RouteThreeTable) PeekAllByPort(port uint32) iter.Seq2[RouteThreeKey, *indexedv1.RouteThree] {
+	return func(yield func(RouteThreeKey, *indexedv1.RouteThree) bool) {
+		runtime.PeekListIndex(t.Table, "by_port", runtime.NewIndexKey(runtime.AppendInt(make([]byte, 0, 256), port), nil), func(k, m any) bool { return yield(*k.(*RouteThreeKey), m.(*indexedv1.RouteThree)) })
+	}
+}
+
+// PeekAllByPortDomain yields the rows of ListByPortDomain from memory, as PeekAll does.
+func (t RouteThreeTable) PeekAllByPortDomain(port uint32, domain string) iter.Seq2[RouteThreeKey, *indexedv1.RouteThree] {
+	return func(yield func(RouteThreeKey, *indexedv1.RouteThree) bool) {
+		dst := runtime.AppendInt(make([]byte, 0, 256), port)
+		dst = runtime.AppendESC(append(dst, '.'), domain)
+		runtime.PeekListIndex(t.Table, "by_port_domain", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*RouteThreeKey), m.(*indexedv1.RouteThree)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.

@@ -396,6 +396,12 @@ func (t HostTable) List(ctx context.Context, prefix HostPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t HostTable) PeekAll(prefix HostPrefix) iter.Seq2[HostKey, *indexedv1.Host] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t HostTable) Range(ctx context.Context, from runtime.Bound[HostKey], to runtime.Bound[HostKey], opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -490,6 +496,45 @@ func (t HostTable) ListByChoice(ctx context.Context, word string, opts ...runtim
 // CountByChoice returns the number of rows with this word.
 func (t HostTable) CountByChoice(ctx context.Context, word string) (uint64, error) {
 	return runtime.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_choice", runtime.NewIndexKey(runtime.AppendESC(nil, word), nil))
+}
+
+// PeekAllByNode yields the rows of ListByNode from memory, as PeekAll does.
+func (t HostTable) PeekAllByNode(nodeID string) iter.Seq2[HostKey, *indexedv1.Host] {
+	return func(yield func(HostKey, *indexedv1.Host) bool) {
+		runtime.PeekListIndex(t.Table, "by_node", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), nodeID), nil), func(k, m any) bool { return yield(*k.(*HostKey), m.(*indexedv1.Host)) })
+	}
+}
+
+// PeekAllByRackState yields the rows of ListByRackState from memory, as PeekAll does.
+func (t HostTable) PeekAllByRackState(rack uint32, state indexedv1.State) iter.Seq2[HostKey, *indexedv1.Host] {
+	return func(yield func(HostKey, *indexedv1.Host) bool) {
+		dst := runtime.AppendInt(make([]byte, 0, 256), rack)
+		dst = runtime.AppendInt(append(dst, '.'), state)
+		runtime.PeekListIndex(t.Table, "by_rack_state", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*HostKey), m.(*indexedv1.Host)) })
+	}
+}
+
+// PeekAllByOwner yields the rows of ListByOwner from memory, as PeekAll does.
+func (t HostTable) PeekAllByOwner(specOwner string) iter.Seq2[HostKey, *indexedv1.Host] {
+	return func(yield func(HostKey, *indexedv1.Host) bool) {
+		runtime.PeekListIndex(t.Table, "by_owner", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), specOwner), nil), func(k, m any) bool { return yield(*k.(*HostKey), m.(*indexedv1.Host)) })
+	}
+}
+
+// PeekAllBySeen yields the rows of ListBySeen from memory, as PeekAll does.
+func (t HostTable) PeekAllBySeen(seen runtime.Time, drain runtime.Span) iter.Seq2[HostKey, *indexedv1.Host] {
+	return func(yield func(HostKey, *indexedv1.Host) bool) {
+		dst, err := runtime.AppendTime(make([]byte, 0, 256), "seen", seen)
+		dst, err = runtime.ThenSpan(dst, err, "drain", drain)
+		runtime.PeekListIndex(t.Table, "by_seen", runtime.NewIndexKey(dst, err), func(k, m any) bool { return yield(*k.(*HostKey), m.(*indexedv1.Host)) })
+	}
+}
+
+// PeekAllByChoice yields the rows of ListByChoice from memory, as PeekAll does.
+func (t HostTable) PeekAllByChoice(word string) iter.Seq2[HostKey, *indexedv1.Host] {
+	return func(yield func(HostKey, *indexedv1.Host) bool) {
+		runtime.PeekListIndex(t.Table, "by_choice", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), word), nil), func(k, m any) bool { return yield(*k.(*HostKey), m.(*indexedv1.Host)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.
@@ -617,6 +662,12 @@ func (t HostNoteTable) List(ctx context.Context, prefix HostNotePrefix, opts ...
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t HostNoteTable) PeekAll(prefix HostNotePrefix) iter.Seq2[HostNoteKey, *indexedv1.HostNote] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t HostNoteTable) Range(ctx context.Context, from runtime.Bound[HostNoteKey], to runtime.Bound[HostNoteKey], opts ...runtime.ReadOption) iter.Seq2[HostNoteRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -652,6 +703,13 @@ func (t HostNoteTable) ListByNode(ctx context.Context, nodeID string, opts ...ru
 // CountByNode returns the number of rows with this node_id.
 func (t HostNoteTable) CountByNode(ctx context.Context, nodeID string) (uint64, error) {
 	return runtime.CountIndex[HostNoteKey, *indexedv1.HostNote](ctx, t.Table, "by_node", runtime.NewIndexKey(runtime.AppendESC(nil, nodeID), nil))
+}
+
+// PeekAllByNode yields the rows of ListByNode from memory, as PeekAll does.
+func (t HostNoteTable) PeekAllByNode(nodeID string) iter.Seq2[HostNoteKey, *indexedv1.HostNote] {
+	return func(yield func(HostNoteKey, *indexedv1.HostNote) bool) {
+		runtime.PeekListIndex(t.Table, "by_node", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), nodeID), nil), func(k, m any) bool { return yield(*k.(*HostNoteKey), m.(*indexedv1.HostNote)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.
@@ -778,6 +836,12 @@ func (t TaggedTable) List(ctx context.Context, prefix TaggedPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TaggedTable) PeekAll(prefix TaggedPrefix) iter.Seq2[TaggedKey, *indexedv1.Tagged] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t TaggedTable) Range(ctx context.Context, from runtime.Bound[TaggedKey], to runtime.Bound[TaggedKey], opts ...runtime.ReadOption) iter.Seq2[TaggedRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -827,6 +891,22 @@ func (t TaggedTable) ListByPort(ctx context.Context, ports int32, opts ...runtim
 // CountByPort returns the number of rows with this element of ports.
 func (t TaggedTable) CountByPort(ctx context.Context, ports int32) (uint64, error) {
 	return runtime.CountIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_port", runtime.NewIndexKey(runtime.AppendInt(nil, ports), nil))
+}
+
+// PeekAllByTag yields the rows of ListByTag from memory, as PeekAll does.
+func (t TaggedTable) PeekAllByTag(kind string, tags string) iter.Seq2[TaggedKey, *indexedv1.Tagged] {
+	return func(yield func(TaggedKey, *indexedv1.Tagged) bool) {
+		dst := runtime.AppendESC(make([]byte, 0, 256), kind)
+		dst = runtime.AppendESC(append(dst, '.'), tags)
+		runtime.PeekListIndex(t.Table, "by_tag", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*TaggedKey), m.(*indexedv1.Tagged)) })
+	}
+}
+
+// PeekAllByPort yields the rows of ListByPort from memory, as PeekAll does.
+func (t TaggedTable) PeekAllByPort(ports int32) iter.Seq2[TaggedKey, *indexedv1.Tagged] {
+	return func(yield func(TaggedKey, *indexedv1.Tagged) bool) {
+		runtime.PeekListIndex(t.Table, "by_port", runtime.NewIndexKey(runtime.AppendInt(make([]byte, 0, 256), ports), nil), func(k, m any) bool { return yield(*k.(*TaggedKey), m.(*indexedv1.Tagged)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.
@@ -964,6 +1044,12 @@ func (t LeaseTable) List(ctx context.Context, prefix LeasePrefix, opts ...runtim
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t LeaseTable) PeekAll(prefix LeasePrefix) iter.Seq2[LeaseKey, *indexedv1.Lease] {
+	return t.UnorderedTable.PeekAll(prefix)
+}
+
 // Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
 func (t LeaseTable) Count(ctx context.Context, prefix LeasePrefix) (uint64, error) {
 	return t.UnorderedTable.Count(ctx, prefix)
@@ -1020,6 +1106,30 @@ func (t LeaseTable) ListByShelf(ctx context.Context, specShelf string, opts ...r
 // CountByShelf returns the number of rows with this spec.shelf.
 func (t LeaseTable) CountByShelf(ctx context.Context, specShelf string) (uint64, error) {
 	return runtime.CountIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_shelf", runtime.NewIndexKey(runtime.AppendESC(nil, specShelf), nil))
+}
+
+// PeekAllByID yields the rows of ListByID from memory, as PeekAll does.
+func (t LeaseTable) PeekAllByID(id []byte, user string) iter.Seq2[LeaseKey, *indexedv1.Lease] {
+	return func(yield func(LeaseKey, *indexedv1.Lease) bool) {
+		dst := runtime.AppendBytesHex(make([]byte, 0, 256), id)
+		dst = runtime.AppendESC(append(dst, '.'), user)
+		runtime.PeekListIndex(t.UnorderedTable, "by_id", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*LeaseKey), m.(*indexedv1.Lease)) })
+	}
+}
+
+// PeekAllByAt yields the rows of ListByAt from memory, as PeekAll does.
+func (t LeaseTable) PeekAllByAt(at runtime.Span) iter.Seq2[LeaseKey, *indexedv1.Lease] {
+	return func(yield func(LeaseKey, *indexedv1.Lease) bool) {
+		dst, err := runtime.AppendSpan(make([]byte, 0, 256), "at", at)
+		runtime.PeekListIndex(t.UnorderedTable, "by_at", runtime.NewIndexKey(dst, err), func(k, m any) bool { return yield(*k.(*LeaseKey), m.(*indexedv1.Lease)) })
+	}
+}
+
+// PeekAllByShelf yields the rows of ListByShelf from memory, as PeekAll does.
+func (t LeaseTable) PeekAllByShelf(specShelf string) iter.Seq2[LeaseKey, *indexedv1.Lease] {
+	return func(yield func(LeaseKey, *indexedv1.Lease) bool) {
+		runtime.PeekListIndex(t.UnorderedTable, "by_shelf", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), specShelf), nil), func(k, m any) bool { return yield(*k.(*LeaseKey), m.(*indexedv1.Lease)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.
@@ -1142,6 +1252,12 @@ func (t ModeTable) List(ctx context.Context, prefix ModePrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ModeTable) PeekAll(prefix ModePrefix) iter.Seq2[ModeKey, *indexedv1.Mode] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t ModeTable) Range(ctx context.Context, from runtime.Bound[ModeKey], to runtime.Bound[ModeKey], opts ...runtime.ReadOption) iter.Seq2[ModeRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -1177,6 +1293,13 @@ func (t ModeTable) ListByOn(ctx context.Context, on bool, opts ...runtime.ReadOp
 // CountByOn returns the number of rows with this on.
 func (t ModeTable) CountByOn(ctx context.Context, on bool) (uint64, error) {
 	return runtime.CountIndex[ModeKey, *indexedv1.Mode](ctx, t.Table, "by_on", runtime.NewIndexKey(runtime.AppendBool(nil, on), nil))
+}
+
+// PeekAllByOn yields the rows of ListByOn from memory, as PeekAll does.
+func (t ModeTable) PeekAllByOn(on bool) iter.Seq2[ModeKey, *indexedv1.Mode] {
+	return func(yield func(ModeKey, *indexedv1.Mode) bool) {
+		runtime.PeekListIndex(t.Table, "by_on", runtime.NewIndexKey(runtime.AppendBool(make([]byte, 0, 256), on), nil), func(k, m any) bool { return yield(*k.(*ModeKey), m.(*indexedv1.Mode)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.
@@ -1297,6 +1420,12 @@ func (t PlainTable) Peek(key PlainKey) (*indexedv1.Plain, bool) { return t.Table
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PlainTable) List(ctx context.Context, prefix PlainPrefix, opts ...runtime.ReadOption) iter.Seq2[PlainRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t PlainTable) PeekAll(prefix PlainPrefix) iter.Seq2[PlainKey, *indexedv1.Plain] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -1446,6 +1575,12 @@ func (t DocTable) List(ctx context.Context, prefix DocPrefix, opts ...runtime.Re
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t DocTable) PeekAll(prefix DocPrefix) iter.Seq2[DocKey, *indexedv1.Doc] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t DocTable) Range(ctx context.Context, from runtime.Bound[DocKey], to runtime.Bound[DocKey], opts ...runtime.ReadOption) iter.Seq2[DocRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -1491,6 +1626,20 @@ func (t DocTable) ListBySize(ctx context.Context, size int64, opts ...runtime.Re
 // CountBySize returns the number of rows with this size.
 func (t DocTable) CountBySize(ctx context.Context, size int64) (uint64, error) {
 	return runtime.CountIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_size", runtime.NewIndexKey(runtime.AppendInt(nil, size), nil))
+}
+
+// PeekAllByOwner yields the rows of ListByOwner from memory, as PeekAll does.
+func (t DocTable) PeekAllByOwner(owner string) iter.Seq2[DocKey, *indexedv1.Doc] {
+	return func(yield func(DocKey, *indexedv1.Doc) bool) {
+		runtime.PeekListIndex(t.Table, "by_owner", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), owner), nil), func(k, m any) bool { return yield(*k.(*DocKey), m.(*indexedv1.Doc)) })
+	}
+}
+
+// PeekAllBySize yields the rows of ListBySize from memory, as PeekAll does.
+func (t DocTable) PeekAllBySize(size int64) iter.Seq2[DocKey, *indexedv1.Doc] {
+	return func(yield func(DocKey, *indexedv1.Doc) bool) {
+		runtime.PeekListIndex(t.Table, "by_size", runtime.NewIndexKey(runtime.AppendInt(make([]byte, 0, 256), size), nil), func(k, m any) bool { return yield(*k.(*DocKey), m.(*indexedv1.Doc)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.
@@ -1606,6 +1755,12 @@ func (t BlobTable) Peek(key BlobKey) (*indexedv1.Blob, bool) { return t.Table.Pe
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t BlobTable) List(ctx context.Context, prefix BlobPrefix, opts ...runtime.ReadOption) iter.Seq2[BlobRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t BlobTable) PeekAll(prefix BlobPrefix) iter.Seq2[BlobKey, *indexedv1.Blob] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -105,6 +105,12 @@ func (t LegacyTable) List(ctx context.Context, prefix LegacyPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t LegacyTable) PeekAll(prefix LegacyPrefix) iter.Seq2[LegacyKey, *indexedv1.Legacy] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t LegacyTable) Range(ctx context.Context, from runtime.Bound[LegacyKey], to runtime.Bound[LegacyKey], opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -154,6 +160,22 @@ func (t LegacyTable) CountByInner(ctx context.Context, innerCode []byte, plain i
 	dst := runtime.AppendBytesESC(nil, innerCode)
 	dst = runtime.AppendHexInt(append(dst, '.'), plain)
 	return runtime.CountIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_inner", runtime.NewIndexKey(dst, nil))
+}
+
+// PeekAllByShade yields the rows of ListByShade from memory, as PeekAll does.
+func (t LegacyTable) PeekAllByShade(shade indexedv1.Shade) iter.Seq2[LegacyKey, *indexedv1.Legacy] {
+	return func(yield func(LegacyKey, *indexedv1.Legacy) bool) {
+		runtime.PeekListIndex(t.Table, "by_shade", runtime.NewIndexKey(runtime.AppendInt(make([]byte, 0, 256), shade), nil), func(k, m any) bool { return yield(*k.(*LegacyKey), m.(*indexedv1.Legacy)) })
+	}
+}
+
+// PeekAllByInner yields the rows of ListByInner from memory, as PeekAll does.
+func (t LegacyTable) PeekAllByInner(innerCode []byte, plain int64) iter.Seq2[LegacyKey, *indexedv1.Legacy] {
+	return func(yield func(LegacyKey, *indexedv1.Legacy) bool) {
+		dst := runtime.AppendBytesESC(make([]byte, 0, 256), innerCode)
+		dst = runtime.AppendHexInt(append(dst, '.'), plain)
+		runtime.PeekListIndex(t.Table, "by_inner", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*LegacyKey), m.(*indexedv1.Legacy)) })
+	}
 }
 
 // PutAt writes the row, whether or not it exists. It replaces the whole value.

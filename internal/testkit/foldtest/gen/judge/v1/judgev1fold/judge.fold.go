@@ -265,6 +265,12 @@ func (t TextsTable) List(ctx context.Context, prefix TextsPrefix, opts ...runtim
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TextsTable) PeekAll(prefix TextsPrefix) iter.Seq2[TextsKey, *judgev1.Texts] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t TextsTable) Range(ctx context.Context, from runtime.Bound[TextsKey], to runtime.Bound[TextsKey], opts ...runtime.ReadOption) iter.Seq2[TextsRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -446,6 +452,12 @@ func (t FilledTextsTable) List(ctx context.Context, prefix FilledTextsPrefix, op
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t FilledTextsTable) PeekAll(prefix FilledTextsPrefix) iter.Seq2[FilledTextsKey, *judgev1.FilledTexts] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t FilledTextsTable) Range(ctx context.Context, from runtime.Bound[FilledTextsKey], to runtime.Bound[FilledTextsKey], opts ...runtime.ReadOption) iter.Seq2[FilledTextsRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -601,6 +613,12 @@ func (t FilledHexTable) Peek(key FilledHexKey) (*judgev1.FilledHex, bool) { retu
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t FilledHexTable) List(ctx context.Context, prefix FilledHexPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledHexRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t FilledHexTable) PeekAll(prefix FilledHexPrefix) iter.Seq2[FilledHexKey, *judgev1.FilledHex] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -796,6 +814,12 @@ func (t NumbersTable) Peek(key NumbersKey) (*judgev1.Numbers, bool) { return t.T
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t NumbersTable) List(ctx context.Context, prefix NumbersPrefix, opts ...runtime.ReadOption) iter.Seq2[NumbersRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t NumbersTable) PeekAll(prefix NumbersPrefix) iter.Seq2[NumbersKey, *judgev1.Numbers] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -401,6 +401,12 @@ func (t TimesTable) List(ctx context.Context, prefix TimesPrefix, opts ...runtim
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TimesTable) PeekAll(prefix TimesPrefix) iter.Seq2[TimesKey, *judgev1.Times] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t TimesTable) Range(ctx context.Context, from runtime.Bound[TimesKey], to runtime.Bound[TimesKey], opts ...runtime.ReadOption) iter.Seq2[TimesRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -554,6 +560,12 @@ func (t UuidsTable) Peek(key UuidsKey) (*judgev1.Uuids, bool) { return t.Table.P
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t UuidsTable) List(ctx context.Context, prefix UuidsPrefix, opts ...runtime.ReadOption) iter.Seq2[UuidsRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t UuidsTable) PeekAll(prefix UuidsPrefix) iter.Seq2[UuidsKey, *judgev1.Uuids] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -732,6 +744,12 @@ func (t PlainTable) Peek(key PlainKey) (*judgev1.Plain, bool) { return t.Unorder
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PlainTable) List(ctx context.Context, prefix PlainPrefix, opts ...runtime.ReadOption) iter.Seq2[PlainRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t PlainTable) PeekAll(prefix PlainPrefix) iter.Seq2[PlainKey, *judgev1.Plain] {
+	return t.UnorderedTable.PeekAll(prefix)
 }
 
 // Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
@@ -916,6 +934,12 @@ func (t FilledKeysTable) List(ctx context.Context, prefix FilledKeysPrefix, opts
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t FilledKeysTable) PeekAll(prefix FilledKeysPrefix) iter.Seq2[FilledKeysKey, *judgev1.FilledKeys] {
+	return t.UnorderedTable.PeekAll(prefix)
+}
+
 // Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
 func (t FilledKeysTable) Count(ctx context.Context, prefix FilledKeysPrefix) (uint64, error) {
 	return t.UnorderedTable.Count(ctx, prefix)
@@ -1078,6 +1102,12 @@ func (t LeasesTable) List(ctx context.Context, prefix LeasesPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t LeasesTable) PeekAll(prefix LeasesPrefix) iter.Seq2[LeasesKey, *judgev1.Leases] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t LeasesTable) Range(ctx context.Context, from runtime.Bound[LeasesKey], to runtime.Bound[LeasesKey], opts ...runtime.ReadOption) iter.Seq2[LeasesRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -1227,6 +1257,12 @@ func (t FilledLeasesTable) Peek(key FilledLeasesKey) (*judgev1.FilledLeases, boo
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t FilledLeasesTable) List(ctx context.Context, prefix FilledLeasesPrefix, opts ...runtime.ReadOption) iter.Seq2[FilledLeasesRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t FilledLeasesTable) PeekAll(prefix FilledLeasesPrefix) iter.Seq2[FilledLeasesKey, *judgev1.FilledLeases] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -1384,6 +1420,12 @@ func (t KeyOnlyTable) Peek(key KeyOnlyKey) (*judgev1.KeyOnly, bool) { return t.T
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t KeyOnlyTable) List(ctx context.Context, prefix KeyOnlyPrefix, opts ...runtime.ReadOption) iter.Seq2[KeyOnlyRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t KeyOnlyTable) PeekAll(prefix KeyOnlyPrefix) iter.Seq2[KeyOnlyKey, *judgev1.KeyOnly] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

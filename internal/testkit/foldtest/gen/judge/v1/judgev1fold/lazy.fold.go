@@ -105,6 +105,12 @@ func (t LazyTable) List(ctx context.Context, prefix LazyPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t LazyTable) PeekAll(prefix LazyPrefix) iter.Seq2[LazyKey, *judgev1.Lazy] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t LazyTable) Range(ctx context.Context, from runtime.Bound[LazyKey], to runtime.Bound[LazyKey], opts ...runtime.ReadOption) iter.Seq2[LazyRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

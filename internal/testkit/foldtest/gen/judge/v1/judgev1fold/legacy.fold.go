@@ -170,6 +170,12 @@ func (t LegacyTable) List(ctx context.Context, prefix LegacyPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t LegacyTable) PeekAll(prefix LegacyPrefix) iter.Seq2[LegacyKey, *judgev1.Legacy] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t LegacyTable) Range(ctx context.Context, from runtime.Bound[LegacyKey], to runtime.Bound[LegacyKey], opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -325,6 +331,12 @@ func (t LegacyFilledTable) Peek(key LegacyFilledKey) (*judgev1.LegacyFilled, boo
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LegacyFilledTable) List(ctx context.Context, prefix LegacyFilledPrefix, opts ...runtime.ReadOption) iter.Seq2[LegacyFilledRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t LegacyFilledTable) PeekAll(prefix LegacyFilledPrefix) iter.Seq2[LegacyFilledKey, *judgev1.LegacyFilled] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -189,6 +189,12 @@ func (t ItemTable) List(ctx context.Context, prefix ItemPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ItemTable) PeekAll(prefix ItemPrefix) iter.Seq2[ItemKey, *lifev1.Item] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t ItemTable) Range(ctx context.Context, from runtime.Bound[ItemKey], to runtime.Bound[ItemKey], opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -358,6 +364,12 @@ func (t TunnelTable) List(ctx context.Context, prefix TunnelPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TunnelTable) PeekAll(prefix TunnelPrefix) iter.Seq2[TunnelKey, *lifev1.Tunnel] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t TunnelTable) Range(ctx context.Context, from runtime.Bound[TunnelKey], to runtime.Bound[TunnelKey], opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -506,6 +518,12 @@ func (t OrderTable) Peek(key OrderKey) (*lifev1.Order, bool) { return t.Table.Pe
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OrderTable) List(ctx context.Context, prefix OrderPrefix, opts ...runtime.ReadOption) iter.Seq2[OrderRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t OrderTable) PeekAll(prefix OrderPrefix) iter.Seq2[OrderKey, *lifev1.Order] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

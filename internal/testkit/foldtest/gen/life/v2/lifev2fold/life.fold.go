@@ -98,6 +98,12 @@ func (t NoteTable) List(ctx context.Context, prefix NotePrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t NoteTable) PeekAll(prefix NotePrefix) iter.Seq2[NoteKey, *lifev2.Note] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t NoteTable) Range(ctx context.Context, from runtime.Bound[NoteKey], to runtime.Bound[NoteKey], opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -133,6 +139,13 @@ func (t NoteTable) ListByAuthor(ctx context.Context, author string, opts ...runt
 // CountByAuthor returns the number of rows with this author.
 func (t NoteTable) CountByAuthor(ctx context.Context, author string) (uint64, error) {
 	return runtime.CountIndex[NoteKey, *lifev2.Note](ctx, t.Table, "by_author", runtime.NewIndexKey(runtime.AppendESC(nil, author), nil))
+}
+
+// PeekAllByAuthor yields the rows of ListByAuthor from memory, as PeekAll does.
+func (t NoteTable) PeekAllByAuthor(author string) iter.Seq2[NoteKey, *lifev2.Note] {
+	return func(yield func(NoteKey, *lifev2.Note) bool) {
+		runtime.PeekListIndex(t.Table, "by_author", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), author), nil), func(k, m any) bool { return yield(*k.(*NoteKey), m.(*lifev2.Note)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.

@@ -150,6 +150,12 @@ func (t ServiceTable) List(ctx context.Context, prefix ServicePrefix, opts ...ru
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ServiceTable) PeekAll(prefix ServicePrefix) iter.Seq2[ServiceKey, *lookedv1.Service] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t ServiceTable) Range(ctx context.Context, from runtime.Bound[ServiceKey], to runtime.Bound[ServiceKey], opts ...runtime.ReadOption) iter.Seq2[ServiceRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -344,6 +350,34 @@ func (t ServiceTable) CountByTitle(ctx context.Context) (uint64, error) {
 	return runtime.CountIndex[ServiceKey, *lookedv1.Service](ctx, t.Table, "by_title", runtime.NewIndexKey(nil, nil))
 }
 
+// PeekAllByZone yields the rows of ListByZone from memory, as PeekAll does.
+func (t ServiceTable) PeekAllByZone(zone string) iter.Seq2[ServiceKey, *lookedv1.Service] {
+	return func(yield func(ServiceKey, *lookedv1.Service) bool) {
+		runtime.PeekListIndex(t.Table, "by_zone", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), zone), nil), func(k, m any) bool { return yield(*k.(*ServiceKey), m.(*lookedv1.Service)) })
+	}
+}
+
+// PeekAllByAge yields the rows of ListByAge from memory, as PeekAll does.
+func (t ServiceTable) PeekAllByAge(tenant string) iter.Seq2[ServiceKey, *lookedv1.Service] {
+	return func(yield func(ServiceKey, *lookedv1.Service) bool) {
+		runtime.PeekListIndex(t.Table, "by_age", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), tenant), nil), func(k, m any) bool { return yield(*k.(*ServiceKey), m.(*lookedv1.Service)) })
+	}
+}
+
+// PeekAllByRank yields the rows of ListByRank from memory, as PeekAll does.
+func (t ServiceTable) PeekAllByRank(zone string) iter.Seq2[ServiceKey, *lookedv1.Service] {
+	return func(yield func(ServiceKey, *lookedv1.Service) bool) {
+		runtime.PeekListIndex(t.Table, "by_rank", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), zone), nil), func(k, m any) bool { return yield(*k.(*ServiceKey), m.(*lookedv1.Service)) })
+	}
+}
+
+// PeekAllByTitle yields the rows of ListByTitle from memory, as PeekAll does.
+func (t ServiceTable) PeekAllByTitle() iter.Seq2[ServiceKey, *lookedv1.Service] {
+	return func(yield func(ServiceKey, *lookedv1.Service) bool) {
+		runtime.PeekListIndex(t.Table, "by_title", runtime.NewIndexKey(make([]byte, 0, 256), nil), func(k, m any) bool { return yield(*k.(*ServiceKey), m.(*lookedv1.Service)) })
+	}
+}
+
 // Put writes the row, whether or not it exists. It replaces the whole value.
 func (w ServiceWriter) Put(ctx context.Context, row *lookedv1.Service) (ServiceRev, error) {
 	return w.Writer.Put(ctx, row)
@@ -467,6 +501,12 @@ func (t RemarkTable) Peek(key RemarkKey) (*lookedv1.Remark, bool) { return t.Tab
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RemarkTable) List(ctx context.Context, prefix RemarkPrefix, opts ...runtime.ReadOption) iter.Seq2[RemarkRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RemarkTable) PeekAll(prefix RemarkPrefix) iter.Seq2[RemarkKey, *lookedv1.Remark] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -272,6 +272,12 @@ func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t SiteTable) PeekAll(prefix SitePrefix) iter.Seq2[SiteKey, *manualv1.Site] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t SiteTable) Range(ctx context.Context, from runtime.Bound[SiteKey], to runtime.Bound[SiteKey], opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -464,6 +470,12 @@ func (t ListenerTable) List(ctx context.Context, prefix ListenerPrefix, opts ...
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ListenerTable) PeekAll(prefix ListenerPrefix) iter.Seq2[ListenerKey, *manualv1.Listener] {
+	return t.UnorderedTable.PeekAll(prefix)
+}
+
 // Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
 func (t ListenerTable) Count(ctx context.Context, prefix ListenerPrefix) (uint64, error) {
 	return t.UnorderedTable.Count(ctx, prefix)
@@ -612,6 +624,12 @@ func (t FileTable) List(ctx context.Context, prefix FilePrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t FileTable) PeekAll(prefix FilePrefix) iter.Seq2[FileKey, *manualv1.File] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t FileTable) Range(ctx context.Context, from runtime.Bound[FileKey], to runtime.Bound[FileKey], opts ...runtime.ReadOption) iter.Seq2[FileRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -752,6 +770,12 @@ func (t QuotaTable) Peek(key QuotaKey) (*manualv1.Quota, bool) { return t.Table.
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t QuotaTable) List(ctx context.Context, prefix QuotaPrefix, opts ...runtime.ReadOption) iter.Seq2[QuotaRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t QuotaTable) PeekAll(prefix QuotaPrefix) iter.Seq2[QuotaKey, *manualv1.Quota] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -901,6 +925,12 @@ func (t BanTable) Peek(key BanKey) (*manualv1.Ban, bool) { return t.Table.Peek(k
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t BanTable) List(ctx context.Context, prefix BanPrefix, opts ...runtime.ReadOption) iter.Seq2[BanRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t BanTable) PeekAll(prefix BanPrefix) iter.Seq2[BanKey, *manualv1.Ban] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -141,6 +141,12 @@ func (t RuleTable) List(ctx context.Context, prefix RulePrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RuleTable) PeekAll(prefix RulePrefix) iter.Seq2[RuleKey, *matchedv1.Rule] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RuleTable) Range(ctx context.Context, from runtime.Bound[RuleKey], to runtime.Bound[RuleKey], opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -343,6 +349,12 @@ func (t SiteTable) Peek(key SiteKey) (*matchedv1.Site, bool) { return t.Table.Pe
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t SiteTable) PeekAll(prefix SitePrefix) iter.Seq2[SiteKey, *matchedv1.Site] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -147,6 +147,12 @@ func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t SiteTable) PeekAll(prefix SitePrefix) iter.Seq2[SiteKey, *naturalv1.Site] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t SiteTable) Range(ctx context.Context, from runtime.Bound[SiteKey], to runtime.Bound[SiteKey], opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -299,6 +305,12 @@ func (t PortTable) List(ctx context.Context, prefix PortPrefix, opts ...runtime.
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t PortTable) PeekAll(prefix PortPrefix) iter.Seq2[PortKey, *naturalv1.Port] {
+	return t.UnorderedTable.PeekAll(prefix)
+}
+
 // Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
 func (t PortTable) Count(ctx context.Context, prefix PortPrefix) (uint64, error) {
 	return t.UnorderedTable.Count(ctx, prefix)
@@ -329,6 +341,13 @@ func (t PortTable) ListByHost(ctx context.Context, host string, opts ...runtime.
 // CountByHost returns the number of rows with this host.
 func (t PortTable) CountByHost(ctx context.Context, host string) (uint64, error) {
 	return runtime.CountIndex[PortKey, *naturalv1.Port](ctx, t.UnorderedTable, "by_host", runtime.NewIndexKey(runtime.AppendESC(nil, host), nil))
+}
+
+// PeekAllByHost yields the rows of ListByHost from memory, as PeekAll does.
+func (t PortTable) PeekAllByHost(host string) iter.Seq2[PortKey, *naturalv1.Port] {
+	return func(yield func(PortKey, *naturalv1.Port) bool) {
+		runtime.PeekListIndex(t.UnorderedTable, "by_host", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), host), nil), func(k, m any) bool { return yield(*k.(*PortKey), m.(*naturalv1.Port)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.

@@ -179,6 +179,12 @@ func (t TunnelTable) List(ctx context.Context, prefix TunnelPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TunnelTable) PeekAll(prefix TunnelPrefix) iter.Seq2[TunnelKey, *ownedv1.Tunnel] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t TunnelTable) Range(ctx context.Context, from runtime.Bound[TunnelKey], to runtime.Bound[TunnelKey], opts ...runtime.ReadOption) iter.Seq2[TunnelRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -326,6 +332,12 @@ func (t NoteTable) List(ctx context.Context, prefix NotePrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t NoteTable) PeekAll(prefix NotePrefix) iter.Seq2[NoteKey, *ownedv1.Note] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t NoteTable) Range(ctx context.Context, from runtime.Bound[NoteKey], to runtime.Bound[NoteKey], opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -471,6 +483,12 @@ func (t PolicyTable) Peek(key PolicyKey) (*ownedv1.Policy, bool) { return t.Tabl
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PolicyTable) List(ctx context.Context, prefix PolicyPrefix, opts ...runtime.ReadOption) iter.Seq2[PolicyRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t PolicyTable) PeekAll(prefix PolicyPrefix) iter.Seq2[PolicyKey, *ownedv1.Policy] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -143,6 +143,12 @@ func (t LeftTable) List(ctx context.Context, prefix LeftPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t LeftTable) PeekAll(prefix LeftPrefix) iter.Seq2[LeftKey, *pairsv1.Left] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t LeftTable) Range(ctx context.Context, from runtime.Bound[LeftKey], to runtime.Bound[LeftKey], opts ...runtime.ReadOption) iter.Seq2[LeftRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -288,6 +294,12 @@ func (t RightTable) Peek(key RightKey) (*pairsv1.Right, bool) { return t.Table.P
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RightTable) List(ctx context.Context, prefix RightPrefix, opts ...runtime.ReadOption) iter.Seq2[RightRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RightTable) PeekAll(prefix RightPrefix) iter.Seq2[RightKey, *pairsv1.Right] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

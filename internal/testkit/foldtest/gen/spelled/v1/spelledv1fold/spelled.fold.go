@@ -292,6 +292,12 @@ func (t SiteTable) List(ctx context.Context, prefix SitePrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t SiteTable) PeekAll(prefix SitePrefix) iter.Seq2[SiteKey, *spelledv1.Site] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t SiteTable) Range(ctx context.Context, from runtime.Bound[SiteKey], to runtime.Bound[SiteKey], opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -345,6 +351,13 @@ func (t SiteTable) ListByPath(ctx context.Context, path string, opts ...runtime.
 // CountByPath returns the number of rows with this path.
 func (t SiteTable) CountByPath(ctx context.Context, path string) (uint64, error) {
 	return runtime.CountIndex[SiteKey, *spelledv1.Site](ctx, t.Table, "by_path", runtime.NewIndexKey(runtime.AppendESC(nil, runtime.CanonicalPath(path)), nil))
+}
+
+// PeekAllByPath yields the rows of ListByPath from memory, as PeekAll does.
+func (t SiteTable) PeekAllByPath(path string) iter.Seq2[SiteKey, *spelledv1.Site] {
+	return func(yield func(SiteKey, *spelledv1.Site) bool) {
+		runtime.PeekListIndex(t.Table, "by_path", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), runtime.CanonicalPath(path)), nil), func(k, m any) bool { return yield(*k.(*SiteKey), m.(*spelledv1.Site)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.
@@ -466,6 +479,12 @@ func (t PageTable) Peek(key PageKey) (*spelledv1.Page, bool) { return t.Table.Pe
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PageTable) List(ctx context.Context, prefix PagePrefix, opts ...runtime.ReadOption) iter.Seq2[PageRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t PageTable) PeekAll(prefix PagePrefix) iter.Seq2[PageKey, *spelledv1.Page] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -616,6 +635,12 @@ func (t ZoneTable) Peek(key ZoneKey) (*spelledv1.Zone, bool) { return t.Table.Pe
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ZoneTable) List(ctx context.Context, prefix ZonePrefix, opts ...runtime.ReadOption) iter.Seq2[ZoneRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ZoneTable) PeekAll(prefix ZonePrefix) iter.Seq2[ZoneKey, *spelledv1.Zone] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -778,6 +803,12 @@ func (t LooseTable) Peek(key LooseKey) (*spelledv1.Loose, bool) { return t.Table
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LooseTable) List(ctx context.Context, prefix LoosePrefix, opts ...runtime.ReadOption) iter.Seq2[LooseRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t LooseTable) PeekAll(prefix LoosePrefix) iter.Seq2[LooseKey, *spelledv1.Loose] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -943,6 +974,12 @@ func (t TotalTable) Peek(key TotalKey) (*spelledv1.Total, bool) { return t.Table
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TotalTable) List(ctx context.Context, prefix TotalPrefix, opts ...runtime.ReadOption) iter.Seq2[TotalRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TotalTable) PeekAll(prefix TotalPrefix) iter.Seq2[TotalKey, *spelledv1.Total] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -282,6 +282,12 @@ func (t CounterTable) List(ctx context.Context, prefix CounterPrefix, opts ...ru
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t CounterTable) PeekAll(prefix CounterPrefix) iter.Seq2[CounterKey, *tallyv1.Counter] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t CounterTable) Range(ctx context.Context, from runtime.Bound[CounterKey], to runtime.Bound[CounterKey], opts ...runtime.ReadOption) iter.Seq2[CounterRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -317,6 +323,13 @@ func (t CounterTable) ListByTotal(ctx context.Context, total int64, opts ...runt
 // CountByTotal returns the number of rows with this total.
 func (t CounterTable) CountByTotal(ctx context.Context, total int64) (uint64, error) {
 	return runtime.CountIndex[CounterKey, *tallyv1.Counter](ctx, t.Table, "by_total", runtime.NewIndexKey(runtime.AppendInt(nil, total), nil))
+}
+
+// PeekAllByTotal yields the rows of ListByTotal from memory, as PeekAll does.
+func (t CounterTable) PeekAllByTotal(total int64) iter.Seq2[CounterKey, *tallyv1.Counter] {
+	return func(yield func(CounterKey, *tallyv1.Counter) bool) {
+		runtime.PeekListIndex(t.Table, "by_total", runtime.NewIndexKey(runtime.AppendInt(make([]byte, 0, 256), total), nil), func(k, m any) bool { return yield(*k.(*CounterKey), m.(*tallyv1.Counter)) })
+	}
 }
 
 // ParseCounter parses one entry of the bucket. It needs no fold.
@@ -384,6 +397,12 @@ func (t NoteTable) Peek(key NoteKey) (*tallyv1.Note, bool) { return t.UnorderedT
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t NoteTable) List(ctx context.Context, prefix NotePrefix, opts ...runtime.ReadOption) iter.Seq2[NoteRow, error] {
 	return t.UnorderedTable.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t NoteTable) PeekAll(prefix NotePrefix) iter.Seq2[NoteKey, *tallyv1.Note] {
+	return t.UnorderedTable.PeekAll(prefix)
 }
 
 // Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
@@ -475,6 +494,12 @@ func (t PageTable) Peek(key PageKey) (*tallyv1.Page, bool) { return t.Table.Peek
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t PageTable) List(ctx context.Context, prefix PagePrefix, opts ...runtime.ReadOption) iter.Seq2[PageRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t PageTable) PeekAll(prefix PagePrefix) iter.Seq2[PageKey, *tallyv1.Page] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -571,6 +596,12 @@ func (t ClaimTable) Peek(key ClaimKey) (*tallyv1.Claim, bool) { return t.Table.P
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ClaimTable) List(ctx context.Context, prefix ClaimPrefix, opts ...runtime.ReadOption) iter.Seq2[ClaimRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ClaimTable) PeekAll(prefix ClaimPrefix) iter.Seq2[ClaimKey, *tallyv1.Claim] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -249,8 +249,9 @@ func (v *view) rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
 	}
 }
 
-// Page makes a listing begin after the row that token names, or at its first row if token is "". When the loop over the listing ends,
-// *next is the token of the last row that it got, or "" if no row follows that one. next may be nil.
+// Page makes a listing begin after the row that token names, or at its first row if token is "".
+// Inside the loop over the listing and after it, *next is the token of the last row that the loop got, or "" if no row
+// follows that one. next may be nil.
 //
 // A token is safe in a URL, and works on every node. It never leads outside the listing. One that is damaged, or is from another
 // prefix, index value or direction, fails the listing with ErrPageToken.
@@ -263,6 +264,12 @@ type page struct {
 	next  *string
 }
 
+func (p *page) setNext(token string) {
+	if p.next != nil {
+		*p.next = token
+	}
+}
+
 // listing is the store keys with one prefix, in one direction.
 //
 // A token is a checksum and the rest of a key after that prefix, in base64. The checksum only catches mistakes. A forged token
@@ -272,10 +279,14 @@ type listing struct {
 	reverse bool
 }
 
-const tokenSumBytes = 4
+const (
+	tokenSumBytes = 4
+	// tokenRoom is the size of the buffers on the stack in which a token is built. Each row of a page gets a token.
+	tokenRoom = 192
+)
 
 func (l listing) checksum(key []byte) uint32 {
-	head := binary.AppendUvarint(nil, uint64(len(l.prefix)))
+	head := binary.AppendUvarint(make([]byte, 0, tokenRoom), uint64(len(l.prefix)))
 	if l.reverse {
 		head = append(head, 'r')
 	}
@@ -283,7 +294,9 @@ func (l listing) checksum(key []byte) uint32 {
 }
 
 func (l listing) token(key []byte) string {
-	return base64.RawURLEncoding.EncodeToString(append(binary.BigEndian.AppendUint32(nil, l.checksum(key)), key[len(l.prefix):]...))
+	raw := binary.BigEndian.AppendUint32(make([]byte, 0, tokenRoom), l.checksum(key))
+	raw = append(raw, key[len(l.prefix):]...)
+	return string(base64.RawURLEncoding.AppendEncode(make([]byte, 0, tokenRoom), raw))
 }
 
 // after narrows the bounds to the keys that follow a token.
@@ -305,40 +318,54 @@ func (l listing) after(token string, bounds *store.IterOptions) error {
 	return nil
 }
 
-// eachOfPage reads each row after the page's token into r and calls f, until that returns false. It then looks for one more row,
-// so that the last page is known to be the last.
+// eachOfPage reads each row after the page's token into r and calls f, until that returns false.
+//
+// A return from inside the caller's loop reads the next token during f. So a row waits in r until it is known whether
+// another follows, and its token is set before f is called.
 func (q *query) eachOfPage(r *reader, f func() bool) error {
-	l, rest, next := listing{q.prefix, q.reverse}, *q, q.page.next
-	if next == nil {
-		next = new(string)
-	}
-	*next = q.page.token // in case no row is read
+	l, rest := listing{q.prefix, q.reverse}, *q
+	q.page.setNext(q.page.token) // in case no row is read
 	if q.page.token != "" && q.err == nil {
 		if err := l.after(q.page.token, &rest.bounds); err != nil {
 			return fmt.Errorf("list table %s: %w", q.t.Name, err)
 		}
 	}
-	var last []byte
-	full, follows := false, false
-	err := rest.scan(func(g store.Getter, it store.Iterator) (bool, error) {
-		ok, err := q.loadAt(r, g, it)
-		if err != nil || !ok {
-			return true, err
+	ahead := q.reader()
+	defer ahead.release()
+	ahead.keysOnly = true
+	var waiting []byte // the store key of the row in r, or empty
+	full := false
+	yieldWaiting := func() {
+		if len(waiting) > 0 {
+			q.page.setNext(l.token(waiting))
+			waiting = waiting[:0]
+			full = !f()
 		}
-		if follows = full; follows {
+	}
+	err := rest.scan(func(g store.Getter, it store.Iterator) (bool, error) {
+		if q.index == "" { // each entry of an index has a row
+			if isRow, err := q.loadAt(ahead, g, it); err != nil || !isRow {
+				return true, err
+			}
+		}
+		yieldWaiting()
+		if full {
 			return false, nil
 		}
-		last = append(last[:0], it.Key()...)
-		if full = !f(); full {
-			r.keysOnly = true
+		isRow, err := q.loadAt(r, g, it)
+		if isRow && err == nil {
+			waiting = append(waiting, it.Key()...)
 		}
-		return true, nil
+		return true, err
 	})
 	switch {
-	case err == nil && !follows:
-		*next = ""
-	case last != nil:
-		*next = l.token(last)
+	case err == nil && !full:
+		q.page.setNext("")
+		if len(waiting) > 0 {
+			f()
+		}
+	case err != nil && q.ctx.Err() == nil: // the row before the failure is good
+		yieldWaiting()
 	}
 	return err
 }

@@ -99,9 +99,17 @@ func (r *Resident) Only(gate *resident.Gate, name string, tuple []byte) any {
 	if err != nil || !r.indexes[i].Unique {
 		return nil
 	}
-	var held any
 	hash := maphash.Bytes(r.seed, tuple)
-	gate.Read(func() { held = r.indexes[i].holder(hash, tuple) }) // Pass is not enough, since a batch may move the tuple between rows
+	return onlyHolder(gate, func() any { return r.indexes[i].holder(hash, tuple) })
+}
+
+// onlyHolder returns the message in the claim that read finds, or nil if that has none or several.
+//
+// Gate.Pass would not be enough. A batch may begin right after it, and move the tuple between rows. Halfway through,
+// no row has the tuple, or two do.
+func onlyHolder(gate *resident.Gate, read func() any) any {
+	var held any
+	gate.Read(func() { held = read() })
 	if _, several := held.(duplicates); several {
 		return nil
 	}

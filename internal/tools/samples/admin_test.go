@@ -77,6 +77,38 @@ func TestACreateThatIsOvertaken(t *testing.T) {
 	}
 }
 
+func TestACreateOutlastsManyOthers(t *testing.T) {
+	ctx, one, two := adminNodes(t)
+	others := 0
+	one.now = func() time.Time {
+		if others < 20 {
+			others++
+			two.call(ctx, "POST", fmt.Sprint(acmeApps, "/other", others), "", "web")
+		}
+		return time.Unix(9, 0)
+	}
+	if got := one.call(ctx, "POST", acmeApps+"/shop", "", "web").Code; got != http.StatusCreated || others != 20 {
+		t.Errorf("status %d after %d other creates", got, others)
+	}
+}
+
+func TestTenCallersCreateInOneTenant(t *testing.T) {
+	ctx, one, two := adminNodes(t)
+	one.now, two.now = time.Now, time.Now
+	var all sync.WaitGroup
+	for caller := range 10 {
+		all.Go(func() {
+			for i, node := range []*adminAPI{one, two, one, two} {
+				target := fmt.Sprintf("%s/app%d-%d", acmeApps, caller, i)
+				if got := node.call(ctx, "POST", target, "", "web").Code; got != http.StatusCreated {
+					t.Errorf("POST %s: %d", target, got)
+				}
+			}
+		})
+	}
+	all.Wait()
+}
+
 // The second node's scope keeps it from seeing any app.
 func TestEmptyingDeletesRowsThatTheNodeLacks(t *testing.T) {
 	ctx, one, two := adminNodes(t, fold.Scope(adminv1fold.TenantAll().String()))

@@ -9,6 +9,7 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -200,7 +201,7 @@ func (a *adminAPI) create(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if err != nil {
 		return err
 	}
-	for range 16 {
+	for pause := 5 * time.Millisecond; ctx.Err() == nil; pause = min(2*pause, 200*time.Millisecond) {
 		tenant, err := a.tenant(ctx, r)
 		if err != nil {
 			return err
@@ -211,7 +212,8 @@ func (a *adminAPI) create(ctx context.Context, w http.ResponseWriter, r *http.Re
 		a.db.Tables.App.CreateIn(batch, app)
 		err = batch.Commit(ctx)
 		if errors.As(err, new(*fold.ConflictError)) {
-			continue // the tenant's row has changed
+			time.Sleep(rand.N(pause)) // someone else has written the tenant's row
+			continue
 		}
 		if err != nil {
 			return err // ErrConflict if the app exists

@@ -130,6 +130,13 @@ func findRejected(s *inspection) {
 	}
 }
 
+func findNotUnique(s *inspection) {
+	for _, d := range s.Duplicates {
+		s.add(hintDuplicates, "values that several rows have in unique index %s of table %s: %d; one is in %s",
+			d.Index, d.Table, d.Values, strings.Join(d.Keys, ", "))
+	}
+}
+
 func findSetAside(s *inspection) {
 	if s.SetAside > 0 && s.now.Sub(s.LastSetAsideAt) < recentFor {
 		s.add("the page and /rejected list their numbers; nova read prints them", "records set aside since the start: %d", s.SetAside)

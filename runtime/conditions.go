@@ -186,6 +186,7 @@ var conditions = []conditionRow{
 	{Row: condition.Row{Name: "mass_delete", Short: "mass delete", Alert: "FoldMassDelete"}, test: findMassDelete},
 	{Row: condition.Row{Name: "mass_change", Short: "mass change", Alert: "FoldMassChange"}, test: findMassChange},
 	{Row: condition.Row{Name: "rejected", Short: "rejected keys", Alert: "FoldRejected"}, test: findRejected},
+	{Row: condition.Row{Name: "not_unique", Short: "duplicate values", Alert: condition.Impaired}, test: findNotUnique},
 	{Row: condition.Row{Name: "set_aside", Short: "records set aside", Alert: "FoldSetAside"}, test: findSetAside},
 	{Row: condition.Row{Name: "unmatched", Short: "keys of no table", Alert: "FoldUnmatched"}, test: findUnmatched},
 	{Row: condition.Row{Name: "disk_low", Short: "disk low", Alert: "FoldDiskLow"}, test: findDiskLow},

@@ -93,6 +93,9 @@ type Status struct {
 	LastUnmatchedAt time.Time `json:"last_unmatched_at,omitzero"`
 	// Tables are in the order of their registration.
 	Tables []TableStatus `json:"tables,omitempty"`
+	// Duplicates lists the unique indexes in which several rows have one value. It follows a start or a change after
+	// a second, and up to a minute more for each million unique values of the table.
+	Duplicates []DuplicateStatus `json:"duplicates,omitempty"`
 	// HookTimes and CommitTimes are the time that each committed batch took in its hooks and in the store.
 	HookTimes   Durations `json:"-"`
 	CommitTimes Durations `json:"-"`
@@ -172,6 +175,7 @@ func (f *Fold) Status() Status {
 		s.Store.FreeBytes, s.Store.TotalBytes = disk.Space(s.Store.Path)
 	}
 	f.sink.addStats(&s)
+	f.sink.duplicates.addTo(&s)
 	f.addSide(&s)
 	f.addRoles(&s)
 	f.addReconcilers(&s)

@@ -55,6 +55,7 @@ func examples(now time.Time) map[string]example {
 		"mass_delete":          {"", func(s *status) { s.Tables[0].MassDelete = &runtime.MassDelete{Last: now} }},
 		"mass_change":          {"", func(s *status) { s.Tables[0].MassChange = &runtime.MassChange{Last: now} }},
 		"rejected":             {"", func(s *status) { s.Tables[0].RejectedKeys = 1 }},
+		"not_unique":           {"", func(s *status) { s.Duplicates = []runtime.DuplicateStatus{{Values: 1}} }},
 		"set_aside":            {"", func(s *status) { s.SetAside, s.LastSetAsideAt = 1, now }},
 		"unmatched":            {"", func(s *status) { s.LastUnmatched, s.LastUnmatchedAt = "key", now }},
 		"disk_low":             {"", func(s *status) { s.Store.TotalBytes = 1 << 30 }},

@@ -112,6 +112,7 @@ func (b *Builder) register(d *desc, opts []TableOption) (*view, error) {
 	if err := c.prepare(); err != nil {
 		return nil, fmt.Errorf("register table %s: its validator: %w", c.Name, err)
 	}
+	c.warnOfIgnoredRules(b.o.Logger)
 	t := &table{codec: *c, position: len(b.tables), owns: c.Schema.Matches, hooks: o.hooks, derivations: o.derivations}
 	t.desc, t.followers = d, o.followers
 	t.Table = c.WithLogger(b.o.Logger)

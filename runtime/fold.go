@@ -75,6 +75,7 @@ func (f *Fold) begin(cfg follower.Config) {
 	}
 	f.sink.timers.OnStuck(f.follower.WakeWaits)
 	f.damage().OnSet(f.follower.WakeWaits)
+	f.keepFindingDuplicates()
 	go func() { _, _ = f.follower.Run() }() // stopped gets the result
 }
 

@@ -40,6 +40,8 @@ type tableSink struct {
 	changes  changeSet
 	journal  *recorder // nil without a journal
 	stats    sinkStats
+
+	duplicates duplicateSearches
 }
 
 func newTableSink(tables []*table, s store.Store, ev Events) *tableSink {
@@ -47,6 +49,7 @@ func newTableSink(tables []*table, s store.Store, ev Events) *tableSink {
 	k.stats.unmatched, k.changes.byKey = map[string]uint64{}, map[string]int{}
 	k.endFollowContext = func() {}
 	k.stats.tables = make([]tableStats, len(tables))
+	k.duplicates = newDuplicateSearches(tables)
 	for _, t := range tables {
 		first := t.Schema.Pattern[0].Literal
 		k.byToken[first] = append(k.byToken[first], t)
@@ -164,6 +167,7 @@ func (k *tableSink) BeginCommit(batches []*follower.Batch, ops []store.Op) (_ []
 			return ops, err
 		}
 	}
+	k.duplicates.begin(ops)
 	return k.journal.write(ops), nil
 }
 
@@ -174,6 +178,7 @@ func (k *tableSink) EndCommit(err error) {
 			t.count.Applied()
 		}
 		k.rejected.applied()
+		k.duplicates.applied()
 	}
 	k.commits.Unlock()
 }

@@ -220,7 +220,8 @@ groups:
       # This covers every condition that has no alert of its own.
       - alert: FoldImpaired
         expr: count by (namespace, job, bucket, fold, problem, condition) (fold:problem{problem="FoldImpaired"} and fold:problem offset 1m)
-        labels: {severity: critical}
+        labels:
+          severity: '{{ if eq $labels.condition "not_unique" }}warning{{ else }}critical{{ end }}'
         annotations:
           summary: Fold {{ $labels.fold }} has the condition {{ $labels.condition }}, on {{ $value }} of its nodes
           nodes: *nodes

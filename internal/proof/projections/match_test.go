@@ -31,7 +31,17 @@ func TestLongestMatchInAProjection(t *testing.T) {
 			p := testkit.Value(runtime.Project(w.ctx, b, func(tx *tf.ClaimsTx, r tf.ClaimsRecord) error {
 				return tx.Claim.Put(&pb.Claim{Domain: r.Value.Domain, Owner: r.Value.Owner + version})
 			}, func(t *runtime.Tx) *tf.ClaimsTx { return &tf.ClaimsTx{Claim: runtime.InTx(t, tf.ClaimDesc)} }))
+			listed := func() (owners string) {
+				for _, claim := range table.PeekAll(tf.ClaimAll()) {
+					owners += claim.Owner
+				}
+				return owners
+			}
+			listed() // so that the list has to follow the rebuild
 			testkit.Check(p.Sync(w.ctx))
+			if got, want := listed(), "wide"+version+"narrow"+version; got != want {
+				w.Errorf("PeekAll yields %q, want %q", got, want)
+			}
 			var stored, resident string
 			for row, err := range table.MatchByHost(w.ctx, "a.example.com") {
 				stored += testkit.Value(row, err).Value.Owner

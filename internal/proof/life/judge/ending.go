@@ -77,7 +77,7 @@ func difference(bucket map[string]record.Row, scope record.Scope, rows []record.
 	return ""
 }
 
-// copyFaults checks that each node's derived values, and what its Reconcile has done, equal its rows.
+// copyFaults checks that each node's derived values and lists, and what its Reconcile has done, equal its rows.
 func (e Ending) copyFaults() (faults []string) {
 	for _, n := range e.Nodes {
 		stamps := map[string]string{}
@@ -86,6 +86,16 @@ func (e Ending) copyFaults() (faults []string) {
 		}
 		if !maps.Equal(n.Derived, stamps) {
 			faults = append(faults, fmt.Sprintf("the %d derived values of %s differ from its %d rows", len(n.Derived), n.Process, len(stamps)))
+		}
+		for _, list := range [][]record.Row{n.ListedByKey, n.ListedByIndex} {
+			listed := map[string]string{}
+			for _, row := range list {
+				listed[row.Key] = row.Stamp
+			}
+			if len(list) != len(stamps) || !maps.Equal(listed, stamps) {
+				const format = "the %d listed rows of %s differ from its %d rows"
+				faults = append(faults, fmt.Sprintf(format, len(list), n.Process, len(stamps)))
+			}
 		}
 		if !maps.Equal(n.Reconciled, stamps) {
 			faults = append(faults, fmt.Sprintf("the %d reconciled keys of %s differ from its %d rows", len(n.Reconciled), n.Process, len(stamps)))

@@ -21,8 +21,12 @@ func goodEnding() Ending {
 		Watched: []record.Row{item, {Key: record.OutsideKey, Rev: 1}},
 		Nodes: []record.State{{
 			Node: "n", Process: "n-1", Scope: record.NarrowScope, Owner: true, Session: "live", NameSession: "first", Elected: true,
-			Rows:       map[string][]record.Row{record.Edge: {item}, record.Tunnels: append(tunnels, name)},
-			Hooked:     []record.Row{item},
+			Rows:   map[string][]record.Row{record.Edge: {item}, record.Tunnels: append(tunnels, name)},
+			Hooked: []record.Row{item},
+
+			ListedByKey:   []record.Row{item},
+			ListedByIndex: []record.Row{item},
+
 			Derived:    map[string]string{item.Key: item.Stamp},
 			Reconciled: map[string]string{item.Key: item.Stamp},
 			Audits:     map[string]record.Audit{record.Edge: {Reasons: "markers", Failed: true}},
@@ -59,6 +63,7 @@ func TestBadEndingsAreFound(t *testing.T) {
 		"the map of n-1 differs":    func(e *Ending) { e.Nodes[0].Pairs.Map = []record.Row{{Key: record.StillKey}} },
 		"derived values of n-1":     func(e *Ending) { e.Nodes[0].Derived[busyKey] = "earlier" },
 		"reconciled keys of n-1":    func(e *Ending) { e.Nodes[0].Reconciled["item.gone.0"] = "" },
+		"listed rows of n-1":        func(e *Ending) { e.Nodes[0].ListedByIndex = nil },
 		"twice at once":             func(e *Ending) { e.Nodes[0].Overlaps = 1 },
 		"lacks its row":             func(e *Ending) { delete(e.Buckets[record.Tunnels], "tunnel.n-1.1") },
 		`its owner has "next"`:      func(e *Ending) { e.Nodes[0].Session = "next" },

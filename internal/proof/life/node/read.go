@@ -68,6 +68,7 @@ func (n *node) finish(call record.Record, err error) *record.View {
 }
 
 func (n *node) view(keys []string) *record.View {
+	n.firstLists.Do(func() { n.listed() }) // from now on they must follow all that happens
 	v := &record.View{Start: time.Now()}
 	status := n.edge.Status()
 	v.Durable, v.Hydrated, v.WatchUp = status.Durable, status.Hydrated, status.WatchUp
@@ -131,6 +132,17 @@ func checkIndex(ctx context.Context, items lifev1fold.ItemReadWriter, row lifev1
 	return err
 }
 
+// listed reads the items from two lists in memory.
+func (n *node) listed() (byKey, byIndex []record.Row) {
+	for key, item := range n.edge.Tables.Item.PeekAll(lifev1fold.ItemAll()) {
+		byKey = append(byKey, record.Row{Key: key.String(), Stamp: item.GetStamp()})
+	}
+	for key, item := range n.edge.Tables.Item.PeekAllByWriter() {
+		byIndex = append(byIndex, record.Row{Key: key.String(), Stamp: item.GetStamp()})
+	}
+	return byKey, byIndex
+}
+
 // state returns all that the node holds.
 func (n *node) state(ctx context.Context) (record.State, error) {
 	s := record.State{
@@ -138,6 +150,7 @@ func (n *node) state(ctx context.Context) (record.State, error) {
 		Rows: map[string][]record.Row{}, Hooked: n.hooks.all(), Elected: n.elected.Load(),
 	}
 	s.Derived = n.derived()
+	s.ListedByKey, s.ListedByIndex = n.listed()
 	s.Reconciled, s.Overlaps = n.outside.state()
 	s.Audits = map[string]record.Audit{}
 	for _, db := range []*fold.Node{n.edge.Node, n.tunnels.Node, n.control.Node} {

@@ -150,6 +150,8 @@ type State struct {
 	Pairs Pairs
 	// Hooked has the rows of the bucket edge according to the hooks.
 	Hooked []Row
+	// ListedByKey and ListedByIndex have the items' keys and stamps according to two lists in memory.
+	ListedByKey, ListedByIndex []Row
 	// Derived has the stamps of the bucket edge according to a derived value, by key. Reconciled has them according to Reconcile.
 	Derived, Reconciled map[string]string
 	// Overlaps counts the calls of Reconcile's function that began during another call for the same key.

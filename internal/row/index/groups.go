@@ -138,8 +138,10 @@ func (x *Table) matchInFile(ctx context.Context, g store.Getter, ix *index, tupl
 	}
 	f.group = appendExact(append(f.group[:0], ix.prefix...), tuple)
 	exact, token := len(f.group), f.tokens[0]
-	for n, probes := len(token), 0; n >= 0; n, probes = ix.atMost(patterns[0].Match, token, n-1), probes+1 {
-		f.group = append(append(f.group[:exact], token[:n]...), 0)
+	length := len(token) // of the pattern to try, the longest first
+	for probes := 0; length >= 0; probes++ {
+		f.group = append(f.group[:exact], token[:length]...)
+		f.group = append(f.group, 0)
 		if probes == maxProbes || !f.readGroup() {
 			return len(f.yielded), false, nil
 		}
@@ -159,6 +161,7 @@ func (x *Table) matchInFile(ctx context.Context, g store.Getter, ix *index, tupl
 				return 0, true, err
 			}
 		}
+		length = ix.atMost(patterns[0].Match, token, length-1)
 	}
 	return 0, true, nil
 }

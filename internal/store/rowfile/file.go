@@ -77,6 +77,14 @@ type wanted struct {
 
 func keyed(key []byte) wanted { return wanted{key, xxhash.Sum64(key)} }
 
+// matches reports whether a record has the wanted key, or is a row with the wanted groups.Ref.
+func (w wanted) matches(key []byte) bool {
+	if w.key != nil {
+		return bytes.Equal(key, w.key)
+	}
+	return Covers(key) && groups.RefOf(key) == groups.Ref(w.hash)
+}
+
 // find reads a bucket and a record into b. It returns the slot's offset in the bucket, or -1 if there is no such record. Several rows
 // with the wanted groups.Ref count as none.
 func (f *file) find(b *buffer, w wanted, now time.Duration) (int, error) {
@@ -104,16 +112,17 @@ func (f *file) find(b *buffer, w wanted, now time.Duration) (int, error) {
 			}
 			return -1, errors.Join(errDamaged, err)
 		}
-		switch key := b.record.key(); {
-		case w.key != nil && bytes.Equal(key, w.key):
-			return at, nil
-		case w.key != nil || !Covers(key) || groups.RefOf(key) != groups.Ref(w.hash):
-		case found >= 0:
-			return -1, nil
-		default:
-			found = at
-			b.record, b.spare = b.spare, b.record // keeps it while the other slots are read
+		if !w.matches(b.record.key()) {
+			continue
 		}
+		if w.key != nil {
+			return at, nil // no other record has this key
+		}
+		if found >= 0 {
+			return -1, nil // a second row has the same groups.Ref
+		}
+		found = at
+		b.record, b.spare = b.spare, b.record // keeps it while the other slots are read
 	}
 	if found >= 0 {
 		b.record, b.spare = b.spare, b.record

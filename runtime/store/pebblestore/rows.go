@@ -117,12 +117,26 @@ func (s *Store) scanEntries(prefixes [][]byte, visit func(prefix int, key []byte
 	if err != nil {
 		return err
 	}
-	for i := 0; i < len(prefixes) && err == nil; i++ {
-		it.SetBounds(prefixes[i], store.PrefixEnd(prefixes[i]))
-		for more := it.First(); more; more = more && err == nil && it.Next() {
-			more, err = visit(i, it.Key())
+	for i, prefix := range prefixes {
+		err = scanPrefix(it, prefix, func(key []byte) (bool, error) { return visit(i, key) })
+		if err != nil {
+			break
 		}
-		err = cmp.Or(err, nameFile(it.Error()))
 	}
 	return cmp.Or(err, nameFile(it.Close()))
+}
+
+// scanPrefix calls visit with each key that has the prefix, until it returns false or an error.
+func scanPrefix(it *pebble.Iterator, prefix []byte, visit func(key []byte) (bool, error)) error {
+	it.SetBounds(prefix, store.PrefixEnd(prefix))
+	for ok := it.First(); ok; ok = it.Next() {
+		more, err := visit(it.Key())
+		if err != nil {
+			return err
+		}
+		if !more {
+			break
+		}
+	}
+	return nameFile(it.Error())
 }

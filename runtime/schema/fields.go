@@ -67,7 +67,7 @@ func (c *compiler) keyOnly(seg segment, p part, v *Var) {
 
 // resolve finds the field of a variable. It returns nil after a problem.
 func (c *compiler) resolve(seg segment) []protoreflect.FieldDescriptor {
-	path, missing, f := followPath(c.md, seg.variable)
+	path, missing, f := followPath(c.md, seg.variable, throughSingular)
 	if missing {
 		f.message = fmt.Sprintf("{%s}: %s", seg.variable, f.message)
 		switch {
@@ -92,13 +92,26 @@ func (c *compiler) resolve(seg segment) []protoreflect.FieldDescriptor {
 	return path
 }
 
-// followPath resolves a dotted path through singular messages. On failure it returns the fields so
-// far and the reason; missing is true if a name is not a field.
-func followPath(md protoreflect.MessageDescriptor, text string) (path []protoreflect.FieldDescriptor, missing bool, f *flaw) {
+// reach is what a path may go through.
+type reach uint8
+
+const (
+	throughSingular reach = iota // singular messages
+	throughLists                 // also repeated messages and maps
+)
+
+// followPath resolves a dotted path. On failure it returns the fields so far and the reason;
+// missing is true if a name is not a field.
+func followPath(
+	md protoreflect.MessageDescriptor, text string, r reach,
+) (path []protoreflect.FieldDescriptor, missing bool, f *flaw) {
 	offset := 0
 	names := strings.Split(text, ".")
 	for i, name := range names {
 		fd := md.Fields().ByName(protoreflect.Name(name))
+		if fd == nil && i > 0 && path[i-1].IsMap() {
+			return path, true, notInEntry(text, offset, path[i-1])
+		}
 		if fd == nil {
 			return path, true, &flaw{offset, fmt.Sprintf("%q is not a field of %s", name, md.Name()), fieldHint(md, name)}
 		}
@@ -107,7 +120,7 @@ func followPath(md protoreflect.MessageDescriptor, text string) (path []protoref
 			break
 		}
 		switch {
-		case fd.IsMap() || fd.IsList():
+		case isList(fd) && r == throughSingular:
 			return path, false, &flaw{offset, fmt.Sprintf("path %q crosses %s field %q", text, shape(fd), name), "a path goes through singular messages"}
 		case fd.Message() == nil:
 			return path, false, &flaw{offset, fmt.Sprintf("path %q crosses field %q, which is %s and not a message", text, name, fd.Kind()),

@@ -3,6 +3,7 @@ package schema
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -17,8 +18,8 @@ type Index struct {
 	// GoName is the suffix of the generated methods: "ByNode" in ListByNode.
 	GoName string
 	Unique bool
-	// Fields make up the index tuple, in this order. There is at least one unless OrderBy is set, and at most one is
-	// repeated. Those that hold patterns come last.
+	// Fields make up the index tuple, in this order. There is at least one unless OrderBy is set. Those that hold
+	// patterns come last. A map in the option is two fields here: its key and its value.
 	Fields []IndexField
 	// OrderBy is the field by which the rows of one tuple are sorted, or nil. Its Enc preserves order.
 	OrderBy *IndexField
@@ -46,13 +47,15 @@ const (
 type IndexField struct {
 	// Name is the field's name in the option, a dotted path for a nested field.
 	Name string
-	// Path leads from the table's message to the field, through singular messages; its last element is the field.
+	// Path leads from the table's message to the field; its last element is the field. At most one element is repeated
+	// or a map. A map is followed by the field key or value of its entry.
 	Path []protoreflect.FieldDescriptor
 	// Kind is the field's type, or that of its elements. It is never KindUUID: an index holds any value of a field.
 	Kind keyenc.Kind
 	// Enc is an encoding of the kind that can write every value of the field.
 	Enc keyenc.Encoding
-	// Repeated fields have an entry for each distinct element.
+	// Repeated is true if Path has a repeated field or a map. That is the same one for all of an index's fields and its
+	// OrderBy. They are read from one element at a time, and a row has an entry for each distinct tuple.
 	Repeated bool
 	// Presence is true if the field or a parent message can be unset. Such a row has no entry.
 	Presence bool
@@ -70,6 +73,8 @@ func (f *IndexField) Field() protoreflect.FieldDescriptor { return f.Path[len(f.
 // field numbers along the path ("?" marks those that can be unset), the type and the encoding, as
 // in "spec.host(2?.1) string ESC". OrderBy follows them, after "order by". It omits Name, Unique and OneLabel. Indexes of one
 // message with equal definitions have the same entries.
+//
+// Where a path goes through a list, "[]" marks a repeated message and "{}" a map.
 func (ix *Index) Definition() string {
 	var parts []string
 	for i := range ix.Fields {
@@ -84,12 +89,19 @@ func (ix *Index) Definition() string {
 func (f *IndexField) definition() string {
 	var b strings.Builder
 	b.WriteString(f.Name + "(")
+	list := slices.IndexFunc(f.Path, isList)
 	for j, fd := range f.Path {
 		if j > 0 {
 			b.WriteByte('.')
 		}
 		fmt.Fprint(&b, fd.Number())
-		if fd.HasPresence() && !f.Repeated { // an unset message has no elements, as a set one without any
+		switch {
+		case j < list: // an unset message has no elements, as a set one without any
+		case fd.IsMap():
+			b.WriteString("{}")
+		case fd.IsList() && j < len(f.Path)-1:
+			b.WriteString("[]")
+		case canBeUnset(fd):
 			b.WriteByte('?')
 		}
 	}

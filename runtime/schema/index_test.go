@@ -192,6 +192,7 @@ func TestIndexOrder(t *testing.T) {
 	for index, want := range map[string]string{
 		`fields: "k" order_by: "at"`:   "k(1) string ESC, order by at(5?) google.protobuf.Timestamp TIME",
 		`fields: "many" order_by: "n"`: "many(4) repeated string ESC, order by n(3) sint32 INT",
+		`order_by: "many"`:             "order by many(4) repeated string ESC",
 		`order_by: "id"`:               "order by id(2) string ESC",
 	} {
 		if got := compileTables(t, message(index))["M"].Indexes[0].Definition(); got != want {
@@ -202,7 +203,6 @@ func TestIndexOrder(t *testing.T) {
 		`fields: "n" order_by: "at" unique: true`: "is unique, so it has no rows to sort",
 		`host: "id" order_by: "at"`:               "finds the longest match",
 		`fields: "n" order_by: "n"`:               `has "n" in fields`,
-		`order_by: "many"`:                        `repeated field "many"`,
 		`order_by: "hidden.a"`:                    "it has debug_redact",
 		`order_by: "w"`:                           "floating point",
 		`order_by: "att"`:                         `did you mean "at"?`,
@@ -240,7 +240,7 @@ func TestIndexRefused(t *testing.T) {
 		{"one definition", `index: {name: "x" fields: "a"} index: {name: "y" fields: "a" unique: true}`, []string{`index "y" has the same fields as index "x"`}},
 		{"another order", `index: {name: "x" fields: ["a", "b"]} index: {name: "y" fields: ["b", "a"]}`, nil},
 		{"field twice", `index: {name: "x" fields: ["a", "b", "a"]}`, []string{`index "x" has field "a" twice`}},
-		{"two repeated", `index: {name: "x" fields: ["many", "a", "ports"]}`, []string{`index "x" has two repeated fields, "many" and "ports"`}},
+		{"two repeated", `index: {name: "x" fields: ["many", "a", "ports"]}`, []string{`goes through two lists, "many" and "ports"`}},
 		{"unknown", `index: {name: "x" fields: ["node", "in.depp", "deep", "zzzzz", "choice"]}`, []string{
 			`index "x": "node" is not a field of M | did you mean "node_id"?`, `"depp" is not a field of In | did you mean "deep"?`,
 			`"deep" is not a field of M | did you mean "in.deep"?`, `"zzzzz" is not a field of M | the fields of M: k, a, b, c, d and `,
@@ -249,10 +249,7 @@ func TestIndexRefused(t *testing.T) {
 		{"slips", `index: {name: "x" fields: ["{a}", "a, in.deep", " b", ",a"]}`, []string{`"{a}" is not a field name or a dotted path of them | write "a"`,
 			`| write fields: ["a", "in.deep"]`, `| write "b"`, `| write the name`}},
 		{"message", `index: {name: "x" fields: "in"}`, []string{`field "in" is message t.v1.M.In and cannot be indexed | name a field in it, such as "in.deep"`}},
-		{"messages", `index: {name: "x" fields: "ins"}`, []string{`field "ins" is message t.v1.M.In and cannot be indexed | an index takes`}},
-		{"in messages", `index: {name: "x" fields: "ins.deep"}`, []string{`path "ins.deep" crosses repeated field "ins"`}},
-		{"in a map", `index: {name: "x" fields: "labels.key"}`, []string{`path "labels.key" crosses map field "labels"`}},
-		{"map", `index: {name: "x" fields: "labels"}`, []string{`field "labels" is a map and cannot be indexed`}},
+		{"messages", `index: {name: "x" fields: "ins"}`, []string{`field "ins" is message t.v1.M.In and cannot be indexed | name a field`}},
 		{"floats", `index: {name: "x" fields: ["w", "ws"]}`, []string{`field "w" is double; floating point cannot be indexed`, `field "ws" is float;`}},
 		{"in a scalar", `index: {name: "x" fields: "a.b"}`, []string{`path "a.b" crosses field "a", which is string and not a message | end the path there: "a"`}},
 		{"key only", `index: {name: "x" fields: "region"}`, []string{`{region} is in the key only`}},

@@ -125,8 +125,10 @@ type indexPart struct {
 // indexParts returns the fields of index i, in the order of its tuple.
 func (c *compiler) indexParts(i int) (parts []indexPart) {
 	option := c.option.GetIndex()[i]
-	for j, name := range option.GetFields() {
-		parts = append(parts, indexPart{name, MatchExact, []int32{tableIndex, int32(i), indexFields, int32(j)}})
+	for j, written := range option.GetFields() {
+		for _, name := range c.expandMap(written) {
+			parts = append(parts, indexPart{name, MatchExact, []int32{tableIndex, int32(i), indexFields, int32(j)}})
+		}
 	}
 	pattern := func(name string, match Match, number int32) {
 		if name != "" {
@@ -148,30 +150,21 @@ func (c *compiler) indexFields(i int, ix *Index) {
 		c.add([]int32{tableIndex, int32(i)}, "add the fields that rows are looked up by", "%s has no fields", ix.what())
 		return
 	case len(parts) > maxIndexFields:
-		c.add(parts[maxIndexFields].sub, "remove the least selective fields", "%s has %d fields; the limit is %d", ix.what(), len(parts), maxIndexFields)
+		c.add(parts[maxIndexFields].sub, "remove the least selective fields; a map counts as two",
+			"%s has %d fields; the limit is %d", ix.what(), len(parts), maxIndexFields)
 		return
 	case ix.Unique && parts[len(parts)-1].match != MatchExact:
 		c.add([]int32{tableIndex, int32(i), indexUnique}, "leave unique out; rows with the same pattern match in key order",
 			"%s finds the longest match and cannot be unique", ix.what())
 	}
-	repeated := ""
 	for j, p := range parts {
 		if slices.ContainsFunc(parts[:j], func(q indexPart) bool { return q.name == p.name }) {
 			c.add(p.sub, "leave one out", "%s has field %q twice", ix.what(), p.name)
 			continue
 		}
-		f, ok := c.indexField(ix, p)
-		if !ok {
-			continue
+		if f, ok := c.indexField(ix, p); ok && c.sharesList(ix, &f, p.sub) {
+			ix.Fields = append(ix.Fields, f)
 		}
-		if f.Repeated && repeated != "" {
-			c.add(p.sub, "leave one out, or declare an index for each", "%s has two repeated fields, %q and %q", ix.what(), repeated, p.name)
-			continue
-		}
-		if f.Repeated {
-			repeated = p.name
-		}
-		ix.Fields = append(ix.Fields, f)
 	}
 }
 
@@ -188,7 +181,7 @@ func (c *compiler) indexOrder(i int, ix *Index) {
 	case ix.Longest():
 		c.add(part.sub, "leave order_by out", "%s finds the longest match, which decides the order of its rows", ix.what())
 		return
-	case slices.Contains(option.GetFields(), part.name):
+	case slices.ContainsFunc(c.indexParts(i), func(p indexPart) bool { return p.name == part.name }):
 		c.add(part.sub, "name another field, or remove it from fields", "%s has %q in fields, so all rows of a listing have the same value", ix.what(), part.name)
 		return
 	case strings.ContainsAny(part.name, "-+, "):
@@ -196,16 +189,15 @@ func (c *compiler) indexOrder(i int, ix *Index) {
 		return
 	}
 	f, ok := c.indexField(ix, part)
-	switch {
-	case !ok:
-	case f.Repeated:
-		c.add(part.sub, "name a field that has one value", "%s cannot be sorted by repeated field %q", ix.what(), part.name)
-	case slices.ContainsFunc(f.Path, isRedacted):
-		c.add(part.sub, "name another field", "%s cannot be sorted by %q: it has debug_redact, and a page token holds its value", ix.what(), part.name)
-	default:
-		f.Enc = f.Kind.Default() // the field's own may not preserve order
-		ix.OrderBy = &f
+	if !ok || !c.sharesList(ix, &f, part.sub) {
+		return
 	}
+	if slices.ContainsFunc(f.Path, isRedacted) {
+		c.add(part.sub, "name another field", "%s cannot be sorted by %q: it has debug_redact, and a page token holds its value", ix.what(), part.name)
+		return
+	}
+	f.Enc = f.Kind.Default() // the field's own may not preserve order
+	ix.OrderBy = &f
 }
 
 func isRedacted(fd protoreflect.FieldDescriptor) bool {
@@ -235,7 +227,8 @@ func (c *compiler) indexField(ix *Index, part indexPart) (f IndexField, ok bool)
 			return f, false
 		}
 	}
-	path, missing, flaw := followPath(c.md, name)
+	path, missing, flaw := followPath(c.md, name, throughLists)
+	flaw = cmp.Or(listInList(path), flaw)
 	switch {
 	case missing && c.isKeyOnly(name):
 		report(0, "an index takes fields of the message; add one for it", "{%s} is in the key only", name)
@@ -246,26 +239,26 @@ func (c *compiler) indexField(ix *Index, part indexPart) (f IndexField, ok bool)
 	}
 	f = IndexField{Name: name, Path: path, Match: part.match}
 	fd := f.Field()
-	f.Kind, f.Repeated = kindOf(fd), fd.IsList()
+	f.Kind, f.Repeated = kindOf(fd), slices.ContainsFunc(path, isList)
 	for _, fd := range path {
-		f.Presence = f.Presence || fd.HasPresence()
+		f.Presence = f.Presence || canBeUnset(fd)
 	}
 	at := strings.LastIndexByte(name, '.') + 1
 	switch {
+	case fd.IsMap():
+		report(at, mapHint(name, fd), "field %q is a map, and cannot be used here as a whole", fd.Name())
+		return f, false
 	case f.Match != MatchExact && fd.Kind() != protoreflect.StringKind:
 		report(at, "name a string field that holds the pattern", "field %q is not a string, which %s requires", fd.Name(), strings.ToLower(string(f.Match)))
-		return f, false
-	case fd.IsMap():
-		report(at, indexTypesHint, "field %q is a map and cannot be indexed", fd.Name())
 		return f, false
 	case isFloat(fd):
 		report(at, "use an integer or a string", "field %q is %s; floating point cannot be indexed (NaN, -0)", fd.Name(), fd.Kind())
 		return f, false
 	case f.Kind == 0 && isGroup(fd.Message()):
-		report(at, insideHint(name, fd), "field %q is a group and cannot be indexed", fd.Name())
+		report(at, insideHint(&f), "field %q is a group and cannot be indexed", fd.Name())
 		return f, false
 	case f.Kind == 0:
-		report(at, insideHint(name, fd), "field %q is message %s and cannot be indexed", fd.Name(), fd.Message().FullName())
+		report(at, insideHint(&f), "field %q is message %s and cannot be indexed", fd.Name(), fd.Message().FullName())
 		return f, false
 	}
 	if flaw := c.halfFilled(name, path); flaw != nil {
@@ -319,15 +312,9 @@ func (c *compiler) isKeyOnly(name string) bool {
 }
 
 // insideHint names a field inside of a message field that can be indexed.
-func insideHint(name string, fd protoreflect.FieldDescriptor) string {
-	if fd.IsList() {
-		return indexTypesHint
-	}
-	fields := fd.Message().Fields()
-	for i := range fields.Len() {
-		if inner := fields.Get(i); kindOf(inner) != 0 {
-			return fmt.Sprintf("name a field in it, such as %q", name+"."+string(inner.Name()))
-		}
+func insideHint(f *IndexField) string {
+	if inner := firstIndexable(f.Field().Message(), f.Repeated); inner != "" {
+		return fmt.Sprintf("name a field in it, such as %q", f.Name+"."+inner)
 	}
 	return indexTypesHint
 }

@@ -90,17 +90,31 @@ func (x *Table) firstError(m proto.Message, check func(schema.Match, string) err
 	for i := range x.list {
 		for _, f := range x.list[i].fields[x.list[i].exact:] {
 			f.bound = nil // in this copy: the message has the key's fields
-			elements := 1
-			if f.Repeated {
-				elements = f.elements(source.message)
+			if err := f.firstError(source, check); err != nil {
+				return &PatternError{Field: f.Name, Err: err}
 			}
-			for e := range elements {
-				if v, ok := f.read("", source, e); ok {
-					if err := check(f.Match, v.text); err != nil {
-						return &PatternError{Field: f.Name, Err: err}
-					}
-				}
-			}
+		}
+	}
+	return nil
+}
+
+// firstError checks each pattern that a decoded row has in the field.
+func (f *field) firstError(source valueSource, check func(schema.Match, string) error) error {
+	checkIn := func(e *element) error {
+		if v, ok := f.read("", source, e); ok {
+			return check(f.Match, v.text)
+		}
+		return nil
+	}
+	if !f.Repeated {
+		return checkIn(nil)
+	}
+	all := f.list.in(source.message)
+	all.sortMap()
+	for i := range all.len() {
+		e := all.at(i)
+		if err := checkIn(&e); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -121,7 +135,7 @@ func (x *Table) passesOnWire(u *kv.Update, s *rowcodec.Scratch) bool {
 	}
 	for i := range x.list {
 		for _, f := range x.list[i].fields[x.list[i].exact:] {
-			if v, ok := f.read(u.Key, valueSource{fields: fields}, -1); ok && checkPattern(f.Match, v.text) != nil {
+			if v, ok := f.read(u.Key, valueSource{fields: fields}, nil); ok && checkPattern(f.Match, v.text) != nil {
 				return false
 			}
 		}

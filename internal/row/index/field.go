@@ -20,6 +20,7 @@ import (
 // field is one field of an index, and where its value is found.
 type field struct {
 	*schema.IndexField
+	list  listPath // empty unless the field is Repeated
 	slots rowcodec.Slots
 	// present are the positions, among the fields that the wire checker reads, of those that must be set.
 	present []int
@@ -39,7 +40,7 @@ type value struct {
 }
 
 func newField(t *schema.Table, in *schema.IndexField, paths *rowcodec.Paths) field {
-	f := field{IndexField: in}
+	f := field{IndexField: in, list: listOn(in.Path)}
 	if t.Bind == foldv1.Bind_BIND_FILL {
 		f.fill(t)
 		if f.bound != nil {
@@ -83,9 +84,11 @@ type valueSource struct {
 	message protoreflect.Message
 }
 
-// read returns the field's value in a row, or false if it is unset.
-func (f *field) read(key string, s valueSource, element int) (value, bool) {
+// read returns the field's value in a row, or false if it is unset. A Repeated field is read from e.
+func (f *field) read(key string, s valueSource, e *element) (value, bool) {
 	switch {
+	case f.Repeated:
+		return f.fromElement(e)
 	case f.bound != nil:
 		return f.fromKey(key)
 	case s.message == nil:
@@ -96,10 +99,7 @@ func (f *field) read(key string, s valueSource, element int) (value, bool) {
 		return value{}, false
 	}
 	fd := f.Field()
-	switch {
-	case f.Repeated:
-		return f.fromValue(m.Get(fd).List().Get(element)), true
-	case fd.HasPresence() && !m.Has(fd):
+	if fd.HasPresence() && !m.Has(fd) {
 		return value{}, false
 	}
 	return f.fromValue(m.Get(fd)), true
@@ -114,14 +114,6 @@ func (f *field) owner(m protoreflect.Message) (protoreflect.Message, bool) {
 		m = m.Get(fd).Message()
 	}
 	return m, true
-}
-
-// elements returns the length of the repeated field.
-func (f *field) elements(m protoreflect.Message) int {
-	if m, ok := f.owner(m); ok {
-		return m.Get(f.Field()).List().Len()
-	}
-	return 0
 }
 
 func (f *field) fromWire(fields []wire.Field) (value, bool) {
@@ -194,8 +186,8 @@ func (f *field) append(dst []byte, v value) ([]byte, bool) {
 const orderBytes = 256
 
 // appendOrder appends the token by which a row is sorted. It appends nothing if the field is unset or invalid, which sorts first.
-func (f *field) appendOrder(dst []byte, key string, s valueSource) []byte {
-	v, ok := f.read(key, s, -1)
+func (f *field) appendOrder(dst []byte, key string, s valueSource, e *element) []byte {
+	v, ok := f.read(key, s, e)
 	if !ok {
 		return dst
 	}

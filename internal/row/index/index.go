@@ -5,6 +5,8 @@
 // by 0x00. An index with an order has that field's token before the row's key, and it is empty if the field is unset. An
 // entry's value is empty. A long token of the tuple is replaced by its hash. The token of a host, path or CIDR pattern is a
 // prefix of the token of everything that it matches; see package pattern.
+//
+// A row has at most one entry for each tuple, also in an index that goes through a repeated field or a map.
 package index
 
 import (
@@ -47,9 +49,10 @@ type index struct {
 	space    string // the 16 digits
 	prefix   []byte // of its entries
 	fields   []field
-	order    *field // or nil
-	elements int    // position of the repeated field, or -1
-	exact    int    // the number of fields that hold no patterns
+	order    *field   // or nil
+	through  listPath // empty unless a field or the order goes through a list
+	elements int      // position of the last field that goes through it, or -1
+	exact    int      // the number of fields that hold no patterns
 }
 
 // Compile returns the indexes of a table, or nil if it has none. If rows is nil, it works from the descriptor alone.
@@ -62,7 +65,7 @@ func Compile(c *rowcodec.Table, rows Rows) (*Table, error) {
 		rows = dynamicRows{c}
 	}
 	x, paths := newTable(c, rows)
-	if c.ReadsProto() && !slices.ContainsFunc(x.list, func(ix index) bool { return ix.elements >= 0 }) {
+	if c.ReadsProto() && !slices.ContainsFunc(x.list, func(ix index) bool { return len(ix.through) > 0 }) {
 		checker, err := wire.Compile(c.Message.Descriptor(), paths)
 		if err != nil && !errors.Is(err, wire.ErrUncheckable) {
 			return nil, fmt.Errorf("indexes of %s: %w", t.Message, err)
@@ -81,7 +84,7 @@ func newTable(c *rowcodec.Table, rows Rows) (x *Table, paths rowcodec.Paths) {
 		for j := range ix.Fields {
 			f := newField(t, &ix.Fields[j], &paths)
 			if f.Repeated {
-				ix.elements = j
+				ix.through, ix.elements = f.list, j
 			}
 			if f.Match == schema.MatchExact {
 				ix.exact++
@@ -90,6 +93,9 @@ func newTable(c *rowcodec.Table, rows Rows) (x *Table, paths rowcodec.Paths) {
 		}
 		if ix.OrderBy != nil {
 			ix.order = new(newField(t, ix.OrderBy, &paths))
+			if ix.order.Repeated {
+				ix.through = ix.order.list
+			}
 		}
 		ix.space = keySpace(string(t.Message), ix.Index)
 		ix.prefix = store.AppendKey(nil, store.SpaceIndex, t.Prefix())
@@ -169,10 +175,16 @@ func (x *Table) rowKey(entry []byte, tuple int) string {
 
 // tupleLen returns the length of an entry up to the rest of its row's key, or false if the entry is truncated.
 func (ix *index) tupleLen(entry []byte) (int, bool) {
-	n, tokens := len(ix.prefix), len(ix.fields)
+	tokens := len(ix.fields)
 	if ix.order != nil {
 		tokens++
 	}
+	return ix.skipTokens(entry, tokens)
+}
+
+// skipTokens returns the length of an entry's prefix and its first tokens, or false if the entry is truncated.
+func (ix *index) skipTokens(entry []byte, tokens int) (int, bool) {
+	n := len(ix.prefix)
 	for range tokens {
 		for n < len(entry) && entry[n] != 0 {
 			n++
@@ -193,7 +205,7 @@ func (x *Table) entries(set *entrySet, s *rowcodec.Scratch, key string, row *row
 	if x.checker != nil && x.codec.IsProto(row.ContentType) {
 		if fields, ok := s.Read(x.checker, row.Value); ok {
 			for i := range x.list {
-				x.entry(set, &x.list[i], key, valueSource{fields: fields}, -1)
+				x.entry(set, &x.list[i], key, valueSource{fields: fields}, nil)
 			}
 			set.sort()
 			return
@@ -209,24 +221,22 @@ func (x *Table) entries(set *entrySet, s *rowcodec.Scratch, key string, row *row
 	source := valueSource{message: m.ProtoReflect()}
 	for i := range x.list {
 		ix := &x.list[i]
-		if ix.elements < 0 {
-			x.entry(set, ix, key, source, -1)
-			continue
-		}
-		for e := range ix.fields[ix.elements].elements(source.message) {
-			x.entry(set, ix, key, source, e)
+		if len(ix.through) > 0 {
+			x.elementEntries(set, ix, key, source)
+		} else {
+			x.entry(set, ix, key, source, nil)
 		}
 	}
 	set.sort()
 }
 
-// entry adds a row's entry in one index, unless a field is unset or has no token. element is the position in the repeated
-// field, if there is one.
-func (x *Table) entry(set *entrySet, ix *index, key string, source valueSource, element int) {
+// entry adds a row's entry in one index, unless a field is unset or has no token. e is an element of the index's
+// list, or nil.
+func (x *Table) entry(set *entrySet, ix *index, key string, source valueSource, e *element) {
 	b := append(set.begin(), ix.prefix...)
 	for i := range ix.fields {
 		f := &ix.fields[i]
-		v, ok := f.read(key, source, element)
+		v, ok := f.read(key, source, e)
 		if !ok {
 			return
 		}
@@ -237,7 +247,7 @@ func (x *Table) entry(set *entrySet, ix *index, key string, source valueSource, 
 		b = append(shortToken(b, n), 0)
 	}
 	if ix.order != nil {
-		b = append(ix.order.appendOrder(b, key, source), 0)
+		b = append(ix.order.appendOrder(b, key, source, e), 0)
 	}
 	n := len(b)
 	b = append(b, key[len(x.prefix):]...)

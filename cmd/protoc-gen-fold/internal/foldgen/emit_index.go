@@ -6,6 +6,7 @@ import (
 
 	"github.com/dave/jennifer/jen"
 	"google.golang.org/protobuf/compiler/protogen"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/schema"
@@ -43,7 +44,8 @@ func (e *emitter) indexes() {
 			continue
 		}
 		if ix.Unique {
-			e.indexMethod(ix, params, "GetIndex", fmt.Sprintf("Get%s returns the row with this %s, or a *fold.NotUniqueError if there are several.", ix.GoName, what))
+			const doc = "Get%s returns the row with this %s, or a *fold.NotUniqueError if there are several."
+			e.indexMethod(ix, params, "GetIndex", fmt.Sprintf(doc, ix.GoName, what)+indexCaveats(ix))
 			e.peekUnique(ix, params)
 			continue
 		}
@@ -54,7 +56,8 @@ func (e *emitter) indexes() {
 		if ix.OrderBy != nil {
 			order = "the order of " + ix.OrderBy.Name
 		}
-		e.indexMethod(ix, params, "ListIndex", fmt.Sprintf("List%s yields the %s, in %s.", ix.GoName, rows, order))
+		doc := fmt.Sprintf("List%s yields the %s, in %s.", ix.GoName, rows, order)
+		e.indexMethod(ix, params, "ListIndex", doc+indexCaveats(ix))
 		e.indexMethod(ix, params, "CountIndex", fmt.Sprintf("Count%s returns the number of %s.", ix.GoName, rows))
 	}
 }
@@ -222,11 +225,51 @@ func indexFieldList(ix *schema.Index) string {
 	names := make([]string, len(ix.Fields))
 	for i := range ix.Fields {
 		names[i] = ix.Fields[i].Name
-		if ix.Fields[i].Repeated {
+		if ix.Fields[i].Field().IsList() {
 			names[i] = "element of " + names[i]
 		}
 	}
 	return inWords(names)
+}
+
+// indexCaveats returns what a caller of an index's lookup might not expect. Each sentence follows a line break.
+func indexCaveats(ix *schema.Index) (text string) {
+	var inList, optional []string
+	for i := range ix.Fields {
+		f := &ix.Fields[i]
+		if f.Repeated {
+			inList = append(inList, f.Name)
+		}
+		if isOptionalScalar(f) {
+			optional = append(optional, f.Name)
+		}
+	}
+	if len(inList) > 1 {
+		text += fmt.Sprintf("\nOne element must have %s together.", inWords(inList))
+	}
+	if len(optional) > 0 {
+		text += fmt.Sprintf("\nAn unset %s is never found, not even by its zero value.", strings.Join(optional, " or "))
+	}
+	order := ix.OrderBy
+	if order == nil {
+		return text
+	}
+	if order.Repeated {
+		text += "\nA row is listed once, at the lowest value of its matching elements."
+	}
+	if order.Kind == keyenc.KindTimestamp && order.Presence {
+		text += fmt.Sprintf("\nRows without %s come first. Check it for nil, which AsTime reads as 1970.", order.Name)
+	}
+	return text
+}
+
+// isOptionalScalar reports whether a field that is compared exactly can be unset, although its getter returns a value.
+func isOptionalScalar(f *schema.IndexField) bool {
+	fd := f.Field()
+	if f.Match != schema.MatchExact || fd.Message() != nil || fd.ContainingMessage().IsMapEntry() {
+		return false
+	}
+	return fd.HasPresence() && fd.Cardinality() != protoreflect.Required
 }
 
 // inWords joins names as in "a, b and c".

@@ -34,14 +34,14 @@ func (e *emitter) matchMethods(ix *schema.Index, params []string, what string) {
 			g.Add(last)
 		})
 	}
-	doc := fmt.Sprintf("yields the rows that match by %s, the most specific first.", what)
+	doc := fmt.Sprintf("yields the rows that match by %s, the most specific first.", what) + indexCaveats(ix) + hostCaveat(ix)
 	method("Match", doc, jen.Id("ctx").Qual("context", "Context"), jen.Id(indexOptions).Op("...").Add(fold("ReadOption"))).
 		Qual("iter", "Seq2").Types(e.id("*Row"), jen.Error()).BlockFunc(func(g *jen.Group) {
 		args := append([]jen.Code{jen.Id("ctx")}, e.matchArguments(g, ix, params, jen.Nil())...)
 		g.Return(e.keyedValue("MatchIndex").Call(append(args, jen.Id(indexOptions).Op("..."))...))
 	})
 
-	doc = fmt.Sprintf("returns the first row of Match%s from memory, as Peek does.", ix.GoName)
+	doc = fmt.Sprintf("returns the first row of Match%s from memory, as Peek does.", ix.GoName) + hostCaveat(ix)
 	method("Peek", doc, jen.Null(), jen.Null()).Params(e.value(), jen.Bool()).BlockFunc(func(g *jen.Group) {
 		args := e.matchArguments(g, ix, params, onStack())
 		g.List(jen.Id("m"), jen.Id("ok")).Op(":=").Add(fold("PeekIndex")).Call(args...).Assert(e.value())
@@ -58,6 +58,15 @@ func (e *emitter) matchMethods(ix *schema.Index, params []string, what string) {
 			g.Add(fold("PeekAllIndex")).Call(append(args, typed)...)
 		})),
 	)
+}
+
+// hostCaveat returns a line break and a sentence if an index has another pattern after its host, and otherwise "".
+func hostCaveat(ix *schema.Index) string {
+	host := slices.IndexFunc(ix.Fields, func(f schema.IndexField) bool { return f.Match == schema.MatchHost })
+	if host < 0 || host == len(ix.Fields)-1 {
+		return ""
+	}
+	return "\nIf a host has rows but none of them matches, the lookup falls through to the rows of a wildcard."
 }
 
 // matchArguments returns the table, the index's name, the tuple of its exact fields, and what its patterns are to match.

@@ -30,6 +30,7 @@ func Warnings(req *pluginpb.CodeGeneratorRequest) (texts []string) {
 	files, tables := generatedTables(req)
 	for _, t := range tables {
 		texts = append(texts, secretsInKey(t)...)
+		texts = append(texts, unsetBools(t)...)
 	}
 	if len(tables) > 0 {
 		texts = append(texts, oldOptions(files)...)
@@ -168,4 +169,36 @@ func secretsInKey(t compiled) (texts []string) {
 		}
 	}
 	return texts
+}
+
+// unsetBools warns of each indexed bool that has presence only because of its file's edition. Writers seldom set a
+// bool to false, so a lookup of false would miss most rows.
+func unsetBools(t compiled) (texts []string) {
+	const hint = "give the field [features.field_presence = IMPLICIT] to index unset as false, " +
+		"or EXPLICIT to leave those rows out"
+	for _, ix := range t.Indexes {
+		for _, f := range ix.Fields {
+			fd := f.Field()
+			if fd.Kind() != protoreflect.BoolKind || !isOptionalScalar(&f) || !inheritsPresence(fd) {
+				continue
+			}
+			if slices.ContainsFunc(t.Vars, func(v schema.Var) bool { return v.Name == f.Name }) {
+				continue // every row has its key's fields
+			}
+			at := place(fd, fd.ParentFile().SourceLocations().ByDescriptor(fd).Path)
+			text := fmt.Sprintf("index %q of %s finds no row in which %s is unset, not even by false",
+				ix.Name, t.md.Name(), f.Name)
+			texts = append(texts, warning(at, text, hint))
+		}
+	}
+	return texts
+}
+
+// inheritsPresence reports whether a field is in a file with an edition, and says nothing about its own presence.
+func inheritsPresence(fd protoreflect.FieldDescriptor) bool {
+	if fd.Syntax() != protoreflect.Editions || fd.ContainingOneof() != nil {
+		return false
+	}
+	options, _ := fd.Options().(*descriptorpb.FieldOptions)
+	return options.GetFeatures().GetFieldPresence() == descriptorpb.FeatureSet_FIELD_PRESENCE_UNKNOWN
 }

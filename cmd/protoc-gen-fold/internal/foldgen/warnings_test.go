@@ -51,3 +51,29 @@ func TestMistakesOfASetupAreWarnings(t *testing.T) {
 		}
 	}
 }
+
+func TestAnIndexedBoolWithTheEditionsPresenceIsAWarning(t *testing.T) {
+	const edition, proto3 = `edition = "2023";`, `syntax = "proto3";`
+	const warned = `a.proto:3:1: fold: warning: index "by_off" of Row finds no row in which off is unset`
+	const table = `message Row { option (fold.v1.table) = ` +
+		`{bucket: "b" key: "row.{id}" index: {name: "by_off" fields: "off"}}; string id = 1;` + "\n"
+	for _, c := range []struct{ head, field, want string }{
+		{edition, "bool off = 2;", warned},
+		{edition, "bool off = 2 [features.field_presence = IMPLICIT];", ""},
+		{edition, "bool off = 2 [features.field_presence = EXPLICIT];", ""},
+		{edition + "option features.field_presence = IMPLICIT;", "bool off = 2;", ""},
+		{edition, "oneof state { bool off = 2; }", ""},
+		{edition, "map<bool, bool> off = 2;", ""},
+		{edition, "string off = 2;", ""},
+		{proto3, "optional bool off = 2;", ""},
+	} {
+		text := strings.Replace(protoFile("example.com/a", table+c.field+"}"), proto3, c.head, 1)
+		req := with(mustCompile(t, sources{"a.proto": text}), "", "a.proto")
+		if files, refusal := generate(req); len(files) == 0 {
+			t.Errorf("%s: %s", c.field, refusal)
+		}
+		if got, _, _ := strings.Cut(strings.Join(foldgen.Warnings(req), "\n"), ","); got != c.want {
+			t.Errorf("%s %s: got %q, want %q", c.head, c.field, got, c.want)
+		}
+	}
+}

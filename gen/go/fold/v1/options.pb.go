@@ -1044,8 +1044,13 @@ type Index struct {
 	// Default: none; it is required.
 	// Changed: REINDEX.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The fields, 1 to 8: names, or dotted paths through singular messages. One of them may be a repeated scalar, at any
-	// place: a row has an entry for each distinct element. A row in which a field with presence is unset has no entry.
+	// The fields, 1 to 8: names or dotted paths. An index may go through one
+	// repeated field or map, as in "tokens.hash". Its fields in that list come
+	// from the same element. A map "labels" stands for the two fields
+	// "labels.key" and "labels.value", which can also be named alone.
+	//
+	// A row or element in which a field with presence is unset has no entry.
+	// Under editions, singular fields have presence by default.
 	//
 	// Default: none; one is required, unless the index has host, path, cidr or order_by.
 	// Changed: REINDEX. So is another encoding that the index can use. For another number or type of a field see
@@ -1090,8 +1095,9 @@ type Index struct {
 	// A field by which ListBy sorts, so that Reverse gives the newest rows first
 	// if it holds a time. If it has presence, rows in which it is unset come
 	// first. Rows with the same value are in key order. Of a string or bytes, the
-	// first 256 bytes count. It cannot be repeated or have debug_redact. With no
-	// fields, the index lists the whole table.
+	// first 256 bytes count. It cannot have debug_redact. With no fields, the
+	// index lists the whole table. If it goes through a repeated field or map, a
+	// row is listed once, at the lowest value of its matching elements.
 	//
 	// Default: none; rows are in key order.
 	// Changed: REINDEX.

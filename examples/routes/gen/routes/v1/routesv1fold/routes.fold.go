@@ -145,6 +145,7 @@ func (t RouteTable) CountByNode(ctx context.Context, nodeID string) (uint64, err
 }
 
 // GetByCert returns the row with this cert, or a *fold.NotUniqueError if there are several.
+// An unset cert is never found, not even by its zero value.
 func (t RouteTable) GetByCert(ctx context.Context, cert []byte) (RouteRow, bool, error) {
 	return runtime.GetIndex[RouteKey, *routesv1.Route](ctx, t.Table, "by_cert", runtime.NewIndexKey(runtime.AppendBytesHex(nil, cert), nil))
 }

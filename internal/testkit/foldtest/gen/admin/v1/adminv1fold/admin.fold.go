@@ -327,6 +327,7 @@ func (t AppTable) Reconcile(ctx context.Context, f func(ctx context.Context, key
 func (t AppTable) At(s *runtime.Snapshot) AppTable { return AppTable{t.Table.At(s)} }
 
 // ListByCreated yields the rows with this tenant, in the order of created_at.
+// Rows without created_at come first. Check it for nil, which AsTime reads as 1970.
 func (t AppTable) ListByCreated(ctx context.Context, tenant string, opts ...runtime.ReadOption) iter.Seq2[AppRow, error] {
 	return runtime.ListIndex[AppKey, *adminv1.App](ctx, t.Table, "by_created", runtime.NewIndexKey(runtime.AppendESC(nil, tenant), nil), opts...)
 }

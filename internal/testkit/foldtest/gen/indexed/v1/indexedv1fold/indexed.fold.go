@@ -478,6 +478,7 @@ func (t HostTable) CountBySeen(ctx context.Context, seen runtime.Time, drain run
 }
 
 // GetByCert returns the row with this cert, or a *fold.NotUniqueError if there are several.
+// An unset cert is never found, not even by its zero value.
 func (t HostTable) GetByCert(ctx context.Context, cert []byte) (HostRow, bool, error) {
 	return runtime.GetIndex[HostKey, *indexedv1.Host](ctx, t.Table, "cert", runtime.NewIndexKey(runtime.AppendBytesHex(nil, cert), nil))
 }
@@ -489,6 +490,7 @@ func (t HostTable) PeekByCert(cert []byte) (*indexedv1.Host, bool) {
 }
 
 // ListByChoice yields the rows with this word, in key order.
+// An unset word is never found, not even by its zero value.
 func (t HostTable) ListByChoice(ctx context.Context, word string, opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
 	return runtime.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_choice", runtime.NewIndexKey(runtime.AppendESC(nil, word), nil), opts...)
 }
@@ -1286,6 +1288,7 @@ func (t ModeTable) Reconcile(ctx context.Context, f func(ctx context.Context, ke
 func (t ModeTable) At(s *runtime.Snapshot) ModeTable { return ModeTable{t.Table.At(s)} }
 
 // ListByOn yields the rows with this on, in key order.
+// An unset on is never found, not even by its zero value.
 func (t ModeTable) ListByOn(ctx context.Context, on bool, opts ...runtime.ReadOption) iter.Seq2[ModeRow, error] {
 	return runtime.ListIndex[ModeKey, *indexedv1.Mode](ctx, t.Table, "by_on", runtime.NewIndexKey(runtime.AppendBool(nil, on), nil), opts...)
 }
@@ -1619,6 +1622,7 @@ func (t DocTable) CountByOwner(ctx context.Context, owner string) (uint64, error
 }
 
 // ListBySize yields the rows with this size, in key order.
+// An unset size is never found, not even by its zero value.
 func (t DocTable) ListBySize(ctx context.Context, size int64, opts ...runtime.ReadOption) iter.Seq2[DocRow, error] {
 	return runtime.ListIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_size", runtime.NewIndexKey(runtime.AppendInt(nil, size), nil), opts...)
 }

@@ -139,6 +139,7 @@ func (t LegacyTable) Reconcile(ctx context.Context, f func(ctx context.Context, 
 func (t LegacyTable) At(s *runtime.Snapshot) LegacyTable { return LegacyTable{t.Table.At(s)} }
 
 // ListByShade yields the rows with this shade, in key order.
+// An unset shade is never found, not even by its zero value.
 func (t LegacyTable) ListByShade(ctx context.Context, shade indexedv1.Shade, opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
 	return runtime.ListIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_shade", runtime.NewIndexKey(runtime.AppendInt(nil, shade), nil), opts...)
 }
@@ -149,6 +150,7 @@ func (t LegacyTable) CountByShade(ctx context.Context, shade indexedv1.Shade) (u
 }
 
 // ListByInner yields the rows with this inner.code and plain, in key order.
+// An unset inner.code is never found, not even by its zero value.
 func (t LegacyTable) ListByInner(ctx context.Context, innerCode []byte, plain int64, opts ...runtime.ReadOption) iter.Seq2[LegacyRow, error] {
 	dst := runtime.AppendBytesESC(nil, innerCode)
 	dst = runtime.AppendHexInt(append(dst, '.'), plain)

@@ -184,6 +184,7 @@ func (t ServiceTable) Reconcile(ctx context.Context, f func(ctx context.Context,
 func (t ServiceTable) At(s *runtime.Snapshot) ServiceTable { return ServiceTable{t.Table.At(s)} }
 
 // GetByToken returns the row with this token, or a *fold.NotUniqueError if there are several.
+// An unset token is never found, not even by its zero value.
 func (t ServiceTable) GetByToken(ctx context.Context, token []byte) (ServiceRow, bool, error) {
 	return runtime.GetIndex[ServiceKey, *lookedv1.Service](ctx, t.Table, "by_token", runtime.NewIndexKey(runtime.AppendBytesHex(nil, token), nil))
 }
@@ -239,11 +240,13 @@ func (t ServiceTable) PeekAllByHost(hosts string) iter.Seq2[ServiceKey, *lookedv
 }
 
 // MatchByLabel yields the rows that match by element of hosts and path, the most specific first.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t ServiceTable) MatchByLabel(ctx context.Context, hosts string, path string, opts ...runtime.ReadOption) iter.Seq2[ServiceRow, error] {
 	return runtime.MatchIndex[ServiceKey, *lookedv1.Service](ctx, t.Table, "by_label", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path}, opts...)
 }
 
 // PeekByLabel returns the first row of MatchByLabel from memory, as Peek does.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t ServiceTable) PeekByLabel(hosts string, path string) (*lookedv1.Service, bool) {
 	m, ok := runtime.PeekIndex(t.Table, "by_label", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path}).(*lookedv1.Service)
 	return m, ok
@@ -257,11 +260,13 @@ func (t ServiceTable) PeekAllByLabel(hosts string, path string) iter.Seq2[Servic
 }
 
 // MatchByURL yields the rows that match by zone, element of hosts and path, the most specific first.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t ServiceTable) MatchByURL(ctx context.Context, zone string, hosts string, path string, opts ...runtime.ReadOption) iter.Seq2[ServiceRow, error] {
 	return runtime.MatchIndex[ServiceKey, *lookedv1.Service](ctx, t.Table, "by_url", runtime.NewIndexKey(runtime.AppendESC(nil, zone), nil), runtime.MatchKey{Host: hosts, Path: path}, opts...)
 }
 
 // PeekByURL returns the first row of MatchByURL from memory, as Peek does.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t ServiceTable) PeekByURL(zone string, hosts string, path string) (*lookedv1.Service, bool) {
 	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), zone), nil), runtime.MatchKey{Host: hosts, Path: path}).(*lookedv1.Service)
 	return m, ok
@@ -293,11 +298,13 @@ func (t ServiceTable) PeekAllByPath(path string) iter.Seq2[ServiceKey, *lookedv1
 }
 
 // MatchByClient yields the rows that match by element of hosts, path and clients, the most specific first.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t ServiceTable) MatchByClient(ctx context.Context, hosts string, path string, clients netip.Addr, opts ...runtime.ReadOption) iter.Seq2[ServiceRow, error] {
 	return runtime.MatchIndex[ServiceKey, *lookedv1.Service](ctx, t.Table, "by_client", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path, Addr: clients}, opts...)
 }
 
 // PeekByClient returns the first row of MatchByClient from memory, as Peek does.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t ServiceTable) PeekByClient(hosts string, path string, clients netip.Addr) (*lookedv1.Service, bool) {
 	m, ok := runtime.PeekIndex(t.Table, "by_client", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path, Addr: clients}).(*lookedv1.Service)
 	return m, ok
@@ -321,6 +328,7 @@ func (t ServiceTable) CountByZone(ctx context.Context, zone string) (uint64, err
 }
 
 // ListByAge yields the rows with this tenant, in the order of created.
+// Rows without created come first. Check it for nil, which AsTime reads as 1970.
 func (t ServiceTable) ListByAge(ctx context.Context, tenant string, opts ...runtime.ReadOption) iter.Seq2[ServiceRow, error] {
 	return runtime.ListIndex[ServiceKey, *lookedv1.Service](ctx, t.Table, "by_age", runtime.NewIndexKey(runtime.AppendESC(nil, tenant), nil), opts...)
 }

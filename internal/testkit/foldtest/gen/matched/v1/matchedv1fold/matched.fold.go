@@ -175,11 +175,13 @@ func (t RuleTable) Reconcile(ctx context.Context, f func(ctx context.Context, ke
 func (t RuleTable) At(s *runtime.Snapshot) RuleTable { return RuleTable{t.Table.At(s)} }
 
 // MatchByURL yields the rows that match by tenant, element of hosts and path, the most specific first.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t RuleTable) MatchByURL(ctx context.Context, tenant string, hosts string, path string, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
 	return runtime.MatchIndex[RuleKey, *matchedv1.Rule](ctx, t.Table, "by_url", runtime.NewIndexKey(runtime.AppendESC(nil, tenant), nil), runtime.MatchKey{Host: hosts, Path: path}, opts...)
 }
 
 // PeekByURL returns the first row of MatchByURL from memory, as Peek does.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t RuleTable) PeekByURL(tenant string, hosts string, path string) (*matchedv1.Rule, bool) {
 	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), tenant), nil), runtime.MatchKey{Host: hosts, Path: path}).(*matchedv1.Rule)
 	return m, ok
@@ -211,11 +213,13 @@ func (t RuleTable) PeekAllByClient(clients netip.Addr) iter.Seq2[RuleKey, *match
 }
 
 // MatchByIngress yields the rows that match by element of hosts and path, the most specific first.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t RuleTable) MatchByIngress(ctx context.Context, hosts string, path string, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
 	return runtime.MatchIndex[RuleKey, *matchedv1.Rule](ctx, t.Table, "by_ingress", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path}, opts...)
 }
 
 // PeekByIngress returns the first row of MatchByIngress from memory, as Peek does.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t RuleTable) PeekByIngress(hosts string, path string) (*matchedv1.Rule, bool) {
 	m, ok := runtime.PeekIndex(t.Table, "by_ingress", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path}).(*matchedv1.Rule)
 	return m, ok

@@ -326,11 +326,13 @@ func (t SiteTable) Reconcile(ctx context.Context, f func(ctx context.Context, ke
 func (t SiteTable) At(s *runtime.Snapshot) SiteTable { return SiteTable{t.Table.At(s)} }
 
 // MatchByURL yields the rows that match by host and path, the most specific first.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t SiteTable) MatchByURL(ctx context.Context, host string, path string, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
 	return runtime.MatchIndex[SiteKey, *spelledv1.Site](ctx, t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, opts...)
 }
 
 // PeekByURL returns the first row of MatchByURL from memory, as Peek does.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t SiteTable) PeekByURL(host string, path string) (*spelledv1.Site, bool) {
 	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}).(*spelledv1.Site)
 	return m, ok
@@ -839,11 +841,13 @@ func (t LooseTable) Reconcile(ctx context.Context, f func(ctx context.Context, k
 func (t LooseTable) At(s *runtime.Snapshot) LooseTable { return LooseTable{t.Table.At(s)} }
 
 // MatchByURL yields the rows that match by host and path, the most specific first.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t LooseTable) MatchByURL(ctx context.Context, host string, path string, opts ...runtime.ReadOption) iter.Seq2[LooseRow, error] {
 	return runtime.MatchIndex[LooseKey, *spelledv1.Loose](ctx, t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, opts...)
 }
 
 // PeekByURL returns the first row of MatchByURL from memory, as Peek does.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t LooseTable) PeekByURL(host string, path string) (*spelledv1.Loose, bool) {
 	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}).(*spelledv1.Loose)
 	return m, ok

@@ -309,6 +309,7 @@ func (t ItemTable) CountByRank(ctx context.Context, rank contextpb.Tint) (uint64
 }
 
 // ListByNewest yields the rows with this node_id, in the order of seen.
+// Rows without seen come first. Check it for nil, which AsTime reads as 1970.
 func (t ItemTable) ListByNewest(ctx context.Context, nodeID string, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
 	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_newest", runtime.NewIndexKey(runtime.AppendESC(nil, nodeID), nil), opts...)
 }
@@ -319,6 +320,7 @@ func (t ItemTable) CountByNewest(ctx context.Context, nodeID string) (uint64, er
 }
 
 // ListBySeen yields the rows of the table, in the order of seen.
+// Rows without seen come first. Check it for nil, which AsTime reads as 1970.
 func (t ItemTable) ListBySeen(ctx context.Context, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
 	return runtime.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_seen", runtime.NewIndexKey(nil, nil), opts...)
 }
@@ -477,6 +479,7 @@ func (t UnorderedTable) At(s *runtime.Snapshot) UnorderedTable {
 }
 
 // ListByOwner yields the rows with this owner, in key order.
+// An unset owner is never found, not even by its zero value.
 func (t UnorderedTable) ListByOwner(ctx context.Context, owner string, opts ...runtime.ReadOption) iter.Seq2[UnorderedRow, error] {
 	return runtime.ListIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "by_owner", runtime.NewIndexKey(runtime.AppendESC(nil, owner), nil), opts...)
 }
@@ -487,6 +490,7 @@ func (t UnorderedTable) CountByOwner(ctx context.Context, owner string) (uint64,
 }
 
 // GetByOwnerAndID returns the row with this owner and id, or a *fold.NotUniqueError if there are several.
+// An unset owner is never found, not even by its zero value.
 func (t UnorderedTable) GetByOwnerAndID(ctx context.Context, owner string, id int32) (UnorderedRow, bool, error) {
 	dst := runtime.AppendESC(nil, owner)
 	dst = runtime.AppendInt(append(dst, '.'), id)
@@ -502,6 +506,7 @@ func (t UnorderedTable) PeekByOwnerAndID(owner string, id int32) (*indexv1.Unord
 }
 
 // MatchByRequest yields the rows that match by id, since, element of hosts, prefix and range, the most specific first.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t UnorderedTable) MatchByRequest(ctx context.Context, id int32, since runtime.Time, hosts string, prefix string, range_ netip.Addr, opts ...runtime.ReadOption) iter.Seq2[UnorderedRow, error] {
 	dst := runtime.AppendInt(nil, id)
 	dst, err := runtime.AppendTime(append(dst, '.'), "since", since)
@@ -509,6 +514,7 @@ func (t UnorderedTable) MatchByRequest(ctx context.Context, id int32, since runt
 }
 
 // PeekByRequest returns the first row of MatchByRequest from memory, as Peek does.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
 func (t UnorderedTable) PeekByRequest(id int32, since runtime.Time, hosts string, prefix string, range_ netip.Addr) (*indexv1.Unordered, bool) {
 	dst := runtime.AppendInt(make([]byte, 0, 256), id)
 	dst, err := runtime.AppendTime(append(dst, '.'), "since", since)

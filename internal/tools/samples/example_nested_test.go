@@ -1,0 +1,91 @@
+package samples_test
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"log"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/typedfold/fold"
+	nestedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/nested/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/nested/v1/nestedv1fold"
+	"github.com/typedfold/fold/internal/testkit/sandbox"
+)
+
+func Example_schemaListsAndMaps() {
+	ctx, nc, dir, stop := sandbox.Start("guide")
+	defer stop()
+	db, err := fold.Open(ctx, nc, dir, nestedv1fold.Guide)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+	hash, now := sha256.Sum256([]byte("a token")), time.Now()
+	for _, client := range []*nestedv1.Client{
+		{Name: "billing", Labels: map[string]string{"env": "prod"}},
+		{Name: "ci", Tokens: []*nestedv1.Client_Token{{TokenHash: hash[:]}}},
+		{Name: "intern", Labels: map[string]string{"env": "dev"}, ExpiresAt: timestamppb.New(now.Add(time.Hour))},
+		{Name: "trial", ExpiresAt: timestamppb.New(now.Add(-time.Hour))},
+	} {
+		if _, err := db.Tables.Client.Put(ctx, client); err != nil {
+			log.Fatal(err)
+		}
+	}
+
+	for row, err := range db.Tables.Client.ListByLabel(ctx, "env", "prod") {
+		fmt.Println(row.Key.Name, err)
+	}
+	row, found, err := db.Tables.Client.GetByToken(ctx, hash[:])
+	fmt.Println(row.Key.Name, found, err)
+
+	for row, err := range db.Tables.Client.ListByExpiry(ctx) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		expires := row.Value.GetExpiresAt()
+		if expires == nil {
+			continue // it never expires
+		}
+		if expires.AsTime().After(now) {
+			break
+		}
+		fmt.Println("expired:", row.Key.Name)
+	}
+	// Output:
+	// billing <nil>
+	// ci true <nil>
+	// expired: trial
+}
+
+func Example_schemaStopAtTheHost() {
+	ctx, nc, dir, stop := sandbox.Start("guide")
+	defer stop()
+	db, err := fold.Open(ctx, nc, dir, nestedv1fold.Guide, fold.Resident(nestedv1fold.RuleDesc))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+	for _, rule := range []*nestedv1.Rule{{Host: "shop.example", Path: "/api"}, {Host: "*.example", Path: "/"}} {
+		if _, err := db.Tables.Rule.Put(ctx, rule); err != nil {
+			log.Fatal(err)
+		}
+	}
+
+	find := func(host, path string) (*nestedv1.Rule, bool) {
+		best, ok := db.Tables.Rule.PeekByHost(host)
+		if !ok {
+			return nil, false
+		}
+		return db.Tables.Rule.PeekByPath(best.GetHost(), path)
+	}
+	for _, url := range [][2]string{{"shop.example", "/api/v1"}, {"shop.example", "/cart"}, {"a.example", "/cart"}} {
+		rule, ok := find(url[0], url[1])
+		fmt.Printf("%s%s: %q %t\n", url[0], url[1], rule.GetHost(), ok)
+	}
+	// Output:
+	// shop.example/api/v1: "shop.example" true
+	// shop.example/cart: "" false
+	// a.example/cart: "*.example" true
+}

@@ -121,7 +121,9 @@ func someGateway(r *rand.Rand) gateway {
 	for range r.IntN(5) {
 		expires := &timestamppb.Timestamp{Seconds: r.Int64N(20) - 5}
 		g.Tokens = append(g.Tokens, &nestedv1.Gateway_Token{
-			Hash: someHash(r), Scope: oneOf(r, nil, new("a"), new(someWord(r))), Expires: oneOf(r, nil, expires, expires),
+			Hash:    someHash(r),
+			Scope:   oneOf(r, nil, new("a"), new(someWord(r))),
+			Expires: oneOf(r, nil, expires, expires),
 		})
 	}
 	for range r.IntN(5) {

@@ -240,7 +240,8 @@ func TestIndexRefused(t *testing.T) {
 		{"one definition", `index: {name: "x" fields: "a"} index: {name: "y" fields: "a" unique: true}`, []string{`index "y" has the same fields as index "x"`}},
 		{"another order", `index: {name: "x" fields: ["a", "b"]} index: {name: "y" fields: ["b", "a"]}`, nil},
 		{"field twice", `index: {name: "x" fields: ["a", "b", "a"]}`, []string{`index "x" has field "a" twice`}},
-		{"two repeated", `index: {name: "x" fields: ["many", "a", "ports"]}`, []string{`goes through two lists, "many" and "ports"`}},
+		{"two repeated", `index: {name: "x" fields: ["many", "a", "ports"]}`, []string{
+			`goes through two lists, "many" and "ports"`}},
 		{"unknown", `index: {name: "x" fields: ["node", "in.depp", "deep", "zzzzz", "choice"]}`, []string{
 			`index "x": "node" is not a field of M | did you mean "node_id"?`, `"depp" is not a field of In | did you mean "deep"?`,
 			`"deep" is not a field of M | did you mean "in.deep"?`, `"zzzzz" is not a field of M | the fields of M: k, a, b, c, d and `,
@@ -249,7 +250,8 @@ func TestIndexRefused(t *testing.T) {
 		{"slips", `index: {name: "x" fields: ["{a}", "a, in.deep", " b", ",a"]}`, []string{`"{a}" is not a field name or a dotted path of them | write "a"`,
 			`| write fields: ["a", "in.deep"]`, `| write "b"`, `| write the name`}},
 		{"message", `index: {name: "x" fields: "in"}`, []string{`field "in" is message t.v1.M.In and cannot be indexed | name a field in it, such as "in.deep"`}},
-		{"messages", `index: {name: "x" fields: "ins"}`, []string{`field "ins" is message t.v1.M.In and cannot be indexed | name a field`}},
+		{"messages", `index: {name: "x" fields: "ins"}`, []string{
+			`field "ins" is message t.v1.M.In and cannot be indexed | name a field`}},
 		{"floats", `index: {name: "x" fields: ["w", "ws"]}`, []string{`field "w" is double; floating point cannot be indexed`, `field "ws" is float;`}},
 		{"in a scalar", `index: {name: "x" fields: "a.b"}`, []string{`path "a.b" crosses field "a", which is string and not a message | end the path there: "a"`}},
 		{"key only", `index: {name: "x" fields: "region"}`, []string{`{region} is in the key only`}},

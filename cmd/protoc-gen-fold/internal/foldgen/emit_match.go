@@ -34,7 +34,8 @@ func (e *emitter) matchMethods(ix *schema.Index, params []string, what string) {
 			g.Add(last)
 		})
 	}
-	doc := fmt.Sprintf("yields the rows that match by %s, the most specific first.", what) + indexCaveats(ix) + hostCaveat(ix)
+	doc := fmt.Sprintf("yields the rows that match by %s, the most specific first.", what)
+	doc += indexCaveats(ix) + hostCaveat(ix)
 	method("Match", doc, jen.Id("ctx").Qual("context", "Context"), jen.Id(indexOptions).Op("...").Add(fold("ReadOption"))).
 		Qual("iter", "Seq2").Types(e.id("*Row"), jen.Error()).BlockFunc(func(g *jen.Group) {
 		args := append([]jen.Code{jen.Id("ctx")}, e.matchArguments(g, ix, params, jen.Nil())...)

@@ -138,6 +138,13 @@ func (n *gatewayNode) wantRows(what string, got, want []gateway) {
 	}
 }
 
+func peekedGateways(rows iter.Seq2[nf.GatewayKey, gateway]) (values []gateway) {
+	for _, g := range rows {
+		values = append(values, g)
+	}
+	return values
+}
+
 func gatewayNames(rows []gateway) (names []string) {
 	for _, g := range rows {
 		names = append(names, g.GetMetadata().GetName())
@@ -178,13 +185,15 @@ type gatewayList struct {
 	index  string
 	count  uint64
 	list   func(...runtime.ReadOption) nf.GatewayRows
+	peek   iter.Seq2[nf.GatewayKey, gateway]
 	places placer
 }
 
-// checkList reads a listing whole, and in pages in both directions.
+// checkList reads a listing whole, from memory, and in pages in both directions.
 func (n *gatewayNode) checkList(l gatewayList) {
 	want := n.scan(l.index, l.places)
 	n.wantRows("list by "+l.index, n.valuesOf(l.list()), want)
+	n.wantRows("peek by "+l.index, peekedGateways(l.peek), want)
 	if l.count != uint64(len(want)) {
 		n.t.Fatalf("count by %s: %d; the scan has %d", l.index, l.count, len(want))
 	}
@@ -208,6 +217,7 @@ func (n *gatewayNode) checkListsOfMessages() {
 	n.checkList(gatewayList{
 		"scope", testkit.Value(t.CountByScope(n.ctx, scope)),
 		func(o ...runtime.ReadOption) nf.GatewayRows { return t.ListByScope(n.ctx, scope, o...) },
+		t.PeekAllByScope(scope),
 		inList(gateway.GetTokens, func(e *nestedv1.Gateway_Token) (place, bool) {
 			return placeOfExpiry(e), e.Scope != nil && *e.Scope == scope
 		}),
@@ -215,11 +225,13 @@ func (n *gatewayNode) checkListsOfMessages() {
 	n.checkList(gatewayList{
 		"expiry", testkit.Value(t.CountByExpiry(n.ctx, zone)),
 		func(o ...runtime.ReadOption) nf.GatewayRows { return t.ListByExpiry(n.ctx, zone, o...) },
+		t.PeekAllByExpiry(zone),
 		inZone(zone, expiryPlaces),
 	})
 	n.checkList(gatewayList{
 		"target", testkit.Value(t.CountByTarget(n.ctx, port, zone, host)),
 		func(o ...runtime.ReadOption) nf.GatewayRows { return t.ListByTarget(n.ctx, port, zone, host, o...) },
+		t.PeekAllByTarget(port, zone, host),
 		inZone(zone, inList(gateway.GetRules, func(e *nestedv1.Gateway_Rule) (place, bool) {
 			return nil, hasPort(e.Target, port) && e.Host == host
 		})),
@@ -232,21 +244,25 @@ func (n *gatewayNode) checkListsOfMaps() {
 	n.checkList(gatewayList{
 		"label", testkit.Value(t.CountByLabel(n.ctx, key, value)),
 		func(o ...runtime.ReadOption) nf.GatewayRows { return t.ListByLabel(n.ctx, key, value, o...) },
+		t.PeekAllByLabel(key, value),
 		inMap(labelsOf, func(_ gateway, k, v string) (place, bool) { return nil, k == key && v == value }),
 	})
 	n.checkList(gatewayList{
 		"label key", testkit.Value(t.CountByLabelKey(n.ctx, key)),
 		func(o ...runtime.ReadOption) nf.GatewayRows { return t.ListByLabelKey(n.ctx, key, o...) },
+		t.PeekAllByLabelKey(key),
 		inMap(labelsOf, func(_ gateway, k, v string) (place, bool) { return placeOfText(v), k == key }),
 	})
 	n.checkList(gatewayList{
 		"label value", testkit.Value(t.CountByLabelValue(n.ctx, value)),
 		func(o ...runtime.ReadOption) nf.GatewayRows { return t.ListByLabelValue(n.ctx, value, o...) },
+		t.PeekAllByLabelValue(value),
 		inMap(labelsOf, func(g gateway, _, v string) (place, bool) { return placeOfText(g.Zone), v == value }),
 	})
 	n.checkList(gatewayList{
 		"backend", testkit.Value(t.CountByBackend(n.ctx, port)),
 		func(o ...runtime.ReadOption) nf.GatewayRows { return t.ListByBackend(n.ctx, port, o...) },
+		t.PeekAllByBackend(port),
 		inMap(gateway.GetBackends, func(_ gateway, k int32, v *nestedv1.Gateway_Target) (place, bool) {
 			return place{int(k)}, v.Port == port
 		}),
@@ -254,6 +270,7 @@ func (n *gatewayNode) checkListsOfMaps() {
 	n.checkList(gatewayList{
 		"health", testkit.Value(t.CountByHealth(n.ctx, primary, health)),
 		func(o ...runtime.ReadOption) nf.GatewayRows { return t.ListByHealth(n.ctx, primary, health, o...) },
+		t.PeekAllByHealth(primary, health),
 		inMap(gateway.GetHealth, func(_ gateway, k bool, v nestedv1.Health) (place, bool) {
 			return nil, k == primary && v == health
 		}),
@@ -265,11 +282,7 @@ func (n *gatewayNode) checkPatterns() {
 	check := func(index string, stored nf.GatewayRows, resident iter.Seq2[nf.GatewayKey, gateway], places placer) {
 		want := n.scan(index, places)
 		n.wantRows("match by "+index, n.valuesOf(stored), want)
-		var peeked []gateway
-		for _, g := range resident {
-			peeked = append(peeked, g)
-		}
-		n.wantRows("peek by "+index, peeked, want)
+		n.wantRows("peek by "+index, peekedGateways(resident), want)
 	}
 	check("url", t.MatchByURL(n.ctx, q.host, q.path), t.PeekAllByURL(q.host, q.path),
 		inList(gateway.GetRules, func(e *nestedv1.Gateway_Rule) (place, bool) {

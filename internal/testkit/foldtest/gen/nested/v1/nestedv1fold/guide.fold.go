@@ -137,6 +137,12 @@ func (t ClientTable) List(ctx context.Context, prefix ClientPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ClientTable) PeekAll(prefix ClientPrefix) iter.Seq2[ClientKey, *nestedv1.Client] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t ClientTable) Range(ctx context.Context, from runtime.Bound[ClientKey], to runtime.Bound[ClientKey], opts ...runtime.ReadOption) iter.Seq2[ClientRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -199,6 +205,22 @@ func (t ClientTable) ListByExpiry(ctx context.Context, opts ...runtime.ReadOptio
 // CountByExpiry returns the number of rows of the table.
 func (t ClientTable) CountByExpiry(ctx context.Context) (uint64, error) {
 	return runtime.CountIndex[ClientKey, *nestedv1.Client](ctx, t.Table, "by_expiry", runtime.NewIndexKey(nil, nil))
+}
+
+// PeekAllByLabel yields the rows of ListByLabel from memory, as PeekAll does.
+func (t ClientTable) PeekAllByLabel(labelsKey string, labelsValue string) iter.Seq2[ClientKey, *nestedv1.Client] {
+	return func(yield func(ClientKey, *nestedv1.Client) bool) {
+		dst := runtime.AppendESC(make([]byte, 0, 256), labelsKey)
+		dst = runtime.AppendESC(append(dst, '.'), labelsValue)
+		runtime.PeekListIndex(t.Table, "by_label", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*ClientKey), m.(*nestedv1.Client)) })
+	}
+}
+
+// PeekAllByExpiry yields the rows of ListByExpiry from memory, as PeekAll does.
+func (t ClientTable) PeekAllByExpiry() iter.Seq2[ClientKey, *nestedv1.Client] {
+	return func(yield func(ClientKey, *nestedv1.Client) bool) {
+		runtime.PeekListIndex(t.Table, "by_expiry", runtime.NewIndexKey(make([]byte, 0, 256), nil), func(k, m any) bool { return yield(*k.(*ClientKey), m.(*nestedv1.Client)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.
@@ -324,6 +346,12 @@ func (t RuleTable) Peek(key RuleKey) (*nestedv1.Rule, bool) { return t.Table.Pee
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t RuleTable) List(ctx context.Context, prefix RulePrefix, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RuleTable) PeekAll(prefix RulePrefix) iter.Seq2[RuleKey, *nestedv1.Rule] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -100,6 +100,12 @@ func (t GatewayTable) List(ctx context.Context, prefix GatewayPrefix, opts ...ru
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t GatewayTable) PeekAll(prefix GatewayPrefix) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t GatewayTable) Range(ctx context.Context, from runtime.Bound[GatewayKey], to runtime.Bound[GatewayKey], opts ...runtime.ReadOption) iter.Seq2[GatewayRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -313,6 +319,69 @@ func (t GatewayTable) PeekByMount(mountsValue string) (*nestedv1.Gateway, bool) 
 func (t GatewayTable) PeekAllByMount(mountsValue string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
 	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
 		runtime.PeekAllIndex(t.Table, "by_mount", runtime.IndexKey{}, runtime.MatchKey{Path: mountsValue}, func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
+	}
+}
+
+// PeekAllByScope yields the rows of ListByScope from memory, as PeekAll does.
+func (t GatewayTable) PeekAllByScope(tokensScope string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
+	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
+		runtime.PeekListIndex(t.Table, "by_scope", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), tokensScope), nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
+	}
+}
+
+// PeekAllByExpiry yields the rows of ListByExpiry from memory, as PeekAll does.
+func (t GatewayTable) PeekAllByExpiry(zone string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
+	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
+		runtime.PeekListIndex(t.Table, "by_expiry", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), zone), nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
+	}
+}
+
+// PeekAllByTarget yields the rows of ListByTarget from memory, as PeekAll does.
+func (t GatewayTable) PeekAllByTarget(rulesTargetPort uint32, zone string, rulesHost string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
+	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
+		dst := runtime.AppendInt(make([]byte, 0, 256), rulesTargetPort)
+		dst = runtime.AppendESC(append(dst, '.'), zone)
+		dst = runtime.AppendESC(append(dst, '.'), rulesHost)
+		runtime.PeekListIndex(t.Table, "by_target", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
+	}
+}
+
+// PeekAllByLabel yields the rows of ListByLabel from memory, as PeekAll does.
+func (t GatewayTable) PeekAllByLabel(metadataLabelsKey string, metadataLabelsValue string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
+	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
+		dst := runtime.AppendESC(make([]byte, 0, 256), metadataLabelsKey)
+		dst = runtime.AppendESC(append(dst, '.'), metadataLabelsValue)
+		runtime.PeekListIndex(t.Table, "by_label", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
+	}
+}
+
+// PeekAllByLabelKey yields the rows of ListByLabelKey from memory, as PeekAll does.
+func (t GatewayTable) PeekAllByLabelKey(metadataLabelsKey string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
+	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
+		runtime.PeekListIndex(t.Table, "by_label_key", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), metadataLabelsKey), nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
+	}
+}
+
+// PeekAllByLabelValue yields the rows of ListByLabelValue from memory, as PeekAll does.
+func (t GatewayTable) PeekAllByLabelValue(metadataLabelsValue string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
+	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
+		runtime.PeekListIndex(t.Table, "by_label_value", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), metadataLabelsValue), nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
+	}
+}
+
+// PeekAllByBackend yields the rows of ListByBackend from memory, as PeekAll does.
+func (t GatewayTable) PeekAllByBackend(backendsValuePort uint32) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
+	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
+		runtime.PeekListIndex(t.Table, "by_backend", runtime.NewIndexKey(runtime.AppendInt(make([]byte, 0, 256), backendsValuePort), nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
+	}
+}
+
+// PeekAllByHealth yields the rows of ListByHealth from memory, as PeekAll does.
+func (t GatewayTable) PeekAllByHealth(healthKey bool, healthValue nestedv1.Health) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
+	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
+		dst := runtime.AppendBool(make([]byte, 0, 256), healthKey)
+		dst = runtime.AppendInt(append(dst, '.'), healthValue)
+		runtime.PeekListIndex(t.Table, "by_health", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
 	}
 }
 

@@ -482,9 +482,11 @@ tests:
     input_series:
       - {series: 'fold_condition{instance="a", condition="origin_lost", alert="FoldImpaired"}', values: 1x5}
       - {series: 'fold_condition{instance="a", condition="unusable", alert="FoldImpaired"}', values: 0x5}
+      - {series: 'fold_condition{instance="a", condition="not_unique", alert="FoldImpaired"}', values: 1x5}
       - {series: 'fold_condition{instance="a", condition="catching_up"}', values: 1x5}
     promql_expr_test:
-      - expr: count by (alertname, condition) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, condition, severity) (ALERTS{alertstate="firing"})
         eval_time: 3m
         exp_samples:
-          - {labels: '{alertname="FoldImpaired", condition="origin_lost"}', value: 1}
+          - {labels: '{alertname="FoldImpaired", condition="origin_lost", severity="critical"}', value: 1}
+          - {labels: '{alertname="FoldImpaired", condition="not_unique", severity="warning"}', value: 1}

@@ -115,6 +115,9 @@ func (n *lookupNode) check(v *lookupView) {
 	for _, l := range n.someListings() {
 		n.checkPages(l, v, func(service) {})
 	}
+	if v.live {
+		n.checkListsInMemory()
+	}
 }
 
 func serviceOf[V proto.Message](row runtime.Row[lf.ServiceKey, V]) service {

@@ -19,7 +19,8 @@ func (e *emitter) lists() {
 			params = e.addParam(params, ix.Fields[j].GoName())
 			declared = append(declared, jen.Id(params[j]).Add(e.indexType(&ix.Fields[j])))
 		}
-		e.doc(fmt.Sprintf("PeekAll%s yields the rows of List%[1]s from memory, as PeekAll does.", ix.GoName))
+		doc := fmt.Sprintf("PeekAll%s yields the rows of List%[1]s from memory, as PeekAll does.", ix.GoName)
+		e.doc(doc + indexCaveats(ix))
 		method := e.Func().Params(jen.Id("t").Add(e.id("*Table"))).Id("PeekAll" + ix.GoName).Params(declared...)
 		e.yieldFromMemory(method, "PeekListIndex", func(g *jen.Group) []jen.Code {
 			key := fold("NewIndexKey").Call(e.indexTokens(g, ix.Fields, params, onStack())...)

@@ -12,11 +12,14 @@ import (
 // matchFields are the fields of runtime.MatchKey.
 var matchFields = map[schema.Match]string{schema.MatchHost: "Host", schema.MatchPath: "Path", schema.MatchCIDR: "Addr"}
 
-// matchNames returns the names that the table's match methods use, which no import may have. They are not reserved in
+// matchNames returns the names that the table's index methods use, which no import may have. They are not reserved in
 // other files, whose code stays as it was.
 func (t *table) matchNames() []string {
 	if slices.ContainsFunc(t.Indexes, func(ix schema.Index) bool { return ix.Longest() }) {
 		return []string{"netip", "yield"}
+	}
+	if len(t.Indexes) > 0 {
+		return []string{"yield"}
 	}
 	return nil
 }
@@ -50,15 +53,9 @@ func (e *emitter) matchMethods(ix *schema.Index, params []string, what string) {
 	})
 
 	doc = fmt.Sprintf("yields the rows of Match%s from memory, as Peek does.", ix.GoName)
-	yield := jen.Id("yield").Func().Params(e.id("*Key"), e.value()).Bool()
-	method("PeekAll", doc, jen.Null(), jen.Null()).Qual("iter", "Seq2").Types(e.id("*Key"), e.value()).Block(
-		jen.Return(jen.Func().Params(yield).BlockFunc(func(g *jen.Group) {
-			args := e.matchArguments(g, ix, params, onStack())
-			typed := jen.Func().Params(jen.Id("k"), jen.Id("m").Any()).Bool().Add(oneLine(
-				jen.Return(jen.Id("yield").Call(jen.Op("*").Id("k").Assert(jen.Op("*").Add(e.id("*Key"))), jen.Id("m").Assert(e.value())))))
-			g.Add(fold("PeekAllIndex")).Call(append(args, typed)...)
-		})),
-	)
+	e.yieldFromMemory(method("PeekAll", doc, jen.Null(), jen.Null()), "PeekAllIndex", func(g *jen.Group) []jen.Code {
+		return e.matchArguments(g, ix, params, onStack())
+	})
 }
 
 // hostCaveat returns a line break and a sentence if an index has another pattern after its host, and otherwise "".

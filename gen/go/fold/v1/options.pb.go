@@ -1061,7 +1061,7 @@ type Index struct {
 	// refuse rows that are in the bucket. Also generates PeekBy, for a table
 	// that is resident.
 	//
-	// Default: false; ListBy and CountBy are generated.
+	// Default: false; ListBy, CountBy and PeekAllBy are generated.
 	// Changed: SAFE.
 	Unique bool `protobuf:"varint,3,opt,name=unique,proto3" json:"unique,omitempty"`
 	// A string field that holds a host pattern: "example.com", "*.example.com",

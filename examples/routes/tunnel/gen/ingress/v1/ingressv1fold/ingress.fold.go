@@ -98,6 +98,12 @@ func (t RouteTable) List(ctx context.Context, prefix RoutePrefix, opts ...runtim
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RouteTable) PeekAll(prefix RoutePrefix) iter.Seq2[RouteKey, *ingressv1.Route] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RouteTable) Range(ctx context.Context, from runtime.Bound[RouteKey], to runtime.Bound[RouteKey], opts ...runtime.ReadOption) iter.Seq2[RouteRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

@@ -338,6 +338,7 @@ func (t AppTable) CountByCreated(ctx context.Context, tenant string) (uint64, er
 }
 
 // PeekAllByCreated yields the rows of ListByCreated from memory, as PeekAll does.
+// Rows without created_at come first. Check it for nil, which AsTime reads as 1970.
 func (t AppTable) PeekAllByCreated(tenant string) iter.Seq2[AppKey, *adminv1.App] {
 	return func(yield func(AppKey, *adminv1.App) bool) {
 		runtime.PeekListIndex(t.Table, "by_created", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), tenant), nil), func(k, m any) bool { return yield(*k.(*AppKey), m.(*adminv1.App)) })

@@ -533,6 +533,7 @@ func (t HostTable) PeekAllBySeen(seen runtime.Time, drain runtime.Span) iter.Seq
 }
 
 // PeekAllByChoice yields the rows of ListByChoice from memory, as PeekAll does.
+// An unset word is never found, not even by its zero value.
 func (t HostTable) PeekAllByChoice(word string) iter.Seq2[HostKey, *indexedv1.Host] {
 	return func(yield func(HostKey, *indexedv1.Host) bool) {
 		runtime.PeekListIndex(t.Table, "by_choice", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), word), nil), func(k, m any) bool { return yield(*k.(*HostKey), m.(*indexedv1.Host)) })
@@ -1299,6 +1300,7 @@ func (t ModeTable) CountByOn(ctx context.Context, on bool) (uint64, error) {
 }
 
 // PeekAllByOn yields the rows of ListByOn from memory, as PeekAll does.
+// An unset on is never found, not even by its zero value.
 func (t ModeTable) PeekAllByOn(on bool) iter.Seq2[ModeKey, *indexedv1.Mode] {
 	return func(yield func(ModeKey, *indexedv1.Mode) bool) {
 		runtime.PeekListIndex(t.Table, "by_on", runtime.NewIndexKey(runtime.AppendBool(make([]byte, 0, 256), on), nil), func(k, m any) bool { return yield(*k.(*ModeKey), m.(*indexedv1.Mode)) })
@@ -1640,6 +1642,7 @@ func (t DocTable) PeekAllByOwner(owner string) iter.Seq2[DocKey, *indexedv1.Doc]
 }
 
 // PeekAllBySize yields the rows of ListBySize from memory, as PeekAll does.
+// An unset size is never found, not even by its zero value.
 func (t DocTable) PeekAllBySize(size int64) iter.Seq2[DocKey, *indexedv1.Doc] {
 	return func(yield func(DocKey, *indexedv1.Doc) bool) {
 		runtime.PeekListIndex(t.Table, "by_size", runtime.NewIndexKey(runtime.AppendInt(make([]byte, 0, 256), size), nil), func(k, m any) bool { return yield(*k.(*DocKey), m.(*indexedv1.Doc)) })

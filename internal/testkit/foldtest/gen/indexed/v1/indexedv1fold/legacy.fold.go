@@ -165,6 +165,7 @@ func (t LegacyTable) CountByInner(ctx context.Context, innerCode []byte, plain i
 }
 
 // PeekAllByShade yields the rows of ListByShade from memory, as PeekAll does.
+// An unset shade is never found, not even by its zero value.
 func (t LegacyTable) PeekAllByShade(shade indexedv1.Shade) iter.Seq2[LegacyKey, *indexedv1.Legacy] {
 	return func(yield func(LegacyKey, *indexedv1.Legacy) bool) {
 		runtime.PeekListIndex(t.Table, "by_shade", runtime.NewIndexKey(runtime.AppendInt(make([]byte, 0, 256), shade), nil), func(k, m any) bool { return yield(*k.(*LegacyKey), m.(*indexedv1.Legacy)) })
@@ -172,6 +173,7 @@ func (t LegacyTable) PeekAllByShade(shade indexedv1.Shade) iter.Seq2[LegacyKey, 
 }
 
 // PeekAllByInner yields the rows of ListByInner from memory, as PeekAll does.
+// An unset inner.code is never found, not even by its zero value.
 func (t LegacyTable) PeekAllByInner(innerCode []byte, plain int64) iter.Seq2[LegacyKey, *indexedv1.Legacy] {
 	return func(yield func(LegacyKey, *indexedv1.Legacy) bool) {
 		dst := runtime.AppendBytesESC(make([]byte, 0, 256), innerCode)

@@ -239,6 +239,23 @@ func (t ItemTable) PeekByStamp(stamp string, group string, id string) (*lifev1.I
 	return m, ok
 }
 
+// ListByWriter yields the rows of the table, in the order of stamp.
+func (t ItemTable) ListByWriter(ctx context.Context, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
+	return runtime.ListIndex[ItemKey, *lifev1.Item](ctx, t.Table, "by_writer", runtime.NewIndexKey(nil, nil), opts...)
+}
+
+// CountByWriter returns the number of rows of the table.
+func (t ItemTable) CountByWriter(ctx context.Context) (uint64, error) {
+	return runtime.CountIndex[ItemKey, *lifev1.Item](ctx, t.Table, "by_writer", runtime.NewIndexKey(nil, nil))
+}
+
+// PeekAllByWriter yields the rows of ListByWriter from memory, as PeekAll does.
+func (t ItemTable) PeekAllByWriter() iter.Seq2[ItemKey, *lifev1.Item] {
+	return func(yield func(ItemKey, *lifev1.Item) bool) {
+		runtime.PeekListIndex(t.Table, "by_writer", runtime.NewIndexKey(make([]byte, 0, 256), nil), func(k, m any) bool { return yield(*k.(*ItemKey), m.(*lifev1.Item)) })
+	}
+}
+
 // Put writes the row, whether or not it exists. It replaces the whole value.
 func (w ItemWriter) Put(ctx context.Context, row *lifev1.Item) (ItemRev, error) {
 	return w.Writer.Put(ctx, row)

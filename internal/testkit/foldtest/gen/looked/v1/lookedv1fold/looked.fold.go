@@ -366,6 +366,7 @@ func (t ServiceTable) PeekAllByZone(zone string) iter.Seq2[ServiceKey, *lookedv1
 }
 
 // PeekAllByAge yields the rows of ListByAge from memory, as PeekAll does.
+// Rows without created come first. Check it for nil, which AsTime reads as 1970.
 func (t ServiceTable) PeekAllByAge(tenant string) iter.Seq2[ServiceKey, *lookedv1.Service] {
 	return func(yield func(ServiceKey, *lookedv1.Service) bool) {
 		runtime.PeekListIndex(t.Table, "by_age", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), tenant), nil), func(k, m any) bool { return yield(*k.(*ServiceKey), m.(*lookedv1.Service)) })

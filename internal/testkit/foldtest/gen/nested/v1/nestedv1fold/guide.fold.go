@@ -208,6 +208,7 @@ func (t ClientTable) CountByExpiry(ctx context.Context) (uint64, error) {
 }
 
 // PeekAllByLabel yields the rows of ListByLabel from memory, as PeekAll does.
+// One element must have labels.key and labels.value together.
 func (t ClientTable) PeekAllByLabel(labelsKey string, labelsValue string) iter.Seq2[ClientKey, *nestedv1.Client] {
 	return func(yield func(ClientKey, *nestedv1.Client) bool) {
 		dst := runtime.AppendESC(make([]byte, 0, 256), labelsKey)
@@ -217,6 +218,7 @@ func (t ClientTable) PeekAllByLabel(labelsKey string, labelsValue string) iter.S
 }
 
 // PeekAllByExpiry yields the rows of ListByExpiry from memory, as PeekAll does.
+// Rows without expires_at come first. Check it for nil, which AsTime reads as 1970.
 func (t ClientTable) PeekAllByExpiry() iter.Seq2[ClientKey, *nestedv1.Client] {
 	return func(yield func(ClientKey, *nestedv1.Client) bool) {
 		runtime.PeekListIndex(t.Table, "by_expiry", runtime.NewIndexKey(make([]byte, 0, 256), nil), func(k, m any) bool { return yield(*k.(*ClientKey), m.(*nestedv1.Client)) })

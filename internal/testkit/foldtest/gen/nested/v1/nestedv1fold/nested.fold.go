@@ -323,6 +323,9 @@ func (t GatewayTable) PeekAllByMount(mountsValue string) iter.Seq2[GatewayKey, *
 }
 
 // PeekAllByScope yields the rows of ListByScope from memory, as PeekAll does.
+// An unset tokens.scope is never found, not even by its zero value.
+// A row is listed once, at the lowest value of its matching elements.
+// Rows without tokens.expires come first. Check it for nil, which AsTime reads as 1970.
 func (t GatewayTable) PeekAllByScope(tokensScope string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
 	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
 		runtime.PeekListIndex(t.Table, "by_scope", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), tokensScope), nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
@@ -330,6 +333,8 @@ func (t GatewayTable) PeekAllByScope(tokensScope string) iter.Seq2[GatewayKey, *
 }
 
 // PeekAllByExpiry yields the rows of ListByExpiry from memory, as PeekAll does.
+// A row is listed once, at the lowest value of its matching elements.
+// Rows without tokens.expires come first. Check it for nil, which AsTime reads as 1970.
 func (t GatewayTable) PeekAllByExpiry(zone string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
 	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
 		runtime.PeekListIndex(t.Table, "by_expiry", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), zone), nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
@@ -337,6 +342,7 @@ func (t GatewayTable) PeekAllByExpiry(zone string) iter.Seq2[GatewayKey, *nested
 }
 
 // PeekAllByTarget yields the rows of ListByTarget from memory, as PeekAll does.
+// One element must have rules.target.port and rules.host together.
 func (t GatewayTable) PeekAllByTarget(rulesTargetPort uint32, zone string, rulesHost string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
 	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
 		dst := runtime.AppendInt(make([]byte, 0, 256), rulesTargetPort)
@@ -347,6 +353,7 @@ func (t GatewayTable) PeekAllByTarget(rulesTargetPort uint32, zone string, rules
 }
 
 // PeekAllByLabel yields the rows of ListByLabel from memory, as PeekAll does.
+// One element must have metadata.labels.key and metadata.labels.value together.
 func (t GatewayTable) PeekAllByLabel(metadataLabelsKey string, metadataLabelsValue string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
 	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
 		dst := runtime.AppendESC(make([]byte, 0, 256), metadataLabelsKey)
@@ -356,6 +363,7 @@ func (t GatewayTable) PeekAllByLabel(metadataLabelsKey string, metadataLabelsVal
 }
 
 // PeekAllByLabelKey yields the rows of ListByLabelKey from memory, as PeekAll does.
+// A row is listed once, at the lowest value of its matching elements.
 func (t GatewayTable) PeekAllByLabelKey(metadataLabelsKey string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
 	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
 		runtime.PeekListIndex(t.Table, "by_label_key", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), metadataLabelsKey), nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
@@ -370,6 +378,7 @@ func (t GatewayTable) PeekAllByLabelValue(metadataLabelsValue string) iter.Seq2[
 }
 
 // PeekAllByBackend yields the rows of ListByBackend from memory, as PeekAll does.
+// A row is listed once, at the lowest value of its matching elements.
 func (t GatewayTable) PeekAllByBackend(backendsValuePort uint32) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
 	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
 		runtime.PeekListIndex(t.Table, "by_backend", runtime.NewIndexKey(runtime.AppendInt(make([]byte, 0, 256), backendsValuePort), nil), func(k, m any) bool { return yield(*k.(*GatewayKey), m.(*nestedv1.Gateway)) })
@@ -377,6 +386,7 @@ func (t GatewayTable) PeekAllByBackend(backendsValuePort uint32) iter.Seq2[Gatew
 }
 
 // PeekAllByHealth yields the rows of ListByHealth from memory, as PeekAll does.
+// One element must have health.key and health.value together.
 func (t GatewayTable) PeekAllByHealth(healthKey bool, healthValue nestedv1.Health) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
 	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
 		dst := runtime.AppendBool(make([]byte, 0, 256), healthKey)

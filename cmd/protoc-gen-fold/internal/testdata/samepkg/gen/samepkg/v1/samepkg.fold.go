@@ -102,6 +102,12 @@ func (t ThingTable) List(ctx context.Context, prefix ThingPrefix, opts ...runtim
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ThingTable) PeekAll(prefix ThingPrefix) iter.Seq2[ThingKey, *Thing] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t ThingTable) Range(ctx context.Context, from runtime.Bound[ThingKey], to runtime.Bound[ThingKey], opts ...runtime.ReadOption) iter.Seq2[ThingRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

@@ -181,6 +181,12 @@ func (t AccountTable) List(ctx context.Context, prefix AccountPrefix, opts ...ru
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t AccountTable) PeekAll(prefix AccountPrefix) iter.Seq2[AccountKey, *validatetestv1.Account] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t AccountTable) Range(ctx context.Context, from runtime.Bound[AccountKey], to runtime.Bound[AccountKey], opts ...runtime.ReadOption) iter.Seq2[AccountRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -330,6 +336,12 @@ func (t SecretTable) List(ctx context.Context, prefix SecretPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t SecretTable) PeekAll(prefix SecretPrefix) iter.Seq2[SecretKey, *validatetestv1.Secret] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t SecretTable) Range(ctx context.Context, from runtime.Bound[SecretKey], to runtime.Bound[SecretKey], opts ...runtime.ReadOption) iter.Seq2[SecretRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -477,6 +489,12 @@ func (t BrokenTable) Peek(key BrokenKey) (*validatetestv1.Broken, bool) { return
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t BrokenTable) List(ctx context.Context, prefix BrokenPrefix, opts ...runtime.ReadOption) iter.Seq2[BrokenRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t BrokenTable) PeekAll(prefix BrokenPrefix) iter.Seq2[BrokenKey, *validatetestv1.Broken] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

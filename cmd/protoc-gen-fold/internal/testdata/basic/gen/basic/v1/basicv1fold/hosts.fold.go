@@ -185,6 +185,12 @@ func (t HostTable) List(ctx context.Context, prefix HostPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t HostTable) PeekAll(prefix HostPrefix) iter.Seq2[HostKey, *basicv1.Host] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t HostTable) Range(ctx context.Context, from runtime.Bound[HostKey], to runtime.Bound[HostKey], opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -335,6 +341,12 @@ func (t Host_SlotTable) Peek(key Host_SlotKey) (*basicv1.Host_Slot, bool) { retu
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t Host_SlotTable) List(ctx context.Context, prefix Host_SlotPrefix, opts ...runtime.ReadOption) iter.Seq2[Host_SlotRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t Host_SlotTable) PeekAll(prefix Host_SlotPrefix) iter.Seq2[Host_SlotKey, *basicv1.Host_Slot] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -488,6 +500,12 @@ func (t OriginTable) Peek(key OriginKey) (*basicv1.HttpOrigin, bool) { return t.
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OriginTable) List(ctx context.Context, prefix OriginPrefix, opts ...runtime.ReadOption) iter.Seq2[OriginRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t OriginTable) PeekAll(prefix OriginPrefix) iter.Seq2[OriginKey, *basicv1.HttpOrigin] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -97,6 +97,12 @@ func (t UserTable) List(ctx context.Context, prefix UserPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t UserTable) PeekAll(prefix UserPrefix) iter.Seq2[UserKey, *basicv1.User] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t UserTable) Range(ctx context.Context, from runtime.Bound[UserKey], to runtime.Bound[UserKey], opts ...runtime.ReadOption) iter.Seq2[UserRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

@@ -103,6 +103,12 @@ func (t ItemTable) List(ctx context.Context, prefix ItemPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ItemTable) PeekAll(prefix ItemPrefix) iter.Seq2[ItemKey, *anypb.Item] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t ItemTable) Range(ctx context.Context, from runtime.Bound[ItemKey], to runtime.Bound[ItemKey], opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

@@ -251,6 +251,12 @@ func (t WordTable) List(ctx context.Context, prefix WordPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t WordTable) PeekAll(prefix WordPrefix) iter.Seq2[WordKey, *errpb.Word] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t WordTable) Range(ctx context.Context, from runtime.Bound[WordKey], to runtime.Bound[WordKey], opts ...runtime.ReadOption) iter.Seq2[WordRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -409,6 +415,12 @@ func (t NameTable) Peek(key NameKey) (*errpb.Name, bool) { return t.Table.Peek(k
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t NameTable) List(ctx context.Context, prefix NamePrefix, opts ...runtime.ReadOption) iter.Seq2[NameRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t NameTable) PeekAll(prefix NamePrefix) iter.Seq2[NameKey, *errpb.Name] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -576,6 +588,12 @@ func (t ImportTable) List(ctx context.Context, prefix ImportPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ImportTable) PeekAll(prefix ImportPrefix) iter.Seq2[ImportKey, *errpb.Import] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t ImportTable) Range(ctx context.Context, from runtime.Bound[ImportKey], to runtime.Bound[ImportKey], opts ...runtime.ReadOption) iter.Seq2[ImportRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -724,6 +742,12 @@ func (t GetTable) Peek(key GetKey) (*errpb.Get, bool) { return t.Table.Peek(key)
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t GetTable) List(ctx context.Context, prefix GetPrefix, opts ...runtime.ReadOption) iter.Seq2[GetRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t GetTable) PeekAll(prefix GetPrefix) iter.Seq2[GetKey, *errpb.Get] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

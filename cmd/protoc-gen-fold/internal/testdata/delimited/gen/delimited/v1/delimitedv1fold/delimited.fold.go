@@ -98,6 +98,12 @@ func (t RunTable) List(ctx context.Context, prefix RunPrefix, opts ...runtime.Re
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t RunTable) PeekAll(prefix RunPrefix) iter.Seq2[RunKey, *delimitedv1.Run] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t RunTable) Range(ctx context.Context, from runtime.Bound[RunKey], to runtime.Bound[RunKey], opts ...runtime.ReadOption) iter.Seq2[RunRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -147,6 +153,22 @@ func (t RunTable) ListByRetry(ctx context.Context, retries runtime.Time, opts ..
 func (t RunTable) CountByRetry(ctx context.Context, retries runtime.Time) (uint64, error) {
 	dst, err := runtime.AppendTime(nil, "retries", retries)
 	return runtime.CountIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_retry", runtime.NewIndexKey(dst, err))
+}
+
+// PeekAllByTook yields the rows of ListByTook from memory, as PeekAll does.
+func (t RunTable) PeekAllByTook(took runtime.Span) iter.Seq2[RunKey, *delimitedv1.Run] {
+	return func(yield func(RunKey, *delimitedv1.Run) bool) {
+		dst, err := runtime.AppendSpan(make([]byte, 0, 256), "took", took)
+		runtime.PeekListIndex(t.Table, "by_took", runtime.NewIndexKey(dst, err), func(k, m any) bool { return yield(*k.(*RunKey), m.(*delimitedv1.Run)) })
+	}
+}
+
+// PeekAllByRetry yields the rows of ListByRetry from memory, as PeekAll does.
+func (t RunTable) PeekAllByRetry(retries runtime.Time) iter.Seq2[RunKey, *delimitedv1.Run] {
+	return func(yield func(RunKey, *delimitedv1.Run) bool) {
+		dst, err := runtime.AppendTime(make([]byte, 0, 256), "retries", retries)
+		runtime.PeekListIndex(t.Table, "by_retry", runtime.NewIndexKey(dst, err), func(k, m any) bool { return yield(*k.(*RunKey), m.(*delimitedv1.Run)) })
+	}
 }
 
 // Put writes the row, whether or not it exists. It replaces the whole value.

@@ -180,6 +180,12 @@ func (t EntryTable) List(ctx context.Context, prefix EntryPrefix, opts ...runtim
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t EntryTable) PeekAll(prefix EntryPrefix) iter.Seq2[EntryKey, *fillv1.Entry] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t EntryTable) Range(ctx context.Context, from runtime.Bound[EntryKey], to runtime.Bound[EntryKey], opts ...runtime.ReadOption) iter.Seq2[EntryRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -325,6 +331,12 @@ func (t OnlyTable) Peek(key OnlyKey) (*fillv1.Only, bool) { return t.Table.Peek(
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OnlyTable) List(ctx context.Context, prefix OnlyPrefix, opts ...runtime.ReadOption) iter.Seq2[OnlyRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t OnlyTable) PeekAll(prefix OnlyPrefix) iter.Seq2[OnlyKey, *fillv1.Only] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -153,6 +153,12 @@ func (t ItemTable) List(ctx context.Context, prefix ItemPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ItemTable) PeekAll(prefix ItemPrefix) iter.Seq2[ItemKey, *indexv1.Item] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t ItemTable) Range(ctx context.Context, from runtime.Bound[ItemKey], to runtime.Bound[ItemKey], opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -330,6 +336,91 @@ func (t ItemTable) CountBySeen(ctx context.Context) (uint64, error) {
 	return runtime.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_seen", runtime.NewIndexKey(nil, nil))
 }
 
+// PeekAllByNode yields the rows of ListByNode from memory, as PeekAll does.
+func (t ItemTable) PeekAllByNode(nodeID string) iter.Seq2[ItemKey, *indexv1.Item] {
+	return func(yield func(ItemKey, *indexv1.Item) bool) {
+		runtime.PeekListIndex(t.Table, "by_node", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), nodeID), nil), func(k, m any) bool { return yield(*k.(*ItemKey), m.(*indexv1.Item)) })
+	}
+}
+
+// PeekAllByTimes yields the rows of ListByTimes from memory, as PeekAll does.
+func (t ItemTable) PeekAllByTimes(seen runtime.Time, nodeID string, left runtime.Span) iter.Seq2[ItemKey, *indexv1.Item] {
+	return func(yield func(ItemKey, *indexv1.Item) bool) {
+		dst, err := runtime.AppendTime(make([]byte, 0, 256), "seen", seen)
+		dst = runtime.AppendESC(append(dst, '.'), nodeID)
+		dst, err = runtime.ThenSpan(dst, err, "left", left)
+		runtime.PeekListIndex(t.Table, "by_times", runtime.NewIndexKey(dst, err), func(k, m any) bool { return yield(*k.(*ItemKey), m.(*indexv1.Item)) })
+	}
+}
+
+// PeekAllByTint yields the rows of ListByTint from memory, as PeekAll does.
+func (t ItemTable) PeekAllByTint(tint contextpb.Tint, on bool) iter.Seq2[ItemKey, *indexv1.Item] {
+	return func(yield func(ItemKey, *indexv1.Item) bool) {
+		dst := runtime.AppendInt(make([]byte, 0, 256), tint)
+		dst = runtime.AppendBool(append(dst, '.'), on)
+		runtime.PeekListIndex(t.Table, "by_tint", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*ItemKey), m.(*indexv1.Item)) })
+	}
+}
+
+// PeekAllByNumbers yields the rows of ListByNumbers from memory, as PeekAll does.
+func (t ItemTable) PeekAllByNumbers(i32 int32, i64 int64, u32 uint32, u64 uint64) iter.Seq2[ItemKey, *indexv1.Item] {
+	return func(yield func(ItemKey, *indexv1.Item) bool) {
+		dst := runtime.AppendHexInt(make([]byte, 0, 256), i32)
+		dst = runtime.AppendDecimal(append(dst, '.'), i64)
+		dst = runtime.AppendInt(append(dst, '.'), u32)
+		dst = runtime.AppendHexInt(append(dst, '.'), u64)
+		runtime.PeekListIndex(t.Table, "by_numbers", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*ItemKey), m.(*indexv1.Item)) })
+	}
+}
+
+// PeekAllByTag yields the rows of ListByTag from memory, as PeekAll does.
+func (t ItemTable) PeekAllByTag(tags string) iter.Seq2[ItemKey, *indexv1.Item] {
+	return func(yield func(ItemKey, *indexv1.Item) bool) {
+		runtime.PeekListIndex(t.Table, "by_tag", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), tags), nil), func(k, m any) bool { return yield(*k.(*ItemKey), m.(*indexv1.Item)) })
+	}
+}
+
+// PeekAllBySame yields the rows of ListBySame from memory, as PeekAll does.
+func (t ItemTable) PeekAllBySame(specID string, specID_ string) iter.Seq2[ItemKey, *indexv1.Item] {
+	return func(yield func(ItemKey, *indexv1.Item) bool) {
+		dst := runtime.AppendESC(make([]byte, 0, 256), specID)
+		dst = runtime.AppendESC(append(dst, '.'), specID_)
+		runtime.PeekListIndex(t.Table, "by_same", runtime.NewIndexKey(dst, nil), func(k, m any) bool { return yield(*k.(*ItemKey), m.(*indexv1.Item)) })
+	}
+}
+
+// PeekAllByAll yields the rows of ListByAll from memory, as PeekAll does.
+func (t ItemTable) PeekAllByAll(nodeID string, cert []byte, seen runtime.Time, left runtime.Span, tint contextpb.Tint, on bool, i32 int32, tags string) iter.Seq2[ItemKey, *indexv1.Item] {
+	return func(yield func(ItemKey, *indexv1.Item) bool) {
+		dst, err := runtime.AppendTime(append(runtime.AppendBytesHex(append(runtime.AppendESC(make([]byte, 0, 256), nodeID), '.'), cert), '.'), "seen", seen)
+		dst, err = runtime.ThenSpan(dst, err, "left", left)
+		runtime.PeekListIndex(t.Table, "by_all", runtime.NewIndexKey(runtime.AppendESC(append(runtime.AppendHexInt(append(runtime.AppendBool(append(runtime.AppendInt(append(dst, '.'), tint), '.'), on), '.'), i32), '.'), tags), err), func(k, m any) bool { return yield(*k.(*ItemKey), m.(*indexv1.Item)) })
+	}
+}
+
+// PeekAllByRank yields the rows of ListByRank from memory, as PeekAll does.
+func (t ItemTable) PeekAllByRank(rank contextpb.Tint) iter.Seq2[ItemKey, *indexv1.Item] {
+	return func(yield func(ItemKey, *indexv1.Item) bool) {
+		runtime.PeekListIndex(t.Table, "by_rank", runtime.NewIndexKey(runtime.AppendHexInt(make([]byte, 0, 256), rank), nil), func(k, m any) bool { return yield(*k.(*ItemKey), m.(*indexv1.Item)) })
+	}
+}
+
+// PeekAllByNewest yields the rows of ListByNewest from memory, as PeekAll does.
+// Rows without seen come first. Check it for nil, which AsTime reads as 1970.
+func (t ItemTable) PeekAllByNewest(nodeID string) iter.Seq2[ItemKey, *indexv1.Item] {
+	return func(yield func(ItemKey, *indexv1.Item) bool) {
+		runtime.PeekListIndex(t.Table, "by_newest", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), nodeID), nil), func(k, m any) bool { return yield(*k.(*ItemKey), m.(*indexv1.Item)) })
+	}
+}
+
+// PeekAllBySeen yields the rows of ListBySeen from memory, as PeekAll does.
+// Rows without seen come first. Check it for nil, which AsTime reads as 1970.
+func (t ItemTable) PeekAllBySeen() iter.Seq2[ItemKey, *indexv1.Item] {
+	return func(yield func(ItemKey, *indexv1.Item) bool) {
+		runtime.PeekListIndex(t.Table, "by_seen", runtime.NewIndexKey(make([]byte, 0, 256), nil), func(k, m any) bool { return yield(*k.(*ItemKey), m.(*indexv1.Item)) })
+	}
+}
+
 // Put writes the row, whether or not it exists. It replaces the whole value.
 func (w ItemWriter) Put(ctx context.Context, row *indexv1.Item) (ItemRev, error) {
 	return w.Writer.Put(ctx, row)
@@ -454,6 +545,12 @@ func (t UnorderedTable) List(ctx context.Context, prefix UnorderedPrefix, opts .
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t UnorderedTable) PeekAll(prefix UnorderedPrefix) iter.Seq2[UnorderedKey, *indexv1.Unordered] {
+	return t.UnorderedTable.PeekAll(prefix)
+}
+
 // Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
 func (t UnorderedTable) Count(ctx context.Context, prefix UnorderedPrefix) (uint64, error) {
 	return t.UnorderedTable.Count(ctx, prefix)
@@ -528,6 +625,14 @@ func (t UnorderedTable) PeekAllByRequest(id int32, since runtime.Time, hosts str
 		dst := runtime.AppendInt(make([]byte, 0, 256), id)
 		dst, err := runtime.AppendTime(append(dst, '.'), "since", since)
 		runtime.PeekAllIndex(t.UnorderedTable, "by_request", runtime.NewIndexKey(dst, err), runtime.MatchKey{Host: hosts, Path: prefix, Addr: range_}, func(k, m any) bool { return yield(*k.(*UnorderedKey), m.(*indexv1.Unordered)) })
+	}
+}
+
+// PeekAllByOwner yields the rows of ListByOwner from memory, as PeekAll does.
+// An unset owner is never found, not even by its zero value.
+func (t UnorderedTable) PeekAllByOwner(owner string) iter.Seq2[UnorderedKey, *indexv1.Unordered] {
+	return func(yield func(UnorderedKey, *indexv1.Unordered) bool) {
+		runtime.PeekListIndex(t.UnorderedTable, "by_owner", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), owner), nil), func(k, m any) bool { return yield(*k.(*UnorderedKey), m.(*indexv1.Unordered)) })
 	}
 }
 

@@ -386,6 +386,12 @@ func (t PlainTable) List(ctx context.Context, prefix PlainPrefix, opts ...runtim
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t PlainTable) PeekAll(prefix PlainPrefix) iter.Seq2[PlainKey, *keysv1.Plain] {
+	return t.UnorderedTable.PeekAll(prefix)
+}
+
 // Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
 func (t PlainTable) Count(ctx context.Context, prefix PlainPrefix) (uint64, error) {
 	return t.UnorderedTable.Count(ctx, prefix)
@@ -546,6 +552,12 @@ func (t MomentTable) Peek(key MomentKey) (*keysv1.Moment, bool) { return t.Table
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t MomentTable) List(ctx context.Context, prefix MomentPrefix, opts ...runtime.ReadOption) iter.Seq2[MomentRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t MomentTable) PeekAll(prefix MomentPrefix) iter.Seq2[MomentKey, *keysv1.Moment] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -726,6 +738,12 @@ func (t FilledTable) List(ctx context.Context, prefix FilledPrefix, opts ...runt
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t FilledTable) PeekAll(prefix FilledPrefix) iter.Seq2[FilledKey, *keysv1.Filled] {
+	return t.UnorderedTable.PeekAll(prefix)
+}
+
 // Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
 func (t FilledTable) Count(ctx context.Context, prefix FilledPrefix) (uint64, error) {
 	return t.UnorderedTable.Count(ctx, prefix)
@@ -888,6 +906,12 @@ func (t LeaseTable) Peek(key LeaseKey) (*keysv1.Lease, bool) { return t.Table.Pe
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LeaseTable) List(ctx context.Context, prefix LeasePrefix, opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t LeaseTable) PeekAll(prefix LeasePrefix) iter.Seq2[LeaseKey, *keysv1.Lease] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -1065,6 +1089,12 @@ func (t BlobTable) List(ctx context.Context, prefix BlobPrefix, opts ...runtime.
 	return t.UnorderedTable.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t BlobTable) PeekAll(prefix BlobPrefix) iter.Seq2[BlobKey, *keysv1.Blob] {
+	return t.UnorderedTable.PeekAll(prefix)
+}
+
 // Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
 func (t BlobTable) Count(ctx context.Context, prefix BlobPrefix) (uint64, error) {
 	return t.UnorderedTable.Count(ctx, prefix)
@@ -1212,6 +1242,12 @@ func (t MixedTable) Peek(key MixedKey) (*keysv1.Mixed, bool) { return t.Table.Pe
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t MixedTable) List(ctx context.Context, prefix MixedPrefix, opts ...runtime.ReadOption) iter.Seq2[MixedRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t MixedTable) PeekAll(prefix MixedPrefix) iter.Seq2[MixedKey, *keysv1.Mixed] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

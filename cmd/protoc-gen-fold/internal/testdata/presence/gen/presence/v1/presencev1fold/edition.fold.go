@@ -115,6 +115,12 @@ func (t EditionTable) List(ctx context.Context, prefix EditionPrefix, opts ...ru
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t EditionTable) PeekAll(prefix EditionPrefix) iter.Seq2[EditionKey, *presencev1.Edition] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t EditionTable) Range(ctx context.Context, from runtime.Bound[EditionKey], to runtime.Bound[EditionKey], opts ...runtime.ReadOption) iter.Seq2[EditionRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

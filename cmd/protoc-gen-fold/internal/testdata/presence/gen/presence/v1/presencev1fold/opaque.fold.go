@@ -106,6 +106,12 @@ func (t OpaqueTable) List(ctx context.Context, prefix OpaquePrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t OpaqueTable) PeekAll(prefix OpaquePrefix) iter.Seq2[OpaqueKey, *presencev1.Opaque] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t OpaqueTable) Range(ctx context.Context, from runtime.Bound[OpaqueKey], to runtime.Bound[OpaqueKey], opts ...runtime.ReadOption) iter.Seq2[OpaqueRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

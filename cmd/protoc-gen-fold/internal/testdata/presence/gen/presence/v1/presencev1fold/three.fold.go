@@ -101,6 +101,12 @@ func (t ThreeTable) List(ctx context.Context, prefix ThreePrefix, opts ...runtim
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ThreeTable) PeekAll(prefix ThreePrefix) iter.Seq2[ThreeKey, *presencev1.Three] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t ThreeTable) Range(ctx context.Context, from runtime.Bound[ThreeKey], to runtime.Bound[ThreeKey], opts ...runtime.ReadOption) iter.Seq2[ThreeRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

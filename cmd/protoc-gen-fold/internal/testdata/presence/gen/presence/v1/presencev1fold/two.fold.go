@@ -112,6 +112,12 @@ func (t TwoTable) List(ctx context.Context, prefix TwoPrefix, opts ...runtime.Re
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TwoTable) PeekAll(prefix TwoPrefix) iter.Seq2[TwoKey, *presencev1.Two] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t TwoTable) Range(ctx context.Context, from runtime.Bound[TwoKey], to runtime.Bound[TwoKey], opts ...runtime.ReadOption) iter.Seq2[TwoRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)

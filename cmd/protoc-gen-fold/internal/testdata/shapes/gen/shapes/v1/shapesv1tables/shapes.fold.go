@@ -261,6 +261,12 @@ func (t SettingsTable) List(ctx context.Context, prefix SettingsPrefix, opts ...
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t SettingsTable) PeekAll(prefix SettingsPrefix) iter.Seq2[SettingsKey, *shapesv1.Settings] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t SettingsTable) Range(ctx context.Context, from runtime.Bound[SettingsKey], to runtime.Bound[SettingsKey], opts ...runtime.ReadOption) iter.Seq2[SettingsRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -415,6 +421,12 @@ func (t BlobTable) List(ctx context.Context, prefix BlobPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t BlobTable) PeekAll(prefix BlobPrefix) iter.Seq2[BlobKey, *shapesv1.Blob] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t BlobTable) Range(ctx context.Context, from runtime.Bound[BlobKey], to runtime.Bound[BlobKey], opts ...runtime.ReadOption) iter.Seq2[BlobRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -560,6 +572,12 @@ func (t TreeTable) Peek(key TreeKey) (*shapesv1.Tree, bool) { return t.Table.Pee
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t TreeTable) List(ctx context.Context, prefix TreePrefix, opts ...runtime.ReadOption) iter.Seq2[TreeRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TreeTable) PeekAll(prefix TreePrefix) iter.Seq2[TreeKey, *shapesv1.Tree] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -717,6 +735,12 @@ func (t MetaTable) List(ctx context.Context, prefix MetaPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t MetaTable) PeekAll(prefix MetaPrefix) iter.Seq2[MetaKey, *shapesv1.Meta] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t MetaTable) Range(ctx context.Context, from runtime.Bound[MetaKey], to runtime.Bound[MetaKey], opts ...runtime.ReadOption) iter.Seq2[MetaRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -872,6 +896,12 @@ func (t LeafTable) Peek(key LeafKey) (*shapesv1.Leaf, bool) { return t.Table.Pee
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t LeafTable) List(ctx context.Context, prefix LeafPrefix, opts ...runtime.ReadOption) iter.Seq2[LeafRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t LeafTable) PeekAll(prefix LeafPrefix) iter.Seq2[LeafKey, *shapesv1.Leaf] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -149,6 +149,12 @@ func (t DecideTable) List(ctx context.Context, prefix DecidePrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t DecideTable) PeekAll(prefix DecidePrefix) iter.Seq2[DecideKey, *viewsv1.Decide] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t DecideTable) Range(ctx context.Context, from runtime.Bound[DecideKey], to runtime.Bound[DecideKey], opts ...runtime.ReadOption) iter.Seq2[DecideRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -243,6 +249,12 @@ func (t OrderTable) Peek(key OrderKey) (*viewsv1.Order, bool) { return t.Table.P
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t OrderTable) List(ctx context.Context, prefix OrderPrefix, opts ...runtime.ReadOption) iter.Seq2[OrderRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t OrderTable) PeekAll(prefix OrderPrefix) iter.Seq2[OrderKey, *viewsv1.Order] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -257,6 +257,12 @@ func (t TextTable) List(ctx context.Context, prefix TextPrefix, opts ...runtime.
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t TextTable) PeekAll(prefix TextPrefix) iter.Seq2[TextKey, *typesv1.Text] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t TextTable) Range(ctx context.Context, from runtime.Bound[TextKey], to runtime.Bound[TextKey], opts ...runtime.ReadOption) iter.Seq2[TextRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -461,6 +467,12 @@ func (t NumberTable) List(ctx context.Context, prefix NumberPrefix, opts ...runt
 	return t.Table.List(ctx, prefix, opts...)
 }
 
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t NumberTable) PeekAll(prefix NumberPrefix) iter.Seq2[NumberKey, *typesv1.Number] {
+	return t.Table.PeekAll(prefix)
+}
+
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
 func (t NumberTable) Range(ctx context.Context, from runtime.Bound[NumberKey], to runtime.Bound[NumberKey], opts ...runtime.ReadOption) iter.Seq2[NumberRow, error] {
 	return t.Table.Range(ctx, from, to, opts...)
@@ -622,6 +634,12 @@ func (t WideTable) Peek(key WideKey) (*typesv1.Wide, bool) { return t.Table.Peek
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t WideTable) List(ctx context.Context, prefix WidePrefix, opts ...runtime.ReadOption) iter.Seq2[WideRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t WideTable) PeekAll(prefix WidePrefix) iter.Seq2[WideKey, *typesv1.Wide] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
@@ -786,6 +804,12 @@ func (t ChoiceTable) Peek(key ChoiceKey) (*typesv1.Choice, bool) { return t.Tabl
 // The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
 func (t ChoiceTable) List(ctx context.Context, prefix ChoicePrefix, opts ...runtime.ReadOption) iter.Seq2[ChoiceRow, error] {
 	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ChoiceTable) PeekAll(prefix ChoicePrefix) iter.Seq2[ChoiceKey, *typesv1.Choice] {
+	return t.Table.PeekAll(prefix)
 }
 
 // Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -201,6 +202,21 @@ func PrefixOf[K Key](k K, tokens int) Prefix[K] {
 	buf := getKeyBuffer()
 	key, err := k.AppendKey(buf.b)
 	return Prefix[K]{buf.prefix(key, err, tokens)}
+}
+
+// PrefixUnder returns the prefix of the keys that continue the tail of k with more segments. field and parent are the
+// name and the value of that tail, which is split at separator. It is for generated code.
+func PrefixUnder[K Key](k K, field, parent, separator string) Prefix[K] {
+	buf := getKeyBuffer()
+	key, err := k.AppendKey(buf.b)
+	return Prefix[K]{buf.under(key, err, schema.MatchExact, field, parent, separator)}
+}
+
+// PrefixUnderPath is PrefixUnder for a tail with KEY_TYPE_PATH. It is for generated code.
+func PrefixUnderPath[K Key](k K, field, parent string) Prefix[K] {
+	buf := getKeyBuffer()
+	key, err := k.AppendKey(buf.b)
+	return Prefix[K]{buf.under(key, err, schema.MatchPath, field, parent, "/")}
 }
 
 // ParsedKey consumes the trailing literals and returns k, or r's error, a *Rejection. It is for generated code.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/runtime/schema"
 )
 
 // Key is a table's key struct. AppendKey appends the NATS key; its error is a *Rejection that names the field.
@@ -41,10 +42,17 @@ func (buf *keyBuffer) text(key []byte, err error) (string, error) {
 func (buf *keyBuffer) display(key []byte, err error) string {
 	text, err := buf.text(key, err)
 	if err != nil {
-		return "!(" + err.Error() + ")"
+		return invalidKey(err)
 	}
 	return text
 }
+
+// invalidKey returns the text of a key that can't be encoded. No key begins with it.
+func invalidKey(err error) string { return "!(" + err.Error() + ")" }
+
+// invalidPrefix returns a prefix whose reads fail with err. Its text is one that a scope refuses. An empty text would
+// select the whole bucket there.
+func invalidPrefix(err error) rawPrefix { return rawPrefix{text: invalidKey(err), err: err} }
 
 func (buf *keyBuffer) prefix(key []byte, err error, tokens int) rawPrefix {
 	if tokens == 0 {
@@ -61,7 +69,19 @@ func (buf *keyBuffer) prefix(key []byte, err error, tokens int) rawPrefix {
 	}
 	text, err := buf.text(key, err)
 	if err != nil {
-		return rawPrefix{err: err}
+		return invalidPrefix(err)
+	}
+	return rawPrefix{text: text}
+}
+
+// under returns the prefix of the keys that continue key, whose tail is parent.
+func (buf *keyBuffer) under(key []byte, err error, kind schema.Match, field, parent, separator string) rawPrefix {
+	text, err := buf.text(append(key, '.'), err)
+	if err != nil {
+		return invalidPrefix(err)
+	}
+	if err := rowcodec.CheckParent(kind, parent, separator); err != nil {
+		return invalidPrefix(&Rejection{Code: KeySegment, Field: field, Err: err})
 	}
 	return rawPrefix{text: text}
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/schema"
 )
@@ -355,17 +356,63 @@ func (e *emitter) prefixes() {
 		e.doc(e.byName(n) + " selects the rows with this " + inWords(fields) + ".")
 		e.prefix(e.byName(n), n)
 	}
+	if e.underName != "" {
+		e.parentPrefix()
+	}
 }
 
 // prefix writes the function for the first n variables.
 func (e *emitter) prefix(name string, n int) {
-	var vars []string
+	tokens := len(e.Pattern) // of the only key, which has no variable
+	if !e.Singleton() {
+		tokens = slices.IndexFunc(e.Pattern, func(tok schema.Token) bool { return tok.Var == n })
+	}
+	vars := e.keyParams(n)
+	key := e.keyOfParams(vars, len("return runtime.PrefixOf(, 10)"))
+	e.prefixFunc(name, vars, fold("PrefixOf").Call(key, jen.Lit(tokens)))
+}
+
+// parentPrefix writes the function for the leading segments of the tail.
+func (e *emitter) parentPrefix() {
+	last := len(e.Vars) - 1
+	vars := e.addParam(e.keyParams(last), "Parent")
+	tail, parent := &e.Vars[last], vars[last]
+	separator := rowcodec.ParentSeparator(tail)
+	e.doc(
+		fmt.Sprintf("%s selects the rows whose %s begins with %s + %q.", e.underName, tail.Name, parent, separator),
+		fmt.Sprintf("If %s is empty or ends in %q, each use of the prefix returns an error.", parent, separator),
+	)
+	under := "PrefixUnder" + spellingName[tail.Spelling]
+	key := e.keyOfParams(vars, len(`return runtime.(, "", , "/")`+under+tail.Name+parent))
+	args := []jen.Code{key, jen.Lit(tail.Name), jen.Id(parent)}
+	if tail.Spelling == schema.MatchExact {
+		args = append(args, jen.Lit(separator))
+	}
+	e.prefixFunc(e.underName, vars, fold(under).Call(args...))
+}
+
+// keyParams returns the names of parameters for the first n variables.
+func (e *emitter) keyParams(n int) (vars []string) {
 	for _, v := range e.Vars[:n] {
 		vars = e.addParam(vars, v.GoName)
 	}
+	return vars
+}
+
+// keyOfParams is a key whose first variables are the parameters vars. used is the width of the rest of its line.
+func (e *emitter) keyOfParams(vars []string, used int) jen.Code {
+	var pairs []pair
+	for i, name := range vars {
+		pairs = append(pairs, pair{e.Vars[i].GoName, jen.Id(name)})
+	}
+	return composite(e.id("*Key"), used, pairs)
+}
+
+// prefixFunc writes a function that takes the first variables as the parameters vars, and returns prefix.
+func (e *emitter) prefixFunc(name string, vars []string, prefix jen.Code) {
 	var params []jen.Code
 	used := len("func ") + len(name) + len(e.name("() *Prefix {"))
-	for run := range e.runs(n) {
+	for run := range e.runs(len(vars)) {
 		var names []jen.Code
 		for _, i := range run {
 			names = append(names, jen.Id(vars[i]))
@@ -378,15 +425,5 @@ func (e *emitter) prefix(name string, n int) {
 		params[0] = jen.Line().Add(params[0])
 		params = append(params, jen.Line())
 	}
-	var pairs []pair
-	for i, v := range e.Vars[:n] {
-		pairs = append(pairs, pair{v.GoName, jen.Id(vars[i])})
-	}
-	tokens := len(e.Pattern) // of the only key, which has no variable
-	if !e.Singleton() {
-		tokens = slices.IndexFunc(e.Pattern, func(tok schema.Token) bool { return tok.Var == n })
-	}
-	key := composite(e.id("*Key"), len("return runtime.PrefixOf(, 10)"), pairs)
-	e.Func().Id(name).Params(params...).Add(e.id("*Prefix")).Add(oneLine(
-		jen.Return(fold("PrefixOf").Call(key, jen.Lit(tokens)))))
+	e.Func().Id(name).Params(params...).Add(e.id("*Prefix")).Add(oneLine(jen.Return(prefix)))
 }

@@ -49,6 +49,8 @@ type table struct {
 	message *protogen.Message
 	// fields are the protogen fields on the way to each variable's field.
 	fields [][]*protogen.Field
+	// underName is the function for the rows under a parent, or "" if the key has no parents.
+	underName string
 }
 
 func newModel(plugin *protogen.Plugin, o options, d *diagnostics) *model {

@@ -9,6 +9,9 @@ import (
 
 	"github.com/dave/jennifer/jen"
 	"google.golang.org/protobuf/compiler/protogen"
+
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/runtime/schema"
 )
 
 // locals are the names that generated functions give to receivers, parameters and variables. No import alias equals one.
@@ -23,7 +26,7 @@ func commonNames(g string) []string {
 	}
 }
 
-// names are all package-level names of a table's generated code.
+// names are the package-level names of a table's generated code, except for underName.
 func (t *table) names() []string {
 	names := commonNames(t.GoName)
 	if !t.KeyOnly() {
@@ -42,6 +45,37 @@ func (t *table) byName(n int) string {
 		name += v.GoName
 	}
 	return name
+}
+
+// nameParentPrefixes sets each table's underName. It gives way to all other names, since a schema that has one of them
+// generated before this function existed.
+func (m *model) nameParentPrefixes() {
+	packages := map[protogen.GoImportPath]nameSet{}
+	for _, t := range slices.SortedFunc(slices.Values(m.tables), byPlace) {
+		if t.Singleton() || rowcodec.ParentSeparator(&t.Vars[len(t.Vars)-1]) == "" {
+			continue
+		}
+		path := t.file.importPath
+		if packages[path] == nil {
+			packages[path] = m.namesWithBucketsAndImports(path)
+		}
+		t.underName = packages[path].free(t.GoName + "Under")
+	}
+}
+
+// namesWithBucketsAndImports is namesIn, with the schemas of the package's buckets and whatever it may import.
+func (m *model) namesWithBucketsAndImports(path protogen.GoImportPath) nameSet {
+	taken, buckets := m.namesIn(path), map[string]bool{}
+	for _, t := range m.tables {
+		if t.file.importPath == path && t.From == "" && !buckets[t.Bucket] {
+			buckets[t.Bucket] = true
+			taken.free(schema.BucketGoName(t.Bucket))
+		}
+	}
+	for _, f := range m.plugin.Files {
+		taken[string(f.GoPackageName)] = true
+	}
+	return taken
 }
 
 // besideParams are the names that a function uses if it has parameters that are named after fields.

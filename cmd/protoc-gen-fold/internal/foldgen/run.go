@@ -91,6 +91,7 @@ func generate(plugin *protogen.Plugin, o options) error {
 	if err := d.err(); err != nil {
 		return err
 	}
+	m.nameParentPrefixes()
 	for _, f := range m.files {
 		if err := emitFile(plugin, f); err != nil {
 			return err

@@ -1399,6 +1399,12 @@ func DocKeyOf(m *foldtestv1.Doc) (DocKey, error) {
 // DocAll selects every row of the table.
 func DocAll() DocPrefix { return runtime.PrefixOf(DocKey{}, 1) }
 
+// DocUnder selects the rows whose path begins with parent + "/".
+// If parent is empty or ends in "/", each use of the prefix returns an error.
+func DocUnder(parent string) DocPrefix {
+	return runtime.PrefixUnder(DocKey{Path: parent}, "path", parent, "/")
+}
+
 // Get returns the row at key as a new message, or false if there is none.
 func (t DocTable) Get(ctx context.Context, key DocKey) (*foldtestv1.Doc, bool, error) {
 	return t.Table.Get(ctx, key)

@@ -245,6 +245,14 @@ func TextsByEscVerbatimHexBinRaw(esc, verbatim, hex, bin, raw string) TextsPrefi
 	return runtime.PrefixOf(TextsKey{Esc: esc, Verbatim: verbatim, Hex: hex, Bin: bin, Raw: raw}, 6)
 }
 
+// TextsUnder selects the rows whose tail begins with parent + "/".
+// If parent is empty or ends in "/", each use of the prefix returns an error.
+func TextsUnder(esc, verbatim, hex, bin, raw, parent string) TextsPrefix {
+	return runtime.PrefixUnder(TextsKey{
+		Esc: esc, Verbatim: verbatim, Hex: hex, Bin: bin, Raw: raw, Tail: parent,
+	}, "tail", parent, "/")
+}
+
 // Get returns the row at key as a new message, or false if there is none.
 func (t TextsTable) Get(ctx context.Context, key TextsKey) (*judgev1.Texts, bool, error) {
 	return t.Table.Get(ctx, key)
@@ -428,6 +436,14 @@ func FilledTextsByEscVerbatimHexBin(esc, verbatim, hex, bin string) FilledTextsP
 // FilledTextsByEscVerbatimHexBinRaw selects the rows with this esc, verbatim, hex, bin and raw.
 func FilledTextsByEscVerbatimHexBinRaw(esc, verbatim, hex, bin, raw string) FilledTextsPrefix {
 	return runtime.PrefixOf(FilledTextsKey{Esc: esc, Verbatim: verbatim, Hex: hex, Bin: bin, Raw: raw}, 6)
+}
+
+// FilledTextsUnder selects the rows whose tail begins with parent + "/".
+// If parent is empty or ends in "/", each use of the prefix returns an error.
+func FilledTextsUnder(esc, verbatim, hex, bin, raw, parent string) FilledTextsPrefix {
+	return runtime.PrefixUnder(FilledTextsKey{
+		Esc: esc, Verbatim: verbatim, Hex: hex, Bin: bin, Raw: raw, Tail: parent,
+	}, "tail", parent, "/")
 }
 
 // Get returns the row at key as a new message, or false if there is none.

@@ -1402,6 +1402,12 @@ func KeyOnlyByRegion(region string) KeyOnlyPrefix {
 	return runtime.PrefixOf(KeyOnlyKey{Region: region}, 2)
 }
 
+// KeyOnlyUnder selects the rows whose path begins with parent + "/".
+// If parent is empty or ends in "/", each use of the prefix returns an error.
+func KeyOnlyUnder(region, parent string) KeyOnlyPrefix {
+	return runtime.PrefixUnder(KeyOnlyKey{Region: region, Path: parent}, "path", parent, "/")
+}
+
 // Get returns the row at key as a new message, or false if there is none.
 func (t KeyOnlyTable) Get(ctx context.Context, key KeyOnlyKey) (*judgev1.KeyOnly, bool, error) {
 	return t.Table.Get(ctx, key)

@@ -606,6 +606,12 @@ func FileKeyOf(m *manualv1.File) (FileKey, error) {
 // FileAll selects every row of the table.
 func FileAll() FilePrefix { return runtime.PrefixOf(FileKey{}, 1) }
 
+// FileUnder selects the rows whose path begins with parent + "/".
+// If parent is empty or ends in "/", each use of the prefix returns an error.
+func FileUnder(parent string) FilePrefix {
+	return runtime.PrefixUnder(FileKey{Path: parent}, "path", parent, "/")
+}
+
 // Get returns the row at key as a new message, or false if there is none.
 func (t FileTable) Get(ctx context.Context, key FileKey) (*manualv1.File, bool, error) {
 	return t.Table.Get(ctx, key)

@@ -127,6 +127,12 @@ func SiteAll() SitePrefix { return runtime.PrefixOf(SiteKey{}, 1) }
 // SiteByTenant selects the rows with this tenant.
 func SiteByTenant(tenant string) SitePrefix { return runtime.PrefixOf(SiteKey{Tenant: tenant}, 2) }
 
+// SiteUnder selects the rows whose host begins with parent + ".".
+// If parent is empty or ends in ".", each use of the prefix returns an error.
+func SiteUnder(tenant, parent string) SitePrefix {
+	return runtime.PrefixUnder(SiteKey{Tenant: tenant, Host: parent}, "host", parent, ".")
+}
+
 // Get returns the row at key as a new message, or false if there is none.
 func (t SiteTable) Get(ctx context.Context, key SiteKey) (*naturalv1.Site, bool, error) {
 	return t.Table.Get(ctx, key)
@@ -284,6 +290,12 @@ func PortAll() PortPrefix { return runtime.PrefixOf(PortKey{}, 1) }
 
 // PortByNumber selects the rows with this number.
 func PortByNumber(number int32) PortPrefix { return runtime.PrefixOf(PortKey{Number: number}, 2) }
+
+// PortUnder selects the rows whose host begins with parent + ".".
+// If parent is empty or ends in ".", each use of the prefix returns an error.
+func PortUnder(number int32, parent string) PortPrefix {
+	return runtime.PrefixUnder(PortKey{Number: number, Host: parent}, "host", parent, ".")
+}
 
 // Get returns the row at key as a new message, or false if there is none.
 func (t PortTable) Get(ctx context.Context, key PortKey) (*naturalv1.Port, bool, error) {

@@ -463,6 +463,12 @@ func PageAll() PagePrefix { return runtime.PrefixOf(PageKey{}, 1) }
 // PageByHost selects the rows with this host.
 func PageByHost(host string) PagePrefix { return runtime.PrefixOf(PageKey{Host: host}, 3) }
 
+// PageUnder selects the rows whose path begins with parent + "/".
+// If parent is empty or ends in "/", each use of the prefix returns an error.
+func PageUnder(host, parent string) PagePrefix {
+	return runtime.PrefixUnderPath(PageKey{Host: host, Path: parent}, "path", parent)
+}
+
 // Get returns the row at key as a new message, or false if there is none.
 func (t PageTable) Get(ctx context.Context, key PageKey) (*spelledv1.Page, bool, error) {
 	return t.Table.Get(ctx, key)
@@ -785,6 +791,12 @@ func LooseByTenantHost(tenant, host string) LoosePrefix {
 // LooseByTenantHostID selects the rows with this tenant, host and id.
 func LooseByTenantHostID(tenant, host string, id uint32) LoosePrefix {
 	return runtime.PrefixOf(LooseKey{Tenant: tenant, Host: host, ID: id}, 4)
+}
+
+// LooseUnder selects the rows whose path begins with parent + "/".
+// If parent is empty or ends in "/", each use of the prefix returns an error.
+func LooseUnder(tenant, host string, id uint32, parent string) LoosePrefix {
+	return runtime.PrefixUnder(LooseKey{Tenant: tenant, Host: host, ID: id, Path: parent}, "path", parent, "/")
 }
 
 // Get returns the row at key as a new message, or false if there is none.

@@ -888,6 +888,14 @@ func LeaseByRegionTenantDigestSinceTTL(region, tenant, digest string, since runt
 	return runtime.PrefixOf(LeaseKey{Region: region, Tenant: tenant, Digest: digest, Since: since, TTL: ttl}, 6)
 }
 
+// LeaseUnder selects the rows whose path begins with parent + "/".
+// If parent is empty or ends in "/", each use of the prefix returns an error.
+func LeaseUnder(region, tenant, digest string, since runtime.Time, ttl runtime.Span, parent string) LeasePrefix {
+	return runtime.PrefixUnder(LeaseKey{
+		Region: region, Tenant: tenant, Digest: digest, Since: since, TTL: ttl, Path: parent,
+	}, "path", parent, "/")
+}
+
 // Get returns the row at key as a new message, or false if there is none.
 func (t LeaseTable) Get(ctx context.Context, key LeaseKey) (*keysv1.Lease, bool, error) {
 	return t.Table.Get(ctx, key)

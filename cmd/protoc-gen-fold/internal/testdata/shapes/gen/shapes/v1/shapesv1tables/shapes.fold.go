@@ -401,6 +401,12 @@ func BlobAll() BlobPrefix { return runtime.PrefixOf(BlobKey{}, 1) }
 // BlobByOwner selects the rows with this owner.
 func BlobByOwner(owner string) BlobPrefix { return runtime.PrefixOf(BlobKey{Owner: owner}, 3) }
 
+// BlobUnder selects the rows whose path begins with parent + "/".
+// If parent is empty or ends in "/", each use of the prefix returns an error.
+func BlobUnder(owner, parent string) BlobPrefix {
+	return runtime.PrefixUnder(BlobKey{Owner: owner, Path: parent}, "path", parent, "/")
+}
+
 // Get returns the row at key as a new message, or false if there is none.
 func (t BlobTable) Get(ctx context.Context, key BlobKey) (*shapesv1.Blob, bool, error) {
 	return t.Table.Get(ctx, key)
@@ -553,6 +559,12 @@ func TreeKeyOf(m *shapesv1.Tree) (TreeKey, error) {
 
 // TreeAll selects every row of the table.
 func TreeAll() TreePrefix { return runtime.PrefixOf(TreeKey{}, 1) }
+
+// TreeUnder selects the rows whose path begins with parent + "/".
+// If parent is empty or ends in "/", each use of the prefix returns an error.
+func TreeUnder(parent string) TreePrefix {
+	return runtime.PrefixUnder(TreeKey{Path: parent}, "path", parent, "/")
+}
 
 // Get returns the row at key as a new message, or false if there is none.
 func (t TreeTable) Get(ctx context.Context, key TreeKey) (*shapesv1.Tree, bool, error) {

@@ -44,6 +44,8 @@ A file lists rows under their table's name. What fold get -o yaml prints can be 
       domain: shop.example
       origin: 10.0.0.7:80
 
+If a key ends in {name...}, then --prune Token:name...=users/ann covers the rows under users/ann.
+
 Nothing is written if a file has a mistake. A row that someone changes after the comparison is not overwritten.
 After an interruption, run the same command again.`, 0, &f.json, func(ctx context.Context, args []string) error {
 			f.files = append(f.files, args...) // as from -f routes/*.yaml

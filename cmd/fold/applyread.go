@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -35,7 +36,7 @@ type applyInput struct {
 	bucket  string
 	force   bool
 	tables  map[*schema.Table]*tables.Table
-	pruned  []*tables.Selection
+	pruned  []pruneFlag
 	// unwritable holds, by index, the rows that are a mistake unless the bucket has them already.
 	unwritable map[int]error
 	// kept holds, by index, the rows with placeholders. The request lacks their values until makePlan.
@@ -108,10 +109,8 @@ func (p *program) readApplyInput(ctx context.Context, f *applyFlags, prog *progr
 	if len(in.request.Rows)+len(f.prune)+len(in.reader.Undoes) == 0 {
 		return nil, fmt.Errorf("there are no rows in %s", fit(f.files, 400))
 	}
-	for i, s := range in.pruned {
-		if !slices.ContainsFunc(in.request.Rows, func(r plan.Row) bool { return s.Contains(r.Key) }) {
-			fmt.Fprintf(p.Stderr, "fold: --prune %q matches no row of the files\n", f.prune[i])
-		}
+	if err := in.explainUnmatchedPrunes(p.Stderr); err != nil {
+		return nil, err
 	}
 	return in, in.checkUndoUse(f)
 }
@@ -154,6 +153,14 @@ func (p *program) readApplyFiles(ctx context.Context, in *applyInput, paths []st
 	return nil
 }
 
+// pruneFlag is one value of --prune.
+type pruneFlag struct {
+	*tables.Selection
+	table *tables.Table
+	text  string
+	pairs []string
+}
+
 // addPrune adds a prefix such as Route:tenant=acme.
 func (in *applyInput) addPrune(text string) error {
 	name, fields, hasFields := strings.Cut(text, ":")
@@ -177,13 +184,31 @@ func (in *applyInput) addPrune(text string) error {
 		return cli.Usage("give "+s.Missing[0]+" too", "--prune %s is not a prefix of the key %s", text, t.Schema.Key())
 	}
 	in.request.Prune = append(in.request.Prune, plan.Prefix{Table: t.Codec, Text: s.Prefix})
-	in.pruned = append(in.pruned, s)
+	in.pruned = append(in.pruned, pruneFlag{Selection: s, table: t, text: text, pairs: pairs})
+	return nil
+}
+
+// explainUnmatchedPrunes warns of each --prune without a row in the files, or refuses it if it seems to be misread.
+func (in *applyInput) explainUnmatchedPrunes(warnings io.Writer) error {
+	for _, prune := range in.pruned {
+		if slices.ContainsFunc(in.request.Rows, func(r plan.Row) bool { return prune.Contains(r.Key) }) {
+			continue
+		}
+		if err := cli.ExplainNoMatch(warnings, prune.pairs); err != nil {
+			return fmt.Errorf("--prune: in the files, %w", err)
+		}
+		warning := fmt.Sprintf("--prune %q matches no row of the files", prune.text)
+		if hint := prune.table.ParentHint(); hint != "" && prune.Whole() {
+			warning += "; " + hint
+		}
+		fmt.Fprintln(warnings, "fold:", warning)
+	}
 	return nil
 }
 
 // isPruned reports whether key is under a prefix of --prune.
 func (in *applyInput) isPruned(key string) bool {
-	return slices.ContainsFunc(in.pruned, func(s *tables.Selection) bool { return s.Contains(key) })
+	return slices.ContainsFunc(in.pruned, func(s pruneFlag) bool { return s.Contains(key) })
 }
 
 // encode validates a row, and sets its key and its stored value. Of a row with placeholders it sets only the key.

@@ -43,6 +43,11 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 		return cli.Usage("its keys are "+w.table.Schema.Key(), "%q is not a key of table %s", w.key, w.table.Name)
 	}
 	return w.write(ctx, w.key, func(old *kv.Update) (*kv.BatchOp, string, error) {
+		if old == nil && w.ignoreNotFound {
+			if err := cli.ExplainNoMatch(w.Stderr, args); err != nil {
+				return nil, "", err
+			}
+		}
 		op := &kv.BatchOp{Kind: kv.BatchDelete, Key: w.key, Purge: w.purge}
 		switch {
 		case old == nil && !w.force && !w.table.Schema.Accepts(w.key): // such as hex in lower case; no node serves this key

@@ -99,6 +99,12 @@ func TestFleetCommands(t *testing.T) {
 	expect("wait", cli.ExitOK, "up to revision 3: 3 applied\n")
 	expect("wait --json", cli.ExitOK, `"head": "3"`)
 	expect("wait 3 --where id=b --json", cli.ExitOK, `"served": true`)
+	for _, command := range []string{"wait", "top", "verify --fleet"} {
+		for _, filter := range []string{"id!=b", "id==b", "id=b,version=v1"} {
+			expect(command+" --where "+filter, cli.ExitUsage, "was read as plain text")
+		}
+	}
+	expect("wait 3 --where id:=b", cli.ExitOK, "1 applied")
 	expect("wait --current --since 0"+mark[1:], cli.ExitOK, "2 writes: 3 applied\n")
 	expect("wait --since 0"+mark[1:], exitSuperseded, "2 writes: 3 applied\n1 write superseded, the first at revision 1\n")
 	expect("wait 3", cli.ExitOK, "route.t.b: 3 applied\n  revision 3, written at 2")

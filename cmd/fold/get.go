@@ -26,6 +26,9 @@ import (
 // bytesHelp is for the commands that take FIELD=VALUE.
 const bytesHelp = "Give bytes in base64, or in hex after hex:, as in serial=hex:0A1B."
 
+// parentHelp is for the commands that select many rows by FIELD=VALUE.
+const parentHelp = "If the key ends in {name...}, then name...=users/ann selects the rows under users/ann."
+
 type getCommand struct {
 	rowCommand
 	output    string
@@ -43,6 +46,7 @@ func (p *program) getVerb() *cobra.Command {
 	c := g.command("get TABLE [FIELD=VALUE...]", "Print a table's rows from the bucket",
 		`Print the rows in which all the given fields have the given values, in key order. A field need not be in the key.
 Name a nested field as spec.port, and the entry of a map as labels.env. A repeated field matches if it contains the value.
+`+parentHelp+`
 `+bytesHelp+`
 
 fold apply reads YAML, and JSON without a status. A row that nodes reject has the reason in $error, and a value that can't be
@@ -82,6 +86,11 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 		return err
 	}
 	entries = g.filter(entries)
+	if len(entries) == 0 {
+		if err := cli.ExplainNoMatch(g.Stderr, args); err != nil {
+			return err
+		}
+	}
 	if g.hides(g.table) && !g.screen && len(entries) > 0 {
 		fmt.Fprintln(g.Stderr, "fold: secrets are hidden, so this is no backup; --show-secrets prints them")
 	}
@@ -110,14 +119,17 @@ func (g *getCommand) selectRows(args []string) (*tables.Selection, error) {
 		return slices.ContainsFunc(t.Vars, func(v schema.Var) bool { return v.Name == name })
 	}
 	for _, arg := range args {
-		name, value, ok := strings.Cut(arg, "=")
+		pair, ok := cli.ParsePair(arg)
+		name, under := strings.CutSuffix(pair.Name, tables.ParentMark)
 		switch path := rowtext.ProtoPath(md, name); {
 		case !ok || inKey(name):
 			keyFields = append(keyFields, arg)
 		case inKey(path):
-			keyFields = append(keyFields, path+"="+value)
+			keyFields = append(keyFields, path+strings.TrimPrefix(arg, name))
+		case under && !pair.Literal:
+			return nil, cli.Usage("write "+name+"=VALUE", "%s is not a tail in %s, so it has no parents", name, t.Key())
 		default:
-			f, err := rowtext.NewFilter(t, md, name, value, g.showSecrets)
+			f, err := rowtext.NewFilter(t, md, pair.Name, pair.Value, g.showSecrets)
 			if err != nil {
 				return nil, err
 			}
@@ -180,7 +192,7 @@ func (g *getCommand) read(ctx context.Context, b kv.Bucket, s *tables.Selection,
 		if errors.Is(err, kv.ErrKeyNotFound) && g.filters != nil {
 			return nil, nil
 		} else if errors.Is(err, kv.ErrKeyNotFound) {
-			err = g.noRow(s.Prefix)
+			err = g.noRow(s.Prefix, g.table.ParentHint())
 		}
 		return []kv.Entry{entry}, err
 	}

@@ -52,10 +52,12 @@ func (k *keyPrefix) splitsToken(key string) bool {
 
 // takes reports whether the table or --match selects a key that begins with the prefix.
 func (k *keyPrefix) takes(key string) bool {
-	k.found = true
 	if k.table != nil {
-		return k.inTable(key)
+		taken := k.inTable(key)
+		k.found = k.found || taken
+		return taken
 	}
+	k.found = true
 	return k.match != matchTokens || !k.splitsToken(key)
 }
 

@@ -120,6 +120,9 @@ func (r *rowCommand) wholeKey(args []string, more string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if s.Under {
+		return "", cli.Usage("give the whole key"+more, "a parent may have many rows")
+	}
 	if !s.Whole() {
 		return "", cli.Usage("add "+strings.Join(s.Missing, "=VALUE ")+"=VALUE"+more, "the key lacks %s, so it may match many rows", strings.Join(s.Missing, " and "))
 	}
@@ -139,8 +142,15 @@ func (r *rowCommand) label(key string) string {
 	return strings.Join(words, " ")
 }
 
-func (r *rowCommand) noRow(key string) error {
-	return failure(r.hintShortHex(key)+"`fold get "+r.table.Name+"` lists the rows", "bucket %q has no row %s", r.bucketOf(r.table), r.label(key))
+// noRow returns the error for a missing row. more is added to its hint, unless it is empty.
+func (r *rowCommand) noRow(key string, more ...string) error {
+	hint := r.hintShortHex(key) + "`fold get " + r.table.Name + "` lists the rows"
+	for _, text := range more {
+		if text != "" {
+			hint += "; " + text
+		}
+	}
+	return failure(hint, "bucket %q has no row %s", r.bucketOf(r.table), r.label(key))
 }
 
 // hintShortHex begins the hint for a missing row, if a key field may be hex that is too short to be refused. Otherwise it returns "".

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ const (
 	selectionHelp = `
 
 A table and its key fields select rows, as in fold get. The values are then decoded.
+` + parentHelp + `
 
 Advanced: a prefix of NATS keys, such as route.acme., can stand for the table. It needs no schema, and only --schema decodes its values.`
 )
@@ -27,6 +29,9 @@ var tableName = regexp.MustCompile(`^(\w+\.)*[A-Z]\w*$`)
 
 // versionedName matches a name such as flags.v1.Flag, which is hardly a key.
 var versionedName = regexp.MustCompile(`\.v\d\w*\.\w+$`)
+
+// fieldFilter matches what may be a filter such as tenant=acme or Route:tenant=acme, given in place of a prefix.
+var fieldFilter = regexp.MustCompile(`^[^.]+(\.\.\.)?=`)
 
 // selectKeys sets k from the arguments of rows, log or revert, and returns the codecs of the values.
 //
@@ -49,6 +54,9 @@ func (p *program) selectKeys(ctx context.Context, k *keyPrefix, schema string, a
 		case !strings.Contains(k.text, ".") || versionedName.MatchString(k.text):
 			k.noTable = err
 		}
+	}
+	if fieldFilter.MatchString(k.text) {
+		k.noTable = cli.Usage("give the table before its fields", "no key begins with %q", k.text)
 	}
 	return codecsOf(ctx, schema, args[0])
 }
@@ -83,7 +91,7 @@ func (k *keyPrefix) selectTable(ctx context.Context, all *tables.Schema, t *tabl
 
 // setText sets k from the arguments of a verb that takes a prefix, but no table.
 func (k *keyPrefix) setText(args []string) (err error) {
-	if k.text, err = prefixArg(args); tableName.MatchString(k.text) {
+	if k.text, err = prefixArg(args); tableName.MatchString(k.text) || fieldFilter.MatchString(k.text) {
 		k.noTable = cli.Usage("this command takes the beginning of NATS keys, such as route.acme., and not a table", "no key begins with %q", k.text)
 	}
 	return err
@@ -95,4 +103,12 @@ func (k *keyPrefix) checkFound() error {
 		return nil
 	}
 	return k.noTable
+}
+
+// explainNoMatch calls cli.ExplainNoMatch if a table's fields select none of the keys that takes was asked about.
+func (k *keyPrefix) explainNoMatch(warnings io.Writer) error {
+	if k.found || k.table == nil {
+		return nil
+	}
+	return cli.ExplainNoMatch(warnings, k.table[1:])
 }

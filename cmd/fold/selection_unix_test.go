@@ -3,11 +3,16 @@
 package main
 
 import (
+	"log/slog"
 	"strings"
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
+	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -33,6 +38,18 @@ func TestATableAndItsFieldsSelectTheRowsOfAStore(t *testing.T) {
 	expect("rows DIR Settings", cli.ExitUsage, "the store has no table")
 	expect("rows DIR other.v1.Route", cli.ExitUsage, "no table")
 	holdsAll(t, run(t, env, "rows", path, "settings").err, `no NATS key in the store begins with "settings"`)
+	for _, verb := range []string{"rows", "log"} {
+		for _, filter := range []string{"tenant==t", "domain==foo", "tenant=t,domain=foo"} {
+			expect(verb+" DIR Route "+filter, cli.ExitUsage, "was read as plain text")
+		}
+		expect(verb+" DIR Route domain=f*", cli.ExitOK, "no wildcards")
+		expect(verb+" DIR Route domain:==foo", cli.ExitOK, "")
+	}
+	expect("rows DIR tenant=t", cli.ExitUsage, "give the table before its fields")
+	expect("log DIR tenant=t", cli.ExitFailed, "give the table before its fields")
+	expect("put-back DIR Route:tenant=t --yes", cli.ExitUsage, "no key begins with")
+	expect("restore-bucket DIR Route:tenant=t --yes", cli.ExitFailed, "nothing was changed")
+	expect("revert DIR Route domain==foo --to 2 --yes", cli.ExitFailed, "the node has no row")
 	expect("repair --explain DIR", cli.ExitOK, "resume")
 
 	w.remove(t, "route.t.foo", "route.t.foobar")
@@ -45,4 +62,37 @@ func TestATableAndItsFieldsSelectTheRowsOfAStore(t *testing.T) {
 	for _, command := range []string{"log DIR Nothing", "revert DIR Nothing --to 2 --yes"} {
 		expect(command, cli.ExitFailed, "no table")
 	}
+}
+
+func TestAParentSelectsTheRowsOfAStore(t *testing.T) {
+	t.Parallel()
+	w, ctx := newWorld(t, natskv.BucketConfig{}, natstest.Options{}), testkit.Context(t)
+	s, err := kinds[storeLog](t.TempDir())
+	testkit.Must(t, err)
+	path, o := s.Info().Path, withJournal
+	o.Logger = slog.New(slog.DiscardHandler)
+	b := runtime.NewBuilder(w.bucket, s, o)
+	_, err = naturalv1fold.RegisterSite(b)
+	testkit.Must(t, err)
+	f, err := b.Start(ctx)
+	testkit.Must(t, err)
+	t.Cleanup(func() { _ = f.Close() })
+	testkit.Must(t, f.WaitHydrated(ctx))
+	for _, host := range []string{"first", "ann", "ann.a", "ann-marie.a"} {
+		_, err := naturalv1fold.NewSiteWriter(w.bucket).Put(ctx, &naturalv1.Site{Tenant: "t", Host: host})
+		testkit.Must(t, err)
+		w.awaitAll(t, f)
+	}
+	testkit.Must(t, f.Close())
+
+	env := map[string]string{"NATS_URL": w.srv.URL(), "FOLD_SCHEMA": "../../internal/testkit/foldtest/proto/natural/v1"}
+	for _, verb := range []string{"rows", "log"} {
+		r := run(t, env, verb, path, "Site", "host...=ann")
+		if r.code != cli.ExitOK || strings.Count(r.out, "site.t.") != 1 || !strings.Contains(r.out, "site.t.ann.a") {
+			t.Errorf("fold %s: code %d, want only ann.a:\n%s%s", verb, r.code, r.out, r.err)
+		}
+	}
+	holdsAll(t, run(t, env, "revert", path, "Site", "tenant=t", "host...=", "--to=1", "-y").err, "the parent is empty")
+	holdsAll(t, run(t, env, "revert", path, "Site", "tenant=t", "host...=ann", "--to=1", "-y").out, "Wrote 1 row")
+	holdsAll(t, run(t, env, "get", "Site").out, `"first"`, `"ann"`, `"ann-marie.a"`)
 }

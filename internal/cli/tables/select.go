@@ -6,9 +6,14 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/schema"
 )
+
+// ParentMark follows the name of a tail whose value is a parent, as in name...=users/ann.
+const ParentMark = "..."
 
 // Selection is the keys of a table in which some variables have given values.
 type Selection struct {
@@ -18,13 +23,15 @@ type Selection struct {
 	Missing []string
 	// Leading is true if no missing variable comes before a given one.
 	Leading bool
+	// Under is true if the tail's value is a parent. The keys are then those below it, without its own.
+	Under bool
 
 	table  *Table
 	values []any // nil for a missing variable
 	scope  kv.Scope
 }
 
-// Select returns the keys that match arguments such as tenant=acme.
+// Select returns the keys that match arguments such as tenant=acme and name...=users/ann.
 func (t *Table) Select(pairs []string) (*Selection, error) {
 	s := &Selection{table: t, values: make([]any, len(t.Schema.Vars)), Leading: true}
 	for _, pair := range pairs {
@@ -47,6 +54,9 @@ func (t *Table) Select(pairs []string) (*Selection, error) {
 	if s.Prefix, err = t.format(s.values[:leading]); err != nil {
 		return nil, err
 	}
+	if s.Under && s.Leading {
+		s.Prefix += "."
+	}
 	if len(s.Prefix) > runtime.MaxKeyBytes {
 		return nil, cli.Usage("", "the key has %d bytes, at most %d", len(s.Prefix), runtime.MaxKeyBytes)
 	}
@@ -62,7 +72,8 @@ func (s *Selection) set(pair string) error {
 	for _, v := range t.Schema.Vars {
 		names = append(names, v.Name)
 	}
-	name, text, ok := strings.Cut(pair, "=")
+	given, ok := cli.ParsePair(pair)
+	name, under := strings.CutSuffix(given.Name, ParentMark)
 	i := slices.Index(names, name)
 	switch {
 	case names == nil:
@@ -74,7 +85,13 @@ func (s *Selection) set(pair string) error {
 	case s.values[i] != nil:
 		return cli.Usage("give each field once", "key field %s is given twice", name)
 	}
-	value, err := parseVar(&t.Schema.Vars[i], text)
+	if under {
+		if err := t.checkParent(&t.Schema.Vars[i], given.Value); err != nil {
+			return err
+		}
+		s.Under = true
+	}
+	value, err := parseVar(&t.Schema.Vars[i], given.Value)
 	if err == nil {
 		_, err = writeVar(runtime.KeyWriter{}, &t.Schema.Vars[i], value).End()
 		err = errors.Unwrap(err)
@@ -86,8 +103,32 @@ func (s *Selection) set(pair string) error {
 	return nil
 }
 
-// Whole reports whether every variable has a value, so that Prefix is a key.
-func (s *Selection) Whole() bool { return len(s.Missing) == 0 }
+func (t *Table) checkParent(v *schema.Var, parent string) error {
+	hint := "write " + v.Name + "=VALUE"
+	switch {
+	case !v.Tail:
+		return cli.Usage(hint, "key field %s is not a tail in %s, so it has no parents", v.Name, t.Schema.Key())
+	case rowcodec.ParentSeparator(v) == "":
+		return cli.Usage(hint, "key field %s is a host or a verbatim path, so its keys have no parents", v.Name)
+	}
+	if err := rowcodec.CheckParent(v.Spelling, parent, rowcodec.ParentSeparator(v)); err != nil {
+		return cli.Usage("", "key field %s: %w", v.Name, err)
+	}
+	return nil
+}
+
+// ParentHint says how to select the rows under a parent. It returns "" if the table's keys have no parents.
+func (t *Table) ParentHint() string {
+	for _, v := range t.Schema.Vars {
+		if rowcodec.ParentSeparator(&v) != "" {
+			return "for the rows under a parent, write " + v.Name + ParentMark + "=PARENT"
+		}
+	}
+	return ""
+}
+
+// Whole reports whether every variable has its whole value, so that Prefix is a key.
+func (s *Selection) Whole() bool { return len(s.Missing) == 0 && !s.Under }
 
 // Scope returns the keys to list. It may include keys that Contains does not.
 func (s *Selection) Scope() kv.Scope { return s.scope }
@@ -102,5 +143,24 @@ func (s *Selection) Contains(key string) bool {
 		return false
 	}
 	values, err := s.table.parseWith(key, readAnySpelling)
-	return err == nil && slices.EqualFunc(s.values, values, func(want, got any) bool { return want == nil || want == got })
+	if err != nil {
+		return false
+	}
+	for i, want := range s.values {
+		if want != nil && !s.matches(&s.table.Schema.Vars[i], want, values[i]) {
+			return false
+		}
+	}
+	return true
+}
+
+// matches compares one variable of a key that begins with Prefix.
+func (s *Selection) matches(v *schema.Var, want, got any) bool {
+	switch {
+	case !v.Tail || !s.Under:
+		return want == got
+	case s.Leading: // Prefix has the parent
+		return true
+	}
+	return strings.HasPrefix(got.(string), want.(string)+rowcodec.ParentSeparator(v))
 }

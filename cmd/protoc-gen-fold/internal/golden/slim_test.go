@@ -3,6 +3,7 @@ package golden
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/basic/gen/basic/v1/basicv1fold"
@@ -65,7 +66,7 @@ func TestPrefixOfWhatCanNotBeWritten(t *testing.T) {
 		t.Errorf("prefix %q", ok)
 	}
 	bad := typesv1fold.TextByEscVerbatim("e", "no token")
-	if bad.String() != "" {
+	if !strings.HasPrefix(bad.String(), "!(field verbatim: ") {
 		t.Errorf("prefix %q", bad)
 	}
 	table, err := typesv1fold.RegisterText(runtime.NewBuilder(nil, nil, runtime.Options{Bucket: "types"}))

@@ -53,6 +53,7 @@ func TestParentsOfNamesEqualAScan(t *testing.T) {
 		segments:  []string{"ann", "ann-marie", "ann.x", "ann0", "Ann", "", "-", "*", ">", "..", "zoë", "\x00"},
 		malformed: []string{"", "/", "ann/", "ann//"},
 		open: func(t *testing.T, opts ...fold.Option) table {
+			opts = append(opts, fold.Resident(manual.FileDesc))
 			files := foldtest.Open(t, manual.Manual, opts...).Tables.File
 			return table{
 				Table: files.Table,
@@ -78,6 +79,7 @@ func TestParentsOfVerbatimTailsEqualAScan(t *testing.T) {
 		segments:  []string{"ann", "ann-marie", "ann0", "ann=", "Ann", "-", "_"},
 		malformed: []string{"", ".", "ann.", ".ann", "ann..ann", "*", "ann.>", "a b", "ann/ann"},
 		open: func(t *testing.T, opts ...fold.Option) table {
+			opts = append(opts, fold.Resident(natural.SiteDesc))
 			sites := foldtest.Open(t, natural.Test, opts...).Tables.Site
 			return table{
 				Table: sites.Table,
@@ -103,6 +105,7 @@ func TestParentsOfPathsEqualAScan(t *testing.T) {
 		segments:  []string{"ann", "ann-marie", "ann.x", "Ann", "-", "a b"},
 		malformed: []string{"", "/", "=", "=/", "ann", "/ann/", "//ann", "/ann//ann", "/ann/..", "/ann/.", "/ann/*"},
 		open: func(t *testing.T, opts ...fold.Option) table {
+			opts = append(opts, fold.Resident(spelled.PageDesc))
 			pages := foldtest.Open(t, spelled.Spelled, opts...).Tables.Page
 			return table{
 				Table: pages.Table,
@@ -237,6 +240,13 @@ func (w *tailWorld[K, V]) pages(p runtime.Prefix[K]) (keys []K, _ error) {
 	return keys, errors.New("the pages do not end")
 }
 
+func (w *tailWorld[K, V]) peekAll(p runtime.Prefix[K]) (keys []K) {
+	for k := range w.table.PeekAll(p) {
+		keys = append(keys, k)
+	}
+	return keys
+}
+
 // watch returns the initial keys, and those that are written until everything else in the test is idle.
 func (w *tailWorld[K, V]) watch(p runtime.Prefix[K]) ([]K, error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Second)
@@ -303,6 +313,9 @@ func (w *tailWorld[K, V]) checkReads(parent string) {
 	if n, err := w.table.Count(ctx, p); err != nil || n != uint64(len(want)) {
 		w.t.Fatalf("Count under %q: %d, %v; want %d", parent, n, err, len(want))
 	}
+	if got := w.peekAll(p); !slices.Equal(got, want) {
+		w.t.Fatalf("PeekAll under %q: %v; want %v", parent, got, want)
+	}
 	isAt := func(i int) func(runtime.Row[K, V], bool, error) {
 		return func(row runtime.Row[K, V], found bool, err error) {
 			w.t.Helper()
@@ -336,6 +349,9 @@ func (w *tailWorld[K, V]) checkRefused(parent string) {
 	check("First", found, err)
 	_, found, err = w.table.Floor(ctx, p, w.key(w.names[0]))
 	check("Floor", found, err)
+	if got := w.peekAll(p); got != nil {
+		w.t.Fatalf("PeekAll under %q: %v", parent, got)
+	}
 	if scope, err := runtime.Prefixes(p.String()); err == nil {
 		w.t.Fatalf("%q gives the scope %v", parent, scope)
 	}

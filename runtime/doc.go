@@ -53,7 +53,7 @@
 //   - Table descriptions: [Desc], [DescConfig], [NewDesc], [DescOf], [FillDescOf] and the SupportsGen constants.
 //   - Registration: the Register functions, [HooksOf] and [CallHook]; [NewSchema], [Binder] and the Bind functions.
 //   - Key encoding: the Append, Read and Then functions, [KeyWriter], [WriteKey], [KeyReader], [ParsedKey], [EnumValue],
-//     [NewPrefix] and [PrefixOf].
+//     [NewPrefix], [PrefixOf], [PrefixUnder] and [PrefixUnderPath].
 //   - Key fields: [KeyFields], [RequiredFields], [RequireKeyFields], [FieldsKey], [KeyFiller], [FillKey] and [SetKeyField].
 //   - Indexes: [IndexKey], [NewIndexKey], [IndexedTable], [GetIndex], [PeekUnique], [ListIndex] and [CountIndex].
 package fold

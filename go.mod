@@ -44,7 +44,7 @@ require (
 	connectrpc.com/connect v1.21.1
 	connectrpc.com/grpchealth v1.5.0
 	connectrpc.com/grpcreflect v1.3.1
-	github.com/KimMachineGun/automemlimit v1.0.2
+	github.com/KimMachineGun/automemlimit v0.7.5 // not v1, which lacks functions that the programs of users call
 	github.com/charmbracelet/x/ansi v0.12.0
 	github.com/go-json-experiment/json v1.27.2
 	go.yaml.in/yaml/v4 v4.0.0

@@ -94,8 +94,7 @@ func (c *compiler) run() {
 		return
 	}
 	if number == 0 {
-		// Options that once failed to decode as another linked extension look empty afterwards.
-		hint := fmt.Sprintf("add option (fold.v1.table) = {key: %q}; if it is there, %s", c.sampleKey(), numberHint)
+		hint := fmt.Sprintf("add option (fold.v1.table) = {key: %q}; if it is there, %s", c.sampleKey(), lostHint(c.md))
 		c.add(nil, hint, "message %s has no (fold.v1.table) option", c.md.Name())
 		return
 	}

@@ -116,6 +116,18 @@ func ownsNumber(d protoreflect.Descriptor, number protowire.Number, inTableFile 
 	return number == OptionNumber || !unresolved || importsFold && !hasOptionNumber(d.ParentFile())
 }
 
+// lostHint says what to do if a proto file has an option of fold that d lacks.
+func lostHint(d protoreflect.Descriptor) string {
+	const stripped = "it was stripped from the Go code: in buf.gen.yaml, remove fold.v1 from the exclude_types of " +
+		"protoc-gen-go and of the inputs, and regenerate"
+	isOptions := func(f protoreflect.FileDescriptor) bool { return strings.HasSuffix(f.Path(), optionsFile) }
+	if !slices.ContainsFunc(visibleFiles(d.ParentFile()), isOptions) {
+		return stripped
+	}
+	// Options that once failed to decode as another linked extension look empty afterwards.
+	return numberHint + "; or " + stripped
+}
+
 // visibleFiles returns the file, its imports, and what those import publicly.
 func visibleFiles(file protoreflect.FileDescriptor) []protoreflect.FileDescriptor {
 	files := []protoreflect.FileDescriptor{file}

@@ -58,7 +58,8 @@ func CompileStream(md protoreflect.MessageDescriptor) (_ *Stream, problems []Pro
 		problems = append(problems, Problem{File: md.ParentFile(), Path: StreamPath(md, sub...), Message: fmt.Sprintf(format, args...), Hint: hint})
 	}
 	if !IsStream(md) {
-		add(nil, `add option (fold.v1.stream) = {name: "events"};`, "message %s has no (fold.v1.stream) option", md.Name())
+		hint := `add option (fold.v1.stream) = {name: "events"}; if it is there, ` + lostHint(md)
+		add(nil, hint, "message %s has no (fold.v1.stream) option", md.Name())
 		return nil, problems
 	}
 	o, file := new(foldv1.Stream), new(foldv1.File)

@@ -11,19 +11,21 @@ import (
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/scaffold"
 )
 
-const initUsage = `Usage: protoc-gen-fold init [--bucket NAME --table NAME] [DIR [MODULE]]
+const initUsage = `Usage: protoc-gen-fold init [--bucket NAME --table NAME] [--template FILE] [DIR [MODULE]]
 
 In a new directory, it writes a schema, a program and buf's files, and generates the code.
 
 In a repository that has buf files, it adds the plugin to go.mod, copies or renews fold/v1/options.proto, and prints the
-lines to add to those files. It does not change them.
+lines to add to those files. It does not change them. It completes go.sum, lists the modules that fold has raised, and
+compiles your code with them.
 
-  --bucket NAME  the NATS bucket, such as flags
-  --table NAME   its first table, such as Flag, which gets the fields name and value
-  DIR            the project's directory (default .)
-  MODULE         the Go module to make if DIR is in none (default example.com/ and DIR's name)
+  --bucket NAME    the NATS bucket, such as flags
+  --table NAME     its first table, such as Flag, which gets the fields name and value
+  --template FILE  the buf template for the tables, as a path from DIR (default: the one that has protoc-gen-go)
+  DIR              the project's directory (default .)
+  MODULE           the Go module to make if DIR is in none (default example.com/ and DIR's name)
 
-The two flags are for a new directory. Without them, it writes the tutorial's bucket edge and table Route.
+--bucket and --table are for a new directory. Without them, it writes the tutorial's bucket edge and table Route.
 `
 
 func initProject(args []string, out io.Writer) error {
@@ -49,6 +51,7 @@ func parseInit(args []string) (dir string, names scaffold.Names, err error) {
 	flags.SetOutput(io.Discard)
 	flags.StringVar(&names.Bucket, "bucket", "", "")
 	flags.StringVar(&names.Table, "table", "", "")
+	flags.StringVar(&names.Template, "template", "", "")
 	for unset := []*string{&dir, &names.Module}; ; unset = unset[1:] {
 		if err := flags.Parse(args); err != nil || flags.NArg() == 0 {
 			return dir, names, err

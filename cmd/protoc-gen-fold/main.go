@@ -25,7 +25,7 @@
 //	                since go build ./... skips such folders.
 //	remove_stale    the folders of the proto files and of the output, as in proto:gen. Generated files that a moved table
 //	                or a renamed proto file has left there are removed. It needs paths=source_relative.
-//	paths, module, M…  as for protoc-gen-go.
+//	paths, module, M…, default_api_level, apilevelM…  as for protoc-gen-go.
 package main
 
 import (
@@ -35,6 +35,7 @@ import (
 	"io"
 	"os"
 	"runtime/debug"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/pluginpb"
@@ -102,7 +103,11 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	}
 	res := foldgen.Run(req)
 	if res.Error == nil {
-		for _, text := range append(foldgen.Warnings(req), scaffold.UnseenTables(".", foldgen.Buckets(req), fileNames(req))...) {
+		warnings := slices.Concat(
+			foldgen.Warnings(req),
+			scaffold.UnseenTables(".", foldgen.Buckets(req), fileNames(req)),
+			scaffold.WrongPackages(".", req.GetParameter(), foldgen.GoPackages(req)))
+		for _, text := range warnings {
 			fmt.Fprintln(os.Stderr, text)
 		}
 		if err := stale.Remove(req, res); err != nil {

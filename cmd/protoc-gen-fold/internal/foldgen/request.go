@@ -28,6 +28,18 @@ func ReadRequest(wire []byte) (*pluginpb.CodeGeneratorRequest, error) {
 	return nil, err
 }
 
+// GoPackages returns the go_package of each file whose tables a request generates.
+func GoPackages(req *pluginpb.CodeGeneratorRequest) map[string]string {
+	packages := map[string]string{}
+	_, tables := generatedTables(req)
+	for _, t := range tables {
+		file := t.md.ParentFile()
+		fileOptions, _ := file.Options().(*descriptorpb.FileOptions)
+		packages[file.Path()] = fileOptions.GetGoPackage()
+	}
+	return packages
+}
+
 // tableFinder returns schema.IsTable for the messages of a request. protogen leaves out files that are imported with
 // "import option", which show whose option a number is, so a request with such imports is linked a second time.
 func tableFinder(req *pluginpb.CodeGeneratorRequest) func(protoreflect.MessageDescriptor) bool {

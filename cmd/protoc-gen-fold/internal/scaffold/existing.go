@@ -24,17 +24,26 @@ func addTo(ctx context.Context, r *repository, log io.Writer) (next string, err 
 	if err != nil {
 		return "", err
 	}
-	file := r.copyOf(options)
-	if file == "" {
-		if file, err = r.placeFor(options); err != nil {
-			return "", err
-		}
+	if !r.template.isLocal() {
+		return "", fmt.Errorf("%s has no input in this repository; add a directory to its inputs, "+
+			"or name another template with --template", shown(r.template.file))
+	}
+	file, err := r.placeForOptions()
+	if err != nil {
+		return "", err
 	}
 	p, plugins := project{ctx, goDir, log}, tools
 	if r.template.goPlugin() != nil {
 		plugins = tools[:1]
 	}
-	text, err := p.addFold(plugins)
+	if slices.ContainsFunc(r.siblings(), func(other *repository) bool { return other.template.goPlugin() != nil }) {
+		fmt.Fprintf(log, "use %s for the tables; --template names another\n", shown(r.template.file))
+	}
+	var text []byte
+	notes, err := p.keepBuilding(func() (err error) {
+		text, err = p.addFold(plugins)
+		return err
+	})
 	if err == nil {
 		err = writeCopy(file, text, log)
 	}
@@ -44,8 +53,7 @@ func addTo(ctx context.Context, r *repository, log io.Writer) (next string, err 
 	if err != nil {
 		return "", err
 	}
-	p.noteGoSetup()
-	return cmp.Or(r.instructions(goDir), "The buf files have all that fold needs.\n") + fmt.Sprintf(
+	return cmp.Or(r.instructions(goDir)+notes, "The buf files have all that fold needs.\n") + fmt.Sprintf(
 		"To declare a table, import %q, and give a message the option (fold.v1.table). See docs/guides/buf.md in fold's repository.\n", options), nil
 }
 
@@ -62,9 +70,7 @@ func (r *repository) writeTemplate(goDir string, log io.Writer) (*bufTemplate, e
 func (r *repository) instructions(goDir string) string {
 	var b strings.Builder
 	t := r.template
-	if lines := r.templateLines(goDir); lines != "" {
-		fmt.Fprintf(&b, "Add these lines to %s, under its own keys where it has them:\n\n%s\n", shown(t.file), lines)
-	}
+	b.WriteString(t.linesNote(r.templateLines(goDir)))
 	for _, c := range r.copies() {
 		if config, folder := r.lintNeeds(c); config != "" {
 			fmt.Fprintf(&b, "Add these lines to %s, in the lint section of the module that has the copy:\n\nlint:\n  ignore:\n    - %s\n\n", shown(config), folder)
@@ -73,23 +79,23 @@ func (r *repository) instructions(goDir string) string {
 	if lacks := t.entryLacks(); len(lacks) > 0 {
 		fmt.Fprintf(&b, "In %s, the entry of protoc-gen-fold needs %s.\n\n", shown(t.file), strings.Join(lacks, ", and "))
 	}
-	if p := t.goPlugin(); p != nil && p.IncludeImports {
-		b.WriteString("protoc-gen-go has include_imports, so it writes an options.pb.go too. Don't import that package: the program would panic at its start.\n\n")
-	}
-	if t.isV1() {
-		command := "buf generate"
-		if input := relative(t.dir(), r.workspace()); input != "." {
-			command += " " + input
-		}
-		if name := filepath.Base(t.file); name != "buf.gen.yaml" {
-			command += " --template " + name
-		}
-		for _, c := range r.copies() {
-			command += " --exclude-path " + relative(t.dir(), c.folder)
-		}
-		fmt.Fprintf(&b, "Version 1 of that template can't leave out a copied file, whose Go code is in its own module. So generate with:\n\n  %s\n\n", command)
-	}
+	files := r.protoFiles()
+	b.WriteString(t.goNotes())
+	b.WriteString(r.commandNotes())
+	b.WriteString(r.languageNotes(slices.ContainsFunc(files, protoFile.importsOptions)))
+	b.WriteString(r.siblingNotes(files))
+	b.WriteString(r.duplicateNotes(files))
+	b.WriteString(r.vendorNote(goDir))
+	b.WriteString(r.packageNotes(files))
 	return b.String()
+}
+
+// linesNote asks the user to add lines to the template, if there are any.
+func (t *bufTemplate) linesNote(lines string) string {
+	if lines == "" {
+		return ""
+	}
+	return fmt.Sprintf("Add these lines to %s, under its own keys where it has them:\n\n%s\n", shown(t.file), lines)
 }
 
 // entryLacks returns what is wrong with an entry of the plugin that the template has already.
@@ -101,16 +107,28 @@ func (t *bufTemplate) entryLacks() (lacks []string) {
 	if p.Strategy != "all" {
 		lacks = append(lacks, "strategy: all")
 	}
+	if t.goPlugin() == nil {
+		return lacks
+	}
 	out, opt := t.goOutput()
-	if t.goPlugin() != nil && t.path(p.Out) != t.out() {
+	if t.path(p.Out) != t.out() {
 		lacks = append(lacks, "out: "+out)
 	}
-	for _, o := range opt {
-		if t.goPlugin() != nil && !strings.Contains(strings.Join(p.Opt, ","), o) {
-			lacks = append(lacks, "the opt "+o)
-		}
+	for _, o := range missing(opt, append(p.options(), defaultPaths)) {
+		lacks = append(lacks, "the opt "+o)
 	}
-	return lacks
+	for _, o := range missing(p.sharedOptions(), append(opt, defaultPaths)) {
+		lacks = append(lacks, "to lose the opt "+o)
+	}
+	return append(lacks, missing(t.goPlugin().filterLines(), p.filterLines())...)
+}
+
+// defaultPaths is an option that changes nothing.
+const defaultPaths = "paths=import"
+
+// missing returns the texts of want that are not in have.
+func missing(want, have []string) []string {
+	return slices.DeleteFunc(slices.Clone(want), func(text string) bool { return slices.Contains(have, text) })
 }
 
 // importedCopy is a proto file of another Go module, of which the workspace has a copy.
@@ -163,7 +181,7 @@ func (t *bufTemplate) pluginLines(goDir string) string {
 	}
 	command := `"go", "tool"`
 	out, opt := t.goOutput()
-	if !bufconfig.Within(goDir, t.dir()) {
+	if goModuleAround(t.dir()) != goDir {
 		command = fmt.Sprintf(`"go", "-C", %q, "tool"`, relative(t.dir(), goDir))
 		if t.goPlugin() == nil {
 			out = relative(t.dir(), filepath.Join(goDir, out))
@@ -181,53 +199,23 @@ func (t *bufTemplate) pluginLines(goDir string) string {
 		return item(t.indent("plugins"), append(lines, more...)...)
 	}
 	text := "plugins:\n"
-	if t.goPlugin() == nil {
+	more := []string{"strategy: all # so that it can check all tables for overlapping keys"}
+	if p := t.goPlugin(); p != nil {
+		more = append(more, p.filterLines()...)
+	} else {
 		text += entry("go")
 	}
-	return text + entry("fold", "strategy: all # so that it can check all tables for overlapping keys")
-}
-
-// inputLines keeps the copies from being generated.
-func (r *repository) inputLines() string {
-	t, text := r.template, ""
-	exclude := func(input string, only, excluded []string, note string) {
-		var folders []string
-		for _, c := range r.copies() {
-			holds := func(name string) bool { return bufconfig.Within(t.path(name), c.folder) }
-			if holds(input) && (len(only) == 0 || slices.ContainsFunc(only, holds)) && !slices.ContainsFunc(excluded, holds) {
-				folders = append(folders, "  - "+yamlText(relative(t.dir(), c.folder)))
-			}
-		}
-		if len(folders) > 0 {
-			lines := []string{"directory: " + yamlText(input) + note, "exclude_paths: # the Go code of a copied file is in its own module"}
-			text += item(t.indent("inputs"), append(lines, folders...)...)
-		}
-	}
-	for _, in := range t.Inputs {
-		if in.Directory != "" {
-			exclude(in.Directory, in.Paths, in.ExcludePaths, " # this entry is there already")
-		}
-	}
-	if len(t.Inputs) == 0 && !t.isV1() {
-		input := r.workspace()
-		if bufconfig.Within(input, t.dir()) && bufconfig.Within(t.dir(), r.copyOf(options)) { // the template is for its own folder
-			input = t.dir()
-		}
-		exclude(relative(t.dir(), input), nil, nil, " # buf generate ignores this entry if you give it a folder")
-	}
-	if text == "" {
-		return ""
-	}
-	return "inputs:\n" + text
+	return text + entry("fold", more...)
 }
 
 // managedLines keeps managed mode from changing the Go packages of the copies.
 func (r *repository) managedLines() string {
 	t, text := r.template, ""
 	for _, c := range r.copies() {
-		disabled := regexp.MustCompile(`\bpath: *["']?` + path.Dir(c.name) + `\b|` + regexp.QuoteMeta(c.name) + `["']?:`)
+		importPath, _, _ := strings.Cut(c.goPackage, ";")
+		overridden := regexp.MustCompile(`(?m)^[^#\n]*: *["']?` + regexp.QuoteMeta(importPath))
 		switch {
-		case !t.Managed.Enabled || disabled.MatchString(t.text):
+		case !t.managesGoPackage(c.name) || overridden.MatchString(t.text):
 		case t.isV1():
 			text += fmt.Sprintf("      %s: %s\n", c.name, c.goPackage)
 		default:

@@ -21,6 +21,8 @@ type Names struct {
 	Module string
 	Bucket string
 	Table  string
+	// Template is the buf template that gets the plugin, from the directory. By default Init looks for it.
+	Template string
 }
 
 var (

@@ -1,7 +1,6 @@
 package scaffold
 
 import (
-	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
@@ -43,6 +42,19 @@ func findRepository(dir string) (*repository, error) {
 	return r, r.findModules()
 }
 
+// repositoryFor is findRepository for a user who may have named the template.
+func repositoryFor(dir, template string) (*repository, error) {
+	if template == "" {
+		return findRepository(dir)
+	}
+	t, err := readTemplate(resolve(dir, template))
+	if err != nil {
+		return nil, err
+	}
+	r := &repository{start: dir, template: t}
+	return r, r.findModules()
+}
+
 // repositoryAround is findRepository for a command that may also run in a folder below the buf files, as go generate does.
 func repositoryAround(dir string) (*repository, error) {
 	dir, err := filepath.Abs(dir)
@@ -57,7 +69,7 @@ func repositoryAround(dir string) (*repository, error) {
 	return nil, nil
 }
 
-// bufRoot returns the folder in which the user runs buf, or "". One with a template for Go goes before any other.
+// bufRoot returns the folder of the user's template, or "". One with a template for Go goes before any other.
 func bufRoot(dir string) (string, error) {
 	if goTemplate(dir) != nil {
 		return dir, nil
@@ -66,9 +78,14 @@ func bufRoot(dir string) (string, error) {
 	if !usesBuf && !isModule && !exists(filepath.Join(dir, ".git")) { // what is below may be unrelated projects
 		return "", nil
 	}
-	below, err := onlyBelow(dir, "a buf template for Go", func(dir string) bool { return goTemplate(dir) != nil })
-	if below != "" || err != nil {
-		return below, err
+	for _, rank := range []int{generatesGo, generatesGoForTests} {
+		below, err := onlyBelow(dir, "a buf template for Go", func(dir string) bool {
+			t := goTemplate(dir)
+			return t != nil && t.rank() >= rank
+		})
+		if below != "" || err != nil {
+			return below, err
+		}
 	}
 	for _, above := range upToGitRoot(dir) {
 		if t := goTemplate(above); t != nil && (usesBuf || bufconfig.Within(dir, t.out()) || bufconfig.Within(t.out(), dir)) {
@@ -90,9 +107,18 @@ func upToGitRoot(dir string) []string {
 	return all
 }
 
+// gitRoot returns the root of the git repository that has dir, or "".
+func gitRoot(dir string) string {
+	above := upToGitRoot(dir)
+	if root := above[len(above)-1]; exists(filepath.Join(root, ".git")) {
+		return root
+	}
+	return ""
+}
+
 // goTemplate returns the template in dir that generates Go code, or nil.
 func goTemplate(dir string) *bufTemplate {
-	if t, err := findTemplate(dir); err == nil && t.goPlugin() != nil {
+	if t, err := findTemplate(dir); err == nil && t.rank() > isDefault {
 		return t
 	}
 	return nil
@@ -108,9 +134,15 @@ func hasConfig(dir string) bool {
 // elsewhere in the repository, as for buf generate proto.
 func (r *repository) findModules() (err error) {
 	t := r.template
-	input, named := t.dir(), len(t.Inputs) > 0 && t.Inputs[0].Directory != ""
-	if named {
-		input = t.path(t.Inputs[0].Directory)
+	inputs := t.namedInputs()
+	input, named := t.dir(), len(inputs) > 0
+	switch {
+	case named && inputs[0].Directory != "":
+		input = t.path(inputs[0].Directory)
+	case named && bufconfig.Find(t.path(inputs[0].ProtoFile)) != "":
+		input = filepath.Dir(t.path(inputs[0].ProtoFile))
+	case !named && hasConfig(filepath.Dir(t.file)):
+		input = filepath.Dir(t.file)
 	}
 	r.config, r.modules = bufconfig.Find(input), []bufconfig.Module{{Path: input}}
 	above := upToGitRoot(input)
@@ -133,19 +165,22 @@ func (r *repository) findModules() (err error) {
 }
 
 // workspace returns the folder that buf takes as its input.
-func (r *repository) workspace() string { return filepath.Dir(cmp.Or(r.config, r.template.file)) }
+func (r *repository) workspace() string {
+	if r.config == "" {
+		return r.modules[0].Path
+	}
+	return filepath.Dir(r.config)
+}
 
 // goModule returns the folder of the Go module that gets the generated code.
 func (r *repository) goModule() (string, error) {
-	isModule := func(dir string) bool { return exists(filepath.Join(dir, "go.mod")) }
-	if isModule(r.start) && bufconfig.Within(r.template.out(), r.start) { // the Go packages decide where below out the code goes
+	if isGoModule(r.start) && bufconfig.Within(r.template.out(), r.start) { // the Go packages decide where below out the code goes
 		return r.start, nil
 	}
-	around := bufconfig.Ancestors(r.template.out())
-	if i := slices.IndexFunc(around, isModule); i >= 0 {
-		return around[i], nil
+	if dir := goModuleAround(r.template.out()); dir != "" {
+		return dir, nil
 	}
-	dir, err := onlyBelow(r.template.dir(), "a go.mod", isModule)
+	dir, err := onlyBelow(r.template.dir(), "a go.mod", isGoModule)
 	if dir == "" && err == nil {
 		err = fmt.Errorf("no Go module has the generated code in %s; run go mod init first", r.template.out())
 	}
@@ -165,17 +200,20 @@ func (r *repository) copyOf(name string) string {
 // placeFor returns where a copy of an imported file belongs. That is a module which exists, so that buf.yaml needs no change, and
 // buf push takes the copy along.
 func (r *repository) placeFor(name string) (string, error) {
-	var places []string
+	var read, others []string
 	for _, m := range r.modules {
 		file := filepath.Join(m.Path, filepath.FromSlash(name))
 		switch {
 		case !m.Has(file):
 		case exists(filepath.Join(m.Path, filepath.FromSlash(options))):
 			return file, nil
-		default:
-			places = append(places, file)
+		case r.reads(m):
+			read = append(read, file)
+		default: // another template would generate it there
+			others = append(others, file)
 		}
 	}
+	places := append(read, others...)
 	if len(places) == 0 {
 		folder := filepath.Dir(filepath.Join(r.modules[0].Path, filepath.FromSlash(name)))
 		return "", fmt.Errorf("no module of %s may have the file %s; add %s to the includes of the first one", r.config, name, relative(r.workspace(), folder))
@@ -228,6 +266,14 @@ func walk(dir string, visit func(path string, d fs.DirEntry) (enter bool)) {
 func exists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
+}
+
+// resolve returns the absolute path of what a file in dir names.
+func resolve(dir, name string) string {
+	if filepath.IsAbs(name) {
+		return filepath.Clean(name)
+	}
+	return filepath.Join(dir, name)
 }
 
 // relative returns a path as a file in dir would name it.

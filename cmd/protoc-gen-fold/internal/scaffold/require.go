@@ -26,8 +26,8 @@ func (p project) addFold(plugins []string) ([]byte, error) {
 	if err := p.run(edit...); err != nil {
 		return nil, err
 	}
-	// This adds what the plugins need to go.mod. go mod tidy would fail if an earlier run has written main.go.
-	if _, err := p.output(append([]string{"go", "list", "-deps"}, plugins...)...); err != nil {
+	// This fetches what fold and the plugins need. go mod tidy would fail if an earlier run has written main.go.
+	if _, err := p.output(append([]string{"go", "list", "-deps", module}, plugins...)...); err != nil {
 		return nil, err
 	}
 	return p.optionsText()

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -38,8 +37,8 @@ type project struct {
 // Init starts a project in dir, which it creates if needed. Unless dir is in a Go module, it makes one. If dir has buf files of
 // the user's, Init only adds what the plugin needs. It returns what the user does next.
 //
-// It changes no existing file but go.mod, go.sum and a copy of options.proto, and may be run again after a failure. It prints its
-// commands to log.
+// Of the existing files, it changes only a copy of options.proto and what the go command keeps: go.mod, go.sum, go.work
+// and vendor. It may be run again after a failure. It prints its commands to log.
 func Init(ctx context.Context, dir string, names Names, log io.Writer) (next string, err error) {
 	if err := names.check(); err != nil {
 		return "", err
@@ -60,8 +59,8 @@ func Init(ctx context.Context, dir string, names Names, log io.Writer) (next str
 		return "", err
 	}
 	taken := p.checkFree(names, files)
-	if isRepeated := taken == nil && p.has("buf.yaml"); !isRepeated {
-		switch r, err := findRepository(dir); {
+	if isRepeated := taken == nil && p.has("buf.yaml"); !isRepeated || names.Template != "" {
+		switch r, err := repositoryFor(dir, names.Template); {
 		case err != nil:
 			return "", err
 		case r != nil && names.Table != "":
@@ -77,7 +76,8 @@ func Init(ctx context.Context, dir string, names Names, log io.Writer) (next str
 			return "", err
 		}
 	}
-	return names.next(), p.start(names, files)
+	notes, err := p.keepBuilding(func() error { return p.start(names, files) })
+	return notes + names.next(), err
 }
 
 // start writes the files of a new project, and generates its code.
@@ -107,11 +107,7 @@ func (p project) importPath(name string) (importPath string, exists bool, err er
 		}
 		return name, false, nil
 	}
-	var mod struct{ Module struct{ Path string } }
-	text, err := p.output("go", "mod", "edit", "-json")
-	if err == nil {
-		err = json.Unmarshal([]byte(text), &mod)
-	}
+	mod, err := p.readGoFile("mod", goMod)
 	if err != nil {
 		return "", false, err
 	}
@@ -172,11 +168,16 @@ func Generate(ctx context.Context, args []string, stdout, stderr io.Writer) erro
 			return fmt.Errorf("renew the copy of %s: %w", options, err)
 		}
 	}
+	dir := ""
+	if r != nil && len(args) == 0 { // arguments are relative to the current directory
+		dir = r.template.dir()
+		if r.template.foldPlugin() != nil {
+			args = r.template.flags()
+		}
+	}
 	line := append(bufGenerate(stderr), args...)
 	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
-	if r != nil && len(args) == 0 { // arguments are relative to the current directory
-		cmd.Dir = r.template.dir()
-	}
+	cmd.Dir = dir
 	cmd.Stdout, cmd.Stderr = stdout, stderr
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w", strings.Join(line, " "), err)
@@ -203,18 +204,7 @@ func (p project) generate(schema string) error {
 	if p.pluginLacks("\n  generate ") {
 		fmt.Fprintln(p.log, "This module's fold is too old for go generate, so upgrade it, or run: buf generate")
 	}
-	p.noteGoSetup()
 	return nil
-}
-
-// noteGoSetup names the steps that a changed go.mod needs in some modules.
-func (p project) noteGoSetup() {
-	if p.hasAbove("vendor/modules.txt") {
-		fmt.Fprintln(p.log, "This module is vendored, so run: go mod vendor")
-	}
-	if p.hasAbove("go.work") {
-		fmt.Fprintln(p.log, "If this module is new to the workspace, run: go work use .")
-	}
 }
 
 // pluginLacks reports whether the help of the module's plugin lacks a text. An existing module keeps its version of fold, which
@@ -234,11 +224,8 @@ func asReleased(text []byte) []byte {
 	return bytes.Replace(withoutRemoveStale(text), []byte(`{bucket: "edge"}`), []byte(natural), 1)
 }
 
-// hasAbove reports whether the directory or one above it has a file.
-func (p project) hasAbove(name string) bool {
-	parent := filepath.Dir(p.dir)
-	return p.has(name) || parent != p.dir && project{dir: parent}.hasAbove(name)
-}
+// in returns the project in another directory.
+func (p project) in(dir string) project { return project{p.ctx, dir, p.log} }
 
 func (p project) path(name string) string { return filepath.Join(p.dir, filepath.FromSlash(name)) }
 
@@ -255,11 +242,14 @@ func (p project) run(args ...string) error {
 }
 
 // output runs a command in the directory. Its error has what the command printed.
-func (p project) output(args ...string) (string, error) {
+func (p project) output(args ...string) (string, error) { return p.outputWith(aloneEnv(), args...) }
+
+// outputWith is output with other additions to the user's environment.
+func (p project) outputWith(env []string, args ...string) (string, error) {
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(p.ctx, args[0], args[1:]...)
 	cmd.Dir, cmd.Stderr = p.dir, &stderr
-	cmd.Env = append(cmd.Environ(), "GOWORK=off", "GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=mod") // work on go.mod alone
+	cmd.Env = append(cmd.Environ(), env...)
 	out, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("%s: %w\n%s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))

@@ -3,7 +3,6 @@ package scaffold
 import (
 	"cmp"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,25 +14,78 @@ import (
 	"github.com/typedfold/fold/internal/sys/textin"
 )
 
+const defaultTemplate = "buf.gen.yaml"
+
 // bufTemplate is what fold needs to know of a buf.gen.yaml, in version 1 or 2.
 type bufTemplate struct {
 	file string // it may not exist
 	text string
+	// runsIn is where buf runs, if that is known. commands are those of the repository's scripts.
+	runsIn   string
+	commands []bufInput
 
 	Version string
-	Managed struct{ Enabled bool }
-	Plugins []bufPlugin
-	Inputs  []struct {
-		Directory    string
-		Paths        []string
-		ExcludePaths []string `yaml:"exclude_paths"`
+	Managed struct {
+		Enabled bool
+		Disable []managedRule
 	}
+	Plugins []bufPlugin
+	Inputs  []bufInput
+}
+
+type managedRule struct {
+	Module, Path, Field string
+	FileOption          string `yaml:"file_option"`
+	FieldOption         string `yaml:"field_option"`
 }
 
 type bufPlugin struct {
 	Local, Remote, Plugin, Name, Path, Opt words
 	Out, Strategy                          string
-	IncludeImports                         bool `yaml:"include_imports"`
+
+	ProtocBuiltin  words `yaml:"protoc_builtin"`
+	IncludeImports bool  `yaml:"include_imports"`
+	Types          []string
+	ExcludeTypes   []string `yaml:"exclude_types"`
+}
+
+// options returns the parts of the plugin's opt.
+func (p *bufPlugin) options() (all []string) {
+	for o := range strings.SplitSeq(strings.Join(p.Opt, ","), ",") {
+		all = append(all, strings.TrimSpace(o))
+	}
+	return all
+}
+
+// sharedOption matches the options of protoc-gen-go that decide where its code is, and which methods it has.
+var sharedOption = regexp.MustCompile(`^(paths=|module=|M|default_api_level=|apilevelM)`)
+
+func (p *bufPlugin) sharedOptions() []string {
+	return slices.DeleteFunc(p.options(), func(o string) bool {
+		return !sharedOption.MatchString(o) || strings.HasPrefix(o, "M"+options+"=") // goNotes checks that one
+	})
+}
+
+// filterLines returns the lines of the plugin's entry that choose among the user's messages.
+func (p *bufPlugin) filterLines() (lines []string) {
+	add := func(key string, types []string) {
+		if len(types) > 0 {
+			lines = append(lines, key+": ["+strings.Join(slices.Sorted(slices.Values(types)), ", ")+"]")
+		}
+	}
+	add("types", p.Types)
+	add("exclude_types", slices.DeleteFunc(slices.Clone(p.ExcludeTypes), isFoldType))
+	return lines
+}
+
+// optionValue returns the last value of an option, or "".
+func optionValue(options []string, name string) string {
+	for _, o := range slices.Backward(options) {
+		if value, ok := strings.CutPrefix(o, name+"="); ok {
+			return value
+		}
+	}
+	return ""
 }
 
 // words is a value that is a string or a list of strings.
@@ -49,8 +101,8 @@ func (w *words) UnmarshalYAML(n *yaml.Node) error {
 
 // These match a word of the name or the command of a plugin.
 var (
-	goPluginName   = regexp.MustCompile(`(^|[/\\])protoc-gen-go($|[@.])|/protocolbuffers/(plugins/)?go($|:)`)
-	foldPluginName = regexp.MustCompile(`(^|[/\\])protoc-gen-fold($|[@.])`)
+	goPluginName   = regexp.MustCompile(`\bprotoc-gen-go($|[@. ]|-v?\d)|/protocolbuffers/(plugins/)?go($|:)`)
+	foldPluginName = regexp.MustCompile(`\bprotoc-gen-fold($|[@. ]|-v?\d)`)
 )
 
 // is reports whether the plugin is the one with that pattern. Version 1 can name a local plugin by its short name.
@@ -68,26 +120,33 @@ func (t *bufTemplate) plugin(pattern *regexp.Regexp, short string) *bufPlugin {
 	return nil
 }
 
-func (t *bufTemplate) goPlugin() *bufPlugin   { return t.plugin(goPluginName, "go") }
+// goPlugin returns the entry of protoc-gen-go. Of several, it prefers the one that the tables are generated beside.
+func (t *bufTemplate) goPlugin() *bufPlugin {
+	if own := t.foldPlugin(); own != nil {
+		for i, p := range t.Plugins {
+			if p.is(goPluginName, "go") && t.path(p.Out) == t.path(own.Out) {
+				return &t.Plugins[i]
+			}
+		}
+	}
+	return t.plugin(goPluginName, "go")
+}
+
 func (t *bufTemplate) foldPlugin() *bufPlugin { return t.plugin(foldPluginName, "fold") }
 
-func (t *bufTemplate) dir() string { return filepath.Dir(t.file) }
-func (t *bufTemplate) isV1() bool  { return strings.HasPrefix(t.Version, "v1") }
+// dir returns the folder in which buf runs.
+func (t *bufTemplate) dir() string { return cmp.Or(t.runsIn, filepath.Dir(t.file)) }
 
-// goOutput returns the out of protoc-gen-go, and those of its options that decide where files go. Without that plugin, it
+func (t *bufTemplate) isV1() bool { return strings.HasPrefix(t.Version, "v1") }
+
+// goOutput returns the out of protoc-gen-go, and those of its options that the tables need. Without that plugin, it
 // returns what a new project has.
 func (t *bufTemplate) goOutput() (out string, opt []string) {
 	p := t.goPlugin()
 	if p == nil {
 		return "gen", []string{"paths=source_relative"}
 	}
-	for o := range strings.SplitSeq(strings.Join(p.Opt, ","), ",") {
-		o = strings.TrimSpace(o)
-		if strings.HasPrefix(o, "paths=") || strings.HasPrefix(o, "module=") || strings.HasPrefix(o, "M") {
-			opt = append(opt, o)
-		}
-	}
-	return cmp.Or(p.Out, "."), opt
+	return cmp.Or(p.Out, "."), p.sharedOptions()
 }
 
 // out returns the folder of the generated Go code.
@@ -96,12 +155,18 @@ func (t *bufTemplate) out() string {
 	return t.path(out)
 }
 
-// path resolves a path of the template. Those are relative to where buf runs, which is taken to be beside the template.
-func (t *bufTemplate) path(name string) string {
-	if filepath.IsAbs(name) {
-		return name
+// path resolves a path of the template.
+func (t *bufTemplate) path(name string) string { return resolve(t.dir(), name) }
+
+// managesGoPackage reports whether managed mode may change the Go package of a proto file.
+func (t *bufTemplate) managesGoPackage(name string) bool {
+	disables := func(rule managedRule) bool {
+		isForGo := rule.FileOption == "" || strings.EqualFold(rule.FileOption, "go_package")
+		isForFile := rule.Module == "" && (rule.Path == "" || inPath(rule.Path, name))
+		return isForGo && isForFile && rule.Field == "" && rule.FieldOption == ""
 	}
-	return filepath.Join(t.dir(), name)
+	setsIt := strings.Contains(strings.ToLower(t.text), "go_package")
+	return t.Managed.Enabled && setsIt && !slices.ContainsFunc(t.Managed.Disable, disables)
 }
 
 // indent returns the spaces before the items of a list at the top level, so that new items can be pasted.
@@ -112,30 +177,102 @@ func (t *bufTemplate) indent(list string) string {
 	return "  "
 }
 
-// templatesIn returns the names of the templates in a folder, with buf.gen.yaml first.
-func templatesIn(dir string) []string {
-	names, _ := fs.Glob(os.DirFS(dir), "buf.*gen*.yaml") // the pattern is valid
+var (
+	templateName = regexp.MustCompile(`^buf\..*gen.*\.yaml$`)
+	// possibleTemplate matches the name of a file whose text may show it to be a template.
+	possibleTemplate = regexp.MustCompile(`\.ya?ml$|(buf|gen).*\.json$`)
+)
+
+// templatesIn returns the names of the templates in a folder, with buf.gen.yaml first and then the shortest.
+func templatesIn(dir string) (names []string) {
+	entries, _ := os.ReadDir(dir) // a folder that can't be read has none
+	for _, entry := range entries {
+		if name := entry.Name(); name != defaultTemplate && isTemplate(filepath.Join(dir, name)) {
+			names = append(names, name)
+		}
+	}
 	slices.SortStableFunc(names, func(a, b string) int { return cmp.Compare(len(a), len(b)) })
+	if exists(filepath.Join(dir, defaultTemplate)) {
+		names = slices.Insert(names, 0, defaultTemplate)
+	}
 	return names
 }
 
-// findTemplate returns the template in dir that generates Go code, or else its buf.gen.yaml.
+func isTemplate(file string) bool {
+	name := filepath.Base(file)
+	if templateName.MatchString(name) {
+		return true
+	}
+	if !possibleTemplate.MatchString(name) || !contains(file, "plugins") {
+		return false
+	}
+	t, err := parseTemplate(file)
+	return err == nil && strings.HasPrefix(t.Version, "v") && len(t.Plugins) > 0 && t.Plugins[0].Out != ""
+}
+
+func parseTemplate(file string) (*bufTemplate, error) {
+	text, err := textin.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	t := &bufTemplate{file: file, text: string(text)}
+	if err := yaml.Unmarshal(text, t); err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return t, nil
+}
+
+func readTemplate(file string) (*bufTemplate, error) {
+	t, err := parseTemplate(file)
+	if err == nil {
+		t.locate()
+	}
+	return t, err
+}
+
+// These say how well a template suits the tables.
+const (
+	unsuited = iota
+	isDefault
+	generatesGoForTests
+	generatesGo
+	generatesTables
+)
+
+var testFolder = regexp.MustCompile(`(^|/)(tests?|testdata|examples?|third_party)(/|$)`)
+
+func (t *bufTemplate) rank() int {
+	p := t.goPlugin()
+	switch {
+	case p != nil && t.foldPlugin() != nil:
+		return generatesTables
+	case p != nil && t.isLocal() && testFolder.MatchString(p.Out):
+		return generatesGoForTests
+	case p != nil && t.isLocal():
+		return generatesGo
+	case filepath.Base(t.file) == defaultTemplate:
+		return isDefault
+	}
+	return unsuited
+}
+
+// findTemplate returns the template in dir that generates the repository's Go code, or else its buf.gen.yaml.
 func findTemplate(dir string) (*bufTemplate, error) {
-	found := &bufTemplate{file: filepath.Join(dir, "buf.gen.yaml")}
+	best, rank := &bufTemplate{file: filepath.Join(dir, defaultTemplate)}, unsuited
+	var unreadable error
 	for _, name := range templatesIn(dir) {
-		t := &bufTemplate{file: filepath.Join(dir, name)}
-		text, err := textin.ReadFile(t.file)
-		if err == nil {
-			t.text, err = string(text), yaml.Unmarshal(text, t)
+		t, err := readTemplate(filepath.Join(dir, name))
+		if err != nil {
+			unreadable = err
+		} else if t.rank() > rank {
+			best, rank = t, t.rank()
 		}
-		switch {
-		case err != nil:
-			return nil, fmt.Errorf("%s: %w", t.file, err)
-		case t.goPlugin() != nil:
-			return t, nil
-		case t.file == found.file:
-			found = t
+		if err != nil && name == defaultTemplate {
+			break
 		}
 	}
-	return found, nil
+	if unreadable != nil && rank <= isDefault {
+		return nil, unreadable
+	}
+	return best, nil
 }

@@ -1,0 +1,221 @@
+package scaffold
+
+import (
+	"errors"
+	"fmt"
+	"go/version"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// upgrade keeps a repository building while fold's requirements raise its own.
+type upgrade struct {
+	modules []userModule      // the first one gets fold, and the others depend on it
+	work    string            // the go.work that uses the first module, or ""
+	used    map[string]string // the versions that this workspace built with
+	vendors []vendorFolder
+	saved   map[string][]byte // the files that may change; nil for an absent one
+	notes   string
+}
+
+type userModule struct {
+	project
+	before goFile
+}
+
+// keepBuilding calls change, which adds fold to the directory's module, and then mends what that has broken.
+// It returns what is left to the user. After an error, the files of Go's modules are as they were.
+func (p project) keepBuilding(change func() error) (notes string, err error) {
+	u, err := p.in(goModuleAround(p.dir)).beginUpgrade()
+	if err != nil {
+		return "", err
+	}
+	if err = change(); err == nil {
+		err = u.finish()
+	}
+	if err != nil {
+		return "", errors.Join(err, u.undo())
+	}
+	return u.notes, nil
+}
+
+func (p project) beginUpgrade() (*upgrade, error) {
+	own, err := p.goMod()
+	if err != nil {
+		return nil, err
+	}
+	u := &upgrade{saved: map[string][]byte{}}
+	for _, m := range append([]project{p}, p.dependents(own.Module.Path)...) {
+		before, err := m.goMod()
+		if err := errors.Join(err, u.save(m.path("go.mod")), u.save(m.path("go.sum"))); err != nil {
+			return nil, err
+		}
+		u.modules = append(u.modules, userModule{m, before})
+		u.vendors = append(u.vendors, m.vendorFolders("mod")...)
+	}
+	return u, u.findWorkspace(p)
+}
+
+func (u *upgrade) findWorkspace(p project) error {
+	file, err := p.outputWith(nil, "go", "env", "GOWORK")
+	if err != nil || file == "" || file == "off" {
+		return err
+	}
+	work, err := p.readGoFile("work", file)
+	if err != nil {
+		return err
+	}
+	for _, use := range work.Use {
+		if resolve(filepath.Dir(file), use.DiskPath) == p.dir {
+			u.work, u.used = file, p.usedVersions()
+			u.vendors = append(u.vendors, p.in(filepath.Dir(file)).vendorFolders("work")...)
+			return u.save(file)
+		}
+	}
+	u.notes += fmt.Sprintf("%s lacks this module, so run: go work use %s\n\n", shown(file), shown(p.dir))
+	return nil
+}
+
+func (u *upgrade) save(file string) (err error) {
+	if u.saved[file], err = os.ReadFile(file); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+func (u *upgrade) undo() (err error) {
+	for file, text := range u.saved {
+		if text != nil {
+			err = errors.Join(err, os.WriteFile(file, text, 0o644))
+		} else if exists(file) {
+			err = errors.Join(err, os.Remove(file))
+		}
+	}
+	return err
+}
+
+func (u *upgrade) finish() error {
+	first := u.modules[0]
+	mod, err := first.goMod()
+	if err != nil {
+		return err
+	}
+	for i, m := range u.modules {
+		raised, err := m.follow(mod.folderOf(module, first.dir))
+		if err != nil {
+			return err
+		}
+		if raised && (i > 0 || u.work == "") {
+			u.notes += m.compile([]string{"GOWORK=off"})
+		}
+	}
+	if u.work != "" {
+		if err := u.finishWorkspace(first.project); err != nil {
+			return err
+		}
+	}
+	for _, v := range u.vendors {
+		u.notes += v.renew()
+	}
+	return nil
+}
+
+// follow completes the module's files, and lists what was raised. checkout is the folder that replaces fold, or "".
+func (m userModule) follow(checkout string) (raised bool, err error) {
+	now, err := m.goMod()
+	if err == nil && checkout != "" && now.folderOf(module, m.dir) == "" { // no module inherits a replacement
+		err = m.run("go", "mod", "edit", "-replace", module+"="+checkout, m.path("go.mod"))
+	}
+	if err == nil {
+		err = m.completeSums()
+	}
+	if err == nil {
+		now, err = m.goMod()
+	}
+	if err != nil {
+		return false, err
+	}
+	m.listRaised(m.path("go.mod"), map[string]string{"go": m.before.Go}, map[string]string{"go": now.Go})
+	modules := m.listRaised(m.path("go.mod"), m.before.versions(), now.versions())
+	if len(modules) == 0 {
+		return false, nil
+	}
+	// A module that no file imports may be there for go run.
+	_, err = m.output(append([]string{"go", "mod", "download"}, modules...)...)
+	return true, err
+}
+
+// finishWorkspace raises the Go version of go.work, and checks all its modules, since they share their requirements.
+func (u *upgrade) finishWorkspace(p project) error {
+	mod, err := p.goMod()
+	if err != nil {
+		return err
+	}
+	work, err := p.readGoFile("work", u.work)
+	if err == nil && version.Compare("go"+work.Go, "go"+mod.Go) < 0 {
+		err = p.run("go", "work", "edit", "-go", mod.Go, u.work)
+	}
+	if err == nil && len(p.listRaised(u.work, u.used, p.usedVersions())) > 0 {
+		u.notes += p.compile(nil)
+	}
+	return err
+}
+
+// listRaised prints and returns the modules whose versions have changed.
+func (p project) listRaised(file string, before, after map[string]string) (raised []string) {
+	for _, name := range slices.Sorted(maps.Keys(before)) {
+		if after[name] != "" && after[name] != before[name] {
+			fmt.Fprintf(p.log, "raised %s %s => %s for %s\n", name, before[name], after[name], shown(file))
+			raised = append(raised, name)
+		}
+	}
+	return raised
+}
+
+// listAll runs go list on the user's packages, tests and tools, and on what they import.
+func (p project) listAll(env []string, flags ...string) (string, error) {
+	list := []string{"go", "list", "-mod=readonly", "-buildvcs=false", "-e", "-deps"}
+	own, err := p.outputWith(env, slices.Concat(list, flags, []string{"-test", "work"})...)
+	if err != nil {
+		return "", err
+	}
+	tools, err := p.outputWith(env, slices.Concat(list, flags, []string{"tool"})...)
+	return strings.TrimSpace(own + "\n" + tools), err
+}
+
+// usedVersions returns the versions of the modules that the workspace builds with. One that does not load has none.
+func (p project) usedVersions() map[string]string {
+	text, _ := p.listAll(nil, "-f", "{{with .Module}}{{.Path}} {{.Version}}{{end}}")
+	versions := map[string]string{}
+	for line := range strings.Lines(text) {
+		if name, selected, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
+			versions[name] = selected
+		}
+	}
+	return versions
+}
+
+// compile returns a note if a package does not compile.
+func (p project) compile(env []string) string {
+	fmt.Fprintf(p.log, "compile %s with the raised modules, which may take minutes\n", shown(p.dir))
+	text, err := p.listAll(env, "-export", "-f", "{{with .Error}}{{.}}{{end}}")
+	if err != nil {
+		text = err.Error()
+	}
+	if text == "" {
+		return ""
+	}
+	const maxLines = 20
+	lines := strings.Split(text, "\n")
+	if len(lines) > maxLines {
+		lines = append(lines[:maxLines], fmt.Sprintf("and %d more lines", len(lines)-maxLines))
+	}
+	return fmt.Sprintf("The Go code in %s does not compile:\n\n  %s\n\n"+
+		"If it did before, a raised module has changed. Adapt or upgrade the code that uses it.\n"+
+		"Or try its old version: go mod edit -replace MODULE=MODULE@VERSION\n\n",
+		shown(p.dir), strings.Join(lines, "\n  "))
+}

@@ -1,0 +1,138 @@
+//go:build unix
+
+package scaffold
+
+import (
+	"archive/zip"
+	"bytes"
+	"io"
+	"maps"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
+)
+
+// These tests add a tiny stand-in for fold to a repository. It raises the module lib, whose new version lacks a name,
+// and imports another module on Windows.
+
+const (
+	requiresLib = "\ngo 1.24\nrequire lib.test/lib v0.1.0\n"
+	usesKept    = "package own\nimport \"lib.test/lib\"\nvar _ = lib.Kept\n"
+	usesGone    = "package own\nimport \"lib.test/lib\"\nvar _ = lib.Gone\n"
+	emptyMain   = "package main\nfunc main() {}\n"
+)
+
+// serveModules makes the go command get its modules from a folder.
+func serveModules(t *testing.T) {
+	proxy := tree{}
+	for release, sources := range map[string]tree{
+		"lib.test/lib@v0.1.0": {"lib.go": "package lib\nconst Kept, Gone = 1, 2\n", "tool/main.go": emptyMain},
+		"lib.test/lib@v0.2.0": {
+			"go.mod": "require lib.test/windows v0.1.0\n", "lib.go": "package lib\nconst Kept = 1\n",
+			"lib_windows.go": "package lib\nimport _ \"lib.test/windows\"\n", "tool/main.go": emptyMain,
+		},
+		"lib.test/windows@v0.1.0": {"windows.go": "package windows\n"},
+	} {
+		path, version, _ := strings.Cut(release, "@")
+		sources["go.mod"] = "module " + path + "\ngo 1.24\n" + sources["go.mod"]
+		var archive bytes.Buffer
+		z := zip.NewWriter(&archive)
+		for name, text := range sources {
+			testkit.Value(io.WriteString(testkit.Value(z.Create(release+"/"+name)), text))
+		}
+		testkit.Must(t, z.Close())
+		base := path + "/@v/" + version
+		proxy[base+".info"] = `{"Version": "` + version + `"}`
+		proxy[base+".mod"], proxy[base+".zip"] = sources["go.mod"], archive.String()
+	}
+	for name, value := range map[string]string{
+		"GOPROXY": "file://" + folderWith(t, proxy), "GONOPROXY": "none", "GOSUMDB": "off", "GOWORK": "",
+		"GOMODCACHE": t.TempDir(), "GOFLAGS": "-modcacherw -buildvcs=false",
+	} {
+		t.Setenv(name, value)
+	}
+}
+
+// upgradeCase has the shell commands that run before and after fold is added. want is in the notes, if there are any.
+type upgradeCase struct {
+	files               tree
+	before, after, want string
+}
+
+var upgradeCases = map[string]upgradeCase{
+	"a package": {after: "go build . && GOOS=windows go list -deps ."},
+	"a tool": {
+		files:  tree{"own.go": "package own"},
+		before: "go mod edit -tool lib.test/lib/tool", after: "go list -deps tool",
+	},
+	"a module for go run": {files: tree{"own.go": "package own"}, after: "go list -deps lib.test/lib/tool"},
+	"a build tag": {
+		files: tree{"own.go": "package own", "tag.go": "//go:build e2e\n\n" + usesKept},
+		after: "GOOS=windows go list -tags e2e -deps .",
+	},
+	"a name is gone":        {files: tree{"gone.go": usesGone}, want: "undefined: lib.Gone"},
+	"a test's name is gone": {files: tree{"gone_test.go": usesGone}, want: "undefined: lib.Gone"},
+	"vendored":              {before: "go mod vendor", after: "go build ."},
+	"vendored and patched": {
+		before: "go mod vendor && echo // mine >>vendor/lib.test/lib/lib.go",
+		after:  "grep mine vendor/lib.test/lib/lib.go", want: "you run: go mod vendor",
+	},
+	"a workspace":          {files: tree{"go.work": "go 1.24\nuse .\n"}, after: "go build ."},
+	"a vendored workspace": {files: tree{"go.work": "go 1.24\nuse .\n"}, before: "go work vendor", after: "go build ."},
+	"outside a workspace":  {files: tree{"go.work": "go 1.24\n"}, want: "go work use ."},
+	"another module of the workspace": {want: "undefined: lib.Gone", files: tree{
+		"go.work": "go 1.24\nuse .\nuse ./b\n", "b/go.mod": "module own.test/b" + requiresLib, "b/b.go": usesGone,
+	}},
+	"a module that depends on this one": {before: "go -C b mod tidy", after: "go -C b build .", files: tree{
+		"b/go.mod": "module own.test/b\ngo 1.24\nrequire own.test/a v0.0.0\nreplace own.test/a => ../\n",
+		"b/b.go":   "package b\nimport _ \"own.test/a\"\n",
+	}},
+}
+
+func TestTheRepositoryStillBuilds(t *testing.T) {
+	testkit.Long(t)
+	serveModules(t)
+	checkout := folderWith(t, tree{
+		"go.mod": "module " + module + "\ngo 1.26.0\nrequire lib.test/lib v0.2.0\n", "fold.go": "package fold\n",
+	})
+	for name, c := range upgradeCases {
+		t.Run(name, func(t *testing.T) {
+			files := tree{".git/HEAD": "", "go.mod": "module own.test/a" + requiresLib, "own.go": usesKept}
+			maps.Copy(files, c.files)
+			var log strings.Builder
+			p := project{testkit.Context(t), folderWith(t, files), &log}
+			t.Chdir(p.dir)
+			_, err := p.outputWith(nil, "sh", "-ec", "GOWORK=off go mod download lib.test/lib\n"+c.before)
+			testkit.Must(t, err)
+
+			notes, err := p.keepBuilding(func() error {
+				return p.run("go", "mod", "edit", "-require", module+"@v0.0.0", "-replace", module+"="+checkout)
+			})
+			if err != nil || !strings.Contains(notes, c.want) || c.want == "" && notes != "" {
+				t.Errorf("got the notes %q, want %q: %v", notes, c.want, err)
+			}
+			const raised = "raised go 1.24 => 1.26.0 for go.mod\nraised lib.test/lib v0.1.0 => v0.2.0 for go.mod\n"
+			if !strings.Contains(log.String(), raised) {
+				t.Errorf("the log lacks what was raised:\n%s", &log)
+			}
+			_, err = p.outputWith(nil, "sh", "-ec", c.after)
+			testkit.Must(t, err)
+		})
+	}
+}
+
+func TestAFailureLeavesTheModuleAsItWas(t *testing.T) {
+	testkit.Long(t)
+	serveModules(t)
+	const goMod = "module own.test/a" + requiresLib
+	p := project{testkit.Context(t), folderWith(t, tree{"go.mod": goMod, "own.go": usesKept}), io.Discard}
+	_, err := p.keepBuilding(func() error { // the proxy lacks what the real fold requires
+		_, err := p.addFold(tools)
+		return err
+	})
+	if have := string(testkit.Value(os.ReadFile(p.path("go.mod")))); err == nil || have != goMod || p.has("go.sum") {
+		t.Errorf("after the error %v, go.mod is:\n%s", err, have)
+	}
+}

@@ -1,0 +1,58 @@
+//go:build unix
+
+package tutorial
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
+)
+
+var plainLayout = layout{protos: "api", files: map[string]string{
+	"buf.yaml":     "version: v2\nmodules:\n  - path: api\n",
+	"buf.gen.yaml": "version: v2\n" + goPluginV2,
+}}
+
+// TestAWrapperCompiles generates the guide's table for a message of another module, and compiles it without go mod tidy.
+// It then gives the file a wrong go_package, and takes the way out that the plugin names.
+func TestAWrapperCompiles(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	const file = "api/catalog/v1/wrapper.proto"
+	r := newRepo(t, plainLayout)
+	r.follow(r.run(".", fromCheckout))
+	r.write(file, string(testkit.Value(os.ReadFile("testdata/wrapper.proto"))))
+	r.run(".", "buf generate && go build ./gen/catalog/v1/catalogv1fold")
+
+	r.write(file, strings.Replace(r.read(file), "gen/catalog/v1", "gen/v1", 1))
+	if out := r.run(".", "buf generate 2>&1"); !strings.Contains(out, "package_suffix=") {
+		t.Errorf("with a wrong go_package, buf generate prints %q", out)
+	}
+	template := r.read("buf.gen.yaml")
+	foldOpt := strings.LastIndex(template, "paths=")
+	r.write("buf.gen.yaml", template[:foldOpt]+"package_suffix=,"+template[foldOpt:])
+	if out := r.run(".", "rm -r gen && buf generate 2>&1 && go build ./gen/..."); out != "" {
+		t.Errorf("with package_suffix=, buf generate prints %q", out)
+	}
+}
+
+func TestByHandInAVendoredModule(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	_, section, _ := strings.Cut(string(testkit.Value(os.ReadFile(bufGuide))), "\n## By hand\n")
+	r := newRepo(t, plainLayout)
+	r.run(".", `go mod edit -replace "`+module+`=$FOLD" && go mod tidy && go mod vendor`)
+	// go get would ask a proxy for fold.
+	r.run(".", "go mod edit -require "+module+"@v0.0.0")
+	r.run(".", strings.Replace(guideBlocks(section, "sh")[0], "go get", "go mod edit", 1))
+	r.run(".", `cmp api/fold/v1/options.proto "$FOLD/proto/fold/v1/options.proto" && go list -mod=vendor -deps tool`)
+}
+
+// TestAutomemlimitIsNotRaised keeps fold from breaking programs that call what version 1 of that module has removed.
+func TestAutomemlimitIsNotRaised(t *testing.T) {
+	if goMod := string(testkit.Value(os.ReadFile(repository + "/go.mod"))); !strings.Contains(goMod, "/automemlimit v0.") {
+		t.Error("go.mod must require version 0 of automemlimit")
+	}
+}

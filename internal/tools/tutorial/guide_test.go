@@ -50,9 +50,15 @@ func TestByHandInAVendoredModule(t *testing.T) {
 	r.run(".", `cmp api/fold/v1/options.proto "$FOLD/proto/fold/v1/options.proto" && go list -mod=vendor -deps tool`)
 }
 
-// TestAutomemlimitIsNotRaised keeps fold from breaking programs that call what version 1 of that module has removed.
-func TestAutomemlimitIsNotRaised(t *testing.T) {
-	if goMod := string(testkit.Value(os.ReadFile(repository + "/go.mod"))); !strings.Contains(goMod, "/automemlimit v0.") {
-		t.Error("go.mod must require version 0 of automemlimit")
+// TestRequirementsStayBeforeBreakingChanges names the modules whose next versions would break the builds of users.
+func TestRequirementsStayBeforeBreakingChanges(t *testing.T) {
+	goMod := string(testkit.Value(os.ReadFile(repository + "/go.mod")))
+	for requirement, why := range map[string]string{
+		"github.com/KimMachineGun/automemlimit v0.": "v1 removes SetGoMemLimitWithOpts",
+		"buf.build/go/protovalidate v1.3.":          "v1.4 takes the types of its package cel from another module",
+	} {
+		if !strings.Contains(goMod, requirement) {
+			t.Errorf("go.mod must require %sx, since %s", requirement, why)
+		}
 	}
 }

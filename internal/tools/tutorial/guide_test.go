@@ -15,7 +15,7 @@ var plainLayout = layout{protos: "api", files: map[string]string{
 	"buf.gen.yaml": "version: v2\n" + goPluginV2,
 }}
 
-// TestAWrapperCompiles generates the guide's table for a message of another module, and compiles it without go mod tidy.
+// TestAWrapperCompiles compiles the guide's table for a message of another module, without go mod tidy.
 // It then gives the file a wrong go_package, and takes the way out that the plugin names.
 func TestAWrapperCompiles(t *testing.T) {
 	testkit.Long(t)

@@ -71,7 +71,8 @@ func TestTheCopyGoesIntoTheWorkspaceOfTheTemplate(t *testing.T) {
 func TestThePluginGetsTheOutputOfProtocGenGo(t *testing.T) {
 	for template, want := range map[string]string{
 		"version: v2\nplugins:\n- remote: buf.build/protocolbuffers/go:v1.36.0\n  out: pb\n  opt: [module=a.dev/x, default_api_level=API_OPAQUE]\n": "" +
-			"plugins:\n- local: [\"go\", \"tool\", \"protoc-gen-fold\"]\n  out: pb\n  opt: module=a.dev/x,default_api_level=API_OPAQUE\n  strategy: all",
+			"plugins:\n- local: [\"go\", \"tool\", \"protoc-gen-fold\"]\n  out: pb\n" +
+			"  opt: module=a.dev/x,default_api_level=API_OPAQUE\n  strategy: all",
 		"\uFEFFversion: v1\r\nplugins:\r\n    - {name: go-grpc, out: rpc}\r\n    - {name: go, out: pb}\r\n": "" +
 			"plugins:\n    - plugin: fold\n      path: [\"go\", \"tool\", \"protoc-gen-fold\"]\n      out: pb\n      strategy: all",
 		"version: v2\nplugins: [{local: protoc-gen-es, out: web}]": "" +

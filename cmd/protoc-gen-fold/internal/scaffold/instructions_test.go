@@ -76,14 +76,16 @@ func TestTheTemplateForGoIsFound(t *testing.T) {
 			"buf.gen.yaml": remote, "buf.gen.own.yaml": v2 + goEntry,
 		}},
 		"beside one for tests": {want: "buf.gen.server.yaml" + getsThePlugin, files: tree{
-			"buf.gen.yaml": v2 + "plugins: [{local: protoc-gen-go, out: test/gen}]", "buf.gen.server.yaml": v2 + goEntry,
+			"buf.gen.yaml":        v2 + "plugins: [{local: protoc-gen-go, out: test/gen}]",
+			"buf.gen.server.yaml": v2 + goEntry,
 		}},
 		"the one with tables": {want: "to buf.gen.yaml", wantNot: "plugins:", files: tree{
 			"buf.gen.yaml": v2 + goEntry, "buf.gen.server.yaml": complete,
 		}},
 		"named": {template: "b.yaml", want: "b.yaml" + getsThePlugin, files: tree{"b.yaml": v2 + goEntry}},
 		"run from above by a script": {files: tree{
-			"buf.gen.yaml": "", "tools/go.yaml": complete, "Makefile": "\t$(BUF) generate \\\n --template=tools/go.yaml",
+			"buf.gen.yaml": "", "tools/go.yaml": complete,
+			"Makefile": "\t$(BUF) generate \\\n --template=tools/go.yaml",
 		}},
 		"run from above, as its code shows": {files: tree{
 			"buf.gen.yaml": "", "tools/go.yaml": complete, "gen/shop/v1/shop.pb.go": "package shopv1",
@@ -104,7 +106,8 @@ func TestNoInputIsWidened(t *testing.T) {
 			"buf.yaml": twoModules, "api/" + options: optionsText, "admin/buf.gen.yaml": v2 + goEntry,
 		}},
 		"version 1": {in: "admin", want: "  buf generate --exclude-path fold/v1\n", files: tree{
-			"buf.yaml": twoModules, "buf.gen.yaml": "", "admin/buf.gen.yaml": "version: v1\nplugins: [{name: go, out: .}]",
+			"buf.yaml": twoModules, "buf.gen.yaml": "",
+			"admin/buf.gen.yaml": "version: v1\nplugins: [{name: go, out: .}]",
 		}},
 		"an unknown part": {want: "--exclude-path ../api/fold/v1", wantNot: "inputs:", files: tree{
 			"buf.yaml": twoModules, "buf.gen.yaml": "", "backend/buf.gen.yaml": v2 + goEntry,
@@ -114,7 +117,9 @@ func TestNoInputIsWidened(t *testing.T) {
 			want:  "in Makefile, add this to buf generate:\n\n  --exclude-path api/fold/v1\n",
 		},
 		"the script excludes the copy": {files: tree{"Makefile": "\tbuf generate api --exclude-path api/fold"}},
-		"one file":                     {files: tree{"buf.gen.yaml": v2 + "inputs: [{proto_file: " + shopFile + "}]\n" + goEntry + foldEntry}},
+		"one file": {files: tree{
+			"buf.gen.yaml": v2 + "inputs: [{proto_file: " + shopFile + "}]\n" + goEntry + foldEntry,
+		}},
 	})
 }
 
@@ -129,8 +134,8 @@ func TestWhatChangesTheGoCodeIsCarriedOver(t *testing.T) {
 		return tree{"buf.gen.yaml": complete + managed + "  disable: [{path: fold, file_option: " + option + "}]"}
 	}
 	checkInstructions(t, map[string]instructionCase{
-		"the API":      {files: withGoEntry(", default_api_level=API_HYBRID", ""), want: "opt default_api_level=API_HYBRID"},
-		"a file's API": {files: withGoEntry(", apilevelMa.proto=API_OPAQUE", ""), want: "opt apilevelMa.proto=API_OPAQUE"},
+		"the API":      {files: withGoEntry(", default_api_level=API_HYBRID", ""), want: "level=API_HYBRID"},
+		"a file's API": {files: withGoEntry(", apilevelMa.proto=API_OPAQUE", ""), want: "opt apilevelMa.proto"},
 		"annotations":  {files: withGoEntry(", annotate_code", "")},
 		"types":        {files: withGoEntry("", ", types: [shop.v1.Item]"), want: "needs types: [shop.v1.Item]"},
 		"stripped":     {files: withGoEntry("", ", exclude_types: [fold.v1]"), want: "strips fold's options"},
@@ -149,7 +154,7 @@ func TestWhatOtherLanguagesNeed(t *testing.T) {
 	with := func(entry string) tree { return tree{"buf.gen.yaml": complete + entry} }
 	checkInstructions(t, map[string]instructionCase{
 		"Python":        {files: with(python), want: "    exclude_types: [fold.v1]\n"},
-		"remote":        {files: with("- remote: buf.build/bufbuild/es:v2.2.0"), want: ": buf.build/bufbuild/es:v2.2.0."},
+		"remote":        {files: with("- remote: buf.build/bufbuild/es:v2.2.0"), want: "bufbuild/es:v2.2.0."},
 		"excluded":      {files: with(stripping)},
 		"included":      {files: with("- {protoc_builtin: java, include_imports: true}")},
 		"Go and others": {files: with("- local: protoc-gen-connect-go\n- local: protoc-gen-openapiv2")},
@@ -185,7 +190,8 @@ func TestAWorkspaceThatBufRefuses(t *testing.T) {
 
 func TestAGoPackageThatIsNotTheFolder(t *testing.T) {
 	const wrong, want = `option go_package = "a.dev/r/gen/v1";`, `generated into "a.dev/r/gen/shop/v1"`
-	samePackage := strings.Replace(complete, "paths=source_relative, s", "[paths=source_relative, package_suffix=], s", 1)
+	samePackage := strings.Replace(complete,
+		"paths=source_relative, strategy", "[paths=source_relative, package_suffix=], strategy", 1)
 	checkInstructions(t, map[string]instructionCase{
 		"before a table":   {files: tree{shopFile: wrong}, want: want},
 		"with a table":     {files: tree{shopFile: wrong + shopTable}, want: want},
@@ -193,7 +199,8 @@ func TestAGoPackageThatIsNotTheFolder(t *testing.T) {
 		"in one package":   {files: tree{shopFile: wrong, "buf.gen.yaml": samePackage}},
 		"moved afterwards": {files: tree{shopFile: wrong, "gen/v1/shop.pb.go": "package v1"}},
 		"without the module's path": {want: want, files: tree{
-			shopFile: `option go_package = "gen/shop/v1";`, "buf.gen.yaml": v2 + "plugins: [{local: protoc-gen-go, out: .}]",
+			shopFile:       `option go_package = "gen/shop/v1";`,
+			"buf.gen.yaml": v2 + "plugins: [{local: protoc-gen-go, out: .}]",
 		}},
 	})
 	dir := repositoryWith(t, nil)

@@ -78,7 +78,8 @@ func (t *bufTemplate) goNotes() (notes string) {
 	}
 	switch {
 	case p.IncludeImports && optionValue(p.options(), "module") != "":
-		notes += "protoc-gen-go has include_imports and the opt module, so it refuses a file that imports fold's options. " +
+		notes += "protoc-gen-go has include_imports and the opt module, " +
+			"so it fails once fold's options are imported. " +
 			"Remove include_imports, and name what it generated under inputs.\n\n"
 	case p.IncludeImports:
 		notes += "protoc-gen-go has include_imports, so it writes an options.pb.go too. " +

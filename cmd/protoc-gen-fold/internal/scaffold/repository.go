@@ -174,7 +174,8 @@ func (r *repository) workspace() string {
 
 // goModule returns the folder of the Go module that gets the generated code.
 func (r *repository) goModule() (string, error) {
-	if isGoModule(r.start) && bufconfig.Within(r.template.out(), r.start) { // the Go packages decide where below out the code goes
+	// The Go packages decide where below out the code goes.
+	if isGoModule(r.start) && bufconfig.Within(r.template.out(), r.start) {
 		return r.start, nil
 	}
 	if dir := goModuleAround(r.template.out()); dir != "" {

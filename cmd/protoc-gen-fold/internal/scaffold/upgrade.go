@@ -109,8 +109,8 @@ func (u *upgrade) finish() error {
 		if err != nil {
 			return err
 		}
-		if raised && (i > 0 || u.work == "") {
-			u.notes += m.compile([]string{"GOWORK=off"})
+		if i > 0 || u.work == "" {
+			u.check(m.project, []string{"GOWORK=off"}, raised)
 		}
 	}
 	if u.work != "" {
@@ -159,8 +159,9 @@ func (u *upgrade) finishWorkspace(p project) error {
 	if err == nil && version.Compare("go"+work.Go, "go"+mod.Go) < 0 {
 		err = p.run("go", "work", "edit", "-go", mod.Go, u.work)
 	}
-	if err == nil && len(p.listRaised(u.work, u.used, p.usedVersions())) > 0 {
-		u.notes += p.compile(nil)
+	if err == nil {
+		raised := p.listRaised(u.work, u.used, p.usedVersions())
+		u.check(p, nil, len(raised) > 0)
 	}
 	return err
 }
@@ -199,9 +200,16 @@ func (p project) usedVersions() map[string]string {
 	return versions
 }
 
+// check compiles the user's code if this run has raised a module, or if an earlier one may have.
+func (u *upgrade) check(p project, env []string, raised bool) {
+	if hadFold := u.modules[0].before.versions()[module] != ""; raised || hadFold {
+		u.notes += p.compile(env)
+	}
+}
+
 // compile returns a note if a package does not compile.
 func (p project) compile(env []string) string {
-	fmt.Fprintf(p.log, "compile %s with the raised modules, which may take minutes\n", shown(p.dir))
+	fmt.Fprintf(p.log, "compile the Go code in %s, which may take minutes\n", p.dir)
 	text, err := p.listAll(env, "-export", "-f", "{{with .Error}}{{.}}{{end}}")
 	if err != nil {
 		text = err.Error()
@@ -215,7 +223,8 @@ func (p project) compile(env []string) string {
 		lines = append(lines[:maxLines], fmt.Sprintf("and %d more lines", len(lines)-maxLines))
 	}
 	return fmt.Sprintf("The Go code in %s does not compile:\n\n  %s\n\n"+
-		"If it did before, a raised module has changed. Adapt or upgrade the code that uses it.\n"+
+		"If generated code is missing, generate it and run init again.\n"+
+		"If it compiled before, a raised module has changed. Adapt or upgrade the code that uses it.\n"+
 		"Or try its old version: go mod edit -replace MODULE=MODULE@VERSION\n\n",
-		shown(p.dir), strings.Join(lines, "\n  "))
+		p.dir, strings.Join(lines, "\n  "))
 }

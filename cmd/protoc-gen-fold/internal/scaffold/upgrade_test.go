@@ -15,7 +15,7 @@ import (
 )
 
 // These tests add a tiny stand-in for fold to a repository. It raises the module lib, whose new version lacks a name,
-// and imports another module on Windows.
+// and imports other modules on Windows and under a build tag.
 
 const (
 	requiresLib = "\ngo 1.24\nrequire lib.test/lib v0.1.0\n"
@@ -30,9 +30,12 @@ func serveModules(t *testing.T) {
 	for release, sources := range map[string]tree{
 		"lib.test/lib@v0.1.0": {"lib.go": "package lib\nconst Kept, Gone = 1, 2\n", "tool/main.go": emptyMain},
 		"lib.test/lib@v0.2.0": {
-			"go.mod": "require lib.test/windows v0.1.0\n", "lib.go": "package lib\nconst Kept = 1\n",
+			"go.mod":         "require lib.test/windows v0.1.0\nrequire lib.test/debug v0.1.0\n",
+			"debug.go":       "//go:build debug\n\npackage lib\nimport _ \"lib.test/debug\"\n",
+			"lib.go":         "package lib\nconst Kept = 1\n",
 			"lib_windows.go": "package lib\nimport _ \"lib.test/windows\"\n", "tool/main.go": emptyMain,
 		},
+		"lib.test/debug@v0.1.0":   {"debug.go": "package debug\n"},
 		"lib.test/windows@v0.1.0": {"windows.go": "package windows\n"},
 	} {
 		path, version, _ := strings.Cut(release, "@")
@@ -77,7 +80,7 @@ var upgradeCases = map[string]upgradeCase{
 	"vendored":              {before: "go mod vendor", after: "go build ."},
 	"vendored and patched": {
 		before: "go mod vendor && echo // mine >>vendor/lib.test/lib/lib.go",
-		after:  "grep mine vendor/lib.test/lib/lib.go", want: "you run: go mod vendor",
+		after:  "grep mine vendor/lib.test/lib/lib.go", want: "&& go mod vendor",
 	},
 	"a workspace":          {files: tree{"go.work": "go 1.24\nuse .\n"}, after: "go build ."},
 	"a vendored workspace": {files: tree{"go.work": "go 1.24\nuse .\n"}, before: "go work vendor", after: "go build ."},
@@ -119,6 +122,13 @@ func TestTheRepositoryStillBuilds(t *testing.T) {
 			}
 			_, err = p.outputWith(nil, "sh", "-ec", c.after)
 			testkit.Must(t, err)
+
+			if c.want != "" {
+				again, err := p.keepBuilding(func() error { return nil })
+				if !strings.Contains(again, c.want) {
+					t.Errorf("a second run has the notes %q, want %q: %v", again, c.want, err)
+				}
+			}
 		})
 	}
 }

@@ -60,12 +60,24 @@ func (v vendorFolder) compare() error {
 	})
 }
 
+func (v vendorFolder) write() error {
+	err := v.goCommand(v.kind, "vendor")
+	if err == nil || v.kind != "mod" {
+		return err
+	}
+	// Go also vendors what other modules import under any build tag. Only tidy adds that to go.sum.
+	if err := v.run("go", "mod", "tidy"); err != nil {
+		return err
+	}
+	return v.goCommand("mod", "vendor")
+}
+
 // renew writes the folder again if that is safe. It returns what is left to the user.
 func (v vendorFolder) renew() string {
 	folder, command := shown(v.path("vendor")), "go "+v.kind+" vendor"
 	if v.plain {
-		fmt.Fprintf(v.log, "renew %s; run %s again once you have generated a table\n", folder, command)
-		if err := v.goCommand(v.kind, "vendor"); err != nil {
+		fmt.Fprintf(v.log, "renew %s; after your first table, run: go mod tidy && %s\n", folder, command)
+		if err := v.write(); err != nil {
 			return fmt.Sprintf("Go builds nothing until %s is renewed, and that failed: %v\n\n", folder, err)
 		}
 		return ""
@@ -73,6 +85,6 @@ func (v vendorFolder) renew() string {
 	if v.goCommand("list", "-mod=vendor", "tool") == nil { // the user has renewed it
 		return ""
 	}
-	return fmt.Sprintf("%s may have changes of yours, so init left it alone. Go builds nothing until you run: %s\n\n",
-		folder, command)
+	return fmt.Sprintf("%s may have changes of yours, so init left it alone.\n"+
+		"Go builds nothing until you run: go mod tidy && %s\n\n", folder, command)
 }

@@ -111,7 +111,12 @@ func (s *foldSide) list(dst []*Route, tenant string) []*Route {
 		}
 		return dst
 	}
-	for row, err := range s.edge.Tables.Route.List(ctx, routesv1fold.RouteByTenant(tenant)) {
+	return appendRows(dst, s.edge.Tables.Route.List(ctx, routesv1fold.RouteByTenant(tenant)))
+}
+
+// appendRows is a function of its own, since its loop would move dst to the heap for a resident side too.
+func appendRows(dst []*Route, rows routesv1fold.RouteRows) []*Route {
+	for row, err := range rows {
 		dst = append(dst, must(row, err).Value)
 	}
 	return dst
@@ -124,10 +129,7 @@ func (s *foldSide) byNode(dst []*Route, node string) []*Route {
 		}
 		return dst
 	}
-	for row, err := range s.edge.Tables.Route.ListByNode(ctx, node) {
-		dst = append(dst, must(row, err).Value)
-	}
-	return dst
+	return appendRows(dst, s.edge.Tables.Route.ListByNode(ctx, node))
 }
 
 func (s *foldSide) setRoute(m *Route, exists bool) {

@@ -109,9 +109,7 @@ func (p *program) readApplyInput(ctx context.Context, f *applyFlags, prog *progr
 	if len(in.request.Rows)+len(f.prune)+len(in.reader.Undoes) == 0 {
 		return nil, fmt.Errorf("there are no rows in %s", fit(f.files, 400))
 	}
-	if err := in.explainUnmatchedPrunes(p.Stderr); err != nil {
-		return nil, err
-	}
+	in.warnOfUnmatchedPrunes(p.Stderr)
 	return in, in.checkUndoUse(f)
 }
 
@@ -158,7 +156,6 @@ type pruneFlag struct {
 	*tables.Selection
 	table *tables.Table
 	text  string
-	pairs []string
 }
 
 // addPrune adds a prefix such as Route:tenant=acme.
@@ -184,18 +181,15 @@ func (in *applyInput) addPrune(text string) error {
 		return cli.Usage("give "+s.Missing[0]+" too", "--prune %s is not a prefix of the key %s", text, t.Schema.Key())
 	}
 	in.request.Prune = append(in.request.Prune, plan.Prefix{Table: t.Codec, Text: s.Prefix})
-	in.pruned = append(in.pruned, pruneFlag{Selection: s, table: t, text: text, pairs: pairs})
+	in.pruned = append(in.pruned, pruneFlag{Selection: s, table: t, text: text})
 	return nil
 }
 
-// explainUnmatchedPrunes warns of each --prune without a row in the files, or refuses it if it seems to be misread.
-func (in *applyInput) explainUnmatchedPrunes(warnings io.Writer) error {
+// warnOfUnmatchedPrunes warns of each --prune without a row in the files.
+func (in *applyInput) warnOfUnmatchedPrunes(warnings io.Writer) {
 	for _, prune := range in.pruned {
 		if slices.ContainsFunc(in.request.Rows, func(r plan.Row) bool { return prune.Contains(r.Key) }) {
 			continue
-		}
-		if err := cli.ExplainNoMatch(warnings, prune.pairs); err != nil {
-			return fmt.Errorf("--prune: in the files, %w", err)
 		}
 		warning := fmt.Sprintf("--prune %q matches no row of the files", prune.text)
 		if hint := prune.table.ParentHint(); hint != "" && prune.Whole() {
@@ -203,7 +197,6 @@ func (in *applyInput) explainUnmatchedPrunes(warnings io.Writer) error {
 		}
 		fmt.Fprintln(warnings, "fold:", warning)
 	}
-	return nil
 }
 
 // isPruned reports whether key is under a prefix of --prune.

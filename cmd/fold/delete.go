@@ -44,9 +44,7 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 	}
 	return w.write(ctx, w.key, func(old *kv.Update) (*kv.BatchOp, string, error) {
 		if old == nil && w.ignoreNotFound {
-			if err := cli.ExplainNoMatch(w.Stderr, args); err != nil {
-				return nil, "", err
-			}
+			cli.WarnOfNoMatch(w.Stderr, args)
 		}
 		op := &kv.BatchOp{Kind: kv.BatchDelete, Key: w.key, Purge: w.purge}
 		switch {

@@ -111,9 +111,7 @@ func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, 
 	if err = errors.Join(err, s.Close()); err != nil {
 		return err
 	}
-	if err := keys.explainNoMatch(p.Stderr); err != nil {
-		return err
-	}
+	keys.warnOfNoMatch(p.Stderr)
 	if since.Before(h.From) {
 		fmt.Fprintf(p.Stderr, "note: the journal begins at %s, after revision %d\n", journal.Stamp(h.From.UnixNano), h.From.Revision)
 	}

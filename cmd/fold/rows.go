@@ -122,10 +122,10 @@ func (p *program) printRows(ctx context.Context, f *rowsFlags, args []string) er
 	if err = cmp.Or(err, keys.checkFound()); err == nil && !keys.found && keys.table == nil && keys.text != "" {
 		fmt.Fprintf(p.Stderr, "fold: warning: no NATS key in the store begins with %q; to name a table, write it as in the proto file\n", keys.text)
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		keys.warnOfNoMatch(p.Stderr)
 	}
-	return keys.explainNoMatch(p.Stderr)
+	return err
 }
 
 // eachRow reads a store or an artifact, or else the socket of the fold that has the store open.

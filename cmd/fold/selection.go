@@ -105,10 +105,9 @@ func (k *keyPrefix) checkFound() error {
 	return k.noTable
 }
 
-// explainNoMatch calls cli.ExplainNoMatch if a table's fields select none of the keys that takes was asked about.
-func (k *keyPrefix) explainNoMatch(warnings io.Writer) error {
-	if k.found || k.table == nil {
-		return nil
+// warnOfNoMatch calls cli.WarnOfNoMatch if a table's fields select none of the keys that takes was asked about.
+func (k *keyPrefix) warnOfNoMatch(warnings io.Writer) {
+	if !k.found && k.table != nil {
+		cli.WarnOfNoMatch(warnings, k.table[1:])
 	}
-	return cli.ExplainNoMatch(warnings, k.table[1:])
 }

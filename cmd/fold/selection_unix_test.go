@@ -40,7 +40,7 @@ func TestATableAndItsFieldsSelectTheRowsOfAStore(t *testing.T) {
 	holdsAll(t, run(t, env, "rows", path, "settings").err, `no NATS key in the store begins with "settings"`)
 	for _, verb := range []string{"rows", "log"} {
 		for _, filter := range []string{"tenant==t", "domain==foo", "tenant=t,domain=foo"} {
-			expect(verb+" DIR Route "+filter, cli.ExitUsage, "was read as plain text")
+			expect(verb+" DIR Route "+filter, cli.ExitOK, "was read as plain text")
 		}
 		expect(verb+" DIR Route domain=f*", cli.ExitOK, "no wildcards")
 		expect(verb+" DIR Route domain:==foo", cli.ExitOK, "")

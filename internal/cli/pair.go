@@ -49,29 +49,37 @@ func (p Pair) doubt() (reason string, likely bool) {
 	return "", false
 }
 
-// Doubtful reports whether ExplainNoMatch has something to say about p.
+// Doubtful reports whether WarnOfNoMatch has something to say about p.
 func (p Pair) Doubtful() bool {
 	reason, _ := p.doubt()
 	return reason != ""
 }
 
-// ExplainNoMatch is called when the pairs in args have selected nothing. It returns a usage error if one is likely to
-// have another program's syntax, and writes a warning if one may have it.
-//
-// Pairs that do select something need no check, since a real value has their characters.
+const (
+	readAsText = "nothing matches, and the filter on %q was read as plain text: %s"
+	ifMeant    = "if the text is meant as it is, write NAME:=VALUE"
+)
+
+// WarnOfNoMatch is called when the pairs in args have selected nothing. It warns of each that may have another
+// program's syntax. Pairs that do select something need no check, since a real value has their characters.
+func WarnOfNoMatch(warnings io.Writer, args []string) {
+	for _, arg := range args {
+		p, _ := ParsePair(arg)
+		if reason, _ := p.doubt(); reason != "" {
+			fmt.Fprintf(warnings, "fold: warning: "+readAsText+"; "+ifMeant+"\n", p.Name, reason)
+		}
+	}
+}
+
+// ExplainNoMatch is like WarnOfNoMatch, but returns a usage error for a pair that is likely to have such syntax.
+// It is not for a command that removes rows, which must succeed when it is repeated.
 func ExplainNoMatch(warnings io.Writer, args []string) error {
 	for _, arg := range args {
 		p, _ := ParsePair(arg)
-		reason, likely := p.doubt()
-		if reason == "" {
-			continue
+		if reason, likely := p.doubt(); likely {
+			return Usage("give each filter by itself, as NAME=VALUE; "+ifMeant, readAsText, p.Name, reason)
 		}
-		problem := fmt.Sprintf("nothing matches, and the filter on %q was read as plain text: %s", p.Name, reason)
-		const ifMeant = "if the text is meant as it is, write := for the first ="
-		if likely {
-			return Usage("give each filter by itself, as NAME=VALUE; "+ifMeant, "%s", problem)
-		}
-		fmt.Fprintf(warnings, "fold: warning: %s; %s\n", problem, ifMeant)
 	}
+	WarnOfNoMatch(warnings, args)
 	return nil
 }

@@ -55,5 +55,6 @@
 //   - Key encoding: the Append, Read and Then functions, [KeyWriter], [WriteKey], [KeyReader], [ParsedKey], [EnumValue],
 //     [NewPrefix], [PrefixOf], [PrefixUnder] and [PrefixUnderPath].
 //   - Key fields: [KeyFields], [RequiredFields], [RequireKeyFields], [FieldsKey], [KeyFiller], [FillKey] and [SetKeyField].
-//   - Indexes: [IndexKey], [NewIndexKey], [IndexedTable], [GetIndex], [PeekUnique], [ListIndex] and [CountIndex].
+//   - Indexes: [IndexKey], [NewIndexKey], [IndexedTable], [GetIndex], [PeekUnique], [ListIndex], [CountIndex]
+//     and [PeekListIndex].
 package fold

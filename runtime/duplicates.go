@@ -24,7 +24,7 @@ type DuplicateStatus struct {
 }
 
 const (
-	// duplicateDelay is the time from a change to the search. A value that moves in two writes has arrived by then.
+	// duplicateDelay is the time from a change to the search. One search covers all changes within it.
 	duplicateDelay = time.Second
 	// duplicateRest is the pause after a search, for each entry that it has read. It bounds their share of the CPU.
 	duplicateRest = 60 * time.Microsecond

@@ -162,6 +162,27 @@ func TestKeysOfADuplicateHideItsValue(t *testing.T) {
 	})
 }
 
+func TestKeysOfADuplicateShowItsTenant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newUniqueItems(t)
+		u.schema = `
+			message Item {
+				option (fold.v1.table) = {
+					key: "item.{tenant}.{n}"
+					part: {name: "n" enc: ENCODING_DECIMAL}
+					index: {name: "by_text" fields: "tenant" fields: "text" unique: true}
+				};
+				string tenant = 1;
+				int32 n = 2;
+				string text = 3;
+			}`
+		u.bucket.Set("item.acme.1", rig.ItemProto("acme", 1, "hush", 0))
+		u.bucket.Set("item.acme.2", rig.ItemProto("acme", 2, "hush", 0))
+		u.start()
+		u.want("[{Item by_text 1 [item.acme.1 item.acme.2]}]", 1)
+	})
+}
+
 func TestOnlyChangedValuesStartASearchForDuplicates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUniqueItems(t)

@@ -206,7 +206,9 @@ func TestListsSeeWholeBatches(t *testing.T) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop.Store(true)
+	reading := make(chan bool, 2)
 	read := func(list iter.Seq2[lf.ServiceKey, *lookedv1.Service]) {
+		reading <- true
 		for !stop.Load() {
 			before, _ := l.services.Peek(lf.ServiceKey{Tenant: "acme"})
 			var numbers []int
@@ -221,6 +223,9 @@ func TestListsSeeWholeBatches(t *testing.T) {
 	}
 	wg.Go(func() { read(l.services.PeekAll(lf.ServiceAll())) })
 	wg.Go(func() { read(l.services.PeekAllByRank("eu")) })
+	for range cap(reading) {
+		testkit.Receive(t, "a reader", reading)
+	}
 	for n := range 30 {
 		write(n + 1)
 	}

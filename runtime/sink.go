@@ -384,6 +384,7 @@ func (s *changeSet) noteDiffs(t *table, k *keyEvents, stored rowcodec.Row) {
 	for i := k.first; i >= 0; i = s.links[i].next {
 		e := s.links[i].event
 		if !t.changesRow(e.op) {
+			e.diff = nil // a failed commit may have left one
 			continue
 		}
 		c.Before, c.After = c.After, rowcodec.Row{}

@@ -90,11 +90,18 @@ func (x *Table) duplicatesIn(ctx context.Context, g store.Getter, ix *index) (d 
 	return d, entries, err
 }
 
-// keyWithoutValue returns the key of an entry's row, with a * for each variable that is a field of the index or repeats
-// the value of one. end is the result of tupleLen.
+// keyWithoutValue returns the key of an entry's row, with a * for each variable that would show the value. end is the
+// result of tupleLen.
+//
+// In an index of (tenant, email), the key's tenant stays. It does not show the value, and is needed to find the row.
 func (x *Table) keyWithoutValue(ix *index, entry []byte, end int) string {
 	t := x.codec.Schema
-	values := strings.Split(string(entry[len(ix.prefix):end-1]), "\x00")
+	var values []string // of the fields that are not in the key
+	for i, value := range strings.Split(string(entry[len(ix.prefix):end-1]), "\x00")[:len(ix.Fields)] {
+		if !slices.ContainsFunc(t.Vars, func(v schema.Var) bool { return v.Name == ix.Fields[i].Name }) {
+			values = append(values, value)
+		}
+	}
 	parts := strings.SplitN(x.rowKey(entry, end), ".", len(t.Pattern)) // a tail is one part
 	for i, part := range parts {
 		v := t.Pattern[i].Var
@@ -105,7 +112,7 @@ func (x *Table) keyWithoutValue(ix *index, entry []byte, end int) string {
 		repeats := slices.ContainsFunc(values, func(value string) bool {
 			return part == value || len(value) >= minHiddenInside && strings.Contains(part, value)
 		})
-		if indexed || repeats {
+		if repeats || indexed && len(values) == 0 {
 			parts[i] = "*"
 		}
 	}

@@ -38,11 +38,11 @@ func initProject(args []string, out io.Writer) error {
 		return fmt.Errorf("init: %w; see init --help", err)
 	}
 	next, err := scaffold.Init(context.Background(), dir, names, os.Stderr)
+	_, writeErr := io.WriteString(out, next)
 	if err != nil {
 		return fmt.Errorf("init: %w", err)
 	}
-	_, err = io.WriteString(out, next)
-	return err
+	return writeErr
 }
 
 // parseInit reads the arguments of init. Flags may come before or after the others.

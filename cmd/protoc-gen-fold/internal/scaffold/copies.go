@@ -77,6 +77,11 @@ func (r *repository) renewOptions(ctx context.Context, log io.Writer) error {
 	if err != nil {
 		return nil
 	}
+	return renewCopy(file, text, log)
+}
+
+// renewCopy writes a proto file, unless it has the same declarations.
+func renewCopy(file string, text []byte, log io.Writer) error {
 	if have, err := os.ReadFile(file); err == nil && bytes.Equal(declarations(have), declarations(text)) {
 		return nil // the user may have formatted it, or added a header
 	}

@@ -3,6 +3,7 @@ package scaffold
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -44,14 +45,21 @@ func addTo(ctx context.Context, r *repository, log io.Writer) (next string, err 
 		text, err = p.addFold(plugins)
 		return err
 	})
+	var broken error
+	if errors.Is(err, errBroken) {
+		broken, err = err, nil
+	}
 	if err == nil {
-		err = writeCopy(file, text, log)
+		err = renewCopy(file, text, log)
 	}
 	if err == nil && !exists(r.template.file) {
 		r.template, err = r.writeTemplate(goDir, log)
 	}
 	if err != nil {
 		return "", err
+	}
+	if broken != nil {
+		return r.instructions(goDir) + notes, broken
 	}
 	return cmp.Or(r.instructions(goDir)+notes, "The buf files have all that fold needs.\n") + fmt.Sprintf(
 		"To declare a table, import %q, and give a message the option (fold.v1.table). See docs/guides/buf.md in fold's repository.\n", options), nil

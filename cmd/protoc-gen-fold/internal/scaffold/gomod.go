@@ -118,7 +118,7 @@ func importsBelow(dir string) []string {
 		if d.IsDir() {
 			return !isGoModule(path) && !strings.HasPrefix(d.Name(), "_")
 		}
-		if filepath.Ext(path) != ".go" {
+		if filepath.Ext(path) != ".go" || contains(path, "//go:build ignore") { // as go mod tidy does
 			return false
 		}
 		if file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ImportsOnly); err == nil {

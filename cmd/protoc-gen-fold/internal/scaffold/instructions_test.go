@@ -96,6 +96,14 @@ func TestTheTemplateForGoIsFound(t *testing.T) {
 	})
 }
 
+func TestGenerateRunsInNoGuessedFolder(t *testing.T) {
+	repositoryWith(t, tree{"buf.gen.yaml": "", "tools/go.yaml": complete, "gen/shop/v1/shop.pb.go": "package shopv1"})
+	err := Generate(testkit.Context(t), nil, io.Discard, io.Discard)
+	if err == nil || !strings.HasSuffix(err.Error(), "such as --template tools/go.yaml") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestNoInputIsWidened(t *testing.T) {
 	checkInstructions(t, map[string]instructionCase{
 		"a template in each module": {in: "admin", want: "directory: . #", wantNot: "api", files: tree{
@@ -117,6 +125,11 @@ func TestNoInputIsWidened(t *testing.T) {
 			want:  "in Makefile, add this to buf generate:\n\n  --exclude-path api/fold/v1\n",
 		},
 		"the script excludes the copy": {files: tree{"Makefile": "\tbuf generate api --exclude-path api/fold"}},
+		"a script with CRLF":           {files: tree{"Makefile": "\tbuf generate api \\\r\n --exclude-path api/fold\r\n"}},
+		"a script only mentions it":    {files: tree{"Makefile": "\t@echo buf generate for api files"}},
+		"a script gives a variable": {
+			files: tree{"Makefile": "\tbuf generate $(DIR)"}, want: "--exclude-path api/fold/v1",
+		},
 		"one file": {files: tree{
 			"buf.gen.yaml": v2 + "inputs: [{proto_file: " + shopFile + "}]\n" + goEntry + foldEntry,
 		}},

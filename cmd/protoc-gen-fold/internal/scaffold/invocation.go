@@ -20,6 +20,8 @@ var (
 	generateLine = regexp.MustCompile(`(?im)^([^#\n]*)\bbuf\S* generate\b([^#&|;>\n]*)`)
 	// changesFolder matches the start of a command that runs elsewhere.
 	changesFolder = regexp.MustCompile(`\b(cd|pushd) `)
+	// isProse matches the start of a line that only mentions the command.
+	isProse = regexp.MustCompile(`(\b(echo|printf) |desc:|// )[^;&]*$`)
 )
 
 // locate sets the folder in which buf runs, and the commands of the repository's scripts that run the template.
@@ -72,7 +74,11 @@ func commandsIn(dir, template string) (inputs []bufInput) {
 		for _, name := range names {
 			script := filepath.Join(dir, name)
 			text, _ := os.ReadFile(script) // one that can't be read has no commands
-			for _, line := range generateLine.FindAllStringSubmatch(strings.ReplaceAll(string(text), "\\\n", " "), -1) {
+			joined := strings.ReplaceAll(withUnixLines(text), "\\\n", " ")
+			for _, line := range generateLine.FindAllStringSubmatch(joined, -1) {
+				if isProse.MatchString(line[1]) {
+					continue
+				}
 				in, named := parseGenerate(dir, line[2])
 				if resolve(dir, named) == template && !changesFolder.MatchString(line[1]) {
 					in.script = script
@@ -83,6 +89,8 @@ func commandsIn(dir, template string) (inputs []bufInput) {
 	}
 	return inputs
 }
+
+func withUnixLines(text []byte) string { return strings.ReplaceAll(string(text), "\r\n", "\n") }
 
 // parseGenerate reads the arguments of a buf generate that runs in dir.
 func parseGenerate(dir, arguments string) (in bufInput, template string) {
@@ -101,6 +109,8 @@ func parseGenerate(dir, arguments string) (in bufInput, template string) {
 		default:
 			if info, err := os.Stat(resolve(dir, word)); err == nil && info.IsDir() {
 				in.Directory = word
+			} else if strings.HasPrefix(word, "$") && in.Directory == "" { // a variable may hold a folder
+				in.Directory, in.unknown = ".", true
 			}
 		}
 		previous = word

@@ -78,7 +78,7 @@ func bufRoot(dir string) (string, error) {
 	if !usesBuf && !isModule && !exists(filepath.Join(dir, ".git")) { // what is below may be unrelated projects
 		return "", nil
 	}
-	for _, rank := range []int{generatesGo, generatesGoForTests} {
+	for _, rank := range []int{generatesTables, generatesGo, generatesGoForTests} {
 		below, err := onlyBelow(dir, "a buf template for Go", func(dir string) bool {
 			t := goTemplate(dir)
 			return t != nil && t.rank() >= rank

@@ -39,6 +39,7 @@ type project struct {
 //
 // Of the existing files, it changes only a copy of options.proto and what the go command keeps: go.mod, go.sum, go.work
 // and vendor. It may be run again after a failure. It prints its commands to log.
+// If the repository does not build afterwards, Init returns both an error and what to do.
 func Init(ctx context.Context, dir string, names Names, log io.Writer) (next string, err error) {
 	if err := names.check(); err != nil {
 		return "", err
@@ -77,7 +78,10 @@ func Init(ctx context.Context, dir string, names Names, log io.Writer) (next str
 		}
 	}
 	notes, err := p.keepBuilding(func() error { return p.start(names, files) })
-	return notes + names.next(), err
+	if err != nil {
+		return notes, err
+	}
+	return notes + names.next(), nil
 }
 
 // start writes the files of a new project, and generates its code.
@@ -170,7 +174,14 @@ func Generate(ctx context.Context, args []string, stdout, stderr io.Writer) erro
 	}
 	dir := ""
 	if r != nil && len(args) == 0 { // arguments are relative to the current directory
-		dir = r.template.dir()
+		dir = filepath.Dir(r.template.file)
+		if dir != r.template.dir() { // that is a guess, and a template with clean: true deletes files
+			if len(r.template.commands) > 0 || filepath.Base(r.template.file) != defaultTemplate {
+				return fmt.Errorf("%s seems to be run from %s; go there, and give generate the arguments of buf, "+
+					"such as %s", shown(r.template.file), r.template.dir(), strings.Join(r.template.flags(), " "))
+			}
+			r.template.runsIn = dir
+		}
 		if r.template.foldPlugin() != nil {
 			args = r.template.flags()
 		}

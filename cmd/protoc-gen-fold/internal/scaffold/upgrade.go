@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/typedfold/fold/internal/sys/bufconfig"
 )
 
 // upgrade keeps a repository building while fold's requirements raise its own.
@@ -20,7 +22,11 @@ type upgrade struct {
 	vendors []vendorFolder
 	saved   map[string][]byte // the files that may change; nil for an absent one
 	notes   string
+	broken  bool // the notes say why
 }
+
+// errBroken means that fold was added, and that the user must mend the build.
+var errBroken = errors.New("fold was added, but the repository does not build; the lines above say what to do")
 
 type userModule struct {
 	project
@@ -28,7 +34,7 @@ type userModule struct {
 }
 
 // keepBuilding calls change, which adds fold to the directory's module, and then mends what that has broken.
-// It returns what is left to the user. After an error, the files of Go's modules are as they were.
+// It returns what is left to the user. After any error but errBroken, the files of Go's modules are as they were.
 func (p project) keepBuilding(change func() error) (notes string, err error) {
 	u, err := p.in(goModuleAround(p.dir)).beginUpgrade()
 	if err != nil {
@@ -39,6 +45,9 @@ func (p project) keepBuilding(change func() error) (notes string, err error) {
 	}
 	if err != nil {
 		return "", errors.Join(err, u.undo())
+	}
+	if u.broken {
+		return u.notes, errBroken
 	}
 	return u.notes, nil
 }
@@ -104,22 +113,34 @@ func (u *upgrade) finish() error {
 	if err != nil {
 		return err
 	}
+	raised := map[int]bool{} // by the position of each module that has followed
 	for i, m := range u.modules {
-		raised, err := m.follow(mod.folderOf(module, first.dir))
-		if err != nil {
+		switch changed, err := m.follow(mod.folderOf(module, first.dir)); {
+		case err == nil:
+			raised[i] = changed
+		case i == 0:
 			return err
+		default: // it may have been broken for long
+			u.notes += fmt.Sprintf("%s depends on this module, and could not be updated: %v\n"+
+				"Mend that, and run go mod tidy there.\n\n", shown(m.path("go.mod")), err)
 		}
+	}
+	if err := u.raiseWorkspace(first.project); err != nil {
+		return err
+	}
+	for _, v := range u.vendors { // before the compiler runs, which the user may interrupt
+		if note := v.renew(); note != "" {
+			u.notes, u.broken = u.notes+note, true
+		}
+	}
+	for _, i := range slices.Sorted(maps.Keys(raised)) {
 		if i > 0 || u.work == "" {
-			u.check(m.project, []string{"GOWORK=off"}, raised)
+			u.check(u.modules[i].project, []string{"GOWORK=off"}, raised[i])
 		}
 	}
-	if u.work != "" {
-		if err := u.finishWorkspace(first.project); err != nil {
-			return err
-		}
-	}
-	for _, v := range u.vendors {
-		u.notes += v.renew()
+	if u.work != "" { // all its modules share their requirements
+		changed := first.listRaised(u.work, u.used, first.usedVersions())
+		u.check(first.project, nil, len(changed) > 0)
 	}
 	return nil
 }
@@ -128,6 +149,9 @@ func (u *upgrade) finish() error {
 func (m userModule) follow(checkout string) (raised bool, err error) {
 	now, err := m.goMod()
 	if err == nil && checkout != "" && now.folderOf(module, m.dir) == "" { // no module inherits a replacement
+		if bufconfig.Within(gitRoot(m.dir), checkout) {
+			checkout = "./" + relative(m.dir, checkout)
+		}
 		err = m.run("go", "mod", "edit", "-replace", module+"="+checkout, m.path("go.mod"))
 	}
 	if err == nil {
@@ -149,8 +173,11 @@ func (m userModule) follow(checkout string) (raised bool, err error) {
 	return true, err
 }
 
-// finishWorkspace raises the Go version of go.work, and checks all its modules, since they share their requirements.
-func (u *upgrade) finishWorkspace(p project) error {
+// raiseWorkspace raises the Go version of go.work, if there is one.
+func (u *upgrade) raiseWorkspace(p project) error {
+	if u.work == "" {
+		return nil
+	}
 	mod, err := p.goMod()
 	if err != nil {
 		return err
@@ -158,10 +185,6 @@ func (u *upgrade) finishWorkspace(p project) error {
 	work, err := p.readGoFile("work", u.work)
 	if err == nil && version.Compare("go"+work.Go, "go"+mod.Go) < 0 {
 		err = p.run("go", "work", "edit", "-go", mod.Go, u.work)
-	}
-	if err == nil {
-		raised := p.listRaised(u.work, u.used, p.usedVersions())
-		u.check(p, nil, len(raised) > 0)
 	}
 	return err
 }
@@ -202,9 +225,13 @@ func (p project) usedVersions() map[string]string {
 
 // check compiles the user's code if this run has raised a module, or if an earlier one may have.
 func (u *upgrade) check(p project, env []string, raised bool) {
-	if hadFold := u.modules[0].before.versions()[module] != ""; raised || hadFold {
-		u.notes += p.compile(env)
+	if hadFold := u.modules[0].before.versions()[module] != ""; !raised && !hadFold {
+		return
 	}
+	note := p.compile(env)
+	u.notes += note
+	// The compiler's errors follow a line "# package". Others are of missing packages, such as ungenerated ones.
+	u.broken = u.broken || raised && strings.Contains(note, "\n  # ")
 }
 
 // compile returns a note if a package does not compile.

@@ -5,6 +5,7 @@ package scaffold
 import (
 	"archive/zip"
 	"bytes"
+	"errors"
 	"io"
 	"maps"
 	"os"
@@ -88,6 +89,14 @@ var upgradeCases = map[string]upgradeCase{
 	"another module of the workspace": {want: "undefined: lib.Gone", files: tree{
 		"go.work": "go 1.24\nuse .\nuse ./b\n", "b/go.mod": "module own.test/b" + requiresLib, "b/b.go": usesGone,
 	}},
+	"code that is not generated yet": {
+		files: tree{"use.go": "package own\nimport _ \"own.test/a/gen\"\n"}, want: "generate it and run init again",
+	},
+	"a dependent module that was broken": {after: "go build .", want: "b/go.mod depends on this module", files: tree{
+		"b/go.mod": "module own.test/b\ngo 1.24\nrequire own.test/a v0.0.0\nreplace own.test/a => ../\n" +
+			"require lib.test/lost v0.1.0\n",
+		"b/b.go": "package b\nimport _ \"own.test/a\"\n",
+	}},
 	"a module that depends on this one": {before: "go -C b mod tidy", after: "go -C b build .", files: tree{
 		"b/go.mod": "module own.test/b\ngo 1.24\nrequire own.test/a v0.0.0\nreplace own.test/a => ../\n",
 		"b/b.go":   "package b\nimport _ \"own.test/a\"\n",
@@ -113,6 +122,12 @@ func TestTheRepositoryStillBuilds(t *testing.T) {
 			notes, err := p.keepBuilding(func() error {
 				return p.run("go", "mod", "edit", "-require", module+"@v0.0.0", "-replace", module+"="+checkout)
 			})
+			if broken := strings.Contains(c.want, "undefined") || strings.Contains(c.want, "vendor"); broken {
+				if !errors.Is(err, errBroken) {
+					t.Errorf("the repository does not build, and the error is %v", err)
+				}
+				err = nil
+			}
 			if err != nil || !strings.Contains(notes, c.want) || c.want == "" && notes != "" {
 				t.Errorf("got the notes %q, want %q: %v", notes, c.want, err)
 			}

@@ -1,7 +1,6 @@
 package scaffold
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -53,7 +52,7 @@ func (v vendorFolder) compare() error {
 		}
 		have, haveErr := os.ReadFile(v.path("vendor/" + name))
 		want, wantErr := os.ReadFile(filepath.Join(fresh, name))
-		if !bytes.Equal(have, want) {
+		if withUnixLines(have) != withUnixLines(want) { // git may have converted them
 			return fmt.Errorf("%s differs", name)
 		}
 		return errors.Join(haveErr, wantErr)

@@ -57,8 +57,8 @@ func buf(t *testing.T, args ...string) (string, error) {
 	return string(out), err
 }
 
-// ownTemplate is a folder whose code has a buf template of its own, which make checkgenerate compares.
-const ownTemplate = "validatetest"
+// comparedElsewhere are the folders that have a test or a buf template of their own. See make checkgenerate.
+var comparedElsewhere = []string{"testdata", "validatetest", "tunnel"}
 
 // generated reads all generated Go files in folders named gen, into which buf.gen.yaml writes; test data has its own test.
 func generated(t *testing.T, dir string) map[string]string {
@@ -68,7 +68,7 @@ func generated(t *testing.T, dir string) map[string]string {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && (d.Name() == "testdata" || d.Name() == ownTemplate || strings.HasPrefix(d.Name(), ".") && path != dir) {
+		if d.IsDir() && (slices.Contains(comparedElsewhere, d.Name()) || strings.HasPrefix(d.Name(), ".") && path != dir) {
 			return filepath.SkipDir
 		}
 		rel, _ := filepath.Rel(dir, path)

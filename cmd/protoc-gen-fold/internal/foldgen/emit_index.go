@@ -2,6 +2,7 @@ package foldgen
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/dave/jennifer/jen"
@@ -264,12 +265,15 @@ func indexCaveats(ix *schema.Index) (text string) {
 }
 
 // isOptionalScalar reports whether a field that is compared exactly can be unset, although its getter returns a value.
+// It is unset if a message above it is.
 func isOptionalScalar(f *schema.IndexField) bool {
 	fd := f.Field()
 	if f.Match != schema.MatchExact || fd.Message() != nil || fd.ContainingMessage().IsMapEntry() {
 		return false
 	}
-	return fd.HasPresence() && fd.Cardinality() != protoreflect.Required
+	return slices.ContainsFunc(f.Path, func(fd protoreflect.FieldDescriptor) bool {
+		return fd.HasPresence() && fd.Cardinality() != protoreflect.Required && !fd.ContainingMessage().IsMapEntry()
+	})
 }
 
 // inWords joins names as in "a, b and c".

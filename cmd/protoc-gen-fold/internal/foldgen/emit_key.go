@@ -380,7 +380,7 @@ func (e *emitter) parentPrefix() {
 	separator := rowcodec.ParentSeparator(tail)
 	e.doc(
 		fmt.Sprintf("%s selects the rows whose %s begins with %s + %q.", e.underName, tail.Name, parent, separator),
-		fmt.Sprintf("If %s is empty or ends in %q, each use of the prefix returns an error.", parent, separator),
+		fmt.Sprintf("If %s is empty or ends in %q, calls fail, and PeekAll yields nothing.", parent, separator),
 	)
 	under := "PrefixUnder" + spellingName[tail.Spelling]
 	key := e.keyOfParams(vars, len(`return runtime.(, "", , "/")`+under+tail.Name+parent))

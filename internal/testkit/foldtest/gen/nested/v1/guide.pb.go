@@ -147,7 +147,7 @@ func (x *Rule) GetPath() string {
 
 type Client_Token struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	TokenHash     []byte                 `protobuf:"bytes,1,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
+	TokenHash     []byte                 `protobuf:"bytes,1,opt,name=token_hash,json=tokenHash,proto3,oneof" json:"token_hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -193,16 +193,17 @@ var File_nested_v1_guide_proto protoreflect.FileDescriptor
 
 const file_nested_v1_guide_proto_rawDesc = "" +
 	"\n" +
-	"\x15nested/v1/guide.proto\x12\tnested.v1\x1a\x15fold/v1/options.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8c\x03\n" +
+	"\x15nested/v1/guide.proto\x12\tnested.v1\x1a\x15fold/v1/options.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa0\x03\n" +
 	"\x06Client\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
 	"\x06labels\x18\x02 \x03(\v2\x1d.nested.v1.Client.LabelsEntryR\x06labels\x12/\n" +
 	"\x06tokens\x18\x03 \x03(\v2\x17.nested.v1.Client.TokenR\x06tokens\x129\n" +
 	"\n" +
-	"expires_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\x1a+\n" +
-	"\x05Token\x12\"\n" +
+	"expires_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\x1a?\n" +
+	"\x05Token\x12'\n" +
 	"\n" +
-	"token_hash\x18\x01 \x01(\fB\x03\x80\x01\x01R\ttokenHash\x1a9\n" +
+	"token_hash\x18\x01 \x01(\fB\x03\x80\x01\x01H\x00R\ttokenHash\x88\x01\x01B\r\n" +
+	"\v_token_hash\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01:c\xca\xc8\xf2\xb7\f]\n" +
@@ -257,6 +258,7 @@ func file_nested_v1_guide_proto_init() {
 	if File_nested_v1_guide_proto != nil {
 		return
 	}
+	file_nested_v1_guide_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

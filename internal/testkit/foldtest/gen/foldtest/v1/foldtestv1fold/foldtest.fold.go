@@ -1400,7 +1400,7 @@ func DocKeyOf(m *foldtestv1.Doc) (DocKey, error) {
 func DocAll() DocPrefix { return runtime.PrefixOf(DocKey{}, 1) }
 
 // DocUnder selects the rows whose path begins with parent + "/".
-// If parent is empty or ends in "/", each use of the prefix returns an error.
+// If parent is empty or ends in "/", calls fail, and PeekAll yields nothing.
 func DocUnder(parent string) DocPrefix {
 	return runtime.PrefixUnder(DocKey{Path: parent}, "path", parent, "/")
 }

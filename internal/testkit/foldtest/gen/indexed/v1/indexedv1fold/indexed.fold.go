@@ -454,6 +454,7 @@ func (t HostTable) CountByRackState(ctx context.Context, rack uint32, state inde
 }
 
 // ListByOwner yields the rows with this spec.owner, in key order.
+// An unset spec.owner is never found, not even by its zero value.
 func (t HostTable) ListByOwner(ctx context.Context, specOwner string, opts ...runtime.ReadOption) iter.Seq2[HostRow, error] {
 	return runtime.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_owner", runtime.NewIndexKey(runtime.AppendESC(nil, specOwner), nil), opts...)
 }
@@ -517,6 +518,7 @@ func (t HostTable) PeekAllByRackState(rack uint32, state indexedv1.State) iter.S
 }
 
 // PeekAllByOwner yields the rows of ListByOwner from memory, as PeekAll does.
+// An unset spec.owner is never found, not even by its zero value.
 func (t HostTable) PeekAllByOwner(specOwner string) iter.Seq2[HostKey, *indexedv1.Host] {
 	return func(yield func(HostKey, *indexedv1.Host) bool) {
 		runtime.PeekListIndex(t.Table, "by_owner", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), specOwner), nil), func(k, m any) bool { return yield(*k.(*HostKey), m.(*indexedv1.Host)) })
@@ -1102,6 +1104,7 @@ func (t LeaseTable) CountByAt(ctx context.Context, at runtime.Span) (uint64, err
 }
 
 // ListByShelf yields the rows with this spec.shelf, in key order.
+// An unset spec.shelf is never found, not even by its zero value.
 func (t LeaseTable) ListByShelf(ctx context.Context, specShelf string, opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
 	return runtime.ListIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_shelf", runtime.NewIndexKey(runtime.AppendESC(nil, specShelf), nil), opts...)
 }
@@ -1129,6 +1132,7 @@ func (t LeaseTable) PeekAllByAt(at runtime.Span) iter.Seq2[LeaseKey, *indexedv1.
 }
 
 // PeekAllByShelf yields the rows of ListByShelf from memory, as PeekAll does.
+// An unset spec.shelf is never found, not even by its zero value.
 func (t LeaseTable) PeekAllByShelf(specShelf string) iter.Seq2[LeaseKey, *indexedv1.Lease] {
 	return func(yield func(LeaseKey, *indexedv1.Lease) bool) {
 		runtime.PeekListIndex(t.UnorderedTable, "by_shelf", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), specShelf), nil), func(k, m any) bool { return yield(*k.(*LeaseKey), m.(*indexedv1.Lease)) })

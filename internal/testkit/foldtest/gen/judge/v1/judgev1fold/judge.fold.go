@@ -246,7 +246,7 @@ func TextsByEscVerbatimHexBinRaw(esc, verbatim, hex, bin, raw string) TextsPrefi
 }
 
 // TextsUnder selects the rows whose tail begins with parent + "/".
-// If parent is empty or ends in "/", each use of the prefix returns an error.
+// If parent is empty or ends in "/", calls fail, and PeekAll yields nothing.
 func TextsUnder(esc, verbatim, hex, bin, raw, parent string) TextsPrefix {
 	return runtime.PrefixUnder(TextsKey{
 		Esc: esc, Verbatim: verbatim, Hex: hex, Bin: bin, Raw: raw, Tail: parent,
@@ -439,7 +439,7 @@ func FilledTextsByEscVerbatimHexBinRaw(esc, verbatim, hex, bin, raw string) Fill
 }
 
 // FilledTextsUnder selects the rows whose tail begins with parent + "/".
-// If parent is empty or ends in "/", each use of the prefix returns an error.
+// If parent is empty or ends in "/", calls fail, and PeekAll yields nothing.
 func FilledTextsUnder(esc, verbatim, hex, bin, raw, parent string) FilledTextsPrefix {
 	return runtime.PrefixUnder(FilledTextsKey{
 		Esc: esc, Verbatim: verbatim, Hex: hex, Bin: bin, Raw: raw, Tail: parent,

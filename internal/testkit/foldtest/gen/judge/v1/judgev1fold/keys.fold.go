@@ -1403,7 +1403,7 @@ func KeyOnlyByRegion(region string) KeyOnlyPrefix {
 }
 
 // KeyOnlyUnder selects the rows whose path begins with parent + "/".
-// If parent is empty or ends in "/", each use of the prefix returns an error.
+// If parent is empty or ends in "/", calls fail, and PeekAll yields nothing.
 func KeyOnlyUnder(region, parent string) KeyOnlyPrefix {
 	return runtime.PrefixUnder(KeyOnlyKey{Region: region, Path: parent}, "path", parent, "/")
 }

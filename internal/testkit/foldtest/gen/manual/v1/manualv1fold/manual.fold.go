@@ -607,7 +607,7 @@ func FileKeyOf(m *manualv1.File) (FileKey, error) {
 func FileAll() FilePrefix { return runtime.PrefixOf(FileKey{}, 1) }
 
 // FileUnder selects the rows whose path begins with parent + "/".
-// If parent is empty or ends in "/", each use of the prefix returns an error.
+// If parent is empty or ends in "/", calls fail, and PeekAll yields nothing.
 func FileUnder(parent string) FilePrefix {
 	return runtime.PrefixUnder(FileKey{Path: parent}, "path", parent, "/")
 }

@@ -128,7 +128,7 @@ func SiteAll() SitePrefix { return runtime.PrefixOf(SiteKey{}, 1) }
 func SiteByTenant(tenant string) SitePrefix { return runtime.PrefixOf(SiteKey{Tenant: tenant}, 2) }
 
 // SiteUnder selects the rows whose host begins with parent + ".".
-// If parent is empty or ends in ".", each use of the prefix returns an error.
+// If parent is empty or ends in ".", calls fail, and PeekAll yields nothing.
 func SiteUnder(tenant, parent string) SitePrefix {
 	return runtime.PrefixUnder(SiteKey{Tenant: tenant, Host: parent}, "host", parent, ".")
 }
@@ -292,7 +292,7 @@ func PortAll() PortPrefix { return runtime.PrefixOf(PortKey{}, 1) }
 func PortByNumber(number int32) PortPrefix { return runtime.PrefixOf(PortKey{Number: number}, 2) }
 
 // PortUnder selects the rows whose host begins with parent + ".".
-// If parent is empty or ends in ".", each use of the prefix returns an error.
+// If parent is empty or ends in ".", calls fail, and PeekAll yields nothing.
 func PortUnder(number int32, parent string) PortPrefix {
 	return runtime.PrefixUnder(PortKey{Number: number, Host: parent}, "host", parent, ".")
 }

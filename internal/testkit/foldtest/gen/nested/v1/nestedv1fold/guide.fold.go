@@ -186,6 +186,7 @@ func (t ClientTable) CountByLabel(ctx context.Context, labelsKey string, labelsV
 }
 
 // GetByToken returns the row with this tokens.token_hash, or a *fold.NotUniqueError if there are several.
+// An unset tokens.token_hash is never found, not even by its zero value.
 func (t ClientTable) GetByToken(ctx context.Context, tokensTokenHash []byte) (ClientRow, bool, error) {
 	return runtime.GetIndex[ClientKey, *nestedv1.Client](ctx, t.Table, "by_token", runtime.NewIndexKey(runtime.AppendBytesHex(nil, tokensTokenHash), nil))
 }

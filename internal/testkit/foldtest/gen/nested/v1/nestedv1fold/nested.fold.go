@@ -171,6 +171,7 @@ func (t GatewayTable) CountByExpiry(ctx context.Context, zone string) (uint64, e
 
 // ListByTarget yields the rows with this rules.target.port, zone and rules.host, in key order.
 // One element must have rules.target.port and rules.host together.
+// An unset rules.target.port is never found, not even by its zero value.
 func (t GatewayTable) ListByTarget(ctx context.Context, rulesTargetPort uint32, zone string, rulesHost string, opts ...runtime.ReadOption) iter.Seq2[GatewayRow, error] {
 	dst := runtime.AppendInt(nil, rulesTargetPort)
 	dst = runtime.AppendESC(append(dst, '.'), zone)
@@ -209,6 +210,7 @@ func (t GatewayTable) PeekAllByURL(rulesHost string, rulesPath string) iter.Seq2
 
 // MatchByPort yields the rows that match by rules.target.port and rules.path, the most specific first.
 // One element must have rules.target.port and rules.path together.
+// An unset rules.target.port is never found, not even by its zero value.
 func (t GatewayTable) MatchByPort(ctx context.Context, rulesTargetPort uint32, rulesPath string, opts ...runtime.ReadOption) iter.Seq2[GatewayRow, error] {
 	return runtime.MatchIndex[GatewayKey, *nestedv1.Gateway](ctx, t.Table, "by_port", runtime.NewIndexKey(runtime.AppendInt(nil, rulesTargetPort), nil), runtime.MatchKey{Path: rulesPath}, opts...)
 }
@@ -343,6 +345,7 @@ func (t GatewayTable) PeekAllByExpiry(zone string) iter.Seq2[GatewayKey, *nested
 
 // PeekAllByTarget yields the rows of ListByTarget from memory, as PeekAll does.
 // One element must have rules.target.port and rules.host together.
+// An unset rules.target.port is never found, not even by its zero value.
 func (t GatewayTable) PeekAllByTarget(rulesTargetPort uint32, zone string, rulesHost string) iter.Seq2[GatewayKey, *nestedv1.Gateway] {
 	return func(yield func(GatewayKey, *nestedv1.Gateway) bool) {
 		dst := runtime.AppendInt(make([]byte, 0, 256), rulesTargetPort)

@@ -464,7 +464,7 @@ func PageAll() PagePrefix { return runtime.PrefixOf(PageKey{}, 1) }
 func PageByHost(host string) PagePrefix { return runtime.PrefixOf(PageKey{Host: host}, 3) }
 
 // PageUnder selects the rows whose path begins with parent + "/".
-// If parent is empty or ends in "/", each use of the prefix returns an error.
+// If parent is empty or ends in "/", calls fail, and PeekAll yields nothing.
 func PageUnder(host, parent string) PagePrefix {
 	return runtime.PrefixUnderPath(PageKey{Host: host, Path: parent}, "path", parent)
 }
@@ -794,7 +794,7 @@ func LooseByTenantHostID(tenant, host string, id uint32) LoosePrefix {
 }
 
 // LooseUnder selects the rows whose path begins with parent + "/".
-// If parent is empty or ends in "/", each use of the prefix returns an error.
+// If parent is empty or ends in "/", calls fail, and PeekAll yields nothing.
 func LooseUnder(tenant, host string, id uint32, parent string) LoosePrefix {
 	return runtime.PrefixUnder(LooseKey{Tenant: tenant, Host: host, ID: id, Path: parent}, "path", parent, "/")
 }

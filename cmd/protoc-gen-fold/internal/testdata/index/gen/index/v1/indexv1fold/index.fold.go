@@ -266,6 +266,7 @@ func (t ItemTable) CountByTag(ctx context.Context, tags string) (uint64, error) 
 }
 
 // ListBySame yields the rows with this spec.id and spec_id, in key order.
+// An unset spec.id is never found, not even by its zero value.
 func (t ItemTable) ListBySame(ctx context.Context, specID string, specID_ string, opts ...runtime.ReadOption) iter.Seq2[ItemRow, error] {
 	dst := runtime.AppendESC(nil, specID)
 	dst = runtime.AppendESC(append(dst, '.'), specID_)
@@ -280,6 +281,7 @@ func (t ItemTable) CountBySame(ctx context.Context, specID string, specID_ strin
 }
 
 // GetByRaw returns the row with this spec.raw, or a *fold.NotUniqueError if there are several.
+// An unset spec.raw is never found, not even by its zero value.
 func (t ItemTable) GetByRaw(ctx context.Context, specRaw []byte) (ItemRow, bool, error) {
 	return runtime.GetIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_raw", runtime.NewIndexKey(runtime.AppendBytesESC(nil, specRaw), nil))
 }
@@ -381,6 +383,7 @@ func (t ItemTable) PeekAllByTag(tags string) iter.Seq2[ItemKey, *indexv1.Item] {
 }
 
 // PeekAllBySame yields the rows of ListBySame from memory, as PeekAll does.
+// An unset spec.id is never found, not even by its zero value.
 func (t ItemTable) PeekAllBySame(specID string, specID_ string) iter.Seq2[ItemKey, *indexv1.Item] {
 	return func(yield func(ItemKey, *indexv1.Item) bool) {
 		dst := runtime.AppendESC(make([]byte, 0, 256), specID)

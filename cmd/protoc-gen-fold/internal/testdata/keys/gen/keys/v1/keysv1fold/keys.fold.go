@@ -889,7 +889,7 @@ func LeaseByRegionTenantDigestSinceTTL(region, tenant, digest string, since runt
 }
 
 // LeaseUnder selects the rows whose path begins with parent + "/".
-// If parent is empty or ends in "/", each use of the prefix returns an error.
+// If parent is empty or ends in "/", calls fail, and PeekAll yields nothing.
 func LeaseUnder(region, tenant, digest string, since runtime.Time, ttl runtime.Span, parent string) LeasePrefix {
 	return runtime.PrefixUnder(LeaseKey{
 		Region: region, Tenant: tenant, Digest: digest, Since: since, TTL: ttl, Path: parent,

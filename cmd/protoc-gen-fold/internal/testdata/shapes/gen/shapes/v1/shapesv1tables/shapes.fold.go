@@ -402,7 +402,7 @@ func BlobAll() BlobPrefix { return runtime.PrefixOf(BlobKey{}, 1) }
 func BlobByOwner(owner string) BlobPrefix { return runtime.PrefixOf(BlobKey{Owner: owner}, 3) }
 
 // BlobUnder selects the rows whose path begins with parent + "/".
-// If parent is empty or ends in "/", each use of the prefix returns an error.
+// If parent is empty or ends in "/", calls fail, and PeekAll yields nothing.
 func BlobUnder(owner, parent string) BlobPrefix {
 	return runtime.PrefixUnder(BlobKey{Owner: owner, Path: parent}, "path", parent, "/")
 }
@@ -561,7 +561,7 @@ func TreeKeyOf(m *shapesv1.Tree) (TreeKey, error) {
 func TreeAll() TreePrefix { return runtime.PrefixOf(TreeKey{}, 1) }
 
 // TreeUnder selects the rows whose path begins with parent + "/".
-// If parent is empty or ends in "/", each use of the prefix returns an error.
+// If parent is empty or ends in "/", calls fail, and PeekAll yields nothing.
 func TreeUnder(parent string) TreePrefix {
 	return runtime.PrefixUnder(TreeKey{Path: parent}, "path", parent, "/")
 }

@@ -1,7 +1,6 @@
 package fold
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -192,8 +191,10 @@ func (b *planBuilder) add(k anyKey, m proto.Message) {
 func (b *planBuilder) prune(p rawPrefix) {
 	switch {
 	case b.c == nil:
-	case p.err != nil || !strings.HasPrefix(p.text, b.c.Schema.Prefix()):
-		b.errs = append(b.errs, fmt.Errorf("prune %q: %w", p.text, cmp.Or(p.err, errors.New("not a prefix of the table"))))
+	case p.err != nil:
+		b.errs = append(b.errs, fmt.Errorf("prune: %w", p.err))
+	case !strings.HasPrefix(p.text, b.c.Schema.Prefix()):
+		b.errs = append(b.errs, fmt.Errorf("prune %q: not a prefix of the table", p.text))
 	default:
 		b.request.Prune = append(b.request.Prune, plan.Prefix{Table: b.c.Table, Text: p.text})
 	}

@@ -68,7 +68,8 @@ func generated(t *testing.T, dir string) map[string]string {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && (slices.Contains(comparedElsewhere, d.Name()) || strings.HasPrefix(d.Name(), ".") && path != dir) {
+		hidden := strings.HasPrefix(d.Name(), ".") && path != dir
+		if d.IsDir() && (hidden || slices.Contains(comparedElsewhere, d.Name())) {
 			return filepath.SkipDir
 		}
 		rel, _ := filepath.Rel(dir, path)

@@ -125,8 +125,10 @@ func TestNoInputIsWidened(t *testing.T) {
 			want:  "in Makefile, add this to buf generate:\n\n  --exclude-path api/fold/v1\n",
 		},
 		"the script excludes the copy": {files: tree{"Makefile": "\tbuf generate api --exclude-path api/fold"}},
-		"a script with CRLF":           {files: tree{"Makefile": "\tbuf generate api \\\r\n --exclude-path api/fold\r\n"}},
-		"a script only mentions it":    {files: tree{"Makefile": "\t@echo buf generate for api files"}},
+		"a script with CRLF": {
+			files: tree{"Makefile": "\tbuf generate api \\\r\n --exclude-path api/fold\r\n"},
+		},
+		"a script only mentions it": {files: tree{"Makefile": "\t@echo buf generate for api files"}},
 		"a script gives a variable": {
 			files: tree{"Makefile": "\tbuf generate $(DIR)"}, want: "--exclude-path api/fold/v1",
 		},

@@ -212,8 +212,8 @@ func (a *adminAPI) create(ctx context.Context, w http.ResponseWriter, r *http.Re
 		a.db.Tables.App.CreateIn(batch, app)
 		err = batch.Commit(ctx)
 		if errors.As(err, new(*fold.ConflictError)) {
-			time.Sleep(rand.N(pause))
-			continue // the tenant's row has changed
+			time.Sleep(rand.N(pause)) // Real time: the pause only spreads the callers out.
+			continue                  // the tenant's row has changed
 		}
 		if err != nil {
 			return err // ErrConflict if the app exists

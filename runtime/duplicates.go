@@ -14,7 +14,7 @@ import (
 // DuplicateStatus describes a unique index in which several rows have the same value. A lookup of that value returns
 // none of them.
 type DuplicateStatus struct {
-	// Table is as in TableStatus.Name.
+	// Table names the table, as TableStatus.Name does.
 	Table string `json:"table"`
 	Index string `json:"index"`
 	// Values is the number of values that several rows have.

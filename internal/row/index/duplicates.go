@@ -23,7 +23,7 @@ type Duplicates struct {
 	Index string
 	// Values counts those values.
 	Values uint64
-	// Keys are the first rows that have the first of them. A * replaces each part that would show the value.
+	// Keys names some rows that share one of those values. A * replaces each part that would show the value.
 	Keys []string
 }
 

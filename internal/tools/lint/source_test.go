@@ -17,8 +17,8 @@ var programs = []string{"cmd", "examples", "internal/tools/bench", "internal/too
 
 // allowed lists the exceptions for library code, by file, function and call, each with its reason.
 var allowed = map[string]string{
-	"runtime/table.go Peek panic":           "Peek has no error to return, and \"not there\" would be a lie; its comment says so",
-	"runtime/index.go mustBeResident panic": "PeekBy methods follow the rules of Peek: a misuse must not look like a missing route",
+	"runtime/table.go Peek panic":           "Peek has no error to return, and \"not there\" would be a lie",
+	"runtime/index.go mustBeResident panic": "as with Peek, a misuse must not look like a missing row",
 
 	"internal/proof/life/node/elect.go electUntilPanic panic": "a life tests that a leader resigns when its work panics",
 }

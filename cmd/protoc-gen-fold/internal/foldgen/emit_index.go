@@ -265,7 +265,7 @@ func indexCaveats(ix *schema.Index) (text string) {
 }
 
 // isOptionalScalar reports whether a field that is compared exactly can be unset, although its getter returns a value.
-// It is unset if a message above it is.
+// A field inside an unset message counts as unset.
 func isOptionalScalar(f *schema.IndexField) bool {
 	fd := f.Field()
 	if f.Match != schema.MatchExact || fd.Message() != nil || fd.ContainingMessage().IsMapEntry() {

@@ -206,6 +206,11 @@ func (c Processes) Wait() error {
 			return err
 		}
 	}
+	// Real time: a server reports its capacity at most once a second, so one that has just joined may lack a report.
+	// If it becomes the JetStream leader in that second, it refuses streams that the leader before it could place.
+	// Only the system account can see those reports.
+	time.Sleep(time.Second)
+
 	const name = "NATSTEST_READY"
 	if err := c.retry(func(ctx context.Context, js jetstream.JetStream) error {
 		_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Replicas: len(c), Storage: jetstream.MemoryStorage})

@@ -27,6 +27,8 @@ type Options struct {
 	Time time.Duration
 	// Settle is how long the world may take to be well after the last event; default a minute.
 	Settle time.Duration
+	// Small runs four nodes instead of ten, and no idle consumers.
+	Small bool
 	// Progress gets a line for each event, if it is not nil.
 	Progress io.Writer
 	// Fold is the path of the fold command. By default it is built.
@@ -84,7 +86,10 @@ func (w *world) live(ctx context.Context, report *Report) (buckets judge.Buckets
 		report.SettledAfter = time.Since(began)
 	}
 
-	// The records of a life that was cut short are worth judging too.
+	// The records of a life that was cut short are worth judging too. Its nodes still write, so they must end first.
+	if ctx.Err() != nil || err != nil {
+		w.killNodes()
+	}
 	reading, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.Settle)
 	defer cancel()
 	readErr := await(reading, "the rows of the buckets", func(ctx context.Context) (err error) {

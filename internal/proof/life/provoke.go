@@ -35,11 +35,11 @@ func Provoke(ctx context.Context, o Options, name, claim string) (finding string
 	}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+	o.Small = true
 	w, err := newWorld(o, fail)
 	if err != nil {
 		return "", err
 	}
-	w.sites, w.idleConsumers = fewSites, 0
 	if slices.ContainsFunc(trialLane, isNamed) {
 		w.sites = nil
 	}

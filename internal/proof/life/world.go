@@ -64,14 +64,18 @@ type world struct {
 	logging  sync.Mutex
 }
 
-// newWorld returns a world of the full size, in a new temporary folder.
+// newWorld returns a world in a new temporary folder.
 func newWorld(o Options, fail context.CancelCauseFunc) (*world, error) {
 	o.Settle, o.Progress = cmp.Or(o.Settle, time.Minute), cmp.Or(o.Progress, io.Discard)
 	dir, err := os.MkdirTemp("", "life")
 	if err != nil {
 		return nil, err
 	}
-	return &world{Options: o, dir: dir, fail: fail, sites: sites, idleConsumers: idleConsumers}, nil
+	w := &world{Options: o, dir: dir, fail: fail, sites: sites, idleConsumers: idleConsumers}
+	if o.Small {
+		w.sites, w.idleConsumers = fewSites, 0
+	}
+	return w, nil
 }
 
 // start brings up the servers, the buckets and the nodes. Call stop even if it fails.
@@ -110,11 +114,7 @@ func (w *world) start(ctx context.Context) (err error) {
 
 // stop ends every process. No event may be running.
 func (w *world) stop() error {
-	for _, n := range w.nodes {
-		if n.process != nil {
-			n.kill()
-		}
-	}
+	w.killNodes()
 	if w.nc != nil {
 		w.nc.Close()
 	}
@@ -130,6 +130,14 @@ func (w *world) stop() error {
 		return nil
 	}
 	return w.records.Close()
+}
+
+func (w *world) killNodes() {
+	for _, n := range w.nodes {
+		if n.process != nil {
+			n.kill()
+		}
+	}
 }
 
 // newLink returns a link that lasts as long as the world.

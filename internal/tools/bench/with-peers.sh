@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs a go command on a benchmark that imports other modules: with-peers.sh FOLDER 'MODULE@VERSION ...' build|vet ...
+# Runs a command on a benchmark that imports other modules: with-peers.sh FOLDER 'MODULE@VERSION ...' go build ...
 # The modules go into a copy of go.mod. The benchmark's files have the tag "ignore", so that go mod tidy skips them.
 set -eu
 folder=$(dirname "$0")/$1
@@ -11,4 +11,4 @@ cp go.mod go.sum "$tmp/"
 for module in $modules; do
 	"${GO:-go}" mod edit -require="$module" "$tmp/go.mod"
 done
-"${GO:-go}" "$@" -mod=mod -modfile="$tmp/go.mod" "$folder"/*.go
+GOFLAGS="-mod=mod -modfile=$tmp/go.mod" "$@" "$folder"/*.go

@@ -3,10 +3,12 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -105,9 +107,26 @@ func (n foldPolicy) putBoth(a, b *tunnelsv1.Rule) {
 }
 
 func (n foldPolicy) campaign(ttl time.Duration) (func(*tunnelsv1.Rule), func()) {
-	term := rig.Must(n.db.Campaign(ctx, ttl))
-	leader := n.db.With(term)
-	return func(r *tunnelsv1.Rule) { rig.Must(leader.Rule.Put(ctx, r)) }, term.Resign
+	leading, cancel := context.WithCancel(ctx)
+	won, ended := make(chan *fold.Term, 1), make(chan error, 1)
+	go func() {
+		ended <- n.db.Lead(leading, ttl, func(_ context.Context, term *fold.Term) error {
+			won <- term
+			return nil
+		})
+	}()
+	var leader tunnelsv1fold.PolicyTables
+	select {
+	case term := <-won:
+		leader = n.db.With(term)
+	case err := <-ended:
+		rig.Fatalf("lead: %v", err)
+	}
+	resign := func() {
+		cancel()
+		<-ended
+	}
+	return func(r *tunnelsv1.Rule) { rig.Must(leader.Rule.Put(ctx, r)) }, resign
 }
 
 type foldTunnels struct {
@@ -124,7 +143,13 @@ func (n foldTunnels) hasFresh(t *tunnelsv1.Tunnel) bool {
 }
 
 func (n foldTunnels) session(ttl time.Duration) func(*tunnelsv1.Tunnel) {
-	owner := n.db.With(rig.Must(n.db.OpenSession(ctx, ttl, nil)))
+	held := make(chan struct{})
+	noteHeld := sync.OnceFunc(func() { close(held) })
+	owner := n.db.With(rig.Must(n.db.StartSession(ttl, func(context.Context, *fold.Session) error {
+		noteHeld()
+		return nil
+	})))
+	<-held
 	return func(t *tunnelsv1.Tunnel) { rig.Must(owner.Tunnel.Put(ctx, t)) }
 }
 

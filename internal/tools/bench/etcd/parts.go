@@ -270,7 +270,7 @@ func writes() {
 func idle() {
 	const window = guideTTL // whole periods of both sides' heartbeats
 	var serverCPU, clientCPU, busy pair
-	var crowds [2]client
+	var crowds [2]client // they run until the part ends
 	servers := startBoth()
 	for side, s := range servers {
 		crowds[side] = s.child("crowd", "crowd", guideTTL)
@@ -290,7 +290,6 @@ func idle() {
 		busy[side] = writeThenRead(writer, reader, 2*time.Second, 0)
 		writer.close()
 		reader.close()
-		crowds[side].Kill()
 	}
 	serverCPU.note(fmt.Sprintf("The server beside %d idle nodes with a session each, %% of a core", *crowdSize))
 	clientCPU.note("Those nodes together, % of a core")

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -24,6 +26,7 @@ type day struct {
 	url, store string
 	bucket     *synthetic.Bucket
 	process    *rig.Process
+	follows    bool // a node of ours starts with fold.Follow
 	changes    int
 	complaints int
 }
@@ -54,7 +57,9 @@ func (d *day) measure(filled string) {
 	d.bucket = synthetic.OpenBucket(d.url, script.Bucket)
 	defer d.bucket.Close()
 
-	steps := []func(){d.firstStart, d.idle, d.singleUpdates, d.ownWrites, d.stopAndStart, d.killAndStart}
+	steps := []func(){
+		d.firstStart, d.idle, d.singleUpdates, d.ownWrites, d.startWithFollow, d.stopAndStart, d.killAndStart,
+	}
 	if *short {
 		steps = []func(){d.firstStart, d.singleUpdates, d.stopAndStart}
 	}
@@ -90,11 +95,12 @@ func (d *day) changedRoute() *routesv1.Route {
 
 func (d *day) start() (began time.Time) {
 	began = time.Now()
-	d.process = rig.Start(d.program, d.url, d.store, d.name)
+	d.process = rig.Start(d.program, d.url, d.store, d.name, strconv.FormatBool(d.follows))
 	return began
 }
 
 func (d *day) firstStart() {
+	d.follows = true
 	began := d.start()
 	peak := d.process.WatchMemory()
 	d.process.Line()
@@ -125,10 +131,15 @@ func (d *day) idle() {
 
 // singleUpdates sends 1,000 updates a second, and times each until the program has applied it.
 func (d *day) singleUpdates() {
-	const updates = 2000
-	d.bucket.PutRoute(d.changedRoute())
+	const updates = 5000
+	// nats-server reads and indexes a whole block of its files when it first replaces a message there.
+	// These updates reach every block, so that the timed ones don't queue behind that work.
+	for range updates {
+		d.bucket.PutRoute(d.changedRoute())
+	}
 	head := d.bucket.Flush()
 	d.process.Ask(script.Await, head)
+	d.process.AwaitQuiet()
 	d.process.Ask(script.Record)
 
 	var sent [updates]time.Time
@@ -143,7 +154,9 @@ func (d *day) singleUpdates() {
 		rig.Fatalf("%d updates took the bucket from revision %d to %d", updates, head, last)
 	}
 	d.process.Ask(script.Await, head+updates)
-	d.note("At 1,000 updates a second: CPU for each, µs", rig.Micros(d.process.CPU()-cpuBefore)/updates)
+	cpu := d.process.CPU() - cpuBefore
+	_, later := d.process.AwaitQuiet()
+	d.note("At 1,000 updates a second: CPU for each, µs", rig.Micros(cpu+later)/updates)
 
 	var commits []script.Commit
 	rig.Check(json.Unmarshal([]byte(d.process.Ask(script.Commits)), &commits))
@@ -181,15 +194,32 @@ func (d *day) restart() (firstRead, caughtUp float64) {
 	return firstRead, rig.Millis(time.Since(began))
 }
 
-const afterKill = "Worst of four starts in a crash loop, to the first read, ms"
+const (
+	withFollow  = "Start with `Follow` after a stop, to the first read, ms"
+	afterKill   = "Start after `kill -9`, to the first read, ms"
+	inCrashLoop = "Worst of four starts in a crash loop, to the first read, ms"
+)
+
+// startWithFollow times a start that passes all stored rows to the program. The later starts only open the tables.
+func (d *day) startWithFollow() {
+	if d.ours {
+		d.process.Stop()
+		firstRead, _ := d.restart()
+		d.note(withFollow, firstRead)
+		d.process.AwaitQuiet()
+	}
+}
 
 func (d *day) stopAndStart() {
 	d.process.Stop()
+	d.follows = false
 	firstRead, caughtUp := d.restart()
 	d.note("Start after a stop, to the first read, ms", firstRead)
 	d.note("The same, until "+rig.Whole(d.missed())+" missed updates are applied, ms", caughtUp)
 	if d.stateless && !*short {
-		d.note(afterKill, firstRead)
+		for _, line := range []string{withFollow, afterKill, inCrashLoop} {
+			d.note(line, firstRead)
+		}
 	}
 }
 
@@ -198,11 +228,11 @@ func (d *day) killAndStart() {
 	if d.stateless {
 		return
 	}
-	var worst float64
-	for range 4 {
+	var firstReads [4]float64
+	for i := range firstReads {
 		d.process.Kill()
-		firstRead, _ := d.restart()
-		worst = max(worst, firstRead)
+		firstReads[i], _ = d.restart()
 	}
-	d.note(afterKill, worst)
+	d.note(afterKill, firstReads[0])
+	d.note(inCrashLoop, slices.Max(firstReads[:]))
 }

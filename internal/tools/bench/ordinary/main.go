@@ -15,12 +15,12 @@ var (
 	sizes  = flag.String("rows", "100000,1000000", "sizes of the bucket, each a multiple of 40")
 	rounds = rig.Count("rounds", 3, "days for each side and size")
 	names  = flag.String("sides", "fold,indexed,watchall",
-		"any of fold, indexed, watchall, and slipstream's rocksdb, rocksdb-no-window and fjall")
+		"any of fold, indexed, watchall, and slipstream's rocksdb and fjall")
 	short      = flag.Bool("short", false, "measure only the first load, updates and one restart, as slipstream needs")
 	slipstream = flag.String("slipstream", ".tmp/peers/release/slipbench", "slipstream's program")
 )
 
-// side is a program that obeys package script. Its arguments are the server's URL, a directory and the side's name.
+// side is a program that obeys package script. It gets the arguments of command node, and may ignore some.
 type side struct {
 	name, column, program string
 	ours                  bool
@@ -36,7 +36,7 @@ func sideOf(name string) side {
 	case "watchall":
 		return side{name: name, column: "`WatchAll`", program: rig.Program("watchall"), stateless: true}
 	}
-	store, ok := map[string]string{"rocksdb": "RocksDB", "rocksdb-no-window": "no window", "fjall": "fjall"}[name]
+	store, ok := map[string]string{"rocksdb": "RocksDB", "fjall": "fjall"}[name]
 	if !ok {
 		rig.Fatalf("there is no side %q; -help lists them", name)
 	}

@@ -23,7 +23,7 @@ func runNode(ctx context.Context, step, url, dir string) {
 	hook := func(context.Context, []routesv1fold.RouteEvent) error { return nil }
 	options := []fold.Option{
 		fold.Hooks(routesv1fold.RouteDesc, nil, hook),
-		func(c *fold.Config) { c.Store.Memory = &pebblestore.Memory{Bytes: int64(*budget) << 20} },
+		func(c *fold.Config) { c.Store.Memory = &pebblestore.Memory{Bytes: int64(*budgetMiB) << 20} },
 		report(step, sync.OnceFunc(func() { close(happened) })),
 	}
 	if step == export || step == restore {

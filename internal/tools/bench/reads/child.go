@@ -75,17 +75,18 @@ func obey(s side) {
 		case "prepare":
 			for _, k := range kinds {
 				queries[k.name] = queriesOf(k.name, min(int(rows), 1<<16), random)
+				a := asker{reader: s.reader(), kind: k.name}
+				for i := range queries[k.name] { // or the first passes would pay for filling the caches
+					a.ask(&queries[k.name][i])
+				}
 			}
 			runtime.GC() // or it might run during another side's pass
 			fmt.Println("done")
-		case "alone":
-			fmt.Println(pass(s, kind, queries[kind], 1))
-		case "two":
-			fmt.Println(pass(s, kind, queries[kind], 2))
-		case "busy":
+		case "measure":
+			alone := pass(s, kind, queries[kind])
 			stop := updates.start()
-			cpu, _ := pass(s, kind, queries[kind], 1)
-			fmt.Println(cpu, stop())
+			busy := pass(s, kind, queries[kind])
+			fmt.Println(alone, busy, stop())
 		default:
 			rig.Fatalf("unknown command %q", command)
 		}

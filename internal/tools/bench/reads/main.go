@@ -20,9 +20,8 @@ import (
 
 var (
 	sizes  = flag.String("rows", "100000,1000000", "numbers of routes, and of rules; each a multiple of 40")
-	rounds = rig.Count("rounds", 3, "passes for each figure")
+	rounds = rig.Count("rounds", 9, "passes for each figure")
 	length = flag.Duration("pass", 100*time.Millisecond, "CPU time of a pass")
-	zipf   = flag.Bool("zipf", false, "ask for some tenants and hosts far more often than for others")
 	role   = flag.String("role", "", "run as a child process: fill, or the name of a side")
 
 	ctx  = context.Background()
@@ -115,12 +114,6 @@ func (c *comparison) table(title string) *rig.Table {
 	return &rig.Table{Title: fmt.Sprintf("%v: %s", rows, title), Ours: c.sides[:1], Peers: c.sides[1:]}
 }
 
-// ask sends a command whose answer is two numbers.
-func (c *comparison) ask(side string, words ...any) (a, b float64) {
-	rig.Must(fmt.Sscan(c.children[side].Ask(words...), &a, &b))
-	return a, b
-}
-
 func (c *comparison) run(sides ...string) {
 	rig.Logf("%v: opening %v", rows, sides)
 	c.sides, c.children = sides, map[string]*rig.Process{}
@@ -138,21 +131,19 @@ func (c *comparison) run(sides ...string) {
 	}
 
 	rig.Logf("%v: reading", rows)
-	alone, tail := c.table("CPU of a read, µs"), c.table("p99 of a read, µs")
-	two, busy := c.table("CPU from each of two goroutines, µs"), c.table("CPU beside updates, µs")
-	c.inTurn(func(side string, k kind) {
-		cpu, p99 := c.ask(side, "alone", k.name)
-		alone.Add(c.line(k), side, cpu)
-		tail.Add(c.line(k), side, p99)
-		cpu, _ = c.ask(side, "two", k.name)
-		two.Add(c.line(k), side, cpu)
-	})
-	c.inTurn(func(side string, k kind) {
-		cpu, rate := c.ask(side, "busy", k.name)
-		busy.Add("Updates a second, of 1,000 tried", side, rate)
-		busy.Add(c.line(k), side, cpu)
-	})
-	for _, table := range []*rig.Table{alone, tail, two, busy, costs} {
+	alone, busy := c.table("CPU of a read, µs"), c.table("CPU beside updates, µs")
+	for range *rounds {
+		for _, k := range kinds {
+			for _, side := range sides {
+				var cpuAlone, cpuBusy, rate float64
+				rig.Must(fmt.Sscan(c.children[side].Ask("measure", k.name), &cpuAlone, &cpuBusy, &rate))
+				alone.Add(c.line(k), side, cpuAlone)
+				busy.Add("Updates a second, of 1,000 tried", side, rate)
+				busy.Add(c.line(k), side, cpuBusy)
+			}
+		}
+	}
+	for _, table := range []*rig.Table{alone, busy, costs} {
 		fmt.Println(table)
 	}
 }
@@ -187,14 +178,4 @@ func (c *comparison) prepare(side string, costs *rig.Table) {
 	costs.Add("Live heap after all kinds of reads, MB", side, heap())
 	costs.Add("Anonymous memory then, without garbage, MB", side, child.AnonymousMB())
 	child.Ask("prepare")
-}
-
-func (c *comparison) inTurn(pass func(side string, k kind)) {
-	for range *rounds {
-		for _, k := range kinds {
-			for _, side := range c.sides {
-				pass(side, k)
-			}
-		}
-	}
 }

@@ -9,8 +9,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -92,34 +90,14 @@ func threadCPU() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// pass asks queries from several threads for a while, each from a random point on. The CPU is that of those threads.
-func pass(s side, kind string, queries []query, threads int) (cpuUS, p99US float64) {
-	var (
-		wg           sync.WaitGroup
-		asked, spent atomic.Int64
-		samples      = make([][]float64, threads)
-	)
-	for i := range threads {
-		wg.Go(func() {
-			runtime.LockOSThread()
-			defer runtime.UnlockOSThread()
-			a, n := asker{reader: s.reader(), kind: kind}, 0
-			at, began := rand.IntN(len(queries)), threadCPU()
-			for ; n%512 != 0 || threadCPU()-began < *length; n++ {
-				q := &queries[(at+n)%len(queries)]
-				if n%8 != 0 { // reading the clock takes time too
-					a.ask(q)
-				} else {
-					t := time.Now()
-					a.ask(q)
-					samples[i] = append(samples[i], rig.Micros(time.Since(t)))
-				}
-			}
-			spent.Add(int64(threadCPU() - began))
-			asked.Add(int64(n))
-		})
+// pass asks queries for a while, from a random point on. It returns the CPU that its thread took for each.
+func pass(s side, kind string, queries []query) (cpuUS float64) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	a, asked := asker{reader: s.reader(), kind: kind}, 0
+	at, began := rand.IntN(len(queries)), threadCPU()
+	for ; asked%512 != 0 || threadCPU()-began < *length; asked++ { // reading the clock takes time too
+		a.ask(&queries[(at+asked)%len(queries)])
 	}
-	wg.Wait()
-	cpuUS = rig.Micros(time.Duration(spent.Load())) / float64(asked.Load())
-	return cpuUS, rig.Quantile(slices.Concat(samples...), 0.99)
+	return rig.Micros(threadCPU()-began) / float64(asked)
 }

@@ -4,7 +4,6 @@ package main
 
 import (
 	"encoding/binary"
-	"math"
 	"math/rand/v2"
 	"strings"
 	"sync/atomic"
@@ -28,19 +27,12 @@ type query struct {
 	count int
 }
 
-func pick(r *rand.Rand, n int) int {
-	if *zipf { // s = 1.01
-		return int(math.Pow(1+r.Float64()*(math.Pow(float64(n+1), -0.01)-1), -100)) * 7919 % n
-	}
-	return r.IntN(n)
-}
-
 // queryOf returns a random query. A tenth of the hosts are unknown.
 func queryOf(kind string, r *rand.Rand) query {
 	unknown := func() string { return "www." + synthetic.Site(r, 1<<30+r.IntN(1<<20)) }
 	asked := func(host string) string { return strings.Replace(host, "*", synthetic.Word(r, 3)+"0", 1) }
 	if kind == "url" {
-		h := pick(r, rows.Hosts())
+		h := r.IntN(rows.Hosts())
 		rule := synthetic.Rule(h, r.IntN(synthetic.RulesOf(h)))
 		q := query{a: asked(rule.Host), b: rule.Path, want: rule.Service}
 		for range r.IntN(4) {
@@ -51,7 +43,7 @@ func queryOf(kind string, r *rand.Rand) query {
 		}
 		return q
 	}
-	t := pick(r, rows.Tenants())
+	t := r.IntN(rows.Tenants())
 	route := rows.Route(t, r.IntN(synthetic.RoutesOf(t)))
 	switch {
 	case kind == "get":

@@ -5,6 +5,7 @@ import (
 	"math"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -106,6 +107,11 @@ func Micros(d time.Duration) float64 { return float64(d) / float64(time.Microsec
 // PrintConditions prints the paragraph that goes before a benchmark's tables.
 func PrintConditions(rounds int) {
 	load := strings.Fields(string(Must(os.ReadFile("/proc/loadavg"))))[0]
-	fmt.Printf("Rounds: %d. Cores: %d. Load average at the start: %s. Built with %s.\n\n",
-		rounds, runtime.NumCPU(), load, runtime.Version())
+	cgo := "without"
+	info, _ := debug.ReadBuildInfo()
+	if info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "1"}) {
+		cgo = "with" // Pebble then keeps its cache outside the Go heap
+	}
+	fmt.Printf("Rounds: %d. Cores: %d. Load average at the start: %s. Built by %s, %s cgo.\n\n",
+		rounds, runtime.NumCPU(), load, runtime.Version(), cgo)
 }

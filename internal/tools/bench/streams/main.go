@@ -74,7 +74,7 @@ func compare() {
 		note("`Producer.Append` beside a publish, median, µs", n.producerTime(), publish)
 		note("`Client.Append` beside a publish, median, µs", n.oneShotTime(), publish)
 		note("`Decide` beside a publish, median, µs", n.decideTime(), publish)
-		note("Records read a second (JetStream: decodes nothing)", n.readRate(), b.readRate())
+		note("Records read a second, from messages of 1,000 (JetStream: decodes nothing)", n.readRate(), b.readRate())
 		rate, peakMB := measureProjection(novaURL)
 		table.Add("Records projected onto 100,000 counters a second", ours, rate)
 		table.Add("Peak anonymous memory of that, MB", ours, peakMB)

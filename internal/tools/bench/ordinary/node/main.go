@@ -1,5 +1,5 @@
-// Command node is the README's program with a hook and a fleet. Its arguments are the server's URL, the store's
-// directory, and "indexed" for the table with three indexes or "fold" for the one without.
+// Command node is the README's program in a fleet. Its arguments are the server's URL, the store's directory,
+// "indexed" for the table with three indexes or "fold" for the one without, and "true" if it calls fold.Follow.
 package main
 
 import (
@@ -21,26 +21,36 @@ import (
 var ctx = context.Background()
 
 func main() {
-	url, dir, side := os.Args[1], os.Args[2], os.Args[3]
+	url, dir, side, follows := os.Args[1], os.Args[2], os.Args[3], os.Args[4] == "true"
 	nc, progress := rig.Must(fold.Connect(ctx, url)), script.NewProgress()
-	join := fold.Join("node", nil)
 	observe := func(c *fold.Config) {
 		c.BucketName = script.Bucket
 		c.OnApplied = func(a runtime.Applied) { progress.Advance(a.Cursor.Revision()) }
 	}
+	options := []fold.Option{fold.Join("node", nil), observe}
 	if side == "indexed" {
-		db := rig.Must(fold.Open(ctx, nc, dir, routesv1fold.Edge, join, observe, hook(routesv1fold.RouteDesc)))
+		if follows {
+			options = append(options, follow(routesv1fold.RouteDesc))
+		}
+		db := rig.Must(fold.Open(ctx, nc, dir, routesv1fold.Edge, options...))
 		script.Obey(nc, indexed(db.Tables), progress)
 		rig.Check(db.Close())
 		return
 	}
-	db := rig.Must(fold.Open(ctx, nc, dir, unindexedv1fold.Unindexed, join, observe, hook(unindexedv1fold.RouteDesc)))
+	if follows {
+		options = append(options, follow(unindexedv1fold.RouteDesc))
+	}
+	db := rig.Must(fold.Open(ctx, nc, dir, unindexedv1fold.Unindexed, options...))
 	script.Obey(nc, unindexed(db.Tables), progress)
 	rig.Check(db.Close())
 }
 
-func hook[K fold.Key, V proto.Message](table *fold.Desc[K, V]) fold.Option {
-	return fold.Hooks(table, nil, func(context.Context, []fold.Event[K, V]) error { return nil })
+// follow takes the events of a table, and keeps nothing.
+func follow[K fold.Key, V proto.Message](table *fold.Desc[K, V]) fold.Option {
+	return fold.Follow(func(_ context.Context, c fold.Changes) error {
+		fold.Events(c, table)
+		return nil
+	}, table)
 }
 
 type indexed routesv1fold.EdgeTables

@@ -4,7 +4,7 @@ use serde_json::{json, Value};
 use slipstream::*;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 use tokio::sync::watch;
 
 type Res<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -54,7 +54,6 @@ impl Progress {
 async fn follow<S: SnapshotStore + Send + 'static>(
     watcher: Arc<dyn KvWatcher>,
     (cursor, store): (WatchCursor, S),
-    window: Duration,
     on_applied: impl Fn(u64) + Send + 'static,
     stopped: watch::Receiver<bool>,
 ) -> Res<(WatchCursor, S)> {
@@ -65,7 +64,7 @@ async fn follow<S: SnapshotStore + Send + 'static>(
         None,
         Some(store),
         None,
-        BatchConfig { window, ..BatchConfig::default() },
+        BatchConfig::default(),
         |_: &KvUpdate| None::<()>,
         |_| {},
         move |cursor: WatchCursor| on_applied(cursor.as_u64().unwrap_or(0)),
@@ -78,7 +77,6 @@ async fn follow<S: SnapshotStore + Send + 'static>(
 async fn run<S: SnapshotStore + Send + 'static>(
     url: &str,
     (mut cursor, mut store): (WatchCursor, S),
-    window: Duration,
     settle: impl Fn(&S) -> Res<()>,
 ) -> Res<()> {
     let conn = NatsConnection::new(NatsConnectionConfig { url: url.into(), creds: None, creds_file: None });
@@ -95,7 +93,7 @@ async fn run<S: SnapshotStore + Send + 'static>(
                 stop.send_replace(true);
             }
         };
-        (cursor, store) = follow(watcher.clone(), (cursor, store), window, stop_at_head, stopped).await?;
+        (cursor, store) = follow(watcher.clone(), (cursor, store), stop_at_head, stopped).await?;
     }
     store.get("route.t.last")?.ok_or("the last route is missing")?;
     println!("read");
@@ -112,7 +110,7 @@ async fn run<S: SnapshotStore + Send + 'static>(
         }
         stop.send_replace(true);
     });
-    follow(watcher, (cursor, store), window, move |revision| progress.advance(revision), stopped).await?;
+    follow(watcher, (cursor, store), move |revision| progress.advance(revision), stopped).await?;
     Ok(())
 }
 
@@ -120,10 +118,9 @@ async fn run<S: SnapshotStore + Send + 'static>(
 async fn main() -> Res<()> {
     let args: Vec<String> = std::env::args().collect();
     let (url, dir, side) = (&args[1], Path::new(&args[2]), &args[3]);
-    let window = if side == "rocksdb-no-window" { Duration::ZERO } else { BatchConfig::default().window };
     if side == "fjall" {
-        run(url, FjallSnapshot::open(dir, FjallConfig::default())?, window, |s| Ok(s.settle()?)).await
+        run(url, FjallSnapshot::open(dir, FjallConfig::default())?, |s| Ok(s.settle()?)).await
     } else {
-        run(url, RocksDbSnapshot::open(dir, RocksDbConfig::default())?, window, |s| Ok(s.settle()?)).await
+        run(url, RocksDbSnapshot::open(dir, RocksDbConfig::default())?, |s| Ok(s.settle()?)).await
     }
 }

@@ -28,8 +28,10 @@ JOBS      ?= 4
 # The tag s3only keeps the SDKs of Google and Azure out of cmd/fold. None of its tests runs those.
 TESTFLAGS  = -tags s3only -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
 TIER      := $(GO) run ./internal/tools/suite/cmd/tier
-RACE       = CGO_ENABLED=1 $(GO) test -race -vet=off $(TESTFLAGS)
 LUCK       = $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(BUSY),4) -- $(TESTFLAGS)
+
+# A race ends its process at once. Otherwise nobody would read the report of a child that a test kills later.
+RACE       = CGO_ENABLED=1 GORACE=halt_on_error=1 $(GO) test -race -vet=off $(TESTFLAGS)
 
 # The compiler and the tests take less CPU if they collect garbage less often. The benchmarks keep Go's default.
 test test-long testtools luck luck-long race race-short checkgenerate vet api: export GOGC = 400
@@ -273,6 +275,7 @@ ETCD         := .tmp/etcd/$(ETCD_VERSION)/etcd
 READ_PEERS   := go.etcd.io/bbolt@v1.5.0 github.com/PowerDNS/lmdb-go@v1.9.3 github.com/cilium/statedb@v0.9.5
 WITH_ETCD    := GO=$(GO) $(BENCH)/with-peers.sh etcd go.etcd.io/etcd/client/v3@$(ETCD_VERSION)
 WITH_READS   := GO=$(GO) CGO_ENABLED=1 $(BENCH)/with-peers.sh reads '$(READ_PEERS)'
+STATICCHECK   = "$$($(TOOL) -n staticcheck)"
 
 # One runs after the other, also with make -j.
 .PHONY: bench
@@ -291,18 +294,18 @@ pod-bench: bench-programs ## Measure the memory of a node in a small pod; FLAGS=
 	.tmp/bench/pod $(FLAGS)
 
 .PHONY: peers
-peers: bench-programs ## Measure a node beside slipstream and WatchAll (needs Rust, clang and libclang)
+peers: bench-programs ## Measure a node beside slipstream (needs Rust, clang and libclang)
 	$(BENCH)/ordinary/slipstream/build.sh .tmp/peers
-	.tmp/bench/ordinary -short -sides fold,rocksdb,fjall,watchall -rows 1000000 -rounds 2 $(FLAGS)
+	.tmp/bench/ordinary -short -sides fold,rocksdb,fjall -rows 1000000 -rounds 2 $(FLAGS)
 
 .PHONY: read-bench
 read-bench: bench-programs ## Measure Get, lookups and lists beside LMDB, bbolt and StateDB (needs a C compiler)
-	$(WITH_READS) build -o .tmp/bench/reads
+	$(WITH_READS) $(GO) build -o .tmp/bench/reads
 	.tmp/bench/reads $(FLAGS)
 
 .PHONY: etcd-bench
 etcd-bench: bench-programs $(ETCD) ## Measure elections, sessions, writes and batches beside etcd; FLAGS='-only writes'
-	$(WITH_ETCD) build -o .tmp/bench/etcd
+	$(WITH_ETCD) $(GO) build -o .tmp/bench/etcd
 	.tmp/bench/etcd -etcd $(ETCD) $(FLAGS)
 
 .PHONY: stream-bench
@@ -310,12 +313,11 @@ stream-bench: bench-programs ## Measure streams and projections beside bare JetS
 	.tmp/bench/streams $(FLAGS)
 
 .PHONY: bench-build
-bench-build: bench-programs ## Compile and vet all Go code of the benchmarks (needs a C compiler)
-	$(GO) vet $(BENCH)/...
-	$(WITH_READS) build -o .tmp/bench/reads
-	$(WITH_READS) vet
-	$(WITH_ETCD) build -o .tmp/bench/etcd
-	$(WITH_ETCD) vet
+bench-build: ## Compile and check the benchmarks that need other modules (needs a C compiler)
+	$(WITH_READS) $(GO) vet
+	$(WITH_READS) $(STATICCHECK)
+	$(WITH_ETCD) $(GO) vet
+	$(WITH_ETCD) $(STATICCHECK)
 
 .PHONY: bench-programs
 bench-programs: ## Compile nats-server and the benchmarks that need no other module, into .tmp/bench

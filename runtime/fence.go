@@ -70,7 +70,8 @@ func (e *FencedError) Hint() string {
 		return "the bucket's fence has no holder; to become the holder, pick a fresh token, install it with db.Fence, and pass it to fold.WithFencingToken"
 	}
 	if _, elected := elect.Tokens.TTL(e.Installed); elected {
-		return "the bucket's writer is elected: write with the term of Lead or Campaign; if no candidate runs any more: fold fence " + e.Bucket + " --clear"
+		return "the bucket's writer is elected: write with the term of Lead; " +
+			"if no candidate runs any more: fold fence " + e.Bucket + " --clear"
 	}
 	return "another writer has taken over; to take over from it, pick a fresh token, install it with db.Fence, and pass it to fold.WithFencingToken"
 }

@@ -15,7 +15,9 @@ import (
 // returned when the last store closes, which a poisoned one never does. A Memory must not be copied or changed once a store uses it.
 //
 // Each store with its fold counts as 768 KiB plus its memtables, and the cache gets what the stores leave. A quarter is left
-// for updates in flight and the Go runtime. Once there is more than one store for each 24 MiB, folds that start far behind
+// for updates in flight and the Go runtime, and at least 22 MiB.
+//
+// Once there is more than one store for each 24 MiB, folds that start far behind
 // catch up in turns. Go ends the process if a fold waits for one in another [testing/synctest] bubble, so give parallel
 // tests of that kind a Memory each.
 //

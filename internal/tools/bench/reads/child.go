@@ -59,23 +59,24 @@ func obey(s side) {
 	defer s.close()
 	random := rand.New(rand.NewPCG(8, 0)) // all sides get the same queries
 	queries, updates := map[string][]query{}, updater{side: s}
+	r := s.reader() // one for all commands, since LMDB has few slots for readers
 	fmt.Println("open")
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		switch command, kind, _ := strings.Cut(lines.Text(), " "); command {
 		case "heap":
 			fmt.Println(liveHeapMB())
 		case "first":
-			a, q := asker{reader: s.reader(), kind: kind}, queryOf(kind, random)
+			a, q := asker{reader: r, kind: kind}, queryOf(kind, random)
 			began := time.Now()
 			a.ask(&q)
 			fmt.Println(time.Since(began))
 		case "digest":
-			a := asker{reader: s.reader(), kind: kind}
+			a := asker{reader: r, kind: kind}
 			fmt.Println(a.digest(queriesOf(kind, min(int(rows), 5000), rand.New(rand.NewPCG(9, 0)))))
 		case "prepare":
 			for _, k := range kinds {
 				queries[k.name] = queriesOf(k.name, min(int(rows), 1<<16), random)
-				a := asker{reader: s.reader(), kind: k.name}
+				a := asker{reader: r, kind: k.name}
 				for i := range queries[k.name] { // or the first passes would pay for filling the caches
 					a.ask(&queries[k.name][i])
 				}
@@ -83,9 +84,9 @@ func obey(s side) {
 			runtime.GC() // or it might run during another side's pass
 			fmt.Println("done")
 		case "measure":
-			alone := pass(s, kind, queries[kind])
+			alone := pass(r, kind, queries[kind])
 			stop := updates.start()
-			busy := pass(s, kind, queries[kind])
+			busy := pass(r, kind, queries[kind])
 			fmt.Println(alone, busy, stop())
 		default:
 			rig.Fatalf("unknown command %q", command)

@@ -91,10 +91,10 @@ func threadCPU() time.Duration {
 }
 
 // pass asks queries for a while, from a random point on. It returns the CPU that its thread took for each.
-func pass(s side, kind string, queries []query) (cpuUS float64) {
+func pass(r reader, kind string, queries []query) (cpuUS float64) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	a, asked := asker{reader: s.reader(), kind: kind}, 0
+	a, asked := asker{reader: r, kind: kind}, 0
 	at, began := rand.IntN(len(queries)), threadCPU()
 	for ; asked%512 != 0 || threadCPU()-began < *length; asked++ { // reading the clock takes time too
 		a.ask(&queries[(at+asked)%len(queries)])

@@ -32,7 +32,8 @@ func TestMain(m *testing.M) {
 // TestShortLife plays each event once. It shares the machine with other tests, so the world gets longer to settle.
 func TestShortLife(t *testing.T) {
 	testkit.Long(t)
-	report, err := Run(t.Context(), Options{Seed: 1, Settle: 3 * time.Minute, Small: raceDetector, Progress: t.Output()})
+	options := Options{Seed: 1, Settle: 3 * time.Minute, Small: raceDetector, Progress: t.Output()}
+	report, err := Run(t.Context(), options)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -66,7 +66,8 @@ func TestInFoldtest(t *testing.T) {
 		if _, err := a.With(first).Policy.Put(ctx, &ownedv1.Policy{Id: "p"}); !errors.Is(err, fold.ErrFencedOut) {
 			t.Fatalf("a write of the old leader: %v", err)
 		}
-		if _, err := a.Tables.Policy.Put(ctx, &ownedv1.Policy{Id: "p"}); !strings.Contains(fold.Hint(err), "term of Lead") {
+		_, err := a.Tables.Policy.Put(ctx, &ownedv1.Policy{Id: "p"})
+		if !strings.Contains(fold.Hint(err), "term of Lead") {
 			t.Fatalf("a write without a term: %v, with the hint %q", err, fold.Hint(err))
 		}
 	})

@@ -20,8 +20,8 @@ type (
 )
 
 var (
-	_ = func(e *runtime.FailStopError) (string, int, runtime.Cursor, error, wrapsACause, hasAHint) {
-		return string(e.What), e.Failures, e.Cursor, e.Err, e, e
+	_ = func(e *runtime.FailStopError) (string, int, runtime.Cursor, wrapsACause, hasAHint, error) {
+		return string(e.What), e.Failures, e.Cursor, e, e, e.Err
 	}
 	_ = func(e *runtime.ShutdownError) (runtime.Cursor, int, error) {
 		return e.Committed, e.Pending, e
@@ -29,8 +29,8 @@ var (
 	_ = func(e *runtime.LargeChangeError) (string, int, int, bool, hasAHint) {
 		return e.Prefix, e.Changed, e.Rows, e.Empty, e
 	}
-	_ = func(e *runtime.RebuildError) (string, string, uint64, uint64, error, bool, wrapsACause, hasAHint) {
-		return e.Stream, e.Version, e.First, e.Tail, e.Err, e.Is(e), e, e
+	_ = func(e *runtime.RebuildError) (string, string, uint64, uint64, bool, wrapsACause, hasAHint, error) {
+		return e.Stream, e.Version, e.First, e.Tail, e.Is(e), e, e, e.Err
 	}
 	_ = func(e *natskv.PermissionError) (string, bool, string, bool, wrapsACause, hasAHint) {
 		return e.Subject, e.Subscribe, e.Allow, e.Denied(), e, e

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// auditShare limits the time spent auditing: the pause after an audit is at least this many times its duration.
+	// auditShare limits the time spent auditing: the pause after an audit is at least this many times its work.
 	auditShare = 50
 	// routineShare is how much rarer than possible a fleet's routine audits are: they take a tenth of a core of the server.
 	routineShare = 5
@@ -44,8 +44,27 @@ type auditState struct {
 	wasAwaited bool // the running one
 	failures   int  // in a row
 	ended      time.Time
-	took       time.Duration
+	worked     time.Duration // how long the last one took, without its waits for the fold
 }
+
+// auditedFold is the fold as one audit uses it. It adds up the audit's waits. A bad row or a full disk can make them
+// last for hours, and that must not put off the next audit.
+type auditedFold struct {
+	injector
+	waited atomic.Int64 // in nanoseconds
+}
+
+func (a *auditedFold) Fold(ctx context.Context, changes []repair.Change) error {
+	defer a.addWait(time.Now())
+	return a.injector.Fold(ctx, changes)
+}
+
+func (a *auditedFold) waitApplied(ctx context.Context, revision uint64) error {
+	defer a.addWait(time.Now())
+	return a.f.waitCursor(ctx, revision)
+}
+
+func (a *auditedFold) addWait(began time.Time) { a.waited.Add(int64(time.Since(began))) }
 
 // auditEvery returns the minimum time between routine audits; it is negative if audits are off.
 func (f *Follower) auditEvery() time.Duration {
@@ -73,7 +92,7 @@ func (f *Follower) auditPause() time.Duration {
 		}
 		return pause + jitter.Below(f.fleetListings()+1)
 	}
-	pause := time.Until(a.ended.Add(max(every, auditShare*a.took)))
+	pause := time.Until(a.ended.Add(max(every, auditShare*a.worked)))
 	if pause <= 0 && !a.now.Load() {
 		return jitter.Below(every + 1)
 	}
@@ -110,9 +129,10 @@ func (f *Follower) startAudit(e machine.Audit) {
 	f.repairs.startedAt = e.Committed
 	ctx, cancel := context.WithCancel(f.ctx)
 	a.stop = cancel
-	auditor := f.newRepairer(a.id)
+	fold := &auditedFold{injector: injector{f: f, audit: a.id}}
+	auditor := f.newRepairer(fold)
 	q := repair.AuditRequest{
-		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: f.waitCursor,
+		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: fold.waitApplied,
 		Fits: f.cfg.Fits, Tables: f.cfg.Tables, MarkUpTo: e.MarkUpTo, DeletesSince: f.deletes.since.Load,
 	}
 	f.wg.Go(func() {
@@ -130,7 +150,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 		if errors.Is(err, kv.ErrLogRewound) || errors.Is(err, kv.ErrLogReplaced) {
 			in.Contradiction = err
 		}
-		f.post(auditEnded{in, report})
+		f.post(auditEnded{in, report, report.Ended.Sub(report.Began) - time.Duration(fold.waited.Load())})
 	})
 }
 
@@ -163,12 +183,9 @@ func (f *Follower) audited(in machine.Audited, report *repair.Report) machine.In
 	}
 	a.stop, a.ended = nil, time.Now()
 	a.running.Store(false)
-	if report != nil {
-		a.took = report.Ended.Sub(report.Began)
-	}
 	f.logReport(&f.draft.Audit, report, f.cfg.Events.AuditDone, "audit", in.Err)
-	if succeeded {
-		f.late.caughtUp.Store(a.ended.Add(-a.took).UnixNano())
+	if succeeded && report != nil {
+		f.late.caughtUp.Store(report.Began.UnixNano())
 	}
 	return in
 }

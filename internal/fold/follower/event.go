@@ -186,9 +186,13 @@ func (e auditWanted) handle(f *Follower) machine.Input {
 type auditEnded struct {
 	in     machine.Audited
 	report *repair.Report
+	worked time.Duration
 }
 
-func (e auditEnded) handle(f *Follower) machine.Input { return f.audited(e.in, e.report) }
+func (e auditEnded) handle(f *Follower) machine.Input {
+	f.audits.worked = e.worked
+	return f.audited(e.in, e.report)
+}
 
 // firstSweepEnded reports that the rows which expired before a watch opened are gone.
 type firstSweepEnded struct{}

@@ -120,7 +120,7 @@ func New(cfg Config) *Follower {
 	if cfg.NewRepairer != nil {
 		f.repairer = cfg.NewRepairer(injector{f: f})
 	} else if cfg.Limits.CanRepair {
-		f.repairer, f.storePath = f.newRepairer(0), cfg.Store.Info().Path
+		f.repairer, f.storePath = f.newRepairer(injector{f: f}), cfg.Store.Info().Path
 	}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f

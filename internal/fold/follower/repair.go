@@ -31,8 +31,8 @@ type repairState struct {
 	adopted   bool            // a log was adopted, and its permit may still exist
 }
 
-func (f *Follower) newRepairer(audit uint64) *repair.Repairer {
-	return repair.New(f.cfg.Reader, f.cfg.Store, injector{f: f, audit: audit}, f.cfg.Scope, f.cfg.Repair)
+func (f *Follower) newRepairer(fold repair.Folder) *repair.Repairer {
+	return repair.New(f.cfg.Reader, f.cfg.Store, fold, f.cfg.Scope, f.cfg.Repair)
 }
 
 // RepairProgress returns the progress of the running repair, or false if none runs.

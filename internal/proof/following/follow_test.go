@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -36,6 +37,7 @@ func TestAFollowedMapEqualsTheTables(t *testing.T) {
 	for seed := range testkit.Seeds(t, testkit.Rounds[uint64](40)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			dir := t.TempDir()
+			cryptotest.SetGlobalRandom(t, seed) // for the jitter of the folds
 			synctest.Test(t, func(t *testing.T) { playFollowing(t, dir, testkit.Rand(t, seed, 0)) })
 		})
 	}

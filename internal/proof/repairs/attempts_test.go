@@ -2,6 +2,7 @@ package repairs
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -198,6 +199,77 @@ func TestAuditEndsWithItsWatch(t *testing.T) {
 		time.Sleep(time.Second)
 		wantPendingAudit(t, tb, "", 2)
 		rig.WantRoute(t, tb, "t", "kept", "1")
+		tb.Close(t)
+	})
+}
+
+// The pause after an audit grows with the audit's work. An hour that it has spent waiting for a failing disk is no work.
+func TestAStallDoesNotPutOffTheNextAudit(t *testing.T) {
+	for _, waitsFor := range []string{"an update", "its own delete"} {
+		t.Run(waitsFor, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				log := rig.NewLog()
+				for _, domain := range []string{"kept", "first", "second"} {
+					rig.SetRoute(t, log, rig.Route("t", domain, "1"))
+				}
+				var failing atomic.Bool
+				disk := &rig.FaultStore{Store: rig.OpenStore(t, rig.Backends[0], dir)}
+				disk.BeforeApply = func(int, *store.Batch, kv.Cursor) error {
+					if failing.Load() {
+						return errors.New("the disk fails")
+					}
+					return nil
+				}
+				tb := rig.Start(t, log, disk, rig.StartOptions{Fold: runtime.Options{
+					KeepRetrying: true, Repair: runtime.RepairOptions{AuditEvery: time.Minute},
+				}})
+				tb.CaughtUp(t, log)
+
+				log.Inject(kvtest.Fault{At: kvtest.PointList, Do: func(l *kvtest.Log) {
+					failing.Store(true)
+					if waitsFor == "an update" {
+						rig.SetRoute(t, l, rig.Route("t", "new", "1"))
+					}
+				}})
+				log.RemoveMessage(2)
+				time.Sleep(time.Hour)
+				rig.WantRoute(t, tb, "t", "first", "1")
+				failing.Store(false)
+				time.Sleep(3 * time.Minute)
+				rig.WantRoute(t, tb, "t", "first", "")
+
+				log.RemoveMessage(3)
+				time.Sleep(3 * time.Minute)
+				rig.WantRoute(t, tb, "t", "second", "")
+				tb.Close(t)
+			})
+		})
+	}
+}
+
+// An audit that is slow by itself is followed by a pause of 50 times its duration.
+func TestASlowAuditPutsOffTheNextOne(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		log := rig.NewLog()
+		for _, domain := range []string{"kept", "first", "second"} {
+			rig.SetRoute(t, log, rig.Route("t", domain, "1"))
+		}
+		tb := rig.Start(t, log, rig.OpenStore(t, rig.Backends[0], dir), rig.StartOptions{Fold: runtime.Options{
+			Repair: runtime.RepairOptions{AuditEvery: time.Minute},
+		}})
+		tb.CaughtUp(t, log)
+		log.Inject(kvtest.Fault{At: kvtest.PointList, Do: func(*kvtest.Log) { time.Sleep(time.Minute) }})
+		log.RemoveMessage(2)
+		time.Sleep(3 * time.Minute)
+		rig.WantRoute(t, tb, "t", "first", "")
+
+		log.RemoveMessage(3)
+		time.Sleep(45 * time.Minute)
+		rig.WantRoute(t, tb, "t", "second", "1")
+		time.Sleep(10 * time.Minute)
+		rig.WantRoute(t, tb, "t", "second", "")
 		tb.Close(t)
 	})
 }

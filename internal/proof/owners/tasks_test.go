@@ -3,6 +3,7 @@ package owners
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -47,7 +48,8 @@ func TestCommitsWakeOnlyTheTasksThatAskForThem(t *testing.T) {
 		}
 		changes, commits := count(&g.Changed), count(&g.Committed)
 		for i := range 10 {
-			testkit.Value(log.Put(t.Context(), "other", nil, kv.PutOptions{}))
+			// Each write has its own key. An overwrite can lead to a routine audit, which is a change.
+			testkit.Value(log.Put(t.Context(), fmt.Sprint("other", i), nil, kv.PutOptions{}))
 			time.Sleep(time.Second)
 			if changed, committed := changes.Swap(0), commits.Swap(0); committed == 0 || i > 0 && changed > 0 {
 				t.Errorf("write %d: %d attempts for changes, and %d for commits", i, changed, committed)

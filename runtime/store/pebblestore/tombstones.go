@@ -26,6 +26,8 @@ const (
 	compactEvery = 500 * time.Millisecond
 	// compactRest is the pause after a compaction, as a multiple of its duration.
 	compactRest = 20
+	// No compaction counts as longer than longestCompaction, since one can wait for hours on a full disk.
+	longestCompaction = time.Minute
 )
 
 // tombstones tracks where deleted keys slow reads down.
@@ -131,7 +133,7 @@ func (s *Store) compactLoop(ctx context.Context) {
 		if isPoison(err) { // Pebble's events report the other errors
 			return
 		}
-		took := time.Since(began)
+		took := min(time.Since(began), longestCompaction)
 		enough = max(minWaste, int(took.Microseconds())) // rare reads are not worth long compactions
 		sleep(ctx, compactRest*took)
 	}

@@ -2,11 +2,15 @@ package pebblestore
 
 import (
 	"fmt"
+	"path"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -81,4 +85,36 @@ func TestTombstonesAreCompacted(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A compaction waits for a flush, and that for the disk. Such a wait must not put off the next compaction for days.
+func TestTombstonesAreCompactedAgainAfterAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var stalls atomic.Bool
+		disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpCreate && path.Ext(op.Path) == ".sst" && stalls.Swap(false) {
+				time.Sleep(time.Hour)
+			}
+			return nil
+		}))
+		s := mustOpen(t, "/fold", Options{FS: disk, Memory: new(Memory), Durability: None})
+		defer mustClose(t, s)
+		steps := func() int {
+			return stepsOf(t, s, store.WithPrefix([]byte("index")), func(it *Iterator) {
+				for it.Next() {
+				}
+			})
+		}
+		stalls.Store(true)
+		comeAndGo(t, s, "index")
+		time.Sleep(time.Hour + time.Minute)
+		if stalls.Load() {
+			t.Fatal("no compaction has met the stall")
+		}
+		comeAndGo(t, s, "index")
+		time.Sleep(compactRest * longestCompaction)
+		if n := steps(); n > 10 {
+			t.Errorf("a scan takes %d steps", n)
+		}
+	})
 }

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// auditShare limits the time spent auditing: the pause after an audit is at least this many times its work.
+	// auditShare limits the time spent auditing: the pause after an audit is at least this many times
+	// auditState.worked.
 	auditShare = 50
 	// routineShare is how much rarer than possible a fleet's routine audits are: they take a tenth of a core of the server.
 	routineShare = 5
@@ -150,7 +151,11 @@ func (f *Follower) startAudit(e machine.Audit) {
 		if errors.Is(err, kv.ErrLogRewound) || errors.Is(err, kv.ErrLogReplaced) {
 			in.Contradiction = err
 		}
-		f.post(auditEnded{in, report, report.Ended.Sub(report.Began) - time.Duration(fold.waited.Load())})
+		worked := report.Ended.Sub(report.Began) - time.Duration(fold.waited.Load())
+		if report.Artifact != "" || out.SettleErr != nil {
+			worked = 0 // a download can take hours, and the next audit is unlikely to need one
+		}
+		f.post(auditEnded{in, report, worked})
 	})
 }
 
@@ -184,7 +189,7 @@ func (f *Follower) audited(in machine.Audited, report *repair.Report) machine.In
 	a.stop, a.ended = nil, time.Now()
 	a.running.Store(false)
 	f.logReport(&f.draft.Audit, report, f.cfg.Events.AuditDone, "audit", in.Err)
-	if succeeded && report != nil {
+	if succeeded {
 		f.late.caughtUp.Store(report.Began.UnixNano())
 	}
 	return in

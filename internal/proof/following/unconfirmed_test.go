@@ -1,6 +1,7 @@
 package following
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/rig"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/repair"
 )
 
 // missWrites starts a node with the routes a, b and c, and stops it. Then a is deleted, c is rewritten, d comes, and all ages out.
@@ -61,6 +63,34 @@ func TestALaterArtifactSettlesUnconfirmedRows(t *testing.T) {
 		e.Pass(time.Minute)
 		n.WantRoutes("b c d", "")
 		n.WantPending("")
+	})
+}
+
+// slowSource needs an hour for each download.
+type slowSource struct{ repair.Source }
+
+func (s slowSource) Fetch(ctx context.Context, m repair.Manifest) (repair.Artifact, error) {
+	time.Sleep(time.Hour)
+	return s.Source.Fetch(ctx, m)
+}
+
+func TestASlowDownloadDoesNotPutOffTheNextAudit(t *testing.T) {
+	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
+		o := runtime.RepairOptions{Mode: runtime.RepairContinue, Source: slowSource{e.Source()}, Scratch: e.TempDir()}
+		healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
+		n := e.Node(missWrites(e, o), "Route Session", o)
+		healthy.Export("healthy")
+		e.Pass(time.Hour + time.Minute)
+		n.WantRoutes("b c d", "")
+
+		e.Bucket.SetLimits(kvtest.Limits{Evicts: true})
+		e.Session(1, "ann", 0)
+		e.Session(2, "bob", 0)
+		e.Pass(time.Minute)
+		e.Bucket.RemoveMessage(e.Bucket.Bounds().Last)
+		n.WantUsers("ann bob")
+		e.Pass(3 * repair.DefaultAuditEvery)
+		n.WantUsers("ann")
 	})
 }
 

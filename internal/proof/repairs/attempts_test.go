@@ -203,7 +203,7 @@ func TestAuditEndsWithItsWatch(t *testing.T) {
 	})
 }
 
-// The pause after an audit grows with the audit's work. An hour that it has spent waiting for a failing disk is no work.
+// The pause after an audit grows with the audit's work. An hour of waiting for a failing disk is not work.
 func TestAStallDoesNotPutOffTheNextAudit(t *testing.T) {
 	for _, waitsFor := range []string{"an update", "its own delete"} {
 		t.Run(waitsFor, func(t *testing.T) {

@@ -149,9 +149,9 @@ func TestAWatchThatNeverCatchesUpStillCommits(t *testing.T) {
 				_, _ = b.transfer(ctx)
 			}
 		}
-		write(log)
 		log.Inject(kvtest.Fault{At: kvtest.PointDelivery, Times: 1 << 20, Do: write, Delay: 50 * time.Millisecond},
 			kvtest.Fault{At: kvtest.PointInfo, Times: 1 << 20, Delay: 100 * time.Millisecond})
+		rig.SetRoute(t, log, rig.Route("t", "first", "1")) // its delivery starts the writes
 		for tb.Fold.Cursor().Revision() < 200 {
 			if ctx.Err() != nil {
 				t.Fatalf("the cursor stays at %v", tb.Fold.Cursor())

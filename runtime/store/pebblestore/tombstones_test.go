@@ -87,7 +87,7 @@ func TestTombstonesAreCompacted(t *testing.T) {
 	}
 }
 
-// A compaction waits for a flush, and that for the disk. Such a wait must not put off the next compaction for days.
+// A compaction needs a flush, which a full disk can hold up for an hour. The next compaction must still come soon.
 func TestTombstonesAreCompactedAgainAfterAStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var stalls atomic.Bool

@@ -71,24 +71,22 @@ func (a agent) dial(ctx context.Context) (*yamux.Session, error) {
 		reason, _ := io.ReadAll(io.LimitReader(resp.Body, 200))
 		return nil, fmt.Errorf("the router answers %s: %s", resp.Status, bytes.TrimSpace(reason))
 	}
-	return yamux.Server(conn, muxConfig())
+	return newSession(conn, yamux.Server)
 }
 
 // serve takes the streams that the router opens. It returns why the tunnel has ended.
 func (a agent) serve(ctx context.Context, session *yamux.Session) error {
 	var streams sync.WaitGroup
-	carrying, hangUp := context.WithCancel(context.WithoutCancel(ctx))
-	defer func() {
-		_ = session.Close() // first, or the router would take a cut response for a whole one
-		hangUp()
-		streams.Wait()
-	}()
+	defer streams.Wait()
+	ctx, hangUp := context.WithCancel(ctx)
+	defer hangUp()
+	context.AfterFunc(ctx, func() { _ = session.Close() })
 	for {
-		stream, err := session.AcceptStreamWithContext(ctx)
+		stream, err := session.AcceptStream()
 		if err != nil {
 			return fmt.Errorf("the tunnel has closed: %w", err)
 		}
-		streams.Go(func() { a.carry(carrying, stream) })
+		streams.Go(func() { a.carry(ctx, stream) })
 	}
 }
 
@@ -104,7 +102,7 @@ func (a agent) carry(ctx context.Context, stream net.Conn) {
 	stop := context.AfterFunc(ctx, func() { _ = origin.Close() }) // ends a write that the origin does not read
 	defer stop()
 	go func() {
-		_, _ = io.Copy(stream, origin)
+		sendChunks(stream, origin)
 		_ = stream.Close() // the router then hangs up too
 	}()
 	_, _ = io.Copy(origin, stream)

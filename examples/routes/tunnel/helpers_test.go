@@ -58,12 +58,16 @@ func (s *site) put(t *testing.T, route *ingressv1.Route) {
 // connect opens one tunnel for shop, and waits until the router uses it.
 func (s *site) connect(t *testing.T, token string, service http.HandlerFunc) *yamux.Session {
 	t.Helper()
-	before := s.tunnels.newest(shop)
-	a := agent{router: s.url, host: shop, token: token, origin: listen(t, service)}
+	return s.connectAgent(t, agent{router: s.url, host: shop, token: token, origin: listen(t, service)})
+}
+
+func (s *site) connectAgent(t *testing.T, a agent) *yamux.Session {
+	t.Helper()
+	before := s.tunnels.newest(a.host)
 	session, err := a.dial(t.Context())
 	must(t, err)
 	go a.serve(t.Context(), session)
-	eventually(t, "a new tunnel", func() bool { return s.tunnels.newest(shop) != before })
+	eventually(t, "a new tunnel", func() bool { return s.tunnels.newest(a.host) != before })
 	return session
 }
 

@@ -9,6 +9,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"strings"
 
 	"github.com/nats-io/nats.go"
 
@@ -40,13 +41,18 @@ func (r *router) open(ctx context.Context, nc *nats.Conn, dir, name string) (*da
 // Step 3: call RouteTable.Get for each request. It reads this node's disk.
 func (r *router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	host := (&url.URL{Host: req.Host}).Hostname() // without the port
+	isAgent := req.Header.Get("Upgrade") == protocol
 	route, found, err := r.routes.Get(req.Context(), ingressv1fold.RouteKey{Host: host})
+	for !found && err == nil && !isAgent && host != "*" { // an agent must name its route exactly
+		host = nextWildcard(host)
+		route, found, err = r.routes.Get(req.Context(), ingressv1fold.RouteKey{Host: host})
+	}
 	switch {
 	case err != nil:
 		http.Error(w, "can't look up this host", http.StatusInternalServerError)
 	case !found:
 		http.Error(w, "no route for this host", http.StatusNotFound)
-	case req.Header.Get("Upgrade") == protocol:
+	case isAgent:
 		r.tunnels.admit(w, req, route.GetHost())
 	case route.GetPaused():
 		http.Error(w, "this route is paused", http.StatusServiceUnavailable)
@@ -62,4 +68,14 @@ func (r *router) apply(_ context.Context, changes fold.Changes) error {
 		r.tunnels.allowOnly(e.Key.Host, e.New.GetTokenSha256())
 	}
 	return nil
+}
+
+// nextWildcard leads from a.shop.example to *.shop.example, then to *.example, and then to *.
+func nextWildcard(host string) string {
+	const maxHost = 254 // with a final dot; a longer one must not cost a Get for each of its labels
+	_, parent, _ := strings.Cut(strings.TrimPrefix(host, "*."), ".")
+	if parent == "" || len(host) > maxHost {
+		return "*"
+	}
+	return "*." + parent
 }

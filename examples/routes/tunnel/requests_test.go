@@ -52,6 +52,45 @@ func TestEachRequestReadsItsRoute(t *testing.T) {
 	s.expect(t, shop, "200 hello") // through the same tunnel
 }
 
+func TestTheServiceGetsTheQueryAsItWasSent(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.connect(t, "old", func(w http.ResponseWriter, req *http.Request) { fmt.Fprint(w, req.RequestURI) })
+	for _, uri := range []string{"/?b=1;a=2&c=3", "/?z=100%&a=%zz", "/a;b?"} {
+		if got := answer(send(t, http.MethodGet, s.url+uri, shop, nil)); got != "200 "+uri {
+			t.Errorf("%s gets %q", uri, got)
+		}
+	}
+}
+
+func TestTheClosestRouteServes(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	serve := func(host string) {
+		s.put(t, &ingressv1.Route{Host: host, TokenSha256: hashOf(host)})
+		s.connectAgent(t, agent{router: s.url, host: host, token: host, origin: listen(t, says(host))})
+	}
+	serve("*.shop.example")
+	serve("*.eu.shop.example")
+	serve("api.shop.example")
+	s.expect(t, "A.shop.example.:8080", "200 *.shop.example")
+	s.expect(t, "a.b.shop.example", "200 *.shop.example")
+	s.expect(t, "eu.shop.example", "200 *.shop.example")
+	s.expect(t, "a.eu.shop.example", "200 *.eu.shop.example")
+	s.expect(t, "api.shop.example", "200 api.shop.example")
+	s.expect(t, "myshop.example", noRoute)
+	s.expect(t, strings.Repeat("a.", 5000)+shop, noRoute)
+	s.expectRefusal(t, "a.shop.example", "*.shop.example", "404") // it would get the other hosts too
+
+	serve("*")
+	s.expect(t, "myshop.example", "200 *")
+	s.expect(t, "[::1]:80", "200 *")
+	s.expect(t, shop, noAgent) // it has a route of its own
+
+	s.put(t, &ingressv1.Route{Host: "*.shop.example"})
+	s.expect(t, "a.shop.example", noAgent)
+}
+
 // startStream returns a response that has begun and never ends. The channel closes when the service loses its client.
 func startStream(t *testing.T, s *site) (body io.ReadCloser, ended <-chan struct{}) {
 	t.Helper()

@@ -39,9 +39,9 @@ func TestAnAgentLeavesAnOriginThatDoesNotRead(t *testing.T) {
 	must(t, err)
 	defer origin.Close()
 	near, far := net.Pipe()
-	routerEnd, err := yamux.Client(near, muxConfig())
+	routerEnd, err := newSession(near, yamux.Client)
 	must(t, err)
-	agentEnd, err := yamux.Server(far, muxConfig())
+	agentEnd, err := newSession(far, yamux.Server)
 	must(t, err)
 	ended := make(chan error, 1)
 	go func() { ended <- agent{origin: origin.Addr().String()}.serve(t.Context(), agentEnd) }()
@@ -75,5 +75,24 @@ func TestAResponseWithoutALength(t *testing.T) {
 	must(t, session.Close())
 	if _, err := io.ReadAll(resp.Body); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("without its tunnel, the response ends with %v, want it broken off", err)
+	}
+}
+
+func TestAnOriginsResetBreaksItsResponseOff(t *testing.T) {
+	t.Parallel()
+	s, reset := newSite(t), newPause(t)
+	s.connect(t, "old", func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		defer conn.Close()
+		fmt.Fprint(conn, "HTTP/1.0 200 OK\r\n\r\nhalf")
+		reset.hold()
+		_ = conn.(*net.TCPConn).SetLinger(0)
+	})
+	resp, err := send(t, http.MethodGet, s.url, shop, nil)
+	must(t, err)
+	defer resp.Body.Close()
+	reset.resume()
+	if _, err := io.ReadAll(resp.Body); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("the response ends with %v, want it broken off", err)
 	}
 }

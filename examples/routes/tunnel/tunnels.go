@@ -17,9 +17,6 @@ import (
 	"github.com/hashicorp/yamux"
 )
 
-// protocol is what an agent upgrades its HTTP connection to.
-const protocol = "yamux"
-
 // tunnels is the router's end of the agents' connections. The zero value is ready.
 //
 // It checks tokens against the hashes that the hook gives it. The hook runs before the commit, so Get still shows the
@@ -137,19 +134,21 @@ func (ts *tunnels) forward(w http.ResponseWriter, req *http.Request, host string
 	t.proxy.ServeHTTP(w, req)
 }
 
+const upgradeAnswer = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + protocol + "\r\n\r\n"
+
 // upgrade answers an agent. The tunnel's proxy opens a stream on conn where another proxy would dial.
 func upgrade(conn net.Conn) (*tunnel, error) {
-	const answer = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + protocol + "\r\n\r\n"
-	if _, err := io.WriteString(conn, answer); err != nil {
+	if _, err := io.WriteString(conn, upgradeAnswer); err != nil {
 		return nil, err
 	}
-	session, err := yamux.Client(conn, muxConfig())
+	session, err := newSession(conn, yamux.Client)
 	if err != nil {
 		return nil, err
 	}
 	proxy := &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host = "http", "agent" // the Host header stays as it was
+			p.Out.URL.RawQuery = p.In.URL.RawQuery             // with the parameters that Go can't parse
 			p.SetXForwarded()
 		},
 		Transport: &http.Transport{
@@ -159,33 +158,6 @@ func upgrade(conn net.Conn) (*tunnel, error) {
 		},
 	}
 	return &tunnel{session, proxy}, nil
-}
-
-// A strictStream fails when its tunnel closes. yamux gives io.EOF, which makes a cut response look complete.
-type strictStream struct{ *yamux.Stream }
-
-func openStream(session *yamux.Session) (net.Conn, error) {
-	stream, err := session.OpenStream()
-	if err != nil {
-		return nil, err
-	}
-	return strictStream{stream}, nil
-}
-
-func (s strictStream) Read(p []byte) (int, error) {
-	n, err := s.Stream.Read(p)
-	if err == io.EOF && s.Session().IsClosed() {
-		err = io.ErrUnexpectedEOF
-	}
-	return n, err
-}
-
-// muxConfig makes each end ping the other. A ping without an answer closes the tunnel, which ends its requests.
-func muxConfig() *yamux.Config {
-	config := yamux.DefaultConfig()
-	config.KeepAliveInterval = 2 * time.Second
-	config.ConnectionWriteTimeout = 8 * time.Second // also the time to answer a ping
-	return config
 }
 
 func hashOf(token string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(token))) }

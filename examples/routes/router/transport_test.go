@@ -3,12 +3,16 @@ package router
 import (
 	"bufio"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestASlowResponseIsNotCutOff(t *testing.T) {
@@ -28,4 +32,31 @@ func TestASlowResponseIsNotCutOff(t *testing.T) {
 		}
 		_ = res.Body.Close()
 	})
+}
+
+func TestAnOriginsResetBreaksItsResponseOff(t *testing.T) {
+	begun, begin := context.WithCancel(t.Context())
+	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		defer conn.Close()
+		_, _ = io.WriteString(conn, "HTTP/1.0 200 OK\r\n\r\nhalf")
+		<-begun.Done()
+		_ = conn.(*net.TCPConn).SetLinger(0)
+	}))
+	defer origin.Close()
+	defer begin()
+	r, target := newRouter(nil), testkit.Value(originURL(origin.URL))
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		r.forward(w, req, target, r.origins)
+	}))
+	defer front.Close()
+
+	req := testkit.Value(http.NewRequestWithContext(testkit.Context(t), http.MethodGet, front.URL, nil))
+	res, err := front.Client().Do(req)
+	testkit.Must(t, err)
+	defer res.Body.Close()
+	begin()
+	if _, err := io.ReadAll(res.Body); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("the response ends with %v, want it broken off", err)
+	}
 }

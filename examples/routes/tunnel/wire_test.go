@@ -16,10 +16,10 @@ import (
 	"github.com/hashicorp/yamux"
 )
 
-// trickle copies 1 kB a second until slow ends, and then copies at full speed.
-func trickle(slow context.Context, dst io.Writer, src io.Reader) {
+// trickle copies rate bytes a second until slow ends, and then copies at full speed.
+func trickle(slow context.Context, dst io.Writer, src io.Reader, rate int64) {
 	for slow.Err() == nil {
-		if _, err := io.CopyN(dst, src, 100); err != nil {
+		if _, err := io.CopyN(dst, src, rate/10); err != nil {
 			return
 		}
 		time.Sleep(100 * time.Millisecond) // Real time: this is the link's rate.
@@ -57,7 +57,7 @@ func transferOverABusyLink(t *testing.T, method string) {
 	if method == http.MethodGet {
 		full, free = far, near
 	}
-	go func() { trickle(slow, free, full); _ = free.Close() }()
+	go func() { trickle(slow, free, full, 1000); _ = free.Close() }()
 	go func() { _, _ = io.Copy(full, free); _ = full.Close() }()
 	go func() {
 		_, _ = io.ReadFull(agentEnd, make([]byte, len(upgradeAnswer)))

@@ -1,0 +1,31 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// catchUp waits for the tokens that were revoked while the router was down. Open waits only a few seconds for them,
+// which is too short for a long backlog or a slow link. If NATS does not answer for 5 s, the stored routes must do.
+func catchUp(ctx context.Context, db *database) error {
+	for db.Status().Starting {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+	if db.Status().WatchUp {
+		// Sync also finds a deleted route whose marker is gone. On a mirror it does only that, and is then unsupported.
+		limited, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		if err := db.Sync(limited); err != nil && !errors.Is(err, kv.ErrUnsupported) {
+			slog.Warn("the routes may be old", "err", err)
+		}
+	}
+	return ctx.Err()
+}

@@ -30,6 +30,7 @@
 // A table's Watch yields each change. Its Reconcile does outside work for each row, and retries what fails.
 // [Derive] keeps a value that is computed from each row, such as a parsed certificate.
 // [Follow] keeps state of your own, such as a map, equal to one or several tables.
+// [DB.Render] builds one thing from whole tables, such as a proxy's config, and builds it again when they change.
 //
 // # Coordinate processes
 //

@@ -42,6 +42,7 @@ type tableSink struct {
 	stats    sinkStats
 
 	duplicates duplicateSearches
+	renderers  renderers
 }
 
 func newTableSink(tables []*table, s store.Store, ev Events) *tableSink {
@@ -191,6 +192,7 @@ func (k *tableSink) Publish(batches []*follower.Batch) {
 		k.noteFollowed(t, batches)
 		t.publishEvents(batches, hydrating)
 	}
+	k.renderers.wake(batches)
 	if f := k.events.Rejected; f != nil {
 		for _, b := range batches {
 			for _, r := range parsedOf(b).rejected {

@@ -26,11 +26,12 @@ const (
 	Settings   = "settings"
 	Mirror     = "mirror"
 	Erase      = "erase"
+	Render     = "render"
 )
 
 // Parts returns all of them.
 func Parts() []string {
-	return []string{Roster, Heartbeats, Permit, Export, Download, Settings, Mirror, Size, Erase}
+	return []string{Roster, Heartbeats, Permit, Export, Download, Settings, Mirror, Size, Erase, Render}
 }
 
 // messages returns the log messages for the start and the end of a part's failure.
@@ -50,6 +51,8 @@ func messages(part string) (failed, recovered string) {
 		return "fold: the bucket is too small for its delete markers", "fold: this node no longer reports the bucket as too small"
 	case Erase:
 		return "fold: purged values are still in the node's files; retrying", "fold: erasing purged values no longer fails"
+	case Render:
+		return "fold: the function of Render failed; retrying", "fold: the function of Render no longer fails"
 	case Download:
 		return "fold: download of an artifact failed", "fold: downloads no longer fail"
 	}
@@ -58,6 +61,9 @@ func messages(part string) (failed, recovered string) {
 
 // DefaultHint returns the hint for an error that has none.
 func DefaultHint(part, bucket string) string {
+	if part == Render {
+		return "what the function builds is out of date; the node calls it again after a pause, and at each change"
+	}
 	check := "run `fold bucket check " + bucket + "`"
 	if part == Export || part == Download {
 		check = "check the object store and the node's disk, and " + check

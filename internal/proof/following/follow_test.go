@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/cryptotest"
 	"testing/synctest"
@@ -19,6 +20,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
@@ -32,7 +34,8 @@ import (
 
 // The sleeps in this file are in synctest bubbles.
 
-// TestAFollowedMapEqualsTheTables plays each event in a seeded order, and compares after each.
+// TestAFollowedMapEqualsTheTables plays each event in a seeded order, and compares after each. It also compares what
+// the last call of a function of Render has seen.
 func TestAFollowedMapEqualsTheTables(t *testing.T) {
 	for seed := range testkit.Seeds(t, testkit.Rounds[uint64](40)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -62,7 +65,7 @@ func playFollowing(t *testing.T, dir string, rng *rand.Rand) {
 			t.Log(events[i].name)
 			events[i].play()
 			w.settle()
-			w.compare()
+			w.compareRendered(w.compare())
 		}
 	}
 	play(event{"an audit", w.audit}, event{"a repair", w.repair})
@@ -85,6 +88,8 @@ type followWorld struct {
 	fold   *runtime.Fold
 	tables ft.TestTables
 	maps   [2]*followedMap
+	// rendered has the rows of the last call of Render's function, which is slower than the writes.
+	rendered *atomic.Pointer[map[string]string]
 
 	exporter *runtime.Fold
 
@@ -170,10 +175,26 @@ func (w *followWorld) start() {
 			},
 		},
 	})
-	w.tables = ft.Test.Bind(runtime.NewBinder(b, configs))
+	binder := runtime.NewBinder(b, configs)
+	w.tables = ft.Test.Bind(binder)
 	f, err := b.Start(w.t.Context())
 	testkit.Must(w.t, err)
-	w.fold = f
+	rendered := new(atomic.Pointer[map[string]string])
+	w.fold, w.rendered = f, rendered
+	go f.Render(w.t.Context(), func(ctx context.Context, s *runtime.Snapshot) error {
+		if err := backoff.Sleep(ctx, time.Second); err != nil {
+			return err
+		}
+		rendered.Store(new(w.rowsOf(ft.Test.Bind(binder.At(s)))))
+		return nil
+	}, ft.RouteDesc, ft.SessionDesc, ft.DroppedDesc)
+}
+
+func (w *followWorld) compareRendered(rows map[string]string) {
+	w.t.Helper()
+	if last := *w.rendered.Load(); !maps.Equal(last, rows) {
+		w.t.Fatalf("the last call of Render's function differs from the tables: %s", rig.DiffMaps(last, rows))
+	}
 }
 
 func (w *followWorld) stop() { testkit.Must(w.t, w.fold.Close()) }
@@ -193,13 +214,18 @@ func addRows[K runtime.Key, V proto.Message](t *testing.T, to map[string]string,
 	}
 }
 
+func (w *followWorld) rowsOf(tables ft.TestTables) map[string]string {
+	rows, ctx := map[string]string{}, w.t.Context()
+	addRows(w.t, rows, tables.Route.List(ctx, ft.RouteAll()))
+	addRows(w.t, rows, tables.Session.List(ctx, ft.SessionAll()))
+	addRows(w.t, rows, tables.Dropped.List(ctx, ft.DroppedAll()))
+	return rows
+}
+
 // compare returns the rows of the tables, after checking that each map equals them.
 func (w *followWorld) compare() map[string]string {
 	w.t.Helper()
-	rows, ctx := map[string]string{}, w.t.Context()
-	addRows(w.t, rows, w.tables.Route.List(ctx, ft.RouteAll()))
-	addRows(w.t, rows, w.tables.Session.List(ctx, ft.SessionAll()))
-	addRows(w.t, rows, w.tables.Dropped.List(ctx, ft.DroppedAll()))
+	rows := w.rowsOf(w.tables)
 	for i, m := range w.maps {
 		m.mu.Lock()
 		have := maps.Clone(m.rows)

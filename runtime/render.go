@@ -1,0 +1,175 @@
+package fold
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/failure"
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/sys/backoff"
+)
+
+// The pause after a failed call of Render's function doubles from the first of these to the second.
+const firstRenderPause, longestRenderPause = time.Second, 30 * time.Second
+
+// Render calls render with a snapshot at once, and again whenever one of the tables has changed. Without tables, each
+// table of the fold counts. The snapshot is closed when the call returns.
+//
+// It is DB.Render of the module's root package, for a projection or for the tables of Also. See there for the rules.
+func (f *Fold) Render(ctx context.Context, render func(context.Context, *Snapshot) error, tables ...AnyDesc) error {
+	r := &renderer{fold: f, render: render, changed: make(chan struct{}, 1)}
+	err := cmp.Or(r.choose(tables), f.leaveHook(ctx))
+	if err == nil {
+		err = r.run(ctx)
+	}
+	return cmp.Or(ctx.Err(), fmt.Errorf("render: %w", err))
+}
+
+// renderer is one call of Render.
+type renderer struct {
+	fold    *Fold
+	render  func(context.Context, *Snapshot) error
+	tables  []*table
+	changed chan struct{} // has a value if a commit may be newer than the last snapshot
+}
+
+// choose checks the arguments of Render, and sets r.tables.
+func (r *renderer) choose(descs []AnyDesc) error {
+	if r.render == nil {
+		return errors.New("the function is nil")
+	}
+	all := r.fold.sink.tables
+	if len(descs) == 0 {
+		r.tables = all
+	}
+	for _, d := range descs {
+		if d == nil || d.untyped() == nil {
+			return errors.New("a table is nil")
+		}
+		i := slices.IndexFunc(all, func(t *table) bool { return t.desc == d.untyped() })
+		if i < 0 {
+			name := d.untyped().types.value.ProtoReflect().Descriptor().FullName()
+			return fmt.Errorf("table %s is not among those of %q", name, r.fold.bucket)
+		}
+		r.tables = append(r.tables, all[i])
+	}
+	return nil
+}
+
+// run returns why it has ended.
+func (r *renderer) run(ctx context.Context) error {
+	f := r.fold
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	// Close ends the call and waits for it, since the store can't close under its snapshot.
+	work := &leader{cancel: cancel, returned: make(chan struct{}), giveUp: func() {}}
+	f.leaders.add(work)
+	defer f.leaders.remove(work)
+	f.sink.renderers.add(r) // before the first snapshot, so that no commit falls between the two
+	defer f.sink.renderers.remove(r)
+	report := task.Of(f).Failures.Reporter(failure.Render)
+	defer report.Close()
+
+	for failures := 0; ctx.Err() == nil; {
+		err := r.call(ctx)
+		if ctx.Err() != nil {
+			break
+		}
+		report.Report(err)
+		var retry <-chan time.Time
+		if err == nil {
+			failures = 0
+		} else {
+			retry = time.After(backoff.Shorten(backoff.Double(firstRenderPause, failures, longestRenderPause)))
+			failures++
+		}
+		select {
+		case <-r.changed:
+		case <-retry:
+		case <-ctx.Done():
+		case <-f.running.Done():
+			if len(r.changed) == 0 { // otherwise the last commit still gets its call
+				return context.Cause(f.running)
+			}
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// call calls the function with a new snapshot. The text of a failure lacks the secrets of the rows.
+func (r *renderer) call(ctx context.Context) (err error) {
+	select {
+	case <-r.changed: // the snapshot has that commit
+	default:
+	}
+	snap, err := r.fold.Snapshot()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = snap.Close() }()
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+		}
+		if err == nil {
+			return
+		}
+		for _, t := range r.fold.sink.tables {
+			err = t.scrubLoad(ctx, snap.s, err)
+		}
+		err = errors.New(err.Error()) // so that a timeout of the user's is not taken for an outage of NATS
+	}()
+	return r.render(ctx, snap)
+}
+
+// renderers has a fold's running calls of Render.
+type renderers struct {
+	mu  sync.Mutex
+	all []*renderer
+}
+
+func (s *renderers) add(r *renderer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.all = append(s.all, r)
+}
+
+func (s *renderers) remove(r *renderer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.all = slices.DeleteFunc(s.all, func(other *renderer) bool { return other == r })
+}
+
+// wake tells each renderer of a commit that has changed one of its tables. It does not wait.
+func (s *renderers) wake(batches []*follower.Batch) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, r := range s.all {
+		if slices.ContainsFunc(r.tables, func(t *table) bool { return t.changedBy(batches) }) {
+			select {
+			case r.changed <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
+
+// changedBy reports whether committed batches have changed what the table's reads return. A rejection counts, since
+// it marks the row as stale.
+func (t *table) changedBy(batches []*follower.Batch) bool {
+	for _, e := range t.events(batches) {
+		if t.changesRow(e.op) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(batches, func(b *follower.Batch) bool {
+		return slices.ContainsFunc(parsedOf(b).rejected, func(r rejectedUpdate) bool { return r.table == t })
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/typedfold/fold"
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
@@ -188,6 +189,25 @@ func ExampleDB_At() {
 	// Output:
 	// true <nil>
 	// false <nil>
+}
+
+// A job that must not act on old rows.
+func ExampleDB_Sync_job() {
+	ctx, nc, dir, stop := sandbox.Start("edge")
+	defer stop()
+	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+
+	syncCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if err := db.Sync(syncCtx); err != nil {
+		log.Fatal(err) // NATS is down, so the rows may be old
+	}
+	fmt.Println(db.Tables.Route.Count(ctx, routesv1fold.RouteAll()))
+	// Output: 0 <nil>
 }
 
 // Find a row that another node has just written.

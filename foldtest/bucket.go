@@ -37,6 +37,14 @@ func list[T any](ctx context.Context, l *link, all iter.Seq2[T, error]) iter.Seq
 
 func (b *linkedBucket) Name() string { return b.log.Name() }
 
+// Reach implements capability.Reacher.
+func (b *linkedBucket) Reach(context.Context, func()) error {
+	if b.link.isCut() {
+		return errCutOff
+	}
+	return nil
+}
+
 func (b *linkedBucket) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
 	w, err := send(ctx, b.link, func() (kv.Watch, error) { return b.log.Open(ctx, req) })
 	if err != nil {

@@ -29,16 +29,14 @@ type recovery struct {
 	// ahead has the revisions of the values that Load hooks got from the bucket, by key. It is 0 for a removed row.
 	// It is 0 too for a row that the functions of Follow went without.
 	ahead map[string]uint64
-	// waited is the time that NATS took to answer.
-	waited time.Duration
 }
 
 // startRecovering is start for a fold that keeps retrying.
 func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 	record := badrow.BeginStart(b.store.Info().Path)
 	b.recovery = recovery{enabled: true, plan: record.Before.Plan(), ahead: map[string]uint64{}}
-	if b.recovery.plan.CatchUp && b.reachLog(ctx, record.Before.Patience()) {
-		b.o.Logger.Info(badrow.WaitingAtStart, "bucket", b.name)
+	if b.recovery.plan.GuardApply && follower.Answers(ctx, b.bucket) == nil {
+		b.reachLog(ctx, badrow.StartLimit)
 	}
 	f, err := b.start(ctx)
 	if err != nil {
@@ -69,9 +67,8 @@ func (b *Builder) reachLog(ctx context.Context, patience time.Duration) bool {
 	if lazy, ok := b.bucket.(capability.Lazy); ok { // the question must not create a bucket that was lost
 		lazy.MustExist()
 	}
-	began := time.Now()
 	if info, ok := badrow.Reach(ctx, b.bucket, patience); ok {
-		b.recovery.log, b.recovery.waited = &info, time.Since(began)
+		b.recovery.log = &info
 	}
 	return b.recovery.log != nil
 }
@@ -186,22 +183,16 @@ func (b *Builder) corrections(
 	return ops, nil
 }
 
-// catchUp waits for the started fold, if NATS has answered. It returns an error if the hooks' state may differ from the tables.
+// catchUp waits for the started fold, if the plan or a hook that failed calls for that. It returns an error if the
+// hooks' state may differ from the tables.
 func (r *recovery) catchUp(ctx context.Context, f *Fold) error {
-	if r.log == nil {
+	needed := len(r.ahead) > 0 // a hook has gone without stored rows, so the program is known to need newer ones
+	if !needed && (!r.plan.CatchUp && r.log == nil || !f.follower.Status().Resumed) {
 		return nil
 	}
-	wait, stop := f.sink.timers.UntilSlowCall(ctx, badrow.HookLimit)
-	defer stop()
-	if len(r.ahead) == 0 { // otherwise Load has failed on the stored rows, so the program is known to need newer ones
-		var cancel context.CancelFunc
-		wait, cancel = context.WithTimeout(wait, badrow.StartLimit-r.waited)
-		defer cancel()
-	} else if !f.follower.Status().Resumed {
-		_ = f.follower.WaitHydrated(wait) // checkAhead reports the state
-	}
-	f.follower.WaitStarted(wait, r.plan.Audit)
-	if wait.Err() != nil && ctx.Err() == nil {
+	f.waitedAtStart = true
+	wait := follower.StartWait{Needed: needed, Audit: r.plan.Audit}
+	if err := f.catchUpAtStart(ctx, wait); errors.Is(err, follower.ErrSlowCall) {
 		go recovery{ahead: r.ahead}.checkAheadLater(context.WithoutCancel(ctx), f)
 		return nil
 	}

@@ -25,6 +25,27 @@ type Recreatable interface {
 	Creator() func(context.Context) error
 }
 
+// Reacher is a log that can find out quickly whether its server is there.
+type Reacher interface {
+	// Reach returns nil once the server has answered one request, and fails at once if the connection is down. It
+	// calls heard at each sign of life before the answer, such as a step of a handshake.
+	Reach(ctx context.Context, heard func()) error
+}
+
+// Described is a bucket or a stream, as far as Reach needs one.
+type Described interface {
+	Info(context.Context) (kv.LogInfo, error)
+}
+
+// Reach calls the log's Reach. If it has none, Reach asks for its state.
+func Reach(ctx context.Context, log Described, heard func()) error {
+	if r, ok := log.(Reacher); ok {
+		return r.Reach(ctx, heard)
+	}
+	_, err := log.Info(ctx)
+	return err
+}
+
 // Seeker is a log that can be read by revision.
 type Seeker interface {
 	// EntryFrom returns the first message at or after a revision.
@@ -46,6 +67,7 @@ var bucketLosses = []loss{
 	{reflect.TypeFor[trim.Trimmed](), "the markers of owned rows are not removed, and a delete whose marker a peer has removed is found late"},
 	{reflect.TypeFor[bucket.FenceBucket](), "a first fence does not wait for writes that are on their way"},
 	{reflect.TypeFor[kv.LeaderConfirmer](), "a write may trust a replaced primary about the fence"},
+	{reflect.TypeFor[Reacher](), "a start without a connection takes half a second longer"},
 	{reflect.TypeFor[Seeker](), "a new fence causes an audit"},
 	{reflect.TypeFor[bulk.Bucket](), "plans are slower, and don't check for room"},
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -29,6 +30,11 @@ func (s Source) Info(ctx context.Context) (kv.LogInfo, error) {
 	info, err := s.Log.Info(ctx)
 	info.Retention = kv.Retention{}
 	return info, err
+}
+
+// Reach implements capability.Reacher.
+func (s Source) Reach(ctx context.Context, heard func()) error {
+	return capability.Reach(ctx, s.Log, heard)
 }
 
 // Head implements kv.Syncer.

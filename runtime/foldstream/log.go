@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http/httptrace"
 	"time"
 
 	"github.com/typedfold/fold/client"
@@ -47,6 +48,15 @@ func (l *streamLog) Info(ctx context.Context) (kv.LogInfo, error) {
 		Bytes: d.Bytes, MaxBytes: keep.MaxBytes, MaxMessages: keep.MaxRecords,
 		Retention: kv.Retention{EvictsCurrentValues: first > 0 || keep != client.Retention{}, First: first + 1, MaxAge: keep.MaxAge},
 	}, nil
+}
+
+// Reach implements capability.Reacher.
+func (l *streamLog) Reach(ctx context.Context, heard func()) error {
+	_, err := l.Info(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		TLSHandshakeStart: heard,
+		GotConn:           func(httptrace.GotConnInfo) { heard() },
+	}))
+	return err
 }
 
 func (l *streamLog) Tail(ctx context.Context) (uint64, error) {

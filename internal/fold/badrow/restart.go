@@ -15,8 +15,11 @@ import (
 )
 
 // This file ends the crash loop of a program that fails on a stored row. Such a program ends before the correction of that
-// row has arrived, so the next start finds the same row. A file beside the store counts these runs, and a start that follows
-// several of them catches up first.
+// row has arrived, so the next start finds the same row.
+//
+// The catch-up of an ordinary Open usually brings the correction. It does not if the row left the bucket without a
+// marker, if a hook ends the process, or if the program starts at once. So a file beside the store counts these runs,
+// and a start that follows several of them does more.
 
 const (
 	// early is how long after its start the end of a process counts.
@@ -27,21 +30,10 @@ const (
 	// themselves. But they may die before their store is durable, or the row may have left the bucket without a marker.
 	anywayEvery = 5
 
-	// StartLimit is the longest that a start after early ends waits, for an answer of NATS and for the rows together. The next start
-	// goes on from where it got to.
+	// StartLimit is the longest that a start waits for NATS, unless a hook has failed on the stored rows. The next
+	// start goes on from where it got to.
 	StartLimit = 5 * time.Second
-	// fullPatience is the part of StartLimit in which NATS must answer. A slower link would bring no rows in the rest.
-	fullPatience = StartLimit / 2
-	// A short command closes before it has caught up in every run while NATS is down. So after runs that closed, a start has
-	// only briefPatience, except once in patientEvery runs.
-	briefPatience = 500 * time.Millisecond
-	patientEvery  = 4 * inARow
-	// HookLimit is how long one call of a hook may run before the start stops waiting. The hook may be waiting for the start.
-	HookLimit = time.Second
 )
-
-// WaitingAtStart is the log message of a start that waits because of early ends.
-const WaitingAtStart = "fold: several processes in a row ended soon after their start, so this one catches up first"
 
 // StartHistory counts the latest runs in a row that ended early.
 type StartHistory struct {
@@ -55,7 +47,7 @@ type StartHistory struct {
 
 // StartPlan is how a fold starts. The zero value is an ordinary start.
 type StartPlan struct {
-	// CatchUp makes the fold catch up before the start returns, if NATS answers.
+	// CatchUp makes the fold catch up before the start returns, even in a program that starts at once.
 	CatchUp bool
 	// Audit makes it also remove the rows that were purged without a marker.
 	Audit bool
@@ -73,14 +65,6 @@ func (h StartHistory) Plan() StartPlan {
 	}
 	// To guard Load, the start lists the bucket, which has no time limit. One death in a start is too little evidence for that.
 	return StartPlan{CatchUp: true, Audit: true, GuardApply: h.InStart >= 1, GuardLoad: h.InStart >= 2}
-}
-
-// Patience returns how long a start that catches up first waits for an answer of NATS.
-func (h StartHistory) Patience() time.Duration {
-	if h.Closed%patientEvery != 0 {
-		return briefPatience
-	}
-	return fullPatience
 }
 
 // Starting returns the history after one more run, which dies in its start.

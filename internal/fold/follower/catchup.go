@@ -9,16 +9,10 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// WaitStarted blocks while Status.Starting is true, or until ctx ends. If audit is true and the follower has caught up, it then asks for
-// an audit, and waits up to busyPatience for that.
-func (f *Follower) WaitStarted(ctx context.Context, audit bool) {
-	for ctx.Err() == nil && f.Status().Starting {
-		brief, cancel := context.WithTimeout(ctx, startPoll)
-		_ = f.wait(brief, func(s *Status) bool { return s.Hydrated })
-		cancel()
-	}
+// auditAtStart asks for an audit if the follower has caught up, and waits up to busyPatience for that.
+func (f *Follower) auditAtStart(ctx context.Context) {
 	before := f.Status()
-	if !audit || !before.Hydrated || f.auditEvery() < 0 {
+	if !before.Hydrated || f.auditEvery() < 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, busyPatience)

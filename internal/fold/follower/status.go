@@ -62,6 +62,7 @@ type Status struct {
 	whole         *settle.Watch // that watch, unless it is of a stream
 	refusedPermit repair.Permit // the one that the refused repair had, while Resumable
 	flushed       uint64        // ID of the last committed batch
+	backlogDone   bool          // only the check of a gap can keep it from being hydrated
 	startAudit    startAuditState
 	mirrorDoubted bool      // machine.Doubts.Mirrored
 	pendingSince  time.Time // when an audit became pending, or zero
@@ -126,6 +127,7 @@ func (f *Follower) updateStatus() {
 		s.watch, s.whole = f.watch.reading, f.watch.whole
 		s.outage = outageLog{}
 	}
+	s.backlogDone = f.loaded && s.Settled >= f.goal
 	settled := f.m.Doubts().LimitSettled(s.Settled)
 	s.CatchingUp = s.watch != nil && (settled < f.goal || s.Cursor.Revision() < s.watch.info.Last)
 	if s.passedHead() {

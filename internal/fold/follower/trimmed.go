@@ -27,11 +27,13 @@ import (
 // bucket's state. Only if that gives evidence of a removal does an audit follow. Here the record covers revision 8, so an audit
 // removes the row before the settled revision moves on. The machine holds the gaps. This file finds them and runs the checks.
 
-// gapChecks holds the settings and times of the checks. It belongs to the loop, except for on and caughtUp.
+// gapChecks holds the settings and times of the checks. It belongs to the loop, except for on and the atomics.
 type gapChecks struct {
 	on bool // a table has an owner, and audits are possible
 	// caughtUp is a time at which the log had nothing that the fold has not committed since, in Unix nanoseconds. 0 is unknown.
 	caughtUp atomic.Int64
+	// audited is set once a check has called for an audit.
+	audited atomic.Bool
 
 	notBefore time.Time // for the next check
 }
@@ -144,6 +146,7 @@ func (f *Follower) checkGap(gap machine.Gap) {
 		if f.hasAllMarkers(trim.Gap{First: gap.First, Age: gap.Age}, head) {
 			f.post(input{machine.GapChecked{Number: gap.Number}})
 		} else {
+			f.late.audited.Store(true)
 			f.awaitFewListings(f.ctx)
 			f.auditAtOnce()
 		}

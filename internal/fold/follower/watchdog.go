@@ -2,7 +2,6 @@ package follower
 
 import (
 	"cmp"
-	"context"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -170,19 +169,9 @@ func (t *CallTimer) stuck() *Call {
 	return new(t.call)
 }
 
-// UntilSlowCall returns a context that ends with ctx, or once one call of the user's code has run for limit.
-func (w *Watchdog) UntilSlowCall(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(ctx)
-	go func() {
-		defer cancel()
-		for {
-			left := limit - max(w.Worker.inUserCode(), w.Callback.inUserCode(), w.Parser.inUserCode())
-			if left <= 0 || endsWithin(ctx.Done(), left) {
-				return
-			}
-		}
-	}()
-	return ctx, cancel
+// inUserCode returns how long the longest running call of the user's code has taken.
+func (w *Watchdog) inUserCode() time.Duration {
+	return max(w.Worker.inUserCode(), w.Callback.inUserCode(), w.Parser.inUserCode())
 }
 
 // inUserCode returns how long the running call has taken. It is 0 between calls, and during a commit.

@@ -2,6 +2,7 @@ package natsdial
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -46,6 +47,28 @@ func Status(nc *nats.Conn) nats.Status {
 		}
 	}
 	return nats.CONNECTING
+}
+
+// AwaitUp returns an error if nc is known to be down. While [Connect] is still trying its servers for the first time,
+// as on a slow link, it waits for the outcome. It calls heard when a server greets, and when that round is over.
+func AwaitUp(ctx context.Context, nc *nats.Conn, heard func()) error {
+	if l, ok := nc.Opts.CustomDialer.(*link); ok && l.first.running() {
+		for _, step := range []context.Context{l.first.anyGreeted, l.first.over} {
+			select {
+			case <-step.Done():
+				heard()
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+	}
+	if err := Failure(nc); err != nil {
+		return err
+	}
+	if s := Status(nc); s != nats.CONNECTED && s != nats.CONNECTING { // the latter may only be a busy mutex
+		return errors.New(s.String())
+	}
+	return nil
 }
 
 // link is the dialer of one nats.Conn.

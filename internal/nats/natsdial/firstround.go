@@ -36,6 +36,9 @@ type firstRound struct {
 	begun chan struct{}
 	over  context.Context
 	end   context.CancelFunc
+	// anyGreeted ends when some server has sent something, or with the round.
+	anyGreeted   context.Context
+	noteGreeting context.CancelFunc
 
 	mu      sync.Mutex
 	left    []nats.Server   // not tried yet
@@ -47,6 +50,7 @@ type firstRound struct {
 func newFirstRound(l *link, o *nats.Options) *firstRound {
 	r := &firstRound{link: l, choose: o.ReconnectToServerCB, begun: make(chan struct{})}
 	r.over, r.end = context.WithCancel(context.Background())
+	r.anyGreeted, r.noteGreeting = context.WithCancel(r.over)
 	o.InProcessServer, o.ReconnectToServerCB = noServer{}, r.next
 	return r
 }
@@ -172,6 +176,7 @@ func (c greetingConn) Read(p []byte) (int, error) {
 		c.round.mu.Lock()
 		defer c.round.mu.Unlock()
 		c.round.greeted = true
+		c.round.noteGreeting()
 	}
 	return n, err
 }

@@ -120,7 +120,7 @@ func TestAProgramThatClosesOnAStoredRowComesBack(t *testing.T) {
 		w.put("x", "new")
 		var read []string
 		for range 4 {
-			db := w.open()
+			db := w.open(fold.StartAtOnce())
 			read = append(read, w.served(db)["x"])
 			testkit.Must(t, db.Close())
 		}
@@ -154,17 +154,19 @@ func (w *itemWorld) timeStart(live func(*itemDB), opts ...fold.Option) time.Dura
 	return took
 }
 
-func TestOnlyALoopOfEarlyDeathsDelaysAStart(t *testing.T) {
-	const noAnswer, limit = 2500 * time.Millisecond, 5 * time.Second
-	down := kvtest.Fault{At: kvtest.PointInfo, Times: 1 << 20, Err: errors.New("no answer")}
+func TestOnlyALoopOfEarlyDeathsDelaysAStartAtOnce(t *testing.T) {
+	const noAnswer, limit = 500 * time.Millisecond, 5 * time.Second
+	down := []kvtest.Fault{
+		{At: kvtest.PointInfo, Times: 1 << 20, Delay: -1}, {At: kvtest.PointOpen, Times: 1 << 20, Delay: -1},
+	}
 	slow := kvtest.Fault{At: kvtest.PointNext, Times: 1 << 20, Delay: 20 * time.Second}
 	for name, c := range map[string]struct {
 		faults []kvtest.Fault
 		lives  time.Duration
 		want   []time.Duration
 	}{
-		"late deaths":            {[]kvtest.Fault{down, slow}, time.Minute, []time.Duration{0, 0, 0, 0, 0, 0}},
-		"NATS does not answer":   {[]kvtest.Fault{down, slow}, time.Second, []time.Duration{0, 0, 0, noAnswer, noAnswer}},
+		"late deaths":            {down, time.Minute, []time.Duration{0, 0, 0, 0, 0, 0}},
+		"NATS does not answer":   {down, time.Second, []time.Duration{0, 0, 0, noAnswer, noAnswer}},
 		"the rows take long":     {[]kvtest.Fault{slow}, time.Second, []time.Duration{0, 0, 0, limit, limit}},
 		"each run has caught up": {[]kvtest.Fault{slow}, 22 * time.Second, []time.Duration{0, 0, 0, 0, 0, limit, 0}},
 	} {
@@ -178,7 +180,7 @@ func TestOnlyALoopOfEarlyDeathsDelaysAStart(t *testing.T) {
 				var got []time.Duration
 				for range c.want {
 					w.put("x", "good")
-					got = append(got, w.timeStart(func(*itemDB) { time.Sleep(c.lives) }))
+					got = append(got, w.timeStart(func(*itemDB) { time.Sleep(c.lives) }, fold.StartAtOnce()))
 				}
 				if !slices.Equal(got, c.want) {
 					t.Errorf("the starts take %v, want %v", got, c.want)
@@ -224,7 +226,7 @@ func TestKillsDuringACatchUpAreNoCrashLoop(t *testing.T) {
 				if db.Status().Hydrated {
 					t.Fatal("the node has caught up")
 				}
-			})
+			}, fold.StartAtOnce())
 			if took != 0 {
 				t.Errorf("after %d kills, Open takes %v", kills, took)
 			}

@@ -22,7 +22,6 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
-	"github.com/typedfold/fold/internal/fold/badrow"
 	runtime "github.com/typedfold/fold/runtime"
 )
 
@@ -34,8 +33,6 @@ type message struct {
 	Address string `json:"address,omitempty"`
 	// Resumed is the cursor that the store was opened with (ready).
 	Resumed uint64 `json:"resumed,omitempty"`
-	// Waited is true if Open waited for the catch-up (ready).
-	Waited bool `json:"waited,omitempty"`
 	// Applied and Durable are the cursors of the last commit.
 	Applied uint64 `json:"applied,omitempty"`
 	Durable uint64 `json:"durable,omitempty"`
@@ -123,7 +120,7 @@ func runChild(ctx context.Context, args []string, stdin io.Reader, stdout, stder
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
-	log, waited := newLogger(stderr, *verbose)
+	log := newLogger(stderr, *verbose)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	nc, err := fold.Connect(ctx, *server)
@@ -141,7 +138,7 @@ func runChild(ctx context.Context, args []string, stdin io.Reader, stdout, stder
 		return err
 	}
 	defer func() { err = errors.Join(err, front.srv.Close()) }()
-	if err := c.send(message{Type: "ready", Address: front.addr, Resumed: c.resumed, Waited: waited.Load()}); err != nil {
+	if err := c.send(message{Type: "ready", Address: front.addr, Resumed: c.resumed}); err != nil {
 		return err
 	}
 	var wg sync.WaitGroup
@@ -156,29 +153,21 @@ func runChild(ctx context.Context, args []string, stdin io.Reader, stdout, stder
 	return c.obey(ctx, stdin)
 }
 
-// newLogger returns the router's logger, and a flag that it sets when Open says that it waits for the catch-up.
-func newLogger(out io.Writer, verbose bool) (*slog.Logger, *atomic.Bool) {
+func newLogger(out io.Writer, verbose bool) *slog.Logger {
 	if !verbose {
 		out = io.Discard
 	}
-	waited := new(atomic.Bool)
-	notice := func(_ []string, a slog.Attr) slog.Attr {
-		if a.Key == slog.MessageKey && a.Value.String() == badrow.WaitingAtStart {
-			waited.Store(true)
-		}
-		return a
-	}
-	return slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{ReplaceAttr: notice})), waited
+	return slog.New(slog.NewTextHandler(out, nil))
 }
 
-// open opens the routes. After a restart the hook waits until the cursor on disk has been read.
+// open opens the routes. A restart returns at once, and the hook waits until the cursor on disk has been read.
 func (c *child) open(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger) (err error) {
 	_, absent := os.Stat(dir)
 	if absent != nil {
 		close(c.opened)
 	}
 	c.db, err = fold.Open(ctx, nc, dir, routesv1fold.Edge,
-		fold.Join(filepath.Base(dir), nil), fold.Logger(log),
+		fold.Join(filepath.Base(dir), nil), fold.Logger(log), fold.StartAtOnce(),
 		fold.Resident(routesv1fold.RouteDesc), fold.Hooks(routesv1fold.RouteDesc, nil, c.apply),
 		func(cfg *fold.Config) { cfg.OnApplied = c.onApplied })
 	if absent == nil {

@@ -213,7 +213,7 @@ func (d *demo) restart(ctx context.Context) error {
 	}
 	b := d.b.Load()
 	ready := b.ready()
-	d.res.Kill.Resumed, d.res.Delta.Waited = ready.Resumed, ready.Waited
+	d.res.Kill.Resumed = ready.Resumed
 	d.pb.begin(ctx, ready.Address) // with its first request
 	d.res.Delta.ServingMillis = time.Since(began).Milliseconds()
 	m, err := b.wait(ctx, "hydrated")

@@ -154,7 +154,6 @@ func TestEachPromiseCanFail(t *testing.T) {
 		"only the delta arrived":                 func(r *results) { r.Delta.Updates = 520 },
 		"only the delta arrived: does not":       func(r *results) { r.Delta.Replayed = 1 },
 		"only the delta arrived: does not hold:": func(r *results) { r.Delta.Updates = 0 },
-		"served before":                          func(r *results) { r.Delta.Waited = true },
 		"all at the head":                        func(r *results) { r.B.Cursor-- },
 		"equal digests":                          func(r *results) { r.B.Digest = strings.Repeat("cd", 32) },
 		"equal digests: does not":                func(r *results) { r.A.Digest, r.B.Digest, r.C.Digest = "", "", "" },

@@ -53,8 +53,6 @@ type deltaResult struct {
 	Updates uint64 `json:"updates"`
 	// Replayed are those of them that its fold had already.
 	Replayed uint64 `json:"replayed"`
-	// Waited is true if it waited for them before it served.
-	Waited bool `json:"waited"`
 	// ServingMillis is from the start of the process to its first request, Millis to having caught up.
 	ServingMillis int64 `json:"serving_ms"`
 	Millis        int64 `json:"ms"`
@@ -86,7 +84,6 @@ func (r *results) judge() {
 		"resumed at %s; %s was applied, %s was not", count(k.Resumed), count(k.Applied), count(k.HeldFirst))
 	r.check("cursor did not go back", k.Resumed >= k.Durable && r.Back == 0,
 		"resumed at %s; %s was durable", count(k.Resumed), count(k.Durable))
-	r.check("served before it caught up", !r.Delta.Waited, "first request after %d ms", r.Delta.ServingMillis)
 	r.check("only the delta arrived", r.Delta.Updates > 0 && r.Delta.Updates < r.Full.Updates && r.Delta.Replayed == 0,
 		"%s updates; a full replay is %s", count(r.Delta.Updates), count(r.Full.Updates))
 	r.check("all at the head", r.A.Cursor == r.Head && r.B.Cursor == r.Head && r.C.Cursor == r.Head,

@@ -2,7 +2,8 @@ package badrow
 
 import (
 	"context"
-	"errors"
+	"maps"
+	"slices"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -22,6 +23,9 @@ type Table struct {
 	// After is the store's cursor, or 0 if the fold is about to adopt another log.
 	After uint64
 }
+
+// removes reports whether a key's last message removes its row.
+func (t *Table) removes(op kv.Op) bool { return op.Removes() || op == kv.OpAgedOut && t.Drops }
 
 // Changes returns the updates that a table's stored rows will get when the fold catches up: the last one of each key. The delete of
 // a key that has left the log without a marker has no version.
@@ -45,7 +49,7 @@ func Changes(ctx context.Context, log kv.Reader, rows store.Getter, t Table) ([]
 	err := store.Each(ctx, rows, t.Bounds, func(it store.Iterator) (bool, error) {
 		key := store.NATSKey(it.Key())
 		switch last, found := listed[key]; {
-		case last.Op.Removes(), last.Op == kv.OpAgedOut && t.Drops, !found && t.AbsenceRemoves && t.Owns(key):
+		case t.removes(last.Op), !found && t.AbsenceRemoves && t.Owns(key):
 			deletes = append(deletes, kv.Update{Key: key, Op: kv.OpDelete, Version: last.Version})
 		case last.Op == kv.OpPut && t.Drops: // with a history, a key returns to an older value when its newest expires
 			stored, _, err := store.RowHeader(rows, key)
@@ -59,30 +63,11 @@ func Changes(ctx context.Context, log kv.Reader, rows store.Getter, t Table) ([]
 	if err != nil {
 		return nil, err
 	}
-	puts, err := values(ctx, log, t.Scope, written)
+	var puts []kv.Update
+	err = eachValue(ctx, log, t.Scope, slices.Collect(maps.Keys(written)), func(u *kv.Update) {
+		if written[u.Key] {
+			puts = append(puts, *u)
+		}
+	})
 	return append(puts, deletes...), err
-}
-
-// values returns the current values of those keys that have one.
-func values(ctx context.Context, log kv.Reader, scope kv.Scope, keys map[string]bool) (all []kv.Update, _ error) {
-	if len(keys) > maxReads {
-		for e, err := range log.Scan(ctx, scope) {
-			if err != nil {
-				return nil, err
-			}
-			if keys[e.Key] {
-				all = append(all, e.Update)
-			}
-		}
-		return all, nil
-	}
-	for key := range keys {
-		switch e, err := log.Get(ctx, key); {
-		case err == nil:
-			all = append(all, e.Update)
-		case !errors.Is(err, kv.ErrKeyNotFound):
-			return nil, err
-		}
-	}
-	return all, nil
 }

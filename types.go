@@ -91,12 +91,15 @@ type (
 	//	Reason    Reason    // what caused the change, such as a repair
 	//	Hydrating bool      // true if the node had not yet caught up for the first time
 	//
-	//	Old() (V, bool, error) // the value before the change, or false if there was none
+	//	Old() (V, bool, error) // what the table held before the change, or false if it had no row
 	//
 	// To keep state of your own, use [Follow]. There, Op is [OpPut] or [OpDelete], and a nil New means that the row is
 	// gone. A table's Watch and [Hooks] also get [OpPurge] and [OpAgedOut].
 	//
 	// A hook may call Old until it returns. In a Watch, Old needs [WithOld].
+	//
+	// In a hook, don't count events or subtract Old from a count: events come again after a [Reject] or a failure.
+	// Remember what each key has added, and take that back.
 	Event[K Key, V proto.Message] = runtime.Event[K, V]
 
 	// Rev is the revision of one row. Its generated name is like RouteRev.

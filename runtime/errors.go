@@ -30,7 +30,7 @@ var (
 	ErrWrongBucket = errors.New("wrong bucket")
 	// ErrNotStarted means that the fold has not been started yet.
 	ErrNotStarted = errors.New("fold not started")
-	// ErrLagged means that a Watch overflowed its buffer.
+	// ErrLagged means that the caller of a Watch was too slow.
 	ErrLagged = errors.New("watch lagged")
 	// ErrOverlap means that two tables of a bucket can match the same key.
 	ErrOverlap = errors.New("tables overlap")

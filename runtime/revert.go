@@ -201,8 +201,8 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 		}
 	}
 	from, to := plan.Revisions()
-	if err == nil && to != 0 && ctx.Value(inHook{}) == nil {
-		err = r.fold.WaitApplied(ctx, Seq(to))
+	if err == nil && to != 0 {
+		err = r.fold.awaitSettled(ctx, to)
 	}
 	if err == nil {
 		err = errors.Join(plan.Err(), refused)

@@ -390,7 +390,7 @@ func (l localRows) Cursor(lag time.Duration) (revision uint64, current bool) {
 }
 
 func (l localRows) Barred(ctx context.Context, duty condition.Duty) error {
-	if call, _ := ctx.Value(inHook{}).(*hookCall); call != nil && call.sink == l.f.sink {
+	if l.f.ownCallOf(ctx) != nil {
 		return nil // a hook that has failed once could otherwise never succeed
 	}
 	if bar := l.f.Barred(duty); bar != nil {

@@ -33,28 +33,93 @@ func (inHookError) Hint() string {
 // does not wait for.
 const hookGrace = 500 * time.Millisecond
 
-// inHook is the key of the *hookCall in the context of an Apply hook.
+// inHook is the key of the *hookCall in the context of a hook.
 type inHook struct{}
 
-// hookCall is one run of a fold's hooks.
+// hookCall is one call of an Apply hook, or of a function of Follow.
 type hookCall struct {
-	sink     *tableSink
+	hook     *hook
+	began    time.Time
 	returned chan struct{}
+	// waits counts the writes with the call's context that wait for a fold.
+	waits atomic.Int32
 
 	once      sync.Once
 	graceEnds time.Time
 }
 
-// withHookCall returns the context for the hooks of s, and a function to call when they have returned.
-func withHookCall(ctx context.Context, s *tableSink) (_ context.Context, returned func()) {
-	call := &hookCall{sink: s, returned: make(chan struct{})}
-	return context.WithValue(ctx, inHook{}, call), func() { close(call.returned) }
+// run calls the user's code with a context that marks this call.
+func (h *hook) run(ctx context.Context, f func(context.Context) error) error {
+	call := &hookCall{hook: h, began: time.Now(), returned: make(chan struct{})}
+	h.running.Store(call)
+	defer func() {
+		h.running.Store(nil)
+		close(call.returned)
+	}()
+	return f(context.WithValue(ctx, inHook{}, call))
 }
+
+// runningCallOf returns the call of a hook that ctx belongs to, or nil once that has returned.
+func runningCallOf(ctx context.Context) *hookCall {
+	if call, _ := ctx.Value(inHook{}).(*hookCall); call != nil && call.hook.running.Load() == call {
+		return call
+	}
+	return nil
+}
+
+// runningCall returns the call of a hook that the fold is waiting for, or nil.
+func (f *Fold) runningCall() *hookCall {
+	for _, h := range f.sink.hooks {
+		if call := h.running.Load(); call != nil {
+			return call
+		}
+	}
+	return nil
+}
+
+// ownCallOf is runningCallOf for the hooks of this fold.
+func (f *Fold) ownCallOf(ctx context.Context) *hookCall {
+	if call := runningCallOf(ctx); call == f.runningCall() {
+		return call
+	}
+	return nil
+}
+
+// slowHookAfter is how long a call must have run to be named as the cause of a wait.
+const slowHookAfter = 500 * time.Millisecond
+
+// slowCall is runningCall for a call that has run for slowHookAfter.
+func (f *Fold) slowCall() *hookCall {
+	if call := f.runningCall(); call != nil && time.Since(call.began) >= slowHookAfter {
+		return call
+	}
+	return nil
+}
+
+const hintSlowHook = "if the caller holds a lock that the hook takes, each waits for the other: " +
+	"release that lock before you write or wait"
+
+// slowHookError is the error of a wait that has ended while the fold was waiting for a hook.
+type slowHookError struct {
+	table   string
+	running time.Duration
+	err     error
+}
+
+func (e *slowHookError) Error() string {
+	return fmt.Sprintf("%v: the hook of table %s has run for %v, and may be waiting for a lock that the caller holds",
+		e.err, e.table, e.running.Round(time.Millisecond))
+}
+
+func (e *slowHookError) Unwrap() error { return e.err }
+
+// Hint returns advice for the programmer.
+func (e *slowHookError) Hint() string { return hintSlowHook }
 
 // leaveHook returns ErrInHook if ctx is that of one of the fold's hooks, and the hook does not return.
 func (f *Fold) leaveHook(ctx context.Context) error {
-	call, _ := ctx.Value(inHook{}).(*hookCall)
-	if call == nil || call.sink != f.sink {
+	call := f.ownCallOf(ctx)
+	if call == nil {
 		return nil
 	}
 	call.once.Do(func() { call.graceEnds = time.Now().Add(hookGrace) })
@@ -150,6 +215,9 @@ func (f *Fold) waitError(err error) error {
 	if hint := Hint(err); hint != "" { // as of a denial, which the state would repeat
 		return fmt.Errorf("%w (%s)", err, hint)
 	}
+	if call := f.slowCall(); call != nil {
+		err = &slowHookError{table: call.hook.name, running: time.Since(call.began), err: err}
+	}
 	return fmt.Errorf("%w (%s)", err, f.Status().progress())
 }
 
@@ -157,6 +225,8 @@ const (
 	// A write waits for its fold for at most writtenTimeout, or until a batch has failed writtenFailures times in a row.
 	writtenTimeout  = 30 * time.Second
 	writtenFailures = 3
+	// writtenStep is how often a write that waits looks for a slow hook.
+	writtenStep = time.Second
 )
 
 var errWriteLost = errors.New("the bucket removed it before this node received it")
@@ -182,6 +252,9 @@ func (e *WrittenError) Hint() string {
 	if errors.Is(e.Err, errWriteLost) {
 		return "the write has expired or was purged, or the bucket was re-created; write it again if it is still wanted"
 	}
+	if _, ok := errors.AsType[*slowHookError](e.Err); ok {
+		return "the bucket holds the write, so don't repeat it; " + hintSlowHook
+	}
 	return "the bucket holds the write, so don't repeat it; this node applies it when it catches up"
 }
 
@@ -195,27 +268,100 @@ func closedError(reader *atomic.Pointer[Fold]) error {
 	return nil
 }
 
-// awaitWritten waits until the fold has applied ops, of which the last has revision last. It does not wait if there is no
-// fold yet, for keys outside its scope, or in a hook, which the fold itself waits for.
+// awaitWritten waits until the fold has applied ops, of which the last has revision last. It does not wait if there is
+// no fold yet, or for keys outside its scope. See awaitWrite for a write in a hook.
 func awaitWritten(ctx context.Context, reader *atomic.Pointer[Fold], last uint64, ops ...kv.BatchOp) error {
-	if reader == nil || ctx.Value(inHook{}) != nil {
+	if reader == nil {
 		return nil
 	}
 	f := reader.Load()
 	if f == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, writtenTimeout)
-	defer cancel()
-	for i, op := range ops {
-		if !f.o.Scope.Contains(op.Key) {
-			continue
+	return f.awaitWrite(ctx, last, func(ctx context.Context) error {
+		for ; len(ops) > 0; ops = ops[1:] {
+			if !f.o.Scope.Contains(ops[0].Key) {
+				continue
+			}
+			if err := f.awaitKey(ctx, &ops[0], last-uint64(len(ops)-1)); err != nil {
+				return err
+			}
 		}
-		if err := f.awaitKey(ctx, &op, last-uint64(len(ops)-1-i)); err != nil {
-			return &WrittenError{Revision: Seq(last), Err: bucket.Unclassified(err)} // a hook may have failed at a write of its own
+		return nil
+	})
+}
+
+// awaitSettled is awaitWritten for all writes up to last. It does not look for their rejections.
+func (f *Fold) awaitSettled(ctx context.Context, last uint64) error {
+	return f.awaitWrite(ctx, last, func(ctx context.Context) error {
+		return f.stepError(ctx, f.follower.WaitSettled(ctx, last))
+	})
+}
+
+// awaitWrite calls wait for one writtenStep at a time, until the fold has applied the write with revision last. wait
+// returns the bare error of its context if that ends first. The error of awaitWrite is a *WrittenError.
+//
+// A write with the context of a running hook does not wait for a fold that may be waiting for that hook. That is the
+// hook's own fold, or one whose hook waits for a write too. It is also one whose hook is slow, since the two hooks may
+// share a lock.
+func (f *Fold) awaitWrite(ctx context.Context, last uint64, wait func(context.Context) error) error {
+	if caller := runningCallOf(ctx); caller != nil {
+		caller.waits.Add(1) // before the check, so that the last hook to join a cycle sees it
+		defer caller.waits.Add(-1)
+		if call := f.runningCall(); call != nil && call.waits.Load() > 0 || f.slowCall() != nil {
+			return nil
 		}
 	}
-	return nil
+	for began := time.Now(); ; {
+		step, cancel := context.WithTimeout(ctx, writtenStep)
+		err := wait(step)
+		stepEnded := err == step.Err()
+		cancel()
+		if err == nil {
+			return nil
+		}
+		if stepEnded {
+			slow := f.slowCall()
+			f.warnOfSlowCall(slow)
+			if slow != nil && runningCallOf(ctx) != nil {
+				return nil
+			}
+			if ctx.Err() == nil && f.writeWaitsOn(began, slow) {
+				continue
+			}
+			err = f.waitError(err)
+		}
+		// A hook may have failed at a write of its own.
+		return &WrittenError{Revision: Seq(last), Err: bucket.Unclassified(err)}
+	}
+}
+
+// writeWaitsOn reports whether a write that began to wait at a time goes on waiting. slow may be nil. A write gives up
+// early behind a stuck hook, since that may be waiting for the writer.
+func (f *Fold) writeWaitsOn(began time.Time, slow *hookCall) bool {
+	waited := time.Since(began)
+	stuck := slow != nil && min(waited, time.Since(slow.began)+slowHookAfter) >= max(f.o.StuckAfter, DefaultStuckAfter)
+	return waited < writtenTimeout && !stuck
+}
+
+// warnOfSlowCall logs that a write waits for a call, which may be nil. It does so once a minute for each hook.
+func (f *Fold) warnOfSlowCall(call *hookCall) {
+	if call == nil {
+		return
+	}
+	last := call.hook.warned.Load()
+	if (last == nil || time.Since(*last) >= time.Minute) && call.hook.warned.CompareAndSwap(last, new(time.Now())) {
+		f.sink.log.Warn("fold: a write is waiting for a hook",
+			"table", call.hook.name, "running", time.Since(call.began), "hint", hintSlowHook)
+	}
+}
+
+// stepError is waitError for the function of awaitWrite.
+func (f *Fold) stepError(step context.Context, err error) error {
+	if err == nil || err == step.Err() {
+		return err
+	}
+	return f.waitError(err)
 }
 
 // awaitKey waits until reads see the write op, which has revision rev, or a later value of its key. It returns the rejection
@@ -247,7 +393,7 @@ func (f *Fold) awaitKey(ctx context.Context, op *kv.BatchOp, rev uint64) error {
 		return false, nil
 	})
 	if err != nil {
-		return f.waitError(err)
+		return f.stepError(ctx, err)
 	}
 	return f.rejectionHiding(op.Key, w)
 }

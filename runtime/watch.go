@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// DefaultWatchBuffer is how many events a Watch may be behind before it ends with ErrLagged.
+// DefaultWatchBuffer is the buffer of a Watch without WithBuffer.
 const DefaultWatchBuffer = 4096
 
 // WatchOption configures a Watch.
@@ -40,7 +40,8 @@ func WithOld() WatchOption { return watchOption(func(o *watchOptions) { o.old = 
 // WithInitial first yields the existing rows, as OpPut events with Hydrating set, and then every later change.
 func WithInitial() WatchOption { return watchOption(func(o *watchOptions) { o.initial = true }) }
 
-// WithBuffer sets how many events the watch may fall behind. The default is DefaultWatchBuffer.
+// WithBuffer sets how many events may arrive while the caller stays at one event for a second or more. The default is
+// DefaultWatchBuffer. A caller that keeps taking events may fall 16 MiB behind, as it does when the fold catches up.
 func WithBuffer(n int) WatchOption { return watchOption(func(o *watchOptions) { o.buffer = n }) }
 
 // tableWatch holds the arguments of a Watch. It can be run more than once.
@@ -129,6 +130,7 @@ func (w *tableWatch) yieldInitial(ctx context.Context, sub *subscription, yield 
 	}
 	for _, p := range prefixes {
 		for r, err := range w.at(snap).list(ctx, rawPrefix{text: p}, nil).each {
+			sub.steps.Add(1)
 			ev.key, ev.value, ev.seq, ev.time = r.key, r.value, r.seq, r.time
 			if !yield(&ev, sub.cause(err)) || err != nil {
 				return 0, false
@@ -141,7 +143,7 @@ func (w *tableWatch) yieldInitial(ctx context.Context, sub *subscription, yield 
 func (w *tableWatch) yieldFeed(ctx context.Context, sub *subscription, after uint64, yield func(*rawEvent, error) bool) {
 	c, k := w.t.codec, w.t.newKey()
 	c.validator = nil // the values have been validated
-	var items []feedItem
+	var items []queuedItem
 	var ev rawEvent
 	for {
 		var err error
@@ -150,7 +152,9 @@ func (w *tableWatch) yieldFeed(ctx context.Context, sub *subscription, after uin
 			return
 		}
 		for i := range items {
-			it := &items[i]
+			it := items[i]
+			items[i] = queuedItem{}
+			sub.took(it.feedItem)
 			if rev := it.u.Version.Seq(); rev != 0 && rev <= after && it.u.Reason != ReasonRepair && !it.rewound {
 				continue
 			}
@@ -161,14 +165,16 @@ func (w *tableWatch) yieldFeed(ctx context.Context, sub *subscription, after uin
 			}
 			ev = newRawEvent(&it.u, it.u.Op, k, m)
 			ev.hydrating = it.hydrating
-			if it.old != nil {
+			if sub.old && it.old != nil {
 				ev.old = it.old
 			}
 			if !yield(&ev, nil) {
 				return
 			}
 		}
-		clear(items)
+		if cap(items) > 2*DefaultWatchBuffer { // a catch-up has left it
+			items = nil
+		}
 	}
 }
 
@@ -202,13 +208,20 @@ type feed struct {
 
 	fold        atomic.Pointer[Fold] // nil until it has begun
 	reconcilers reconcile.Group
+	credit      waitCredit
 }
 
+// feedItem is one event. All watchers share it, so a large commit is in memory once.
 type feedItem struct {
 	u         kv.Update // with the op of the event
 	old       *oldRow
 	hydrating bool
-	rewound   bool // its revision can't be compared with the one at which the watch began
+}
+
+// queuedItem is an event in one watcher's queue.
+type queuedItem struct {
+	*feedItem
+	rewound bool // its revision can't be compared with the one at which the watch began
 }
 
 // subscription is one watcher's queue.
@@ -223,10 +236,12 @@ type subscription struct {
 	changesRow func(Op) bool
 
 	mu    sync.Mutex
-	queue []feedItem
+	queue []queuedItem
 	end   error
 	ended bool
 	wake  chan struct{}
+
+	backlog
 
 	// Guarded by feed.mu.
 	cursor  uint64
@@ -289,12 +304,16 @@ func (f *feed) committed(cursor uint64) {
 func (f *feed) publish(updates []kv.Update, events []rowEvent, hydrating bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	var items []*feedItem
 	for s := range f.subs {
 		if s.inbox != nil {
 			s.pushKeys(updates, events)
-		} else {
-			s.push(updates, events, hydrating)
+			continue
 		}
+		if items == nil {
+			items = make([]*feedItem, len(events))
+		}
+		s.push(updates, events, items, hydrating)
 	}
 }
 
@@ -308,27 +327,32 @@ func (s *subscription) pushKeys(updates []kv.Update, events []rowEvent) {
 	}
 }
 
-func (s *subscription) push(updates []kv.Update, events []rowEvent, hydrating bool) {
+// push queues the events that the watcher wants. items has the item of each event that another watcher has queued.
+func (s *subscription) push(updates []kv.Update, events []rowEvent, items []*feedItem, hydrating bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended {
 		return
 	}
-	for _, e := range events {
+	before := len(s.queue)
+	for i, e := range events {
 		u := &updates[e.at]
 		if !s.wants(u.Key) {
 			continue
 		}
-		if len(s.queue) >= s.limit {
+		if s.lags {
 			s.end, s.ended = &LaggedError{Table: s.table, Buffer: s.limit}, true
 			break
 		}
-		it := feedItem{u: *u, hydrating: hydrating, rewound: s.rewound}
-		it.u.Op = e.op
-		if s.old {
-			it.old = e.old
+		if items[i] == nil {
+			items[i] = &feedItem{u: *u, old: e.old, hydrating: hydrating}
+			items[i].u.Op = e.op
 		}
-		s.queue = append(s.queue, it)
+		s.queue = append(s.queue, queuedItem{items[i], s.rewound})
+		s.queued(items[i])
+	}
+	if len(s.queue) > before {
+		s.arrivals++
 	}
 	s.signal()
 }
@@ -372,7 +396,7 @@ func (s *subscription) signal() {
 }
 
 // next waits for queued items and returns them. Once the queue is drained, it returns the error that ended the watch.
-func (s *subscription) next(ctx context.Context, into []feedItem) ([]feedItem, error) {
+func (s *subscription) next(ctx context.Context, into []queuedItem) ([]queuedItem, error) {
 	for {
 		if err := ctx.Err(); err != nil {
 			return into, err

@@ -24,7 +24,8 @@ type mutable[K fold.Key, V proto.Message] interface {
 func createByMutate[K fold.Key, V proto.Message](t *testing.T, table mutable[K, V], k K) (given V) {
 	t.Helper()
 	_, err := table.Mutate(t.Context(), k, func(row V, exists bool) (V, error) {
-		if given = proto.CloneOf(row); exists {
+		given = proto.CloneOf(row)
+		if exists {
 			t.Errorf("%v exists", k)
 		}
 		return row, nil

@@ -23,7 +23,7 @@ const (
 	watchStall = time.Second
 	// longestWatchWait limits the wait of one commit.
 	longestWatchWait = 3 * time.Second
-	// The commits of a table may wait for watchCredit in all. The credit comes back at one part in watchShare of the time.
+	// The commits of a table may wait for watchCredit in all. It comes back at one part in watchShare of the time.
 	watchCredit = 10 * time.Second
 	watchShare  = 10
 

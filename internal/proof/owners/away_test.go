@@ -71,6 +71,25 @@ func TestRestartAfterMarkersWereRemoved(t *testing.T) {
 	}
 }
 
+func TestAStartDoesNotWaitForTheAuditOfALateGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, nodes := fleet(t, 1)
+		nodes[0].own("stays", 1, ttl)
+		goes := nodes[0].own("goes", 300, ttl)
+		dir := storeOf(t, l)
+		testkit.Must(t, goes.Close(t.Context()))
+		time.Sleep(time.Minute)
+		removeEarly(t, l)
+		l.Inject(kvtest.Fault{At: kvtest.PointList, Delay: 20 * time.Second})
+		back, began := startIn(t, l, dir), time.Now()
+		runtime.CatchUpAtStart(t.Context(), back.Fold)
+		if s, took := back.Status(), time.Since(began); s.Applied != s.Head || s.Hydrated || took > time.Second {
+			t.Errorf("after %v: applied %d of %d, hydrated %v", took, s.Applied, s.Head, s.Hydrated)
+		}
+		back.wantRowsAfter(back.WaitHydrated, 1)
+	})
+}
+
 // unchecked is a log whose state a node can't read, so that its late gaps stay.
 type unchecked struct{ *kvtest.Log }
 

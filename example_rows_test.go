@@ -201,7 +201,7 @@ func ExampleDB_Sync_job() {
 	}
 	defer db.Close()
 
-	syncCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	syncCtx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	if err := db.Sync(syncCtx); err != nil {
 		log.Fatal(err) // NATS is down, so the rows may be old

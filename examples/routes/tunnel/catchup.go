@@ -6,13 +6,15 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // catchUp waits for the tokens that were revoked while the router was down. Open waits only a few seconds for them,
-// which is too short for a long backlog or a slow link. If NATS does not answer for 5 s, the stored routes must do.
-func catchUp(ctx context.Context, db *database) error {
-	for db.Status().Starting {
+// which is too short for a long backlog or a slow link. Without NATS, the stored routes must do.
+func catchUp(ctx context.Context, nc *nats.Conn, db *database) error {
+	for db.Status().Starting && nc.IsConnected() { // IsConnected waits for a dial that is in progress
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

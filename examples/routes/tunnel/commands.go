@@ -60,7 +60,7 @@ func runRouter(ctx context.Context, args []string, out io.Writer) error {
 		return err
 	}
 	defer db.Close()
-	if err := catchUp(ctx, db); err != nil {
+	if err := catchUp(ctx, nc, db); err != nil {
 		return err
 	}
 	listener, err := net.Listen("tcp", *listen)

@@ -128,7 +128,7 @@ func Example_router() {
 		proxy := httputil.ReverseProxy{
 			Transport: transport,
 			Rewrite: func(p *httputil.ProxyRequest) {
-				p.Out.URL = &url.URL{Scheme: "http", Host: rule.GetService(), Path: clean, RawQuery: p.Out.URL.RawQuery}
+				p.Out.URL = &url.URL{Scheme: "http", Host: rule.GetService(), Path: clean, RawQuery: p.In.URL.RawQuery}
 				p.SetXForwarded()
 			},
 			ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) {

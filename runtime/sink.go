@@ -141,8 +141,7 @@ func (k *tableSink) RunHooks(ctx context.Context, batches []*follower.Batch) err
 			}
 		}
 	}
-	ctx, returned := withHookCall(ctx, k)
-	defer returned()
+	k.awaitWatchers(ctx)
 	for _, h := range k.hooks {
 		k.timers.Worker.SetTable(h.name)
 		if err := k.runHook(ctx, h, batches); err != nil {

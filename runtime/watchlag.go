@@ -141,9 +141,3 @@ func (k *tableSink) awaitWatchers(ctx context.Context) {
 		limit -= t.feed.awaitRoom(ctx, limit)
 	}
 }
-
-// withHookCall is what RunHooks calls before the hooks of a commit. Each hook marks the context of its own calls.
-func withHookCall(ctx context.Context, k *tableSink) (_ context.Context, returned func()) {
-	k.awaitWatchers(ctx)
-	return ctx, func() {}
-}

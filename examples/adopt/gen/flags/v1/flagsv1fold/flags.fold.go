@@ -152,7 +152,7 @@ func (w FlagWriter) Update(ctx context.Context, row *flagsv1.Flag, rev FlagRev) 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w FlagWriter) Mutate(ctx context.Context, key FlagKey, f func(row *flagsv1.Flag, exists bool) (*flagsv1.Flag, error)) (FlagRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

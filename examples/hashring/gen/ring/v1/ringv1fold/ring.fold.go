@@ -150,7 +150,7 @@ func (w OriginWriter) Update(ctx context.Context, row *ringv1.Origin, rev Origin
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w OriginWriter) Mutate(ctx context.Context, key OriginKey, f func(row *ringv1.Origin, exists bool) (*ringv1.Origin, error)) (OriginRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -206,7 +206,7 @@ func (w DomainWriter) Update(ctx context.Context, row *domainsv1.Domain, rev Dom
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w DomainWriter) Mutate(ctx context.Context, key DomainKey, f func(row *domainsv1.Domain, exists bool) (*domainsv1.Domain, error)) (DomainRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -377,7 +377,7 @@ func (w CertWriter) Update(ctx context.Context, row *domainsv1.Cert, rev CertRev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w CertWriter) Mutate(ctx context.Context, key CertKey, f func(row *domainsv1.Cert, exists bool) (*domainsv1.Cert, error)) (CertRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -197,7 +197,7 @@ func (w RouteWriter) Update(ctx context.Context, row *routesv1.Route, rev RouteR
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *routesv1.Route, exists bool) (*routesv1.Route, error)) (RouteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

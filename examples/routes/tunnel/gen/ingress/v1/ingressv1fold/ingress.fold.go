@@ -147,7 +147,7 @@ func (w RouteWriter) Update(ctx context.Context, row *ingressv1.Route, rev Route
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *ingressv1.Route, exists bool) (*ingressv1.Route, error)) (RouteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

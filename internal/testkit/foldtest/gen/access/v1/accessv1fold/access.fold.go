@@ -151,7 +151,7 @@ func (w CredentialWriter) Update(ctx context.Context, row *accessv1.Credential, 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w CredentialWriter) Mutate(ctx context.Context, key CredentialKey, f func(row *accessv1.Credential, exists bool) (*accessv1.Credential, error)) (CredentialRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

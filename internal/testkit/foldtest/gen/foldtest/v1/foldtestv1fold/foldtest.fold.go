@@ -524,7 +524,7 @@ func (w RouteWriter) Update(ctx context.Context, row *foldtestv1.Route, rev Rout
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *foldtestv1.Route, exists bool) (*foldtestv1.Route, error)) (RouteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -684,7 +684,7 @@ func (w RouteMetaWriter) Update(ctx context.Context, row *foldtestv1.RouteMeta, 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RouteMetaWriter) Mutate(ctx context.Context, key RouteMetaKey, f func(row *foldtestv1.RouteMeta, exists bool) (*foldtestv1.RouteMeta, error)) (RouteMetaRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -843,7 +843,7 @@ func (w SettingsWriter) Update(ctx context.Context, row *foldtestv1.Settings, re
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w SettingsWriter) Mutate(ctx context.Context, key SettingsKey, f func(row *foldtestv1.Settings, exists bool) (*foldtestv1.Settings, error)) (SettingsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1005,7 +1005,7 @@ func (w SessionWriter) Update(ctx context.Context, row *foldtestv1.Session, rev 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w SessionWriter) Mutate(ctx context.Context, key SessionKey, f func(row *foldtestv1.Session, exists bool) (*foldtestv1.Session, error)) (SessionRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1160,7 +1160,7 @@ func (w DroppedWriter) Update(ctx context.Context, row *foldtestv1.Dropped, rev 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w DroppedWriter) Mutate(ctx context.Context, key DroppedKey, f func(row *foldtestv1.Dropped, exists bool) (*foldtestv1.Dropped, error)) (DroppedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1315,7 +1315,7 @@ func (w HaltedWriter) Update(ctx context.Context, row *foldtestv1.Halted, rev Ha
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w HaltedWriter) Mutate(ctx context.Context, key HaltedKey, f func(row *foldtestv1.Halted, exists bool) (*foldtestv1.Halted, error)) (HaltedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1474,7 +1474,7 @@ func (w DocWriter) Update(ctx context.Context, row *foldtestv1.Doc, rev DocRev) 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w DocWriter) Mutate(ctx context.Context, key DocKey, f func(row *foldtestv1.Doc, exists bool) (*foldtestv1.Doc, error)) (DocRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1628,7 +1628,7 @@ func (w UnsetWriter) Update(ctx context.Context, row *foldtestv1.Unset, rev Unse
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w UnsetWriter) Mutate(ctx context.Context, key UnsetKey, f func(row *foldtestv1.Unset, exists bool) (*foldtestv1.Unset, error)) (UnsetRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1781,7 +1781,7 @@ func (w ForeignWriter) Update(ctx context.Context, row *foldtestv1.Foreign, rev 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ForeignWriter) Mutate(ctx context.Context, key ForeignKey, f func(row *foldtestv1.Foreign, exists bool) (*foldtestv1.Foreign, error)) (ForeignRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1943,7 +1943,7 @@ func (w OverlappingWriter) Update(ctx context.Context, row *foldtestv1.Overlappi
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w OverlappingWriter) Mutate(ctx context.Context, key OverlappingKey, f func(row *foldtestv1.Overlapping, exists bool) (*foldtestv1.Overlapping, error)) (OverlappingRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -254,7 +254,7 @@ func (w RuleWriter) Update(ctx context.Context, row *gatewayv1.Rule, rev RuleRev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RuleWriter) Mutate(ctx context.Context, key RuleKey, f func(row *gatewayv1.Rule, exists bool) (*gatewayv1.Rule, error)) (RuleRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -412,7 +412,7 @@ func (w TunnelWriter) Update(ctx context.Context, row *gatewayv1.Tunnel, rev Tun
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *gatewayv1.Tunnel, exists bool) (*gatewayv1.Tunnel, error)) (TunnelRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -565,7 +565,7 @@ func (w ClaimWriter) Update(ctx context.Context, row *gatewayv1.Claim, rev Claim
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ClaimWriter) Mutate(ctx context.Context, key ClaimKey, f func(row *gatewayv1.Claim, exists bool) (*gatewayv1.Claim, error)) (ClaimRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

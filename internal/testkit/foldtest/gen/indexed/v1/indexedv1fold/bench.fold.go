@@ -208,7 +208,7 @@ func (w RouteOneWriter) Update(ctx context.Context, row *indexedv1.RouteOne, rev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RouteOneWriter) Mutate(ctx context.Context, key RouteOneKey, f func(row *indexedv1.RouteOne, exists bool) (*indexedv1.RouteOne, error)) (RouteOneRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -431,7 +431,7 @@ func (w RouteThreeWriter) Update(ctx context.Context, row *indexedv1.RouteThree,
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RouteThreeWriter) Mutate(ctx context.Context, key RouteThreeKey, f func(row *indexedv1.RouteThree, exists bool) (*indexedv1.RouteThree, error)) (RouteThreeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

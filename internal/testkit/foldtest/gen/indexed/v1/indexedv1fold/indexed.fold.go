@@ -558,7 +558,7 @@ func (w HostWriter) Update(ctx context.Context, row *indexedv1.Host, rev HostRev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w HostWriter) Mutate(ctx context.Context, key HostKey, f func(row *indexedv1.Host, exists bool) (*indexedv1.Host, error)) (HostRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -733,7 +733,7 @@ func (w HostNoteWriter) Update(ctx context.Context, row *indexedv1.HostNote, rev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w HostNoteWriter) Mutate(ctx context.Context, key HostNoteKey, f func(row *indexedv1.HostNote, exists bool) (*indexedv1.HostNote, error)) (HostNoteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -930,7 +930,7 @@ func (w TaggedWriter) Update(ctx context.Context, row *indexedv1.Tagged, rev Tag
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w TaggedWriter) Mutate(ctx context.Context, key TaggedKey, f func(row *indexedv1.Tagged, exists bool) (*indexedv1.Tagged, error)) (TaggedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1155,7 +1155,7 @@ func (w LeaseWriter) Update(ctx context.Context, row *indexedv1.Lease, rev Lease
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w LeaseWriter) Mutate(ctx context.Context, key LeaseKey, f func(row *indexedv1.Lease, exists bool) (*indexedv1.Lease, error)) (LeaseRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1327,7 +1327,7 @@ func (w ModeWriter) Update(ctx context.Context, row *indexedv1.Mode, rev ModeRev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ModeWriter) Mutate(ctx context.Context, key ModeKey, f func(row *indexedv1.Mode, exists bool) (*indexedv1.Mode, error)) (ModeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1480,7 +1480,7 @@ func (w PlainWriter) Update(ctx context.Context, row *indexedv1.Plain, rev Plain
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w PlainWriter) Mutate(ctx context.Context, key PlainKey, f func(row *indexedv1.Plain, exists bool) (*indexedv1.Plain, error)) (PlainRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1669,7 +1669,7 @@ func (w DocWriter) Update(ctx context.Context, row *indexedv1.Doc, rev DocRev) (
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w DocWriter) Mutate(ctx context.Context, key DocKey, f func(row *indexedv1.Doc, exists bool) (*indexedv1.Doc, error)) (DocRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1828,7 +1828,7 @@ func (w BlobWriter) UpdateAt(ctx context.Context, key BlobKey, row *indexedv1.Bl
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w BlobWriter) Mutate(ctx context.Context, key BlobKey, f func(row *indexedv1.Blob, exists bool) (*indexedv1.Blob, error)) (BlobRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }

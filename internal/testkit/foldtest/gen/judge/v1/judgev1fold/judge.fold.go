@@ -322,7 +322,7 @@ func (w TextsWriter) Update(ctx context.Context, row *judgev1.Texts, rev TextsRe
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w TextsWriter) Mutate(ctx context.Context, key TextsKey, f func(row *judgev1.Texts, exists bool) (*judgev1.Texts, error)) (TextsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -519,7 +519,7 @@ func (w FilledTextsWriter) Update(ctx context.Context, row *judgev1.FilledTexts,
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w FilledTextsWriter) Mutate(ctx context.Context, key FilledTextsKey, f func(row *judgev1.FilledTexts, exists bool) (*judgev1.FilledTexts, error)) (FilledTextsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -680,7 +680,7 @@ func (w FilledHexWriter) Update(ctx context.Context, row *judgev1.FilledHex, rev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w FilledHexWriter) Mutate(ctx context.Context, key FilledHexKey, f func(row *judgev1.FilledHex, exists bool) (*judgev1.FilledHex, error)) (FilledHexRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -881,7 +881,7 @@ func (w NumbersWriter) Update(ctx context.Context, row *judgev1.Numbers, rev Num
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w NumbersWriter) Mutate(ctx context.Context, key NumbersKey, f func(row *judgev1.Numbers, exists bool) (*judgev1.Numbers, error)) (NumbersRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -450,7 +450,7 @@ func (w TimesWriter) Update(ctx context.Context, row *judgev1.Times, rev TimesRe
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w TimesWriter) Mutate(ctx context.Context, key TimesKey, f func(row *judgev1.Times, exists bool) (*judgev1.Times, error)) (TimesRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -611,7 +611,7 @@ func (w UuidsWriter) Update(ctx context.Context, row *judgev1.Uuids, rev UuidsRe
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w UuidsWriter) Mutate(ctx context.Context, key UuidsKey, f func(row *judgev1.Uuids, exists bool) (*judgev1.Uuids, error)) (UuidsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -790,7 +790,7 @@ func (w PlainWriter) Update(ctx context.Context, row *judgev1.Plain, rev PlainRe
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w PlainWriter) Mutate(ctx context.Context, key PlainKey, f func(row *judgev1.Plain, exists bool) (*judgev1.Plain, error)) (PlainRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -980,7 +980,7 @@ func (w FilledKeysWriter) Update(ctx context.Context, row *judgev1.FilledKeys, r
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w FilledKeysWriter) Mutate(ctx context.Context, key FilledKeysKey, f func(row *judgev1.FilledKeys, exists bool) (*judgev1.FilledKeys, error)) (FilledKeysRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1151,7 +1151,7 @@ func (w LeasesWriter) UpdateAt(ctx context.Context, key LeasesKey, row *judgev1.
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w LeasesWriter) Mutate(ctx context.Context, key LeasesKey, f func(row *judgev1.Leases, exists bool) (*judgev1.Leases, error)) (LeasesRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
@@ -1310,7 +1310,7 @@ func (w FilledLeasesWriter) UpdateAt(ctx context.Context, key FilledLeasesKey, r
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w FilledLeasesWriter) Mutate(ctx context.Context, key FilledLeasesKey, f func(row *judgev1.FilledLeases, exists bool) (*judgev1.FilledLeases, error)) (FilledLeasesRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
@@ -1477,7 +1477,7 @@ func (w KeyOnlyWriter) UpdateAt(ctx context.Context, key KeyOnlyKey, row *judgev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w KeyOnlyWriter) Mutate(ctx context.Context, key KeyOnlyKey, f func(row *judgev1.KeyOnly, exists bool) (*judgev1.KeyOnly, error)) (KeyOnlyRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }

@@ -154,7 +154,7 @@ func (w LazyWriter) Update(ctx context.Context, row *judgev1.Lazy, rev LazyRev) 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w LazyWriter) Mutate(ctx context.Context, key LazyKey, f func(row *judgev1.Lazy, exists bool) (*judgev1.Lazy, error)) (LazyRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -219,7 +219,7 @@ func (w LegacyWriter) Update(ctx context.Context, row *judgev1.Legacy, rev Legac
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w LegacyWriter) Mutate(ctx context.Context, key LegacyKey, f func(row *judgev1.Legacy, exists bool) (*judgev1.Legacy, error)) (LegacyRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -384,7 +384,7 @@ func (w LegacyFilledWriter) Update(ctx context.Context, row *judgev1.LegacyFille
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w LegacyFilledWriter) Mutate(ctx context.Context, key LegacyFilledKey, f func(row *judgev1.LegacyFilled, exists bool) (*judgev1.LegacyFilled, error)) (LegacyFilledRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -186,7 +186,7 @@ func (w RouteWriter) Update(ctx context.Context, row *lbv1.Route, rev RouteRev) 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *lbv1.Route, exists bool) (*lbv1.Route, error)) (RouteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -339,7 +339,7 @@ func (w BackendWriter) Update(ctx context.Context, row *lbv1.Backend, rev Backen
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w BackendWriter) Mutate(ctx context.Context, key BackendKey, f func(row *lbv1.Backend, exists bool) (*lbv1.Backend, error)) (BackendRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

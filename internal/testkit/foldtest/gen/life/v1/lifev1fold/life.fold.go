@@ -272,7 +272,7 @@ func (w ItemWriter) Update(ctx context.Context, row *lifev1.Item, rev ItemRev) (
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ItemWriter) Mutate(ctx context.Context, key ItemKey, f func(row *lifev1.Item, exists bool) (*lifev1.Item, error)) (ItemRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -430,7 +430,7 @@ func (w TunnelWriter) Update(ctx context.Context, row *lifev1.Tunnel, rev Tunnel
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *lifev1.Tunnel, exists bool) (*lifev1.Tunnel, error)) (TunnelRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -586,7 +586,7 @@ func (w OrderWriter) Update(ctx context.Context, row *lifev1.Order, rev OrderRev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w OrderWriter) Mutate(ctx context.Context, key OrderKey, f func(row *lifev1.Order, exists bool) (*lifev1.Order, error)) (OrderRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

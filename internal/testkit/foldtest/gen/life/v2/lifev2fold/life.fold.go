@@ -164,7 +164,7 @@ func (w NoteWriter) Update(ctx context.Context, row *lifev2.Note, rev NoteRev) (
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w NoteWriter) Mutate(ctx context.Context, key NoteKey, f func(row *lifev2.Note, exists bool) (*lifev2.Note, error)) (NoteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -403,7 +403,7 @@ func (w ServiceWriter) Update(ctx context.Context, row *lookedv1.Service, rev Se
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ServiceWriter) Mutate(ctx context.Context, key ServiceKey, f func(row *lookedv1.Service, exists bool) (*lookedv1.Service, error)) (ServiceRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -561,7 +561,7 @@ func (w RemarkWriter) Update(ctx context.Context, row *lookedv1.Remark, rev Rema
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RemarkWriter) Mutate(ctx context.Context, key RemarkKey, f func(row *lookedv1.Remark, exists bool) (*lookedv1.Remark, error)) (RemarkRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -359,7 +359,7 @@ func (w SiteWriter) Update(ctx context.Context, row *manualv1.Site, rev SiteRev)
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w SiteWriter) Mutate(ctx context.Context, key SiteKey, f func(row *manualv1.Site, exists bool) (*manualv1.Site, error)) (SiteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -518,7 +518,7 @@ func (w ListenerWriter) Update(ctx context.Context, row *manualv1.Listener, rev 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ListenerWriter) Mutate(ctx context.Context, key ListenerKey, f func(row *manualv1.Listener, exists bool) (*manualv1.Listener, error)) (ListenerRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -681,7 +681,7 @@ func (w FileWriter) Update(ctx context.Context, row *manualv1.File, rev FileRev)
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w FileWriter) Mutate(ctx context.Context, key FileKey, f func(row *manualv1.File, exists bool) (*manualv1.File, error)) (FileRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -829,7 +829,7 @@ func (w QuotaWriter) UpdateAt(ctx context.Context, key QuotaKey, row *manualv1.Q
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w QuotaWriter) Mutate(ctx context.Context, key QuotaKey, f func(row *manualv1.Quota, exists bool) (*manualv1.Quota, error)) (QuotaRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
@@ -984,7 +984,7 @@ func (w BanWriter) Update(ctx context.Context, row *manualv1.Ban, rev BanRev) (B
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w BanWriter) Mutate(ctx context.Context, key BanKey, f func(row *manualv1.Ban, exists bool) (*manualv1.Ban, error)) (BanRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

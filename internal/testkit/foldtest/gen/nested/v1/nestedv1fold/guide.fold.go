@@ -242,7 +242,7 @@ func (w ClientWriter) Update(ctx context.Context, row *nestedv1.Client, rev Clie
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ClientWriter) Mutate(ctx context.Context, key ClientKey, f func(row *nestedv1.Client, exists bool) (*nestedv1.Client, error)) (ClientRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -436,7 +436,7 @@ func (w RuleWriter) Update(ctx context.Context, row *nestedv1.Rule, rev RuleRev)
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RuleWriter) Mutate(ctx context.Context, key RuleKey, f func(row *nestedv1.Rule, exists bool) (*nestedv1.Rule, error)) (RuleRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

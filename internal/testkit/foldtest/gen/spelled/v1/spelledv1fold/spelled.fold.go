@@ -378,7 +378,7 @@ func (w SiteWriter) Update(ctx context.Context, row *spelledv1.Site, rev SiteRev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w SiteWriter) Mutate(ctx context.Context, key SiteKey, f func(row *spelledv1.Site, exists bool) (*spelledv1.Site, error)) (SiteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -538,7 +538,7 @@ func (w PageWriter) UpdateAt(ctx context.Context, key PageKey, row *spelledv1.Pa
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w PageWriter) Mutate(ctx context.Context, key PageKey, f func(row *spelledv1.Page, exists bool) (*spelledv1.Page, error)) (PageRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
@@ -694,7 +694,7 @@ func (w ZoneWriter) Update(ctx context.Context, row *spelledv1.Zone, rev ZoneRev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ZoneWriter) Mutate(ctx context.Context, key ZoneKey, f func(row *spelledv1.Zone, exists bool) (*spelledv1.Zone, error)) (ZoneRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -888,7 +888,7 @@ func (w LooseWriter) Update(ctx context.Context, row *spelledv1.Loose, rev Loose
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w LooseWriter) Mutate(ctx context.Context, key LooseKey, f func(row *spelledv1.Loose, exists bool) (*spelledv1.Loose, error)) (LooseRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -150,7 +150,7 @@ func (w RouteWriter) Update(ctx context.Context, row *unindexedv1.Route, rev Rou
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *unindexedv1.Route, exists bool) (*unindexedv1.Route, error)) (RouteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

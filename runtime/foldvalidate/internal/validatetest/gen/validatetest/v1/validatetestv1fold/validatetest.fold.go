@@ -230,7 +230,7 @@ func (w AccountWriter) Update(ctx context.Context, row *validatetestv1.Account, 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w AccountWriter) Mutate(ctx context.Context, key AccountKey, f func(row *validatetestv1.Account, exists bool) (*validatetestv1.Account, error)) (AccountRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -385,7 +385,7 @@ func (w SecretWriter) Update(ctx context.Context, row *validatetestv1.Secret, re
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w SecretWriter) Mutate(ctx context.Context, key SecretKey, f func(row *validatetestv1.Secret, exists bool) (*validatetestv1.Secret, error)) (SecretRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -540,7 +540,7 @@ func (w BrokenWriter) Update(ctx context.Context, row *validatetestv1.Broken, re
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w BrokenWriter) Mutate(ctx context.Context, key BrokenKey, f func(row *validatetestv1.Broken, exists bool) (*validatetestv1.Broken, error)) (BrokenRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -234,7 +234,7 @@ func (w HostWriter) Update(ctx context.Context, row *basicv1.Host, rev HostRev) 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w HostWriter) Mutate(ctx context.Context, key HostKey, f func(row *basicv1.Host, exists bool) (*basicv1.Host, error)) (HostRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -392,7 +392,7 @@ func (w Host_SlotWriter) Update(ctx context.Context, row *basicv1.Host_Slot, rev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w Host_SlotWriter) Mutate(ctx context.Context, key Host_SlotKey, f func(row *basicv1.Host_Slot, exists bool) (*basicv1.Host_Slot, error)) (Host_SlotRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -551,7 +551,7 @@ func (w OriginWriter) Update(ctx context.Context, row *basicv1.HttpOrigin, rev O
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w OriginWriter) Mutate(ctx context.Context, key OriginKey, f func(row *basicv1.HttpOrigin, exists bool) (*basicv1.HttpOrigin, error)) (OriginRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

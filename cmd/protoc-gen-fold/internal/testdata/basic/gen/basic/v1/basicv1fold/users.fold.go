@@ -146,7 +146,7 @@ func (w UserWriter) Update(ctx context.Context, row *basicv1.User, rev UserRev) 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w UserWriter) Mutate(ctx context.Context, key UserKey, f func(row *basicv1.User, exists bool) (*basicv1.User, error)) (UserRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

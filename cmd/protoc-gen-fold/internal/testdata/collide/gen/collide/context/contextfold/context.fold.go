@@ -152,7 +152,7 @@ func (w ItemWriter) Update(ctx context.Context, row *contextpb.Item, rev ItemRev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ItemWriter) Mutate(ctx context.Context, key ItemKey, f func(row *contextpb.Item, exists bool) (*contextpb.Item, error)) (ItemRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -187,7 +187,7 @@ func (w RunWriter) Update(ctx context.Context, row *delimitedv1.Run, rev RunRev)
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w RunWriter) Mutate(ctx context.Context, key RunKey, f func(row *delimitedv1.Run, exists bool) (*delimitedv1.Run, error)) (RunRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

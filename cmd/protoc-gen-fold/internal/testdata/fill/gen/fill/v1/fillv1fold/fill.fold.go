@@ -229,7 +229,7 @@ func (w EntryWriter) Update(ctx context.Context, row *fillv1.Entry, rev EntryRev
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w EntryWriter) Mutate(ctx context.Context, key EntryKey, f func(row *fillv1.Entry, exists bool) (*fillv1.Entry, error)) (EntryRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -382,7 +382,7 @@ func (w OnlyWriter) Update(ctx context.Context, row *fillv1.Only, rev OnlyRev) (
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w OnlyWriter) Mutate(ctx context.Context, key OnlyKey, f func(row *fillv1.Only, exists bool) (*fillv1.Only, error)) (OnlyRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

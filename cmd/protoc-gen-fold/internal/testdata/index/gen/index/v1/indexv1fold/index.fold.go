@@ -440,7 +440,7 @@ func (w ItemWriter) Update(ctx context.Context, row *indexv1.Item, rev ItemRev) 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ItemWriter) Mutate(ctx context.Context, key ItemKey, f func(row *indexv1.Item, exists bool) (*indexv1.Item, error)) (ItemRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -655,7 +655,7 @@ func (w UnorderedWriter) UpdateAt(ctx context.Context, key UnorderedKey, row *in
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w UnorderedWriter) Mutate(ctx context.Context, key UnorderedKey, f func(row *indexv1.Unordered, exists bool) (*indexv1.Unordered, error)) (UnorderedRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }

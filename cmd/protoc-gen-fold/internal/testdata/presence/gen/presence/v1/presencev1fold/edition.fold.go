@@ -164,7 +164,7 @@ func (w EditionWriter) Update(ctx context.Context, row *presencev1.Edition, rev 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w EditionWriter) Mutate(ctx context.Context, key EditionKey, f func(row *presencev1.Edition, exists bool) (*presencev1.Edition, error)) (EditionRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

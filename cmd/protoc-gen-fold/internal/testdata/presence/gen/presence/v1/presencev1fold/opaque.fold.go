@@ -155,7 +155,7 @@ func (w OpaqueWriter) Update(ctx context.Context, row *presencev1.Opaque, rev Op
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w OpaqueWriter) Mutate(ctx context.Context, key OpaqueKey, f func(row *presencev1.Opaque, exists bool) (*presencev1.Opaque, error)) (OpaqueRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

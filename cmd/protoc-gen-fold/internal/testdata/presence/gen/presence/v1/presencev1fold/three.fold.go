@@ -150,7 +150,7 @@ func (w ThreeWriter) Update(ctx context.Context, row *presencev1.Three, rev Thre
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ThreeWriter) Mutate(ctx context.Context, key ThreeKey, f func(row *presencev1.Three, exists bool) (*presencev1.Three, error)) (ThreeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

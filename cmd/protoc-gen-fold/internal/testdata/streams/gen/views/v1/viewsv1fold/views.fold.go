@@ -300,7 +300,7 @@ func (w OrderWriter) Update(ctx context.Context, row *viewsv1.Order, rev OrderRe
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w OrderWriter) Mutate(ctx context.Context, key OrderKey, f func(row *viewsv1.Order, exists bool) (*viewsv1.Order, error)) (OrderRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

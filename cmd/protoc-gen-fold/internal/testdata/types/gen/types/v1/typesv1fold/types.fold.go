@@ -306,7 +306,7 @@ func (w TextWriter) Update(ctx context.Context, row *typesv1.Text, rev TextRev) 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w TextWriter) Mutate(ctx context.Context, key TextKey, f func(row *typesv1.Text, exists bool) (*typesv1.Text, error)) (TextRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -516,7 +516,7 @@ func (w NumberWriter) Update(ctx context.Context, row *typesv1.Number, rev Numbe
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w NumberWriter) Mutate(ctx context.Context, key NumberKey, f func(row *typesv1.Number, exists bool) (*typesv1.Number, error)) (NumberRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -685,7 +685,7 @@ func (w WideWriter) Update(ctx context.Context, row *typesv1.Wide, rev WideRev) 
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w WideWriter) Mutate(ctx context.Context, key WideKey, f func(row *typesv1.Wide, exists bool) (*typesv1.Wide, error)) (WideRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -855,7 +855,7 @@ func (w ChoiceWriter) Update(ctx context.Context, row *typesv1.Choice, rev Choic
 }
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
-// For a row that does not exist, f receives an empty message. f may change and return its argument.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
 func (w ChoiceWriter) Mutate(ctx context.Context, key ChoiceKey, f func(row *typesv1.Choice, exists bool) (*typesv1.Choice, error)) (ChoiceRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -112,7 +112,8 @@ func (n *newerValues) compare(ctx context.Context, from string) error {
 	if err != nil {
 		return err
 	}
-	limit := max(capability.Of(b.store).Budget.Sort(maxWindowBytes)/badrow.WindowRowBytes, b.refoldRows)
+	// The filter of a first load is not in use during a start, so the window takes its share.
+	limit := max(capability.Of(b.store).Budget.KeyFilter(maxWindowBytes)/badrow.WindowRowBytes, b.refoldRows)
 	if n.window, err = badrow.ReadWindow(ctx, snap, table, from, limit); err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // WindowRowBytes is the memory that a Window takes for each row.
-const WindowRowBytes = 24
+const WindowRowBytes = 16
 
 // Window knows which of a range of stored rows the log has replaced or removed. Unlike Changes it keeps no key and no
 // value, so its memory is bounded. A table with more rows needs several windows, and each lists the log.
@@ -27,15 +27,30 @@ type Window struct {
 }
 
 type windowRow struct {
-	hash uint64
-	// revision is that of the stored row under Table.Drops. Once replaced is true, it is that of the newer value.
+	// bits is the hash of the key, whose lowest bits hold the flags.
+	bits uint64
+	// revision is that of the stored row under Table.Drops. Once rowReplaced is set, it is that of the newer value.
 	revision uint64
-	listed   bool // the log has a message of the key
-	written  bool // that is a put which the store lacks
-	replaced bool
-	removed  bool
-	refused  bool
 }
+
+const (
+	rowListed  = 1 << iota // the log has a message of the key
+	rowWritten             // that is a put which the store lacks
+	rowReplaced
+	rowRemoved
+	rowRefused
+	rowFlags = 1<<iota - 1
+)
+
+func (r *windowRow) has(flags uint64) bool { return r.bits&flags != 0 }
+
+func (r *windowRow) set(flag uint64, on bool) {
+	if r.bits &^= flag; on {
+		r.bits |= flag
+	}
+}
+
+func (w *Window) hash(key string) uint64 { return maphash.String(w.seed, key) &^ rowFlags }
 
 // Fate is what a newer value does to its row.
 type Fate uint8
@@ -62,7 +77,7 @@ func ReadWindow(ctx context.Context, rows store.Getter, t Table, from string, li
 			w.end = bytes.Clone(it.Key())
 			return false, nil
 		}
-		row := windowRow{hash: maphash.String(w.seed, key)}
+		row := windowRow{bits: w.hash(key)}
 		if t.Drops {
 			stored, _, err := store.RowHeader(rows, key)
 			if err != nil {
@@ -73,7 +88,7 @@ func ReadWindow(ctx context.Context, rows store.Getter, t Table, from string, li
 		w.rows = append(w.rows, row)
 		return true, nil
 	})
-	slices.SortFunc(w.rows, func(a, b windowRow) int { return cmp.Compare(a.hash, b.hash) })
+	slices.SortFunc(w.rows, func(a, b windowRow) int { return cmp.Compare(a.bits, b.bits) })
 	return w, err
 }
 
@@ -84,8 +99,8 @@ func (w *Window) Reaches(key string) bool {
 
 // find returns the row of a key, or nil.
 func (w *Window) find(key string) *windowRow {
-	byHash := func(row windowRow, hash uint64) int { return cmp.Compare(row.hash, hash) }
-	if i, ok := slices.BinarySearchFunc(w.rows, maphash.String(w.seed, key), byHash); ok {
+	byHash := func(row windowRow, hash uint64) int { return cmp.Compare(row.bits&^rowFlags, hash) }
+	if i, ok := slices.BinarySearchFunc(w.rows, w.hash(key), byHash); ok {
 		return &w.rows[i]
 	}
 	return nil
@@ -103,24 +118,27 @@ func (w *Window) Compare(ctx context.Context, log kv.Reader, t Table, judge func
 			continue
 		}
 		revision := last.Version.Seq()
-		row.listed, row.removed = true, t.removes(last.Op)
+		row.set(rowListed, true)
+		row.set(rowRemoved, t.removes(last.Op))
 		// With a history, a key returns to an older value when its newest expires.
-		row.written = last.Op == kv.OpPut && (revision > t.After || t.Drops && revision != row.revision)
-		w.Unwatched = w.Unwatched || (row.written || row.removed) && revision <= t.After
-		if row.written && len(written) <= maxReads {
+		row.set(rowWritten, last.Op == kv.OpPut && (revision > t.After || t.Drops && revision != row.revision))
+		w.Unwatched = w.Unwatched || row.has(rowWritten|rowRemoved) && revision <= t.After
+		if row.has(rowWritten) && len(written) <= maxReads {
 			written = append(written, last.Key)
 		}
 	}
 	for i := range w.rows {
-		if row := &w.rows[i]; !row.listed && t.AbsenceRemoves {
-			row.removed = true
+		if row := &w.rows[i]; !row.has(rowListed) && t.AbsenceRemoves {
+			row.set(rowRemoved, true)
 			w.Unwatched = w.Unwatched || t.After > 0
 		}
 	}
 	return eachValue(ctx, log, t.Scope, written, func(u *kv.Update) {
-		if row := w.find(u.Key); row != nil && row.written {
+		if row := w.find(u.Key); row != nil && row.has(rowWritten) {
 			fate := judge(u)
-			row.revision, row.replaced, row.removed = u.Version.Seq(), fate == Replaces, fate == Removes
+			row.revision = u.Version.Seq()
+			row.set(rowReplaced, fate == Replaces)
+			row.set(rowRemoved, fate == Removes)
 		}
 	})
 }
@@ -128,7 +146,7 @@ func (w *Window) Compare(ctx context.Context, log kv.Reader, t Table, judge func
 // Refuse records that the hook has rejected the newer value of a key.
 func (w *Window) Refuse(key string) {
 	if row := w.find(key); row != nil {
-		row.refused = true
+		row.set(rowRefused, true)
 	}
 }
 
@@ -138,7 +156,7 @@ func (w *Window) Outdated(e Event) (outdated, refused bool) {
 	if row == nil {
 		return false, false
 	}
-	return row.removed || row.replaced && row.revision != e.Revision, row.refused
+	return row.has(rowRemoved) || row.has(rowReplaced) && row.revision != e.Revision, row.has(rowRefused)
 }
 
 // eachValue calls f with the current value of each key that has one. If there are more than maxReads keys, it calls f

@@ -45,7 +45,8 @@ const (
 func (r *windowRow) has(flags uint64) bool { return r.bits&flags != 0 }
 
 func (r *windowRow) set(flag uint64, on bool) {
-	if r.bits &^= flag; on {
+	r.bits &^= flag
+	if on {
 		r.bits |= flag
 	}
 }

@@ -58,8 +58,7 @@ func (s *followStart) outdated(ctx context.Context, rows []migrate.Offered, even
 // triesNewer reports whether a start after several deaths passes the newer values to the functions first. A row whose
 // newer value they reject is not left out, since it is the last good one.
 func (s *followStart) triesNewer() bool {
-	return s.t.Schema.OnReject != foldv1.OnReject_ON_REJECT_DROP_ROW &&
-		badrow.SparesLastGood(badrow.DeathsInStart(s.b.store.Info().Path))
+	return s.t.Schema.OnReject != foldv1.OnReject_ON_REJECT_DROP_ROW && !s.b.recovery.plan.HideLastGood
 }
 
 // askBucket moves s.window to the rows, unless it has them. It returns an error only if a function has failed to undo

@@ -29,6 +29,8 @@ const (
 	// anywayEvery is how often a start waits although the last run followed the bucket. Such runs usually reach a correction by
 	// themselves. But they may die before their store is durable, or the row may have left the bucket without a marker.
 	anywayEvery = 5
+	// hideEvery is how often a start hides even a last good row, counted in deaths during a start.
+	hideEvery = 4
 
 	// StartLimit is the longest that a start waits for NATS, unless a hook has failed on the stored rows. The next
 	// start goes on from where it got to.
@@ -53,6 +55,9 @@ type StartPlan struct {
 	Audit bool
 	// GuardApply and GuardLoad keep replaced values from these hooks, since one may have ended the process.
 	GuardApply, GuardLoad bool
+	// HideLastGood makes GuardLoad also keep back a stored row whose newer value a function of Follow rejects. Most
+	// deaths have nothing to do with such a row, and the table should go on serving it. So only some starts do that.
+	HideLastGood bool
 }
 
 // Plan returns how to start after these runs.
@@ -64,7 +69,10 @@ func (h StartHistory) Plan() StartPlan {
 		return StartPlan{}
 	}
 	// To guard Load, the start lists the bucket, which has no time limit. One death in a start is too little evidence for that.
-	return StartPlan{CatchUp: true, Audit: true, GuardApply: h.InStart >= 1, GuardLoad: h.InStart >= 2}
+	return StartPlan{
+		CatchUp: true, Audit: true, GuardApply: h.InStart >= 1, GuardLoad: h.InStart >= 2,
+		HideLastGood: h.InStart > 0 && h.InStart%hideEvery == 0,
+	}
 }
 
 // Starting returns the history after one more run, which dies in its start.

@@ -8,7 +8,7 @@ import (
 )
 
 // The crash-loop model starts a program again and again on a store with a row that ends it. The bucket has been corrected. The
-// program always reads the row before the correction arrives, unless its start waits.
+// program starts at once, so it reads the row before the correction arrives, unless the plan makes its start wait.
 
 const (
 	crashLoopEnds    = "a program that ends on a stored row comes back within five starts"
@@ -18,6 +18,7 @@ const (
 // The places at which a program ends.
 const (
 	endsInLoad      = "in Load"
+	endsOnLastGood  = "in Follow, on a row whose newer value it rejects"
 	endsInApply     = "in Apply"
 	endsAtOnce      = "right after the start"
 	endsAfterAWhile = "after it has caught up, but before that is durable"
@@ -51,7 +52,8 @@ func (s crashLoopState) start(forge crashLoopForge) crashLoopState {
 	s.starts++
 	s.waitedEarly = s.waitedEarly || plan.CatchUp && s.history.Died+s.history.Closed < 3
 	switch {
-	case s.ends == endsInLoad && !plan.GuardLoad, s.ends == endsInApply && plan.CatchUp && !plan.GuardApply:
+	case s.ends == endsOnLastGood && !(plan.GuardLoad && plan.HideLastGood),
+		s.ends == endsInLoad && !plan.GuardLoad, s.ends == endsInApply && plan.CatchUp && !plan.GuardApply:
 		s.history = s.history.Starting()
 	case plan.CatchUp && (plan.Audit || !s.purged):
 		s.well = true
@@ -71,7 +73,7 @@ func crashLoopModel(forge crashLoopForge) modelcheck.Model[crashLoopState, strin
 		first = append(first, state{history: badrow.StartHistory{Closed: earlier}, ends: endsWithClose})
 		for _, purged := range []bool{false, true} {
 			before := badrow.StartHistory{Died: earlier}
-			for _, ends := range []string{endsInLoad, endsInApply, endsAtOnce} {
+			for _, ends := range []string{endsInLoad, endsOnLastGood, endsInApply, endsAtOnce} {
 				first = append(first, state{history: before, ends: ends, purged: purged})
 			}
 			for _, ends := range []string{endsInLoad, endsInApply, endsAtOnce, endsAfterAWhile} {
@@ -101,6 +103,9 @@ func crashLoopMutations() (all []modelcheck.Mutation) {
 		if h.Followed {
 			*h = badrow.StartHistory{}
 		}
+	}})
+	add("no start hides a last good row", crashLoopEnds, crashLoopForge{plan: func(p *badrow.StartPlan) {
+		p.HideLastGood = false
 	}})
 	add("no start audits", crashLoopEnds, crashLoopForge{plan: func(p *badrow.StartPlan) { p.Audit = false }})
 	add("every start waits", killsAreOrdinary, crashLoopForge{plan: func(p *badrow.StartPlan) { p.CatchUp = true }})

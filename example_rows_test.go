@@ -191,7 +191,7 @@ func ExampleDB_At() {
 	// false <nil>
 }
 
-// A job that must not act on old rows.
+// A job that changes every row. It acts on no old rows, and brings no deleted row back.
 func ExampleDB_Sync_job() {
 	ctx, nc, dir, stop := sandbox.Start("edge")
 	defer stop()
@@ -200,14 +200,36 @@ func ExampleDB_Sync_job() {
 		log.Fatal(err)
 	}
 	defer db.Close()
+	key := routesv1fold.RouteKey{Tenant: "acme", Domain: "shop.example"}
+	_, err = db.Tables.Route.Put(ctx, &routesv1.Route{Tenant: key.Tenant, Domain: key.Domain, Origin: "web:80"})
+	if err != nil {
+		log.Fatal(err)
+	}
 
 	syncCtx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	if err := db.Sync(syncCtx); err != nil {
 		log.Fatal(err) // NATS is down, so the rows may be old
 	}
-	fmt.Println(db.Tables.Route.Count(ctx, routesv1fold.RouteAll()))
-	// Output: 0 <nil>
+	errGone := errors.New("deleted meanwhile")
+	for row, err := range db.Tables.Route.List(ctx, routesv1fold.RouteAll()) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		_, err = db.Tables.Route.Mutate(ctx, row.Key, func(now *routesv1.Route, exists bool) (*routesv1.Route, error) {
+			if !exists {
+				return nil, errGone
+			}
+			now.Origin = "maintenance:80"
+			return now, nil
+		})
+		if err != nil && !errors.Is(err, errGone) {
+			log.Fatal(err)
+		}
+	}
+	route, _, err := db.Tables.Route.Get(ctx, key)
+	fmt.Println(route.GetOrigin(), err)
+	// Output: maintenance:80 <nil>
 }
 
 // Find a row that another node has just written.

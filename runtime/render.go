@@ -16,8 +16,12 @@ import (
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
-// The pause after a failed call of Render's function doubles from the first of these to the second.
-const firstRenderPause, longestRenderPause = time.Second, 30 * time.Second
+const (
+	// The pause after a failed call of Render's function doubles from the first of these to the second.
+	firstRenderPause, longestRenderPause = time.Second, 30 * time.Second
+	// A change cuts that pause short, but not below this. A function that fails at once must not spin on a busy table.
+	leastRenderPause = 500 * time.Millisecond
+)
 
 // Render calls render with a snapshot at once, and again whenever one of the tables has changed. Without tables, each
 // table of the fold counts. The snapshot is closed when the call returns.
@@ -89,6 +93,7 @@ func (r *renderer) run(ctx context.Context) error {
 		} else {
 			retry = time.After(backoff.Shorten(backoff.Double(firstRenderPause, failures, longestRenderPause)))
 			failures++
+			_ = backoff.Sleep(ctx, leastRenderPause) // the select checks ctx
 		}
 		select {
 		case <-r.changed:

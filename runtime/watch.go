@@ -40,8 +40,8 @@ func WithOld() WatchOption { return watchOption(func(o *watchOptions) { o.old = 
 // WithInitial first yields the existing rows, as OpPut events with Hydrating set, and then every later change.
 func WithInitial() WatchOption { return watchOption(func(o *watchOptions) { o.initial = true }) }
 
-// WithBuffer sets how many events may arrive while the caller stays at one event for a second or more. The default is
-// DefaultWatchBuffer. A caller that keeps taking events may fall 16 MiB behind, as it does when the fold catches up.
+// WithBuffer sets how many events may arrive while the caller stays at one event. The default is DefaultWatchBuffer.
+// A caller that keeps taking events may fall 16 MiB behind, and so may any caller while the fold catches up.
 func WithBuffer(n int) WatchOption { return watchOption(func(o *watchOptions) { o.buffer = n }) }
 
 // tableWatch holds the arguments of a Watch. It can be run more than once.

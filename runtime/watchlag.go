@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
@@ -67,34 +68,32 @@ func (b *backlog) took(it *feedItem) {
 	b.bytes.Add(-it.size())
 }
 
-// judge reports whether the next commit should wait for the watcher, which is full from a number of bytes on. If that
-// is of no use, or the commit may not wait, it sets s.lags.
-func (s *subscription) judge(now time.Time, fullAt int64, mayWait bool) (wait bool) {
+// judge reports whether the next commit should wait for the watcher, which is full from a number of bytes on. It sets
+// s.lags if the watcher is too slow, or is full and the commit may not wait.
+func (s *subscription) judge(now time.Time, fullAt int64, mayWait, catchingUp bool) (wait bool) {
 	events := s.events.Load()
 	if steps := s.steps.Load(); steps != s.seenSteps || events == 0 {
 		s.seenSteps = steps
 		s.moved(now)
 	}
-	stays := s.arrived >= s.limit
+	if catchingUp { // the watcher may be waiting for a write of its own, which comes after the backlog
+		s.arrived, s.arrivals = 0, 0
+	}
+	stalled := now.Sub(s.movedAt) >= watchStall
 	full := events >= int64(s.limit) && s.bytes.Load() >= fullAt
-	if !stays && !full {
-		s.lags = false
-		return false
-	}
-	if now.Sub(s.movedAt) >= watchStall || full && !mayWait {
-		s.lags = true
-	}
-	// A watcher that stays through a few large commits is not waited for. It may be waiting for a write behind them.
-	return mayWait && !s.lags && (full || s.arrivals >= s.limit)
+	s.lags = s.arrivals >= s.limit || s.arrived >= s.limit && stalled || full && (stalled || !mayWait || s.lags)
+	return full && !s.lags
 }
 
 // judge calls judge for each watcher that has not ended, and reports whether to wait for any.
 func (f *feed) judge(fullAt int64, mayWait bool) (wait bool) {
+	now, status := time.Now(), f.fold.Load().follower.Status()
+	catchingUp := status.CatchingUp || status.Phase == machine.PhaseRepairing ||
+		!status.BehindSince.IsZero() && now.Sub(status.BehindSince) >= watchStall/2
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	now := time.Now()
 	for s := range f.subs {
-		if s.inbox == nil && !s.hasEnded() && s.judge(now, fullAt, mayWait) {
+		if s.inbox == nil && !s.hasEnded() && s.judge(now, fullAt, mayWait, catchingUp) {
 			wait = true
 		}
 	}

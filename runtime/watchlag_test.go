@@ -77,7 +77,9 @@ func TestAWatchThatKeepsUpGetsACatchUpWithoutDelayingIt(t *testing.T) {
 		waiting := c.take(t.Context(), rows, func(int) { // as a write in the loop does
 			testkit.Check(c.Fold.WaitApplied(t.Context(), runtime.Seq(rows)))
 		})
-		if took := c.run(t); took >= time.Second {
+		const deliveries, slowLink = rows / 50, 300 * time.Millisecond
+		c.log.Inject(kvtest.Fault{At: kvtest.PointNext, Times: deliveries, Delay: slowLink, Limit: 50})
+		if took := c.run(t); took != deliveries*slowLink {
 			t.Errorf("the catch-up took %v", took)
 		}
 		testkit.Must(t, testkit.Receive(t, "the steady watch ends", steady))
@@ -126,12 +128,12 @@ func TestSlowWatchesDelayACatchUpOnlyBriefly(t *testing.T) {
 	})
 }
 
-func TestWatchesThatKeepStallingShareOneLimit(t *testing.T) {
+func TestAStuckWatchDelaysNoCommit(t *testing.T) {
 	feedTest(t, rig.StartOptions{}, func(t *testing.T, log *kvtest.Log, tb *rig.Tables) {
 		release := make(chan struct{})
 		defer close(release)
 		began := time.Now()
-		for range 40 { // each can delay a commit by a second
+		for range 5 {
 			watch(tb.Routes.Table, nil, func(*ft.RouteEvent) string { <-release; return "" }, runtime.WithBuffer(1))
 			for range 3 {
 				synctest.Wait()
@@ -139,8 +141,8 @@ func TestWatchesThatKeepStallingShareOneLimit(t *testing.T) {
 				tb.CaughtUp(t, log)
 			}
 		}
-		if took := time.Since(began); took < 10*time.Second || took > 13*time.Second {
-			t.Errorf("the commits took %v, want a little more than 10s", took)
+		if took := time.Since(began); took >= time.Second {
+			t.Errorf("the commits took %v", took)
 		}
 	})
 }

@@ -32,8 +32,8 @@ const (
 	// hideEvery is how often a start hides even a last good row, counted in deaths during a start.
 	hideEvery = 4
 
-	// StartLimit is the longest that a start waits for NATS, unless a hook has failed on the stored rows. The next
-	// start goes on from where it got to.
+	// StartLimit is how long a start waits for its backlog, unless a hook has failed on the stored rows. The next
+	// start goes on from where it got to. A start that guards its hooks may first wait as long for the log's state.
 	StartLimit = 5 * time.Second
 )
 

@@ -136,6 +136,7 @@ func TestRenderTriesAgainAndShowsItsFailure(t *testing.T) {
 		calls.want(t, "failed", "failed")
 		wantFailure("a bug")
 		testkit.Value(db.Tables.Item.Put(ctx, &lifev1.Item{Group: "g", Id: "y"})) // a change ends the pause
+		time.Sleep(500 * time.Millisecond)
 		calls.want(t, "failed", "failed", "failed")
 		time.Sleep(time.Minute)
 		calls.want(t, "failed", "failed", "failed", "ok")

@@ -28,6 +28,9 @@ func (s *Scratch) Read(checker *wire.Checker, value []byte) ([]wire.Field, bool)
 	return s.fields, checker.Check(value, s.fields) == nil
 }
 
+// Release drops the references to the value that was read last.
+func (s *Scratch) Release() { clear(s.fields[:cap(s.fields)]) }
+
 // Passes reports whether a put is valid, as far as that shows without decoding it. After false the caller has to decode
 // the value to find out. The key must match the table's pattern; validKey reports whether it can be parsed.
 func (c *Table) Passes(u *kv.Update, s *Scratch, validKey func(string) bool) bool {

@@ -249,7 +249,10 @@ func (a *adminAPI) emptyTenant(ctx context.Context, key adminv1fold.TenantKey, t
 	if _, err := plan.Apply(ctx, fold.Force()); err != nil {
 		return err // Reconcile calls again
 	}
-	_, err = a.db.Tables.Tenant.Mutate(ctx, key, func(now *adminv1.Tenant, _ bool) (*adminv1.Tenant, error) {
+	_, err = a.db.Tables.Tenant.Mutate(ctx, key, func(now *adminv1.Tenant, exists bool) (*adminv1.Tenant, error) {
+		if !exists {
+			return nil, errors.New("the tenant is gone") // Reconcile calls again, with nil
+		}
 		now.Emptied = true
 		return now, nil
 	})
@@ -294,7 +297,10 @@ func (a *adminAPI) page(ctx context.Context, target string) (names []string, nex
 }
 
 func (a *adminAPI) markHealthy(ctx context.Context, key adminv1fold.AppKey) error {
-	_, err := a.db.Tables.App.Mutate(ctx, key, func(app *adminv1.App, _ bool) (*adminv1.App, error) {
+	_, err := a.db.Tables.App.Mutate(ctx, key, func(app *adminv1.App, exists bool) (*adminv1.App, error) {
+		if !exists {
+			return nil, errors.New("the app is gone")
+		}
 		app.Healthy = true
 		return app, nil
 	})

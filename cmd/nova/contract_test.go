@@ -30,7 +30,8 @@ var varies = []struct {
 // may be added, but not changed or removed.
 func TestJSONContract(t *testing.T) {
 	t.Parallel()
-	r := start(t, nil, nil, "serve", "--listen", "127.0.0.1:0", "--data", filepath.Join(t.TempDir(), "data"), "--log-level", "warn", "--metrics", "127.0.0.1:0", "--json")
+	r := start(t, nil, nil, "serve", "--listen", "127.0.0.1:0", "--data", filepath.Join(t.TempDir(), "data"), "--log-level", "warn", "--metrics", "127.0.0.1:0", "--json",
+		"--sync", "2m")
 	server := r.printed(t, `"url":"([^"]+)"`)[1]
 	r.printed(t, `\n`)
 	w := &world{env: map[string]string{"NOVA_SERVER": server}}
@@ -38,7 +39,7 @@ func TestJSONContract(t *testing.T) {
 	note := func(args []string, code int, out string) {
 		fmt.Fprintf(&got, "$ nova %s\n%sexit %d\n\n", strings.Join(args, " "), out, code)
 	}
-	note([]string{"serve", "--metrics", "127.0.0.1:0", "--json"}, 0, r.out.String())
+	note([]string{"serve", "--metrics", "127.0.0.1:0", "--sync", "2m", "--json"}, 0, r.out.String())
 	for _, c := range []struct {
 		in   string
 		args string

@@ -6,7 +6,10 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/nats-io/nats-server/v2/conf"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
@@ -29,6 +32,9 @@ func TestDeployments(t *testing.T) {
 	for _, s := range deploytest.Read(t, "../../deploy", "Containerfile", "systemd/nova*", "kubernetes/nova*") {
 		t.Run(s.File, func(t *testing.T) {
 			r := start(t, nil, nil, s.Local(t, cluster.URL(), files)...)
+			if !strings.Contains(s.File, "cluster") {
+				holds(t, r.printed(t, `durability: .*\n`)[0], "synced to the disk before each acknowledgement")
+			}
 			at := map[string]string{"--listen": r.printed(t, `serves on https://(\S+)\n`)[1], "--metrics": r.printed(t, `metrics: https://(\S+)/metrics`)[1]}
 			for _, p := range s.Probes {
 				testkit.Eventually(t, "200 from "+p.Path, func() bool {
@@ -49,5 +55,23 @@ func TestDeployments(t *testing.T) {
 				t.Errorf("exit code %d: %s", code, &r.err)
 			}
 		})
+	}
+}
+
+// TestShippedServersSyncEachWrite reads each file in deploy/nats with the parser of nats-server.
+func TestShippedServersSyncEachWrite(t *testing.T) {
+	files, err := filepath.Glob("../../deploy/nats/*.conf")
+	if err != nil || len(files) < 2 {
+		t.Fatalf("found %q: %v", files, err)
+	}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		testkit.Must(t, err)
+		// The operator supplies the users and the variables.
+		settings, err := conf.Parse(strings.NewReplacer("include users.conf", "", "$", "").Replace(string(text)))
+		testkit.Must(t, err)
+		if jetStream, _ := settings["jetstream"].(map[string]any); jetStream["sync_interval"] != "always" {
+			t.Errorf("%s does not sync each write: %v", file, jetStream)
+		}
 	}
 }

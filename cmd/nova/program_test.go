@@ -148,7 +148,7 @@ type world struct {
 	dir    string
 }
 
-// serve runs nova serve with a log of its own.
+// serve runs nova serve with a log of its own. Unless args say otherwise, its writes do not wait for the disk.
 func serve(t *testing.T, args ...string) *world {
 	t.Helper()
 	w := &world{dir: filepath.Join(t.TempDir(), "data"), env: map[string]string{}}
@@ -158,7 +158,8 @@ func serve(t *testing.T, args ...string) *world {
 
 func (w *world) begin(t *testing.T, args ...string) {
 	t.Helper()
-	args = append([]string{"serve", "--listen", "127.0.0.1:0", "--data", w.dir, "--log-level", "warn"}, args...)
+	args = append([]string{"--data", w.dir, "--sync", "2m", "--log-level", "warn"}, args...)
+	args = append([]string{"serve", "--listen", "127.0.0.1:0"}, args...)
 	w.served = start(t, nil, nil, args...)
 	w.served.logOnFailure(t)
 	w.env["NOVA_SERVER"] = w.served.printed(t, `nova serves on (\S+)\n`)[1]

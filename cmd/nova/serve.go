@@ -43,8 +43,8 @@ type serveFlags struct {
 	level  slog.Level
 }
 
-// defaultSync is how often the embedded log syncs its files.
-const defaultSync = 2 * time.Minute
+// upkeepInterval is nats-server's sync interval when it syncs each write. It still compacts its files that often.
+const upkeepInterval = 2 * time.Minute
 
 func (p *program) serveVerb() *cobra.Command {
 	var f serveFlags
@@ -72,8 +72,8 @@ func (p *program) serveVerb() *cobra.Command {
 	fl.StringVar(&f.clientCA, "tls-client-ca", "", "require client certificates from the authorities in this PEM `file`")
 	fl.StringVar(&f.metrics, "metrics", "", "serve Prometheus /metrics on this `address`; a non-loopback address requires --auth")
 	fl.StringVar(&f.data, "data", "nova-data", "data `folder` of the embedded nats-server")
-	fl.StringVar(&f.sync, "sync", defaultSync.String(), "how often records are synced to the disk: an `interval`, or always, before "+
-		"each acknowledgement")
+	fl.StringVar(&f.sync, "sync", "always", "when records are synced to the disk: always, before each "+
+		"acknowledgement, or at an `interval` such as 2m, whose records a power cut can lose")
 	fl.StringVar(&f.natsListen, "nats-listen", "", "expose the embedded nats-server, without a password, on this loopback `address`")
 	fl.StringVar(&f.nats, "nats", "", "`URLs` of the NATS cluster that stores the streams (default $NOVA_NATS, or an embedded server)")
 	fl.StringVar(&f.creds, "creds", "", "path of a .creds `file` for --nats (default $NATS_CREDS)")
@@ -119,7 +119,7 @@ func (f *serveFlags) validate() error {
 		return cli.Usage("for remote access, run a NATS cluster with authentication and use --nats", "--nats-listen must be on the loopback, such as 127.0.0.1:4222")
 	}
 	if f.always = f.sync == "always"; f.always {
-		f.every = defaultSync
+		f.every = upkeepInterval
 		return nil
 	}
 	var err error

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/nova/jslog"
 )
 
 // hintError adds a hint to an error without deciding its exit code.
@@ -72,6 +73,8 @@ func hintOfKind(verb *cobra.Command, err error) string {
 		return "another writer holds the fence: " + commandLine(verb, "token", addr) + " prints its token; to take over, see `nova fence --help`"
 	case errors.Is(err, client.ErrNotFound) && addr != "":
 		return commandLine(verb, "ls") + " lists the streams, and " + commandLine(verb, "create", addr) + " creates this one"
+	case errors.As(err, &rejected) && strings.Contains(rejected.Message, jslog.ErrEmptied.Error()) && addr != "":
+		return beginAgain(verb, addr, rejected.Message)
 	case strings.Contains(err.Error(), "not supported in non-clustered mode"): // NATS's error reaches the client only as text
 		return "use --replicas 1; more copies need a server that was started on a cluster (nova serve --nats URL)"
 	case errors.As(err, &rejected) && rejected.Code == connect.CodeUnauthenticated.String():
@@ -84,6 +87,17 @@ func hintOfKind(verb *cobra.Command, err error) string {
 		return "the write may have happened: read the end of the stream before you retry"
 	}
 	return ""
+}
+
+// createFlag matches a setting of a stream in the text of jslog.ErrEmptied.
+var createFlag = regexp.MustCompile(` --(memory|(replicas|max-age|max-bytes|max-records)=[\w.µ]+)`)
+
+// beginAgain returns the commands that replace an emptied stream by a new one, with the settings in the server's message.
+func beginAgain(failed *cobra.Command, addr, message string) string {
+	create := strings.TrimSuffix(commandLine(failed, "create", addr), "`")
+	create += strings.Join(createFlag.FindAllString(message, -1), "") + "`"
+	return "stop the stream's writers, since a new stream has no fence; then run " +
+		commandLine(failed, "rm", addr) + " and " + create
 }
 
 // commandLine returns a command in backquotes that reaches the same server as the verb that failed.

@@ -33,6 +33,50 @@ func (l *Log) Begun(ctx context.Context) (bool, error) {
 	return now.DenyDelete, nil
 }
 
+// CheckEmptied returns ErrEmptied, with the cause and the remedy, if the log has begun and has no frame. Such a log looks
+// the same whether or not it has acknowledged a record or a fence, so only an operator may begin it again.
+func (l *Log) CheckEmptied(ctx context.Context) error {
+	if begun, err := l.Begun(ctx); err != nil || !begun {
+		return err
+	}
+	if last, err := l.Last(ctx); err != nil || last.Seq > 0 {
+		return err
+	}
+	config, err := l.config(ctx) // fails if the empty stream is a new one with the same name
+	if err != nil {
+		return fmt.Errorf("state of %s: %w", l.addr, err)
+	}
+	cause := "as after a power cut of a server that does not sync each write"
+	if config.Storage == jetstream.MemoryStorage {
+		cause = "as a memory stream does when all its servers restart"
+	}
+	return fmt.Errorf("%w, %s; to begin again at record 0, remove the stream and create it again%s",
+		ErrEmptied, cause, createFlags(config))
+}
+
+// createFlags returns " with " and the flags of nova create that give a stream these settings, or "" if it needs none.
+// The nova command copies them into its hint.
+func createFlags(config jetstream.StreamConfig) string {
+	var flags string
+	if config.Replicas > 1 {
+		flags += " --replicas=" + strconv.Itoa(config.Replicas)
+	}
+	if config.Storage == jetstream.MemoryStorage {
+		flags += " --memory"
+	}
+	for _, limit := range []struct{ flag, key string }{
+		{"--max-age", metaMaxAge}, {"--max-bytes", metaMaxBytes}, {"--max-records", metaMaxCount},
+	} {
+		if value := config.Metadata[limit.key]; value != "" {
+			flags += " " + limit.flag + "=" + value
+		}
+	}
+	if flags == "" {
+		return ""
+	}
+	return " with" + flags
+}
+
 // Begin completes an interrupted creation: it writes the first frame if the log is empty, and sets the marker. Since Begun
 // may be stale, it first updates the stream without the marker, which JetStream rejects if the log has begun.
 func (l *Log) Begin(ctx context.Context) error {

@@ -27,6 +27,8 @@ var (
 	ErrExists = errors.New("stream exists already")
 	// ErrDamaged means that the log has contents that no nova server writes, so its numbering can't be continued.
 	ErrDamaged = errors.New("stream damaged")
+	// ErrEmptied is the ErrDamaged of a log that has begun and has no frame. See Log.CheckEmptied.
+	ErrEmptied = fmt.Errorf("%w: it has lost all its records, its next record number and its fencing token", ErrDamaged)
 	// ErrNewborn means that the stream is being created, or its creation was interrupted. The next leader completes it.
 	ErrNewborn = errors.New("the stream has no first frame yet")
 	// ErrRefused means that JetStream rejected a message for a failed expectation and did not store it.

@@ -76,7 +76,10 @@ func await(ctx context.Context, result <-chan singleflight.Result) error {
 
 // writable has the leader write to the log. A stream that is gone, damaged or forbidden is no outage, and does not count.
 func (s *Stream) writable(ctx context.Context) error {
-	_, err := s.ReadState(ctx)
+	err := s.log.CheckEmptied(ctx) // a takeover can need longer than readyTimeout to find that out
+	if !errors.Is(err, jslog.ErrEmptied) {
+		_, err = s.ReadState(ctx)
+	}
 	if err != nil && !errors.Is(err, jslog.ErrNotFound) && !errors.Is(err, jslog.ErrDamaged) && !jslog.PublishDenied(err) {
 		return err
 	}

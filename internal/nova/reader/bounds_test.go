@@ -11,13 +11,12 @@ import (
 // emptyLog has no frame.
 type emptyLog struct {
 	Log
-	begun bool
-	err   error
+	err error
 }
 
 func (emptyLog) Last(context.Context) (jslog.Stored, error)         { return jslog.Stored{}, nil }
 func (emptyLog) From(context.Context, uint64) (jslog.Stored, error) { return jslog.Stored{}, nil }
-func (l emptyLog) Begun(context.Context) (bool, error)              { return l.begun, l.err }
+func (l emptyLog) CheckEmptied(context.Context) error               { return l.err }
 
 // TestALogWithoutFrames: one that is being created is not damaged, and one that had frames is.
 func TestALogWithoutFrames(t *testing.T) {
@@ -27,11 +26,11 @@ func TestALogWithoutFrames(t *testing.T) {
 		want error
 	}{
 		{emptyLog{}, jslog.ErrNewborn},
-		{emptyLog{begun: true}, jslog.ErrDamaged},
+		{emptyLog{err: jslog.ErrEmptied}, jslog.ErrDamaged},
 		{emptyLog{err: away}, away},
 	} {
 		if _, _, err := Bounds(t.Context(), c.l); !errors.Is(err, c.want) {
-			t.Errorf("begun %v: %v, not %v", c.l.begun, err, c.want)
+			t.Errorf("%v, not %v", err, c.want)
 		}
 	}
 }

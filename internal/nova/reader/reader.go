@@ -68,7 +68,7 @@ type Log interface {
 	Last(ctx context.Context) (jslog.Stored, error)
 	From(ctx context.Context, seq uint64) (jslog.Stored, error)
 	Frames(ctx context.Context, seq uint64) (*jslog.Frames, error)
-	Begun(ctx context.Context) (bool, error)
+	CheckEmptied(ctx context.Context) error
 }
 
 // Bounds returns the position of the oldest retained record, and the tail.
@@ -96,14 +96,10 @@ func boundsOf(ctx context.Context, l Log) (b bounds, err error) {
 		return b, err
 	}
 	if first.Seq == 0 || last.Seq == 0 {
-		begun, err := l.Begun(ctx)
-		switch {
-		case err != nil:
+		if err := l.CheckEmptied(ctx); err != nil {
 			return b, err
-		case !begun:
-			return b, jslog.ErrNewborn
 		}
-		return b, fmt.Errorf("%w: it has no frame", jslog.ErrDamaged)
+		return b, jslog.ErrNewborn
 	}
 	b.first.Mark = first.Mark()
 	if _, b.first.state, err = frame.ParseHead(first.Payload); err != nil {

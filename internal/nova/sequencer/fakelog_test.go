@@ -124,6 +124,15 @@ func (l *fakeLog) From(_ context.Context, seq uint64) (jslog.Stored, error) {
 // Begun always reports that the log has begun.
 func (l *fakeLog) Begun(context.Context) (bool, error) { return true, nil }
 
+func (l *fakeLog) Replicated() bool { return true }
+
+func (l *fakeLog) CheckEmptied(ctx context.Context) error {
+	if last, err := l.Last(ctx); err != nil || last.Seq > 0 {
+		return err
+	}
+	return jslog.ErrEmptied
+}
+
 func (l *fakeLog) Begin(context.Context) error { return errors.New("the log has begun") }
 
 func (l *fakeLog) Chain(node string, replies func(jslog.Reply)) (Chain, error) {

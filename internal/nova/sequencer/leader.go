@@ -26,6 +26,8 @@ type Log interface {
 	From(ctx context.Context, seq uint64) (jslog.Stored, error)
 	Begun(ctx context.Context) (bool, error)
 	Begin(ctx context.Context) error
+	CheckEmptied(ctx context.Context) error
+	Replicated() bool
 	Chain(node string, replies func(jslog.Reply)) (Chain, error)
 	InFlight() int
 	MaxMessage() int
@@ -218,7 +220,9 @@ func (l *Leader) begin(ctx context.Context) (frame.State, error) {
 				return frame.State{}, err
 			}
 		default:
-			return frame.State{}, fmt.Errorf("%w: it has lost all its frames, as a memory stream does when all its servers restart", jslog.ErrDamaged)
+			if err := l.log.CheckEmptied(ctx); err != nil {
+				return frame.State{}, err
+			}
 		}
 	}
 }
@@ -226,6 +230,11 @@ func (l *Leader) begin(ctx context.Context) (frame.State, error) {
 // inspect gathers the input of protocol.StartLog.
 func (l *Leader) inspect(ctx context.Context) (seen protocol.LogStartSeen, err error) {
 	if seen.Begun, err = l.log.Begun(ctx); err != nil || !seen.Begun {
+		return seen, err
+	}
+	if !l.log.Replicated() { // its only server gives no stale answer, so there is nothing to wait for
+		last, err := l.log.Last(ctx)
+		seen.HasFrame = last.Seq > 0
 		return seen, err
 	}
 	_, err = l.newest(ctx)

@@ -92,7 +92,7 @@ func hintOfKind(verb *cobra.Command, err error) string {
 // createFlag matches a setting of a stream in the text of jslog.ErrEmptied.
 var createFlag = regexp.MustCompile(` --(memory|(replicas|max-age|max-bytes|max-records)=[\w.µ]+)`)
 
-// beginAgain returns the commands that replace an emptied stream by a new one, with the settings in the server's message.
+// beginAgain returns the commands that replace an emptied stream by a new one, with the settings in the message.
 func beginAgain(failed *cobra.Command, addr, message string) string {
 	create := strings.TrimSuffix(commandLine(failed, "create", addr), "`")
 	create += strings.Join(createFlag.FindAllString(message, -1), "") + "`"

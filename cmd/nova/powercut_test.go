@@ -43,7 +43,7 @@ func (w *world) mustBeReady(t *testing.T) {
 	}
 }
 
-// TestAStreamThatAPowerCutEmptied: each call fails with a remedy, the server stays ready, and the remedy works as typed.
+// TestAStreamThatAPowerCutEmptied: each call fails with a remedy that works as typed, and the server stays ready.
 func TestAStreamThatAPowerCutEmptied(t *testing.T) {
 	testkit.Long(t)
 	for name, c := range map[string]struct {

@@ -33,8 +33,8 @@ func (l *Log) Begun(ctx context.Context) (bool, error) {
 	return now.DenyDelete, nil
 }
 
-// CheckEmptied returns ErrEmptied, with the cause and the remedy, if the log has begun and has no frame. Such a log looks
-// the same whether or not it has acknowledged a record or a fence, so only an operator may begin it again.
+// CheckEmptied returns ErrEmptied, with the cause and the remedy, if the log has begun and has no frame. Such a log
+// looks the same whether or not it has acknowledged a record or a fence, so only an operator may begin it anew.
 func (l *Log) CheckEmptied(ctx context.Context) error {
 	if begun, err := l.Begun(ctx); err != nil || !begun {
 		return err

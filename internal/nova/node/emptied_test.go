@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -44,7 +45,10 @@ func TestAnEmptiedStreamWithReplicasLeavesTheNodeReady(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	ctx := testkit.Context(t)
-	s, _ := emptied(ctx, t, natstest.NewCluster(t, 3).Servers[0], jslog.Config{Replicas: 3})
+	s, _ := emptied(ctx, t, natstest.NewCluster(t, 3).Servers[0], jslog.Config{Replicas: 3, Memory: true})
+	if err := s.log.CheckEmptied(ctx); err == nil || !strings.HasSuffix(err.Error(), " with --replicas=3 --memory") {
+		t.Errorf("the remedy lacks the settings: %v", err)
+	}
 	for range 3 {
 		brief, cancel := context.WithTimeout(ctx, 20*time.Millisecond) // Real time: it ends a call that can't succeed.
 		_, err := s.Append(brief, one("a"))

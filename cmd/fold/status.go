@@ -165,6 +165,10 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 	}
 	cli.Line(w, "  revision", fmt.Sprintf("%d of %d, durable %d", f.Applied, f.Head, f.Durable))
 	cli.Line(w, "  behind for", elapsed(f.BehindSince, now))
+	if m := f.Mirror; m.Unchecked != "" && m.Parted == "" {
+		cli.Line(w, "  mirror", "can't be compared with its origin: "+m.Unchecked)
+		cli.Line(w, "    hint", m.Hint)
+	}
 	cli.Line(w, "  busy", busyText(f, now))
 	for _, e := range f.Elections {
 		cli.Line(w, "  election", owners.ElectionLabel(e.Name)+": "+problem.Election(e))

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/fold/parting"
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -150,6 +151,11 @@ func (r *responder) answer(ctx context.Context, q request) {
 		q.reply(answer{Received: r.fold.Received(q.Page)})
 	case askHeld:
 		q.reply(r.answerHeld(q.question))
+	case askCompare:
+		r.answerCompare(ctx, q)
+	case askDoubt:
+		parting.Of(r.fold).Doubt()
+		q.reply(answer{})
 	case askSplit, askSums, askList:
 		select {
 		case r.scans <- q:
@@ -201,7 +207,7 @@ func (r *responder) servesHead(ctx context.Context, head settle.Head) answer {
 	at, scope, unread := r.stored()
 	s := r.fold.Status()
 	a := answer{OnHead: true, Serving: protocol.ServingBehind, Node: r.describe(&s)}
-	a.Node.Scope = scope
+	a.Node.Scope, a.Mirror = scope, mirrorOf(parting.Of(r.fold).State())
 	if halt, ok := errors.AsType[*runtime.HaltError](r.fold.Err()); ok {
 		a.Node.setRejection(halt.Rejection.Key, halt.Rejection.Code, halt.Rejection.Detail())
 		a.HaltedAt = halt.Rejection.Revision

@@ -46,6 +46,9 @@ func (w *waiter) survey(ctx context.Context, in inbox) (*round, error) {
 			n.serving = protocol.ServingBehind
 		}
 	}
+	if err == nil {
+		err = w.compareMirrors(ctx, nodes)
+	}
 	return r, err
 }
 

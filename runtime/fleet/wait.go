@@ -269,12 +269,18 @@ type waiter struct {
 	gaps    []gap
 	lastOwn uint64
 	older   olderNodes
+
+	// compared has the mirrors that agree with the bucket up to the head, and doubted the instances that were told
+	// that theirs does not.
+	compared map[int64]bool
+	doubted  map[string]bool
 }
 
 func (f *Fleet) newWaiter(where []Selector) *waiter {
 	return &waiter{
 		Fleet: f, where: where, report: &Report{}, began: time.Now(), hasTables: map[string]bool{},
 		onWrites: map[string]protocol.Serving{}, older: olderNodes{complete: map[string]bool{}},
+		compared: map[int64]bool{}, doubted: map[string]bool{},
 	}
 }
 
@@ -404,6 +410,8 @@ func (w *waiter) notServed() error {
 		hint = "if the key's table is new, upgrade those nodes; otherwise check the key, or select by a label the nodes that follow it"
 	case len(r.Duplicate) > 0:
 		hint = "give each node a name of its own; during an overlapping restart, wait again once the old process has ended"
+	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonParted }):
+		hint = "a site's mirror has skipped writes; at that site, `fold bucket check " + w.bucket + "` has the remedy"
 	case len(r.Missing) > 0:
 		hint = "start the missing nodes, or reconnect them, since one that is cut off serves old rows; if they get no more requests: fold fleet forget --bucket " + w.bucket + " --missing"
 		if len(r.Applied)+len(r.Behind) == 0 {

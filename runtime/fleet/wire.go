@@ -48,6 +48,8 @@ const (
 	askServes   = "serves"   // Writes, or Head
 	askReceived = "received" // Page
 	askHeld     = "held"     // Keys
+	askCompare  = "compare"  // compare your mirror now
+	askDoubt    = "doubt"    // compare it soon
 	askSplit    = "split"
 	askSums     = "sums" // Cut, and Keys as the bounds between ranges
 	askList     = "list" // Cut, From and To
@@ -87,6 +89,8 @@ type answer struct {
 	Node     Node             `json:"node"`
 	Serving  protocol.Serving `json:"serving,omitempty"`
 	Home     *home            `json:"home,omitempty"`
+	// Mirror is set in the answers about a head and a comparison, if the node follows a mirror.
+	Mirror *mirror `json:"mirror,omitempty"`
 	// Overlaps means that the process is about to replace another of its name.
 	Overlaps bool `json:"overlaps,omitempty"`
 	// OnHead means that Serving is about the question's Head.

@@ -18,7 +18,7 @@ const listStall = 30 * time.Second
 func (b *Bucket) Keys(ctx context.Context, scope kv.Scope) iter.Seq2[kv.KeyVersion, error] {
 	return func(yield func(kv.KeyVersion, error) bool) {
 		err := b.list(ctx, scope, openKeys, func(u *kv.Update) bool {
-			return u.Op != kv.OpPut || kv.Reserved(u.Key) || yield(kv.KeyVersion{Key: u.Key, Version: u.Version, Op: u.Op, UnixNano: u.UnixNano, TTL: u.TTL}, nil)
+			return u.Op != kv.OpPut || kv.Reserved(u.Key) || yield(keyVersionOf(u), nil)
 		})
 		if err != nil {
 			yield(kv.KeyVersion{}, fmt.Errorf("list keys: %w", err))
@@ -31,12 +31,28 @@ func (b *Bucket) Keys(ctx context.Context, scope kv.Scope) iter.Seq2[kv.KeyVersi
 func (b *Bucket) LastVersions(ctx context.Context, scope kv.Scope) iter.Seq2[kv.KeyVersion, error] {
 	return func(yield func(kv.KeyVersion, error) bool) {
 		err := b.list(ctx, scope, openKeys, func(u *kv.Update) bool {
-			return yield(kv.KeyVersion{Key: u.Key, Version: u.Version, Op: u.Op, UnixNano: u.UnixNano, TTL: u.TTL}, nil)
+			return yield(keyVersionOf(u), nil)
 		})
 		if err != nil {
 			yield(kv.KeyVersion{}, fmt.Errorf("list last versions: %w", err))
 		}
 	}
+}
+
+// VersionsAfter lists the messages after a revision, in order and without their values. After 0 it is like
+// [Bucket.LastVersions]. It is for the packages of this module.
+func (b *Bucket) VersionsAfter(ctx context.Context, revision uint64) iter.Seq2[kv.KeyVersion, error] {
+	return func(yield func(kv.KeyVersion, error) bool) {
+		req := kv.OpenRequest{After: kv.CursorAt(revision), OnGap: kv.GapIgnored}
+		err := b.listFrom(ctx, req, openKeys, func(u *kv.Update) bool { return yield(keyVersionOf(u), nil) })
+		if err != nil {
+			yield(kv.KeyVersion{}, fmt.Errorf("list the versions after revision %d: %w", revision, err))
+		}
+	}
+}
+
+func keyVersionOf(u *kv.Update) kv.KeyVersion {
+	return kv.KeyVersion{Key: u.Key, Version: u.Version, Op: u.Op, UnixNano: u.UnixNano, TTL: u.TTL}
 }
 
 // Scan is like [Bucket.Keys], but also returns the values.
@@ -55,7 +71,12 @@ func (b *Bucket) Scan(ctx context.Context, scope kv.Scope) iter.Seq2[kv.Entry, e
 // overwritten meanwhile moves behind that head, and the pending count may not show it yet, so list then reads the head
 // once more and continues up to it.
 func (b *Bucket) list(ctx context.Context, scope kv.Scope, kind openKind, visit func(*kv.Update) bool) error {
-	w, err := b.open(ctx, kv.OpenRequest{Scope: scope}, kind)
+	return b.listFrom(ctx, kv.OpenRequest{Scope: scope}, kind, visit)
+}
+
+// listFrom is list for a request, which may have a cursor.
+func (b *Bucket) listFrom(ctx context.Context, req kv.OpenRequest, kind openKind, visit func(*kv.Update) bool) error {
+	w, err := b.open(ctx, req, kind)
 	if err != nil {
 		return err
 	}

@@ -81,6 +81,7 @@ func (f *Follower) readLog(ctx context.Context) (*reading, error) {
 	if !f.log.read(r) {
 		return nil, errOtherLog
 	}
+	f.cfg.Parting.Read(info)
 	// Once a limit is removed, the rows that it evicted would look purged, to an audit and to a running repair.
 	if f.sawEviction(info) && !cursor.SeenEvicting {
 		f.post(input{machine.RetentionRead{Evicted: true}})

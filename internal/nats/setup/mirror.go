@@ -16,13 +16,8 @@ import (
 )
 
 // origin returns the bucket that b copies by m, with its information. It returns kv.ErrBucketNotFound if that is absent.
-func (b *Bucket) origin(ctx context.Context, m *jetstream.StreamSource) (_ *Bucket, _ *jetstream.StreamInfo, err error) {
-	origin := &Bucket{js: b.js, name: strings.TrimPrefix(m.Name, "KV_"), stream: m.Name}
-	if prefix := apiOf(m); prefix != "" {
-		if origin.js, err = jetstream.NewWithAPIPrefix(b.js.Conn(), prefix); err != nil {
-			return nil, nil, err
-		}
-	}
+func (b *Bucket) origin(ctx context.Context, m *jetstream.StreamSource) (*Bucket, *jetstream.StreamInfo, error) {
+	origin := b.originOf(m)
 	info, err := origin.info(ctx)
 	switch {
 	case err != nil:
@@ -34,6 +29,15 @@ func (b *Bucket) origin(ctx context.Context, m *jetstream.StreamSource) (_ *Buck
 	return origin, info, nil
 }
 
+// originOf returns the bucket that b copies by m, without a request.
+func (b *Bucket) originOf(m *jetstream.StreamSource) *Bucket {
+	origin := &Bucket{js: b.js, name: strings.TrimPrefix(m.Name, "KV_"), stream: m.Name}
+	if prefix := apiOf(m); prefix != "" {
+		origin.js, _ = jetstream.NewWithAPIPrefix(b.js.Conn(), prefix) // it fails only for an empty prefix
+	}
+	return origin
+}
+
 func apiOf(m *jetstream.StreamSource) string {
 	if m.External == nil {
 		return ""
@@ -41,9 +45,12 @@ func apiOf(m *jetstream.StreamSource) string {
 	return m.External.APIPrefix
 }
 
+const longestChain = 8
+
+var errLongChain = fmt.Errorf("more than %d mirrors in a chain", longestChain)
+
 // root returns the bucket that takes the writes of b, whose settings are c. That is b unless it is a mirror.
 func (b *Bucket) root(ctx context.Context, c *config) (*Bucket, *config, error) {
-	const longestChain = 8
 	for range longestChain + 1 {
 		if c.Mirror == nil {
 			return b, c, nil
@@ -54,7 +61,7 @@ func (b *Bucket) root(ctx context.Context, c *config) (*Bucket, *config, error) 
 		}
 		b, c = origin, &info.Config
 	}
-	return nil, nil, fmt.Errorf("more than %d mirrors in a chain", longestChain)
+	return nil, nil, errLongChain
 }
 
 // originSilence is how long a mirror may receive nothing. Its origin sends a heartbeat every second.
@@ -76,14 +83,7 @@ func (b *Bucket) checkMirror(ctx context.Context, r *Report, info *jetstream.Str
 	}
 	origin, theirs, err := b.origin(ctx, c.Mirror)
 	if err == nil {
-		if otherLog(info, theirs) {
-			r.add(b.finding(Problem, "origin", b.copyAgain(c), "has messages from before its origin was re-created or restored"))
-		} else {
-			r.add(b.comparedWithOrigin(c, &theirs.Config, want)...)
-		}
-		if mayHaveLeftovers(info, theirs) {
-			r.add(b.checkLeftovers(ctx, origin, want)...)
-		}
+		r.add(b.checkCopy(ctx, origin, info, theirs, want)...)
 		root, _, err = origin.root(ctx, &theirs.Config)
 	}
 	if err != nil {
@@ -94,6 +94,27 @@ func (b *Bucket) checkMirror(ctx context.Context, r *Report, info *jetstream.Str
 		r.add(f)
 	}
 	return root
+}
+
+// checkCopy compares a mirror's messages, settings and keys with its origin's. Unless the messages are known to agree,
+// a row that only the mirror has may be a write that the origin has lost. It is then not taken for a leftover.
+func (b *Bucket) checkCopy(
+	ctx context.Context, origin *Bucket, ours, theirs *jetstream.StreamInfo, want Wanted,
+) []Finding {
+	c := &ours.Config
+	parted := b.checkParting(ctx, c)
+	if len(parted) > 0 && parted[0].Level == Problem {
+		return parted
+	}
+	if otherLog(ours, theirs) {
+		const text = "has messages from before its origin was re-created or restored"
+		return []Finding{b.finding(Problem, "origin", b.copyAgain(c), text)}
+	}
+	all := append(parted, b.comparedWithOrigin(c, &theirs.Config, want)...)
+	if len(parted) == 0 && mayHaveLeftovers(ours, theirs) {
+		all = append(all, b.checkLeftovers(ctx, origin, want)...)
+	}
+	return all
 }
 
 // comparedWithOrigin returns the mirror's findings. It does not mend one by undoing a setting that was asked for.

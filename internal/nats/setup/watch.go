@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/fold/failure"
+	"github.com/typedfold/fold/internal/fold/parting"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -22,9 +23,9 @@ const (
 )
 
 // WatchMirror adds a task that compares a mirror's settings and keys with its origin's, and reports the first problem. The task
-// ends once it finds that the bucket is no mirror. It changes nothing.
-func (b *Bucket) WatchMirror(g *task.Group) {
-	w := &mirrorWatch{bucket: b, tasks: g}
+// ends once it finds that the bucket is no mirror. It changes nothing. It also sets the time of the tracker's routine check.
+func (b *Bucket) WatchMirror(g *task.Group, tracker *parting.Tracker) {
+	w := &mirrorWatch{bucket: b, tasks: g, tracker: tracker}
 	g.Add(task.Task{
 		Name: "compare mirror", Part: failure.Mirror, Do: w.compare, Delay: pace.Jitter(failingEvery),
 		Every: task.Pace{Least: compareEvery, Share: compareShare}, Retry: task.Pace{Least: failingEvery, Share: failingShare},
@@ -34,6 +35,7 @@ func (b *Bucket) WatchMirror(g *task.Group) {
 type mirrorWatch struct {
 	bucket    *Bucket
 	tasks     *task.Group
+	tracker   *parting.Tracker
 	counted   bool // the nodes of the site
 	leftovers leftoverWatch
 }
@@ -62,7 +64,11 @@ func (w *mirrorWatch) compare(ctx context.Context) (task.Next, error) {
 	case err != nil:
 		return task.Next{}, task.ErrSkipped
 	}
+	w.tracker.Routine(info.State.LastSeq, theirs.State.LastSeq)
 	findings := b.mirrorFindings(&info.Config, &theirs.Config)
+	if s := w.tracker.State(); s != nil && s.Parted != "" { // its rows are no leftovers
+		return task.Next{}, firstProblem(findings)
+	}
 	return task.Next{}, firstProblem(append(findings, w.leftovers.findings(ctx, b, origin, info, theirs)...))
 }
 

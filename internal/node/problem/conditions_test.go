@@ -46,6 +46,8 @@ func examples(now time.Time) map[string]example {
 		"no_watch":             {stale + " round", func(s *status) { s.State = runtime.StateWaiting }},
 		"repairing":            {stale + " export round", func(s *status) { s.State = runtime.StateRepairing }},
 		"origin_lost":          {stale + " name", func(s *status) { s.OriginLostSince = earlier }},
+		"mirror_parted":        {stale + " name wait", func(s *status) { s.Mirror.Parted = "it is ahead" }},
+		"mirror_awaited":       {"strict", func(s *status) { s.Mirror.Awaited = true }},
 		"catching_up":          {stale, func(s *status) { s.CatchingUp = true }},
 		"uncounted":            {"strict", func(s *status) { s.Uncounted = true }},
 		"work_hangs":           {"live", func(s *status) { s.Elections = []runtime.ElectionStatus{{HasLeader: true, WorkOverdueSince: earlier}} }},

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -170,11 +169,9 @@ func TestARestartOnNATS(t *testing.T) {
 	dir := t.TempDir()
 	natstest.Virtual(t, func(t *testing.T) {
 		s := natstest.New(t)
-		var roundTrip atomic.Int64 // the delay of the node's writes
-		link := s.Tap(func(c net.Conn, p []byte) (int, error) { return c.Write(p) }, func([]byte) {
-			time.Sleep(time.Duration(roundTrip.Load()))
-		})
-		nc := testkit.Value(s.Connect(link))
+		var readDelay atomic.Int64 // of each part that the node receives
+		link := s.Tap(nil, func([]byte) { time.Sleep(time.Duration(readDelay.Load())) })
+		nc := testkit.Value(natstest.Connect(s.URL(), link))
 		defer nc.Close()
 		restart := func(why string) (took time.Duration, hasShop bool) {
 			var log oldRowsLog
@@ -197,12 +194,12 @@ func TestARestartOnNATS(t *testing.T) {
 
 		testkit.Must(t, other.Tables.Site.Delete(t.Context(), nodetest.ShopKey))
 		testkit.Must(t, other.Close())
-		roundTrip.Store(int64(150 * time.Millisecond))
-		if _, hasShop := restart(""); hasShop {
-			t.Error("a restart over a slow link has a deleted row")
+		readDelay.Store(int64(50 * time.Millisecond))
+		if took, hasShop := restart(""); hasShop || took < 600*time.Millisecond {
+			t.Errorf("a restart over a slow link takes %v, and has the deleted row: %v", took, hasShop)
 		}
 
-		roundTrip.Store(0)
+		readDelay.Store(0)
 		s.Stop()
 		testkit.Eventually(t, "the client notices", func() bool { return !nc.IsConnected() })
 		if took, _ := restart("not connected"); took != 0 {

@@ -52,6 +52,7 @@ func All() []modelcheck.Case {
 		revivedModels(),
 		planModels(),
 		reconcileModels(),
+		partingModels(),
 	)
 }
 
@@ -96,5 +97,6 @@ func Mutations() []modelcheck.Mutation {
 		revivedMutations(),
 		planMutations(),
 		reconcileMutations(),
+		partingMutations(),
 	)
 }

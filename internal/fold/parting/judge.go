@@ -1,0 +1,67 @@
+// Package parting finds out whether a NATS mirror has parted from its origin. That happens when the origin loses its
+// newest messages, in a power cut or a restore, after the mirror has copied them:
+//
+//	              origin, before   origin, after   mirror
+//	revision 10   a = 1            a = 1           a = 1
+//	revision 11   b = 1            delete a        b = 1    ◄ the mirror skips the delete, since it has revision 11
+//	revision 12                    c = 1           c = 1
+//
+// Both then end with the same message, and the server reports nothing. But a mirror keeps the revisions and the times
+// of its origin, so a comparison of those shows it.
+//
+// [Compare] does that. [Tracker] decides when a node calls it, since the origin is not to be listed all day.
+package parting
+
+import (
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// KeySeen is the input of Differs.
+type KeySeen struct {
+	// Mirror and Origin are the key's last messages, read in that order. Their Version is zero if there is none.
+	Mirror, Origin kv.KeyVersion
+	// Passed is the mirror's last revision, read before those.
+	Passed uint64
+	// Partial is true if the mirror may lack any key: it has a filter, or evicts at a size limit.
+	Partial bool
+	// MaxAge is the mirror's, or 0. OriginMaxAge is the origin's.
+	MaxAge, OriginMaxAge time.Duration
+	// Now is not before the time of either server when it answered, in Unix nanoseconds.
+	Now int64
+}
+
+// Differs reports whether the mirror holds something else for a key than its origin, and will go on doing so. Lag,
+// expiry and a filter are no such difference. Neither is a key that the origin has no message of: that is what a purge
+// leaves, and package setup reports it as a leftover.
+func Differs(s KeySeen) bool {
+	ours, theirs := s.Mirror.Version.Seq(), s.Origin.Version.Seq()
+	switch {
+	case theirs == 0, Same(s.Mirror, s.Origin):
+		return false
+	case max(ours, theirs) > s.Passed: // the key is being written, and the mirror copies that write
+		return false
+	case s.Origin.Op != kv.OpPut && (ours == 0 || s.Mirror.Op != kv.OpPut): // neither has a row
+		return false
+	case ours > theirs:
+		return !hasExpired(s.Mirror, s.OriginMaxAge, s.Now)
+	case ours == theirs:
+		return true
+	}
+	if ours == 0 && s.Partial {
+		return false
+	}
+	return !hasExpired(s.Origin, s.MaxAge, s.Now)
+}
+
+// Same reports whether two messages are one. A revision alone does not show that, since it may be used twice.
+func Same(a, b kv.KeyVersion) bool {
+	return a.Version.Seq() == b.Version.Seq() && a.UnixNano == b.UnixNano
+}
+
+// hasExpired reports whether a log with a max age may have removed the message by now.
+func hasExpired(m kv.KeyVersion, maxAge time.Duration, now int64) bool {
+	age := time.Duration(now - m.UnixNano)
+	return m.TTL > 0 && age >= m.TTL || maxAge > 0 && age >= maxAge
+}

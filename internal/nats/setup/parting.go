@@ -1,0 +1,85 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/fold/parting"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// pair returns the mirror b, whose settings are c, with the bucket that takes its writes. In a chain of mirrors, any of
+// them may be the one that has parted. The root is returned also with an error, if it is known.
+func (b *Bucket) pair(ctx context.Context, c *config) (_ parting.Pair, root *Bucket, err error) {
+	p := parting.Pair{Remedy: b.partedHint(c)}
+	root = b
+	for links := 0; c.Mirror != nil; links++ {
+		if links == longestChain {
+			return p, root, errLongChain
+		}
+		p.Partial = p.Partial || copiesAPart(c.Mirror)
+		var info *jetstream.StreamInfo
+		m := c.Mirror
+		if root, info, err = root.origin(ctx, m); err != nil {
+			return p, b.originOf(m), err
+		}
+		c = &info.Config
+		p.Partial = p.Partial || c.Mirror != nil && (c.MaxAge > 0 || discardsOld(c)) // it may evict before it is copied
+	}
+	both, err := b.bindCopies(ctx, root)
+	p.Mirror, p.Origin = both.mirror, both.origin
+	return p, root, err
+}
+
+func copiesAPart(m *jetstream.StreamSource) bool {
+	return m.FilterSubject != "" || len(m.SubjectTransforms) > 0 || m.OptStartSeq > 0 || m.OptStartTime != nil
+}
+
+// partedHint returns the remedy for a mirror that has parted.
+func (b *Bucket) partedHint(c *config) string {
+	return "the origin has probably lost writes in a power cut or a restore, and this site may have their only copy; " +
+		b.copyAgain(c) + "; the site's nodes then stop, and the status of one has the command that lets them go on"
+}
+
+// checkParting compares all messages of a mirror with those of its origin. It returns nothing if they agree.
+func (b *Bucket) checkParting(ctx context.Context, c *config) []Finding {
+	p, root, err := b.pair(ctx, c)
+	var found parting.Result
+	if err == nil {
+		found, err = parting.Compare(ctx, p, 0)
+	}
+	switch {
+	case err != nil:
+		err = fmt.Errorf("compare the mirror's messages with its origin's: %w", err)
+		return []Finding{root.unchecked(b.stream, "origin", err)}
+	case found.Parted != "":
+		return []Finding{b.finding(Problem, "origin", p.Remedy, "has parted from its origin: %s", found.Parted)}
+	}
+	return nil
+}
+
+// PartingConfig sets the fields with which a node's tracker reaches this bucket and its origin.
+func (b *Bucket) PartingConfig(c parting.Config) parting.Config {
+	root := b // as last found; only the tracker's task uses it
+	c.Open = func(ctx context.Context) (p parting.Pair, err error) {
+		info, err := b.info(ctx)
+		if err != nil {
+			return p, err
+		}
+		if info == nil || info.Config.Mirror == nil {
+			return p, fmt.Errorf("%v is no mirror any more: %w", b, kv.ErrBucketNotFound)
+		}
+		p, root, err = b.pair(ctx, &info.Config)
+		return p, err
+	}
+	c.Permit = func() string {
+		hint := "give the NATS user also what this prints: fold permissions --role reader --bucket " + root.name
+		if domain := root.domain(); domain != "" {
+			hint += " --domain " + domain
+		}
+		return hint
+	}
+	return c
+}

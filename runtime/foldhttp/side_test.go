@@ -42,7 +42,8 @@ func TestSideFailuresShowOnce(t *testing.T) {
 	wantAnswer(t, s, "/metrics", 200, `fold_export_failures{bucket="test",fold="test"} 1`)
 	wantAnswer(t, s, "/readyz", 200, "")
 	wantProblems(t, f, "FoldSideFailing: download", "FoldSideFailing: erase", "FoldSideFailing: heartbeats", "FoldSideFailing: mirror",
-		"FoldSideFailing: permit", "FoldSideFailing: settings", "FoldSideFailing: size", "FoldNotInFleet", "FoldExportOld")
+		"FoldSideFailing: permit", "FoldSideFailing: render", "FoldSideFailing: settings", "FoldSideFailing: size",
+		"FoldNotInFleet", "FoldExportOld")
 
 	f.ReportFleet(runtime.FleetStatus{})
 	f.ReportArtifact(time.Now(), 7, false)

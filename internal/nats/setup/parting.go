@@ -40,7 +40,7 @@ func copiesAPart(m *jetstream.StreamSource) bool {
 // partedHint returns the remedy for a mirror that has parted.
 func (b *Bucket) partedHint(c *config) string {
 	return "the origin has probably lost writes in a power cut or a restore, and this site may have their only copy; " +
-		b.copyAgain(c) + "; the site's nodes then stop, and the status of one has the command that lets them go on"
+		"a new mirror stops the site's nodes, whose status then has the command to go on; " + b.copyAgain(c)
 }
 
 // checkParting compares all messages of a mirror with those of its origin. It returns nothing if they agree.

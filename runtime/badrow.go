@@ -146,6 +146,26 @@ func (b *Builder) describeTable(t *table, snap store.Snapshot) (badrow.Table, er
 	return d, ErrLogRewound
 }
 
+// checkMirrorReached returns an error if the bucket is a mirror that the fold will wait for. It has no newer rows then.
+func (b *Builder) checkMirrorReached(ctx context.Context, snap store.Snapshot) error {
+	if log := b.recovery.log; !log.Mirror || log.Last >= snap.Cursor().Revision() {
+		return nil
+	}
+	known, err := layout.Log(snap)
+	if err != nil {
+		return err
+	}
+	w, err := b.bucket.Open(ctx, kv.OpenRequest{Scope: b.o.Scope, After: snap.Cursor(), Known: known})
+	if err == nil { // it has caught up meanwhile
+		follower.CloseWatch(ctx, w)
+		b.recovery.log = new(w.Info())
+	}
+	if errors.Is(err, ErrLogReplaced) || errors.Is(err, ErrLogRewound) {
+		return nil
+	}
+	return err
+}
+
 // mayAdopt reports whether the fold is likely to follow a changed log. If it then does not, checkAhead fails the start.
 func (b *Builder) mayAdopt() bool {
 	permit, _ := repair.ReadPermit(b.store.Info().Path) // an unreadable one permits nothing
@@ -157,6 +177,9 @@ func (b *Builder) mayAdopt() bool {
 func (b *Builder) corrections(
 	ctx context.Context, t *table, snap store.Snapshot, newer map[string]uint64,
 ) (ops []store.Op, _ error) {
+	if err := b.checkMirrorReached(ctx, snap); err != nil {
+		return nil, err
+	}
 	described, err := b.describeTable(t, snap)
 	if err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
@@ -67,7 +68,9 @@ func checkExample(ctx context.Context, x *pair, a *adoption, info kv.LogInfo) er
 	changed := protocol.LogIsSame(protocol.LogSeen{
 		NotedCreated: known.CreatedUnixNano, Created: info.Created.UnixNano(), Cursor: cursor.Revision(), Last: info.Last,
 	}).Changed()
-	if !changed && a.Outcome != adoptNotNeeded { // the log may have grown past its lost tail
+	// The log may have grown past its lost tail, and overwritten the messages that would show the loss.
+	changed = changed || strings.Contains(a.Reason, kv.ErrLogRewound.Error())
+	if !changed && a.Outcome != adoptNotNeeded { // the node may have stopped for another reason first
 		w, err := x.bucket.Open(ctx, kv.OpenRequest{Scope: x.scope, After: cursor, Known: known})
 		changed = errors.Is(err, kv.ErrLogRewound)
 		if err == nil {
@@ -96,7 +99,8 @@ func awaitNode(ctx context.Context, path string, prog *progress) error {
 			return nil
 		case s.State == runtime.StateStopped && time.Since(began) > fleetWait:
 			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the permit is written, and the fold is still stopped after %v", fleetWait),
-				Advice: "see the node's log; a program that does not use fold.Open needs the command without --fleet"}
+				Advice: "see the node's log; run the command without --fleet " +
+					"for a program that does not use fold.Open, or is of an older release"}
 		}
 		prog.step(fmt.Sprintf("the fold is %s at revision %d of %d", s.State, s.Applied, s.Head))
 		if err := backoff.Sleep(ctx, pollInterval); err != nil {

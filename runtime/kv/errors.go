@@ -110,7 +110,8 @@ func (e *LogChangedError) Is(target error) bool {
 
 // Hint returns advice for the operator.
 func (e *LogChangedError) Hint() string {
-	return "the bucket was re-created, restored from a backup, or lost writes; reads still serve the local data; with the fold's store in $STORE, " +
+	return "the bucket was re-created, restored from a backup, or lost writes in a power cut; " +
+		"reads still serve the local data; with the fold's store in $STORE, " +
 		"`fold restore-bucket \"$STORE\" --keep-later` writes its rows back, and `fold adopt-log \"$STORE\"` lets it follow the bucket as it is then"
 }
 

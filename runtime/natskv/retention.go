@@ -63,6 +63,7 @@ func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 		Created:   info.Created,
 		First:     info.State.FirstSeq,
 		Last:      info.State.LastSeq,
+		LastTime:  info.State.LastTime,
 		Messages:  info.State.Msgs,
 		Subjects:  info.State.NumSubjects,
 		Consumers: info.State.Consumers,

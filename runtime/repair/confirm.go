@@ -5,11 +5,15 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // errStaleAnswer fails one attempt of a repair or an audit. The fold tries again.
 var errStaleAnswer = errors.New("a server gave an outdated answer about the bucket")
+
+// errMirrorLags puts an audit off. The fold tries again.
+var errMirrorLags = errors.New("the mirror has not caught up with its origin")
 
 func isLogChanged(err error) bool {
 	return errors.Is(err, kv.ErrLogReplaced) || errors.Is(err, kv.ErrLogRewound)
@@ -26,6 +30,8 @@ func (p *Repairer) confirmChanged(ctx context.Context, cursor kv.Cursor, known k
 		return nil
 	case errors.Is(err, kv.ErrCursorExpired):
 		return errStaleAnswer
+	case errors.As(err, new(*settle.BehindError)):
+		return err
 	}
 	return fmt.Errorf("confirm that the bucket was re-created or restored: %w", err)
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -38,6 +39,9 @@ func (o *outageLog) due(err error, now time.Time) bool {
 func faultOf(err error) string {
 	if d, ok := errors.AsType[denial](err); ok && d.Denied() {
 		return d.Hint()
+	}
+	if errors.As(err, new(*settle.BehindError)) {
+		return "mirror behind"
 	}
 	for _, fault := range []error{kv.ErrBucketNotFound, kv.ErrLogReplaced, kv.ErrLogRewound, kv.ErrCursorExpired} {
 		if errors.Is(err, fault) {

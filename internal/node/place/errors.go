@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -31,6 +32,9 @@ func newOnlyCopyError(r *Refusal, from Log, found error) error {
 		why, hint = "NATS does not answer", "start again once the "+log+" can be read, which loads the rows again"
 		if stream {
 			why = "the stream can't be read"
+		}
+		if errors.As(r.Err, new(*settle.BehindError)) {
+			why, hint = "the mirror is behind it", "start again once the mirror has caught up, which loads the rows again"
 		}
 	case Gone:
 		why = "the bucket is gone"

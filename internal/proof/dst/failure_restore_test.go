@@ -195,7 +195,10 @@ func TestFailure_LogRewound(t *testing.T) {
 
 func stopsThenAdopts(w *world, match error) {
 	w.t.Helper()
-	w.wantStop(match, "the bucket was re-created or restored since the fold loaded it")
+	w.wantStop(match, map[error]string{
+		runtime.ErrLogReplaced: "the bucket was re-created or restored since the fold loaded it",
+		runtime.ErrLogRewound:  "as after a power cut of its server or a restore",
+	}[match])
 	adopts := *w.story
 	adopts.repair.AdoptNewLog = true
 	w.story = &adopts

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -16,7 +17,7 @@ import (
 const fleetPermitBound = 3 // writes in a log, and logs
 
 type fleetPermitState struct {
-	protocol.FleetPermitSeen
+	settle.PermitSeen
 	now int64
 	// log and fold hold the time of each revision, as the log has it and as the fold has applied it.
 	log, fold [fleetPermitBound]int64
@@ -36,15 +37,24 @@ func (s fleetPermitState) stopped() bool {
 	return s.Fold.Log != s.Log.Log || s.Fold.Revision > 0 && s.fold[s.Fold.Revision-1] != s.log[s.Fold.Revision-1]
 }
 
-func fleetPermitModel(forge func(*protocol.FleetPermitSeen)) modelcheck.Model[fleetPermitState, permitAction] {
+func (s fleetPermitState) lastWritten() int64 {
+	if s.Log.Revision == 0 {
+		return 0
+	}
+	return s.log[s.Log.Revision-1]
+}
+
+func fleetPermitModel(forge func(*settle.PermitSeen)) modelcheck.Model[fleetPermitState, permitAction] {
 	applies := func(s fleetPermitState) bool {
 		stopped := s.stopped()
-		forge(&s.FleetPermitSeen)
-		return stopped && protocol.FleetPermitApplies(s.FleetPermitSeen)
+		s.FoldWritten, s.LogWritten = s.Written, s.lastWritten()
+		forge(&s.PermitSeen)
+		return stopped && settle.PermitApplies(s.PermitSeen)
 	}
-	start := protocol.Position{Log: 1}
+	var start fleetPermitState
+	start.Fold.Log, start.Log.Log = 1, 1
 	return modelcheck.Model[fleetPermitState, permitAction]{
-		Name: "fleet permit", Init: []fleetPermitState{{FleetPermitSeen: protocol.FleetPermitSeen{Fold: start, Log: start}}},
+		Name: "fleet permit", Init: []fleetPermitState{start},
 		Actions: func(_ fleetPermitState, out []permitAction) []permitAction {
 			return append(out, "write", "rewind", "re-create", "follow", "permit", "adopt")
 		},
@@ -55,8 +65,9 @@ func fleetPermitModel(forge func(*protocol.FleetPermitSeen)) modelcheck.Model[fl
 				return !applies(s) || s.Log.Log == s.To.Log && s.Log.Revision >= s.To.Revision
 			}),
 			modelcheck.Always(fleetPermitOnce, func(s fleetPermitState) bool { return !applies(s) || !s.caughtUp }),
-			// The command refuses a permit for a rewound log whose end is the fold's cursor.
-			modelcheck.Always(fleetPermitWorks, func(s fleetPermitState) bool { return applies(s) || !s.waiting || s.changed || s.Fold == s.To }),
+			modelcheck.Always(fleetPermitWorks, func(s fleetPermitState) bool {
+				return applies(s) || !s.waiting || s.changed
+			}),
 		},
 	}
 }
@@ -72,6 +83,7 @@ func (s fleetPermitState) next(a permitAction, applies bool) (fleetPermitState, 
 		s.Log, s.log, s.changed = protocol.Position{Log: s.Log.Log + 1}, [fleetPermitBound]int64{}, true
 	case a == "permit":
 		s.To, s.Issued, s.changed, s.caughtUp, s.waiting = s.Log, s.now, false, false, s.stopped()
+		s.ToWritten = s.lastWritten()
 	case a == "follow" && !s.stopped(), a == "adopt" && applies:
 		s.Fold, s.fold, s.Written, s.waiting = s.Log, s.log, 0, false
 		s.caughtUp = !s.changed
@@ -229,13 +241,14 @@ func peersModel(forge func(*peersRules)) modelcheck.Model[peersState, peersActio
 
 func healModels() []modelcheck.Case {
 	return []modelcheck.Case{
-		modelcheck.CaseOf(fleetPermitModel(func(*protocol.FleetPermitSeen) {}), modelcheck.Options{}),
+		modelcheck.CaseOf(fleetPermitModel(func(*settle.PermitSeen) {}), modelcheck.Options{}),
+		shortMirrorCase(),
 		modelcheck.CaseOf(peersModel(func(*peersRules) {}), modelcheck.Options{}),
 	}
 }
 
 func healMutations() (all []modelcheck.Mutation) {
-	type seen = protocol.FleetPermitSeen
+	type seen = settle.PermitSeen
 	permit := func(name, property string, forge func(*seen)) {
 		all = append(all, modelcheck.MutationOf("fleet permit/"+name, fleetPermitModel(forge), modelcheck.Options{}, property, 10))
 	}
@@ -243,6 +256,8 @@ func healMutations() (all []modelcheck.Mutation) {
 	permit("the log's end is not compared", fleetPermitSeenLog, func(s *seen) { s.To.Revision = 0 })
 	permit("the time of the last write is not compared", fleetPermitOnce, func(s *seen) { s.Written = 0 })
 	permit("the fold's position is not compared", fleetPermitOnce, func(s *seen) { s.Fold.Log = -1 })
+	permit("the permit has no time of its message", fleetPermitWorks, func(s *seen) { s.ToWritten = 0 })
+	permit("any message at the permit's revision is another", fleetPermitOnce, func(s *seen) { s.FoldWritten = -1 })
 	permit("a later write voids the permit", fleetPermitWorks, func(s *seen) {
 		if s.Log != s.To {
 			s.Log.Log = -1
@@ -263,5 +278,5 @@ func healMutations() (all []modelcheck.Mutation) {
 	peers("the node's row outlives its marker", peersMarkerWins, func(r *peersRules) { r.keepsOwn = keep })
 	peers("the artifact's row outlives its marker", peersMarkerWins, func(r *peersRules) { r.keepsExported = keep })
 	peers("only marked rows are kept", peersKeepRows, func(r *peersRules) { r.unseen = func(_ uint64, marked bool, _, _ uint64) bool { return marked } })
-	return all
+	return append(all, shortMirrorMutations()...)
 }

@@ -93,7 +93,8 @@ func CompareOnce(ctx context.Context, p Pair, from uint64, differs func(KeySeen)
 	// A mirror that lags has passed over messages that are overwritten. If the origin loses the newer ones before they
 	// are copied, it has the old ones again. So the mark stays until the mirror has caught up.
 	now, err := p.Mirror.Info(ctx)
-	if r.Mark = r.Through; now.Last < c.theirs.Last {
+	r.Mark = r.Through
+	if now.Last < c.theirs.Last {
 		r.Mark = min(from, r.Through)
 	}
 	return r, err

@@ -411,7 +411,9 @@ func (w *waiter) notServed() error {
 	case len(r.Duplicate) > 0:
 		hint = "give each node a name of its own; during an overlapping restart, wait again once the old process has ended"
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonParted }):
-		hint = "a site's mirror has skipped writes; at that site, `fold bucket check " + w.bucket + "` has the remedy"
+		hint = "a site's mirror has skipped writes, and must be re-created; the status of its nodes has the commands"
+	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonUncompared }):
+		hint = "a first comparison reads all keys, so wait again; if it fails, the status of those nodes says why"
 	case len(r.Missing) > 0:
 		hint = "start the missing nodes, or reconnect them, since one that is cut off serves old rows; if they get no more requests: fold fleet forget --bucket " + w.bucket + " --missing"
 		if len(r.Applied)+len(r.Behind) == 0 {

@@ -19,8 +19,8 @@ import (
 const (
 	// siteShare is how much more slowly than possible the nodes of one site list the origin, which serves many sites.
 	siteShare = 5
-	// longestAwaited is the longest spread for which a strict node waits.
-	longestAwaited = 5 * time.Second
+	// longestAwaited limits that spread for a strict node's first comparison, since it is not ready meanwhile.
+	longestAwaited = 10 * time.Second
 	// A comparison that has failed is repeated after a pause that doubles. It is longer by retryShare for each node.
 	firstRetry, lastRetry, retryShare = 2 * time.Second, 5 * time.Minute, 200 * time.Millisecond
 	// A mirror that has parted is compared again, since later writes can end the difference.
@@ -37,7 +37,7 @@ type Config struct {
 	Permit func() string
 	// File keeps the results for the next start. If anything about it fails, that start compares all messages.
 	File string
-	// Strict sets State.Awaited until the first comparison, unless the site is so large that this is put off.
+	// Strict sets State.Awaited until the first comparison, or until the node has warned that it can make none.
 	Strict bool
 	Log    *slog.Logger
 }
@@ -49,6 +49,7 @@ type record struct {
 	Compared uint64 `json:"compared"`
 	Checked  uint64 `json:"checked"`
 	Parted   string `json:"parted,omitempty"`
+	Key      string `json:"key,omitempty"`
 	Remedy   string `json:"remedy,omitempty"`
 }
 
@@ -93,7 +94,12 @@ func (c *checker) attempt(ctx context.Context) (task.Next, error) {
 	if !info.Mirror {
 		return task.Next{}, nil
 	}
-	c.setMirror(info)
+	if id := info.Created.UnixNano(); id != c.record.Mirror {
+		c.record, c.pair = record{Mirror: id}, nil
+	}
+	if r.rewound {
+		c.record.Compared, c.record.Checked = 0, 0
+	}
 	if r.routine && c.due.IsZero() && !r.doubt && info.Connected && c.hasOtherMessage(ctx, r.pauses, received) {
 		r.doubt, r.thorough = true, true
 	}
@@ -105,15 +111,14 @@ func (c *checker) attempt(ctx context.Context) (task.Next, error) {
 		return task.Next{At: c.due}, nil
 	}
 	c.compare(ctx)
-	c.awaited = c.awaited && c.err != nil && !info.Connected
-	return task.Next{At: c.due, Rest: leastRest}, nil
-}
-
-// setMirror forgets what is known of an earlier mirror.
-func (c *checker) setMirror(info kv.LogInfo) {
-	if id := info.Created.UnixNano(); id != c.record.Mirror {
-		c.record, c.pair = record{Mirror: id}, nil
+	if c.err == nil {
+		c.awaited = false
+		return task.Next{At: c.due, Rest: leastRest}, nil
 	}
+	if isDenial(c.err) || c.failures >= warnAfter && info.Connected {
+		c.awaited = false
+	}
+	return task.Next{At: c.due, Rest: firstRetry}, nil
 }
 
 func (c *checker) from() uint64 {
@@ -127,8 +132,13 @@ func (c *checker) from() uint64 {
 func (c *checker) schedule(info kv.LogInfo) {
 	messages := min(info.Last-min(c.from(), info.Last), info.Messages)
 	spread := siteShare * pace.Listings(max(info.Consumers, c.tasks.Fleet.Nodes())-1, messages)
-	c.awaited = c.awaited && spread <= longestAwaited
+	if c.awaited {
+		spread = min(spread, longestAwaited)
+	}
 	isWaiting := !c.due.IsZero() && c.err == nil && c.record.Parted == "" // it has its place among the nodes
+	if c.err != nil && !isDenial(c.err) {                                 // the failures of an outage say nothing about the time after it
+		c.failures = 0
+	}
 	if at := time.Now().Add(jitter.Below(spread + 1)); c.due.IsZero() || !isWaiting && at.Before(c.due) {
 		c.due = at
 	}
@@ -172,6 +182,7 @@ func (c *checker) compare(ctx context.Context) {
 	c.err, c.failures, c.due, c.thorough = nil, 0, time.Time{}, false
 	c.through = result.Through
 	c.record.Checked, c.record.Parted, c.record.Remedy = result.Mark, result.Parted, ""
+	c.record.Key = result.Key
 	if from <= was.Compared || result.Mark < was.Compared {
 		c.record.Compared = result.Mark
 	}
@@ -196,7 +207,7 @@ func (c *checker) run(ctx context.Context, from uint64) (Result, error) {
 		}
 		c.pair = &pair
 	}
-	return Compare(ctx, *c.pair, from)
+	return Compare(ctx, *c.pair, Result{Parted: c.record.Parted, Key: c.record.Key, Mark: from})
 }
 
 // warnAfter is the number of failures in a row that is more than a restart of the origin explains.
@@ -226,7 +237,8 @@ func (c *checker) hint() string {
 	if isDenial(c.err) {
 		return c.Permit()
 	}
-	return "the node keeps trying; check that the origin's servers are up, and that the leaf node is connected"
+	return "the node keeps trying; check that this site reaches the origin's API, " +
+		"and that the origin has room for one more consumer"
 }
 
 // publish sets the tracker's state, and saves the record if it has changed.

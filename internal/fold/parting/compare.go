@@ -20,6 +20,8 @@ const (
 	mostWalked = 6
 	// mostLostReads bounds the reads for messages that only the mirror has. A purged origin leaves any number of those.
 	mostLostReads = 100
+	// nearEnough is how far before the mark a comparison may begin, to spare further reads that look for that place.
+	nearEnough = 256
 	// clockSlack allows for the time that an answer is on its way.
 	clockSlack = time.Second
 )
@@ -46,54 +48,64 @@ type Pair struct {
 
 // Result is what Compare has found.
 type Result struct {
-	// Parted describes the first difference, or is "" if there is none.
-	Parted string
+	// Parted describes the first difference, or is "" if there is none. Key is its key, if it has one.
+	Parted, Key string
 	// Through is the revision up to which the mirror has skipped nothing.
 	Through uint64
 	// Mark is where the next comparison can begin. It is at most Through.
 	Mark uint64
+	// Leftovers is true if the mirror has a row of which the origin has no message.
+	Leftovers bool
 }
 
-// Compare compares a mirror with its origin. from is 0, or the Mark of an earlier result for this mirror. Compare
-// then reads little more than what was written since, unless the origin has lost older messages.
-func Compare(ctx context.Context, p Pair, from uint64) (Result, error) {
-	r, err := CompareOnce(ctx, p, from, Differs)
-	if err != nil || r.Parted == "" {
+// Compare compares a mirror with its origin. last is zero, or an earlier result for this mirror. Compare then reads
+// little more than what was written since its Mark, unless the origin has lost messages.
+func Compare(ctx context.Context, p Pair, last Result) (Result, error) {
+	r, err := CompareOnce(ctx, p, last, Differs)
+	if err != nil || r.Parted == "" || last.Parted != "" {
 		return r, err
 	}
 	if err := backoff.Sleep(ctx, secondLook); err != nil {
 		return Result{}, err
 	}
-	return CompareOnce(ctx, p, r.Mark, Differs)
+	return CompareOnce(ctx, p, Result{Mark: r.Mark}, Differs)
 }
 
 // CompareOnce is Compare without the second look. differs is Differs, except in a model.
-func CompareOnce(ctx context.Context, p Pair, from uint64, differs func(KeySeen) bool) (_ Result, err error) {
-	c := &comparison{Pair: p, differs: differs, began: time.Now()}
+func CompareOnce(ctx context.Context, p Pair, last Result, differs func(KeySeen) bool) (r Result, err error) {
+	c := &comparison{Pair: p, differs: differs, began: time.Now(), proven: last.Parted != ""}
 	if c.ours, err = p.Mirror.Info(ctx); err != nil {
 		return Result{}, err
 	}
 	if c.theirs, err = p.Origin.Info(ctx); err != nil {
 		return Result{}, err
 	}
-	from = min(from, c.ours.Last)
+	from := min(last.Mark, c.ours.Last)
 	if c.ours.Last > c.theirs.Last {
 		return Result{Through: from, Mark: from, Parted: fmt.Sprintf(
 			"it is at revision %d and its origin only at %d, so it skips the next writes", c.ours.Last, c.theirs.Last,
 		)}, nil
 	}
-	shared, err := c.lastShared(ctx, from)
-	if err != nil {
-		return Result{}, err
+	if last.Key != "" {
+		if still, err := c.keyDiffers(ctx, last.Key); still || err != nil {
+			return last, err
+		}
 	}
-	r, err := c.merge(ctx, shared)
-	if err != nil {
-		return Result{}, err
+	if !c.proven {
+		if r, err = c.mergeFrom(ctx, from); err != nil {
+			return Result{}, err
+		}
+	}
+	// The mirror may have skipped a delete of any row, whose marker is gone by now.
+	if c.proven && r.Parted == "" {
+		if r, err = c.merge(ctx, 0); err != nil {
+			return Result{}, err
+		}
 	}
 	// A mirror that lags has passed over messages that are overwritten. If the origin loses the newer ones before they
 	// are copied, it has the old ones again. So the mark stays until the mirror has caught up.
 	now, err := p.Mirror.Info(ctx)
-	r.Mark = r.Through
+	r.Mark, r.Leftovers = r.Through, c.leftovers
 	if now.Last < c.theirs.Last {
 		r.Mark = min(from, r.Through)
 	}
@@ -107,26 +119,55 @@ type comparison struct {
 	began        time.Time
 	ours, theirs kv.LogInfo
 	lostReads    int
+	proven       bool // see KeySeen
+	leftovers    bool // see Result
 }
 
-// lastShared returns the revision of a message that both logs have, and that is at most mark. It is 0 if there is none.
+// mergeFrom is merge from a message that both logs have, and that is at most at mark.
 //
 // The mirror had that message when the mark was set. So the origin has not lost it since, or it would have another
 // there. Whatever the mirror has skipped since comes after it.
-func (c *comparison) lastShared(ctx context.Context, mark uint64) (uint64, error) {
-	for back := uint64(1); back <= mark; back *= 4 {
-		theirs, err := versionOf(c.Origin.EntryFrom(ctx, mark-back+1))
-		if err != nil {
-			return 0, err
+func (c *comparison) mergeFrom(ctx context.Context, mark uint64) (Result, error) {
+	for back := uint64(1); ; back *= nearEnough {
+		theirs, err := c.lateMessage(ctx, mark)
+		at := theirs.Version.Seq()
+		var ours kv.KeyVersion
+		if err == nil && at != 0 {
+			ours, err = versionOf(c.Mirror.EntryFrom(ctx, at))
 		}
-		if revision := theirs.Version.Seq(); revision != 0 && revision <= mark {
-			ours, err := versionOf(c.Mirror.EntryFrom(ctx, revision))
-			if err != nil || Same(ours, theirs) {
-				return revision, err
+		if err != nil {
+			return Result{}, err
+		}
+		if Same(ours, theirs) { // also if there is no such message
+			return c.merge(ctx, at)
+		}
+		mark = at - min(back, at)
+	}
+}
+
+// lateMessage returns the origin's last message up to a revision, or one that is nearEnough to it. It returns the zero
+// value if there is none. The server finds only the next message, and most of those before a mark may be overwritten.
+func (c *comparison) lateMessage(ctx context.Context, upTo uint64) (found kv.KeyVersion, _ error) {
+	none := upTo + 1 // the origin has no message from here to upTo
+	for back := uint64(1); none > 1; back *= 16 {
+		from := none - min(back, none-1)
+		if at := found.Version.Seq(); at != 0 {
+			if none <= at+nearEnough {
+				break
 			}
+			from = (at + none) / 2
+		}
+		next, err := versionOf(c.Origin.EntryFrom(ctx, from))
+		if err != nil {
+			return found, err
+		}
+		if at := next.Version.Seq(); at != 0 && at <= upTo {
+			found = next
+		} else {
+			none = from
 		}
 	}
-	return 0, nil
+	return found, nil
 }
 
 // merge goes through both logs after a revision, and checks the key of each message that only one of them has.
@@ -137,6 +178,7 @@ func (c *comparison) merge(ctx context.Context, after uint64) (Result, error) {
 	defer stopTheirs()
 	ours, oursErr, moreOurs := nextOurs()
 	theirs, theirsErr, moreTheirs := nextTheirs()
+	var skipped kv.KeyVersion // the last message that only the origin has listed
 	for moreOurs || moreTheirs {
 		var at kv.KeyVersion
 		var differs bool
@@ -147,11 +189,13 @@ func (c *comparison) merge(ctx context.Context, after uint64) (Result, error) {
 			ours, oursErr, moreOurs = nextOurs()
 			theirs, theirsErr, moreTheirs = nextTheirs()
 		case moreTheirs && (!moreOurs || theirs.Version.Seq() <= ours.Version.Seq()):
-			at = theirs
+			at, skipped = theirs, theirs
 			differs, err = c.isSkipped(ctx, at)
 			theirs, theirsErr, moreTheirs = nextTheirs()
 		default:
 			at = ours
+			// In one log a revision has one message, and times rise with the revisions.
+			c.proven = c.proven || skipped.Version == at.Version || skipped.UnixNano > at.UnixNano
 			differs, err = c.isLost(ctx, at)
 			ours, oursErr, moreOurs = nextOurs()
 		}
@@ -160,7 +204,7 @@ func (c *comparison) merge(ctx context.Context, after uint64) (Result, error) {
 		}
 		if differs {
 			parted := fmt.Sprintf("it holds something else for key %q", at.Key)
-			return Result{Parted: parted, Through: at.Version.Seq() - 1}, nil
+			return Result{Parted: parted, Key: at.Key, Through: at.Version.Seq() - 1}, nil
 		}
 	}
 	return Result{Through: c.ours.Last}, nil
@@ -203,7 +247,7 @@ func (c *comparison) isSkipped(ctx context.Context, theirs kv.KeyVersion) (bool,
 
 // isLost checks the key of a message that only the mirror has listed.
 func (c *comparison) isLost(ctx context.Context, listed kv.KeyVersion) (bool, error) {
-	if c.lostReads == mostLostReads {
+	if c.lostReads >= mostLostReads && !c.proven {
 		return false, nil
 	}
 	ours, err := versionOf(c.Mirror.Entry(ctx, listed.Key))
@@ -212,6 +256,17 @@ func (c *comparison) isLost(ctx context.Context, listed kv.KeyVersion) (bool, er
 	}
 	c.lostReads++
 	theirs, err := versionOf(c.Origin.Entry(ctx, listed.Key))
+	c.leftovers = c.leftovers || err == nil && theirs.Version.Seq() == 0 && isRow(ours) && ours.TTL == 0
+	return err == nil && c.judge(ours, theirs), err
+}
+
+// keyDiffers checks one key.
+func (c *comparison) keyDiffers(ctx context.Context, key string) (bool, error) {
+	ours, err := versionOf(c.Mirror.Entry(ctx, key))
+	if err != nil {
+		return false, err
+	}
+	theirs, err := versionOf(c.Origin.Entry(ctx, key))
 	return err == nil && c.judge(ours, theirs), err
 }
 
@@ -219,6 +274,7 @@ func (c *comparison) judge(ours, theirs kv.KeyVersion) bool {
 	s := KeySeen{
 		Mirror: ours, Origin: theirs, Passed: c.ours.Last, Partial: c.Partial || c.ours.Retention.EvictsByLimit,
 		MaxAge: c.ours.Retention.MaxAge, OriginMaxAge: c.theirs.Retention.MaxAge,
+		Proven: c.proven && !c.theirs.Retention.EvictsByLimit, // such an origin may lack any key
 	}
 	asked := max(cmp.Or(c.ours.ServerTime, c.began).UnixNano(), cmp.Or(c.theirs.ServerTime, c.began).UnixNano())
 	s.Now = asked + (time.Since(c.began) + clockSlack).Nanoseconds()

@@ -26,6 +26,8 @@ type KeySeen struct {
 	Passed uint64
 	// Partial is true if the mirror may lack any key: it has a filter, or evicts at a size limit.
 	Partial bool
+	// Proven is true if the origin is known to have lost messages that the mirror has copied.
+	Proven bool
 	// MaxAge is the mirror's, or 0. OriginMaxAge is the origin's.
 	MaxAge, OriginMaxAge time.Duration
 	// Now is not before the time of either server when it answered, in Unix nanoseconds.
@@ -33,16 +35,16 @@ type KeySeen struct {
 }
 
 // Differs reports whether the mirror holds something else for a key than its origin, and will go on doing so. Lag,
-// expiry and a filter are no such difference. Neither is a key that the origin has no message of: that is what a purge
-// leaves, and package setup reports it as a leftover.
+// expiry and a filter are no such difference. A key that the origin has no message of is one only if a loss is proven,
+// since a purge leaves the same. Package setup reports that as a leftover.
 func Differs(s KeySeen) bool {
 	ours, theirs := s.Mirror.Version.Seq(), s.Origin.Version.Seq()
 	switch {
-	case theirs == 0, Same(s.Mirror, s.Origin):
+	case theirs == 0 && !s.Proven, Same(s.Mirror, s.Origin):
 		return false
 	case max(ours, theirs) > s.Passed: // the key is being written, and the mirror copies that write
 		return false
-	case s.Origin.Op != kv.OpPut && (ours == 0 || s.Mirror.Op != kv.OpPut): // neither has a row
+	case !isRow(s.Mirror) && !isRow(s.Origin):
 		return false
 	case ours > theirs:
 		return !hasExpired(s.Mirror, s.OriginMaxAge, s.Now)
@@ -54,6 +56,8 @@ func Differs(s KeySeen) bool {
 	}
 	return !hasExpired(s.Origin, s.MaxAge, s.Now)
 }
+
+func isRow(m kv.KeyVersion) bool { return m.Version.Seq() != 0 && m.Op == kv.OpPut }
 
 // Same reports whether two messages are one. A revision alone does not show that, since it may be used twice.
 func Same(a, b kv.KeyVersion) bool {

@@ -32,6 +32,7 @@ func TestDiffers(t *testing.T) {
 			"a skipped delete":              {Mirror: put(3, 1, 0), Origin: marker(5)},
 			"a skipped new key":             {Origin: put(5, 2, 0)},
 			"a skipped write, and a filter": {Mirror: put(3, 1, 0), Origin: put(5, 2, 0), Partial: true},
+			"a delete whose marker is gone": {Mirror: put(3, 1, 0), Proven: true},
 			"a lost write":                  {Mirror: put(5, 2, 0), Origin: put(3, 1, 0)},
 			"a lost write with time left":   {Mirror: put(5, 2, time.Hour), Origin: marker(4)},
 			"a key with time left":          {Origin: put(5, 2, time.Hour), MaxAge: time.Hour},
@@ -151,8 +152,8 @@ func (w *world) start(file string, others int) *Tracker {
 	w.t.Cleanup(tasks.Stop)
 	info, _ := w.mirror.Info(w.t.Context())
 	info.Consumers = others + 1
-	node.Opened(info)
-	node.Start(tasks, Config{File: file, Strict: true, Log: slog.New(slog.DiscardHandler),
+	node.Opened(info, true)
+	node.Start(tasks, Config{File: file, Strict: others == 0, Log: slog.New(slog.DiscardHandler),
 		Open: func(context.Context) (Pair, error) { return Pair{Mirror: &w.mirror, Origin: &w.origin}, nil },
 	})
 	w.nodes = append(w.nodes, node)
@@ -240,6 +241,51 @@ func TestTheNodesOfASiteSpreadTheirListings(t *testing.T) {
 		}
 		if len(w.origin.listed) != nodes || len(perSecond) < 20 {
 			t.Errorf("%d listings in these seconds: %v", len(w.origin.listed), perSecond)
+		}
+	})
+}
+
+// sparseLog has the revisions up to 500, and 100,000. Those between are overwritten.
+type sparseLog struct {
+	memoryLog
+	reads int
+}
+
+func (l *sparseLog) EntryFrom(_ context.Context, revision uint64) (kv.Entry, error) {
+	l.reads++
+	if revision > 500 {
+		revision = 100_000
+	}
+	return kv.Entry{Update: kv.Update{Version: kv.Revision(revision)}}, nil
+}
+
+func TestAComparisonBeginsNearItsMarkBehindABusyKey(t *testing.T) {
+	for _, mark := range []uint64{0, 1, 500, 501, 800, 99_999} {
+		origin := new(sparseLog)
+		found, err := (&comparison{Pair: Pair{Origin: origin}}).lateMessage(t.Context(), mark)
+		at, best := found.Version.Seq(), min(mark, 500)
+		if err != nil || at > best || at+nearEnough < best || (at == 0) != (mark == 0) || origin.reads > 16 {
+			t.Errorf("for the mark %d, %d reads find revision %d: %v", mark, origin.reads, at, err)
+		}
+	}
+}
+
+func TestAStrictNodeIsNotReadyWhileItsFirstComparisonFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node, tasks := new(Tracker), new(task.Group)
+		defer tasks.Stop()
+		node.Opened(kv.LogInfo{Mirror: true, Connected: true}, false)
+		node.Start(tasks, Config{Strict: true, Log: slog.New(slog.DiscardHandler),
+			Open: func(context.Context) (Pair, error) { return Pair{}, context.DeadlineExceeded },
+		})
+		for _, c := range []struct {
+			after   time.Duration
+			awaited bool
+		}{{30 * time.Second, true}, {time.Minute, false}} {
+			time.Sleep(c.after)
+			if s := node.State(); s.Awaited != c.awaited || s.Unchecked == "" {
+				t.Errorf("after another %v, the state is %+v", c.after, s)
+			}
 		}
 	})
 }

@@ -64,6 +64,7 @@ type reasons struct {
 	doubt bool // the mirror may have parted since it was last checked
 	// thorough means that it may have done so before that.
 	thorough bool
+	rewound  bool // the mirror itself has lost messages, so what was compared may be gone
 	routine  bool
 	pauses   []pause
 	asked    []chan struct{} // closed after the comparison
@@ -101,11 +102,12 @@ func (t *Tracker) note(change func() (wake bool)) {
 	}
 }
 
-// Opened records that the fold has opened a watch on a log.
-func (t *Tracker) Opened(info kv.LogInfo) {
+// Opened records that the fold has opened a watch on a log. resumes is false if the fold loads that log anew.
+func (t *Tracker) Opened(info kv.LogInfo, resumes bool) {
 	t.note(func() bool {
 		t.isMirror.Store(info.Mirror)
 		t.info, t.last, t.reasons.doubt = info, kv.Sample{}, true
+		t.reasons.rewound = t.reasons.rewound || !resumes
 		return info.Mirror
 	})
 }

@@ -21,12 +21,15 @@ import (
 
 const leftoverTopic = "leftovers"
 
-// mayHaveLeftovers reports whether a listing is worth its cost. Rows that an origin evicts are a matter of the mirror's settings.
+// canHaveLeftovers reports whether a row that only the mirror has is a leftover. Rows that an origin evicts are a matter
+// of the mirror's settings.
+func canHaveLeftovers(mirror, origin *jetstream.StreamInfo) bool {
+	return connected(mirror) && !otherLog(mirror, origin) && origin.Config.MaxAge <= 0 && !discardsOld(&origin.Config)
+}
+
+// mayHaveLeftovers reports whether a listing is worth its cost.
 func mayHaveLeftovers(mirror, origin *jetstream.StreamInfo) bool {
-	if !connected(mirror) || otherLog(mirror, origin) || origin.Config.MaxAge > 0 || discardsOld(&origin.Config) {
-		return false
-	}
-	return mirror.State.NumSubjects > origin.State.NumSubjects
+	return canHaveLeftovers(mirror, origin) && mirror.State.NumSubjects > origin.State.NumSubjects
 }
 
 // copies is a mirror with its origin.
@@ -85,7 +88,8 @@ func (c copies) leftovers(ctx context.Context) ([]string, error) {
 }
 
 func (b *Bucket) leftoverFinding(keys []string) Finding {
-	hint := "unless the origin was purged by mistake, delete them with: " + b.fixCommand("--yes")
+	hint := "unless the origin has lost them by mistake, in a purge, a power cut or a restore, delete them with: " +
+		b.fixCommand("--yes")
 	return b.finding(Problem, leftoverTopic, hint, "keeps rows that its origin no longer has: up to %d, such as %q", len(keys), keys[0])
 }
 

@@ -102,7 +102,7 @@ func (b *Bucket) checkCopy(
 	ctx context.Context, origin *Bucket, ours, theirs *jetstream.StreamInfo, want Wanted,
 ) []Finding {
 	c := &ours.Config
-	parted := b.checkParting(ctx, c)
+	parted, hasLeftovers := b.checkParting(ctx, c)
 	if len(parted) > 0 && parted[0].Level == Problem {
 		return parted
 	}
@@ -111,7 +111,7 @@ func (b *Bucket) checkCopy(
 		return []Finding{b.finding(Problem, "origin", b.copyAgain(c), text)}
 	}
 	all := append(parted, b.comparedWithOrigin(c, &theirs.Config, want)...)
-	if len(parted) == 0 && mayHaveLeftovers(ours, theirs) {
+	if len(parted) == 0 && canHaveLeftovers(ours, theirs) && (hasLeftovers || mayHaveLeftovers(ours, theirs)) {
 		all = append(all, b.checkLeftovers(ctx, origin, want)...)
 	}
 	return all

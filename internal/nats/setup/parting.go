@@ -43,21 +43,21 @@ func (b *Bucket) partedHint(c *config) string {
 		"a new mirror stops the site's nodes, whose status then has the command to go on; " + b.copyAgain(c)
 }
 
-// checkParting compares all messages of a mirror with those of its origin. It returns nothing if they agree.
-func (b *Bucket) checkParting(ctx context.Context, c *config) []Finding {
+// checkParting compares all messages of a mirror with those of its origin. It returns no finding if they agree.
+func (b *Bucket) checkParting(ctx context.Context, c *config) (_ []Finding, hasLeftovers bool) {
 	p, root, err := b.pair(ctx, c)
 	var found parting.Result
 	if err == nil {
-		found, err = parting.Compare(ctx, p, 0)
+		found, err = parting.Compare(ctx, p, parting.Result{})
 	}
 	switch {
 	case err != nil:
 		err = fmt.Errorf("compare the mirror's messages with its origin's: %w", err)
-		return []Finding{root.unchecked(b.stream, "origin", err)}
+		return []Finding{root.unchecked(b.stream, "origin", err)}, false
 	case found.Parted != "":
-		return []Finding{b.finding(Problem, "origin", p.Remedy, "has parted from its origin: %s", found.Parted)}
+		return []Finding{b.finding(Problem, "origin", p.Remedy, "has parted from its origin: %s", found.Parted)}, false
 	}
-	return nil
+	return nil, found.Leftovers
 }
 
 // PartingConfig sets the fields with which a node's tracker reaches this bucket and its origin.

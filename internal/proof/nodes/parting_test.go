@@ -178,6 +178,30 @@ func TestAMirrorThatHasPartedIsFound(t *testing.T) {
 	}
 }
 
+func TestAMirrorStaysPartedOnceTheSkippedMarkerIsGone(t *testing.T) {
+	onSite(t, 1, func(t *testing.T, s *site) {
+		db := s.strict("a", t.TempDir())
+		s.cut(func() { s.put("row1") })
+		testkit.Must(t, s.hub.Purge(t.Context(), "item.g.row7", jetstream.PurgeTTL(20*time.Second)))
+		s.put("row1")
+		time.Sleep(3 * time.Minute)
+		wantParted(t, "the node", db, `key "item.g.row7"`)
+	})
+}
+
+func TestALostRowIsNoLeftover(t *testing.T) {
+	onSite(t, 1, func(t *testing.T, s *site) {
+		s.cut(func() { s.put("lost") })
+		testkit.Must(t, s.hub.Delete(t.Context(), "item.g.never-written"))
+		s.put("row1")
+		time.Sleep(30 * time.Second)
+		report := testkit.Value(setup.Of(s.js, "edge").Fix(t.Context(), setup.Wanted{MayEvict: true}))
+		if found := fmt.Sprint(report.Findings); !strings.Contains(found, `something else for key "item.g.lost"`) {
+			t.Errorf("a fix finds %s", found)
+		}
+	})
+}
+
 func TestAHealthyMirrorCausesNoAlarmAndNoListing(t *testing.T) {
 	for _, history := range []uint8{1, 5} {
 		onSite(t, history, func(t *testing.T, s *site) {

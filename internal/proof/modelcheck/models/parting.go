@@ -166,7 +166,8 @@ func (f partingForge) compare(s partingState) partingState {
 		copy(forged.at[:s.mark+1], s.mirror.at[:])
 		pair.Origin = forged
 	}
-	r, _ := parting.CompareOnce(context.Background(), pair, uint64(s.mark), differs) // these logs don't fail
+	last := parting.Result{Mark: uint64(s.mark)}
+	r, _ := parting.CompareOnce(context.Background(), pair, last, differs) // these logs don't fail
 	s.mark = uint8(r.Mark)
 	if f.marksAhead {
 		s.mark = uint8(r.Through)

@@ -239,7 +239,9 @@ func (r *Rebuilder) build(ctx context.Context, q repair.Request, report *repair.
 	changed := err
 	switch {
 	case logChanged(err) && !r.Options.AdoptNewLog && !q.Cursor.IsNone():
-		return r.refuse(info, err, "reads still serve the local rows; to follow the stream as it is now, restart with an empty store directory, or once with Repair.AdoptNewLog")
+		return r.refuse(info, err, "reads still serve the local rows, which may be all that is left of records "+
+			"that were lost in a power cut or a restore; to follow the stream as it is now, stop the program, "+
+			"move its store directory away and start it again, or start it once with Repair.AdoptNewLog")
 	case err != nil && !lostTrack(err):
 		return err
 	}

@@ -211,6 +211,10 @@ func TestChangedStream(t *testing.T) {
 				if _, err := p.Decide(w.ctx, always(&pb.Change{})); !errors.Is(err, c.want) || p.Cursor().Revision() != 20 {
 					w.Errorf("%s, version %s: at %v: %v", name, version, p.Cursor(), err)
 				}
+				hint := runtime.Hint(w.stopped(p))
+				if !strings.Contains(hint, "power cut") || !strings.Contains(hint, "move its store directory away") {
+					w.Errorf("%s, version %s: the hint names no cause, or gives up the rows: %s", name, version, hint)
+				}
 				testkit.Check(p.Close())
 			}
 			o.Repair.AdoptNewLog = true

@@ -45,7 +45,8 @@ func (p *program) onPair(ctx context.Context, f *changeFlags, path string, prog 
 		return err
 	}
 	if isURL(facts.Bucket) {
-		return cli.Usage("to compute its rows again from the stream, restart it with an empty store directory", "%s is a projection of %s, and has no bucket", path, facts.Bucket)
+		return cli.Usage("to compute its rows again from the stream, stop it, move its store directory away, and start it",
+			"%s is a projection of %s, and has no bucket", path, facts.Bucket)
 	}
 	scope, err := kv.ParseScope(cmp.Or(facts.Scope, ">"))
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/parting"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/setup"
@@ -44,7 +45,7 @@ func TestMirrorWithoutACleanerReportsDeadRows(t *testing.T) {
 
 		var tasks task.Group
 		defer tasks.Stop()
-		site.WatchMirror(&tasks)
+		site.WatchMirror(&tasks, new(parting.Tracker))
 		reported := func() bool {
 			all := tasks.Failures.All()
 			return len(all) == 1 && strings.HasSuffix(runtime.Hint(all[0].Err), "fold bucket check tunnels --fix --yes")

@@ -2,11 +2,13 @@ package server_test
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -124,6 +126,18 @@ func httpReads(t *testing.T) {
 	}
 }
 
+// Debian's HAProxy waits 50 s for a response, and nginx 60 s. The clock is virtual.
+func TestTheLongestPollEndsBeforeAProxyGivesUp(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		ctx := testkit.Context(t)
+		r := serve(t, natstest.New(t), server.Options{})
+		r.create(ctx)
+		poll, giveUp := context.WithTimeout(t.Context(), 50*time.Second)
+		defer giveUp()
+		r.want(poll, 200, `{"records":[],"next":{"seq_num":0`, "GET", records+"?wait=60", "")
+	})
+}
+
 func TestServerSentEvents(t *testing.T) {
 	t.Parallel()
 	ctx := testkit.Context(t)
@@ -139,7 +153,7 @@ func TestServerSentEvents(t *testing.T) {
 		q.Header.Set("Last-Event-ID", last)
 		transport := &http.Transport{}
 		a, err := transport.RoundTrip(q) // the stream is empty at first: the answer begins all the same
-		if err != nil || a.StatusCode != 200 || a.Header.Get("Content-Type") != "text/event-stream" {
+		if err != nil || a.StatusCode != 200 || a.Header.Get("Content-Type") != "text/event-stream; charset=utf-8" {
 			t.Fatalf("%+v, %v", a, err)
 		}
 		return bufio.NewScanner(a.Body), func() { _ = a.Body.Close(); transport.CloseIdleConnections() }

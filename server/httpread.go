@@ -21,7 +21,9 @@ import (
 const (
 	maxJSONRecords = 1000
 	maxJSONBytes   = 1 << 20
-	maxWait        = time.Minute
+	// maxWait is less than proxies wait for a response by default: 60 s in nginx, and 50 s in Debian's HAProxy. A
+	// proxy that gives up counts the server as failed.
+	maxWait = 45 * time.Second
 )
 
 // errFull ends a read whose response is complete.

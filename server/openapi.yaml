@@ -170,7 +170,7 @@ paths:
         - {name: count, in: query, schema: {type: integer, minimum: 0}, description: Maximum number of records; 0 is no limit. At most 1000 in one JSON response.}
         - {name: bytes, in: query, schema: {type: integer, minimum: 0}, description: Maximum bytes of records; at most 1 MiB. One record always fits. Not for events.}
         - {name: clamp, in: query, schema: {type: boolean}, description: "A start out of range is the first record that is kept, or the tail."}
-        - {name: wait, in: query, schema: {type: integer, minimum: 0}, description: Seconds to wait for a first record; more than 60 counts as 60. Not for events.}
+        - {name: wait, in: query, schema: {type: integer, minimum: 0}, description: Seconds to wait for a first record; more than 45 counts as 45. Not for events.}
         - {name: previous_timestamp, in: query, schema: {type: integer, minimum: 0}, description: "With seq_num, the time that the record before must have: the timestamp of `next`."}
         - {name: checked, in: query, schema: {type: boolean}, description: "For events. An id is `number-time`, which a reconnect checks, and a `heartbeat` event is sent every few seconds while the log responds and has no record."}
         - {name: Last-Event-ID, in: header, schema: {type: string, pattern: "^[0-9]+(-[0-9]+)?$"}, description: Where an event stream resumes.}

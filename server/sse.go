@@ -69,7 +69,7 @@ func (e *events) printf(format string, args ...any) error {
 	defer e.mu.Unlock()
 	if !e.begun {
 		e.begun = true
-		e.w.Header().Set("Content-Type", "text/event-stream")
+		e.w.Header().Set("Content-Type", "text/event-stream; charset=utf-8") // some clients assume Latin-1
 		e.w.Header().Set("Cache-Control", "no-store")
 		e.w.Header().Set("X-Accel-Buffering", "no") // for nginx
 	}

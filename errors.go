@@ -6,7 +6,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// ErrOutcomeUnknown matches the error of a write that may or may not have been stored, as after a timeout.
+// ErrOutcomeUnknown matches the error of a write that may be stored, as after a timeout. It can still be stored later,
+// so a read that does not find it proves nothing. docs/guides/writers.md says how to retry each kind of write.
 var ErrOutcomeUnknown = runtime.ErrOutcomeUnknown
 
 // ErrNotWritten matches the error of a write that failed before it could be stored, as in an outage or in a full bucket. It is

@@ -32,8 +32,11 @@
 //
 // # Errors
 //
-// A failed write may have happened if its error matches [ErrOutcomeUnknown] or has Resent set. Read the stream to find out.
-// After any other error nothing was written. Of those, [ErrUnavailable] is worth a retry.
+// A failed write may have happened if its error matches [ErrOutcomeUnknown] or has Resent set. After any other error
+// nothing was written. Of those, [ErrUnavailable] is worth a retry.
+//
+// A write with an unknown outcome can still happen later, after a read and after its own retry. To store a record once,
+// repeat [Client.AppendMatch] with the same number. docs/streams/README.md has the loop.
 package client
 
 import (
@@ -186,13 +189,17 @@ func (b bearer) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.
 }
 
 // Append appends the records to the stream at addr as one atomic batch. It never retries. If the error matches
-// [ErrOutcomeUnknown], the batch may have been appended. After any other error it was not.
+// [ErrOutcomeUnknown], the batch may be appended, now or later, so a retry can store it twice. After any other error it
+// is not appended.
 func (c *Client) Append(ctx context.Context, addr string, records ...Record) (*AppendResult, error) {
 	return c.append(ctx, addr, nil, records)
 }
 
 // AppendMatch is like [Client.Append], but succeeds only if the first record gets the sequence number expected. Otherwise it
 // appends nothing and returns a [*SequenceError] with Resent false.
+//
+// After [ErrOutcomeUnknown], call it again with the same number: at most one attempt is stored. A SequenceError may
+// then be caused by the first attempt, so read the record at that number before you try another number.
 func (c *Client) AppendMatch(ctx context.Context, addr string, expected uint64, records ...Record) (*AppendResult, error) {
 	return c.append(ctx, addr, &expected, records)
 }
@@ -294,7 +301,8 @@ func (c *Client) Tail(ctx context.Context, addr string) (Tail, error) {
 }
 
 // Trim removes the records before a sequence number and returns the position of the oldest remaining one. Records that share
-// a JetStream message are removed only together, so some earlier ones may remain. Trim is idempotent.
+// a JetStream message are removed only together, so some earlier ones may remain. Trim is safe to repeat.
+// After [ErrOutcomeUnknown] it can still happen later, even to a new stream at the same address.
 func (c *Client) Trim(ctx context.Context, addr string, before uint64) (first Tail, err error) {
 	ctx, cancel, err := c.writeContext(ctx)
 	defer cancel()

@@ -47,8 +47,10 @@ func (c *Client) Presenting(token string) *Client {
 // under this token or a later one.
 //
 // If the token is already installed, nothing changes. The tail is then from some moment after the call began, and records
-// before it may have been admitted under this token. So Fence can be retried after [ErrOutcomeUnknown], and a writer with a
-// unique token still learns where to continue.
+// before it may have been admitted under this token.
+//
+// After [ErrOutcomeUnknown], call Fence again unless another writer has taken over. The first attempt can still arrive
+// later, and replace a newer token. Where writers take over by themselves, use [Client.Campaign], whose claim can't.
 func (c *Client) Fence(ctx context.Context, addr, token string) (Tail, error) {
 	if err := nova.CheckToken(token); err != nil {
 		return Tail{}, fmt.Errorf("fence %s: %w", addr, invalid(err))

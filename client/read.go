@@ -27,6 +27,10 @@ type SequencedRecord struct {
 type ReadOptions struct {
 	// SeqNum is the first record, unless TailOffset or Since is set.
 	SeqNum uint64
+	// PreviousTimestamp, unless it is 0, is the Timestamp of the record before SeqNum. If the stream has lost that
+	// record, the read fails with [ErrHistoryChanged]. To resume after the record rec, set SeqNum to rec.SeqNum+1 and
+	// PreviousTimestamp to rec.Timestamp. It can't be combined with TailOffset or Since.
+	PreviousTimestamp int64
 	// TailOffset starts this many records before the tail, or at the oldest retained record if there are fewer. Since starts
 	// at the first record at or after that time.
 	TailOffset *uint64
@@ -50,10 +54,14 @@ type ReadOptions struct {
 // With Follow, the server passes on the log's heartbeats. A connection that is silent for nine seconds counts as lost.
 //
 // Without Follow, the read ends at a tail that the stream's leader confirmed after the read began. So, up to Limit, it
-// includes everything appended before the call, and can resolve an [ErrOutcomeUnknown].
+// includes everything appended before the call. An append that ended with [ErrOutcomeUnknown] can still follow.
 func (c *Client) Read(ctx context.Context, addr string, o ReadOptions) iter.Seq2[SequencedRecord, error] {
 	return func(yield func(SequencedRecord, error) bool) {
-		r := &readState{c: c, addr: addr, o: o, clamp: o.Clamp, yield: yield}
+		if o.PreviousTimestamp != 0 && (o.TailOffset != nil || !o.Since.IsZero()) {
+			yield(SequencedRecord{}, fmt.Errorf("read %s: %w", addr, invalid(errPreviousWithoutSeqNum)))
+			return
+		}
+		r := &readState{c: c, addr: addr, o: o, previous: o.PreviousTimestamp, clamp: o.Clamp, yield: yield}
 		for attempt := 0; ; attempt++ {
 			got := r.count
 			err := r.once(ctx)
@@ -82,6 +90,8 @@ func (c *Client) Read(ctx context.Context, addr string, o ReadOptions) iter.Seq2
 		}
 	}
 }
+
+var errPreviousWithoutSeqNum = errors.New("a read with PreviousTimestamp starts at SeqNum, not at TailOffset or Since")
 
 // maxReadPause limits the backoff of a read.
 const maxReadPause = 5 * time.Second

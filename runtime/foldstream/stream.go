@@ -81,6 +81,7 @@ func (s *Stream[E]) Append(ctx context.Context, records ...E) (runtime.Seq, erro
 }
 
 // AppendMatch is like Append, but returns a [*client.SequenceError] unless the first record gets the expected number.
+// After an unknown outcome, repeat it with the same number, as for [client.Client.AppendMatch].
 func (s *Stream[E]) AppendMatch(ctx context.Context, expected runtime.Seq, records ...E) (runtime.Seq, error) {
 	batch, err := s.Encode(records...)
 	if err != nil {
@@ -107,6 +108,8 @@ func (s *Stream[E]) Encode(records ...E) ([]client.Record, error) {
 
 // Read yields the records as [client.Client.Read] does. For one that can't be decoded it yields a [*fold.Rejection] and a
 // record without a Value, and goes on. That includes a binary record with a field to which the schema gives another wire type.
+//
+// To resume after the record r, set o.SeqNum to r.SeqNum+1 and o.PreviousTimestamp to r.Time.UnixMilli().
 func (s *Stream[E]) Read(ctx context.Context, o client.ReadOptions) iter.Seq2[runtime.Record[E], error] {
 	return func(yield func(runtime.Record[E], error) bool) {
 		if s.log.err != nil {

@@ -21,7 +21,7 @@ var (
 	ErrBucketNotFound = errors.New("bucket not found")
 	// ErrUnsupported means that the server or the bucket's configuration does not support the operation.
 	ErrUnsupported = errors.New("unsupported")
-	// ErrOutcomeUnknown means that a write got no reply, so it may or may not have been stored.
+	// ErrOutcomeUnknown means that a write got no reply, so it may be stored, now or later.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 )
 

@@ -42,7 +42,7 @@
 //
 //   - [kv.ErrConflict]: a precondition failed. Read again before retrying.
 //   - [kv.ErrNotWritten]: the retries ran out. It is safe to repeat the write.
-//   - [kv.ErrOutcomeUnknown]: the write may have been stored. After any other error it was not.
+//   - [kv.ErrOutcomeUnknown]: the write may be stored, now or later. After any other error it is not.
 //   - [kv.ErrUnsupported]: the server or the bucket lacks a feature.
 //   - [kv.ErrWatchLost]: open a new watch from the cursor.
 //   - [kv.ErrCursorExpired], [kv.ErrLogReplaced], [kv.ErrLogRewound]: the cursor can't be resumed; see package repair.

@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// OutcomeUnknownError means that a write got no usable reply, so it may or may not have been stored. It matches
+// OutcomeUnknownError means that a write got no usable reply, so it may be stored, now or later. It matches
 // kv.ErrOutcomeUnknown and wraps the cause.
 type OutcomeUnknownError struct {
 	Op  string
@@ -40,7 +40,7 @@ func (e *OutcomeUnknownError) Hint() string {
 		return hintStorage + "; then write what is missing, or repeat the fence; " +
 			"to have batches refused whole, give every stream a size limit"
 	}
-	return "read the key's entry and compare its revision before writing again"
+	return "the write can still be stored later, so keep its expected revision if you repeat it; wait until NATS answers"
 }
 
 // PermissionError is a publish or a subscription that the server denied. Subject is what was denied, Subscribe is true

@@ -94,7 +94,7 @@ func ExampleClient_AppendMatch() {
 	// appended at 1
 }
 
-// A producer has many batches in flight, in order, each with the number that it must get.
+// A producer has many batches in flight, in order.
 func ExampleClient_OpenStream() {
 	url, end := exampleServer()
 	defer end()
@@ -112,8 +112,8 @@ func ExampleClient_OpenStream() {
 		log.Fatal(err)
 	}
 	var tickets []*client.Ticket
-	for n, body := range []string{"a", "b", "c"} {
-		tickets = append(tickets, p.SubmitMatch(ctx, uint64(n), client.Bodies([]byte(body))...))
+	for _, body := range []string{"a", "b", "c"} {
+		tickets = append(tickets, p.Submit(ctx, client.Bodies([]byte(body))...))
 	}
 	for _, t := range tickets {
 		r, err := t.Wait(ctx)

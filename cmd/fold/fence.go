@@ -106,7 +106,8 @@ func (p *program) fence(ctx context.Context, f *fenceFlags, args []string) error
 		tail, err := runtime.Fence(ctx, b, token)
 		switch {
 		case errors.Is(err, kv.ErrOutcomeUnknown):
-			advice := "run the command again; if the token is installed, nothing changes"
+			advice := "run the command again, unless another writer has taken over; " +
+				"the first attempt can still arrive and replace a newer token"
 			if errors.Is(err, bucket.ErrPartOfBatch) {
 				advice = runtime.Hint(err)
 			}

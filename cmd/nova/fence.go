@@ -28,7 +28,7 @@ func (p *program) fenceVerb() *cobra.Command {
 			}
 			tail, err := cl.Fence(c.Context(), args[0], token)
 			if err != nil {
-				return unknownHint(err, "fence again with the same token: if it is installed, nothing changes")
+				return unknownHint(err, "fence again with the same token, unless another writer has taken over")
 			}
 			p.Print(struct {
 				Addr         string   `json:"addr"`

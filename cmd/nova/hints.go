@@ -7,12 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 )
 
@@ -27,18 +29,45 @@ func (e *hintError) Hint() string  { return e.hint }
 
 // hintOf returns advice for the error of a verb, or "".
 func hintOf(verb *cobra.Command, err error) string {
-	const longer = "try a longer --timeout"
-	hint := hintOfKind(verb, err)
+	hints := []string{hintOfKind(verb, err)}
+	if failureOf(err, codeOf(err)).Outcome == nova.OutcomeUnknown {
+		hints = append(hints, hintOfLateWrite(verb, err))
+	}
 	late := errors.As(err, new(*timeoutError)) || connect.CodeOf(err) == connect.CodeDeadlineExceeded ||
 		errors.Is(err, client.ErrUnavailable) && errors.Is(err, context.DeadlineExceeded)
-	switch {
-	case !late:
-		return hint
-	case hint == "":
-		return longer
+	if late {
+		hints = append(hints, "try a longer --timeout")
 	}
-	return hint + "; " + longer
+	return strings.Join(slices.DeleteFunc(hints, func(hint string) bool { return hint == "" }), "; ")
 }
+
+// hintOfLateWrite returns advice for a write with an unknown outcome, which can still happen after a read or a retry.
+func hintOfLateWrite(verb *cobra.Command, err error) string {
+	switch verb.Name() {
+	case "fence":
+		return "the first attempt can still arrive and replace a newer token"
+	case "rm", "trim":
+		return "the first attempt can still arrive, so don't create another stream at this address"
+	case "append":
+		return "the records can still be stored, even after a read; " + hintOfRepeatedAppend(verb, err)
+	}
+	return ""
+}
+
+func hintOfRepeatedAppend(verb *cobra.Command, err error) string {
+	if !verb.Flags().Changed("match-seq-num") {
+		return "a retry can store them twice, unless every attempt has the same --match-seq-num"
+	}
+	if part, ok := errors.AsType[*partialError](err); ok && part.done.Records > 0 {
+		return fmt.Sprintf("remove the first %s from the input, and try again with --match-seq-num %d",
+			records(part.done.Records), part.done.End.SeqNum)
+	}
+	return "try again with the same --match-seq-num"
+}
+
+// readFirst begins the advice for a failed match.
+const readFirst = "others wrote meanwhile, or an earlier attempt did: " +
+	"read what was written, leave out your records that are there"
 
 func hintOfKind(verb *cobra.Command, err error) string {
 	var h interface{ Hint() string }
@@ -62,11 +91,12 @@ func hintOfKind(verb *cobra.Command, err error) string {
 	case errors.Is(err, client.ErrNeedsHTTP2):
 		return "turn on HTTP/2 (gRPC) on both sides of the proxy, or give --server the address of nova serve itself"
 	case errors.As(err, &seq) && !seq.Resent && errors.As(err, &part) && part.done.Records > 0:
-		return fmt.Sprintf("others wrote meanwhile: read what they wrote, remove the first %s from the input, and try again with --match-seq-num %d", records(part.done.Records), seq.Tail.SeqNum)
+		return fmt.Sprintf("%s, remove the first %s from the input, and try again with --match-seq-num %d",
+			readFirst, records(part.done.Records), seq.Tail.SeqNum)
 	case errors.As(err, &seq) && verb.Name() == "bench":
 		return "others write to this stream; without an address, bench uses a stream of its own"
 	case errors.As(err, &seq) && !seq.Resent:
-		return fmt.Sprintf("others wrote meanwhile: read what they wrote, and try again with --match-seq-num %d", seq.Tail.SeqNum)
+		return fmt.Sprintf("%s, and try again with --match-seq-num %d", readFirst, seq.Tail.SeqNum)
 	case errors.As(err, &fenced) && fenced.Installed == "" && flagOf(verb, "fencing-token") != "":
 		return "the stream has no fencing token: leave out --fencing-token, or install your token with " + commandLine(verb, "fence", addr, flagOf(verb, "fencing-token"))
 	case errors.Is(err, client.ErrFencedOut):
@@ -83,8 +113,6 @@ func hintOfKind(verb *cobra.Command, err error) string {
 		return "check the token's permissions for this namespace in the server's --auth file"
 	case notSent(err):
 		return "is nova serve running there? Set its URL with --server or NOVA_SERVER"
-	case errors.Is(err, client.ErrOutcomeUnknown):
-		return "the write may have happened: read the end of the stream before you retry"
 	}
 	return ""
 }

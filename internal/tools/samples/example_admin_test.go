@@ -71,7 +71,7 @@ func statusOf(err error) int {
 	case errors.As(err, new(*fold.WrittenError)):
 		return http.StatusAccepted // stored: don't repeat it
 	case errors.Is(err, fold.ErrOutcomeUnknown):
-		return http.StatusGatewayTimeout // perhaps stored: read before you repeat it
+		return http.StatusGatewayTimeout // perhaps stored, now or later: repeat it with the same condition
 	case errors.Is(err, fold.ErrNotWritten):
 		return http.StatusServiceUnavailable // not stored: repeat it
 	case errors.Is(err, fold.ErrConflict):

@@ -20,6 +20,7 @@ func Example_projections() {
 	defer stop()
 	url, stopNova := projectionsServer(ctx, nc.ConnectedUrl())
 	defer stopNova()
+	projectionsCreate(ctx, url)
 
 	apply := func(tx *ledgerv1fold.LedgerTx, r ledgerv1fold.LedgerRecord) error {
 		deposit := r.Value.GetDeposit()
@@ -36,16 +37,7 @@ func Example_projections() {
 		return tx.Account.Put(&ledgerv1.Account{Id: deposit.Account, Cents: account.GetCents() + deposit.Cents})
 	}
 
-	c, err := client.New(url)
-	if err != nil {
-		log.Fatal(err)
-	}
-	const addr = "nova://bank/ledger"
-	if err := c.CreateStream(ctx, addr, client.StreamConfig{}); err != nil && !errors.Is(err, client.ErrExists) {
-		log.Fatal(err)
-	}
-	stream := ledgerv1fold.NewLedgerStream(c, addr)
-	p, err := fold.OpenProjection(ctx, stream, dir, ledgerv1fold.ProjectLedger, apply, fold.Version("1"))
+	stream, p, err := projectionsOpen(ctx, url, dir, apply)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -108,6 +100,31 @@ func Example_projections() {
 	// deposit: <nil>
 	// deposit: over the limit
 	// version 2: 3 records, 0 rows differ
+}
+
+// projectionsOpen is the start of the guide's program.
+func projectionsOpen(
+	ctx context.Context, url, dir string, apply func(*ledgerv1fold.LedgerTx, ledgerv1fold.LedgerRecord) error,
+) (*ledgerv1fold.LedgerStream, *fold.Projection[*ledgerv1fold.LedgerProjection], error) {
+	c, err := client.New(url)
+	if err != nil {
+		log.Fatal(err)
+	}
+	const addr = "nova://bank/ledger"
+	stream := ledgerv1fold.NewLedgerStream(c, addr)
+	p, err := fold.OpenProjection(ctx, stream, dir, ledgerv1fold.ProjectLedger, apply, fold.Version("1"))
+	return stream, p, err
+}
+
+// projectionsCreate does what nova create does.
+func projectionsCreate(ctx context.Context, url string) {
+	c, err := client.New(url)
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := c.CreateStream(ctx, "nova://bank/ledger", client.StreamConfig{}); err != nil {
+		log.Fatal(err)
+	}
 }
 
 // projectionsServer starts what nova serve does.

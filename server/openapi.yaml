@@ -6,6 +6,7 @@ info:
     Streams of records with optimistic and pessimistic concurrency control. A batch may say which number its first record
     must get (match_seq_num), and a fencing token says who may write at all. Every call is one attempt: the server repeats
     nothing. A 503 for a write reports in `outcome` whether it may have happened. Without that field, assume that it may have.
+    It can still happen after a read, so repeat an append only with the same match_seq_num.
 
     Repeated fields, unknown fields in the body of a POST or PUT, and text that is not UTF-8 are refused with 400. Other unknown
     input is ignored and listed in the response header Nova-Ignored, unless it is a misplaced or misspelled name of this API,

@@ -166,6 +166,9 @@ func (r *run) from(ctx context.Context, l Log, at place) error {
 			err = r.frame(stored)
 		}
 	}
+	if g, ok := errors.AsType[*gapError](err); ok {
+		return g.outOfRange(ctx, l)
+	}
 	return err
 }
 
@@ -296,7 +299,29 @@ func (r *run) gap(stored jslog.Stored) error {
 	if err != nil {
 		return damaged(stored, err)
 	}
-	return nova.OutOfRange(r.next.SeqNum, f.State.Position(), f.After().Position())
+	return &gapError{next: r.next.SeqNum, before: f.State.Position(), after: f.After().Position()}
+}
+
+// gapError holds the next record of a read, and the positions around the later frame that the read got instead.
+type gapError struct {
+	next          uint64
+	before, after nova.Position
+}
+
+func (g *gapError) Error() string {
+	return fmt.Sprintf("records %d to %d were removed", g.next, g.before.SeqNum-1)
+}
+
+// outOfRange returns the error for the reader. It asks the log for its bounds, because more frames may follow.
+func (g *gapError) outOfRange(ctx context.Context, l Log) error {
+	first, tail, err := Bounds(ctx, AtLeast(l, g.after.SeqNum))
+	if err != nil {
+		return err
+	}
+	if first.SeqNum < g.before.SeqNum {
+		first = g.before
+	}
+	return nova.OutOfRange(g.next, first, tail)
 }
 
 // batch delivers records numbered from seq, skipping those before the start.

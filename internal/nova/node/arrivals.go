@@ -21,10 +21,10 @@ func (v *leaderHost) handleAppend(m *nats.Msg) {
 		respond(m, responseOf(sequencer.Result{}, err))
 		return
 	}
-	go func() {
+	v.handlers.Go(func() {
 		// Fail before the forwarding node times out and considers this one dead.
 		v.submit(m, v.s.n.o.ForwardTimeout/2)
-	}()
+	})
 }
 
 // enqueue queues a batch or the close of a session after that session's earlier messages.
@@ -41,7 +41,7 @@ func (v *leaderHost) enqueue(m *nats.Msg) {
 		s.draining = true
 		v.mu.Unlock()
 		if !works {
-			go v.drain(s)
+			v.handlers.Go(func() { v.drain(s) })
 		}
 		return
 	}

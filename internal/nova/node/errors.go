@@ -74,6 +74,10 @@ func (n *Node) change(request func() error) error {
 	if !n.nc.IsConnected() {
 		return nova.NotWritten(errors.New("the server has no connection to NATS"))
 	}
+	if err := n.beginCall(); err != nil {
+		return err
+	}
+	defer n.calls.Done()
 	err := request()
 	lost := natsUnreachable(err) && !errors.Is(err, nats.ErrNoResponders) || errors.Is(err, context.DeadlineExceeded)
 	if !lost || nova.As(err, nova.CodeUnavailable) != nil {

@@ -37,7 +37,7 @@ func TestForwardedErrors(t *testing.T) {
 		`"Token":"g","Kind":"fenced"}`:                                 nova.Fenced("g"),
 		`"Tail":{"SeqNum":7,"Timestamp":0},"Match":3,"Kind":"missed"}`: nova.Missed(3, nova.Position{SeqNum: 7}),
 		`"Kind":"superseded"}`:                                         nova.NotWritten(sequencer.ErrSuperseded),
-		`"Kind":"unavailable","Text":"leader stopped"}`:                nova.NotWritten(sequencer.ErrStopped),
+		`"Kind":"unavailable","Text":"no answer from the log"}`:        nova.NotWritten(sequencer.ErrTimeout),
 		`"Kind":"indefinite","Text":"another node leads the stream"}`:  nova.MaybeWritten(sequencer.ErrSuperseded),
 	} {
 		a := responseOf(Result{}, e)

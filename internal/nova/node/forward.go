@@ -75,7 +75,7 @@ func responseOf(r sequencer.Result, err error) response {
 		a.Kind, a.Token = kindFenced, e.Installed
 	case e.Code == nova.CodeMissed:
 		a.Kind, a.Match, a.Tail = kindMissed, e.SeqNum, e.Tail
-	case superseded(e):
+	case superseded(e), !e.Indefinite() && errors.Is(e.Err, sequencer.ErrStopped):
 		a.Kind = kindSuperseded
 	case e.Outcome == nova.NothingWritten:
 		a.Kind, a.Text = kindNothing, e.Err.Error()
@@ -266,7 +266,12 @@ func (f *remoteSession) Submit(_ context.Context, records []nova.Record, match *
 	}
 	index := strconv.FormatUint(f.next, 10)
 	m.Header[hdrSession], m.Header[hdrIndex], m.Reply = []string{f.id}, []string{index}, f.prefix+index
+	if err := f.r.s.n.beginCall(); err != nil {
+		f.err = errNotSubmitted
+		return err
+	}
 	if err := f.r.s.n.nc.PublishMsg(m); err != nil {
+		f.r.s.n.calls.Done()
 		f.err = errNotSubmitted
 		return nova.NotWritten(err)
 	}
@@ -309,6 +314,7 @@ func (f *remoteSession) onResponse(m *nats.Msg) {
 	f.mu.Unlock()
 	if done != nil {
 		done(r)
+		f.r.s.n.calls.Done()
 	}
 }
 
@@ -345,6 +351,7 @@ func (f *remoteSession) fail(err error, indefinite bool) {
 	f.mu.Unlock()
 	for _, done := range waiting {
 		done(sequencer.Result{Err: nova.Unavailable(err, indefinite)})
+		f.r.s.n.calls.Done()
 	}
 	f.end(nova.NotWritten(err)) // every submitted batch has its result
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -26,6 +27,13 @@ type leaderHost struct {
 	ready  chan struct{} // closed when leader is set, or there is none
 	leader *sequencer.Leader
 	once   sync.Once
+
+	stopping     atomic.Pointer[time.Time] // until when requests wait for the leader to release the stream
+	forwarded    atomic.Bool               // another node has sent a request
+	handlers     sync.WaitGroup            // goroutines that owe a response
+	unsubscribe  func()                    // lets the requests that NATS has accepted through
+	unsubscribed chan struct{}             // closed after the last call of handle
+	left         chan struct{}             // closed when every request has its response
 
 	mu       sync.Mutex
 	sessions map[string]*hostedSession
@@ -55,7 +63,13 @@ func (s *Stream) serve() (*leaderHost, error) {
 	if err != nil {
 		return nil, fmt.Errorf("serve %s: %w", s.log.Addr(), err)
 	}
-	v.sub = sub
+	v.sub, v.unsubscribed, v.left = sub, make(chan struct{}), make(chan struct{})
+	sub.SetClosedHandler(func(string) { close(v.unsubscribed) })
+	v.unsubscribe = sync.OnceFunc(func() {
+		if !s.n.nc.IsConnected() || sub.Drain() != nil {
+			_ = sub.Unsubscribe() // fails only with the connection
+		}
+	})
 	return v, nil
 }
 
@@ -64,10 +78,9 @@ func (v *leaderHost) begin(l *sequencer.Leader) {
 	v.once.Do(func() { close(v.ready) })
 }
 
-// close unsubscribes and ends all sessions. The leader, if any, has stopped, so every submitted batch has its result.
+// close ends all sessions. The leader, if any, has stopped, so every submitted batch has its result.
 func (v *leaderHost) close() {
 	v.once.Do(func() { close(v.ready) })
-	_ = v.sub.Unsubscribe() // fails only with the connection
 	v.mu.Lock()
 	v.over = true
 	local, sessions := v.local, v.sessions
@@ -135,9 +148,10 @@ func (v *leaderHost) expire() {
 }
 
 func (v *leaderHost) handle(m *nats.Msg) {
+	v.forwarded.Store(true)
 	<-v.ready
 	l := v.leader
-	if l == nil {
+	if l == nil || v.awaitRelease() {
 		respond(m, responseOf(sequencer.Result{}, nova.NotWritten(sequencer.ErrSuperseded)))
 		return
 	}
@@ -153,21 +167,21 @@ func (v *leaderHost) handle(m *nats.Msg) {
 		defer cancel()
 		respond(m, responseOf(sequencer.Result{}, v.keep(m)))
 	case opFence:
-		go func() {
+		v.handlers.Go(func() {
 			defer cancel()
 			tail, err := l.Fence(ctx, string(m.Data))
 			respond(m, responseOf(sequencer.Result{Tail: tail}, err))
-		}()
+		})
 	case opElect:
-		go func() {
+		v.handlers.Go(func() {
 			defer cancel()
 			handleElect(ctx, l, m)
-		}()
+		})
 	case opReadState, opOpen:
-		go func() {
+		v.handlers.Go(func() {
 			defer cancel()
 			v.handleState(ctx, l, m)
-		}()
+		})
 	default:
 		defer cancel()
 		respond(m, response{Kind: kindInvalid, Text: "unknown operation " + strconv.Quote(m.Header.Get(hdrOp))})

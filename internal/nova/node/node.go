@@ -96,6 +96,8 @@ type Node struct {
 	o      Options
 	done   chan struct{}      // closed by Close
 	probes singleflight.Group // of NATS and of each stream
+	calls  sync.WaitGroup     // that wait for their outcome; see beginCall
+	ends   *nats.Subscription // to subjectEnded
 
 	mu      sync.Mutex
 	streams map[nova.Addr]*Stream
@@ -118,10 +120,15 @@ func New(nc *nats.Conn, js jetstream.JetStream, o Options) (*Node, error) {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	return &Node{
+	n := &Node{
 		nc: nc, logs: jslog.NewClient(nc, js, cmp.Or(o.RetryFor, 12*time.Second)), id: nuid.Next(), o: o, done: make(chan struct{}),
 		streams: map[nova.Addr]*Stream{}, turns: map[nova.Addr]chan struct{}{},
-	}, nil
+	}
+	var err error
+	if n.ends, err = nc.Subscribe(subjectEnded, n.leadEnded); err != nil {
+		return nil, fmt.Errorf("nova node: subscribe to %s: %w", subjectEnded, err)
+	}
+	return n, nil
 }
 
 // ID returns the node's name in the log. It changes with each start.
@@ -225,7 +232,9 @@ func (n *Node) drop(s *Stream) {
 	}
 }
 
-// Close releases every stream that the node leads, waiting until ctx is done.
+// Close refuses new calls, waits for the outcome of running ones, and releases every stream that the node leads. When
+// it returns nil, NATS has the response to each request of another node, so the connection may be closed. It waits
+// until ctx is done.
 func (n *Node) Close(ctx context.Context) error {
 	n.mu.Lock()
 	if !n.closed {
@@ -235,8 +244,12 @@ func (n *Node) Close(ctx context.Context) error {
 	streams := n.streams
 	n.streams = nil
 	n.mu.Unlock()
+	errs := make(chan error, len(streams)+1)
+	if err := n.awaitCalls(ctx); err != nil {
+		errs <- fmt.Errorf("wait for running calls: %w", err)
+	}
+	_ = n.ends.Unsubscribe() // fails only with the connection, or after an earlier Close
 	var wg sync.WaitGroup
-	errs := make(chan error, len(streams))
 	for a, s := range streams {
 		wg.Go(func() {
 			if err := s.close(ctx); err != nil {

@@ -28,11 +28,11 @@ type Stream struct {
 
 	mu       sync.Mutex
 	leader   *sequencer.Leader // nil unless this node leads
-	serves   *leaderHost
-	retired  bool      // the log was deleted; a new Stream may have the same address
-	checked  time.Time // start of the last check for deletion
-	remote   string    // the last known leader, or ""
-	timeouts int       // its consecutive timeouts
+	serves   *leaderHost       // from a takeover until the last response
+	retired  bool              // the log was deleted; a new Stream may have the same address
+	checked  time.Time         // start of the last check for deletion
+	remote   string            // the last known leader, or ""
+	timeouts int               // its consecutive timeouts
 }
 
 // Log returns the stream's log, for tests that inspect it.
@@ -89,6 +89,10 @@ const attempts = 4
 // withLeader calls f with the stream's leader. It retries only if nothing was written: the leader was absent or superseded, or
 // another node has recreated the stream.
 func (s *Stream) withLeader(ctx context.Context, f func(leaderClient) error) error {
+	if err := s.n.beginCall(); err != nil {
+		return err
+	}
+	defer s.n.calls.Done()
 	err := s.attempt(ctx, f)
 	e := nova.As(err, nova.CodeUnavailable)
 	if e != nil {
@@ -222,20 +226,24 @@ func (s *Stream) lead(ctx context.Context) (local, error) {
 	ended := s.serves
 	s.mu.Unlock()
 	if ended != nil {
-		ended.close() // otherwise both would respond, and the old one would claim that nothing was written
+		ended.unsubscribe() // otherwise both would respond, and the old one would claim that nothing was written
 	}
 	v, err := s.serve()
 	if err != nil {
 		return local{}, err
 	}
+	s.mu.Lock()
+	s.leader, s.serves = nil, v
+	s.mu.Unlock()
 	l, err := sequencer.Start(ctx, sequencer.OfJetStream(s.log), s.n.leaderOptions(v))
 	if err != nil {
 		v.close()
+		go v.leave(err)
 		return local{}, err
 	}
 	v.begin(l)
 	s.mu.Lock()
-	s.leader, s.serves, s.remote, s.timeouts = l, v, "", 0
+	s.leader, s.remote, s.timeouts = l, "", 0
 	s.mu.Unlock()
 	s.n.o.Logger.Info("nova: became stream leader", "stream", s.log.Addr().String(), "node", s.n.id)
 	if s.n.o.Events.Led != nil {
@@ -258,13 +266,14 @@ func (s *Stream) watch(l *sequencer.Leader, v *leaderHost) {
 			v.close()
 			s.mu.Lock()
 			if s.leader == l {
-				s.leader, s.serves = nil, nil
+				s.leader = nil
 			}
 			s.mu.Unlock()
 			s.n.o.Logger.Info("nova: no longer stream leader", "stream", s.log.Addr().String(), "node", s.n.id, "why", l.Err())
 			if s.n.o.Events.LeadEnded != nil {
 				s.n.o.Events.LeadEnded(s.log.Addr(), l.Err())
 			}
+			v.leave(l.Err())
 			return
 		}
 	}
@@ -337,13 +346,6 @@ func (s *Stream) isRetired() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.retired
-}
-
-func (s *Stream) close(ctx context.Context) error {
-	if l, here := s.leading(); here {
-		return l.Stop(ctx)
-	}
-	return nil
 }
 
 // Append appends one batch; see sequencer.Leader. It is one attempt.

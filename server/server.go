@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -93,10 +94,11 @@ type Server struct {
 	bytes    *limiter
 	sessions *limiter
 	reads    *limiter
-	open     sync.Map // the set of *openSession
+	open     sync.Map     // the set of *openSession
+	conns    atomic.Int64 // open connections of Serve
 
 	mu       sync.Mutex
-	http     []*http.Server
+	serving  []serving
 	closing  chan struct{} // closed by Shutdown
 	once     sync.Once
 	closeErr error
@@ -133,7 +135,7 @@ func (s *Server) Handler() http.Handler {
 	s.routes(mux)
 	s.uiRoutes(mux)
 	mux.Handle(anyPath, noRoute(mux))
-	return withRequestID(s.deadlines(s.trustedHost(sameOrigin(mux))))
+	return withRequestID(s.lastOnConnection(s.deadlines(s.trustedHost(sameOrigin(mux)))))
 }
 
 // ErrNeedsAuth is returned by Serve if the server has no Auth and the listener is not on the loopback.
@@ -154,7 +156,9 @@ func (s *Server) Serve(l net.Listener) error {
 		DisableGeneralOptionsHandler: true, // it reads a body without a deadline
 		HTTP2:                        &http.HTTP2Config{MaxConcurrentStreams: s.o.maxStreams()},
 		ErrorLog:                     slog.NewLogLogger(s.o.Logger.Handler(), slog.LevelDebug),
+		ConnState:                    s.countConn,
 	}
+	l = &onceListener{Listener: l, close: sync.OnceValue(l.Close)}
 	s.mu.Lock()
 	select {
 	case <-s.closing:
@@ -162,29 +166,39 @@ func (s *Server) Serve(l net.Listener) error {
 		return http.ErrServerClosed
 	default:
 	}
-	s.http = append(s.http, h)
+	s.serving = append(s.serving, serving{h, l})
 	s.mu.Unlock()
+	var err error
 	if s.o.TLS != nil {
-		return h.ServeTLS(l, "", "")
+		err = h.ServeTLS(l, "", "")
+	} else {
+		err = h.Serve(l)
 	}
-	return h.Serve(l)
+	s.mu.Lock() // Shutdown holds it from closing the listener until shuttingDown is true
+	defer s.mu.Unlock()
+	if s.shuttingDown() {
+		return http.ErrServerClosed
+	}
+	return err
 }
 
 // Shutdown rejects new calls, ends sessions and reads, releases the streams that this node leads, and closes the NATS
-// connection. It waits for the results of submitted batches until ctx is done. Later calls return the result of the first.
+// connection. It waits for the outcome of running writes until ctx is done. Clients then have 2 s to take their
+// responses before their connections are closed. Later calls return the result of the first.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.once.Do(func() {
-		close(s.closing)
-		s.mu.Lock()
-		servers := s.http
-		s.mu.Unlock()
 		var errs []error
-		for _, h := range servers {
-			if err := h.Shutdown(ctx); err != nil {
-				errs = append(errs, err, h.Close())
-			}
+		s.mu.Lock()
+		all := s.serving
+		for _, v := range all {
+			_ = v.listener.Close() // first, so that a client that is turned away does not connect again
 		}
+		close(s.closing)
+		s.mu.Unlock()
+		idleUntil := time.Now().Add(idleGrace)
 		errs = append(errs, s.node.Close(ctx))
+		s.awaitConns(ctx, idleUntil)
+		errs = append(errs, closeConns(ctx, all))
 		if s.nc != nil {
 			s.nc.Close()
 		}

@@ -3,6 +3,8 @@ package client
 import (
 	"cmp"
 	"errors"
+	"fmt"
+	"strings"
 
 	"connectrpc.com/connect"
 
@@ -31,12 +33,29 @@ func classify(err error) *nova.Error {
 		e.Code = nova.CodeInternal
 	case connect.IsWireError(err):
 		return rpcerr.Decode(rpc)
+	case proxyRefusal(rpc) != nil:
+		e.Code, e.Err = nova.CodeInvalid, proxyRefusal(rpc)
 	case rpc.Code() == connect.CodeInvalidArgument: // a response that can't be decoded
 		e.Code = codeProtocol
 	case rpc.Code() == connect.CodeUnavailable:
 		e.Code = nova.CodeUnavailable
 	}
 	return e
+}
+
+// proxyRefusal returns the reason if a proxy has refused a request for its size, and otherwise nil. The server has
+// then not got the whole request. A session gets such a status only instead of opening, so before its first batch.
+//
+// Connect reports the HTTP status only as text.
+func proxyRefusal(e *connect.Error) error {
+	switch status, _, _ := strings.Cut(strings.TrimPrefix(e.Message(), "HTTP status "), " "); status {
+	case "413":
+		return nova.ErrProxyLimit
+	case "414", "431":
+		return fmt.Errorf("a proxy refused the request's headers as too large (HTTP %s), so nothing was written; "+
+			"raise its limit (in nginx, large_client_header_buffers; in HAProxy, tune.bufsize)", status)
+	}
+	return nil
 }
 
 // temporary reports whether another attempt may succeed.

@@ -10,7 +10,9 @@ var (
 	// ErrFencedOut means that the presented fencing token is not the installed one. Do not retry: only [Client.Fence]
 	// changes that.
 	ErrFencedOut = errors.New("fenced out")
-	// ErrOutcomeUnknown means that the write may have happened.
+	// ErrOutcomeUnknown means that the write may have happened, or may still happen: even after a read that does not
+	// show it, and after its own retry. To repeat an append without a duplicate, use a conditional one with the same
+	// number.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 	// ErrUnavailable means that nothing was written and a retry may succeed.
 	ErrUnavailable = errors.New("unavailable")
@@ -22,15 +24,18 @@ var (
 	ErrHistoryChanged = errors.New("history changed")
 	// ErrNeedsHTTP2 means that a producer can't be opened through an HTTP/1.1 proxy. [Client.Append] works there. The error
 	// also matches ErrUnavailable.
-	ErrNeedsHTTP2 = errors.New("an append session needs HTTP/2, but the server or a proxy in front of it supports only HTTP/1.1")
+	ErrNeedsHTTP2 = errors.New("an append session needs HTTP/2, but the server or a proxy in front of it" +
+		" supports only HTTP/1.1 (in nginx, use http2 and grpc_pass;" +
+		" in HAProxy, alpn h2 on a bind line with TLS, and proto h2 on the server line)")
 )
 
 // SequenceError is returned for a conditional batch if the tail is not the expected one.
 type SequenceError struct {
 	// Tail is the committed tail: Tail.SeqNum is the next number to try.
 	Tail Tail
-	// Resent reports that the batch was sent again after a lost connection, so an earlier attempt may have been appended. A
-	// Read without Follow shows whether it was. If Resent is false, nothing was appended.
+	// Resent reports that the batch was sent again after a lost connection, so an earlier attempt may have been
+	// appended. If Tail is past the expected number, the record at that number shows whether it was. If Tail is before
+	// it, the earlier attempt may still be appended. If Resent is false, nothing was appended.
 	Resent bool
 }
 

@@ -180,8 +180,12 @@ func still(t *testing.T, f *fake, g func(ctx context.Context, t *testing.T, p *c
 			t.Fatal(err)
 		}
 		g(ctx, t, p)
-		if err := p.Close(ctx); err != nil {
-			t.Fatal(err)
+		select {
+		case <-p.Done(): // the test has closed or stopped it
+		default:
+			if err := p.Close(ctx); err != nil {
+				t.Fatal(err)
+			}
 		}
 	})
 }

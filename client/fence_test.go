@@ -288,7 +288,10 @@ func fenceEndsIdleProducers(ctx context.Context, t *testing.T, w *world) {
 			if fencedOut(t, token, err).Resent {
 				t.Fatal("it was never sent")
 			}
-			if err := p.Close(ctx); err != nil {
+			err = p.Close(ctx)
+			if p == staged {
+				fencedOut(t, token, err)
+			} else if err != nil {
 				t.Fatal(err)
 			}
 			fencedOut(t, token, p.Err())
@@ -354,9 +357,7 @@ func closingAFencedProducerChangesNothing(ctx context.Context, t *testing.T, w *
 		w.fence(ctx, t, "t")
 		next := w.open(ctx, t, w.b, client.WithFencingToken("t"))
 		before := len(w.bodies(ctx, t))
-		if err := old.Close(ctx); err != nil {
-			t.Fatal(err)
-		}
+		fencedOut(t, "t", old.Close(ctx))
 		for _, ticket := range staged {
 			_, err := ticket.Wait(ctx)
 			if fencedOut(t, "t", err).Resent {

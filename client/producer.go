@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -55,7 +56,7 @@ const maxUnacked = 2048
 
 // Producer appends to one stream in call order, with many batches in flight. After a lost connection it reconnects and
 // resends the unacknowledged batches in order. So an unconditional batch is appended at least once, and a conditional one at
-// most once.
+// most once. If several sessions in a row are cut before their first result, as by a proxy, the producer stops.
 //
 // A Producer is safe for concurrent use. The caller must close it.
 type Producer struct {
@@ -69,11 +70,15 @@ type Producer struct {
 	ended  chan struct{}
 	wake   chan struct{} // something was staged, or Close was called
 
+	unseen unseenFailures
+
 	mu       sync.Mutex
 	queue    []*batch // not sent on this connection, in order
 	inFlight []*batch // sent on it, in order
 	err      error    // why the producer has stopped
 	merge    int      // size limit of a merged batch
+	cuts     cuts
+	dropped  bool // it stopped with batches left, and not by a fence or by Close
 	closing  bool
 	idle     chan struct{} // closed when nothing is left, while closing
 }
@@ -84,6 +89,8 @@ type batch struct {
 	own     bool // records is a copy, and may be appended to
 	match   *uint64
 	bytes   int
+	wire    int   // encoded size of the records
+	offset  int64 // where it begins in the session's request, while it is in flight
 	parts   []part
 	due     time.Time // end of the linger; zero means now
 	resent  bool      // it was sent on an earlier connection
@@ -102,21 +109,32 @@ type Ticket struct {
 	done   chan struct{}
 	result *AppendResult
 	err    error
+	unseen atomic.Pointer[unseenFailures] // set from a failure until Wait returns it
 }
 
-// Wait returns the batch's result. If ctx is done first, it returns [ErrOutcomeUnknown] and the batch is not canceled.
+// Wait returns the batch's result. If ctx is done first, it returns [ErrOutcomeUnknown]. The batch is not canceled
+// and may be appended later, so call Wait again instead of submitting it again.
 func (t *Ticket) Wait(ctx context.Context) (*AppendResult, error) {
 	select {
 	case <-t.done:
-		return t.result, t.err
+		return t.take()
 	default:
 	}
 	select {
 	case <-t.done:
-		return t.result, t.err
+		return t.take()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for an append: %w: %w", ErrOutcomeUnknown, ctx.Err())
 	}
+}
+
+func (t *Ticket) take() (*AppendResult, error) {
+	if t.err != nil {
+		if u := t.unseen.Swap(nil); u != nil {
+			u.remove()
+		}
+	}
+	return t.result, t.err
 }
 
 func (t *Ticket) settle(r *AppendResult, err error) {
@@ -191,23 +209,28 @@ func (p *Producer) SubmitMatch(ctx context.Context, expected uint64, records ...
 func (p *Producer) submit(ctx context.Context, match *uint64, records []Record) *Ticket {
 	t := &Ticket{done: make(chan struct{})}
 	if err := checkRecords(records); err != nil {
-		t.settle(nil, err)
+		p.unseen.fail(t, err)
 		return t
 	}
 	n := bytesOf(records)
 	room := int64(min(n, p.o.maxBytes))
 	if err := p.acquire(ctx, room); err != nil {
-		t.settle(nil, err)
+		p.unseen.fail(t, err)
 		return t
 	}
+	wire := wireSize(records)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.err != nil || p.closing {
+	switch {
+	case p.closing: // Close does not answer for what comes after it
 		p.room.Release(room)
 		t.settle(nil, cmp.Or(p.err, fmt.Errorf("%w: %w", ErrUnavailable, errClosed)))
-		return t
+	case p.err != nil:
+		p.room.Release(room)
+		p.unseen.fail(t, p.err)
+	default:
+		p.enqueue(match, records, n, wire, part{t: t, count: uint64(len(records)), bytes: room})
 	}
-	p.enqueue(match, records, n, part{t: t, count: uint64(len(records)), bytes: room})
 	return t
 }
 
@@ -229,16 +252,18 @@ func (p *Producer) acquire(ctx context.Context, n int64) error {
 }
 
 // enqueue queues records. It merges them into the last batch if both are unconditional and that batch was never sent.
-func (p *Producer) enqueue(match *uint64, records []Record, n int, s part) {
+func (p *Producer) enqueue(match *uint64, records []Record, n, wire int, s part) {
 	if last := len(p.queue) - 1; match == nil && last >= 0 {
 		b := p.queue[last]
-		if b.match == nil && !b.resent && b.bytes+n <= p.merge && len(b.records)+len(records) <= nova.MaxBatchRecords {
+		fits := b.bytes+n <= p.merge && b.wire+wire <= maxMergedWire
+		if b.match == nil && !b.resent && fits && len(b.records)+len(records) <= nova.MaxBatchRecords {
 			s.offset = uint64(len(b.records))
 			if !b.own {
 				b.own, b.records = true, slices.Clone(b.records)
 			}
 			b.records = append(b.records, records...)
 			b.bytes += n
+			b.wire += wire
 			b.parts = append(b.parts, s)
 			if b.bytes >= p.merge || len(b.records) >= nova.MaxBatchRecords {
 				b.due = time.Time{}
@@ -248,7 +273,7 @@ func (p *Producer) enqueue(match *uint64, records []Record, n int, s part) {
 		}
 		b.due = time.Time{} // nothing more can be merged into it
 	}
-	b := &batch{records: records, match: match, bytes: n, parts: []part{s}}
+	b := &batch{records: records, match: match, bytes: n, wire: wire, parts: []part{s}}
 	if match == nil && p.o.linger > 0 {
 		b.due = time.Now().Add(p.o.linger)
 	} else if last := len(p.queue) - 1; last >= 0 {
@@ -266,7 +291,10 @@ func (p *Producer) signal() {
 }
 
 // Close sends the queued batches, waits for their results until ctx is done, and stops the producer. Batches that were sent
-// but not acknowledged by then fail with [ErrOutcomeUnknown]. Closing a fenced-out producer sends nothing and returns nil.
+// but not acknowledged by then fail with [ErrOutcomeUnknown], and may still be appended later.
+//
+// Close returns nil only if each batch submitted before it was appended, or [Ticket.Wait] has already returned its
+// error. If an error other than a fence stopped the producer with batches left, Close always returns it.
 func (p *Producer) Close(ctx context.Context) error {
 	p.mu.Lock()
 	begun := p.closing
@@ -279,16 +307,26 @@ func (p *Producer) Close(ctx context.Context) error {
 	}
 	p.signal()
 	p.mu.Unlock()
-	var err error
+	var late error
 	select {
 	case <-p.idle:
 	case <-p.ended:
 	case <-ctx.Done():
-		err = fmt.Errorf("close the producer of %s: %w", p.addr, ctx.Err())
+		late = ctx.Err()
 	}
 	p.cancel(errClosed)
 	<-p.ended
-	return err
+	err := p.unseen.err()
+	if err == nil && p.dropped {
+		err = p.Err()
+	}
+	switch {
+	case late != nil && err != nil:
+		return fmt.Errorf("close the producer of %s: %w: %w", p.addr, late, err)
+	case late != nil || err != nil:
+		return fmt.Errorf("close the producer of %s: %w", p.addr, cmp.Or(late, err))
+	}
+	return nil
 }
 
 // Done returns a channel that is closed when the producer stops, by Close or with an error. A connected producer stops as
@@ -321,6 +359,7 @@ func (p *Producer) completeOldest(r *AppendResult, err error) bool {
 	b := p.inFlight[0]
 	p.inFlight[0] = nil
 	p.inFlight = p.inFlight[1:]
+	p.cuts.fruitless = 0
 	p.finishIdle()
 	p.mu.Unlock()
 	p.signal() // there is room in the window
@@ -344,7 +383,7 @@ func (p *Producer) deliver(b *batch, r *AppendResult, err error) {
 	for _, s := range b.parts {
 		p.room.Release(s.bytes)
 		if err != nil {
-			s.t.settle(nil, err)
+			p.unseen.fail(s.t, err)
 			continue
 		}
 		own := &AppendResult{Start: r.Start, End: r.End, Tail: r.Tail}

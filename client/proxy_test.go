@@ -124,7 +124,10 @@ type line struct {
 }
 
 // flow counts the messages of one stream.
-type flow struct{ sent, answered messages }
+type flow struct {
+	sent, answered messages
+	begun          bool
+}
 
 // messages counts enveloped messages: a byte of flags, a four-byte length, and the payload.
 type messages struct {
@@ -252,7 +255,7 @@ func (l *line) judge(f frame) (what cut) {
 	defer l.p.mu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if f.kind == frameHeaders {
+	if f.kind == frameHeaders && l.p.unary != nil {
 		l.p.requests++
 	}
 	switch {
@@ -262,6 +265,11 @@ func (l *line) judge(f frame) (what cut) {
 		}
 	case f.kind == frameData:
 		s := l.of(f.stream)
+		const probe = "\x00\x00\x00\x00\x00" // an empty message, which a producer sends when opening is slow
+		if !s.begun && len(f.raw) > 9 && string(f.raw[9:]) != probe {
+			s.begun = true
+			l.p.requests++
+		}
 		first := s.sent.n == 0
 		for range s.sent.feed(f.raw[9:]) {
 			if first { // it opens the session

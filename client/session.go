@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/internal/nova"
@@ -22,7 +24,8 @@ type connection struct {
 	cancel  context.CancelFunc
 	more    *cork
 	closed  sync.Once
-	answers int // results received
+	answers int   // results received
+	sent    int64 // bytes of the request so far
 }
 
 func (c *connection) close() {
@@ -43,9 +46,21 @@ func (p *Producer) open(ctx context.Context) (*connection, error) {
 	}
 	stop := context.AfterFunc(ctx, c.cancel)
 	timer := time.AfterFunc(p.c.o.timeout, c.cancel)
-	err := c.stream.Send(&novav1.AppendSessionRequest{Message: &novav1.AppendSessionRequest_Open_{
+	probing, endProbe := context.WithCancel(session)
+	defer endProbe()
+	var http1 atomic.Bool
+	probe := time.AfterFunc(probeAfter, func() {
+		if p.c.behindHTTP1(probing) {
+			http1.Store(true)
+			c.cancel()
+		}
+	})
+	defer probe.Stop()
+	opening := &novav1.AppendSessionRequest{Message: &novav1.AppendSessionRequest_Open_{
 		Open: &novav1.AppendSessionRequest_Open{Addr: p.addr, FencingToken: p.o.token},
-	}})
+	}}
+	c.sent = int64(envelope + proto.Size(opening))
+	err := c.stream.Send(opening)
 	var first *novav1.AppendSessionResponse
 	if err == nil || errors.Is(err, io.EOF) { // EOF: Receive has the error
 		first, err = c.stream.Receive()
@@ -55,6 +70,9 @@ func (p *Producer) open(ctx context.Context) (*connection, error) {
 	}
 	if !stop() || !timer.Stop() {
 		err = cmp.Or(ctx.Err(), error(context.DeadlineExceeded))
+	}
+	if http1.Load() {
+		err = &notSentError{ErrNeedsHTTP2}
 	}
 	if err != nil {
 		c.close()
@@ -73,22 +91,26 @@ func mergeLimit(advertised uint64) int {
 	return int(min(cmp.Or(advertised, fallback), nova.MaxBatchBytes))
 }
 
+// idleSession is the age at which a session counts as sound even without a result. Proxies cut idle sessions.
+const idleSession = 20 * time.Second
+
 // run sends and receives until the producer stops, reconnecting as needed.
 func (p *Producer) run(c *connection) {
 	defer close(p.ended)
 	for attempt := 0; ; {
+		opened := time.Now()
 		err := p.serve(c)
 		c.close()
 		if p.ctx.Err() != nil {
 			p.failAll(context.Cause(p.ctx))
 			return
 		}
-		if err = p.requeue(err); err != nil {
+		if err = p.requeue(c, err); err != nil {
 			p.failAll(err)
 			return
 		}
-		if c.answers > 0 {
-			attempt = 0 // only a result resets the backoff
+		if c.answers > 0 || time.Since(opened) > idleSession {
+			attempt = 0 // merely opening does not reset the backoff
 		}
 		for c = nil; c == nil; attempt++ {
 			if backoff.Sleep(p.ctx, retryPause(attempt, p.o.maxPause)) != nil {
@@ -104,7 +126,7 @@ func (p *Producer) run(c *connection) {
 }
 
 // requeue queues the unacknowledged batches of a lost connection again. It returns an error if the producer must stop instead.
-func (p *Producer) requeue(err error) error {
+func (p *Producer) requeue(c *connection, err error) error {
 	why := openError(err)
 	if errors.As(why, new(*InvalidError)) {
 		p.mu.Lock()
@@ -115,12 +137,17 @@ func (p *Producer) requeue(err error) error {
 		return why
 	}
 	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.inFlight) > 0 && !connect.IsWireError(err) {
+		if stop := p.cuts.add(span{p.inFlight[0].offset, c.sent}, c.answers, err); stop != nil {
+			return stop
+		}
+	}
 	for _, b := range p.inFlight {
 		b.resent = true
 	}
 	p.queue = append(p.inFlight, p.queue...)
 	p.inFlight = nil
-	p.mu.Unlock()
 	return nil
 }
 
@@ -139,6 +166,7 @@ func (p *Producer) failAll(err error) {
 	}
 	left := append(p.inFlight, p.queue...)
 	sent := len(p.inFlight)
+	p.dropped = len(left) > 0 && fenced == nil && !errors.Is(err, errClosed)
 	p.inFlight, p.queue = nil, nil
 	p.finishIdle()
 	p.mu.Unlock()
@@ -248,7 +276,7 @@ func (p *Producer) send(c *connection, over <-chan struct{}) error {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		b, wait, more := p.next()
+		b, wait, more := p.next(c)
 		c.more.Store(more)
 		if b == nil {
 			timer.Reset(wait)
@@ -273,25 +301,38 @@ func (p *Producer) send(c *connection, over <-chan struct{}) error {
 
 // next moves the first batch into flight if it is due, and reports whether another is due. Otherwise it returns how long to
 // wait.
-func (p *Producer) next() (b *batch, wait time.Duration, more bool) {
+func (p *Producer) next(c *connection) (b *batch, wait time.Duration, more bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if wait = p.untilNext(); wait > 0 {
+	if wait = p.untilNext(c); wait > 0 {
 		return nil, wait, false
 	}
 	b = p.queue[0]
 	p.queue[0] = nil
 	p.queue = p.queue[1:]
 	p.inFlight = append(p.inFlight, b)
-	return b, 0, p.untilNext() == 0
+	b.offset = c.sent
+	c.sent += b.size()
+	return b, 0, p.untilNext(c) == 0 && !p.mayGrowIntoCut(c)
+}
+
+// mayGrowIntoCut reports whether merging can still make the next batch wait for results. The batch before it must
+// then not be held back for it. The caller must hold mu.
+func (p *Producer) mayGrowIntoCut(c *connection) bool {
+	grows := len(p.queue) == 1 && p.queue[0].match == nil
+	return grows && p.cuts.mustWait(span{c.sent, c.sent + commonBodyLimit}, false)
 }
 
 // untilNext returns the time until the next batch may be sent. The caller must hold mu.
-func (p *Producer) untilNext() time.Duration {
+func (p *Producer) untilNext(c *connection) time.Duration {
 	if len(p.queue) == 0 || len(p.inFlight) >= maxUnacked {
 		return time.Hour
 	}
-	if due := p.queue[0].due; !due.IsZero() && !p.closing {
+	b := p.queue[0]
+	if len(p.inFlight) > 0 && p.cuts.mustWait(span{c.sent, c.sent + b.size()}, b.match != nil) {
+		return time.Hour
+	}
+	if due := b.due; !due.IsZero() && !p.closing {
 		return max(time.Until(due), 0)
 	}
 	return 0

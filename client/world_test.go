@@ -192,7 +192,7 @@ func (w *world) open(ctx context.Context, t *testing.T, c *client.Client, opts .
 	}
 	t.Cleanup(func() {
 		ctx := testkit.Context(t)
-		if err := p.Close(ctx); err != nil {
+		if err := p.Close(ctx); err != nil && !errors.Is(err, client.ErrFencedOut) {
 			t.Error(err)
 		}
 	})

@@ -91,8 +91,8 @@ func TestOwnerThatComesBack(t *testing.T) {
 	if err := workerOf("a", 30).ingest(ctx, p, 20, 20); !errors.Is(err, client.ErrFencedOut) {
 		t.Errorf("the first owner comes back: %v", err)
 	}
-	if err := p.Close(ctx); err != nil {
-		t.Error(err)
+	if err := p.Close(ctx); !errors.Is(err, client.ErrFencedOut) {
+		t.Errorf("Close does not report the records that were fenced out: %v", err)
 	}
 	if err := check(ctx, c, 20, first.Token(), io.Discard); err != nil {
 		t.Error(err)

@@ -15,12 +15,28 @@ import (
 const replyTimeout = 30 * time.Second
 
 // projectionLog is the stream of one projection. Its decisions go through a producer, which takes half as long as a
-// call of its own.
+// call of its own. No decision waits for the producer to open, since a proxy may not let it.
 type projectionLog struct {
 	streamLog
 	mu         sync.Mutex
-	producer   *client.Producer // opened by the first decision
-	noProducer bool             // after Close, or without HTTP/2
+	producer   *client.Producer
+	noProducer bool               // after Close, or without HTTP/2
+	stopOpen   context.CancelFunc // set while the producer is being opened
+	opening    sync.WaitGroup
+}
+
+// openProducer opens the producer in the background. The caller must hold mu.
+func (l *projectionLog) openProducer() {
+	ctx, cancel := context.WithCancel(context.Background())
+	l.stopOpen = cancel
+	l.opening.Go(func() {
+		defer cancel()
+		p, err := l.c.OpenStream(ctx, l.addr)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.producer, l.stopOpen = p, nil
+		l.noProducer = l.noProducer || errors.Is(err, client.ErrNeedsHTTP2)
+	})
 }
 
 func (l *projectionLog) Append(ctx context.Context, match uint64, id string, bodies [][]byte) (protocol.DecideAnswer, uint64, error) {
@@ -28,10 +44,8 @@ func (l *projectionLog) Append(ctx context.Context, match uint64, id string, bod
 	records[0].Headers = []client.Header{{Name: projection.DecisionHeader, Value: []byte(id)}}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.producer == nil && !l.noProducer {
-		var err error
-		l.producer, err = l.c.OpenStream(ctx, l.addr)
-		l.noProducer = errors.Is(err, client.ErrNeedsHTTP2)
+	if l.producer == nil && !l.noProducer && l.stopOpen == nil {
+		l.openProducer()
 	}
 	if l.producer != nil && ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(ctx, replyTimeout)
@@ -84,8 +98,14 @@ func (l *projectionLog) closeProducer() {
 
 func (l *projectionLog) Close() {
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	l.noProducer = true
+	if l.stopOpen != nil {
+		l.stopOpen()
+	}
+	l.mu.Unlock()
+	l.opening.Wait()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.producer != nil {
 		l.closeProducer()
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -78,6 +79,7 @@ By default records are appended at least once: unacknowledged ones are resent af
 
 With --match-seq-num the records must get consecutive sequence numbers from that one, and nothing is resent.
 The input is split into batches of up to 1,000 records or 1 MiB, which are appended atomically, one at a time.
+If NATS or a proxy refuses a batch as too large, it is split further.
 A batch is sent when it is full or the input ends. For an input with pauses, --linger sends it after that time.`,
 		Args: cli.Args(1, 1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -138,7 +140,7 @@ type appender struct {
 }
 
 // matching appends conditional batches one at a time, each expecting the end of the previous one.
-func (a *appender) matching(ctx context.Context, next uint64) error {
+func (a *appender) matching(ctx context.Context, first uint64) error {
 	view := a.c.Presenting(a.f.token)
 	reading, stop := context.WithCancel(ctx)
 	defer stop()
@@ -153,18 +155,50 @@ func (a *appender) matching(ctx context.Context, next uint64) error {
 		case ctx.Err() != nil:
 			return errInterrupted
 		case len(batch) == 0 && a.done.Records == 0:
-			return cli.Usage("", "the input has no record, so there is nothing to append at %d", next)
+			return cli.Usage("", "the input has no record, so there is nothing to append at %d", first)
 		case len(batch) == 0:
 			return nil
 		}
-		r, err := view.AppendMatch(late, a.addr, next, batch...)
+		err = a.send(&b, batch, func(part []client.Record) (*client.AppendResult, error) {
+			return view.AppendMatch(late, a.addr, first+a.done.Records, part...)
+		})
 		if err != nil {
 			return err
 		}
+	}
+}
+
+// appendCall appends one batch by a request of its own.
+type appendCall func([]client.Record) (*client.AppendResult, error)
+
+// send appends a batch of b with call. If the batch is refused as too large, send appends it in halves, and b makes
+// smaller ones from then on. The limits of NATS and of a proxy are not known in advance.
+func (a *appender) send(b *batcher, batch []client.Record, call appendCall) error {
+	r, err := call(batch)
+	if err == nil {
 		a.done.add(uint64(len(batch)), r)
 		a.acked.Add(uint64(len(batch)))
-		next = r.End.SeqNum
+		return nil
 	}
+	if len(batch) == 1 || !tooLarge(err) {
+		return err
+	}
+	size := 0
+	for i := range batch {
+		size += batch[i].Bytes()
+	}
+	b.bytes = min(b.bytes, size/4*3)
+	if err := a.send(b, batch[:len(batch)/2], call); err != nil {
+		return err
+	}
+	return a.send(b, batch[len(batch)/2:], call)
+}
+
+// tooLarge reports whether a batch was refused for its size, so that nothing of it was written. The server's reason
+// reaches the client only as text.
+func tooLarge(err error) bool {
+	return errors.As(err, new(*client.InvalidError)) &&
+		(errors.Is(err, nova.ErrProxyLimit) || strings.Contains(err.Error(), "needs a NATS message of"))
 }
 
 // plain appends records as they are read, with many in flight.
@@ -230,12 +264,12 @@ func (a *appender) withoutSession(ctx context.Context) error {
 		if len(batch) == 0 {
 			return err
 		}
-		r, err := a.c.Presenting(a.f.token).Append(late, a.addr, batch...)
+		err = a.send(&b, batch, func(part []client.Record) (*client.AppendResult, error) {
+			return a.c.Presenting(a.f.token).Append(late, a.addr, part...)
+		})
 		if err != nil {
 			return err
 		}
-		a.done.add(uint64(len(batch)), r)
-		a.acked.Add(uint64(len(batch)))
 	}
 }
 

@@ -753,7 +753,7 @@ func (x *NothingWritten) GetReason() string {
 	return ""
 }
 
-// OutcomeUnknown is the detail of an append or a fence that may have happened.
+// OutcomeUnknown is the detail of an append or a fence that may have happened, or may still happen.
 type OutcomeUnknown struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The cause: the error's message without the statement of the outcome. Older servers leave it empty.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"strings"
 	"sync/atomic"
 
 	"connectrpc.com/connect"
@@ -32,13 +33,19 @@ func (c singleAttempt) Do(q *http.Request) (*http.Response, error) {
 		WroteHeaderField: func(string, []string) { begun.Store(true) },
 	}))
 	r, err := c.send(q)
-	if err != nil && !begun.Load() {
+	if err != nil && (!begun.Load() || crossedGoAway(err)) {
 		if within := new(url.Error); errors.As(err, &within) {
 			err = within.Err // Connect drops any wrapper around a url.Error
 		}
 		err = &notSentError{err}
 	}
 	return r, err
+}
+
+// crossedGoAway reports whether a request has crossed the GOAWAY of a server that stops. HTTP/2 guarantees that the
+// server ignores such a request. net/http tells that only in the error's text.
+func crossedGoAway(err error) bool {
+	return strings.Contains(err.Error(), "[http2: Transport received Server's graceful shutdown GOAWAY]")
 }
 
 // send recognizes the answer to a session that a proxy has passed on as HTTP/1.1.
@@ -55,7 +62,7 @@ func (c singleAttempt) send(q *http.Request) (*http.Response, error) {
 	return r, err
 }
 
-// notSentError marks a request of which no byte was sent.
+// notSentError marks a request of which no byte was sent, or which the server has ignored.
 type notSentError struct{ err error }
 
 func (e *notSentError) Error() string { return e.err.Error() }

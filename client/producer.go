@@ -202,6 +202,8 @@ func (p *Producer) Submit(ctx context.Context, records ...Record) *Ticket {
 
 // SubmitMatch queues a batch whose first record must get the sequence number expected. It is never merged. On a mismatch the
 // ticket reports a [*SequenceError], and the producer remains usable.
+//
+// A batch that is submitted after a mismatch can still match, so pipeline such batches only under a fencing token.
 func (p *Producer) SubmitMatch(ctx context.Context, expected uint64, records ...Record) *Ticket {
 	return p.submit(ctx, &expected, records)
 }

@@ -20,7 +20,8 @@ import (
 func ExampleDB_Render() {
 	ctx, nc, dir, stop := sandbox.Start("edge")
 	defer stop()
-	db, err := fold.Open(ctx, nc, filepath.Join(dir, "store"), lbv1fold.Edge, fold.Logger(slog.New(slog.DiscardHandler)))
+	quiet := fold.Logger(slog.New(slog.DiscardHandler))
+	db, err := fold.Open(ctx, nc, filepath.Join(dir, "store"), lbv1fold.Edge, quiet)
 	if err != nil {
 		log.Fatal(err)
 	}

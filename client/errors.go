@@ -19,8 +19,9 @@ var (
 	// ErrNotFound means that the stream does not exist, and ErrExists that it already does.
 	ErrNotFound = errors.New("stream not found")
 	ErrExists   = errors.New("stream exists already")
-	// ErrHistoryChanged means that the stream no longer has a record that a read has returned. It has lost its newest
-	// records or was created again, and their numbers may belong to other records by now.
+	// ErrHistoryChanged means that the stream no longer has a record that a read has returned, or that
+	// ReadOptions.PreviousTimestamp describes. It has lost its newest records or was created again, and their numbers
+	// may belong to other records by now.
 	ErrHistoryChanged = errors.New("history changed")
 	// ErrNeedsHTTP2 means that a producer can't be opened through an HTTP/1.1 proxy. [Client.Append] works there. The error
 	// also matches ErrUnavailable.

@@ -55,7 +55,8 @@ func TestAnAppendThatCrossesAGoAwayIsNotWritten(t *testing.T) {
 		}()
 		c := testkit.Value(client.New("http://" + listener.Addr().String()))
 		_, err := c.Append(testkit.Context(t), "nova://demo/events", client.Bodies([]byte("a"))...)
-		if errors.Is(err, client.ErrOutcomeUnknown) != wantUnknown || !wantUnknown && !errors.Is(err, client.ErrUnavailable) {
+		unknown, notWritten := errors.Is(err, client.ErrOutcomeUnknown), errors.Is(err, client.ErrUnavailable)
+		if unknown != wantUnknown || notWritten == wantUnknown {
 			t.Errorf("the server has taken %d requests, and the append says: %v", lastStream, err)
 		}
 		if err := testkit.Receive(t, "the server ends", served); err != nil {

@@ -45,8 +45,8 @@ func (p *program) onPair(ctx context.Context, f *changeFlags, path string, prog 
 		return err
 	}
 	if isURL(facts.Bucket) {
-		return cli.Usage("to compute its rows again from the stream, stop it, move its store directory away, and start it",
-			"%s is a projection of %s, and has no bucket", path, facts.Bucket)
+		const hint = "to compute its rows again from the stream, stop it, move its store directory away, and start it"
+		return cli.Usage(hint, "%s is a projection of %s, and has no bucket", path, facts.Bucket)
 	}
 	scope, err := kv.ParseScope(cmp.Or(facts.Scope, ">"))
 	if err != nil {

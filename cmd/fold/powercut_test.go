@@ -52,7 +52,9 @@ func TestRunbookAfterAPowerCut(t *testing.T) {
 			w.put(t, c.lost[2])
 			newest := w.node(t, dirs[2])
 			restart(func() error { return errors.Join(os.RemoveAll(stream), os.CopyFS(stream, os.DirFS(synced))) })
-			testkit.Eventually(t, "the node stops", func() bool { return errors.Is(newest.Err(), runtime.ErrLogRewound) })
+			testkit.Eventually(t, "the node stops", func() bool {
+				return errors.Is(newest.Err(), runtime.ErrLogRewound)
+			})
 			holdsAll(t, newest.Status().Error+newest.Status().Hint, "power cut", "sync_interval")
 
 			w.put(t, c.before...)

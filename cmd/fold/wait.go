@@ -144,7 +144,9 @@ func (r waited) print(w io.Writer) {
 	auditing := slices.DeleteFunc(slices.Clone(r.Applied), func(n fleet.Node) bool { return !slices.Contains(n.Problems, "FoldAuditPending") })
 	printGroups(w, auditing, func(fleet.Node) string { return "applied, with an audit pending" })
 	unchecked := slices.DeleteFunc(slices.Clone(r.Applied), func(n fleet.Node) bool { return !n.MirrorUnchecked })
-	printGroups(w, unchecked, func(fleet.Node) string { return "applied, without the permission to check their mirror" })
+	printGroups(w, unchecked, func(fleet.Node) string {
+		return "applied, without the permission to check their mirror"
+	})
 	if r.all {
 		printGroups(w, withUnmatchedKeys(r.Applied), func(fleet.Node) string { return "applied, except for keys that match no table" })
 	}

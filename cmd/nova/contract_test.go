@@ -30,8 +30,8 @@ var varies = []struct {
 // may be added, but not changed or removed.
 func TestJSONContract(t *testing.T) {
 	t.Parallel()
-	r := start(t, nil, nil, "serve", "--listen", "127.0.0.1:0", "--data", filepath.Join(t.TempDir(), "data"), "--log-level", "warn", "--metrics", "127.0.0.1:0", "--json",
-		"--sync", "2m")
+	r := start(t, nil, nil, "serve", "--listen", "127.0.0.1:0", "--data", filepath.Join(t.TempDir(), "data"),
+		"--log-level", "warn", "--metrics", "127.0.0.1:0", "--json", "--sync", "2m")
 	server := r.printed(t, `"url":"([^"]+)"`)[1]
 	r.printed(t, `\n`)
 	w := &world{env: map[string]string{"NOVA_SERVER": server}}

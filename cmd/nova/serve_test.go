@@ -72,7 +72,10 @@ func TestServePrintsItsDurability(t *testing.T) {
 		args []string
 		want durability
 	}{
-		{[]string{"--data", t.TempDir()}, durability{Log: "embedded", Copies: "1", Sync: "always", PowerLoss: "nothing"}},
+		{
+			[]string{"--data", t.TempDir()},
+			durability{Log: "embedded", Copies: "1", Sync: "always", PowerLoss: "nothing"},
+		},
 		{[]string{"--data", t.TempDir(), "--sync", "1s"}, durability{Log: "embedded", Copies: "1", Sync: "1s", PowerLoss: "unsynced"}},
 		{[]string{"--data", t.TempDir(), "--sync", "always"}, durability{Log: "embedded", Copies: "1", Sync: "always", PowerLoss: "nothing"}},
 		{[]string{"--nats", s.URL()}, durability{Log: "cluster", Copies: "as each stream was made", Sync: "unproven", PowerLoss: "unsynced"}},

@@ -32,7 +32,7 @@ type Reacher interface {
 	Reach(ctx context.Context, heard func()) error
 }
 
-// Described is a bucket or a stream, as far as Reach needs one.
+// Described has the methods of a bucket or a stream that Reach calls.
 type Described interface {
 	Info(context.Context) (kv.LogInfo, error)
 }

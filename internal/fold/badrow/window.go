@@ -57,11 +57,11 @@ func (w *Window) hash(key string) uint64 { return maphash.String(w.seed, key) &^
 type Fate uint8
 
 const (
-	// Keeps is for a rejected value, in a table that serves the last good one.
+	// Keeps leaves the row as it is: the value is rejected, and the table serves the last good one.
 	Keeps Fate = iota
-	// Replaces is for an accepted value.
+	// Replaces gives the row the new value, which is accepted.
 	Replaces
-	// Removes is for a rejected value, in a table that drops the row.
+	// Removes drops the row: the value is rejected, and the table does not serve the last good one.
 	Removes
 )
 

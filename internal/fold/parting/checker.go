@@ -136,8 +136,8 @@ func (c *checker) schedule(info kv.LogInfo) {
 		spread = min(spread, longestAwaited)
 	}
 	isWaiting := !c.due.IsZero() && c.err == nil && c.record.Parted == "" // it has its place among the nodes
-	if c.err != nil && !isDenial(c.err) {                                 // the failures of an outage say nothing about the time after it
-		c.failures = 0
+	if c.err != nil && !isDenial(c.err) {
+		c.failures = 0 // the failures of an outage say nothing about the time after it
 	}
 	if at := time.Now().Add(jitter.Below(spread + 1)); c.due.IsZero() || !isWaiting && at.Before(c.due) {
 		c.due = at

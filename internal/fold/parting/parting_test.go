@@ -124,7 +124,8 @@ func (w *world) write(n int) {
 		w.origin.mu.Lock()
 		revision := len(w.origin.messages) + 1
 		u := kv.Update{
-			Key: fmt.Sprint(w.written), Version: kv.Revision(uint64(revision)), UnixNano: time.Now().UnixNano(), Op: kv.OpPut,
+			Key: fmt.Sprint(w.written), Version: kv.Revision(uint64(revision)),
+			UnixNano: time.Now().UnixNano(), Op: kv.OpPut,
 		}
 		w.origin.messages = append(w.origin.messages, u)
 		w.origin.mu.Unlock()

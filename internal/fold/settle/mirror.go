@@ -51,7 +51,8 @@ func MirrorIsBehind(m ShortMirror) bool {
 }
 
 // MirrorCanBeAudited reports whether a node's rows may be compared with a listing of a mirror. A mirror that copies
-// revisions again skips those that were overwritten meanwhile. Until it has caught up, it lacks both values of such a key.
+// revisions again skips those that were overwritten meanwhile. Until it has caught up, it lacks both values of such a
+// key.
 //
 // lag is the number of messages that the mirror has yet to copy. A restarted mirror knows that only once it is
 // connected. unproven is true if the node did not find its cursor's message.

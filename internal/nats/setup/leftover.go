@@ -21,8 +21,8 @@ import (
 
 const leftoverTopic = "leftovers"
 
-// canHaveLeftovers reports whether a row that only the mirror has is a leftover. Rows that an origin evicts are a matter
-// of the mirror's settings.
+// canHaveLeftovers reports whether a row that only the mirror has is a leftover. Rows that an origin evicts are a
+// matter of the mirror's settings.
 func canHaveLeftovers(mirror, origin *jetstream.StreamInfo) bool {
 	return connected(mirror) && !otherLog(mirror, origin) && origin.Config.MaxAge <= 0 && !discardsOld(&origin.Config)
 }

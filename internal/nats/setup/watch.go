@@ -23,7 +23,8 @@ const (
 )
 
 // WatchMirror adds a task that compares a mirror's settings and keys with its origin's, and reports the first problem. The task
-// ends once it finds that the bucket is no mirror. It changes nothing. It also sets the time of the tracker's routine check.
+// ends once it finds that the bucket is no mirror. It changes nothing.
+// It also sets the time of the tracker's routine check.
 func (b *Bucket) WatchMirror(g *task.Group, tracker *parting.Tracker) {
 	w := &mirrorWatch{bucket: b, tasks: g, tracker: tracker}
 	g.Add(task.Task{

@@ -34,7 +34,8 @@ func newOnlyCopyError(r *Refusal, from Log, found error) error {
 			why = "the stream can't be read"
 		}
 		if errors.As(r.Err, new(*settle.BehindError)) {
-			why, hint = "the mirror is behind it", "start again once the mirror has caught up, which loads the rows again"
+			why = "the mirror is behind it"
+			hint = "start again once the mirror has caught up, which loads the rows again"
 		}
 	case Gone:
 		why = "the bucket is gone"

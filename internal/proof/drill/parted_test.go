@@ -49,7 +49,8 @@ func TestAMirrorHasParted(t *testing.T) {
 	site.runbook(remedy, 2)
 	hub.sh("fold wait --bucket edge --timeout 1m")
 	l.await("the node is ready", 0, func() bool { return db.Ready() == nil })
-	if has, err := db.Tables.Route.Has(l.ctx(), routesv1fold.RouteKey{Tenant: "acme", Domain: "revoked"}); has || err != nil {
+	revoked := routesv1fold.RouteKey{Tenant: "acme", Domain: "revoked"}
+	if has, err := db.Tables.Route.Has(l.ctx(), revoked); has || err != nil {
 		t.Errorf("the node has the deleted route: %v, %v", has, err)
 	}
 }

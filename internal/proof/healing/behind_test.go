@@ -42,7 +42,10 @@ func newCutSite(t *testing.T, user string) *cutSite {
 	s := &cutSite{T: t, streams: filepath.Join(data, "jetstream", "$G", "streams"), copies: t.TempDir(), user: user}
 	s.srv = natstest.New(t, natstest.Options{StoreDir: data, Tune: func(o *server.Options) {
 		deny := &server.SubjectPermission{Deny: []string{"$JS.API.STREAM.*.KV_hub"}}
-		o.Users = []*server.User{{Username: "all"}, {Username: "local", Permissions: &server.Permissions{Publish: deny}}}
+		o.Users = []*server.User{
+			{Username: "all"},
+			{Username: "local", Permissions: &server.Permissions{Publish: deny}},
+		}
 	}})
 	s.js = testkit.Value(jetstream.New(s.connect("all")))
 	testkit.Value(natskv.Open(t.Context(), s.js, "hub", natskv.BucketConfig{}))

@@ -45,12 +45,15 @@ func onSite(t *testing.T, history uint8, test func(*testing.T, *site)) {
 	dir := t.TempDir()
 	natstest.Virtual(t, func(t *testing.T) {
 		s := &site{t: t, files: filepath.Join(dir, "jetstream", "$G", "streams", "KV_hub")}
-		local := natsperm.User{Buckets: []string{"edge"}, Roles: []natsperm.Role{natsperm.Reader}, InboxPrefix: "_INBOX"}
+		local := natsperm.User{
+			Buckets: []string{"edge"}, Roles: []natsperm.Role{natsperm.Reader}, InboxPrefix: "_INBOX",
+		}
 		allowed := &server.SubjectPermission{Allow: testkit.Value(local.Permissions()).Publish}
 		s.server = natstest.New(t, natstest.Options{StoreDir: dir, Tune: func(o *server.Options) {
 			o.NoAuthUser = "all"
 			o.Users = []*server.User{
-				{Username: "all"}, {Username: "local", Password: "p", Permissions: &server.Permissions{Publish: allowed}},
+				{Username: "all"},
+				{Username: "local", Password: "p", Permissions: &server.Permissions{Publish: allowed}},
 			}
 		}})
 		s.js = testkit.Value(jetstream.New(s.connect()))
@@ -121,7 +124,8 @@ func (s *site) wait() (*fleet.Report, error) {
 func wantParted(t *testing.T, name string, db *itemDB, why string) {
 	t.Helper()
 	m := db.Status().Mirror
-	if err := db.Ready(); !strings.Contains(fmt.Sprint(err), why) || !strings.Contains(m.Hint, "fold bucket remove edge") {
+	const remedy = "fold bucket remove edge"
+	if err := db.Ready(); !strings.Contains(fmt.Sprint(err), why) || !strings.Contains(m.Hint, remedy) {
 		t.Errorf("%s: Ready returns %v, with the hint %q", name, err, m.Hint)
 	}
 }
@@ -220,7 +224,8 @@ func TestAHealthyMirrorCausesNoAlarmAndNoListing(t *testing.T) {
 				time.Sleep(5 * time.Second)
 			}
 			// A routine check comes about once a minute, and reads up to three messages.
-			if listings, reads := s.listings.Load(), s.reads.Load(); listings != 0 || int(reads) > len(nodes)*3*(minutes+2) {
+			listings, reads := s.listings.Load(), s.reads.Load()
+			if listings != 0 || int(reads) > len(nodes)*3*(minutes+2) {
 				t.Errorf("the nodes have listed the hub %d times, and read %d of its messages", listings, reads)
 			}
 

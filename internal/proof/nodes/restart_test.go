@@ -185,7 +185,8 @@ func TestARestartOnNATS(t *testing.T) {
 			return took, hasShop
 		}
 		restart("")
-		other := testkit.Value(fold.Open(t.Context(), nc, "memory", naturalv1fold.Test, foldtest.Disk(), nodetest.Log(t)))
+		other := testkit.Value(fold.Open(t.Context(), nc, "memory", naturalv1fold.Test,
+			foldtest.Disk(), nodetest.Log(t)))
 
 		testkit.Value(other.Tables.Site.Put(t.Context(), nodetest.Shop))
 		if _, hasShop := restart(""); !hasShop {

@@ -113,6 +113,7 @@ type options struct {
 type Option func(*options)
 
 // WithHTTPClient replaces the default HTTP client. Producers need one that supports HTTP/2.
+// It must not repeat requests by itself.
 func WithHTTPClient(c connect.HTTPClient) Option { return func(o *options) { o.http = c } }
 
 // WithBearerToken sets the token that authenticates every call.

@@ -59,9 +59,17 @@ func (c *cuts) add(unanswered span, results int, cause error) error {
 		return nil
 	}
 	return fmt.Errorf("%d sessions in a row were cut before their first result, the last after %d bytes (%s); "+
-		"raise the proxy's limit on a request's size and its timeouts "+
+		"unless the network or the server has failed, raise the proxy's limit on a request's size and its timeouts "+
 		"(in nginx, client_max_body_size and grpc_read_timeout; in HAProxy, timeout client and timeout server)",
 		c.fruitless, unanswered.to, messageOf(cause))
+}
+
+// cutAgain reports whether several sessions in a row were cut before their first result. The producer then makes its
+// longest pauses, so that a short fault of the network does not use up the sessions that it has left.
+func (p *Producer) cutAgain() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.cuts.fruitless > 1
 }
 
 // envelope is the size of the head that precedes each message of a session.

@@ -124,6 +124,27 @@ func TestAProducerWithoutResultsStops(t *testing.T) {
 	})
 }
 
+func TestAProducerOutlastsAShortFault(t *testing.T) {
+	resetsForThreeSeconds := func(next http.Handler) http.HandlerFunc {
+		mended := time.Now().Add(3 * time.Second)
+		return func(w http.ResponseWriter, q *http.Request) {
+			if time.Now().After(mended) {
+				next.ServeHTTP(w, q)
+				return
+			}
+			go next.ServeHTTP(&slowAnswers{ResponseWriter: w, underway: make(chan []byte, 100)}, q)
+			time.Sleep(20 * time.Millisecond)
+		}
+	}
+	behind(t, servesAll(), resetsForThreeSeconds, func(t *testing.T, c *client.Client) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		p := testkit.Value(c.OpenStream(ctx, "nova://a/b"))
+		p.Submit(ctx, rec("a")...)
+		testkit.Must(t, p.Close(ctx))
+	})
+}
+
 func TestAProxyThatBuffersRequestsIsNamed(t *testing.T) {
 	buffering := func(next http.Handler) http.HandlerFunc {
 		return func(w http.ResponseWriter, q *http.Request) {
@@ -204,4 +225,22 @@ func TestCloseReportsWhatWasLost(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCloseNamesAFenceAfterAnotherFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fake{session: func(_ int, s *session) error {
+			_ = s.open()
+			_, _ = s.receive()
+			return fencedBy("theirs")
+		}}
+		p := testkit.Value(f.client(t).OpenStream(t.Context(), "nova://a/b"))
+		empty := p.Submit(t.Context())
+		p.Submit(t.Context(), rec("a")...)
+		<-p.Done()
+		_, _ = empty.Wait(t.Context())
+		if err := p.Close(t.Context()); !errors.Is(err, client.ErrFencedOut) {
+			t.Error(err)
+		}
+	})
 }

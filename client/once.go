@@ -25,15 +25,14 @@ func (c singleAttempt) Do(q *http.Request) (*http.Response, error) {
 	if m, ok := q.Context().Value(corkKey{}).(*cork); ok {
 		q.Body = m.coalesce(q.Body)
 	}
-	if !c.own {
-		return c.send(q)
-	}
 	var begun atomic.Bool // set before the first byte is written
-	q = q.WithContext(httptrace.WithClientTrace(q.Context(), &httptrace.ClientTrace{
-		WroteHeaderField: func(string, []string) { begun.Store(true) },
-	}))
+	if c.own {
+		q = q.WithContext(httptrace.WithClientTrace(q.Context(), &httptrace.ClientTrace{
+			WroteHeaderField: func(string, []string) { begun.Store(true) },
+		}))
+	}
 	r, err := c.send(q)
-	if err != nil && (!begun.Load() || crossedGoAway(err)) {
+	if err != nil && (c.own && !begun.Load() || crossedGoAway(err)) {
 		if within := new(url.Error); errors.As(err, &within) {
 			err = within.Err // Connect drops any wrapper around a url.Error
 		}
@@ -68,7 +67,8 @@ type notSentError struct{ err error }
 func (e *notSentError) Error() string { return e.err.Error() }
 func (e *notSentError) Unwrap() error { return e.err }
 
-// notSent reports whether a request certainly reached no server. With a custom HTTP client, only a failed dial proves that.
+// notSent reports whether a request certainly reached no server. With a custom HTTP client, only a failed dial or a
+// GOAWAY proves that.
 func notSent(err error) bool {
 	var dial *net.OpError
 	return errors.As(err, new(*notSentError)) || errors.As(err, &dial) && dial.Op == "dial"

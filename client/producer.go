@@ -319,8 +319,13 @@ func (p *Producer) Close(ctx context.Context) error {
 	p.cancel(errClosed)
 	<-p.ended
 	err := p.unseen.err()
-	if err == nil && p.dropped {
-		err = p.Err()
+	stop := p.Err()
+	namesStop := errors.Is(err, stop) || errors.Is(err, ErrFencedOut) && errors.Is(stop, ErrFencedOut)
+	switch {
+	case err == nil && p.dropped:
+		err = stop
+	case err != nil && stop != nil && !namesStop:
+		err = fmt.Errorf("%w; the producer has stopped: %w", err, stop)
 	}
 	switch {
 	case late != nil && err != nil:

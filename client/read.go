@@ -93,12 +93,15 @@ func (c *Client) Read(ctx context.Context, addr string, o ReadOptions) iter.Seq2
 
 var errPreviousWithoutSeqNum = errors.New("a read with PreviousTimestamp starts at SeqNum, not at TailOffset or Since")
 
+// slowestAttempt is the attempt from which pauses grow no more.
+const slowestAttempt = 12
+
 // maxReadPause limits the backoff of a read.
 const maxReadPause = 5 * time.Second
 
 // retryPause returns the pause before retry number attempt, counted from 0.
 func retryPause(attempt int, most time.Duration) time.Duration {
-	return backoff.Shorten(backoff.Double(10*time.Millisecond, min(attempt, 12), most))
+	return backoff.Shorten(backoff.Double(10*time.Millisecond, min(attempt, slowestAttempt), most))
 }
 
 // readState is the state of one Read. Once it has a record or has reached the tail, it resumes by sequence number. A read from

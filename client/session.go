@@ -112,6 +112,9 @@ func (p *Producer) run(c *connection) {
 		if c.answers > 0 || time.Since(opened) > idleSession {
 			attempt = 0 // merely opening does not reset the backoff
 		}
+		if p.cutAgain() {
+			attempt = slowestAttempt
+		}
 		for c = nil; c == nil; attempt++ {
 			if backoff.Sleep(p.ctx, retryPause(attempt, p.o.maxPause)) != nil {
 				p.failAll(context.Cause(p.ctx))

@@ -140,7 +140,7 @@ func TestRollingRestarts(t *testing.T) {
 		testkit.Value(c.Tail(ctx, a))
 	}
 	var appended, fences, sent uint64
-	for range testkit.Rounds(20) {
+	for range testkit.Rounds(50) {
 		other := serve(t, s, server.Options{})
 		c = clientOf(other)
 		p := testkit.Value(c.OpenStream(ctx, produced, client.WithLinger(0)))

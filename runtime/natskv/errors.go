@@ -40,8 +40,7 @@ func (e *OutcomeUnknownError) Hint() string {
 		return hintStorage + "; then write what is missing, or repeat the fence; " +
 			"to have batches refused whole, give every stream a size limit"
 	}
-	return "the write can still be stored later, so keep its expected revision if you repeat it; " +
-		"wait until NATS answers"
+	return "wait until NATS answers; the write can still be stored, so repeat it with the same condition"
 }
 
 // PermissionError is a publish or a subscription that the server denied. Subject is what was denied, Subscribe is true

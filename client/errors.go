@@ -27,7 +27,7 @@ var (
 	// also matches ErrUnavailable.
 	ErrNeedsHTTP2 = errors.New("an append session needs HTTP/2, but the server or a proxy in front of it" +
 		" supports only HTTP/1.1 (in nginx, use http2 and grpc_pass;" +
-		" in HAProxy, alpn h2 on a bind line with TLS, and proto h2 on the server line)")
+		" in HAProxy, alpn h2 on the bind and server lines with TLS, and proto h2 on a server line without)")
 )
 
 // SequenceError is returned for a conditional batch if the tail is not the expected one.

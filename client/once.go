@@ -32,7 +32,11 @@ func (c singleAttempt) Do(q *http.Request) (*http.Response, error) {
 		}))
 	}
 	r, err := c.send(q)
-	if err != nil && (c.own && !begun.Load() || crossedGoAway(err)) {
+	switch {
+	case err == nil:
+	case crossedGoAway(err):
+		err = &notSentError{errors.New("the server or a proxy is closing the connection")}
+	case c.own && !begun.Load():
 		if within := new(url.Error); errors.As(err, &within) {
 			err = within.Err // Connect drops any wrapper around a url.Error
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // appended is the result of nova append.
@@ -77,7 +78,8 @@ func (p *program) appendVerb() *cobra.Command {
 
 By default records are appended at least once: unacknowledged ones are resent after a lost connection.
 
-With --match-seq-num the records must get consecutive sequence numbers from that one, and nothing is resent.
+With --match-seq-num the records must get consecutive sequence numbers from that one.
+A batch is then resent only if it was certainly not written.
 The input is split into batches of up to 1,000 records or 1 MiB, which are appended atomically, one at a time.
 If NATS or a proxy refuses a batch as too large, it is split further.
 A batch is sent when it is full or the input ends. For an input with pauses, --linger sends it after that time.`,
@@ -159,7 +161,7 @@ func (a *appender) matching(ctx context.Context, first uint64) error {
 		case len(batch) == 0:
 			return nil
 		}
-		err = a.send(&b, batch, func(part []client.Record) (*client.AppendResult, error) {
+		err = a.send(ctx, &b, batch, func(part []client.Record) (*client.AppendResult, error) {
 			return view.AppendMatch(late, a.addr, first+a.done.Records, part...)
 		})
 		if err != nil {
@@ -173,8 +175,8 @@ type appendCall func([]client.Record) (*client.AppendResult, error)
 
 // send appends a batch of b with call. If the batch is refused as too large, send appends it in halves, and b makes
 // smaller ones from then on. The limits of NATS and of a proxy are not known in advance.
-func (a *appender) send(b *batcher, batch []client.Record, call appendCall) error {
-	r, err := call(batch)
+func (a *appender) send(ctx context.Context, b *batcher, batch []client.Record, call appendCall) error {
+	r, err := a.persist(ctx, batch, call)
 	if err == nil {
 		a.done.add(uint64(len(batch)), r)
 		a.acked.Add(uint64(len(batch)))
@@ -188,10 +190,27 @@ func (a *appender) send(b *batcher, batch []client.Record, call appendCall) erro
 		size += batch[i].Bytes()
 	}
 	b.bytes = min(b.bytes, size/4*3)
-	if err := a.send(b, batch[:len(batch)/2], call); err != nil {
+	if err := a.send(ctx, b, batch[:len(batch)/2], call); err != nil {
 		return err
 	}
-	return a.send(b, batch[len(batch)/2:], call)
+	return a.send(ctx, b, batch[len(batch)/2:], call)
+}
+
+// persist appends a batch with call. While the server says that nothing was written, as in a restart, it tries again
+// until --timeout. The first batch gets one attempt, so that a wrong address fails at once.
+func (a *appender) persist(ctx context.Context, batch []client.Record, call appendCall) (*client.AppendResult, error) {
+	ctx, cancel := within(ctx, a.f.timeout)
+	defer cancel()
+	for attempt := 0; ; attempt++ {
+		r, err := call(batch)
+		if a.done.Records == 0 || !errors.Is(err, client.ErrUnavailable) {
+			return r, err
+		}
+		pause := backoff.Shorten(backoff.Double(50*time.Millisecond, attempt, 2*time.Second))
+		if backoff.Sleep(ctx, pause) != nil {
+			return nil, err
+		}
+	}
 }
 
 // tooLarge reports whether a batch was refused for its size, so that nothing of it was written. The server's reason
@@ -264,7 +283,7 @@ func (a *appender) withoutSession(ctx context.Context) error {
 		if len(batch) == 0 {
 			return err
 		}
-		err = a.send(&b, batch, func(part []client.Record) (*client.AppendResult, error) {
+		err = a.send(ctx, &b, batch, func(part []client.Record) (*client.AppendResult, error) {
 			return a.c.Presenting(a.f.token).Append(late, a.addr, part...)
 		})
 		if err != nil {

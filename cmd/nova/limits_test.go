@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -9,10 +10,14 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
+
+	"connectrpc.com/connect"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/nova/rpcerr"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
@@ -67,5 +72,28 @@ func TestBehindAProxyThatBuffersAndLimits(t *testing.T) {
 	}
 	if got := w.ok(t, "", "read", addr); got != in+in {
 		t.Errorf("read %d of %d bytes", len(got), 2*len(in))
+	}
+}
+
+func TestAppendOutlastsAServerThatSaysNothingWasWritten(t *testing.T) {
+	t.Parallel()
+	w := serve(t)
+	next := httputil.NewSingleHostReverseProxy(testkit.Value(url.Parse(w.env["NOVA_SERVER"])))
+	stopping := rpcerr.Encode(nova.NotWritten(errors.New("this node is shutting down")), "")
+	var appends atomic.Int32
+	web := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, q *http.Request) {
+		if strings.HasSuffix(q.URL.Path, "/Append") && appends.Add(1)%2 == 0 {
+			_, _ = io.Copy(io.Discard, q.Body)
+			_ = connect.NewErrorWriter().Write(out, q, stopping)
+			return
+		}
+		next.ServeHTTP(out, q)
+	}))
+	defer web.Close()
+	in := numberedLines(2500, 10) // three batches
+	w.ok(t, "", "create", addr)
+	w.ok(t, in, "append", addr, "--server", web.URL, "--match-seq-num", "0")
+	if got := w.ok(t, "", "read", addr); got != in || appends.Load() != 5 {
+		t.Errorf("read %d of %d bytes after %d calls", len(got), len(in), appends.Load())
 	}
 }

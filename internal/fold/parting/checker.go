@@ -33,7 +33,7 @@ const (
 type Config struct {
 	// Open finds the mirror's origin.
 	Open func(context.Context) (Pair, error)
-	// Permit is the hint for a denied permission.
+	// Permit returns the hint for a denied permission.
 	Permit func() string
 	// File keeps the results for the next start. If anything about it fails, that start compares all messages.
 	File string
@@ -45,7 +45,7 @@ type Config struct {
 // record is the content of Config.File.
 type record struct {
 	Mirror int64 `json:"mirror"`
-	// Compared is that of State. Up to Checked, there has been no reason for a comparison.
+	// Compared stores State.Compared. No revision up to Checked has given a reason for a comparison.
 	Compared uint64 `json:"compared"`
 	Checked  uint64 `json:"checked"`
 	Parted   string `json:"parted,omitempty"`

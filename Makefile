@@ -282,6 +282,7 @@ STATICCHECK   = "$$($(TOOL) -n staticcheck)"
 bench: ## Run the benchmarks that need only Go
 	$(MAKE) ordinary-bench
 	$(MAKE) pod-bench
+	$(MAKE) write-bench
 	$(MAKE) etcd-bench
 	$(MAKE) stream-bench
 
@@ -302,6 +303,10 @@ peers: bench-programs ## Measure a node beside slipstream (needs Rust, clang and
 read-bench: bench-programs ## Measure Get, lookups and lists beside LMDB, bbolt and StateDB (needs a C compiler)
 	$(WITH_READS) $(GO) build -o .tmp/bench/reads
 	.tmp/bench/reads $(FLAGS)
+
+.PHONY: write-bench
+write-bench: bench-programs ## Measure each kind of write from 1, 4 and 32 callers; FLAGS='-modes fence -rtt 50ms'
+	.tmp/bench/writes $(FLAGS)
 
 .PHONY: etcd-bench
 etcd-bench: bench-programs $(ETCD) ## Measure elections, sessions, writes and batches beside etcd; FLAGS='-only writes'

@@ -13,6 +13,7 @@ import (
 
 	tunnelsv1 "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
 	"github.com/typedfold/fold/internal/tools/bench/rig"
+	"github.com/typedfold/fold/internal/tools/bench/synthetic"
 )
 
 const (
@@ -229,41 +230,49 @@ func medianTime(put func(*tunnelsv1.Rule), d time.Duration) float64 {
 	return rig.Median(took)
 }
 
+type write = func(*tunnelsv1.Rule)
+
+func batches(n policyNode) write {
+	return func(r *tunnelsv1.Rule) { n.putBoth(r, rule(serial.Add(1))) }
+}
+
+// compareWrites measures one kind of write. Each round has a new bucket, and a client of the server that natsFor names.
+func compareWrites(line string, natsFor func(bucket string) server, etcd server, of func(policyNode) write) {
+	var times, rates pair
+	for range *rounds {
+		name := unique("writes")
+		for side, s := range []server{natsFor(name), etcd} {
+			node := s.policy(name)
+			put := of(node)
+			rate(put, 4, 100*time.Millisecond) // warms up
+			times[side] = append(times[side], medianTime(put, time.Second))
+			rates[side] = append(rates[side], rate(put, 32, time.Second))
+			node.close()
+		}
+	}
+	times.note(line + ": time of one, ms")
+	rates.note(line + ": number a second, 32 callers")
+}
+
 func writes() {
-	type write = func(*tunnelsv1.Rule)
 	plain := func(n policyNode) write { return n.put }
 	fenced := func(n policyNode) write {
 		put, _ := n.campaign(guideTTL)
 		return put
 	}
-	batch := func(n policyNode) write {
-		return func(r *tunnelsv1.Rule) { n.putBoth(r, rule(serial.Add(1))) }
-	}
-	lazy, synced, etcd := startNATS(), startNATS("sync_interval: always"), startEtcd()
-	for _, w := range []struct {
-		name string
-		nats server
-		of   func(policyNode) write
-	}{
-		{"Puts", lazy, plain},
-		{"Puts, synced", synced, plain},
-		{"A leader's fenced puts", lazy, fenced},
-		{"Batches of two rows", lazy, batch},
-	} {
-		var times, rates pair
-		for range *rounds {
-			for side, s := range []server{w.nats, etcd} {
-				node := s.policy(unique("writes"))
-				put := w.of(node)
-				rate(put, 4, 100*time.Millisecond) // warms up
-				times[side] = append(times[side], medianTime(put, time.Second))
-				rates[side] = append(rates[side], rate(put, 32, time.Second))
-				node.close()
-			}
-		}
-		times.note(w.name + ": time of one, ms")
-		rates.note(w.name + ": number a second, 32 callers")
-	}
+	always := func(s server) func(string) server { return func(string) server { return s } }
+	lazy, synced, etcd := always(startNATS()), always(startNATS("sync_interval: always")), startEtcd()
+	compareWrites("Puts", lazy, etcd, plain)
+	compareWrites("Puts, synced", synced, etcd, plain)
+	compareWrites("A leader's fenced puts", lazy, etcd, fenced)
+	compareWrites("Batches of two rows", lazy, etcd, batches)
+}
+
+// replicated measures batches on clusters of three. Each client is connected to the server that leads.
+func replicated() {
+	cluster, etcd := rig.StartNATSCluster(3), etcdLeader(startEtcdCluster(3))
+	primary := func(bucket string) server { return server{"fold", synthetic.CreateBucket(cluster, bucket)} }
+	compareWrites("Batches of two rows, three replicas", primary, etcd, batches)
 }
 
 // idle measures a fleet in which each node has a connection, a watch, a session and one row.

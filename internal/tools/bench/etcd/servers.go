@@ -4,7 +4,6 @@ package main
 
 import (
 	"fmt"
-	"net"
 	"strconv"
 	"strings"
 	"time"
@@ -24,20 +23,38 @@ func startNATS(settings ...string) server {
 	return server{"fold", rig.StartNATS(rig.TempDir(), settings...)}
 }
 
-func startEtcd() server {
-	url, peer := freeURLs()
-	p := rig.Start(*etcdProgram, "--name", "one", "--data-dir", rig.TempDir(),
-		"--listen-client-urls", url, "--advertise-client-urls", url,
-		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", "one="+peer)
-	p.AwaitLog("serving client traffic") // it has got its ports, and leads
-	return server{"etcd", rig.Server{Process: p, URL: url}}
+func startEtcd() server { return startEtcdCluster(1)[0] }
+
+func startEtcdCluster(n int) (servers []server) {
+	addresses := rig.FreeAddresses(2 * n)
+	var members []string
+	for i := range n {
+		members = append(members, fmt.Sprintf("%d=http://%s", i, addresses[n+i]))
+	}
+	for i := range n {
+		url, peer := "http://"+addresses[i], "http://"+addresses[n+i]
+		p := rig.Start(*etcdProgram, "--name", strconv.Itoa(i), "--data-dir", rig.TempDir(),
+			"--listen-client-urls", url, "--advertise-client-urls", url, "--listen-peer-urls", peer,
+			"--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(members, ","))
+		servers = append(servers, server{"etcd", rig.Server{Process: p, URL: url}})
+	}
+	for _, s := range servers {
+		s.AwaitLog("serving client traffic") // it has got its ports, and knows a leader
+	}
+	return servers
 }
 
-func freeURLs() (string, string) {
-	a, b := rig.Must(net.Listen("tcp", "127.0.0.1:0")), rig.Must(net.Listen("tcp", "127.0.0.1:0"))
-	defer a.Close()
-	defer b.Close()
-	return "http://" + a.Addr().String(), "http://" + b.Addr().String()
+func etcdLeader(servers []server) server {
+	for _, s := range servers {
+		node := openEtcd(s, "")
+		status := rig.Must(node.c.Status(ctx, s.URL))
+		node.close()
+		if status.Leader == status.Header.MemberId {
+			return s
+		}
+	}
+	rig.Fatalf("etcd has no leader")
+	return server{}
 }
 
 // client is this program in a role.

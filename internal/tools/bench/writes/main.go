@@ -102,7 +102,8 @@ func printTable(mode string, replicas int, ops []string) {
 				r := run(n, *duration, kind.prepare(n))
 				table.Add(kind.title, fmt.Sprint(n), r.rate)
 				if r.failed > 0 {
-					failures += fmt.Sprintf("- %s, callers: %d. Failed: %d. The first: %v\n", kind.title, n, r.failed, r.err)
+					failures += fmt.Sprintf("- %s, callers: %d. Failed: %d. The first: %v\n",
+						kind.title, n, r.failed, r.err)
 				}
 			}
 		}

@@ -247,7 +247,7 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (ag
 	// The reply to the last message applies to the whole batch.
 	switch {
 	case refused.index < 0 || !refused.begun:
-	case isOutOfStorage(refused.err) && len(batch.Ops) > 1 && b.settings.Load().Config.Replicas <= 1:
+	case isOutOfStorage(refused.err) && b.mayHaveSplit(ctx, s, refused.err):
 		return false, outcomeUnknown(batch.Ops, fmt.Errorf("%w: %w", bucket.ErrPartOfBatch, asBucketError(b.name, refused.err)))
 	case apiCode(refused.err) == codeInsufficient || isStoreFailure(refused.err): // the server can complete the batch after a restart
 		return false, outcomeUnknown(batch.Ops, asBucketError(b.name, refused.err))

@@ -1,15 +1,18 @@
 package natskv
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"strconv"
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // This file finds out whether all of a batch is stored. A stream with one replica stores the messages of a committed batch one
@@ -26,6 +29,9 @@ import (
 //
 // nats-server 2.15 stops at the first message that does not fit, and replies only if that is the last one. A batch that gets no
 // reply is looked up by its ID.
+//
+// From 2.15.4, the server checks the whole batch against the account's limit before it stores anything. It still checks
+// its own limit for each message.
 
 // Limits for the reads of a batch's messages.
 const (
@@ -60,6 +66,32 @@ func (o *batchAttempt) lookUp(ctx context.Context, lost error) (last uint64, _ e
 func (b *Bucket) maySkipMessages() bool {
 	c := &b.settings.Load().Config
 	return c.Replicas <= 1 && levelOfVersion(c.Metadata["_nats.ver"]) < levelConsumerLimit // that is the level of 2.15
+}
+
+// mayHaveSplit reports whether a part of a batch may be stored, after a storage limit has refused its last message.
+//
+// The bucket's server reports its version in the stream's settings. The cached ones may be from before a downgrade, and
+// new ones from after an upgrade. So both must rule it out.
+func (b *Bucket) mayHaveSplit(ctx context.Context, s *batchWrite, refusal error) bool {
+	before := b.settings.Load()
+	after, err := b.readSettings(ctx)
+	switch {
+	case err != nil:
+		return true
+	case !splitsBatches(&before.Config, refusal) && !splitsBatches(&after.Config, refusal):
+		return false
+	case len(s.batch.Ops) > 1:
+		return true
+	}
+	// The only operation is refused. But if its fence check ends the stream, a server's restart completes the batch.
+	check, _, err := b.api.message(ctx, b.stream, msgGetRequest{LastFor: b.prefix + kv.CheckKey(s.check.key)})
+	return err != nil || check.Seq >= after.State.LastSeq && bytes.Contains(check.Header, []byte(headerBatchID))
+}
+
+// splitsBatches reports whether a stream checks the storage limit of refusal only while it stores a batch.
+func splitsBatches(c *jetstream.StreamConfig, refusal error) bool {
+	checkedFirst := apiCode(refusal) == codeAccountFull && checksAccountFirst(c.Metadata["_nats.ver"])
+	return c.Replicas <= 1 && !checkedFirst
 }
 
 // checkNoneSkipped confirms that the operations from index from on are stored, given the revision of the last. Nothing else is

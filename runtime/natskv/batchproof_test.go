@@ -2,6 +2,7 @@ package natskv_test
 
 import (
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -52,13 +53,17 @@ func TestServersThatSkipMessagesOfABatch(t *testing.T) {
 			t.Errorf("a batch that fits has %d of 3 keys stored: %v", found, err)
 		}
 		tooLarge := []kv.Batch{sized(400, 400, 400)}
-		if !v.AtLeast(15) { // that release sends no reply
+		if !v.AtLeast(15) || v == natstest.V2154 { // the releases between send no reply
 			tooLarge = append(tooLarge, sized(400, 400, 400, 1))
 		}
 		for _, batch := range tooLarge {
 			found, err := write(natskv.BucketConfig{}, batch)
 			unknown, _ := errors.AsType[*natskv.OutcomeUnknownError](err)
-			if err == nil || found > 0 && (unknown == nil || !strings.Contains(unknown.Hint(), "storage")) {
+			right := err != nil && (found == 0 || unknown != nil && strings.Contains(unknown.Hint(), "storage"))
+			if v == natstest.V2154 {
+				right = right && found == 0 && unknown == nil
+			}
+			if !right {
 				t.Errorf("%d of %d keys are stored: %v", found, len(batch.Ops), err)
 			}
 		}
@@ -66,5 +71,80 @@ func TestServersThatSkipMessagesOfABatch(t *testing.T) {
 		if found > 0 || err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
 			t.Errorf("a bucket with a limit of its own has %d keys of a batch that is too large: %v", found, err)
 		}
+	})
+}
+
+// A bucket that was opened on 2.15.4 must not rely on that version after a downgrade. The client is connected to a
+// server that stays on 2.15.4.
+func TestServersThatSplitABatchAfterADowngrade(t *testing.T) {
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		if v != natstest.V2154 {
+			return
+		}
+		ctx, servers := testkit.Context(t), natstest.NewProcesses(t, v, 3, accountOf1MB)
+		open := func(p *natstest.Process) *natskv.Bucket {
+			nc := testkit.Value(p.Connect())
+			t.Cleanup(nc.Close)
+			js := testkit.Value(jetstream.New(nc))
+			return testkit.Value(natskv.Open(ctx, js, "b", natskv.BucketConfig{Replicas: 1}))
+		}
+		open(servers[0])
+		holder := testkit.Value(servers.Leader("KV_b"))
+		b := open(servers[(slices.Index(servers, holder)+1)%len(servers)])
+		if _, err := b.WriteBatch(ctx, sized(400, 400, 400)); err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
+			t.Fatalf("before the downgrade: %v", err)
+		}
+		testkit.Must(t, holder.Restart(natstest.V215))
+		testkit.Must(t, servers.Wait())
+		testkit.Value(servers.Leader("KV_b"))
+		if _, err := b.WriteBatch(ctx, sized(400, 400, 400)); !errors.Is(err, kv.ErrOutcomeUnknown) {
+			t.Fatalf("after the downgrade: %v", err)
+		}
+	})
+}
+
+// Every version checks its own limit for each message of a batch.
+func TestServersThatReachTheirOwnLimitInABatch(t *testing.T) {
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		if !v.AtLeast(12) {
+			return
+		}
+		ctx, nc := testkit.Context(t), testkit.Value(natstest.NewProcess(t, v, "jetstream { max_file: 1MB }").Connect())
+		t.Cleanup(nc.Close)
+		b := testkit.Value(natskv.Open(ctx, testkit.Value(jetstream.New(nc)), "b", natskv.BucketConfig{}))
+		_, err := b.WriteBatch(ctx, sized(600, 600, 1))
+		if stored := testkit.Value(b.Info(ctx)).Last; stored != 2 || !errors.Is(err, kv.ErrOutcomeUnknown) {
+			t.Errorf("%d of 3 keys are stored: %v", stored, err)
+		}
+	})
+}
+
+// A conditional write under a fence is a batch that begins with the check of the fence. If the account has room for
+// only one of the two messages, the server may store the check, and the write after its next restart.
+func TestServersThatStoreOnlyTheCheckOfAFence(t *testing.T) {
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		if !v.AtLeast(12) {
+			return
+		}
+		ctx, nc := testkit.Context(t), testkit.Value(natstest.NewProcess(t, v, accountOf1MB).Connect())
+		t.Cleanup(nc.Close)
+		js := testkit.Value(jetstream.New(nc))
+		b := testkit.Value(natskv.Open(ctx, js, "b", natskv.BucketConfig{}))
+		testkit.Value(b.WriteBatch(ctx, sized(500, 500)))
+		testkit.Value(b.InstallFence(ctx, "a"))
+		fence := testkit.Value(b.FenceRecord(ctx)).Revision
+		before, account := testkit.Value(b.Info(ctx)).Last, testkit.Value(js.AccountInfo(ctx))
+		for size := account.Limits.MaxStore - int64(account.Store); size > 0; size -= 50 {
+			create := kv.BatchOp{Kind: kv.BatchCreate, Key: "new", Value: make([]byte, size)}
+			_, err := b.WriteBatch(ctx, kv.Batch{Ops: []kv.BatchOp{create}, Fence: fence})
+			stored := testkit.Value(b.Info(ctx)).Last - before
+			if errors.Is(err, kv.ErrOutcomeUnknown) != (stored == 1) {
+				t.Fatalf("%d of 2 messages are stored: %v", stored, err)
+			}
+			if stored > 0 {
+				return
+			}
+		}
+		t.Fatal("no write was stored")
 	})
 }

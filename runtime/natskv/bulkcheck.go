@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
 	"github.com/typedfold/fold/internal/fold/bulk"
@@ -71,6 +72,45 @@ func (l bulkLog) Room(ctx context.Context, prefix string) (bulk.Room, error) {
 			return history == 1 || history > 1 && int64(info.State.Subjects[b.prefix+key]) >= history
 		},
 	}, nil
+}
+
+func (l bulkLog) IsAccountFull(err error) bool {
+	return apiCode(err) == codeAccountFull && !errors.Is(err, kv.ErrOutcomeUnknown)
+}
+
+func (l bulkLog) AccountRoom(ctx context.Context) (int64, error) {
+	ctx, cancel := l.b.deadline(ctx)
+	defer cancel()
+	b, err := l.b.writeTarget(ctx)
+	if err != nil {
+		return 0, err
+	}
+	var account jetstream.AccountInfo
+	if err := b.api.request(ctx, "INFO", nil, &account); err != nil {
+		return 0, err
+	}
+	return roomInAccount(&account, &b.settings.Load().Config), nil
+}
+
+// roomInAccount returns the bytes that a stream can add. The account's use counts every replica. So does its limit,
+// unless that is the limit of a tier.
+func roomInAccount(account *jetstream.AccountInfo, c *jetstream.StreamConfig) int64 {
+	replicas := int64(max(c.Replicas, 1))
+	tier, tiered := account.Tiers[fmt.Sprint("R", replicas)]
+	if !tiered {
+		tier = account.Tier
+	}
+	used, limit := tier.Store, tier.Limits.MaxStore
+	if c.Storage == jetstream.MemoryStorage {
+		used, limit = tier.Memory, tier.Limits.MaxMemory
+	}
+	switch {
+	case limit < 0:
+		return math.MaxInt64 / 2 // a caller may add to it
+	case tiered:
+		return limit - int64(used)/replicas
+	}
+	return (limit - int64(used)) / replicas
 }
 
 // headersOf returns a function that gives the headers of each conditional operation. A fenced write outside an atomic batch

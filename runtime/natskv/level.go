@@ -2,6 +2,8 @@ package natskv
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -38,4 +40,12 @@ func levelOfVersion(version string) int {
 		return levelMessageTTL
 	}
 	return 0
+}
+
+// checksAccountFirst reports whether a version is known to check a whole batch against the account's limit before it
+// stores any of it. A prerelease is not, since it may be from before that change.
+func checksAccountFirst(version string) bool {
+	v := make([]int, 3)
+	_, err := fmt.Sscanf(version, "%d.%d.%d", &v[0], &v[1], &v[2])
+	return err == nil && !strings.Contains(version, "-") && slices.Compare(v, []int{2, 15, 4}) >= 0
 }

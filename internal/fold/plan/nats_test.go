@@ -63,6 +63,29 @@ func TestServersApplyPlans(t *testing.T) {
 	})
 }
 
+// The account has room to replace the rows one by one, but not for a second copy of them all.
+func TestServersApplyPlansNearTheAccountsLimit(t *testing.T) {
+	const account = "accounts {A {jetstream {max_file: 1MB}, users: [{user: a, password: a}]}}\nno_auth_user: a"
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		if !v.AtLeast(12) {
+			return
+		}
+		_, w := open(t, natstest.NewProcess(t, v, account).URL(), natskv.BucketConfig{})
+		force(t, planned(t, w, routes(0, 20, strings.Repeat("a", 40_000)), "+20 ~0 -0"), nil)
+		rows := routes(0, 20, strings.Repeat("b", 41_000))
+		force(t, planned(t, w, rows, "+0 ~20 -0"), nil)
+		planned(t, w, rows, nothing)
+		if v != natstest.V2154 { // an older server stores a part of a batch that does not fit
+			return
+		}
+		_, err := planned(t, w, routes(0, 20, strings.Repeat("c", 60_000)), "+0 ~20 -0").Apply(t.Context(), fold.Force())
+		if !errors.Is(err, fold.ErrNotWritten) || !strings.Contains(fold.Hint(err), "storage") {
+			t.Errorf("a plan that can't fit: %v", err)
+		}
+		planned(t, w, rows, nothing)
+	})
+}
+
 func TestRoleWriter(t *testing.T) {
 	rights := testkit.Value(natsperm.User{Buckets: []string{"edge"}, Roles: []natsperm.Role{natsperm.Writer}, InboxPrefix: "_INBOX"}.Permissions())
 	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {

@@ -3,16 +3,21 @@ package plan
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 
 	"github.com/typedfold/fold/internal/fold/bulk"
 )
 
-// adaptToRoom reports whether smaller parts may fit a bucket that has refused part as full, and changes to those.
-// The server needs room for all the messages in flight, before it removes those that they replace.
+// adaptToRoom reports whether smaller parts may fit a bucket or an account that has refused part as full, and changes
+// to those. The server needs room for all the messages in flight, before it removes those that they replace.
 func (w *writer) adaptToRoom(ctx context.Context, part []*Change, err error) bool {
 	b, ok := w.bucket.(bulk.Bucket)
-	if !ok || len(part) == 1 || !b.Bulk().IsFull(err) {
+	if !ok || len(part) == 1 {
+		return false
+	}
+	accountFull := b.Bulk().IsAccountFull(err)
+	if !accountFull && !b.Bulk().IsFull(err) {
 		return false
 	}
 	if w.Atomic { // if it can't fit in any way, it is better to write nothing
@@ -20,7 +25,12 @@ func (w *writer) adaptToRoom(ctx context.Context, part []*Change, err error) boo
 		for _, c := range part {
 			prefix = commonPrefix(prefix, c.Key)
 		}
-		if room, err := b.Bulk().Room(ctx, prefix); err != nil || !fitsSingly(room, part) {
+		room, err := b.Bulk().Room(ctx, prefix)
+		inAccount := int64(math.MaxInt64 / 2) // fitsSingly may add to it
+		if err == nil && accountFull {
+			inAccount, err = b.Bulk().AccountRoom(ctx)
+		}
+		if err != nil || !fitsSingly(room, inAccount, part) {
 			return false
 		}
 	}
@@ -38,7 +48,8 @@ func byGrowth(a, b *Change) int {
 
 // fitsSingly estimates whether a bucket would store the puts among changes, one at a time and in the order of byGrowth.
 // The server always takes a message that replaces a larger one. For any other it needs room beside the message that is replaced.
-func fitsSingly(room bulk.Room, changes []*Change) bool {
+// The account, which has inAccount bytes left, needs that room for every message.
+func fitsSingly(room bulk.Room, inAccount int64, changes []*Change) bool {
 	for _, c := range slices.SortedStableFunc(slices.Values(changes), byGrowth) {
 		if c.Kind == Delete { // they come too late to make room
 			break
@@ -49,10 +60,11 @@ func fitsSingly(room bulk.Room, changes []*Change) bool {
 		} else {
 			room.Messages--
 		}
-		if room.Messages < 0 || size > freed && size > room.Bytes {
+		if room.Messages < 0 || size > freed && size > room.Bytes || size > inAccount {
 			return false
 		}
 		room.Bytes -= size - freed
+		inAccount -= size - freed
 	}
 	return true
 }

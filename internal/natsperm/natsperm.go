@@ -98,13 +98,21 @@ func DeniesReplies(nc *nats.Conn, err error) bool {
 // Request is nc.RequestMsgWithContext, but returns an *Error as soon as the server denies the subject or the
 // subscription for replies. In the second case the server may have acted on the request.
 func Request(ctx context.Context, nc *nats.Conn, msg *nats.Msg) (*nats.Msg, error) {
+	return RequestWith(ctx, nc, msg, nc.RequestMsgWithContext)
+}
+
+// Requester sends a request and waits for the reply, as nats.Conn.RequestMsgWithContext does.
+type Requester func(context.Context, *nats.Msg) (*nats.Msg, error)
+
+// RequestWith is [Request] with a function that wraps nc.RequestMsgWithContext.
+func RequestWith(ctx context.Context, nc *nats.Conn, msg *nats.Msg, request Requester) (*nats.Msg, error) {
 	l := listenerOf(nc)
 	ctx, stop := l.watch(ctx, []string{msg.Subject, l.replies})
 	defer stop()
 	if denied := l.repliesDenied(); denied != nil {
 		return nil, denied
 	}
-	reply, err := nc.RequestMsgWithContext(ctx, msg)
+	reply, err := request(ctx, msg)
 	return reply, Cause(ctx, err)
 }
 

@@ -100,9 +100,14 @@ func parseAnswer(subject string, answer []byte, out any) error {
 // exchangeOnce sends one message and waits for the reply. It returns early on a disconnect, which loses the reply.
 // Otherwise a server restart would cost the whole timeout.
 func (a api) exchangeOnce(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
+	return a.exchangeWith(ctx, msg, a.nc.RequestMsgWithContext)
+}
+
+// exchangeWith is exchangeOnce with a function that wraps the connection's RequestMsgWithContext.
+func (a api) exchangeWith(ctx context.Context, msg *nats.Msg, request natsperm.Requester) (*nats.Msg, error) {
 	ctx, stop := a.whileConnected(ctx)
 	defer stop()
-	reply, err := natsperm.Request(ctx, a.nc, msg)
+	reply, err := natsperm.RequestWith(ctx, a.nc, msg, request)
 	if err != nil && context.Cause(ctx) == nats.ErrDisconnected {
 		err = nats.ErrDisconnected
 	}

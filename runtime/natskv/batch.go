@@ -133,7 +133,7 @@ func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, e
 		last, err := b.publishBatch(ctx, lookup, s)
 		if err == nil {
 			if !s.fences {
-				b.recordTail(s.batch.Fence, last)
+				b.tail.stored(s.batch.Fence, last)
 			}
 			return kv.Revision(last), nil
 		}

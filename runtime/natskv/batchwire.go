@@ -32,6 +32,9 @@ const (
 	batchCommit = "1"
 )
 
+// repliesPerMessage is the room for replies. The stream sends one, but another subscriber may answer too.
+const repliesPerMessage = 4
+
 // batchAttempt is one attempt to publish a batch.
 type batchAttempt struct {
 	b     *Bucket
@@ -40,7 +43,8 @@ type batchAttempt struct {
 	lead  int // messages before those of the operations
 	msgs  []*nats.Msg
 	inbox string
-	sub   *nats.Subscription
+	// replies is our own channel, since SubscribeSync allocates 512 KiB.
+	replies chan *nats.Msg
 }
 
 // publishBatch sends the batch once and returns the last operation's revision. An error response is returned as a
@@ -63,13 +67,12 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	}
 	ctx, stop = natsperm.Watch(ctx, b.api.nc, subjects...)
 	defer stop()
-	if o.sub, err = b.api.nc.SubscribeSync(o.inbox + "*"); err != nil {
+	o.replies = make(chan *nats.Msg, repliesPerMessage*len(o.msgs))
+	sub, err := b.api.nc.ChanSubscribe(o.inbox+"*", o.replies)
+	if err != nil {
 		return 0, fmt.Errorf("nothing stored: subscribe: %w", err)
 	}
-	defer func() { _ = o.sub.Unsubscribe() }()             // fails only on a closed connection
-	if err := o.sub.SetPendingLimits(-1, -1); err != nil { // at most one reply per message
-		return 0, fmt.Errorf("nothing stored: subscribe: %w", err)
-	}
+	defer func() { _ = sub.Unsubscribe() }() // fails only on a closed connection
 	if err := b.checkInTime(ctx); err != nil {
 		return 0, err
 	}
@@ -236,15 +239,14 @@ func (o *batchAttempt) commit(ctx context.Context) (uint64, error) {
 // answer reads replies up to that of message number until, or the first error. A staged message gets an empty reply.
 func (o *batchAttempt) answer(ctx context.Context, until int) (seq uint64, err error) {
 	for {
-		msg, err := o.sub.NextMsgWithContext(ctx)
-		if errors.Is(err, nats.ErrNoResponders) { // a message was dropped, so the batch is incomplete
-			return 0, &refusedBatch{index: until - 1 - o.lead, begun: until > 1, err: err}
+		var msg *nats.Msg
+		select {
+		case msg = <-o.replies:
+		case <-ctx.Done(): // also when the connection breaks or is closed
+			return 0, context.Cause(ctx)
 		}
-		if err != nil {
-			if cause := context.Cause(ctx); cause != nil {
-				err = cause
-			}
-			return 0, err
+		if first(msg.Header, "Status") == "503" { // a message was dropped, so the batch is incomplete
+			return 0, &refusedBatch{index: until - 1 - o.lead, begun: until > 1, err: nats.ErrNoResponders}
 		}
 		number, err := strconv.Atoi(strings.TrimPrefix(msg.Subject, o.inbox))
 		if err != nil || number < 1 || number > len(o.msgs) {

@@ -173,7 +173,7 @@ func (b *Bucket) installFence(ctx context.Context, token string, after *uint64, 
 		s.batch.Fence = *after
 	}
 	last, err := b.send(ctx, lookup, &s)
-	b.tail.Store(nil) // it may be from an earlier log, in which a record had the same revision
+	b.tail.forget() // it may be from an earlier log, in which a record had the same revision
 	return last, b.fenceLimitError(err)
 }
 

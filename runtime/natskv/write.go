@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nats/natsdial"
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -129,9 +130,8 @@ func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h na
 	check := b.checkOf(fence)
 	retry := retries{op: op, key: key}
 	for {
-		seq, err := b.publish(ctx, op, key, value, check.header(b, h, expect))
+		seq, err := b.publishUnder(ctx, op, b.message(key, value, check.header(b, h, expect)), fence)
 		if err == nil {
-			b.recordTail(fence, seq)
 			return kv.Revision(seq), nil
 		}
 		switch apiCode(err) {
@@ -173,8 +173,14 @@ func (b *Bucket) recheckKey(ctx context.Context, key string, decide precondition
 	return decide(refused, &now)
 }
 
-// publish sends the message once and reads the acknowledgement.
-func (b *Bucket) publish(ctx context.Context, op, key string, value []byte, h nats.Header) (uint64, error) {
+// message returns the message that writes a key.
+func (b *Bucket) message(key string, value []byte, h nats.Header) *nats.Msg {
+	return &nats.Msg{Subject: b.putPrefix + key, Data: value, Header: h}
+}
+
+// publish sends the message once, through exchange, and reads the acknowledgement.
+func (b *Bucket) publish(ctx context.Context, op string, msg *nats.Msg, exchange natsperm.Requester) (uint64, error) {
+	key, value, h := msg.Subject[len(b.putPrefix):], msg.Data, msg.Header
 	if err := b.awaitSendable(ctx); err != nil {
 		return 0, err
 	}
@@ -183,7 +189,7 @@ func (b *Bucket) publish(ctx context.Context, op, key string, value []byte, h na
 	}
 	ctx, stop := b.whileLeading(ctx)
 	defer stop()
-	reply, err := b.api.exchange(ctx, &nats.Msg{Subject: b.putPrefix + key, Data: value, Header: h})
+	reply, err := exchange(ctx, msg)
 	if err != nil {
 		if isNoAnswer(err) {
 			if context.Cause(ctx) == errLeaderChanged {

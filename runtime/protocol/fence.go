@@ -2,8 +2,7 @@ package protocol
 
 // FenceKeys is the number of reserved keys to which the fence record is written, atomically. While a conditional write
 // is in flight, a replicated stream rejects others that check the same key, so writes rotate through the keys. The
-// number is twice the limit on writes in flight. It is not a bucket setting, because a Fence that read a stale setting
-// would miss keys that other writers check.
+// number is not a bucket setting, because a Fence that read a stale setting would miss keys that other writers check.
 const FenceKeys = 64
 
 // FenceSeen is the result of reading the fence record. It may not be the current record, since a partitioned leader
@@ -112,4 +111,10 @@ type FenceTail struct{ Fence, Tail uint64 }
 // predicted may belong to another message.
 func FenceFollows(t FenceTail, fence uint64) bool {
 	return fence != 0 && t.Fence == fence && t.Tail > fence
+}
+
+// FenceCovers is like [FenceFollows] for a write that expects last as the log's last revision, which may be predicted.
+// It does not matter whose messages lie between t.Tail and last, as long as a whole record does not fit there.
+func FenceCovers(t FenceTail, fence, last uint64) bool {
+	return FenceFollows(t, fence) && t.Tail <= last && last-t.Tail < FenceKeys
 }

@@ -45,7 +45,7 @@ func fenceModels() (all []modelcheck.Case) {
 		all = append(all, modelcheck.CaseOf(w.model(), modelcheck.Options{MaxStates: 20_000_000}))
 		all[len(all)-1].Deep = w.deep
 	}
-	return all
+	return append(all, modelcheck.CaseOf(ftModel(ftForge{}), modelcheck.Options{}))
 }
 
 func fenceMutations() (all []modelcheck.Mutation) {
@@ -90,5 +90,5 @@ func fenceMutations() (all []modelcheck.Mutation) {
 	add(fcFollow, "the log's end is asked for as it was read", fcTokens, fcForge{followsRead: true})
 	add(fcFollow, "the log's end is foreseen", fcTokens, fcForge{foresees: true})
 	add(fcRace, "what may be stored is said not to be", fcNever, fcForge{lostIsNothing: true})
-	return all
+	return append(all, fenceTailMutations()...)
 }

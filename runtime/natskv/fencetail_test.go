@@ -60,13 +60,16 @@ func newSlowLeader(t *testing.T) *slowLeader {
 			}
 		}
 	}()
-	nc := testkit.Value(l.near.Connect(l.near.Tap(func(c net.Conn, p []byte) (int, error) {
+	nc := testkit.Value(natstest.Connect(l.near.URL(), l.near.Tap(func(c net.Conn, p []byte) (int, error) {
 		link <- upload{c, l.inspect(bytes.Clone(p)), time.Now().Add(roundTrip)}
 		return len(p), nil
 	}, nil)))
 	t.Cleanup(nc.Close)
 	l.Bucket = testkit.Value(natskv.Bind(t.Context(), testkit.Value(jetstream.New(nc)), "b", natskv.BucketConfig{}))
 	testkit.Value(l.Put(t.Context(), "first", nil, l.fence))
+	if sent := l.sent.Load(); sent != 1 {
+		t.Fatalf("the link has counted %d messages for one put", sent)
+	}
 	return l
 }
 

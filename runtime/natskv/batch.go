@@ -137,10 +137,12 @@ func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, e
 			}
 			return kv.Revision(last), nil
 		}
+		refused := slices.Clone(s.expect)
 		again, err := b.batchRefused(ctx, s, err)
 		if !again {
 			return kv.Version{}, err
 		}
+		retry.corrected = !slices.Equal(s.expect, refused)
 		if err := retry.next(ctx, b, err); err != nil {
 			return kv.Version{}, err
 		}

@@ -53,12 +53,17 @@ type retries struct {
 	op, key       string
 	sent, refused int
 	missing       bool // the last lookup found no stream
+	corrected     bool // the next attempt expects another revision, as a create does after it has found a tombstone
 }
 
 // next waits before the retry of a write that was not stored, or returns an error to give up. Rejections by a leader
 // count towards writeAttempts; an election may last until ctx is done.
 func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
 	r.sent++
+	if r.sent == 1 && r.corrected { // a pause would gain nothing
+		r.refused++
+		return nil
+	}
 	electing := false
 	if leaderless(why) {
 		ask, cancel := context.WithTimeout(ctx, leaderWait+time.Second) // long enough to try another server

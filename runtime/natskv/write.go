@@ -140,7 +140,9 @@ func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h na
 			if check.enabled() {
 				stop = b.checkMoved(ctx, check)
 			} else {
+				refused := expect
 				expect, stop = b.recheckKey(ctx, key, decide, expect)
+				retry.corrected = expect != refused
 			}
 			if stop != nil {
 				return kv.Version{}, fmt.Errorf("%s: %w", op, stop)

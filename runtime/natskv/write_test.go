@@ -177,3 +177,18 @@ func TestTooLargeAValueIsNotStored(t *testing.T) {
 		}
 	}
 }
+
+func TestCreateOverADeletedRowDoesNotPause(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		b := newRig(t, natskv.BucketConfig{}).bucket
+		testkit.Value(b.Delete(t.Context(), "a", kv.DeleteOptions{}))
+		testkit.Value(b.Delete(t.Context(), "b", kv.DeleteOptions{}))
+		began := time.Now()
+		testkit.Value(b.Create(t.Context(), "a", nil, kv.PutOptions{}))
+		batch := kv.Batch{Ops: []kv.BatchOp{{Kind: kv.BatchCreate, Key: "b"}, {Kind: kv.BatchPut, Key: "c"}}}
+		testkit.Value(b.WriteBatch(t.Context(), batch))
+		if paused := time.Since(began); paused > 0 {
+			t.Errorf("the writes paused for %v of virtual time", paused)
+		}
+	})
+}

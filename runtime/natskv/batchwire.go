@@ -43,7 +43,8 @@ type batchAttempt struct {
 	lead  int // messages before those of the operations
 	msgs  []*nats.Msg
 	inbox string
-	// replies is our own channel, since SubscribeSync allocates 512 KiB.
+	// replies is our own channel, since SubscribeSync allocates 512 KiB. It is nil for up to two messages. They are sent
+	// one after the other anyway, so they are plain requests, which spare every server of a cluster a subscription.
 	replies chan *nats.Msg
 }
 
@@ -67,12 +68,14 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	}
 	ctx, stop = natsperm.Watch(ctx, b.api.nc, subjects...)
 	defer stop()
-	o.replies = make(chan *nats.Msg, repliesPerMessage*len(o.msgs))
-	sub, err := b.api.nc.ChanSubscribe(o.inbox+"*", o.replies)
-	if err != nil {
-		return 0, fmt.Errorf("nothing stored: subscribe: %w", err)
+	if len(o.msgs) > 2 {
+		o.replies = make(chan *nats.Msg, repliesPerMessage*len(o.msgs))
+		sub, err := b.api.nc.ChanSubscribe(o.inbox+"*", o.replies)
+		if err != nil {
+			return 0, fmt.Errorf("nothing stored: subscribe: %w", err)
+		}
+		defer func() { _ = sub.Unsubscribe() }() // fails only on a closed connection
 	}
-	defer func() { _ = sub.Unsubscribe() }() // fails only on a closed connection
 	if err := b.checkInTime(ctx); err != nil {
 		return 0, err
 	}
@@ -179,18 +182,55 @@ func headerSize(h nats.Header) int64 {
 // batch, so a server without batches stores at most that one.
 func (o *batchAttempt) begin(ctx context.Context) error {
 	n := len(o.msgs)
-	for i, m := range o.msgs[:n-1] {
+	if n == 1 {
+		return nil
+	}
+	if _, sent, err := o.request(ctx, 1); !sent {
+		return err
+	} else if err != nil {
+		return o.notStored(err)
+	}
+	for _, m := range o.msgs[1 : n-1] {
 		if err := o.send(ctx, m); err != nil {
 			return err
 		}
-		if i > 0 {
-			continue
-		}
-		if _, err := o.answer(ctx, 1); err != nil {
-			return o.notStored(err)
-		}
 	}
 	return nil
+}
+
+// request sends the message with this number and waits for its answer. sent is false if it has certainly not left.
+func (o *batchAttempt) request(ctx context.Context, number int) (seq uint64, sent bool, err error) {
+	msg := o.msgs[number-1]
+	if o.replies != nil {
+		if err := o.send(ctx, msg); isSocketError(err) {
+			return 0, true, errors.Unwrap(err)
+		} else if err != nil {
+			return 0, false, err
+		}
+		seq, err = o.answer(ctx, number)
+		return seq, true, err
+	}
+	if err := context.Cause(ctx); err != nil {
+		return 0, false, fmt.Errorf("nothing stored: %w", err)
+	}
+	switch reply, err := natsperm.Request(ctx, o.b.api.nc, msg); {
+	case err == nil:
+		seq, err = o.read(number, reply)
+		return seq, true, err
+	case errors.Is(err, nats.ErrNoResponders):
+		return 0, true, o.dropped(number)
+	case ctx.Err() != nil:
+		return 0, true, context.Cause(ctx)
+	case isNoAnswer(err):
+		return 0, true, err
+	default:
+		return 0, false, fmt.Errorf("nothing stored: %w", err)
+	}
+}
+
+// dropped returns the error for a batch of which no stream has received a message, up to that with this number.
+func (o *batchAttempt) dropped(number int) error {
+	return &refusedBatch{index: number - 1 - o.lead, begun: number > 1, err: nats.ErrNoResponders}
 }
 
 func (o *batchAttempt) send(ctx context.Context, m *nats.Msg) error {
@@ -218,20 +258,9 @@ func (o *batchAttempt) notStored(err error) error {
 
 // commit sends the last message and waits for the batch's acknowledgement.
 func (o *batchAttempt) commit(ctx context.Context) (uint64, error) {
-	n := len(o.msgs)
-	switch err := o.send(ctx, o.msgs[n-1]); {
-	case isSocketError(err):
-		return 0, outcomeUnknown(o.ops, errors.Unwrap(err))
-	case err != nil:
-		return 0, err
-	}
-	seq, err := o.answer(ctx, n)
-	var refused *refusedBatch
-	switch {
-	case err == nil:
-		return seq, nil
-	case errors.As(err, &refused):
-		return 0, err
+	seq, sent, err := o.request(ctx, len(o.msgs))
+	if err == nil || !sent || errors.As(err, new(*refusedBatch)) {
+		return seq, err
 	}
 	return 0, outcomeUnknown(o.ops, err)
 }
@@ -245,8 +274,8 @@ func (o *batchAttempt) answer(ctx context.Context, until int) (seq uint64, err e
 		case <-ctx.Done(): // also when the connection breaks or is closed
 			return 0, context.Cause(ctx)
 		}
-		if first(msg.Header, "Status") == "503" { // a message was dropped, so the batch is incomplete
-			return 0, &refusedBatch{index: until - 1 - o.lead, begun: until > 1, err: nats.ErrNoResponders}
+		if first(msg.Header, "Status") == "503" {
+			return 0, o.dropped(until)
 		}
 		number, err := strconv.Atoi(strings.TrimPrefix(msg.Subject, o.inbox))
 		if err != nil || number < 1 || number > len(o.msgs) {

@@ -37,9 +37,4 @@ func (in inbox) publish(instance string, body []byte) error {
 }
 
 // deliver adds an answer to the inbox if there is room.
-func (in inbox) deliver(body []byte) {
-	select {
-	case in.messages <- &nats.Msg{Data: body}:
-	default:
-	}
-}
+func (in inbox) deliver(body []byte) { in.messages.add(&nats.Msg{Data: body}) }

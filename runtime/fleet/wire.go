@@ -240,7 +240,7 @@ func (c channel) collect(ctx context.Context, q question, recipients, instances 
 type inbox struct {
 	channel
 	subject  string
-	messages chan *nats.Msg
+	messages *queue
 }
 
 // listen opens an inbox for questions to some instances. The context also ends if the server denies one of the subjects.
@@ -254,8 +254,8 @@ func (c channel) listen(ctx context.Context, instances ...string) (_ context.Con
 		}
 	}
 	ctx, unwatch := natsperm.Watch(ctx, c.nc, subjects...)
-	in := inbox{c, subjects[0], make(chan *nats.Msg, room)}
-	sub, err := c.nc.ChanSubscribe(in.subject, in.messages)
+	in := inbox{c, subjects[0], newQueue(room)}
+	sub, err := c.nc.Subscribe(in.subject, in.messages.add)
 	if err != nil {
 		unwatch()
 		return nil, inbox{}, nil, err
@@ -279,7 +279,7 @@ func (in inbox) send(q question, instances ...string) error {
 
 // next returns the next answer, or nil if none has come by the deadline.
 func (in inbox) next(ctx context.Context, deadline time.Time) (*answer, error) {
-	if len(in.messages) > 0 && time.Since(deadline) < time.Second { // it came in time, but the reader was slow
+	if len(in.messages.ready) > 0 && time.Since(deadline) < time.Second { // it came in time, but the reader was slow
 		deadline = time.Now().Add(time.Second)
 	}
 	for {
@@ -297,7 +297,8 @@ func (in inbox) next(ctx context.Context, deadline time.Time) (*answer, error) {
 // receive returns the next message, or nil if none has come by the deadline.
 func (in inbox) receive(ctx context.Context, deadline time.Time) (msg *nats.Msg, err error) {
 	select {
-	case msg = <-in.messages:
+	case <-in.messages.ready:
+		msg = in.messages.take()
 	case <-time.After(time.Until(deadline)):
 	case <-ctx.Done():
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -219,15 +220,7 @@ func (a *Artifacts) ask(ctx context.Context, s *series, log int64, group, name s
 	defer cancel()
 	within, stop := natsperm.Watch(within, nc, subject, inbox)
 	defer stop()
-	sub, err := nc.SubscribeSync(inbox)
-	if err == nil {
-		defer func() { _ = sub.Unsubscribe() }()
-		err = nc.PublishRequest(subject, inbox, []byte(name))
-	}
-	var m *nats.Msg
-	if err == nil {
-		m, err = sub.NextMsgWithContext(within)
-	}
+	m, err := request(within, nc, &nats.Msg{Subject: subject, Reply: inbox, Data: []byte(name)})
 	switch err = natsperm.Cause(within, err); {
 	case err == nil:
 		return reply{true, string(m.Data)}, nil
@@ -235,4 +228,35 @@ func (a *Artifacts) ask(ctx context.Context, s *series, log int64, group, name s
 		return reply{}, ctx.Err()
 	}
 	return reply{}, fmt.Errorf("ask for an artifact: %w", err)
+}
+
+// request sends a message, and returns the first one on its reply subject. It avoids SubscribeSync, which allocates
+// half a megabyte.
+func request(ctx context.Context, nc *nats.Conn, msg *nats.Msg) (*nats.Msg, error) {
+	first, closed := make(chan *nats.Msg, 1), make(chan struct{})
+	sub, err := nc.Subscribe(msg.Reply, func(m *nats.Msg) {
+		select {
+		case first <- m:
+		default:
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = sub.Unsubscribe() }()
+	sub.SetClosedHandler(func(string) { close(closed) })
+	if err := nc.PublishMsg(msg); err != nil {
+		return nil, err
+	}
+	select {
+	case m := <-first:
+		if code, _ := jsapi.Status(m); code == jsapi.StatusNoResponders {
+			return nil, nats.ErrNoResponders
+		}
+		return m, nil
+	case <-closed:
+		return nil, nats.ErrConnectionClosed
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }

@@ -41,6 +41,12 @@ func JudgeBoth[K Key, V proto.Message](d *Desc[K, V], key string, value []byte) 
 	return JudgeTyped(d, key, value, "")
 }
 
+// ParseListedKeys makes a table's lists parse each key. It reports whether they took keys from messages before.
+func ParseListedKeys[K Key, V proto.Message](t *Table[K, V]) (took bool) {
+	took, t.v.t.takesKeys = t.v.t.takesKeys, false
+	return took
+}
+
 // SetRefoldRows sets the number of rows that a refold reads in one batch.
 func (b *Builder) SetRefoldRows(n int) { b.refoldRows = n }
 

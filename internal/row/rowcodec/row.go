@@ -1,6 +1,7 @@
 package rowcodec
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -69,6 +70,20 @@ func RecordAt(it store.Iterator) (store.Record, error) {
 		return store.Record{}, err
 	}
 	return store.ParseRecord(value)
+}
+
+// AppendNATSKey appends the result of store.NATSKey.
+func AppendNATSKey(dst, storeKey []byte) []byte {
+	dst = append(dst, storeKey[1:]...)
+	rest := dst[len(dst)-len(storeKey)+1:]
+	for {
+		i := bytes.IndexByte(rest, 0)
+		if i < 0 {
+			return dst
+		}
+		rest[i] = '.'
+		rest = rest[i+1:]
+	}
 }
 
 // Bounds returns the range of store keys for the table's NATS keys that begin with prefix.

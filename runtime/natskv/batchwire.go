@@ -228,7 +228,7 @@ func (o *batchAttempt) request(ctx context.Context, number int) (seq uint64, sen
 	}
 }
 
-// dropped returns the error for a batch of which no stream has received a message, up to that with this number.
+// dropped returns the error for a batch in which a message has reached no stream. number is the last one sent.
 func (o *batchAttempt) dropped(number int) error {
 	return &refusedBatch{index: number - 1 - o.lead, begun: number > 1, err: nats.ErrNoResponders}
 }

@@ -21,15 +21,18 @@ import (
 //	               a filler, if the last revision is 100
 //	               Update(b), if the last revision is 101
 //
-// A new fence record takes 64 revisions, so up to 163 none can lie in between; see protocol.FenceCovers. That is all
-// that safety needs. The rest of this file only makes the predictions come true:
+// A whole fence record takes 64 revisions. So if the last revision is at most 163, no record was stored after 100.
+// Safety rests on tail.covers, which checks that. The rest of this file only makes the predictions come true:
 //
 //   - The filler is stored only if Create(a) is refused. It takes the free revision, so that Update(b) does not miss.
 //   - Another client's message takes the revision of one write. Only that write misses.
-//   - No write waits for the reply to another, so a slow link or a lost reply holds up nobody else.
+//   - Up to maxAtTail writes are in flight at once, so a slow link or a lost reply holds up no other caller.
 
 // maxAtTail limits the conditional writes in flight. The rest of the revisions that a fence covers are for puts.
 const maxAtTail = protocol.FenceKeys / 2
+
+// predictionLife is how long after an acknowledgement revisions are predicted from it.
+const predictionLife = time.Second
 
 // errTailUnknown means that a conditional write was not sent, because it must wait for a proof of the fence.
 var errTailUnknown = errors.New("the bucket's last revision is not known")
@@ -41,6 +44,7 @@ type tail struct {
 	mu      sync.Mutex         // is held while a message is sent
 	known   protocol.FenceTail // the last acknowledged write
 	knownAt time.Time
+	knownOn uint64 // the connection's count of reconnects when that write was sent
 	next    uint64 // the last revision once all that was sent is stored
 	puts    uint64 // counts the unconditional writes that were sent
 	last    *place // the write that was sent last, unless it is known to be stored or refused
@@ -50,8 +54,10 @@ type tail struct {
 type place struct {
 	fence       uint64
 	conditional bool
-	after       uint64 // the revision that it is predicted to follow
-	puts        uint64 // tail.puts once it is sent
+	after       uint64             // the revision that it is predicted to follow
+	puts        uint64             // tail.puts once it is sent
+	known       protocol.FenceTail // tail.known when it is sent
+	reconnects  uint64
 }
 
 // publishUnder is publish for a message that checks the record at revision fence by itself, unless fence is 0.
@@ -94,8 +100,9 @@ func (b *Bucket) requestInOrder(ctx context.Context, msg *nats.Msg, p *place) (*
 	t.mu.Lock()
 	sending := &sendContext{Context: ctx, sent: sync.OnceFunc(t.mu.Unlock)}
 	defer sending.sent()
+	p.known, p.reconnects = t.known, b.api.reconnects()
 	if p.conditional {
-		if !t.covers(p.fence) {
+		if !t.covers(p) {
 			return nil, errTailUnknown
 		}
 		msg.Header[headerExpectedLast] = []string{strconv.FormatUint(t.next, 10)}
@@ -128,11 +135,11 @@ func (c *sendContext) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// covers reports whether a write under the record at revision fence may expect t.next. It predicts only from a recent
-// acknowledgement, since a re-created or rewound bucket may have those revisions under another record.
-func (t *tail) covers(fence uint64) bool {
-	recent := t.next == t.known.Tail || time.Since(t.knownAt) < settingsLife
-	return recent && protocol.FenceCovers(t.known, fence, t.next)
+// covers reports whether the write of p may expect t.next. A re-created or rewound bucket may have that revision under
+// another record. So any revision but the acknowledged one needs a recent acknowledgement on the same connection.
+func (t *tail) covers(p *place) bool {
+	recent := time.Since(t.knownAt) < predictionLife && t.knownOn == p.reconnects
+	return (recent || t.next == t.known.Tail) && protocol.FenceCovers(t.known, p.fence, t.next)
 }
 
 // acknowledged records that the message of p is stored at seq.
@@ -142,9 +149,15 @@ func (t *tail) acknowledged(p *place, seq uint64) {
 	if t.last == p {
 		t.last = nil
 	}
+	if t.known == p.known && (p.fence < t.known.Fence || seq <= t.known.Tail) { // the bucket is re-created or rewound
+		t.known = protocol.FenceTail{}
+	}
 	least := seq + t.puts - p.puts // each later put takes a revision
-	if t.advance(p.fence, seq) && seq <= p.after {
-		t.next = least // an earlier message was lost, so the predictions are too high
+	if t.advance(p.fence, seq) {
+		t.knownOn = p.reconnects
+		if seq <= p.after { // an earlier message was lost, so the predictions are too high
+			t.next = least
+		}
 	}
 	if p.fence == t.known.Fence {
 		t.next = max(t.next, least)

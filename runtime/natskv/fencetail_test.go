@@ -260,8 +260,42 @@ func TestNoPredictedRevisionPassesTheFenceOfARecreatedBucket(t *testing.T) {
 			testkit.Value(again.Put(t.Context(), "other", nil, kv.PutOptions{}))
 		}
 		install(t, again, "successor")
-		time.Sleep(10 * time.Second)
+		time.Sleep(time.Second)
 		l.wantLockedOut()
+	})
+}
+
+func TestFencedCreatesGoOnInARecreatedBucket(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		l := newSlowLeader(t)
+		l.run(4, 10, l.create)
+		testkit.Check(l.near.js.DeleteKeyValue(t.Context(), "b"))
+		l.fence.Fence = install(t, l.near.open(t, natskv.BucketConfig{Storage: jetstream.MemoryStorage}), "leader")
+		wantAtMost(t, l.run(1, 10, l.create), writeCost{sent: 12, stored: 11, roundTrips: 13})
+	})
+}
+
+func TestAFencedCreateFollowsItsWritersBatchOrConflict(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		l := newSlowLeader(t)
+		ops := []kv.BatchOp{{Kind: kv.BatchPut, Key: "a"}, {Kind: kv.BatchPut, Key: "b"}}
+		testkit.Value(l.WriteBatch(t.Context(), kv.Batch{Ops: ops, Fence: l.fence.Fence}))
+		wantAtMost(t, l.run(1, 1, l.create), writeCost{sent: 1, stored: 1, roundTrips: 1})
+		wantAtMost(t, l.run(1, 1, func(caller int, key string) error {
+			if err := l.create(caller, key); !errors.Is(err, kv.ErrKeyExists) {
+				return fmt.Errorf("the key exists, and Create returned %v", err)
+			}
+			return l.create(caller, "next")
+		}), writeCost{sent: 3, stored: 2, roundTrips: 4})
+	})
+}
+
+// Under a new record no revision is known, so each caller proves the fence once.
+func TestFirstFencedCreatesDoNotMakeEachOtherRetry(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		l := newSlowLeader(t)
+		l.fence.Fence = install(t, l.near.bucket, "next")
+		wantAtMost(t, l.run(16, 1, l.create), writeCost{sent: 48, stored: 32, roundTrips: 2})
 	})
 }
 
@@ -300,8 +334,8 @@ func TestServersStoreConcurrentFencedCreatesOnce(t *testing.T) {
 			})
 		}
 		all.Wait()
-		// If the machine stalls for seconds, each caller proves the fence once more.
-		if stored := lastRevision(t, js) - first; stored > 440 {
+		// Each time that the machine stalls for a second, the callers prove the fence again.
+		if stored := lastRevision(t, js) - first; stored > 600 {
 			t.Errorf("400 creates stored %d messages", stored)
 		}
 	})
@@ -313,15 +347,18 @@ func TestASmallBatchAllocatesLittle(t *testing.T) {
 	t.Cleanup(nc.Close)
 	js := testkit.Value(jetstream.New(nc))
 	b := testkit.Value(natskv.Open(t.Context(), js, "b", natskv.BucketConfig{Storage: jetstream.MemoryStorage}))
-	batch := kv.Batch{Ops: []kv.BatchOp{{Kind: kv.BatchPut, Key: "a"}, {Kind: kv.BatchPut, Key: "b"}}}
-	const batches = 200
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	for range batches {
-		testkit.Value(b.WriteBatch(t.Context(), batch))
-	}
-	runtime.ReadMemStats(&after)
-	if each := (after.TotalAlloc - before.TotalAlloc) / batches; each > 32<<10 {
-		t.Errorf("a batch of two rows allocates %d bytes", each)
+	var batch kv.Batch
+	for _, key := range []string{"a", "b", "c"} { // from three rows on, a batch has a subscription
+		batch.Ops = append(batch.Ops, kv.BatchOp{Kind: kv.BatchPut, Key: key})
+		const batches = 200
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		for range batches {
+			testkit.Value(b.WriteBatch(t.Context(), batch))
+		}
+		runtime.ReadMemStats(&after)
+		if each := (after.TotalAlloc - before.TotalAlloc) / batches; each > 32<<10 {
+			t.Errorf("a batch of %d rows allocates %d bytes", len(batch.Ops), each)
+		}
 	}
 }

@@ -108,7 +108,7 @@ type FenceTail struct{ Fence, Tail uint64 }
 
 // FenceFollows reports whether expecting t.Tail as the log's last revision also checks the fence record: if nothing was
 // written since, neither was a fence. Tail must come from an acknowledgement, since a revision that was read or
-// predicted may belong to another message.
+// predicted may belong to another message. [FenceCovers] says how far a prediction may go.
 func FenceFollows(t FenceTail, fence uint64) bool {
 	return fence != 0 && t.Fence == fence && t.Tail > fence
 }

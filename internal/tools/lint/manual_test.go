@@ -57,3 +57,22 @@ func TestArchitectureMapsThePackages(t *testing.T) {
 		}
 	}
 }
+
+// Released programs and alert rules print these links. So the pages keep their names, and the runbook its headings.
+func TestPrintedLinksStillLeadSomewhere(t *testing.T) {
+	for _, file := range strings.Fields(`deploy/README.md deploy/nova.md docs/guides/adopting.md docs/guides/buf.md
+		docs/guides/repair.md docs/reference/options.md`) {
+		if !exists(file) {
+			t.Errorf("there is no %s", file)
+		}
+	}
+	headings := anchors(read(t, "docs/guides/operating.md"))
+	for _, anchor := range strings.Fields(`a-node-has-wrong-rows foldauditpending foldbehind folddisklow foldexportold
+		foldflushfailing foldhookstuck foldimpaired foldmasschange foldmassdelete foldnodesmissing foldnoleader
+		foldnotinfleet foldreconcilefailing foldregistrationfailing foldrejected foldsetaside foldsidefailing
+		foldstopped foldstoredamaged foldunconfirmed foldunmatched foldwatchdown novanotready`) {
+		if !slices.Contains(headings, anchor) {
+			t.Errorf("the runbook has no heading #%s", anchor)
+		}
+	}
+}

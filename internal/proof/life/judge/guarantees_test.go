@@ -62,9 +62,7 @@ var firstTierTests = map[string]string{
 
 // subjects returns the bold beginning of each paragraph under the heading Guarantees.
 func subjects(document string) (list []string) {
-	_, section, _ := strings.Cut(document, "\n## Guarantees\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	for line := range strings.Lines(section) {
+	for line := range strings.Lines(document) {
 		if text, isGuarantee := strings.CutPrefix(line, "**"); isGuarantee {
 			subject, _, _ := strings.Cut(text, ".**")
 			list = append(list, subject)
@@ -86,13 +84,13 @@ func unchecked(subjects []string) []string {
 }
 
 func TestEveryGuaranteeIsChecked(t *testing.T) {
-	document, err := os.ReadFile(filepath.Join(root, "docs/concepts.md"))
+	document, err := os.ReadFile(filepath.Join(root, "docs/guarantees.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	all := subjects(string(document))
 	if len(all) < 10 {
-		t.Fatalf("docs/concepts.md has only the guarantees %q", all)
+		t.Fatalf("docs/guarantees.md has only the guarantees %q", all)
 	}
 	for _, subject := range all {
 		if !slices.ContainsFunc(mutants.All, func(m mutants.Mutant) bool { return m.Guarantee == subject }) {

@@ -1,4 +1,4 @@
-// Package judge decides whether a life has kept the guarantees of docs/concepts.md. It reads buckets with plain nats.go, and
+// Package judge decides whether a life has kept the guarantees of docs/guarantees.md. It reads buckets with plain nats.go, and
 // shares no code with the product.
 package judge
 

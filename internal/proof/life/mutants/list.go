@@ -1,6 +1,6 @@
 package mutants
 
-// All has at least one mutant for each guarantee of docs/concepts.md.
+// All has at least one mutant for each guarantee of docs/guarantees.md.
 var All = []Mutant{
 	{
 		Name: "nowait", Guarantee: "Read your write", Fault: "a write does not wait for the fold",

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
-// The tests of this file and of failure_restore_test.go are named after the rows of docs/internals/failure-tests.md.
+// The tests of this file and of failure_restore_test.go are named after the failures that they cause.
 
 // failing runs a story up to the fold's start on each store, then calls f.
 func failing(t *testing.T, st *story, f func(w *world)) {

@@ -44,7 +44,7 @@ func (s *story) refusal(n *node, err error) error {
 }
 
 // expired reports whether a cold start can't resume from a cursor. Where values only age out, it can if the cursor is younger
-// than half the age limit, whatever happened to later writes (docs/internals/failure-tests.md). A cursor has its message's time
+// than half the age limit, whatever happened to later writes. A cursor has its message's time
 // in whole milliseconds.
 func (s *story) expired(at, first uint64, when time.Time) bool {
 	w, ok := s.history.at(at)

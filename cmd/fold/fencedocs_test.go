@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -29,19 +27,22 @@ func TestDocumentOfFences(t *testing.T) {
 	}
 }
 
-// TestDocumentOfWriters runs the shell commands of docs/guides/writers.md with the example's program. A line may end with its
-// expected output, or with "refused" if it must fail.
-func TestDocumentOfWriters(t *testing.T) {
+// handOver passes the example's bucket from one writer to the next. A line may end with its expected output, or with
+// "refused" if it must fail.
+const handOver = `fold fence edge gen-1
+go run ./examples/routes put --server $NATS_URL --fencing-token gen-1 acme www.example.com 127.0.0.1:9000
+fold fence edge gen-2     # take over
+fold token edge           # gen-2
+go run ./examples/routes put --server $NATS_URL --fencing-token gen-1 acme www.example.com 127.0.0.1:9001 # refused
+go run ./examples/routes put --server $NATS_URL --fencing-token gen-2 acme www.example.com 127.0.0.1:9002
+fold fence edge --clear   # no holder
+go run ./examples/routes put --server $NATS_URL --fencing-token gen-2 acme www.example.com 127.0.0.1:9003 # refused
+go run ./examples/routes put --server $NATS_URL acme www.example.com 127.0.0.1:9004
+`
+
+func TestHandOverFromTheShell(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	text, err := os.ReadFile("../../docs/guides/writers.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	block := regexp.MustCompile("(?s)\n```sh\n(.*?)```\n").FindSubmatch(text)
-	if block == nil {
-		t.Fatal("docs/guides/writers.md has no commands")
-	}
 	routes := filepath.Join(t.TempDir(), "routes")
 	build, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // the build cache may be cold
 	defer cancel()
@@ -53,7 +54,7 @@ func TestDocumentOfWriters(t *testing.T) {
 		t.Fatal(err)
 	}
 	refusals, ran := 0, map[string]int{}
-	for line := range strings.Lines(string(block[1])) {
+	for line := range strings.Lines(handOver) {
 		command, remark, _ := strings.Cut(strings.TrimSpace(line), "#")
 		remark = strings.TrimSpace(remark)
 		words := strings.Fields(strings.ReplaceAll(command, "$NATS_URL", w.srv.URL()))

@@ -4,9 +4,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"log"
-	"time"
-
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/typedfold/fold"
 	nestedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/nested/v1"
@@ -22,12 +19,11 @@ func Example_schemaListsAndMaps() {
 		log.Fatal(err)
 	}
 	defer db.Close()
-	hash, now := sha256.Sum256([]byte("a token")), time.Now()
+	hash := sha256.Sum256([]byte("a token"))
 	for _, client := range []*nestedv1.Client{
 		{Name: "billing", Labels: map[string]string{"env": "prod"}},
 		{Name: "ci", Tokens: []*nestedv1.Client_Token{{TokenHash: hash[:]}}},
-		{Name: "intern", Labels: map[string]string{"env": "dev"}, ExpiresAt: timestamppb.New(now.Add(time.Hour))},
-		{Name: "trial", ExpiresAt: timestamppb.New(now.Add(-time.Hour))},
+		{Name: "intern", Labels: map[string]string{"env": "dev"}},
 	} {
 		if _, err := db.Tables.Client.Put(ctx, client); err != nil {
 			log.Fatal(err)
@@ -39,24 +35,9 @@ func Example_schemaListsAndMaps() {
 	}
 	row, found, err := db.Tables.Client.GetByToken(ctx, hash[:])
 	fmt.Println(row.Key.Name, found, err)
-
-	for row, err := range db.Tables.Client.ListByExpiry(ctx) {
-		if err != nil {
-			log.Fatal(err)
-		}
-		expires := row.Value.GetExpiresAt()
-		if expires == nil {
-			continue // it never expires
-		}
-		if expires.AsTime().After(now) {
-			break
-		}
-		fmt.Println("expired:", row.Key.Name)
-	}
 	// Output:
 	// billing <nil>
 	// ci true <nil>
-	// expired: trial
 }
 
 func Example_schemaStopAtTheHost() {

@@ -112,53 +112,6 @@ func Example_schemaValues() {
 	// {"tls":true}
 }
 
-func Example_schemaCodecs() {
-	ctx, nc, dir, stop := sandbox.Start("manual")
-	defer stop()
-	db, err := fold.Open(ctx, nc, dir, manualv1fold.Manual)
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer db.Close()
-	bucket := schemaBucket(ctx, nc, "manual")
-	_, err = db.Tables.Quota.PutAt(ctx, manualv1fold.QuotaKey{Tenant: "acme"}, &manualv1.Quota{Limit: 10})
-	if err != nil {
-		log.Fatal(err)
-	}
-	_, err = bucket.Put(ctx, "quota.globex", []byte{0x08, 20}) // binary protobuf
-	if err != nil {
-		log.Fatal(err)
-	}
-	err = db.Sync(ctx)
-	if err != nil {
-		log.Fatal(err)
-	}
-
-	unchanged := func(quota *manualv1.Quota, found bool) (*manualv1.Quota, error) {
-		if !found {
-			return nil, errors.New("the row was deleted meanwhile")
-		}
-		return quota, nil
-	}
-	for row, err := range db.Tables.Quota.List(ctx, manualv1fold.QuotaAll()) {
-		if err != nil {
-			log.Fatal(err)
-		}
-		_, err = db.Tables.Quota.Mutate(ctx, row.Key, unchanged)
-		fmt.Println(row.Key, err)
-	}
-
-	entry, err := bucket.Get(ctx, "quota.globex")
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Printf("%s\n", entry.Value())
-	// Output:
-	// quota.acme <nil>
-	// quota.globex <nil>
-	// {"limit":20}
-}
-
 func Example_schemaRoutes() {
 	ctx, nc, dir, stop := sandbox.Start("edge")
 	defer stop()

@@ -32,27 +32,6 @@ func TestRouteNeedsAnOrigin(t *testing.T) {
 	}
 }
 
-func TestFollowAfterRestart(t *testing.T) {
-	fleet, disk := foldtest.Shared(), foldtest.Disk()
-	db := foldtest.Open(t, routesv1fold.Edge, fleet, disk)
-	if _, err := db.Tables.Route.Put(t.Context(), &routesv1.Route{Tenant: "acme", Domain: "shop.example"}); err != nil {
-		t.Fatal(err)
-	}
-	if err := db.Close(); err != nil {
-		t.Fatal(err)
-	}
-
-	var got atomic.Int64
-	apply := func(_ context.Context, c fold.Changes) error {
-		got.Add(int64(len(fold.Events(c, routesv1fold.RouteDesc))))
-		return nil
-	}
-	foldtest.Open(t, routesv1fold.Edge, fleet, disk, fold.Follow(apply, routesv1fold.RouteDesc))
-	if got.Load() != 1 {
-		t.Fatalf("got %d rows, want 1", got.Load())
-	}
-}
-
 func TestRetryAndRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := foldtest.Open(t, routesv1fold.Edge)

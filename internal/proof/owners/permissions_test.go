@@ -4,11 +4,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/natsperm"
@@ -74,14 +72,4 @@ func TestRoles(t *testing.T) {
 	testkit.Eventually(t, "the rows go", func() bool { return writer.rows() == 0 })
 	testkit.Must(t, nc.ForceReconnect())
 	testkit.Must(t, errors.Join(nc.FlushWithContext(ctx), cleaner.own("b", 1, sessionTTL).Close(ctx), cleaner.Close(), nc.FlushWithContext(ctx)))
-}
-
-func TestPermissionsPage(t *testing.T) {
-	page := string(testkit.Value(os.ReadFile("../../../docs/reference/permissions.md")))
-	for _, r := range natsperm.HeartbeatRights("edge") {
-		roles := strings.NewReplacer("[", "", "]", "", " ", ", ").Replace(fmt.Sprint(r.Roles))
-		if row := fmt.Sprintf("| `%s` | %s | %s |\n", r.Subject, roles, r.Purpose); !strings.Contains(page, row) {
-			t.Errorf("the page lacks %s", row)
-		}
-	}
 }

@@ -50,3 +50,29 @@ func Example_sessionsSeveralNames() {
 	// Output:
 	// 2 names before Close, 0 after
 }
+
+func Example_sessionsRegister() {
+	ctx, nc, dir, stop := sandbox.Start()
+	defer stop()
+	registry, err := fold.Open(ctx, nc, dir, gatewayv1fold.Registry, fold.CreateBucket(fold.BucketConfig{}))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer registry.Close()
+	const address = "192.0.2.1:8080"
+
+	tunnel := &gatewayv1.Tunnel{Service: "web", Node: "edge-1", Address: address}
+	_, err = registry.StartSession(10*time.Second, func(ctx context.Context, s *fold.Session) error {
+		_, err := registry.With(s).Tunnel.Put(ctx, tunnel)
+		return err
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	for e, err := range registry.Tables.Tunnel.Watch(ctx, nil, fold.WithInitial()) {
+		fmt.Println(e.New.GetAddress(), e.New.GetSession() != "", err)
+		break
+	}
+	// Output:
+	// 192.0.2.1:8080 true <nil>
+}

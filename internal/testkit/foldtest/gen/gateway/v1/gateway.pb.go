@@ -220,15 +220,14 @@ var File_gateway_v1_gateway_proto protoreflect.FileDescriptor
 const file_gateway_v1_gateway_proto_rawDesc = "" +
 	"\n" +
 	"\x18gateway/v1/gateway.proto\x12\n" +
-	"gateway.v1\x1a\x15fold/v1/options.proto\"\x95\x01\n" +
+	"gateway.v1\x1a\x15fold/v1/options.proto\"\x7f\n" +
 	"\x04Rule\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x18\n" +
-	"\aservice\x18\x03 \x01(\tR\aservice:K\xca\xc8\xf2\xb7\fE\n" +
+	"\aservice\x18\x03 \x01(\tR\aservice:5\xca\xc8\xf2\xb7\f/\n" +
 	"\x12rule.{host}.{path}\x12\b\n" +
 	"\x04host\x10\v\x12\b\n" +
-	"\x04path\x10\f\x1a\x05rules2\x14\n" +
-	"\x06by_url\"\x04host*\x04path\"\xa0\x01\n" +
+	"\x04path\x10\f\x1a\x05rules\"\xa0\x01\n" +
 	"\x06Tunnel\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x18\n" +

@@ -218,26 +218,6 @@ func (t RuleTable) Reconcile(ctx context.Context, f func(ctx context.Context, ke
 // At returns the table as of a snapshot. It is valid until the snapshot is closed.
 func (t RuleTable) At(s *runtime.Snapshot) RuleTable { return RuleTable{t.Table.At(s)} }
 
-// MatchByURL yields the rows that match by host and path, the most specific first.
-// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
-func (t RuleTable) MatchByURL(ctx context.Context, host string, path string, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
-	return runtime.MatchIndex[RuleKey, *gatewayv1.Rule](ctx, t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, opts...)
-}
-
-// PeekByURL returns the first row of MatchByURL from memory, as Peek does.
-// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
-func (t RuleTable) PeekByURL(host string, path string) (*gatewayv1.Rule, bool) {
-	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}).(*gatewayv1.Rule)
-	return m, ok
-}
-
-// PeekAllByURL yields the rows of MatchByURL from memory, as Peek does.
-func (t RuleTable) PeekAllByURL(host string, path string) iter.Seq2[RuleKey, *gatewayv1.Rule] {
-	return func(yield func(RuleKey, *gatewayv1.Rule) bool) {
-		runtime.PeekAllIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*gatewayv1.Rule)) })
-	}
-}
-
 // Put writes the row, whether or not it exists. It replaces the whole value.
 func (w RuleWriter) Put(ctx context.Context, row *gatewayv1.Rule) (RuleRev, error) {
 	return w.Writer.Put(ctx, row)

@@ -37,11 +37,10 @@ func AddValidate(dir string, log io.Writer) (next string, err error) {
 	case r == nil:
 		return "", errors.New("there is no buf.yaml or buf.gen.yaml here or above; run this where you run buf")
 	}
-	configs := []string{r.config}
-	for _, m := range r.modules { // version 1 has one for each
-		configs = append(configs, filepath.Join(m.Path, "buf.yaml"))
+	if err := r.checkVersions(); err != nil {
+		return "", err
 	}
-	for _, config := range configs {
+	for _, config := range r.configs() {
 		if contains(config, "buf.build/bufbuild/protovalidate") {
 			return shown(config) + " has protovalidate in its deps, so no copy is needed.\n", nil
 		}

@@ -21,6 +21,9 @@ import (
 
 // addTo adds the plugin to the repository's Go module, and copies or renews options.proto. It returns what the user does next.
 func addTo(ctx context.Context, r *repository, log io.Writer) (next string, err error) {
+	if err := r.checkVersions(); err != nil {
+		return "", err
+	}
 	goDir, err := r.goModule()
 	if err != nil {
 		return "", err
@@ -61,7 +64,7 @@ func addTo(ctx context.Context, r *repository, log io.Writer) (next string, err 
 	if broken != nil {
 		return r.instructions(goDir) + notes, broken
 	}
-	return cmp.Or(r.instructions(goDir)+notes, "The buf files have all that fold needs.\n") + fmt.Sprintf(
+	return cmp.Or(r.instructions(goDir), "The buf files have all that fold needs.\n") + notes + fmt.Sprintf(
 		"To declare a table, import %q, and give a message the option (fold.v1.table). See docs/guides/buf.md in fold's repository.\n", options), nil
 }
 
@@ -259,4 +262,22 @@ func shown(path string) string {
 		return relative(here, path)
 	}
 	return path
+}
+
+// typed returns a go command that works on the directory, as the user would type it.
+func (p project) typed(command string) string {
+	if dir := shown(p.dir); dir != "." {
+		return command + " -C " + shellWord(dir)
+	}
+	return command
+}
+
+var plainWord = regexp.MustCompile(`^[-\w./]+$`)
+
+// shellWord quotes a path for a shell, if it needs that.
+func shellWord(path string) string {
+	if plainWord.MatchString(path) {
+		return path
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }

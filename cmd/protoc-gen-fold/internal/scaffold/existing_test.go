@@ -147,3 +147,31 @@ func TestACopyIsComparedByItsDeclarations(t *testing.T) {
 		}
 	}
 }
+
+func TestVersionV1beta1IsRefused(t *testing.T) {
+	const (
+		roots   = "version: v1beta1\nbuild: {roots: [api]}\n"
+		plugins = "\nplugins: [{name: go, out: gen}]\n"
+	)
+	for want, files := range map[string]map[string]string{
+		"buf config migrate --module .":               {"buf.yaml": roots},
+		"(cd proto && buf config migrate --module .)": {"proto/buf.yaml": roots, "buf.gen.yaml": "version: v1" + plugins},
+		"buf config migrate --workspace .":            {"buf.work.yaml": "directories: [a, b]", "b/buf.yaml": roots},
+		"buf config migrate --buf-gen-yaml go.yaml":   {"buf.yaml": "version: v1", "go.yaml": "version: 'v1beta1'" + plugins},
+	} {
+		const goMod = "module own.test/a\n"
+		files["go.mod"] = goMod
+		dir := folderWith(t, files)
+		t.Chdir(dir)
+		_, initErr := Init(t.Context(), dir, Names{}, io.Discard)
+		_, validateErr := AddValidate(dir, io.Discard)
+		for _, err := range []error{initErr, validateErr} {
+			if err == nil || !strings.HasSuffix(err.Error(), ": "+want) {
+				t.Errorf("%v: got %v, want the hint %s", files, err, want)
+			}
+		}
+		if have := string(testkit.Value(os.ReadFile("go.mod"))); have != goMod {
+			t.Errorf("%v: go.mod has become\n%s", files, have)
+		}
+	}
+}

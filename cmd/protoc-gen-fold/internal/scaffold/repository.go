@@ -8,7 +8,10 @@ import (
 	"slices"
 	"strings"
 
+	"go.yaml.in/yaml/v4"
+
 	"github.com/typedfold/fold/internal/sys/bufconfig"
+	"github.com/typedfold/fold/internal/sys/textin"
 )
 
 // This file finds the parts of a repository that uses buf. All paths are absolute.
@@ -162,6 +165,48 @@ func (r *repository) findModules() (err error) {
 		r.modules, err = bufconfig.Modules(r.config)
 	}
 	return err
+}
+
+// configs returns the files that may configure the workspace. In version 1, each module has its own.
+func (r *repository) configs() []string {
+	files := []string{r.config}
+	for _, m := range r.modules {
+		files = append(files, filepath.Join(m.Path, "buf.yaml"))
+	}
+	return files
+}
+
+// checkVersions refuses buf's version v1beta1, which names the roots of imports and the plugins in other ways.
+func (r *repository) checkVersions() error {
+	isBeta := func(file string) bool {
+		var content struct{ Version string }
+		text, err := textin.ReadFile(file)
+		return err == nil && yaml.Unmarshal(text, &content) == nil && content.Version == "v1beta1"
+	}
+	const refusal = "%s has buf's version v1beta1, and fold needs v1 or v2; run this, and try again: %s"
+	for _, file := range r.configs() {
+		if isBeta(file) {
+			kind := "--module"
+			if filepath.Base(r.config) == "buf.work.yaml" {
+				kind = "--workspace"
+			}
+			return fmt.Errorf(refusal, shown(file), migrateIn(r.workspace(), kind+" ."))
+		}
+	}
+	if file := r.template.file; isBeta(file) {
+		flags := "--buf-gen-yaml " + shellWord(filepath.Base(file))
+		return fmt.Errorf(refusal, shown(file), migrateIn(filepath.Dir(file), flags))
+	}
+	return nil
+}
+
+// migrateIn returns the command that migrates buf's files. buf writes the new buf.yaml into the current directory.
+func migrateIn(dir, flags string) string {
+	command := "buf config migrate " + flags
+	if shown(dir) == "." {
+		return command
+	}
+	return fmt.Sprintf("(cd %s && %s)", shellWord(shown(dir)), command)
 }
 
 // workspace returns the folder that buf takes as its input.

@@ -2,6 +2,7 @@ package scaffold
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -53,7 +54,8 @@ func source() ([]string, error) {
 	_, file, _, _ := runtime.Caller(0)
 	checkout := filepath.Join(filepath.Dir(file), "..", "..", "..", "..")
 	if _, err := os.Stat(filepath.Join(checkout, "go.mod")); err != nil || !filepath.IsAbs(checkout) {
-		return nil, errors.New("can't find the checkout that this program was built from; run go get " + module + " in the directory, then init again")
+		return nil, fmt.Errorf("can't find the checkout that this program was built from; with its path in FOLD, "+
+			`run this in the directory, then init again: go mod edit -require %s@v0.0.0 -replace "%[1]s=$FOLD"`, module)
 	}
 	return []string{"-require", module + "@v0.0.0", "-replace", module + "=" + checkout}, nil
 }

@@ -69,9 +69,18 @@ func (p project) beginUpgrade() (*upgrade, error) {
 	return u, u.findWorkspace(p)
 }
 
-func (u *upgrade) findWorkspace(p project) error {
+// workFile returns the go.work that the go command uses in the directory, or "".
+func (p project) workFile() (string, error) {
 	file, err := p.outputWith(nil, "go", "env", "GOWORK")
-	if err != nil || file == "" || file == "off" {
+	if file == "off" {
+		return "", err
+	}
+	return file, err
+}
+
+func (u *upgrade) findWorkspace(p project) error {
+	file, err := p.workFile()
+	if err != nil || file == "" {
 		return err
 	}
 	work, err := p.readGoFile("work", file)
@@ -85,7 +94,7 @@ func (u *upgrade) findWorkspace(p project) error {
 			return u.save(file)
 		}
 	}
-	u.notes += fmt.Sprintf("%s lacks this module, so run: go work use %s\n\n", shown(file), shown(p.dir))
+	u.notes += fmt.Sprintf("%s lacks this module, so run: go work use %s\n\n", shown(file), shellWord(shown(p.dir)))
 	return nil
 }
 
@@ -118,6 +127,7 @@ func (u *upgrade) finish() error {
 		switch changed, err := m.follow(mod.folderOf(module, first.dir)); {
 		case err == nil:
 			raised[i] = changed
+			u.notes += m.tidyNote()
 		case i == 0:
 			return err
 		default: // it may have been broken for long
@@ -171,6 +181,16 @@ func (m userModule) follow(checkout string) (raised bool, err error) {
 	// A module that no file imports may be there for go run.
 	_, err = m.output(append([]string{"go", "mod", "download"}, modules...)...)
 	return true, err
+}
+
+// tidyNote names the step that a module needs if it does not require fold yet. Nothing there imports fold, so the next
+// go mod tidy would drop a requirement that init added.
+func (m userModule) tidyNote() string {
+	if now, err := m.goMod(); err != nil || now.versions()[module] != "" {
+		return ""
+	}
+	return fmt.Sprintf("%s depends on this module. If it imports a package that gets a table, it needs fold too.\n"+
+		"After you generate that table, run: %s\n\n", shown(m.path("go.mod")), m.typed("go mod tidy"))
 }
 
 // raiseWorkspace raises the Go version of go.work, if there is one.

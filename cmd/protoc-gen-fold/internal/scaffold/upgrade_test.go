@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -97,18 +98,25 @@ var upgradeCases = map[string]upgradeCase{
 			"require lib.test/lost v0.1.0\n",
 		"b/b.go": "package b\nimport _ \"own.test/a\"\n",
 	}},
-	"a module that depends on this one": {before: "go -C b mod tidy", after: "go -C b build .", files: tree{
-		"b/go.mod": "module own.test/b\ngo 1.24\nrequire own.test/a v0.0.0\nreplace own.test/a => ../\n",
-		"b/b.go":   "package b\nimport _ \"own.test/a\"\n",
-	}},
+	"a module that depends on this one": {
+		before: "go -C b mod tidy", after: "go -C b build .", want: "go mod tidy -C b",
+		files: tree{
+			"b/go.mod": "module own.test/b\ngo 1.24\nrequire own.test/a v0.0.0\nreplace own.test/a => ../\n",
+			"b/b.go":   "package b\nimport _ \"own.test/a\"\n",
+		},
+	},
+}
+
+func tinyCheckout(t *testing.T) string {
+	return folderWith(t, tree{
+		"go.mod": "module " + module + "\ngo 1.26.0\nrequire lib.test/lib v0.2.0\n", "fold.go": "package fold\n",
+	})
 }
 
 func TestTheRepositoryStillBuilds(t *testing.T) {
 	testkit.Long(t)
 	serveModules(t)
-	checkout := folderWith(t, tree{
-		"go.mod": "module " + module + "\ngo 1.26.0\nrequire lib.test/lib v0.2.0\n", "fold.go": "package fold\n",
-	})
+	checkout := tinyCheckout(t)
 	for name, c := range upgradeCases {
 		t.Run(name, func(t *testing.T) {
 			files := tree{".git/HEAD": "", "go.mod": "module own.test/a" + requiresLib, "own.go": usesKept}
@@ -144,6 +152,57 @@ func TestTheRepositoryStillBuilds(t *testing.T) {
 					t.Errorf("a second run has the notes %q, want %q: %v", again, c.want, err)
 				}
 			}
+		})
+	}
+}
+
+// TestThePrintedStepsWork adds fold to the module in the folder "api(1)", and then gives that module a table.
+// The printed commands, typed in the root, must quote that name and make the repository build.
+func TestThePrintedStepsWork(t *testing.T) {
+	testkit.Long(t)
+	serveModules(t)
+	checkout := tinyCheckout(t)
+	const (
+		workspace = "go work init './api(1)' && "
+		service   = "go mod init own.test/b && go mod edit -replace 'own.test/a=./api(1)' && " +
+			`echo 'package b; import _ "own.test/a"' >b.go && go mod tidy`
+		patch = " && echo // mine >>vendor/lib.test/lib/lib.go"
+	)
+	step := regexp.MustCompile(`run: (.*)`)
+	for name, c := range map[string]struct{ before, build string }{
+		"a dependent module":          {service, "go build ."},
+		"a vendored dependent module": {service + " && go mod vendor", "go build ."},
+		"a vendored subfolder":        {"go mod vendor -C 'api(1)'", "go build -C 'api(1)'"},
+		"a vendored workspace":        {workspace + "go work vendor", "go build own.test/a"},
+		"a patched workspace":         {workspace + "go work vendor" + patch, "go build own.test/a"},
+		"a vendored module in a workspace": {
+			workspace + "GOWORK=off go mod vendor -C 'api(1)'", "GOWORK=off go build -C 'api(1)'",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var log strings.Builder
+			files := tree{".git/HEAD": "", "api(1)/go.mod": "module own.test/a" + requiresLib, "api(1)/own.go": usesKept}
+			root := project{testkit.Context(t), folderWith(t, files), &log}
+			t.Chdir(root.dir)
+			shell := func(commands string) {
+				t.Helper()
+				_, err := root.outputWith(nil, "sh", "-ec", commands)
+				testkit.Must(t, err)
+			}
+			shell("go mod tidy -C 'api(1)' && " + c.before)
+
+			api := root.in(root.path("api(1)"))
+			notes, err := api.keepBuilding(func() error {
+				return api.run("go", "mod", "edit", "-require", module+"@v0.0.0", "-replace", module+"="+checkout)
+			})
+			if !errors.Is(err, errBroken) {
+				testkit.Must(t, err)
+			}
+			shell(`echo 'package own; import _ "` + module + `"' >'api(1)/table.go'`)
+			for _, m := range step.FindAllStringSubmatch(log.String()+notes, -1) {
+				shell(m[1])
+			}
+			shell(c.build)
 		})
 	}
 }

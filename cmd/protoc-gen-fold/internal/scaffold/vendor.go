@@ -73,9 +73,9 @@ func (v vendorFolder) write() error {
 
 // renew writes the folder again if that is safe. It returns what is left to the user.
 func (v vendorFolder) renew() string {
-	folder, command := shown(v.path("vendor")), "go "+v.kind+" vendor"
+	folder := shown(v.path("vendor"))
 	if v.plain {
-		fmt.Fprintf(v.log, "renew %s; after your first table, run: go mod tidy && %s\n", folder, command)
+		fmt.Fprintf(v.log, "renew %s; after your first table, run: %s\n", folder, v.command())
 		if err := v.write(); err != nil {
 			return fmt.Sprintf("Go builds nothing until %s is renewed, and that failed: %v\n\n", folder, err)
 		}
@@ -85,5 +85,17 @@ func (v vendorFolder) renew() string {
 		return ""
 	}
 	return fmt.Sprintf("%s may have changes of yours, so init left it alone.\n"+
-		"Go builds nothing until you run: go mod tidy && %s\n\n", folder, command)
+		"Go builds nothing until you run: %s\n\n", folder, v.command())
+}
+
+// command returns what the user types to write the folder again.
+func (v vendorFolder) command() string {
+	if v.kind == "work" { // its root may be no module, and tidy does not see the modules of a workspace
+		return v.typed("go work vendor")
+	}
+	command := v.typed("go mod vendor")
+	if work, _ := v.workFile(); work != "" { // an error has ended init before
+		command = "GOWORK=off " + command
+	}
+	return v.typed("go mod tidy") + " && " + command
 }

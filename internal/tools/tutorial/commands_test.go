@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
-	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
@@ -33,7 +32,7 @@ const module = "github.com/typedfold/fold"
 
 // TestMain is the test, or one of the commands when the test binary is called by its name.
 func TestMain(m *testing.M) {
-	commands := map[string]func(args []string) error{"nats-server": natsServer, "nats": natsCommand, "curl": curl}
+	commands := map[string]func(args []string) error{"nats-server": natsServer, "curl": curl}
 	command := commands[filepath.Base(os.Args[0])]
 	if command == nil || os.Getenv(envRepository) == "" {
 		os.Exit(m.Run())
@@ -67,27 +66,6 @@ func natsServer(args []string) error {
 	}
 	<-ended
 	return errors.Join(os.Remove(file), s.Shutdown())
-}
-
-// natsCommand implements nats -s URL kv add and kv put.
-func natsCommand(args []string) error {
-	add, put := len(args) == 5 && args[3] == "add", len(args) == 7 && args[3] == "put"
-	if !add && !put || args[0] != "-s" || args[1] != os.Getenv("EDGE_NATS") || args[2] != "kv" {
-		return fmt.Errorf("unexpected arguments %q", args)
-	}
-	nc, err := nats.Connect(args[1], nats.Timeout(time.Minute))
-	if err != nil {
-		return err
-	}
-	defer nc.Close()
-	js, err := nc.JetStream(nats.MaxWait(time.Minute))
-	switch {
-	case err == nil && add:
-		_, err = js.CreateKeyValue(&nats.KeyValueConfig{Bucket: args[4]})
-	case err == nil:
-		_, err = js.Publish("$KV."+args[4]+"."+args[5], []byte(args[6]))
-	}
-	return err
 }
 
 // writeWhole writes a file that others read meanwhile.

@@ -21,9 +21,9 @@ import (
 
 const (
 	repository = "../../.."
-	// fromCheckout and fromRelease are the page's two ways to run init.
+	// fromCheckout and fromCommit are the page's two ways to run init.
 	fromCheckout = `go run -C "$FOLD" ./cmd/protoc-gen-fold init "$PWD"`
-	fromRelease  = "go run " + module + "/cmd/protoc-gen-fold@latest init"
+	fromCommit   = "go run " + module + "/cmd/protoc-gen-fold@$COMMIT init"
 	// fromGo is the page's way to write the first row without the fold command.
 	fromGo = "go run . 10.0.0.7:80"
 )
@@ -41,7 +41,8 @@ func TestFromAGitURL(t *testing.T) {
 	play(t, stableDir(t), append(steps, guideSteps(t)...))
 }
 
-// TestFromAPrivateURL checks that the page's settings make Go fetch the module from another repository.
+// TestFromAPrivateURL checks that the page's settings make Go fetch a commit from another repository, which has no tag.
+// It then moves a project there from a checkout.
 func TestFromAPrivateURL(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
@@ -50,16 +51,25 @@ func TestFromAPrivateURL(t *testing.T) {
 	if err != nil || settings == nil {
 		t.Fatalf("%s lacks the two settings: %v", page, err)
 	}
-	origin, home := t.TempDir(), t.TempDir()
+	move := regexp.MustCompile("`(go mod edit -dropreplace .*?)`").FindStringSubmatch(string(text))
+	if move == nil {
+		t.Fatalf("%s does not say how to leave a checkout", page)
+	}
+	origin, home, project := t.TempDir(), t.TempDir(), t.TempDir()
 	writeFile(t, filepath.Join(origin, "go.mod"), []byte("module "+module+"\n"))
+	writeFile(t, filepath.Join(origin, "fold.go"), []byte("package fold\n"))
 	commitAll(t, origin)
-	output(t, origin, "git", "-c", "tag.gpgsign=false", "tag", "v0.0.7")
-	got := output(t, home, "env", "URL=file://"+origin, "GIT_ALLOW_PROTOCOL=file", "GOPROXY=off", "GONOPROXY=", "GOFLAGS=-modcacherw",
+	commit := output(t, origin, "git", "rev-parse", "HEAD")
+	writeFile(t, filepath.Join(project, "go.mod"),
+		[]byte("module own.test/a\nrequire "+module+" v0.0.0\nreplace "+module+" => ../gone\n"))
+	writeFile(t, filepath.Join(project, "a.go"), []byte("package a\nimport _ \""+module+"\"\n"))
+	got := output(t, project, "env", "URL=file://"+origin, "COMMIT="+commit, "GIT_ALLOW_PROTOCOL=file",
+		"GOPROXY=off", "GONOPROXY=", "GOFLAGS=-modcacherw", "GOWORK=off", "GOTOOLCHAIN=local",
 		"GIT_CONFIG_GLOBAL="+filepath.Join(home, "gitconfig"), "GOMODCACHE="+filepath.Join(home, "modules"),
-		"GO="+filepath.Join(goOutput(t, "env", "GOROOT"), "bin", "go"), "GOTOOLCHAIN=local",
-		"sh", "-ec", settings[1]+"\n"+settings[2]+"\n"+`"$GO" list -m `+module+"@latest")
-	if want := module + " v0.0.7"; got != want {
-		t.Errorf("Go finds %q, want %q", got, want)
+		"PATH="+filepath.Join(goOutput(t, "env", "GOROOT"), "bin")+string(os.PathListSeparator)+os.Getenv("PATH"),
+		"sh", "-ec", strings.Join([]string{settings[1], settings[2], move[1], "go list -m " + module}, "\n"))
+	if !strings.HasSuffix(got, "-"+commit[:12]) {
+		t.Errorf("Go finds %q, want the commit %s", got, commit)
 	}
 }
 
@@ -70,12 +80,12 @@ func commitAll(t *testing.T, dir string) {
 	output(t, dir, "git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false", "commit", "-qm", "all")
 }
 
-// TestFromAModuleZip gets fold as a released version, from a module proxy in a directory.
+// TestFromAModuleZip gets fold without a checkout, from a module proxy in a directory.
 func TestFromAModuleZip(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	if text, err := os.ReadFile(page); err != nil || !bytes.Contains(text, []byte(fromRelease)) {
-		t.Fatalf("%s lacks %q: %v", page, fromRelease, err)
+	if text, err := os.ReadFile(page); err != nil || !bytes.Contains(text, []byte(fromCommit)) {
+		t.Fatalf("%s lacks %q: %v", page, fromCommit, err)
 	}
 	// The version is part of a path in the module cache, so it must be stable too. The lock of dir covers it.
 	dir := stableDir(t)
@@ -102,7 +112,7 @@ func TestFromAModuleZip(t *testing.T) {
 		writeFile(t, filepath.Join(proxy, module, "@v", name), text)
 	}
 	t.Cleanup(func() { uncache(t, version) })
-	steps := append(firstRow(t, strings.Replace(fromRelease, "latest", version, 1)),
+	steps := append(firstRow(t, strings.Replace(fromCommit, "$COMMIT", version, 1)),
 		step{commands: "go list -m " + module, prints: []string{module + " " + version}})
 	// Go's index of the module cache assumes that the files of a version never change.
 	play(t, dir, steps, "GODEBUG=goindex=0", "GOPROXY=file://"+proxy+","+goProxy(t))

@@ -180,7 +180,7 @@ func standIns(t *testing.T) string {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	for _, name := range []string{"nats-server", "nats", "curl"} {
+	for _, name := range []string{"nats-server", "curl"} {
 		if err := os.Symlink(self, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}

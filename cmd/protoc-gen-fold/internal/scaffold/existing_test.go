@@ -150,14 +150,15 @@ func TestACopyIsComparedByItsDeclarations(t *testing.T) {
 
 func TestVersionV1beta1IsRefused(t *testing.T) {
 	const (
-		roots   = "version: v1beta1\nbuild: {roots: [api]}\n"
-		plugins = "\nplugins: [{name: go, out: gen}]\n"
+		roots    = "version: v1beta1\nbuild: {roots: [api]}\n"
+		plugins  = "\nplugins: [{name: go, out: gen}]\n"
+		v1, beta = "version: v1" + plugins, "version: 'v1beta1'" + plugins
 	)
 	for want, files := range map[string]map[string]string{
 		"buf config migrate --module .":               {"buf.yaml": roots},
-		"(cd proto && buf config migrate --module .)": {"proto/buf.yaml": roots, "buf.gen.yaml": "version: v1" + plugins},
+		"(cd proto && buf config migrate --module .)": {"proto/buf.yaml": roots, "buf.gen.yaml": v1},
 		"buf config migrate --workspace .":            {"buf.work.yaml": "directories: [a, b]", "b/buf.yaml": roots},
-		"buf config migrate --buf-gen-yaml go.yaml":   {"buf.yaml": "version: v1", "go.yaml": "version: 'v1beta1'" + plugins},
+		"buf config migrate --buf-gen-yaml go.yaml":   {"buf.yaml": "version: v1", "go.yaml": beta},
 	} {
 		const goMod = "module own.test/a\n"
 		files["go.mod"] = goMod

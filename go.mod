@@ -45,9 +45,9 @@ require (
 	connectrpc.com/connect v1.21.1
 	connectrpc.com/grpchealth v1.5.0
 	connectrpc.com/grpcreflect v1.3.1
-	github.com/KimMachineGun/automemlimit v0.7.5 // not v1, which lacks functions that the programs of users call
 	github.com/charmbracelet/x/ansi v0.12.0
 	github.com/go-json-experiment/json v1.27.2
+	github.com/pbnjay/memory v0.0.0-20210728143218-7b4eea64cf58
 	go.yaml.in/yaml/v4 v4.0.0
 )
 
@@ -66,10 +66,7 @@ require (
 	github.com/xo/terminfo v1.0.0 // indirect
 )
 
-require (
-	github.com/google/cel-go v0.30.0 // indirect
-	github.com/pbnjay/memory v0.0.0-20210728143218-7b4eea64cf58 // indirect
-)
+require github.com/google/cel-go v0.30.0 // indirect
 
 require (
 	buf.build/gen/go/bufbuild/bufplugin/protocolbuffers/go v1.36.12-20261002170247-538130002972.2 // indirect

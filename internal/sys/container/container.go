@@ -1,26 +1,39 @@
-// Package container finds the memory budget that suits the limit of the process's container.
+// Package container finds the memory limit of the process's cgroup, and the budget that suits it.
 package container
 
 import (
+	"io/fs"
 	"math"
+	"os"
 
-	"github.com/KimMachineGun/automemlimit/memlimit"
+	"github.com/pbnjay/memory"
 
 	"github.com/typedfold/fold/internal/sys/budget"
 )
 
 // Budget returns the given budget, or the default of this process if that is 0.
-func Budget(given int64) budget.Bytes {
+// An error means that a limit may have been missed. The budget is usable then too, but may be too large.
+func Budget(given int64) (budget.Bytes, error) { return BudgetIn(os.DirFS("/"), given) }
+
+// BudgetIn is Budget with /proc and /sys in root.
+func BudgetIn(root fs.FS, given int64) (budget.Bytes, error) {
 	if given != 0 {
-		return budget.Bytes(given)
+		return budget.Bytes(given), nil
 	}
-	return budgetFor(memlimit.FromCgroup())
+	limit, err := readLimit(root)
+	if limit == noLimit {
+		return budget.Unlimited, err
+	}
+	return budget.Bytes(min(max(limit/4, budget.Least), math.MaxInt)), err
 }
 
-// budgetFor returns the budget for a container's limit. An error means that there is no limit, or no cgroup.
-func budgetFor(limit uint64, err error) budget.Bytes {
-	if err != nil || limit == 0 {
-		return budget.Unlimited
+// Memory returns how much memory the process may use, page cache included, or 0 if that is unknown.
+func Memory() uint64 { return memoryIn(os.DirFS("/"), memory.TotalMemory()) }
+
+func memoryIn(root fs.FS, machine uint64) uint64 {
+	limit, err := readLimit(root)
+	if err != nil {
+		return 0
 	}
-	return budget.Bytes(min(max(limit/4, budget.Least), math.MaxInt))
+	return min(limit, machine)
 }

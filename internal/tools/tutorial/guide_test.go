@@ -84,8 +84,7 @@ func TestByHandInAVendoredModule(t *testing.T) {
 func TestRequirementsStayBeforeBreakingChanges(t *testing.T) {
 	goMod := string(testkit.Value(os.ReadFile(repository + "/go.mod")))
 	for requirement, why := range map[string]string{
-		"github.com/KimMachineGun/automemlimit v0.": "v1 removes SetGoMemLimitWithOpts",
-		"buf.build/go/protovalidate v1.3.":          "v1.4 takes the types of its package cel from another module",
+		"buf.build/go/protovalidate v1.3.": "v1.4 takes the types of its package cel from another module",
 	} {
 		if !strings.Contains(goMod, requirement) {
 			t.Errorf("go.mod must require %sx, since %s", requirement, why)

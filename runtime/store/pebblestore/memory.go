@@ -1,9 +1,12 @@
 package pebblestore
 
 import (
+	"context"
+	"io/fs"
+	"log/slog"
+	"os"
 	"sync"
 
-	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/typedfold/fold/internal/store/turns"
@@ -28,13 +31,16 @@ import (
 // takes back when it needs them.
 type Memory struct {
 	// Bytes is the budget, at least 1 MiB. The default is a quarter of the container's (cgroup's) memory limit, or 256 MiB
-	// if there is no limit.
+	// if there is no limit. If the limit can't be read, the first store logs a warning.
 	Bytes int64
 
 	turns turns.Queue
+	root  fs.FS // has /proc and /sys; tests set it
 
 	mu        sync.Mutex
 	total     int64
+	limitErr  error // why total may be too large
+	warned    bool
 	stores    int64
 	memTables int64 // the most that the stores' memtables take, unless a flush falls behind
 	allocated int64 // what they took when they were last measured
@@ -62,10 +68,22 @@ const (
 	blockCost = 3
 )
 
-// memoryLimit returns the container's limit, or else the machine's memory, or 0 if neither is known.
-func memoryLimit() uint64 {
-	limit, _ := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)()
-	return limit
+// warnOfLimit logs once that the container's limit can't be read. A store that logs nothing leaves that to the next.
+func (m *Memory) warnOfLimit(log *slog.Logger) {
+	if !log.Enabled(context.Background(), slog.LevelWarn) {
+		return
+	}
+	m.mu.Lock()
+	total, err := m.total, m.limitErr
+	due := err != nil && !m.warned
+	m.warned = m.warned || due
+	m.mu.Unlock()
+	if due {
+		log.Warn("the cgroup's memory limit can't be read, so the memory budget may be too large",
+			"budget_bytes", total, "err", err,
+			"hint", "let the process read /sys/fs/cgroup, or set Config.Store.Memory to "+
+				"&pebblestore.Memory{Bytes: n}, where n is a quarter of the limit")
+	}
 }
 
 // share is one store's part of a Memory.
@@ -84,7 +102,9 @@ func (m *Memory) join(memTable int64) *share {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.stores == 0 {
-		m.total = int64(container.Budget(m.Bytes))
+		orElse(&m.root, os.DirFS("/"))
+		total, err := container.BudgetIn(m.root, m.Bytes)
+		m.total, m.limitErr = int64(total), err
 		// Pebble chooses the number of shards by this size, and caches no block that is larger than what tune leaves of a shard.
 		m.blocks, m.unreserve = pebble.NewCache(min(m.total/2+2*memTable, m.total)), func() {}
 		m.turns.SetTurns(int(m.total / turnBytes))

@@ -12,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/store/rowfile"
+	"github.com/typedfold/fold/internal/sys/container"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -53,7 +54,7 @@ func (s *Store) openRows(memTable uint64) error {
 	c := rowfile.Config{
 		FS: privateFS{s.opts.FS}, Dir: s.path, ReadOnly: s.opts.ReadOnly,
 		Map:         s.opts.FS == vfs.Default || s.opts.FS == readOnlyFS{vfs.Default},
-		MemoryLimit: memoryLimit(),
+		MemoryLimit: container.Memory(),
 		BufferBytes: int(4 * min(memTable, 4<<20)),
 		Scan:        s.scanRows, Groups: groups.Parse(list.Bytes), Entries: s.scanEntries, StoredBytes: s.tableBytes,
 		Logger: s.opts.Logger.With("component", Backend),

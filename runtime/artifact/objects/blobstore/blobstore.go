@@ -60,7 +60,11 @@ func (o Options) WithDefaults() Options {
 	if o.PartSize != 0 && o.Parallel != 0 {
 		return o
 	}
-	return o.within(container.Budget(0))
+	memory, err := container.Budget(0)
+	if err != nil {
+		memory = budget.Least // the smallest buffers fit any limit
+	}
+	return o.within(memory)
 }
 
 func (o Options) within(memory budget.Bytes) Options {

@@ -202,6 +202,24 @@ func TestABudgetAllowsItsBurstAndThenATenth(t *testing.T) {
 	})
 }
 
+func TestAStallPutsOffAnswersAndCountsOnlyBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := budget{burst: scanBurst}
+		sleepAfter := func(work time.Duration) time.Duration {
+			began := time.Now()
+			time.Sleep(work)
+			b.spend(t.Context(), began)
+			return time.Since(began) - work
+		}
+		if stall, next := sleepAfter(time.Hour), sleepAfter(time.Second); stall != time.Minute || next != 9*time.Second {
+			t.Errorf("slept for %v after the stall, and for %v after the next answer", stall, next)
+		}
+	})
+	if usual, stall := countPause(time.Second), countPause(time.Hour); usual != 49*time.Second || stall != 10*time.Minute {
+		t.Errorf("counts pause for %v, and for %v after a stall", usual, stall)
+	}
+}
+
 func TestHeartbeatsSlowDownWithTheFleet(t *testing.T) {
 	for _, nodes := range []uint64{1, 100, 1000, 100_000} {
 		n := node{responder: &responder{}}

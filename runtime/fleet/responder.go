@@ -32,6 +32,8 @@ const (
 	// budgetShare is the inverse of the share of the time that a goroutine may work, once it has used up its burst.
 	budgetShare           = 10
 	quickBurst, scanBurst = time.Second, 20 * time.Second
+	// longestSleep bounds the sleep after one answer, which may have waited for a stalled disk.
+	longestSleep = time.Minute
 	// An answer names at most maxRejected rejected keys. Those after the first must fit in maxRejectedBytes.
 	maxRejected, maxRejectedBytes = 10, 1 << 10
 )
@@ -48,6 +50,9 @@ func (b *budget) spend(ctx context.Context, began time.Time) {
 		b.paid = began
 	}
 	b.paid = b.paid.Add(budgetShare * time.Since(began))
+	if latest := time.Now().Add(budgetShare*b.burst + longestSleep); b.paid.After(latest) {
+		b.paid = latest
+	}
 	if over := time.Until(b.paid) - budgetShare*b.burst; over > 0 {
 		sleep(ctx, over)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -187,6 +188,11 @@ type rowCount struct {
 	next    time.Time // guarded by running
 }
 
+// countPause returns the least time from the end of a count to the next.
+func countPause(took time.Duration) time.Duration {
+	return backoff.Rest(took, countShare-1, 10*time.Minute)
+}
+
 // countRows starts a count if one is due, waits briefly for it, and returns the latest result, which is nil before the first.
 func (r *responder) countRows(ctx context.Context) *uint64 {
 	c := &r.rows
@@ -206,7 +212,7 @@ func (r *responder) countRows(ctx context.Context) *uint64 {
 		}) == nil {
 			c.n.Store(&n)
 		}
-		c.next = began.Add(countShare * time.Since(began))
+		c.next = time.Now().Add(countPause(time.Since(began)))
 	})
 	<-brief.Done()
 	return c.n.Load()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -18,8 +19,8 @@ import (
 
 const (
 	// auditShare limits the time spent auditing: the pause after an audit is at least this many times
-	// auditState.worked.
-	auditShare = 50
+	// auditState.worked, up to longestAuditRest.
+	auditShare, longestAuditRest = 50, 6 * time.Hour
 	// routineShare is how much rarer than possible a fleet's routine audits are: they take a tenth of a core of the server.
 	routineShare = 5
 	// urgentPause is the least time between an audit and an urgent one. It doubles with each failure, five times.
@@ -93,7 +94,7 @@ func (f *Follower) auditPause() time.Duration {
 		}
 		return pause + jitter.Below(f.fleetListings()+1)
 	}
-	pause := time.Until(a.ended.Add(max(every, auditShare*a.worked)))
+	pause := time.Until(a.ended.Add(max(every, backoff.Rest(a.worked, auditShare, longestAuditRest))))
 	if pause <= 0 && !a.now.Load() {
 		return jitter.Below(every + 1)
 	}

@@ -27,6 +27,8 @@ const (
 	readBurst = 2 * time.Second
 	// readTimeout bounds one read.
 	readTimeout = 5 * time.Second
+	// longestListingPause bounds the pause that a slow listing causes.
+	longestListingPause = 5 * time.Minute
 )
 
 // Retrier is a Handler that can go on without an update that has been replaced. Its failing flushes take in newer batches.
@@ -153,7 +155,7 @@ func (f *Follower) listLastMessages(events []badrow.Event) map[string]kv.KeyVers
 		return nil
 	}
 	began := time.Now()
-	defer func() { p.list = time.Now().Add(routineShare * max(f.fleetListings(), time.Since(began))) }()
+	defer func() { p.list = time.Now().Add(f.listingPause(time.Since(began))) }()
 	answers := make(map[string]kv.KeyVersion, len(events))
 	for _, e := range events {
 		answers[e.Key] = kv.KeyVersion{}
@@ -167,4 +169,9 @@ func (f *Follower) listLastMessages(events []badrow.Event) map[string]kv.KeyVers
 		}
 	}
 	return answers
+}
+
+// listingPause returns the least time between a listing by listLastMessages and the next.
+func (f *Follower) listingPause(took time.Duration) time.Duration {
+	return max(routineShare*f.fleetListings(), backoff.Rest(took, routineShare, longestListingPause))
 }

@@ -6,14 +6,14 @@ import (
 	"maps"
 	"time"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
 )
 
-// After a check of a mirror, a cleaner pauses for mirrorPause, or for mirrorShare times as long as the check took.
-const (
-	mirrorPause = 30 * time.Second
-	mirrorShare = 20
-)
+// mirrorPause returns how long a cleaner pauses after a check of a mirror.
+func mirrorPause(took time.Duration) time.Duration {
+	return max(30*time.Second, backoff.Rest(took, 20, 10*time.Minute))
+}
 
 // checkMirror runs until it fails. A mirror that was behind never gets the markers that its origin has removed meanwhile. So
 // after such a time, each owned row that the origin lacks gets a new marker.
@@ -30,7 +30,7 @@ func (c *cleaner) checkMirror(ctx context.Context, works func()) error {
 		works()
 		wait = leaseTTL
 		if len(rows) > 0 {
-			wait = max(mirrorPause, mirrorShare*time.Since(began))
+			wait = mirrorPause(time.Since(began))
 		}
 	}
 	return nil

@@ -3,6 +3,7 @@ package erase
 import (
 	"time"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -61,9 +62,9 @@ func (c Class) spread(storeBytes uint64) time.Duration {
 // rest returns the pause after a pass that has worked for some time.
 func (c Class) rest(worked time.Duration) time.Duration {
 	if c == Urgent {
-		return max(2*time.Second, 10*worked)
+		return max(2*time.Second, backoff.Rest(worked, 10, 10*time.Minute))
 	}
-	return max(time.Minute, 100*worked)
+	return max(time.Minute, backoff.Rest(worked, 100, time.Hour))
 }
 
 // FirstList recognizes the first listing of a bucket into an empty store. A message that the bucket had before that listing hides

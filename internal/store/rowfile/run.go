@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -92,7 +93,7 @@ func (r *Rows) Run(ctx context.Context) {
 func (r *Rows) tryBuild(ctx context.Context) {
 	began := time.Now()
 	err := r.build(ctx)
-	r.pause.atLeast(3 * time.Since(began)) // builds take at most a quarter of a core
+	r.pause.atLeast(backoff.Rest(time.Since(began), 3, maxPause)) // so builds take a quarter of a core
 	if err == nil || err == errDropped || ctx.Err() != nil {
 		return
 	}

@@ -16,6 +16,15 @@ func Double(first time.Duration, n int, most time.Duration) time.Duration {
 	return first << n
 }
 
+// Rest returns the pause after some work: so many times as long as it took, and at most most.
+// Without that bound, work that has waited an hour for a disk or a server would put off the next for days.
+func Rest(took time.Duration, times int, most time.Duration) time.Duration {
+	if took > most/time.Duration(times) {
+		return most
+	}
+	return took * time.Duration(times)
+}
+
 // Shorten returns a random time from d/2 to d, so that clients that failed together do not retry together.
 func Shorten(d time.Duration) time.Duration { return d - jitter.Below(d/2+1) }
 

@@ -49,6 +49,7 @@ func TestADeniedOpenNamesTheOwnerAndARemedy(t *testing.T) {
 }
 
 func TestANodeOfAnotherUserWorksThroughTheGroup(t *testing.T) {
+	usertest.NeedRoot(t)
 	volume := usertest.Volume(t)
 	run := nodeRuns(t, filepath.Join(volume, "store"), fold.Overlap())
 	for _, user := range []int{usertest.First, usertest.Second, usertest.Second, usertest.First} {

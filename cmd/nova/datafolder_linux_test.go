@@ -39,6 +39,9 @@ func TestTheDataFolderPassesBetweenUsers(t *testing.T) {
 	for _, name := range []string{".", lockName, "jetstream/$G/streams/a", "jetstream/$G/streams/a/msgs/1.blk"} {
 		usertest.CheckDenied(t, filepath.Join(dir, name), serve)
 	}
-	usertest.Mount(t, volume)
-	usertest.As(t, usertest.Second, func() { testkit.Must(t, serve()) })
+	t.Run("through the group", func(t *testing.T) {
+		usertest.NeedRoot(t)
+		usertest.Mount(t, volume)
+		usertest.As(t, usertest.Second, func() { testkit.Must(t, serve()) })
+	})
 }

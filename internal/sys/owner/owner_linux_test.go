@@ -35,6 +35,7 @@ func TestAHintLeavesTheParentOfAMissingFolderToItsOwner(t *testing.T) {
 	})
 	usertest.Follow(t, denied.Hint())
 	usertest.As(t, usertest.First, func() { testkit.Must(t, os.MkdirAll(filepath.Join(dir, "journal"), 0o700)) })
+	usertest.NeedRoot(t)
 	if _, other := Other(parent); other {
 		t.Errorf("the parent was given away: %s", denied.Hint())
 	}
@@ -69,9 +70,8 @@ func TestAnHeirGetsNothingThroughALink(t *testing.T) {
 	if (heir != nil) != (Self() == Root) {
 		t.Fatalf("%v has the heir %v; only root can give files away", Self(), heir)
 	}
-	if heir != nil {
-		testkit.Must(t, heir.Give(dir))
-	}
+	usertest.NeedRoot(t)
+	testkit.Must(t, heir.Give(dir))
 	if user, other := Other(private); other {
 		t.Errorf("the private file belongs to %v", user)
 	}

@@ -23,6 +23,14 @@ const (
 
 func isRoot() bool { return os.Getuid() == 0 }
 
+// NeedRoot skips the rest of a test for an ordinary user, who owns every file whatever the code does.
+func NeedRoot(t *testing.T) {
+	t.Helper()
+	if !isRoot() {
+		t.Skip("only root can give files to other users")
+	}
+}
+
 // Volume returns a folder of First, which the group may write too.
 func Volume(t *testing.T) string {
 	dir := testkit.Value(os.MkdirTemp("", "volume"))
@@ -87,15 +95,18 @@ func Follow(t *testing.T, hint string) {
 // OwnerOf returns the ID of a file's owner.
 func OwnerOf(path string) int { return int(testkit.Value(os.Lstat(path)).Sys().(*syscall.Stat_t).Uid) }
 
-// CheckOneOwner checks that all in a volume belongs to the volume's owner.
+// CheckOneOwner checks that all in a volume belongs to the volume's owner. It is a subtest that needs root.
 func CheckOneOwner(t *testing.T, volume string) {
 	t.Helper()
-	testkit.Must(t, filepath.WalkDir(volume, func(path string, _ fs.DirEntry, err error) error {
-		if err == nil && OwnerOf(path) != OwnerOf(volume) {
-			err = fmt.Errorf("%s belongs to user %d", path, OwnerOf(path))
-		}
-		return err
-	}))
+	t.Run("one owner", func(t *testing.T) {
+		NeedRoot(t)
+		testkit.Must(t, filepath.WalkDir(volume, func(path string, _ fs.DirEntry, err error) error {
+			if err == nil && OwnerOf(path) != OwnerOf(volume) {
+				err = fmt.Errorf("%s belongs to user %d", path, OwnerOf(path))
+			}
+			return err
+		}))
+	})
 }
 
 func shell(t *testing.T, args ...string) {

@@ -78,7 +78,7 @@ func TestPrometheus(t *testing.T) {
 	testkit.Eventually(t, "two scrapes", func() bool { return len(evaluate(t, p, "sum_over_time(up[5m]) >= 2")) > 0 })
 	queries := boardQueries(t)
 	for _, q := range queries {
-		found := evaluate(t, p, q.Expr)
+		found := evaluate(t, p, strings.ReplaceAll(q.Expr, " > 0", "")) // many panels hide their zeros
 		if len(found) == 0 || slices.ContainsFunc(q.legendLabels(), func(l string) bool { return found[0].Metric[l] == "" }) {
 			t.Errorf("%s with legend %q finds %v", q.Expr, q.LegendFormat, found)
 		}

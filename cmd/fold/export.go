@@ -175,7 +175,7 @@ func openWritable(dir, kind string) (store.Store, error) {
 		}
 		return s, nil
 	}
-	s, err := pebblestore.Open(dir, pebblestore.Options{BallastBytes: ballastIn(dir)})
+	s, err := pebblestore.Open(dir, pebblestore.Options{BallastBytes: ballastIn(dir), Memory: storeMemory()})
 	if err != nil {
 		return nil, err
 	}

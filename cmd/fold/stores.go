@@ -11,6 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/node/place"
+	"github.com/typedfold/fold/internal/sys/container"
 	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/repair"
@@ -63,6 +64,15 @@ func checkedKind(path, kind string) (string, error) {
 	return found, err
 }
 
+// storeMemory returns nil for the default budget, or that of a small pod if the memory limit can't be read.
+// A command has no flag for its budget, so a warning would have no remedy.
+func storeMemory() *pebblestore.Memory {
+	if _, err := container.Budget(0); err != nil {
+		return &pebblestore.Memory{Bytes: 32 << 20}
+	}
+	return nil
+}
+
 // openStore opens a store, or an artifact's store, read-only.
 func openStore(path, kind string) (_ store.Store, err error) {
 	if isArtifact(path) {
@@ -78,7 +88,7 @@ func openStore(path, kind string) (_ store.Store, err error) {
 		}
 		return s, nil
 	}
-	s, err := pebblestore.Open(path, pebblestore.Options{ReadOnly: true})
+	s, err := pebblestore.Open(path, pebblestore.Options{ReadOnly: true, Memory: storeMemory()})
 	if err != nil {
 		return nil, err
 	}

@@ -215,7 +215,8 @@ func TestAStallPutsOffAnswersAndCountsOnlyBriefly(t *testing.T) {
 			t.Errorf("slept for %v after the stall, and for %v after the next answer", stall, next)
 		}
 	})
-	if usual, stall := countPause(time.Second), countPause(time.Hour); usual != 49*time.Second || stall != 10*time.Minute {
+	usual, stall := countPause(time.Second), countPause(time.Hour)
+	if usual != 49*time.Second || stall != 10*time.Minute {
 		t.Errorf("counts pause for %v, and for %v after a stall", usual, stall)
 	}
 }

@@ -47,6 +47,9 @@ func TestNoUnwantedText(t *testing.T) {
 			continue // not text
 		}
 		for i, line := range strings.Split(string(text), "\n") {
+			if filepath.Base(file) == "usertest_linux.go" && strings.Contains(line, "only root can") {
+				continue // no test can start another user, and without one it would pass unchecked
+			}
 			for n, matches := range matchers {
 				if matches(line) {
 					t.Errorf("%s:%d: %s: %s", file, i+1, unwanted[n].why, strings.TrimSpace(line))

@@ -277,8 +277,9 @@ func (r *recorder) stored(t *table, key string, row *rowcodec.Row) (p replaced, 
 	return p, err
 }
 
-// add records an update of a row, and sets p to what it leaves.
-func (r *recorder) add(t *table, l *eventLink, old *rowcodec.Row, p *replaced) {
+// add records an update of a row, and sets p to what it leaves. It reports whether a purge of the stream may have
+// removed the row, so that the journal can bring it back.
+func (r *recorder) add(t *table, l *eventLink, old *rowcodec.Row, p *replaced) (unmarked bool) {
 	u := l.update
 	e := journal.Entry{
 		Key: u.Key, Op: l.event.op, Skip: r.skips[l.batch],
@@ -291,19 +292,18 @@ func (r *recorder) add(t *table, l *eventLink, old *rowcodec.Row, p *replaced) {
 	case t.changesRow(e.Op):
 		p.ttl = u.TTL
 	default:
-		return
+		return false
 	}
 	p.rejected = u.Rejected
 	if !r.place(&e, u, l.injected) {
-		return
+		return false
 	}
 	if r.redacted[t.position] && r.mayFollowPurge(t, l, &e) {
 		e.AssumePurge()
 	}
-	if !e.Drops && old.Exists && (u.Rejected || e.Op != OpPut || !e.Old.Equal(&journal.Value{Exists: true, Bytes: u.Value, ContentType: u.ContentType})) {
-		t.churn.Note(u.Key, e.Op != OpPut, e.Unmarked() && !e.OldErased, u.UnixNano)
-	}
+	unmarked = e.Unmarked() && !e.OldErased
 	r.Add(&e)
+	return unmarked
 }
 
 // mayFollowPurge reports whether a change of a row with secrets counts as following a purge that the node has missed.

@@ -1,18 +1,21 @@
 package fold
 
 import (
+	"bytes"
+	"cmp"
 	"context"
-	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/fold/churn"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// MassChange reports that at least 20 rows of a table were overwritten with other values or deleted, and that they were a tenth
-// of it within a minute or a quarter within an hour, or that a tenth was deleted within an hour. Counts above 2,048 are estimates.
+// MassChange reports that at least 20 rows of a table were overwritten with other values or deleted, and that they were
+// a tenth of it within a minute or a quarter within an hour, or that a tenth was deleted within an hour. It leaves out
+// writes of a status, and rows that come and go or keep changing. Counts above 2,048 are estimates.
 type MassChange struct {
 	// Last is the server's time of the latest change, and Within is "1m" or "1h".
 	Last        time.Time `json:"last"`
@@ -25,15 +28,58 @@ type MassChange struct {
 	Rows uint64 `json:"rows"`
 }
 
-const minMassChange = 20
+// DefaultMassDeleteAt is the default of Options.MassDeleteAt.
+const DefaultMassDeleteAt = 1000
 
-// churn follows how much of a table changes.
-type churn struct {
-	journal.Churn
-	mass atomic.Pointer[MassChange]
-	// Used by the journal's task alone.
-	warned   time.Time // MassChange.Last of the last warning
-	warnings throttle
+// MassDelete is a run of deletes in which one table has lost Options.MassDeleteAt rows a minute, or more.
+type MassDelete struct {
+	// Since and Last are when this fold applied the first and the latest of them.
+	Since   time.Time `json:"since"`
+	Last    time.Time `json:"last"`
+	Removed uint64    `json:"removed"`
+	// FirstRevision is the revision of the first delete, so an artifact with a lower cursor predates them all. FirstWritten
+	// is its time on the server. Both are zero if a repair made the deletes.
+	FirstRevision uint64    `json:"first_revision,string"`
+	FirstWritten  time.Time `json:"first_written,omitzero"`
+}
+
+// tableChurn connects a table with its churn.Watch.
+type tableChurn struct {
+	*churn.Watch
+	noted bool // the Watch gets each update
+
+	commit   churn.Commit // the one in progress
+	hasNotes bool
+
+	changeWarnings, deleteWarnings warnings
+}
+
+// warnings logs each report once, and at most one a minute.
+type warnings struct {
+	mu       sync.Mutex
+	last     time.Time
+	throttle throttle
+}
+
+// due reports whether to log the report whose latest change was at last.
+func (w *warnings) due(last time.Time) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !last.After(w.last) || !w.throttle.allow() {
+		return false
+	}
+	w.last = last
+	return true
+}
+
+// watchChurn gives each table its Watch. Only a fold with a journal looks up the row that each update replaces.
+func (k *tableSink) watchChurn(o *Options) {
+	for _, t := range k.tables {
+		t.churn.noted = o.Journal != JournalOptions{}
+		t.churn.Watch = churn.New(churn.Config{
+			DeletesAt: cmp.Or(o.MassDeleteAt, DefaultMassDeleteAt), Owned: t.Schema.Owner != nil, Noted: t.churn.noted,
+		})
+	}
 }
 
 // countRows makes the fold maintain the row counts that Status shows, and that mass changes are measured by.
@@ -47,100 +93,84 @@ func (f *Fold) countRows(ctx context.Context) (task.Next, error) {
 	return task.Next{Done: true}, nil
 }
 
-// addChurn fills in the shares and the mass change of a table's status.
-func (t *table) addChurn(s *TableStatus) {
-	if rows := t.count.Shown.Load(); rows >= 0 && t.journal != nil {
-		minute, hour := t.churn.Count()
-		s.ChangedHour = t.churn.check(hour, "1h", uint64(rows), 4)
-		s.ChangedMinute = t.churn.check(minute, "1m", uint64(rows), 10)
+// noteChurn notes an update that replaces old. unmarked is as in churn.Update.
+func (t *table) noteChurn(l *eventLink, old *rowcodec.Row, unmarked bool) {
+	u, removed := l.update, l.event.op.Removes() && !l.update.Rejected
+	if !t.churn.noted || !old.Exists || !removed && u.Op != OpPut {
+		return
 	}
-	if m := t.churn.mass.Load(); m != nil {
-		s.MassChange = new(*m)
+	update := churn.Update{
+		Key: u.Key, Revision: u.Version.Seq(), At: u.UnixNano, Written: old.UnixNano, Rows: t.churn.commit.Before,
+		Removed: removed, Unmarked: unmarked,
+	}
+	t.churn.hasNotes = true
+	t.churn.Note(update, func() churn.Difference {
+		switch {
+		case u.Rejected:
+			return churn.Other
+		case bytes.Equal(old.Value, u.Value) && old.ContentType == u.ContentType:
+			return churn.None
+		case t.SameButStatus(&kv.Update{Value: old.Value, ContentType: old.ContentType}, u):
+			return churn.OnlyStatus
+		}
+		return churn.Other
+	})
+}
+
+// countDelete adds a delete to the commit in progress.
+func (c *tableChurn) countDelete(u *kv.Update) {
+	if c.commit.Removed++; c.commit.Removed > 1 {
+		return
+	}
+	c.commit.FirstRevision = u.Version.Seq()
+	if u.UnixNano > 0 {
+		c.commit.FirstWritten = time.Unix(0, u.UnixNano)
 	}
 }
 
-// check returns the share of the rows that changed, and notes a mass change if that is one in oneIn or more.
-func (c *churn) check(w journal.Changed, within string, left, oneIn uint64) float64 {
-	rows, changed := left+w.Removed, w.Overwritten+w.Removed
-	if changed >= minMassChange && changed*oneIn >= rows || w.Removed >= minMassChange && w.Removed*10 >= rows {
-		c.mass.Store(&MassChange{Last: w.Last, Within: within, Overwritten: w.Overwritten, Removed: w.Removed, Purged: w.Unmarked, Rows: rows})
+// beginChurn and endChurn enclose a commit.
+func (t *table) beginChurn() {
+	t.churn.commit = churn.Commit{Before: t.count.Shown.Load()}
+}
+
+func (k *tableSink) endChurn(t *table) {
+	c := &t.churn.commit
+	if c.After = t.count.Shown.Load(); t.churn.hasNotes || c.Removed > 0 || c.After != c.Before {
+		t.churn.hasNotes = false
+		k.warnOfMassDelete(t, t.churn.Committed(*c))
 	}
-	return min(float64(changed)/float64(max(rows, 1)), 1)
+}
+
+// addChurn fills in the shares, the mass change and the mass delete of a table's status.
+func (t *table) addChurn(s *TableStatus) {
+	r := t.churn.Report(t.count.Shown.Load())
+	if r.Delete.Removed > 0 {
+		s.MassDelete = new(MassDelete(r.Delete))
+	}
+	if t.journal == nil || t.drops() { // a mass change is about rows that the journal can bring back
+		return
+	}
+	s.ChangedMinute, s.ChangedHour = r.Minute, r.Hour
+	if r.Change.Rows > 0 {
+		s.MassChange = new(MassChange(r.Change))
+	}
 }
 
 func (k *tableSink) warnOfMassChanges() {
 	for _, t := range k.tables {
 		var s TableStatus
 		t.addChurn(&s)
-		if m := s.MassChange; m != nil && m.Last.After(t.churn.warned) && t.churn.warnings.allow() {
-			t.churn.warned = m.Last
+		if m := s.MassChange; m != nil && t.churn.changeWarnings.due(m.Last) {
 			k.log.Warn("fold: mass change", "table", t.Name, "overwritten", m.Overwritten, "removed", m.Removed, "rows", m.Rows, "within", m.Within)
 		}
-	}
-}
-
-// DefaultMassDeleteAt is the default of Options.MassDeleteAt.
-const DefaultMassDeleteAt = 1000
-
-// MassDelete is a run of deletes in one table at the rate of Options.MassDeleteAt or more.
-type MassDelete struct {
-	// Since and Last are when this fold applied the first and the latest of them.
-	Since   time.Time `json:"since"`
-	Last    time.Time `json:"last"`
-	Removed uint64    `json:"removed"`
-	// FirstRevision is the revision of the first delete, so an artifact with a lower cursor predates them all. FirstWritten
-	// is its time on the server. Both are zero if a repair made the deletes.
-	FirstRevision uint64    `json:"first_revision,string"`
-	FirstWritten  time.Time `json:"first_written,omitzero"`
-}
-
-// massDeleteLimit returns how many deletes in a minute are a mass delete of the table.
-func (t *table) massDeleteLimit(at uint64) uint64 {
-	left := t.count.Shown.Load()
-	if left < 0 || t.Schema.Owner != nil { // one node that stops may take half of the owned rows with it
-		return at
-	}
-	return min(at, max(at/10, uint64(left)))
-}
-
-// deleteWindow counts a table's deletes of the last minute, in slots of ten seconds.
-type deleteWindow struct {
-	slots      []MassDelete
-	mass       MassDelete
-	unreported uint64 // deletes since mass.Last
-	grown      bool
-}
-
-func (w *deleteWindow) add(now time.Time, first *kv.Update, n, limit uint64) {
-	w.slots = slices.DeleteFunc(w.slots, func(s MassDelete) bool { return now.Sub(s.Last) > time.Minute })
-	if len(w.slots) == 0 || now.Sub(w.slots[len(w.slots)-1].Since) >= 10*time.Second {
-		slot := MassDelete{Since: now, FirstRevision: first.Version.Seq()}
-		if first.UnixNano > 0 {
-			slot.FirstWritten = time.Unix(0, first.UnixNano)
+		if s.MassDelete != nil {
+			k.warnOfMassDelete(t, churn.Delete(*s.MassDelete))
 		}
-		w.slots = append(w.slots, slot)
 	}
-	last := &w.slots[len(w.slots)-1]
-	last.Last, last.Removed = now, last.Removed+n
-	w.unreported += n
-	var sum uint64
-	for _, s := range w.slots {
-		sum += s.Removed
-	}
-	if sum < limit {
-		return
-	}
-	if w.mass.Last.Before(w.slots[0].Since) { // a new run
-		w.mass = w.slots[0]
-		w.mass.Removed = sum
-	} else {
-		w.mass.Removed += w.unreported
-	}
-	w.mass.Last, w.unreported, w.grown = now, 0, true
 }
 
-// takeGrown reports whether mass has changed since the last call.
-func (w *deleteWindow) takeGrown() (grown bool) {
-	grown, w.grown = w.grown, false
-	return grown
+func (k *tableSink) warnOfMassDelete(t *table, d churn.Delete) {
+	if d.Removed > 0 && t.churn.deleteWarnings.due(d.Last) {
+		k.log.Warn("fold: mass delete", "table", t.Name, "removed", d.Removed, "first_revision", d.FirstRevision)
+	}
 }

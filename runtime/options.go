@@ -126,9 +126,9 @@ type Options struct {
 	// StuckAfter is how long a hook, validator, callback or commit may run before a warning is logged and Status reports
 	// StateStuck; default 10 s. The call is not interrupted.
 	StuckAfter time.Duration
-	// MassDeleteAt is the number of deletes per table and minute that logs a warning and sets TableStatus.MassDelete; default 1000.
-	// The threshold drops to a tenth if the deletes removed at least half of the table's rows,
-	// unless sessions own them. The deletes are still applied.
+	// MassDeleteAt is the number of rows whose loss within a minute logs a warning and sets TableStatus.MassDelete;
+	// default 1000. The threshold drops to a tenth if they were at least half of the table, unless sessions own them.
+	// With a journal, rows that come and go don't count. The deletes are still applied.
 	MassDeleteAt uint64
 	// Journal keeps the values that the fold replaces, so that changes can be listed and reverted, and turns on
 	// TableStatus.MassChange. By default there is none.

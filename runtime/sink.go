@@ -160,6 +160,7 @@ func (k *tableSink) BeginCommit(batches []*follower.Batch, ops []store.Op) (_ []
 		return ops, err
 	}
 	for _, t := range k.tables {
+		t.beginChurn()
 		if ops, err = t.appendWithheldOps(ops, batches, rejected[t]); err != nil {
 			return ops, err
 		}
@@ -202,6 +203,9 @@ func (k *tableSink) Publish(batches []*follower.Batch) {
 	for _, b := range batches {
 		k.stats.count(b, k.tables)
 		k.warn(b)
+	}
+	for _, t := range k.tables {
+		k.endChurn(t)
 	}
 }
 
@@ -361,8 +365,9 @@ func (s *changeSet) resolve(c *rowcodec.RowChange, t *table, k *keyEvents, keepO
 		if keepOld {
 			e.old = newOldRow(t, k.key, c.After)
 		}
-		if t.records() && !s.links[i].retried { // the journal has that write already
-			t.journal.add(t, &s.links[i], &lastGood, &newest)
+		if l := &s.links[i]; !l.retried { // the journal has that write already
+			unmarked := t.records() && t.journal.add(t, l, &lastGood, &newest)
+			t.noteChurn(l, &lastGood, unmarked)
 		}
 		if e.op == OpPut {
 			c.After = rowcodec.RowOf(s.links[i].update)

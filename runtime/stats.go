@@ -1,7 +1,6 @@
 package fold
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -35,8 +34,9 @@ type TableStatus struct {
 	UnknownEnumNames uint64 `json:"unknown_enum_names,omitempty"`
 	// MassDelete is the latest one since Start.
 	MassDelete *MassDelete `json:"mass_delete,omitempty"`
-	// ChangedMinute and ChangedHour are the share of the rows that were overwritten or deleted in that time, and MassChange is
-	// the latest one since Start. They need a journal, and are not kept for a table that drops expired rows.
+	// ChangedMinute and ChangedHour are the share of the rows that were deleted in that time, or got another value apart
+	// from their status. MassChange is the latest one since Start. They need a journal, and are not kept for a table that
+	// drops expired rows.
 	ChangedMinute float64     `json:"changed_minute,omitempty"`
 	ChangedHour   float64     `json:"changed_hour,omitempty"`
 	MassChange    *MassChange `json:"mass_change,omitempty"`
@@ -97,7 +97,6 @@ type sinkStats struct {
 	hooks, commits Durations
 
 	// Used by the loop alone.
-	massDeleteAt  uint64
 	listedTo      uint64 // the head when the last watch without a cursor opened
 	warnUnmatched throttle
 	warnSetAside  throttle
@@ -106,9 +105,8 @@ type sinkStats struct {
 type tableStats struct {
 	updates, removed, rejections uint64
 	unknownEnums                 uint64
-	deletes                      deleteWindow
 
-	warnRejected, warnDeleted throttle // used by the loop alone
+	warnRejected throttle // used by the loop alone
 }
 
 // throttle allows one log line a minute.
@@ -123,8 +121,7 @@ func (t *throttle) allow() bool {
 }
 
 // observe wraps the follower's events to count them.
-func (s *sinkStats) observe(e *follower.Events, massDeleteAt uint64) {
-	s.massDeleteAt = cmp.Or(massDeleteAt, DefaultMassDeleteAt)
+func (s *sinkStats) observe(e *follower.Events) {
 	next := *e
 	e.WatchOpened = func(after Cursor, info kv.LogInfo) {
 		if after.IsNone() {
@@ -190,8 +187,6 @@ func (s *sinkStats) count(b *follower.Batch, tables []*table) {
 func (s *sinkStats) countEvents(b *follower.Batch, t *table) {
 	stats, events := &s.tables[t.position], t.partOf(b).events
 	stats.updates += uint64(len(events))
-	var removed uint64
-	var first *kv.Update
 	for i := range events {
 		if events[i].unknownEnum {
 			stats.unknownEnums++
@@ -204,15 +199,9 @@ func (s *sinkStats) countEvents(b *follower.Batch, t *table) {
 		if u.Rejected {
 			stats.updates-- // counted with the rejections
 		} else if rev == 0 || rev > s.listedTo {
-			removed++
-			if first == nil {
-				first = u
-			}
+			stats.removed++
+			t.churn.countDelete(u)
 		}
-	}
-	if removed > 0 {
-		stats.removed += removed
-		stats.deletes.add(time.Now(), first, removed, t.massDeleteLimit(s.massDeleteAt))
 	}
 }
 
@@ -227,11 +216,6 @@ func (k *tableSink) warn(b *follower.Batch) {
 	}
 	if len(p.unmatched) > 0 && s.warnUnmatched.allow() {
 		k.log.Warn("fold: key matches no table", "key", s.lastUnmatched)
-	}
-	for i := range s.tables {
-		if t := &s.tables[i]; t.deletes.takeGrown() && t.warnDeleted.allow() {
-			k.log.Warn("fold: mass delete", "table", k.tables[i].Name, "removed", t.deletes.mass.Removed, "first_revision", t.deletes.mass.FirstRevision)
-		}
 	}
 }
 
@@ -267,9 +251,6 @@ func (k *tableSink) addStats(out *Status) {
 		ts.Updates, ts.Removed, ts.Rejections, ts.UnknownEnumNames = stats.updates, stats.removed, stats.rejections, stats.unknownEnums
 		if n := t.count.Shown.Load(); n >= 0 {
 			ts.Rows = new(uint64(n))
-		}
-		if stats.deletes.mass.Removed > 0 {
-			ts.MassDelete = new(stats.deletes.mass)
 		}
 		t.addChurn(ts)
 		ts.Writes = t.writes.snapshot()

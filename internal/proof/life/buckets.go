@@ -18,7 +18,7 @@ import (
 const (
 	// idleConsumers simulate the rest of a large fleet.
 	idleConsumers = 300
-	// baseRows keep the few busy rows a small share of their table. Otherwise fold top would report a mass change.
+	// baseRows stay unchanged beside the few busy rows.
 	baseRows = 1000
 )
 

@@ -109,7 +109,7 @@ func (n *node) update(ctx context.Context) {
 	n.finish(call, err)
 }
 
-// briefKeys is the number of keys that the nodes of one site create and delete. With more, fold top would report a mass change.
+// briefKeys is the number of keys that the nodes of one site create and delete.
 const briefKeys = 8
 
 // createAndDelete gives a key a short life.

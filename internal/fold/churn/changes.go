@@ -1,0 +1,127 @@
+package churn
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// Change is a mass change. Above maxSample rows, its counts are estimates.
+type Change struct {
+	Last                 time.Time
+	Within               string
+	Overwritten, Removed uint64
+	Purged               uint64 // of those removed
+	Rows                 uint64 // the table's rows and the removed ones
+}
+
+func (c *Change) changed() uint64 { return c.Overwritten + c.Removed }
+
+// The share of a table that has changed, times the age of the youngest old value, must reach these. For traffic that
+// is steady, the product is the window. For a job that rewrites or sweeps a table, it is the job's period.
+const (
+	unusualInAMinute = 90 * time.Minute
+	unusualInAnHour  = 8 * time.Hour
+)
+
+// judge looks for a mass change and a mass delete that end at the latest change.
+func (w *Watch) judge(now time.Time) {
+	l := &w.latest
+	if w.size < 0 || l.at == 0 {
+		return
+	}
+	minuteAgo, reported := l.at-int64(time.Minute), w.report.Change.Last.UnixNano()
+	if l.unjudged > 0 {
+		l.judgedAt, l.unjudged = l.at, 0
+		minute := w.unusual(w.changedAfter(minuteAgo), unusualInAMinute)
+		// Rows that were reported don't count again. Otherwise each ordinary edit would renew the alert for an hour.
+		hour := w.unusual(w.changedAfter(max(l.at-int64(time.Hour), reported)), unusualInAnHour)
+		switch {
+		case w.isShare(minute.changed(), minute.Rows, 10):
+			w.found(minute, "1m")
+		case w.isShare(hour.changed(), hour.Rows, 4) || w.isShare(hour.Removed, hour.Rows, 10):
+			w.found(hour, "1h")
+		}
+		w.lost(minute.Removed)
+	}
+	if reported <= minuteAgo {
+		if first, ok := w.firstChange(now, minuteAgo); ok {
+			w.found(first, "1m")
+			w.lost(first.Removed)
+		}
+	}
+}
+
+func (w *Watch) found(c Change, within string) {
+	if c.Last.After(w.report.Change.Last) {
+		c.Within = within
+		w.report.Change = c
+	}
+}
+
+// isShare reports whether changed is enough for a mass change, and at least one in oneIn rows.
+func (w *Watch) isShare(changed, rows, oneIn uint64) bool {
+	return changed>>w.halved >= minRows && changed*oneIn >= rows
+}
+
+func (w *Watch) changedAfter(from int64) (rows []row) {
+	for _, r := range w.rows {
+		if r.changes > 0 && r.at > from {
+			rows = append(rows, r)
+		}
+	}
+	return rows
+}
+
+// unusual returns the largest set of these rows whose share of the table, times its least age, reaches the bar.
+func (w *Watch) unusual(rows []row, bar time.Duration) (largest Change) {
+	rows = slices.DeleteFunc(rows, func(r row) bool { return r.age < bar })
+	slices.SortFunc(rows, func(a, b row) int { return cmp.Compare(b.age, a.age) })
+	c := Change{Rows: uint64(w.size)}
+	for _, r := range rows {
+		w.add(&c, r)
+		if float64(c.changed())*float64(r.age) >= float64(c.Rows)*float64(bar) {
+			largest = c
+		}
+	}
+	return largest
+}
+
+func (w *Watch) add(c *Change, r row) {
+	n := uint64(1) << w.halved
+	if r.removed {
+		c.Removed, c.Rows = c.Removed+n, c.Rows+n
+	} else {
+		c.Overwritten += n
+	}
+	if r.unmarked {
+		c.Purged += n
+	}
+	if at := time.Unix(0, r.at); at.After(c.Last) {
+		c.Last = at
+	}
+}
+
+// firstChange finds a mass change in a new bucket, whose values are all young. It is one burst, which has changed
+// each of its rows once. It counts only when it has not been repeated for longer than those values had stood.
+func (w *Watch) firstChange(now time.Time, from int64) (c Change, ok bool) {
+	c.Rows = uint64(w.size)
+	var rows, otherChanges int64
+	var ages float64
+	began := w.latest.at
+	for _, r := range w.rows {
+		if r.changes != 1 || r.at <= from {
+			otherChanges += int64(r.changes)
+			continue
+		}
+		w.add(&c, r)
+		rows, ages, began = rows+1, ages+float64(r.age), min(began, r.at)
+	}
+	if !w.isNew(int(c.Rows)) || !w.isShare(c.changed(), c.Rows, 4) || 4*otherChanges > rows {
+		return c, false
+	}
+	age := time.Duration(ages / float64(rows))
+	wereThereTogether := 3*age >= time.Duration(w.latest.at-began)
+	stands := now.Sub(w.latest.noted) >= max(age*3/2, 2*time.Second)
+	return c, wereThereTogether && (stands || age >= young)
+}

@@ -1,0 +1,249 @@
+// Package churn tells an accident to a table from its ordinary traffic.
+//
+// A count of changes can't do that: a table of jobs, tokens or counters replaces all its rows again and again. But
+// steady traffic replaces values at the pace at which they age. If it replaces a tenth of a table in a minute, those
+// values are ten minutes old. An accident replaces many values that have stood for much longer. So a [Watch] weighs
+// the share of a table that has changed by the age of the old values. The store has those ages, so a node that has just
+// started needs no time to learn.
+//
+// Two accidents hit only young values, and have rules of their own: the wipe of a busy table, and the first change of a
+// new bucket, as when somebody tries the alerts out.
+package churn
+
+import (
+	"hash/maphash"
+	"maps"
+	"sync"
+	"time"
+)
+
+const (
+	// minRows is the fewest rows of a mass change.
+	minRows = 20
+	// young is the age below which a row may be part of a table's ordinary turnover, whatever else is known.
+	young = 15 * time.Minute
+	// presumedAge is the least age of a value from before the start, whose time a status has overwritten.
+	presumedAge = 6 * time.Hour
+	// maxSample is the number of rows above which a Watch halves the share of the keys that it follows.
+	maxSample = 2048
+)
+
+// Config describes a table.
+type Config struct {
+	// DeletesAt is the number of rows whose loss within a minute is a mass delete.
+	DeletesAt uint64
+	// Owned is true if sessions own the rows. One node that stops may take half of those with it.
+	Owned bool
+	// Noted is true if the Watch gets each update, through Note. Otherwise it knows only how the table's size changes.
+	Noted bool
+}
+
+// Watch follows one table. It is safe for concurrent use.
+type Watch struct {
+	cfg     Config
+	started time.Time
+	seed    maphash.Seed
+
+	mu     sync.Mutex
+	size   int64          // the table's rows, or -1 if they are not counted
+	rows   map[uint64]row // those written lately, by the hash of the key
+	halved int            // it follows the keys whose hashes begin with that many zero bits
+	latest latest
+	slots  []slot // of the last minutes' commits
+	report Report
+
+	// From the first Note of a commit until Committed, size and slots lag behind rows.
+	committing bool
+	lostSoFar  uint64 // the most rows that a verdict has found lost in that time
+}
+
+// latest describes the changes that Note has got last.
+type latest struct {
+	at       int64 // the server's time of the newest
+	noted    time.Time
+	revision uint64
+	judgedAt int64 // at, when the rows were last judged
+	unjudged int   // changes of the sample since then
+}
+
+// row is what is known of a key. Times are the server's, in nanoseconds.
+type row struct {
+	born, since int64 // when the row, and its present value, were first known to be there
+	touched     int64
+	presumed    bool // the value may be far older than since
+
+	// The change that has replaced the oldest value within an hour, if changes is not 0.
+	at                int64
+	age               time.Duration
+	removed, unmarked bool
+
+	changes   uint32
+	changedAt int64  // the time of the latest change
+	revision  uint64 // of the latest update
+}
+
+// New returns a Watch that starts now.
+func New(cfg Config) *Watch {
+	return &Watch{cfg: cfg, started: time.Now(), seed: maphash.MakeSeed(), size: -1}
+}
+
+// Update is a put or a delete of a row that exists.
+type Update struct {
+	Key      string
+	Revision uint64
+	// At is its time on the server, or 0 for now. Written is that of the value that it replaces.
+	At, Written int64
+	// Unmarked is true if an audit or a repair has found the row missing.
+	Removed, Unmarked bool
+	// Rows is Commit.Before of its commit.
+	Rows int64
+}
+
+// Difference is how a put differs from the value that it replaces.
+type Difference uint8
+
+const (
+	Other Difference = iota
+	OnlyStatus
+	None
+)
+
+// Note notes an update, whose commit must be passed to Committed. It calls compare only for a put of a key that it
+// follows.
+func (w *Watch) Note(u Update, compare func() Difference) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.committing, w.size = true, u.Rows
+	hash := maphash.String(w.seed, u.Key)
+	if !w.follows(hash) {
+		return
+	}
+	if u.At == 0 {
+		u.At = time.Now().UnixNano()
+	}
+	r, known := w.rows[hash]
+	if known && u.Revision != 0 && r.revision == u.Revision { // a failed commit is repeated
+		return
+	}
+	if !known || r.born == 0 {
+		r.born, r.since, r.presumed = u.Written, u.Written, false
+	}
+	difference := Other
+	if !u.Removed {
+		difference = compare()
+	}
+	switch {
+	case difference == Other:
+		w.advance(u)
+		r.change(u)
+	case difference == OnlyStatus && !known:
+		r.presumed = u.Written < w.started.UnixNano()
+	}
+	r.touched, r.revision = u.At, u.Revision
+	w.keep(hash, r)
+}
+
+// advance moves the end of the windows to a change. A fold that catches up gets hours of changes at once, so it first
+// judges those that are about to leave the window of a minute.
+func (w *Watch) advance(u Update) {
+	l := &w.latest
+	if l.unjudged >= minRows && time.Duration(u.At-l.judgedAt) > time.Minute/2 {
+		w.judge(time.Now())
+	}
+	l.at, l.noted, l.revision = max(l.at, u.At), time.Now(), max(l.revision, u.Revision)
+	l.unjudged++
+}
+
+func (r *row) change(u Update) {
+	age := time.Duration(u.At - r.since)
+	if u.Removed {
+		age = time.Duration(u.At - r.born)
+	}
+	if r.presumed && (!u.Removed || age >= young) { // a job that was running at the start ends soon
+		age = max(age, presumedAge)
+	}
+	if r.changes == 0 || age >= r.age || time.Duration(u.At-r.at) > time.Hour {
+		r.at, r.age, r.removed, r.unmarked = u.At, age, u.Removed, u.Unmarked
+	}
+	r.since, r.presumed, r.changedAt = u.At, false, u.At
+	r.changes++
+	if u.Removed {
+		r.born = 0
+	}
+}
+
+func (w *Watch) follows(hash uint64) bool { return hash>>(64-w.halved) == 0 }
+
+func (w *Watch) keep(hash uint64, r row) {
+	if w.rows == nil {
+		w.rows = map[uint64]row{}
+	}
+	w.rows[hash] = r
+	if len(w.rows) > maxSample {
+		w.halved++
+		maps.DeleteFunc(w.rows, func(hash uint64, _ row) bool { return !w.follows(hash) })
+	}
+}
+
+// forget drops the rows that no verdict needs. The store has the time of a row's last write.
+func (w *Watch) forget(now time.Time) {
+	keepsYoung := w.isNew(len(w.rows) << w.halved)
+	maps.DeleteFunc(w.rows, func(_ uint64, r row) bool {
+		idle := time.Duration(now.UnixNano() - r.touched)
+		shortLived := r.born == 0 && r.age < young && !keepsYoung
+		return idle > 2*time.Hour || shortLived && idle > time.Minute
+	})
+	switch {
+	case len(w.rows) == 0:
+		w.rows, w.halved = nil, 0
+	case len(w.rows) < maxSample/8 && w.halved > 0:
+		w.halved--
+	}
+}
+
+// isNew reports whether the bucket has had so few writes that a table with these rows can't have a routine yet.
+func (w *Watch) isNew(rows int) bool {
+	const otherKeys = 256 // such as those of a fence
+	return w.latest.revision <= uint64(4*rows+otherKeys)
+}
+
+// Report is what a Watch has found since its start.
+type Report struct {
+	// Minute and Hour are the shares of the rows that changed in that time, as a routine or not.
+	Minute, Hour float64
+	// The latest mass change and mass delete. They are zero if there was none.
+	Change Change
+	Delete Delete
+}
+
+// Report judges the changes so far. rows is the table's size, in case it was counted only after the last commit.
+func (w *Watch) Report(rows int64) Report {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	if w.size < 0 {
+		w.size = rows
+	}
+	if !w.committing {
+		w.judge(now)
+		w.forget(now)
+	}
+	w.report.Minute, w.report.Hour = w.share(now, time.Minute), w.share(now, time.Hour)
+	return w.report
+}
+
+func (w *Watch) share(now time.Time, window time.Duration) float64 {
+	var changed, removed int64
+	for _, r := range w.rows {
+		if r.changes > 0 && time.Duration(now.UnixNano()-r.changedAt) <= window {
+			changed += 1 << w.halved
+			if r.born == 0 {
+				removed += 1 << w.halved
+			}
+		}
+	}
+	if w.size < 0 {
+		return 0
+	}
+	return min(float64(changed)/float64(max(w.size+removed, 1)), 1)
+}

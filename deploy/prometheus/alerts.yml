@@ -166,15 +166,8 @@ groups:
           description: If that was a mistake, put the rows back before the last artifact that has them is pruned.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldmassdelete
 
-      # A table that had a mass change in each of the three hours before the last is rewritten routinely. It counts only if it loses rows.
       - alert: FoldMassChange
         expr: time() - max by (namespace, job, bucket, table) (fold_mass_change_timestamp_seconds > 0) < 900
-          unless (
-            max by (namespace, job, bucket, table) (fold_mass_change_timestamp_seconds offset 1h) > time() - 2 * 3600
-            and max by (namespace, job, bucket, table) (fold_mass_change_timestamp_seconds offset 2h) > time() - 3 * 3600
-            and max by (namespace, job, bucket, table) (fold_mass_change_timestamp_seconds offset 3h) > time() - 4 * 3600
-            and max by (namespace, job, bucket, table) (fold_rows) > 0.9 * max by (namespace, job, bucket, table) (fold_rows offset 1h)
-          )
         labels: {severity: *by_share}
         annotations:
           summary: A large share of table {{ $labels.table }} in bucket {{ $labels.bucket }} was overwritten or deleted

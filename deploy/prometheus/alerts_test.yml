@@ -148,30 +148,6 @@ tests:
               description: If that was a mistake, stop the writer and revert it.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldmasschange
 
-  # Weight and Emptied are rewritten every 5 min, and Route three times in 90 min.
-  - interval: 5m
-    input_series:
-      - {series: 'fold_mass_change_timestamp_seconds{instance="a", bucket="edge", table="Weight"}', values: 0+300x60}
-      - {series: 'fold_rows{instance="a", bucket="edge", table="Weight"}', values: 30x60}
-      - {series: 'fold_mass_change_timestamp_seconds{instance="a", bucket="edge", table="Emptied"}', values: 0+300x60}
-      - {series: 'fold_rows{instance="a", bucket="edge", table="Emptied"}', values: 30x58 0x1}
-      - {series: 'fold_mass_change_timestamp_seconds{instance="a", bucket="edge", table="Route"}', values: 0x41 12600x8 15300x8 18000}
-      - {series: 'fold_rows{instance="a", bucket="edge", table="Route"}', values: 30x60}
-    alert_rule_test:
-      - alertname: FoldMassChange
-        eval_time: 5h
-        exp_alerts:
-          - exp_labels: {bucket: edge, table: Emptied, severity: critical}
-            exp_annotations:
-              summary: A large share of table Emptied in bucket edge was overwritten or deleted
-              description: If that was a mistake, stop the writer and revert it.
-              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldmasschange
-          - exp_labels: {bucket: edge, table: Route, severity: critical}
-            exp_annotations:
-              summary: A large share of table Route in bucket edge was overwritten or deleted
-              description: If that was a mistake, stop the writer and revert it.
-              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldmasschange
-
   - interval: 15s
     input_series:
       - series: fold_rejected_keys{instance="a", fold="edge", table="Route"}

@@ -137,7 +137,7 @@ func (w *Watch) Note(u Update, compare func() Difference) {
 		w.advance(u)
 		r.change(u)
 	case difference == OnlyStatus && !known:
-		r.presumed = u.Written < w.started.UnixNano()
+		r.presumed = u.Written <= w.started.UnixNano()
 	}
 	r.touched, r.revision = u.At, u.Revision
 	w.keep(hash, r)

@@ -32,7 +32,7 @@ func (w *Watch) judge(now time.Time) {
 	}
 	minuteAgo, reported := l.at-int64(time.Minute), w.report.Change.Last.UnixNano()
 	if l.unjudged > 0 {
-		l.judgedAt, l.unjudged = l.at, 0
+		l.unjudged = 0
 		minute := w.unusual(w.changedAfter(minuteAgo), unusualInAMinute)
 		// Rows that were reported don't count again. Otherwise each ordinary edit would renew the alert for an hour.
 		hour := w.unusual(w.changedAfter(max(l.at-int64(time.Hour), reported)), unusualInAnHour)

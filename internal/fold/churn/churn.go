@@ -62,8 +62,8 @@ type latest struct {
 	at       int64 // the server's time of the newest
 	noted    time.Time
 	revision uint64
-	judgedAt int64 // at, when the rows were last judged
-	unjudged int   // changes of the sample since then
+	unjudged int   // changes of the sample since it was last judged
+	firstAt  int64 // the server's time of the first of those
 }
 
 // row is what is known of a key. Times are the server's, in nanoseconds.
@@ -147,8 +147,11 @@ func (w *Watch) Note(u Update, compare func() Difference) {
 // judges those that are about to leave the window of a minute.
 func (w *Watch) advance(u Update) {
 	l := &w.latest
-	if l.unjudged >= minRows && time.Duration(u.At-l.judgedAt) > time.Minute/2 {
+	if l.unjudged >= minRows && time.Duration(u.At-l.firstAt) > time.Minute/2 {
 		w.judge(time.Now())
+	}
+	if l.unjudged == 0 {
+		l.firstAt = u.At
 	}
 	l.at, l.noted, l.revision = max(l.at, u.At), time.Now(), max(l.revision, u.Revision)
 	l.unjudged++

@@ -211,6 +211,7 @@ var pasts = map[string]func(d *day){
 	"a restart under a controller": func(d *day) {
 		time.Sleep(24 * time.Hour)
 		next := d.run(busy, 0, time.Hour)
+		time.Sleep(time.Second)
 		d.startNode()
 		d.run(busy, next, 30*time.Minute)
 	},

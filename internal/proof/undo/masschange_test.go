@@ -48,6 +48,7 @@ func TestMassChange(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newUndoNode(t, rig.Backends[0], kvtest.Limits{})
 			each(n, 0, c.rows, "good")
+			time.Sleep(7 * 24 * time.Hour)
 			n.start()
 			synctest.Wait()
 			c.change(n)
@@ -66,6 +67,36 @@ func TestMassChange(t *testing.T) {
 		each(n, 0, 10_000, "bad")
 		if s := n.Fold.Status().Tables[0]; s.ChangedMinute < 0.4 || s.ChangedMinute > 0.6 || s.ChangedHour != s.ChangedMinute {
 			t.Errorf("half of a large table is estimated at %v and %v", s.ChangedMinute, s.ChangedHour)
+		}
+	})
+}
+
+// The node gets the accident and the ordinary writes of the next hours together.
+func TestANodeThatWasDownFindsAMassDeleteInItsBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newUndoNode(t, rig.Backends[1], kvtest.Limits{})
+		for range 5 { // so that the bucket is not new
+			for i := range 300 {
+				n.write(fmt.Sprint("d", i, "=good"))
+			}
+		}
+		time.Sleep(24 * time.Hour)
+		n.start()
+		synctest.Wait()
+		n.write("d299=edited") // its commit stores the count of rows
+		n.applied()
+		n.Close(t)
+		for i := range 200 {
+			n.write(fmt.Sprint("d", i, "="))
+		}
+		for i := range 3 {
+			time.Sleep(time.Hour)
+			n.write(fmt.Sprint("d", 200+i, "=edited"))
+		}
+		n.start().applied()
+		synctest.Wait()
+		if d := n.Fold.Status().Tables[0].MassDelete; d == nil || d.Removed != 200 {
+			t.Errorf("the mass delete is %+v", d)
 		}
 	})
 }

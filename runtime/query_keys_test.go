@@ -75,7 +75,8 @@ func compareAmongBadRows[K runtime.Key, V proto.Message](t *testing.T, d *runtim
 		}
 		f.UpToDate(t)
 		log.Set(keys[2], "\xff")
-		if _, other := row(0); takesKeys {
+		_, other := row(0)
+		if takesKeys {
 			log.Set(keys[3], string(other))
 		}
 		compareLists(t, f, rows, takesKeys)

@@ -158,7 +158,8 @@ func panelChecks(t *testing.T, shows map[string]string) (checks []object) {
 	left := maps.Clone(shows)
 	for _, p := range boardPanels(t) {
 		want, ok := shows[p.Title]
-		if delete(left, p.Title); !ok || len(p.Targets) == 0 {
+		delete(left, p.Title)
+		if !ok || len(p.Targets) == 0 {
 			continue
 		}
 		var parts []string

@@ -83,7 +83,6 @@ func TestRevokingGuide(t *testing.T) {
 
 	w.expect(revoke, cli.ExitOK, output[1])
 	w.hasKeyOnceReady(a, "/readyz", false)
-	w.hasKeyOnceReady(b, "/readyz?stale=ok", true)
 	lenient := w.openAccess(srv.URL(), "right", dir+"/lenient")
 	if b.Ready() == nil || passesProbe(b.Handler(), "/readyz") || passesProbe(fold.Handler(lenient.Node, b.Node), "/readyz") {
 		t.Error("a node is ready with the revoked key")

@@ -58,6 +58,21 @@ type denial interface {
 	Hint() string
 }
 
+// loginRefusal is an error for a login that the server has refused.
+type loginRefusal interface {
+	error
+	LoginRefused() bool
+}
+
+// isRefusal reports whether err comes from a server that is up, and refuses the node's login or its request.
+func isRefusal(err error) bool {
+	if d, ok := errors.AsType[denial](err); ok && d.Denied() {
+		return true
+	}
+	login, ok := errors.AsType[loginRefusal](err)
+	return ok && login.LoginRefused()
+}
+
 // rebuildReason is an error with which a projection starts a repair.
 type rebuildReason interface {
 	error

@@ -9,6 +9,9 @@ import (
 
 // A follower that resumes from a store has rows at once, but they may be old. It is starting until it has caught up, or finds
 // that it can't. It does not become starting again, since an outage would then take every node out of service at once.
+//
+// A follower that the server refuses keeps starting. That is no outage, and a rollout with wrong credentials must not
+// go on to replace the nodes that work.
 
 const (
 	startPoll = 250 * time.Millisecond
@@ -39,7 +42,7 @@ func (f *Follower) watchStart() {
 		}
 		now := f.progressSince(last, &s)
 		idle += startPoll
-		if now != last || f.queued.Load() {
+		if now != last || f.queued.Load() || isRefusal(s.WatchErr) {
 			last, idle = now, 0
 		}
 		if idle >= f.patience(&s) {

@@ -121,8 +121,7 @@ func (f *Follower) trouble() error {
 
 // needsRemedy reports whether a watch that has failed with err opens only after someone has acted.
 func needsRemedy(err error) bool {
-	d, ok := errors.AsType[denial](err)
-	return ok && d.Denied() || errors.Is(err, kv.ErrBucketNotFound)
+	return isRefusal(err) || errors.Is(err, kv.ErrBucketNotFound)
 }
 
 // Answers returns nil if the log's server answers one request. It does not wait long for one that is silent.

@@ -23,7 +23,7 @@ type Status struct {
 	Hydrated bool
 	// Resumed reports whether the store had a cursor at the start, and its first load was complete.
 	Resumed bool
-	// Starting means that it has resumed, is not hydrated yet, and has been making progress.
+	// Starting means that it has resumed, is not hydrated yet, and has been making progress or is refused.
 	Starting bool
 	// CatchingUp means that the open watch has not yet settled at the head that the log had when it opened.
 	CatchingUp bool

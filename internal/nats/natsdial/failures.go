@@ -43,6 +43,15 @@ func WhyDown(nc *nats.Conn) string {
 	return text
 }
 
+// LoginRefused reports whether a server has refused the last login of nc, which is down.
+func LoginRefused(nc *nats.Conn) bool {
+	err := Failure(nc)
+	if err == nil {
+		err = nc.LastError()
+	}
+	return errors.Is(err, nats.ErrAuthorization)
+}
+
 // dialError marks the error of an attempt that got no socket, and so had no handshake.
 type dialError struct{ error }
 

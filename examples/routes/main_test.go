@@ -221,7 +221,7 @@ func TestServeOnAServerOfItsOwn(t *testing.T) {
 		t.Errorf("from disk, while NATS is away: %d %q", code, body)
 	}
 	testkit.Eventually(t, "it is ready while NATS is away", func() bool {
-		code, _ := exampletest.Fetch(t, "http://"+second.admin+"/readyz?stale=ok", "")
+		code, _ := exampletest.Fetch(t, "http://"+second.admin+"/readyz", "")
 		return code == http.StatusOK
 	})
 	second.end(t)

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -36,7 +38,8 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	grace := fs.Duration("grace", 10*time.Second, "how long requests may take once the listeners have closed")
 	drain := fs.Duration("drain", 5*time.Second,
 		"with --server, how long /readyz fails before the listeners close, so that a load balancer notices")
-	join := fs.Bool("join", false, "join the fleets of the buckets under the host's name, for fold wait and fold top")
+	join := fs.Bool("join", false, "join the fleets of the buckets, for fold wait and fold top")
+	name := fs.String("name", "", "with --join, the `name` of this node, unique in the fleet (default: the host's name)")
 	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat; only another running node then removes it (default: until it is back)")
 	strict := fs.Bool("strict-readiness", false, "with --join, fail /readyz and all requests whenever fold wait could pass without this node")
 	if err := quickstart.ParseFlags(fs, args); err != nil {
@@ -44,6 +47,8 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	if server.Server == "" {
 		*tlsAddr = cmp.Or(*tlsAddr, "127.0.0.1:0")
+	} else {
+		signal.Ignore(syscall.SIGHUP) // tools send it to make a service reload, and this one is always up to date
 	}
 	if *certs != "" && *tlsAddr == "" {
 		return errors.New("--certs needs --tls")
@@ -54,9 +59,11 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		opts = append(opts, fold.StrictReadiness())
 	}
 	if *join {
-		opts = append(opts, fold.Join("", nil), fold.ForgetAfter(*forgetAfter))
+		opts = append(opts, fold.Join(*name, nil), fold.ForgetAfter(*forgetAfter))
 	} else if *forgetAfter != 0 {
 		return errors.New("--forget-after needs --join")
+	} else if *name != "" {
+		return errors.New("--name needs --join")
 	} else if *strict {
 		return errors.New("--strict-readiness needs --join")
 	}

@@ -38,11 +38,13 @@ func TestMain(m *testing.M) {
 // process is the command in a process of its own. Stopping it sends SIGTERM.
 type process struct {
 	*exampletest.Command
-	kill func()
+	kill    func()
+	started <-chan *os.Process
 }
 
 func startProcess(t *testing.T, socket *os.File, args ...string) process {
 	killed, kill := context.WithCancel(context.Background())
+	started := make(chan *os.Process, 1)
 	c := exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
 		cmd := exec.CommandContext(killed, os.Args[0], args...)
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), asCommand+"=1", "TMPDIR="+t.TempDir()), stdout, stderr
@@ -52,10 +54,11 @@ func startProcess(t *testing.T, socket *os.File, args ...string) process {
 		if err := cmd.Start(); err != nil {
 			return err
 		}
+		started <- cmd.Process
 		defer context.AfterFunc(ctx, func() { _ = cmd.Process.Signal(syscall.SIGTERM) })()
 		return cmd.Wait()
 	})
-	p := process{c, func() { kill(); _ = c.End(t) }}
+	p := process{c, func() { kill(); _ = c.End(t) }, started}
 	t.Cleanup(func() {
 		p.kill()
 		if t.Failed() {
@@ -152,11 +155,23 @@ func TestADrainingRouterIsNotReadyAndTakesNewConnections(t *testing.T) {
 	at := p.Printed(t, addresses)
 	p.Stop()
 	testkit.Eventually(t, "the router warns its load balancer", func() bool {
-		code, body := exampletest.Fetch(t, "http://"+at[2]+"/readyz?stale=ok", "")
+		code, body := exampletest.Fetch(t, "http://"+at[2]+"/readyz", "")
 		return code == http.StatusServiceUnavailable && body == "shutting down"
 	})
 	if code, _ := exampletest.Fetch(t, "http://"+at[1], "nobody.example"); code != http.StatusNotFound {
 		t.Errorf("a request gets %d", code)
+	}
+}
+
+func TestARouterSurvivesSIGHUP(t *testing.T) {
+	testkit.Long(t)
+	t.TempDir() // its cleanup must follow that of the process
+	p := startProcess(t, nil, "serve", "--server", natstest.New(t).URL(),
+		"--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--drain", "0")
+	p.Printed(t, addresses)
+	testkit.Must(t, testkit.Receive(t, "the process", p.started).Signal(syscall.SIGHUP))
+	if err := p.End(t); err != nil {
+		t.Errorf("after SIGHUP and SIGTERM: %v", err)
 	}
 }
 

@@ -56,9 +56,8 @@ type Router struct {
 
 // Open returns a router of the fixed routes, with their store in dir.
 func Open(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger, opts ...fold.Option) (*Router, error) {
-	needsNATS := func(c *fold.Config) { c.HTTP.Ready = nil } // not ready without NATS, unless the probe asks for ?stale=ok
 	var claims domainsv1fold.EdgeTables
-	opts = append(opts, fold.Logger(log), needsNATS, fold.Resident(routesv1fold.RouteDesc),
+	opts = append(opts, fold.Logger(log), fold.Resident(routesv1fold.RouteDesc),
 		fold.Also(domainsv1fold.Edge, &claims), fold.Resident(domainsv1fold.DomainDesc))
 	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, opts...)
 	if err != nil {

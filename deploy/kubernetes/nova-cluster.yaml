@@ -1,18 +1,18 @@
-# Three nodes that keep their streams in a NATS cluster; an alternative to nova.yaml.
-# The Secret nova holds auth.json, tls.crt, tls.key and nats.creds.
+# Three nodes that keep their streams in a NATS cluster. They share no streams with the node of nova.yaml.
+# The Secret nova-cluster holds auth.json, tls.crt, tls.key and nats.creds.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: nova
+  name: nova-cluster
 spec:
   replicas: 3
   strategy:
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
   selector:
-    matchLabels: {app.kubernetes.io/name: nova}
+    matchLabels: {app.kubernetes.io/name: nova-cluster}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: nova}
+      labels: {app.kubernetes.io/name: nova-cluster}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -28,7 +28,7 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: nova}
+            matchLabels: {app.kubernetes.io/name: nova-cluster}
       containers:
         - name: nova
           image: registry.example.com/fold:v0.1.0
@@ -74,23 +74,23 @@ spec:
             - {name: secrets, mountPath: /etc/nova, readOnly: true}
       volumes:
         - name: secrets
-          secret: {secretName: nova, defaultMode: 0440}
+          secret: {secretName: nova-cluster, defaultMode: 0440}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: nova
+  name: nova-cluster
 spec:
-  selector: {app.kubernetes.io/name: nova}
+  selector: {app.kubernetes.io/name: nova-cluster}
   ports:
     - {name: https, port: 4225, targetPort: https}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: nova
+  name: nova-cluster
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
-    matchLabels: {app.kubernetes.io/name: nova}
+    matchLabels: {app.kubernetes.io/name: nova-cluster}

@@ -1,10 +1,6 @@
-# A template for a program that embeds a fold, with the flags of examples/routes. Each pod has its own volume, so a restart
-# fetches only what changed. The Secret router holds nats.creds. The admin port needs no token, so the Service omits it.
-#
-# This manifest chooses availability: a pod that loses NATS stays in the Service with the routes that it has. It also stays in
-# the roster, so fold wait fails until it is back. A pod that shuts down cleanly and restarts without NATS is not waited for.
-# If old routes are worse than none, add --strict-readiness=true and --forget-after=2m, and remove ?stale=ok from the probe.
-# An outage of NATS then empties the Service. See docs/guides/revoking.md.
+# A template for a program that embeds a fold, with the flags of examples/routes. docs/guides/kubernetes.md has the steps.
+# It needs the ConfigMap router with SITE and NATS_URL, and the Secret router with nats.creds.
+# The admin port needs no token, so the Service omits it.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -18,6 +14,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: router}
+      annotations: {kubectl.kubernetes.io/default-container: router}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -35,6 +32,27 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: router}
+      initContainers:
+        # If you have prepared fold.new, this puts it in the place of the store, before the node opens that.
+        - name: replace-store
+          image: registry.example.com/router:v0.1.0
+          workingDir: /var/lib/router
+          command:
+            - sh
+            - -ec
+            - |
+              [ -d fold.new ] || exit 0
+              [ ! -e fold ] || mv fold "fold.old-$(date +%s)"
+              mv fold.new fold
+          resources:
+            requests: {cpu: 100m, memory: 128Mi}
+            limits: {memory: 128Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/router}
       containers:
         - name: router
           image: registry.example.com/router:v0.1.0
@@ -45,9 +63,23 @@ spec:
             - --drain=5s # until the Service has dropped the pod
             - --grace=10s
             - --join=true
-            - --data=/var/lib/router/fold
-            - --server=nats://nats:4222
-            - --creds=/etc/router/nats.creds
+            - --name=$(NODE_NAME)
+            - --data=$(STORE)
+            - --server=$(NATS_URL)
+            - --creds=$(NATS_CREDS)
+          env: # the fold command and the runbook use these too
+            - {name: STORE, value: /var/lib/router/fold}
+            - {name: NATS_CREDS, value: /etc/router/nats.creds}
+            - name: NATS_URL
+              valueFrom:
+                configMapKeyRef: {name: router, key: NATS_URL}
+            - name: SITE
+              valueFrom:
+                configMapKeyRef: {name: router, key: SITE}
+            - name: POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - {name: NODE_NAME, value: $(SITE)-$(POD)} # every site has a pod router-0
           ports:
             - {name: http, containerPort: 8080}
             - {name: admin, containerPort: 8081}
@@ -60,15 +92,13 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            # Without stale=ok, an outage of NATS would remove every pod from the Service.
-            httpGet: {path: "/readyz?stale=ok", port: admin}
+            httpGet: {path: /readyz, port: admin}
             periodSeconds: 5
             timeoutSeconds: 4
           resources:
-            requests: {cpu: 500m, memory: 1Gi}
-            limits: {memory: 2Gi}
-          env:
-            - {name: GOMEMLIMIT, value: 1500MiB}
+            # Enough for a small program. Add what your own code and your Resident tables take.
+            requests: {cpu: 100m, memory: 128Mi}
+            limits: {memory: 128Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

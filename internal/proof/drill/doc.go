@@ -2,5 +2,6 @@
 // the metric and the log line, and runs the guide's shell blocks unchanged.
 //
 // The fold and nats commands are the real ones. systemctl is a stand-in that controls the test's own processes, and the
-// router's disk is a directory with a quota.
+// router's disk is a directory with a quota. The steps of docs/guides/kubernetes.md run too, with a stand-in for
+// kubectl that plays a pod on folders.
 package drill

@@ -67,7 +67,7 @@ var install = sync.OnceValue(func() error {
 	}
 	self, err := os.Executable()
 	err = errors.Join(err, os.Symlink(self, filepath.Join(bin, "router")), os.Symlink(self, filepath.Join(bin, "systemctl")))
-	for _, name := range []string{"mv", "date", "df", "chown", "stat"} {
+	for _, name := range []string{"mv", "date", "df", "chown", "stat", "sh", "cp", "rm", "mkdir"} {
 		path, lookErr := exec.LookPath(name)
 		err = errors.Join(err, lookErr, os.Symlink(path, filepath.Join(bin, name)))
 	}
@@ -291,10 +291,18 @@ func (s *site) contains(text string, parts ...string) {
 	}
 }
 
-// section returns the guide's text from a heading to the next.
+var shellBlock = regexp.MustCompile("(?s)```sh\n(.*?)```")
+
+// section returns the runbook's text from a heading to the next.
 func (s *site) section(heading string) string {
 	s.Helper()
-	guide, err := os.ReadFile(root + "/docs/guides/operating.md")
+	return s.sectionOf("operating.md", heading)
+}
+
+// sectionOf is section for any guide.
+func (s *site) sectionOf(file, heading string) string {
+	s.Helper()
+	guide, err := os.ReadFile(root + "/docs/guides/" + file)
 	testkit.Must(s, err)
 	_, text, ok := strings.Cut(string(guide), "## "+heading+"\n")
 	if !ok {
@@ -313,7 +321,7 @@ func (n *node) runbook(heading string, i int) string {
 // runbookWith is runbook with the assignment of a variable, if any, and the exit code to expect.
 func (n *node) runbookWith(heading string, i int, assignment string, code int) string {
 	n.Helper()
-	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(n.section(heading), -1)
+	blocks := shellBlock.FindAllStringSubmatch(n.section(heading), -1)
 	if i >= len(blocks) {
 		n.Fatalf("%q has only %d shell blocks", heading, len(blocks))
 	}

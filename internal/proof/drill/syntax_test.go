@@ -5,20 +5,20 @@ package drill
 import (
 	"os"
 	"os/exec"
-	"regexp"
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit"
 )
 
-// TestRunbookIsValidShell parses every shell block of the guide without running it, so it also covers those that no drill runs.
+// TestRunbookIsValidShell parses every shell block of the guides without running it, so it also covers those that no drill runs.
 func TestRunbookIsValidShell(t *testing.T) {
 	testkit.Long(t)
-	guide, err := os.ReadFile(root + "/docs/guides/operating.md")
-	if err != nil {
-		t.Fatal(err)
+	var blocks [][]string
+	for _, file := range []string{"operating.md", "kubernetes.md"} {
+		guide, err := os.ReadFile(root + "/docs/guides/" + file)
+		testkit.Must(t, err)
+		blocks = append(blocks, shellBlock.FindAllStringSubmatch(string(guide), -1)...)
 	}
-	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(guide), -1)
 	if len(blocks) == 0 {
 		t.Fatal("the guide has no shell blocks")
 	}

@@ -63,6 +63,7 @@ type pod struct {
 	}
 	Containers [1]struct {
 		Args  []string
+		Env   []struct{ Name, Value string }
 		Ports []struct {
 			Name          string
 			ContainerPort int
@@ -88,6 +89,7 @@ func (s *Service) manifest(t *testing.T, text string) {
 	}
 	c := spec.Containers[0]
 	s.Args, s.kill = c.Args, time.Duration(spec.TerminationGracePeriodSeconds)*time.Second
+	s.Args = expand(t, s.Args, c.Env)
 	for _, m := range c.VolumeMounts {
 		s.provided = append(s.provided, m.MountPath)
 	}
@@ -102,6 +104,23 @@ func (s *Service) manifest(t *testing.T, text string) {
 		}
 		s.Probes = append(s.Probes, Probe{strings.ToLower(cmp.Or(get.Scheme, "http")), flags[get.Port], get.Path})
 	}
+}
+
+// expand replaces each $(NAME) in args, as the kubelet does. A variable that the cluster fills gets a sample value.
+func expand(t *testing.T, args []string, env []struct{ Name, Value string }) (expanded []string) {
+	samples := map[string]string{"NATS_URL": "nats://nats:4222", "SITE": "eu", "POD": "router-0"}
+	var pairs []string
+	for _, v := range env {
+		value := strings.NewReplacer(pairs...).Replace(cmp.Or(v.Value, samples[v.Name]))
+		pairs = append(pairs, "$("+v.Name+")", value)
+	}
+	for _, arg := range args {
+		if arg = strings.NewReplacer(pairs...).Replace(arg); strings.Contains(arg, "$(") {
+			t.Errorf("%s has a variable that the container lacks", arg)
+		}
+		expanded = append(expanded, arg)
+	}
+	return expanded
 }
 
 // flagOf returns the flag that opens a port on all interfaces.

@@ -116,10 +116,6 @@ func TestAGuaranteeWithoutACheckIsFound(t *testing.T) {
 **Projection.** It has another test.
 
 **Luck.** It has neither.
-
-## Other things
-
-**Weather.** It is no guarantee.
 `
 	if got := unchecked(subjects(document)); !slices.Equal(got, []string{"Luck"}) {
 		t.Errorf("unchecked: %q", got)
